@@ -18,6 +18,9 @@ pub struct Txn {
     pub then: Vec<Step>,
     /// What is done if one does not.
     pub otherwise: Vec<Step>,
+    /// Whether a failed step rolls back the steps before it. The answer then ends with that step;
+    /// see [`Answer::first_refusal`]. Otherwise the other steps take effect, as in Redis.
+    pub atomic: bool,
 }
 
 impl Txn {
@@ -249,6 +252,27 @@ pub struct Answer {
     pub held: bool,
     /// What became of each step, in order.
     pub steps: Vec<Done>,
+}
+
+impl Answer {
+    /// The index of the first step that failed, and why. An atomic transaction with such a step
+    /// was rolled back: the results of its earlier steps describe nothing that is stored.
+    #[must_use]
+    pub fn first_refusal(&self) -> Option<(usize, Refusal)> {
+        self.steps.iter().enumerate().find_map(|(index, done)| Some((index, done.refusal()?)))
+    }
+}
+
+impl Done {
+    /// Why this step, or a step nested in it, failed.
+    #[must_use]
+    pub fn refusal(&self) -> Option<Refusal> {
+        match &self.output {
+            Output::Refused(refusal) => Some(*refusal),
+            Output::Txn(inner) => inner.first_refusal().map(|(_, refusal)| refusal),
+            Output::Done | Output::Integer(_) | Output::Value(_) => None,
+        }
+    }
 }
 
 /// What became of a step.

@@ -382,8 +382,9 @@ fn every_transaction_and_every_answer_survives_the_wire() {
         Condition::TagBelow(4),
     ];
     let compare = compare.map(|condition| Compare { key: "k".into(), condition }).to_vec();
-    let flat = Txn { compare: compare.clone(), then: steps(None), otherwise: steps(None) };
-    let deep = Txn { compare, then: steps(Some(flat)), otherwise: Vec::new() };
+    let flat =
+        Txn { compare: compare.clone(), then: steps(None), otherwise: steps(None), atomic: false };
+    let deep = Txn { compare, then: steps(Some(flat)), otherwise: Vec::new(), atomic: false };
     assert_eq!(deep.depth(), Txn::MAX_DEPTH);
     let mut out = BytesMut::new();
     txn::put_txn(&mut out, &deep);

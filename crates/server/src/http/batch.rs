@@ -212,6 +212,7 @@ async fn transact(
         compare: compare.collect::<Outcome<_>>()?,
         then: steps(asked.then)?,
         otherwise: steps(asked.otherwise)?,
+        atomic: false,
     };
     let done = app.data().transact(&identity, how.call(keyspace, Op::Txn(txn))).await?;
     let results: Vec<Value> = done.steps.into_iter().map(step).collect();

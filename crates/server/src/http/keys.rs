@@ -242,7 +242,7 @@ async fn write_if(
     step: Step,
 ) -> Result<Response, Problem> {
     let otherwise = vec![Step::new(step.key.clone(), Action::Read)];
-    let txn = Txn { compare, then: vec![step], otherwise };
+    let txn = Txn { compare, then: vec![step], otherwise, atomic: false };
     let call = how.call(keyspace, Op::Txn(txn));
     let done = app.data().transact(identity, call).await?;
     match done.steps.first() {

@@ -59,7 +59,7 @@ impl Plan {
 
     /// Whether it is one step and no condition.
     pub(super) fn is_one_step(&self) -> bool {
-        let Txn { compare, then, otherwise } = &self.txn;
+        let Txn { compare, then, otherwise, .. } = &self.txn;
         compare.is_empty() && then.len() == 1 && otherwise.is_empty()
     }
 

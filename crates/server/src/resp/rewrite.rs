@@ -41,6 +41,7 @@ pub(super) fn set(call: &mut Call<'_, '_>) -> Planned {
         otherwise: compare.iter().map(|_| read.clone()).collect(),
         compare: compare.into_iter().collect(),
         then: vec![Step { key, action: put, previous: get }],
+        atomic: false,
     };
     Plan::of(txn, move |answer, finish| {
         let done = answer.steps.into_iter().next().ok_or_else(incomplete)?;
@@ -85,7 +86,7 @@ pub(super) const fn put_of(value: Bytes, expiry: Expiry) -> Action {
 pub(super) fn setnx(call: &mut Call<'_, '_>) -> Planned {
     let (key, value) = (call.key(1)?, call.value(2)?);
     let then = vec![Step::new(key.clone(), put_of(value, Expiry::Never))];
-    let txn = Txn { compare: vec![absent(key)], then, otherwise: Vec::new() };
+    let txn = Txn { compare: vec![absent(key)], then, otherwise: Vec::new(), atomic: false };
     Plan::of(txn, |answer, finish| {
         answer.steps.iter().try_for_each(refused)?;
         finish.out.integer(i64::from(answer.held));
@@ -234,7 +235,7 @@ pub(super) fn mset(call: &mut Call<'_, '_>) -> Planned {
 pub(super) fn msetnx(call: &mut Call<'_, '_>) -> Planned {
     let then = pairs(call)?;
     let compare = then.iter().map(|step| absent(step.key.clone())).collect();
-    Plan::of(Txn { compare, then, otherwise: Vec::new() }, |answer, finish| {
+    Plan::of(Txn { compare, then, otherwise: Vec::new(), atomic: false }, |answer, finish| {
         answer.steps.iter().try_for_each(refused)?;
         finish.out.integer(i64::from(answer.held));
         Ok(())
@@ -278,7 +279,7 @@ pub(super) fn copy(call: &mut Call<'_, '_>) -> Planned {
     let free = (!replace).then(|| absent(to.clone()));
     let compare = std::iter::once(present(from.clone())).chain(free).collect();
     let then = vec![Step::new(to, Action::Copy { from })];
-    Plan::of(Txn { compare, then, otherwise: Vec::new() }, |answer, finish| {
+    Plan::of(Txn { compare, then, otherwise: Vec::new(), atomic: false }, |answer, finish| {
         answer.steps.iter().try_for_each(refused)?;
         finish.out.integer(i64::from(answer.held));
         Ok(())
@@ -289,14 +290,17 @@ pub(super) fn copy(call: &mut Call<'_, '_>) -> Planned {
 pub(super) fn rename(call: &mut Call<'_, '_>) -> Planned {
     let (from, to) = (call.key(1)?, call.key(2)?);
     let compare = vec![present(from.clone())];
-    Plan::of(Txn { compare, then: moved(from, to), otherwise: Vec::new() }, |answer, finish| {
-        if !answer.held {
-            return Err(no_such_key());
-        }
-        answer.steps.iter().try_for_each(refused)?;
-        finish.out.simple("OK");
-        Ok(())
-    })
+    Plan::of(
+        Txn { compare, then: moved(from, to), otherwise: Vec::new(), atomic: false },
+        |answer, finish| {
+            if !answer.held {
+                return Err(no_such_key());
+            }
+            answer.steps.iter().try_for_each(refused)?;
+            finish.out.simple("OK");
+            Ok(())
+        },
+    )
 }
 
 /// `RENAMENX key new-key`
@@ -304,7 +308,7 @@ pub(super) fn renamenx(call: &mut Call<'_, '_>) -> Planned {
     let (from, to) = (call.key(1)?, call.key(2)?);
     let compare = vec![present(from.clone()), absent(to.clone())];
     let otherwise = vec![Step::new(from.clone(), Action::Read)];
-    Plan::of(Txn { compare, then: moved(from, to), otherwise }, |answer, finish| {
+    Plan::of(Txn { compare, then: moved(from, to), otherwise, atomic: false }, |answer, finish| {
         let source = answer.steps.first().ok_or_else(incomplete)?;
         if !answer.held && !source.existed {
             return Err(no_such_key());

@@ -140,6 +140,7 @@ impl Asked {
             compare: compare.collect(),
             then: steps(&self.then),
             otherwise: steps(&self.otherwise),
+            atomic: false,
         })
     }
 

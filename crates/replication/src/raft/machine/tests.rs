@@ -21,7 +21,7 @@ fn copy(from: &str, to: &str) -> Step {
 }
 
 fn nested(compare: Vec<Compare>, then: Vec<Step>, otherwise: Vec<Step>) -> Step {
-    Step::new(key(""), Action::Txn(Box::new(Txn { compare, then, otherwise })))
+    Step::new(key(""), Action::Txn(Box::new(Txn { compare, then, otherwise, atomic: false })))
 }
 
 fn all(then: Vec<Step>) -> Txn {

@@ -135,7 +135,7 @@ impl Run {
                 let action = Action::Put { value: text(), expiry: None, tag: 0 };
                 let compare = vec![Compare { key: key.clone(), condition }];
                 let then = vec![Step { key, action, previous: false }];
-                let txn = Txn { compare, then, otherwise: Vec::new() };
+                let txn = Txn { compare, then, otherwise: Vec::new(), atomic: false };
                 (Did::Swapped(old, new, None), Op::Txn(txn))
             }
         }

@@ -76,6 +76,7 @@ fn a_transaction_compares_and_changes_in_one_step() {
             compare: vec![Compare { key: "k".into(), condition }],
             then: vec![step("k", Action::Put { value, expiry: None, tag: 0 })],
             otherwise: vec![Step { previous: true, ..step("k", Action::Read) }],
+            atomic: false,
         })
     };
     world.insist(put("k", "1")).unwrap();

@@ -23,6 +23,7 @@ impl IntoCall for v1::TxnRequest {
             compare: compare.collect::<Outcome<_>>()?,
             then: steps(self.success)?,
             otherwise: steps(self.failure)?,
+            atomic: false,
         };
         let timeout = caller.timeout(self.timeout_ms);
         let key = caller.key.clone();
