@@ -180,6 +180,11 @@ impl Index {
         ask!(self, index => index.tombstones(keyspace, first, last))
     }
 
+    /// How many values of a keyspace have an expiry.
+    pub(crate) fn expiring(&self, keyspace: KeyspaceId) -> u64 {
+        ask!(self, index => index.expiring(keyspace))
+    }
+
     /// The first of the slots that holds a tombstone or a record that expires.
     pub(crate) fn next_mortal(&self, keyspace: KeyspaceId, from: Slot, last: Slot) -> Option<Slot> {
         ask!(self, index => index.next_mortal(keyspace, from, last))

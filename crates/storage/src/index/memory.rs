@@ -133,6 +133,11 @@ impl MemoryIndex {
         self.range(keyspace, first, last).iter().map(SlotIndex::live).sum()
     }
 
+    /// How many values of a keyspace have an expiry.
+    pub(crate) fn expiring(&self, keyspace: KeyspaceId) -> u64 {
+        self.keyspaces.get(&keyspace).into_iter().flatten().map(SlotIndex::expiring).sum()
+    }
+
     /// The slots `first..=last`, without those at the end that never held anything.
     pub(super) fn range(&self, keyspace: KeyspaceId, first: Slot, last: Slot) -> &[SlotIndex] {
         let slots = self.keyspaces.get(&keyspace).map(Vec::as_slice).unwrap_or_default();

@@ -72,6 +72,11 @@ impl SlotIndex {
         u64::from(self.tombstones)
     }
 
+    /// How many values have an expiry.
+    pub(super) fn expiring(&self) -> u64 {
+        u64::from(self.mortal.saturating_sub(self.tombstones))
+    }
+
     pub(super) fn is_mortal(&self) -> bool {
         self.mortal > 0
     }

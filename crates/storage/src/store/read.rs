@@ -130,6 +130,12 @@ impl Store {
         }
     }
 
+    /// How many values of a keyspace have an expiry, counting expired ones not yet purged.
+    #[must_use]
+    pub fn expiring(&self, keyspace: KeyspaceId) -> u64 {
+        self.index.expiring(keyspace)
+    }
+
     /// Whether all that was read of the index could be read. With an engine a lookup may fail, and
     /// what it says then means nothing: a key that is there may have looked absent.
     ///
