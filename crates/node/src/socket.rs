@@ -3,8 +3,10 @@
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use kvorum_tls::{ServerConnection, TlsStream};
+use rustix::net::sockopt;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
@@ -15,6 +17,19 @@ pub(crate) enum Socket {
     Plain(TcpStream),
     /// They travel in TLS, whose handshake is over.
     Tls(Box<TlsStream<TcpStream>>),
+}
+
+/// Idle time before the first keepalive probe: the default of Redis.
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(300);
+/// Unanswered probes, spread over another [`KEEPALIVE_IDLE`], after which the connection is closed.
+const KEEPALIVE_PROBES: u32 = 3;
+
+/// Turns on TCP keepalive, so that a client that vanished does not hold its connection for ever.
+pub(crate) fn enable_keepalive(stream: &TcpStream) -> io::Result<()> {
+    sockopt::set_tcp_keepidle(stream, KEEPALIVE_IDLE)?;
+    sockopt::set_tcp_keepintvl(stream, KEEPALIVE_IDLE / KEEPALIVE_PROBES)?;
+    sockopt::set_tcp_keepcnt(stream, KEEPALIVE_PROBES)?;
+    Ok(sockopt::set_socket_keepalive(stream, true)?)
 }
 
 /// What HTTP/2 begins with (RFC 9113, section 3.4), and no method of HTTP/1.
