@@ -1,0 +1,129 @@
+//! The versions of all stored formats, and of the peer protocol.
+//!
+//! Data that passes its checksum but has an unknown version was written by another release. That is
+//! not corruption: the node refuses to start and changes nothing.
+//!
+//! **Invariant:** a new version of any stored format also raises [`SEGMENT`]. Every start writes a
+//! segment header first, so older releases refuse the directory before they read a record. A new
+//! version of a replicated format also raises [`PEER_PROTOCOL`], so they never receive one either.
+
+/// A stored format and the versions of it that this release reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Format {
+    /// Its name in messages.
+    pub name: &'static str,
+    /// The oldest readable version.
+    pub oldest: u8,
+    /// The newest version.
+    pub current: u8,
+}
+
+/// Log segments. This is also the version of the data directory as a whole.
+pub const SEGMENT: Format = Format { name: "log segment", oldest: 1, current: 3 };
+/// Checkpoints of the index: 1 is plain, 2 is encrypted.
+pub const CHECKPOINT: Format = Format { name: "checkpoint", oldest: 1, current: 2 };
+/// The index table of an on-disk engine.
+pub const INDEX_TABLE: Format = Format { name: "index table", oldest: 1, current: 1 };
+/// The wrapped data keys of an encrypted store.
+pub const KEYRING: Format = Format { name: "keyring", oldest: 1, current: 1 };
+/// The cluster that a node belongs to.
+pub const MEMBERSHIP: Format = Format { name: "membership record", oldest: 3, current: 3 };
+/// How far the logs of the peers were durable.
+pub const WATERMARKS: Format = Format { name: "watermark record", oldest: 1, current: 1 };
+/// The commands of a Raft entry. Version 3 adds atomic transactions. Replicated.
+pub const RAFT_ENTRY: Format = Format { name: "Raft entry", oldest: 2, current: 3 };
+/// The applied index and membership of a Raft replica.
+pub const RAFT_STATE: Format = Format { name: "Raft state record", oldest: 1, current: 1 };
+/// Cached replies of recent Raft entries. Replicated.
+pub const RAFT_SESSIONS: Format = Format { name: "Raft session record", oldest: 1, current: 1 };
+/// Cached replies by idempotency key. Replicated.
+pub const RAFT_CLIENTS: Format = Format { name: "Raft client record", oldest: 1, current: 1 };
+/// The GC horizon and write fence of an eventual partition.
+pub const GC_HORIZON: Format = Format { name: "GC horizon record", oldest: 1, current: 1 };
+/// The slots in which a peer may have missed writes.
+pub const DIRTY_SLOTS: Format = Format { name: "dirty-slot record", oldest: 1, current: 1 };
+/// A quarantined record.
+pub const QUARANTINE: Format = Format { name: "quarantine record", oldest: 1, current: 1 };
+
+/// The version in greetings and stream handshakes. Nodes of different versions refuse each other.
+pub const PEER_PROTOCOL: u16 = 3;
+
+impl Format {
+    /// Checks that this release reads a version.
+    ///
+    /// # Errors
+    /// [`UnknownFormat`] if it does not.
+    pub fn check(self, found: u32) -> Result<(), UnknownFormat> {
+        let known = (self.oldest.into()..=self.current.into()).contains(&found);
+        if known { Ok(()) } else { Err(UnknownFormat { format: self, found }) }
+    }
+
+    /// Checks a record whose first byte is its version. An empty one is left to its decoder.
+    ///
+    /// # Errors
+    /// [`UnknownFormat`] if this release does not read it.
+    pub fn check_record(self, value: &[u8]) -> Result<(), UnknownFormat> {
+        value.first().map_or(Ok(()), |&version| self.check(version.into()))
+    }
+}
+
+/// Intact data of a version that this release does not read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "unknown {} format version {found} (the newest that this kvorum reads is {})",
+    format.name,
+    format.current
+)]
+pub struct UnknownFormat {
+    /// The format.
+    pub format: Format,
+    /// The version found.
+    pub found: u32,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const REPLICATED: [Format; 3] = [RAFT_ENTRY, RAFT_SESSIONS, RAFT_CLIENTS];
+    const LOCAL: [Format; 9] = [
+        CHECKPOINT,
+        INDEX_TABLE,
+        KEYRING,
+        MEMBERSHIP,
+        WATERMARKS,
+        RAFT_STATE,
+        GC_HORIZON,
+        DIRTY_SLOTS,
+        QUARANTINE,
+    ];
+
+    /// Segment, peer protocol, replicated and local versions, from b5e232b on. Append only.
+    const GENERATIONS: &[(u8, u16, [u8; 3], [u8; 9])] = &[
+        (2, 2, [2, 1, 1], [2, 1, 1, 3, 1, 1, 1, 1, 1]),
+        (3, 3, [3, 1, 1], [2, 1, 1, 3, 1, 1, 1, 1, 1]),
+    ];
+
+    #[test]
+    fn a_format_change_locks_out_older_releases() {
+        let (replicated, local) = (REPLICATED.map(|f| f.current), LOCAL.map(|f| f.current));
+        let current = (SEGMENT.current, PEER_PROTOCOL, replicated, local);
+        assert_eq!(GENERATIONS.last(), Some(&current), "append a generation and add a fixture");
+        for (old, new) in GENERATIONS.iter().zip(&GENERATIONS[1..]) {
+            assert!((old.2, old.3) == (new.2, new.3) || new.0 > old.0, "raise SEGMENT");
+            assert!(old.2 == new.2 || new.1 > old.1, "raise PEER_PROTOCOL");
+        }
+    }
+
+    #[test]
+    fn released_versions_stay_readable_and_later_ones_are_unknown() {
+        for (_, _, replicated, local) in GENERATIONS {
+            for (format, &version) in
+                REPLICATED.iter().zip(replicated).chain(LOCAL.iter().zip(local))
+            {
+                assert_eq!(format.check_record(&[version]), Ok(()));
+                assert!(format.check_record(&[format.current + 1]).is_err());
+            }
+        }
+    }
+}
