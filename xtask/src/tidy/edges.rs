@@ -17,7 +17,7 @@ const ALLOWED: &[Row] = &[
     ("kvorum-cluster", &["kvorum-core"]),
     ("kvorum-proto", &["kvorum-core"]),
     ("kvorum-shard", &["kvorum-core", "kvorum-replication"]),
-    ("kvorum-tls", &[]),
+    ("kvorum-tls", &["kvorum-core"]),
     (
         "kvorum-node",
         &[
@@ -34,13 +34,24 @@ const ALLOWED: &[Row] = &[
     ("kvorum-auth", &["kvorum-core"]),
     ("kvorum-server", &["kvorum-core", "kvorum-proto", "kvorum-node", "kvorum-auth", "kvorum-tls"]),
     ("kvorum-client", &["kvorum-core", "kvorum-proto", "kvorum-tls"]),
-    ("kvorum", &["kvorum-server", "kvorum-client", "kvorum-node", "kvorum-auth", "kvorum-tls"]),
+    (
+        "kvorum",
+        &[
+            "kvorum-core",
+            "kvorum-server",
+            "kvorum-client",
+            "kvorum-node",
+            "kvorum-auth",
+            "kvorum-tls",
+        ],
+    ),
     (
         "kvorum-sim",
         &["kvorum-core", "kvorum-storage", "kvorum-replication", "kvorum-cluster", "kvorum-shard"],
     ),
     ("kvorum-e2e", &["kvorum-core", "kvorum-proto", "kvorum-client"]),
     ("xtask", &[]),
+    ("protobuf-build", &[]),
     (
         "kvorum-fuzz",
         &[
