@@ -56,11 +56,13 @@ impl Opened {
     fn new(path: &Path, cache_bytes: usize) -> io::Result<Opened> {
         let connect = |cache_bytes: usize| {
             let connection = Connection::open(path.join(FILE))?;
-            // Pages of 8192 bytes, so that a row lies in one. A commit is synced.
+            // Pages of 8192 bytes, so that a row lies in one. A commit is synced; on macOS only
+            // `fullfsync` flushes the drive's cache.
             connection.execute_batch(&format!(
                 "PRAGMA page_size = 8192;
                  PRAGMA journal_mode = WAL;
                  PRAGMA synchronous = FULL;
+                 PRAGMA fullfsync = ON;
                  PRAGMA cache_size = -{};
                  CREATE TABLE IF NOT EXISTS rows (key BLOB PRIMARY KEY, value BLOB NOT NULL)
                  WITHOUT ROWID;",
@@ -154,4 +156,17 @@ fn failed(error: impl Into<rusqlite::Error>) -> io::Error {
         _ => io::ErrorKind::Other,
     };
     io::Error::new(kind, error)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commits_use_f_fullfsync_where_it_exists() {
+        let directory = tempfile::tempdir().unwrap();
+        let opened = Opened::new(directory.path(), 1 << 20).unwrap();
+        let writer = opened.writer.lock().unwrap();
+        assert_eq!(writer.pragma_query_value(None, "fullfsync", |row| row.get(0)), Ok(true));
+    }
 }

@@ -7,6 +7,8 @@ use rustix::process::{Resource, Rlimit, geteuid, getrlimit, setrlimit};
 const FEWEST: u64 = 256;
 /// So many are advised.
 const PLENTY: u64 = 65_536;
+/// The soft limit that macOS always grants.
+const OPEN_MAX: u64 = 10_240;
 /// Redis protocol, gRPC, HTTP, streams between nodes.
 const LISTENERS: u64 = 4;
 
@@ -48,8 +50,10 @@ fn share(files: u64, wanted: usize) -> Result<usize, TooFewFiles> {
 fn raised_limit() -> u64 {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let before = current.unwrap_or(u64::MAX);
-    match setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
-        Ok(()) => maximum.unwrap_or(u64::MAX),
+    // macOS reports an unlimited hard limit, which it does not grant (setrlimit(2), COMPATIBILITY).
+    let wanted = maximum.unwrap_or(before.max(OPEN_MAX));
+    match setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum }) {
+        Ok(()) => wanted,
         Err(error) => {
             tracing::warn!(%error, "the limit of open files stays at {before}");
             before

@@ -12,10 +12,7 @@ use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write as _};
 use std::marker::PhantomData;
-use std::os::fd::AsFd;
 use std::process::{Command, Stdio};
-
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::binary;
 use crate::cluster::{Cluster, Plan};
@@ -183,7 +180,7 @@ impl Network {
 impl Drop for Network {
     fn drop(&mut self) {
         // If that fails the thread ends with the test: others make their own.
-        let _ = move_into_link_name_space(self.home.as_fd(), Some(LinkNameSpaceType::Network));
+        let _ = enter_namespace(&self.home);
     }
 }
 
@@ -243,7 +240,19 @@ impl Space {
     fn enter(&self) {
         let link = File::open(format!("/proc/{}/ns/net", self.holder.id()));
         let link = link.expect("the holder has a network");
-        move_into_link_name_space(link.as_fd(), Some(LinkNameSpaceType::Network))
-            .expect("a thread may move to a network that its process has made");
+        enter_namespace(&link).expect("a thread may move to a network that its process has made");
     }
+}
+
+#[cfg(target_os = "linux")]
+fn enter_namespace(link: &File) -> rustix::io::Result<()> {
+    use rustix::fd::AsFd;
+    use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+
+    move_into_link_name_space(link.as_fd(), Some(LinkNameSpaceType::Network))
+}
+
+#[cfg(not(target_os = "linux"))]
+fn enter_namespace(_: &File) -> rustix::io::Result<()> {
+    Err(rustix::io::Errno::NOSYS)
 }

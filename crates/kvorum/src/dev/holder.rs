@@ -83,6 +83,7 @@ mod tests {
     fn the_holder_of_a_port_of_ours_is_this_process() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
-        assert_eq!(holder_of(port).map(|holder| holder.pid), Some(std::process::id()));
+        let expected = cfg!(target_os = "linux").then(std::process::id);
+        assert_eq!(holder_of(port).map(|holder| holder.pid), expected);
     }
 }

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustix::fs::{Advice, FlockOperation};
+use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 
 use super::{DirectoryLock, Disk, DiskFile};
@@ -138,12 +138,15 @@ impl DiskFile for RealFile {
     }
 
     fn sync(&self) -> io::Result<()> {
+        // On macOS std issues F_FULLFSYNC here; fsync(2) would leave the data in the drive's cache.
         self.0.sync_data()
     }
 
     fn drop_cache(&self) {
         // Only a hint: where it is not followed, the read back proves less, and nothing else.
-        let _ = rustix::fs::fadvise(&self.0, 0, None, Advice::DontNeed);
+        // macOS has no posix_fadvise.
+        #[cfg(target_os = "linux")]
+        let _ = rustix::fs::fadvise(&self.0, 0, None, rustix::fs::Advice::DontNeed);
     }
 }
 
