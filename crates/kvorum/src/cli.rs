@@ -2,6 +2,7 @@
 
 use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
+use kvorum_server::escape;
 
 use crate::exit::Exit;
 use crate::{
@@ -14,7 +15,6 @@ use crate::{
 #[command(
     name = "kvorum",
     version,
-    disable_help_subcommand = true,
     max_term_width = 100,
     after_help = "\
 Exit codes: 0 done; 1 not found or refused; 2 wrong usage; 3 unavailable or outcome unknown;
@@ -46,6 +46,7 @@ pub enum Command {
     #[command(subcommand)]
     Cert(cert::Command),
     /// Store a value.
+    #[command(visible_alias = "set")]
     Put(data::PutOptions),
     /// Print the value of a key.
     Get(data::GetOptions),
@@ -103,6 +104,22 @@ Example:
     },
     /// Write the manual pages of all commands.
     Man(man::Options),
+}
+
+/// Parses the command line, or prints help or a usage error and exits.
+pub fn parse() -> Command {
+    let error = match Cli::try_parse() {
+        Ok(cli) => return cli.command,
+        Err(error) => error,
+    };
+    // Clap quotes a wrong argument verbatim, and a script may have taken it from stored data.
+    if std::env::args_os().any(|argument| argument != *escape::text(argument.as_encoded_bytes()))
+        && error.use_stderr()
+    {
+        output::complain(error.to_string().trim_end());
+        std::process::exit(error.exit_code());
+    }
+    error.exit()
 }
 
 /// Runs a command to its end.

@@ -8,14 +8,15 @@ use std::io::Read;
 use std::os::unix::ffi::OsStringExt;
 use std::time::{Duration, SystemTime};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use bytes::Bytes;
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
+use kvorum_client::HARD_MAX_VALUE;
 
 use crate::duration;
 use crate::exit::{Exit, Failure};
-use crate::output::Printed;
+use crate::output::{self, Printed};
 use crate::target::Access;
 
 use answer::Answer;
@@ -58,7 +59,9 @@ pub struct PutOptions {
 Examples:
   kvorum get greeting
   kvorum get greeting --node 2 --consistency stale:500
-  kvorum get picture --raw > picture.png")]
+  kvorum get picture --raw > picture.png
+
+On a terminal, control characters are escaped. A pipe or file gets the exact bytes.")]
 pub struct GetOptions {
     #[command(flatten)]
     of: KeyOptions,
@@ -125,10 +128,17 @@ pub fn put(options: PutOptions) -> anyhow::Result<Exit> {
     })
 }
 
-/// Everything that comes on standard input.
+/// Reads a value from standard input, stopping at the largest size that any node can accept.
 fn standard_input() -> anyhow::Result<Bytes> {
     let mut bytes = Vec::new();
-    std::io::stdin().lock().read_to_end(&mut bytes).context("cannot read standard input")?;
+    let mut input = std::io::stdin().lock().take(HARD_MAX_VALUE as u64 + 1);
+    input.read_to_end(&mut bytes).context("cannot read standard input")?;
+    let message = format!(
+        "standard input exceeds the limit of {HARD_MAX_VALUE} bytes for a value; \
+         the cluster's max_value may be lower"
+    );
+    let too_large = kvorum_client::Error::Invalid { code: "INVALID".into(), message };
+    ensure!(bytes.len() <= HARD_MAX_VALUE, Failure::from(too_large));
     Ok(bytes.into())
 }
 
@@ -157,7 +167,7 @@ pub fn del(options: DelOptions) -> anyhow::Result<Exit> {
     for key in keys {
         let written = runtime.block_on(client.delete(key.clone())).map_err(Failure::from)?;
         let what = if written.was_live { "deleted" } else { "had no value" };
-        let text = [&key[..], b": ", what.as_bytes()].concat();
+        let text = [&output::field(&key)[..], b": ", what.as_bytes()].concat();
         Answer::done(text, answer::written(&key, &written)).print(access.output())?;
     }
     Ok(Exit::Ok)
@@ -209,10 +219,10 @@ pub fn scan(options: ScanOptions) -> anyhow::Result<Exit> {
         scan = scan.header_only();
     }
     while let Some(found) = runtime.block_on(scan.next()).map_err(Failure::from)? {
-        let mut text = found.key.to_vec();
+        let mut text = output::field(&found.key);
         if !keys_only {
             text.push(b'\t');
-            text.extend_from_slice(&found.value);
+            text.extend(output::field(&found.value));
         }
         let printed =
             Answer::done(text, answer::found(&found, !keys_only)).print(access.output())?;

@@ -81,7 +81,7 @@ pub struct LocalNode {
 #[must_use]
 pub fn find() -> Option<LocalCluster> {
     running_in(Path::new(DEFAULT_DATA_DIR)).or_else(|| {
-        let newest = fs::read_to_string(runtime_dir().ok()?.join(NEWEST)).ok()?;
+        let newest = read(&runtime_dir().ok()?.join(NEWEST))?;
         running_in(Path::new(newest.trim_end()))
     })
 }
@@ -93,7 +93,11 @@ fn running_in(data_dir: &Path) -> Option<LocalCluster> {
         Err(TryLockError::WouldBlock) => {}
         Ok(()) | Err(TryLockError::Error(_)) => return None,
     }
-    serde_json::from_slice(&fs::read(data_dir.join(DESCRIPTION)).ok()?).ok()
+    serde_json::from_str(&read(&data_dir.join(DESCRIPTION))?).ok()
+}
+
+fn read(path: &Path) -> Option<String> {
+    fs::File::open(path).and_then(kvorum_core::text::read).ok()
 }
 
 /// The right to run a cluster in a data directory; given back when dropped.

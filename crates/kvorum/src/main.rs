@@ -23,6 +23,7 @@ mod login;
 mod man;
 mod nodes;
 mod output;
+mod parent;
 mod repair;
 mod secrets;
 mod server;
@@ -36,15 +37,13 @@ mod users;
 
 use std::process::ExitCode;
 
-use clap::Parser;
-
 /// Many small allocations from several threads are what a node's memory is made of.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     // Clap itself answers --help, --version and impossible command lines (exit code 2).
-    let command = cli::Cli::parse().command;
+    let command = cli::parse();
     match cli::run(command) {
         Ok(exit) => exit.into(),
         Err(error) => {

@@ -51,7 +51,9 @@ pub struct Page {
 ///
 /// # Errors
 /// None that can happen: they are written to memory.
-pub fn pages(mut root: Command) -> io::Result<Vec<Page>> {
+pub fn pages(root: Command) -> io::Result<Vec<Page>> {
+    // `help` mirrors the tree of commands, which would double the pages.
+    let mut root = root.disable_help_subcommand(true);
     root.build();
     let source = format!("{} {}", root.get_name(), root.get_version().unwrap_or_default());
     let mut pages = Vec::new();

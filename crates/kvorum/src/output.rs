@@ -1,11 +1,12 @@
 //! What commands write: text for people, JSON for programs.
 
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::time::Duration;
 
 use anyhow::Context;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use kvorum_server::escape;
 use serde_json::Value;
 
 /// The form of a command's output.
@@ -27,11 +28,27 @@ pub enum Printed {
     Unread,
 }
 
-/// Writes bytes to standard output.
+/// Writes bytes to standard output: escaped on a terminal, unchanged to a pipe or file.
 ///
 /// # Errors
 /// Those of the write. A reader that has gone away is not an error.
 pub fn write(bytes: &[u8]) -> anyhow::Result<Printed> {
+    if io::stdout().is_terminal() {
+        return write_unescaped(escape::text(bytes).as_bytes());
+    }
+    write_unescaped(bytes)
+}
+
+/// A key or value as one column of a row: on a terminal its newlines and tabs are escaped too.
+pub fn field(bytes: &[u8]) -> Vec<u8> {
+    if io::stdout().is_terminal() { escape::field(bytes).into_bytes() } else { bytes.to_vec() }
+}
+
+/// Writes bytes that contain this program's own control sequences.
+///
+/// # Errors
+/// As [`write`].
+pub fn write_unescaped(bytes: &[u8]) -> anyhow::Result<Printed> {
     let mut out = io::stdout().lock();
     match out.write_all(bytes).and_then(|()| out.flush()) {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(Printed::Unread),
@@ -64,9 +81,9 @@ pub fn insert_bytes(document: &mut Value, name: &str, bytes: &[u8]) {
     };
 }
 
-/// Writes a line to standard error. There is nobody to tell if that fails.
+/// Writes an escaped line to standard error. There is nobody to tell if that fails.
 pub fn complain(text: &str) {
-    let _ = writeln!(io::stderr().lock(), "{text}");
+    let _ = writeln!(io::stderr().lock(), "{}", escape::text(text.as_bytes()));
 }
 
 /// A size in binary units, with one decimal: `12.3 MiB`.

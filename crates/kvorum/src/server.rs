@@ -3,17 +3,17 @@
 use std::io::BufReader;
 use std::path::PathBuf;
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, anyhow};
 use clap::Args;
 use kvorum_node::Cuts;
 use kvorum_server::config::Config;
 use kvorum_server::{Endpoints, ServerError};
-use rustix::process::Signal;
 use tokio::runtime::Builder;
 
 use crate::advice;
 use crate::exit::{Exit, Refused};
 use crate::output;
+use crate::parent;
 use crate::settings::SettingFlags;
 
 /// Options of `kvorum server`.
@@ -53,7 +53,7 @@ impl Options {
 /// [`Refused`] if it cannot start and never will; anything else may work next time.
 pub fn run(options: Options) -> anyhow::Result<Exit> {
     if let Some(parent) = options.die_with_parent {
-        die_with(parent)?;
+        parent::die_with(parent)?;
     }
     let given = options.settings.given();
     let refused = |why| Refused::because(advice::refusal(&why, &given));
@@ -83,16 +83,4 @@ fn announce(endpoints: Endpoints) {
     };
     // Nobody may be listening; the node serves all the same.
     let _ = output::line(&text);
-}
-
-/// Asks the kernel to kill this process when its parent ends (prctl(2), `PR_SET_PDEATHSIG`).
-/// A log that survives power failures survives that too.
-fn die_with(parent: u32) -> anyhow::Result<()> {
-    rustix::process::set_parent_process_death_signal(Some(Signal::KILL))
-        .context("cannot bind this process to its parent")?;
-    // It may have ended before it was asked for.
-    let actual = rustix::process::getppid().map(|pid| pid.as_raw_pid());
-    let expected = i32::try_from(parent).ok();
-    ensure!(actual == expected, "the parent process {parent} is gone");
-    Ok(())
 }

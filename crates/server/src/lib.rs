@@ -25,6 +25,7 @@ mod certificate;
 pub mod config;
 mod data;
 pub mod diagnosis;
+pub mod escape;
 mod files;
 #[cfg(feature = "fuzzing")]
 #[allow(clippy::expect_used)]

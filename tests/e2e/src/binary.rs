@@ -93,7 +93,7 @@ pub fn run_with(arguments: &[&str], environment: &[(&str, &str)], input: &str) -
 }
 
 /// The path of the binary under test.
-pub(crate) fn kvorum() -> &'static Path {
+pub fn kvorum() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| match std::env::var_os("KVORUM_BIN") {
         Some(path) => workspace().join(path).canonicalize().expect("KVORUM_BIN names no file"),

@@ -39,7 +39,7 @@ pub mod resp;
 mod rpc;
 mod tmpfs;
 
-pub use binary::{exec, run, run_with};
+pub use binary::{exec, kvorum, run, run_with};
 pub use cluster::{Cluster, Plan};
 pub use damage::{checkpoint, find, flip_a_byte, oldest_segment};
 pub use dev::{Dev, DevNode};

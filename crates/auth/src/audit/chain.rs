@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader};
+use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
 use sha2::{Digest, Sha256};
@@ -11,6 +11,8 @@ use sha2::{Digest, Sha256};
 const SEAL: &str = ",\"hash\":\"";
 /// What the first line of the first file has for the hash before it.
 const BEGINNING: &str = "";
+/// Far longer than any line that a node writes.
+const MAX_LINE_BYTES: usize = 16 << 20;
 
 /// A log whose chain is whole.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +37,9 @@ pub enum Broken {
     /// Lines were removed, inserted or moved.
     #[error("line {0} does not follow the line before it")]
     Order(usize),
+    /// A line is too long to have been written by a node.
+    #[error("line {0} exceeds the limit of {MAX_LINE_BYTES} bytes")]
+    TooLong(usize),
 }
 
 /// Checks the chain of a file.
@@ -44,8 +49,12 @@ pub enum Broken {
 pub fn verify(path: &Path) -> Result<Verified, Broken> {
     let mut seen =
         Verified { lines: 0, previous: BEGINNING.to_owned(), last: BEGINNING.to_owned() };
-    for line in BufReader::new(File::open(path)?).lines() {
+    let mut reader = BufReader::new(File::open(path)?);
+    while let Some(line) = reader.by_ref().take(MAX_LINE_BYTES as u64 + 1).lines().next() {
         let (line, number) = (line?, seen.lines + 1);
+        if line.len() > MAX_LINE_BYTES {
+            return Err(Broken::TooLong(number));
+        }
         let (previous, hash) = opened(&line).ok_or(Broken::Changed(number))?;
         if seen.lines == 0 {
             seen.previous = previous;

@@ -41,7 +41,7 @@ fn leaves(command: &clap::Command) -> Vec<clap::Command> {
     if !command.has_subcommands() {
         return vec![command.clone()];
     }
-    command.get_subcommands().flat_map(leaves).collect()
+    command.get_subcommands().filter(|one| one.get_name() != "help").flat_map(leaves).collect()
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use kvorum_client::{Client, Error, Found, Version, Written};
+use kvorum_server::escape;
 use serde_json::{Value, json};
 
 use crate::exit::{Exit, Failure};
@@ -60,7 +61,7 @@ impl Answer {
     pub fn print(mut self, format: Format) -> anyhow::Result<Printed> {
         match format {
             Format::Text if self.exit == Exit::Failed => {
-                output::complain(&String::from_utf8_lossy(&self.text));
+                output::complain(&escape::field(&self.text));
                 Ok(Printed::Read)
             }
             _ if self.raw => output::write(&self.text),

@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::fs::{self, File};
 use std::future;
 use std::io;
+use std::os::unix::fs::FileExt;
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::pin::pin;
@@ -304,11 +305,13 @@ fn death_of(status: Option<ExitStatus>) -> Death {
 
 /// The last lines of what was logged from `start` on, the length of the log at the process' start.
 fn log_tail(plan: &NodePlan, start: u64) -> Vec<String> {
-    let content = fs::read(&plan.log).unwrap_or_default();
-    let start = usize::try_from(start).unwrap_or(usize::MAX);
-    let first = start.max(content.len().saturating_sub(TAIL_BYTES));
-    let end = content.get(first..).unwrap_or_default();
-    last_lines(&String::from_utf8_lossy(end), TAIL_LINES)
+    let mut tail = vec![0; TAIL_BYTES];
+    let read = File::open(&plan.log).and_then(|log| {
+        let offset = start.max(log.metadata()?.len().saturating_sub(TAIL_BYTES as u64));
+        log.read_at(&mut tail, offset)
+    });
+    tail.truncate(read.unwrap_or(0));
+    last_lines(&String::from_utf8_lossy(&tail), TAIL_LINES)
 }
 
 fn last_lines(text: &str, count: usize) -> Vec<String> {

@@ -1,12 +1,15 @@
 //! Questions and what is answered: by a flag, by somebody who types, or by nobody.
 
 use std::fmt::Display;
-use std::io::{BufRead, Write};
+use std::io::{BufRead, Read, Write};
 use std::str::FromStr;
 
 use anyhow::Context;
 
 use crate::exit::WrongUsage;
+
+/// The longest answer, with its newline.
+const MAX_ANSWER_BYTES: usize = 64 << 10;
 
 /// Who asks. Questions go to standard error, so that standard output holds results only.
 pub struct Questions<I, O> {
@@ -44,10 +47,15 @@ impl<I: BufRead, O: Write> Questions<I, O> {
             write!(self.output, "{question} [{default}] ").context("cannot ask")?;
             self.output.flush().context("cannot ask")?;
             let mut line = String::new();
-            if self.input.read_line(&mut line).context("cannot read the answer")? == 0 {
+            let mut input = Read::take(&mut self.input, MAX_ANSWER_BYTES as u64 + 1);
+            if input.read_line(&mut line).context("cannot read the answer")? == 0 {
                 let said =
                     "nobody answers: --yes takes what is proposed, and every answer has a flag";
                 return Err(WrongUsage(said.to_owned()).into());
+            }
+            if line.len() > MAX_ANSWER_BYTES {
+                let said = format!("the answer exceeds the limit of {MAX_ANSWER_BYTES} bytes");
+                return Err(WrongUsage(said).into());
             }
             let typed = line.trim();
             if typed.is_empty() {
