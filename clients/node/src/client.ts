@@ -39,6 +39,8 @@ export interface Txn<Then extends readonly Step[], Else extends readonly Step[]>
   compare?: readonly Compare[];
   then?: Then;
   else?: Else;
+  /** If a step fails, roll back and reject with an error that names it. False when absent. */
+  atomic?: boolean;
 }
 
 /** Whether all comparisons held, and what became of the steps that were chosen for it. */
@@ -151,21 +153,26 @@ export class Kvorum {
 
   /**
    * Compares and then reads and writes, in one step. All keys lie in one slot, as hash tags such as `{user}:1` see to.
-   * A step that what is stored does not allow fails alone; its result is a `KvorumError`.
+   * Unless `atomic` is set, a step fails alone: its result is a `KvorumError`, and the other steps are applied.
    */
   async txn<const Then extends readonly Step[] = [], const Else extends readonly Step[] = []>(
     txn: Txn<Then, Else>,
   ): Promise<TxnResult<Then, Else>> {
-    const { compare = [], then = [], else: otherwise = [] } = txn;
+    const { compare = [], then = [], else: otherwise = [], atomic = false } = txn;
     const request = {
       keyspace: this.#requests.settings.keyspace,
       compares: compare.map(wireCompare),
       success: then.map((step) => wireStep(step)),
       failure: otherwise.map((step) => wireStep(step)),
+      atomic,
     };
     const { succeeded, results } = await this.#requests.run(effectOf([...then, ...otherwise]), (attempt) =>
       attempt.call<TxnResponse>(methods.txn, { ...request, timeoutMs: attempt.timeoutMs }),
     );
+    if (atomic && results.some((result) => result.failure)) {
+      const text = "a step failed, and this node is too old to roll back: other steps may have been applied";
+      throw new KvorumError("BROKEN", "unknown", text);
+    }
     return succeeded
       ? { succeeded, results: outcomes(then as Then, results) }
       : { succeeded, results: outcomes(otherwise as Else, results) };

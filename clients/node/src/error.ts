@@ -66,7 +66,7 @@ export function fromStatus(failure: ServiceError, effect: Effect): { error: Kvor
   const code = entry("kvorum-code");
   if (code) {
     const error = named(code, entry("kvorum-executed"), failure.details, effect);
-    return { error, blamed: code === "NOTSERVING" };
+    return { error, blamed: code === "NOTSERVING" || code === "UNREACHABLE" };
   }
   return { error: unnamed(failure, effect), blamed: true };
 }

@@ -129,6 +129,17 @@ test("a swap tells what is there instead, and steps that fail do so alone", asyn
   await assert.rejects(connect(t, { keyspace: "eventual" }).incr("n"), { code: "NOTSTRONG", executed: "no" });
 });
 
+test("a failed step rolls back an atomic transaction", async (t) => {
+  const db = connect(t);
+  await db.put("{atomic}word", "abc");
+  const steps = ["{atomic}number", "{atomic}word"].map((key) => ({ op: "increment", key }));
+  const error = { code: "INVALID", executed: "no", message: /step at index 1/ };
+  await assert.rejects(db.txn({ atomic: true, then: steps }), error);
+  await assert.rejects(db.txn({ atomic: true, compare: [{ key: "{atomic}word", exists: false }], else: steps }), error);
+  assert.equal(await db.get("{atomic}number"), undefined);
+  assert.deepEqual((await db.txn({ atomic: true, then: steps.slice(0, 1) })).results, [1n]);
+});
+
 test("a client that was told of one node finds the others, and asks all of them", async (t) => {
   const db = connect(t, { nodes: [address(2).replace("127.0.0.1", "localhost")] });
   const asked = async (id) => {

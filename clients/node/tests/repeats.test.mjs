@@ -189,3 +189,9 @@ test("options and arguments that make no sense are named", async (t) => {
     assert.deepEqual([(await errorOf(request)).code, server.asked.length], ["INVALID", 0]);
   }
 });
+
+test("a node that ignores atomic is not taken for success", async (t) => {
+  const { db } = await serve(t, []);
+  const error = await errorOf(db.txn({ atomic: true, then: [{ op: "increment", key: "k" }] }));
+  assert.deepEqual([error.code, error.executed], ["BROKEN", "unknown"]);
+});

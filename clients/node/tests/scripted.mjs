@@ -47,6 +47,8 @@ export class Scripted {
       return script.shift() ?? (eventual && key ? failure("NOTSTRONG", "no") : undefined);
     };
     const written = { version: VERSION, acked: 2, wasLive: false };
+    // Every increment fails, and `atomic` is ignored.
+    const stepResult = (step) => (step.increment ? { failure: { code: "INVALID", executed: "no" } } : { put: written });
     const unary = (answer) => (call, callback) => {
       const refused = next(call);
       if (refused === SILENCE) return;
@@ -57,7 +59,7 @@ export class Scripted {
       get: unary(({ key }) => ({ found: true, value: key, version: VERSION })),
       put: unary(() => written),
       delete: unary(() => written),
-      txn: unary(({ success }) => ({ succeeded: true, results: success.map(() => ({ put: written })) })),
+      txn: unary(({ success }) => ({ succeeded: true, results: success.map(stepResult) })),
       // A batch succeeds as a whole; what an eventual keyspace refuses is each write that has a name.
       batch: ({ request, metadata }, callback) => {
         const [key = ""] = metadata.get("idempotency-key");

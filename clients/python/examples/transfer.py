@@ -15,6 +15,7 @@ with Client(sys.argv[1:] or "127.0.0.1:50051") as client:
             done = client.txn(
                 compare=[HasVersion(FROM, account.version)],
                 then=[Increment(FROM, -AMOUNT), Increment(TO, AMOUNT)],
+                atomic=True,
             )
         except OutcomeUnknown as unknown:
             sys.exit(f"read both accounts before you decide: {unknown}")

@@ -78,6 +78,13 @@ def error_of(request: Callable[[], object]) -> KvorumError:
     return raised.value
 
 
+def test_a_node_that_ignores_atomic_is_not_taken_for_success() -> None:
+    failed = v1.OperationResult(failure=v1.Failure(code="INVALID", executed="no"))
+    world = World(v1.TxnResponse(succeeded=True, results=[failed]))
+    with pytest.raises(OutcomeUnknown, match="too old to roll back"):
+        world.do(world.core.txn([], [Put("k", "v")], [], atomic=True))
+
+
 def test_what_was_not_executed_is_repeated() -> None:
     world = World(failure("UNAVAILABLE", "no"), failure("OVERLOAD", "no"))
     world.put()

@@ -152,6 +152,21 @@ def test_a_transaction_happens_as_a_whole_or_not_at_all(client: Client) -> None:
     assert refused.value.code == "CROSSSLOT"
 
 
+def test_a_failed_step_rolls_back_only_an_atomic_transaction(client: Client) -> None:
+    number, word = "{atomic}number", "{atomic}word"
+    client.batch([Put(number, "1"), Put(word, "abc")])
+    steps = [Increment(number, 1), Increment(word, 1)]
+    with pytest.raises(InvalidRequest, match="step at index 1"):
+        client.txn(then=steps, atomic=True)
+    with pytest.raises(InvalidRequest, match="step at index 1"):
+        client.txn(compare=[Absent(word)], otherwise=steps, atomic=True)
+    assert client.get(number) == b"1"
+    applied, failed = client.txn(then=steps).results
+    assert applied == 2
+    assert isinstance(failed, InvalidRequest)
+    assert client.txn(then=steps[:1], atomic=True).results == [3]
+
+
 def test_what_needs_a_strong_keyspace_is_refused_in_an_eventual_one(
     cluster: Cluster, connect: Connect
 ) -> None:

@@ -97,9 +97,10 @@ class AsyncClient(Configured):
         compare: Sequence[Condition] = (),
         then: Sequence[Step] = (),
         otherwise: Sequence[Step] = (),
+        atomic: bool = False,
     ) -> TxnResult:
         """See :meth:`kvorum.Client.txn`."""
-        return await self._do(self._core.txn(compare, then, otherwise))
+        return await self._do(self._core.txn(compare, then, otherwise, atomic))
 
     async def close(self) -> None:
         """Ends the connections."""

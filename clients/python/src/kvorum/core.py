@@ -13,7 +13,7 @@ from typing import TypeVar
 
 from kvorum import wire
 from kvorum.attempts import Attempts
-from kvorum.errors import InvalidRequest, KvorumError
+from kvorum.errors import InvalidRequest, KvorumError, OutcomeUnknown
 from kvorum.failures import NOT_STRONG, Effect
 from kvorum.options import Options
 from kvorum.steps import BATCH, DELETE, GET, PUT, TXN, Steps
@@ -86,16 +86,24 @@ class Core:
         return wire.results(operations, answer.results)
 
     def txn(
-        self, compare: Sequence[Condition], then: Sequence[Step], otherwise: Sequence[Step]
+        self,
+        compare: Sequence[Condition],
+        then: Sequence[Step],
+        otherwise: Sequence[Step],
+        atomic: bool = False,
     ) -> Steps[TxnResult]:
         request = v1.TxnRequest(
             keyspace=self.options.keyspace,
             compares=[wire.compare(condition) for condition in compare],
             success=[wire.operation(step) for step in then],
             failure=[wire.operation(step) for step in otherwise],
+            atomic=atomic,
         )
         effect = wire.effect_of([*then, *otherwise])
         answer = yield from self.attempts.run(TXN, request, effect)
+        if atomic and any(result.HasField("failure") for result in answer.results):
+            text = "a step failed, and this node is too old to roll back: other steps may have been applied"
+            raise OutcomeUnknown("BROKEN", text)
         taken = then if answer.succeeded else otherwise
         return TxnResult(answer.succeeded, wire.results(taken, answer.results))
 

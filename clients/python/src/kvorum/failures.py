@@ -9,7 +9,7 @@ from enum import Enum, auto
 from kvorum.errors import InvalidRequest, KvorumError, OutcomeUnknown, Unavailable
 
 UNREACHABLE = "UNREACHABLE"
-"""The one code that no node sends: none could be reached."""
+"""No node could be reached, or the node requires TLS."""
 NOT_STRONG = "NOTSTRONG"
 """How an eventual keyspace refuses what only strong ones have, names for writes among it."""
 
@@ -81,7 +81,7 @@ def blames_node(failed: Failed) -> bool:
     """Whether the node itself is at fault, so that others should be preferred for a while."""
     code = failed.metadata.get("kvorum-code")
     if code is not None:
-        return code == "NOTSERVING"
+        return code in ("NOTSERVING", UNREACHABLE)
     # Whoever answers nothing, or is no node of kvorum. What is wrong with the request is said by both.
     return failed.status not in _FAULTS_OF_REQUESTS
 

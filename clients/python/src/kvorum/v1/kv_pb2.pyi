@@ -246,18 +246,20 @@ class Item(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., version: _Optional[str] = ..., expires_at_ms: _Optional[int] = ..., value_length: _Optional[int] = ..., tag: _Optional[int] = ...) -> None: ...
 
 class TxnRequest(_message.Message):
-    __slots__ = ("keyspace", "compares", "success", "failure", "timeout_ms")
+    __slots__ = ("keyspace", "compares", "success", "failure", "timeout_ms", "atomic")
     KEYSPACE_FIELD_NUMBER: _ClassVar[int]
     COMPARES_FIELD_NUMBER: _ClassVar[int]
     SUCCESS_FIELD_NUMBER: _ClassVar[int]
     FAILURE_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    ATOMIC_FIELD_NUMBER: _ClassVar[int]
     keyspace: str
     compares: _containers.RepeatedCompositeFieldContainer[Compare]
     success: _containers.RepeatedCompositeFieldContainer[Operation]
     failure: _containers.RepeatedCompositeFieldContainer[Operation]
     timeout_ms: int
-    def __init__(self, keyspace: _Optional[str] = ..., compares: _Optional[_Iterable[_Union[Compare, _Mapping]]] = ..., success: _Optional[_Iterable[_Union[Operation, _Mapping]]] = ..., failure: _Optional[_Iterable[_Union[Operation, _Mapping]]] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
+    atomic: bool
+    def __init__(self, keyspace: _Optional[str] = ..., compares: _Optional[_Iterable[_Union[Compare, _Mapping]]] = ..., success: _Optional[_Iterable[_Union[Operation, _Mapping]]] = ..., failure: _Optional[_Iterable[_Union[Operation, _Mapping]]] = ..., timeout_ms: _Optional[int] = ..., atomic: bool = ...) -> None: ...
 
 class Compare(_message.Message):
     __slots__ = ("key", "version", "value", "exists")
