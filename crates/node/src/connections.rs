@@ -5,6 +5,7 @@
 //! connection; only what the socket does not take at once is left to the task. With TLS the bytes
 //! are opened before the session sees them and sealed after it ([`Seal`]); the rest is the same.
 
+mod budget;
 mod input;
 
 use std::cell::{Cell, RefCell};
@@ -21,14 +22,14 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use self::budget::{Budget, Eviction, RECHECK, Share};
 use self::input::{Input, KEPT_BYTES, READ_BYTES, next_chunk};
 use crate::seal::{Opened, Seal};
 use crate::slots::Slots;
 use crate::turn::inbox::{Arrival, Inbox};
 use crate::{CallId, Errand, Flow, Node, NodeView, Port, Session, Status};
 
-/// Reading stops while requests of more bytes than this wait for answers, or while more bytes
-/// of answers than this wait for the client.
+/// Reading stops while requests of more bytes than this wait for answers.
 const PENDING_BYTES: usize = 1 << 20;
 /// A client that leaves more bytes than this unread is disconnected.
 const OUTPUT_BYTES: usize = 64 << 20;
@@ -48,6 +49,7 @@ pub(crate) struct Connections {
 struct View {
     node: Node,
     now: Cell<Now>,
+    budget: Budget,
 }
 
 impl NodeView for View {
@@ -66,6 +68,10 @@ impl NodeView for View {
     fn max_value(&self) -> usize {
         self.node.max_value()
     }
+
+    fn client_buffers_are_full(&self) -> bool {
+        self.budget.is_full()
+    }
 }
 
 struct Connection {
@@ -80,6 +86,7 @@ struct State {
     session: Box<dyn Session>,
     /// There is one if the connection is encrypted.
     seal: Option<Seal>,
+    share: Share,
     next_call: u64,
     /// Calls submitted and not answered, and errands.
     unanswered: usize,
@@ -100,8 +107,17 @@ struct State {
 }
 
 impl State {
-    fn full(&mut self) -> bool {
-        self.session.pending_bytes() > PENDING_BYTES || self.session.output().len() > PENDING_BYTES
+    fn takes_input(&self) -> bool {
+        if self.closing {
+            // Input is discarded, so that a client that is still sending gets to read.
+            return self.blocked;
+        }
+        self.session.buffers_input() || self.session.pending_bytes() <= PENDING_BYTES
+    }
+
+    fn account(&mut self, budget: &Budget) {
+        let bytes = self.session.buffered_bytes() + self.session.output().len();
+        budget.update(&mut self.share, bytes);
     }
 
     /// Whether anything waits for the socket.
@@ -119,12 +135,14 @@ impl State {
 struct Wait {
     read: bool,
     write: bool,
+    /// The client has unread replies while the node is over budget.
+    throttled: bool,
 }
 
 impl Connections {
-    pub(crate) fn new(node: Node, inbox: Rc<Inbox>) -> Connections {
+    pub(crate) fn new(node: Node, inbox: Rc<Inbox>, buffer_limit: usize) -> Connections {
         Connections {
-            view: View { now: Cell::new(node.now()), node },
+            view: View { now: Cell::new(node.now()), node, budget: Budget::new(buffer_limit) },
             inbox,
             open: RefCell::new(Slots::new()),
             dirty: RefCell::default(),
@@ -148,6 +166,7 @@ impl Connections {
         let state = State {
             session,
             seal,
+            share: Share::default(),
             next_call: 0,
             unanswered: 0,
             errand: None,
@@ -168,6 +187,7 @@ impl Connections {
         connection.id.set(id);
         self.drive(&connection, reader).await;
         self.open.borrow_mut().remove(id);
+        self.view.budget.update(&mut connection.state.borrow_mut().share, 0);
         if let Some(seal) = &mut connection.state.borrow_mut().seal {
             seal.close(&connection.writer);
         }
@@ -181,7 +201,7 @@ impl Connections {
             // The first commands may have come together with the end of the handshake.
             self.take(connection, &mut input);
         }
-        while let Some(wait) = connection.wait() {
+        while let Some(wait) = connection.wait(&self.view.budget) {
             self.inbox.room().await;
             let arrived = input.room(connection.is_sealed(), chunk);
             let patience = connection.state.borrow().session.patience();
@@ -189,6 +209,14 @@ impl Connections {
             tokio::select! {
                 biased;
                 () = connection.wake.notified() => {}
+                ready = connection.writer.writable(), if wait.write => match ready {
+                    Ok(()) => {
+                        // Writing may start calls, whose deadlines count from now.
+                        self.set_now(self.view.node.now());
+                        self.write(connection);
+                    }
+                    Err(_) => connection.state.borrow_mut().broken = true,
+                },
                 read = reader.read_buf(arrived), if wait.read => match read {
                     Ok(0) => connection.state.borrow_mut().ended = true,
                     Ok(bytes) => {
@@ -197,22 +225,39 @@ impl Connections {
                     }
                     Err(_) => connection.state.borrow_mut().broken = true,
                 },
-                ready = connection.writer.writable(), if wait.write => match ready {
-                    Ok(()) => self.write(connection),
-                    Err(_) => connection.state.borrow_mut().broken = true,
-                },
                 () = carry_out(&mut errand), if errand.is_some() => {
                     errand = None;
+                    self.set_now(self.view.node.now());
                     self.enter(connection, |session, port| session.errand_done(port));
                     let mut state = connection.state.borrow_mut();
                     state.unanswered = state.unanswered.saturating_sub(1);
                     drop(state);
                     self.write(connection);
                 }
+                () = recheck(), if wait.throttled => {}
                 () = lose(patience, begun), if patience.is_some() => {
                     connection.state.borrow_mut().broken = true;
                 }
             }
+            if wait.throttled && self.view.budget.is_full() {
+                self.evict_if_stalled(connection);
+            }
+        }
+    }
+
+    fn evict_if_stalled(&self, connection: &Connection) {
+        let limit = self.view.budget.limit;
+        let eviction = connection.state.borrow_mut().share.stalled(self.view.node.now().mono);
+        match eviction {
+            Some(Eviction::DiscardInput) => {
+                tracing::warn!(
+                    "client_buffer_limit ({limit} bytes) is reached: refusing the rest of a \
+                     pipeline whose client reads no replies"
+                );
+                self.enter(connection, |session, port| session.overflow(limit, port));
+            }
+            Some(Eviction::Disconnect) => connection.state.borrow_mut().broken = true,
+            None => {}
         }
     }
 
@@ -237,6 +282,9 @@ impl Connections {
         self.set_now(self.view.node.now());
         self.enter(connection, |session, port| session.receive(input, port));
         let mut state = connection.state.borrow_mut();
+        if state.closing {
+            input.clear();
+        }
         if state.unanswered == 0 && !state.dirty {
             // No turn will come by on behalf of this session.
             drop(state);
@@ -275,6 +323,7 @@ impl Connections {
         let flow = run(&mut **session, &mut Port::new(&self.view, next_call, &mut calls));
         let errand = session.errand();
         state.closing = flow == Flow::Close;
+        state.account(&self.view.budget);
         state.unanswered += calls.len() + usize::from(errand.is_some());
         if errand.is_some() {
             state.errand = errand;
@@ -304,13 +353,19 @@ impl Connections {
             self.enter(connection, |session, port| session.written(port));
         }
         let mut state = connection.state.borrow_mut();
+        if wrote {
+            state.share.progressed();
+            state.account(&self.view.budget);
+        }
         let output = state.session.output();
         let left = output.len();
         if left == 0 && output.capacity() > KEPT_BYTES {
             *output = BytesMut::new();
         }
         if left > OUTPUT_BYTES {
-            tracing::warn!("a client that does not read its answers was disconnected");
+            tracing::warn!(
+                "disconnecting a client with over {OUTPUT_BYTES} bytes of unread replies"
+            );
             state.broken = true;
         }
         state.blocked = state.has_output();
@@ -339,6 +394,11 @@ async fn carry_out(errand: &mut Option<Errand>) {
     }
 }
 
+/// A function of its own, so that the timer is created only when it is awaited.
+async fn recheck() {
+    tokio::time::sleep(RECHECK).await;
+}
+
 /// Waits until a client has had its time since the connection began.
 async fn lose(patience: Option<Duration>, begun: Instant) {
     if let Some(patience) = patience {
@@ -348,14 +408,18 @@ async fn lose(patience: Option<Duration>, begun: Instant) {
 
 impl Connection {
     /// What the task waits for; nothing if the connection is finished.
-    fn wait(&self) -> Option<Wait> {
+    fn wait(&self, budget: &Budget) -> Option<Wait> {
         let mut state = self.state.borrow_mut();
         if state.finished() {
             return None;
         }
-        let read = !state.ended && !state.closing && !state.full();
+        let throttled = state.blocked && budget.is_full();
+        if !throttled {
+            state.share.progressed();
+        }
+        let read = !state.ended && (state.share.overflowed || (!throttled && state.takes_input()));
         state.paused = !read;
-        Some(Wait { read, write: state.blocked })
+        Some(Wait { read, write: state.blocked, throttled })
     }
 
     fn is_sealed(&self) -> bool {

@@ -246,7 +246,7 @@ impl Incoming {
             return None;
         }
         // Without it small answers would wait for the client's acknowledgements.
-        let set = stream.set_nodelay(true);
+        let set = stream.set_nodelay(true).and_then(|()| crate::socket::enable_keepalive(&stream));
         self.open.increment(1.0);
         let (open, addresses) = (self.open.clone(), Arc::clone(&self.addresses));
         let place = Place { _permit: permit, open, addresses, client: network_of(client) };
@@ -365,6 +365,18 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
+
+    #[tokio::test]
+    async fn accepted_connections_have_tcp_keepalive() {
+        use rustix::net::sockopt::{socket_keepalive, tcp_keepidle};
+
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (connection, _) = Incoming::new("test", listener, 1, b"").accept().await;
+        let (stream, ..) = connection.into_parts();
+        assert_eq!(socket_keepalive(&stream), Ok(true));
+        assert_eq!(tcp_keepidle(&stream), Ok(Duration::from_secs(300)));
+    }
 
     #[tokio::test]
     async fn a_connection_without_a_place_is_told_so_and_a_freed_place_is_given_again() {

@@ -51,6 +51,23 @@ pub trait Session {
     /// Bytes of requests that wait for answers: above one mebibyte the driver stops reading.
     fn pending_bytes(&self) -> usize;
 
+    /// Bytes that it holds besides its output. Both count against the node's client buffer limit.
+    fn buffered_bytes(&self) -> usize {
+        0
+    }
+
+    /// Whether it executes nothing until its client reads, and buffers input meanwhile. The driver
+    /// then reads on regardless of [`Session::pending_bytes`], up to the client buffer limit.
+    fn buffers_input(&self) -> bool {
+        false
+    }
+
+    /// The client does not read and the node is over its client buffer limit: the session must
+    /// discard buffered and future input.
+    fn overflow(&mut self, _limit: usize, _port: &mut Port<'_>) -> Flow {
+        Flow::Close
+    }
+
     /// What the session wants to have done beside the shard thread; asked for after every other
     /// call. There is one at a time.
     fn errand(&mut self) -> Option<Errand> {
@@ -96,6 +113,11 @@ pub trait NodeView {
 
     /// The longest value the node takes, in bytes.
     fn max_value(&self) -> usize;
+
+    /// Whether all connections together buffer more than the client buffer limit.
+    fn client_buffers_are_full(&self) -> bool {
+        false
+    }
 }
 
 impl NodeView for Node {

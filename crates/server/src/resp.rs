@@ -9,14 +9,15 @@
 //! 3. its handler ([`strings`], [`many`], [`scan`], …) checks it and submits calls, or replies; or
 //!    it has a [`plan`], one transaction ([`counters`], [`rewrite`], [`lifetime`], [`bits`]), which
 //!    is submitted or, behind MULTI, kept for EXEC ([`transactions`]);
-//! 4. [`queue`] keeps it until its calls are answered and all commands before it have replied;
+//! 4. [`scheduler`] starts its calls when they cannot overtake earlier ones, and [`queue`] keeps it
+//!    until they are answered and all commands before it have replied;
 //! 5. [`encoder`] writes the reply.
 //!
 //! **Invariant:** replies leave in the order of the commands, whatever the order of the answers.
 //!
 //! **Invariant:** what a connection holds is bounded: the command being read by the largest value
 //! and a slack, waiting requests and unwritten replies by limits at which no more commands are
-//! executed.
+//! executed, and the [`backlog`] by the node's budget for client buffers.
 //!
 //! **Invariant:** every error says whether anything was executed ([`error`] holds the table), or
 //! is redis-server's own text for a command that is wrong in itself.
@@ -25,6 +26,7 @@ mod acl;
 mod actor;
 mod admin;
 mod arg;
+mod backlog;
 mod bits;
 mod call;
 mod client;
@@ -55,6 +57,7 @@ mod queue;
 mod refused;
 mod rewrite;
 mod scan;
+mod scheduler;
 mod server;
 mod session;
 mod slow_log;

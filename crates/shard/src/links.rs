@@ -144,6 +144,13 @@ impl Links {
         self.link(node).is_some_and(|link| link.under_way() >= limit)
     }
 
+    /// Whether small messages to a node still flow, even if large replies have choked the link.
+    pub(crate) fn takes_small_messages(&self, node: NodeId) -> bool {
+        let limit = self.max_peer_bytes.saturating_mul(CHOKED);
+        let lane = self.link(node).map(|link| link.lane(Class::Data));
+        lane.is_some_and(|lane| lane.unacknowledged_bytes + lane.open.len() < limit)
+    }
+
     /// Bytes under way to each connected node.
     pub(crate) fn under_way(&self) -> Vec<(NodeId, usize)> {
         self.links.iter().map(|link| (link.node, link.under_way())).collect()

@@ -81,7 +81,18 @@ impl Shard {
                             let (what, executed) = (queue::LOG, Executed::No);
                             self.answer(origin, Err(Error::Overloaded { what, executed }), turn);
                         }
-                        Capacity::Choked => turn.out.push(Out::Count(Event::Shed)),
+                        Capacity::Choked => {
+                            turn.out.push(Out::Count(Event::Shed));
+                            // A refusal can be retried; a dropped request ends in a timeout.
+                            if self.links.takes_small_messages(from) {
+                                let (what, executed) = (queue::PEER, Executed::No);
+                                self.answer(
+                                    origin,
+                                    Err(Error::Overloaded { what, executed }),
+                                    turn,
+                                );
+                            }
+                        }
                     }
                 }
             }

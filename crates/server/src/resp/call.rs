@@ -39,9 +39,10 @@ pub(super) enum Step {
     Quit,
     /// One call was submitted.
     One(Render),
-    /// Several calls were submitted.
+    /// All calls of the command were submitted.
     Many(Box<dyn Job>),
-    /// Calls were submitted, and the commands behind this one wait until it is done.
+    /// Calls were submitted, and the commands behind this one wait until it is done. A job that
+    /// submits more calls later must be of this kind, or those commands would overtake them.
     Alone(Box<dyn Job>),
     /// The reply depends on the commands before.
     Late(Late),

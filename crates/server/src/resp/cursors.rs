@@ -1,16 +1,15 @@
 //! The cursors of SCAN.
 //!
-//! A Redis cursor is an integer and cannot hold a key. It is `slot << 39 | id`: a slot (14 bits)
-//! and the id of a resume point in a bounded table of this node. Id 0 is the beginning of the slot.
-//! A resume point that is no longer known (evicted, or made by another node) restarts its slot:
-//! the client may see keys of one slot again, which Redis allows, but misses none. Cursors stay
-//! below 2^53 because some clients keep them in a floating-point number.
+//! A Redis cursor is an integer and cannot hold a key. It is `slot << 39 | id`: a slot (14 bits) and
+//! a hash of the last key examined in it, or 0 for the start of the slot. Every node computes the
+//! same hash, so any node can resume a scan by searching the slot for that key. A bounded cache
+//! saves the search on the node that issued the cursor. Cursors stay below 2^53 because some clients
+//! keep them in a floating-point number.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::hash::{BuildHasher, RandomState};
 
-use bytes::Bytes;
 use kvorum_core::{Cursor, KeyspaceId, Slot};
+use sha2::{Digest, Sha256};
 
 /// Bits of an id.
 const ID_BITS: u32 = 39;
@@ -19,58 +18,57 @@ const MAX_POINTS: usize = 4096;
 /// The most bytes their keys may take.
 const MAX_BYTES: usize = 4 << 20;
 
-/// The resume points of a node.
+/// The cursors that a node has issued recently.
+#[derive(Default)]
 pub(super) struct Cursors {
-    points: BTreeMap<u64, (KeyspaceId, Cursor)>,
-    /// Ids in the order in which they were made.
-    order: VecDeque<u64>,
+    points: BTreeMap<(KeyspaceId, u64), Cursor>,
+    /// Oldest first.
+    order: VecDeque<(KeyspaceId, u64)>,
     bytes: usize,
-    made: u64,
-    /// Ids are hashes with random keys, so that those of two nodes, or of two starts of one, hardly
-    /// ever meet.
-    hasher: RandomState,
+}
+
+/// Where a scan resumes.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Resume {
+    At(Cursor),
+    /// After the key of this slot that has this [`key_id`].
+    Search(Slot, u64),
+}
+
+/// The id of a key in a cursor; never zero.
+pub(super) fn key_id(key: &[u8]) -> u64 {
+    let hash = Sha256::digest(key).first_chunk().copied().map_or(0, u64::from_be_bytes);
+    (hash >> (u64::BITS - ID_BITS)).max(1)
 }
 
 impl Cursors {
-    pub(super) fn new() -> Cursors {
-        Cursors {
-            points: BTreeMap::new(),
-            order: VecDeque::new(),
-            bytes: 0,
-            made: 0,
-            hasher: RandomState::new(),
-        }
-    }
-
-    /// The number by which a client asks to go on at `place`. It is never zero unless the place is
-    /// the very beginning.
-    pub(super) fn number(&mut self, keyspace: KeyspaceId, place: Cursor) -> u64 {
-        let slot = u64::from(place.slot.get()) << ID_BITS;
-        if place.key.is_empty() {
-            return slot;
-        }
-        self.made += 1;
-        let id = (self.hasher.hash_one(self.made) >> (u64::BITS - ID_BITS)).max(1);
+    /// The cursor that resumes after a key of a slot, or at the start of the slot.
+    pub(super) fn issue(&mut self, keyspace: KeyspaceId, slot: Slot, after: Option<&[u8]>) -> u64 {
+        let start = u64::from(slot.get()) << ID_BITS;
+        let Some(key) = after else { return start };
+        let (number, place) = (start | key_id(key), Cursor::after(slot, key));
         self.bytes += place.key.len();
-        self.order.push_back(id);
-        if let Some((_, replaced)) = self.points.insert(id, (keyspace, place)) {
-            self.bytes -= replaced.key.len();
+        match self.points.insert((keyspace, number), place) {
+            Some(replaced) => self.bytes -= replaced.key.len(),
+            None => self.order.push_back((keyspace, number)),
         }
         while self.order.len() > MAX_POINTS || self.bytes > MAX_BYTES {
             let Some(oldest) = self.order.pop_front() else { break };
-            if let Some((_, place)) = self.points.remove(&oldest) {
+            if let Some(place) = self.points.remove(&oldest) {
                 self.bytes -= place.key.len();
             }
         }
-        slot | id
+        number
     }
 
-    /// The place a number stands for; nothing if it is no cursor.
-    pub(super) fn place(&self, keyspace: KeyspaceId, number: u64) -> Option<Cursor> {
+    /// Decodes a cursor; nothing if no node could have issued it.
+    pub(super) fn resume(&self, keyspace: KeyspaceId, number: u64) -> Option<Resume> {
         let slot = Slot::new(u16::try_from(number >> ID_BITS).ok()?)?;
-        let known = self.points.get(&(number & ((1 << ID_BITS) - 1)));
-        let known = known.filter(|(of, place)| *of == keyspace && place.slot == slot);
-        Some(known.map_or(Cursor { slot, key: Bytes::new() }, |(_, place)| place.clone()))
+        Some(match (self.points.get(&(keyspace, number)), number & ((1 << ID_BITS) - 1)) {
+            (Some(place), _) => Resume::At(place.clone()),
+            (None, 0) => Resume::At(Cursor::start_of(slot)),
+            (None, id) => Resume::Search(slot, id),
+        })
     }
 }
 
@@ -78,45 +76,49 @@ impl Cursors {
 mod tests {
     use super::*;
 
-    fn place(slot: u16, key: &[u8]) -> Cursor {
-        Cursor { slot: Slot::new(slot).unwrap(), key: Bytes::copy_from_slice(key) }
-    }
-
     const KEYSPACE: KeyspaceId = KeyspaceId::DEFAULT;
 
+    fn slot(number: u16) -> Slot {
+        Slot::new(number).unwrap()
+    }
+
     #[test]
-    fn a_number_leads_back_to_its_place() {
-        let mut cursors = Cursors::new();
-        for place in [place(0, b"a"), place(16383, b"z"), place(5, b""), place(0, b"")] {
-            let number = cursors.number(KEYSPACE, place.clone());
-            assert!(number < 1 << 53);
-            assert_eq!(cursors.place(KEYSPACE, number), Some(place));
+    fn a_cursor_resumes_after_its_key_or_at_the_start_of_its_slot() {
+        let mut cursors = Cursors::default();
+        for slot in [slot(0), slot(16383)] {
+            let number = cursors.issue(KEYSPACE, slot, Some(b"k"));
+            assert!((1..1 << 53).contains(&number));
+            assert_eq!(
+                cursors.resume(KEYSPACE, number),
+                Some(Resume::At(Cursor::after(slot, b"k")))
+            );
+            let number = cursors.issue(KEYSPACE, slot, None);
+            assert_eq!(cursors.resume(KEYSPACE, number), Some(Resume::At(Cursor::start_of(slot))));
         }
-        assert_eq!(cursors.number(KEYSPACE, place(0, b"")), 0);
     }
 
     #[test]
-    fn unknown_numbers_restart_their_slot_and_impossible_ones_are_refused() {
-        let mut cursors = Cursors::new();
-        let number = cursors.number(KEYSPACE, place(7, b"key"));
-        assert_eq!(cursors.place(KeyspaceId(9), number), Some(place(7, b"")));
-        assert_eq!(Cursors::new().place(KEYSPACE, number), Some(place(7, b"")));
-        assert_eq!(cursors.place(KEYSPACE, 16384 << ID_BITS), None);
-        assert_eq!(cursors.place(KEYSPACE, u64::MAX), None);
+    fn unknown_cursors_are_searched_for_and_impossible_ones_are_refused() {
+        let mut cursors = Cursors::default();
+        let number = cursors.issue(KEYSPACE, slot(7), Some(b"key"));
+        let search = Some(Resume::Search(slot(7), key_id(b"key")));
+        assert_eq!(cursors.resume(KeyspaceId(9), number), search);
+        assert_eq!(Cursors::default().resume(KEYSPACE, number), search);
+        assert_eq!(cursors.resume(KEYSPACE, 16384 << ID_BITS), None);
+        assert_eq!(cursors.resume(KEYSPACE, u64::MAX), None);
     }
 
     #[test]
-    fn the_table_stays_bounded_and_forgets_the_oldest() {
-        let mut cursors = Cursors::new();
-        let first = cursors.number(KEYSPACE, place(1, b"first"));
+    fn the_cache_stays_bounded_and_evicts_the_oldest() {
+        let mut cursors = Cursors::default();
+        let first = cursors.issue(KEYSPACE, slot(1), Some(b"first"));
         for n in 0..MAX_POINTS {
-            cursors.number(KEYSPACE, place(2, format!("{n}").as_bytes()));
+            cursors.issue(KEYSPACE, slot(2), Some(format!("{n}").as_bytes()));
         }
-        assert_eq!(cursors.place(KEYSPACE, first), Some(place(1, b"")));
+        assert!(matches!(cursors.resume(KEYSPACE, first), Some(Resume::Search(..))));
         assert!(cursors.order.len() <= MAX_POINTS && cursors.points.len() <= MAX_POINTS);
-        let large = vec![b'k'; 4096];
-        for _ in 0..2 * MAX_BYTES / large.len() {
-            cursors.number(KEYSPACE, place(3, &large));
+        for n in 0..2 * MAX_BYTES / 4096 {
+            cursors.issue(KEYSPACE, slot(3), Some(format!("{n:4096}").as_bytes()));
         }
         assert!(cursors.bytes <= MAX_BYTES);
     }

@@ -24,7 +24,7 @@ pub(super) fn dbsize(call: &mut Call<'_, '_>) -> Handled {
     if size.open == 0 {
         return Err(layout_unknown());
     }
-    Ok(Step::Many(Box::new(size)))
+    Ok(Step::Alone(Box::new(size)))
 }
 
 struct Size {

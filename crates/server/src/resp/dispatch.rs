@@ -78,7 +78,7 @@ pub(super) fn rejected(command: &Command, rejection: Rejection, max_value: usize
         }
         Rejection::Argument(_, len) => match limits::check_value(len, max_value) {
             Err(error) => error,
-            Ok(()) => Error::invalid("an argument is too long"),
+            Ok(()) => Error::invalid(format!("an argument of {len} bytes is too long")),
         },
         Rejection::Command(limit) => {
             Error::invalid(format!("the arguments are larger than {limit} bytes together"))

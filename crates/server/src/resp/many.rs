@@ -10,14 +10,12 @@ use kvorum_core::{Error, Executed, Expiry, Op, Outcome, Reply, Slot, Want, limit
 use super::arg::Arg;
 use super::call::{Call, Handled, Step};
 use super::error::ErrorReply;
-use super::queue::{Aim, Calls, Finish, Job};
+use super::queue::{Aim, Calls, Finish, Job, MAX_REPLY};
 use super::strings::unexpected;
 use super::{plan, rewrite};
 
 /// Operations of one command that run at the same time.
-const WINDOW: usize = 512;
-/// The most bytes of values one reply may hold.
-const MAX_REPLY: usize = 32 << 20;
+pub(super) const WINDOW: usize = 512;
 
 /// `MGET key [key …]`
 pub(super) fn mget(call: &mut Call<'_, '_>) -> Handled {
@@ -86,7 +84,7 @@ fn start(call: &mut Call<'_, '_>, kind: Kind, step: usize) -> Handled {
         failure: None,
     };
     many.submit(&mut call.calls);
-    Ok(Step::Many(Box::new(many)))
+    Ok(if keys > WINDOW { Step::Alone(Box::new(many)) } else { Step::Many(Box::new(many)) })
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -1,22 +1,23 @@
 //! The commands of a connection that wait for answers, in the order of their replies.
 //!
-//! Calls are answered in any order; replies are written in the order of the commands. Everything
-//! here is found by position: no command costs a hash map.
+//! Calls are answered in any order; replies are written in the order of the commands. The
+//! [`Scheduler`] decides when each call starts.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use kvorum_core::limits::DEFAULT_DEADLINE;
-use kvorum_core::{
-    Consistency, Error, KeyspaceId, Mono, Now, Op, Outcome, Reply, Request, Slot, Verbs,
-};
+use kvorum_core::{Consistency, Error, KeyspaceId, Mono, Now, Op, Outcome, Reply, Request, Verbs};
 use kvorum_node::{CallId, NodeView, Port};
 
 use super::actor::Actor;
 use super::client::Client;
 use super::encoder::{Encoder, Version};
 use super::error::ErrorReply;
+use super::scheduler::{Owner, Scheduler, value_bytes};
 use super::server::Server;
+
+/// The most bytes of values or keys that one reply holds.
+pub(super) const MAX_REPLY: usize = 32 << 20;
 
 /// Writes the reply to a command from the answer to its only call.
 pub(super) type Render = fn(&Reply, &mut Finish<'_>) -> Result<(), ErrorReply>;
@@ -76,6 +77,8 @@ pub(super) struct Entry {
     pub(super) work: Work,
     /// The memory its request takes, in bytes.
     pub(super) weight: usize,
+    /// Bytes of the values that have arrived for its reply.
+    pub(super) reply_bytes: usize,
     /// The version of the protocol its reply is written in.
     pub(super) version: Version,
     /// Whether the client does not want the reply.
@@ -96,56 +99,13 @@ impl Entry {
     }
 }
 
-/// Whose call it is.
-struct Owner {
-    call: CallId,
-    /// The number of the command.
-    entry: u64,
-    /// Which of the command's calls.
-    part: u32,
-    keyspace: KeyspaceId,
-    answered: bool,
-    write: bool,
-    /// The slot of its key; nothing if it has several or none.
-    slot: Option<Slot>,
-}
-
-/// The calls of a connection, by rising number.
-#[derive(Default)]
-pub(super) struct Owners {
-    list: VecDeque<Owner>,
-    open: usize,
-    /// Those of the open calls that may change something.
-    writes: usize,
-    /// Calls that were refused before they were made: command, part, and why.
-    refused: VecDeque<(u64, u32, Error)>,
-}
-
-impl Owners {
-    /// Marks a call as answered and returns its command, part and keyspace; nothing if it is not
-    /// known.
-    fn answered(&mut self, call: CallId) -> Option<(u64, u32, KeyspaceId)> {
-        let at = self.list.binary_search_by_key(&call, |owner| owner.call).ok()?;
-        let owner = self.list.get_mut(at)?;
-        if std::mem::replace(&mut owner.answered, true) {
-            return None;
-        }
-        let found = (owner.entry, owner.part, owner.keyspace);
-        self.open -= 1;
-        self.writes -= usize::from(owner.write);
-        while self.list.front().is_some_and(|owner| owner.answered) {
-            self.list.pop_front();
-        }
-        Some(found)
-    }
-}
-
 /// How a command submits calls.
 pub(super) struct Calls<'a, 'p> {
     /// On whose behalf they are made.
     pub(super) actor: &'a mut Actor,
     port: &'a mut Port<'p>,
-    owners: &'a mut Owners,
+    scheduler: &'a mut Scheduler,
+    refused: &'a mut VecDeque<(Owner, Error)>,
     entry: u64,
     now: Now,
 }
@@ -155,8 +115,9 @@ impl Calls<'_, '_> {
     /// answered as soon as the command waits.
     pub(super) fn submit(&mut self, aim: Aim, mut op: Op, part: u32) {
         let node = self.port.node();
+        let owner = Owner { command: self.entry, part };
         if let Err(error) = self.actor.admit(aim.keyspace, &mut op, self.now, node) {
-            self.owners.refused.push_back((self.entry, part, error));
+            self.refused.push_back((owner, error));
             return;
         }
         let consistency = if op.is_write() { aim.write } else { aim.read };
@@ -167,19 +128,9 @@ impl Calls<'_, '_> {
             consistency,
             min_version: None,
             key: None,
-            deadline: self.now.mono + DEFAULT_DEADLINE,
+            deadline: self.now.mono,
         };
-        let write = request.op.is_write();
-        let slot = match &request.op {
-            Op::Get { key, .. } | Op::Put { key, .. } | Op::Delete { key } => Some(Slot::of(key)),
-            Op::Txn(_) | Op::Scan { .. } | Op::Count { .. } => None,
-        };
-        let call = self.port.submit(request);
-        let (entry, keyspace) = (self.entry, aim.keyspace);
-        let owner = Owner { call, entry, part, keyspace, answered: false, write, slot };
-        self.owners.list.push_back(owner);
-        self.owners.open += 1;
-        self.owners.writes += usize::from(write);
+        self.scheduler.push(owner, request, node);
     }
 
     /// Whether the user may do this with all these keys of a keyspace.
@@ -209,8 +160,11 @@ pub(super) struct Queue {
     entries: VecDeque<Entry>,
     /// The number of the first entry; numbers count the commands that ever waited.
     first: u64,
-    owners: Owners,
+    pub(super) scheduler: Scheduler,
+    /// Calls that the user may not make.
+    refused: VecDeque<(Owner, Error)>,
     weight: usize,
+    reply_bytes: usize,
     barriers: usize,
 }
 
@@ -225,21 +179,9 @@ impl Queue {
         self.weight
     }
 
-    /// Calls without an answer.
-    pub(super) const fn open_calls(&self) -> usize {
-        self.owners.open
-    }
-
-    /// Whether calls without an answer may change something, and whether some only read.
-    pub(super) const fn open_kinds(&self) -> (bool, bool) {
-        (self.owners.writes > 0, self.owners.writes < self.owners.open)
-    }
-
-    /// Whether a call without an answer reads or writes this slot, whichever a command that
-    /// `writes` or reads must not overtake.
-    pub(super) fn meets(&self, slot: Slot, writes: bool) -> bool {
-        let mut open = self.owners.list.iter().filter(|owner| !owner.answered);
-        open.any(|owner| owner.write != writes && owner.slot == Some(slot))
+    /// Bytes of values that have arrived and are not encoded yet.
+    pub(super) const fn reply_bytes(&self) -> usize {
+        self.reply_bytes
     }
 
     /// Whether a command waits that lets no other run beside it.
@@ -260,7 +202,14 @@ impl Queue {
         actor: &'a mut Actor,
     ) -> Calls<'a, 'p> {
         let entry = self.next();
-        Calls { actor, port, owners: &mut self.owners, entry, now }
+        Calls {
+            actor,
+            port,
+            scheduler: &mut self.scheduler,
+            refused: &mut self.refused,
+            entry,
+            now,
+        }
     }
 
     /// Adds a command.
@@ -287,39 +236,45 @@ impl Queue {
         port: &mut Port<'_>,
         actor: &mut Actor,
     ) {
-        let Some((number, part, keyspace)) = self.owners.answered(call) else { return };
+        let Some(task) = self.scheduler.complete(call, &outcome) else { return };
         if let Ok(Reply::Page(items, _)) = &mut outcome {
-            actor.hide(keyspace, items, port.node());
+            actor.hide(task.keyspace, items, port.node());
         }
-        self.hand(number, part, outcome, port, actor);
+        for owner in task.coalesced {
+            self.hand(owner, outcome.clone(), port, actor);
+        }
+        self.hand(task.owner, outcome, port, actor);
         self.hand_refusals(port, actor);
     }
 
     /// Hands the refusals of calls to their commands; says whether there were any.
     pub(super) fn hand_refusals(&mut self, port: &mut Port<'_>, actor: &mut Actor) -> bool {
-        let any = !self.owners.refused.is_empty();
-        while let Some((number, part, error)) = self.owners.refused.pop_front() {
-            self.hand(number, part, Err(error), port, actor);
+        let any = !self.refused.is_empty();
+        while let Some((owner, error)) = self.refused.pop_front() {
+            self.hand(owner, Err(error), port, actor);
         }
         any
     }
 
     fn hand(
         &mut self,
-        number: u64,
-        part: u32,
+        Owner { command, part }: Owner,
         outcome: Outcome<Reply>,
         port: &mut Port<'_>,
         actor: &mut Actor,
     ) {
-        let position = usize::try_from(number.saturating_sub(self.first)).unwrap_or(usize::MAX);
+        let position = usize::try_from(command.saturating_sub(self.first)).unwrap_or(usize::MAX);
         let Some(entry) = self.entries.get_mut(position) else { return };
+        let bytes = value_bytes(&outcome).min(MAX_REPLY - entry.reply_bytes);
+        entry.reply_bytes += bytes;
+        self.reply_bytes += bytes;
         match &mut entry.work {
             Work::Ready(_) | Work::Late(_) => {}
             Work::One(_, place) => *place = Some(outcome),
             Work::Many(job, done) => {
-                let (owners, now) = (&mut self.owners, port.node().now());
-                let mut calls = Calls { actor, port, owners, entry: number, now };
+                let (scheduler, refused) = (&mut self.scheduler, &mut self.refused);
+                let now = port.node().now();
+                let mut calls = Calls { actor, port, scheduler, refused, entry: command, now };
                 *done = job.answer(part, outcome, &mut calls);
             }
         }
@@ -337,6 +292,7 @@ impl Queue {
         let entry = self.entries.pop_front_if(|entry| entry.done())?;
         self.first += 1;
         self.weight -= entry.weight;
+        self.reply_bytes -= entry.reply_bytes;
         self.barriers -= usize::from(entry.barrier);
         Some(entry)
     }

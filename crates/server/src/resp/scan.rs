@@ -7,14 +7,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_core::limits::MAX_KEY;
 use kvorum_core::{
-    Cursor, Error, KeyspaceId, Layout, Mono, Op, Outcome, Reply, SLOTS, ScanLimit, Slot, Want,
+    Cursor, Error, Item, KeyspaceId, Layout, Mono, Op, Outcome, Reply, SLOTS, ScanLimit, Slot, Want,
 };
 
 use super::arg::Arg;
 use super::call::{Call, Handled, Step};
+use super::cursors::{Resume, key_id};
 use super::error::ErrorReply;
 use super::glob;
-use super::queue::{Aim, Calls, Finish, Job};
+use super::queue::{Aim, Calls, Finish, Job, MAX_REPLY};
 use super::strings::unexpected;
 
 /// Keys that are examined when no COUNT is given, as in redis-server.
@@ -23,8 +24,11 @@ const DEFAULT_COUNT: usize = 10;
 const MAX_COUNT: usize = 10_000;
 /// Bytes of keys in one page of a partition.
 const PAGE_BYTES: usize = 1 << 20;
-/// The most bytes of keys that one reply holds.
-const MAX_KEYS_BYTES: usize = 32 << 20;
+/// A reply of SCAN ends once it holds this many bytes of keys.
+const SCAN_BYTES: usize = 8 << 20;
+/// A search that skips more keys than this raises COUNT to their number, so that searching does not
+/// dominate the scan of a large slot.
+const CHEAP_SEARCH: usize = 256;
 /// The most partitions that are scanned at the same time.
 const MAX_WINDOW: usize = 64;
 /// After this time a scan answers with what it has; the client comes back with the cursor.
@@ -32,7 +36,7 @@ const PATIENCE: Duration = Duration::from_millis(500);
 
 /// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`
 pub(super) fn scan(call: &mut Call<'_, '_>) -> Handled {
-    let place = place(call).ok_or_else(|| ErrorReply::err("invalid cursor"))?;
+    let resume = resume(call).ok_or_else(|| ErrorReply::err("invalid cursor"))?;
     let options = Options::read(call.args_from(2))?;
     if options.nothing_matches {
         call.reply.array(2);
@@ -40,14 +44,14 @@ pub(super) fn scan(call: &mut Call<'_, '_>) -> Handled {
         call.reply.array(0);
         return Ok(Step::Replied);
     }
-    begin(call, Purpose::Page, place, options)
+    begin(call, Purpose::Page, resume, options)
 }
 
 /// `KEYS pattern`
 pub(super) fn keys(call: &mut Call<'_, '_>) -> Handled {
     let pattern = Some(checked_pattern(call.args.get(1))?);
     let options = Options { pattern, count: MAX_COUNT, nothing_matches: false };
-    begin(call, Purpose::All, Cursor::start_of(Slot::default()), options)
+    begin(call, Purpose::All, Resume::At(Cursor::start_of(Slot::default())), options)
 }
 
 /// `RANDOMKEY`: a key from the first page behind a slot that nobody can guess, so that every key
@@ -57,11 +61,15 @@ pub(super) fn randomkey(call: &mut Call<'_, '_>) -> Handled {
     let slot = u16::try_from(random % u64::from(SLOTS)).ok().and_then(Slot::new);
     let options = Options { pattern: None, count: DEFAULT_COUNT, nothing_matches: false };
     let place = Cursor::start_of(slot.unwrap_or_default());
-    begin(call, Purpose::One { random, wrapped: false }, place, options)
+    begin(call, Purpose::One { random, wrapped: false }, Resume::At(place), options)
 }
 
-fn begin(call: &mut Call<'_, '_>, purpose: Purpose, place: Cursor, options: Options) -> Handled {
+fn begin(call: &mut Call<'_, '_>, purpose: Purpose, resume: Resume, options: Options) -> Handled {
     let layout = call.calls.node().layout().ok_or_else(layout_unknown)?;
+    let (place, search) = match resume {
+        Resume::At(place) => (place, None),
+        Resume::Search(slot, id) => (Cursor::start_of(slot), Some(Search { id, skipped: 0 })),
+    };
     let mut scan = Scan {
         aim: call.client.aim(call.calls.node()),
         purpose,
@@ -69,7 +77,10 @@ fn begin(call: &mut Call<'_, '_>, purpose: Purpose, place: Cursor, options: Opti
         options,
         began: call.calls.now().mono,
         window: 1,
+        first_slot: place.slot,
         place: Some(place),
+        search,
+        last: None,
         bytes: 0,
         round: Vec::new(),
         open: 0,
@@ -81,15 +92,15 @@ fn begin(call: &mut Call<'_, '_>, purpose: Purpose, place: Cursor, options: Opti
     if scan.open == 0 {
         return Err(layout_unknown());
     }
-    Ok(Step::Many(Box::new(scan)))
+    Ok(Step::Alone(Box::new(scan)))
 }
 
 /// The place that the cursor at index 1 stands for.
-fn place(call: &Call<'_, '_>) -> Option<Cursor> {
+fn resume(call: &Call<'_, '_>) -> Option<Resume> {
     let number = std::str::from_utf8(call.arg(1)).ok()?;
     let digits = number.bytes().all(|byte| byte.is_ascii_digit());
     let number = number.parse().ok().filter(|_| digits)?;
-    call.server.cursors().place(call.client.keyspace, number)
+    call.server.cursors().resume(call.client.keyspace, number)
 }
 
 /// The reply of a command that needs the layout before the node knows its cluster.
@@ -162,6 +173,12 @@ impl Options {
     }
 }
 
+/// The search for the key of a cursor that this node has not cached.
+struct Search {
+    id: u64,
+    skipped: usize,
+}
+
 /// A scan while it runs. It goes in rounds: each scans the next few partitions at once, twice as
 /// many as the round before, so that empty partitions cost little and full ones are not read in
 /// vain.
@@ -174,6 +191,10 @@ struct Scan {
     window: usize,
     /// Where to go on; nothing at the end.
     place: Option<Cursor>,
+    first_slot: Slot,
+    search: Option<Search>,
+    /// The last key examined.
+    last: Option<Bytes>,
     /// The answers of this round, in the order of the partitions.
     round: Vec<Option<Outcome<Reply>>>,
     open: usize,
@@ -187,9 +208,10 @@ struct Scan {
 impl Scan {
     /// Begins a round.
     fn submit(&mut self, calls: &mut Calls<'_, '_>) {
-        let items = match self.purpose {
-            Purpose::Page => self.options.count.saturating_sub(self.examined).max(1),
-            Purpose::All | Purpose::One { .. } => self.options.count,
+        let items = match (&self.search, &self.purpose) {
+            (Some(search), _) => search.skipped.max(DEFAULT_COUNT),
+            (None, Purpose::Page) => self.options.count.saturating_sub(self.examined).max(1),
+            (None, Purpose::All | Purpose::One { .. }) => self.options.count,
         };
         let prefix = self.options.prefix();
         let mut next = self.place.clone();
@@ -197,7 +219,7 @@ impl Scan {
         while let Some(from) = next.take().filter(|_| self.open < self.window) {
             let slot = from.slot;
             let Some(partition) = self.layout.partition_of(self.aim.keyspace, slot) else { break };
-            let limit = ScanLimit { items, bytes: PAGE_BYTES };
+            let limit = ScanLimit { items: items.min(MAX_COUNT), bytes: PAGE_BYTES };
             let prefix = prefix.clone();
             let op = Op::Scan { partition, from, prefix, limit, want: Want::Header };
             calls.submit(self.aim, op, part);
@@ -209,12 +231,43 @@ impl Scan {
         self.round.resize_with(self.open, || None);
     }
 
+    /// Looks for the cursor's key in a page. If the key was deleted, the slot is scanned again from
+    /// its start: Redis allows a key to be returned twice, but not to be missed.
+    fn search(&mut self, items: &[Item], next: Option<Cursor>) {
+        let (Some(search), slot) = (&mut self.search, self.first_slot) else { return };
+        self.window = 1;
+        let keys = items.iter().map(|item| &item.key).take_while(|key| Slot::of(key) == slot);
+        let found = keys.inspect(|_| search.skipped += 1).find(|key| key_id(key) == search.id);
+        if found.is_none() && next.as_ref().is_some_and(|next| next.slot == slot) {
+            self.place = next;
+            return;
+        }
+        if found.is_none() || search.skipped > CHEAP_SEARCH {
+            self.options.count = self.options.count.max(search.skipped);
+        }
+        self.place = Some(found.map_or(Cursor::start_of(slot), |key| Cursor::after(slot, key)));
+        self.search = None;
+    }
+
+    /// Whether a cursor issued now would lie beyond the one that the client sent.
+    fn has_advanced(&self) -> bool {
+        self.last.is_some() || self.place.as_ref().is_none_or(|place| place.slot != self.first_slot)
+    }
+
+    fn page_is_full(&self) -> bool {
+        matches!(self.purpose, Purpose::Page) && self.bytes >= SCAN_BYTES
+    }
+
     /// Takes over the pages of a round, up to the first partition that is not finished or failed.
     fn gather(&mut self) {
         for outcome in std::mem::take(&mut self.round) {
             let Some(from) = &self.place else { return };
             match outcome {
+                Some(Ok(Reply::Page(items, next))) if self.search.is_some() => {
+                    return self.search(&items, next);
+                }
                 Some(Ok(Reply::Page(items, next))) => {
+                    self.last = items.last().map(|item| item.key.clone()).or(self.last.take());
                     self.examined += items.len();
                     let finished = next.is_none();
                     let behind = || behind(&self.layout, self.aim.keyspace, from.slot);
@@ -224,12 +277,15 @@ impl Scan {
                     self.keys.extend(keys.filter(|key| self.options.matches(key)));
                     let new = self.keys.iter().skip(before);
                     self.bytes += new.map(|key| key.len() + size_of::<Bytes>()).sum::<usize>();
-                    if self.bytes > MAX_KEYS_BYTES {
-                        let text = "the keys are too many for one reply; use SCAN";
+                    if self.bytes > MAX_REPLY {
+                        let text = format!(
+                            "the keys exceed the limit of {MAX_REPLY} bytes for one reply; use \
+                             SCAN; nothing was executed"
+                        );
                         self.failure = Some(ErrorReply::err(text));
                         return;
                     }
-                    if !finished {
+                    if !finished || self.page_is_full() {
                         return;
                     }
                 }
@@ -262,10 +318,14 @@ impl Job for Scan {
             return false;
         }
         self.window = (2 * self.window).min(MAX_WINDOW);
+        if self.search.is_some() {
+            self.began = calls.now().mono;
+        }
         self.gather();
-        let impatient = calls.now().mono.since(self.began) > PATIENCE;
+        let timed_out = calls.now().mono.since(self.began) > PATIENCE && self.has_advanced();
+        let full = self.page_is_full();
         let enough = match &mut self.purpose {
-            Purpose::Page => self.examined >= self.options.count || impatient,
+            Purpose::Page => self.examined >= self.options.count || timed_out || full,
             Purpose::All => false,
             Purpose::One { wrapped, .. } => {
                 if self.place.is_none() && !std::mem::replace(wrapped, true) {
@@ -288,7 +348,10 @@ impl Job for Scan {
         match self.purpose {
             Purpose::Page => {
                 let mut cursors = finish.server.cursors();
-                let number = self.place.map_or(0, |place| cursors.number(self.aim.keyspace, place));
+                let number = self.place.map_or(0, |Cursor { slot, .. }| {
+                    let after = self.last.as_deref().filter(|key| Slot::of(key) == slot);
+                    cursors.issue(self.aim.keyspace, slot, after)
+                });
                 finish.out.array(2);
                 finish.out.bulk(number.to_string().as_bytes());
             }

@@ -35,7 +35,7 @@ impl Server {
             clients: Clients::default(),
             meters: Meters::new(),
             authenticator,
-            cursors: Mutex::new(Cursors::new()),
+            cursors: Mutex::default(),
             slow_log_reset: AtomicU64::new(0),
         }
     }

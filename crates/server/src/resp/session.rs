@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use kvorum_core::{Now, Outcome, Reply, Slot, limits};
+use kvorum_core::{Now, Outcome, Reply};
 use kvorum_node::{CallId, Errand, Flow, NodeView, Port};
 
 use super::actor::Actor;
 use super::arg::Arg;
+use super::backlog::Backlog;
 use super::call::{Call, Handled, Step};
 use super::client::{Client, Replies};
 use super::dispatch::{handle, is_browser, lookup, rejected};
@@ -19,22 +20,19 @@ use super::parser::{self, Parser};
 use super::permission::no_login;
 use super::queue::{Entry, Finish, Queue, Work};
 use super::server::Server;
-use super::table::Command;
 use super::transactions;
 use crate::auth::LOGIN_PATIENCE;
 
 /// Calls of one connection that may be open; commands behind them wait.
-const MAX_OPEN_CALLS: usize = 1024;
+pub(super) const MAX_OPEN_CALLS: usize = 1024;
 /// Bytes of requests that may wait for answers.
 const MAX_PENDING: usize = 1 << 20;
 /// Bytes of replies that may wait to be written before no more commands are executed.
-const MAX_OUTPUT: usize = 1 << 20;
-/// Bytes of replies that may be expected from open calls, by the size of the latest ones.
-const MAX_EXPECTED: usize = 8 << 20;
-/// The size that the replies of a new connection are expected to have, in bytes.
-const FIRST_REPLY: usize = limits::DEFAULT_MAX_VALUE / 4;
-/// Bytes of replies at which a connection whose client does not read is closed.
-const OUTPUT_LIMIT: usize = 64 << 20;
+const MAX_OUTPUT: usize = 16 << 20;
+/// The same before login, and while the node's client buffers are full.
+const MIN_OUTPUT: usize = 64 << 10;
+/// Bytes of values that may wait behind an unanswered call before no more calls start.
+const MAX_UNENCODED: usize = 8 << 20;
 /// The longest argument of a client that has not logged in, in bytes.
 const STRANGER_ARGUMENT: usize = 1 << 10;
 /// Bytes that such a client can make a connection hold.
@@ -54,15 +52,19 @@ pub(super) struct Session {
     aside: Encoder,
     /// The version of the protocol for commands from now on.
     version: Version,
-    /// About how large its replies are, in bytes: at once as large as the largest, then falling by
-    /// an eighth with each smaller one.
-    reply_bytes: usize,
+    /// [`MAX_OUTPUT`] or [`MIN_OUTPUT`].
+    output_limit: usize,
     /// Complete commands that wait because too much is pending, and what follows them.
-    backlog: BytesMut,
-    /// The command before the backlog, if it must not overtake the open calls.
-    held: Option<parser::Command>,
+    backlog: Backlog,
+    /// The errand that the driver is running.
+    errand: Option<ErrandKind>,
     /// No more commands are executed; the connection ends when the waiting ones are answered.
     closing: bool,
+}
+
+enum ErrandKind {
+    Login,
+    Backoff,
 }
 
 impl Session {
@@ -85,9 +87,9 @@ impl Session {
             out: Encoder::default(),
             aside: Encoder::default(),
             version: Version::default(),
-            reply_bytes: FIRST_REPLY,
-            backlog: BytesMut::new(),
-            held: None,
+            output_limit: MIN_OUTPUT,
+            backlog: Backlog::default(),
+            errand: None,
             closing: false,
         }
     }
@@ -95,11 +97,13 @@ impl Session {
     /// Whether enough is pending, so that further commands wait.
     fn is_full(&self) -> bool {
         self.queue.has_barrier()
-            || (self.held.is_some() && self.queue.open_calls() > 0)
-            || self.queue.open_calls() >= MAX_OPEN_CALLS
+            || self.queue.scheduler.unanswered() >= MAX_OPEN_CALLS
             || self.queue.weight() >= MAX_PENDING
-            || self.out.len() >= MAX_OUTPUT
-            || self.queue.open_calls() * self.reply_bytes >= MAX_EXPECTED
+            || self.output_is_full()
+    }
+
+    fn output_is_full(&self) -> bool {
+        self.out.len() >= self.output_limit
     }
 
     /// Executes the complete commands of `input` as far as there is room.
@@ -108,15 +112,8 @@ impl Session {
         let first = self.queue.next();
         let (now, max_value) = (port.node().now(), port.node().max_value());
         while !self.closing && !self.is_full() {
-            let next = match self.held.take() {
-                Some(held) => Ok(Some(held)),
-                None if self.actor.is_stranger() => self.parser.next(input, STRANGER_ARGUMENT),
-                None => self.parser.next(input, max_value),
-            };
-            match next {
-                Ok(Some(command)) if self.must_wait(&command, port.node()) => {
-                    self.held = Some(command);
-                }
+            let longest = if self.actor.is_stranger() { STRANGER_ARGUMENT } else { max_value };
+            match self.parser.next(input, longest) {
                 Ok(Some(command)) => self.run(command, max_value, now, port),
                 Ok(None) if self.actor.is_stranger() && self.holds_too_much(input) => {
                     self.fail(&ErrorReply::err("Protocol error: unauthenticated multibulk length"));
@@ -131,33 +128,10 @@ impl Session {
         }
         if self.closing {
             input.clear();
+            self.backlog = Backlog::default();
         }
         self.client.entry.active(now.wall_ms);
         self.queue.mark_arrival(first, now.mono);
-    }
-
-    /// Whether a command must wait for the open calls, so that it does not overtake them: reads and
-    /// writes take different ways. The writes among themselves, and the reads, need not wait. In an
-    /// eventual keyspace only commands on the same keys wait for each other; no order is promised
-    /// there between others, and deep pipelines are what it is chosen for.
-    fn must_wait(&self, parsed: &parser::Command, node: &dyn NodeView) -> bool {
-        if self.queue.open_calls() == 0 {
-            return false;
-        }
-        let Ok(command) = lookup(&parsed.args).command else { return false };
-        if self.client.transaction.is_some() && command.name != "exec" {
-            return false;
-        }
-        let (writes, reads) = self.queue.open_kinds();
-        let overtakes = (writes && command.reads()) || (reads && command.writes());
-        overtakes && (self.client.is_strong(node) || self.meets(command, parsed))
-    }
-
-    /// Whether a call that goes the other way is open on one of a command's keys.
-    fn meets(&self, command: &Command, parsed: &parser::Command) -> bool {
-        let args = parsed.args.iter().enumerate();
-        let mut keys = args.filter(|(index, _)| command.is_key(*index));
-        keys.any(|(_, key)| self.queue.meets(Slot::of(key.as_slice()), command.writes()))
     }
 
     /// Whether a client that has not logged in makes the connection hold more than it may.
@@ -165,17 +139,22 @@ impl Session {
         self.parser.held() + input.len() > STRANGER_BYTES
     }
 
-    /// Goes on with commands that had to wait.
-    fn resume(&mut self, port: &mut Port<'_>) {
-        if (self.backlog.is_empty() && self.held.is_none()) || self.is_full() {
-            return;
+    /// Encodes finished replies, executes the backlog and starts calls, as far as there is room.
+    fn advance(&mut self, port: &mut Port<'_>) -> Flow {
+        let restricted = self.actor.is_stranger() || port.node().client_buffers_are_full();
+        self.output_limit = if restricted { MIN_OUTPUT } else { MAX_OUTPUT };
+        self.write_replies(port.node());
+        let mut input = BytesMut::new();
+        while !self.is_full() && self.backlog.refill(&mut input) {
+            self.execute(&mut input, port);
         }
-        let mut backlog = std::mem::take(&mut self.backlog);
-        self.execute(&mut backlog, port);
-        // An empty buffer is dropped, so that its memory can be used again.
-        if !backlog.is_empty() {
-            self.backlog = backlog;
+        self.backlog.put_back(input);
+        let congested =
+            self.queue.reply_bytes() >= MAX_UNENCODED && self.queue.scheduler.has_in_flight();
+        if !congested && !self.output_is_full() {
+            self.queue.scheduler.dispatch(port);
         }
+        if self.closing && self.queue.is_empty() { Flow::Close } else { Flow::Continue }
     }
 
     fn run(
@@ -245,7 +224,7 @@ impl Session {
 
     fn entry(&self, work: Work, barrier: bool, reception: Reception) -> Entry {
         let Reception { mute, weight, .. } = reception;
-        Entry { work, weight, version: self.version, mute, barrier, arrived: None }
+        Entry { work, weight, reply_bytes: 0, version: self.version, mute, barrier, arrived: None }
     }
 
     fn push(&mut self, work: Work, barrier: bool, reception: Reception) {
@@ -265,7 +244,8 @@ impl Session {
         if self.queue.is_empty() {
             self.out.encoded(&reply);
         } else {
-            self.push(Work::Ready(reply), false, reception);
+            let weight = reception.weight + reply.len();
+            self.push(Work::Ready(reply), false, Reception { weight, ..reception });
         }
     }
 
@@ -278,14 +258,15 @@ impl Session {
 
     /// Writes the replies that are complete and in turn.
     fn write_replies(&mut self, node: &dyn NodeView) {
-        while let Some(entry) = self.queue.pop_done() {
+        while !self.output_is_full()
+            && let Some(entry) = self.queue.pop_done()
+        {
             self.write_reply(entry, node);
         }
     }
 
     fn write_reply(&mut self, entry: Entry, node: &dyn NodeView) {
         let out = if entry.mute { &mut self.aside } else { &mut self.out };
-        let before = out.len();
         out.version = entry.version;
         let (server, client, actor) = (&*self.server, &mut self.client, &mut self.actor);
         let mut finish = Finish { out, node, server, client, actor };
@@ -311,18 +292,12 @@ impl Session {
             // HELLO may have waited for its login; nothing behind it has run yet.
             self.version = out.version;
         }
-        self.reply_bytes = (self.reply_bytes / 8 * 7).max(out.len() - before);
         if entry.mute {
             self.aside.buffer().clear();
         }
         if let Some(arrived) = entry.arrived {
             self.server.meters.pipeline(node.now().mono.since(arrived));
         }
-    }
-
-    fn flow(&self) -> Flow {
-        let ended = self.closing && self.queue.is_empty();
-        if ended || self.out.len() > OUTPUT_LIMIT { Flow::Close } else { Flow::Continue }
     }
 }
 
@@ -341,22 +316,17 @@ impl kvorum_node::Session for Session {
     fn receive(&mut self, input: &mut BytesMut, port: &mut Port<'_>) -> Flow {
         if self.backlog.is_empty() {
             self.execute(input, port);
-            if self.is_full() && !input.is_empty() {
-                self.backlog = input.split();
-            }
-        } else {
-            self.backlog.unsplit(input.split());
-            self.resume(port);
         }
-        self.flow()
+        if self.is_full() || !self.backlog.is_empty() {
+            self.backlog.append(input);
+        }
+        self.advance(port)
     }
 
     fn complete(&mut self, call: CallId, outcome: Outcome<Reply>, port: &mut Port<'_>) -> Flow {
         transactions::notice(&mut self.client, &outcome);
         self.queue.answer(call, outcome, port, &mut self.actor);
-        self.write_replies(port.node());
-        self.resume(port);
-        self.flow()
+        self.advance(port)
     }
 
     fn output(&mut self) -> &mut BytesMut {
@@ -364,8 +334,7 @@ impl kvorum_node::Session for Session {
     }
 
     fn written(&mut self, port: &mut Port<'_>) -> Flow {
-        self.resume(port);
-        self.flow()
+        self.advance(port)
     }
 
     fn pending_bytes(&self) -> usize {
@@ -376,15 +345,45 @@ impl kvorum_node::Session for Session {
         self.queue.weight() + self.backlog.len()
     }
 
+    fn buffered_bytes(&self) -> usize {
+        self.backlog.len() + self.queue.weight() + self.queue.reply_bytes()
+    }
+
+    fn buffers_input(&self) -> bool {
+        self.output_is_full() && !self.actor.is_stranger()
+    }
+
+    fn overflow(&mut self, limit: usize, port: &mut Port<'_>) -> Flow {
+        self.backlog = Backlog::default();
+        if !std::mem::replace(&mut self.closing, true) {
+            self.fail(&ErrorReply::err(format!(
+                "unread pipelines exceed client_buffer_limit ({limit} bytes); read replies while \
+                 sending, or send shorter pipelines; from this command on nothing was executed"
+            )));
+        }
+        self.advance(port)
+    }
+
     fn errand(&mut self) -> Option<Errand> {
-        self.actor.errand.take()
+        if self.errand.is_some() {
+            return None;
+        }
+        if let Some(backoff) = self.queue.scheduler.backoff() {
+            self.errand = Some(ErrandKind::Backoff);
+            return Some(Box::pin(async move { tokio::time::sleep(backoff).await }));
+        }
+        let login = self.actor.errand.take()?;
+        self.errand = Some(ErrandKind::Login);
+        Some(login)
     }
 
     fn errand_done(&mut self, port: &mut Port<'_>) -> Flow {
-        self.queue.errand_done();
-        self.write_replies(port.node());
-        self.resume(port);
-        self.flow()
+        match self.errand.take() {
+            Some(ErrandKind::Login) => self.queue.errand_done(),
+            Some(ErrandKind::Backoff) => self.queue.scheduler.retry(port),
+            None => {}
+        }
+        self.advance(port)
     }
 
     fn patience(&self) -> Option<Duration> {

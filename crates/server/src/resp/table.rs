@@ -81,11 +81,6 @@ impl Command {
         }
     }
 
-    /// Whether it may read data.
-    pub(super) fn reads(&self) -> bool {
-        self.flags.contains(&"readonly") || matches!(self.name, "watch" | "exec")
-    }
-
     /// Whether it may change data.
     pub(super) fn writes(&self) -> bool {
         self.flags.contains(&"write") || self.name == "exec"

@@ -1,0 +1,103 @@
+//! The node-wide budget for the buffers of client connections.
+//!
+//! Many clients send a whole pipeline before they read a reply. If the node stopped reading too,
+//! both would wait for ever, so it buffers. Over budget it stops reading from clients with unread
+//! replies. That slows down a client that does read; one that does not is deadlocked, and has the
+//! rest of its pipeline refused after a timeout.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use kvorum_core::Mono;
+
+/// How often a throttled connection checks the budget again.
+pub(super) const RECHECK: Duration = Duration::from_millis(100);
+/// A throttled client that reads nothing for this long has its unexecuted input discarded.
+const OVERFLOW_TIMEOUT: Duration = Duration::from_secs(5);
+/// If the node is still over budget after this long, the client is disconnected.
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The bytes that all connections buffer together.
+pub(super) struct Budget {
+    pub(super) limit: usize,
+    used: Cell<usize>,
+}
+
+/// One connection's share of the [`Budget`].
+#[derive(Default)]
+pub(super) struct Share {
+    bytes: usize,
+    /// Since when it has been throttled without its client reading anything.
+    stalled_since: Option<Mono>,
+    /// Its input is discarded from now on.
+    pub(super) overflowed: bool,
+}
+
+/// What to do with a stalled connection.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Eviction {
+    DiscardInput,
+    Disconnect,
+}
+
+impl Budget {
+    pub(super) const fn new(limit: usize) -> Budget {
+        Budget { limit, used: Cell::new(0) }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.used.get() > self.limit
+    }
+
+    /// Records how many bytes a connection buffers now.
+    pub(super) fn update(&self, share: &mut Share, bytes: usize) {
+        self.used.set(self.used.get() - share.bytes + bytes);
+        share.bytes = bytes;
+    }
+}
+
+impl Share {
+    /// The client has read something, or the connection is no longer throttled.
+    pub(super) const fn progressed(&mut self) {
+        self.stalled_since = None;
+    }
+
+    /// The connection is still throttled.
+    pub(super) fn stalled(&mut self, now: Mono) -> Option<Eviction> {
+        let stalled = now.since(*self.stalled_since.get_or_insert(now));
+        if self.overflowed {
+            return (stalled >= DISCONNECT_TIMEOUT).then_some(Eviction::Disconnect);
+        }
+        self.overflowed = stalled >= OVERFLOW_TIMEOUT;
+        self.overflowed.then_some(Eviction::DiscardInput)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connections_share_one_limit() {
+        let (budget, mut a, mut b) = (Budget::new(100), Share::default(), Share::default());
+        budget.update(&mut a, 60);
+        budget.update(&mut a, 70);
+        assert!(!budget.is_full());
+        budget.update(&mut b, 40);
+        assert!(budget.is_full());
+        budget.update(&mut a, 0);
+        assert!(!budget.is_full());
+    }
+
+    #[test]
+    fn only_a_client_that_stops_reading_is_evicted() {
+        let (mut share, at) = (Share::default(), |s| Mono(0) + Duration::from_secs(s));
+        for second in 0..=60 {
+            share.progressed();
+            assert_eq!(share.stalled(at(second)), None);
+        }
+        assert_eq!(share.stalled(at(65)), Some(Eviction::DiscardInput));
+        assert_eq!(share.stalled(at(66)), None);
+        assert_eq!(share.stalled(at(90)), Some(Eviction::Disconnect));
+    }
+}

@@ -1,0 +1,54 @@
+//! Scans whose calls reach different nodes.
+
+use std::collections::BTreeSet;
+
+use super::{World, talk};
+
+/// Fills one slot with `count` keys, and other slots with a few.
+fn fill(world: &World, count: usize) -> BTreeSet<String> {
+    let keys = (0..count).map(|n| format!("k{{cart}}{n}")).chain((0..40).map(|n| format!("k{n}")));
+    let keys: BTreeSet<String> = keys.collect();
+    let sets: String = keys.iter().map(|key| format!("SET {key} x\r\n")).collect();
+    talk(world, sets.as_bytes());
+    keys
+}
+
+/// Scans with every call on a node that has never seen a cursor.
+fn scan(world: &World, mut visit: impl FnMut(&[String])) -> Vec<String> {
+    let (mut cursor, mut found) = ("0".to_owned(), Vec::new());
+    for _ in 0..60 {
+        let reply = talk(world, format!("SCAN {cursor} MATCH k*\r\n").as_bytes());
+        let mut lines = reply.split("\\r\\n").map(str::to_owned);
+        cursor = lines.nth(2).unwrap();
+        let page: Vec<String> = lines.filter(|line| line.starts_with('k')).collect();
+        visit(&page);
+        found.extend(page);
+        if cursor == "0" {
+            return found;
+        }
+    }
+    panic!("the scan does not end");
+}
+
+#[test]
+fn any_node_resumes_a_scan_without_repeating_a_key() {
+    for count in [9, 10, 11, 30, 3000] {
+        let world = World::new();
+        let keys = fill(&world, count);
+        let mut found = scan(&world, |_| {});
+        found.sort();
+        assert_eq!(found, Vec::from_iter(keys));
+    }
+}
+
+#[test]
+fn a_scan_misses_nothing_when_the_key_of_its_cursor_is_deleted() {
+    let world = World::new();
+    let keys = fill(&world, 3000);
+    let found = scan(&world, |page| {
+        if let Some(last) = page.last() {
+            talk(&world, format!("DEL {last}\r\n").as_bytes());
+        }
+    });
+    assert_eq!(BTreeSet::from_iter(found), keys);
+}

@@ -1,0 +1,113 @@
+//! Redis pipelines over real connections: order, buffering and backpressure.
+
+use std::time::Duration;
+
+use kvorum_e2e::resp::{Answer, Resp};
+use kvorum_e2e::{Cluster, Node, Plan, until};
+
+const STRONG: &str = "0";
+const EVENTUAL: &str = "1";
+
+fn cluster(nodes: u32) -> Cluster {
+    let cluster = Plan::nodes(nodes).with("showcase", "true").start();
+    cluster.await_spread();
+    cluster
+}
+
+fn connect(node: &Node, database: &str) -> Resp {
+    let mut client = node.resp();
+    client.set_answer_limit(Duration::from_secs(60)).unwrap();
+    assert!(client.say(&["SELECT", database]).is_ok());
+    client
+}
+
+#[test]
+fn a_write_takes_effect_after_a_long_or_large_write_before_it() {
+    let cluster = cluster(3);
+    let keys: Vec<String> = (0..513).map(|n| format!("item:{n}")).collect();
+    let (last, large) = (keys[512].as_bytes(), vec![b'x'; 500_000]);
+    let del: Vec<&[u8]> =
+        [&b"DEL"[..]].into_iter().chain(keys.iter().map(String::as_bytes)).collect();
+    for node in cluster.nodes() {
+        for database in [STRONG, EVENTUAL] {
+            let mut client = connect(node, database);
+            for first in [del.clone(), vec![b"SET", last, &large]] {
+                let replies =
+                    client.pipeline(&[first, vec![b"SET", last, b"new"], vec![b"GET", last]]);
+                assert_eq!(replies[2].value(), Some(&b"new"[..]), "database {database}");
+            }
+        }
+    }
+}
+
+#[test]
+fn competing_pipelines_leave_an_eventual_key_with_the_last_write_of_one() {
+    let cluster = cluster(3);
+    let mut clients: Vec<Resp> =
+        cluster.nodes().iter().map(|node| connect(node, EVENTUAL)).collect();
+    for round in 0..200 {
+        let key = format!("k{round}");
+        for value in b'0'..=b'9' {
+            for client in &mut clients {
+                client.push(&[b"SET", key.as_bytes(), &[value]]);
+                client.flush().unwrap();
+            }
+        }
+        for client in &mut clients {
+            (0..10).for_each(|_| assert!(client.receive().unwrap().is_ok()));
+        }
+        assert_eq!(clients[0].say(&["GET", &key]).value(), Some(&b"9"[..]));
+    }
+}
+
+/// Sends pairs of ECHO and INCR without reading, then counts those answered before the first error.
+fn send_then_read(node: &Node, counter: &str, pairs: i64) -> (i64, Option<String>) {
+    let (mut client, text) = (connect(node, STRONG), vec![b'p'; 1_000_000]);
+    for _ in 0..pairs {
+        client.push(&[b"ECHO", &text]);
+        client.push(&[b"INCR", counter.as_bytes()]);
+        client.flush().unwrap();
+    }
+    for done in 0..pairs {
+        for expected in [Answer::Bulk(text.clone()), Answer::Integer(done + 1)] {
+            match client.receive().unwrap() {
+                Answer::Error(error) => return (done, Some(error)),
+                reply => assert_eq!(reply, expected),
+            }
+        }
+    }
+    (pairs, None)
+}
+
+#[test]
+fn an_unread_pipeline_is_buffered_up_to_the_limit_and_refused_beyond_it() {
+    let cluster = cluster(1);
+    let node = cluster.node(1);
+    let (done, error) = send_then_read(node, "long", 700);
+    let error = error.expect("the pipeline exceeds the limit");
+    assert!(error.contains("client_buffer_limit (268435456 bytes)"), "{error}");
+    assert_eq!(node.resp().say(&["INCRBY", "long", "0"]), Answer::Integer(done));
+    assert_eq!(send_then_read(node, "short", 200), (200, None));
+}
+
+#[test]
+fn a_lone_client_that_suddenly_reads_large_values_gets_them_all() {
+    let cluster = cluster(3);
+    let mut gateway = cluster.gateway(1);
+    gateway.start();
+    gateway.await_whole();
+    let value = vec![b'v'; 1 << 20];
+    for node in [cluster.node(1), cluster.node(2), &gateway] {
+        for database in [STRONG, EVENTUAL] {
+            let mut client = connect(node, database);
+            until("the value is stored", || {
+                client.call(&[b"SET", b"big", &value]).ok().filter(Answer::is_ok)
+            });
+            (0..300).for_each(|_| client.push(&[b"GET", b"absent"]));
+            (0..200).for_each(|_| client.push(&[b"GET", b"big"]));
+            client.flush().unwrap();
+            (0..300).for_each(|_| assert_eq!(client.receive().unwrap(), Answer::Null));
+            (0..200).for_each(|_| assert!(client.receive().unwrap().value() == Some(&value)));
+        }
+    }
+}
