@@ -4,6 +4,7 @@
 //! - [`calls`]: follows calls of gRPC and HTTP, which may belong to a trace of their client.
 //! - [`parent`]: reads which trace that is.
 //! - [`export`]: sends the spans of calls, and those the node makes of its operations.
+//! - [`retry`]: when a failed export is tried again.
 //! - [`message`]: a span as the collector reads it.
 //!
 //! **Invariant:** no request waits for any of this, and without a collector none passes through it.
@@ -12,6 +13,7 @@ mod calls;
 mod export;
 mod message;
 mod parent;
+mod retry;
 
 use kvorum_node::{Spans, Tracer};
 use tonic::transport::Channel;

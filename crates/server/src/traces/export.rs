@@ -6,16 +6,18 @@ use http::Uri;
 use hyper_util::rt::TokioIo;
 use kvorum_node::Span;
 use kvorum_tls::ClientTls;
-use metrics::counter;
+use metrics::{counter, describe_counter};
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_client::TraceServiceClient;
 use tokio::time::sleep;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
-use super::Traces;
+use super::{Traces, retry};
 use crate::data::Data;
 use crate::outgoing::{connect, reasons};
+
+const RETRIES: &str = "kvorum_span_export_retries_total";
 
 /// How many spans are sent at once.
 const AT_ONCE: usize = 1000;
@@ -39,10 +41,10 @@ pub fn channel(collector: &Uri, tls: Option<ClientTls>) -> Channel {
 }
 
 impl Traces {
-    /// Sends spans until `stop` resolves, which can be asked again, and what is left then. What the
-    /// collector does not take is lost: it is counted, and nothing waits for it. `data` knows the names of
-    /// keyspaces.
+    /// Sends spans until `stop` resolves, which can be asked again, and what is left then. While an export
+    /// is retried, new spans wait in the tracer's bounded queue. `data` knows the names of keyspaces.
     pub async fn export<F: Future<Output = ()>>(mut self, data: Data, stop: impl Fn() -> F) {
+        describe_counter!(RETRIES, "Exports of spans that failed and are tried again");
         let (mut spans, mut complained) = (Vec::new(), None);
         loop {
             let stopping = tokio::select! {
@@ -88,7 +90,15 @@ impl Traces {
         let all = spans.len() as u64;
         let layout = data.layout().ok();
         let request = self.origin.request(spans, layout.as_deref());
-        match TraceServiceClient::new(self.collector.clone()).export(request).await {
+        let attempt = || {
+            let (collector, request) = (self.collector.clone(), request.clone());
+            async move { TraceServiceClient::new(collector).export(request).await }
+        };
+        let retrying = |error: &Status| {
+            counter!(RETRIES).increment(1);
+            complain(error, complained);
+        };
+        match retry::with_backoff(attempt, retrying).await {
             Ok(answer) => {
                 let refused = answer.into_inner().partial_success;
                 let refused = refused.map_or(0, |refused| refused.rejected_spans);
@@ -108,6 +118,6 @@ fn complain(error: &Status, last: &mut Option<Instant>) {
     if last.is_none_or(|last| last.elapsed() >= COMPLAIN) {
         *last = Some(Instant::now());
         let why = reasons(error);
-        tracing::warn!("otlp_endpoint: the collector does not take traces, which are lost: {why}");
+        tracing::warn!("otlp_endpoint: the collector does not take traces: {why}");
     }
 }

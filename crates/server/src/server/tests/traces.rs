@@ -1,5 +1,7 @@
 //! A server that sends traces to a collector, and one whose collector is no help.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use kvorum_node::Incoming;
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
     TraceService, TraceServiceServer,
@@ -17,8 +19,8 @@ use super::*;
 const TRACE: u128 = 0x0af7_6519_16cd_43dd_8448_eb21_1c80_319c;
 const PARENT: u64 = 0xb7ad_6b71_6920_3331;
 
-/// A collector that hands on every span.
-struct Collector(mpsc::UnboundedSender<Span>);
+/// A collector that hands on every span. While the flag is set, it is unavailable once.
+struct Collector(mpsc::UnboundedSender<Span>, AtomicBool);
 
 #[tonic::async_trait]
 impl TraceService for Collector {
@@ -26,6 +28,9 @@ impl TraceService for Collector {
         &self,
         request: Request<ExportTraceServiceRequest>,
     ) -> Result<Response<ExportTraceServiceResponse>, Status> {
+        if self.1.swap(false, Ordering::Relaxed) {
+            return Err(Status::unavailable("restarting"));
+        }
         for of_node in request.into_inner().resource_spans {
             let resource = of_node.resource.unwrap().attributes;
             assert!(resource.iter().any(|one| one.key == "service.name"), "{resource:?}");
@@ -35,6 +40,18 @@ impl TraceService for Collector {
         }
         Ok(Response::new(ExportTraceServiceResponse::default()))
     }
+}
+
+async fn collect(
+    fail_once: bool,
+) -> (SocketAddr, mpsc::UnboundedReceiver<Span>, tokio::task::AbortHandle) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let collector = listener.local_addr().unwrap();
+    let (sender, spans) = mpsc::unbounded_channel();
+    let serving = tonic::transport::Server::builder()
+        .add_service(TraceServiceServer::new(Collector(sender, fail_once.into())))
+        .serve_with_incoming(Incoming::new("collector", listener, 10, b""));
+    (collector, spans, tokio::spawn(serving).abort_handle())
 }
 
 /// What an attribute says, as text; empty if there is none.
@@ -87,13 +104,7 @@ async fn ask(endpoints: Endpoints) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_collector_is_told_of_requests_of_every_protocol_and_never_of_keys_and_values() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let collector = listener.local_addr().unwrap();
-    let (sender, mut spans) = mpsc::unbounded_channel();
-    let serving = tonic::transport::Server::builder()
-        .add_service(TraceServiceServer::new(Collector(sender)))
-        .serve_with_incoming(Incoming::new("collector", listener, 10, b""));
-    let serving = tokio::spawn(serving);
+    let (collector, mut spans, serving) = collect(false).await;
     let data_dir = tempfile::tempdir().unwrap();
     let server = traced(data_dir.path(), collector, "1").await;
     ask(server.endpoints()).await;
@@ -145,12 +156,23 @@ async fn a_collector_that_is_away_or_says_nothing_changes_nothing_for_clients() 
         ask(server.endpoints()).await;
         if collector == free {
             let metrics = "GET /metrics HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
-            let lost = "kvorum_spans_total{result=\"lost\"}";
-            while !page(server.endpoints().http, metrics).await.contains(lost) {}
+            let retried = "kvorum_span_export_retries_total";
+            while !page(server.endpoints().http, metrics).await.contains(retried) {}
         }
         ask(server.endpoints()).await;
         server.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn spans_are_sent_again_after_a_retryable_error() {
+    let (collector, mut spans, _serving) = collect(true).await;
+    let data_dir = tempfile::tempdir().unwrap();
+    let server = traced(data_dir.path(), collector, "1").await;
+    ask(server.endpoints()).await;
+    let first = async { while spans.recv().await.unwrap().name != "put" {} };
+    tokio::time::timeout(Duration::from_secs(60), first).await.expect("the first span is lost");
+    server.stop().await;
 }
 
 /// The whole answer to a request after which the connection is closed.
