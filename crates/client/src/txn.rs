@@ -118,12 +118,30 @@ pub enum StepOutcome {
 }
 
 impl Client {
-    /// Runs a transaction.
+    /// Runs a transaction, all or nothing: if a step fails, no step takes effect.
+    ///
+    /// # Errors
+    /// Those of [`Client::transact`], and [`Error::Invalid`] naming the step that failed.
+    pub async fn transact_atomic(&self, txn: &Txn) -> Result<TxnOutcome, Error> {
+        let outcome = self.send_txn(txn, true).await?;
+        // A server that predates the option ignores it, as protobuf does with unknown fields.
+        if outcome.steps.iter().any(|step| matches!(step, StepOutcome::Refused(_))) {
+            return Err(broken("a step failed, and the server is too old to roll back the others"));
+        }
+        Ok(outcome)
+    }
+
+    /// Runs a transaction without rollback: a step that fails is [`StepOutcome::Refused`] and the
+    /// others take effect, as in Redis. See [`Client::transact_atomic`] for all or nothing.
     ///
     /// # Errors
     /// [`Error`]; one with the code `NOTSTRONG` in an eventual keyspace, `CROSSSLOT` if the keys
     /// lie in several slots (hash tags such as `{user}:1` put keys into one).
     pub async fn transact(&self, txn: &Txn) -> Result<TxnOutcome, Error> {
+        self.send_txn(txn, false).await
+    }
+
+    async fn send_txn(&self, txn: &Txn, atomic: bool) -> Result<TxnOutcome, Error> {
         let mut steps = txn.then.iter().chain(&txn.otherwise);
         let reads = steps.all(|step| matches!(step, Step::Get { .. }));
         let effect = if reads { Effect::Reads } else { Effect::Writes };
@@ -135,6 +153,7 @@ impl Client {
                     success: txn.then.iter().map(wire_step).collect(),
                     failure: txn.otherwise.iter().map(wire_step).collect(),
                     timeout_ms: attempt.timeout_ms(),
+                    atomic,
                 };
                 async move { attempt.kv().txn(attempt.request(request)).await }
             })

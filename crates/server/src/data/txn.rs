@@ -63,7 +63,8 @@ impl Data {
     /// Runs a call that is a transaction.
     ///
     /// # Errors
-    /// Those of the operation, [`Error::NotStrong`], and [`Error::CrossSlot`].
+    /// Those of the operation, [`Error::NotStrong`], [`Error::CrossSlot`], and [`Error::Invalid`]
+    /// if a step of an atomic transaction failed.
     pub async fn transact(&self, identity: &Identity, call: Call) -> Outcome<Transacted> {
         let Op::Txn(txn) = &call.op else {
             return Err(Error::invalid("this is no transaction"));
@@ -78,9 +79,16 @@ impl Data {
         let lost = answer::lost(txn.is_write());
         let actions = |steps: &[Step]| steps.iter().map(kind_of).collect::<Vec<Kind>>();
         let kinds = (actions(&txn.then), actions(&txn.otherwise));
-        let Reply::Txn(Answer { held, steps }) = self.run(identity, call).await? else {
-            return Err(lost);
-        };
+        let atomic = txn.atomic;
+        let Reply::Txn(answer) = self.run(identity, call).await? else { return Err(lost) };
+        if let Some((index, refusal)) = answer.first_refusal().filter(|_| atomic) {
+            let branch = if answer.held { "" } else { " of the else branch" };
+            return Err(Error::invalid(format!(
+                "the step at index {index}{branch} failed: {refusal}; the transaction was rolled \
+                 back and nothing was executed"
+            )));
+        }
+        let Answer { held, steps } = answer;
         let kinds = if held { kinds.0 } else { kinds.1 };
         if kinds.len() != steps.len() {
             return Err(lost);

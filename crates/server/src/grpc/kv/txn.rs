@@ -23,7 +23,7 @@ impl IntoCall for v1::TxnRequest {
             compare: compare.collect::<Outcome<_>>()?,
             then: steps(self.success)?,
             otherwise: steps(self.failure)?,
-            atomic: false,
+            atomic: self.atomic,
         };
         let timeout = caller.timeout(self.timeout_ms);
         let key = caller.key.clone();
