@@ -5,14 +5,18 @@
 //! - [`kv`]: the services of the reference systems, merged into one package.
 //! - [`convert`]: between those messages and the types of `kvorum-core`.
 //! - [`DESCRIPTORS`] and [`methods`]: what all of them look like, for reflection and metrics.
+//! - [`GrpcOnly`] and [`is_grpc`]: tell gRPC calls from other HTTP requests.
 //!
 //! **Invariant:** prost types stay in this crate, in the gRPC front end, in the peer streams of
 //! `node` and in the client.
 
+mod codec;
 pub mod convert;
 mod descriptors;
+mod grpc_only;
 
 pub use descriptors::{DESCRIPTORS, methods};
+pub use grpc_only::{GrpcOnly, is_grpc};
 
 /// The package `kvorum`.
 pub mod kvorum {

@@ -3,11 +3,13 @@
 
 mod answer;
 mod batch;
+mod budget;
 mod compat;
 mod cursor;
 mod guard;
 mod idempotency;
 mod inspect;
+mod json_chunks;
 mod parts;
 mod quarantine;
 mod repair;
@@ -25,13 +27,16 @@ use kvorum_node::{KeyChange, NodeStatus, Status};
 
 use crate::auth::Authenticator;
 use crate::backend::Backend;
+use budget::Budget;
 use guard::Guard;
 
 pub use answer::{Lookup, Written};
+pub use budget::Reservation;
 pub use compat::{Stale, Text};
 pub use cursor::{decode_cursor, encode_cursor};
 pub use idempotency::ClientKey;
 pub use inspect::Held;
+pub use json_chunks::JsonChunks;
 pub use parts::{Pair, Part, PartReader, sixteenth};
 pub use quarantine::InQuarantine;
 pub use repair::{KeyspaceStatus, PeerStatus, RepairStatus};
@@ -98,13 +103,14 @@ pub struct Route {
 pub struct Data {
     backend: Guard,
     compat_keyspace: Arc<str>,
+    budget: Budget,
 }
 
 impl Data {
     /// The data of `backend`; the interfaces of the reference systems use `compat_keyspace`.
     pub fn new(backend: Arc<dyn Backend>, compat_keyspace: &str) -> Data {
         let backend = Guard::new(backend, Authenticator::open());
-        Data { backend, compat_keyspace: compat_keyspace.into() }
+        Data { backend, compat_keyspace: compat_keyspace.into(), budget: Budget::new() }
     }
 
     /// The same data, for users who may ask for so much only.

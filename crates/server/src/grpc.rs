@@ -19,32 +19,35 @@ use std::io;
 use std::time::Duration;
 
 use axum::Router;
-use axum::middleware::{from_fn, from_fn_with_state, map_request};
+use axum::middleware::{from_fn, from_fn_with_state, map_request, map_response};
 use kvorum_node::{Connection, Tracer};
+use kvorum_proto::GrpcOnly;
 use kvorum_proto::kv::key_value_server::KeyValueServer;
 use kvorum_proto::kv::kv_store_server::KvStoreServer;
 use kvorum_proto::kv::replicator_server::ReplicatorServer;
 use kvorum_proto::kvorum::v1::admin_server::AdminServer;
 use kvorum_proto::kvorum::v1::kv_server::KvServer;
 use tokio_stream::{Stream, StreamExt};
+use tonic::codec::CompressionEncoding::Gzip;
 use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic::{Response, Status};
 
 use crate::auth::Authenticator;
 use crate::data::Data;
+use crate::listen::hold_reservation;
 use crate::traces::follow;
 
-use visit::Visit;
+pub use visit::{Visit, Visitor};
 
 /// Room in a message beside the longest value.
 const MESSAGE_OVERHEAD: usize = 64 << 10;
 /// The longest message at least, whatever the longest value: batches.
 const MIN_MESSAGE: usize = 4 << 20;
 /// How many calls a connection may have at once.
-const MAX_STREAMS: u32 = 256;
+pub const MAX_STREAMS: u32 = 256;
 /// After how long a silent connection is asked whether it is still there.
-const KEEPALIVE: Duration = Duration::from_secs(30);
+pub const KEEPALIVE: Duration = Duration::from_secs(30);
 /// How many bytes of headers a call may have.
 const MAX_HEADER_BYTES: u32 = 16 << 10;
 
@@ -92,6 +95,15 @@ pub struct Grpc {
     login_required: bool,
 }
 
+/// The gRPC services, for another listener to serve.
+#[derive(Clone, Debug)]
+pub struct Services {
+    /// Answers calls that carry a [`Visitor`].
+    pub router: Router,
+    /// The argument of [`Visit::new`].
+    pub login_required: bool,
+}
+
 impl Grpc {
     /// Builds the front end over `data`; `introduction` holds the services by which nodes find
     /// each other, which answer on the same port.
@@ -114,18 +126,21 @@ impl Grpc {
         let kv_store = KvStoreServer::new(compat::KvStoreService::new(gate.clone()));
         let replicator = compat::ReplicatorService::new(gate.clone(), ration);
         let replicator = ReplicatorServer::new(replicator);
+        // The size limits apply after decompression too. Responses are not compressed: most clients
+        // offer gzip unasked, and every read would pay for it.
         let routes = introduction
-            .add_service(kv.max_decoding_message_size(longest))
-            .add_service(AdminServer::new(admin::AdminService::new(gate)))
-            .add_service(key_value.max_decoding_message_size(longest))
-            .add_service(kv_store.max_decoding_message_size(longest))
-            .add_service(replicator.max_decoding_message_size(longest))
-            .add_service(reflection().build_v1()?)
-            .add_service(reflection().build_v1alpha()?)
-            .add_service(health_service);
+            .add_service(kv.max_decoding_message_size(longest).accept_compressed(Gzip))
+            .add_service(AdminServer::new(admin::AdminService::new(gate)).accept_compressed(Gzip))
+            .add_service(key_value.max_decoding_message_size(longest).accept_compressed(Gzip))
+            .add_service(kv_store.max_decoding_message_size(longest).accept_compressed(Gzip))
+            .add_service(replicator.max_decoding_message_size(longest).accept_compressed(Gzip))
+            .add_service(reflection().build_v1()?.accept_compressed(Gzip))
+            .add_service(reflection().build_v1alpha()?.accept_compressed(Gzip))
+            .add_service(health_service.accept_compressed(Gzip));
         let admission = from_fn_with_state(authenticator.clone(), admission::admit);
         let router = routes.into_axum_router().layer(admission).layer(from_fn(refusal::name));
         let router = measure::measured(router)?.layer(map_request(visit::mark));
+        let router = router.layer(map_response(hold_reservation));
         Ok(Grpc { router, health, login_required: authenticator.is_required() })
     }
 
@@ -136,6 +151,11 @@ impl Grpc {
     pub fn traced(self, tracer: Option<&Tracer>) -> Result<Grpc, GrpcError> {
         let Some(tracer) = tracer else { return Ok(self) };
         Ok(Grpc { router: follow(self.router, tracer, measure::Traced::new()?), ..self })
+    }
+
+    /// The services, for the HTTP port.
+    pub fn services(&self) -> Services {
+        Services { router: self.router.clone(), login_required: self.login_required }
     }
 
     /// Serves until `stop` resolves, then finishes the calls that are under way.
@@ -155,6 +175,7 @@ impl Grpc {
             .max_concurrent_streams(MAX_STREAMS)
             .http2_max_header_list_size(MAX_HEADER_BYTES)
             .http2_keepalive_interval(Some(KEEPALIVE))
+            .layer(tower::layer::layer_fn(GrpcOnly))
             .add_routes(Routes::from(self.router))
             .serve_with_incoming_shutdown(incoming, stop);
         tokio::select! {

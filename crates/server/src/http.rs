@@ -17,50 +17,38 @@ mod list;
 mod measure;
 mod origin;
 mod payload;
+mod precondition;
 mod problem;
 mod quarantine;
 mod repair;
 mod replicas;
+mod slashes;
+mod streamed;
 mod text;
 mod ui;
+mod unsupported;
 mod uri;
 mod users;
-mod version;
 
+use std::convert::Infallible;
 use std::future::Future;
-use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Router;
 use axum::middleware::from_fn_with_state;
-use http::{HeaderValue, Request};
-use hyper::server::conn::http1;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::server::graceful::GracefulShutdown;
-use hyper_util::service::TowerToHyperService;
-use kvorum_node::{Connection, Tracer};
-use tokio::sync::mpsc::Receiver;
-use tonic::transport::server::Connected;
+use http::HeaderValue;
+use kvorum_node::Tracer;
 use tower::ServiceExt;
 
 use crate::auth::Authenticator;
 use crate::data::Data;
 use crate::history::History;
+use crate::listen::hold_reservation;
 use crate::telemetry::Metrics;
 use crate::traces::follow;
 
 use api::Api;
 use app::App;
-
-pub use version::{Sorted, sort};
-
-/// How long a client may take to send the head of a request, or to begin the next one: a client
-/// that sends byte by byte does not keep its connection for ever.
-const HEADERS_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// How many bytes the head of a request may have: what a stranger can make a connection hold.
-const MAX_HEAD_BYTES: usize = 32 << 10;
 
 /// What a client is told that connects when too many are connected.
 pub const FULL: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nretry-after: 1\r\nconnection: \
@@ -78,13 +66,15 @@ impl Http {
     /// Builds the front end over `data`.
     #[must_use]
     pub fn new(data: Data, authenticator: Authenticator, metrics: Metrics) -> Http {
-        let (router, document) = every_route().finish();
+        let (router, document) = every_route().finish(authenticator.is_required());
         let history = History::default();
         let app = App::new(data.clone(), authenticator, metrics, document, history.clone());
         let router = router
             .merge(ui::routes())
             .fallback(problem::unknown_path)
             .method_not_allowed_fallback(problem::wrong_method)
+            .layer(axum::middleware::map_response(hold_reservation))
+            .layer(axum::middleware::from_fn(unsupported::refuse_headers))
             .layer(from_fn_with_state(app.clone(), admission::admit))
             .layer(axum::middleware::from_fn(origin::refuse_others))
             .layer(axum::middleware::from_fn(measure::measure))
@@ -117,40 +107,14 @@ impl Http {
     }
 
     /// What answers requests, without connections.
-    #[cfg(feature = "fuzzing")]
     pub fn router(self) -> Router {
-        self.router
+        // A layer would run after routing.
+        Router::new().fallback_service(self.router.map_request(slashes::encode))
     }
 
-    /// Serves until `stop` resolves, then finishes the requests that are under way.
-    pub async fn serve(self, mut incoming: Receiver<Connection>, stop: impl Future<Output = ()>) {
-        let mut connections = http1::Builder::new();
-        connections.timer(TokioTimer::new()).header_read_timeout(HEADERS_TIMEOUT);
-        connections.max_buf_size(MAX_HEAD_BYTES);
-        let sampling = tokio::spawn(self.history.keep(self.data));
-        let ending = GracefulShutdown::new();
-        let mut stop = pin!(stop);
-        loop {
-            let connection = tokio::select! {
-                Some(connection) = incoming.recv() => connection,
-                () = &mut stop => break,
-            };
-            let client = connection.connect_info();
-            let router = self.router.clone().map_request(move |mut request: Request<_>| {
-                client.mark(request.extensions_mut());
-                request
-            });
-            let (stream, service) = (TokioIo::new(connection), TowerToHyperService::new(router));
-            let served = ending.watch(connections.serve_connection(stream, service));
-            tokio::spawn(async move {
-                if let Err(error) = served.await {
-                    tracing::debug!(%error, "an HTTP connection ended");
-                }
-            });
-        }
-        drop(incoming);
-        sampling.abort();
-        ending.shutdown().await;
+    /// Records the samples of `/v1/history` for as long as it is polled.
+    pub fn sample_history(&self) -> impl Future<Output = Infallible> + use<> {
+        self.history.clone().keep(self.data.clone())
     }
 }
 

@@ -21,7 +21,7 @@ use tokio::time::timeout;
 
 use crate::auth::Authenticator;
 use crate::config::TokenSecret;
-use crate::data::{Call, Data, Lookup};
+use crate::data::{Call, Data, JsonChunks, Lookup};
 
 /// How long a client may take to send a request.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -91,8 +91,9 @@ impl Json {
             while let Some(end) = scanner.end_of_object(&input) {
                 let request = input.split_to(end).freeze();
                 scanner = Scanner::default();
-                let answer = self.answer(&request, client).await;
-                stream.write_all(answer.as_bytes()).await?;
+                for chunk in self.answer(&request, client).await {
+                    stream.write_all(chunk.as_bytes()).await?;
+                }
             }
             if scanner.is_lost || input.len() > longest {
                 let answer = json!({ "error": format!("a request is one JSON object of at most {longest} bytes") });
@@ -100,7 +101,10 @@ impl Json {
             }
             held = self.hold(held, input.len());
             if held.is_none() {
-                let answer = json!({ "error": "Too many requests are being received; try again" });
+                let error = format!(
+                    "Too many requests are being received (limit: {MEMORY} bytes); try again"
+                );
+                let answer = json!({ "error": error });
                 return stream.write_all(answer.to_string().as_bytes()).await;
             }
             match timeout(PATIENCE, stream.read_buf(&mut input)).await {
@@ -131,25 +135,27 @@ impl Json {
         Some(held)
     }
 
-    async fn answer(&self, request: &[u8], client: IpAddr) -> String {
+    async fn answer(&self, request: &[u8], client: IpAddr) -> JsonChunks {
         let Ok(request) = serde_json::from_slice::<Request<'_>>(request) else {
-            return json!({ "error": "Invalid request" }).to_string();
+            return JsonChunks::new(json!({ "error": "Invalid request" }));
         };
         let Some(identity) = request.token.as_deref().and_then(|token| self.identify(token)) else {
             self.authenticator.failed(client, "a token of legacy_json_port");
-            return json!({ "error": "Invalid or missing auth token" }).to_string();
+            return JsonChunks::new(json!({ "error": "Invalid or missing auth token" }));
         };
         if let Err(error) = self.authenticator.pace(Some(client)) {
-            return json!({ "success": false, "error": error.to_string() }).to_string();
+            return JsonChunks::new(json!({ "success": false, "error": error.to_string() }));
         }
         let action = request.action.as_deref().unwrap_or_default();
         let method = ["get", "set", "delete"].into_iter().find(|known| *known == action);
-        let Some(method) = method else { return json!({ "error": "Invalid action" }).to_string() };
+        let Some(method) = method else {
+            return JsonChunks::new(json!({ "error": "Invalid action" }));
+        };
         counter!("request_count_total", "method" => method).increment(1);
         let done = self.run(&identity, method, request.key.unwrap_or_default(), request.value);
         match done.await {
             Ok(answer) => answer,
-            Err(error) => json!({ "success": false, "error": error.to_string() }).to_string(),
+            Err(error) => JsonChunks::new(json!({ "success": false, "error": error.to_string() })),
         }
     }
 
@@ -167,7 +173,7 @@ impl Json {
         method: &str,
         key: String,
         value: Option<&RawValue>,
-    ) -> Outcome<String> {
+    ) -> Outcome<JsonChunks> {
         let key = Bytes::from(key);
         let op = match method {
             "get" => Op::Get { key, want: Want::Value },
@@ -179,25 +185,25 @@ impl Json {
             }
         };
         let reply = self.data.run(identity, Call::new(self.data.compat_keyspace(), op)).await?;
-        let missing = || json!({ "success": false, "error": "Key not found" }).to_string();
+        let missing = || JsonChunks::new(json!({ "success": false, "error": "Key not found" }));
         Ok(match reply {
             kvorum_core::Reply::Written { was_live: false, .. } if method == "delete" => missing(),
-            kvorum_core::Reply::Written { .. } => json!({ "success": true }).to_string(),
+            kvorum_core::Reply::Written { .. } => JsonChunks::new(json!({ "success": true })),
             reply => match Lookup::try_from(reply)? {
-                Lookup::Found(item) => {
-                    format!("{{\"success\":true,\"value\":{}}}", as_json(&item.value))
-                }
+                Lookup::Found(item) => found(&item.value),
                 Lookup::Missing(_) => missing(),
             },
         })
     }
 }
 
-/// A value as JSON: what was stored here is, and what others stored becomes a text.
-fn as_json(value: &[u8]) -> String {
+/// The response with a value: as it is if it is JSON, else as a string.
+fn found(value: &[u8]) -> JsonChunks {
     match serde_json::from_slice::<&RawValue>(value) {
-        Ok(value) => value.get().to_owned(),
-        Err(_) => json!(String::from_utf8_lossy(value)).to_string(),
+        Ok(value) => JsonChunks::verbatim(format!("{{\"success\":true,\"value\":{value}}}")),
+        Err(_) => {
+            JsonChunks::new(json!({ "success": true, "value": String::from_utf8_lossy(value) }))
+        }
     }
 }
 
@@ -268,7 +274,7 @@ mod tests {
         let say = async |action: &str, rest: &str| {
             let token = token();
             let request = format!(r#"{{"action":"{action}","key":"k","token":"{token}"{rest}}}"#);
-            json.answer(request.as_bytes(), HERE).await
+            json.answer(request.as_bytes(), HERE).await.collect::<String>()
         };
         let missing = r#"{"error":"Key not found","success":false}"#;
         assert_eq!(say("get", "").await, missing);
@@ -281,7 +287,7 @@ mod tests {
         assert_eq!(say("drop", "").await, r#"{"error":"Invalid action"}"#);
         let refused = r#"{"error":"Invalid or missing auth token"}"#;
         for request in [r#"{"action":"get","key":"k"}"#, r#"{"action":"get","token":"x.y.z"}"#] {
-            assert_eq!(json.answer(request.as_bytes(), HERE).await, refused);
+            assert_eq!(json.answer(request.as_bytes(), HERE).await.collect::<String>(), refused);
         }
     }
 

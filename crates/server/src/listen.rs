@@ -1,4 +1,8 @@
-//! Binding ports, and saying clearly which setting is at fault if that fails.
+//! Binding ports, and saying clearly which setting is at fault if that fails; serving the HTTP port.
+
+mod body;
+mod http_port;
+mod idle;
 
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener as Probe};
@@ -7,6 +11,9 @@ use kvorum_node::{Refusal, Remedy};
 use tokio::net::{TcpListener, UdpSocket};
 
 use crate::config::Config;
+
+pub use body::hold_reservation;
+pub use http_port::serve_http;
 
 /// A listener could not be bound. Starting again will not help before the setting or the machine
 /// changes.

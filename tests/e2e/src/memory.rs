@@ -45,6 +45,17 @@ impl MemoryGroup {
         ["sh".into(), "-c".into(), JOIN.into(), members.display().to_string()]
     }
 
+    /// Caps the memory of the group.
+    ///
+    /// # Panics
+    /// The kernel takes no limit.
+    pub fn cap(&self, bytes: u64) {
+        // Where the kernel may move memory to a disk, it shall not. It refuses that where there is none.
+        let _ = fs::write(self.path.join("memory.swappiness"), "0");
+        fs::write(self.path.join("memory.limit_in_bytes"), bytes.to_string())
+            .expect("the group takes a limit");
+    }
+
     /// Another process takes all memory that is left, so that the kernel kills one of the group.
     ///
     /// # Panics
@@ -53,11 +64,8 @@ impl MemoryGroup {
         let told = fs::read_to_string(self.path.join("memory.stat")).expect("the kernel counts");
         let used = told.lines().find_map(|line| line.strip_prefix("rss ")?.parse::<u64>().ok());
         let limit = used.expect("memory is used") + LEFT;
-        // Where the kernel may move memory to a disk, it shall not. It refuses that where there is none.
-        let _ = fs::write(self.path.join("memory.swappiness"), "0");
         // What is more than that are pages of files, which the kernel can do without.
-        fs::write(self.path.join("memory.limit_in_bytes"), limit.to_string())
-            .expect("the group takes a limit");
+        self.cap(limit);
         let take = ["sh", "-c", TAKE, &(2 * LEFT).to_string()];
         let [program, arguments @ ..] = self.lead();
         let mut command = Command::new(program);

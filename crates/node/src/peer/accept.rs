@@ -41,6 +41,7 @@ pub(crate) async fn listen(incoming: Incoming, links: Rc<Links>) {
         .initial_connection_window_size(CONNECTION_WINDOW)
         .http2_keepalive_interval(Some(SECOND_KEEP_ALIVE))
         .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
+        .layer(tower::layer::layer_fn(kvorum_proto::GrpcOnly))
         .add_service(service)
         .serve_with_incoming(incoming);
     tokio::spawn(async move {

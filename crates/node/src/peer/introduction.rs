@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use kvorum_proto::kvorum::peer::v1 as wire;
 use prost::Message;
+use tonic::codec::CompressionEncoding::Gzip;
 use tonic::transport::Endpoint;
 use tonic::{Request, Response, Status};
 use wire::introduction_client::IntroductionClient;
@@ -47,7 +48,7 @@ pub(crate) struct Announcement {
 #[must_use]
 pub fn introduction_service(node: &Node) -> IntroductionServer<IntroductionService> {
     let service = IntroductionService { node: node.clone(), silent_until: Mutex::default() };
-    IntroductionServer::new(service).max_decoding_message_size(LONGEST)
+    IntroductionServer::new(service).accept_compressed(Gzip).max_decoding_message_size(LONGEST)
 }
 
 /// Answers introductions on behalf of a node.

@@ -6,7 +6,7 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use kvorum_core::{Identity, NodeId, Op, Outcome, Reply, Request, Want};
+use kvorum_core::{Error, Identity, NodeId, Op, Outcome, Reply, Request, Want};
 
 use crate::auth::Authenticator;
 use crate::backend::Backend;
@@ -16,6 +16,23 @@ use crate::backend::Backend;
 pub struct Guard {
     backend: Arc<dyn Backend>,
     authenticator: Authenticator,
+}
+
+/// A request for one key that has been authorized and charged to its user.
+#[derive(Clone, Debug)]
+pub struct Authorized(Request);
+
+impl Authorized {
+    pub const fn request(&self) -> &Request {
+        &self.0
+    }
+
+    /// If this reads a value: the same read of its header alone.
+    pub fn header_read(&self) -> Option<Authorized> {
+        let Op::Get { key, want: Want::Value } = &self.0.op else { return None };
+        let op = Op::Get { key: key.clone(), want: Want::Header };
+        Some(Authorized(Request { op, ..self.0.clone() }))
+    }
 }
 
 /// What a page is judged by.
@@ -64,6 +81,19 @@ impl Guard {
             Ok(visible(reply, sight.as_ref()))
         };
         judged.into_iter().map(answer).collect()
+    }
+
+    /// Authorizes a request now, to be run later.
+    pub fn authorize(&self, mut request: Request) -> Outcome<Authorized> {
+        match self.admit(&mut request)? {
+            None => Ok(Authorized(request)),
+            Some(_) => Err(Error::invalid("a scan cannot be part of a batch")),
+        }
+    }
+
+    /// Runs authorized requests at once; the answers are in their order.
+    pub async fn run_authorized(&self, requests: Vec<Authorized>) -> Vec<Outcome<Reply>> {
+        self.backend.run_all(requests.into_iter().map(|request| request.0).collect()).await
     }
 
     /// Lets a request pass; what it may see, if that is limited.

@@ -153,9 +153,10 @@ impl PartReader {
         let keyspace = self.data.compat_keyspace();
         let get = |key: &String| {
             let op = Op::Get { key: Bytes::copy_from_slice(key.as_bytes()), want: Want::Value };
-            Ok(Call::new(keyspace, op))
+            self.data.request(&self.identity, Call::new(keyspace, op))
         };
-        let replies = self.data.run_all(&self.identity, keys.iter().map(get).collect()).await?;
+        let requests = keys.iter().map(get).collect::<Outcome<_>>()?;
+        let replies = self.data.backend.run_all(requests).await;
         let mut pairs = Vec::with_capacity(keys.len());
         for (key, reply) in keys.into_iter().zip(replies) {
             if let Lookup::Found(item) = Lookup::try_from(reply?)? {

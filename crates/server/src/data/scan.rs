@@ -16,6 +16,9 @@ const PAGE_BYTES: usize = 1 << 20;
 /// leaves the page unfinished doubles it, so that full partitions are not read in vain and empty
 /// ones do not cost a round each.
 const MAX_WINDOW: usize = 16;
+/// Each partition may return a page or its largest value; the window is narrowed to keep these
+/// within this many bytes, but not below two.
+const WINDOW_BYTES: usize = 8 << 20;
 
 /// A scan, or the rest of one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,6 +58,10 @@ impl Data {
         let deadline = self.backend.now().mono + checked_timeout(scan.timeout)?;
         let mut page = Filling::new(scan.limit);
         let mut from = scan.from.clone().or_else(|| Slot::new(0).map(Cursor::start_of));
+        let max_window = match scan.want {
+            Want::Header => MAX_WINDOW,
+            Want::Value => (WINDOW_BYTES / self.max_value().max(PAGE_BYTES)).max(2),
+        };
         let mut window = 1;
         while let Some(start) = from {
             let (parts, behind) = partitions_from(&layout, keyspace, &start, window);
@@ -84,7 +91,7 @@ impl Data {
                 return Ok(ScanPage { items: page.items, next: behind });
             }
             from = behind;
-            window = (window * 2).min(MAX_WINDOW);
+            window = (window * 2).min(max_window);
         }
         Ok(ScanPage { items: page.items, next: None })
     }

@@ -80,7 +80,7 @@ async fn limits_are_enforced_before_the_node_hears_of_the_request() {
 async fn a_batch_answers_in_order_although_some_never_reach_the_node() {
     let (_, data) = data();
     let calls = vec![Ok(put("a")), Ok(put("")), Err(Error::invalid("no")), Ok(put("b"))];
-    let answers = data.run_all(&Identity::ANONYMOUS, calls).await.unwrap();
+    let (answers, _) = data.run_all(&Identity::ANONYMOUS, calls).await.unwrap();
     let kinds: Vec<bool> = answers.iter().map(Result::is_ok).collect();
     assert_eq!(kinds, [true, false, false, true]);
     let many = vec![Ok(put("a")); MAX_BATCH + 1];
@@ -129,4 +129,43 @@ fn a_route_names_the_replicas_of_the_slot() {
     assert_eq!(route.slot.get(), 12182);
     assert_eq!(route.replicas.len(), 3);
     assert_eq!(route.layout_version, 7);
+}
+
+#[tokio::test(start_paused = true)]
+async fn batches_fetch_only_what_fits_their_response_and_the_memory_of_the_node() {
+    let (memory, data) = data();
+    let get = |key: String| Ok(Call::new("", Op::Get { key: key.into(), want: Want::Value }));
+    let value = bytes::Bytes::from(vec![1; 1 << 20]);
+    for n in 0..40 {
+        let op = Op::Put {
+            key: n.to_string().into(),
+            value: value.clone(),
+            expiry: Expiry::Never,
+            tag: 0,
+        };
+        data.run(&Identity::ANONYMOUS, Call::new("", op)).await.unwrap();
+    }
+    let run = async |calls| data.run_all(&Identity::ANONYMOUS, calls).await.unwrap();
+    let large = || (0..40).map(|n| get(n.to_string())).chain([Ok(put("small"))]).collect();
+    let refusal = |reply: &Outcome<Reply>| reply.clone().map(drop).unwrap_err().to_string();
+
+    let (replies, first) = run(large()).await;
+    assert!(replies[..32].iter().all(Result::is_ok) && replies[40].is_ok());
+    assert!(replies[32..40].iter().all(|reply| refusal(reply).contains(&(32 << 20).to_string())));
+    let fetches = |request: &Request| matches!(request.op, Op::Get { want: Want::Value, .. });
+    assert_eq!(memory.seen().into_iter().filter(fetches).count(), 32);
+
+    let (_, _second) = run(large()).await;
+    let (replies, _) = run(large()).await;
+    assert!(refusal(&replies[0]).contains(&(64 << 20).to_string()) && replies[40].is_ok());
+    let (replies, _) = run(vec![get("small".into()); MAX_BATCH]).await;
+    assert!(replies.iter().all(|reply| matches!(reply, Ok(Reply::Found(_)))));
+    drop(first);
+    assert!(run(large()).await.0[0].is_ok());
+
+    // A value that grows after its length was read.
+    let grow = Op::Put { key: "small".into(), value, expiry: Expiry::Never, tag: 0 };
+    let (replies, _) =
+        run([vec![Ok(Call::new("", grow))], vec![get("small".into()); 999]].concat()).await;
+    assert_eq!(replies.iter().flatten().count(), 1 + 32);
 }

@@ -64,10 +64,13 @@ impl Kv for KvService {
         let operations = request.into_inner().operations;
         let answers: Vec<Answer> = operations.iter().map(Answer::to).collect();
         let calls = operations.into_iter().map(|one| one.into_call(&caller)).collect();
-        let replies = self.gate.data.run_all(&caller.identity, calls).await.map_err(refuse)?;
+        let (replies, reservation) =
+            self.gate.data.run_all(&caller.identity, calls).await.map_err(refuse)?;
         let results = answers.into_iter().zip(replies);
         let results = results.map(|(answer, reply)| answer.result(reply)).collect();
-        Ok(Response::new(v1::BatchResponse { results }))
+        let mut response = Response::new(v1::BatchResponse { results });
+        response.extensions_mut().insert(reservation);
+        Ok(response)
     }
 
     async fn scan(&self, request: Request<v1::ScanRequest>) -> Answered<Self::ScanStream> {

@@ -17,7 +17,7 @@ pub async fn name(request: Request, next: Next) -> Response {
     let status = headers.get("grpc-status").map(|status| Code::from_bytes(status.as_bytes()));
     let code = match status {
         _ if headers.contains_key(CODE) => return response,
-        Some(Code::OutOfRange | Code::Internal) => {
+        Some(Code::OutOfRange | Code::ResourceExhausted | Code::Internal) => {
             headers.insert("grpc-status", HeaderValue::from(Code::InvalidArgument as i32));
             "INVALID"
         }

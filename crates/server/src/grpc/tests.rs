@@ -297,3 +297,32 @@ async fn calls_are_counted_under_the_names_of_methods_that_exist() {
         assert!(text.contains(series), "{series}\n{text}");
     }
 }
+
+#[tokio::test]
+async fn every_service_accepts_gzip_up_to_the_size_limit() {
+    use tower::ServiceExt;
+
+    let data = Data::new(Memory::new() as Arc<_>, "default");
+    let grpc = Grpc::new(&data, &Authenticator::open(), Routes::default()).unwrap();
+    for (path, _) in DESCRIPTORS.into_iter().flat_map(|set| kvorum_proto::methods(set).unwrap()) {
+        let request = http::Request::post(&path).header("grpc-encoding", "gzip");
+        let response =
+            grpc.router.clone().oneshot(request.body(axum::body::Body::empty()).unwrap());
+        // This header comes with the refusal of an encoding.
+        assert_eq!(response.await.unwrap().headers().get("grpc-accept-encoding"), None, "{path}");
+    }
+    let served = Served::start().await;
+    let mut kv = KvClient::new(served.channel.clone()).send_compressed(Gzip);
+    let put = |length| v1::PutRequest {
+        key: "k".into(),
+        value: vec![7; length].into(),
+        ..Default::default()
+    };
+    kv.put(put(1000)).await.unwrap();
+    let refused = kv.put(put(5 << 20)).await.unwrap_err();
+    assert_eq!(refused.code(), Code::InvalidArgument);
+    assert!(refused.message().contains("4194304"), "{refused}");
+    assert_eq!(refused.metadata().get("kvorum-executed").unwrap(), "no");
+    let got = kv.get(v1::GetRequest { key: "k".into(), ..Default::default() }).await.unwrap();
+    assert_eq!(got.into_inner().value, vec![7; 1000]);
+}

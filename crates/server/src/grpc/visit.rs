@@ -33,8 +33,10 @@ pub struct Welcome(Arc<AtomicBool>);
 /// What every request of a connection knows of it.
 #[derive(Clone, Debug)]
 pub struct Visitor {
-    remote: Remote,
-    welcome: Welcome,
+    /// The client.
+    pub remote: Remote,
+    /// Cancels the login timeout.
+    pub welcome: Welcome,
 }
 
 impl Welcome {

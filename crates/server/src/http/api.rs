@@ -3,9 +3,12 @@
 use axum::Router;
 use axum::handler::Handler;
 use axum::routing::{MethodFilter, on};
+use http::Method;
 use serde_json::{Map, Value, json};
 
+use super::admission::need;
 use super::app::App;
+use crate::auth::Need;
 
 /// The schemas of bodies, by name.
 const SCHEMAS: &str = include_str!("schemas.json");
@@ -29,12 +32,12 @@ impl Verb {
         }
     }
 
-    const fn name(self) -> &'static str {
+    const fn method(self) -> Method {
         match self {
-            Verb::Get => "get",
-            Verb::Put => "put",
-            Verb::Post => "post",
-            Verb::Delete => "delete",
+            Verb::Get => Method::GET,
+            Verb::Put => Method::PUT,
+            Verb::Post => Method::POST,
+            Verb::Delete => Method::DELETE,
         }
     }
 }
@@ -122,6 +125,18 @@ fn parameter(place: &str, name: &str, text: &str, required: bool) -> Value {
     })
 }
 
+fn security_schemes() -> Value {
+    json!({
+        "basic": { "type": "http", "scheme": "basic", "description": "User name and password." },
+        "bearer": {
+            "type": "http",
+            "scheme": "bearer",
+            "description": "A kvorum token, or a JWT of the configured identity provider.",
+        },
+        "mutualTLS": { "type": "mutualTLS", "description": "A user's client certificate." },
+    })
+}
+
 fn schema_of(name: &str) -> Value {
     json!({ "schema": { "$ref": format!("#/components/schemas/{name}") } })
 }
@@ -147,13 +162,24 @@ impl Api {
         self.router = self.router.route(path, on(verb.filter(), handler));
         let methods = self.paths.entry(path).or_insert_with(|| Value::Object(Map::new()));
         if let Value::Object(methods) = methods {
-            methods.insert(verb.name().to_owned(), doc.operation(path));
+            let (method, mut operation) = (verb.method(), doc.operation(path));
+            if let (Value::Object(fields), Need::Nothing) =
+                (&mut operation, need(&method, Some(path)))
+            {
+                fields.insert("security".to_owned(), json!([]));
+            }
+            methods.insert(method.as_str().to_ascii_lowercase(), operation);
         }
         self
     }
 
     /// The router and the OpenAPI document of everything that was added.
-    pub fn finish(self) -> (Router<App>, Value) {
+    pub fn finish(self, login_required: bool) -> (Router<App>, Value) {
+        let mut security =
+            vec![json!({ "basic": [] }), json!({ "bearer": [] }), json!({ "mutualTLS": [] })];
+        if !login_required {
+            security.push(json!({}));
+        }
         let schemas: Value = serde_json::from_str(SCHEMAS).unwrap_or_default();
         let document = json!({
             "openapi": "3.1.0",
@@ -164,7 +190,8 @@ impl Api {
                 "license": { "name": "MIT OR Apache-2.0" },
             },
             "paths": self.paths,
-            "components": { "schemas": schemas },
+            "security": security,
+            "components": { "schemas": schemas, "securitySchemes": security_schemes() },
         });
         (self.router, document)
     }

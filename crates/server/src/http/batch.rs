@@ -1,6 +1,6 @@
 //! Many operations at once: independent of each other, or as one transaction.
 
-use axum::Json;
+use axum::Extension;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use kvorum_core::{Action, Compare, Condition, Error, Op, Outcome, Reply, Step, Txn, Want};
@@ -12,16 +12,17 @@ use super::app::{App, Caller};
 use super::keys::{How, IDEMPOTENCY_KEY_MEANS, expiry, run_headers};
 use super::payload::Payload;
 use super::problem::Problem;
+use super::streamed::StreamedJson;
 use super::text;
-use super::uri::Path;
-use crate::data::{NO_WATCH, StepResult, Stored, put};
+use super::uri::{Path, Query};
+use crate::data::{NO_WATCH, Reservation, StepResult, Stored, put};
 
 pub fn routes(api: Api) -> Api {
     let batch = Doc::new("Run operations that are independent of each other.")
         .header("Idempotency-Key", IDEMPOTENCY_KEY_MEANS)
         .takes("application/json", "Batch")
         .answers("application/json", "BatchResults");
-    let txn = Doc::new("Compare and write keys of one slot atomically; needs a strong keyspace.")
+    let txn = Doc::new("Compare and write keys of one slot in one step; needs a strong keyspace.")
         .header("Idempotency-Key", IDEMPOTENCY_KEY_MEANS)
         .takes("application/json", "Txn")
         .answers("application/json", "TxnResults");
@@ -86,7 +87,7 @@ async fn run(
     path: Path,
     headers: HeaderMap,
     payload: Payload,
-) -> Result<Json<Value>, Problem> {
+) -> Result<(Extension<Reservation>, StreamedJson), Problem> {
     let keyspace = path.keyspace()?;
     let how = How::of(&headers)?;
     let batch: Batch = payload.json_batch().await?;
@@ -94,9 +95,10 @@ async fn run(
         let op = operation.into_op()?;
         Ok(how.call(keyspace.clone(), op))
     });
-    let replies = app.data().run_all(&identity, calls.collect()).await?;
+    let (replies, reservation) = app.data().run_all(&identity, calls.collect()).await?;
     let results: Vec<Value> = replies.into_iter().map(result).collect();
-    Ok(Json(json!({ "results": results })))
+    // Unlike `json!`, this moves the values instead of copying them.
+    Ok((Extension(reservation), StreamedJson(Value::from_iter([("results", results)]))))
 }
 
 fn result(reply: Outcome<Reply>) -> Value {
@@ -126,6 +128,9 @@ struct Transaction {
     then: Vec<Operation>,
     #[serde(default, rename = "else")]
     otherwise: Vec<Operation>,
+    /// Whether a failed step rolls the transaction back.
+    #[serde(default)]
+    atomic: bool,
 }
 
 /// What must hold of a key: exactly one of the conditions.
@@ -197,9 +202,13 @@ async fn transact(
     State(app): State<App>,
     Caller(identity): Caller,
     path: Path,
+    query: Query,
     headers: HeaderMap,
     payload: Payload,
-) -> Result<Json<Value>, Problem> {
+) -> Result<StreamedJson, Problem> {
+    if query.bytes("atomic").is_some() {
+        return Err(Error::invalid("atomic is a field of the body, not a query parameter").into());
+    }
     let keyspace = path.keyspace()?;
     app.data().require_strong(&keyspace, "a transaction")?;
     let how = How::of(&headers)?;
@@ -212,11 +221,12 @@ async fn transact(
         compare: compare.collect::<Outcome<_>>()?,
         then: steps(asked.then)?,
         otherwise: steps(asked.otherwise)?,
-        atomic: false,
+        atomic: asked.atomic,
     };
     let done = app.data().transact(&identity, how.call(keyspace, Op::Txn(txn))).await?;
     let results: Vec<Value> = done.steps.into_iter().map(step).collect();
-    Ok(Json(json!({ "succeeded": done.held, "results": results })))
+    let fields = [("succeeded", Value::Bool(done.held)), ("results", Value::Array(results))];
+    Ok(StreamedJson(Value::from_iter(fields)))
 }
 
 /// What became of a step, as a document.

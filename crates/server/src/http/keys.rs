@@ -7,37 +7,48 @@ use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use http::header::{ACCEPT, CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH};
+use http::header::{ACCEPT, CONTENT_TYPE, ETAG, VARY};
 use kvorum_core::{
     Action, Compare, Condition, Consistency, Error, Executed, Expiry, Identity, Item, Op, Outcome,
     Step, Txn, Version, Want, limits,
 };
 use serde::Deserialize;
 use serde_json::json;
+use tokio::time::Instant;
 
 use super::api::{Api, Doc, Verb};
 use super::app::{App, Caller};
 use super::payload::Payload;
+use super::precondition::Preconditions;
 use super::problem::Problem;
+use super::streamed::StreamedJson;
 use super::text;
 use super::uri::{Path, Query};
 use crate::data::{Call, ClientKey, Lookup, StepResult, Stored, Written, put};
 
-const KEY: &str = "/v1/keyspaces/{ks}/keys/{key}";
+/// The route of a key.
+pub const KEY: &str = "/v1/keyspaces/{ks}/keys/{key}";
 const OCTETS: &str = "application/octet-stream";
 const JSON: &str = "application/json";
 const FORM: &str = "application/x-www-form-urlencoded";
+const MULTIPART_FORM: &str = "multipart/form-data";
+
+/// How often a conditional write is tried while other writers keep changing the key.
+const MAX_ATTEMPTS: usize = 32;
 
 const IF_MATCH_MEANS: &str =
-    "Only over the value with this ETag, or over any with *; needs a strong keyspace.";
+    "Only over a value with one of these ETags, or over any with *; needs a strong keyspace.";
 /// What `Idempotency-Key` does.
 pub const IDEMPOTENCY_KEY_MEANS: &str = "A name: sent again under it, the write is not done twice \
      but answered as before; needs a strong keyspace.";
-const IF_NONE_MATCH_MEANS: &str = "With *, only where there is no value; needs a strong keyspace.";
+const IF_NONE_MATCH_MEANS: &str =
+    "Not over a value with one of these ETags, or over none with *; needs a strong keyspace.";
 
 pub fn routes(api: Api) -> Api {
     let get = run_headers(Doc::new("Read a key: JSON, or raw bytes where Accept asks for them."))
         .header("X-Kvorum-Min-Version", "An answer older than this version is not accepted.")
+        .header("If-Match", "412 unless the value has one of these ETags.")
+        .header("If-None-Match", "304 if the value has one of these ETags.")
         .answers(JSON, "Item");
     let put = run_headers(Doc::new("Store a value: a JSON document, or raw bytes."))
         .query("ttl_ms", "After how many milliseconds the value stops being visible.")
@@ -49,6 +60,7 @@ pub fn routes(api: Api) -> Api {
         .answers(JSON, "Written");
     let delete = run_headers(Doc::new("Delete a key."))
         .header("If-Match", IF_MATCH_MEANS)
+        .header("If-None-Match", IF_NONE_MATCH_MEANS)
         .header("Idempotency-Key", IDEMPOTENCY_KEY_MEANS)
         .answers(JSON, "Written");
     api.route(Verb::Get, KEY, read, &get).route(Verb::Put, KEY, store, &put).route(
@@ -131,28 +143,36 @@ async fn read(
     let call = How::of(&headers)?.call(path.keyspace()?, op);
     match app.data().run(&identity, call).await?.try_into()? {
         Lookup::Missing(version) => Err(Problem::no_value(version)),
-        Lookup::Found(item) => Ok(found(item, &headers)),
+        Lookup::Found(item) => Ok(([(VARY, "Accept")], found(item, &headers)).into_response()),
     }
 }
 
 fn found(item: Item, headers: &HeaderMap) -> Response {
     let etag = etag(item.header.version);
-    if names(headers, &etag) {
+    let (preconditions, current) = (Preconditions::of_read(headers), Some(item.header.version));
+    if !preconditions.if_match(current) {
+        return Problem::precondition(current).into_response();
+    }
+    if !preconditions.if_none_match(current) {
         return (StatusCode::NOT_MODIFIED, [(ETAG, etag)]).into_response();
     }
-    let accept = headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    if accept.contains(OCTETS) {
+    let octets = quality(headers, OCTETS);
+    if octets > 0.0 && octets >= quality(headers, JSON) {
         let raw = HeaderValue::from_static(OCTETS);
         return ([(ETAG, etag), (CONTENT_TYPE, raw)], item.value).into_response();
     }
-    ([(ETAG, etag)], Json(text::item(&item, true))).into_response()
+    ([(ETAG, etag)], StreamedJson(text::item(&item, true))).into_response()
 }
 
-/// Whether `If-None-Match` names an entity tag (RFC 9110, section 13.1.2: a list, compared weakly).
-fn names(headers: &HeaderMap, etag: &HeaderValue) -> bool {
-    let lists = headers.get_all(IF_NONE_MATCH).iter().filter_map(|list| list.to_str().ok());
-    let mut tags = lists.flat_map(|list| list.split(',')).map(str::trim);
-    tags.any(|tag| tag == "*" || tag.strip_prefix("W/").unwrap_or(tag) == etag)
+/// The weight that `Accept` gives a media type by name (RFC 9110, section 12.5.1); zero if none.
+fn quality(headers: &HeaderMap, media_type: &str) -> f32 {
+    let lists = headers.get_all(ACCEPT).iter().filter_map(|list| list.to_str().ok());
+    let weight = lists.flat_map(|list| list.split(',')).find_map(|range| {
+        let mut parts = range.split(';').map(str::trim);
+        parts.next().filter(|name| name.eq_ignore_ascii_case(media_type))?;
+        Some(parts.find_map(|part| part.strip_prefix("q=")?.parse().ok()).unwrap_or(1.0))
+    });
+    weight.unwrap_or(0.0)
 }
 
 async fn store(
@@ -166,13 +186,13 @@ async fn store(
     query.only(&["ttl_ms"])?;
     let keyspace = path.keyspace()?;
     let key = path.bytes("key");
-    let compare = conditions(&app, &keyspace, &headers, &key)?;
+    let preconditions = preconditions(&app, &keyspace, &headers)?;
     let how = How::of(&headers)?;
     let expiry = expiry(query.number("ttl_ms")?)?;
     let value = value_of(payload).await?;
-    if !compare.is_empty() {
+    if let Some(preconditions) = preconditions {
         let step = put(key, value, expiry, 0);
-        return write_if(&app, &identity, how, keyspace, compare, step).await;
+        return write_if(&app, &identity, how, keyspace, &preconditions, step).await;
     }
     let op = Op::Put { key, value, expiry, tag: 0 };
     let written = app.data().run(&identity, how.call(keyspace, op)).await?.try_into()?;
@@ -189,10 +209,10 @@ async fn remove(
     query.only(&[])?;
     let keyspace = path.keyspace()?;
     let key = path.bytes("key");
-    let compare = conditions(&app, &keyspace, &headers, &key)?;
-    if !compare.is_empty() {
+    let preconditions = preconditions(&app, &keyspace, &headers)?;
+    if let Some(preconditions) = preconditions {
         let (how, step) = (How::of(&headers)?, Step::new(key, Action::Delete));
-        return write_if(&app, &identity, how, keyspace, compare, step).await;
+        return write_if(&app, &identity, how, keyspace, &preconditions, step).await;
     }
     let op = Op::Delete { key };
     let call = How::of(&headers)?.call(keyspace, op);
@@ -201,52 +221,52 @@ async fn remove(
 }
 
 /// The conditions of a write (RFC 9110, section 13.1), which only strong keyspaces can keep.
-fn conditions(
-    app: &App,
-    keyspace: &str,
-    headers: &HeaderMap,
-    key: &Bytes,
-) -> Outcome<Vec<Compare>> {
-    let mut compare = Vec::new();
-    for (name, what) in [(IF_MATCH, "If-Match"), (IF_NONE_MATCH, "If-None-Match")] {
-        let Some(value) = headers.get(&name) else { continue };
-        app.data().require_strong(keyspace, what)?;
-        let several = headers.get_all(&name).iter().count() > 1;
-        let text = value.to_str().ok().filter(|_| !several).map(str::trim).unwrap_or_default();
-        let condition = match (what, text) {
-            ("If-Match", "*") => Condition::Present,
-            ("If-None-Match", "*") => Condition::Absent,
-            ("If-Match", tag) => Condition::Version(version_of(tag)?),
-            _ => return Err(Error::invalid("If-None-Match of a write is *")),
-        };
-        compare.push(Compare { key: key.clone(), condition });
-    }
-    Ok(compare)
+fn preconditions(app: &App, keyspace: &str, headers: &HeaderMap) -> Outcome<Option<Preconditions>> {
+    let Some(header) = Preconditions::header_in(headers) else { return Ok(None) };
+    app.data().require_strong(keyspace, header)?;
+    Preconditions::of_write(headers).map(Some)
 }
 
-/// The version that an entity tag stands for.
-fn version_of(tag: &str) -> Outcome<Version> {
-    let inside = tag.strip_prefix('"').and_then(|tag| tag.strip_suffix('"'));
-    inside.and_then(|text| text.parse().ok()).ok_or_else(|| {
-        Error::invalid(format!("If-Match is {tag:?}; it is * or one ETag as a read answers it"))
-    })
-}
-
-/// Writes if the conditions hold.
+/// Writes if the preconditions hold.
+///
+/// A failed compare-and-set returns the current version; if that is acceptable too, the next attempt
+/// compares with it. Each attempt has its own idempotency key and depends only on the answer to the
+/// one before, so a repeated request replays the same attempts.
 async fn write_if(
     app: &App,
     identity: &Identity,
-    how: How,
+    mut how: How,
     keyspace: String,
-    compare: Vec<Compare>,
+    preconditions: &Preconditions,
     step: Step,
 ) -> Result<Response, Problem> {
-    let otherwise = vec![Step::new(step.key.clone(), Action::Read)];
-    let txn = Txn { compare, then: vec![step], otherwise, atomic: false };
-    let call = how.call(keyspace, Op::Txn(txn));
-    let done = app.data().transact(identity, call).await?;
-    match done.steps.first() {
-        Some(StepResult::Stored(stored) | StepResult::Deleted(stored)) if done.held => {
+    let (begun, timeout) = (Instant::now(), how.timeout.unwrap_or(limits::DEFAULT_DEADLINE));
+    let mut conditions = preconditions.sufficient();
+    for attempt in 0..MAX_ATTEMPTS {
+        let compare = |condition| Compare { key: step.key.clone(), condition };
+        let txn = Txn {
+            compare: conditions.into_iter().map(compare).collect(),
+            then: vec![step.clone()],
+            otherwise: vec![Step::new(step.key.clone(), Action::Read)],
+            atomic: false,
+        };
+        let done = app.data().transact(identity, how.call(keyspace.clone(), Op::Txn(txn))).await?;
+        match done.steps.first() {
+            Some(StepResult::Read { version, .. }) if preconditions.hold(*version) => {
+                conditions = vec![version.map_or(Condition::Absent, Condition::Version)];
+            }
+            result => return conditional_response(result),
+        }
+        how.key = how.key.map(|key| key.of_part(attempt));
+        how.timeout = Some(timeout.saturating_sub(begun.elapsed()));
+    }
+    let detail = format!("the key changed during each of {MAX_ATTEMPTS} attempts to write it");
+    Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "OVERLOAD", detail))
+}
+
+fn conditional_response(result: Option<&StepResult>) -> Result<Response, Problem> {
+    match result {
+        Some(StepResult::Stored(stored) | StepResult::Deleted(stored)) => {
             let Stored { version, acked, was_live } = stored;
             let text = version.map(|version| version.to_string());
             let body = json!({ "version": text, "acked": acked, "was_live": was_live });
@@ -282,7 +302,7 @@ async fn value_of(payload: Payload) -> Result<Bytes, Problem> {
             Ok(text::bytes("value", value, value_base64)?)
         }
         // curl -d says so without being asked; whether it is a document or a value is a guess.
-        Some(FORM) => Err(Problem::new(
+        Some(FORM | MULTIPART_FORM) => Err(Problem::new(
             StatusCode::UNSUPPORTED_MEDIA_TYPE,
             "INVALID",
             format!("the body is said to be a form; name {OCTETS} or {JSON} as Content-Type"),

@@ -1,6 +1,5 @@
 //! `GET /v1/keyspaces/{ks}/keys`.
 
-use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use kvorum_core::{Error, Outcome, Want};
@@ -10,6 +9,7 @@ use super::api::{Api, Doc, Verb};
 use super::app::{App, Caller};
 use super::keys::{How, run_headers};
 use super::problem::Problem;
+use super::streamed::StreamedJson;
 use super::text;
 use super::uri::{Path, Query};
 use crate::data::{Scan, decode_cursor, encode_cursor};
@@ -34,7 +34,7 @@ async fn list(
     path: Path,
     query: Query,
     headers: HeaderMap,
-) -> Result<Json<Value>, Problem> {
+) -> Result<StreamedJson, Problem> {
     query.only(&["prefix", "limit", "cursor", "values"])?;
     let with_values = query.flag("values")?;
     let How { consistency, timeout, .. } = How::of(&headers)?;
@@ -50,7 +50,7 @@ async fn list(
     let page = app.data().scan(&identity, &scan).await?;
     let keys: Vec<Value> = page.items.iter().map(|item| text::item(item, with_values)).collect();
     let cursor = page.next.as_ref().map(encode_cursor);
-    Ok(Json(json!({ "keys": keys, "cursor": cursor })))
+    Ok(StreamedJson(json!({ "keys": keys, "cursor": cursor })))
 }
 
 fn limit(query: &Query) -> Outcome<usize> {

@@ -8,9 +8,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
+use axum::http::{HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
+use axum::response::{AppendHeaders, IntoResponse, Response};
 use http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST,
     ORIGIN, VARY,
@@ -35,8 +35,12 @@ pub async fn welcome(
 ) -> Response {
     let from = request.headers().get(ORIGIN);
     let is_welcome = from.is_some_and(|from| origin == "*" || *from == origin);
-    if !is_welcome || !request.uri().path().starts_with(OPEN_PATHS) {
+    if !request.uri().path().starts_with(OPEN_PATHS) {
         return next.run(request).await;
+    }
+    if !is_welcome {
+        // A cache must not serve this response, which lacks the CORS headers, to the allowed origin.
+        return (AppendHeaders([(VARY, "Origin")]), next.run(request).await).into_response();
     }
     let mut response = if request.method() == Method::OPTIONS {
         StatusCode::NO_CONTENT.into_response()
@@ -58,7 +62,7 @@ pub async fn welcome(
 pub async fn refuse_others(request: Request, next: Next) -> Response {
     let reads = matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS);
     let is_welcome = request.extensions().get::<Welcome>().is_some();
-    if reads || is_welcome || is_own(request.headers()) {
+    if reads || is_welcome || is_own(&request) {
         return next.run(request).await;
     }
     let detail = "this comes from a page of another site, which may not change anything here";
@@ -66,14 +70,21 @@ pub async fn refuse_others(request: Request, next: Next) -> Response {
 }
 
 /// Whether a request is from a page of this site, or from no page at all.
-fn is_own(headers: &HeaderMap) -> bool {
+fn is_own(request: &Request) -> bool {
+    let headers = request.headers();
     let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or_default());
     if let Some(site) = text("sec-fetch-site") {
         return matches!(site, "same-origin" | "none");
     }
     // Without HTTPS, browsers tell the origin alone.
     let Some(origin) = text(ORIGIN.as_str()) else { return true };
-    origin.split_once("://").is_some_and(|(_, host)| Some(host) == text(HOST.as_str()))
+    origin.split_once("://").is_some_and(|(_, host)| Some(host) == authority(request))
+}
+
+/// The host and port that a request is for: `:authority` in HTTP/2, usually `Host` in HTTP/1.1.
+fn authority(request: &Request) -> Option<&str> {
+    let host = request.headers().get(HOST).map(|host| host.to_str().unwrap_or_default());
+    request.uri().authority().map(Authority::as_str).or(host)
 }
 
 /// Refuses a request for a name that is not the node's. Any page can have its own name lead to this
@@ -84,9 +95,7 @@ pub async fn refuse_other_names(
     request: Request,
     next: Next,
 ) -> Response {
-    let authority = request.uri().authority().map(Authority::as_str);
-    let host = request.headers().get(HOST).map(|host| host.to_str().unwrap_or_default());
-    let Some(host) = authority.or(host).filter(|host| !is_own_name(host, &names)) else {
+    let Some(host) = authority(&request).filter(|host| !is_own_name(host, &names)) else {
         return next.run(request).await;
     };
     let detail = format!(

@@ -21,6 +21,8 @@ use super::problem::Problem;
 const BUDGET_KIB: usize = 64 << 10;
 /// A body that is too long but not longer than this is read to its end.
 const LONGEST_DISCARDED: u64 = 64 << 20;
+/// The most elements and fields of a JSON body: parsed, each takes far more memory than its text.
+const MAX_JSON_ELEMENTS: usize = 1 << 16;
 /// How long a body may take to arrive.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Room in a JSON document beside its values.
@@ -41,6 +43,7 @@ pub struct Payload {
     /// The client waits for an answer to the head before it sends the body (RFC 9110, section
     /// 10.1.1).
     asks_first: bool,
+    http2: bool,
     max_value: usize,
     budget: Arc<Semaphore>,
 }
@@ -54,6 +57,7 @@ impl FromRequest<App> for Payload {
         Ok(Payload {
             content_type: content_type.map(media_type),
             asks_first: request.headers().contains_key(EXPECT),
+            http2: request.version() == http::Version::HTTP_2,
             body: request.into_body(),
             max_value: app.data().max_value(),
             budget: app.body_budget(),
@@ -104,8 +108,11 @@ impl Payload {
         }
         let length = announced.and_then(|length| usize::try_from(length).ok()).unwrap_or(limit);
         let _held = reserve(&self.budget, length)?;
-        let slow = || Problem::new(StatusCode::REQUEST_TIMEOUT, "SLOWBODY", "the body is too slow");
-        match tokio::time::timeout(PATIENCE, collect(self.body, limit)).await {
+        let slow = || {
+            let detail = format!("the body is too slow; the limit is {} s", PATIENCE.as_secs());
+            Problem::new(StatusCode::REQUEST_TIMEOUT, "SLOWBODY", detail)
+        };
+        match tokio::time::timeout(PATIENCE, collect(self.body, limit, self.http2)).await {
             Ok(read) => read,
             Err(_) => Err(slow()),
         }
@@ -115,12 +122,12 @@ impl Payload {
 fn reserve(budget: &Semaphore, length: usize) -> Result<SemaphorePermit<'_>, Problem> {
     let kib = u32::try_from(length.div_ceil(1024)).unwrap_or(u32::MAX);
     budget.try_acquire_many(kib).map_err(|_| {
-        let what = "the memory for bodies of requests";
+        let what = "the memory for bodies of requests (67108864 bytes)";
         Problem::from(Error::Overloaded { what, executed: Executed::No })
     })
 }
 
-async fn collect(body: Body, limit: usize) -> Result<Bytes, Problem> {
+async fn collect(body: Body, limit: usize, http2: bool) -> Result<Bytes, Problem> {
     let mut chunks = body.into_data_stream();
     let mut bytes = BytesMut::new();
     while let Some(chunk) = chunks.next().await {
@@ -133,7 +140,20 @@ async fn collect(body: Body, limit: usize) -> Result<Bytes, Problem> {
         }
         bytes.extend_from_slice(&chunk);
     }
+    // hyper reports RST_STREAM with NO_ERROR as the end of the body, although the upload was aborted.
+    if http2 && !chunks.is_end_stream() {
+        return Err(Error::invalid("the stream was reset before the end of the body").into());
+    }
     Ok(bytes.freeze())
+}
+
+/// Drains the body of a refused request, so that its client gets to read the refusal.
+pub async fn discard_body(request: Request) {
+    if !request.headers().contains_key(EXPECT)
+        && let Some(length) = request.body().size_hint().exact()
+    {
+        discard(request.into_body(), length).await;
+    }
 }
 
 /// Reads a body that is too long and keeps nothing of it: a client that sends all of its request
@@ -159,8 +179,27 @@ fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
         let at = error.valid_up_to();
         return Err(Error::invalid(format!("the body is not UTF-8 (byte {at})")).into());
     }
+    if bytes.len() > MAX_JSON_ELEMENTS && elements(bytes) > MAX_JSON_ELEMENTS {
+        let detail = format!("the body has more than {MAX_JSON_ELEMENTS} elements");
+        return Err(Error::invalid(format!("{detail}, so it is not the JSON expected")).into());
+    }
     let wrong = |error| Error::invalid(format!("the body is not the JSON expected: {error}"));
     serde_json::from_slice(bytes).map_err(|error| wrong(error).into())
+}
+
+/// An upper bound on the array elements and object fields in JSON text.
+fn elements(json: &[u8]) -> usize {
+    let (mut count, mut in_string, mut escaped) = (0, false, false);
+    for byte in json {
+        match byte {
+            _ if escaped => escaped = false,
+            b'\\' => escaped = true,
+            b'"' => in_string = !in_string,
+            b',' | b'[' | b'{' if !in_string => count += 1,
+            _ => {}
+        }
+    }
+    count
 }
 
 fn media_type(text: &str) -> String {

@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 use super::api::{Api, Doc, Verb};
 use super::app::{App, Caller};
 use super::problem::Problem;
+use super::streamed::StreamedJson;
 use super::text;
 use super::uri::{Path, Query};
 use crate::data::InQuarantine;
@@ -47,12 +48,12 @@ async fn page(
     State(app): State<App>,
     Caller(identity): Caller,
     query: Query,
-) -> Result<Json<Value>, Problem> {
+) -> Result<StreamedJson, Problem> {
     query.only(&["from", "limit"])?;
     let from = query.text("from")?.map(|text| version(&text)).transpose()?;
     let (records, next) = app.data().quarantine(&identity, from, query.number("limit")?).await?;
     let records: Vec<Value> = records.iter().map(|one| record(one, false)).collect();
-    Ok(Json(json!({ "records": records, "next": next.map(|next| next.to_string()) })))
+    Ok(StreamedJson(json!({ "records": records, "next": next.map(|next| next.to_string()) })))
 }
 
 async fn one(
@@ -60,11 +61,11 @@ async fn one(
     Caller(identity): Caller,
     path: Path,
     query: Query,
-) -> Result<Json<Value>, Problem> {
+) -> Result<StreamedJson, Problem> {
     query.only(&[])?;
     let version = version(&path.text("version")?)?;
     let found = app.data().quarantined(&identity, version).await?;
-    found.map(|found| Json(record(&found, true))).ok_or_else(|| not_there(version))
+    found.map(|found| StreamedJson(record(&found, true))).ok_or_else(|| not_there(version))
 }
 
 async fn restore(

@@ -1,5 +1,7 @@
 //! Tests of the front end, request by request.
 
+mod conventions;
+
 use std::io;
 use std::sync::Arc;
 
@@ -55,7 +57,7 @@ impl Page {
         let data = Data::new(Arc::clone(&memory) as Arc<_>, compat_keyspace);
         let data = data.limited_by(authenticator);
         let metrics = Metrics::of_process().unwrap();
-        Page { memory, router: Http::new(data, authenticator.clone(), metrics).router }
+        Page { memory, router: Http::new(data, authenticator.clone(), metrics).router() }
     }
 
     pub fn open_to(self, origin: &'static str) -> Page {
@@ -220,10 +222,12 @@ async fn a_write_with_a_condition_is_done_only_if_it_holds() {
     assert_eq!(delete(second.headers["etag"].to_str().unwrap()).await, StatusCode::OK);
     assert_eq!(page.get(uri).await.status, StatusCode::NOT_FOUND);
     for (header, value) in [
-        ("If-Match", "W/\"0000000000000001-00000000\""),
-        ("If-Match", "\"a\", \"b\""),
-        ("If-Match", "\"\""),
-        ("If-None-Match", &etag),
+        ("If-Match", "0000000000000001-00000000"),
+        ("If-Match", "\"a\" \"b\""),
+        ("If-Match", "*, \"a\""),
+        ("If-Match", ""),
+        ("If-None-Match", ""),
+        ("If-None-Match", "\"open"),
     ] {
         assert_eq!(put(header, value, "v").await.status, StatusCode::BAD_REQUEST, "{value}");
     }
@@ -516,6 +520,7 @@ async fn repair_is_told_with_ages_and_what_was_compared_since_a_time() {
     let expected = json!({
         "node": 1, "clock": 1_000_000, "peers": [peer], "keyspaces": [keyspace],
         "scrub_bytes_per_second": 4 << 20, "last_scrub_s": 1.0, "quarantined": 4,
+        "events": [],
     });
     assert_eq!(repair, expected);
     assert_eq!(page.get("/v1/repair").await.json()["peers"][0]["compared"], 2);

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::super::api::{Api, Doc, Verb};
 use super::super::app::{App, Caller};
 use super::super::payload::Payload;
+use super::super::streamed::StreamedJson;
 use super::super::uri::Query;
 use super::refusal::Failed;
 use super::{get_text, invalid};
@@ -46,7 +47,7 @@ async fn read(
     let key = key.ok_or_else(|| invalid("the parameter key is needed"))?;
     Ok(match get_text(&app, &identity, key.clone().into()).await? {
         Some((_, value)) => {
-            Json(json!({ "key": key, "value": value, "found": true })).into_response()
+            StreamedJson(json!({ "key": key, "value": value, "found": true })).into_response()
         }
         None => {
             let body = Json(json!({ "key": key, "found": false }));

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::super::api::{Api, Doc, Verb};
 use super::super::app::{App, Caller};
 use super::super::payload::Payload;
+use super::super::streamed::StreamedJson;
 use super::super::uri::Path;
 use super::get_text;
 use super::refusal::Detailed;
@@ -55,9 +56,9 @@ async fn read(
     State(app): State<App>,
     Caller(identity): Caller,
     path: Path,
-) -> Result<Json<Value>, Detailed> {
+) -> Result<StreamedJson, Detailed> {
     let key = path.text("key")?;
     let found = get_text(&app, &identity, path.bytes("key")).await?;
     let (header, value) = found.ok_or_else(|| Detailed::not_found("not found"))?;
-    Ok(Json(json!({ "key": key, "value": value, "version": header.tag })))
+    Ok(StreamedJson(json!({ "key": key, "value": value, "version": header.tag })))
 }

@@ -99,7 +99,7 @@ async fn a_change_that_is_refused_says_why_and_changes_nothing() {
     let before = std::fs::read_to_string(world.file()).unwrap();
     for (method, uri, body, code, why) in [
         ("PUT", "/v1/users/eva", json!({ "roles": ["x"] }), 400, "there is no role"),
-        ("PUT", "/v1/users/e%40va", json!({ "roles": [] }), 400, "a name has"),
+        ("PUT", "/v1/users/e%20va", json!({ "roles": [] }), 400, "a name has"),
         ("PUT", "/v1/users/eva", json!({ "roles": [], "password": "" }), 400, "1 to 512 bytes"),
         ("PUT", "/v1/users/eva", json!({ "role": "admin" }), 400, "role"),
         ("PUT", "/v1/users/eva/roles", json!({ "roles": [] }), 404, "there is no user eva"),

@@ -1,0 +1,89 @@
+//! The codec of the generated services: prost's, with a bound on lists of operations.
+//!
+//! An empty operation is two bytes on the wire and over a hundred in memory, so the limit on the
+//! message size does not bound the decoded request. Operations are counted before they are decoded.
+
+use std::any::TypeId;
+use std::marker::PhantomData;
+
+use bytes::{Buf, Bytes};
+use prost::{DecodeError, Message};
+use tonic::Status;
+use tonic::codec::{Codec, DecodeBuf, Decoder};
+use tonic_prost::ProstEncoder;
+
+use crate::kvorum::v1::{BatchRequest, TxnRequest};
+
+/// The most operations and comparisons that are decoded. The services have lower limits.
+const MAX_ENTRIES: usize = 1 << 16;
+
+/// Encodes `T` and decodes `U`.
+#[derive(Debug)]
+pub struct BoundedCodec<T, U>(PhantomData<(T, U)>);
+
+impl<T, U> Default for BoundedCodec<T, U> {
+    fn default() -> Self {
+        BoundedCodec(PhantomData)
+    }
+}
+
+impl<T: Message + 'static, U: Message + Default + 'static> Codec for BoundedCodec<T, U> {
+    type Encode = T;
+    type Decode = U;
+    type Encoder = ProstEncoder<T>;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self::Encoder {
+        ProstEncoder::default()
+    }
+
+    fn decoder(&mut self) -> Self {
+        Self::default()
+    }
+}
+
+impl<T, U: Message + Default + 'static> Decoder for BoundedCodec<T, U> {
+    type Item = U;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
+        let malformed = |error: DecodeError| Status::internal(error.to_string());
+        let message = buffer.copy_to_bytes(buffer.remaining());
+        let entries = entries::<U>(&message).map_err(malformed)?;
+        if entries > MAX_ENTRIES {
+            return Err(Status::out_of_range(format!(
+                "the request has {entries} operations; at most {MAX_ENTRIES} are decoded"
+            )));
+        }
+        U::decode(message).map(Some).map_err(malformed)
+    }
+}
+
+fn entries<U: 'static>(message: &Bytes) -> Result<usize, DecodeError> {
+    if TypeId::of::<U>() == TypeId::of::<BatchRequest>() {
+        Ok(BatchOutline::decode(message.as_ref())?.operations.len())
+    } else if TypeId::of::<U>() == TypeId::of::<TxnRequest>() {
+        let txn = TxnOutline::decode(message.as_ref())?;
+        Ok(txn.compares.len() + txn.success.len() + txn.failure.len())
+    } else {
+        Ok(0)
+    }
+}
+
+/// The list of a [`BatchRequest`], with entries that take no memory.
+#[derive(Message)]
+struct BatchOutline {
+    #[prost(message, repeated, tag = "1")]
+    operations: Vec<()>,
+}
+
+/// The lists of a [`TxnRequest`], likewise.
+#[derive(Message)]
+struct TxnOutline {
+    #[prost(message, repeated, tag = "2")]
+    compares: Vec<()>,
+    #[prost(message, repeated, tag = "3")]
+    success: Vec<()>,
+    #[prost(message, repeated, tag = "4")]
+    failure: Vec<()>,
+}
