@@ -6,6 +6,9 @@ use std::fmt;
 use kvorum_core::NodeId;
 use xxhash_rust::xxh3::xxh3_64;
 
+/// The URL schemes that an address may have.
+const SCHEMES: [&str; 4] = ["http", "https", "grpc", "tcp"];
+
 /// One entry of the list: a node's address for introductions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
@@ -60,16 +63,18 @@ pub enum PeersError {
     NotListed(NodeId),
 }
 
-/// Reads a list of peers; blanks around entries do not matter.
+/// Reads a list of peers, separated by commas, semicolons or white space. An address may be a URL
+/// without a path.
 ///
 /// # Errors
 /// [`PeersError`] names the entry that is wrong.
 pub fn parse(text: &str) -> Result<Vec<Peer>, PeersError> {
-    if text.trim().is_empty() {
+    let text = text.split('=').map(str::trim).collect::<Vec<_>>().join("=");
+    let entries = text.split([',', ';']).flat_map(str::split_whitespace);
+    let peers: Vec<Peer> = entries.map(parse_entry).collect::<Result<_, _>>()?;
+    if peers.is_empty() {
         return Err(PeersError::Empty);
     }
-    let peers: Vec<Peer> =
-        text.split(',').map(|entry| parse_entry(entry.trim())).collect::<Result<_, _>>()?;
     let with_id = peers.iter().filter(|peer| peer.id.is_some()).count();
     if with_id != 0 && with_id != peers.len() {
         return Err(PeersError::Mixed);
@@ -89,12 +94,17 @@ pub fn parse(text: &str) -> Result<Vec<Peer>, PeersError> {
 fn parse_entry(entry: &str) -> Result<Peer, PeersError> {
     let (id, address) = match entry.split_once('=') {
         Some((id, address)) => {
-            let number = id.trim().parse().ok().and_then(NodeId::new);
-            (Some(number.ok_or_else(|| PeersError::Id(entry.to_owned()))?), address.trim())
+            let number = id.parse().ok().and_then(NodeId::new);
+            (Some(number.ok_or_else(|| PeersError::Id(entry.to_owned()))?), address)
         }
         None => (None, entry),
     };
     let shape = || PeersError::Shape(entry.to_owned());
+    let is_known = |scheme: &str| SCHEMES.iter().any(|known| known.eq_ignore_ascii_case(scheme));
+    let address = match address.split_once("://") {
+        Some((scheme, rest)) if is_known(scheme) => rest.strip_suffix('/').unwrap_or(rest),
+        _ => address,
+    };
     let (host, port) = address.rsplit_once(':').ok_or_else(shape)?;
     let bracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
     let plain = !host.contains([':', '[', ']', '/', '=', ' ']);
@@ -159,10 +169,11 @@ mod tests {
     fn mistakes_are_named() {
         let shape = |text: &str| Err(PeersError::Shape(text.to_owned()));
         assert_eq!(parse("  "), Err(PeersError::Empty));
-        assert_eq!(parse("a:1,"), shape(""));
+        assert_eq!(parse(" , "), Err(PeersError::Empty));
         assert_eq!(parse("a"), shape("a"));
         assert_eq!(parse(":80"), shape(":80"));
-        assert_eq!(parse("http://a:80"), shape("http://a:80"));
+        assert_eq!(parse("redis://a:80"), shape("redis://a:80"));
+        assert_eq!(parse("http://a"), shape("http://a"));
         assert_eq!(parse("::1:80"), shape("::1:80"));
         assert_eq!(parse("0=a:1"), Err(PeersError::Id("0=a:1".to_owned())));
         assert_eq!(parse("x=a:1"), Err(PeersError::Id("x=a:1".to_owned())));
@@ -179,5 +190,19 @@ mod tests {
         assert_eq!(fingerprint(&[id(1), id(2)]), fingerprint(&[id(2), id(1)]));
         assert_ne!(fingerprint(&[id(1), id(2)]), fingerprint(&[id(1), id(3)]));
         assert_ne!(fingerprint(&[id(1)]), fingerprint(&[id(1), id(2)]));
+    }
+
+    #[test]
+    fn separators_and_url_schemes_do_not_change_the_list() {
+        for text in [
+            "a:1 [::1]:2",
+            "a:1, [::1]:2,",
+            "a:1;[::1]:2",
+            "a:1\r\n\t[::1]:2\n",
+            "http://a:1/,HTTPS://[::1]:2",
+        ] {
+            assert_eq!(parse(text).unwrap(), parse("a:1,[::1]:2").unwrap(), "{text}");
+        }
+        assert_eq!(parse("1 = http://a:1 2= b:2,").unwrap(), parse("1=a:1,2=b:2").unwrap());
     }
 }
