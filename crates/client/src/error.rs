@@ -36,7 +36,7 @@ pub enum Error {
     },
 }
 
-/// The one code that no node sends: none could be reached.
+/// No node could be reached. A node sends this code only to a plaintext client on a TLS port.
 const UNREACHABLE: &str = "UNREACHABLE";
 
 /// Whether a request changes anything: decides what a lost connection means.

@@ -5,6 +5,8 @@
 //! Without them, but with a secret of the cluster, nodes prove that they know it
 //! ([`kvorum_cluster::challenge`]); clients prove nothing. With neither, everybody is let in.
 
+mod plaintext;
+
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -207,8 +209,12 @@ async fn greet_by_tls(
     door: Door,
     mut stream: TcpStream,
 ) -> io::Result<(Socket, Proof)> {
-    let mut first = [0];
-    if stream.peek(&mut first).await? > 0 && first != [TLS_HANDSHAKE] {
+    let mut first = [0; 3];
+    if stream.peek(&mut first).await? > 0 && !first.starts_with(&[TLS_HANDSHAKE]) {
+        if matches!(door, Door::Grpc | Door::Http) && first == *b"PRI" {
+            plaintext::refuse_http2(stream).await;
+            return Err(refused("it does not speak TLS"));
+        }
         // What is left unread when a socket is closed can cost the client the answer.
         let mut request = [0; 4096];
         let _ = stream.read(&mut request).await?;
