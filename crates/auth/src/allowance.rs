@@ -3,9 +3,12 @@
 //! This is the generic cell rate algorithm (ITU-T I.371, annex A.1): one number says until when the
 //! past is paid for, so that there is nothing to fill up and no lock.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+
+use kvorum_core::{Error, Executed};
 
 /// What may be used at once after a rest, as time.
 const BURST_NS: u64 = 1_000_000_000;
@@ -54,6 +57,21 @@ impl Allowance {
         Allowance { operations, bytes, connections, connected: AtomicU64::new(0) }
     }
 
+    /// The error for a request beyond this allowance, with its limits. `owner` says whose it is.
+    #[must_use]
+    pub fn exceeded(&self, owner: &'static str) -> Error {
+        let per_second = |rate: &Option<Rate>| rate.as_ref().map(|rate| rate.per_second);
+        let limits = [
+            (per_second(&self.operations), "operations per second"),
+            (per_second(&self.bytes), "bytes per second"),
+            (self.connections, "connections"),
+        ];
+        let limits =
+            limits.into_iter().filter_map(|(limit, unit)| Some(format!("{} {unit}", limit?)));
+        let what = intern(format!("{owner} (limit: {})", limits.collect::<Vec<_>>().join(", ")));
+        Error::Overloaded { what, executed: Executed::No }
+    }
+
     /// Takes a place for a connection; nothing if there is none.
     #[must_use]
     pub fn connect(self: &Arc<Self>) -> Option<Place> {
@@ -74,6 +92,15 @@ impl Allowance {
         };
         take(&self.operations, operations) && take(&self.bytes, bytes)
     }
+}
+
+/// [`Error::Overloaded`] holds a static text. There is one for each distinct configured limit.
+fn intern(text: String) -> &'static str {
+    static TEXTS: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
+    let mut texts = TEXTS.lock().unwrap_or_else(PoisonError::into_inner);
+    let interned = texts.get(text.as_str()).copied().unwrap_or_else(|| text.leak());
+    texts.insert(interned);
+    interned
 }
 
 impl Rate {
@@ -118,5 +145,11 @@ mod tests {
         assert!(allowance.take(Duration::ZERO, 1, 5000));
         assert!(!allowance.take(Duration::from_secs(3), 1, 1));
         assert!(allowance.take(Duration::from_millis(4001), 1, 1));
+    }
+
+    #[test]
+    fn the_error_names_the_limits() {
+        let error = Allowance::new(Some(5), None, Some(2)).exceeded("the quota").to_string();
+        assert!(error.contains("(limit: 5 operations per second, 2 connections)"), "{error}");
     }
 }

@@ -34,7 +34,7 @@ const WAITING: usize = 1024;
 const RETRY: Duration = Duration::from_secs(5);
 /// The longest name of a user and the longest detail that are recorded, in characters: strangers choose
 /// both.
-const LONGEST_USER: usize = 64;
+const LONGEST_USER: usize = crate::policy::LONGEST_NAME;
 const LONGEST_DETAIL: usize = 512;
 
 /// Something worth recording.

@@ -70,7 +70,7 @@ impl Editor {
         };
         let lock = File::open(folder).map_err(|why| failed(folder, why))?;
         lock.lock().map_err(|why| failed(folder, why))?;
-        let text = match std::fs::read_to_string(path) {
+        let text = match File::open(path).and_then(kvorum_core::text::read) {
             Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
             text => text.map_err(|why| failed(path, why))?,
         };

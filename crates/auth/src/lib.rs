@@ -27,5 +27,6 @@ pub use allowance::{Allowance, Place};
 pub use editor::{EditError, Editor, RoleGrant};
 pub use policy::{Denied, Fault, Login, Policy, User};
 pub use tokens::{
-    Audience, Claims, KeySet, LEAST_SECRET, TokenError, Tokens, issue, peek, unexpiring_user,
+    Audience, ClaimNames, Claims, KeySet, LEAST_SECRET, TokenError, Tokens, issue, peek,
+    unexpiring_user,
 };

@@ -10,6 +10,7 @@ use argon2::{Algorithm, Argon2, Params, Version};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use hmac::{Hmac, KeyInit, Mac};
+use kvorum_core::text::BOM;
 use sha2::Sha256;
 
 /// What a hash costs: 19 MiB of memory and two passes (OWASP's recommendation).
@@ -59,6 +60,7 @@ impl Hash {
     /// # Errors
     /// [`HashError`].
     pub fn of(password: &[u8]) -> Result<Hash, HashError> {
+        let password = password.strip_prefix(BOM.as_bytes()).unwrap_or(password);
         if password.is_empty() || password.len() > LONGEST {
             return Err(HashError::Length);
         }
@@ -80,6 +82,12 @@ impl Hash {
     /// Whether this is the password. Takes some hundredths of a second either way.
     #[must_use]
     pub fn is_of(&self, password: &[u8]) -> bool {
+        // The BOM of a password file is not part of the password, but an existing hash may cover it.
+        let stripped = password.strip_prefix(BOM.as_bytes());
+        stripped.into_iter().chain([password]).any(|form| self.matches(form))
+    }
+
+    fn matches(&self, password: &[u8]) -> bool {
         let bounded = password.get(..LONGEST).unwrap_or(password);
         let Some(output) = self.compute(bounded) else { return false };
         // All bytes are looked at, so that the time tells nothing.
@@ -248,5 +256,14 @@ mod tests {
         let other = Hash { salt: vec![1; SALT_BYTES], ..hash.clone() };
         assert!(!memory.knows(&other, b"x", now));
         assert!(!memory.knows(&hash, b"x", now + REMEMBERED));
+    }
+
+    #[test]
+    fn a_password_with_a_bom_matches_hashes_made_with_or_without_it() {
+        let marked = "\u{feff}secret".as_bytes();
+        let mut hash = Hash::of(marked).unwrap();
+        assert!(hash.is_of(b"secret") && hash.is_of(marked));
+        hash.output = hash.compute(marked).unwrap();
+        assert!(hash.is_of(marked) && !hash.is_of("\u{feff}other".as_bytes()));
     }
 }

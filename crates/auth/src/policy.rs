@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_core::text::lookalike_hint;
 use kvorum_core::{Grant, Identity, Rights, Verbs};
 use serde::Deserialize;
 use toml::Spanned;
@@ -16,8 +17,8 @@ const BUILT_IN: [(&str, Verbs); 3] =
     [("admin", Verbs::ALL), ("metrics", Verbs::METRICS), ("operator", OPERATOR)];
 /// Everything but data.
 const OPERATOR: Verbs = Verbs::ADMIN.and(Verbs::METRICS);
-/// The longest name of a user or a role.
-const LONGEST_NAME: usize = 64;
+/// The longest name of a user or a role: the limit of an OpenID Connect subject.
+pub(crate) const LONGEST_NAME: usize = 255;
 
 /// Users, roles and revoked tokens.
 #[derive(Debug, Default)]
@@ -121,7 +122,7 @@ impl Policy {
         let document: Document = toml::from_str(text).map_err(|error| {
             let start = error.span().map_or(0, |span| span.start);
             // The library quotes the line, which may hold a password.
-            fault(text, start, error.message())
+            fault(text, start, &[error.message(), lookalike_hint(text, start)].concat())
         })?;
         let mut policy = Policy { revoked: document.revoked, ..Policy::default() };
         for (name, verbs) in BUILT_IN {
@@ -148,6 +149,11 @@ impl Policy {
     }
 
     fn compile(&self, text: &str, name: &str, row: UserRow) -> Result<User, Fault> {
+        if let Some(password) = row.password.as_ref().filter(|_| name.contains(':')) {
+            let why = "a user name with a colon cannot have a password, because Basic authentication \
+                       ends the name there; use a token or a certificate";
+            return Err(fault(text, password.span().start, why));
+        }
         let hash = row.password.map(|password| {
             let wrong = |why: crate::password::HashError| {
                 fault(text, password.span().start, &why.to_string())
@@ -235,13 +241,13 @@ fn grant(text: &str, row: GrantRow) -> Result<Grant, Fault> {
     Ok(Grant { keyspaces: row.keyspaces.into(), prefix: row.prefix.into(), verbs })
 }
 
-/// Names are used in logins (`user@keyspace`) and in headers (`user:password`).
+/// Names include e-mail addresses and Kubernetes service accounts (`system:serviceaccount:a:b`).
 pub(crate) fn check_name(name: &str) -> Result<(), &'static str> {
-    let allowed = |byte: u8| byte.is_ascii_graphic() && !b"@:\"\\".contains(&byte);
+    let allowed = |byte: u8| byte.is_ascii_graphic() && !b"\"\\".contains(&byte);
     if !name.is_empty() && name.len() <= LONGEST_NAME && name.bytes().all(allowed) {
         return Ok(());
     }
-    Err("a name has 1 to 64 visible ASCII characters other than @ : \" and \\")
+    Err("a name has 1 to 255 visible ASCII characters other than \" and \\")
 }
 
 fn fault(text: &str, at: usize, why: &str) -> Fault {

@@ -3,6 +3,8 @@
 //! **Invariant:** a key decides which algorithm it is used with, never the token (RFC 8725, section
 //! 3.1): a public key is not a secret for HS256, and `none` is no algorithm.
 
+mod mapping;
+
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -10,7 +12,11 @@ use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{
     Algorithm, DecodingKey, EncodingKey, Header, Validation, decode, decode_header,
 };
+use kvorum_core::text;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+pub use mapping::ClaimNames;
 
 /// The shortest secret for HS256, in bytes (RFC 7518, section 3.2).
 pub const LEAST_SECRET: usize = 32;
@@ -30,7 +36,7 @@ pub struct Claims {
     pub aud: Audience,
     /// When it ends, in seconds since 1970.
     pub exp: u64,
-    /// When it begins.
+    /// When it begins; 0 if it does not say.
     pub nbf: u64,
     /// Its id, by which it can be revoked.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -83,10 +89,10 @@ impl Default for Audience {
 }
 
 /// Why a token is not accepted: for the record, never for the client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// Its key is not known, or not yet.
-    #[error("its key is not known")]
+    #[error("neither jwt_keys nor jwt_secret has a key for its kid and alg")]
     UnknownKey,
     /// It is over.
     #[error("it has expired")]
@@ -95,19 +101,31 @@ pub enum TokenError {
     #[error("it is not valid yet")]
     Early,
     /// Another issuer made it.
-    #[error("it is from another issuer")]
-    Issuer,
+    #[error("it is from another issuer: {0:?} is not jwt_issuer")]
+    Issuer(String),
     /// It is for somebody else.
-    #[error("it is for another audience")]
-    Audience,
+    #[error("it is for another audience: {0:?} lacks jwt_audience")]
+    Audience(Vec<String>),
     /// Its algorithm is not that of its key.
     #[error("its algorithm is not that of its key")]
     Algorithm,
     /// It is not signed by its key.
     #[error("its signature is wrong")]
     Signature,
-    /// It is no token, or lacks a claim.
-    #[error("it is malformed or lacks a claim")]
+    /// A required claim is absent or empty.
+    #[error("it lacks the claim {0:?}")]
+    MissingClaim(String),
+    /// A claim has the wrong JSON type.
+    #[error("its claim {0:?} has the wrong type")]
+    InvalidClaim(String),
+    /// The user name is an e-mail address that the provider has not verified.
+    #[error("its claim \"email_verified\" is not true")]
+    UnverifiedEmail,
+    /// It is too long.
+    #[error("it exceeds the limit of {LONGEST} bytes")]
+    TooLong,
+    /// It is not a signed JWT.
+    #[error("it is not a well-formed signed JWT")]
     Malformed,
 }
 
@@ -160,11 +178,14 @@ impl KeySet {
     /// # Errors
     /// What is wrong, in words, if there is no key of use in it.
     pub fn parse(text: &[u8]) -> Result<KeySet, String> {
-        let set: Jwks = serde_json::from_slice(text)
-            .map_err(|error| format!("this is no JSON Web Key Set: {error}"))?;
+        let set: Jwks =
+            serde_json::from_slice(text.strip_prefix(text::BOM.as_bytes()).unwrap_or(text))
+                .map_err(|error| format!("this is no JSON Web Key Set: {error}"))?;
         let keys: Vec<PublicKey> = set.keys.into_iter().filter_map(public_key).collect();
         if keys.is_empty() {
-            return Err("the set has no key for RS256 or ES256".to_owned());
+            let why = "the set has no key for RS256 or ES256: one needs kty \"RSA\" with n and e, or \
+                       \"EC\" with crv \"P-256\", x and y, and no use other than \"sig\"";
+            return Err(why.to_owned());
         }
         Ok(KeySet(keys))
     }
@@ -198,19 +219,21 @@ fn public_key(jwk: Jwk) -> Option<PublicKey> {
 
 /// What tokens are accepted.
 pub struct Tokens {
-    secret: Option<DecodingKey>,
+    /// One key for each form of the secret.
+    secrets: Vec<DecodingKey>,
     /// The same secret, to sign with.
     signing: Option<EncodingKey>,
     issuer: String,
     audience: String,
+    names: ClaimNames,
 }
 
 impl fmt::Debug for Tokens {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Tokens { secret, signing: _, issuer, audience } = self;
+        let Tokens { secrets, signing: _, issuer, audience, names } = self;
         let mut shown = f.debug_struct("Tokens");
-        shown.field("secret", &secret.is_some()).field("issuer", issuer);
-        shown.field("audience", audience).finish()
+        shown.field("secret", &!secrets.is_empty()).field("issuer", issuer);
+        shown.field("audience", audience).field("names", names).finish()
     }
 }
 
@@ -218,13 +241,20 @@ impl Tokens {
     /// Tokens of `issuer` for `audience`. A secret shorter than [`LEAST_SECRET`] is not used.
     #[must_use]
     pub fn new(secret: Option<&[u8]>, issuer: &str, audience: &str) -> Tokens {
-        let secret = secret.filter(|secret| secret.len() >= LEAST_SECRET);
+        let forms = || secret_forms(secret.unwrap_or_default(), LEAST_SECRET);
         Tokens {
-            secret: secret.and_then(|secret| DecodingKey::from_secret(secret).ok()),
-            signing: secret.and_then(|secret| EncodingKey::from_secret(secret).ok()),
+            secrets: forms().filter_map(|secret| DecodingKey::from_secret(secret).ok()).collect(),
+            signing: forms().find_map(|secret| EncodingKey::from_secret(secret).ok()),
             issuer: issuer.to_owned(),
             audience: audience.to_owned(),
+            names: ClaimNames::default(),
         }
+    }
+
+    /// Reads user, roles and audience from these claims. Tokens that kvorum issues keep working.
+    #[must_use]
+    pub fn with_claim_names(self, names: ClaimNames) -> Tokens {
+        Tokens { names, ..self }
     }
 
     /// Whether there is a secret to sign tokens with.
@@ -249,34 +279,63 @@ impl Tokens {
     /// [`TokenError`].
     pub fn check(&self, token: &str, keys: &KeySet) -> Result<Claims, TokenError> {
         if token.len() > LONGEST {
-            return Err(TokenError::Malformed);
+            return Err(TokenError::TooLong);
         }
         let header = decode_header(token).map_err(|_| TokenError::Malformed)?;
-        let (algorithm, key) = match (keys.find(&header), &self.secret) {
-            (Some(key), _) => (key.algorithm, &key.key),
-            (None, Some(secret)) if header.alg == Algorithm::HS256 => (Algorithm::HS256, secret),
-            _ => return Err(TokenError::UnknownKey),
+        let payload = match keys.find(&header) {
+            Some(key) if key.algorithm == header.alg => verify(token, key.algorithm, &key.key)?,
+            Some(_) => return Err(TokenError::Algorithm),
+            None if header.alg == Algorithm::HS256 && !self.secrets.is_empty() => {
+                let mut results =
+                    self.secrets.iter().map(|key| verify(token, Algorithm::HS256, key));
+                let signed = results.find(|result| *result != Err(TokenError::Signature));
+                signed.unwrap_or(Err(TokenError::Signature))?
+            }
+            None => return Err(TokenError::UnknownKey),
         };
-        if header.alg != algorithm {
-            return Err(TokenError::Algorithm);
+        let claims = if header.alg == Algorithm::HS256 && mapping::is_native(&payload) {
+            ClaimNames::default().extract(&payload)?
+        } else {
+            self.names.extract(&payload)?
+        };
+        if claims.iss != self.issuer {
+            return Err(TokenError::Issuer(claims.iss));
         }
-        let mut rules = Validation::new(algorithm);
-        rules.leeway = LEEWAY_S;
-        rules.validate_nbf = true;
-        rules.set_issuer(&[&self.issuer]);
-        rules.set_audience(&[&self.audience]);
-        rules.set_required_spec_claims(&["exp", "nbf", "iss", "aud", "sub"]);
-        let decoded = decode::<Claims>(token, key, &rules);
-        Ok(decoded.map_err(|error| reason(error.kind()))?.claims)
+        let audiences = match &claims.aud {
+            Audience::One(one) => std::slice::from_ref(one),
+            Audience::Many(many) => many,
+        };
+        if !audiences.contains(&self.audience) {
+            return Err(TokenError::Audience(audiences.to_vec()));
+        }
+        Ok(claims)
     }
 }
 
-const fn reason(kind: &ErrorKind) -> TokenError {
+/// Checks the signature, `exp` and `nbf`, and returns the payload.
+fn verify(token: &str, algorithm: Algorithm, key: &DecodingKey) -> Result<Value, TokenError> {
+    let mut rules = Validation::new(algorithm);
+    rules.leeway = LEEWAY_S;
+    rules.validate_nbf = true;
+    // The audience may be in another claim; the caller checks it.
+    rules.validate_aud = false;
+    rules.set_required_spec_claims(&["exp"]);
+    Ok(decode(token, key, &rules).map_err(|error| reason(error.kind()))?.claims)
+}
+
+/// The forms of a secret with at least `min_bytes`, the signing one first. A BOM is not part of a
+/// secret, but tokens that were signed with it stay valid.
+fn secret_forms(secret: &[u8], min_bytes: usize) -> impl Iterator<Item = &[u8]> {
+    let stripped = secret.strip_prefix(text::BOM.as_bytes()).map(<[u8]>::trim_ascii);
+    stripped.into_iter().chain([secret]).filter(move |form| form.len() >= min_bytes)
+}
+
+fn reason(kind: &ErrorKind) -> TokenError {
     match kind {
         ErrorKind::ExpiredSignature => TokenError::Expired,
         ErrorKind::ImmatureSignature => TokenError::Early,
-        ErrorKind::InvalidIssuer => TokenError::Issuer,
-        ErrorKind::InvalidAudience => TokenError::Audience,
+        ErrorKind::MissingRequiredClaim(name) => TokenError::MissingClaim(name.clone()),
+        ErrorKind::InvalidClaimFormat(name) => TokenError::InvalidClaim(name.clone()),
         ErrorKind::InvalidAlgorithm => TokenError::Algorithm,
         ErrorKind::InvalidSignature => TokenError::Signature,
         _ => TokenError::Malformed,
@@ -288,9 +347,9 @@ const fn reason(kind: &ErrorKind) -> TokenError {
 /// # Errors
 /// What is wrong, in words.
 pub fn issue(secret: &[u8], claims: &Claims) -> Result<String, String> {
-    if secret.len() < LEAST_SECRET {
+    let Some(secret) = secret_forms(secret, LEAST_SECRET).next() else {
         return Err(format!("a secret for tokens has at least {LEAST_SECRET} bytes"));
-    }
+    };
     sign(&EncodingKey::from_secret(secret).map_err(|error| error.to_string())?, claims)
 }
 
@@ -303,7 +362,7 @@ fn sign(key: &EncodingKey, claims: &Claims) -> Result<String, String> {
 ///
 /// # Errors
 /// [`TokenError::Malformed`].
-pub fn peek(token: &str) -> Result<serde_json::Value, TokenError> {
+pub fn peek(token: &str) -> Result<Value, TokenError> {
     use base64::Engine;
     use base64::engine::general_purpose::URL_SAFE_NO_PAD;
     let claims = token.split('.').nth(1).ok_or(TokenError::Malformed)?;
@@ -324,8 +383,10 @@ pub fn unexpiring_user(secret: &[u8], token: &str) -> Option<String> {
     rules.required_spec_claims.clear();
     rules.validate_aud = false;
     let token = Some(token).filter(|token| token.len() <= LONGEST)?;
-    let key = DecodingKey::from_secret(secret).ok()?;
-    Some(decode::<Username>(token, &key, &rules).ok()?.claims.username)
+    secret_forms(secret, 1).find_map(|secret| {
+        let key = DecodingKey::from_secret(secret).ok()?;
+        Some(decode::<Username>(token, &key, &rules).ok()?.claims.username)
+    })
 }
 
 #[cfg(test)]

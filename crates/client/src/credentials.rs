@@ -46,7 +46,7 @@ impl Authorization {
     pub(crate) fn new(credentials: &Credentials) -> Result<Authorization, Error> {
         let text = match credentials {
             Credentials::None => return Ok(Authorization(None)),
-            Credentials::Token(token) => format!("Bearer {}", token.trim()),
+            Credentials::Token(token) => format!("Bearer {}", kvorum_core::text::trim(token)),
             Credentials::Password { user, password } => {
                 format!("Basic {}", STANDARD.encode(format!("{user}:{password}")))
             }
@@ -80,7 +80,7 @@ mod tests {
             request.metadata().get("authorization").map(|value| value.to_str().unwrap().to_owned())
         };
         assert_eq!(header(&Credentials::None), None);
-        let token = Credentials::Token("secret\n".to_owned());
+        let token = Credentials::Token("\u{feff}secret\n".to_owned());
         assert_eq!(header(&token).as_deref(), Some("Bearer secret"));
         let password = Credentials::Password { user: "ann".to_owned(), password: "a:b".to_owned() };
         assert_eq!(header(&password).as_deref(), Some("Basic YW5uOmE6Yg=="));

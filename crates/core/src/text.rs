@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind, Read};
 /// The byte order mark.
 pub const BOM: &str = "\u{feff}";
 /// The size limit of a text file, so that a path such as `/dev/zero` fails quickly.
-const MAX_MIB: usize = 64;
+const MAX_BYTES: usize = 64 << 20;
 
 /// Reads a whole text and drops its BOM.
 ///
@@ -21,9 +21,9 @@ pub fn read(source: impl Read) -> io::Result<String> {
 /// # Errors
 /// Those of `source` and of [`decode`]; the text exceeds 64 MiB.
 pub fn read_with_bom(source: impl Read) -> io::Result<String> {
-    let (mut bytes, limit) = (Vec::new(), MAX_MIB << 20);
-    if source.take(limit as u64 + 1).read_to_end(&mut bytes)? > limit {
-        return Err(invalid(&format!("it exceeds the limit of {MAX_MIB} MiB")));
+    let mut bytes = Vec::new();
+    if source.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes)? > MAX_BYTES {
+        return Err(invalid(&format!("it exceeds the limit of {MAX_BYTES} bytes")));
     }
     decode(&bytes)
 }
@@ -57,6 +57,20 @@ pub fn trim(text: &str) -> &str {
     text.trim_matches(|c: char| c.is_whitespace() || BOM.contains(c))
 }
 
+/// A suffix for a syntax error at byte `at`, if its line has a character that word processors and web
+/// pages substitute for an ASCII one; empty otherwise.
+#[must_use]
+pub fn lookalike_hint(text: &str, at: usize) -> &'static str {
+    let number = text.bytes().take(at).filter(|byte| *byte == b'\n').count();
+    let hint = |c: char| match c {
+        '\u{a0}' | '\u{202f}' => Some(" (the line has a no-break space)"),
+        '\u{200b}' | '\u{feff}' => Some(" (the line has an invisible zero-width character)"),
+        '\u{2018}'..='\u{201e}' => Some(" (the line has typographic quotes)"),
+        _ => None,
+    };
+    text.lines().nth(number).and_then(|line| line.chars().find_map(hint)).unwrap_or_default()
+}
+
 fn invalid(why: &str) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, why)
 }
@@ -86,6 +100,6 @@ mod tests {
         ] {
             assert!(read(bytes).unwrap_err().to_string().contains(cause), "{cause}");
         }
-        assert!(read(io::repeat(0)).unwrap_err().to_string().contains("64 MiB"));
+        assert!(read(io::repeat(0)).unwrap_err().to_string().contains("limit of 67108864 bytes"));
     }
 }

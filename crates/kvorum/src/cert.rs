@@ -97,9 +97,8 @@ pub fn found(dir: &Path, cluster: &str, lifetime: Duration) -> anyhow::Result<()
 /// There is none, or it is of no use.
 pub fn authority(dir: &Path) -> anyhow::Result<Authority> {
     let read = |name| {
-        let path = dir.join(name);
-        let failed = || format!("cannot read {}: make it with `kvorum cert init`", path.display());
-        fs::read_to_string(&path).with_context(failed)
+        kvorum_tls::read_pem(&dir.join(name))
+            .context("a CA is needed; make it with `kvorum cert init`")
     };
     Ok(Authority::open(&read(CA_CERT)?, &read(CA_KEY)?)?)
 }

@@ -2,7 +2,9 @@
 
 use anyhow::anyhow;
 use clap::{Args, Subcommand};
+use kvorum_server::Server;
 use kvorum_server::config::{Config, ConfigError};
+use tokio::runtime::Builder;
 
 use crate::advice;
 use crate::exit::Exit;
@@ -23,7 +25,8 @@ Examples:
   kvorum config check --config kvorum.toml
   KVORUM_GRPC_PORT=50061 kvorum config check
 
-Exit code 1 if the settings make no sense.")]
+It loads certificates, secrets, users and the master key as the server does, and changes nothing.
+Exit code 1 if a setting or one of these is unusable.")]
 pub struct CheckOptions {
     #[command(flatten)]
     settings: SettingFlags,
@@ -38,7 +41,7 @@ pub fn run(command: Command) -> anyhow::Result<Exit> {
     let given = settings.given();
     let wrong = |why: ConfigError| anyhow!(advice::refusal(&why.into(), &given));
     let config = Config::load(&given).map_err(wrong)?;
-    config.tls().map_err(wrong)?;
+    Builder::new_current_thread().enable_all().build()?.block_on(Server::check(&config))?;
     output::write(config.report().as_bytes())?;
     Ok(Exit::Ok)
 }

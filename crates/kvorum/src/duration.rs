@@ -7,19 +7,8 @@ use std::time::Duration;
 /// # Errors
 /// A text that shows the form.
 pub fn parse(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("{text:?} is no duration; write 250ms, 10s, 5m, 2h or 7d");
-    let digits = text.find(|c: char| !c.is_ascii_digit()).ok_or_else(wrong)?;
-    let (number, unit) = text.split_at(digits);
-    let number: u64 = number.parse().map_err(|_| wrong())?;
-    let ms_per_unit = match unit {
-        "ms" => 1,
-        "s" => 1000,
-        "m" => 60 * 1000,
-        "h" => 60 * 60 * 1000,
-        "d" => 24 * 60 * 60 * 1000,
-        _ => return Err(wrong()),
-    };
-    number.checked_mul(ms_per_unit).map(Duration::from_millis).ok_or_else(wrong)
+    kvorum_server::config::duration(text)
+        .ok_or_else(|| format!("{text:?} is no duration; write 250ms, 10s, 5m, 2h or 7d"))
 }
 
 #[cfg(test)]
@@ -31,7 +20,11 @@ mod tests {
         assert_eq!(parse("250ms"), Ok(Duration::from_millis(250)));
         assert_eq!(parse("10s"), Ok(Duration::from_secs(10)));
         assert_eq!(parse("2h"), Ok(Duration::from_secs(7200)));
-        for wrong in ["", "s", "10", "-1s", "1.5s", "10 s", "1y", "99999999999999999999d"] {
+        assert_eq!(parse("1.5 s"), Ok(Duration::from_millis(1500)));
+        assert_eq!(parse("1h30m"), Ok(Duration::from_secs(5400)));
+        for wrong in
+            ["", "s", "10", "-1s", "1,5s", "5M", "1us", "9999999999y", "99999999999999999999d"]
+        {
             assert!(parse(wrong).is_err(), "{wrong}");
         }
     }

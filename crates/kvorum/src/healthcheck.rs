@@ -1,14 +1,13 @@
 //! `kvorum healthcheck`: whether the node of this machine takes requests, for whoever watches a
 //! container that has no other program in it.
 
-use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use anyhow::{Context, anyhow};
 use clap::Args;
 use kvorum_client::{ClientFiles, ClientTls};
 use kvorum_server::config::Config;
-use kvorum_tls::{Certificate, Files};
+use kvorum_tls::{Certificate, Files, read_pem};
 use tokio::runtime::Builder;
 
 use crate::dev::probe::{self, Http};
@@ -24,7 +23,7 @@ Examples:
   kvorum healthcheck --config kvorum.toml
 
 It reads the settings of the node as `kvorum server` does, to know where the node answers. Exit
-code 1 if it takes no requests, with the reason.")]
+code 1 if it is not ready (starting, rebuilding or stopping), with the reason.")]
 pub struct Options {
     #[command(flatten)]
     settings: SettingFlags,
@@ -58,9 +57,8 @@ fn http_of(config: &Config) -> anyhow::Result<Http> {
 /// Takes the node for what its own certificate calls it.
 fn trusting(files: &Files) -> anyhow::Result<ClientTls> {
     let Files { cert, ca, .. } = files;
-    let pem = fs::read(cert).with_context(|| format!("cannot read {}", cert.display()))?;
-    let own = Certificate::read_all(&pem)?.into_iter().next();
-    let host = own.and_then(|own| own.hosts.into_iter().next());
+    let own = Certificate::read_all(&read_pem(cert)?)?.into_iter().next();
+    let host = own.and_then(|own| own.server_name());
     let host = host.with_context(|| format!("{} is for no host", cert.display()))?;
     Ok(ClientTls::open(&ClientFiles { ca: ca.clone(), own: None }, &[])?.expecting(&host))
 }

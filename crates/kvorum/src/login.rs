@@ -7,9 +7,11 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use clap::Args;
 use kvorum_client::Credentials;
+use kvorum_core::text;
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
 use crate::exit::WrongUsage;
+use crate::output;
 
 /// What a cluster with users is shown.
 #[derive(Args, Clone, Debug)]
@@ -47,13 +49,18 @@ impl LoginOptions {
     }
 }
 
-/// The secret that a file holds, without white space around it.
+/// The secret that a file holds, without white space around it. A BOM stays: whoever verifies the
+/// secret accepts it with or without one.
 ///
 /// # Errors
 /// [`WrongUsage`].
 pub fn secret_in(path: &Path) -> Result<String, WrongUsage> {
-    let text = std::fs::read_to_string(path);
+    let text = std::fs::File::open(path).and_then(text::read_with_bom);
     let text = text.map_err(|why| WrongUsage(format!("cannot read {}: {why}", path.display())))?;
+    if text::trim(&text).is_empty() {
+        // Not an error: a cluster without authentication takes the request.
+        output::complain(&format!("kvorum: warning: {} is empty", path.display()));
+    }
     Ok(text.trim().to_owned())
 }
 
@@ -63,8 +70,7 @@ pub fn secret_in(path: &Path) -> Result<String, WrongUsage> {
 /// The two differ, or there is none.
 pub fn new_password() -> anyhow::Result<String> {
     if !std::io::stdin().is_terminal() {
-        let mut text = String::new();
-        std::io::stdin().lock().read_to_string(&mut text).context("cannot read standard input")?;
+        let text = text::read(std::io::stdin().lock()).context("cannot read standard input")?;
         let password = text.lines().next().unwrap_or_default();
         anyhow::ensure!(!password.is_empty(), WrongUsage("standard input has no password".into()));
         return Ok(password.to_owned());

@@ -12,6 +12,7 @@ use kvorum_server::config::GATEWAY;
 
 use crate::cert::{self, CA_CERT, Kind, Readers};
 use crate::exit::Exit;
+use crate::login::secret_in;
 use crate::{key, output};
 
 /// What nodes know each other by.
@@ -128,7 +129,7 @@ impl Wanted<'_> {
         let failed = || format!("cannot make {}", dir.display());
         std::fs::create_dir_all(dir).with_context(failed)?;
         if self.authority != dir {
-            cert::write(&dir.join(CA_CERT), &std::fs::read_to_string(&ca)?, Readers::All)?;
+            cert::write(&dir.join(CA_CERT), &kvorum_tls::read_pem(&ca)?, Readers::All)?;
         }
         let authority = cert::authority(self.authority)?;
         let nodes = (1..).zip(&self.hosts).map(|(id, hosts)| (node_name(id), hosts));
@@ -145,10 +146,10 @@ impl Wanted<'_> {
     }
 
     fn token(&self, dir: &Path, user: &str) -> anyhow::Result<String> {
-        let secret = std::fs::read_to_string(dir.join(TOKEN_SECRET))?;
+        let secret = secret_in(&dir.join(TOKEN_SECRET))?;
         let claims =
             Claims::fresh(user, "kvorum", self.cluster, YEAR).map_err(anyhow::Error::msg)?;
-        kvorum_auth::issue(secret.trim().as_bytes(), &claims).map_err(anyhow::Error::msg)
+        kvorum_auth::issue(secret.as_bytes(), &claims).map_err(anyhow::Error::msg)
     }
 }
 

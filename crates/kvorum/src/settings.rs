@@ -1,5 +1,6 @@
 //! The flags of a node's settings, made from the server's own table: nothing to keep in step.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Arg, ArgMatches, Args, Command, Error, FromArgMatches, value_parser};
@@ -20,6 +21,13 @@ impl SettingFlags {
     #[must_use]
     pub const fn of_file(path: PathBuf) -> SettingFlags {
         SettingFlags { flags: Vec::new(), file: Some(path) }
+    }
+
+    /// Parses the flags that `kvorum dev` passes on; nothing if they are not all settings.
+    #[must_use]
+    pub fn parse(arguments: &[OsString]) -> Option<SettingFlags> {
+        let command = SettingFlags::augment_args(Command::new("server").no_binary_name(true));
+        SettingFlags::from_arg_matches(&command.try_get_matches_from(arguments).ok()?).ok()
     }
 
     /// The flags together with the environment of this process.

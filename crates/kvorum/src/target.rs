@@ -116,7 +116,8 @@ impl Target {
     pub fn place(&self, resp: bool) -> Result<Place, WrongUsage> {
         let given = self.tls.files()?;
         if !self.endpoint.is_empty() {
-            return Ok(Place { addresses: self.endpoint.clone(), tls: given });
+            let addresses = self.endpoint.iter().flat_map(|list| list.split_whitespace());
+            return Ok(Place { addresses: addresses.map(str::to_owned).collect(), tls: given });
         }
         let local = discovery::find();
         let own = local.as_ref().and_then(|cluster| cluster.tls.clone());

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
+use kvorum_core::text;
 use kvorum_storage::MasterKey;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::Command;
@@ -13,8 +14,8 @@ use zeroize::Zeroizing;
 
 /// How many keys one source may give: the present one and some former ones.
 const MOST_KEYS: usize = 8;
-/// The longest text that these take, with as much white space.
-const MOST_BYTES: usize = MOST_KEYS * 128;
+/// The longest text that these take, with as much white space, in UTF-16.
+const MOST_BYTES: usize = MOST_KEYS * 256;
 /// How long a command may take.
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -46,7 +47,9 @@ impl MasterKeySource {
     /// # Errors
     /// A sentence without any part of the text.
     pub fn parse(text: &str) -> Result<Vec<MasterKey>, String> {
-        let keys: Option<Vec<MasterKey>> = text.split_whitespace().map(key).collect();
+        // Concatenated key files have BOMs in the middle.
+        let words = text.split(text::BOM).flat_map(str::split_whitespace);
+        let keys: Option<Vec<MasterKey>> = words.map(key).collect();
         match keys {
             Some(keys) if (1..=MOST_KEYS).contains(&keys.len()) => Ok(keys),
             _ => Err(format!(
@@ -104,9 +107,11 @@ async fn output_of(line: &str) -> io::Result<Zeroizing<String>> {
 
 async fn text_of(from: impl AsyncRead + Unpin) -> io::Result<Zeroizing<String>> {
     // Room for all of it, so that no copy is left behind when it grows.
-    let mut text = Zeroizing::new(String::with_capacity(2 * MOST_BYTES));
-    from.take(MOST_BYTES as u64).read_to_string(&mut text).await?;
-    Ok(text)
+    let mut bytes = Zeroizing::new(Vec::with_capacity(2 * MOST_BYTES));
+    if from.take(MOST_BYTES as u64 + 1).read_to_end(&mut bytes).await? > MOST_BYTES {
+        return Err(io::Error::other(format!("it exceeds the limit of {MOST_BYTES} bytes")));
+    }
+    text::decode(&bytes).map(Zeroizing::new)
 }
 
 /// Names the setting; a command may hold more than others should read.
@@ -137,6 +142,7 @@ mod tests {
         let bytes: [u8; 32] = std::array::from_fn(|at| at as u8);
         assert_eq!(MasterKeySource::parse(KEY).unwrap(), [MasterKey::new(&bytes)]);
         assert_eq!(MasterKeySource::parse(&format!(" {KEY}\n{KEY}\n")).unwrap().len(), 2);
+        assert_eq!(MasterKeySource::parse(&format!("{KEY}\n\u{feff}{KEY}")).unwrap().len(), 2);
         for wrong in ["", &KEY[1..], &KEY.replace('0', "g"), &format!("{KEY} ").repeat(9)] {
             let error = MasterKeySource::parse(wrong).unwrap_err();
             assert!(error.contains("kvorum key new") && !error.contains("0203"), "{error}");

@@ -90,6 +90,8 @@ pub struct Options {
     pub max_connections: usize,
     /// How many of them each address may have at the listeners of protocols; 0 for no such limit.
     pub max_connections_per_address: usize,
+    /// Memory for the unread replies and unexecuted commands of all client connections together.
+    pub client_buffer_bytes: usize,
     /// The addresses told to others, as host and port.
     pub advertised: Advertised,
     /// How many replicas each key has; `min(3, nodes)` when absent. Frozen at birth.

@@ -28,7 +28,6 @@ use crate::gossip::Members;
 use crate::guard::Guard;
 use crate::handle::{self, Command, Ending, QUEUED_BATCHES, Shared};
 use crate::incoming::Incoming;
-use crate::listener;
 use crate::peer::Announcement;
 use crate::peer::{self, Keeper, Links, LocalNode};
 use crate::turn::inbox::Inbox;
@@ -36,6 +35,7 @@ use crate::turn::upkeep::Upkeep;
 use crate::turn::wal::Wal;
 use crate::turn::{Parts, Signal, Turn, inputs};
 use crate::{Node, Options, Protocol, Refusal, Remedy, StartError};
+use crate::{listener, local};
 
 /// The exit code after a fatal error of the disk (`EX_IOERR` of sysexits.h).
 const EXIT_IO: i32 = 74;
@@ -144,7 +144,8 @@ async fn prepare(
     let upkeep = Upkeep::new(signals).map_err(thread)?;
     let inbox = Rc::new(Inbox::default());
     take_inputs(taken, signalled, clock, &inbox);
-    let connections = Rc::new(Connections::new(node.clone(), Rc::clone(&inbox)));
+    let connections =
+        Rc::new(Connections::new(node.clone(), Rc::clone(&inbox), options.client_buffer_bytes));
     for (incoming, protocol) in listeners {
         spawn_local(listener::accept(incoming, protocol, Rc::clone(&connections)));
     }
@@ -315,6 +316,7 @@ async fn open_store(options: &Options) -> Result<(Store, Recovery), StartError> 
         max_disk_bytes: options.max_disk_bytes,
         scrub_bytes_per_second: options.scrub_bytes_per_second,
         master_keys,
+        check_format: local::check_format,
         ..kvorum_storage::Options::default()
     };
     let disk = Arc::new(disk);
@@ -341,7 +343,7 @@ async fn open_store(options: &Options) -> Result<(Store, Recovery), StartError> 
             }
             OpenError::Foreign(_)
             | OpenError::Keyring(_)
-            | OpenError::Format { .. }
+            | OpenError::Format(_)
             | OpenError::Options(_) => StartError::refused(text),
             OpenError::NoSpace { .. } | OpenError::Io { .. } => StartError::Failed(text),
         }

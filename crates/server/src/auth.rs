@@ -5,6 +5,7 @@
 //! - [`need`]: what a route or a method needs that is about no key.
 //! - [`failures`]: slows down whoever guesses passwords.
 //! - [`addresses`]: how many requests an address may make.
+//! - [`proxies`]: the client address behind a reverse proxy.
 //! - [`follow`]: takes over users and keys when their files change.
 //! - [`manage`]: changes users and issues tokens, for those who may.
 //!
@@ -16,6 +17,7 @@ mod failures;
 mod follow;
 mod manage;
 mod need;
+mod proxies;
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -26,14 +28,14 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use kvorum_auth::audit::{Audit, Event};
 use kvorum_auth::password::{Hash, Memory};
-use kvorum_auth::{Claims, KeySet, Policy, TokenError, Tokens};
+use kvorum_auth::{Allowance, Claims, Denied, KeySet, Policy, TokenError, Tokens};
 use kvorum_core::{Error, Executed, Identity, Mono, Outcome};
 use kvorum_tls::ClientTls;
 use sha2::{Digest, Sha256};
 use tokio::sync::{Notify, Semaphore, watch};
 
 use addresses::Addresses;
-use failures::Failures;
+use failures::{Failures, Origin};
 
 pub use addresses::Pace;
 pub use credentials::{Credentials, client_of, on_behalf_of};
@@ -41,6 +43,7 @@ pub use follow::KeySource;
 pub use kvorum_auth::Login;
 pub use manage::{Author, UsersError};
 pub use need::Need;
+pub use proxies::TrustedProxies;
 
 /// How long a connection may take to log in, whatever it speaks.
 pub const LOGIN_PATIENCE: Duration = Duration::from_secs(10);
@@ -55,6 +58,8 @@ const MOST_TOKENS: usize = 10_000;
 const NEW_KEY: Duration = Duration::from_secs(2);
 /// By how much the clocks of issuers may differ from ours, in seconds.
 const LEEWAY_S: u64 = 60;
+/// How many token warnings are logged per second; anybody can cause them.
+const WARNINGS_PER_SECOND: u64 = 5;
 
 /// What is configured about users.
 #[derive(Debug, Default)]
@@ -71,6 +76,8 @@ pub struct Settings {
     pub audit_log: Option<Arc<Path>>,
     /// How many requests per second an address may make; nothing for no limit.
     pub requests_per_address: Option<u64>,
+    /// The reverse proxies that may report client addresses.
+    pub trusted_proxies: TrustedProxies,
 }
 
 /// Knows who clients are. Clones share it.
@@ -98,6 +105,9 @@ struct Inner {
     hashing: Arc<Semaphore>,
     waiting: Semaphore,
     failures: Failures,
+    /// The rate limit of token warnings, timed from `started`.
+    warnings: Allowance,
+    started: Instant,
     addresses: Option<Addresses>,
     audit: Option<Audit>,
 }
@@ -152,6 +162,8 @@ impl Authenticator {
             hashing: Arc::new(Semaphore::new(HASHES_AT_ONCE)),
             waiting: Semaphore::new(LOGINS_WAITING),
             failures: Failures::default(),
+            warnings: Allowance::new(Some(WARNINGS_PER_SECOND), None, None),
+            started: Instant::now(),
             audit,
         }))
     }
@@ -195,7 +207,10 @@ impl Authenticator {
                 let text = "this needs credentials: a token or a user with a password";
                 return Err(Error::Unauthenticated(text.into()));
             }
-            Credentials::Bearer(token) => (None, self.by_token(&token).await),
+            Credentials::Bearer(token) => {
+                let found = self.by_token(&token, from).await;
+                (None, found.inspect_err(|reason| self.warn("token refused", from, reason)))
+            }
             Credentials::Certified(user) => (Some(user.to_string()), self.by_name(&user)),
             Credentials::Password { user, password } => {
                 let found = self.by_password(&user, password, from).await?;
@@ -235,15 +250,18 @@ impl Authenticator {
         if let Some(login) = self.remembered(user, &password) {
             return Ok(Ok(login));
         }
-        if !self.0.failures.may_try(from, Instant::now()) {
+        let is_proxy = from.is_some_and(|from| self.0.settings.trusted_proxies.contains(from));
+        let origin = if is_proxy { Some(Origin::proxied(user)) } else { from.map(Origin::client) };
+        if !self.0.failures.may_try(origin, Instant::now()) {
             self.record("login_failed", Some(user.to_owned()), from, "not tried".to_owned());
-            let text = "too many logins from this address have failed; try again in a minute";
+            let text =
+                "too many logins have failed (the limit is 10 a minute); try again in a minute";
             return Err(Error::Unauthenticated(text.into()));
         }
         let hash = self.policy().user(user).and_then(|user| user.hash.clone());
         // Who does not exist is refused as slowly as who does.
         let hash = hash.unwrap_or_else(Hash::of_nobody);
-        let what = "the queue of logins";
+        let what = "the queue of logins (limit: 256)";
         let full = || Error::Overloaded { what, executed: Executed::No };
         let _place = self.0.waiting.try_acquire().map_err(|_| full())?;
         let permit = Arc::clone(&self.0.hashing).acquire_owned().await.map_err(|_| full())?;
@@ -260,22 +278,35 @@ impl Authenticator {
         if checked.await.unwrap_or(false) {
             return Ok(self.by_name(user));
         }
-        self.0.failures.note(from, Instant::now());
+        self.0.failures.note(origin, Instant::now());
         Ok(Err("no such user, or not its secret".to_owned()))
     }
 
-    async fn by_token(&self, token: &str) -> Result<Login, Reason> {
+    async fn by_token(&self, token: &str, from: Option<IpAddr>) -> Result<Login, Reason> {
         let digest: [u8; 32] = Sha256::digest(token).into();
         let known = self.checked().get(&digest).cloned();
         let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let known = known.filter(|known| known.claims.exp + LEEWAY_S > now_s);
+        let known = known.filter(|known| known.claims.exp.saturating_add(LEEWAY_S) > now_s);
         let generation = self.generation();
         let claims = match known {
             Some(known) if known.generation == generation => return Ok(known.login),
             Some(known) => known.claims,
             None => Arc::new(self.check(token).await.map_err(|error| error.to_string())?),
         };
-        let login = self.policy().log_in_with(&claims).map_err(|denied| denied.to_string())?;
+        let user = &claims.sub;
+        let login = self.policy().log_in_with(&claims).map_err(|denied| match denied {
+            Denied::Unknown => {
+                format!("{user:?} is not in users_file, and it lacks jwt_roles_claim")
+            }
+            Denied::Disabled | Denied::Revoked => format!("{user:?}: {denied}"),
+        })?;
+        if let Some(roles) = &claims.roles
+            && Need::User.check(&login.identity, "").is_err()
+        {
+            let reason =
+                format!("none of the roles {roles:?} of {user:?} has a grant in users_file");
+            self.warn("token grants nothing", from, &reason);
+        }
         let mut checked = self.checked();
         if checked.len() >= MOST_TOKENS {
             checked.clear();
@@ -299,6 +330,13 @@ impl Authenticator {
         }
     }
 
+    /// Tells the operator what the client is not told.
+    fn warn(&self, what: &str, from: Option<IpAddr>, reason: &str) {
+        if self.0.warnings.take(self.0.started.elapsed(), 1, 0) {
+            tracing::warn!(client = from.map(tracing::field::display), "{what}: {reason}");
+        }
+    }
+
     fn checked(&self) -> std::sync::MutexGuard<'_, HashMap<[u8; 32], Checked>> {
         self.0.checked.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -314,7 +352,7 @@ impl Authenticator {
         if allowance.take(Duration::from_micros(now.0), 1, bytes as u64) {
             return Ok(());
         }
-        Err(Error::Overloaded { what: "the allowance of this user", executed: Executed::No })
+        Err(allowance.exceeded("the allowance of this user"))
     }
 
     /// Uses up one of the requests that an address may make.

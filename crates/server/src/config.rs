@@ -15,6 +15,7 @@ mod load;
 mod logging;
 mod outgoing;
 mod parse;
+mod ports;
 mod report;
 mod setting;
 mod table;
@@ -36,6 +37,7 @@ pub use command::quoted;
 pub use document::{example, file_with, markdown};
 pub use error::ConfigError;
 pub use load::{Given, Source};
+pub use parse::duration;
 pub use setting::Setting;
 pub(crate) use users::TokenSecret;
 
@@ -87,6 +89,7 @@ pub struct Config {
     peer_port: u16,
     gossip_port: Option<u16>,
     max_connections: usize,
+    client_buffer_limit: u64,
     peers: Vec<PeerAddress>,
     gossip_peers: Vec<PeerAddress>,
     cluster_secret: Option<Secret>,
@@ -144,6 +147,7 @@ impl Config {
             peer_port: 51051,
             gossip_port: None,
             max_connections: 10_000,
+            client_buffer_limit: 256 << 20,
             peers: Vec::new(),
             gossip_peers: Vec::new(),
             cluster_secret: None,
@@ -300,7 +304,11 @@ impl Config {
     pub(crate) fn ports(&self) -> Vec<u16> {
         let own = [self.resp_port, self.grpc_port, self.http_port, self.peer_port];
         let listed = self.listed().iter().map(|peer| peer.port);
-        own.into_iter().chain([self.gossip_address().port()]).chain(listed).collect()
+        own.into_iter()
+            .chain([self.gossip_address().port()])
+            .chain(self.users.json_port)
+            .chain(listed)
+            .collect()
     }
 
     /// The options of the node itself, but for its certificate ([`Config::tls`]).
@@ -321,6 +329,7 @@ impl Config {
             tls: None,
             max_connections: self.max_connections,
             max_connections_per_address: self.users.per_address(self.max_connections),
+            client_buffer_bytes: usize::try_from(self.client_buffer_limit).unwrap_or(usize::MAX),
             advertised: Advertised {
                 host: self.advertise_host(),
                 resp_port: self.resp_port,

@@ -1,5 +1,7 @@
 //! A running server: a node and its front ends, from the first log line to the last.
 
+mod preflight;
+
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -15,8 +17,6 @@ use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio_stream::StreamExt;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::service::Routes;
 
 use crate::certificate;
@@ -24,11 +24,11 @@ use crate::config::{Config, ConfigError, TokenSecret};
 use crate::data::{DEFAULT_KEYSPACE, Data};
 use crate::files::{self, TooFewFiles};
 use crate::grpc::{Grpc, GrpcError};
-use crate::http::{self, Http, Sorted};
+use crate::http::{self, Http};
 use crate::json::Json;
 use crate::listen::{self, ListenError};
 use crate::telemetry::{self, Metrics, TelemetryError};
-use crate::traces::Traces;
+use preflight::Loaded;
 
 /// How long requests that are under way may take when the server stops.
 const LAST_REQUESTS: Duration = Duration::from_secs(5);
@@ -158,13 +158,13 @@ impl Server {
         log_sources(config);
         let metrics = Metrics::of_process()?;
         let limit = files::connections_per_listener(config.max_connections())?;
+        let config = &mut config.clone();
+        let _port_locks = config.choose_ports();
         let bound = Bound::take(config).await.map_err(|error| busy(error, config))?;
-        let tls = config.tls()?.map(Arc::new);
+        let Loaded { tls, authenticator, traces } = Loaded::read(config)?;
         let endpoints = Endpoints::of(config, tls.is_some());
-        let authenticator = config.authenticator().map_err(refused)?;
         let resp = crate::resp::protocol(config.resp_address().port(), authenticator.clone());
         let resp: Box<dyn Protocol> = Box::new(resp);
-        let traces = Traces::wanted(config).map_err(refused)?;
         let tracer = traces.as_ref().map(|traces| traces.tracer().clone());
         let per_address = config.users().per_address(limit);
         let options = Options {
@@ -191,13 +191,12 @@ impl Server {
             incoming.guarded(node.guard(), door)
         };
         let http_listener = incoming("http", bound.http, http::FULL, Door::Http);
-        let Sorted { http1, http2 } = http::sort(http_listener);
         let grpc_listener = incoming("grpc", bound.grpc, b"", Door::Grpc);
-        let calling = grpc_listener.merge(ReceiverStream::new(http2).map(Ok));
-        tasks.spawn(async move { Ok(grpc.serve(calling, served, stopped).await?) });
+        let services = grpc.services();
+        tasks.spawn(async move { Ok(grpc.serve(grpc_listener, served, stopped).await?) });
         let stopped = told(stopping.clone());
         tasks.spawn(async move {
-            http.serve(http1, stopped).await;
+            listen::serve_http(http_listener, http, services, stopped).await;
             Ok(())
         });
         if let Some((listener, secret)) = bound.json {

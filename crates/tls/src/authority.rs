@@ -57,7 +57,7 @@ impl Authority {
     /// # Errors
     /// They are of no use, or no authority made here.
     pub fn open(cert: &str, key: &str) -> Result<Authority, TlsError> {
-        let certificate = Certificate::read_all(cert.as_bytes())?.into_iter().next();
+        let certificate = Certificate::read_all(cert)?.into_iter().next();
         let cluster = certificate.as_ref().and_then(|certificate| certificate.signs_for.clone());
         let (Some(certificate), Some(cluster)) = (certificate, cluster) else {
             return Err(TlsError("this is no certificate of a cluster's authority".to_owned()));

@@ -37,7 +37,7 @@ impl Certificate {
     ///
     /// # Errors
     /// There is none, or one makes no sense.
-    pub fn read_all(pem: &[u8]) -> Result<Vec<Certificate>, TlsError> {
+    pub fn read_all(pem: &str) -> Result<Vec<Certificate>, TlsError> {
         certificates(pem)?.iter().map(Certificate::of).collect()
     }
 
@@ -73,6 +73,13 @@ impl Certificate {
             }
         }
         Ok(certificate)
+    }
+
+    /// A name that a client can verify it against. A wildcard is filled in.
+    #[must_use]
+    pub fn server_name(&self) -> Option<String> {
+        let exact = self.hosts.iter().find(|host| !host.contains('*')).cloned();
+        exact.or_else(|| Some(self.hosts.first()?.replace('*', "node")))
     }
 
     /// How long it is still valid; zero if it has expired.

@@ -1,13 +1,17 @@
 //! What a client shows and demands.
 
+use std::future::poll_fn;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use rustls::client::WantsClientCert;
 use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
+use rustls::{ClientConfig, ConfigBuilder, InvalidMessage, ProtocolVersion, RootCertStore};
+use tokio::io::AsyncBufRead;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -91,8 +95,31 @@ impl ClientTls {
     ) -> io::Result<TlsStream<TcpStream>> {
         let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the server does not answer");
         let host = self.server.as_deref().unwrap_or_else(|| host_of(address));
-        tokio::time::timeout(limit, dial(&self.config, address, host)).await.map_err(late)?
+        let deadline = tokio::time::Instant::now() + limit / 2;
+        let mut stream = tokio::time::timeout(limit, dial(&self.config, address, host))
+            .await
+            .map_err(late)??;
+        let is_tls13 = stream.get_ref().1.protocol_version() == Some(ProtocolVersion::TLSv1_3);
+        if is_tls13 && self.config.client_auth_cert_resolver.has_certs() {
+            // A server may also accept in silence.
+            tokio::time::timeout_at(deadline, acceptance(&mut stream)).await.unwrap_or(Ok(()))?;
+        }
+        Ok(stream)
     }
+}
+
+/// In TLS 1.3 the server verifies the client certificate after the client has finished its handshake.
+/// Waits for its session ticket or alert, so that a rejection fails the connection attempt instead of
+/// leaving the first request in doubt.
+async fn acceptance(stream: &mut TlsStream<TcpStream>) -> io::Result<()> {
+    poll_fn(|context| match Pin::new(&mut *stream).poll_fill_buf(context).map_ok(|_| ()) {
+        Poll::Pending if stream.get_ref().1.tls13_tickets_received() > 0 => Poll::Ready(Ok(())),
+        polled => polled,
+    })
+    .await
+    .map_err(|error| {
+        io::Error::new(error.kind(), format!("the client certificate was not accepted: {error}"))
+    })
 }
 
 /// The host in `host:port`.
@@ -120,5 +147,15 @@ pub(crate) async fn dial(
     let name = ServerName::try_from(host.to_owned()).map_err(wrong)?;
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
-    TlsConnector::from(Arc::clone(config)).connect(name, stream).await
+    TlsConnector::from(Arc::clone(config)).connect(name, stream).await.map_err(explain_plaintext)
+}
+
+/// rustls reports the reply of a plaintext server as a corrupt message.
+fn explain_plaintext(error: io::Error) -> io::Error {
+    match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
+            io::Error::new(io::ErrorKind::InvalidData, "this port does not use TLS")
+        }
+        _ => error,
+    }
 }

@@ -1,8 +1,10 @@
 //! The PEM files of a node or a client, and what can be wrong with them.
 
-use std::fs;
+use std::fs::File;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use kvorum_core::text;
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -29,9 +31,9 @@ pub struct Files {
 /// What the files held when they were read.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Contents {
-    pub(crate) cert: Vec<u8>,
-    pub(crate) key: Vec<u8>,
-    pub(crate) ca: Vec<u8>,
+    pub(crate) cert: String,
+    pub(crate) key: String,
+    pub(crate) ca: String,
 }
 
 impl Files {
@@ -40,19 +42,28 @@ impl Files {
     }
 }
 
-/// The content of a file.
-pub(crate) fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
+/// The content of a PEM file, as UTF-8 without BOMs or indentation.
+///
+/// # Errors
+/// It cannot be read, or exceeds 1 MiB.
+pub fn read(path: &Path) -> Result<String, TlsError> {
     let failed = |why: String| TlsError(format!("{} cannot be read: {why}", path.display()));
-    let length = fs::metadata(path).map_err(|error| failed(error.to_string()))?.len();
-    if length > LONGEST {
-        return Err(failed("it is too long for a file of certificates".to_owned()));
+    let mut bytes = Vec::new();
+    let length = File::open(path).and_then(|file| file.take(LONGEST + 1).read_to_end(&mut bytes));
+    if length.map_err(|error| failed(error.to_string()))? as u64 > LONGEST {
+        return Err(failed(format!("it exceeds the limit of {LONGEST} bytes")));
     }
-    fs::read(path).map_err(|error| failed(error.to_string()))
+    // Text between the sections may be in any encoding.
+    let pem = text::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
+    // `cat a.crt b.crt` leaves a BOM in the middle, and joins two lines if `a.crt` has no final newline.
+    let pem = pem.replace(text::BOM, "").replace("----------BEGIN", "-----\n-----BEGIN");
+    let lines = pem.split(['\r', '\n']).map(str::trim).filter(|line| !line.is_empty());
+    Ok(lines.flat_map(|line| [line, "\n"]).collect())
 }
 
 /// The certificates of a PEM file: at least one.
-pub(crate) fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+pub(crate) fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
     match all {
         Ok(all) if all.is_empty() => Err(TlsError("there is no certificate in it".to_owned())),
         Ok(all) => Ok(all),
@@ -61,13 +72,16 @@ pub(crate) fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, T
 }
 
 /// The key of a PEM file.
-pub(crate) fn key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, TlsError> {
-    let key = PrivateKeyDer::from_pem_slice(pem);
+pub(crate) fn key(pem: &str) -> Result<PrivateKeyDer<'static>, TlsError> {
+    if pem.contains("Proc-Type: 4,ENCRYPTED") || pem.starts_with("-----BEGIN ENCRYPTED") {
+        return Err(TlsError("the key has a passphrase; remove it with `openssl pkey`".to_owned()));
+    }
+    let key = PrivateKeyDer::from_pem_slice(pem.as_bytes());
     key.map_err(|error| TlsError(format!("it is no PEM file of a key: {error}")))
 }
 
 /// The authorities of a PEM file.
-pub(crate) fn authorities(pem: &[u8]) -> Result<RootCertStore, TlsError> {
+pub(crate) fn authorities(pem: &str) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(pem)? {
         let added = roots.add(certificate);

@@ -12,6 +12,7 @@
 
 mod authority;
 mod certificate;
+mod chain;
 mod client;
 mod files;
 mod holder;
@@ -24,7 +25,7 @@ use rustls::crypto::CryptoProvider;
 pub use authority::{Authority, Issued};
 pub use certificate::Certificate;
 pub use client::{ClientFiles, ClientTls};
-pub use files::{Files, TlsError};
+pub use files::{Files, TlsError, read as read_pem};
 pub use holder::{Holder, Role};
 pub use node::{Door, NodeTls};
 pub use rustls::ServerConnection;

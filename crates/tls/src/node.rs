@@ -17,6 +17,7 @@ use rustls::{
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
+use crate::chain::Chain;
 use crate::files::{Contents, about, authorities, certificates, key};
 use crate::{Certificate, Files, Holder, Role, TlsError, client, provider};
 
@@ -44,6 +45,7 @@ pub struct NodeTls {
 /// What was made of the files when they were read last.
 struct Current {
     contents: Contents,
+    verified: Chain,
     clients: Arc<ServerConfig>,
     grpc: Arc<ServerConfig>,
     http: Arc<ServerConfig>,
@@ -64,8 +66,25 @@ impl NodeTls {
     /// # Errors
     /// A file cannot be read, or does not hold what it should; the certificate is another's.
     pub fn open(files: Files, cluster: &str, name: &str) -> Result<NodeTls, TlsError> {
+        NodeTls::load(files, cluster, name, true)
+    }
+
+    /// [`NodeTls::open`] for a node without peers, whose certificate needs no clientAuth.
+    ///
+    /// # Errors
+    /// As [`NodeTls::open`].
+    pub fn open_standalone(files: Files, cluster: &str, name: &str) -> Result<NodeTls, TlsError> {
+        NodeTls::load(files, cluster, name, false)
+    }
+
+    fn load(
+        files: Files,
+        cluster: &str,
+        name: &str,
+        client_auth: bool,
+    ) -> Result<NodeTls, TlsError> {
         let us = Holder { cluster: cluster.into(), role: Role::Node, name: name.into() };
-        let current = Current::of(files.read()?, &files, &us)?;
+        let current = Current::of(files.read()?, &files, &us, client_auth)?;
         Ok(NodeTls { files, us, current: RwLock::new(Arc::new(current)) })
     }
 
@@ -76,10 +95,16 @@ impl NodeTls {
     /// As [`NodeTls::open`].
     pub fn reload(&self) -> Result<bool, TlsError> {
         let contents = self.files.read()?;
-        if contents == self.current().contents {
+        let old = self.current();
+        if contents == old.contents {
             return Ok(false);
         }
-        let new = Arc::new(Current::of(contents, &self.files, &self.us)?);
+        let new = Arc::new(Current::of(contents, &self.files, &self.us, old.verified.client_auth)?);
+        // A working certificate is never replaced by one that has expired or is not valid yet.
+        let now = UnixTime::now();
+        if old.verified.verify_at(now).is_ok() {
+            new.verified.verify_at(now).map_err(about(&self.files.cert))?;
+        }
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = new;
         Ok(true)
     }
@@ -133,10 +158,16 @@ impl NodeTls {
 }
 
 impl Current {
-    fn of(contents: Contents, files: &Files, us: &Holder) -> Result<Current, TlsError> {
+    fn of(
+        contents: Contents,
+        files: &Files,
+        us: &Holder,
+        client_auth: bool,
+    ) -> Result<Current, TlsError> {
         let chain = certificates(&contents.cert).map_err(about(&files.cert))?;
         let roots = Arc::new(authorities(&contents.ca).map_err(about(&files.ca))?);
-        let until = check(&chain, &roots, us).map_err(about(&files.cert))?;
+        let (verified, until) =
+            check(&chain, &roots, us, client_auth).map_err(about(&files.cert))?;
         let provider = provider();
         let unusable =
             |error: &dyn std::fmt::Display| TlsError(format!("{}: {error}", files.cert.display()));
@@ -159,8 +190,7 @@ impl Current {
             config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
             Arc::new(config)
         };
-        // Who speaks both is a browser; who speaks only HTTP/2 there is a node that looks for others.
-        let (grpc, http) = (speaking(&["h2"]), speaking(&["http/1.1", "h2"]));
+        let (grpc, http) = (speaking(&["h2"]), speaking(&["h2", "http/1.1"]));
 
         let mut peers = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])
@@ -182,38 +212,33 @@ impl Current {
         dialling.alpn_protocols = vec![b"h2".to_vec()];
         peers.alpn_protocols = vec![b"h2".to_vec()];
         let (clients, peers, dialling) = (Arc::new(clients), Arc::new(peers), Arc::new(dialling));
-        Ok(Current { contents, clients, grpc, http, peers, dialling, until })
+        Ok(Current { contents, verified, clients, grpc, http, peers, dialling, until })
     }
 }
 
 /// Whether others will take a certificate for that of this node; says until when.
 fn check(
     chain: &[CertificateDer<'static>],
-    roots: &RootCertStore,
+    roots: &Arc<RootCertStore>,
     us: &Holder,
-) -> Result<SystemTime, TlsError> {
+    client_auth: bool,
+) -> Result<(Chain, SystemTime), TlsError> {
     let [own, between @ ..] = chain else {
         return Err(TlsError("there is no certificate in it".to_owned()));
     };
     let certificate = Certificate::of(own)?;
-    let (from, until) = (certificate.from, certificate.until);
     if certificate.holder.as_ref() != Some(us) {
         let whom = certificate.holder.map_or("nobody".to_owned(), |other| other.to_string());
         return Err(TlsError(format!("the certificate is for {whom}, and this is {us}")));
     }
-    // That it has expired is no reason to keep one that expired earlier: the time does not count.
-    let then = from.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    let parsed = ParsedCertificate::try_from(own).map_err(|error| TlsError(error.to_string()))?;
-    let algorithms = provider().signature_verification_algorithms;
-    verify_server_cert_signed_by_trust_anchor(
-        &parsed,
-        roots,
-        between,
-        UnixTime::since_unix_epoch(then),
-        algorithms.all,
-    )
-    .map_err(|error| TlsError(format!("no authority of tls_ca stands behind it: {error}")))?;
-    Ok(until)
+    let chain = Chain {
+        leaf: own.clone(),
+        intermediates: between.to_vec(),
+        roots: Arc::clone(roots),
+        client_auth,
+    };
+    chain.verify_ignoring_time()?;
+    Ok((chain, certificate.until))
 }
 
 /// Accepts what an authority of the cluster has signed, on whatever host it runs: nodes are told

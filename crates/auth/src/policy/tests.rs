@@ -78,7 +78,8 @@ fn a_mistake_is_named_with_its_line_and_without_secrets() {
     for (text, fault) in [
         ("\n[users.ann]\nroles = [\"nobody\"]\n", "line 3: there is no role \"nobody\""),
         ("[users.ann]\npassword = \"hunter2\"\n", "line 2: this is no argon2id hash"),
-        ("[users.\"a b\"]\n", "line 1: a name has 1 to 64"),
+        ("[users.\"a b\"]\n", "line 1: a name has 1 to 255"),
+        ("[users.\"a:b\"]\npassword = \"hunter2\"\n", "line 2: a user name with a colon"),
         ("[users.ann]\nrole = []\n", "line 2: unknown field `role`"),
         ("[roles.admin]\ngrants = []\n", "line 1: the role admin exists in every cluster"),
         (

@@ -74,13 +74,17 @@ fn every_wrong_token_is_refused_for_its_own_reason() {
     for (token, error) in [
         (of(with("exp", now_s() - 61)), TokenError::Expired),
         (of(with("nbf", now_s() + 70)), TokenError::Early),
-        (of(with("iss", "eve")), TokenError::Issuer),
-        (of(with("aud", "another cluster")), TokenError::Audience),
-        (of(no_end), TokenError::Malformed),
+        (of(with("iss", "eve")), TokenError::Issuer("eve".into())),
+        (of(with("aud", "another cluster")), TokenError::Audience(vec!["another cluster".into()])),
+        (of(no_end), TokenError::MissingClaim("exp".into())),
+        (of(with("iss", Value::Null)), TokenError::MissingClaim("iss".into())),
+        (of(with("aud", Value::Null)), TokenError::MissingClaim("aud".into())),
+        (of(with("sub", "")), TokenError::MissingClaim("sub".into())),
+        (of(with("roles", 1)), TokenError::InvalidClaim("roles".into())),
         (signed_by(&none, &claims(), |_| Vec::new()), TokenError::Malformed),
         (hs256(b"the secret of another cluster: long", &header, &claims()), TokenError::Signature),
         (hs256(SECRET, &json!({ "alg": "HS512" }), &claims()), TokenError::UnknownKey),
-        ("x".repeat(LONGEST + 1), TokenError::Malformed),
+        ("x".repeat(LONGEST + 1), TokenError::TooLong),
         (String::new(), TokenError::Malformed),
     ] {
         assert_eq!(check(&token), Err(error), "{token}");
@@ -183,4 +187,89 @@ fn the_tokens_of_the_reference_system_need_no_end_and_no_long_secret() {
 fn nothing_that_is_secret_is_shown() {
     let tokens = Tokens::new(Some(SECRET), "kvorum", "shop");
     assert!(!format!("{tokens:?}").contains("long enough"));
+}
+
+/// Checks a token without `nbf`, with the names of the user, roles and audience claims.
+fn check_mapped(names: [&str; 3], mut payload: Value) -> Result<Claims, TokenError> {
+    let [user, roles, audience] = names.map(str::to_owned);
+    let tokens = Tokens::new(Some(SECRET), "idp", "shop").with_claim_names(ClaimNames {
+        user,
+        roles,
+        audience,
+    });
+    let (own, claims) = tokens.issue("root", Duration::from_secs(600)).unwrap();
+    assert_eq!(
+        tokens.check(&own, &KeySet::default()),
+        Ok(claims),
+        "kvorum's own tokens still work"
+    );
+    payload["iss"] = "idp".into();
+    payload["iat"] = now_s().into();
+    payload["exp"] = (now_s() as f64 + 600.5).into();
+    tokens.check(&hs256(SECRET, &json!({ "alg": "HS256" }), &payload), &KeySet::default())
+}
+
+#[test]
+fn user_roles_and_audience_come_from_the_configured_claims() {
+    let keycloak = json!({
+        "sub": "7f3a", "aud": "account", "azp": "shop", "preferred_username": "ann",
+        "realm_access": { "roles": ["a", "b"] },
+    });
+    let cognito = json!({ "username": "ann", "client_id": "shop", "cognito:groups": ["a"] });
+    let kubernetes = json!({
+        "aud": ["shop"], "kubernetes.io": { "namespace": "a", "serviceaccount": { "name": "ann" } },
+    });
+    let auth0 = json!({ "sub": "ann", "aud": "shop", "https://x.io/role": "a b", "scope": "a b" });
+    for (names, payload, roles) in [
+        (["preferred_username", "realm_access.roles", "azp"], keycloak, &["a", "b"][..]),
+        (["username", "cognito:groups", "client_id"], cognito, &["a"]),
+        (
+            ["kubernetes.io.serviceaccount.name", "kubernetes.io.namespace", "aud"],
+            kubernetes,
+            &["a"],
+        ),
+        (["sub", "https://x.io/role", "aud"], auth0.clone(), &["a b"]),
+        (["sub", "scope", "aud"], auth0, &["a", "b"]),
+    ] {
+        let claims = check_mapped(names, payload).unwrap();
+        assert_eq!(claims.sub, "ann");
+        assert_eq!(claims.roles.unwrap(), roles);
+    }
+}
+
+#[test]
+fn the_default_claims_do_not_stand_in_for_configured_ones() {
+    let check = |names| check_mapped(names, with("roles", json!(["admin"])));
+    assert_eq!(check(["email", "roles", "aud"]), Err(TokenError::MissingClaim("email".into())));
+    assert_eq!(check(["sub", "roles", "azp"]), Err(TokenError::MissingClaim("azp".into())));
+    assert_eq!(check(["sub", "groups", "aud"]).unwrap().roles, None);
+}
+
+#[test]
+fn an_unverified_email_address_is_not_a_user_name() {
+    let check = |verified: Value| {
+        let payload = json!({ "aud": "shop", "email": "a@x.io", "email_verified": verified });
+        check_mapped(["email", "roles", "aud"], payload).map(|claims| claims.sub)
+    };
+    assert_eq!(check(true.into()).as_deref(), Ok("a@x.io"));
+    assert_eq!(check(false.into()), Err(TokenError::UnverifiedEmail));
+    assert_eq!(check("false".into()), Err(TokenError::UnverifiedEmail));
+}
+
+#[test]
+fn a_secret_with_a_bom_verifies_tokens_signed_with_or_without_it() {
+    let header = json!({ "alg": "HS256" });
+    let marked = [text::BOM.as_bytes(), SECRET].concat();
+    let tokens = Tokens::new(Some(&marked), "kvorum", "shop");
+    for secret in [SECRET, &marked] {
+        let token = hs256(secret, &header, &with("username", "ann"));
+        assert!(tokens.check(&token, &KeySet::default()).is_ok());
+        assert_eq!(unexpiring_user(&marked, &token).as_deref(), Some("ann"));
+    }
+    assert!(check(&tokens.issue("ann", Duration::from_secs(600)).unwrap().0).is_ok());
+    // Long enough only with its BOM.
+    let tokens = Tokens::new(Some(&marked[..LEAST_SECRET]), "kvorum", "shop");
+    let check = |secret| tokens.check(&hs256(secret, &header, &claims()), &KeySet::default());
+    assert!(check(&marked[..LEAST_SECRET]).is_ok());
+    assert_eq!(check(&marked[3..LEAST_SECRET]), Err(TokenError::Signature));
 }

@@ -1,12 +1,11 @@
 //! `kvorum cert issue`: a certificate for a node or a user.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use clap::Args;
-use kvorum_tls::{Authority, Certificate, Role};
+use kvorum_tls::{Authority, Certificate, Role, read_pem};
 
 use super::{DIRECTORY, Readers, authority, write};
 use crate::duration;
@@ -82,7 +81,9 @@ impl Kind {
 pub fn run(options: &Options) -> anyhow::Result<Exit> {
     let Options { kind, host, lifetime, dir } = options;
     let authority = authority(dir)?;
-    let (cert, key) = issue(&authority, dir, kind, host, *lifetime)?;
+    let hosts: Vec<String> =
+        host.iter().flat_map(|host| host.split_whitespace()).map(str::to_owned).collect();
+    let (cert, key) = issue(&authority, dir, kind, &hosts, *lifetime)?;
     output::line(&format!("{}\n{}", cert.display(), key.display()))?;
     Ok(Exit::Ok)
 }
@@ -99,11 +100,13 @@ pub fn issue(
     lifetime: Duration,
 ) -> anyhow::Result<(PathBuf, PathBuf)> {
     let (role, name) = kind.who();
-    let good = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-    let is_name = (1..=63).contains(&name.len()) && name.chars().all(good);
-    ensure!(is_name, "a name has 1 to 63 letters, digits, dashes, underscores and dots");
+    // A user name becomes part of a file name, which has at most 255 bytes.
+    let (symbols, longest) = if role == Role::User { ("-_.@:+", 200) } else { ("-_.", 63) };
+    let good = |c: char| c.is_ascii_alphanumeric() || symbols.contains(c);
+    let is_name = (1..=longest).contains(&name.len()) && name.chars().all(good);
+    ensure!(is_name, "a name has 1 to {longest} letters, digits and characters from {symbols}");
     let (cert, key) = kind.files(dir);
-    let former = fs::read(&cert).ok().and_then(|pem| Certificate::read_all(&pem).ok());
+    let former = read_pem(&cert).ok().and_then(|pem| Certificate::read_all(&pem).ok());
     let former = former.and_then(|all| all.into_iter().next()).map(|own| own.hosts);
     let hosts = match (role, hosts) {
         (Role::User, _) => Vec::new(),
@@ -111,11 +114,7 @@ pub fn issue(
         (Role::Node, hosts) => hosts.to_vec(),
     };
     // With the key it had, one file changes and not two: a node never sees half of it.
-    let kept = match fs::read_to_string(&key) {
-        Ok(kept) => Some(kept),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
-        Err(error) => return Err(error).with_context(|| format!("cannot read {}", key.display())),
-    };
+    let kept = key.try_exists()?.then(|| read_pem(&key)).transpose()?;
     let issued = authority.issue((role, name), &hosts, lifetime, kept.as_deref())?;
     if kept.is_none() {
         write(&key, &issued.key, Readers::Owner)?;

@@ -1,6 +1,5 @@
 //! `kvorum cert show`: what a certificate says, in words.
 
-use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
@@ -29,7 +28,7 @@ pub struct Options {
 
 pub fn run(options: &Options) -> anyhow::Result<Exit> {
     let path = options.file.display();
-    let pem = fs::read(&options.file).with_context(|| format!("cannot read {path}"))?;
+    let pem = kvorum_tls::read_pem(&options.file)?;
     let all = Certificate::read_all(&pem).with_context(|| path.to_string())?;
     let now = SystemTime::now();
     let texts: Vec<String> = all.iter().map(|one| explain(one, now)).collect();
@@ -89,7 +88,7 @@ mod tests {
         let hosts = ["db1".to_owned(), "10.0.0.1".to_owned()];
         let issued = authority.issue((Role::Node, "node-1"), &hosts, year, None).unwrap();
         let explained = |pem: &str, later: Duration| {
-            let read = Certificate::read_all(pem.as_bytes()).unwrap();
+            let read = Certificate::read_all(pem).unwrap();
             explain(&read[0], SystemTime::now() + later)
         };
         let text = explained(&issued.cert, Duration::ZERO);

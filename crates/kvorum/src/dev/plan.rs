@@ -19,6 +19,7 @@ use super::secure::Secure;
 use crate::discovery::{Claim, LocalCluster, LocalNode, PortReservation};
 use crate::exit::Refused;
 use crate::secrets::node_name;
+use crate::settings::SettingFlags;
 use crate::tls;
 
 /// The directory of the logs inside the data directory.
@@ -48,6 +49,7 @@ impl Plan {
     /// # Errors
     /// [`Refused`] in one sentence: busy ports, a data directory in use or of another cluster.
     pub fn new(options: &Options) -> anyhow::Result<Plan> {
+        let port_flags = port_flags(&options.server_flags, options.processes())?;
         let temporary = options.ephemeral.then(temporary_dir).transpose()?;
         let data_dir = temporary.as_ref().map_or(options.data_dir.as_path(), TempDir::path);
         let claim = Claim::take(data_dir).map_err(|error| Refused::because(error.to_string()))?;
@@ -65,6 +67,9 @@ impl Plan {
         let secure = secure.transpose()?;
         let is_gateway = |id: u32| id > options.nodes;
         let mut nodes = plan_nodes(&ports, is_gateway, &data_dir, &options.server_flags)?;
+        for (node, flag) in nodes.iter_mut().zip(port_flags) {
+            node.arguments.push(flag.into());
+        }
         let console = options.console || std::io::stdin().is_terminal();
         if console {
             for node in &mut nodes {
@@ -89,6 +94,21 @@ impl Plan {
         let (_ports, _temporary) = (reservation, temporary);
         Ok(Plan { nodes, cluster, log_dir, claim, console, _ports, _temporary })
     }
+}
+
+/// Keeps nodes from sharing a port that the user set: returns a `--legacy-json-port` flag for each
+/// node, counting up. The nodes themselves report invalid flags and values.
+fn port_flags(server_flags: &[OsString], nodes: u32) -> Result<Vec<String>, Refused> {
+    const JSON_PORT: &str = "legacy_json_port";
+    let given = SettingFlags::parse(server_flags).unwrap_or_default().given();
+    let shared = given.flags.iter().find(|(name, _)| name.ends_with("_port") && name != JSON_PORT);
+    if let Some((name, _)) = shared.filter(|_| nodes > 1) {
+        let why = format!("{nodes} nodes cannot share one {name}; use --base-port-offset");
+        return Err(Refused::because(why));
+    }
+    let first = given.value(JSON_PORT).and_then(|port| port.parse::<u16>().ok());
+    let ports = first.into_iter().flat_map(|first| (0..nodes).map(move |n| u32::from(first) + n));
+    Ok(ports.map(|port| format!("--legacy-json-port={port}")).collect())
 }
 
 fn temporary_dir() -> anyhow::Result<TempDir> {
@@ -270,5 +290,12 @@ mod tests {
         assert!(check_node_count(directory.path(), 3).is_ok());
         let refusal = check_node_count(directory.path(), 5).unwrap_err().to_string();
         assert!(refusal.contains("--nodes 3"), "{refusal}");
+    }
+
+    #[test]
+    fn a_port_flag_that_nodes_would_share_is_refused() {
+        let flags = ["--resp-port=7000".into()];
+        assert!(port_flags(&flags, 3).unwrap_err().to_string().contains("--base-port-offset"));
+        assert!(port_flags(&flags, 1).is_ok());
     }
 }

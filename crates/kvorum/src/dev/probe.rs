@@ -22,7 +22,7 @@ pub struct Http {
     pub tls: Option<ClientTls>,
 }
 
-/// Returns once the node at `http` answers `/readyz` with 200.
+/// Returns once the node at `http` serves requests.
 pub async fn until_ready(http: &Http) {
     while !is_ready(http).await {
         time::sleep(INTERVAL).await;
@@ -38,7 +38,8 @@ pub async fn until_connected(http: &Http, nodes: usize) {
 }
 
 async fn is_ready(http: &Http) -> bool {
-    ready(http).await.is_ok()
+    // A rebuilding node fails the readiness probe but serves requests.
+    ready(http).await.err().is_none_or(|body| body.contains("\"rebuilding_partitions\""))
 }
 
 /// Whether the node at `http` takes requests; if not, why.

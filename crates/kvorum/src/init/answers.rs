@@ -28,7 +28,12 @@ impl FromStr for Hosts {
     type Err = Infallible;
 
     fn from_str(text: &str) -> Result<Hosts, Infallible> {
-        Ok(Hosts(text.split(',').map(|host| host.trim().to_owned()).collect()))
+        Ok(Hosts(
+            text.trim_end_matches([',', ' '])
+                .split(',')
+                .map(|host| host.trim().to_owned())
+                .collect(),
+        ))
     }
 }
 

@@ -82,6 +82,7 @@ impl World {
             tls: None,
             max_connections: 100,
             max_connections_per_address: 0,
+            client_buffer_bytes: 256 << 20,
             advertised: Advertised {
                 host: "127.0.0.1".to_owned(),
                 grpc_port: self.port(id),

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use kvorum_auth::Allowance;
-use kvorum_core::{Error, Executed, Outcome};
+use kvorum_core::Outcome;
 use kvorum_node::network_of;
 
 /// How many addresses are remembered. With more all begin anew: what they have used is paid for
@@ -52,11 +52,12 @@ impl Pace {
     /// Uses up a request.
     ///
     /// # Errors
-    /// [`Error::Overloaded`] if none is left; nothing was executed.
+    /// [`kvorum_core::Error::Overloaded`] if none is left; nothing was executed.
     pub fn take(&self) -> Outcome<()> {
-        let what = "the number of requests from this address (requests_per_address)";
-        let full = Error::Overloaded { what, executed: Executed::No };
-        self.take_at(self.begun.elapsed()).then_some(()).ok_or(full)
+        let what = "the requests_per_address quota";
+        self.take_at(self.begun.elapsed())
+            .then_some(())
+            .ok_or_else(|| self.allowance.exceeded(what))
     }
 
     fn take_at(&self, now: Duration) -> bool {

@@ -64,9 +64,16 @@ fn basic(text: &str) -> Option<Credentials> {
     Some(Credentials::Password { user: String::from_utf8(user).ok()?, password })
 }
 
+/// The client address that a trusted proxy reported.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ForwardedFor(pub IpAddr);
+
 /// Where a request comes from.
 #[must_use]
 pub fn client_of(extensions: &Extensions) -> Option<IpAddr> {
+    if let Some(ForwardedFor(client)) = extensions.get() {
+        return Some(*client);
+    }
     let info = extensions.get::<TcpConnectInfo>()?;
     info.remote_addr().map(|address| address.ip())
 }

@@ -1,5 +1,5 @@
 //! Slows down whoever guesses passwords: an address may fail ten times at once, then once in six
-//! seconds. Users are not locked out by others who guess theirs.
+//! seconds. Where a proxy hides the address, the same limit applies to each user name.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -7,6 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use kvorum_node::network_of;
+use sha2::{Digest, Sha256};
 
 /// What a failed login costs an address.
 const COST: Duration = Duration::from_secs(6);
@@ -18,19 +19,40 @@ const MOST: usize = 100_000;
 
 /// Until when the failures of each address are paid for.
 #[derive(Debug, Default)]
-pub struct Failures(Mutex<HashMap<IpAddr, Instant>>);
+pub struct Failures(Mutex<HashMap<Origin, Instant>>);
+
+/// Whose failed logins are counted together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Origin {
+    /// One client address, or one IPv6 network.
+    Client(IpAddr),
+    /// One user name, hashed, behind trusted proxies that do not report the client address.
+    ProxiedUser([u8; 32]),
+}
+
+impl Origin {
+    /// A client with a known address.
+    pub fn client(address: IpAddr) -> Origin {
+        Origin::Client(network_of(address))
+    }
+
+    /// A client whose address a proxy hides.
+    pub fn proxied(user: &str) -> Origin {
+        Origin::ProxiedUser(Sha256::digest(user).into())
+    }
+}
 
 impl Failures {
     /// Whether a client may try at all. Without an address there is nobody to slow down.
-    pub fn may_try(&self, from: Option<IpAddr>, now: Instant) -> bool {
-        let Some(from) = from.map(network_of) else { return true };
+    pub fn may_try(&self, from: Option<Origin>, now: Instant) -> bool {
+        let Some(from) = from else { return true };
         let paid = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         paid.get(&from).is_none_or(|paid| paid.saturating_duration_since(now) + COST <= CREDIT)
     }
 
     /// Notes a failed login.
-    pub fn note(&self, from: Option<IpAddr>, now: Instant) {
-        let Some(from) = from.map(network_of) else { return };
+    pub fn note(&self, from: Option<Origin>, now: Instant) {
+        let Some(from) = from else { return };
         let mut paid = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if paid.len() >= MOST {
             paid.retain(|_, paid| *paid > now);
@@ -50,18 +72,18 @@ mod tests {
     #[test]
     fn ten_failures_are_free_and_time_pays_for_more() {
         let (failures, now) = (Failures::default(), Instant::now());
-        let eve = Some(IpAddr::from([10, 0, 0, 1]));
+        let eve = Some(Origin::client(IpAddr::from([10, 0, 0, 1])));
         let tries = |now| {
             let tried = (0..50).take_while(|_| failures.may_try(eve, now));
             tried.map(|_| failures.note(eve, now)).count()
         };
         assert_eq!(tries(now), 10);
-        assert!(failures.may_try(Some(IpAddr::from([10, 0, 0, 2])), now));
+        assert!(failures.may_try(Some(Origin::client(IpAddr::from([10, 0, 0, 2]))), now));
         assert!(failures.may_try(None, now));
         assert_eq!(tries(now + Duration::from_secs(13)), 2);
-        let one = Some("2001:db8::1".parse().unwrap());
+        let one = Some(Origin::client("2001:db8::1".parse().unwrap()));
         (0..10).for_each(|_| failures.note(one, now));
-        assert!(!failures.may_try(Some("2001:db8::2".parse().unwrap()), now));
-        assert!(failures.may_try(Some("2001:db8:0:1::1".parse().unwrap()), now));
+        assert!(!failures.may_try(Some(Origin::client("2001:db8::2".parse().unwrap())), now));
+        assert!(failures.may_try(Some(Origin::client("2001:db8:0:1::1".parse().unwrap())), now));
     }
 }

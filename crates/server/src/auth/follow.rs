@@ -2,6 +2,7 @@
 //! before stays.
 
 use std::convert::Infallible;
+use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -14,6 +15,7 @@ use http::{Request, StatusCode, Uri};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use kvorum_auth::{KeySet, Policy};
+use kvorum_core::text;
 use kvorum_tls::ClientTls;
 use sha2::{Digest, Sha256};
 
@@ -81,8 +83,8 @@ impl Authenticator {
     }
 
     fn load_keys(&self, path: &Path) -> Result<(), String> {
-        let text = std::fs::read(path).map_err(|error| error.to_string());
-        let keys = text.and_then(|text| KeySet::parse(&text));
+        let text = File::open(path).and_then(text::read).map_err(|error| error.to_string());
+        let keys = text.and_then(|text| KeySet::parse(text.as_bytes()));
         self.put_keys(keys.map_err(|why| format!("jwt_keys, {}: {why}", path.display()))?);
         Ok(())
     }
@@ -90,7 +92,8 @@ impl Authenticator {
     pub(super) fn load_users(&self, path: &Path) -> Result<(), String> {
         let wrong = |why: String| format!("users_file, {}: {why}", path.display());
         let mut loaded = self.0.loaded.lock().unwrap_or_else(PoisonError::into_inner);
-        let text = std::fs::read_to_string(path).map_err(|error| wrong(error.to_string()))?;
+        let text =
+            File::open(path).and_then(text::read).map_err(|error| wrong(error.to_string()))?;
         let digest: [u8; 32] = Sha256::digest(&text).into();
         if *loaded == Some(digest) {
             return Ok(());

@@ -3,9 +3,10 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use http::{Extensions, HeaderMap};
+use http::{Extensions, HeaderMap, Request};
 use kvorum_core::{Error, Identity, Outcome, Verbs};
 
+use super::credentials::ForwardedFor;
 use super::{Authenticator, Credentials, Login, client_of};
 
 /// What a route, a method or a command needs.
@@ -48,6 +49,15 @@ impl Need {
 }
 
 impl Authenticator {
+    /// Makes [`client_of`] return the client behind a trusted proxy.
+    pub fn resolve_client<B>(&self, request: &mut Request<B>) {
+        let proxies = &self.0.settings.trusted_proxies;
+        if let Some(peer) = client_of(request.extensions()).filter(|peer| proxies.contains(*peer)) {
+            let client = proxies.client(peer, request.headers());
+            request.extensions_mut().insert(ForwardedFor(client));
+        }
+    }
+
     /// Lets a request of HTTP or gRPC pass that wants to do `what`, and says on whose behalf it
     /// runs.
     ///

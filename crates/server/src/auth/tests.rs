@@ -73,7 +73,7 @@ impl World {
             keys: None,
             tls: None,
             audit_log: Some(audit_log.as_path().into()),
-            requests_per_address: None,
+            ..Settings::default()
         };
         let tokens = Tokens::new(Some(SECRET), "kvorum", "shop");
         World { authenticator: Authenticator::start(settings, tokens).unwrap(), folder }

@@ -56,12 +56,13 @@ impl Config {
     }
 
     fn check_ports(&self) -> Result<(), ConfigError> {
-        let ports = [
+        let mut ports = vec![
             ("resp_port", self.resp_port),
             ("grpc_port", self.grpc_port),
             ("http_port", self.http_port),
             ("peer_port", self.peer_port),
         ];
+        ports.extend(self.users.json_port.map(|port| ("legacy_json_port", port)));
         for (at, (name, port)) in ports.iter().enumerate() {
             if let Some((other, _)) = ports.iter().take(at).find(|(_, taken)| taken == port) {
                 let why = format!("{other} and {name} are both {port}");

@@ -4,19 +4,49 @@ use toml::Value;
 
 use super::settings;
 
+/// What stands above the rows of the table.
+const INTRODUCTION: &str = "\
+# Configuration
+
+This page is made from the table of settings in `crates/server/src/config/table.rs`.
+
+Flags win over the environment, the environment over the file (`--config FILE` or `KVORUM_CONFIG`),
+the file over the defaults. In the environment a `KVORUM_` name wins over the others, and the variables
+that Kubernetes sets for Services (`KVORUM_HTTP_PORT=tcp://…`) are ignored.
+[kvorum.example.toml](kvorum.example.toml) is a file with all settings.
+
+`kvorum config check` prints every setting with its value and source. It loads the certificates,
+secrets, users, JWKS file and master key as the server does, which includes running
+`master_key_command`, and exits with 1 if one is unusable. It writes nothing, binds no port and does
+not open the data, so it is safe beside a running node. Run it as the node's user.
+
+## Values
+
+| kind | examples | notes |
+|---|---|---|
+| size | `4096`, `512Mi`, `64 MB`, `1.5GiB` | `M`, `MB`, `Mi` and `MiB` are all powers of 1024 |
+| duration | `30`, `500ms`, `5m`, `1h30m`, `7d` | a bare number is in seconds |
+| peer list | `a:50051, b:50051,` or `1=http://a:50051 2=http://b:50051` | or a TOML array; `https://` requires TLS |
+| file | settings, users, secrets, keys, PEM, JWKS | UTF-8 with or without a BOM, or UTF-16 with one |
+
+## Several nodes on one machine
+
+Each node needs its own `grpc_port` and `http_port`. If `peers` names another node on this machine
+and the default `resp_port` or `peer_port` is busy, the node takes the next free port from the default
+plus `node_num` - 1, and logs it. The result depends on the start order; a port that you set never moves.
+
+Under `kvorum dev`, node N uses `legacy_json_port` plus N - 1.
+
+## Settings
+
+| setting | environment | default | meaning |
+|---|---|---|---|
+";
+
 /// `docs/configuration.md`.
 #[must_use]
 pub fn markdown() -> String {
-    let mut text = String::from(
-        "# Configuration\n\n\
-         This page is made from the table of settings in `crates/server/src/config/table.rs`.\n\n\
-         Flags win over the environment, the environment over the file (`--config FILE` or\n\
-         `KVORUM_CONFIG`), the file over the defaults. In the environment a name of our own wins\n\
-         over the others. `kvorum config check` prints every setting with its value and where\n\
-         that came from; [kvorum.example.toml](kvorum.example.toml) is a file with all of them.\n\
-         Sizes take `KiB`, `MiB`, `GiB`.\n\n\
-         | setting | environment | default | meaning |\n|---|---|---|---|\n",
-    );
+    let mut text = String::from(INTRODUCTION);
     for setting in settings() {
         let names: Vec<String> = setting.environment().map(|name| format!("`{name}`")).collect();
         let default = match setting.default {

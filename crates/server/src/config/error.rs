@@ -7,17 +7,13 @@ use kvorum_node::{Refusal, Remedy};
 use super::{Source, quoted, settings};
 
 /// The settings that only change how well a node runs: their defaults do no harm. Others say which node
-/// it is, or who may reach it, and only a person knows what was meant.
-const HARMLESS: [&str; 13] = [
+/// it is, who may reach it, or how much it may use and must keep, and only a person knows what was meant.
+const HARMLESS: [&str; 9] = [
     "anti_entropy_interval",
     "gc_interval",
-    "gc_lag",
     "gossip_interval",
     "hinted_handoff",
-    "index_limit",
     "log_format",
-    "max_connections",
-    "max_disk",
     "max_value",
     "scrub_rate",
     "segment_size",

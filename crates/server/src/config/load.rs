@@ -1,7 +1,11 @@
 //! Putting a configuration together from flags, environment and file.
 
 use std::fmt;
+use std::fs::File;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+
+use kvorum_core::text;
 
 use super::{Config, ConfigError, Setting, settings};
 
@@ -71,6 +75,15 @@ impl Given {
             .map(|(text, _)| text.trim().to_owned())
     }
 
+    /// The unparsed value of a setting, from a flag, the environment or a readable file.
+    #[must_use]
+    pub fn value(&self, name: &str) -> Option<String> {
+        self.said(settings().iter().find(|setting| setting.name == name)?).or_else(|| {
+            let mut values = read_file(&self.config_file()?).ok()?.into_iter();
+            values.find(|(known, _)| known == name).map(|(_, text)| text)
+        })
+    }
+
     /// The names in the environment that give secrets, which no command line may show.
     #[must_use]
     pub fn secrets(&self) -> Vec<String> {
@@ -97,20 +110,25 @@ impl Given {
     fn environment_of(&self, setting: &Setting) -> Option<(String, Source)> {
         let mut names = setting.environment();
         names.find_map(|name| {
-            let text = self.variable(&name).filter(|text| !text.is_empty())?;
+            let text = self
+                .variable(&name)
+                .filter(|text| !text.is_empty() && !is_service_link(&name, text))?;
             Some((text.to_owned(), Source::Environment(name)))
         })
     }
 
-    /// Names with our prefix that are no settings. They are no errors, because Kubernetes adds
-    /// such names for a Service that is called kvorum.
+    /// Names with our prefix that are no settings. They get a warning.
     fn unknown_variables(&self) -> Vec<String> {
         let known = |name: &str| {
             name == FILE
                 || OF_COMMANDS.contains(&name)
                 || settings().iter().any(|one| one.environment().any(|own| own == name))
         };
-        let names = self.environment.iter().map(|(name, _)| name);
+        let names = self
+            .environment
+            .iter()
+            .filter(|(name, text)| !is_service_link(name, text))
+            .map(|(name, _)| name);
         names.filter(|name| name.starts_with(PREFIX) && !known(name)).cloned().collect()
     }
 }
@@ -158,6 +176,20 @@ impl Config {
     }
 }
 
+/// Whether Kubernetes set this variable for a Service, or Docker for a link. A Service named
+/// `kvorum-http` gives `KVORUM_HTTP_PORT=tcp://10.0.0.1:8001`, which is not our setting.
+fn is_service_link(name: &str, value: &str) -> bool {
+    let is_url = value.split_once("://").is_some_and(|(scheme, address)| {
+        matches!(scheme, "tcp" | "udp" | "sctp") && address.parse::<SocketAddr>().is_ok()
+    });
+    let is_numbered =
+        name.rsplit_once("_PORT_").is_some_and(|(_, rest)| rest.starts_with(char::is_numeric));
+    (name.ends_with("_PORT") && is_url)
+        || is_numbered
+        || name.ends_with("_SERVICE_HOST")
+        || name.contains("_SERVICE_PORT")
+}
+
 /// A value in an error.
 fn showable(setting: &Setting, text: String) -> String {
     if setting.is_secret() { "(hidden)".to_owned() } else { text }
@@ -165,7 +197,7 @@ fn showable(setting: &Setting, text: String) -> String {
 
 /// The settings of a file, as texts.
 fn read_file(path: &Path) -> Result<Vec<(String, String)>, ConfigError> {
-    let text = std::fs::read_to_string(path).map_err(|error| ConfigError::Unreadable {
+    let text = File::open(path).and_then(text::read).map_err(|error| ConfigError::Unreadable {
         path: path.to_owned(),
         why: error.to_string(),
     })?;
@@ -179,7 +211,8 @@ pub(super) fn settings_in(path: &Path, text: &str) -> Result<Vec<(String, String
         ConfigError::Syntax {
             path: path.to_owned(),
             line: before.map_or(0, |before| before.matches('\n').count()) + 1,
-            why: error.message().to_owned(),
+            why: error.message().to_owned()
+                + text::lookalike_hint(text, before.map_or(0, str::len)),
         }
     })?;
     table.into_iter().map(|(name, value)| setting_of(path, name, &value)).collect()

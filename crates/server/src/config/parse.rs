@@ -1,11 +1,13 @@
 //! The values of settings as texts: what each kind accepts, and how it is written.
 
-use std::net::IpAddr;
+use std::fs::File;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use bytesize::ByteSize;
 use http::Uri;
-use kvorum_core::{Mode, NodeId};
+use kvorum_core::{Mode, NodeId, text};
 use kvorum_node::{EngineKind, PeerAddress, Secret, WalSync};
 
 /// The number of a node that is told none.
@@ -102,10 +104,20 @@ pub fn path(text: &str) -> Parsed<PathBuf> {
 }
 
 pub fn address(text: &str) -> Parsed<IpAddr> {
-    text.parse().map_err(|_| "an IP address such as 127.0.0.1 or 0.0.0.0 is needed".to_owned())
+    if text.eq_ignore_ascii_case("localhost") {
+        return Ok(Ipv4Addr::LOCALHOST.into());
+    }
+    let why = "localhost or an IP address without a port, such as 0.0.0.0, is needed";
+    unbracketed(text).parse().map_err(|_| why.to_owned())
+}
+
+/// IPv6 addresses are often written in brackets.
+fn unbracketed(text: &str) -> &str {
+    text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text)
 }
 
 pub fn host(text: &str) -> Parsed<String> {
+    let text = unbracketed(text);
     let good = |c: char| c.is_ascii_alphanumeric() || "-_.:".contains(c);
     if (1..=253).contains(&text.len()) && text.chars().all(good) {
         Ok(text.to_owned())
@@ -159,22 +171,23 @@ pub fn server(text: &str) -> Parsed<Uri> {
 
 /// A number of bytes, with a unit or without one.
 pub fn bytes(text: &str, least: u64, most: u64) -> Parsed<u64> {
-    let unit_at = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (digits, unit) = text.split_at(unit_at);
-    let shift = match unit.trim().to_ascii_lowercase().as_str() {
-        "" | "b" => Some(0),
-        "k" | "kb" | "kib" => Some(10),
-        "m" | "mb" | "mib" => Some(20),
-        "g" | "gb" | "gib" => Some(30),
-        "t" | "tb" | "tib" => Some(40),
-        _ => None,
-    };
-    let count: Option<u64> = digits.parse().ok();
-    let size = count.zip(shift).and_then(|(count, shift)| count.checked_mul(1 << shift));
-    size.filter(|size| (least..=most).contains(size)).ok_or_else(|| {
+    size(text).filter(|size| (least..=most).contains(size)).ok_or_else(|| {
         let (least, most) = (in_units(least), in_units(most));
         format!("a size from {least} to {most}, such as 64MiB, is needed")
     })
+}
+
+/// Every unit is a power of 1024, while `ByteSize` reads `MB` as a power of 1000.
+fn size(text: &str) -> Option<u64> {
+    let text = text.to_ascii_lowercase();
+    let text = text.strip_suffix('b').unwrap_or(&text).trim_end();
+    if text.contains('b') {
+        return None;
+    }
+    let binary = if text.ends_with(['k', 'm', 'g', 't', 'p', 'e']) { "i" } else { "" };
+    let ByteSize(size) = format!("{text}{binary}").parse().ok()?;
+    // Zero often means unlimited, so a fraction must not be rounded down to it.
+    (size > 0 || !text.contains(|c| matches!(c, '1'..='9'))).then_some(size)
 }
 
 /// A number of bytes in the largest unit that keeps it whole.
@@ -187,15 +200,19 @@ pub fn in_units(bytes: u64) -> String {
     }
 }
 
-/// Seconds, with a fraction or without one.
-pub fn seconds(text: &str) -> Parsed<Duration> {
-    let span = seconds_between(0.001, 86_400.0, text);
-    span.map_err(|_| "a number of seconds up to 86400 is needed".to_owned())
+/// A duration with units, such as `500ms`, `1.5h` or `1h 30m`: zero, or from 1 to `u64::MAX`
+/// milliseconds.
+#[must_use]
+pub fn duration(text: &str) -> Option<Duration> {
+    // `humantime` reads `5M` as months, where most people mean minutes.
+    let span = humantime::parse_duration(text).ok().filter(|_| !text.contains('M'))?;
+    let millis = u64::try_from(span.as_millis()).ok()?;
+    (millis > 0 || span.is_zero()).then_some(span)
 }
 
-/// Seconds, or 0.
+/// A duration up to a day, or 0.
 pub fn seconds_or_never(text: &str) -> Parsed<Duration> {
-    if text == "0" { Ok(Duration::ZERO) } else { seconds(text) }
+    seconds_between(0.0, 0.0, text).or_else(|_| seconds_between(0.001, 86_400.0, text))
 }
 
 /// The seconds between two probes.
@@ -213,12 +230,17 @@ pub fn gc_interval(text: &str) -> Parsed<Duration> {
     seconds_between(1.0, 86_400.0, text)
 }
 
-/// Seconds within limits, with a fraction or without one.
+/// A duration within limits; a bare number is in seconds.
 fn seconds_between(least: f64, most: f64, text: &str) -> Parsed<Duration> {
     let seconds: Option<f64> = text.strip_suffix('s').unwrap_or(text).parse().ok();
+    let seconds = seconds.or_else(|| duration(text).map(|span| span.as_secs_f64()));
     let span = seconds.filter(|seconds| (least..=most).contains(seconds));
     let span = span.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-    span.ok_or_else(|| format!("a number of seconds from {least} to {most} is needed"))
+    span.ok_or_else(|| {
+        format!(
+            "a number of seconds from {least} to {most} is needed, bare or with ms, s, m, h or d"
+        )
+    })
 }
 
 /// A name as tokens use them: a word, or an address.
@@ -229,13 +251,17 @@ pub fn word_or_address(text: &str) -> Parsed<String> {
 
 /// A secret.
 pub fn secret(text: &str) -> Parsed<Secret> {
-    let secret = Secret::new(text.as_bytes().to_vec().into());
+    // A BOM is not part of the secret, unless the secret is long enough only with it.
+    let mut forms = [text::trim(text), text].into_iter();
+    let secret = forms.find_map(|form| Secret::new(form.as_bytes().to_vec().into()));
     secret.ok_or_else(|| format!("a secret has at least {} bytes", Secret::LEAST_BYTES))
 }
 
 /// The secret that a file holds.
 pub fn secret_in(path: &str) -> Parsed<Secret> {
-    let text = std::fs::read_to_string(path).map_err(|why| format!("it cannot be read: {why}"))?;
+    let text = File::open(path)
+        .and_then(text::read_with_bom)
+        .map_err(|why| format!("it cannot be read: {why}"))?;
     secret(text.trim())
 }
 

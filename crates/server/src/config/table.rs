@@ -6,7 +6,7 @@ use super::parse::{self, ENGINES, MODES, WAL_SYNCS};
 use super::setting::Setting;
 use super::{Config, optional};
 
-pub(super) static SETTINGS: [Setting; 35] = [
+pub(super) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "node_num",
         compat: &["NODE_NUM"],
@@ -56,7 +56,8 @@ pub(super) static SETTINGS: [Setting; 35] = [
     Setting {
         name: "bind",
         compat: &[],
-        help: "The IP address of all listeners. One that others can reach needs `insecure`.",
+        help: "The IP address of all listeners, or `localhost`. One that others can reach needs TLS and \
+               users, or `insecure`.",
         default: "127.0.0.1",
         switch: false,
         apply: |config, text| parse::address(text).map(|address| config.bind = address),
@@ -171,6 +172,18 @@ pub(super) static SETTINGS: [Setting; 35] = [
         show: |config| config.max_connections.to_string(),
     },
     Setting {
+        name: "client_buffer_limit",
+        compat: &[],
+        help: "Memory for the unread replies and unexecuted commands of all Redis connections together. \
+               Beyond it, clients that do not read their replies are slowed down, then refused.",
+        default: "256MiB",
+        switch: false,
+        apply: |config, text| {
+            parse::bytes(text, 1 << 20, 1 << 40).map(|size| config.client_buffer_limit = size)
+        },
+        show: |config| parse::in_units(config.client_buffer_limit),
+    },
+    Setting {
         name: "peers",
         compat: &["PEERS"],
         help: "The nodes of the cluster by their gRPC addresses, with or without this one: \
@@ -178,7 +191,7 @@ pub(super) static SETTINGS: [Setting; 35] = [
                The list is fixed when the cluster is born.",
         default: "",
         switch: false,
-        apply: |config, text| parse::peers(text).map(|peers| config.peers = peers),
+        apply: |config, text| config.parse_peers(text).map(|peers| config.peers = peers),
         show: |config| parse::list(&config.peers),
     },
     Setting {
@@ -188,7 +201,7 @@ pub(super) static SETTINGS: [Setting; 35] = [
                `peers` is where that names nobody.",
         default: "",
         switch: false,
-        apply: |config, text| parse::peers(text).map(|peers| config.gossip_peers = peers),
+        apply: |config, text| config.parse_peers(text).map(|peers| config.gossip_peers = peers),
         show: |config| parse::list(&config.gossip_peers),
     },
     Setting {

@@ -137,7 +137,7 @@ fn impossible_values_are_named_with_their_place_and_what_is_possible() {
         ("REPLICATION_FACTOR", "10", "a number from 1 to 9"),
         ("SYNC_INTERVAL", "-1", "a number of seconds"),
         ("GOSSIP_INTERVAL", "0.05", "a number of seconds from 0.1 to 10"),
-        ("KVORUM_BIND", "localhost", "an IP address"),
+        ("KVORUM_BIND", "localhost:80", "an IP address"),
         ("DEBUG_LOG", "maybe", "true or false"),
         ("KVORUM_NAME", "a b", "a name has"),
     ] {
@@ -191,6 +191,8 @@ fn gossip_uses_the_number_of_the_http_port_unless_told_otherwise() {
 fn settings_that_do_not_go_together_are_refused() {
     for (variables, message) in [
         (&[("GRPC_PORT", "8001")][..], "grpc_port and http_port are both 8001"),
+        (&[("KVORUM_LEGACY_JSON_PORT", "8001")], "http_port and legacy_json_port are both"),
+        (&[("PEERS", "https://a:1")], "TLS is off"),
         (&[("KVORUM_BIND", "0.0.0.0")], "say insecure"),
         (&[("KVORUM_BIND", "0.0.0.0"), ("KVORUM_INSECURE", "1")], "set advertise_host"),
         (&[("TOTAL_NODES", "3")], "total_nodes is 3, but the list of peers names 0 nodes"),
@@ -247,6 +249,8 @@ fn a_container_advertises_its_host_name() {
 fn files_with_mistakes_are_named_with_the_line_or_the_setting() {
     for (text, message) in [
         ("grpc_port = 1\nhttp_port = \n", "line 2: "),
+        ("\ngrpc_port =\u{a0}1\n", "no-break space"),
+        ("name = \u{201c}a\u{201d}\n", "typographic quotes"),
         ("grpc_prt = 1\n", "there is no setting \"grpc_prt\" (file /"),
         ("[peers]\na = 1\n", "a text, a number, a truth value or a list of texts"),
         ("grpc_port = 70000\n", "a port is a number"),
@@ -269,7 +273,7 @@ fn a_list_in_the_file_is_a_list_of_peers() {
 #[test]
 fn unknown_variables_with_our_prefix_are_told_and_do_no_harm() {
     let config = environment(&[
-        ("KVORUM_SERVICE_HOST", "10.0.0.1"),
+        ("KVORUM_BINDS", "10.0.0.1"),
         ("KVORUM_CONFIG", ""),
         ("KVORUM_ENDPOINT", "10.0.0.1:50051"),
     ]);
@@ -277,8 +281,8 @@ fn unknown_variables_with_our_prefix_are_told_and_do_no_harm() {
         Ok(config) => config,
         Err(error) => panic!("{error}"),
     };
-    assert_eq!(config.unknown_variables(), ["KVORUM_SERVICE_HOST"]);
-    assert!(config.report().contains("KVORUM_SERVICE_HOST in the environment is no setting"));
+    assert_eq!(config.unknown_variables(), ["KVORUM_BINDS"]);
+    assert!(config.report().contains("KVORUM_BINDS in the environment is no setting"));
 }
 
 #[test]
@@ -316,4 +320,89 @@ fn a_node_without_weight_is_a_gateway_and_needs_the_others() {
     assert!(gateway.node_options().gateway && gateway.name() == "gateway");
     let heavy = environment(&[("KVORUM_WEIGHT", "2"), ("PEERS", "a:1")]).unwrap_err().to_string();
     assert!(heavy.contains("1 for a node that keeps data, or 0"), "{heavy}");
+}
+
+#[test]
+fn values_are_read_as_people_write_them() {
+    for (name, spellings, value) in [
+        ("max_disk", &["512Mi", "512M", "512mb", "512 MiB", "0.5G", "536870912 B"][..], "512MiB"),
+        ("max_disk", &["1.5GiB", "1.5Gi", "1.5 GB", "1572864k", "1610612736"], "1536MiB"),
+        ("max_disk", &["0", "0b", "0GiB"], "0"),
+        ("gc_lag", &["300", "300s", "5m", "5 min", "4m60s", "3e2", "+300", "300.s"], "300"),
+        ("gc_lag", &["1h30m", "1h 30m", "1.5h"], "5400"),
+        ("gossip_interval", &["500ms", "0.5", ".5s"], "0.5"),
+        ("gossip_interval", &["100ms"], "0.1"),
+        ("anti_entropy_interval", &["0", "0s", "0.0", "0ms"], "0"),
+        ("bind", &["localhost", "LocalHost"], "127.0.0.1"),
+        ("bind", &["[::1]", "::1"], "::1"),
+        ("peers", &["http://a:1, b:2,", "a:1 b:2"], "a:1,b:2"),
+    ] {
+        for text in spellings {
+            let given = Given { flags: pairs(&[(name, text)]), ..Given::default() };
+            assert_eq!(shown(&Config::load(&given).unwrap(), name), value, "{text}");
+        }
+    }
+}
+
+#[test]
+fn a_mistyped_limit_is_refused_without_advice_to_drop_it() {
+    for (name, typos) in [
+        (
+            "KVORUM_MAX_DISK",
+            &["10GiBB", "10Gbb", "1,5GiB", "-1", "0.5", "0.0001k", "G", "99999999999T"][..],
+        ),
+        ("KVORUM_INDEX_LIMIT", &["lots"]),
+        ("KVORUM_MAX_CONNECTIONS", &["1O0"]),
+        ("KVORUM_GC_LAG", &["7dd", "0.5M", "nan", "31d"]),
+    ] {
+        for typo in typos {
+            let refusal = kvorum_node::Refusal::from(environment(&[(name, typo)]).unwrap_err());
+            assert!(refusal.reason.contains(typo) && refusal.remedy.is_none(), "{refusal:?}");
+        }
+    }
+}
+
+#[test]
+fn kubernetes_service_variables_are_ignored_without_a_warning() {
+    let config = environment(&[
+        ("KVORUM_PORT", "tcp://10.0.0.1:80"),
+        ("KVORUM_HTTP_PORT", "tcp://10.0.0.1:80"),
+        ("KVORUM_GOSSIP_PORT", "udp://[fd00::1]:80"),
+        ("GRPC_PORT", "tcp://10.0.0.1:80"),
+        ("KVORUM_SERVICE_HOST", "10.0.0.1"),
+        ("KVORUM_SERVICE_PORT_HTTP", "80"),
+        ("KVORUM_PORT_80_TCP_PROTO", "tcp"),
+        ("GOSSIP_PORT", "8002"),
+        ("PEERS", "tcp://10.0.0.2:1"),
+    ])
+    .unwrap();
+    assert_eq!((config.grpc_port, config.http_port, config.peers.len()), (50051, 8002, 1));
+    assert_eq!(config.unknown_variables(), [""; 0]);
+}
+
+#[test]
+fn a_bom_neither_changes_a_cluster_secret_nor_invalidates_one() {
+    assert_eq!(
+        parse::secret("\u{feff}sixteen letters!").unwrap(),
+        parse::secret("sixteen letters!").unwrap()
+    );
+    let short = "\u{feff}fifteen letters";
+    assert_eq!(parse::secret(short).ok(), Secret::new(short.into()));
+}
+
+#[test]
+fn only_a_busy_default_port_of_a_node_with_a_local_peer_moves() {
+    let holder = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let busy = holder.local_addr().unwrap().port();
+    let chosen = |peers, resp_port| {
+        let variables =
+            [("PEERS", peers), ("KVORUM_RESP_PORT", resp_port), ("KVORUM_PEER_PORT", "2")];
+        let mut config = Config { resp_port: busy, ..environment(&variables).unwrap() };
+        let locks = config.choose_ports();
+        (config.resp_port, locks)
+    };
+    assert_eq!(chosen("db2:50052,localhost:50051", "").0, busy);
+    assert_eq!(chosen("localhost:50052", "3").0, busy);
+    let (first, second) = (chosen("localhost:50052", ""), chosen("127.0.0.1:50052", ""));
+    assert!(first.0 > busy && second.0 > busy && first.0 != second.0, "{first:?} {second:?}");
 }

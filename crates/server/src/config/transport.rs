@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use kvorum_node::{Files, NodeTls, Secret};
+use kvorum_node::{Files, NodeTls, PeerAddress, Secret};
 
 use super::{Config, ConfigError, Setting, optional, parse};
 
@@ -12,6 +12,8 @@ pub(super) struct Transport {
     cert: Option<PathBuf>,
     key: Option<PathBuf>,
     ca: Option<PathBuf>,
+    /// Whether a peer was given with `https://`.
+    https_peers: bool,
     pub(super) former_secret: Option<Secret>,
 }
 
@@ -72,7 +74,8 @@ impl Config {
     /// [`ConfigError::Together`] if the files are of no use to this node.
     pub fn tls(&self) -> Result<Option<NodeTls>, ConfigError> {
         let Some(files) = self.certificate_files()? else { return Ok(None) };
-        let tls = NodeTls::open(files, &self.cluster, &self.name());
+        let open = if self.has_others() { NodeTls::open } else { NodeTls::open_standalone };
+        let tls = open(files, &self.cluster, &self.name());
         tls.map(Some).map_err(|error| ConfigError::together(error.to_string()))
     }
 
@@ -100,6 +103,12 @@ impl Config {
         is_private.then(|| names.filter(|name| !name.is_empty()).collect())
     }
 
+    /// Parses a peer list, and notes whether it asks for TLS.
+    pub(super) fn parse_peers(&mut self, text: &str) -> Result<Vec<PeerAddress>, String> {
+        self.transport.https_peers |= text.to_ascii_lowercase().contains("https://");
+        parse::peers(text)
+    }
+
     /// Whether the list of nodes names another one than this.
     fn has_others(&self) -> bool {
         self.listed().iter().any(|peer| !self.is_named_by(peer))
@@ -108,6 +117,10 @@ impl Config {
     /// Checks that who can reach this node has to say who they are, and is not overheard.
     pub(super) fn check_protection(&self) -> Result<(), ConfigError> {
         let encrypted = self.certificate_files()?.is_some();
+        if self.transport.https_peers && !encrypted {
+            let why = "a peer has https://, but TLS is off: set tls_cert, tls_key and tls_ca";
+            return Err(ConfigError::together(why));
+        }
         if self.insecure {
             return Ok(());
         }

@@ -1,14 +1,16 @@
 //! The settings about users: who has to say who they are, and how that is checked.
 
 use std::fmt;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use http::HeaderValue;
-use kvorum_auth::{LEAST_SECRET, Tokens};
+use kvorum_auth::{ClaimNames, LEAST_SECRET, Tokens};
+use kvorum_core::text;
 
 use super::{Config, ConfigError, Setting, parse};
-use crate::auth::{self, Authenticator, KeySource};
+use crate::auth::{self, Authenticator, KeySource, TrustedProxies};
 
 /// What is configured about users.
 #[derive(Clone, Debug)]
@@ -20,8 +22,10 @@ pub struct Users {
     keys: Option<KeySource>,
     issuer: String,
     audience: Option<String>,
+    claims: ClaimNames,
+    trusted_proxies: TrustedProxies,
     audit_log: Option<PathBuf>,
-    json_port: Option<u16>,
+    pub(super) json_port: Option<u16>,
     per_address: Option<usize>,
     requests_per_address: u64,
     cors_origin: Option<HeaderValue>,
@@ -41,7 +45,7 @@ impl TokenSecret {
     /// The secret in a text, without white space around it.
     pub fn new(text: &str) -> Result<TokenSecret, String> {
         match text.trim() {
-            "" => Err("the secret is empty".to_owned()),
+            "" | text::BOM => Err("the secret is empty".to_owned()),
             secret => Ok(TokenSecret(secret.as_bytes().into())),
         }
     }
@@ -62,6 +66,8 @@ impl Default for Users {
             keys: None,
             issuer: "kvorum".to_owned(),
             audience: None,
+            claims: ClaimNames::default(),
+            trusted_proxies: TrustedProxies::default(),
             audit_log: None,
             json_port: None,
             per_address: None,
@@ -130,6 +136,11 @@ impl Config {
         &self.users
     }
 
+    /// Turns the audit log off and returns its path.
+    pub(crate) const fn take_audit_log(&mut self) -> Option<PathBuf> {
+        self.users.audit_log.take()
+    }
+
     /// Who knows the users, as configured.
     ///
     /// # Errors
@@ -144,7 +155,8 @@ impl Config {
                  legacy_json_port takes its tokens, and whoever guesses it can make them"
             );
         }
-        let tokens = Tokens::new(secret, issuer, audience.as_ref().unwrap_or(&self.cluster));
+        let tokens = Tokens::new(secret, issuer, audience.as_ref().unwrap_or(&self.cluster))
+            .with_claim_names(self.users.claims.clone());
         let tls = match keys {
             Some(KeySource::Server(server)) => self.tls_to(server, "http/1.1")?,
             _ => None,
@@ -156,6 +168,7 @@ impl Config {
             tls,
             audit_log: audit_log.as_deref().map(Arc::from),
             requests_per_address: (requests > 0).then_some(requests),
+            trusted_proxies: self.users.trusted_proxies.clone(),
         };
         Authenticator::start(settings, tokens)
     }
@@ -185,7 +198,7 @@ fn shown(path: Option<&Path>) -> String {
 const MODES: [(&str, bool); 2] = [("off", false), ("required", true)];
 
 /// The settings, in the order in which people read about them.
-pub(super) static SETTINGS: [Setting; 12] = [
+pub(super) static SETTINGS: [Setting; 16] = [
     Setting {
         name: "auth",
         compat: &[],
@@ -232,7 +245,7 @@ pub(super) static SETTINGS: [Setting; 12] = [
         switch: false,
         apply: |config, text| {
             let path = parse::path(text)?;
-            let read = std::fs::read_to_string(&path);
+            let read = File::open(&path).and_then(text::read_with_bom);
             let secret = read.map_err(|why| format!("it cannot be read: {why}"))?;
             if config.users.secret.is_some() {
                 return Err("jwt_secret is set as well".to_owned());
@@ -270,13 +283,56 @@ pub(super) static SETTINGS: [Setting; 12] = [
     Setting {
         name: "jwt_audience",
         compat: &[],
-        help: "For whom tokens are: their claim `aud`. A token for another cluster is refused.",
+        help: "The audience that tokens must name. A token for another cluster is refused.",
         default: "the value of cluster",
         switch: false,
         apply: |config, text| {
             parse::word_or_address(text).map(|name| config.users.audience = Some(name))
         },
         show: |config| config.users.audience.clone().unwrap_or_else(|| config.cluster.clone()),
+    },
+    Setting {
+        name: "jwt_user_claim",
+        compat: &[],
+        help: "The token claim with the user name, such as `email` or `preferred_username`.",
+        default: "sub",
+        switch: false,
+        apply: |config, text| {
+            parse::word_or_address(text).map(|name| config.users.claims.user = name)
+        },
+        show: |config| config.users.claims.user.clone(),
+    },
+    Setting {
+        name: "jwt_roles_claim",
+        compat: &[],
+        help: "The token claim with the roles. Dots lead into nested claims: `realm_access.roles`.",
+        default: "roles",
+        switch: false,
+        apply: |config, text| {
+            parse::word_or_address(text).map(|name| config.users.claims.roles = name)
+        },
+        show: |config| config.users.claims.roles.clone(),
+    },
+    Setting {
+        name: "jwt_audience_claim",
+        compat: &[],
+        help: "The token claim that must contain `jwt_audience`, such as `azp` or `client_id`.",
+        default: "aud",
+        switch: false,
+        apply: |config, text| {
+            parse::word_or_address(text).map(|name| config.users.claims.audience = name)
+        },
+        show: |config| config.users.claims.audience.clone(),
+    },
+    Setting {
+        name: "trusted_proxies",
+        compat: &[],
+        help: "Addresses or CIDR networks of reverse proxies. Their `X-Forwarded-For` header gives the \
+               client address for login throttling, `requests_per_address` and the audit log.",
+        default: "",
+        switch: false,
+        apply: |config, text| text.parse().map(|proxies| config.users.trusted_proxies = proxies),
+        show: |config| config.users.trusted_proxies.to_string(),
     },
     Setting {
         name: "audit_log",

@@ -19,6 +19,7 @@ pub async fn admit(
     mut request: Request,
     next: Next,
 ) -> Response {
+    authenticator.resolve_client(&mut request);
     let need = need(request.uri().path());
     if need != Need::Nothing
         && let Err(error) = authenticator.pace(client_of(request.extensions()))

@@ -17,6 +17,7 @@ const FROM_SCRIPT: &str = "x-requested-with";
 
 /// Lets a request pass or refuses it.
 pub async fn admit(State(app): State<App>, mut request: Request, next: Next) -> Response {
+    app.authenticator().resolve_client(&mut request);
     let path = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
     let need = need(request.method(), path);
     if need != Need::Nothing
@@ -47,7 +48,7 @@ pub async fn admit(State(app): State<App>, mut request: Request, next: Next) -> 
 }
 
 /// What a route needs. One that is not named here is for administrators.
-fn need(method: &Method, path: Option<&str>) -> Need {
+pub(super) fn need(method: &Method, path: Option<&str>) -> Need {
     let Some(path) = path else { return Need::User };
     match path {
         "/healthz" | "/livez" | "/readyz" => Need::Nothing,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_auth::Place;
-use kvorum_core::{Error, Executed, Identity, Item, KeyspaceId, Now, Op, Outcome, Verbs, Want};
+use kvorum_core::{Identity, Item, KeyspaceId, Now, Op, Outcome, Verbs, Want};
 use kvorum_node::{Errand, NodeView};
 
 use crate::auth::{Authenticator, Login, Need, Pace};
@@ -84,14 +84,14 @@ impl Actor {
     /// Goes on as another user, who was let in by the policy of a generation at the earliest.
     ///
     /// # Errors
-    /// [`Error::Overloaded`] if the user has as many connections as it may have.
+    /// [`kvorum_core::Error::Overloaded`] if the user has as many connections as it may have.
     pub(super) fn enter(&mut self, login: Login, generation: u64) -> Outcome<()> {
-        let full =
-            Error::Overloaded { what: "the connections of this user", executed: Executed::No };
         let own = login.allowance.as_ref();
         // Who logs in again does not need a second place.
         if !own.is_some_and(|own| self.place.as_ref().is_some_and(|place| place.is_of(own))) {
-            self.place = own.map(|own| own.connect().ok_or(full)).transpose()?;
+            let what = "the quota for connections of this user";
+            self.place =
+                own.map(|own| own.connect().ok_or_else(|| own.exceeded(what))).transpose()?;
         }
         self.generation = generation;
         (self.login, self.stranger, self.welcomed) = (login, false, true);
@@ -141,8 +141,7 @@ impl Actor {
         if let Some(allowance) = &self.login.allowance {
             let bytes = op.weight() as u64;
             if !allowance.take(Duration::from_micros(now.mono.0), 1, bytes) {
-                let what = "the allowance of this user";
-                return Err(Error::Overloaded { what, executed: Executed::No });
+                return Err(allowance.exceeded("the allowance of this user"));
             }
         }
         if self.login.identity.rights().is_none() {

@@ -43,8 +43,8 @@ pub(super) fn auth(call: &mut Call<'_, '_>) -> Handled {
                  you sure your configuration is correct?",
             ));
         }
-        [password] => shown(&Arg::copy(DEFAULT_USER.as_bytes()), password),
-        [login, password] => shown(login, password),
+        [password] => shown(call, &Arg::copy(DEFAULT_USER.as_bytes()), password),
+        [login, password] => shown(call, login, password),
         _ => return Err(ErrorReply::syntax()),
     };
     log_in(call, shown, Answer::Ok)
@@ -69,7 +69,7 @@ pub(super) fn hello(call: &mut Call<'_, '_>) -> Handled {
     while let Some(word) = call.args.get(at) {
         match call.args_from(at + 1) {
             [user, password, ..] if word.is("AUTH") => {
-                login = Some(shown(user, password));
+                login = Some(shown(call, user, password));
                 at += 3;
             }
             [given, ..] if word.is("SETNAME") => {
@@ -98,9 +98,11 @@ pub(super) fn hello(call: &mut Call<'_, '_>) -> Handled {
     }
 }
 
-fn shown(login: &Arg, password: &Arg) -> Shown {
+fn shown(call: &Call<'_, '_>, login: &Arg, password: &Arg) -> Shown {
     let login = login.text();
-    let (user, keyspace) = match login.split_once('@') {
+    // A user name may itself contain an `@`, as e-mail addresses do.
+    let is_user = call.calls.actor.authenticator.policy().user(&login).is_some();
+    let (user, keyspace) = match login.rsplit_once('@').filter(|_| !is_user) {
         Some((user, keyspace)) => (user.to_owned(), Some(keyspace.to_owned())),
         None => (login, None),
     };

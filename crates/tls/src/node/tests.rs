@@ -3,6 +3,10 @@
 use std::fs;
 use std::time::Duration;
 
+use rcgen::ExtendedKeyUsagePurpose::{self, ClientAuth, ServerAuth};
+use rcgen::{
+    BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SanType, date_time_ymd,
+};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
@@ -108,4 +112,85 @@ async fn nodes_of_one_cluster_know_each_other_by_name_and_no_others() {
     let (old, new) = (open(&ours, "node-5", &both), open(&theirs, "node-6", &both));
     assert_eq!(&*meet(&old, &new).await.0.unwrap().name, "node-6");
     assert_eq!(&*meet(&new, &old).await.0.unwrap().name, "node-5");
+}
+
+/// Writes the files of `node-1` with a leaf for these years, under an intermediate CA from 2020.
+fn chained(dir: &TempDir, years: (i32, i32), usages: &[ExtendedKeyUsagePurpose]) -> Files {
+    let params = |name: &str, (from, until)| {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.not_before = date_time_ymd(from, 1, 1);
+        params.not_after = date_time_ymd(until, 1, 1);
+        (params, KeyPair::generate().unwrap())
+    };
+    let (root, root_key) = params("root", (2000, 3000));
+    let (middle, middle_key) = params("intermediate", (2020, 3000));
+    let (mut leaf, key) = params("leaf", years);
+    leaf.is_ca = IsCa::NoCa;
+    leaf.extended_key_usages = usages.to_vec();
+    leaf.subject_alt_names = vec![SanType::URI("spiffe://a/node/node-1".try_into().unwrap())];
+    let leaf = leaf.signed_by(&key, &Issuer::from_params(&middle, &middle_key)).unwrap();
+    let middle = middle.signed_by(&middle_key, &Issuer::from_params(&root, &root_key)).unwrap();
+    let path = |name| dir.path().join(name);
+    let files = Files { cert: path("crt"), key: path("key"), ca: path("ca") };
+    fs::write(&files.cert, leaf.pem() + &middle.pem()).unwrap();
+    fs::write(&files.key, key.serialize_pem()).unwrap();
+    fs::write(&files.ca, root.self_signed(&root_key).unwrap().pem()).unwrap();
+    files
+}
+
+#[tokio::test]
+async fn a_leaf_dated_before_its_intermediate_is_accepted() {
+    let dir = tempfile::tempdir().unwrap();
+    let tls = NodeTls::open(chained(&dir, (2019, 2021), &[]), "a", "node-1").unwrap();
+    assert!(meet(&tls, &tls).await.0.is_err(), "it has expired");
+    chained(&dir, (2019, 2999), &[]);
+    assert_eq!(tls.reload(), Ok(true));
+    assert_eq!(&*meet(&tls, &tls).await.1.unwrap().name, "node-1");
+}
+
+#[tokio::test]
+async fn a_renewal_that_peers_would_refuse_is_not_adopted() {
+    let dir = tempfile::tempdir().unwrap();
+    let both = [ServerAuth, ClientAuth];
+    let tls = NodeTls::open(chained(&dir, (2021, 2999), &both), "a", "node-1").unwrap();
+    for (years, usages, cause) in [
+        ((2021, 2999), &[ServerAuth][..], "clientAuth"),
+        ((2021, 2999), &[ClientAuth], "serverAuth"),
+        ((2021, 2022), &both, "expired"),
+        ((2998, 2999), &both, "not valid yet"),
+    ] {
+        chained(&dir, years, usages);
+        let error = tls.reload().unwrap_err().to_string();
+        assert!(error.contains(cause), "{error}");
+        assert!(meet(&tls, &tls).await.1.is_some(), "{cause}");
+    }
+}
+
+#[test]
+fn only_a_node_with_peers_needs_client_auth() {
+    let dir = tempfile::tempdir().unwrap();
+    let files = chained(&dir, (2021, 2999), &[ServerAuth]);
+    assert!(NodeTls::open_standalone(files.clone(), "a", "node-1").is_ok());
+    assert!(NodeTls::open(files, "a", "node-1").unwrap_err().to_string().contains("clientAuth"));
+}
+
+#[test]
+fn pem_files_are_read_as_editors_and_cat_leave_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let variants: [fn(String) -> Vec<u8>; 5] = [
+        |pem| pem.replace("-----BEGIN", "\u{feff}-----BEGIN").into(),
+        |pem| format!("\u{feff}{pem}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        |pem| pem.replace('\n', " \r\n\t").into(),
+        |pem| pem.replace("\n-----BEGIN", "-----BEGIN").into(),
+        |pem| [b"subject=M\xfcller\n", pem.as_bytes()].concat(),
+    ];
+    for variant in variants {
+        let files = chained(&dir, (2021, 2999), &[]);
+        for path in [&files.cert, &files.key, &files.ca] {
+            fs::write(path, variant(fs::read_to_string(path).unwrap())).unwrap();
+        }
+        assert_eq!(NodeTls::open(files, "a", "node-1").map(drop), Ok(()));
+    }
 }

@@ -32,7 +32,6 @@ fn a_node_with_impossible_settings_starts_with_the_advised_ones() {
         ("max_value", "17MiB"),
         ("gossip_interval", "never"),
         ("wal_sync", "sometimes"),
-        ("index_limit", "lots"),
         ("scrub_rate", "fast"),
         ("segment_size", "1MiB"),
         ("max_disk", "100MiB"),
@@ -49,6 +48,8 @@ fn a_node_with_impossible_settings_starts_with_the_advised_ones() {
 fn nothing_is_advised_where_only_a_person_knows_what_was_meant() {
     for (setting, value) in [
         ("node_num", "two"),
+        ("max_disk", "10GiBB"),
+        ("index_limit", "lots"),
         ("peers", "1=a:1,2=b"),
         ("replication_factor", "3"),
         ("total_nodes", "5"),

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use kvorum_client::{ClientFiles, ClientTls, Options};
 use kvorum_e2e::resp::Resp;
-use kvorum_e2e::{Cluster, Dev, Plan, Process, Rpc, exec, http, until};
+use kvorum_e2e::{Cluster, Dev, Plan, Process, Rpc, exec, http, run_with, until};
 use rustix::process::Signal;
 
 /// The certificates of a cluster, made by `kvorum cert`.
@@ -146,13 +146,50 @@ fn who_does_not_speak_tls_is_told_so_or_sent_away() {
     let answer = http::get(ports.http, "/readyz").unwrap();
     assert_eq!(answer.status, 400);
     assert!(answer.text().contains("https://"), "{}", answer.text());
-    for port in [ports.grpc, ports.peer] {
-        let said = http::exchange(port, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap_or_default();
-        assert_eq!(text(&said), "");
+    let said = http::exchange(ports.peer, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap_or_default();
+    assert_eq!(text(&said), "");
+    for port in [ports.grpc, ports.http] {
+        let target = ["--endpoint", &format!("127.0.0.1:{port}"), "--timeout", "5s"];
+        for command in [&["get", "k"][..], &["put", "k", "v"], &["incr", "k"], &["status"]] {
+            let (code, told) = run_with(&[command, &target].concat(), &[], "");
+            assert!(code == 3 && told.contains("--tls-ca") && !told.contains("unknown"), "{told}");
+        }
     }
-    let endpoint = format!("127.0.0.1:{}", ports.grpc);
-    let output = exec("get", &["greeting", "--endpoint", &endpoint]);
-    assert_eq!(output.status.code(), Some(3), "{output:?}");
+}
+
+#[test]
+fn a_tls_client_names_a_plaintext_port_and_a_rejected_certificate() {
+    let plain = Plan::nodes(1).start();
+    let (secure, certs) = secure_cluster(1);
+    let told = text(&ask(&plain, &certs, "put", &["k", "v", "--timeout", "5s"]).stderr);
+    assert!(told.contains("does not use TLS") && !told.contains("unknown"), "{told}");
+
+    let others = Certs::new(secure.scratch().join("others"));
+    others.run("issue", &["--user", "ann@example.org"]);
+    let [cert, key] =
+        ["crt", "key"].map(|kind| others.file(&format!("user-ann@example.org.{kind}")));
+    let put = ["k", "v", "--tls-cert", &cert, "--tls-key", &key, "--timeout", "5s"];
+    // A loaded server may answer later than the client waits for its verdict.
+    let told = until("the certificate is named", || {
+        Some(text(&ask(&secure, &certs, "put", &put).stderr))
+            .filter(|told| told.contains("client certificate"))
+    });
+    assert!(told.contains("executed: no"), "{told}");
+}
+
+#[test]
+fn healthcheck_works_with_wildcard_certificates() {
+    for hosts in ["*.db.example, db.example,", "*.db.example"] {
+        let mut cluster = Plan::nodes(1).prepare();
+        let certs = Certs::new(cluster.scratch().join("certs"));
+        certs.run("issue", &["--node", "node-1", "--host", hosts]);
+        certs.give(&mut cluster, 1, "1d");
+        cluster.node_mut(1).start();
+        let port = cluster.node(1).ports().http.to_string();
+        let [ca, cert, key] = ["ca.crt", "node-1.crt", "node-1.key"].map(|name| certs.file(name));
+        let flags = ["--http-port", &port, "--tls-ca", &ca, "--tls-cert", &cert, "--tls-key", &key];
+        until("healthcheck passes", || exec("healthcheck", &flags).status.success().then_some(()));
+    }
 }
 
 #[test]
