@@ -4,6 +4,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use kvorum_core::{Mono, Now};
 
+const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
+
 /// Reads the machine's clocks. Copies agree with each other.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
@@ -44,13 +46,32 @@ impl Clock {
 
     /// The moment of a monotonic reading, for timers.
     pub(crate) fn instant(self, at: Mono) -> Instant {
-        // A deadline too far away to be expressed is as good as one in a year.
-        const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
-        self.origin + Duration::from_micros(at.0).min(YEAR)
+        // Timers overflow on distant deadlines. The cap moves with the present, so it never passes.
+        self.origin + Duration::from_micros(at.min(self.mono() + YEAR).0)
     }
 }
 
 fn wall_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deadlines_stay_in_the_future_after_any_uptime() {
+        let hour = Duration::from_secs(3600);
+        let u32_millis = Duration::from_millis(u32::MAX.into());
+        for uptime in [Duration::ZERO, u32_millis, YEAR, 2 * YEAR, 200 * YEAR] {
+            let began = Instant::now();
+            let clock = Clock { origin: began.checked_sub(uptime).unwrap() };
+            let deadline = clock.mono() + hour;
+            assert_eq!(clock.reading(clock.instant(deadline)), deadline, "{uptime:?}");
+            assert!(clock.next(hour) > began, "{uptime:?}");
+            let never = clock.instant(Mono(u64::MAX));
+            assert!((began + YEAR..began + 2 * YEAR).contains(&never), "{uptime:?}");
+        }
+    }
 }

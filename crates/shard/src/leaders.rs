@@ -29,8 +29,9 @@ const REST: Duration = Duration::from_millis(20);
 const HOPE: Duration = Duration::from_secs(1);
 /// How often a request follows what replicas say before it rests.
 const HOPS: u8 = 3;
-/// How many names a gateway gets: more than it can use up in years.
-const LOAN: u64 = 1 << 48;
+/// Gateway starts that one process can admit: one every five minutes for ten years. Each has at
+/// least 2^44 request ids, and 2^48 until there have been 65,536 starts.
+const MAX_LOANS: u64 = 1 << 20;
 
 /// What replicas have told of the strong partitions.
 #[derive(Debug, Default)]
@@ -43,7 +44,7 @@ pub(crate) struct Leaders {
     missed: BTreeMap<NodeId, Mono>,
     /// The number of the write that was named last.
     named: u64,
-    /// How often names were lent. The node's own are what lies below the first loan.
+    /// How often names were lent. The node's own are what lies below the lowest loan.
     loans: u64,
 }
 
@@ -71,7 +72,8 @@ impl Shard {
     /// gets others.
     pub fn lend_names(&mut self) -> Option<Names> {
         let loans = self.leaders.loans + 1;
-        let first = loans.checked_mul(LOAN)?;
+        // Bit reversal halves the largest range, so ranges are as wide as their number allows.
+        let first = (loans < MAX_LOANS).then(|| loans.reverse_bits())?;
         self.leaders.loans = loans;
         Some(Names { session: self.clock.writer(), first })
     }

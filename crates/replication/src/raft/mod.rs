@@ -10,6 +10,7 @@
 //! |---|---|
 //! | `replica` | the group as the shard sees it |
 //! | `running` | a replica whose log is whole: a turn of it |
+//! | `sync_token` | matches a completed sync to the `Ready` that waited for it |
 //! | `timing` | what a replica does because time has passed |
 //! | `rest` | how seldom it looks at the time while nothing is under way |
 //! | `requests` | what becomes of a request when it arrives |
@@ -56,6 +57,7 @@ mod consensus;
 mod copying;
 mod decimal;
 mod election;
+pub mod format;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 mod id;
@@ -87,6 +89,7 @@ mod solo;
 mod state;
 mod stretch;
 mod sweep;
+mod sync_token;
 #[cfg(test)]
 mod tests;
 mod timing;

@@ -23,14 +23,11 @@ use super::reads::Reads;
 use super::room::entry_bytes;
 use super::snapshot::{Receiver, Sender};
 use super::sweep::Sweep;
+use super::sync_token::{ready_number, sync_token};
 use super::timing::Reluctance;
 use crate::pace::KeptLog;
 use crate::{Context, Event, Input, Message, Willingness};
 
-/// A number that comes back when something is durable: in its low bits Raft's, above them
-/// [`Running::life`].
-const LIFE_SHIFT: u32 = 40;
-const LIFE_MASK: u64 = (1 << LIFE_SHIFT) - 1;
 /// Messages up to this many bytes are sent to a node whose queue is full all the same: heartbeats
 /// and votes must not wait for the followers of other groups.
 const SMALL: usize = 256;
@@ -189,8 +186,10 @@ impl Running {
             Input::Message { from, message: Message::Raft(letter) } => {
                 return self.letter(options, ctx, from, letter);
             }
-            Input::Durable(number) if number >> LIFE_SHIFT == self.life => {
-                self.consensus.persisted(number & LIFE_MASK);
+            Input::Durable(token) => {
+                if let Some(number) = ready_number(self.life, token) {
+                    self.consensus.persisted(number);
+                }
             }
             Input::PeerLost(node) => {
                 if self.consensus.lost(node) {
@@ -198,11 +197,7 @@ impl Running {
                 }
             }
             // Time, what leaderless groups are told, and a rebuild, which the replica has dealt with.
-            Input::Deadline
-            | Input::Message { .. }
-            | Input::Compared { .. }
-            | Input::Rebuild
-            | Input::Durable(_) => {}
+            Input::Deadline | Input::Message { .. } | Input::Compared { .. } | Input::Rebuild => {}
         }
         Ok(())
     }
@@ -300,7 +295,7 @@ impl Running {
         }
         self.write(ready.changes, ctx.store);
         self.todo.push_back(Todo::Promise(ready.promises));
-        self.todo.push_back(Todo::Persisted(self.life << LIFE_SHIFT | ready.number));
+        self.todo.push_back(Todo::Persisted(sync_token(self.life, ready.number)));
         self.applying.push(ready.committed);
         self.behind.extend(ready.behind);
         for (round, index) in ready.reads {

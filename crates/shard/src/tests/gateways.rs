@@ -119,6 +119,18 @@ fn no_two_gateways_and_no_node_name_writes_alike() {
     }
 }
 
+#[test]
+fn a_node_admits_a_million_gateway_starts_with_disjoint_request_ids() {
+    let mut world = World::strong(3, |_| {});
+    let shard = &mut world.node(id(1)).shard;
+    let lent = std::iter::from_fn(|| shard.lend_names().map(|names| names.first));
+    let mut firsts: Vec<u64> = std::iter::once(0).chain(lent).collect();
+    for (starts, width) in [(1 << 16, 1 << 48), (1 << 20, 1 << 44)] {
+        firsts[..starts].sort_unstable();
+        assert!(firsts[..starts].windows(2).all(|pair| pair[1] - pair[0] == width));
+    }
+}
+
 /// Through two gateways with names of the same node, and that node, a counter is raised while their
 /// connections to its leader break again and again.
 #[test]
