@@ -148,3 +148,57 @@ tests:
             exp_annotations:
               summary: "a and node 2 have not held the same for 15 minutes"
               action: "`kvorum repair status` tells why; `kvorum repair run` compares now."
+
+  - name: partition alerts fire although every node answers, but not for a short outage
+    interval: 1m
+    input_series:
+      - series: kvorum_unavailable_partitions{instance="a"}
+        values: "12 0 12x15"
+      - series: kvorum_quorum_lost_partitions{instance="a"}
+        values: "4 0 4x15"
+      - series: kvorum_under_replicated_partitions{instance="a"}
+        values: "16 0 16x15"
+    alert_rule_test:
+      - eval_time: 45s
+        alertname: KvorumPartitionsUnavailable
+      - eval_time: 13m
+        alertname: KvorumPartitionsUnavailable
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: a }
+            exp_annotations:
+              summary: "12 partitions are unavailable through a"
+              action: "`kvorum status` names the nodes that are down, unreachable or rebuilding."
+      - eval_time: 45s
+        alertname: KvorumQuorumLost
+      - eval_time: 13m
+        alertname: KvorumQuorumLost
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations:
+              summary: "4 partitions lost too many replicas to rebuild them"
+              action: "This does not heal by itself. Keep every data directory, and see Lost quorum in docs/health.md."
+      - eval_time: 45s
+        alertname: KvorumPartitionsUnderReplicated
+      - eval_time: 13m
+        alertname: KvorumPartitionsUnderReplicated
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: "16 partitions are under-replicated"
+              action: "Stop no other node and replace no other disk. `kvorum status` names the cause."
+
+  - name: a maintenance failure does not alert for the rest of the uptime
+    interval: 1m
+    input_series:
+      - series: kvorum_upkeep_failures{instance="a"}
+        values: "0 1x30"
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: KvorumUpkeepFails
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations:
+              summary: "a cannot write checkpoints or compact its log"
+              action: "Its log says why, most often the disk."
+      - eval_time: 30m
+        alertname: KvorumUpkeepFails

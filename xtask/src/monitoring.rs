@@ -6,6 +6,7 @@
 
 mod dashboard;
 mod grafana;
+mod lint;
 mod live;
 
 use std::fs;

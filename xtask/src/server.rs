@@ -40,6 +40,20 @@ impl Server {
         Ok(server)
     }
 
+    /// A gateway in front of this cluster, and its HTTP port.
+    pub(crate) fn gateway(&self, root: &Path, directory: &Path) -> Result<(Server, u16)> {
+        let peers = [1, 2, 3].map(|id| format!("{id}=127.0.0.1:{}", self.port - 6379 + 50050 + id));
+        let mut command = Command::new(binary(root)?);
+        command.args(["server", "--weight", "0", "--peers", &peers.join(",")]);
+        let first = free_block(5)?;
+        for (name, port) in ["resp", "http", "grpc", "peer", "gossip"].iter().zip(first..) {
+            command.arg(format!("--{name}-port={port}"));
+        }
+        let gateway = Server::start(first, &command, directory)?;
+        await_answer(first + 1, "GET /readyz HTTP/1.0\r\n\r\n", "200 OK")?;
+        Ok((gateway, first + 1))
+    }
+
     /// One redis-server that syncs every write before it answers.
     pub(crate) fn redis(folder: &Path) -> Result<Server> {
         Server::redis_with(folder, &["--appendonly", "yes", "--appendfsync", "always"])

@@ -38,6 +38,8 @@ pub(crate) struct TurnMetrics {
 impl TurnMetrics {
     pub(crate) fn new() -> TurnMetrics {
         describe();
+        describe_store();
+        describe_traffic();
         TurnMetrics {
             queue: histogram!("kvorum_queue_seconds"),
             wait: histogram!("kvorum_request_wait_seconds"),
@@ -134,6 +136,31 @@ fn describe() {
         "kvorum_peer_queue_bytes",
         "Bytes that wait in this process to be sent to a peer"
     );
+}
+
+fn describe_store() {
+    describe_gauge!("kvorum_keys", "Live keys in all replicas on this node");
+    describe_gauge!("kvorum_rebuilding_partitions", "Replicas here that cannot vote until rebuilt");
+    describe_gauge!("kvorum_checkpoint_lsn", "LSN covered by the newest checkpoint");
+    describe_gauge!("kvorum_disk_bytes", "Disk space used by the store");
+    describe_gauge!("kvorum_disk_free_bytes", "Free disk space");
+    describe_gauge!("kvorum_disk_full", "Whether writes are refused for lack of disk space");
+    describe_gauge!("kvorum_index_bytes", "Memory used by the index");
+    describe_gauge!("kvorum_index_limit_bytes", "Memory limit of the index");
+    describe_gauge!("kvorum_log_segments", "Segments of the log");
+    describe_gauge!("kvorum_log_live_bytes", "Bytes of live records in the log");
+    describe_gauge!("kvorum_log_dead_bytes", "Bytes of the log that compaction can reclaim");
+    describe_gauge!("kvorum_upkeep_failures", "Failed background maintenance jobs");
+}
+
+fn describe_traffic() {
+    describe_gauge!("kvorum_connections", "Open connections, by protocol");
+    describe_counter!("kvorum_connections_refused_total", "Connections refused at the limit");
+    describe_counter!("kvorum_handshakes_failed_total", "Failed handshakes, by protocol");
+    describe_counter!("kvorum_peer_sent_bytes_total", "Bytes sent to a peer");
+    describe_counter!("kvorum_peer_received_bytes_total", "Bytes received from a peer");
+    describe_gauge!("kvorum_pending_requests", "Client requests in flight");
+    describe_gauge!("kvorum_pending_bytes", "Bytes of client requests in flight");
 }
 
 /// The counters of what happens inside the replica groups.

@@ -1,5 +1,7 @@
 //! What the process tells about itself: logs on standard error, metrics for Prometheus.
 
+mod request_histogram;
+
 use std::convert::Infallible;
 use std::io::IsTerminal;
 use std::sync::OnceLock;
@@ -83,7 +85,7 @@ impl Metrics {
     /// All metrics in Prometheus' text format.
     #[must_use]
     pub fn render(&self) -> String {
-        self.0.render()
+        request_histogram::assemble(&self.0.render())
     }
 
     /// Keeps the histograms small, for ever.
@@ -117,6 +119,16 @@ fn describe() {
     describe_counter!("kv_anti_entropy_runs_total", "Rounds of comparing replicas");
     describe_counter!("kv_anti_entropy_keys_repaired_total", "Keys such rounds repaired");
     describe_counter!("kv_gossip_messages_total", "Messages that watch over other nodes");
+    describe_gauge!("kvorum_build_info", "Always 1; the label has the version");
+    describe_counter!("kvorum_auth_events_total", "Authentication and authorization events");
+    describe_gauge!("kvorum_audit_log_failing", "Whether the audit log cannot be written");
+    describe_counter!("kvorum_resp_commands_total", "Redis commands, by name");
+    describe_counter!("kvorum_resp_errors_total", "Redis error replies, by code");
+    describe_counter!("kvorum_resp_connections_total", "Redis connections accepted");
+    describe_gauge!("kvorum_resp_connections", "Open Redis connections");
+    describe_histogram!("kvorum_resp_pipeline_seconds", "Time to answer a Redis pipeline");
+    describe_counter!("request_count_total", "Requests on the legacy JSON port, by method");
+    describe_gauge!("storage_size", "Live keys in all replicas on this node");
     for name in [
         "kv_replication_attempts_total",
         "kv_replication_failures_total",
@@ -146,7 +158,7 @@ pub fn start_logging(config: &Config) {
     let started = if json {
         lines.json().finish().with(tail).try_init()
     } else {
-        lines.finish().with(tail).try_init()
+        lines.fmt_fields(crate::escape::LogFields).finish().with(tail).try_init()
     };
     if let Err(error) = started {
         tracing::debug!(%error, "logging was started before");

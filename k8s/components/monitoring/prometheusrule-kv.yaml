@@ -35,6 +35,30 @@ spec:
           annotations:
             summary: "Half of the nodes or more do not answer: quorums fail"
             action: "Bring nodes back, any of them. No data is lost meanwhile."
+        - alert: KvorumPartitionsUnavailable
+          expr: kvorum_unavailable_partitions > 0
+          for: 1m
+          labels:
+            severity: critical
+          annotations:
+            summary: "{{ $value }} partitions are unavailable through {{ $labels.instance }}"
+            action: "`kvorum status` names the nodes that are down, unreachable or rebuilding."
+        - alert: KvorumQuorumLost
+          expr: max(kvorum_quorum_lost_partitions) > 0
+          for: 1m
+          labels:
+            severity: critical
+          annotations:
+            summary: "{{ $value }} partitions lost too many replicas to rebuild them"
+            action: "This does not heal by itself. Keep every data directory, and see Lost quorum in docs/health.md."
+        - alert: KvorumPartitionsUnderReplicated
+          expr: max(kvorum_under_replicated_partitions) > 0
+          for: 10m
+          labels:
+            severity: warning
+          annotations:
+            summary: "{{ $value }} partitions are under-replicated"
+            action: "Stop no other node and replace no other disk. `kvorum status` names the cause."
         - alert: KvorumGatewayGone
           expr: up{job="kvorum-gateway"} == 0
           for: 30s
@@ -94,7 +118,7 @@ spec:
             summary: "The clock of {{ $labels.instance }} is {{ $value | humanizeDuration }} away from those of the other nodes"
             action: "Set it, and let chrony or systemd-timesyncd keep it. Other nodes stamp the writes that come here meanwhile."
         - alert: KvorumUpkeepFails
-          expr: kvorum_upkeep_failures > 0
+          expr: delta(kvorum_upkeep_failures[15m]) > 0
           for: 5m
           labels:
             severity: warning

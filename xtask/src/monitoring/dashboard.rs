@@ -52,10 +52,15 @@ pub(super) const ROWS: [Row; 6] = [
                 ],
             },
             Panel {
-                title: "Partitions being copied",
-                help: "After damage, a lost disk or a long absence. They serve again when done.",
+                title: "Unhealthy partitions",
+                help: "The worst view of any node, and the replicas that each node rebuilds.",
                 unit: "short",
-                queries: &[("kvorum_rebuilding_partitions", "{{instance}}")],
+                queries: &[
+                    ("max(kvorum_unavailable_partitions)", "unavailable"),
+                    ("max(kvorum_under_replicated_partitions)", "under-replicated"),
+                    ("max(kvorum_quorum_lost_partitions)", "quorum lost"),
+                    ("kvorum_rebuilding_partitions", "{{instance}} rebuilding"),
+                ],
             },
         ],
     },

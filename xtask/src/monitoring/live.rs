@@ -13,6 +13,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use super::dashboard::ROWS;
+use super::lint;
 use crate::server::{self, Server};
 
 /// Where the rules lie, below the root of the repository.
@@ -32,10 +33,10 @@ struct Prometheus {
 }
 
 /// Starts a cluster and Prometheus, and waits until every query of the dashboard has an answer and
-/// every metric that a rule names is there.
+/// every metric that a rule names is there. Then lints the metrics of the nodes and a gateway.
 ///
 /// # Errors
-/// Names the queries and metrics that stay empty.
+/// Names the queries and metrics that stay empty, or the node whose metrics promtool rejects.
 pub fn check(root: &Path) -> Result<()> {
     let scratch = server::scratch_folder("monitoring")?;
     let checked = check_in(root, &scratch);
@@ -55,6 +56,10 @@ fn check_in(root: &Path, scratch: &Path) -> Result<()> {
             let queries = ROWS.iter().flat_map(|row| row.panels).map(|panel| panel.queries.len());
             let queries = queries.sum::<usize>();
             writeln!(std::io::stdout(), "monitoring: {queries} queries and all rules find data")?;
+            let (gateway, http) = cluster.gateway(root, &scratch.join("gateway"))?;
+            work(gateway.port)?;
+            ports.iter().chain([&http]).try_for_each(|port| lint::check(*port, scratch))?;
+            writeln!(std::io::stdout(), "monitoring: promtool accepts nodes and gateway")?;
             return Ok(());
         }
         ensure!(Instant::now() < end, "these find nothing:\n{}", missing.join("\n"));

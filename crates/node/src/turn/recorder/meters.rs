@@ -29,6 +29,7 @@ pub(super) struct Meters {
     levels: [Tally; LEVELS.len()],
     /// Requests that took at most so long, in the form of a histogram of Prometheus. It is made of
     /// counters because a histogram of the library keeps every single value until it is read.
+    /// The server exports them and their sum as one histogram family.
     took: Vec<(Duration, Tally)>,
     all: Tally,
     micros: u64,
@@ -54,10 +55,6 @@ impl Tally {
 impl Meters {
     pub(super) fn new() -> Meters {
         describe_counter!("kvorum_requests_total", "Requests by kind, and how they ended");
-        describe_counter!(
-            "kvorum_request_seconds_bucket",
-            "From a request's arrival to its answer"
-        );
         describe_counter!("kvorum_consistency_total", "Requests by the consistency they name");
         let level = |name| Tally::new(counter!("kvorum_consistency_total", "consistency" => name));
         let of = |kind: Kind| {
