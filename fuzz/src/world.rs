@@ -72,6 +72,7 @@ impl NodeView for World {
             replication_factor: 1,
             started_s: WALL_MS / 1000 - 100,
             keys: 0,
+            key_counts: Vec::new(),
             disk_bytes: 1 << 20,
             engine: kvorum_node::EngineKind::Log,
             index_bytes: 1536,

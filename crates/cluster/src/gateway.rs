@@ -149,7 +149,7 @@ pub struct Bulletin {
 }
 
 /// The version of its format.
-const FORMAT: u8 = 1;
+const FORMAT: u8 = 2;
 
 impl Bulletin {
     /// Its bytes.

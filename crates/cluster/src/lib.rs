@@ -5,6 +5,7 @@
 //! - [`founding`]: how blank nodes become a cluster exactly once, and how a node that comes back
 //!   with less than it once acknowledged is found out;
 //! - [`membership`]: who is alive, by gossip;
+//! - [`health`]: which partitions are unavailable or under-replicated;
 //! - [`gateway`]: nodes that keep no copies, and what they learn from those that do;
 //! - [`challenge`]: how nodes show each other that they know the cluster's secret;
 //! - [`clocks`]: whether this node's clock is the one that is wrong.
@@ -22,6 +23,7 @@ pub mod founding;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 pub mod gateway;
+pub mod health;
 pub mod membership;
 pub mod peers;
 pub mod placement;

@@ -34,6 +34,7 @@ mod gossip;
 mod incarnation;
 mod judging;
 mod peer;
+mod replica_set;
 mod report;
 mod speaking;
 mod swim;
@@ -48,6 +49,7 @@ use kvorum_core::NodeId;
 pub use self::datagram::{Kind, Refusal, Secret, fingerprint};
 pub use self::gossip::Gossip;
 pub use self::incarnation::Incarnation;
+pub use self::replica_set::ReplicaSet;
 pub use self::report::{Addresses, Load, Pulse};
 
 /// The longest time between two probes with which a dead node is suspect within three seconds and

@@ -1,12 +1,13 @@
 //! `kvorum status`: how the cluster is, one sentence per problem.
 
 mod gateways;
+pub mod partitions;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
-use kvorum_client::{Client, Error, NodeInfo, NodeStatus, Waiting};
+use kvorum_client::{Client, Error, NodeInfo, NodeStatus, PartitionHealth, Waiting};
 use kvorum_server::diagnosis::{self, Patient, Problem};
 use serde_json::json;
 
@@ -38,9 +39,17 @@ pub struct Row {
     pub node: NodeInfo,
     /// What it says of itself; nothing if it did not answer.
     pub status: Option<NodeStatus>,
+    /// Its view of the cluster's partitions.
+    pub partitions: Option<PartitionHealth>,
 }
 
 impl Row {
+    /// A row without partition counts.
+    #[must_use]
+    pub const fn new(node: NodeInfo, status: Option<NodeStatus>) -> Row {
+        Row { node, status, partitions: None }
+    }
+
     /// How it is, in a word.
     #[must_use]
     pub fn state(&self) -> &'static str {
@@ -84,11 +93,14 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
 pub async fn ask_all(client: &Client) -> Result<Vec<Row>, Error> {
     let mut rows = Vec::new();
     for (node, its_client) in nodes::each(client).await? {
-        let status = match its_client {
-            Some(its_client) => its_client.status().await.ok(),
+        let answer = match its_client {
+            Some(its_client) => its_client.health().await.ok(),
             None => None,
         };
-        rows.push(Row { node, status });
+        rows.push(match answer {
+            Some((status, partitions)) => Row { node, status: Some(status), partitions },
+            None => Row::new(node, None),
+        });
     }
     Ok(rows)
 }
@@ -96,7 +108,8 @@ pub async fn ask_all(client: &Client) -> Result<Vec<Row>, Error> {
 /// What is wrong, as the admin UI says it too.
 #[must_use]
 pub fn problems(rows: &[Row]) -> Vec<Problem> {
-    let patient = |Row { node, status }: &Row| {
+    let patient = |Row { node, status, partitions }: &Row| {
+        let health = partitions.clone().unwrap_or_default();
         let pulse = node.pulse.unwrap_or_default();
         let idle = status.as_ref().filter(|status| !status.serving);
         Patient {
@@ -108,6 +121,8 @@ pub fn problems(rows: &[Row]) -> Vec<Problem> {
             answers: status.is_some(),
             idle: idle.map(|status| status.detail.clone()),
             rebuilding: status.as_ref().map_or(0, |status| status.rebuilding_partitions.into()),
+            stalled: health.stalled_nodes.contains(&node.id),
+            unrecoverable: health.unrecoverable_nodes.contains(&node.id),
             disk_full: pulse.disk_full,
             disk_slow: pulse.disk_slow,
             disk_limit_bytes: pulse.disk_limit_bytes,
@@ -168,7 +183,7 @@ fn text(rows: &[Row], problems: &[Problem]) -> String {
         "node", "name", "grpc", "state", "keys", "disk", "index"
     )];
     for row in rows {
-        let (Row { node, status }, state) = (row, row.state());
+        let (Row { node, status, .. }, state) = (row, row.state());
         let figures = |s: &NodeStatus| [s.keys.to_string(), size(s.disk_bytes), index(s), leads(s)];
         let unknown = || std::array::from_fn(|_| "-".to_owned());
         let [keys, disk, index, leads] = status.as_ref().map_or_else(unknown, figures);
@@ -179,6 +194,7 @@ fn text(rows: &[Row], problems: &[Problem]) -> String {
         ));
     }
     lines.push(String::new());
+    lines.extend(partitions::summary(rows));
     if problems.is_empty() {
         lines.push("all nodes are up".to_owned());
     }
@@ -196,7 +212,7 @@ fn document(rows: &[Row], problems: &[Problem]) -> serde_json::Value {
         json!({"node": node, "advice": advice, "command": command})
     };
     let remedies: Vec<_> = problems.iter().map(remedy).collect();
-    let node = |Row { node, status }: &Row| {
+    let node = |Row { node, status, .. }: &Row| {
         json!({
             "id": node.id,
             "name": node.name,
@@ -226,6 +242,7 @@ fn document(rows: &[Row], problems: &[Problem]) -> serde_json::Value {
     let nodes: Vec<_> = rows.iter().map(node).collect();
     json!({
         "nodes": nodes,
+        "partitions": partitions::document(rows),
         "problems": sentences,
         "remedies": remedies,
         "advice": advice(rows),
@@ -271,7 +288,7 @@ mod tests {
             pulse: None,
             start_command: String::new(),
         };
-        Row { node, status }
+        Row::new(node, status)
     }
 
     fn serving() -> NodeStatus {
@@ -349,6 +366,19 @@ mod tests {
         let rows = [row(1, Some(serving())), row(2, None)];
         assert!(text(&rows, &[]).contains("1.5 KiB  default 21, other 0\n"));
         assert_eq!(document(&rows, &[])["nodes"][0]["status"]["leads"]["default"], 21);
+    }
+
+    #[test]
+    fn partitions_are_counted_as_the_best_connected_node_sees_them() {
+        let view = |unavailable, quorum_lost| {
+            let mut health = PartitionHealth::default();
+            (health.total, health.under_replicated) = (16, 16);
+            (health.unavailable, health.quorum_lost) = (unavailable, quorum_lost);
+            Row { partitions: Some(health), ..row(1, Some(serving())) }
+        };
+        let cut_off = text(&[view(16, 0), view(0, 0), row(3, None)], &[]);
+        assert!(cut_off.contains("16 partitions: 0 unavailable, 16 under-replicated\n"));
+        assert!(text(&[view(16, 0), view(16, 12)], &[]).contains(", 12 lost their quorum\n"));
     }
 
     #[test]

@@ -37,6 +37,8 @@ pub(crate) struct Founding {
     writing: Option<(Bytes, Lsn)>,
     /// Partitions whose rebuild was ordered by a decision and is not complete.
     rebuilding: BTreeSet<PartitionId>,
+    /// How many rebuilds this process has finished and recorded.
+    pub(crate) rebuilds: u64,
     /// The last record of watermarks: nothing else written since means nothing to add.
     watermarks_at: Lsn,
     durable: Lsn,
@@ -126,6 +128,7 @@ impl Founding {
             addresses,
             writing: None,
             rebuilding: BTreeSet::new(),
+            rebuilds: 0,
             watermarks_at: Lsn::default(),
             durable: recovery.recovered,
             clock: recovery.highest,

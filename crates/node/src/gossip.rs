@@ -48,6 +48,8 @@ pub(crate) struct Members {
     /// There is none before this node serves, and after it has stopped.
     gossip: RefCell<Option<Gossip>>,
     opened: Notify,
+    /// A change of health is reported at once: operators act on it.
+    report_due: Notify,
     targets: Rc<Targets>,
     /// When the targets were looked after last.
     looked: Cell<Mono>,
@@ -75,6 +77,7 @@ impl Members {
             founding: Rc::clone(founding),
             gossip: RefCell::default(),
             opened: Notify::new(),
+            report_due: Notify::new(),
             targets: Rc::new(Targets::new(ipv6)),
             looked: Cell::new(Mono::default()),
             answered: RefCell::default(),
@@ -128,6 +131,9 @@ impl Members {
     pub(crate) fn set_pulse(&self, pulse: Pulse) {
         if let Some(gossip) = self.gossip.borrow_mut().as_mut() {
             gossip.set_pulse(pulse);
+            if gossip.is_report_due() {
+                self.report_due.notify_one();
+            }
         }
     }
 
@@ -150,6 +156,7 @@ impl Members {
                 // An error is met again, and reported, when the socket is read.
                 _ = self.socket.readable() => {}
                 () = self.links.stirred() => {}
+                () = self.report_due.notified() => {}
                 () = tokio::time::sleep_until(deadline) => {}
             }
             // What has arrived comes first: it may be what would be missed otherwise.
@@ -218,7 +225,7 @@ impl Members {
                     gossip.heard(node, sign.heard, now.wall_ms.saturating_sub(ago));
                 }
             }
-            if gossip.next_deadline() <= now.mono {
+            if gossip.next_deadline() <= now.mono || gossip.is_report_due() {
                 gossip.tick(now.mono);
             }
             gossip.take_effects()

@@ -337,6 +337,7 @@ pub(crate) fn first_status(options: &Options, started_s: u64) -> Status {
         replication_factor: 0,
         started_s,
         keys: 0,
+        key_counts: Vec::new(),
         disk_bytes: 0,
         engine: options.engine,
         index_bytes: 0,

@@ -38,6 +38,7 @@ mod turn;
 pub use activity::{Activity, HotKey, SlowRequest};
 pub use cuts::Cuts;
 pub use handle::{Node, StartError};
+pub use kvorum_cluster::health::PartitionHealth;
 pub use kvorum_cluster::membership::{Load, Pulse, Secret, Standing};
 pub use kvorum_replication::leaderless::quarantine::{Cause, Entry as Quarantined};
 
@@ -52,5 +53,5 @@ pub use protocol::{CallId, Errand, Flow, NodeView, Port, Protocol, Session};
 pub use quarantine::QuarantinePage;
 pub use refusal::{Refusal, Remedy};
 pub use repair::{KeyspaceRepair, Pair, PeerRepair, Repair, RepairEvent, RepairStep};
-pub use status::{Led, NodeStatus, Serving, Status, Waiting};
+pub use status::{KeyCount, Led, NodeStatus, Serving, Status, Waiting};
 pub use traces::{Operation, Span, SpanContext, Spans, Tracer, Work};

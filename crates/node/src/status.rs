@@ -1,19 +1,31 @@
 //! What a node tells about itself and its cluster.
 
-use kvorum_core::{NodeId, PartitionId};
+use kvorum_core::{Layout, NodeId, PartitionId};
 use kvorum_storage::{EngineKind, KeyStatus};
 
-use crate::{Activity, Advertised, Pulse, Repair, Standing};
+use crate::{Activity, Advertised, PartitionHealth, Pulse, Repair, Standing};
 
 /// Whether a node serves requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Serving {
     /// Not yet, or no longer; the text says what it waits for.
     No(String),
-    /// Yes, but this many partitions are still copied from other nodes.
+    /// Yes, but it is not ready: this many of its replicas do not count in quorums yet.
     Rebuilding(usize),
     /// Yes.
     Yes,
+}
+
+impl Serving {
+    /// The reason why the node fails readiness probes; `None` if it is ready.
+    #[must_use]
+    pub fn unready_reason(&self) -> Option<String> {
+        match self {
+            Serving::No(why) => Some(why.clone()),
+            Serving::Rebuilding(count) => Some(format!("{count} partitions are not rebuilt yet")),
+            Serving::Yes => None,
+        }
+    }
 }
 
 /// A node as this node sees it.
@@ -62,6 +74,15 @@ pub struct Led {
     pub partitions: usize,
 }
 
+/// The keys of one keyspace on one node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct KeyCount {
+    /// Live keys.
+    pub keys: u64,
+    /// Those of them that have an expiry.
+    pub expiring: u64,
+}
+
 /// A snapshot of a node's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
@@ -79,6 +100,8 @@ pub struct Status {
     pub started_s: u64,
     /// Live keys on this node (all replicas it holds).
     pub keys: u64,
+    /// The same by keyspace, in the order of the layout.
+    pub key_counts: Vec<KeyCount>,
     /// Bytes of disk space used.
     pub disk_bytes: u64,
     /// What holds the index of all keys.
@@ -102,6 +125,15 @@ pub struct Status {
 }
 
 impl Status {
+    /// The state of all partitions of the cluster, as this node sees it.
+    #[must_use]
+    pub fn partition_health(&self, layout: &Layout) -> PartitionHealth {
+        let connected = self.nodes.iter().filter(|node| node.up);
+        let reachable =
+            connected.map(|node| (node.id, node.pulse.unwrap_or_default().rebuilding_replicas));
+        PartitionHealth::assess(layout, reachable, |partition| self.leader_of(partition).is_some())
+    }
+
     /// Who leads a partition, if it is one of a strong keyspace and this node knows.
     #[must_use]
     pub fn leader_of(&self, partition: PartitionId) -> Option<NodeId> {

@@ -16,6 +16,7 @@ mod disk_pace;
 mod duties;
 mod gateways;
 mod group_gauges;
+mod health_gauges;
 pub(crate) mod inbox;
 pub(crate) mod inputs;
 mod intake;
@@ -24,6 +25,7 @@ mod observe;
 mod pages;
 mod pulse;
 mod quarantine;
+mod readiness;
 mod recorder;
 mod repair_gauges;
 mod repairs;
@@ -50,6 +52,7 @@ use self::disk_pace::DiskPace;
 use self::inbox::{Arrival, Inbox};
 use self::leaving::Leaving;
 use self::observe::Observer;
+use self::readiness::Readiness;
 use self::recorder::Recorder;
 use self::repairs::Repairs;
 use self::reports::Reports;
@@ -124,6 +127,7 @@ pub(crate) struct Turn {
     ticked: Option<Mono>,
     /// A majority of the nodes was connected once, or this node waited for it long enough.
     connected: bool,
+    readiness: Readiness,
     leaving: Leaving,
     discards: quarantine::Waiting,
     /// Why the node stops, if it was not told to.
@@ -158,6 +162,7 @@ impl Turn {
             serving: None,
             ticked: None,
             connected: false,
+            readiness: Readiness::default(),
             leaving: Leaving::default(),
             discards: Vec::new(),
             refusal: None,
@@ -204,9 +209,7 @@ impl Turn {
         for arrival in arrivals.drain(..) {
             self.take(now, arrived, arrival)?;
         }
-        if self.work_off(now) {
-            self.measure_wait(now, arrived);
-        }
+        self.work_off(now, arrived);
         if let Some(shard) = &mut self.shard {
             if shard.next_deadline().is_some_and(|at| at <= now.mono) {
                 shard.step(now, In::Deadline, &mut self.parts.store, &mut self.outs);
@@ -214,6 +217,7 @@ impl Turn {
             shard.end_of_turn(now, &mut self.parts.store, &mut self.outs);
         }
         self.carry_out()?;
+        self.publish_readiness();
         if std::mem::take(&mut self.sent) {
             yield_now().await;
         }
@@ -327,12 +331,15 @@ impl Turn {
                     self.parts.links.send(to, class, frame);
                 }
                 Out::Rebuilt(partition) => self.rebuilt(partition),
-                Out::GaveUp { partition, reason } => tracing::error!(
-                    "[REPLICATE] partition {} of placement {} is given up here and copied from \
-                     another node: {reason}",
-                    partition.number,
-                    partition.placement
-                ),
+                Out::GaveUp { partition, reason } => {
+                    self.readiness.changed = true;
+                    tracing::error!(
+                        "[REPLICATE] partition {} of placement {} is given up here and copied from \
+                         another node: {reason}",
+                        partition.number,
+                        partition.placement
+                    );
+                }
                 Out::Report { partition, report } => {
                     self.reports.take(partition, &report);
                     self.repairs.take(now, partition, &report);

@@ -20,6 +20,10 @@ pub struct Patient {
     pub idle: Option<String>,
     /// How many partitions it still copies from other nodes.
     pub rebuilding: u64,
+    /// Whether that rebuild needs a node that is unreachable.
+    pub stalled: bool,
+    /// Whether it lost a replica that the survivors are too few to rebuild.
+    pub unrecoverable: bool,
     /// Whether its disk is full.
     pub disk_full: bool,
     /// Whether its disk is too slow for a leader.
@@ -77,10 +81,11 @@ fn problem(node: &Patient, all: &[Patient]) -> Option<Problem> {
         let sentence = format!("node {id} does not serve: {why}");
         return found(sentence, "see whether the nodes that it waits for are up", look());
     }
-    if node.rebuilding > 0 {
-        let sentence =
-            format!("node {id} still copies {} partitions from other nodes", node.rebuilding);
-        return found(sentence, "wait until it has them", String::new());
+    if node.unrecoverable {
+        let sentence = format!("node {id} cannot finish its rebuild: too few replicas survive");
+        let advice = "this does not heal by itself: keep every data directory, and start the \
+                      node on its original one if that is intact (docs/health.md, Lost quorum)";
+        return found(sentence, advice, String::new());
     }
     if !node.connected {
         let sentence =
@@ -92,7 +97,17 @@ fn problem(node: &Patient, all: &[Patient]) -> Option<Problem> {
             format!("node {id} answers, but is {state} in the eyes of the node that was asked");
         return found(sentence, "let UDP through to its gossip port", look());
     }
-    sickness(node)
+    let full = node.disk_full || node.index_limit_bytes.is_some();
+    if node.rebuilding == 0 || full {
+        return sickness(node);
+    }
+    if node.stalled {
+        let sentence = format!("node {id} cannot rebuild: it reaches too few intact replicas");
+        return found(sentence, "start or reconnect the nodes that it does not reach", look());
+    }
+    let sentence =
+        format!("node {id} still copies {} partitions from other nodes", node.rebuilding);
+    found(sentence, "wait until it is ready before you stop another node", String::new())
 }
 
 /// What keeps a node that is there from doing its part.
@@ -181,6 +196,22 @@ mod tests {
         let unmet = Patient { id: 2, ..Patient::default() };
         let command = problems(&[well(1), unmet]).remove(0).command;
         assert_eq!(command, "kvorum server --node-num 2 --peers 1=10.0.0.1:50051");
+    }
+
+    #[test]
+    fn waiting_is_advised_only_for_a_rebuild_that_can_finish() {
+        let rebuilding = || Patient { rebuilding: 7, ..well(2) };
+        assert!(problems(&[rebuilding()])[0].advice.starts_with("wait"));
+        for (node, cause) in [
+            (Patient { unrecoverable: true, stalled: true, ..rebuilding() }, "replicas survive"),
+            (Patient { stalled: true, ..rebuilding() }, "reaches too few"),
+            (Patient { connected: false, ..rebuilding() }, "not connected"),
+            (Patient { disk_full: true, ..rebuilding() }, "the disk"),
+            (Patient { index_limit_bytes: Some(1), ..rebuilding() }, "the index"),
+        ] {
+            let found = problems(&[node]).remove(0);
+            assert!(found.sentence.contains(cause) && !found.advice.contains("wait"), "{found:?}");
+        }
     }
 
     #[test]

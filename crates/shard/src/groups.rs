@@ -6,7 +6,7 @@ use std::fmt;
 use kvorum_core::{Hlc, Keyspace, Layout, Mode, Mono, PartitionId, Store};
 use kvorum_replication::{Group, Leadership, Root, leaderless, raft};
 
-use crate::Options;
+use crate::{Options, Shard};
 
 /// Makes the group of a partition that `layout` gives to this node.
 pub(crate) type Factory = fn(&Options, &Layout, PartitionId) -> Option<Box<dyn Group + Send>>;
@@ -160,10 +160,12 @@ impl Groups {
         pending
     }
 
-    /// How many partitions are being rebuilt. Looks at every group: for status only.
-    pub(crate) fn rebuilding(&self) -> usize {
+    /// The partitions being rebuilt. Looks at every group: for status only.
+    pub(crate) fn rebuilding(&self) -> BTreeSet<PartitionId> {
         let entries = self.entries.iter().flatten();
-        entries.filter(|entry| entry.rebuild.is_some() || entry.group.is_rebuilding()).count()
+        let rebuilding =
+            entries.filter(|entry| entry.rebuild.is_some() || entry.group.is_rebuilding());
+        rebuilding.map(|entry| entry.partition).collect()
     }
 
     /// The floor of a group that has one.
@@ -230,6 +232,14 @@ impl Groups {
         // It may want to act before anybody asks for it.
         self.schedule(index);
         Some(index)
+    }
+}
+
+impl Shard {
+    /// The partitions whose replica on this node lost data and does not count in quorums yet.
+    #[must_use]
+    pub fn rebuilding(&self) -> BTreeSet<PartitionId> {
+        self.groups.rebuilding()
     }
 }
 

@@ -260,7 +260,7 @@ impl Shard {
             peer_bytes: self.links.under_way(),
             comparisons: self.rounds.comparisons(),
             sent_records: self.sent_records,
-            rebuilding: self.groups.rebuilding(),
+            rebuilding: self.groups.rebuilding().len(),
             floors: self.groups.floors(),
             groups,
             hints: self.pace.hints.pending().collect(),

@@ -260,10 +260,7 @@ impl Node {
     /// Whether it takes requests, and holds everything it should.
     #[must_use]
     pub fn is_whole(&self) -> bool {
-        let ready = http::get(self.ports.http, "/readyz").ok();
-        ready.is_some_and(|answer| {
-            answer.status == 200 && answer.json().get("rebuilding_partitions").is_none()
-        })
+        http::get(self.ports.http, "/readyz").is_ok_and(|answer| answer.status == 200)
     }
 
     /// Waits until [`Node::is_whole`].

@@ -2,7 +2,7 @@
 //!
 //! | offset | length | what |
 //! |---|---|---|
-//! | 0 | 1 | format version, 1 |
+//! | 0 | 1 | format version, 2 |
 //! | 1 | 1 | seal: 0 checksum, 1 HMAC |
 //! | 2 | 1 | kind: 1 SWIM message, 2 echo, 3 answer to one |
 //! | 3 | 8 | fingerprint of the cluster: its name and the nodes it was founded with |
@@ -33,7 +33,7 @@ use super::incarnation::Incarnation;
 use crate::codec::{DecodeError, Reader, put_node};
 
 /// The version of the format. A node drops what it does not know, so a new one takes two releases.
-const FORMAT: u8 = 1;
+const FORMAT: u8 = 2;
 /// The longest datagram: it fits into one packet on every usual network.
 pub(super) const MOST_BYTES: usize = 1400;
 /// The bytes in front of the content.

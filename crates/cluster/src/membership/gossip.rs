@@ -139,7 +139,13 @@ impl Gossip {
         // A node that lost its data may have begun to count its starts anew: any datagram tells it
         // of the one that is known.
         let replaced = header.incarnation.start < peer.window.start();
-        if replaced && peer.may_be_invited(at, self.options.interval) {
+        // With an equal start number it would take that one for its own, so it is told the next.
+        let clashes = peer.window.clashes(header.process, header.incarnation);
+        if clashes {
+            let next = Incarnation::of_start(header.incarnation.start.saturating_add(1));
+            peer.incarnation = peer.incarnation.max(next);
+        }
+        if (replaced || clashes) && peer.may_be_invited(at, self.options.interval) {
             self.ask(header.from, at);
         }
         Err(Refusal::Replayed)
@@ -219,10 +225,17 @@ impl Gossip {
         let told = |pulse: &Pulse| {
             let Pulse { layout, serving, rebuilding, disk_full, disk_slow, index_full, .. } =
                 *pulse;
-            (layout, serving, rebuilding, disk_full, disk_slow, index_full)
+            let replicas = pulse.rebuilding_replicas;
+            (layout, serving, rebuilding, replicas, disk_full, disk_slow, index_full)
         };
         self.report_due |= told(&pulse) != told(&self.pulse);
         self.pulse = pulse;
+    }
+
+    /// Whether the next [`Gossip::tick`] will send a report.
+    #[must_use]
+    pub const fn is_report_due(&self) -> bool {
+        self.report_due
     }
 
     /// The time of [`Gossip::next_deadline`] has come (or any other time).

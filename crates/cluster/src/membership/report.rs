@@ -2,7 +2,7 @@
 //!
 //! | length | what |
 //! |---|---|
-//! | 1 | format version, 2 |
+//! | 1 | format version, 3 |
 //! | 4, 8 | node, and its incarnation (start number, renewals) |
 //! | 8 | number of the report, counted by the process |
 //! | 2 + n, 2 + n | name and host, each behind its length |
@@ -12,6 +12,7 @@
 //! | 1, or 5 | whether it knows how far the clocks of a majority are ahead, and that in milliseconds |
 //! | 2 | flags: bit 0 serving, 1 rebuilding, 2 disk full, 3 disk slow, 4 index full |
 //! | 2 + n × 8 | figures ([`Load`]) behind their number; those of a later release are passed over |
+//! | 2 + n × 8 | bitmap of its rebuilding replicas ([`ReplicaSet`]), after the number of words |
 //! | 2 + n × 4 | the nodes it votes down, behind their number |
 
 use std::cell::RefCell;
@@ -22,10 +23,11 @@ use bytes::{BufMut, Bytes, BytesMut};
 use kvorum_core::NodeId;
 
 use super::incarnation::Incarnation;
+use super::replica_set::ReplicaSet;
 use crate::codec::{DecodeError, Reader, put_list, put_node, put_optional, put_text};
 
 /// The version of the format.
-const FORMAT: u8 = 2;
+const FORMAT: u8 = 3;
 /// The longest name or host that is told, in bytes.
 const MOST_TEXT: usize = 253;
 /// How many nodes a report can vote down. Of more than these the rest stay suspect.
@@ -57,6 +59,8 @@ pub struct Pulse {
     pub serving: bool,
     /// Whether it copies partitions from other nodes.
     pub rebuilding: bool,
+    /// Its replicas that lost data and do not count in quorums yet.
+    pub rebuilding_replicas: ReplicaSet,
     /// Whether its disk is full.
     pub disk_full: bool,
     /// Whether its disk is too slow for a leader.
@@ -163,6 +167,7 @@ impl Pulse {
         let bits = flags.into_iter().rev().fold(0, |bits, flag| bits << 1 | u16::from(flag));
         out.put_u16_le(bits);
         put_list(out, &self.load.figures(), |out, figure| out.put_u64_le(*figure));
+        self.rebuilding_replicas.put(out);
     }
 
     pub(crate) fn take(reader: &mut Reader) -> Result<Pulse, DecodeError> {
@@ -181,6 +186,7 @@ impl Pulse {
             *flag = bits >> at & 1 == 1;
         }
         pulse.load = Load::of(&reader.list(Reader::u64)?);
+        pulse.rebuilding_replicas = ReplicaSet::take(reader)?;
         Ok(pulse)
     }
 }
@@ -337,6 +343,7 @@ mod tests {
                 layout: 3,
                 clock_ahead_ms: Some(-7),
                 rebuilding: true,
+                rebuilding_replicas: [0, 271].into_iter().collect(),
                 disk_slow: true,
                 load: Load::of(&[1, 2, 3, 4, 5, 6, 7 << 40, 8, 9, 10, 11, 12]),
                 ..Pulse::default()
@@ -374,6 +381,9 @@ mod tests {
             ..report(1)
         };
         assert!(longest.encode().len() <= 800, "{}", longest.encode().len());
+        let pulse = Pulse { rebuilding_replicas: (0..640).collect(), ..longest.pulse };
+        let bytes = Report { pulse, ..longest }.encode().len();
+        assert!(bytes <= super::super::datagram::MOST_CONTENT * 2 / 3, "{bytes}");
     }
 
     #[test]

@@ -207,6 +207,19 @@ fn a_stopped_process_is_noticed_and_blames_nobody_when_it_goes_on() {
 }
 
 #[test]
+fn a_process_that_repeats_a_start_number_is_heard() {
+    for seed in 0..SEEDS {
+        let mut world = settled(3, seed);
+        let start = world.kill(id(3));
+        world.start(id(3), start);
+        let pulse = Pulse { rebuilding_replicas: (0..5).collect(), ..Pulse::default() };
+        world.gossip(id(3)).set_pulse(pulse);
+        let heard = |world: &World| [1, 2].map(|by| world.pulse(id(by), id(3))) == [Some(pulse); 2];
+        assert!(world.until(seconds(5), heard).is_some(), "seed {seed}");
+    }
+}
+
+#[test]
 fn without_udp_streams_carry_the_gossip() {
     for seed in 0..SEEDS {
         let mut world = settled(3, seed);

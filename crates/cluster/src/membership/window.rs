@@ -45,6 +45,11 @@ impl Window {
         fresh
     }
 
+    /// Whether another process has used this start number already.
+    pub(super) const fn clashes(&self, process: u64, from: Incarnation) -> bool {
+        from.start == self.start && process != self.process
+    }
+
     /// The latest start number of the peer; zero before it was heard of.
     pub(super) const fn start(&self) -> u32 {
         self.start

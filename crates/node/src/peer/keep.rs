@@ -33,19 +33,24 @@ pub(crate) struct Keeper {
 
 impl Keeper {
     /// Introduces this node until both serve, dials the peer if that is this node's part, and
-    /// starts over when the connection is lost. Ends only if the peer is this node itself.
+    /// starts over when the connection is lost or a rebuild ends. Ends only if the peer is this
+    /// node itself.
     pub(crate) async fn run(self) {
         let mut pause = Pause::new();
         let mut peer = self.address.id;
         let mut complaint = String::new();
+        let mut announced = 0;
         loop {
-            let connected = peer.is_some_and(|id| self.links.is_up(id));
+            let rebuilds = self.founding.borrow().rebuilds;
+            let connected = announced == rebuilds && peer.is_some_and(|id| self.links.is_up(id));
             if connected {
                 pause = Pause::new();
                 complaint.clear();
             } else {
                 match self.attempt().await {
-                    Ok(Met::Peer(id, _) | Met::Stranger(id)) => peer = Some(id),
+                    Ok(Met::Peer(id, _) | Met::Stranger(id)) => {
+                        (peer, announced) = (Some(id), rebuilds)
+                    }
                     Ok(Met::Myself) => return,
                     Err(reason) if reason == complaint => {}
                     Err(reason) => {
@@ -58,7 +63,7 @@ impl Keeper {
             let knock = peer.and_then(|id| self.links.knocker(id));
             let wait = pause.next(self.links.is_open());
             match knock {
-                // The loss of the connection ends the wait.
+                // The loss of the connection or the end of a rebuild ends the wait.
                 Some(knock) if connected => knock.notified().await,
                 // News of the peer end the pause.
                 Some(knock) => {

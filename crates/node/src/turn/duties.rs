@@ -65,8 +65,12 @@ impl Turn {
         let step = self.parts.founding.borrow_mut().step(&mut self.parts.store, now.mono);
         match step {
             Step::Wait(reason) => self.waiting = reason,
-            Step::Serve => self.serve(now),
+            Step::Serve => {
+                self.serve(now);
+                self.rebuild_recorded();
+            }
             Step::Rebuild { reason, clock_above } => {
+                self.readiness.marked = true;
                 self.serve(now);
                 self.rebuild_all(now, &reason, clock_above);
             }
@@ -149,6 +153,7 @@ impl Turn {
 
     /// A partition was rebuilt, durably.
     pub(super) fn rebuilt(&mut self, partition: PartitionId) {
+        self.readiness.changed |= !self.readiness.marked;
         let done = self.parts.founding.borrow_mut().rebuilt(partition, &mut self.parts.store);
         if done {
             tracing::info!("[REPLICATE] all partitions have been copied from other nodes");
@@ -266,6 +271,7 @@ impl Turn {
             let count = partitions.len();
             tracing::warn!("[REPLICATE] {count} partitions hold damaged records: copying them");
             self.step(now, In::Rebuild(partitions));
+            self.readiness.changed = true;
         }
     }
 

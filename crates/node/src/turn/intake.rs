@@ -1,10 +1,13 @@
 //! What a turn takes on of what has arrived, and what it waits for.
 
+use std::time::Duration;
+
 use kvorum_core::{Mono, Now};
 use kvorum_shard::{In, Shard};
 
 use super::Turn;
 use super::backlog::{Cost, Next, ReceivedFrame};
+use super::callers::Caller;
 use crate::telemetry::seconds;
 
 impl Turn {
@@ -29,10 +32,11 @@ impl Turn {
     }
 
     /// Hands frames and requests to the shard as long as the open frame of the log has room for
-    /// what they write, and the engine of the index keeps up; the rest waits. Tells whether there
-    /// were requests.
-    pub(super) fn work_off(&mut self, now: Now) -> bool {
+    /// what they write, and the engine of the index keeps up; the rest waits. The oldest input
+    /// of the turn came at `oldest`.
+    pub(super) fn work_off(&mut self, now: Now, oldest: Mono) {
         let (mut released, mut requests) = (0, false);
+        let (mut first_connection, mut lone) = (None, true);
         while self.held_until().is_none_or(|until| until <= now.mono)
             && let Some(Cost { total, .. }) = self.next_cost()
             && let Some((next, weight)) = self.backlog.next()
@@ -48,12 +52,20 @@ impl Turn {
                 }
                 Next::Request(caller, request, arrived) => {
                     requests = true;
+                    lone &= match caller {
+                        Caller::Session { connection, .. } => {
+                            *first_connection.get_or_insert(connection) == connection
+                        }
+                        Caller::Batch { .. } => false,
+                    };
                     self.request(now, arrived, caller, request);
                 }
             }
         }
         self.parts.inbox.release(released);
-        requests
+        if requests {
+            self.measure_wait(now, oldest, lone);
+        }
     }
 
     /// Until when what is next waits for an engine of the index that does not keep up.
@@ -71,10 +83,12 @@ impl Turn {
     /// arrival until the last was handed over. A sync before that is no part of it, because
     /// nothing arrives while this thread syncs; neither is the wait for room in the log, which is
     /// bounded in bytes and passes no faster when requests without records are refused.
-    pub(super) fn measure_wait(&mut self, now: Now, arrived: Mono) {
+    ///
+    /// A `lone` connection is limited by its own backpressure, so its wait causes no shedding.
+    fn measure_wait(&mut self, now: Now, arrived: Mono, lone: bool) {
         let waited = self.parts.clock.mono().since(arrived);
         self.metrics.wait.record(seconds(waited));
         self.observer.waited = self.observer.waited.max(waited);
-        self.step(now, In::Waited(waited));
+        self.step(now, In::Waited(if lone { Duration::ZERO } else { waited }));
     }
 }

@@ -13,15 +13,13 @@ use metrics::{Gauge, gauge};
 use super::group_gauges::GroupGauges;
 use super::pages::Pages;
 use super::vitals::Vitals;
-use super::{Parts, Turn, repair_gauges};
+use super::{Parts, Turn, health_gauges, repair_gauges};
 use crate::peer::LocalNode;
 use crate::telemetry::node_up;
-use crate::{KeyspaceRepair, Led, NodeStatus, Pulse, Serving, Status, Waiting};
+use crate::{KeyCount, KeyspaceRepair, Led, NodeStatus, Pulse, Status, Waiting};
 
 /// How often the status is renewed.
 const PERIOD: Duration = Duration::from_secs(1);
-/// After this long a node says that it serves even if it sees no majority of the nodes.
-const ALONE: Duration = Duration::from_secs(5);
 /// How often a lasting trouble is logged.
 const COMPLAINT_PERIOD: Duration = Duration::from_secs(10);
 
@@ -72,6 +70,7 @@ impl Observer {
         if !parts.links.node().gateway {
             node_up(parts.shared.status().id).set(1.0);
         }
+        health_gauges::describe();
         repair_gauges::describe();
         Observer {
             renewed: None,
@@ -140,7 +139,7 @@ impl Turn {
         let due = |last: Option<Mono>, period| last.is_none_or(|last| now.since(last) >= period);
         if due(self.observer.renewed, PERIOD) {
             let before = self.observer.renewed.replace(now);
-            self.tell_pulse(now.since(before.unwrap_or(now)));
+            self.measure_pulse(now.since(before.unwrap_or(now)));
             self.renew();
         }
         if due(self.observer.complained, COMPLAINT_PERIOD) {
@@ -201,27 +200,17 @@ impl Turn {
         }
     }
 
-    /// Whether this node has been connected to a majority of the nodes since its start. Before, it
-    /// takes requests but can answer few of them, so it does not call itself ready.
-    fn has_connected(&mut self) -> bool {
-        if let (false, Some(shard), Some(since)) = (self.connected, &self.shard, self.serving) {
-            let nodes = shard.layout().nodes();
-            let up = nodes.iter().filter(|node| shard.is_up(**node)).count();
-            let waited = self.parts.clock.mono().since(since);
-            self.connected = up > nodes.len() / 2 || waited > ALONE;
-        }
-        self.connected
-    }
-
     /// Publishes the status and sets the gauges.
     pub(super) fn renew(&mut self) {
-        let connected = self.has_connected();
         let shard = self.shard.as_ref().map(Shard::stats).unwrap_or_default();
+        let serving = self.how_it_serves(&shard);
+        self.gossip_health(&shard);
         let sent = shard.sent_records - self.observer.sent_records;
         self.metrics.attempts.increment(sent);
         self.observer.sent_records = shard.sent_records;
         let store = self.parts.store.stats();
-        let keys = self.live_keys();
+        let key_counts = self.key_counts();
+        let keys: u64 = key_counts.iter().map(|count| count.keys).sum();
         let observer = &self.observer;
         observer.show_shard(self.parts.links.node().me, &shard);
         observer.show_store(&store);
@@ -255,14 +244,15 @@ impl Turn {
         self.observer.gateways.set(gateways.len() as f64);
         let leaders =
             shard.groups.leaders.iter().filter_map(|(id, leader)| Some((*id, (*leader)?)));
-        self.parts.shared.publish(Status {
+        let status = Status {
             id: known.id,
-            serving: self.how_it_serves(&shard, connected),
+            serving,
             nodes: self.nodes(&shard),
             gateways,
             replication_factor: self.parts.founding.borrow().replication(),
             started_s: known.started_s,
             keys,
+            key_counts,
             disk_bytes: store.disk_bytes,
             engine: known.engine,
             index_bytes: store.index_bytes,
@@ -273,23 +263,9 @@ impl Turn {
             activity: self.recorder.activity(),
             encryption: self.parts.store.key_status(),
             certificate_until_s: self.parts.shared.guard.certificate_until_s(),
-        });
-    }
-
-    fn how_it_serves(&self, shard: &Stats, connected: bool) -> Serving {
-        if self.is_leaving() {
-            Serving::No("stopping".to_owned())
-        } else if self.shard.is_none() {
-            Serving::No(self.waiting.clone())
-        } else if !connected {
-            Serving::No("connecting to the other nodes".to_owned())
-        } else if self.parts.links.node().gateway && shard.peer_bytes.is_empty() {
-            Serving::No("no node of the cluster is connected".to_owned())
-        } else if shard.rebuilding > 0 {
-            Serving::Rebuilding(shard.rebuilding)
-        } else {
-            Serving::Yes
-        }
+        };
+        health_gauges::show(&status, self.shard.as_ref().map(|shard| &**shard.layout()));
+        self.parts.shared.publish(status);
     }
 
     /// How many records lie in quarantine here; nothing if that could not be read.
@@ -302,11 +278,14 @@ impl Turn {
         Some(records)
     }
 
-    fn live_keys(&self) -> u64 {
-        let Some(shard) = &self.shard else { return 0 };
+    fn key_counts(&self) -> Vec<KeyCount> {
+        let Some(shard) = &self.shard else { return Vec::new() };
         let last = Slot::new(SLOTS - 1).unwrap_or_default();
-        let keyspaces = shard.layout().keyspaces().iter();
-        keyspaces.map(|keyspace| self.parts.store.live(keyspace.id, Slot::default(), last)).sum()
+        let count = |keyspace: &Keyspace| KeyCount {
+            keys: self.parts.store.live(keyspace.id, Slot::default(), last),
+            expiring: self.parts.store.expiring(keyspace.id),
+        };
+        shard.layout().keyspaces().iter().map(count).collect()
     }
 
     /// How far the deletions of each eventual keyspace are settled.

@@ -8,14 +8,12 @@ use super::{Turn, vitals};
 use crate::{Load, Pulse};
 
 impl Turn {
-    /// Tells the other nodes how this one is, and how it was during this `span`.
-    pub(super) fn tell_pulse(&mut self, span: Duration) {
+    /// Measures the load during this `span`, for [`Turn::gossip_health`] to send.
+    pub(super) fn measure_pulse(&mut self, span: Duration) {
         let waited = std::mem::take(&mut self.observer.waited);
         let store = self.parts.store.stats();
         let disk = store.disk_bytes.saturating_add(store.free_bytes).max(1);
         let percent = store.disk_bytes.saturating_mul(100) / disk;
-        let shard = self.shard.as_ref();
-        let rebuilding = shard.map_or(0, |shard| shard.stats().rebuilding);
         let (ahead_ms, _) = self.parts.members.clock_error_ms();
         let rates = self.recorder.take(span);
         let known = self.parts.shared.status();
@@ -31,24 +29,41 @@ impl Turn {
             memory_bytes,
             cpu_percent: self.observer.vitals.cpu_percent(span),
             disk_bytes: store.disk_bytes,
-            rebuilding: rebuilding as u64,
             started_s: known.started_s,
             starts: self.parts.founding.borrow().start().into(),
             disk_limit_bytes: binding_limit(&store),
             index_limit_bytes: store.index_limit_bytes,
+            ..Load::default()
         };
         let pulse = Pulse {
             disk_percent: u8::try_from(percent).unwrap_or(100),
             queue_delay_us: u32::try_from(waited.as_micros()).unwrap_or(u32::MAX),
-            layout: shard.map_or(0, |shard| shard.layout().version()),
             clock_ahead_ms: ahead_ms.map(|ms| i32::try_from(ms).unwrap_or(i32::MAX)),
-            serving: shard.is_some() && !self.is_leaving(),
-            rebuilding: rebuilding > 0,
             disk_full: store.disk_full,
             disk_slow: self.disk_pace.is_slow(),
             index_full: known.engine == EngineKind::Log
                 && store.index_bytes >= store.index_limit_bytes,
             load,
+            ..Pulse::default()
+        };
+        self.observer.pulse = Some(pulse);
+    }
+
+    /// Gossips the last measurements together with the present state of the replicas.
+    pub(super) fn gossip_health(&mut self, stats: &kvorum_shard::Stats) {
+        let Some(shard) = &self.shard else { return };
+        let (layout, rebuilding) = (shard.layout(), shard.rebuilding());
+        let held = layout.partitions_on(self.parts.links.node().me).enumerate();
+        let positions = held.filter(|(_, one)| rebuilding.contains(one)).map(|(at, _)| at);
+        let count = self.partitions_to_rebuild(stats);
+        let measured = self.observer.pulse.unwrap_or_default();
+        let pulse = Pulse {
+            layout: layout.version(),
+            serving: !self.is_leaving(),
+            rebuilding: count > 0,
+            rebuilding_replicas: positions.collect(),
+            load: Load { rebuilding: count as u64, ..measured.load },
+            ..measured
         };
         self.observer.pulse = Some(pulse);
         self.parts.members.set_pulse(pulse);

@@ -48,7 +48,9 @@ impl Running {
     pub(super) fn check_membership(&mut self, ctx: &mut Context<'_>) {
         let state = &self.consensus.log().state;
         let votes = state.conf.voters.contains(&self.me.raft());
-        if votes && !self.is_member && !state.incomplete {
+        // A joint configuration still needs a majority of the outgoing voters.
+        let joint = !state.conf.voters_outgoing.is_empty();
+        if votes && !joint && !self.is_member && !state.incomplete {
             self.is_member = true;
             ctx.out.rebuilt(self.written);
         } else if !votes {

@@ -170,6 +170,14 @@ impl Group for Replica {
         }
     }
 
+    fn is_rebuilding(&self) -> bool {
+        match &self.stage {
+            Stage::New => false,
+            Stage::Running(running) => !running.is_member,
+            Stage::Lost { .. } => true,
+        }
+    }
+
     fn leadership(&self) -> Option<Leadership> {
         Some(match &self.stage {
             Stage::Running(running) => {

@@ -6,6 +6,7 @@ mod hostile;
 mod leadership;
 mod leases;
 mod linear;
+mod replacement;
 mod rest;
 mod scripts;
 mod sessions;

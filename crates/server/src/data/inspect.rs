@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kvorum_core::{Error, Identity, NodeId, Op, Outcome, Reply, Want};
-use kvorum_node::{NodeStatus, Serving, Standing};
+use kvorum_node::{NodeStatus, PartitionHealth, Serving, Standing};
 
 use super::{Call, Data};
 use crate::auth::Need;
@@ -22,6 +22,12 @@ pub struct Held {
 }
 
 impl Data {
+    /// The state of the cluster's partitions; `None` until this node has joined it.
+    #[must_use]
+    pub fn partition_health(&self) -> Option<PartitionHealth> {
+        self.layout().ok().map(|layout| self.status().partition_health(&layout))
+    }
+
     /// What is wrong with the cluster, as this node sees it. How nodes are started is told to those who
     /// may look into them.
     #[must_use]
@@ -30,6 +36,7 @@ impl Data {
         let (status, now_s) = (self.status(), self.wall_ms() / 1000);
         // Gossip may reach a node that no stream does; it is heard of every second then.
         let heard = |node: &NodeStatus| now_s.saturating_sub(node.last_seen_s) < 2;
+        let health = self.partition_health().unwrap_or_default();
         let patient = |node: &NodeStatus| {
             let own = node.id == status.id;
             let told = node.pulse.unwrap_or_default();
@@ -50,6 +57,8 @@ impl Data {
                 answers: node.standing == Standing::Alive && (node.up || heard(node)),
                 idle,
                 rebuilding: told.load.rebuilding,
+                stalled: health.stalled_nodes.contains(&node.id),
+                unrecoverable: health.unrecoverable_nodes.contains(&node.id),
                 disk_full: told.disk_full,
                 disk_slow: told.disk_slow,
                 disk_limit_bytes: told.load.disk_limit_bytes,

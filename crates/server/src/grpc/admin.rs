@@ -5,7 +5,7 @@ mod quarantine;
 mod repair;
 
 use kvorum_core::{Keyspace, Layout, Mono, NodeId, PartitionId};
-use kvorum_node::{Led, NodeStatus, Pulse, Serving, Status, Waiting};
+use kvorum_node::{Led, NodeStatus, PartitionHealth, Pulse, Serving, Status, Waiting};
 use kvorum_proto::convert;
 use kvorum_proto::kvorum::v1;
 use kvorum_proto::kvorum::v1::admin_server::Admin;
@@ -32,17 +32,15 @@ impl AdminService {
 impl Admin for AdminService {
     async fn status(&self, _: Request<v1::StatusRequest>) -> Answered<v1::StatusResponse> {
         let status = self.gate.data.status();
-        let (serving, detail, rebuilding) = match &status.serving {
-            Serving::No(why) => (false, why.clone(), 0),
-            Serving::Rebuilding(count) => {
-                (true, format!("{count} partitions are still copied from other nodes"), *count)
-            }
-            Serving::Yes => (true, String::new(), 0),
+        let (serving, rebuilding) = match status.serving {
+            Serving::No(_) => (false, 0),
+            Serving::Rebuilding(count) => (true, count),
+            Serving::Yes => (true, 0),
         };
         Ok(Response::new(v1::StatusResponse {
             node_id: status.id.get(),
             serving,
-            detail,
+            detail: status.serving.unready_reason().unwrap_or_default(),
             rebuilding_partitions: number(rebuilding),
             replication_factor: number(status.replication_factor),
             started_s: status.started_s,
@@ -56,6 +54,7 @@ impl Admin for AdminService {
             waiting: status.nodes.iter().filter_map(waiting).collect(),
             certificate_until_s: status.certificate_until_s.unwrap_or_default(),
             engine: status.engine.to_string(),
+            partitions: self.gate.data.partition_health().map(partition_health),
         }))
     }
 
@@ -248,6 +247,17 @@ fn waiting(node: &NodeStatus) -> Option<v1::Waiting> {
         bytes: bytes as u64,
         dirty_slots: number(dirty_slots),
     })
+}
+
+fn partition_health(health: PartitionHealth) -> v1::PartitionHealth {
+    v1::PartitionHealth {
+        total: health.total,
+        unavailable: health.unavailable,
+        under_replicated: health.under_replicated,
+        quorum_lost: health.quorum_lost,
+        unrecoverable_nodes: health.unrecoverable_nodes.into_iter().map(NodeId::get).collect(),
+        stalled_nodes: health.stalled_nodes.into_iter().map(NodeId::get).collect(),
+    }
 }
 
 fn led(led: &Led) -> v1::Led {

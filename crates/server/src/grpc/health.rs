@@ -55,7 +55,18 @@ impl Reporter {
 
 const fn status(serving: &Serving) -> ServingStatus {
     match serving {
-        Serving::Yes | Serving::Rebuilding(_) => ServingStatus::Serving,
-        Serving::No(_) => ServingStatus::NotServing,
+        Serving::Yes => ServingStatus::Serving,
+        Serving::No(_) | Serving::Rebuilding(_) => ServingStatus::NotServing,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rebuilding_node_is_not_serving() {
+        assert_eq!(status(&Serving::Rebuilding(1)), ServingStatus::NotServing);
+        assert_eq!(status(&Serving::Yes), ServingStatus::Serving);
     }
 }

@@ -59,6 +59,12 @@ async fn list_problems(State(app): State<App>, Caller(identity): Caller) -> Json
         "build": env!("CARGO_PKG_VERSION"),
         "replication_factor": status.replication_factor,
         "problems": problems,
+        "partitions": app.data().partition_health().map(|health| json!({
+            "total": health.total,
+            "unavailable": health.unavailable,
+            "under_replicated": health.under_replicated,
+            "quorum_lost": health.quorum_lost,
+        })),
     }))
 }
 

@@ -19,7 +19,7 @@ const EXPOSITION: &str = "text/plain; version=0.0.4; charset=utf-8";
 pub fn routes(api: Api) -> Api {
     let healthz = Doc::new("Whether the process answers at all.");
     let livez = Doc::new("Whether the node's loop turns; restart the node if it does not.");
-    let readyz = Doc::new("Whether the node takes requests.");
+    let readyz = Doc::new("Whether the node takes requests and all its replicas can vote.");
     let metrics = Doc::new("Metrics for Prometheus.").answers("text/plain", "Text");
     api.route(Verb::Get, "/healthz", health, &healthz)
         .route(Verb::Get, "/livez", live, &livez)
@@ -39,14 +39,15 @@ async fn live(State(app): State<App>) -> Result<Json<Value>, Problem> {
     Err(Problem::new(status, "STUCK", "the node has not answered its own question in time"))
 }
 
-async fn ready(State(app): State<App>) -> Result<Json<Value>, Problem> {
-    match &app.data().status().serving {
-        Serving::Yes => Ok(Json(json!({ "status": "ok" }))),
-        Serving::Rebuilding(count) => {
-            Ok(Json(json!({ "status": "ok", "rebuilding_partitions": count })))
-        }
-        Serving::No(why) => Err(Error::NotServing(why.clone().into()).into()),
+async fn ready(State(app): State<App>) -> Response {
+    let serving = &app.data().status().serving;
+    let Some(why) = serving.unready_reason() else { return health().await.into_response() };
+    let problem = Problem::from(Error::NotServing(why.into()));
+    let mut document = problem.document();
+    if let (Serving::Rebuilding(count), Value::Object(fields)) = (serving, &mut document) {
+        fields.insert("rebuilding_partitions".to_owned(), json!(count));
     }
+    problem.into_response().map(|_| document.to_string().into())
 }
 
 async fn render(State(app): State<App>) -> Response {

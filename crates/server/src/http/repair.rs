@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
-use kvorum_core::Mono;
+use kvorum_core::{Chunk, Mono, NodeId};
+use kvorum_node::{RepairEvent, RepairStep};
 use serde_json::{Value, json};
 
 use super::api::{Api, Doc, Verb};
@@ -39,6 +40,7 @@ async fn status(State(app): State<App>, query: Query) -> Result<Json<Value>, Pro
         "scrub_bytes_per_second": status.scrub_bytes_per_second,
         "last_scrub_s": status.scrubbed.map(seconds),
         "quarantined": status.quarantined,
+        "events": app.data().repair_events().iter().map(event).collect::<Vec<_>>(),
     })))
 }
 
@@ -75,6 +77,25 @@ fn peer(peer: &PeerStatus) -> Value {
         "sent": peer.sent,
         "received": peer.received,
         "bytes": peer.bytes,
+    })
+}
+
+fn event(event: &RepairEvent) -> Value {
+    let name = match event.step {
+        RepairStep::RoundBegan => "round_began",
+        RepairStep::RoundEnded => "round_ended",
+        RepairStep::NoPeers => "no_peers",
+        RepairStep::RepairBegan => "repair_began",
+        RepairStep::Mismatch => "mismatch",
+        RepairStep::RepairEnded => "repair_ended",
+        RepairStep::Failed => "failed",
+    };
+    json!({
+        "at_ms": event.at_ms,
+        "event": name,
+        "peer": event.peer.map(NodeId::get),
+        "chunk": event.chunk.map(Chunk::number),
+        "keys": event.keys,
     })
 }
 

@@ -81,10 +81,11 @@ async fn file(Path(name): Path<String>, headers: HeaderMap) -> Response {
 /// Leads browsers to the UI; programs learn that there is nothing.
 async fn home(uri: Uri, headers: HeaderMap) -> Response {
     let accept = headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let vary = [(http::header::VARY, "Accept")];
     if accept.contains("text/html") {
-        return Redirect::temporary("/ui/").into_response();
+        return (vary, Redirect::temporary("/ui/")).into_response();
     }
-    unknown_path(uri).await.into_response()
+    (vary, unknown_path(uri).await).into_response()
 }
 
 fn serve(name: &str, headers: &HeaderMap) -> Response {

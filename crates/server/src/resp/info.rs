@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use kvorum_core::NodeId;
-use kvorum_node::{Serving, Status};
+use kvorum_node::{KeyCount, Serving, Status};
 
 use super::arg::Arg;
 use super::call::{Call, Handled, Step};
@@ -158,12 +158,13 @@ fn cluster(_: &Facts<'_>, out: &mut String) -> std::fmt::Result {
     write!(out, "cluster_enabled:0\r\n")
 }
 
-/// The keys on this node, of all keyspaces; DBSIZE counts those of one in the whole cluster.
+/// The keys on this node, by database; DBSIZE counts those of the whole cluster.
 fn keyspace(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {
-    match facts.status.keys {
-        0 => Ok(()),
-        keys => write!(out, "db0:keys={keys},expires=0,avg_ttl=0\r\n"),
+    let databases = facts.status.key_counts.iter().enumerate();
+    for (db, KeyCount { keys, expiring }) in databases.filter(|(_, count)| count.keys > 0) {
+        write!(out, "db{db}:keys={keys},expires={expiring},avg_ttl=0\r\n")?;
     }
+    Ok(())
 }
 
 fn kvorum(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {

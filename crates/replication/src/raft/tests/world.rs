@@ -552,6 +552,11 @@ impl World {
         self.nodes[&node].replica.leadership().and_then(|Leadership { leader, .. }| leader)
     }
 
+    /// Whether a node's replica reports that it cannot vote.
+    pub(super) fn is_rebuilding(&self, node: NodeId) -> bool {
+        self.nodes[&node].replica.is_rebuilding()
+    }
+
     /// How many keys a node holds.
     pub(super) fn count(&self, node: NodeId) -> u64 {
         let (first, last) = (Slot::new(0).unwrap(), Slot::new(16383).unwrap());

@@ -41,6 +41,7 @@ pub(super) fn status(ids: &[NodeId]) -> Status {
         replication_factor: 3,
         started_s: WALL_MS / 1000 - 60,
         keys: 5,
+        key_counts: Vec::new(),
         disk_bytes: 4096,
         index_bytes: 512,
         engine: EngineKind::Log,

@@ -59,6 +59,9 @@ impl KvStore for KvStoreService {
     async fn health(&self, request: Request<kv::HealthRequest>) -> Answered<kv::HealthResponse> {
         let (caller, _) = open(&self.gate, request)?;
         let data = &self.gate.data;
+        if let Some(why) = data.status().serving.unready_reason() {
+            return Err(refuse(kvorum_core::Error::NotServing(why.into())));
+        }
         let keys = data.count(&caller.identity, data.compat_keyspace()).await.map_err(refuse)?;
         Ok(Response::new(kv::HealthResponse {
             node_name: data.this_node().map(|node| node.name).unwrap_or_default(),

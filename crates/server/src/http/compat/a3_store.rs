@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::super::api::{Api, Doc, Verb};
 use super::super::app::{App, Caller};
 use super::super::payload::Payload;
+use super::super::streamed::StreamedJson;
 use super::super::uri::Path;
 use super::refusal::{Detailed, Failed};
 use super::{get_text, invalid};
@@ -55,14 +56,14 @@ async fn read(
     State(app): State<App>,
     Caller(identity): Caller,
     path: Path,
-) -> Result<Json<Value>, Failed> {
+) -> Result<StreamedJson, Failed> {
     let own_id = app.data().this_node().map(|node| node.advertised.grpc()).unwrap_or_default();
     let found = get_text(&app, &identity, path.bytes("key")).await?;
     let (modified_at, value, found) = match found {
         Some((header, value)) => (header.version.hlc.wall_ms().to_string(), value, true),
         None => ("0".to_owned(), String::new(), false),
     };
-    Ok(Json(json!({
+    Ok(StreamedJson(json!({
         "value": value,
         "found": found,
         "modified_at": modified_at,
@@ -121,9 +122,10 @@ async fn cluster_nodes(State(app): State<App>) -> Json<Value> {
 async fn cluster_health(State(app): State<App>) -> Json<Value> {
     let status = app.data().status();
     let live = status.nodes.iter().filter(|node| node.standing == Standing::Alive).count();
+    let replicated = app.data().partition_health().is_none_or(|all| all.under_replicated == 0);
     let health = match status.serving {
         Serving::No(_) => "UNKNOWN",
-        Serving::Yes if live == status.nodes.len() => "HEALTHY",
+        Serving::Yes if live == status.nodes.len() && replicated => "HEALTHY",
         Serving::Yes | Serving::Rebuilding(_) => "DEGRADED",
     };
     Json(json!({

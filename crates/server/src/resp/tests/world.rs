@@ -180,6 +180,7 @@ impl NodeView for World {
             replication_factor: 3,
             started_s: BEGINNING_MS / 1000 - 100,
             keys: self.data.borrow().len() as u64,
+            key_counts: Vec::new(),
             disk_bytes: 1 << 20,
             index_bytes: 1536,
             engine: EngineKind::Log,

@@ -1,0 +1,161 @@
+//! Counts unavailable and under-replicated partitions, and finds rebuilds that cannot finish.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kvorum_core::{Keyspace, Layout, Mode, NodeId, PartitionId};
+
+use crate::membership::ReplicaSet;
+
+/// The state of all partitions of a cluster, as one node sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PartitionHealth {
+    /// All partitions.
+    pub total: u32,
+    /// Partitions with too few reachable voters for requests at the default consistency.
+    pub unavailable: u32,
+    /// Partitions with a replica that is unreachable or rebuilding, unavailable ones included.
+    pub under_replicated: u32,
+    /// Partitions that lost so many replicas that the survivors cannot rebuild them.
+    pub quorum_lost: u32,
+    /// Nodes that lost a replica of such a partition.
+    pub unrecoverable_nodes: BTreeSet<NodeId>,
+    /// Nodes whose rebuild needs a node that is unreachable.
+    pub stalled_nodes: BTreeSet<NodeId>,
+}
+
+/// The reachable replicas of one partition.
+#[derive(Default)]
+struct Replicas {
+    voters: usize,
+    rebuilding: Vec<NodeId>,
+}
+
+impl PartitionHealth {
+    /// Assesses a layout from the reachable nodes, each with its rebuilding replicas.
+    #[must_use]
+    pub fn assess(
+        layout: &Layout,
+        reachable: impl IntoIterator<Item = (NodeId, ReplicaSet)>,
+        has_leader: impl Fn(PartitionId) -> bool,
+    ) -> PartitionHealth {
+        let mut replicas: BTreeMap<PartitionId, Replicas> = BTreeMap::new();
+        for (node, rebuilding) in reachable {
+            for (position, partition) in layout.partitions_on(node).enumerate() {
+                let replicas = replicas.entry(partition).or_default();
+                if rebuilding.contains(position) {
+                    replicas.rebuilding.push(node);
+                } else {
+                    replicas.voters += 1;
+                }
+            }
+        }
+        let (mut health, mut placements) = (PartitionHealth::default(), BTreeSet::new());
+        for keyspace in layout.keyspaces().iter().filter(|one| placements.insert(one.placement)) {
+            for partition in layout.partitions(keyspace.id) {
+                let members = layout.replicas(partition).len();
+                let replicas = replicas.remove(&partition).unwrap_or_default();
+                health.add(keyspace, members, replicas, || has_leader(partition));
+            }
+        }
+        health
+    }
+
+    fn add(
+        &mut self,
+        keyspace: &Keyspace,
+        members: usize,
+        replicas: Replicas,
+        has_leader: impl Fn() -> bool,
+    ) {
+        let Replicas { voters, rebuilding } = replicas;
+        self.total += 1;
+        if voters == members {
+            return;
+        }
+        let (majority, survivors) = (members / 2 + 1, members - rebuilding.len());
+        let (to_serve, to_rebuild) = match keyspace.mode {
+            // A leader demotes lost replicas to learners one by one, which shrinks the quorum.
+            Mode::Strong if voters > 1 && has_leader() => (survivors / 2 + 1, survivors / 2 + 1),
+            Mode::Strong => (majority, majority),
+            // The sources of a rebuild must intersect every write quorum.
+            Mode::Eventual => {
+                let level = keyspace.read.required(members).max(keyspace.write.required(members));
+                (level, members - majority + 1)
+            }
+        };
+        self.under_replicated += 1;
+        self.unavailable += u32::from(voters < to_serve);
+        if survivors < to_rebuild {
+            self.quorum_lost += 1;
+            self.unrecoverable_nodes.extend(rebuilding);
+        } else if voters < to_rebuild {
+            self.stalled_nodes.extend(rebuilding);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::placement::{Wishes, initial_layout};
+
+    fn layout(nodes: usize, replication: usize) -> Layout {
+        let nodes: Vec<NodeId> = (1..).filter_map(NodeId::new).take(nodes).collect();
+        let wishes = Wishes { replication: Some(replication), showcase: true, default_mode: None };
+        initial_layout(&nodes, &wishes).unwrap()
+    }
+
+    /// One letter per node: up, down or wiped.
+    fn assess(layout: &Layout, states: &str, led: bool) -> PartitionHealth {
+        let nodes = layout.nodes().iter().zip(states.chars()).filter(|(_, state)| *state != 'd');
+        let nodes = nodes.map(|(id, state)| (*id, (0..640).filter(|_| state == 'w').collect()));
+        PartitionHealth::assess(layout, nodes, |_| led)
+    }
+
+    #[test]
+    fn partitions_are_counted_by_the_quorums_of_their_mode() {
+        // There are 256 eventual partitions, and 16 strong ones (32 with five nodes).
+        for (states, led, partitions, nodes) in [
+            ("uuu", true, (0, 0, 0), (0, 0)),
+            ("uud", true, (272, 0, 0), (0, 0)),
+            ("uuw", true, (272, 0, 0), (0, 0)),
+            ("udd", false, (272, 272, 0), (0, 0)),
+            ("udw", false, (272, 272, 0), (1, 0)),
+            ("uww", true, (272, 272, 272), (0, 2)),
+            ("dww", false, (272, 272, 272), (0, 2)),
+            ("w", false, (272, 272, 272), (0, 1)),
+            ("ud", false, (272, 16, 0), (0, 0)),
+            ("uw", false, (272, 16, 16), (0, 1)),
+            ("uuuww", false, (288, 0, 0), (0, 0)),
+            ("uuwww", false, (288, 288, 288), (0, 3)),
+            ("uuwww", true, (288, 256, 256), (0, 3)),
+        ] {
+            let found = assess(&layout(states.len(), states.len()), states, led);
+            assert_eq!(
+                (found.under_replicated, found.unavailable, found.quorum_lost),
+                partitions,
+                "{states}"
+            );
+            assert_eq!(
+                (found.stalled_nodes.len(), found.unrecoverable_nodes.len()),
+                nodes,
+                "{states}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_partitions_that_two_losses_share_lose_their_quorum() {
+        let three = layout(3, 3);
+        let sets = [0..10, 8..12, 0..0].map(ReplicaSet::from_iter);
+        let found =
+            PartitionHealth::assess(&three, three.nodes().iter().copied().zip(sets), |_| false);
+        assert_eq!((found.total, found.under_replicated, found.quorum_lost), (272, 12, 2));
+
+        let five = layout(5, 3);
+        let on = |at: usize| five.partitions_on(five.nodes()[at]).collect::<BTreeSet<_>>();
+        let found = assess(&five, "wuuwu", false);
+        assert_eq!(found.quorum_lost as usize, on(0).intersection(&on(3)).count());
+        assert_eq!(found.under_replicated as usize, on(0).union(&on(3)).count());
+    }
+}

@@ -1,0 +1,228 @@
+//! Readiness, partition counts and advice while disks are lost and replaced.
+
+use std::fs;
+
+use kvorum_e2e::resp::{Answer, Resp};
+use kvorum_e2e::{Cluster, Node, Plan, exec, http, run, until};
+use kvorum_proto::kv::HealthRequest;
+use kvorum_proto::kv::kv_store_client::KvStoreClient;
+use serde_json::{Value, json};
+
+/// 16 strong partitions and 256 eventual ones.
+const PARTITIONS: u32 = 272;
+const KEYS: i64 = 200;
+
+#[test]
+fn disks_replaced_in_turn_as_soon_as_readyz_allows_lose_nothing() {
+    let mut cluster = filled_cluster();
+    for id in [1, 2, 3, 1] {
+        let node = cluster.node_mut(id);
+        node.kill();
+        node.wipe();
+        node.start();
+        until("/readyz answers 200", || (readyz(node)?.0 == 200).then_some(()));
+    }
+    // The end of a rebuild is durable by the time the node is ready.
+    cluster.node_mut(1).kill();
+    let before = rebuilds(cluster.node(1));
+    cluster.start_all();
+    assert_eq!((before, rebuilds(cluster.node(1))), (2, 2));
+    assert_intact(&cluster);
+}
+
+#[test]
+fn a_rebuild_that_lacks_a_source_is_never_ready_not_even_after_a_restart() {
+    let mut cluster = filled_cluster();
+    cluster.node_mut(3).kill();
+    await_counts(cluster.node(1), [0, PARTITIONS, 0]);
+    cluster.node_mut(2).kill();
+    cluster.node(3).wipe();
+    for _ in 0..2 {
+        cluster.node_mut(3).start();
+        await_rebuilding(cluster.node(3));
+        await_counts(cluster.node(1), [PARTITIONS, PARTITIONS, 0]);
+        await_problem(cluster.node(1), "node 3 cannot rebuild");
+        cluster.node_mut(3).kill();
+    }
+    cluster.start_all();
+    assert_intact(&cluster);
+}
+
+#[test]
+fn two_lost_disks_are_a_lost_quorum_until_one_of_them_is_put_back() {
+    let mut cluster = filled_cluster();
+    let original = cluster.scratch().join("original");
+    cluster.kill_all();
+    fs::rename(cluster.node(1).data_dir(), &original).unwrap();
+    cluster.node(2).wipe();
+    cluster.nodes_mut().iter_mut().for_each(Node::start);
+    let mut gateway = cluster.gateway(1);
+    gateway.start();
+    await_rebuilding(cluster.node(1));
+    for node in cluster.nodes().iter().chain([&gateway]) {
+        await_counts(node, [PARTITIONS; 3]);
+        await_problem(node, "node 2 cannot finish its rebuild");
+        assert_eq!(get(node, "/api/cluster/health").unwrap()["status"], "DEGRADED");
+    }
+    cluster.node_mut(1).kill();
+    cluster.node(1).wipe();
+    fs::rename(&original, cluster.node(1).data_dir()).unwrap();
+    cluster.start_all();
+    assert_intact(&cluster);
+}
+
+#[test]
+fn a_disk_that_comes_back_after_its_replacement_is_rebuilt_before_it_is_ready() {
+    let mut cluster = filled_cluster();
+    let original = cluster.scratch().join("original");
+    cluster.node_mut(3).kill();
+    fs::rename(cluster.node(3).data_dir(), &original).unwrap();
+    cluster.start_all();
+    assert_intact(&cluster);
+    cluster.node_mut(3).kill();
+    cluster.node(3).wipe();
+    fs::rename(&original, cluster.node(3).data_dir()).unwrap();
+    cluster.start_all();
+    assert_eq!(rebuilds(cluster.node(3)), 2);
+    cluster.node_mut(2).kill();
+    assert_serves_every_key(cluster.node(3));
+}
+
+#[test]
+fn info_counts_keys_and_expiries_by_database_on_every_engine() {
+    for engine in ["log", "redb", "fjall", "sqlite"] {
+        let mut cluster = Plan::nodes(1).with("showcase", "true").with("engine", engine).start();
+        let expect = |node: &Node, lines: &str| {
+            let expected = Answer::Bulk(format!("# Keyspace\r\n{lines}").into());
+            until(&format!("{engine}: {lines}"), || {
+                (node.resp().say(&["INFO", "keyspace"]) == expected).then_some(())
+            });
+        };
+        let mut client = cluster.node(1).resp();
+        let mut send = |commands: &str| {
+            for command in commands.split(", ") {
+                assert_eq!(client.say(&command.split(' ').collect::<Vec<_>>()).error(), None);
+            }
+        };
+        send("SELECT 1, SET a 1, SET b 1 EX 900, SET c 1 EX 900, DEL c");
+        let db1 = "db1:keys=2,expires=1,avg_ttl=0\r\n";
+        expect(cluster.node(1), db1);
+        send("SELECT 0, SET a 1 EX 900, SET b 1 EX 900, SET c 1 EX 900, PERSIST c");
+        let both = format!("db0:keys=3,expires=2,avg_ttl=0\r\n{db1}");
+        expect(cluster.node(1), &both);
+        cluster.stop_all();
+        cluster.start_all();
+        expect(cluster.node(1), &both);
+    }
+}
+
+/// Three nodes with keys in a strong and an eventual keyspace.
+fn filled_cluster() -> Cluster {
+    let cluster = Plan::nodes(3).with("showcase", "true").start();
+    for mut client in databases(cluster.node(1)) {
+        for key in (0..KEYS).map(|n| n.to_string()) {
+            assert!(retry(&mut client, &["SET", &key, &key]).is_ok());
+        }
+    }
+    cluster
+}
+
+/// Every key is there, and every partition answers and is fully replicated.
+fn assert_intact(cluster: &Cluster) {
+    for node in cluster.nodes() {
+        await_counts(node, [0; 3]);
+        until("the node holds every key", || {
+            (node.metric("kvorum_keys") as i64 == 2 * KEYS).then_some(())
+        });
+    }
+    assert_serves_every_key(cluster.node(1));
+}
+
+fn assert_serves_every_key(node: &Node) {
+    for mut client in databases(node) {
+        assert_eq!(retry(&mut client, &["DBSIZE"]), Answer::Integer(KEYS));
+        for key in (0..KEYS).map(|n| n.to_string()) {
+            assert_eq!(retry(&mut client, &["GET", &key]).value(), Some(key.as_bytes()));
+            assert!(retry(&mut client, &["SET", &key, &key]).is_ok());
+        }
+    }
+}
+
+fn rebuilds(node: &Node) -> usize {
+    node.log().matches("are copied from other nodes").count()
+}
+
+fn databases(node: &Node) -> [Resp; 2] {
+    ["0", "1"].map(|db| {
+        let mut client = node.resp();
+        assert!(client.say(&["SELECT", db]).is_ok());
+        client
+    })
+}
+
+/// Repeats a command through elections.
+fn retry(client: &mut Resp, command: &[&str]) -> Answer {
+    until(&command.join(" "), || Some(client.say(command)).filter(|it| it.error().is_none()))
+}
+
+fn get(node: &Node, path: &str) -> Option<Value> {
+    http::get(node.ports().http, path).ok().map(|answer| answer.json())
+}
+
+fn readyz(node: &Node) -> Option<(u16, Value)> {
+    http::get(node.ports().http, "/readyz").ok().map(|answer| (answer.status, answer.json()))
+}
+
+fn status(node: &Node) -> (i32, Value) {
+    run("status", &["--endpoint", &format!("127.0.0.1:{}", node.ports().grpc)])
+}
+
+/// Follows a node from its start until it rebuilds: it is alive, and no probe finds it ready.
+fn await_rebuilding(node: &Node) {
+    until("the node rebuilds", || {
+        let (status, body) = readyz(node)?;
+        assert_eq!(status, 503, "{body}");
+        (body["rebuilding_partitions"] == PARTITIONS).then_some(())
+    });
+    until("the node is live", || (get(node, "/livez")?["status"] == "ok").then_some(()));
+    assert!(http::get(node.ports().http, "/metrics").unwrap().text().contains("kvorum_ready 0"));
+    let check = exec("healthcheck", &["--http-port", &node.ports().http.to_string()]);
+    assert_eq!(check.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&check.stderr).contains("not rebuilt yet"), "{check:?}");
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let refusal = runtime.block_on(async {
+        let endpoint =
+            tonic::transport::Endpoint::new(format!("http://127.0.0.1:{}", node.ports().grpc));
+        KvStoreClient::new(endpoint.unwrap().connect_lazy())
+            .health(HealthRequest {})
+            .await
+            .unwrap_err()
+    });
+    assert!(refusal.message().contains("not rebuilt yet"), "{refusal}");
+}
+
+/// Waits until REST, the metrics and `kvorum status` all report these counts.
+fn await_counts(node: &Node, counts: [u32; 3]) {
+    let names = ["unavailable", "under_replicated", "quorum_lost"];
+    let mut expected = json!({ "total": PARTITIONS });
+    for (name, count) in names.into_iter().zip(counts) {
+        expected[name] = count.into();
+    }
+    until(&format!("node {} counts {expected}", node.id()), || {
+        let gauge = |name| node.metric(&format!("kvorum_{name}_partitions")) as i64;
+        let agree = get(node, "/v1/problems")?["partitions"] == expected
+            && names.map(gauge) == counts.map(i64::from)
+            && status(node).1["partitions"] == expected;
+        agree.then_some(())
+    });
+}
+
+/// Waits until REST and `kvorum status` name a problem, and neither advises waiting.
+fn await_problem(node: &Node, sentence: &str) {
+    until(sentence, || {
+        let (code, status) = status(node);
+        let texts = [status, get(node, "/v1/problems")?].map(|document| document.to_string());
+        let named = texts.iter().all(|text| text.contains(sentence) && !text.contains("wait"));
+        (code == 3 && named).then_some(())
+    });
+}
