@@ -140,6 +140,14 @@ export interface Problems {
   build: string;
   replication_factor: number;
   problems: Problem[];
+  partitions: PartitionHealth | null;
+}
+
+export interface PartitionHealth {
+  total: number;
+  unavailable: number;
+  under_replicated: number;
+  quorum_lost: number;
 }
 
 export interface Load {
@@ -228,6 +236,7 @@ export interface RepairKeyspace {
 }
 
 export interface Repair {
+  events: RepairEvent[];
   node: number;
   clock: number;
   peers: RepairPeer[];
@@ -237,10 +246,10 @@ export interface Repair {
 
 export interface RepairEvent {
   event: string;
-  node: string;
+  peer: number | null;
   chunk: number | null;
   keys: number;
-  timestamp: number;
+  at_ms: number;
 }
 
 export interface HotKey extends KeyText {

@@ -28,8 +28,8 @@ export function shown(bytes: Uint8Array): string {
   if (text === null) {
     return Array.from(bytes, (byte) => (byte > 31 && byte < 127 ? String.fromCharCode(byte) : escaped(byte))).join("");
   }
-  // Control characters, and those that turn the direction of writing.
-  return text.replace(/[\u0000-\u001f\u007f-\u009f\u200e\u200f\u2028-\u202e\u2066-\u2069]/gu, (letter) => {
+  // Control characters, the byte order mark, and those that turn the direction of writing.
+  return text.replace(/[\u0000-\u001f\u007f-\u009f\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff]/gu, (letter) => {
     return Array.from(ofText(letter), escaped).join("");
   });
 }

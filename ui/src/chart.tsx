@@ -25,6 +25,9 @@ interface Props {
 const HEIGHT = 168;
 /** The times that are drawn, in seconds: what there is, up to ten minutes. */
 const [LEAST, MOST] = [60, 600];
+/** Distances between ticks. Labels show whole numbers and whole seconds, so finer ones would repeat. */
+const VALUE_STEPS = Array.from({ length: 13 }, (_, power) => [1, 2, 5].map((step) => step * 10 ** power)).flat();
+const TIME_STEPS = [1, 5, 10, 15, 30, 60, 120, 300, 600];
 
 /** A colour of the style sheet as the canvas wants it. */
 function colour(name: string): string {
@@ -67,8 +70,8 @@ export function Chart({ title, times, lines, format }: Props) {
         y: { range: (_, __, most) => [0, Math.max(most * 1.15, 1)] },
       },
       axes: [
-        { ...axis, size: 24, grid: { show: false }, space: 90, values: (_, splits) => splits.map((at) => clock(at, splits)) },
-        { ...axis, size: 58, grid: { stroke: grid, width: 1 }, space: 36, values: (_, splits) => splits.map((value) => (value === 0 ? "0" : short(format(value)))) },
+        { ...axis, size: 24, grid: { show: false }, space: 90, incrs: TIME_STEPS, values: (_, splits) => splits.map((at) => clock(at, splits)) },
+        { ...axis, size: 58, grid: { stroke: grid, width: 1 }, space: 36, incrs: VALUE_STEPS, values: (_, splits) => splits.map((value) => (value === 0 ? "0" : short(format(value)))) },
       ],
       series: [{}, ...lines.map((line, index) => ({
         label: line.name,

@@ -18,7 +18,8 @@ export function healthOf(node: Node): { health: Health; word: string } {
 }
 
 /** How the cluster is: as bad as the node that is worst. */
-export function toneOf(nodes: Node[], { problems }: Problems): Health {
+export function toneOf(nodes: Node[], { problems, partitions }: Problems): Health {
+  if (partitions && partitions.unavailable > 0) return "bad";
   if (problems.length === 0) return "good";
   return nodes.some((node) => healthOf(node).health === "bad") ? "bad" : "warning";
 }

@@ -1,7 +1,6 @@
 // The browser of the tests of the UI, and what is asked of every page.
 
 import assert from "node:assert/strict";
-import { mkdirSync } from "node:fs";
 import { join } from "node:path";
 
 import { chromium } from "playwright-core";
@@ -36,10 +35,14 @@ export async function open(options = {}) {
   return opened;
 }
 
+/** Saves a screenshot in the directory KVORUM_SHOTS, if that is set. */
+export async function shoot(page, name) {
+  const directory = process.env.KVORUM_SHOTS;
+  if (directory) await page.screenshot({ path: join(directory, `${name}.png`), fullPage: true });
+}
+
 /** Opens pages wide and narrow, light and dark. With KVORUM_SHOTS=FOLDER each is also drawn there. */
 export async function onEveryScreen(pages, { first = async () => {}, last = async () => {} } = {}) {
-  const folder = process.env.KVORUM_SHOTS;
-  if (folder) mkdirSync(folder, { recursive: true });
   for (const width of [1280, 390]) {
     for (const colorScheme of ["light", "dark"]) {
       const screen = await open({ viewport: { width, height: 800 }, colorScheme });
@@ -50,7 +53,7 @@ export async function onEveryScreen(pages, { first = async () => {}, last = asyn
         await screen.waitForLoadState("networkidle");
         const beyond = await screen.evaluate(() => document.documentElement.scrollWidth - window.innerWidth);
         assert.ok(beyond <= 0, `${name} is ${beyond} pixels too wide at ${width}`);
-        if (folder) await screen.screenshot({ path: join(folder, `${name}-${width}-${colorScheme}.png`), fullPage: true });
+        await shoot(screen, `${name}-${width}-${colorScheme}`);
       }
       await last(screen);
       await screen.close();

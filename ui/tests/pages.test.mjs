@@ -4,9 +4,10 @@
 // light and dark.
 
 import assert from "node:assert/strict";
+import { rmSync } from "node:fs";
 import { after, before, test } from "node:test";
 
-import { PATIENCE_MS, close, complaints, launch, onEveryScreen, open } from "./browser.mjs";
+import { PATIENCE_MS, close, complaints, launch, onEveryScreen, open, shoot } from "./browser.mjs";
 import { Cluster, until } from "./cluster.mjs";
 
 const PAGES = ["", "nodes", "keyspaces", "keys", "keys?ks=default&key=user%253A1", "repair", "activity", "log"];
@@ -116,6 +117,79 @@ test("comparing copies runs to its end", async () => {
   await page.getByText(/Compared all \d+ copies: they are the same/).waitFor();
 });
 
+test("repair events name the peer", async () => {
+  for (const peer of ["node-2", "node-3"]) {
+    await page.locator(".events li", { hasText: `compared with ${peer}` }).first().waitFor();
+  }
+});
+
+test("editing keeps carriage returns and byte order marks, in values and keys", async () => {
+  const address = `http://127.0.0.1:${cluster.ports(1).http}/v1/keyspaces/default/keys/${encodeURIComponent("\ufeffk\r\n\r")}`;
+  await page.goto(cluster.ui(1, "keys"));
+  // Each value gets "<" at its start, and a new line with ">" at its end.
+  for (const [value, expected] of [
+    ["a\r\nb", "<a\r\nb\r\n>"],
+    ["a\rb\r", "<a\rb\r\n>"],
+    ["\r\na\nb\r\r\nC:\\root\\\\\r\\", "<\r\na\nb\r\r\nC:\\root\\\\\r\\\n>"],
+    ["\ufeffa\r\n", "\ufeff<a\r\n\r\n>"],
+    ["\n\\r\0\ufeff\u0085\u2028\u00a0e\u0301😀", "<\n\\r\0\ufeff\u0085\u2028\u00a0e\u0301😀\n>"],
+  ]) {
+    await fetch(address, { method: "PUT", headers: { "Content-Type": "application/octet-stream" }, body: value });
+    await page.reload();
+    await page.getByRole("link", { name: "\\xef\\xbb\\xbfk\\x0d\\x0a\\x0d" }).click();
+    await page.getByRole("button", { name: "Edit" }).click();
+    for (const key of ["Control+Home", "<", "Control+End", "Enter", ">"]) await page.getByLabel("Value").press(key);
+    await shoot(page, `editor-${value.length}`);
+    await page.getByRole("button", { name: "Save" }).click();
+    await page.getByRole("button", { name: "Edit" }).waitFor();
+    const stored = await (await fetch(address, { headers: { Accept: "application/json" } })).json();
+    assert.equal(stored.value ?? Buffer.from(stored.value_base64, "base64").toString(), expected);
+  }
+});
+
+test("a pasted key with a line break is refused, not changed", async () => {
+  await page.goto(cluster.ui(1, "keys?new=1"));
+  const [name, value] = [page.getByRole("textbox", { name: "Key" }), page.getByLabel("Value")];
+  await value.fill("a\nb");
+  await value.press("Control+a");
+  await value.press("Control+c");
+  await name.press("Control+v");
+  await page.getByText("the text has a line break").waitFor();
+  assert.equal(await name.inputValue(), "");
+});
+
+test("no chart repeats an axis label, at any load", async () => {
+  const charts = await open();
+  // Each canvas keeps the labels drawn since it was last cleared.
+  await charts.addInitScript(() => {
+    const context = CanvasRenderingContext2D.prototype;
+    const { clearRect, fillText } = context;
+    context.clearRect = function (...area) {
+      this.canvas.labels = [];
+      clearRect.apply(this, area);
+    };
+    context.fillText = function (text, ...position) {
+      this.canvas.labels.push(text);
+      fillText.call(this, text, ...position);
+    };
+  });
+  await charts.goto(cluster.ui(1));
+  for (const peak of [0, 1, 2, 7, 1001, 2_500_000]) {
+    const load = { reads: peak, writes: 0, failures: 0, median_us: 0, p99_us: peak };
+    const samples = [4000, 2000].map((age) => ({ at_ms: Date.now() - age, nodes: { 1: load } }));
+    await charts.route("**/v1/history*", (route) => route.fulfill({ json: { samples: route.request().url().endsWith("=0") ? samples : [] } }));
+    await charts.reload();
+    let drawn = [];
+    await until(`both axes of both charts are labelled at ${peak}`, PATIENCE_MS, async () => {
+      drawn = await charts.locator("canvas").evaluateAll((all) => all.map((canvas) => canvas.labels));
+      const labelled = (labels) => [true, false].every((time) => labels.filter((label) => label.includes(":") === time).length > 1);
+      return drawn.length === 2 && drawn.every(labelled);
+    });
+    for (const labels of drawn) assert.deepEqual(labels, [...new Set(labels)]);
+  }
+  await charts.close();
+});
+
 test("a key that is asked for all the time is hot", async () => {
   const asking = cluster.redis.bind(cluster, 1, "-r", "3000", "get", "user:1");
   await page.goto(cluster.ui(1, "activity"));
@@ -157,6 +231,7 @@ test("a node that is killed turns red within ten seconds, and recovers", async (
   await card.locator(".status.bad").waitFor({ timeout: 10_000 });
   await page.getByText("Node 3 does not answer").waitFor();
   await page.getByText("--node-num 3").waitFor();
+  await page.getByText("272 partitions: 0 unavailable, 272 under-replicated").waitFor();
   cluster.launch(3);
   await cluster.serves(3);
   await page.getByRole("heading", { name: "All three nodes are well" }).waitFor({ timeout: 20_000 });
@@ -186,6 +261,20 @@ test("everything fits on wide and narrow screens, and can be reached by keyboard
     assert.equal(await screen.evaluate(() => document.activeElement?.tagName), "MAIN");
   };
   await onEveryScreen(pages, { last });
+});
+
+test("with two disks lost, the overview counts the partitions and does not advise waiting", async () => {
+  await Promise.all([2, 3].map((id) => cluster.kill(id)));
+  for (const id of [2, 3]) {
+    rmSync(cluster.path(`node-${id}`), { recursive: true });
+    cluster.launch(id);
+  }
+  await page.goto(cluster.ui(1));
+  await page.getByText("272 unavailable, 272 under-replicated, 272 lost their quorum").waitFor({ timeout: 60_000 });
+  for (const id of [2, 3]) await page.getByText(`Node ${id} cannot finish its rebuild`).waitFor();
+  assert.doesNotMatch(await page.locator(".verdict").innerText(), /wait/i);
+  assert.equal(await page.locator("h1.bad").count(), 1);
+  await shoot(page, "quorum-lost");
 });
 
 test("no page has complained", () => assert.deepEqual(complaints, []));

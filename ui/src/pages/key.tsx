@@ -4,6 +4,7 @@ import { useState } from "preact/hooks";
 
 import { Failure, type Item, type Keyspace, type Replica, ask, get } from "../api";
 import { asText, hexDump, inPath, ofJson, ofText, shown } from "../bytes";
+import { type Draft, draftHint, fromDraft, toDraft } from "../draft";
 import { dateTime, exact, many, span, stampedMs } from "../format";
 import { Choice, Dot, Sure, Trouble, useFocus } from "../parts";
 import { usePoll } from "../poll";
@@ -163,6 +164,12 @@ function Actions({ keyspace, name, stored, onEdit, onDone }: {
   );
 }
 
+/** Null if the value is not text. */
+function draftOf(stored: Stored | null): Draft | null {
+  const text = stored ? asText(stored.bytes) : "";
+  return text === null ? null : toDraft(text);
+}
+
 function Editor({ keyspace, name, stored, onDone, onCancel }: {
   keyspace: Keyspace;
   name: Uint8Array<ArrayBuffer> | null;
@@ -173,7 +180,7 @@ function Editor({ keyspace, name, stored, onDone, onCancel }: {
   // What the writer began with: what is read meanwhile must not slip in.
   const [base, setBase] = useState(stored);
   const [key, setKey] = useState("");
-  const [text, setText] = useState(stored ? asText(stored.bytes) : "");
+  const [draft, setDraft] = useState(() => draftOf(stored));
   const [ttl, setTtl] = useState(stored?.expiresAtMs ? String(Math.max(1, Math.round((stored.expiresAtMs - Date.now()) / 1000))) : "");
   const [failure, setFailure] = useState<string>();
   const [theirs, setTheirs] = useState<Stored | null>();
@@ -181,6 +188,7 @@ function Editor({ keyspace, name, stored, onDone, onCancel }: {
 
   const save = async (event: Event) => {
     event.preventDefault();
+    if (!draft) return;
     const bytes = name ?? ofText(key);
     const path = pathOf(keyspace, bytes);
     const headers: Record<string, string> = { "Content-Type": "application/octet-stream" };
@@ -191,7 +199,7 @@ function Editor({ keyspace, name, stored, onDone, onCancel }: {
       const present = strong ? base : await read(path);
       if (present?.version !== base?.version) return setTheirs(present);
       const query = ttl ? `?ttl_ms=${Math.round(Number(ttl) * 1000)}` : "";
-      await ask(`${path}${query}`, { method: "PUT", headers, body: ofText(text ?? "") });
+      await ask(`${path}${query}`, { method: "PUT", headers, body: ofText(fromDraft(draft)) });
       onDone(bytes);
     } catch (error) {
       if (error instanceof Failure && error.status === 412) setTheirs(await read(path).catch(() => null));
@@ -199,7 +207,7 @@ function Editor({ keyspace, name, stored, onDone, onCancel }: {
     }
   };
 
-  if (text === null) {
+  if (draft === null) {
     return (
       <>
         <p class="notice">This value is no text, and cannot be edited here. <code>kvorum put</code> stores any bytes.</p>
@@ -220,18 +228,19 @@ function Editor({ keyspace, name, stored, onDone, onCancel }: {
             Keep mine, I have seen theirs
           </button>
           {theirs && (
-            <button type="button" class="quiet" onClick={() => { setBase(theirs); setText(asText(theirs.bytes)); setTheirs(undefined); }}>
+            <button type="button" class="quiet" onClick={() => { setBase(theirs); setDraft(draftOf(theirs)); setTheirs(undefined); }}>
               Take theirs
             </button>
           )}
         </div>
       )}
       {failure && <p class="notice bad" role="alert">{failure}</p>}
-      {!name && <Name value={key} onInput={setKey} />}
+      {!name && <Name value={key} onInput={setKey} onRefuse={setFailure} />}
       <label>
         Value
-        <textarea rows={12} value={text} spellcheck={false} onInput={(event) => setText(event.currentTarget.value)} />
+        <textarea rows={12} value={draft.text} spellcheck={false} onInput={(event) => setDraft({ ...draft, text: event.currentTarget.value })} />
       </label>
+      {draftHint(draft) && <p class="muted">{draftHint(draft)}</p>}
       <label class="short">
         Expires after seconds
         <input type="number" min="0.001" step="any" placeholder="never" value={ttl} onInput={(event) => setTtl(event.currentTarget.value)} />
@@ -247,12 +256,27 @@ function Editor({ keyspace, name, stored, onDone, onCancel }: {
   );
 }
 
-function Name({ value, onInput }: { value: string; onInput: (value: string) => void }) {
+function Name({ value, onInput, onRefuse }: { value: string; onInput: (value: string) => void; onRefuse: (reason: string) => void }) {
   const field = useFocus<HTMLInputElement>();
+  // The field would turn line breaks into spaces, which names another key.
+  const check = (event: Event, inserted: DataTransfer | null) => {
+    if (!/[\r\n]/.test(inserted?.getData("text/plain") ?? "")) return;
+    event.preventDefault();
+    onRefuse("Nothing was inserted: the text has a line break. Create such a key with kvorum put.");
+  };
   return (
     <label>
       Key
-      <input ref={field} required value={value} spellcheck={false} autocomplete="off" onInput={(event) => onInput(event.currentTarget.value)} />
+      <input
+        ref={field}
+        required
+        value={value}
+        spellcheck={false}
+        autocomplete="off"
+        onInput={(event) => onInput(event.currentTarget.value)}
+        onPaste={(event) => check(event, event.clipboardData)}
+        onDrop={(event) => check(event, event.dataTransfer)}
+      />
     </label>
   );
 }

@@ -1,8 +1,8 @@
 // The daily look: is the cluster well, and what is wrong if it is not?
 
-import { type Load, type Node, type Problem, type Problems, type Sample, get } from "../api";
+import { type Load, type Node, type PartitionHealth, type Problem, type Problems, type Sample, get } from "../api";
 import { Chart, Spark } from "../chart";
-import { ago, count, many, micros, size, span } from "../format";
+import { ago, count, exact, many, micros, size, span } from "../format";
 import { Command, Dot, Status, Trouble, healthOf, toneOf, uiOf } from "../parts";
 import { usePoll } from "../poll";
 
@@ -78,6 +78,7 @@ function Verdict({ nodes, health }: { nodes: Node[]; health: Problems }) {
         <Dot health={tone} />
         {problems.length === 0 ? all : wrong}
       </h1>
+      {health.partitions && <Partitions counts={health.partitions} />}
       {problems.length > 0 && (
         <ul class="problems">
           {problems.map((problem) => (
@@ -85,8 +86,18 @@ function Verdict({ nodes, health }: { nodes: Node[]; health: Problems }) {
           ))}
         </ul>
       )}
-      <Waiting nodes={nodes} />
+      {!health.partitions?.quorum_lost && <Waiting nodes={nodes} />}
     </section>
+  );
+}
+
+function Partitions({ counts }: { counts: PartitionHealth }) {
+  const part = (number: number, state: string, tone: string) => <span class={number > 0 ? tone : ""}>{exact(number)} {state}</span>;
+  return (
+    <p class="muted">
+      {many(counts.total, "partition")}: {part(counts.unavailable, "unavailable", "bad")}, {part(counts.under_replicated, "under-replicated", "warning")}
+      {counts.quorum_lost > 0 && <>, {part(counts.quorum_lost, "lost their quorum", "bad")}</>}
+    </p>
   );
 }
 

@@ -10,13 +10,13 @@ import { usePoll } from "../poll";
 const CHUNKS = 16;
 
 const SAYS: Record<string, string> = {
-  sync_start: "began to compare",
-  sync_complete: "compared",
+  round_began: "began to compare",
+  round_ended: "compared",
   no_peers: "reaches no other node",
-  repair_start: "began to repair",
-  chunk_mismatch: "found a difference",
-  repair_complete: "repaired",
-  compare_error: "could not compare to the end",
+  repair_began: "began to repair",
+  mismatch: "found a difference",
+  repair_ended: "repaired",
+  failed: "could not compare to the end",
 };
 
 export function RepairPage({ nodes }: { nodes: Node[] }) {
@@ -25,7 +25,7 @@ export function RepairPage({ nodes }: { nodes: Node[] }) {
   const { data: repair, failure } = usePoll(`repair ${since}`, 2000, (signal) =>
     get<Repair>(`/v1/repair?since=${since}`, signal),
   );
-  const { data: events } = usePoll("events", 2000, (signal) => get<RepairEvent[]>("/api/anti-entropy/events", signal));
+  const events = repair?.events;
   const compare = async () => {
     try {
       const { body } = await ask<{ clock: number }>("/v1/repair", { method: "POST" });
@@ -72,10 +72,11 @@ export function RepairPage({ nodes }: { nodes: Node[] }) {
           {events?.length === 0 && <Empty>Nothing happened.</Empty>}
           <ol class="events">
             {(events ?? []).slice(0, 12).map((event, at) => (
-              <li key={`${event.timestamp} ${at}`}>
-                <time>{time(event.timestamp)}</time>
+              <li key={`${event.at_ms} ${at}`}>
+                <time>{time(event.at_ms)}</time>
                 <span>
                   {SAYS[event.event] ?? event.event}
+                  {event.peer !== null && ` with ${name(event.peer)}`}
                   {event.keys > 0 && `, ${many(event.keys, "key")}`}
                   {event.chunk !== null && `, chunk ${event.chunk}`}
                 </span>
@@ -155,14 +156,14 @@ function Chunks({ events }: { events: RepairEvent[] }) {
   const tiles = Array.from({ length: CHUNKS }, (_, chunk) => {
     const about = events.filter((event) => event.chunk === chunk);
     // The newest comes first.
-    const differed = about.find((event) => event.event === "chunk_mismatch");
-    const keys = about.reduce((sum, event) => sum + (event.event === "chunk_mismatch" ? event.keys : 0), 0);
+    const differed = about.find((event) => event.event === "mismatch");
+    const keys = about.reduce((sum, event) => sum + (event.event === "repair_ended" ? event.keys : 0), 0);
     return { chunk, keys, differed };
   });
   return (
     <ol class="chunks">
       {tiles.map(({ chunk, keys, differed }) => (
-        <li key={chunk} class={differed ? "warning" : "good"} title={differed ? `differed ${ago(differed.timestamp)}` : "no difference"}>
+        <li key={chunk} class={differed ? "warning" : "good"} title={differed ? `differed ${ago(differed.at_ms)}` : "no difference"}>
           <b>{chunk}</b>
           <span>{!differed ? "equal" : keys > 0 ? many(keys, "key") : "differed"}</span>
         </li>

@@ -167,7 +167,7 @@ function NewUser({ roles, onDone }: { roles: Role[]; onDone: (what: string) => v
       <Change action="Add" run={add} primary>
         <label>
           Name
-          <input ref={first} required maxLength={64} autocomplete="off" spellcheck={false} value={name} onInput={(event) => setName(event.currentTarget.value)} />
+          <input ref={first} required maxLength={255} autocomplete="off" spellcheck={false} value={name} onInput={(event) => setName(event.currentTarget.value)} />
         </label>
         <Password value={password} required={false} onInput={setPassword} />
         <p class="muted">Without one, the user logs in by tokens and certificates only.</p>
