@@ -7,7 +7,28 @@
 //! | `address/{id}` | what another node said last of its name and addresses (`founding::addresses`) |
 
 use bytes::Bytes;
+use kvorum_cluster::founding::{MEMBERSHIP_KEY, WATERMARKS_KEY};
+use kvorum_core::format::{self, UnknownFormat};
 use kvorum_core::{Hlc, KeyspaceId, Lsn, ReadError, Record, Refused, Slot, Store, Version, Writer};
+use kvorum_replication::raft;
+
+/// Checks the format version of a record in one of the node's own keyspaces.
+pub(crate) fn check_format(
+    keyspace: KeyspaceId,
+    key: &[u8],
+    value: &[u8],
+) -> Result<(), UnknownFormat> {
+    let format = match (keyspace, key) {
+        (KeyspaceId::RAFT, _) => return raft::format::check_record(key, value),
+        (KeyspaceId::QUARANTINE, _) => format::QUARANTINE,
+        (_, MEMBERSHIP_KEY) => format::MEMBERSHIP,
+        (_, WATERMARKS_KEY) => format::WATERMARKS,
+        _ if key.starts_with(b"floor/") => format::GC_HORIZON,
+        _ if key.starts_with(b"dirty/") => format::DIRTY_SLOTS,
+        _ => return Ok(()),
+    };
+    format.check_record(value)
+}
 
 /// Reads a local record.
 ///

@@ -72,14 +72,6 @@ pub trait OpenEngine: fmt::Debug + Send + Sync {
     fn open(&self, disk: &Arc<dyn Disk>, anew: bool) -> io::Result<Arc<dyn Engine>>;
 }
 
-impl PartialEq for dyn OpenEngine {
-    fn eq(&self, other: &dyn OpenEngine) -> bool {
-        self.kind() == other.kind()
-    }
-}
-
-impl Eq for dyn OpenEngine {}
-
 /// Where the index of a store is. It is chosen at the store's birth.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum EngineKind {

@@ -2,6 +2,8 @@
 
 use std::io;
 
+use kvorum_core::format::UnknownFormat;
+
 use crate::EngineKind;
 use crate::encryption::KeyId;
 
@@ -15,13 +17,8 @@ pub enum OpenError {
     #[error("the data directory does not hold one kvorum store: {0}")]
     Foreign(String),
     /// The store was written by a version of kvorum that this one cannot read.
-    #[error("the data directory has format {found}; this kvorum reads format {supported} only")]
-    Format {
-        /// The format of the directory.
-        found: u32,
-        /// The format of this program.
-        supported: u32,
-    },
+    #[error("{0}; the data is unchanged: run the release that wrote it, or a later one")]
+    Format(#[from] UnknownFormat),
     /// Not even the segment that every start needs fits on the disk.
     #[error("the disk has no room for a segment of {needed} bytes, which every start needs")]
     NoSpace {

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use crate::checkpoint::FileHeader;
 use crate::disk::Disk;
 use crate::encryption::{BlockFile, KEYRING, Keyring, Life, UNFINISHED_KEYRING};
 use crate::engine::EngineKind;
 use crate::error::OpenError;
-use crate::log::FORMAT;
 use crate::log::segment::{self, NotAHeader, Segment, SegmentHeader};
 
 const CHECKPOINT: &str = "checkpoint-";
@@ -88,6 +88,8 @@ impl Inventory {
                 let fits = size == u64::from(segment_bytes);
                 if fits { &mut inventory.spares } else { &mut inventory.scraps }.push(name);
             } else if let Some(number) = checkpoint_number(&name) {
+                let version = disk.open(&name).and_then(|file| FileHeader::check_version(&*file));
+                version.map_err(OpenError::io(format!("read {name}")))??;
                 inventory.checkpoints.push(number);
             } else if [UNFINISHED, UNFINISHED_KEYRING, UNTRUSTED].contains(&name.as_str()) {
                 inventory.untrusted |= name == UNTRUSTED;
@@ -110,9 +112,7 @@ impl Inventory {
         let file = disk.open(name).map_err(OpenError::io(format!("open {name}")))?;
         let header = SegmentHeader::read(&*file).map_err(OpenError::io(format!("read {name}")))?;
         match header {
-            Err(NotAHeader::Format(found)) => {
-                return Err(OpenError::Format { found, supported: FORMAT });
-            }
+            Err(NotAHeader::Format(unknown)) => return Err(unknown.into()),
             Ok(header) if header.number == number => {
                 if *self.store_id.get_or_insert(header.store_id) != header.store_id {
                     let text = format!("{name} belongs to another store than the segments before");

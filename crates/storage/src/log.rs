@@ -13,7 +13,3 @@ pub(crate) const MAX_LSN: Lsn = Lsn(1 << 60);
 pub(crate) const BLOCK: usize = 4096;
 /// Length of a record without its key and value.
 pub(crate) const RECORD_HEADER: usize = record::HEADER;
-/// The version of all formats of this crate.
-pub(crate) const FORMAT: u32 = 1;
-/// The version of files whose blocks are encrypted; behind their headers they are the same.
-pub(crate) const ENCRYPTED_FORMAT: u32 = 2;

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use kvorum_core::KeyspaceId;
+use kvorum_core::format::UnknownFormat;
 use kvorum_core::limits;
 
 use crate::encryption::MasterKey;
@@ -9,8 +11,11 @@ use crate::engine::{EngineKind, OpenEngine};
 use crate::error::OpenError;
 use crate::log::{BLOCK, RECORD_HEADER};
 
+/// See [`Options::check_format`].
+pub(crate) type CheckFormat = fn(KeyspaceId, &[u8], &[u8]) -> Result<(), UnknownFormat>;
+
 /// How a store is laid out and limited.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Options {
     /// Length of a segment file in bytes, a multiple of 4096, 64 KiB to 1 GiB. A turn's frame
     /// holds at most a quarter of it.
@@ -27,6 +32,9 @@ pub struct Options {
     /// A checkpoint is written after this many bytes of log, or after as many as the last
     /// checkpoint had if that is more.
     pub checkpoint_min_bytes: u64,
+    /// Checks the format version of a record, given its keyspace, key and value. Opening the store
+    /// calls it for every intact record of the local keyspaces before anything is written.
+    pub check_format: CheckFormat,
     /// Compaction begins when this share of the log (in percent, 1 to 99) is dead.
     pub compaction_dead_percent: u8,
     /// How many bytes of moved records compaction adds to one turn's frame, beside twice what the
@@ -50,6 +58,7 @@ impl Default for Options {
             engine: None,
             max_disk_bytes: 0,
             checkpoint_min_bytes: 256 << 20,
+            check_format: |_, _, _| Ok(()),
             compaction_dead_percent: 40,
             compaction_turn_bytes: 64 << 10,
             scrub_bytes_per_second: 4 << 20,

@@ -7,6 +7,7 @@
 //! damage: a frame whose sync never returned.
 
 mod chain;
+mod versions;
 
 use std::collections::BTreeMap;
 

@@ -8,7 +8,7 @@ use crate::codec::{DecodeError, Reader, put_list, put_node, put_optional, put_te
 use crate::gateway::{Pass, Visit};
 
 /// The version of introductions and frames; nodes of another one are refused.
-pub const PROTOCOL: u16 = 1;
+pub const PROTOCOL: u16 = kvorum_core::format::PEER_PROTOCOL;
 
 /// What is known of a node's log: which log it is and how far it has been durable. Whoever comes
 /// back with less has lost something it may have acknowledged.

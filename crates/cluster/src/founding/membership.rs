@@ -8,7 +8,7 @@ use super::Candidate;
 use super::hello::{Settled, put_settled, take_settled};
 use crate::codec::{DecodeError, Reader, put_layout, put_list, put_node, put_text};
 
-const FORMAT: u8 = 3;
+const FORMAT: u8 = kvorum_core::format::MEMBERSHIP.current;
 /// How many settled losses are remembered: a loss older than this many others would at worst be
 /// made good once more.
 const MAX_SETTLED: usize = 16;

@@ -9,7 +9,7 @@ use kvorum_core::{Lsn, Mono, NodeId};
 use super::hello::{Hello, Settled, Watermark, put_watermark, take_watermark};
 use crate::codec::{DecodeError, Reader, put_list, put_node};
 
-const FORMAT: u8 = 1;
+const FORMAT: u8 = kvorum_core::format::WATERMARKS.current;
 /// How often changed watermarks are persisted, unless a log was replaced.
 const PERSIST_EVERY: Duration = Duration::from_secs(1);
 

@@ -7,7 +7,7 @@ use kvorum_shard::Class;
 use crate::Options;
 
 /// The version of the stream protocol.
-const PROTOCOL: u32 = 2;
+const PROTOCOL: u32 = kvorum_core::format::PEER_PROTOCOL as u32;
 
 /// What is the same in all handshakes of one process.
 #[derive(Clone, Debug)]

@@ -31,7 +31,7 @@ use crate::wire::primitive::{
 };
 use crate::{Context, Event};
 
-const FORMAT: u8 = 1;
+const FORMAT: u8 = kvorum_core::format::QUARANTINE.current;
 /// How many entries are counted, or given up, at a time.
 const LOOK: ScanLimit = ScanLimit { items: 1024, bytes: usize::MAX };
 

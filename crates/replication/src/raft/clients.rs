@@ -35,7 +35,7 @@ const OVERHEAD: usize = 64;
 /// Bytes that a change of the store takes beside the session.
 const CHANGE: usize = 128;
 
-const FORMAT: u8 = 1;
+const FORMAT: u8 = kvorum_core::format::RAFT_CLIENTS.current;
 
 /// The sessions of clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -14,6 +14,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kvorum_core::NodeId;
+use kvorum_core::format::{RAFT_ENTRY, UnknownFormat};
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
 use super::id::ReplicaId;
@@ -216,7 +217,10 @@ fn get_message(
     message.context = get_bytes(input)?;
     let mut entries = Vec::new();
     for _ in 0..get_size(input)? {
-        entries.push(get_entry(input)?);
+        let entry = get_entry(input)?;
+        // Never log what could not be applied: that would look like corruption later.
+        check_entry(&entry).map_err(|_| WireError("unknown format of a log entry"))?;
+        entries.push(entry);
     }
     message.entries = entries.into();
     if makes_sense(&message) {
@@ -258,6 +262,14 @@ pub(super) fn put_entry(out: &mut BytesMut, entry: &Entry) {
     put_bytes(out, &entry.data);
 }
 
+/// Checks the format version of the commands in an entry.
+pub(super) fn check_entry(entry: &Entry) -> Result<(), UnknownFormat> {
+    match entry.get_entry_type() {
+        EntryType::EntryNormal => RAFT_ENTRY.check_record(&entry.data),
+        EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => Ok(()),
+    }
+}
+
 /// Takes an entry.
 ///
 /// # Errors
@@ -286,9 +298,22 @@ mod tests {
         message.log_term = 6;
         message.commit = 4;
         message.context = Bytes::from_static(b"round");
-        let entry = |index| Entry { term: 7, index, data: "x".into(), ..Entry::default() };
+        let entry = |index| Entry {
+            term: 7,
+            index,
+            data: vec![RAFT_ENTRY.current].into(),
+            ..Entry::default()
+        };
         message.entries = vec![entry(5), entry(6)].into();
         message
+    }
+
+    #[test]
+    fn entries_of_an_unknown_version_are_not_accepted() {
+        let mut message = message();
+        message.entries[1].data = vec![RAFT_ENTRY.current + 1].into();
+        let decoded = Letter::decode(Letter::Raft(message).encode(), node(1), node(2));
+        assert_eq!(decoded.err(), Some(WireError("unknown format of a log entry")));
     }
 
     #[test]

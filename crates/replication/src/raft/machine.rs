@@ -36,6 +36,13 @@ pub(super) struct Overlay {
     bytes: usize,
 }
 
+/// What the overlay held for the keys of a transaction before it began.
+struct Savepoint {
+    /// `None` for a key that had no change.
+    changes: Vec<(Place, Option<Option<Value>>)>,
+    bytes: usize,
+}
+
 impl Overlay {
     /// Where the changes are.
     pub(super) fn places(&self) -> impl Iterator<Item = &Place> {
@@ -58,6 +65,22 @@ impl Overlay {
             self.bytes = 0;
         }
         committed
+    }
+
+    fn savepoint(&self, keyspace: KeyspaceId, txn: &Txn) -> Savepoint {
+        let places = txn.keys().map(|key| (keyspace, Slot::of(key), key.clone()));
+        let changes = places.map(|place| (place.clone(), self.changes.get(&place).cloned()));
+        Savepoint { changes: changes.collect(), bytes: self.bytes }
+    }
+
+    fn roll_back(&mut self, savepoint: Savepoint) {
+        for (place, change) in savepoint.changes {
+            match change {
+                Some(value) => self.changes.insert(place, value),
+                None => self.changes.remove(&place),
+            };
+        }
+        self.bytes = savepoint.bytes;
     }
 }
 
@@ -147,8 +170,23 @@ impl Apply<'_> {
             held = held && self.holds(keyspace, compare)?;
         }
         let steps = if held { &txn.then } else { &txn.otherwise };
-        let steps = steps.iter().map(|step| self.step(keyspace, step, room));
-        Ok(Answer { held, steps: steps.collect::<Result<_, _>>()? })
+        let savepoint = txn.atomic.then(|| self.overlay.savepoint(keyspace, txn));
+        let mut answer = Answer { held, steps: Vec::with_capacity(steps.len()) };
+        for step in steps {
+            let done = self.step(keyspace, step, room)?;
+            let failed = txn.atomic && done.refusal().is_some();
+            answer.steps.push(done);
+            if failed && let Some(savepoint) = savepoint {
+                self.overlay.roll_back(savepoint);
+                // Nobody is shown these results, and the reply cache keeps only short answers.
+                for done in &mut answer.steps {
+                    let output = done.refusal().map_or(Output::Done, Output::Refused);
+                    *done = Done { existed: false, previous: None, version: None, output };
+                }
+                break;
+            }
+        }
+        Ok(answer)
     }
 
     fn holds(&mut self, keyspace: KeyspaceId, compare: &Compare) -> Result<bool, Damaged> {

@@ -7,6 +7,7 @@
 //! entry without bytes is the one by which a new leader learns what is committed.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use kvorum_core::format::RAFT_ENTRY;
 use kvorum_core::{Attempt, Change, Expiry, Hlc, IdempotencyKey, KeyspaceId, Txn, Writer};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -16,8 +17,6 @@ use crate::wire::primitive::{
     put_varint,
 };
 use crate::wire::txn::{get_expiry, get_txn, put_expiry, put_txn};
-
-const FORMAT: u8 = 2;
 
 /// What the name of a command is, in the high bits of its kind.
 mod named {
@@ -62,6 +61,7 @@ pub(super) struct Payload {
 
 impl Command {
     /// What tells it from commands that say something else, whatever they are called.
+    /// Fingerprints are stored, so the encoding of an existing command must never change.
     pub(super) fn fingerprint(&self) -> u64 {
         let mut said = BytesMut::new();
         said.put_u8(self.kind());
@@ -73,7 +73,8 @@ impl Command {
         match self.what {
             What::Put { .. } => 1,
             What::Delete { .. } => 2,
-            What::Txn(_) => 3,
+            What::Txn(Txn { atomic: false, .. }) => 3,
+            What::Txn(Txn { atomic: true, .. }) => 4,
         }
     }
 
@@ -94,7 +95,7 @@ pub(super) fn overhead<'a>(keys: impl Iterator<Item = &'a Bytes>) -> usize {
 impl Payload {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = BytesMut::new();
-        out.put_u8(FORMAT);
+        out.put_u8(RAFT_ENTRY.current);
         out.put_u64_le(self.time_ms);
         put_size(&mut out, self.commands.len());
         let mut last = (Writer(0), 0);
@@ -107,7 +108,7 @@ impl Payload {
     /// # Errors
     /// [`WireError`] if the bytes are not a payload: another version wrote them.
     pub(super) fn decode(mut input: Bytes) -> Result<Payload, WireError> {
-        if input.try_get_u8()? != FORMAT {
+        if RAFT_ENTRY.check(input.try_get_u8()?.into()).is_err() {
             return Err(WireError("unknown format of a log entry"));
         }
         let time_ms = input.try_get_u64_le()?;
@@ -191,6 +192,7 @@ fn get_command(input: &mut Bytes, last: &mut Last) -> Result<Command, WireError>
         },
         2 => What::Delete { key: get_bytes(input)? },
         3 => What::Txn(get_txn(input)?),
+        4 => What::Txn(Txn { atomic: true, ..get_txn(input)? }),
         _ => return Err(WireError("unknown command")),
     };
     Ok(Command { keyspace, attempt, key, what })

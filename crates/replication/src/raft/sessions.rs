@@ -43,7 +43,7 @@ const WINDOW_BYTES: usize = 256 << 10;
 /// Bytes of an entry in a record beside what was done, at most.
 const ENTRY: usize = 24;
 
-const FORMAT: u8 = 1;
+const FORMAT: u8 = kvorum_core::format::RAFT_SESSIONS.current;
 
 /// What else the kind of a remembered command says, above the bits of its answer.
 mod flag {

@@ -10,7 +10,7 @@ use super::id::ReplicaId;
 use crate::wire::WireError;
 use crate::wire::primitive::{get_flag, get_size, get_varint, put_flag, put_size, put_varint};
 
-const FORMAT: u8 = 1;
+const FORMAT: u8 = kvorum_core::format::RAFT_STATE.current;
 
 /// How far the log is applied, and where it begins.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -383,7 +383,7 @@ fn every_transaction_and_every_answer_survives_the_wire() {
     ];
     let compare = compare.map(|condition| Compare { key: "k".into(), condition }).to_vec();
     let flat =
-        Txn { compare: compare.clone(), then: steps(None), otherwise: steps(None), atomic: false };
+        Txn { compare: compare.clone(), then: steps(None), otherwise: steps(None), atomic: true };
     let deep = Txn { compare, then: steps(Some(flat)), otherwise: Vec::new(), atomic: false };
     assert_eq!(deep.depth(), Txn::MAX_DEPTH);
     let mut out = BytesMut::new();

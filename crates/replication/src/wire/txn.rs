@@ -46,7 +46,7 @@ pub fn get_expiry(input: &mut Bytes) -> Result<Expiry, WireError> {
     }
 }
 
-/// Appends a transaction.
+/// Appends a transaction. The caller encodes [`Txn::atomic`] in the kind byte before it.
 pub fn put_txn(out: &mut BytesMut, txn: &Txn) {
     put_size(out, txn.compare.len());
     for compare in &txn.compare {
@@ -164,7 +164,7 @@ fn put_action(out: &mut BytesMut, action: &Action) {
             put_bytes(out, from);
         }
         Action::Txn(inner) => {
-            out.put_u8(11);
+            out.put_u8(if inner.atomic { 12 } else { 11 });
             put_txn(out, inner);
         }
     }
@@ -194,6 +194,7 @@ fn get_action(input: &mut Bytes, depth: usize) -> Result<Action, WireError> {
         }
         10 => Ok(Action::Copy { from: get_bytes(input)? }),
         11 => Ok(Action::Txn(Box::new(txn_within(input, depth)?))),
+        12 => Ok(Action::Txn(Box::new(Txn { atomic: true, ..txn_within(input, depth)? }))),
         _ => Err(WireError("unknown step")),
     }
 }

@@ -1,7 +1,7 @@
 //! The encoding of a forwarded request.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kvorum_core::{Consistency, Identity, KeyspaceId, Mono, Op, Request, ScanLimit};
+use kvorum_core::{Consistency, Identity, KeyspaceId, Mono, Op, Request, ScanLimit, Txn};
 use kvorum_replication::wire::WireError;
 use kvorum_replication::wire::primitive::{
     get_bytes, get_cursor, get_idempotency_key, get_optional, get_size, get_version, get_want,
@@ -96,7 +96,7 @@ fn encode_op(op: &Op, out: &mut BytesMut) {
             put_partition(out, *partition);
         }
         Op::Txn(txn) => {
-            out.put_u8(6);
+            out.put_u8(if txn.atomic { 7 } else { 6 });
             put_txn(out, txn);
         }
     }
@@ -121,6 +121,7 @@ fn decode_op(input: &mut Bytes) -> Result<Op, WireError> {
         }),
         5 => Ok(Op::Count { partition: get_partition(input)? }),
         6 => Ok(Op::Txn(get_txn(input)?)),
+        7 => Ok(Op::Txn(Txn { atomic: true, ..get_txn(input)? })),
         _ => Err(WireError("unknown operation")),
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
+use kvorum_core::format::{CHECKPOINT, UnknownFormat};
 use kvorum_core::{Header, Hlc, KeyspaceId, Lsn, Slot, Version, Writer};
 
 use super::SegmentEnd;
@@ -11,8 +12,10 @@ use crate::disk::DiskFile;
 use crate::encryption::{BlockFile, KeyId, Keyring, Life};
 use crate::index::{Address, Entry, IndexKey, MemoryIndex, SlotIndex, Unit};
 use crate::log::codec::{Put, Take, set_u32};
-use crate::log::{self, ENCRYPTED_FORMAT, FORMAT, MAX_LSN};
+use crate::log::{self, MAX_LSN};
 
+const FORMAT: u32 = 1;
+const ENCRYPTED_FORMAT: u32 = CHECKPOINT.current as u32;
 const MAGIC: u64 = u64::from_le_bytes(*b"kvorumcp");
 const BLOCK: u32 = u32::from_le_bytes(*b"KCPB");
 const FOOTER: u32 = u32::from_le_bytes(*b"KCPE");
@@ -60,6 +63,21 @@ impl FileHeader {
             out.resize(log::BLOCK, 0);
         }
         out
+    }
+
+    /// Tells a checkpoint of an unknown version from a corrupt one, which recovery deletes.
+    pub(crate) fn check_version(file: &dyn DiskFile) -> io::Result<Result<(), UnknownFormat>> {
+        let mut bytes = [0; ENCRYPTED_HEADER];
+        if file.size()? >= bytes.len() as u64 {
+            file.read_at(&mut bytes, 0)?;
+        }
+        let mut take = Take(&bytes);
+        let (Some(MAGIC), Some(version), sum) = (take.u64(), take.u32(), take.u32()) else {
+            return Ok(Ok(()));
+        };
+        let intact =
+            [HEADER, ENCRYPTED_HEADER].iter().any(|&len| bytes.get(..len).map(header_sum) == sum);
+        Ok(if intact { CHECKPOINT.check(version) } else { Ok(()) })
     }
 
     fn decode(bytes: &[u8], number: u64) -> Option<FileHeader> {

@@ -17,7 +17,7 @@ pub(crate) const KEYRING: &str = "keyring";
 pub(crate) const UNFINISHED_KEYRING: &str = "keyring.tmp";
 
 const MAGIC: u64 = u64::from_le_bytes(*b"kvorumkr");
-const FORMAT: u32 = 1;
+const FORMAT: u32 = kvorum_core::format::KEYRING.current as u32;
 /// Length of what stands before the wrapped keys.
 const HEADER: usize = 48;
 /// Length of a wrapped key with its id.

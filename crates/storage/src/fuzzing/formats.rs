@@ -102,6 +102,7 @@ pub(super) fn seal_segment_header(block: &mut [u8]) {
     let len = if format == 2_u32.to_le_bytes() { 72 } else { 64 };
     let body = crc32c::crc32c(block.get(16..len).unwrap_or_default());
     set_u32(block, 12, crc32c::crc32c_append(body, &format));
+    set_u32(block, 72, crc32c::crc32c(block.get(..72).unwrap_or_default()));
 }
 
 fn checkpoint(bytes: &[u8]) {

@@ -1,19 +1,24 @@
 //! Segment files: their names, headers and lives.
 
 use kvorum_core::Lsn;
+use kvorum_core::format::{Format, SEGMENT, UnknownFormat};
 
 use std::io;
 
+use super::BLOCK;
 use super::codec::{Put, Take, set_u32};
-use super::{BLOCK, ENCRYPTED_FORMAT, FORMAT};
 use crate::disk::DiskFile;
 use crate::encryption::{BlockFile, KeyId, Keyring, Life};
 use crate::engine::EngineKind;
 
 const MAGIC: u64 = u64::from_le_bytes(*b"kvorumlg");
+/// The end of what the first checksum covers. No version may move it or the checksum: older releases
+/// rely on both to tell a newer segment from a corrupt one, which they would delete.
 const HEADER: usize = 64;
-/// Length of the header of an encrypted segment: the id of its data key follows.
+/// The end of the id of the data key. From version 3 on, a checksum of the whole header follows.
 const ENCRYPTED_HEADER: usize = 72;
+/// The one version whose first checksum covers the id of the data key too.
+const ENCRYPTED_V2: u32 = 2;
 const SUFFIX: &str = ".log";
 const FREE: &str = "free-";
 
@@ -66,7 +71,7 @@ pub(crate) enum NotAHeader {
     /// It does not verify.
     Invalid,
     /// It verifies and is of this other format.
-    Format(u32),
+    Format(UnknownFormat),
 }
 
 impl SegmentHeader {
@@ -98,10 +103,7 @@ impl SegmentHeader {
     }
 
     fn encode(&self) -> Vec<u8> {
-        let (format, len) = match self.key {
-            KeyId::NONE => (FORMAT, HEADER),
-            _ => (ENCRYPTED_FORMAT, ENCRYPTED_HEADER),
-        };
+        let format = u32::from(SEGMENT.current);
         let mut block = Vec::with_capacity(BLOCK);
         block.put_u64(MAGIC);
         block.put_u32(format);
@@ -113,8 +115,9 @@ impl SegmentHeader {
         block.put_u32(self.bytes);
         block.put_u32(self.engine.code());
         block.put_u64(self.key.0);
-        let sum = crc32c::crc32c(block.get(16..len).unwrap_or_default());
+        let sum = crc32c::crc32c(block.get(16..HEADER).unwrap_or_default());
         set_u32(&mut block, 12, crc32c::crc32c_append(sum, &format.to_le_bytes()));
+        block.put_u32(crc32c::crc32c(&block));
         block.resize(BLOCK, 0);
         block
     }
@@ -126,20 +129,26 @@ impl SegmentHeader {
                 return None;
             }
             let (format, sum) = (take.u32()?, take.u32()?);
-            let len = if format == ENCRYPTED_FORMAT { ENCRYPTED_HEADER } else { HEADER };
+            let len = if format == ENCRYPTED_V2 { ENCRYPTED_HEADER } else { HEADER };
             let body = crc32c::crc32c(block.get(16..len)?);
             if crc32c::crc32c_append(body, &format.to_le_bytes()) != sum {
                 return None;
             }
-            if ![FORMAT, ENCRYPTED_FORMAT].contains(&format) {
-                return Some(Err(NotAHeader::Format(format)));
+            if let Err(unknown) = SEGMENT.check(format) {
+                return Some(Err(NotAHeader::Format(unknown)));
             }
             let (number, start) = (take.u32()?, take.u32()?);
             let (epoch, store_id) = (take.u128()?, take.u128()?);
             let (bytes, engine, key) = (take.u32()?, take.u32()?, KeyId(take.u64()?));
+            if format > ENCRYPTED_V2
+                && take.u32()? != crc32c::crc32c(block.get(..ENCRYPTED_HEADER)?)
+            {
+                return None;
+            }
             // An engine that this kvorum does not know is a later format, and no damage.
             let Some(engine) = EngineKind::from_code(engine) else {
-                return Some(Err(NotAHeader::Format(engine)));
+                let format = Format { name: "index engine", oldest: 0, current: 3 };
+                return Some(Err(NotAHeader::Format(UnknownFormat { format, found: engine })));
             };
             // There is room for both headers, and there will be another start.
             let possible = (bytes as usize).is_multiple_of(BLOCK) && bytes as usize >= 2 * BLOCK;
@@ -161,6 +170,7 @@ impl SegmentHeader {
         let size = file.size()?;
         let mut verdict = Err(NotAHeader::Invalid);
         let mut block = vec![0; BLOCK];
+        let mut versions = Vec::new();
         for offset in [0, size.saturating_sub(BLOCK as u64)] {
             if size < BLOCK as u64 {
                 break;
@@ -169,8 +179,20 @@ impl SegmentHeader {
             match SegmentHeader::decode(&block) {
                 Ok(header) if u64::from(header.bytes) == size => return Ok(Ok(header)),
                 Err(NotAHeader::Format(format)) => verdict = Err(NotAHeader::Format(format)),
-                _ => {}
+                _ => {
+                    let mut take = Take(&block);
+                    versions
+                        .push(take.u64().filter(|magic| *magic == MAGIC).and_then(|_| take.u32()));
+                }
             }
+        }
+        // Corruption does not write the same version into both copies.
+        if let [Some(first), Some(second)] = *versions
+            && first == second
+            && size > BLOCK as u64
+            && let Err(unknown) = SEGMENT.check(first)
+        {
+            verdict = Err(NotAHeader::Format(unknown));
         }
         Ok(verdict)
     }
@@ -252,6 +274,25 @@ mod tests {
             assert_eq!(SegmentHeader::read(&*file).unwrap(), Ok(header));
             disk.flip("a", u64::from(bytes) - 4096 + 40, 3);
             assert_eq!(SegmentHeader::read(&*file).unwrap(), Err(NotAHeader::Invalid));
+        }
+    }
+
+    /// This is how b5e232b decides that a segment is newer and not corrupt.
+    #[test]
+    fn the_first_release_sees_an_intact_header_of_a_later_version() {
+        for key in [KeyId::NONE, KeyId(9)] {
+            let (epoch, store_id, engine) = (5, 7, EngineKind::Log);
+            let block =
+                SegmentHeader { number: 3, epoch, store_id, start: 2, bytes: 8192, engine, key }
+                    .encode();
+            let sum = crc32c::crc32c_append(crc32c::crc32c(&block[16..64]), &block[8..12]);
+            assert_eq!((&block[..8], &block[12..16]), (&b"kvorumlg"[..], &sum.to_le_bytes()[..]));
+            assert!(block[8] > 2);
+            for byte in 0..ENCRYPTED_HEADER {
+                let mut flipped = block.clone();
+                flipped[byte] ^= 4;
+                assert_eq!(SegmentHeader::decode(&flipped), Err(NotAHeader::Invalid), "{byte}");
+            }
         }
     }
 

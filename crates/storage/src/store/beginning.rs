@@ -4,6 +4,7 @@
 use std::io;
 use std::sync::Arc;
 
+use kvorum_core::format::INDEX_TABLE;
 use kvorum_core::{KeyspaceId, Slot};
 
 use super::Seed;
@@ -99,6 +100,7 @@ impl Beginning {
         let life = header.new_life(keys.ring());
         let segment = Segment::new(header, life.clone(), None);
         let recovered = recovery::recover(inventory, base, options, &segment)?;
+        recovered.check_formats(options.check_format)?;
         Ok(Beginning { header, life, used, checkpoints, blank, recovered })
     }
 }
@@ -172,9 +174,7 @@ fn load_table(
     let index = Index::Table(Box::new(table));
     let Some(head) = head else { return Ok(Base { index, ..Base::default() }) };
     let Head { format, store_id, start, lsn, highest, segments, .. } = head;
-    if format != TABLE_FORMAT {
-        return Err(OpenError::Format { found: format, supported: TABLE_FORMAT });
-    }
+    INDEX_TABLE.check(format)?;
     if inventory.store_id.is_some_and(|known| known != store_id) {
         let text = format!("the table of the engine {} belongs to another store", engine.kind());
         return Err(OpenError::Foreign(text));

@@ -8,6 +8,7 @@ use std::io;
 use std::sync::Arc;
 
 use kvorum_core::Mono;
+use kvorum_core::format::{self, UnknownFormat};
 
 use super::maintain::RETRY;
 use super::work::Task;
@@ -15,8 +16,8 @@ use super::{Seed, Store};
 use crate::disk::Disk;
 use crate::encryption::{KEYRING, KeyId, Keyring, MasterKey, UNFINISHED_KEYRING, Unusable};
 use crate::error::OpenError;
+use crate::log::BLOCK;
 use crate::log::segment::Segment;
-use crate::log::{BLOCK, FORMAT};
 use crate::options::{Options, lacks};
 
 /// What the seed is used for besides: the salts of keyrings, and data keys.
@@ -282,7 +283,7 @@ pub(super) fn write(disk: &dyn Disk, bytes: &[u8]) -> io::Result<()> {
 fn refused(unusable: Unusable) -> OpenError {
     match unusable {
         Unusable::Damaged => OpenError::Keyring(format!("{KEYRING} is damaged")),
-        Unusable::Format(found) => OpenError::Format { found, supported: FORMAT },
+        Unusable::Format(found) => UnknownFormat { format: format::KEYRING, found }.into(),
         Unusable::Wrapped(wanted) => OpenError::MasterKey { wanted },
     }
 }

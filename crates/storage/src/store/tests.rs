@@ -13,5 +13,6 @@ mod rig;
 mod space;
 mod sums;
 mod table;
+mod versions;
 mod world;
 mod write_once;

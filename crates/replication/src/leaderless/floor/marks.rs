@@ -17,7 +17,7 @@ use kvorum_core::{
 
 use crate::wire::primitive::{get_hlc, get_version, put_hlc, put_version};
 
-const FORMAT: u8 = 1;
+const FORMAT: u8 = kvorum_core::format::GC_HORIZON.current;
 const INCOMPLETE: u8 = 1;
 
 /// What a replica has promised and knows to be settled.

@@ -17,7 +17,7 @@ use kvorum_core::{
 /// The record is not written more often than this.
 const SAVE_EVERY: Duration = Duration::from_millis(100);
 /// The format of the record.
-const FORMAT: u8 = 1;
+const FORMAT: u8 = kvorum_core::format::DIRTY_SLOTS.current;
 
 /// The dirty slots of one partition and one member.
 #[derive(Debug)]
@@ -175,6 +175,12 @@ mod tests {
 
     fn loaded(store: &mut MemoryStore, slots: &RangeInclusive<Slot>) -> DirtySlots {
         DirtySlots::load(store, PARTITION, slots, NodeId::new(2).unwrap())
+    }
+
+    #[test]
+    fn version_1_stays_readable() {
+        let stored = Bytes::from_static(&[1, 0, 1, 0b101, 1]);
+        assert_eq!(decode(stored), Some(vec![slot(256), slot(258), slot(264)]));
     }
 
     #[test]

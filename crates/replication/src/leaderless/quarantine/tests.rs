@@ -87,3 +87,13 @@ fn many_are_discarded_a_thousand_at_a_time() {
     assert_eq!((rest.entries, rest.next), (476, None));
     assert!(left(&mut store).is_empty());
 }
+
+#[test]
+fn version_1_stays_readable() {
+    let origin = b"\x01\x02\x07\0\0\0\0\0\0\0\x01\0\0\0\x05\0";
+    let header = b"\0\x09\0\0\0\0\0\0\0\x01\0\0\0";
+    let entry = Entry::decode([&origin[..], header, b"\x01k\x01\x01v"].concat().into()).unwrap();
+    assert_eq!((entry.cause, entry.since_ms, entry.slot.get()), (Cause::Leftover, 7, 5));
+    assert_eq!((entry.keyspace, entry.header.version), (KeyspaceId::DEFAULT, version(9)));
+    assert_eq!((entry.key, entry.value), ("k".into(), Some("v".into())));
+}

@@ -144,3 +144,30 @@ fn deleting_what_has_expired_finds_nothing_and_is_no_longer_counted() {
     assert!(matches!(deleted, Ok(Reply::Written { was_live: false, .. })), "{deleted:?}");
     assert_eq!(later(&mut solo, Op::Count { partition }), Ok(Reply::Count(0)));
 }
+
+#[test]
+fn a_failed_step_rolls_back_an_atomic_transaction_only() {
+    for atomic in [true, false] {
+        let mut solo = Solo::default();
+        run(
+            &mut solo,
+            all(vec![put("text", "abc", Expiry::Never), put("old", "1", Expiry::Never)]),
+        );
+        let add = |name| Step::new(key(name), Action::Add(1));
+        let steps =
+            vec![add("new"), Step::new(key("old"), Action::Delete), add("text"), add("late")];
+        let answer = run(&mut solo, Txn { atomic, ..all(steps) });
+        assert_eq!(answer.first_refusal(), Some((2, Refusal::NotAnInteger)));
+        let exists = ["new", "old", "late"].map(|name| read(&mut solo, name).is_some());
+        assert_eq!(exists, [!atomic, atomic, !atomic]);
+    }
+}
+
+#[test]
+fn a_rollback_keeps_earlier_changes_that_are_not_in_the_store_yet() {
+    let mut solo = Solo::default();
+    let failing = all(vec![put("a", "rolled back", Expiry::Never), copy("missing", "b")]);
+    let failing = Step::new(key("a"), Action::Txn(Box::new(Txn { atomic: true, ..failing })));
+    run(&mut solo, all(vec![put("a", "kept", Expiry::Never), failing]));
+    assert_eq!(read(&mut solo, "a").unwrap().value, "kept");
+}

@@ -17,7 +17,7 @@ use crate::index::Unit;
 use crate::log::codec::{Put, Take};
 
 /// The format of the table.
-pub(crate) const TABLE_FORMAT: u32 = 1;
+pub(crate) const TABLE_FORMAT: u32 = kvorum_core::format::INDEX_TABLE.current as u32;
 
 /// The LSN in the head of a table that is being made anew from the log.
 pub(crate) const UNFINISHED: Lsn = Lsn(0);

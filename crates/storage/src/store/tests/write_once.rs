@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use super::world::{Checked, check};
 use crate::disk::{DirectoryLock, DiskFile};
-use crate::log::{BLOCK, ENCRYPTED_FORMAT};
+use crate::log::BLOCK;
 use crate::{Disk, SimDisk};
 
 /// What was written to which file; outlives the processes that use the disk.
@@ -54,7 +54,10 @@ impl Written {
 impl Blocks {
     /// Notes which blocks are written. The first thing that a life of a file writes is its header.
     fn note(&mut self, bytes: &[u8], offset: u64, nonces: &mut Nonces) {
-        let encrypted = |header: &[u8]| header[8..12] == ENCRYPTED_FORMAT.to_le_bytes();
+        let encrypted = |header: &[u8]| match &header[..8] {
+            b"kvorumlg" => header[64..72] != [0; 8],
+            _ => header[8..12] == 2_u32.to_le_bytes(),
+        };
         if offset == 0 {
             self.written.clear();
             self.header = Some(bytes[..72].to_vec()).filter(|header| encrypted(header));

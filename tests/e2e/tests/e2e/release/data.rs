@@ -1,0 +1,127 @@
+//! Data directories written by earlier releases open whole. `fixtures/generate.py` made them and
+//! describes their contents.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use kvorum_e2e::resp::Answer;
+use kvorum_e2e::{Cluster, Plan, http, oldest_segment, until};
+use serde_json::{Value, json};
+
+/// Unpacks a fixture into a cluster that is not running; also returns its manifest.
+fn unpack(name: &str) -> (Cluster, Value) {
+    let mut cluster = Plan::nodes(3).prepare();
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("fixtures/{name}.tar.gz"));
+    let tar = Command::new("tar").arg("-xzf").arg(archive).current_dir(cluster.scratch()).status();
+    assert!(tar.unwrap().success());
+    let manifest = fs::read(cluster.scratch().join("manifest.json")).unwrap();
+    let manifest: Value = serde_json::from_slice(&manifest).unwrap();
+    for node in cluster.nodes_mut() {
+        for (name, value) in manifest["settings"].as_object().unwrap() {
+            node.set(name, value.as_str().unwrap());
+        }
+    }
+    (cluster, manifest)
+}
+
+/// Repeats the requests of the manifest, and expects the responses that the old release gave.
+fn assert_whole(cluster: &Cluster, manifest: &Value) {
+    let checks = manifest["checks"].as_array().unwrap();
+    assert!(checks.len() > 100);
+    for (check, node) in checks.iter().zip(cluster.nodes().iter().cycle()) {
+        let text = |field: &str| check[field].as_str().unwrap();
+        let headers = check["headers"].as_object().unwrap().iter();
+        let headers: Vec<_> =
+            headers.map(|(name, value)| (name.as_str(), value.as_str().unwrap())).collect();
+        let response = until("the partition serves", || {
+            let (port, body) = (node.ports().http, text("body").as_bytes());
+            let response = http::request(port, text("method"), text("path"), &headers, body);
+            response.ok().filter(|response| response.status < 500)
+        });
+        assert_eq!(json!(response.status), check["status"], "{}", text("path"));
+        for (field, expected) in check["response"].as_object().unwrap() {
+            assert_eq!(&response.json()[field], expected, "{field} of {}", text("path"));
+        }
+    }
+    let mut client = cluster.node(1).resp();
+    for database in ["0", "1"] {
+        assert!(client.say(&["SELECT", database]).is_ok());
+        let expiry = Answer::Integer(manifest["expires_at_ms"].as_i64().unwrap());
+        assert_eq!(client.say(&["PEXPIRETIME", "expiring"]), expiry);
+        assert!(client.say(&["SET", "new", "write"]).is_ok());
+    }
+    // Replication would hide a node that dropped its own data.
+    for node in cluster.nodes() {
+        let log = node.log();
+        assert!(!log.contains("damage") && !log.contains("are copied from other nodes"), "{log}");
+    }
+}
+
+fn opens_whole(name: &str) {
+    let (mut cluster, manifest) = unpack(name);
+    // The second start reads old and new formats side by side.
+    for _ in 0..2 {
+        cluster.start_all();
+        assert_whole(&cluster, &manifest);
+        cluster.kill_all();
+    }
+}
+
+#[test]
+fn the_log_engine_of_b5e232b_opens() {
+    opens_whole("b5e232b/data/log");
+}
+
+#[test]
+fn encrypted_data_of_b5e232b_opens() {
+    opens_whole("b5e232b/data/encrypted");
+}
+
+#[test]
+fn the_redb_engine_of_b5e232b_opens() {
+    opens_whole("b5e232b/data/redb");
+}
+
+#[test]
+fn the_fjall_engine_of_b5e232b_opens() {
+    opens_whole("b5e232b/data/fjall");
+}
+
+#[test]
+fn the_sqlite_engine_of_b5e232b_opens() {
+    opens_whole("b5e232b/data/sqlite");
+}
+
+#[test]
+fn log_format_3_opens() {
+    opens_whole("log-3/data/log");
+}
+
+#[test]
+fn encrypted_log_format_3_opens() {
+    opens_whole("log-3/data/encrypted");
+}
+
+#[test]
+fn a_segment_of_an_unknown_version_stops_the_node_and_changes_no_byte() {
+    let (cluster, _) = unpack("b5e232b/data/log");
+    let segment = oldest_segment(cluster.node(1).data_dir());
+    let mut bytes = fs::read(&segment).unwrap();
+    for header in [0, bytes.len() - 4096] {
+        bytes[header + 8] = 99;
+    }
+    fs::write(&segment, bytes).unwrap();
+    let files = || -> Vec<(Vec<u8>, PathBuf)> {
+        let entries = fs::read_dir(segment.parent().unwrap()).unwrap();
+        entries
+            .map(|entry| entry.unwrap().path())
+            .map(|path| (fs::read(&path).unwrap(), path))
+            .collect()
+    };
+    let before = files();
+    let refusal = cluster.node(1).refuse();
+    assert_eq!(refusal.code, Some(78));
+    assert!(refusal.sentence.contains("unknown log segment format version 99"), "{refusal:?}");
+    assert!(files() == before, "the data has changed");
+}
