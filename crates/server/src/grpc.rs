@@ -38,6 +38,7 @@ use crate::data::Data;
 use crate::listen::hold_reservation;
 use crate::traces::follow;
 
+pub use kvorum_proto::is_grpc;
 pub use visit::{Visit, Visitor};
 
 /// Room in a message beside the longest value.

@@ -3,6 +3,7 @@
 mod body;
 mod http_port;
 mod idle;
+mod linger;
 
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener as Probe};

@@ -8,13 +8,13 @@ use std::pin::pin;
 use std::time::Duration;
 
 use axum::Router;
+use axum::body::Body;
 use axum::response::Response;
-use http::Request;
+use http::{Request, Version};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use kvorum_node::{Connection, Incoming};
-use kvorum_proto::is_grpc;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -23,7 +23,8 @@ use tower::{BoxError, ServiceExt};
 
 use super::body::{CHUNK_BYTES, observed};
 use super::idle::Activity;
-use crate::grpc::{KEEPALIVE, MAX_STREAMS, Services, Visit, Visitor};
+use super::linger::Lingering;
+use crate::grpc::{KEEPALIVE, MAX_STREAMS, Services, Visit, Visitor, is_grpc};
 use crate::http::Http;
 
 /// How long a client may take to send the headers of its next request, or stop reading a response.
@@ -113,7 +114,11 @@ impl Port {
             visitor.welcome.give();
             let _running = activity.rest_request();
             visitor.remote.mark(request.extensions_mut());
-            self.rest.oneshot(request).await?
+            if request.version() == Version::HTTP_2 {
+                self.rest.oneshot(request.map(|body| Lingering(Body::new(body)))).await?
+            } else {
+                self.rest.oneshot(request).await?
+            }
         };
         Ok(observed(response, move || activity.touch()))
     }

@@ -43,6 +43,14 @@ fn rest_is_served_over_http2_and_no_other_port_reports_success() {
         let answer = curl(&url(port), &[&[H2, "--request", "PUT", "--header", header]]);
         assert!(answer.ends_with(status), "{status}: {answer}");
     }
+    // A refusal reaches a client that is still uploading.
+    let file = cluster.scratch().join("large");
+    std::fs::write(&file, vec![0; 8 << 20]).unwrap();
+    let upload = [H2, "--upload-file", file.to_str().unwrap()];
+    for (header, status) in [("Content-Length:", " 2 413"), ("Host: other.example", " 2 421")] {
+        let answer = curl(&url(ports.http), &[&upload, &["--header", header]]);
+        assert!(answer.ends_with(status), "{status}: {answer}");
+    }
     // gRPC shares the HTTP port.
     let grpc = Rpc::new(ports.http);
     assert_eq!(grpc.get("a/b").unwrap(), None);
