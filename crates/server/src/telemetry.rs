@@ -171,8 +171,10 @@ mod tests {
 
     #[test]
     fn the_promised_series_exist_before_anything_happens() {
-        let metrics = Metrics::of_process().unwrap();
-        let text = metrics.render();
+        // Other tests count in the recorder of the process.
+        let recorder = PrometheusBuilder::new().build_recorder();
+        metrics::with_local_recorder(&recorder, describe);
+        let text = Metrics(recorder.handle()).render();
         for series in [
             "kv_replication_attempts_total 0",
             "kv_replication_failures_total 0",

@@ -49,7 +49,7 @@ impl Keeper {
             } else {
                 match self.attempt().await {
                     Ok(Met::Peer(id, _) | Met::Stranger(id)) => {
-                        (peer, announced) = (Some(id), rebuilds)
+                        (peer, announced) = (Some(id), rebuilds);
                     }
                     Ok(Met::Myself) => return,
                     Err(reason) if reason == complaint => {}

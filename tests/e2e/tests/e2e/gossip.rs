@@ -107,7 +107,7 @@ fn nonsense_by_udp_is_counted_and_does_nothing() {
     for len in 0..1500_usize {
         // The first bytes are those of a datagram of the right format, sealed or not.
         let mut bytes: Vec<u8> = (0..len).map(|at| (at * 31 + len) as u8).collect();
-        for (at, byte) in [1, (len % 2) as u8, 1].into_iter().enumerate().take(len) {
+        for (at, byte) in [2, (len % 2) as u8, 1].into_iter().enumerate().take(len) {
             bytes[at] = byte;
         }
         socket.send_to(&bytes, target).unwrap();
