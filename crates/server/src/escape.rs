@@ -6,7 +6,7 @@ use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 
 /// Escapes control characters, bidirectional overrides and invalid UTF-8, but keeps newlines and
-/// tabs. A JSON document keeps its meaning: what JSON allows unescaped becomes `\uXXXX`.
+/// tabs. A JSON document keeps its meaning: what JSON allows unescaped gets a `\u` escape.
 #[must_use]
 pub fn text(bytes: &[u8]) -> String {
     let mut escaped = String::with_capacity(bytes.len());

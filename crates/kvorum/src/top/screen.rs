@@ -68,14 +68,10 @@ impl Screen {
     /// Those of the terminal.
     pub fn draw(&self, render: impl FnOnce(usize) -> String) -> anyhow::Result<Printed> {
         let size =
-            tcgetwinsize(io::stdout()).ok().filter(|size| size.ws_col > 1 && size.ws_row > 0);
+            tcgetwinsize(io::stdout()).ok().filter(|size| size.ws_col > 0 && size.ws_row > 0);
         let (columns, rows) = size.map_or((80, 24), |size| (size.ws_col, size.ws_row));
-        // Erasing the rest of a full line would erase its last character.
-        let width = usize::from(columns) - 1;
-        let text = escape::text(render(width).as_bytes());
-        let lines = text.lines().flat_map(|line| wrap(line, width)).take(rows.into());
-        let frame = lines.collect::<Vec<_>>().join("\x1b[K\n");
-        output::write_unescaped(format!("\x1b[H{frame}\x1b[J").as_bytes())
+        let text = escape::text(render(columns.into()).as_bytes());
+        output::write_unescaped(frame(&text, columns.into(), rows.into()).as_bytes())
     }
 }
 
@@ -89,16 +85,21 @@ impl Drop for Screen {
     }
 }
 
-/// Breaks a line into parts of at most `width` characters, at spaces where possible.
-fn wrap(mut line: &str, width: usize) -> Vec<&str> {
-    let mut parts = Vec::new();
-    while let Some((end, _)) = line.char_indices().nth(width) {
-        let (part, rest) = line.split_at(line.split_at(end).0.rfind(' ').unwrap_or(end));
-        parts.push(part);
-        line = rest.trim_start();
+/// The lines that fit without scrolling. The terminal wraps long ones, so that a suggested command
+/// is still copied as one line.
+fn frame(text: &str, columns: usize, rows: usize) -> String {
+    let (mut frame, mut used) = ("\x1b[H".to_owned(), 0);
+    for line in text.lines() {
+        let width = line.chars().count();
+        used += width.div_ceil(columns).max(1);
+        if used >= rows {
+            break;
+        }
+        // Erasing the rest of a full row would erase its last character.
+        let full = width > 0 && width.is_multiple_of(columns);
+        frame.extend([line, if full { "\n" } else { "\x1b[K\n" }]);
     }
-    parts.push(line);
-    parts
+    frame + "\x1b[J"
 }
 
 #[cfg(test)]
@@ -106,9 +107,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_lines_break_at_spaces_or_else_at_the_width() {
-        assert_eq!(wrap("node 2 is down", 8), ["node 2", "is down"]);
-        assert_eq!(wrap("äöüäö", 2), ["äö", "üä", "ö"]);
-        assert_eq!(wrap("", 8), [""]);
+    fn a_frame_never_scrolls_and_keeps_full_rows_whole() {
+        let expected = "\x1b[Hfull\n\x1b[K\nwrapped\x1b[K\n\x1b[J";
+        assert_eq!(frame("full\n\nwrapped\nmore", 4, 5), expected);
     }
 }

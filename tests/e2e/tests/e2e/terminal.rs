@@ -153,7 +153,7 @@ fn top_fits_80_columns_and_restores_the_terminal_however_it_quits() {
         let mut terminal = Terminal::start(cluster.node(1), line);
         let shown = until("a frame", || Some(terminal.shown()).filter(|s| s.contains("\x1b[J")));
         let frame = shown.split_once("\x1b[H").unwrap().1.split_once("\x1b[J").unwrap().0;
-        let rows: Vec<&str> = frame.split("\x1b[K\n").collect();
+        let rows: Vec<&str> = frame.lines().map(|row| row.trim_end_matches("\x1b[K")).collect();
         assert!(rows[0].ends_with("keys") && rows[1].contains("long-7 up"), "{rows:#?}");
         assert!(rows.iter().all(|row| row.len() <= 80), "{rows:#?}");
 
