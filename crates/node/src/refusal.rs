@@ -1,10 +1,9 @@
 //! Why a node will not start, and what would let it.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use rustix::fs::{major, minor};
+use rustix::fs::{major, minor, stat};
 
 use crate::start::STORE_DIRECTORY;
 
@@ -71,7 +70,7 @@ impl From<String> for Refusal {
 
 /// The process that has locked a file, as far as Linux tells.
 fn holder(locked: &Path) -> Option<u32> {
-    let (device, inode) = fs::metadata(locked).map(|found| (found.dev(), found.ino())).ok()?;
+    let (device, inode) = stat(locked).map(|found| (found.st_dev, found.st_ino)).ok()?;
     let file = format!("{:02x}:{:02x}:{inode}", major(device), minor(device));
     holder_in(&fs::read_to_string("/proc/locks").ok()?, &file)
 }
