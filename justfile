@@ -85,6 +85,10 @@ examples:
 dist *ARGS:
     scripts/dist.sh {{ARGS}}
 
+# Install the server with `cargo install --git`, and each client in every way, outside the checkout.
+install-e2e:
+    scripts/test-install.sh server node python rust
+
 # Install the Debian package in a Debian of its own, use it and remove it (needs root and debootstrap).
 package-e2e:
     deploy/package/e2e.sh

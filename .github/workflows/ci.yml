@@ -36,3 +36,19 @@ jobs:
         env:
           # Each week also: do the checkers of the simulation notice what they are there for?
           SIM_MUTATIONS: ${{ github.event_name == 'schedule' && 'all' || '' }}
+
+  # Apple Silicon. The end-to-end tests and xtask need Linux (/proc, namespaces, cgroups).
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+        with:
+          persist-credentials: false
+      # The install test builds outside the checkout, where rust-toolchain.toml does not apply.
+      - run: rustup default 1.95.0
+      - uses: Swatinem/rust-cache@98c8021b550208e191a6a3145459bfc9fb29c4c0 # v2.8.0
+        with:
+          save-if: ${{ github.ref == 'refs/heads/main' }}
+      - run: scripts/test-install.sh server node python rust
+      - run: ulimit -n 10240 && cargo test --locked --workspace --exclude kvorum-e2e --exclude xtask
