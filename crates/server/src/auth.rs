@@ -2,6 +2,7 @@
 //!
 //! - [`Authenticator`]: turns credentials into a [`Login`], and knows the policy in force.
 //! - [`credentials`]: what clients show, in headers, certificates and logins.
+//! - [`bearer`]: logins with tokens.
 //! - [`need`]: what a route or a method needs that is about no key.
 //! - [`failures`]: slows down whoever guesses passwords.
 //! - [`addresses`]: how many requests an address may make.
@@ -12,6 +13,7 @@
 //! What a request may do with keys is decided where it is made, by `kvorum_core::Identity`.
 
 mod addresses;
+mod bearer;
 mod credentials;
 mod failures;
 mod follow;
@@ -24,17 +26,17 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use kvorum_auth::audit::{Audit, Event};
 use kvorum_auth::password::{Hash, Memory};
-use kvorum_auth::{Allowance, Claims, Denied, KeySet, Policy, TokenError, Tokens};
+use kvorum_auth::{Allowance, KeySet, Policy, Tokens};
 use kvorum_core::{Error, Executed, Identity, Mono, Outcome};
 use kvorum_tls::ClientTls;
-use sha2::{Digest, Sha256};
 use tokio::sync::{Notify, Semaphore, watch};
 
 use addresses::Addresses;
+use bearer::Checked;
 use failures::{Failures, Origin};
 
 pub use addresses::Pace;
@@ -52,12 +54,6 @@ pub const LOGIN_PATIENCE: Duration = Duration::from_secs(10);
 const HASHES_AT_ONCE: usize = 2;
 /// How many logins may wait for that.
 const LOGINS_WAITING: usize = 256;
-/// How many tokens are remembered that were right.
-const MOST_TOKENS: usize = 10_000;
-/// How long a client waits for a key that its token names and nobody knows yet.
-const NEW_KEY: Duration = Duration::from_secs(2);
-/// By how much the clocks of issuers may differ from ours, in seconds.
-const LEEWAY_S: u64 = 60;
 /// How many token warnings are logged per second; anybody can cause them.
 const WARNINGS_PER_SECOND: u64 = 5;
 
@@ -110,14 +106,6 @@ struct Inner {
     started: Instant,
     addresses: Option<Addresses>,
     audit: Option<Audit>,
-}
-
-/// A token that was right, and whose it is by the policy of a generation.
-#[derive(Clone, Debug)]
-struct Checked {
-    claims: Arc<Claims>,
-    generation: u64,
-    login: Login,
 }
 
 /// Why nobody is let in, as the record tells it.
@@ -280,65 +268,6 @@ impl Authenticator {
         }
         self.0.failures.note(origin, Instant::now());
         Ok(Err("no such user, or not its secret".to_owned()))
-    }
-
-    async fn by_token(&self, token: &str, from: Option<IpAddr>) -> Result<Login, Reason> {
-        let digest: [u8; 32] = Sha256::digest(token).into();
-        let known = self.checked().get(&digest).cloned();
-        let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let known = known.filter(|known| known.claims.exp.saturating_add(LEEWAY_S) > now_s);
-        let generation = self.generation();
-        let claims = match known {
-            Some(known) if known.generation == generation => return Ok(known.login),
-            Some(known) => known.claims,
-            None => Arc::new(self.check(token).await.map_err(|error| error.to_string())?),
-        };
-        let user = &claims.sub;
-        let login = self.policy().log_in_with(&claims).map_err(|denied| match denied {
-            Denied::Unknown => {
-                format!("{user:?} is not in users_file, and it lacks jwt_roles_claim")
-            }
-            Denied::Disabled | Denied::Revoked => format!("{user:?}: {denied}"),
-        })?;
-        if let Some(roles) = &claims.roles
-            && Need::User.check(&login.identity, "").is_err()
-        {
-            let reason =
-                format!("none of the roles {roles:?} of {user:?} has a grant in users_file");
-            self.warn("token grants nothing", from, &reason);
-        }
-        let mut checked = self.checked();
-        if checked.len() >= MOST_TOKENS {
-            checked.clear();
-        }
-        checked.insert(digest, Checked { claims, generation, login: login.clone() });
-        Ok(login)
-    }
-
-    async fn check(&self, token: &str) -> Result<Claims, TokenError> {
-        let mut keys = self.0.keys.subscribe();
-        let present = Arc::clone(&keys.borrow_and_update());
-        let first = self.0.tokens.check(token, &present);
-        if first != Err(TokenError::UnknownKey) || self.0.settings.keys.is_none() {
-            return first;
-        }
-        // The issuer may have a new key.
-        self.0.key_wanted.notify_one();
-        match tokio::time::timeout(NEW_KEY, keys.changed()).await {
-            Ok(Ok(())) => self.0.tokens.check(token, &Arc::clone(&keys.borrow())),
-            _ => first,
-        }
-    }
-
-    /// Tells the operator what the client is not told.
-    fn warn(&self, what: &str, from: Option<IpAddr>, reason: &str) {
-        if self.0.warnings.take(self.0.started.elapsed(), 1, 0) {
-            tracing::warn!(client = from.map(tracing::field::display), "{what}: {reason}");
-        }
-    }
-
-    fn checked(&self) -> std::sync::MutexGuard<'_, HashMap<[u8; 32], Checked>> {
-        self.0.checked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Uses up an operation with so many bytes of what a user may ask for, at a time of the node's

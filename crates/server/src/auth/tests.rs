@@ -2,13 +2,14 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use http::header::AUTHORIZATION;
 use http::{Extensions, HeaderMap};
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
-use kvorum_auth::{Audience, issue};
+use kvorum_auth::{Audience, Claims, issue};
 use kvorum_node::{Door, Files, NodeTls};
 use kvorum_tls::TlsAcceptor;
 use tokio::task::JoinHandle;
