@@ -6,31 +6,30 @@
 //! are opened before the session sees them and sealed after it ([`Seal`]); the rest is the same.
 
 mod budget;
+mod connection;
 mod input;
 
 use std::cell::{Cell, RefCell};
-use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf, BytesMut};
+use bytes::BytesMut;
 use kvorum_core::{Layout, Now, Outcome, Reply, Request};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::tcp::OwnedReadHalf;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use self::budget::{Budget, Eviction, RECHECK, Share};
+use self::connection::{Connection, State};
 use self::input::{Input, KEPT_BYTES, READ_BYTES, next_chunk};
 use crate::seal::{Opened, Seal};
 use crate::slots::Slots;
 use crate::turn::inbox::{Arrival, Inbox};
 use crate::{CallId, Errand, Flow, Node, NodeView, Port, Session, Status};
 
-/// Reading stops while requests of more bytes than this wait for answers.
-const PENDING_BYTES: usize = 1 << 20;
 /// A client that leaves more bytes than this unread is disconnected.
 const OUTPUT_BYTES: usize = 64 << 20;
 
@@ -72,71 +71,6 @@ impl NodeView for View {
     fn client_buffers_are_full(&self) -> bool {
         self.budget.is_full()
     }
-}
-
-struct Connection {
-    id: Cell<u64>,
-    writer: OwnedWriteHalf,
-    /// Tells the task to look at the state again.
-    wake: Notify,
-    state: RefCell<State>,
-}
-
-struct State {
-    session: Box<dyn Session>,
-    /// There is one if the connection is encrypted.
-    seal: Option<Seal>,
-    share: Share,
-    next_call: u64,
-    /// Calls submitted and not answered, and errands.
-    unanswered: usize,
-    /// What the task shall carry out.
-    errand: Option<Errand>,
-    /// The turn will write the output.
-    dirty: bool,
-    /// The socket did not take all of the output.
-    blocked: bool,
-    /// The task does not read because too much is pending.
-    paused: bool,
-    /// The client sends nothing more.
-    ended: bool,
-    /// The session wants to be closed when its output is written.
-    closing: bool,
-    /// The connection is of no use any more.
-    broken: bool,
-}
-
-impl State {
-    fn takes_input(&self) -> bool {
-        if self.closing {
-            // Input is discarded, so that a client that is still sending gets to read.
-            return self.blocked;
-        }
-        self.session.buffers_input() || self.session.pending_bytes() <= PENDING_BYTES
-    }
-
-    fn account(&mut self, budget: &Budget) {
-        let bytes = self.session.buffered_bytes() + self.session.output().len();
-        budget.update(&mut self.share, bytes);
-    }
-
-    /// Whether anything waits for the socket.
-    fn has_output(&mut self) -> bool {
-        !self.session.output().is_empty() || self.seal.as_ref().is_some_and(Seal::has_output)
-    }
-
-    fn finished(&mut self) -> bool {
-        let written = !self.has_output();
-        self.broken || (written && (self.closing || (self.ended && self.unanswered == 0)))
-    }
-}
-
-/// What the task of a connection may wait for.
-struct Wait {
-    read: bool,
-    write: bool,
-    /// The client has unread replies while the node is over budget.
-    throttled: bool,
 }
 
 impl Connections {
@@ -403,60 +337,5 @@ async fn recheck() {
 async fn lose(patience: Option<Duration>, begun: Instant) {
     if let Some(patience) = patience {
         tokio::time::sleep_until(begun + patience).await;
-    }
-}
-
-impl Connection {
-    /// What the task waits for; nothing if the connection is finished.
-    fn wait(&self, budget: &Budget) -> Option<Wait> {
-        let mut state = self.state.borrow_mut();
-        if state.finished() {
-            return None;
-        }
-        let throttled = state.blocked && budget.is_full();
-        if !throttled {
-            state.share.progressed();
-        }
-        let read = !state.ended && (state.share.overflowed || (!throttled && state.takes_input()));
-        state.paused = !read;
-        Some(Wait { read, write: state.blocked, throttled })
-    }
-
-    fn is_sealed(&self) -> bool {
-        self.state.borrow().seal.is_some()
-    }
-
-    /// Makes what has arrived readable for the session.
-    fn open(&self, input: &mut Input) -> io::Result<Opened> {
-        match &mut self.state.borrow_mut().seal {
-            Some(seal) => seal.open(&mut input.sealed, &mut input.clear),
-            None => Ok(Opened::More),
-        }
-    }
-
-    /// Writes once; says whether any of the session's output was taken.
-    fn write_once(&self) -> bool {
-        let mut state = self.state.borrow_mut();
-        state.dirty = false;
-        if !state.has_output() {
-            return false;
-        }
-        let State { session, seal, .. } = &mut *state;
-        let output = session.output();
-        let taken = match seal {
-            Some(seal) => seal.write(output, &self.writer),
-            None => self.writer.try_write(output).map(|written| {
-                output.advance(written);
-                true
-            }),
-        };
-        match taken {
-            Ok(taken) => taken,
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => false,
-            Err(_) => {
-                state.broken = true;
-                false
-            }
-        }
     }
 }

@@ -76,28 +76,22 @@ impl Shard {
                     request.deadline = arrived + patience.min(limits::MAX_DEADLINE);
                     match self.capacity(from) {
                         Capacity::Enough => self.submit(origin, request, attempt, turn),
-                        Capacity::Full => {
-                            turn.out.push(Out::Count(Event::Shed));
-                            let (what, executed) = (queue::LOG, Executed::No);
-                            self.answer(origin, Err(Error::Overloaded { what, executed }), turn);
+                        Capacity::Full => self.refuse(origin, queue::LOG, turn),
+                        // A refusal can be retried; a dropped request ends in a timeout.
+                        Capacity::Choked if self.links.takes_small_messages(from) => {
+                            self.refuse(origin, queue::PEER, turn);
                         }
-                        Capacity::Choked => {
-                            turn.out.push(Out::Count(Event::Shed));
-                            // A refusal can be retried; a dropped request ends in a timeout.
-                            if self.links.takes_small_messages(from) {
-                                let (what, executed) = (queue::PEER, Executed::No);
-                                self.answer(
-                                    origin,
-                                    Err(Error::Overloaded { what, executed }),
-                                    turn,
-                                );
-                            }
-                        }
+                        Capacity::Choked => turn.out.push(Out::Count(Event::Shed)),
                     }
                 }
             }
         }
         self.decoded = envelopes;
+    }
+
+    fn refuse(&mut self, origin: Origin, what: &'static str, turn: &mut Turn<'_>) {
+        turn.out.push(Out::Count(Event::Shed));
+        self.answer(origin, Err(Error::Overloaded { what, executed: Executed::No }), turn);
     }
 
     fn take_message(

@@ -14,6 +14,7 @@
 //! A request that the shard refuses for overload is retried after a backoff, and no later request
 //! starts before it.
 
+use std::cmp::Reverse;
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 use std::hash::BuildHasher;
@@ -27,9 +28,11 @@ use kvorum_core::{
 use kvorum_node::{CallId, NodeView, Port};
 
 /// Values that may be read concurrently, however small recent ones were.
-pub(super) const MAX_VALUES: usize = 128;
+pub(super) const MAX_VALUES: usize = 64;
 /// Bytes of values that may be read concurrently, estimated from recent ones.
-const MAX_VALUE_BYTES: usize = 8 << 20;
+const MAX_VALUE_BYTES: usize = 4 << 20;
+/// The same while the node's client buffers are full.
+const MIN_VALUE_BYTES: usize = 256 << 10;
 /// Larger writes may be forwarded on the bulk stream, which has no order with the data stream.
 pub(super) const SMALL_WRITE: usize = 32 << 10;
 /// The backoff grows by this much with each round of retries in which nothing got through.
@@ -158,7 +161,7 @@ impl Scheduler {
     pub(super) fn dispatch(&mut self, port: &mut Port<'_>) {
         self.batch += 1;
         while self.retries.is_empty()
-            && self.waiting.front().is_some_and(|(task, _)| self.may_start(task))
+            && self.waiting.front().is_some_and(|(task, _)| self.may_start(task, port.node()))
             && let Some((task, request)) = self.waiting.pop_front()
         {
             self.acquire(&task);
@@ -171,6 +174,7 @@ impl Scheduler {
         let at = self.in_flight.binary_search_by_key(&call, |(id, _)| *id).ok()?;
         let InFlight { task, retry } = self.in_flight.get_mut(at)?.1.take()?;
         while self.in_flight.pop_front_if(|(_, call)| call.is_none()).is_some() {}
+        self.values -= task.values;
         if !matches!(outcome, Err(Error::Overloaded { executed: Executed::No, .. })) {
             self.retry_rounds = 0;
         } else if let Some(request) = retry.filter(|_| self.retry_rounds < MAX_RETRY_ROUNDS) {
@@ -191,16 +195,18 @@ impl Scheduler {
         due.then(|| BACKOFF_STEP * self.retry_rounds)
     }
 
-    /// Submits the refused requests again.
+    /// Submits the refused requests again, as many as the read window takes.
     pub(super) fn retry(&mut self, port: &mut Port<'_>) {
         self.retry_rounds += 1;
-        self.retries.sort_by_key(|(task, _)| task.owner);
-        for (task, request) in std::mem::take(&mut self.retries) {
+        self.retries.sort_by_key(|(task, _)| Reverse(task.owner));
+        while self.retries.last().is_some_and(|(task, _)| self.fits_read_window(task, port.node()))
+            && let Some((task, request)) = self.retries.pop()
+        {
             self.submit(task, request, port);
         }
     }
 
-    fn may_start(&self, task: &Task) -> bool {
+    fn may_start(&self, task: &Task, node: &dyn NodeView) -> bool {
         let Some((_, Some(oldest))) = self.in_flight.front() else { return true };
         let opposed = match task.access {
             Access::OrderedRead => self.writes,
@@ -211,9 +217,7 @@ impl Scheduler {
         if opposed > 0 && oldest.task.owner.command != task.owner.command {
             return false;
         }
-        let values = self.values + task.values;
-        let fits = values <= MAX_VALUES && values * self.expected_value_bytes() <= MAX_VALUE_BYTES;
-        if task.values > 0 && !fits {
+        if !self.fits_read_window(task, node) {
             return false;
         }
         let Some(lock) = task.lock.and_then(|hash| self.locks.get(&hash)) else { return true };
@@ -224,14 +228,23 @@ impl Scheduler {
         }
     }
 
+    fn fits_read_window(&self, task: &Task, node: &dyn NodeView) -> bool {
+        if task.values == 0 || self.values == 0 {
+            return true;
+        }
+        let values = self.values + task.values;
+        let limit = if node.client_buffers_are_full() { MIN_VALUE_BYTES } else { MAX_VALUE_BYTES };
+        values <= MAX_VALUES && values * self.expected_value_bytes() <= limit
+    }
+
     fn submit(&mut self, task: Task, mut request: Request, port: &mut Port<'_>) {
+        self.values += task.values;
         request.deadline = port.node().now().mono + DEFAULT_DEADLINE;
         let retry = (task.access != Access::SmallStrongWrite).then(|| request.clone());
         self.in_flight.push_back((port.submit(request), Some(InFlight { task, retry })));
     }
 
     fn acquire(&mut self, task: &Task) {
-        self.values += task.values;
         if let Some(started) = self.started(task.access) {
             *started += 1;
         }
@@ -242,7 +255,6 @@ impl Scheduler {
     }
 
     fn release(&mut self, task: &Task) {
-        self.values -= task.values;
         if let Some(started) = self.started(task.access) {
             *started -= 1;
         }

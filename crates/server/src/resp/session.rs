@@ -28,11 +28,11 @@ pub(super) const MAX_OPEN_CALLS: usize = 1024;
 /// Bytes of requests that may wait for answers.
 const MAX_PENDING: usize = 1 << 20;
 /// Bytes of replies that may wait to be written before no more commands are executed.
-const MAX_OUTPUT: usize = 16 << 20;
+const MAX_OUTPUT: usize = 4 << 20;
 /// The same before login, and while the node's client buffers are full.
 const MIN_OUTPUT: usize = 64 << 10;
 /// Bytes of values that may wait behind an unanswered call before no more calls start.
-const MAX_UNENCODED: usize = 8 << 20;
+const MAX_UNENCODED: usize = 4 << 20;
 /// The longest argument of a client that has not logged in, in bytes.
 const STRANGER_ARGUMENT: usize = 1 << 10;
 /// Bytes that such a client can make a connection hold.
@@ -368,7 +368,7 @@ impl kvorum_node::Session for Session {
         if self.errand.is_some() {
             return None;
         }
-        if let Some(backoff) = self.queue.scheduler.backoff() {
+        if let Some(backoff) = self.queue.scheduler.backoff().filter(|_| !self.output_is_full()) {
             self.errand = Some(ErrandKind::Backoff);
             return Some(Box::pin(async move { tokio::time::sleep(backoff).await }));
         }

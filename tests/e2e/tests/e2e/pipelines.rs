@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use kvorum_e2e::resp::{Answer, Resp};
-use kvorum_e2e::{Cluster, Node, Plan, until};
+use kvorum_e2e::{Cluster, MemoryGroup, Node, Plan, until};
 
 const STRONG: &str = "0";
 const EVENTUAL: &str = "1";
 
-fn cluster(nodes: u32) -> Cluster {
-    let cluster = Plan::nodes(nodes).with("showcase", "true").start();
+fn cluster() -> Cluster {
+    let cluster = Plan::nodes(3).with("showcase", "true").start();
     cluster.await_spread();
     cluster
 }
@@ -23,7 +23,7 @@ fn connect(node: &Node, database: &str) -> Resp {
 
 #[test]
 fn a_write_takes_effect_after_a_long_or_large_write_before_it() {
-    let cluster = cluster(3);
+    let cluster = cluster();
     let keys: Vec<String> = (0..513).map(|n| format!("item:{n}")).collect();
     let (last, large) = (keys[512].as_bytes(), vec![b'x'; 500_000]);
     let del: Vec<&[u8]> =
@@ -42,7 +42,7 @@ fn a_write_takes_effect_after_a_long_or_large_write_before_it() {
 
 #[test]
 fn competing_pipelines_leave_an_eventual_key_with_the_last_write_of_one() {
-    let cluster = cluster(3);
+    let cluster = cluster();
     let mut clients: Vec<Resp> =
         cluster.nodes().iter().map(|node| connect(node, EVENTUAL)).collect();
     for round in 0..200 {
@@ -81,7 +81,14 @@ fn send_then_read(node: &Node, counter: &str, pairs: i64) -> (i64, Option<String
 
 #[test]
 fn an_unread_pipeline_is_buffered_up_to_the_limit_and_refused_beyond_it() {
-    let cluster = cluster(1);
+    let group = MemoryGroup::new();
+    let mut cluster = Plan::nodes(1).prepare();
+    if let Some(group) = &group {
+        group.cap(512 << 20);
+        cluster.node_mut(1).start_with(&group.lead().each_ref().map(String::as_str));
+    }
+    cluster.start_all();
+    cluster.await_spread();
     let node = cluster.node(1);
     let (done, error) = send_then_read(node, "long", 700);
     let error = error.expect("the pipeline exceeds the limit");
@@ -92,7 +99,7 @@ fn an_unread_pipeline_is_buffered_up_to_the_limit_and_refused_beyond_it() {
 
 #[test]
 fn a_lone_client_that_suddenly_reads_large_values_gets_them_all() {
-    let cluster = cluster(3);
+    let cluster = cluster();
     let mut gateway = cluster.gateway(1);
     gateway.start();
     gateway.await_whole();

@@ -1,0 +1,138 @@
+//! The state of one client connection: when it reads, writes and ends.
+
+use std::cell::{Cell, RefCell};
+use std::io;
+
+use bytes::Buf;
+use tokio::net::tcp::OwnedWriteHalf;
+use tokio::sync::Notify;
+
+use super::budget::{Budget, Share};
+use super::input::Input;
+use crate::seal::{Opened, Seal};
+use crate::{Errand, Session};
+
+/// Reading stops while requests of more bytes than this wait for answers.
+const PENDING_BYTES: usize = 1 << 20;
+
+pub(super) struct Connection {
+    pub(super) id: Cell<u64>,
+    pub(super) writer: OwnedWriteHalf,
+    /// Tells the task to look at the state again.
+    pub(super) wake: Notify,
+    pub(super) state: RefCell<State>,
+}
+
+pub(super) struct State {
+    pub(super) session: Box<dyn Session>,
+    /// There is one if the connection is encrypted.
+    pub(super) seal: Option<Seal>,
+    pub(super) share: Share,
+    pub(super) next_call: u64,
+    /// Calls submitted and not answered, and errands.
+    pub(super) unanswered: usize,
+    /// What the task shall carry out.
+    pub(super) errand: Option<Errand>,
+    /// The turn will write the output.
+    pub(super) dirty: bool,
+    /// The socket did not take all of the output.
+    pub(super) blocked: bool,
+    /// The task does not read because too much is pending.
+    pub(super) paused: bool,
+    /// The client sends nothing more.
+    pub(super) ended: bool,
+    /// The session wants to be closed when its output is written.
+    pub(super) closing: bool,
+    /// The connection is of no use any more.
+    pub(super) broken: bool,
+}
+
+impl State {
+    fn takes_input(&self) -> bool {
+        if self.closing {
+            // Input is discarded, so that a client that is still sending gets to read.
+            return self.blocked;
+        }
+        self.session.buffers_input() || self.session.pending_bytes() <= PENDING_BYTES
+    }
+
+    pub(super) fn account(&mut self, budget: &Budget) {
+        let output = self.session.output();
+        let output = if output.is_empty() { 0 } else { output.capacity() };
+        let bytes = self.session.buffered_bytes() + output;
+        budget.update(&mut self.share, bytes);
+    }
+
+    /// Whether anything waits for the socket.
+    pub(super) fn has_output(&mut self) -> bool {
+        !self.session.output().is_empty() || self.seal.as_ref().is_some_and(Seal::has_output)
+    }
+
+    fn finished(&mut self) -> bool {
+        let written = !self.has_output();
+        self.broken || (written && (self.closing || (self.ended && self.unanswered == 0)))
+    }
+}
+
+/// What the task of a connection may wait for.
+pub(super) struct Wait {
+    pub(super) read: bool,
+    pub(super) write: bool,
+    /// The client has unread replies while the node is over budget.
+    pub(super) throttled: bool,
+}
+
+impl Connection {
+    /// What the task waits for; nothing if the connection is finished.
+    pub(super) fn wait(&self, budget: &Budget) -> Option<Wait> {
+        let mut state = self.state.borrow_mut();
+        if state.finished() {
+            return None;
+        }
+        let throttled = state.blocked && budget.is_full();
+        if !throttled {
+            state.share.progressed();
+        }
+        let read = !state.ended && (state.share.overflowed || (!throttled && state.takes_input()));
+        state.paused = !read;
+        Some(Wait { read, write: state.blocked, throttled })
+    }
+
+    pub(super) fn is_sealed(&self) -> bool {
+        self.state.borrow().seal.is_some()
+    }
+
+    /// Makes what has arrived readable for the session.
+    pub(super) fn open(&self, input: &mut Input) -> io::Result<Opened> {
+        match &mut self.state.borrow_mut().seal {
+            Some(seal) => seal.open(&mut input.sealed, &mut input.clear),
+            None => Ok(Opened::More),
+        }
+    }
+
+    /// Writes once; says whether any of the session's output was taken.
+    pub(super) fn write_once(&self) -> bool {
+        let mut state = self.state.borrow_mut();
+        state.dirty = false;
+        if !state.has_output() {
+            return false;
+        }
+        let State { session, seal, .. } = &mut *state;
+        let output = session.output();
+        let taken = match seal {
+            Some(seal) => seal.write(output, &self.writer),
+            None => self.writer.try_write(output).map(|written| {
+                output.advance(written);
+                true
+            }),
+        };
+        match taken {
+            Ok(taken) => taken,
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => false,
+            Err(_) => {
+                state.broken = true;
+                false
+            }
+        }
+    }
+}
