@@ -15,6 +15,8 @@ pub const MAX_TXN_OPS: usize = 1024;
 /// The most bytes of values that the answer to a transaction tells; one value is told whatever its
 /// length.
 pub const MAX_TXN_ANSWER: usize = 8 << 20;
+/// The most bytes of values that one command of a strong keyspace writes.
+pub const MAX_STRONG_WRITE: usize = 8 << 20;
 /// The deadline of a request that names none.
 pub const DEFAULT_DEADLINE: Duration = Duration::from_secs(2);
 /// The longest deadline a request may name.

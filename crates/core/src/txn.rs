@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 
-use crate::limits::MAX_TXN_ANSWER;
+use crate::limits::{MAX_STRONG_WRITE, MAX_TXN_ANSWER};
 use crate::{Expiry, Item, Version};
 
 /// A transaction over keys of one slot.
@@ -315,7 +315,7 @@ pub enum Refusal {
     #[error("increment or decrement would overflow")]
     Overflow,
     /// The value would be longer than values may be.
-    #[error("value would exceed the maximum allowed size")]
+    #[error("value would exceed the maximum allowed size ({MAX_STRONG_WRITE} bytes per request)")]
     TooLong,
     /// The value is not a number.
     #[error("value is not a valid float")]

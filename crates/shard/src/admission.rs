@@ -122,7 +122,7 @@ fn of_txn(layout: &Layout, keyspace: &Keyspace, txn: &Txn) -> Result<PartitionId
         return Err(Error::invalid(text));
     }
     if txn.depth() > Txn::MAX_DEPTH {
-        return Err(Error::invalid("the transactions lie too deep in each other"));
+        return Err(Error::invalid(format!("transactions nest at most {} deep", Txn::MAX_DEPTH)));
     }
     let mut keys = txn.keys();
     let first = keys.next().ok_or(Error::Invalid(Cow::Borrowed("the transaction is empty")))?;
@@ -161,7 +161,10 @@ fn check_page(
     }
     // A cursor behind the longest key is one byte longer than that.
     if from.key.len() > limits::MAX_KEY + 1 || prefix.len() > limits::MAX_KEY {
-        return Err(Error::invalid("the cursor or the prefix is longer than any key"));
+        return Err(Error::invalid(format!(
+            "the cursor or the prefix is longer than any key ({} bytes)",
+            limits::MAX_KEY
+        )));
     }
     if limit.items == 0 || limit.bytes > limits::HARD_MAX_VALUE {
         return Err(Error::invalid(format!(

@@ -70,7 +70,7 @@ impl Limits {
         tick: Duration::from_millis(100),
         election_ticks: 10,
         lease: Duration::from_millis(500),
-        max_write_bytes: 8 << 20,
+        max_write_bytes: kvorum_core::limits::MAX_STRONG_WRITE,
         entry_bytes: 256 << 10,
         max_uncommitted_bytes: 16 << 20,
         kept_log_bytes: 1 << 20,
