@@ -7,7 +7,6 @@
 
 use std::error::Error;
 use std::io::Write as _;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
@@ -147,7 +146,7 @@ fn memory() -> Outcome<f64> {
 /// How many bytes were written to the disk that a folder is on, by whomever. What the system says of this
 /// process alone counts whole runs of pages of which a few were written.
 fn written(folder: &Path) -> Outcome<f64> {
-    let device = folder.metadata()?.dev();
+    let device = rustix::fs::stat(folder)?.st_dev;
     let numbers = [major(device), minor(device)].map(|number| number.to_string());
     let disks = fs::read_to_string("/proc/diskstats")?;
     let mut disks = disks.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());

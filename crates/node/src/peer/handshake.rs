@@ -119,6 +119,8 @@ mod tests {
         assert!(node(3, "a").check(&said).unwrap_err().contains("this is node 3"));
         assert!(node(2, "b").check(&said).unwrap_err().contains("cluster"));
         let later = proto::Handshake { protocol: PROTOCOL + 1, ..said };
-        assert!(two.check(&later).unwrap_err().contains("this node 2"));
+        assert!(two.check(&later).unwrap_err().contains(&format!("this node {PROTOCOL}")));
+        let released = proto::Handshake { protocol: 2, ..later };
+        assert!(two.check(&released).is_err(), "b5e232b cannot apply today's Raft entries");
     }
 }
