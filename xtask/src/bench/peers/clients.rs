@@ -16,7 +16,7 @@ const GIVEN_UP: [&str; 3] = ["-OVERLOAD", "-TIMEOUT", "-UNAVAILABLE"];
 /// One client.
 enum Client {
     Redis(Box<Redis>),
-    Etcd(etcd::Client),
+    Etcd(Box<etcd::Client>),
 }
 
 /// A connection of the Redis protocol.
@@ -135,7 +135,7 @@ impl Client {
         let (database, waits) = match speaks {
             Speaks::Etcd => {
                 let client = etcd::Client::connect(port, keys, value_bytes).await?;
-                return Ok(Client::Etcd(client));
+                return Ok(Client::Etcd(Box::new(client)));
             }
             Speaks::Redis { database, waits } => (database, waits),
         };
