@@ -79,6 +79,12 @@ fn problem(node: &Patient, all: &[Patient]) -> Option<Problem> {
     }
     if let Some(why) = &node.idle {
         let sentence = format!("node {id} does not serve: {why}");
+        // Every release words a mismatch of the peer protocol like this.
+        if why.contains("of the protocol, this one version") {
+            let advice = "stop all nodes and upgrade them together (docs/operations.md, Stopping \
+                          and upgrading)";
+            return found(sentence, advice, String::new());
+        }
         return found(sentence, "see whether the nodes that it waits for are up", look());
     }
     if node.unrecoverable {
@@ -196,6 +202,13 @@ mod tests {
         let unmet = Patient { id: 2, ..Patient::default() };
         let command = problems(&[well(1), unmet]).remove(0).command;
         assert_eq!(command, "kvorum server --node-num 2 --peers 1=10.0.0.1:50051");
+    }
+
+    #[test]
+    fn peers_of_another_release_call_for_an_upgrade() {
+        let why = "the other node speaks version 1 of the protocol, this one version 3";
+        let found = problems(&[Patient { idle: Some(why.to_owned()), ..well(2) }]);
+        assert!(found[0].advice.starts_with("stop all nodes and upgrade"), "{found:?}");
     }
 
     #[test]
