@@ -16,13 +16,13 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use kvorum_core::{Layout, Now, Outcome, Reply, Request};
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, copy, sink};
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedReadHalf;
 use tokio::sync::Notify;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
-use self::budget::{Budget, Eviction, RECHECK, Share};
+use self::budget::{Budget, DISCONNECT_TIMEOUT, Eviction, RECHECK, Share};
 use self::connection::{Connection, State};
 use self::input::{Input, KEPT_BYTES, READ_BYTES, next_chunk};
 use crate::seal::{Opened, Seal};
@@ -96,7 +96,7 @@ impl Connections {
         seal: Option<Seal>,
         session: Box<dyn Session>,
     ) {
-        let (reader, writer) = stream.into_split();
+        let (mut reader, writer) = stream.into_split();
         let state = State {
             session,
             seal,
@@ -119,15 +119,21 @@ impl Connections {
         });
         let id = self.open.borrow_mut().insert(Rc::clone(&connection));
         connection.id.set(id);
-        self.drive(&connection, reader).await;
+        self.drive(&connection, &mut reader).await;
         self.open.borrow_mut().remove(id);
         self.view.budget.update(&mut connection.state.borrow_mut().share, 0);
         if let Some(seal) = &mut connection.state.borrow_mut().seal {
             seal.close(&connection.writer);
         }
+        let overflowed = connection.state.borrow().share.overflowed;
+        drop(connection);
+        if overflowed {
+            // Closing while the client still sends would reset the connection and lose its replies.
+            let _ = timeout(DISCONNECT_TIMEOUT, copy(&mut reader, &mut sink())).await;
+        }
     }
 
-    async fn drive(&self, connection: &Connection, mut reader: OwnedReadHalf) {
+    async fn drive(&self, connection: &Connection, reader: &mut OwnedReadHalf) {
         let (begun, mut errand) = (Instant::now(), None);
         let mut input = Input::default();
         let mut chunk = *READ_BYTES.start();
@@ -144,11 +150,7 @@ impl Connections {
                 biased;
                 () = connection.wake.notified() => {}
                 ready = connection.writer.writable(), if wait.write => match ready {
-                    Ok(()) => {
-                        // Writing may start calls, whose deadlines count from now.
-                        self.set_now(self.view.node.now());
-                        self.write(connection);
-                    }
+                    Ok(()) => self.resume_writing(connection),
                     Err(_) => connection.state.borrow_mut().broken = true,
                 },
                 read = reader.read_buf(arrived), if wait.read => match read {
@@ -168,7 +170,7 @@ impl Connections {
                     drop(state);
                     self.write(connection);
                 }
-                () = recheck(), if wait.throttled => {}
+                () = recheck(), if wait.throttled => self.resume_writing(connection),
                 () = lose(patience, begun), if patience.is_some() => {
                     connection.state.borrow_mut().broken = true;
                 }
@@ -179,9 +181,17 @@ impl Connections {
         }
     }
 
+    fn resume_writing(&self, connection: &Connection) {
+        // Writing may start calls, whose deadlines count from now.
+        self.set_now(self.view.node.now());
+        self.write(connection);
+    }
+
     fn evict_if_stalled(&self, connection: &Connection) {
         let limit = self.view.budget.limit;
-        let eviction = connection.state.borrow_mut().share.stalled(self.view.node.now().mono);
+        let sending = rustix::io::ioctl_fionread(connection.writer.as_ref()) != Ok(0);
+        let eviction =
+            connection.state.borrow_mut().share.stalled(self.view.node.now().mono, sending);
         match eviction {
             Some(Eviction::DiscardInput) => {
                 tracing::warn!(
@@ -293,7 +303,7 @@ impl Connections {
         }
         let output = state.session.output();
         let left = output.len();
-        if left == 0 && output.capacity() > KEPT_BYTES {
+        if left == 0 && output.try_reclaim(KEPT_BYTES + 1) {
             *output = BytesMut::new();
         }
         if left > OUTPUT_BYTES {

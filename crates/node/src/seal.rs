@@ -106,11 +106,11 @@ struct Once<'a>(&'a OwnedWriteHalf);
 
 impl Write for Once<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.try_write(bytes)
+        self.write_vectored(&[IoSlice::new(bytes)])
     }
 
     fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        self.0.try_write_vectored(slices)
+        crate::socket::write_now(self.0.as_ref(), slices)
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -24,6 +24,21 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(300);
 /// Unanswered probes, spread over another [`KEEPALIVE_IDLE`], after which the connection is closed.
 const KEEPALIVE_PROBES: u32 = 3;
 
+/// Writes what the kernel takes now. A full socket is reported writable only when a third of its
+/// buffer is free, which would make a slow reader look like one that has stopped.
+pub(crate) fn write_now(stream: &TcpStream, slices: &[io::IoSlice<'_>]) -> io::Result<usize> {
+    let written = match slices {
+        [bytes] => stream.try_write(bytes),
+        _ => stream.try_write_vectored(slices),
+    };
+    match written {
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+            Ok(rustix::io::writev(stream, slices)?)
+        }
+        written => written,
+    }
+}
+
 /// Turns on TCP keepalive, so that a client that vanished does not hold its connection for ever.
 pub(crate) fn enable_keepalive(stream: &TcpStream) -> io::Result<()> {
     sockopt::set_tcp_keepidle(stream, KEEPALIVE_IDLE)?;

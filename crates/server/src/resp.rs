@@ -55,6 +55,7 @@ mod permission;
 mod plan;
 mod queue;
 mod refused;
+mod reply_budget;
 mod rewrite;
 mod scan;
 mod scheduler;

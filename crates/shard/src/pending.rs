@@ -136,6 +136,8 @@ pub(crate) struct Requests {
     deadlines: BTreeSet<(Mono, Ticket)>,
     count: usize,
     bytes: usize,
+    /// Bytes of the values answered in this turn, which the driver has yet to hand on.
+    pub(crate) replied_bytes: usize,
 }
 
 #[derive(Debug, Default)]

@@ -185,6 +185,7 @@ impl Shard {
         }
         self.links.flush(out);
         self.held.end_of_turn();
+        self.requests.replied_bytes = 0;
     }
 
     /// When [`In::Deadline`] is wanted next; sometimes earlier than anything is due, never later
@@ -295,8 +296,9 @@ impl Shard {
             return Err(Error::Overloaded { what: queue::TURN, executed: Executed::No });
         }
         let weight = admission::weight(&request, route, &self.layout, turn.store);
+        let replied = if request.op.is_write() { 0 } else { self.requests.replied_bytes };
         if self.requests.count() >= self.options.max_pending_requests
-            || self.requests.bytes() + weight > self.options.max_pending_bytes
+            || self.requests.bytes() + replied + weight > self.options.max_pending_bytes
         {
             return Err(Error::Overloaded { what: queue::PENDING, executed: Executed::No });
         }
@@ -343,6 +345,9 @@ impl Shard {
     }
 
     pub(crate) fn answer(&mut self, origin: Origin, outcome: Outcome<Reply>, turn: &mut Turn<'_>) {
+        if let Ok(Reply::Found(item)) = &outcome {
+            self.requests.replied_bytes += item.value.len();
+        }
         match origin {
             Origin::Client(ticket) => turn.out.push(Out::Reply { ticket, outcome }),
             Origin::Peer { node: to, id, life } => {

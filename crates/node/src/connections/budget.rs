@@ -13,9 +13,9 @@ use kvorum_core::Mono;
 /// How often a throttled connection checks the budget again.
 pub(super) const RECHECK: Duration = Duration::from_millis(100);
 /// A throttled client that reads nothing for this long has its unexecuted input discarded.
-const OVERFLOW_TIMEOUT: Duration = Duration::from_secs(5);
+const OVERFLOW_TIMEOUT: Duration = Duration::from_secs(10);
 /// If the node is still over budget after this long, the client is disconnected.
-const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The bytes that all connections buffer together.
 pub(super) struct Budget {
@@ -62,10 +62,10 @@ impl Share {
         self.stalled_since = None;
     }
 
-    /// The connection is still throttled.
-    pub(super) fn stalled(&mut self, now: Mono) -> Option<Eviction> {
+    /// The connection is still throttled. Only a client that is still `sending` is deadlocked.
+    pub(super) fn stalled(&mut self, now: Mono, sending: bool) -> Option<Eviction> {
         let stalled = now.since(*self.stalled_since.get_or_insert(now));
-        if self.overflowed {
+        if self.overflowed || !sending {
             return (stalled >= DISCONNECT_TIMEOUT).then_some(Eviction::Disconnect);
         }
         self.overflowed = stalled >= OVERFLOW_TIMEOUT;
@@ -94,10 +94,11 @@ mod tests {
         let (mut share, at) = (Share::default(), |s| Mono(0) + Duration::from_secs(s));
         for second in 0..=60 {
             share.progressed();
-            assert_eq!(share.stalled(at(second)), None);
+            assert_eq!(share.stalled(at(second), true), None);
         }
-        assert_eq!(share.stalled(at(65)), Some(Eviction::DiscardInput));
-        assert_eq!(share.stalled(at(66)), None);
-        assert_eq!(share.stalled(at(90)), Some(Eviction::Disconnect));
+        assert_eq!(share.stalled(at(70), false), None);
+        assert_eq!(share.stalled(at(70), true), Some(Eviction::DiscardInput));
+        assert_eq!(share.stalled(at(71), true), None);
+        assert_eq!(share.stalled(at(90), true), Some(Eviction::Disconnect));
     }
 }

@@ -10,6 +10,7 @@ use tokio::sync::Notify;
 use super::budget::{Budget, Share};
 use super::input::Input;
 use crate::seal::{Opened, Seal};
+use crate::socket::write_now;
 use crate::{Errand, Session};
 
 /// Reading stops while requests of more bytes than this wait for answers.
@@ -121,7 +122,7 @@ impl Connection {
         let output = session.output();
         let taken = match seal {
             Some(seal) => seal.write(output, &self.writer),
-            None => self.writer.try_write(output).map(|written| {
+            None => write_now(self.writer.as_ref(), &[io::IoSlice::new(output)]).map(|written| {
                 output.advance(written);
                 true
             }),

@@ -44,6 +44,11 @@ pub(super) trait Job {
     /// Takes the answer to a call; may submit more. Returns whether all calls are answered.
     fn answer(&mut self, part: u32, outcome: Outcome<Reply>, calls: &mut Calls<'_, '_>) -> bool;
 
+    /// Bytes of the keys that it has collected for its reply.
+    fn key_bytes(&self) -> usize {
+        0
+    }
+
     /// Writes the reply.
     fn reply(self: Box<Self>, finish: &mut Finish<'_>) -> Result<(), ErrorReply>;
 }
@@ -77,7 +82,7 @@ pub(super) struct Entry {
     pub(super) work: Work,
     /// The memory its request takes, in bytes.
     pub(super) weight: usize,
-    /// Bytes of the values that have arrived for its reply.
+    /// Bytes of the values or keys that have arrived for its reply.
     pub(super) reply_bytes: usize,
     /// The version of the protocol its reply is written in.
     pub(super) version: Version,
@@ -265,9 +270,7 @@ impl Queue {
     ) {
         let position = usize::try_from(command.saturating_sub(self.first)).unwrap_or(usize::MAX);
         let Some(entry) = self.entries.get_mut(position) else { return };
-        let bytes = value_bytes(&outcome).min(MAX_REPLY - entry.reply_bytes);
-        entry.reply_bytes += bytes;
-        self.reply_bytes += bytes;
+        let mut bytes = entry.reply_bytes + value_bytes(&outcome);
         match &mut entry.work {
             Work::Ready(_) | Work::Late(_) => {}
             Work::One(_, place) => *place = Some(outcome),
@@ -276,8 +279,11 @@ impl Queue {
                 let now = port.node().now();
                 let mut calls = Calls { actor, port, scheduler, refused, entry: command, now };
                 *done = job.answer(part, outcome, &mut calls);
+                bytes = bytes.max(job.key_bytes());
             }
         }
+        let bytes = bytes.min(MAX_REPLY);
+        self.reply_bytes += bytes - std::mem::replace(&mut entry.reply_bytes, bytes);
     }
 
     /// Marks the last command as done: it waited for an errand, and let no other run beside it.

@@ -341,6 +341,10 @@ impl Job for Scan {
         self.open == 0
     }
 
+    fn key_bytes(&self) -> usize {
+        self.bytes
+    }
+
     fn reply(self: Box<Self>, finish: &mut Finish<'_>) -> Result<(), ErrorReply> {
         if let Some(failure) = self.failure {
             return Err(failure);

@@ -33,8 +33,9 @@ pub(super) const MAX_VALUES: usize = 64;
 const MAX_VALUE_BYTES: usize = 4 << 20;
 /// The same while the node's client buffers are full.
 const MIN_VALUE_BYTES: usize = 256 << 10;
-/// Larger writes may be forwarded on the bulk stream, which has no order with the data stream.
-pub(super) const SMALL_WRITE: usize = 32 << 10;
+/// Larger writes may be forwarded on the bulk stream (the shard's `bulk_bytes`, less an envelope),
+/// which has no order with the data stream.
+pub(super) const SMALL_WRITE: usize = 63 << 10;
 /// The backoff grows by this much with each round of retries in which nothing got through.
 const BACKOFF_STEP: Duration = Duration::from_millis(10);
 /// After so many such rounds, about two seconds, the client is told of the overload.
@@ -52,7 +53,7 @@ pub(super) struct Owner {
 /// The scheduling state of one request.
 pub(super) struct Task {
     pub(super) owner: Owner,
-    /// Owners of the puts that this one replaced before they started. They share its outcome.
+    /// Owners of later puts that replaced its value before it started. They share its outcome.
     pub(super) coalesced: Vec<Owner>,
     pub(super) keyspace: KeyspaceId,
     access: Access,
@@ -89,6 +90,10 @@ struct InFlight {
 #[derive(Default)]
 pub(super) struct Scheduler {
     waiting: VecDeque<(Task, Request)>,
+    /// How many requests have left `waiting`.
+    dispatched: usize,
+    /// For the run of eventual puts at the end of `waiting`: index plus `dispatched`, by key hash.
+    trailing_puts: HashMap<u64, usize>,
     /// By ascending id. Answered ones leave a gap until they reach the front.
     in_flight: VecDeque<(CallId, Option<InFlight>)>,
     /// Refused for overload. They keep their locks.
@@ -101,7 +106,7 @@ pub(super) struct Scheduler {
     writes: usize,
     ordered_reads: usize,
     values: usize,
-    /// The size of recent values: jumps to the largest, then decays by an eighth per reply.
+    /// The size of recent values: jumps to the largest, then decays by a quarter per reply.
     value_bytes: Option<usize>,
     /// The mode of the keyspace used last.
     mode: Option<(KeyspaceId, Mode)>,
@@ -122,15 +127,6 @@ impl Scheduler {
     pub(super) fn push(&mut self, owner: Owner, request: Request, node: &dyn NodeView) {
         let keyspace = request.keyspace;
         let strong = self.is_strong(keyspace, node);
-        // A run of SETs on one eventual key would otherwise cost one sync each.
-        if let Some((task, last)) = self.waiting.back_mut()
-            && !strong
-            && overwrites(&request, last)
-        {
-            task.coalesced.push(std::mem::replace(&mut task.owner, owner));
-            *last = request;
-            return;
-        }
         let op = &request.op;
         let key = match op {
             Op::Get { key, .. } | Op::Put { key, .. } | Op::Delete { key } => Some(key),
@@ -147,6 +143,22 @@ impl Scheduler {
             true => Slot::of(key).get().into(),
             false => self.locks.hasher().hash_one(key),
         });
+        // Repeated SETs of an eventual key would otherwise cost one sync each.
+        if let (Op::Put { .. }, false, Some(hash)) = (op, strong, lock) {
+            let end = self.dispatched.wrapping_add(self.waiting.len());
+            let position = self.trailing_puts.entry(hash).or_insert(end);
+            if let Some((task, earlier)) =
+                self.waiting.get_mut(position.wrapping_sub(self.dispatched))
+                && overwrites(&request, earlier)
+            {
+                task.coalesced.push(owner);
+                *earlier = request;
+                return;
+            }
+            *position = end;
+        } else {
+            self.trailing_puts.clear();
+        }
         let values = match op {
             Op::Get { want: Want::Value, .. } => 1,
             Op::Txn(txn) => values_of(txn).min(MAX_TXN_ANSWER / DEFAULT_MAX_VALUE),
@@ -164,6 +176,10 @@ impl Scheduler {
             && self.waiting.front().is_some_and(|(task, _)| self.may_start(task, port.node()))
             && let Some((task, request)) = self.waiting.pop_front()
         {
+            self.dispatched = self.dispatched.wrapping_add(1);
+            if let (Access::ExclusiveWrite, Some(hash)) = (task.access, task.lock) {
+                self.trailing_puts.remove(&hash);
+            }
             self.acquire(&task);
             self.submit(task, request, port);
         }
@@ -182,7 +198,7 @@ impl Scheduler {
             return None;
         }
         if let Some(bytes) = value_bytes(outcome).checked_div(task.values) {
-            self.value_bytes = Some(bytes.max(self.expected_value_bytes() / 8 * 7));
+            self.value_bytes = Some(bytes.max(self.expected_value_bytes() / 4 * 3));
         }
         self.release(&task);
         self.unanswered -= 1;
@@ -276,7 +292,7 @@ impl Scheduler {
     }
 
     fn expected_value_bytes(&self) -> usize {
-        self.value_bytes.unwrap_or(DEFAULT_MAX_VALUE / 4)
+        self.value_bytes.unwrap_or(DEFAULT_MAX_VALUE)
     }
 
     fn is_strong(&mut self, keyspace: KeyspaceId, node: &dyn NodeView) -> bool {

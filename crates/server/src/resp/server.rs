@@ -1,10 +1,11 @@
 //! What the connections of a node have in common: settings, counters, cursors.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use metrics::{Counter, Gauge, Histogram};
+use tokio::sync::Semaphore;
 
 use super::clients::Clients;
 use super::cursors::Cursors;
@@ -22,6 +23,9 @@ pub(super) struct Server {
     pub(super) meters: Meters,
     /// Who knows the users.
     pub(super) authenticator: Authenticator,
+    /// While the client buffers are full, only the holder of this permit builds a large reply.
+    /// Without one such exception, half-built replies could wait for each other for ever.
+    pub(super) large_reply: Arc<Semaphore>,
     cursors: Mutex<Cursors>,
     /// The number of the newest slow request that SLOWLOG RESET has let go.
     slow_log_reset: AtomicU64,
@@ -35,6 +39,7 @@ impl Server {
             clients: Clients::default(),
             meters: Meters::new(),
             authenticator,
+            large_reply: Arc::new(Semaphore::new(1)),
             cursors: Mutex::default(),
             slow_log_reset: AtomicU64::new(0),
         }

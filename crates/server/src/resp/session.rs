@@ -19,6 +19,7 @@ use super::error::ErrorReply;
 use super::parser::{self, Parser};
 use super::permission::no_login;
 use super::queue::{Entry, Finish, Queue, Work};
+use super::reply_budget::ReplyBudget;
 use super::server::Server;
 use super::transactions;
 use crate::auth::LOGIN_PATIENCE;
@@ -27,10 +28,6 @@ use crate::auth::LOGIN_PATIENCE;
 pub(super) const MAX_OPEN_CALLS: usize = 1024;
 /// Bytes of requests that may wait for answers.
 const MAX_PENDING: usize = 1 << 20;
-/// Bytes of replies that may wait to be written before no more commands are executed.
-const MAX_OUTPUT: usize = 4 << 20;
-/// The same before login, and while the node's client buffers are full.
-const MIN_OUTPUT: usize = 64 << 10;
 /// Bytes of values that may wait behind an unanswered call before no more calls start.
 const MAX_UNENCODED: usize = 4 << 20;
 /// The longest argument of a client that has not logged in, in bytes.
@@ -52,8 +49,7 @@ pub(super) struct Session {
     aside: Encoder,
     /// The version of the protocol for commands from now on.
     version: Version,
-    /// [`MAX_OUTPUT`] or [`MIN_OUTPUT`].
-    output_limit: usize,
+    budget: ReplyBudget,
     /// Complete commands that wait because too much is pending, and what follows them.
     backlog: Backlog,
     /// The errand that the driver is running.
@@ -65,6 +61,7 @@ pub(super) struct Session {
 enum ErrandKind {
     Login,
     Backoff,
+    MemoryPoll,
 }
 
 impl Session {
@@ -87,7 +84,7 @@ impl Session {
             out: Encoder::default(),
             aside: Encoder::default(),
             version: Version::default(),
-            output_limit: MIN_OUTPUT,
+            budget: ReplyBudget::default(),
             backlog: Backlog::default(),
             errand: None,
             closing: false,
@@ -103,7 +100,7 @@ impl Session {
     }
 
     fn output_is_full(&self) -> bool {
-        self.out.len() >= self.output_limit
+        self.out.len() >= self.budget.output_limit()
     }
 
     /// Executes the complete commands of `input` as far as there is room.
@@ -141,17 +138,16 @@ impl Session {
 
     /// Encodes finished replies, executes the backlog and starts calls, as far as there is room.
     fn advance(&mut self, port: &mut Port<'_>) -> Flow {
-        let restricted = self.actor.is_stranger() || port.node().client_buffers_are_full();
-        self.output_limit = if restricted { MIN_OUTPUT } else { MAX_OUTPUT };
+        self.budget.update(port.node().client_buffers_are_full(), !self.actor.is_stranger());
         self.write_replies(port.node());
         let mut input = BytesMut::new();
         while !self.is_full() && self.backlog.refill(&mut input) {
             self.execute(&mut input, port);
         }
         self.backlog.put_back(input);
-        let congested =
-            self.queue.reply_bytes() >= MAX_UNENCODED && self.queue.scheduler.has_in_flight();
-        if !congested && !self.output_is_full() {
+        let unencoded = self.queue.reply_bytes();
+        let congested = unencoded >= MAX_UNENCODED && self.queue.scheduler.has_in_flight();
+        if self.budget.may_grow(unencoded, self.out.len(), &self.server.large_reply) && !congested {
             self.queue.scheduler.dispatch(port);
         }
         if self.closing && self.queue.is_empty() { Flow::Close } else { Flow::Continue }
@@ -267,6 +263,7 @@ impl Session {
 
     fn write_reply(&mut self, entry: Entry, node: &dyn NodeView) {
         let out = if entry.mute { &mut self.aside } else { &mut self.out };
+        out.buffer().reserve(entry.reply_bytes + entry.weight.min(entry.reply_bytes));
         out.version = entry.version;
         let (server, client, actor) = (&*self.server, &mut self.client, &mut self.actor);
         let mut finish = Finish { out, node, server, client, actor };
@@ -346,7 +343,8 @@ impl kvorum_node::Session for Session {
     }
 
     fn buffered_bytes(&self) -> usize {
-        self.backlog.len() + self.queue.weight() + self.queue.reply_bytes()
+        // Values count twice, because encoding copies them.
+        self.backlog.len() + self.queue.weight() + 2 * self.queue.reply_bytes()
     }
 
     fn buffers_input(&self) -> bool {
@@ -368,20 +366,21 @@ impl kvorum_node::Session for Session {
         if self.errand.is_some() {
             return None;
         }
-        if let Some(backoff) = self.queue.scheduler.backoff().filter(|_| !self.output_is_full()) {
-            self.errand = Some(ErrandKind::Backoff);
-            return Some(Box::pin(async move { tokio::time::sleep(backoff).await }));
-        }
-        let login = self.actor.errand.take()?;
-        self.errand = Some(ErrandKind::Login);
-        Some(login)
+        let sleep = |pause| -> Errand { Box::pin(async move { tokio::time::sleep(pause).await }) };
+        let (kind, errand) = match (self.budget.poll_after(), self.queue.scheduler.backoff()) {
+            (Some(pause), _) => (ErrandKind::MemoryPoll, sleep(pause)),
+            (_, Some(pause)) if !self.output_is_full() => (ErrandKind::Backoff, sleep(pause)),
+            _ => (ErrandKind::Login, self.actor.errand.take()?),
+        };
+        self.errand = Some(kind);
+        Some(errand)
     }
 
     fn errand_done(&mut self, port: &mut Port<'_>) -> Flow {
         match self.errand.take() {
             Some(ErrandKind::Login) => self.queue.errand_done(),
             Some(ErrandKind::Backoff) => self.queue.scheduler.retry(port),
-            None => {}
+            Some(ErrandKind::MemoryPoll) | None => {}
         }
         self.advance(port)
     }

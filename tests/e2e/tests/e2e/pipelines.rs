@@ -60,6 +60,19 @@ fn competing_pipelines_leave_an_eventual_key_with_the_last_write_of_one() {
     }
 }
 
+/// The replies are 900 MB together.
+fn read_large_replies_on_many_connections(node: &Node) {
+    let value = vec![b'v'; 1_000_000];
+    assert!(connect(node, EVENTUAL).call(&[b"SET", b"big", &value]).unwrap().is_ok());
+    let mget = [vec!["MGET"], vec!["big"; 30]].concat();
+    let expected = Answer::Array(vec![Answer::Bulk(value); 30]);
+    std::thread::scope(|scope| {
+        for _ in 0..30 {
+            scope.spawn(|| assert!(connect(node, EVENTUAL).say(&mget) == expected));
+        }
+    });
+}
+
 /// Sends pairs of ECHO and INCR without reading, then counts those answered before the first error.
 fn send_then_read(node: &Node, counter: &str, pairs: i64) -> (i64, Option<String>) {
     let (mut client, text) = (connect(node, STRONG), vec![b'p'; 1_000_000]);
@@ -82,7 +95,7 @@ fn send_then_read(node: &Node, counter: &str, pairs: i64) -> (i64, Option<String
 #[test]
 fn an_unread_pipeline_is_buffered_up_to_the_limit_and_refused_beyond_it() {
     let group = MemoryGroup::new();
-    let mut cluster = Plan::nodes(1).prepare();
+    let mut cluster = Plan::nodes(1).with("showcase", "true").prepare();
     if let Some(group) = &group {
         group.cap(512 << 20);
         cluster.node_mut(1).start_with(&group.lead().each_ref().map(String::as_str));
@@ -90,6 +103,7 @@ fn an_unread_pipeline_is_buffered_up_to_the_limit_and_refused_beyond_it() {
     cluster.start_all();
     cluster.await_spread();
     let node = cluster.node(1);
+    read_large_replies_on_many_connections(node);
     let (done, error) = send_then_read(node, "long", 700);
     let error = error.expect("the pipeline exceeds the limit");
     assert!(error.contains("client_buffer_limit (268435456 bytes)"), "{error}");

@@ -172,12 +172,12 @@ proptest! {
 }
 
 #[test]
-fn a_run_of_sets_on_one_eventual_key_is_one_write() {
+fn a_run_of_sets_writes_each_eventual_key_once() {
     let world = World::new();
-    let replies = super::talk(&world, b"SELECT 1\r\nSET k 1\r\nSET k 2\r\nSET k 3\r\n");
+    let replies = super::talk(&world, b"SELECT 1\r\nSET k 1\r\nSET other 2\r\nSET k 3\r\n");
     assert_eq!(replies, "+OK\\r\\n".repeat(4));
     let seen = world.seen.borrow();
-    assert!(matches!(&seen[..], [Request { op: Op::Put { value, .. }, .. }] if value == "3"));
+    assert!(matches!(&seen[..], [Request { op: Op::Put { value, .. }, .. }, _] if value == "3"));
 }
 
 #[test]
