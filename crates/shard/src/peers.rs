@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_core::{Error, Executed, Mono, NodeId, PartitionId, limits};
+use kvorum_core::{Error, Executed, Mono, NodeId, PartitionId, Want, limits};
 use kvorum_replication::{Event, Found, Input, Message, Status};
 
 use crate::Out;
@@ -109,7 +109,15 @@ impl Shard {
             }
             return;
         }
-        let refusal = match (self.capacity(from), group) {
+        // Large replies on the bulk stream are no reason to drop a request whose reply is small.
+        let small_reply =
+            matches!(message, Message::Read { want: Want::Header, .. } | Message::Write { .. });
+        let capacity = if small_reply && self.links.takes_small_messages(from) {
+            self.log_capacity()
+        } else {
+            self.capacity(from)
+        };
+        let refusal = match (capacity, group) {
             (Capacity::Enough, Some(group)) => {
                 self.handle(group, Input::Message { from, message }, weight, turn);
                 return;
@@ -131,9 +139,11 @@ impl Shard {
 
     /// What peers make this node hold is bounded by the same number of bytes as what clients do.
     fn capacity(&self, from: NodeId) -> Capacity {
-        if self.links.is_choked(from) {
-            Capacity::Choked
-        } else if self.held.bytes() > self.options.max_pending_bytes {
+        if self.links.is_choked(from) { Capacity::Choked } else { self.log_capacity() }
+    }
+
+    fn log_capacity(&self) -> Capacity {
+        if self.held.bytes() > self.options.max_pending_bytes {
             Capacity::Full
         } else {
             Capacity::Enough
