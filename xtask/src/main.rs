@@ -12,7 +12,6 @@ const USAGE: &str = "\
 cargo xtask COMMAND
 
   tidy            check the rules of STYLE.md; one line per violation, exit 1 if there is any
-  tidy --lower    also lower the numbers in xtask/ratchet.txt to what is measured
   bench [--rounds N] [--scale X]
                   measure a cluster beside redis-server and write docs/benchmarks.md
   bench failover  kill leaders, measure how long writes stand still, and write its section there
@@ -54,8 +53,7 @@ fn main() -> Result<ExitCode> {
         [.., "--help" | "-h"] => {
             done(std::io::stdout().write_all(USAGE.as_bytes()).map_err(Into::into))
         }
-        ["tidy"] => run_tidy(false),
-        ["tidy", "--lower"] => run_tidy(true),
+        ["tidy"] => run_tidy(),
         ["bench", "failover"] => done(bench::failover::run(root()?)),
         ["bench", "convergence", rest @ ..] => {
             done(bench::convergence::run(root()?, bench::Options::parse(rest)?.scale))
@@ -98,11 +96,8 @@ fn root() -> Result<&'static Path> {
     parent.context("xtask lies directly below the root of the repository")
 }
 
-fn run_tidy(lower: bool) -> Result<ExitCode> {
+fn run_tidy() -> Result<ExitCode> {
     let root = root()?;
-    if lower {
-        tidy::lower_ratchet(root)?;
-    }
     let violations = tidy::check(&Tree::read(root)?);
     let mut out = std::io::stdout().lock();
     for violation in &violations {

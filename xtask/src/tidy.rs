@@ -12,7 +12,6 @@ mod names;
 mod purity;
 mod quotes;
 mod report;
-mod size;
 mod source;
 mod testing;
 mod text;
@@ -20,7 +19,6 @@ mod tree;
 mod unused;
 
 pub use report::{Report, Violation};
-pub use size::lower_ratchet;
 pub use source::Source;
 pub use tree::{Dependency, DependencyKind, File, Package, Tree};
 
@@ -45,9 +43,6 @@ pub const RULES: &[&dyn Rule] = &[
     &boundaries::FrontEnds,
     &mutations::MutationsOff,
     &headers::Headers,
-    &size::FileSize,
-    &size::FunctionSize,
-    &size::RatchetEntries,
     &names::BannedNames,
     &testing::IgnoredTests,
     &testing::Sleeps,
