@@ -11,7 +11,7 @@ use std::io::Write as _;
 use std::time::Instant;
 
 use kvorum_auth::Policy;
-use kvorum_core::{Rights, Verbs};
+use kvorum_core::{Permissions, Verbs};
 
 /// How often the time is taken; much of what else the machine does falls between two times.
 const SAMPLES: usize = 2_001;
@@ -22,24 +22,28 @@ const KEYSPACE: &str = "shop-eu";
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
 /// A user whose role has so many grants, each for another part of the keys.
-fn rights(grants: usize) -> Outcome<Rights> {
+fn permissions(grants: usize) -> Outcome<Permissions> {
     let mut file = String::from("users.ann.roles = ['shop']\nroles.shop.grants = [\n");
     for part in 0..grants {
         writeln!(file, "  {{ keyspaces = 'shop-*', prefix = 'part{part}:', verbs = ['read'] }},")?;
     }
     file.push(']');
     let login = Policy::parse(&file)?.log_in("ann")?;
-    Ok(login.identity.rights().ok_or("a user has rights")?.clone())
+    Ok(login.identity.permissions().ok_or("a user has rights")?.clone())
 }
 
 /// The median nanoseconds of a decision about reading one of the keys, all of which must be `allowed`
 /// or none.
-fn decide(rights: &Rights, keys: &[String], allowed: bool) -> Outcome<f64> {
+fn decide(permissions: &Permissions, keys: &[String], allowed: bool) -> Outcome<f64> {
     let mut samples = Vec::with_capacity(SAMPLES);
     for _ in 0..SAMPLES {
         let begun = Instant::now();
         let passed = |key: &&String| {
-            black_box(rights).allow(black_box(KEYSPACE), key.as_bytes(), black_box(Verbs::READ))
+            black_box(permissions).allow(
+                black_box(KEYSPACE),
+                key.as_bytes(),
+                black_box(Verbs::READ),
+            )
         };
         let passed = keys.iter().filter(passed).count();
         samples.push(begun.elapsed().as_nanos() as f64 / keys.len() as f64);
@@ -53,12 +57,12 @@ fn decide(rights: &Rights, keys: &[String], allowed: bool) -> Outcome<f64> {
 
 fn main() -> Outcome<()> {
     for grants in [1, 10, 100] {
-        let rights = rights(grants)?;
+        let permissions = permissions(grants)?;
         // A stride without a factor in common with the number of grants mixes them.
         let key = |number: usize, part: &str| format!("{part}{}:{number:08}", number * 37 % grants);
         let keys = |part: &str| -> Vec<String> { (0..KEYS).map(|n| key(n, part)).collect() };
-        let allowed = decide(&rights, &keys("part"), true)?;
-        let refused = decide(&rights, &keys("park"), false)?;
+        let allowed = decide(&permissions, &keys("part"), true)?;
+        let refused = decide(&permissions, &keys("park"), false)?;
         writeln!(std::io::stdout(), "{grants}\t{allowed:.1}\t{refused:.1}")?;
     }
     Ok(())

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_core::text::lookalike_hint;
-use kvorum_core::{Grant, Identity, Rights, Verbs};
+use kvorum_core::{Grant, Identity, Permissions, Verbs};
 use serde::Deserialize;
 use toml::Spanned;
 
 use crate::password::Hash;
-use crate::{Allowance, Claims};
+use crate::{Claims, RateLimit};
 
 /// The roles that every cluster has.
 const BUILT_IN: [(&str, Verbs); 3] =
@@ -24,7 +24,7 @@ pub(crate) const LONGEST_NAME: usize = 255;
 #[derive(Debug, Default)]
 pub struct Policy {
     users: BTreeMap<String, User>,
-    roles: BTreeMap<String, Rights>,
+    roles: BTreeMap<String, Permissions>,
     /// Ids of tokens, and when they would have expired, in seconds since 1970.
     revoked: BTreeMap<String, u64>,
 }
@@ -47,7 +47,7 @@ pub struct Login {
     /// Who, and what they may do.
     pub identity: Identity,
     /// How much they may ask for, if that is limited.
-    pub allowance: Option<Arc<Allowance>>,
+    pub rate_limit: Option<Arc<RateLimit>>,
 }
 
 /// Why somebody is not let in: for the record, never for the client.
@@ -127,7 +127,7 @@ impl Policy {
         let mut policy = Policy { revoked: document.revoked, ..Policy::default() };
         for (name, verbs) in BUILT_IN {
             let grant = Grant { keyspaces: "*".into(), prefix: Bytes::new(), verbs };
-            policy.roles.insert(name.to_owned(), Rights::new(vec![grant]));
+            policy.roles.insert(name.to_owned(), Permissions::new(vec![grant]));
         }
         for (name, row) in document.roles {
             let at = name.span().start;
@@ -137,8 +137,8 @@ impl Policy {
                 return Err(fault(text, at, &why));
             }
             let grants = row.grants.into_iter().map(|row| grant(text, row));
-            let rights = Rights::new(grants.collect::<Result<_, Fault>>()?);
-            policy.roles.insert(name.into_inner(), rights);
+            let permissions = Permissions::new(grants.collect::<Result<_, Fault>>()?);
+            policy.roles.insert(name.into_inner(), permissions);
         }
         for (name, row) in document.users {
             check_name(name.get_ref()).map_err(|why| fault(text, name.span().start, why))?;
@@ -167,17 +167,17 @@ impl Policy {
         let limits = [row.operations_per_second, row.bytes_per_second, row.connections];
         let limited = limits.iter().any(Option::is_some);
         let [operations, bytes, connections] = limits;
-        let allowance = Allowance::new(operations, bytes, connections);
+        let rate_limit = RateLimit::new(operations, bytes, connections);
         let roles: Vec<String> = row.roles.into_iter().map(Spanned::into_inner).collect();
-        let identity = Identity::new(name, self.rights_of(&roles));
-        let login = Login { identity, allowance: limited.then(|| Arc::new(allowance)) };
+        let identity = Identity::new(name, self.permissions_of(&roles));
+        let login = Login { identity, rate_limit: limited.then(|| Arc::new(rate_limit)) };
         Ok(User { hash: hash.transpose()?, roles, disabled: row.disabled, login })
     }
 
     /// What roles allow together; those that do not exist allow nothing.
-    fn rights_of(&self, roles: &[String]) -> Rights {
+    fn permissions_of(&self, roles: &[String]) -> Permissions {
         let known = roles.iter().filter_map(|role| self.roles.get(role));
-        Rights::new(known.flat_map(|rights| rights.grants()).cloned().collect())
+        Permissions::new(known.flat_map(|permissions| permissions.grants()).cloned().collect())
     }
 
     /// The users, by name.
@@ -186,8 +186,8 @@ impl Policy {
     }
 
     /// The roles, by name, those of every cluster included.
-    pub fn roles(&self) -> impl Iterator<Item = (&str, &Rights)> {
-        self.roles.iter().map(|(name, rights)| (name.as_str(), rights))
+    pub fn roles(&self) -> impl Iterator<Item = (&str, &Permissions)> {
+        self.roles.iter().map(|(name, permissions)| (name.as_str(), permissions))
     }
 
     /// The ids of revoked tokens, and until when they would have been valid.
@@ -224,8 +224,8 @@ impl Policy {
             known => Some(known?),
         };
         let Some(roles) = &claims.roles else { return known.ok_or(Denied::Unknown) };
-        let identity = Identity::new(claims.sub.as_str(), self.rights_of(roles));
-        Ok(Login { identity, allowance: known.and_then(|login| login.allowance) })
+        let identity = Identity::new(claims.sub.as_str(), self.permissions_of(roles));
+        Ok(Login { identity, rate_limit: known.and_then(|login| login.rate_limit) })
     }
 }
 

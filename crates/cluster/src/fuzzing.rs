@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use crate::founding::{Greeting, Membership};
-use crate::gateway::Bulletin;
+use crate::bootstrap::{Greeting, Membership};
+use crate::gateway::ClusterReport;
 
 pub use crate::membership::fuzzing::gossip;
 
@@ -20,8 +20,8 @@ pub fn greeting(input: &[u8]) {
     if let Ok(membership) = Membership::decode(bytes.clone()) {
         assert_eq!(Membership::decode(membership.encode()), Ok(membership));
     }
-    if let Ok(bulletin) = Bulletin::decode(bytes) {
-        assert_eq!(Bulletin::decode(bulletin.encode()), Ok(bulletin));
+    if let Ok(cluster_report) = ClusterReport::decode(bytes) {
+        assert_eq!(ClusterReport::decode(cluster_report.encode()), Ok(cluster_report));
     }
 }
 

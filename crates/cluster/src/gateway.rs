@@ -1,4 +1,4 @@
-//! Gateways: nodes that keep no copies. A gateway has no part in the founding, in the gossip or in any
+//! Gateways: nodes that keep no copies. A gateway has no part in the bootstrap, in the gossip or in any
 //! majority. It *visits* the members of a cluster, and whoever serves gives it a *pass*: the layout,
 //! and names for its writes. Both tell each other how they are as long as they are connected.
 //!
@@ -9,11 +9,11 @@
 use std::collections::BTreeSet;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use kvorum_core::{Layout, Names, NodeId, Writer};
+use kvorum_core::{Layout, NodeId, RequestIdRange, Writer};
 
+use crate::bootstrap::{BootstrapRecord, Refusal, RefusalKind};
 use crate::codec::{DecodeError, Reader, put_list, put_node, put_optional, put_text};
-use crate::founding::{Founded, Refusal, RefusalKind};
-use crate::membership::Pulse;
+use crate::membership::HealthReport;
 
 /// The ids of gateways are drawn from here on. They tell connections apart and nothing else.
 const FIRST_ID: u32 = 1 << 19;
@@ -31,7 +31,7 @@ pub const fn id_of(drawn: u64) -> NodeId {
 
 /// What a gateway says when it introduces itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Visit {
+pub struct Registration {
     /// The name of the cluster it looks for.
     pub cluster: String,
     /// The id it has drawn.
@@ -50,19 +50,19 @@ pub struct Pass {
     /// The random number of its process.
     pub nonce: u64,
     /// The cluster, with who holds what.
-    pub founded: Founded,
+    pub bootstrapped: BootstrapRecord,
     /// Names for writes, if the gateway has none.
-    pub names: Option<Names>,
+    pub names: Option<RequestIdRange>,
 }
 
-/// What a gateway knows of its cluster. One that was wiped and founded anew is another cluster, even
+/// What a gateway knows of its cluster. One that was wiped and bootstrapped anew is another cluster, even
 /// with the same layout: its nodes may lend the same names again.
 #[derive(Clone, Debug)]
 pub struct Gateway {
-    visit: Visit,
+    visit: Registration,
     /// How many nodes its list of peers names.
     listed: usize,
-    admitted: Option<(Founded, Names)>,
+    admitted: Option<(BootstrapRecord, RequestIdRange)>,
     connected: BTreeSet<NodeId>,
     /// The last pass was one of another cluster.
     foreign: bool,
@@ -72,13 +72,13 @@ impl Gateway {
     /// A gateway that has met nobody. `listed` is how many nodes its list of peers names.
     #[must_use]
     pub fn new(cluster: String, gateway: NodeId, nonce: u64, listed: usize) -> Gateway {
-        let visit = Visit { cluster, gateway, nonce, nameless: true };
+        let visit = Registration { cluster, gateway, nonce, nameless: true };
         Gateway { visit, listed, admitted: None, connected: BTreeSet::new(), foreign: false }
     }
 
     /// What it says to the members.
     #[must_use]
-    pub const fn visit(&self) -> &Visit {
+    pub const fn visit(&self) -> &Registration {
         &self.visit
     }
 
@@ -89,16 +89,16 @@ impl Gateway {
     /// lacks some.
     pub fn receive(&mut self, pass: &Pass) -> Result<(), Refusal> {
         let refuse = |kind, reason| Err(Refusal { kind, reason });
-        let (node, nodes) = (pass.node, pass.founded.layout.nodes().len());
+        let (node, nodes) = (pass.node, pass.bootstrapped.layout.nodes().len());
         if self.listed < nodes {
             let listed = self.listed;
             let reason =
                 format!("the list of peers names {listed} of the {nodes} nodes of the cluster");
             return refuse(RefusalKind::OtherPeers, reason);
         }
-        let theirs = &pass.founded;
+        let theirs = &pass.bootstrapped;
         let differs =
-            |ours: &Founded| ours.layout != theirs.layout || !ours.is_the_birth_of(theirs);
+            |ours: &BootstrapRecord| ours.layout != theirs.layout || !ours.is_the_birth_of(theirs);
         self.foreign = self.admitted.as_ref().is_some_and(|(ours, _)| differs(ours));
         match (&self.admitted, pass.names) {
             _ if self.foreign => {
@@ -134,16 +134,16 @@ impl Gateway {
 
     /// The layout and the names for writes, once a member has given them.
     #[must_use]
-    pub fn admitted(&self) -> Option<(&Layout, Names)> {
-        self.admitted.as_ref().map(|(founded, names)| (&founded.layout, *names))
+    pub fn admitted(&self) -> Option<(&Layout, RequestIdRange)> {
+        self.admitted.as_ref().map(|(bootstrapped, names)| (&bootstrapped.layout, *names))
     }
 }
 
 /// What a gateway and a member tell each other of themselves, again and again: a sign of life.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Bulletin {
+pub struct ClusterReport {
     /// How the sender is.
-    pub pulse: Pulse,
+    pub pulse: HealthReport,
     /// The nodes that are down, as far as it knows.
     pub down: Vec<NodeId>,
 }
@@ -151,7 +151,7 @@ pub struct Bulletin {
 /// The version of its format.
 const FORMAT: u8 = 2;
 
-impl Bulletin {
+impl ClusterReport {
     /// Its bytes.
     #[must_use]
     pub fn encode(&self) -> Bytes {
@@ -162,23 +162,23 @@ impl Bulletin {
         out.freeze()
     }
 
-    /// Reads [`Bulletin::encode`].
+    /// Reads [`ClusterReport::encode`].
     ///
     /// # Errors
     /// [`DecodeError`] if the bytes are something else.
-    pub fn decode(bytes: Bytes) -> Result<Bulletin, DecodeError> {
+    pub fn decode(bytes: Bytes) -> Result<ClusterReport, DecodeError> {
         let mut reader = Reader(bytes);
         if reader.u8()? != FORMAT {
             return Err(DecodeError("unknown format version"));
         }
-        let pulse = Pulse::take(&mut reader)?;
+        let pulse = HealthReport::take(&mut reader)?;
         let down = reader.list(Reader::node)?;
         reader.end()?;
-        Ok(Bulletin { pulse, down })
+        Ok(ClusterReport { pulse, down })
     }
 }
 
-impl Visit {
+impl Registration {
     pub(crate) fn put(&self, out: &mut BytesMut) {
         put_text(out, &self.cluster);
         put_node(out, self.gateway);
@@ -186,8 +186,8 @@ impl Visit {
         out.put_u8(u8::from(self.nameless));
     }
 
-    pub(crate) fn take(reader: &mut Reader) -> Result<Visit, DecodeError> {
-        Ok(Visit {
+    pub(crate) fn take(reader: &mut Reader) -> Result<Registration, DecodeError> {
+        Ok(Registration {
             cluster: reader.text()?,
             gateway: reader.node()?,
             nonce: reader.u64()?,
@@ -200,7 +200,7 @@ impl Pass {
     pub(crate) fn put(&self, out: &mut BytesMut) {
         put_node(out, self.node);
         out.put_u64_le(self.nonce);
-        self.founded.put(out);
+        self.bootstrapped.put(out);
         put_optional(out, self.names.as_ref(), |out, names| {
             out.put_u32_le(names.session.0);
             out.put_u64_le(names.first);
@@ -209,12 +209,12 @@ impl Pass {
 
     pub(crate) fn take(reader: &mut Reader) -> Result<Pass, DecodeError> {
         let names = |reader: &mut Reader| {
-            Ok(Names { session: Writer(reader.u32()?), first: reader.u64()? })
+            Ok(RequestIdRange { session: Writer(reader.u32()?), first: reader.u64()? })
         };
         Ok(Pass {
             node: reader.node()?,
             nonce: reader.u64()?,
-            founded: Founded::take(reader)?,
+            bootstrapped: BootstrapRecord::take(reader)?,
             names: reader.optional(names)?,
         })
     }

@@ -97,12 +97,13 @@ impl PartitionHealth {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::placement::{Wishes, initial_layout};
+    use crate::placement::{BootstrapOptions, initial_layout};
 
     fn layout(nodes: usize, replication: usize) -> Layout {
         let nodes: Vec<NodeId> = (1..).filter_map(NodeId::new).take(nodes).collect();
-        let wishes = Wishes { replication: Some(replication), showcase: true, default_mode: None };
-        initial_layout(&nodes, &wishes).unwrap()
+        let bootstrap_options =
+            BootstrapOptions { replication: Some(replication), showcase: true, default_mode: None };
+        initial_layout(&nodes, &bootstrap_options).unwrap()
     }
 
     /// One letter per node: up, down or wiped.

@@ -1,8 +1,8 @@
-//! Who is here and who owns what, without I/O: placement, founding, gossip.
+//! Who is here and who owns what, without I/O: placement, bootstrap, gossip.
 //!
 //! - [`placement`]: which nodes hold which partition, computed once and then stored as lists;
 //! - [`peers`]: the list of peers an operator writes;
-//! - [`founding`]: how blank nodes become a cluster exactly once, and how a node that comes back
+//! - [`bootstrap`]: how blank nodes become a cluster exactly once, and how a node that comes back
 //!   with less than it once acknowledged is found out;
 //! - [`membership`]: who is alive, by gossip;
 //! - [`health`]: which partitions are unavailable or under-replicated;
@@ -16,10 +16,10 @@
 //! **Invariant:** nothing here reads a clock, draws a random number or does I/O; what must be
 //! durable goes out as bytes, and is announced to others only after the driver has said that it is.
 
+pub mod bootstrap;
 pub mod challenge;
 pub mod clocks;
 mod codec;
-pub mod founding;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 pub mod gateway;

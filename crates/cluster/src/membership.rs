@@ -50,7 +50,7 @@ pub use self::datagram::{Kind, Refusal, Secret, fingerprint};
 pub use self::gossip::Gossip;
 pub use self::incarnation::Incarnation;
 pub use self::replica_set::ReplicaSet;
-pub use self::report::{Addresses, Load, Pulse};
+pub use self::report::{Addresses, HealthReport, Load};
 
 /// The longest time between two probes with which a dead node is suspect within three seconds and
 /// down within ten.
@@ -80,7 +80,7 @@ pub struct Options {
 
 /// What a node thinks of another one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Standing {
+pub enum MemberState {
     /// It answers.
     Alive,
     /// It does not answer, or did not yet.
@@ -89,17 +89,17 @@ pub enum Standing {
     Down,
 }
 
-impl Standing {
+impl MemberState {
     /// All of them.
-    pub const ALL: [Standing; 3] = [Standing::Alive, Standing::Suspect, Standing::Down];
+    pub const ALL: [MemberState; 3] = [MemberState::Alive, MemberState::Suspect, MemberState::Down];
 
     /// Its name.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
-            Standing::Alive => "alive",
-            Standing::Suspect => "suspect",
-            Standing::Down => "down",
+            MemberState::Alive => "alive",
+            MemberState::Suspect => "suspect",
+            MemberState::Down => "down",
         }
     }
 }
@@ -128,7 +128,7 @@ pub enum Effect {
         datagram: Bytes,
     },
     /// The standing of a node has changed.
-    Changed(NodeId, Standing),
+    Changed(NodeId, MemberState),
     /// The node is suspect and has left a question unanswered: end the stream with it.
     Lost(NodeId),
     /// Whether the nodes that are alive, this one included, are a majority of all.
@@ -150,13 +150,13 @@ pub enum Effect {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct View {
     /// What this node thinks of it.
-    pub standing: Standing,
+    pub standing: MemberState,
     /// How many questions it has answered.
     pub heartbeat: u64,
     /// When it was last heard of, in milliseconds since 1970; zero for never.
     pub seen_ms: u64,
     /// What it says of itself; nothing before it has said anything.
-    pub pulse: Option<Pulse>,
+    pub pulse: Option<HealthReport>,
 }
 
 #[cfg(test)]

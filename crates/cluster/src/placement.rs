@@ -6,7 +6,7 @@
 //! one, so the balance is; and since a new node changes neither the scores of the others nor,
 //! much, their capacities, few replicas move to another node than the new one.
 //!
-//! The result is stored with the founding of a cluster, never computed again for the same cluster.
+//! The result is stored with the bootstrap of a cluster, never computed again for the same cluster.
 
 use kvorum_core::layout::{InvalidLayout, Placement};
 use kvorum_core::{Consistency, Keyspace, KeyspaceId, Layout, Mode, NodeId};
@@ -25,7 +25,7 @@ const EVENTUAL: KeyspaceId = KeyspaceId(2);
 
 /// What a new cluster is to be like. The nodes that found it together must agree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Wishes {
+pub struct BootstrapOptions {
     /// How many replicas each partition has; three, or as many as there are nodes, when absent.
     pub replication: Option<usize>,
     /// How the copies of the keyspace `default` agree; strong when absent.
@@ -59,13 +59,16 @@ pub enum PlacementError {
 ///
 /// # Errors
 /// [`PlacementError`] if there are no nodes or the replication factor is impossible.
-pub fn initial_layout(nodes: &[NodeId], wishes: &Wishes) -> Result<Layout, PlacementError> {
+pub fn initial_layout(
+    nodes: &[NodeId],
+    bootstrap_options: &BootstrapOptions,
+) -> Result<Layout, PlacementError> {
     let nodes = distinct(nodes);
     if nodes.is_empty() {
         return Err(PlacementError::NoNodes);
     }
     let max = nodes.len().min(MAX_REPLICATION);
-    let asked = wishes.replication.unwrap_or(DEFAULT_REPLICATION.min(max));
+    let asked = bootstrap_options.replication.unwrap_or(DEFAULT_REPLICATION.min(max));
     if asked == 0 || asked > max {
         return Err(PlacementError::Replication { asked, max });
     }
@@ -84,9 +87,9 @@ pub fn initial_layout(nodes: &[NodeId], wishes: &Wishes) -> Result<Layout, Place
         let placement = u16::try_from(placement).unwrap_or(u16::MAX);
         Keyspace { id, name: name.to_owned(), mode, placement, read, write }
     };
-    let mode = wishes.default_mode.unwrap_or(Mode::Strong);
+    let mode = bootstrap_options.default_mode.unwrap_or(Mode::Strong);
     let mut keyspaces = vec![keyspace(KeyspaceId::DEFAULT, "default", mode)];
-    if wishes.showcase {
+    if bootstrap_options.showcase {
         keyspaces.push(keyspace(EVENTUAL, "eventual", Mode::Eventual));
     }
     let placements = modes

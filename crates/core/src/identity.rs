@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::{Op, Outcome, Rights, Verbs};
+use crate::{Op, Outcome, Permissions, Verbs};
 
 /// The authenticated user of a request; passed with every request from the front end on.
 ///
@@ -14,7 +14,7 @@ pub struct Identity(Option<Arc<User>>);
 #[derive(Debug)]
 struct User {
     name: Box<str>,
-    rights: Rights,
+    permissions: Permissions,
 }
 
 impl Identity {
@@ -25,13 +25,13 @@ impl Identity {
     /// The user `name`, who may do nothing.
     #[must_use]
     pub fn named(name: impl Into<Box<str>>) -> Identity {
-        Identity::new(name, Rights::default())
+        Identity::new(name, Permissions::default())
     }
 
-    /// The user `name` with these rights.
+    /// The user `name` with these permissions.
     #[must_use]
-    pub fn new(name: impl Into<Box<str>>, rights: Rights) -> Identity {
-        Identity(Some(Arc::new(User { name: name.into(), rights })))
+    pub fn new(name: impl Into<Box<str>>, permissions: Permissions) -> Identity {
+        Identity(Some(Arc::new(User { name: name.into(), permissions })))
     }
 
     /// The user's name, if one is known.
@@ -42,14 +42,14 @@ impl Identity {
 
     /// What the user may do; nothing for [`Identity::ANONYMOUS`], who is not limited.
     #[must_use]
-    pub fn rights(&self) -> Option<&Rights> {
-        self.0.as_deref().map(|user| &user.rights)
+    pub fn permissions(&self) -> Option<&Permissions> {
+        self.0.as_deref().map(|user| &user.permissions)
     }
 
     /// Whether these operations are allowed on a key.
     #[must_use]
     pub fn may(&self, keyspace: &str, key: &[u8], verbs: Verbs) -> bool {
-        self.rights().is_none_or(|rights| rights.allow(keyspace, key, verbs))
+        self.permissions().is_none_or(|permissions| permissions.allow(keyspace, key, verbs))
     }
 
     /// Lets an operation on a keyspace pass, or narrows it to what may be seen.
@@ -59,7 +59,7 @@ impl Identity {
     pub fn admit(&self, keyspace: &str, op: &mut Op) -> Outcome<()> {
         match self.0.as_deref() {
             None => Ok(()),
-            Some(user) => user.rights.admit(&user.name, keyspace, op),
+            Some(user) => user.permissions.admit(&user.name, keyspace, op),
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::Consistency;
 pub struct KeyspaceId(pub u32);
 
 impl KeyspaceId {
-    /// Records that belong to one node alone (verdicts, watermarks, the founding set): durable
+    /// Records that belong to one node alone (verdicts, watermarks, the bootstrap set): durable
     /// with everything else in its log, never replicated, never served to a client.
     pub const LOCAL: KeyspaceId = KeyspaceId(0);
     /// The keyspace `default`.

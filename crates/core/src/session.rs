@@ -15,7 +15,7 @@ pub struct IdempotencyKey {
 /// A write of a strong keyspace, as the node that took it from its client names it. Sent again
 /// under the same name it is not done twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Attempt {
+pub struct RequestId {
     /// The node that took it, in one of its lives.
     pub session: Writer,
     /// The number the node gave it; never used twice in one life.
@@ -28,7 +28,7 @@ pub struct Attempt {
 /// Names for writes, which a node lends to a gateway: it goes on counting from the first one. Neither
 /// the lender nor another gateway uses them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Names {
+pub struct RequestIdRange {
     /// The lender, in one of its lives.
     pub session: Writer,
     /// The first number.

@@ -186,7 +186,7 @@ pub trait Store {
 
     /// The first of the slots `from..=last` that holds a tombstone or a record that expires, so
     /// something that may be purged some day. The slots in between take one look each.
-    fn next_mortal(&self, keyspace: KeyspaceId, from: Slot, last: Slot) -> Option<Slot>;
+    fn next_purgeable(&self, keyspace: KeyspaceId, from: Slot, last: Slot) -> Option<Slot>;
 
     /// What the hashes of [`Store::sum`] and [`Store::bucket_sums`] are keyed with.
     fn digest_seed(&self) -> Seed;

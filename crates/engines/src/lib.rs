@@ -22,7 +22,7 @@
 //! ```
 //!
 //! **Invariants**
-//! - A library that panics has found damage: it does not take the thread with it.
+//! - A library that panics has found corruption: it does not take the thread with it.
 //! - After an error of a transaction the library is opened anew, because all of them refuse
 //!   everything from then on.
 

@@ -56,7 +56,7 @@ impl<D> Reopened<D> {
     /// Reads.
     ///
     /// # Errors
-    /// Those of `ask`, and damage if it panics.
+    /// Those of `ask`, and corruption if it panics.
     pub(crate) fn read<T>(&self, ask: impl FnOnce(&D) -> io::Result<T>) -> io::Result<T> {
         let database = self.database.read().unwrap_or_else(PoisonError::into_inner);
         let closed = || io::Error::other("the database is closed after a failure");
@@ -67,7 +67,7 @@ impl<D> Reopened<D> {
     /// Writes, and lets `renew` see to it that readers see what was written.
     ///
     /// # Errors
-    /// Those of `change` and `renew`, and damage if one of them panics. Then the database was opened
+    /// Those of `change` and `renew`, and corruption if one of them panics. Then the database was opened
     /// anew.
     pub(crate) fn write(
         &self,
@@ -95,7 +95,7 @@ impl<D> Reopened<D> {
     }
 }
 
-/// Does something that may panic where a file is damaged.
+/// Does something that may panic where a file is corrupted.
 fn guarded<T>(act: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     let text = |panic: &Box<dyn Any + Send>| {
         let text = panic.downcast_ref::<String>().map(String::as_str);

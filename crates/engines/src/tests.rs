@@ -97,7 +97,7 @@ fn options(engine: &Arc<dyn OpenEngine>) -> Options {
 fn open(disk: &Arc<dyn Disk>, engine: &Arc<dyn OpenEngine>, n: u8) -> Store {
     let (store, recovery) =
         Store::open(Arc::clone(disk), options(engine), Seed { bytes: [n; 32] }).unwrap();
-    assert_eq!(recovery.damage, None);
+    assert_eq!(recovery.corruption, None);
     store
 }
 
@@ -249,7 +249,7 @@ fn a_transaction_of_fjall_is_not_held_in_memory() {
 }
 
 #[test]
-fn a_damaged_file_is_an_error_and_no_panic() {
+fn a_corrupted_file_is_an_error_and_no_panic() {
     let folder = tempfile::tempdir().unwrap();
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&folder.path().join("store")).unwrap());
     let opener = Sqlite { path: folder.path().join("sqlite"), cache_bytes: CACHE };

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
-use kvorum_tls::Authority;
+use kvorum_tls::CertificateAuthority;
 
 use crate::duration;
 use crate::exit::Exit;
@@ -84,7 +84,7 @@ fn init(options: &InitOptions) -> anyhow::Result<Exit> {
 /// # Errors
 /// Those of the file system, and names that are none for a certificate.
 pub fn found(dir: &Path, cluster: &str, lifetime: Duration) -> anyhow::Result<()> {
-    let issued = Authority::found(cluster, lifetime)?;
+    let issued = CertificateAuthority::found(cluster, lifetime)?;
     fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
     // The certificate comes last: where it is, all is there.
     write(&dir.join(CA_KEY), &issued.key, Readers::Owner)?;
@@ -95,12 +95,12 @@ pub fn found(dir: &Path, cluster: &str, lifetime: Duration) -> anyhow::Result<()
 ///
 /// # Errors
 /// There is none, or it is of no use.
-pub fn authority(dir: &Path) -> anyhow::Result<Authority> {
+pub fn authority(dir: &Path) -> anyhow::Result<CertificateAuthority> {
     let read = |name| {
         kvorum_tls::read_pem(&dir.join(name))
             .context("a CA is needed; make it with `kvorum cert init`")
     };
-    Ok(Authority::open(&read(CA_CERT)?, &read(CA_KEY)?)?)
+    Ok(CertificateAuthority::open(&read(CA_CERT)?, &read(CA_KEY)?)?)
 }
 
 pub use issue::{Kind, LOCAL, issue};

@@ -57,7 +57,7 @@ Example:
 Example:
   kvorum user list")]
     List(ListOptions),
-    /// Remove a user. Its connections lose their rights within a second.
+    /// Remove a user. Its connections lose their permissions within a second.
     #[command(after_help = "\
 Example:
   kvorum user remove ann")]
@@ -161,8 +161,8 @@ pub fn run_role(command: &RoleCommand) -> anyhow::Result<Exit> {
         }
         RoleCommand::Remove { name, file } => change(file, |editor| editor.remove_role(name)),
         RoleCommand::List(options) => list(options, |policy| {
-            let rows = policy.roles().flat_map(|(name, rights)| {
-                rights.grants().iter().map(move |grant| {
+            let rows = policy.roles().flat_map(|(name, permissions)| {
+                permissions.grants().iter().map(move |grant| {
                     let prefix = String::from_utf8_lossy(&grant.prefix).into_owned();
                     let (keyspaces, verbs) = (&*grant.keyspaces, grant.verbs.to_string());
                     let text = format!("{name}\t{verbs} on {prefix}* in {keyspaces}");

@@ -28,7 +28,7 @@ use self::input::{Input, KEPT_BYTES, READ_BYTES, next_chunk};
 use crate::seal::{Opened, Seal};
 use crate::slots::Slots;
 use crate::turn::inbox::{Arrival, Inbox};
-use crate::{CallId, Errand, Flow, Node, NodeView, Port, Session, Status};
+use crate::{CallId, Flow, Node, NodeView, OffloadedTask, Port, Session, Status};
 
 /// A client that leaves more bytes than this unread is disconnected.
 const OUTPUT_BYTES: usize = 64 << 20;
@@ -103,7 +103,7 @@ impl Connections {
             share: Share::default(),
             next_call: 0,
             unanswered: 0,
-            errand: None,
+            offloaded_task: None,
             dirty: false,
             blocked: false,
             paused: false,
@@ -134,7 +134,7 @@ impl Connections {
     }
 
     async fn drive(&self, connection: &Connection, reader: &mut OwnedReadHalf) {
-        let (begun, mut errand) = (Instant::now(), None);
+        let (begun, mut offloaded_task) = (Instant::now(), None);
         let mut input = Input::default();
         let mut chunk = *READ_BYTES.start();
         if connection.is_sealed() {
@@ -144,8 +144,9 @@ impl Connections {
         while let Some(wait) = connection.wait(&self.view.budget) {
             self.inbox.room().await;
             let arrived = input.room(connection.is_sealed(), chunk);
-            let patience = connection.state.borrow().session.patience();
-            errand = errand.or_else(|| connection.state.borrow_mut().errand.take());
+            let time_limit = connection.state.borrow().session.timeout();
+            offloaded_task =
+                offloaded_task.or_else(|| connection.state.borrow_mut().offloaded_task.take());
             tokio::select! {
                 biased;
                 () = connection.wake.notified() => {}
@@ -161,17 +162,17 @@ impl Connections {
                     }
                     Err(_) => connection.state.borrow_mut().broken = true,
                 },
-                () = carry_out(&mut errand), if errand.is_some() => {
-                    errand = None;
+                () = carry_out(&mut offloaded_task), if offloaded_task.is_some() => {
+                    offloaded_task = None;
                     self.set_now(self.view.node.now());
-                    self.enter(connection, |session, port| session.errand_done(port));
+                    self.enter(connection, |session, port| session.offloaded_task_done(port));
                     let mut state = connection.state.borrow_mut();
                     state.unanswered = state.unanswered.saturating_sub(1);
                     drop(state);
                     self.write(connection);
                 }
                 () = recheck(), if wait.throttled => self.resume_writing(connection),
-                () = lose(patience, begun), if patience.is_some() => {
+                () = lose(time_limit, begun), if time_limit.is_some() => {
                     connection.state.borrow_mut().broken = true;
                 }
             }
@@ -265,12 +266,12 @@ impl Connections {
         let State { session, next_call, .. } = &mut *state;
         let mut calls = self.calls.borrow_mut();
         let flow = run(&mut **session, &mut Port::new(&self.view, next_call, &mut calls));
-        let errand = session.errand();
+        let offloaded_task = session.offloaded_task();
         state.closing = flow == Flow::Close;
         state.account(&self.view.budget);
-        state.unanswered += calls.len() + usize::from(errand.is_some());
-        if errand.is_some() {
-            state.errand = errand;
+        state.unanswered += calls.len() + usize::from(offloaded_task.is_some());
+        if offloaded_task.is_some() {
+            state.offloaded_task = offloaded_task;
             connection.wake.notify_one();
         }
         let connection = connection.id.get();
@@ -332,9 +333,9 @@ impl Connections {
     }
 }
 
-async fn carry_out(errand: &mut Option<Errand>) {
-    if let Some(errand) = errand {
-        errand.await;
+async fn carry_out(offloaded_task: &mut Option<OffloadedTask>) {
+    if let Some(offloaded_task) = offloaded_task {
+        offloaded_task.await;
     }
 }
 
@@ -344,8 +345,8 @@ async fn recheck() {
 }
 
 /// Waits until a client has had its time since the connection began.
-async fn lose(patience: Option<Duration>, begun: Instant) {
-    if let Some(patience) = patience {
-        tokio::time::sleep_until(begun + patience).await;
+async fn lose(time_limit: Option<Duration>, begun: Instant) {
+    if let Some(time_limit) = time_limit {
+        tokio::time::sleep_until(begun + time_limit).await;
     }
 }

@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_cluster::membership::{
-    Addresses, Effect, Gossip, Incarnation, Options as Own, Path, Pulse, Refusal, Standing, View,
-    fingerprint,
+    Addresses, Effect, Gossip, HealthReport, Incarnation, MemberState, Options as Own, Path,
+    Refusal, View, fingerprint,
 };
 use kvorum_core::{Mono, NodeId};
 use tokio::net::UdpSocket;
@@ -25,8 +25,8 @@ use tokio::task::spawn_local;
 
 use self::metrics::GossipMetrics;
 use self::targets::Targets;
+use crate::bootstrap::Bootstrap;
 use crate::clock::Clock;
-use crate::founding::Founding;
 use crate::peer::{Announcement, Links};
 use crate::{Advertised, Options};
 
@@ -44,7 +44,7 @@ pub(crate) struct Members {
     clock: Clock,
     socket: UdpSocket,
     links: Rc<Links>,
-    founding: Rc<RefCell<Founding>>,
+    bootstrap: Rc<RefCell<Bootstrap>>,
     /// There is none before this node serves, and after it has stopped.
     gossip: RefCell<Option<Gossip>>,
     opened: Notify,
@@ -64,7 +64,7 @@ impl Members {
         socket: UdpSocket,
         options: &Options,
         ourselves: &Announcement,
-        founding: &Rc<RefCell<Founding>>,
+        bootstrap: &Rc<RefCell<Bootstrap>>,
         links: &Rc<Links>,
     ) -> Rc<Members> {
         let ipv6 = socket.local_addr().is_ok_and(|address| address.is_ipv6());
@@ -74,7 +74,7 @@ impl Members {
             clock: links.clock(),
             socket,
             links: Rc::clone(links),
-            founding: Rc::clone(founding),
+            bootstrap: Rc::clone(bootstrap),
             gossip: RefCell::default(),
             opened: Notify::new(),
             report_due: Notify::new(),
@@ -117,7 +117,8 @@ impl Members {
 
     /// What is known of a node.
     pub(crate) fn view(&self, node: NodeId) -> View {
-        let unknown = View { standing: Standing::Suspect, heartbeat: 0, seen_ms: 0, pulse: None };
+        let unknown =
+            View { standing: MemberState::Suspect, heartbeat: 0, seen_ms: 0, pulse: None };
         self.gossip.borrow().as_ref().and_then(|gossip| gossip.view(node)).unwrap_or(unknown)
     }
 
@@ -128,9 +129,9 @@ impl Members {
     }
 
     /// What this node tells of itself from now on.
-    pub(crate) fn set_pulse(&self, pulse: Pulse) {
+    pub(crate) fn set_health_report(&self, pulse: HealthReport) {
         if let Some(gossip) = self.gossip.borrow_mut().as_mut() {
-            gossip.set_pulse(pulse);
+            gossip.set_health_report(pulse);
             if gossip.is_report_due() {
                 self.report_due.notify_one();
             }
@@ -240,8 +241,8 @@ impl Members {
     /// Sees where the others are to be found now.
     fn look_after_targets(&self, now: Mono) {
         for (node, _) in self.links.signs() {
-            let lost = self.view(node).standing != Standing::Alive;
-            let (_, advertised) = self.founding.borrow().address(node);
+            let lost = self.view(node).standing != MemberState::Alive;
+            let (_, advertised) = self.bootstrap.borrow().address(node);
             Targets::look(&self.targets, node, &advertised, lost, now);
         }
     }
@@ -272,17 +273,17 @@ impl Members {
                     self.answered.borrow_mut().insert(node, process);
                 }
                 Effect::Moved(node, addresses) => {
-                    self.founding.borrow_mut().published(node, &announced(addresses));
+                    self.bootstrap.borrow_mut().published(node, &announced(addresses));
                 }
             }
         }
     }
 
-    fn changed(&self, node: NodeId, standing: Standing) {
+    fn changed(&self, node: NodeId, standing: MemberState) {
         match standing {
-            Standing::Alive => tracing::info!("[GOSSIP] node {node} is alive"),
-            Standing::Suspect => tracing::warn!("[GOSSIP] node {node} is suspect: no answer"),
-            Standing::Down => {
+            MemberState::Alive => tracing::info!("[GOSSIP] node {node} is alive"),
+            MemberState::Suspect => tracing::warn!("[GOSSIP] node {node} is suspect: no answer"),
+            MemberState::Down => {
                 tracing::warn!("[GOSSIP] node {node} is down: a majority of the nodes say so");
             }
         }
@@ -298,7 +299,7 @@ impl Members {
         if self.options.cuts.as_ref().is_some_and(|cuts| cuts.has(to)) {
             return;
         }
-        let alive = self.view(to).standing == Standing::Alive;
+        let alive = self.view(to).standing == MemberState::Alive;
         let Some(target) = self.targets.of(to, alive) else { return };
         if let Err(error) = self.socket.try_send_to(datagram, target) {
             tracing::debug!("[GOSSIP] a datagram to node {to} at {target} was not sent: {error}");

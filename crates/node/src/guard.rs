@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use kvorum_cluster::challenge::{Challenge, GREETING, NUMBER_BYTES, PROOF_BYTES, Secrets};
-use kvorum_tls::{Door, Holder, NodeTls, Role, TlsAcceptor, TlsStream};
+use kvorum_tls::{ListenerKind, NodeTls, Role, Subject, TlsAcceptor, TlsStream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::transport::server::TcpConnectInfo;
@@ -44,7 +44,7 @@ pub enum Proof {
     /// That it knows the secret of the cluster.
     Secret,
     /// That it holds the certificate of a node or a user.
-    Certificate(Holder),
+    Certificate(Subject),
 }
 
 /// The other end of a connection.
@@ -89,7 +89,7 @@ impl Remote {
     #[must_use]
     pub fn user(&self) -> Option<Arc<str>> {
         match &self.proof {
-            Proof::Certificate(Holder { role: Role::User, name, .. }) => Some(Arc::clone(name)),
+            Proof::Certificate(Subject { role: Role::User, name, .. }) => Some(Arc::clone(name)),
             Proof::Certificate(_) | Proof::Secret | Proof::Nothing => None,
         }
     }
@@ -115,10 +115,10 @@ impl Guard {
     }
 
     /// Whether a new connection has to do anything before it is served.
-    pub(crate) const fn greets(&self, door: Door) -> bool {
+    pub(crate) const fn greets(&self, listener_kind: ListenerKind) -> bool {
         match self {
             Guard::Nothing => false,
-            Guard::Secret(_) => !matches!(door, Door::Redis),
+            Guard::Secret(_) => !matches!(listener_kind, ListenerKind::Redis),
             Guard::Tls(_) => true,
         }
     }
@@ -127,11 +127,15 @@ impl Guard {
     ///
     /// # Errors
     /// Why it is not served, in words for the log.
-    pub(crate) async fn greet(&self, door: Door, stream: TcpStream) -> io::Result<(Socket, Proof)> {
+    pub(crate) async fn greet(
+        &self,
+        listener_kind: ListenerKind,
+        stream: TcpStream,
+    ) -> io::Result<(Socket, Proof)> {
         match self {
             Guard::Nothing => Ok((Socket::Plain(stream), Proof::Nothing)),
-            Guard::Secret(secrets) => greet_by_secret(secrets, door, stream).await,
-            Guard::Tls(tls) => greet_by_tls(tls, door, stream).await,
+            Guard::Secret(secrets) => greet_by_secret(secrets, listener_kind, stream).await,
+            Guard::Tls(tls) => greet_by_tls(tls, listener_kind, stream).await,
         }
     }
 
@@ -167,7 +171,7 @@ impl Guard {
     pub(crate) fn check_node(&self, proof: &Proof, name: &str) -> Result<(), String> {
         match (self, proof) {
             (Guard::Nothing, _) | (Guard::Secret(_), Proof::Secret) => Ok(()),
-            (Guard::Tls(_), Proof::Certificate(Holder { role: Role::Node, name: own, .. }))
+            (Guard::Tls(_), Proof::Certificate(Subject { role: Role::Node, name: own, .. }))
                 if **own == *name =>
             {
                 Ok(())
@@ -193,40 +197,40 @@ fn refused(why: &str) -> io::Error {
 }
 
 /// What somebody is told who does not speak TLS, in the language of the port.
-const fn plain_answer(door: Door) -> &'static [u8] {
-    match door {
-        Door::Redis => b"-ERR this port speaks TLS only; with redis-cli use --tls\r\n",
-        Door::Http => {
+const fn plain_answer(listener_kind: ListenerKind) -> &'static [u8] {
+    match listener_kind {
+        ListenerKind::Redis => b"-ERR this port speaks TLS only; with redis-cli use --tls\r\n",
+        ListenerKind::Http => {
             b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\nconnection: close\r\n\
               content-length: 39\r\n\r\nthis port speaks TLS only: use https://"
         }
-        Door::Grpc | Door::Peers => b"",
+        ListenerKind::Grpc | ListenerKind::Peers => b"",
     }
 }
 
 async fn greet_by_tls(
     tls: &NodeTls,
-    door: Door,
+    listener_kind: ListenerKind,
     mut stream: TcpStream,
 ) -> io::Result<(Socket, Proof)> {
     let mut first = [0; 3];
     if stream.peek(&mut first).await? > 0 && !first.starts_with(&[TLS_HANDSHAKE]) {
-        if matches!(door, Door::Grpc | Door::Http) && first == *b"PRI" {
+        if matches!(listener_kind, ListenerKind::Grpc | ListenerKind::Http) && first == *b"PRI" {
             plaintext::refuse_http2(stream).await;
             return Err(refused("it does not speak TLS"));
         }
         // What is left unread when a socket is closed can cost the client the answer.
         let mut request = [0; 4096];
         let _ = stream.read(&mut request).await?;
-        stream.write_all(plain_answer(door)).await?;
+        stream.write_all(plain_answer(listener_kind)).await?;
         stream.shutdown().await?;
         return Err(refused("it does not speak TLS"));
     }
-    let stream = TlsAcceptor::from(tls.server(door)).accept(stream).await?;
+    let stream = TlsAcceptor::from(tls.server(listener_kind)).accept(stream).await?;
     let holder = tls.holder(stream.get_ref().1.peer_certificates());
     let proof = holder.map_or(Proof::Nothing, Proof::Certificate);
-    let is_node = matches!(&proof, Proof::Certificate(Holder { role: Role::Node, .. }));
-    if door == Door::Peers && !is_node {
+    let is_node = matches!(&proof, Proof::Certificate(Subject { role: Role::Node, .. }));
+    if listener_kind == ListenerKind::Peers && !is_node {
         return Err(refused(&format!("only nodes may speak here: {proof}")));
     }
     Ok((Socket::Tls(Box::new(TlsStream::Server(stream))), proof))
@@ -236,12 +240,15 @@ async fn greet_by_tls(
 /// something else first.
 async fn greet_by_secret(
     secrets: &Secrets,
-    door: Door,
+    listener_kind: ListenerKind,
     mut stream: TcpStream,
 ) -> io::Result<(Socket, Proof)> {
     let [begins, ..] = GREETING;
     let mut first = [0];
-    if door != Door::Peers && stream.peek(&mut first).await? > 0 && first != [begins] {
+    if listener_kind != ListenerKind::Peers
+        && stream.peek(&mut first).await? > 0
+        && first != [begins]
+    {
         return Ok((Socket::Plain(stream), Proof::Nothing));
     }
     let mut greeting = [0; GREETING.len()];
@@ -289,7 +296,7 @@ mod tests {
 
     #[test]
     fn the_answer_to_plain_http_has_the_length_it_says() {
-        let answer = std::str::from_utf8(plain_answer(Door::Http)).unwrap();
+        let answer = std::str::from_utf8(plain_answer(ListenerKind::Http)).unwrap();
         let (head, body) = answer.split_once("\r\n\r\n").unwrap();
         assert!(head.ends_with(&format!("content-length: {}", body.len())), "{head}");
     }
@@ -313,14 +320,16 @@ mod tests {
         let (ours, theirs) = (secrets("the secret of nodes"), secrets("another one of them"));
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let accept = async |door| ours.greet(door, listener.accept().await.unwrap().0).await;
-        for (guard, door, known) in [
-            (&ours, Door::Peers, true),
-            (&ours, Door::Grpc, true),
-            (&theirs, Door::Peers, false),
-            (&theirs, Door::Grpc, false),
+        let accept = async |listener_kind| {
+            ours.greet(listener_kind, listener.accept().await.unwrap().0).await
+        };
+        for (guard, listener_kind, known) in [
+            (&ours, ListenerKind::Peers, true),
+            (&ours, ListenerKind::Grpc, true),
+            (&theirs, ListenerKind::Peers, false),
+            (&theirs, ListenerKind::Grpc, false),
         ] {
-            let (dialled, accepted) = tokio::join!(guard.dial(&address), accept(door));
+            let (dialled, accepted) = tokio::join!(guard.dial(&address), accept(listener_kind));
             assert_eq!(dialled.is_ok_and(|(_, proof)| proof == Proof::Secret), known);
             assert_eq!(accepted.is_ok_and(|(_, proof)| proof == Proof::Secret), known);
         }
@@ -329,7 +338,7 @@ mod tests {
             stream.write_all(b"PRI * HTTP/2.0").await.unwrap();
             stream
         };
-        let (mut client, accepted) = tokio::join!(client, accept(Door::Grpc));
+        let (mut client, accepted) = tokio::join!(client, accept(ListenerKind::Grpc));
         let (mut socket, proof) = accepted.unwrap();
         assert_eq!(proof, Proof::Nothing);
         let mut heard = [0; 14];

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use kvorum_tls::{Door, ServerConnection};
+use kvorum_tls::{ListenerKind, ServerConnection};
 use metrics::{Counter, Gauge};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
@@ -51,7 +51,7 @@ pub struct Incoming {
     pause: Option<Pin<Box<Sleep>>>,
     /// What connections prove before they are served, and at which port.
     guard: Guard,
-    door: Door,
+    listener_kind: ListenerKind,
     greetings: JoinSet<(io::Result<Connection>, SocketAddr)>,
     /// The log is silent about refusals until then.
     silent_until: Option<Instant>,
@@ -147,7 +147,7 @@ impl Incoming {
             full: false,
             pause: None,
             guard: Guard::Nothing,
-            door: Door::Redis,
+            listener_kind: ListenerKind::Redis,
             greetings: JoinSet::new(),
             silent_until: None,
             open: metrics::gauge!("kvorum_connections", "protocol" => name),
@@ -165,8 +165,8 @@ impl Incoming {
 
     /// Has every connection prove first what the guard demands at this door.
     #[must_use]
-    pub fn guarded(self, guard: &Guard, door: Door) -> Incoming {
-        Incoming { guard: guard.clone(), door, ..self }
+    pub fn guarded(self, guard: &Guard, listener_kind: ListenerKind) -> Incoming {
+        Incoming { guard: guard.clone(), listener_kind, ..self }
     }
 
     /// The next connection that finds a place and has proved what it must, and where it comes from.
@@ -199,12 +199,13 @@ impl Incoming {
             match ready!(self.listener.poll_accept(context)) {
                 Ok((stream, client)) => {
                     let Some(connection) = self.admit(stream, client.ip()) else { continue };
-                    if !self.guard.greets(self.door) {
+                    if !self.guard.greets(self.listener_kind) {
                         return Poll::Ready((connection, client));
                     }
-                    let (guard, door) = (self.guard.clone(), self.door);
-                    self.greetings
-                        .spawn(async move { (greet(&guard, door, connection).await, client) });
+                    let (guard, listener_kind) = (self.guard.clone(), self.listener_kind);
+                    self.greetings.spawn(async move {
+                        (greet(&guard, listener_kind, connection).await, client)
+                    });
                 }
                 Err(error) => {
                     tracing::warn!(protocol = self.name, %error, "cannot accept a connection");
@@ -268,10 +269,15 @@ impl Incoming {
 }
 
 /// Has a connection prove what it must, in time.
-async fn greet(guard: &Guard, door: Door, connection: Connection) -> io::Result<Connection> {
+async fn greet(
+    guard: &Guard,
+    listener_kind: ListenerKind,
+    connection: Connection,
+) -> io::Result<Connection> {
     let Connection { socket, remote, place } = connection;
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, "its handshake took too long");
-    let greeted = timeout(GREETING_TIMEOUT, guard.greet(door, socket.into_parts().0)).await;
+    let greeted =
+        timeout(GREETING_TIMEOUT, guard.greet(listener_kind, socket.into_parts().0)).await;
     let (socket, proof) = greeted.map_err(late)??;
     Ok(Connection { socket, remote: remote.proving(proof), place })
 }

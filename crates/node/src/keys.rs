@@ -17,7 +17,7 @@ const MOST_KEYS: usize = 8;
 /// The longest text that these take, with as much white space, in UTF-16.
 const MOST_BYTES: usize = MOST_KEYS * 256;
 /// How long a command may take.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Where a node finds its master keys. It is asked at every start, and whenever the keyring is to be
 /// wrapped anew.
@@ -100,7 +100,7 @@ async fn output_of(line: &str) -> io::Result<Zeroizing<String>> {
         let status = child.wait().await?;
         if status.success() { Ok(text) } else { Err(io::Error::other(format!("{status}"))) }
     };
-    tokio::time::timeout(PATIENCE, run).await.unwrap_or_else(|_| {
+    tokio::time::timeout(TIMEOUT, run).await.unwrap_or_else(|_| {
         Err(io::Error::new(io::ErrorKind::TimedOut, "it has not ended within a minute"))
     })
 }

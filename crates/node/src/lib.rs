@@ -9,10 +9,10 @@
 //! per peer, write once per client connection, write and sync the log once.
 
 mod activity;
+mod bootstrap;
 mod clock;
 mod connections;
 mod cuts;
-mod founding;
 mod gossip;
 mod guard;
 mod handle;
@@ -39,17 +39,17 @@ pub use activity::{Activity, HotKey, SlowRequest};
 pub use cuts::Cuts;
 pub use handle::{Node, StartError};
 pub use kvorum_cluster::health::PartitionHealth;
-pub use kvorum_cluster::membership::{Load, Pulse, Secret, Standing};
+pub use kvorum_cluster::membership::{HealthReport, Load, MemberState, Secret};
 pub use kvorum_replication::leaderless::quarantine::{Cause, Entry as Quarantined};
 
 pub use guard::{Guard, Proof, Remote};
 pub use incoming::{Connection, Incoming, Place, network_of};
 pub use keys::{KeyChange, MasterKeySource};
 pub use kvorum_storage::{EngineKind, KeyId, KeyStatus, MasterKey};
-pub use kvorum_tls::{Door, Files, NodeTls};
+pub use kvorum_tls::{Files, ListenerKind, NodeTls};
 pub use options::{Advertised, Convergence, Options, PeerAddress, WalSync};
 pub use peer::{IntroductionService, introduction_service};
-pub use protocol::{CallId, Errand, Flow, NodeView, Port, Protocol, Session};
+pub use protocol::{CallId, Flow, NodeView, OffloadedTask, Port, Protocol, Session};
 pub use quarantine::QuarantinePage;
 pub use refusal::{Refusal, Remedy};
 pub use repair::{KeyspaceRepair, Pair, PeerRepair, Repair, RepairEvent, RepairStep};

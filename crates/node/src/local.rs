@@ -2,12 +2,12 @@
 //!
 //! | key | value |
 //! |---|---|
-//! | `membership` | the cluster this node belongs to (`kvorum_cluster::founding`) |
+//! | `membership` | the cluster this node belongs to (`kvorum_cluster::bootstrap`) |
 //! | `watermarks` | how far the other nodes' logs were durable (the same) |
-//! | `address/{id}` | what another node said last of its name and addresses (`founding::addresses`) |
+//! | `address/{id}` | what another node said last of its name and addresses (`bootstrap::addresses`) |
 
 use bytes::Bytes;
-use kvorum_cluster::founding::{MEMBERSHIP_KEY, WATERMARKS_KEY};
+use kvorum_cluster::bootstrap::{MEMBERSHIP_KEY, WATERMARKS_KEY};
 use kvorum_core::format::{self, UnknownFormat};
 use kvorum_core::{Hlc, KeyspaceId, Lsn, ReadError, Record, Refused, Slot, Store, Version, Writer};
 use kvorum_replication::raft;
@@ -33,7 +33,7 @@ pub(crate) fn check_format(
 /// Reads a local record.
 ///
 /// # Errors
-/// The record is damaged.
+/// The record is corrupted.
 pub(crate) fn get(store: &mut dyn Store, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
     let found = store.value(KeyspaceId::LOCAL, Slot::default(), key)?;
     Ok(found.filter(|(stored, _)| !stored.header.tombstone).map(|(_, value)| value))

@@ -114,7 +114,7 @@ pub struct Options {
     pub max_disk_bytes: u64,
     /// How the copies of eventual keyspaces become equal.
     pub convergence: Convergence,
-    /// How fast the log is read again to find damage, in bytes per second; zero for never.
+    /// How fast the log is read again to find corruption, in bytes per second; zero for never.
     pub scrub_bytes_per_second: u64,
     /// Where the master key is found; without one the data is not encrypted.
     pub master_key: Option<MasterKeySource>,

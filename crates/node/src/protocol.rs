@@ -28,7 +28,7 @@ pub trait Protocol: Send + 'static {
 }
 
 /// Something that a session waits for and the shard does not do, such as checking a password.
-pub type Errand = Pin<Box<dyn Future<Output = ()> + Send>>;
+pub type OffloadedTask = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The state of one connection.
 pub trait Session {
@@ -70,18 +70,18 @@ pub trait Session {
 
     /// What the session wants to have done beside the shard thread; asked for after every other
     /// call. There is one at a time.
-    fn errand(&mut self) -> Option<Errand> {
+    fn offloaded_task(&mut self) -> Option<OffloadedTask> {
         None
     }
 
-    /// Tells that the errand is done; may submit calls.
-    fn errand_done(&mut self, _port: &mut Port<'_>) -> Flow {
+    /// Tells that the offloaded task is done; may submit calls.
+    fn offloaded_task_done(&mut self, _port: &mut Port<'_>) -> Flow {
         Flow::Continue
     }
 
     /// How long after its beginning the connection is closed if nothing changes; nothing for a
     /// client that may stay.
-    fn patience(&self) -> Option<Duration> {
+    fn timeout(&self) -> Option<Duration> {
         None
     }
 }

@@ -13,7 +13,7 @@ pub struct Repair {
     pub keyspaces: Vec<KeyspaceRepair>,
     /// The last events, the newest first.
     pub events: Arc<[RepairEvent]>,
-    /// How fast the log is read again to find damage, in bytes per second; zero for never.
+    /// How fast the log is read again to find corruption, in bytes per second; zero for never.
     pub scrub_bytes_per_second: u64,
     /// When all of it had last been read; nothing while the first time since the start goes on.
     pub scrubbed: Option<Mono>,

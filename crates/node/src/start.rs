@@ -15,15 +15,15 @@ use kvorum_cluster::gateway;
 use kvorum_core::NodeId;
 use kvorum_engines::{Fjall, Redb, Sqlite};
 use kvorum_storage::{EngineKind, MemDisk, OpenEngine, OpenError, RealDisk, Recovery, Seed, Store};
-use kvorum_tls::Door;
+use kvorum_tls::ListenerKind;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::spawn_local;
 
+use crate::bootstrap::Bootstrap;
 use crate::clock::Clock;
 use crate::connections::Connections;
-use crate::founding::Founding;
 use crate::gossip::Members;
 use crate::guard::Guard;
 use crate::handle::{self, Command, Ending, QUEUED_BATCHES, Shared};
@@ -31,7 +31,7 @@ use crate::incoming::Incoming;
 use crate::peer::Announcement;
 use crate::peer::{self, Keeper, Links, LocalNode};
 use crate::turn::inbox::Inbox;
-use crate::turn::upkeep::Upkeep;
+use crate::turn::maintenance::Maintenance;
 use crate::turn::wal::Wal;
 use crate::turn::{Parts, Signal, Turn, inputs};
 use crate::{Node, Options, Protocol, Refusal, Remedy, StartError};
@@ -46,7 +46,7 @@ const INDEX_DIRECTORY: &str = "index";
 
 /// How long the directory may be in use: a process that was killed lets go of it when its last write
 /// has ended.
-const LOCK_PATIENCE: Duration = Duration::from_secs(5);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often is looked whether it has.
 const LOCK_POLL: Duration = Duration::from_millis(50);
 
@@ -116,10 +116,10 @@ async fn prepare(
     let process = peer::random().map_err(StartError::Failed)?;
     options.id = id_of(&options, process);
     let (mut store, recovery) = open_store(&options).await?;
-    let founding = Founding::open(&options, process, &recovery, &mut store, now.mono);
+    let bootstrap = Bootstrap::open(&options, process, &recovery, &mut store, now.mono);
     // A membership that could not be read looks like one that never was, or like a foreign one.
     store.check_reads().map_err(|error| StartError::Failed(error.to_string()))?;
-    let founding = Rc::new(RefCell::new(founding?));
+    let bootstrap = Rc::new(RefCell::new(bootstrap?));
     let listeners = bind_all(protocols, &options, &guard).await?;
     let peer_listener = bind("peer", options.peer_listen).await?;
     let peer_address = address_of(&peer_listener)?;
@@ -141,7 +141,7 @@ async fn prepare(
     let (signals, signalled) = mpsc::unbounded_channel();
     let thread = |error| StartError::Failed(format!("cannot start a thread: {error}"));
     let wal = Wal::new(options.wal_sync, signals.clone()).map_err(thread)?;
-    let upkeep = Upkeep::new(signals).map_err(thread)?;
+    let maintenance = Maintenance::new(signals).map_err(thread)?;
     let inbox = Rc::new(Inbox::default());
     take_inputs(taken, signalled, clock, &inbox);
     let connections =
@@ -155,10 +155,10 @@ async fn prepare(
     let links =
         Rc::new(Links::new(us, guard.clone(), options.cuts.clone(), clock, Rc::clone(&inbox)));
     let incoming = Incoming::new("peer", peer_listener, options.max_connections, b"");
-    spawn_local(peer::listen(incoming.guarded(&guard, Door::Peers), Rc::clone(&links)));
+    spawn_local(peer::listen(incoming.guarded(&guard, ListenerKind::Peers), Rc::clone(&links)));
     let ourselves = announcement(&options, peer_address.port(), gossip_port);
-    keep_connected(&options, &ourselves, &founding, &links, &inbox);
-    let members = Members::start(socket, &options, &ourselves, &founding, &links);
+    keep_connected(&options, &ourselves, &bootstrap, &links, &inbox);
+    let members = Members::start(socket, &options, &ourselves, &bootstrap, &links);
     let turn = Turn::new(Parts {
         clock,
         shared,
@@ -170,9 +170,9 @@ async fn prepare(
         store,
         frame_room: frame_room(&options),
         convergence: options.convergence,
-        founding,
+        bootstrap,
         wal,
-        upkeep,
+        maintenance,
     });
     Ok((node, turn))
 }
@@ -205,7 +205,7 @@ fn frame_room(options: &Options) -> usize {
     usize::try_from(options.segment_bytes / 6).unwrap_or(usize::MAX)
 }
 
-/// What this node says of itself, but for its founding state.
+/// What this node says of itself, but for its bootstrap state.
 fn announcement(options: &Options, peer_port: u16, gossip_port: u16) -> Announcement {
     let mut advertised = options.advertised.clone();
     if advertised.peer_port == 0 {
@@ -221,7 +221,7 @@ fn announcement(options: &Options, peer_port: u16, gossip_port: u16) -> Announce
 fn keep_connected(
     options: &Options,
     ourselves: &Announcement,
-    founding: &Rc<RefCell<Founding>>,
+    bootstrap: &Rc<RefCell<Bootstrap>>,
     links: &Rc<Links>,
     inbox: &Rc<Inbox>,
 ) {
@@ -233,7 +233,7 @@ fn keep_connected(
             place,
             address,
             ourselves: ourselves.clone(),
-            founding: Rc::clone(founding),
+            bootstrap: Rc::clone(bootstrap),
             links: Rc::clone(links),
             inbox: Rc::clone(inbox),
         };
@@ -325,7 +325,7 @@ async fn open_store(options: &Options) -> Result<(Store, Recovery), StartError> 
         tracing::info!("another process still has {}: waiting for its end", path.display());
     }
     let began = Instant::now();
-    while let (Err(OpenError::Locked), true) = (&opened, began.elapsed() < LOCK_PATIENCE) {
+    while let (Err(OpenError::Locked), true) = (&opened, began.elapsed() < LOCK_TIMEOUT) {
         tokio::time::sleep(LOCK_POLL).await;
         opened = Store::open(disk.clone(), store_options.clone(), draw_seed()?);
     }
@@ -362,7 +362,7 @@ async fn bind_all(
         let (name, refusal) = (protocol.name(), protocol.refusal());
         let incoming = Incoming::new(name, listener, options.max_connections, refusal);
         let incoming = incoming.per_address(options.max_connections_per_address);
-        listeners.push((incoming.guarded(guard, Door::Redis), protocol));
+        listeners.push((incoming.guarded(guard, ListenerKind::Redis), protocol));
     }
     Ok(listeners)
 }

@@ -3,7 +3,7 @@
 use kvorum_core::{Layout, NodeId, PartitionId};
 use kvorum_storage::{EngineKind, KeyStatus};
 
-use crate::{Activity, Advertised, PartitionHealth, Pulse, Repair, Standing};
+use crate::{Activity, Advertised, HealthReport, MemberState, PartitionHealth, Repair};
 
 /// Whether a node serves requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,9 +40,9 @@ pub struct NodeStatus {
     /// Whether it is connected (this node itself always is).
     pub up: bool,
     /// What this node thinks of it (it thinks well of itself).
-    pub standing: Standing,
+    pub standing: MemberState,
     /// What it says of itself by gossip; nothing before it has said anything.
-    pub pulse: Option<Pulse>,
+    pub pulse: Option<HealthReport>,
     /// How often it has answered this node since that started.
     pub heartbeat: u64,
     /// When it was last heard of, in seconds since 1970.

@@ -21,6 +21,7 @@ pub(crate) mod inbox;
 pub(crate) mod inputs;
 mod intake;
 mod leaving;
+pub(crate) mod maintenance;
 mod observe;
 mod pages;
 mod pulse;
@@ -32,7 +33,6 @@ mod repairs;
 mod reports;
 mod requests;
 mod sync;
-pub(crate) mod upkeep;
 mod vitals;
 pub(crate) mod wal;
 
@@ -51,16 +51,16 @@ use self::callers::{Caller, Callers};
 use self::disk_pace::DiskPace;
 use self::inbox::{Arrival, Inbox};
 use self::leaving::Leaving;
+use self::maintenance::Maintenance;
 use self::observe::Observer;
 use self::readiness::Readiness;
 use self::recorder::Recorder;
 use self::repairs::Repairs;
 use self::reports::Reports;
-use self::upkeep::Upkeep;
 use self::wal::{SyncDone, Wal};
+use crate::bootstrap::Bootstrap;
 use crate::clock::Clock;
 use crate::connections::Connections;
-use crate::founding::Founding;
 use crate::gossip::Members;
 use crate::handle::{Ending, Shared};
 use crate::peer::{Announcement, Links};
@@ -91,9 +91,9 @@ pub(crate) struct Parts {
     /// How many bytes of records one turn may write.
     pub(crate) frame_room: usize,
     pub(crate) convergence: Convergence,
-    pub(crate) founding: Rc<RefCell<Founding>>,
+    pub(crate) bootstrap: Rc<RefCell<Bootstrap>>,
     pub(crate) wal: Wal,
-    pub(crate) upkeep: Upkeep,
+    pub(crate) maintenance: Maintenance,
 }
 
 /// The state of the loop.
@@ -248,16 +248,16 @@ impl Turn {
             }
             Arrival::PeerUp { peer, epoch, process } => {
                 if self.parts.links.is_current(peer, epoch) {
-                    self.parts.founding.borrow_mut().connected(peer, process, now.mono);
+                    self.parts.bootstrap.borrow_mut().connected(peer, process, now.mono);
                     self.change(now, In::PeerUp(peer))?;
                     self.renew();
                 }
             }
             Arrival::PeerDown { peer } => {
-                let mut founding = self.parts.founding.borrow_mut();
-                self.remember(&mut founding);
-                founding.disconnected(peer);
-                drop(founding);
+                let mut bootstrap = self.parts.bootstrap.borrow_mut();
+                self.remember(&mut bootstrap);
+                bootstrap.disconnected(peer);
+                drop(bootstrap);
                 self.change(now, In::PeerDown(peer))?;
                 self.renew();
             }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use kvorum_core::{
-    Attempt, Hlc, HybridClock, Lsn, Mono, NodeId, Now, Outcome, Reply, Request, Store,
+    Hlc, HybridClock, Lsn, Mono, NodeId, Now, Outcome, Reply, Request, RequestId, Store,
 };
 
 use crate::pace::Pace;
@@ -83,7 +83,7 @@ pub struct Leadership {
 /// Whether a node is one that should lead. A leader hands over to whoever comes before itself in
 /// this order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Willingness {
+pub enum LeaderPreference {
     /// It should.
     #[default]
     Willing,
@@ -103,7 +103,7 @@ pub struct Context<'a> {
     /// Whether the wall clock of this node is too far from the others' to be trusted.
     pub clock_suspect: bool,
     /// Whether this node should lead.
-    pub willingness: Willingness,
+    pub leader_preference: LeaderPreference,
     /// The node's hybrid clock.
     pub clock: &'a mut HybridClock,
     /// The node's store.
@@ -126,12 +126,12 @@ pub trait Peers {
     /// sent; the node catches up later.
     fn has_room(&self, node: NodeId) -> bool;
 
-    /// How many bytes are under way to a node; none to this one.
+    /// How many bytes are in flight to a node; none to this one.
     fn queue(&self, node: NodeId) -> usize;
 
     /// Whether a node that is up should lead, as far as it has told. As little a matter of safety.
-    fn willingness(&self, _node: NodeId) -> Willingness {
-        Willingness::Willing
+    fn leader_preference(&self, _node: NodeId) -> LeaderPreference {
+        LeaderPreference::Willing
     }
 }
 
@@ -149,7 +149,7 @@ pub enum Input {
         /// The request; its key or partition belongs to this group.
         request: Request,
         /// What a write of a strong keyspace is called, so that it is not done twice.
-        attempt: Option<Attempt>,
+        attempt: Option<RequestId>,
     },
     /// A message of the same group on a node (perhaps this one).
     Message {
@@ -175,7 +175,7 @@ pub enum Input {
     },
     /// The time of [`Group::next_deadline`] has come.
     Deadline,
-    /// This replica's data is incomplete (a damaged, blank or older disk): copy everything from
+    /// This replica's data is incomplete (a corrupted, blank or older disk): copy everything from
     /// the other replicas before answering reads or counting in quorums.
     Rebuild,
 }

@@ -15,7 +15,7 @@ type Place = (KeyspaceId, Slot, Bytes);
 pub(crate) struct MemoryStore {
     log: Vec<Change>,
     index: BTreeMap<Place, Lsn>,
-    damaged: BTreeSet<Lsn>,
+    corrupted: BTreeSet<Lsn>,
     durable: Lsn,
     pub(crate) full: bool,
     /// What a commit may weigh.
@@ -29,7 +29,7 @@ impl Default for MemoryStore {
         MemoryStore {
             log: Vec::new(),
             index: BTreeMap::new(),
-            damaged: BTreeSet::new(),
+            corrupted: BTreeSet::new(),
             durable: Lsn(0),
             full: false,
             max_commit: 16 << 20,
@@ -71,17 +71,17 @@ impl MemoryStore {
     }
 
     /// Damages the stored bytes of a key, if they are on disk; tells whether they are.
-    pub(crate) fn damage(&mut self, keyspace: KeyspaceId, key: &[u8]) -> bool {
+    pub(crate) fn corruption(&mut self, keyspace: KeyspaceId, key: &[u8]) -> bool {
         let place = (keyspace, Slot::of(key), Bytes::copy_from_slice(key));
         let on_disk = self.index.get(&place).filter(|&&lsn| lsn <= self.durable);
-        on_disk.is_some_and(|&lsn| self.damaged.insert(lsn))
+        on_disk.is_some_and(|&lsn| self.corrupted.insert(lsn))
     }
 
     /// Damages everything of a keyspace that is on disk.
-    pub(crate) fn damage_all(&mut self, keyspace: KeyspaceId) {
+    pub(crate) fn corruption_all(&mut self, keyspace: KeyspaceId) {
         let there = self.index.iter().filter(|((ks, ..), _)| *ks == keyspace);
         let on_disk = there.map(|(_, lsn)| *lsn).filter(|lsn| *lsn <= self.durable);
-        self.damaged.extend(on_disk);
+        self.corrupted.extend(on_disk);
     }
 
     pub(crate) fn highest(&self) -> Hlc {
@@ -101,8 +101,8 @@ impl MemoryStore {
 
     fn append(&mut self, change: Change) -> Lsn {
         let lsn = Lsn(self.log.len() as u64 + 1);
-        // A record that took this number before a crash is forgotten with its damage.
-        self.damaged.remove(&lsn);
+        // A record that took this number before a crash is forgotten with its corruption.
+        self.corrupted.remove(&lsn);
         index(&mut self.index, lsn, &change);
         self.log.push(change);
         lsn
@@ -130,7 +130,7 @@ impl MemoryStore {
         Stored {
             header: self.record(lsn).header(),
             pending: (lsn > self.durable).then_some(lsn),
-            corrupt: self.damaged.contains(&lsn),
+            corrupt: self.corrupted.contains(&lsn),
         }
     }
 }
@@ -213,10 +213,10 @@ impl Store for MemoryStore {
         headers.filter(|(_, header)| header.tombstone).count() as u64
     }
 
-    fn next_mortal(&self, keyspace: KeyspaceId, from: Slot, last: Slot) -> Option<Slot> {
+    fn next_purgeable(&self, keyspace: KeyspaceId, from: Slot, last: Slot) -> Option<Slot> {
         let mut headers = self.headers(keyspace, from, last);
-        let mortal = headers.find(|(_, header)| header.tombstone || header.expire_ms != 0);
-        mortal.map(|((_, slot, _), _)| *slot)
+        let purgeable = headers.find(|(_, header)| header.tombstone || header.expire_ms != 0);
+        purgeable.map(|((_, slot, _), _)| *slot)
     }
 
     fn digest_seed(&self) -> digest::Seed {

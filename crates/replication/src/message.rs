@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_core::{Cursor, Header, Hlc, KeyspaceId, Record, ScanLimit, Slot, Version, Want};
 
-use crate::leaderless::{FloorLetter, Letter};
+use crate::leaderless::{HorizonMessage, SyncMessage};
 
 /// Identifies a pending operation of a coordinator within its group. Never reused, not even by
 /// the next life of the process, whom answers to the former one may still reach; a new version of
@@ -30,7 +30,7 @@ pub enum Message {
         /// Whose write it is.
         kind: WriteKind,
         /// How long the coordinator still waits; expired work is dropped.
-        patience: Duration,
+        timeout: Duration,
     },
     /// The answer to [`Message::Write`].
     Written {
@@ -52,7 +52,7 @@ pub enum Message {
         /// Whether the value is wanted.
         want: Want,
         /// How long the coordinator still waits.
-        patience: Duration,
+        timeout: Duration,
     },
     /// The answer to [`Message::Read`].
     Held {
@@ -76,7 +76,7 @@ pub enum Message {
         /// Whether values are wanted.
         want: Want,
         /// How long the coordinator still waits.
-        patience: Duration,
+        timeout: Duration,
     },
     /// The answer to [`Message::Scan`].
     Scanned {
@@ -92,14 +92,14 @@ pub enum Message {
         /// The number of the question, or of the one that is answered.
         step: u32,
         /// The letter.
-        letter: Letter,
+        body: SyncMessage,
     },
     /// A question about floors, or the answer to one.
     Floor {
         /// What is asked or answered under this id.
         op: OpId,
         /// The question or the answer.
-        letter: FloorLetter,
+        body: HorizonMessage,
     },
     /// A message of a Raft group, which only such a group can read.
     Raft(Bytes),
@@ -111,8 +111,8 @@ impl Message {
     pub const fn asks(&self) -> bool {
         match self {
             Message::Write { .. } | Message::Read { .. } | Message::Scan { .. } => true,
-            Message::Sync { letter, .. } => letter.asks(),
-            Message::Floor { letter, .. } => letter.asks(),
+            Message::Sync { body, .. } => body.asks(),
+            Message::Floor { body, .. } => body.asks(),
             Message::Written { .. }
             | Message::Held { .. }
             | Message::Scanned { .. }
@@ -120,13 +120,13 @@ impl Message {
         }
     }
 
-    /// Takes the time a message has waited before it was looked at from the patience of whoever
+    /// Takes the time a message has waited before it was looked at from the timeout of whoever
     /// has sent it.
     pub fn age(&mut self, waited: Duration) {
         match self {
-            Message::Write { patience, .. }
-            | Message::Read { patience, .. }
-            | Message::Scan { patience, .. } => *patience = patience.saturating_sub(waited),
+            Message::Write { timeout, .. }
+            | Message::Read { timeout, .. }
+            | Message::Scan { timeout, .. } => *timeout = timeout.saturating_sub(waited),
             Message::Written { .. }
             | Message::Held { .. }
             | Message::Scanned { .. }
@@ -186,7 +186,7 @@ pub enum Found {
     Header(Header),
     /// A record with its value (empty for a tombstone).
     Record(Header, Bytes),
-    /// A record whose stored bytes are damaged: it exists, but not here.
+    /// A record whose stored bytes are corrupted: it exists, but not here.
     Corrupt(Header),
     /// No answer: the replica is rebuilding.
     Rebuilding,

@@ -87,7 +87,7 @@ impl Pace {
         self.cost(one, now).cmp(&self.cost(other, now))
     }
 
-    /// `queue` is how many bytes are under way to the node. A fixed part stands for the question
+    /// `queue` is how many bytes are in flight to the node. A fixed part stands for the question
     /// itself, so that latency matters while nothing is queued.
     fn cost(&self, (node, queue): (NodeId, usize), now: Mono) -> u64 {
         const QUESTION: u64 = 4096;

@@ -56,7 +56,7 @@ pub enum Report {
         to: NodeId,
     },
     /// All members have seen everything up to this reading.
-    FloorRaised {
+    HorizonRaised {
         /// The new floor.
         floor: Hlc,
     },
@@ -67,7 +67,7 @@ pub enum Report {
     },
     /// Another replica's floor lies above what this one has promised, so this one has lost its
     /// promise, and perhaps more: it copies everything from the others.
-    LostPromise {
+    LostFence {
         /// The other replica.
         peer: NodeId,
         /// Its floor.

@@ -2,16 +2,16 @@
 //!
 //! A message is `kind u8 | operation u64 | fields`; one of a Raft group has no operation. *Varint* is LEB128 of a u64; *bytes* are a
 //! varint length and that many bytes; a floor, a promise and any other reading of the hybrid clock is a
-//! u64, a version is `hlc u64 | writer u32`; a patience is a varint
+//! u64, a version is `hlc u64 | writer u32`; a timeout is a varint
 //! of microseconds; *place* is `keyspace u32 | slot u16`.
 //!
 //! | kind | message | fields |
 //! |---|---|---|
-//! | 1 | Write | write kind u8 (0 client, 1 repair), patience, place, head, key bytes, value bytes unless a tombstone |
+//! | 1 | Write | write kind u8 (0 client, 1 repair), timeout, place, head, key bytes, value bytes unless a tombstone |
 //! | 2 | Written | status u8, for Superseded the version, for Late a reading |
-//! | 3 | Read | want u8, patience, place, key bytes |
+//! | 3 | Read | want u8, timeout, place, key bytes |
 //! | 4 | Held | found u8, for Absent the floor, header as it applies, for Record as many bytes of value as the header says |
-//! | 5 | Scan | want u8, patience, place, from bytes, prefix bytes, items varint, bytes varint |
+//! | 5 | Scan | want u8, timeout, place, from bytes, prefix bytes, items varint, bytes varint |
 //! | 6 | Scanned | 0; or 1, next (0; or 1, slot u16, key bytes), floor, promise, count varint, items |
 //! | 7 | Raft | bytes |
 //! | 8 | Sync | step varint, letter (`sync`) |

@@ -30,7 +30,7 @@ use std::time::{Duration, Instant};
 
 use kvorum_auth::audit::{Audit, Event};
 use kvorum_auth::password::{Hash, Memory};
-use kvorum_auth::{Allowance, KeySet, Policy, Tokens};
+use kvorum_auth::{KeySet, Policy, RateLimit, Tokens};
 use kvorum_core::{Error, Executed, Identity, Mono, Outcome};
 use kvorum_tls::ClientTls;
 use tokio::sync::{Notify, Semaphore, watch};
@@ -48,7 +48,7 @@ pub use need::Need;
 pub use proxies::TrustedProxies;
 
 /// How long a connection may take to log in, whatever it speaks.
-pub const LOGIN_PATIENCE: Duration = Duration::from_secs(10);
+pub const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How many passwords are hashed at once: each takes a core and 19 MiB.
 const HASHES_AT_ONCE: usize = 2;
@@ -102,7 +102,7 @@ struct Inner {
     waiting: Semaphore,
     failures: Failures,
     /// The rate limit of token warnings, timed from `started`.
-    warnings: Allowance,
+    warnings: RateLimit,
     started: Instant,
     addresses: Option<Addresses>,
     audit: Option<Audit>,
@@ -150,7 +150,7 @@ impl Authenticator {
             hashing: Arc::new(Semaphore::new(HASHES_AT_ONCE)),
             waiting: Semaphore::new(LOGINS_WAITING),
             failures: Failures::default(),
-            warnings: Allowance::new(Some(WARNINGS_PER_SECOND), None, None),
+            warnings: RateLimit::new(Some(WARNINGS_PER_SECOND), None, None),
             started: Instant::now(),
             audit,
         }))
@@ -174,12 +174,12 @@ impl Authenticator {
         self.0.generation.load(Ordering::Acquire)
     }
 
-    /// Who a client is that has shown nothing: nobody in particular, or a stranger without rights.
+    /// Who a client is that has shown nothing: nobody in particular, or a stranger without permissions.
     #[must_use]
     pub fn stranger(&self) -> Login {
         let nobody = || Identity::named("");
         let identity = if self.is_required() { nobody() } else { Identity::ANONYMOUS };
-        Login { identity, allowance: None }
+        Login { identity, rate_limit: None }
     }
 
     /// Lets in whoever has shown the right credentials.
@@ -277,11 +277,11 @@ impl Authenticator {
     /// [`Error::Overloaded`] if nothing is left; nothing was executed.
     pub fn charge(&self, user: &str, bytes: usize, now: Mono) -> Outcome<()> {
         let login = self.policy().log_in(user).ok();
-        let Some(allowance) = login.and_then(|login| login.allowance) else { return Ok(()) };
-        if allowance.take(Duration::from_micros(now.0), 1, bytes as u64) {
+        let Some(rate_limit) = login.and_then(|login| login.rate_limit) else { return Ok(()) };
+        if rate_limit.take(Duration::from_micros(now.0), 1, bytes as u64) {
             return Ok(());
         }
-        Err(allowance.exceeded("the allowance of this user"))
+        Err(rate_limit.exceeded("the allowance of this user"))
     }
 
     /// Uses up one of the requests that an address may make.

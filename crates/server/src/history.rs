@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use kvorum_core::NodeId;
-use kvorum_node::{Load, Standing, Status};
+use kvorum_node::{Load, MemberState, Status};
 
 use crate::data::Data;
 
@@ -43,7 +43,8 @@ impl History {
 
     /// Takes a sample.
     pub fn add(&self, status: &Status, at_ms: u64) {
-        let alive = status.nodes.iter().filter(|node| node.standing == Standing::Alive && node.up);
+        let alive =
+            status.nodes.iter().filter(|node| node.standing == MemberState::Alive && node.up);
         let nodes: Vec<(NodeId, Load)> =
             alive.filter_map(|node| Some((node.id, node.pulse?.load))).collect();
         let kept = SAMPLES.min(LOADS / nodes.len().max(1)).max(1);
@@ -70,7 +71,7 @@ mod tests {
     #[test]
     fn ten_minutes_are_kept_of_the_nodes_that_were_alive() {
         let memory = Memory::new();
-        memory.change_status(|status| status.nodes[2].standing = Standing::Suspect);
+        memory.change_status(|status| status.nodes[2].standing = MemberState::Suspect);
         let backend: &dyn Backend = &*memory;
         let (history, status) = (History::default(), backend.status());
         for second in 1..=400 {

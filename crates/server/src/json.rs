@@ -24,7 +24,7 @@ use crate::config::TokenSecret;
 use crate::data::{Call, Data, JsonChunks, Lookup};
 
 /// How long a client may take to send a request.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// How often the keys of this node are counted for its metrics.
 const COUNT: Duration = Duration::from_secs(1);
 /// Room in a request beside its value, in bytes.
@@ -107,7 +107,7 @@ impl Json {
                 let answer = json!({ "error": error });
                 return stream.write_all(answer.to_string().as_bytes()).await;
             }
-            match timeout(PATIENCE, stream.read_buf(&mut input)).await {
+            match timeout(TIMEOUT, stream.read_buf(&mut input)).await {
                 Ok(Ok(0)) | Err(_) => return Ok(()),
                 Ok(read) => read?,
             };

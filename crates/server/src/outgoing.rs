@@ -9,7 +9,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 /// How long a server may take to accept a connection.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An open connection, encrypted or not.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -25,10 +25,10 @@ pub async fn connect(uri: &Uri, tls: Option<&ClientTls>) -> io::Result<Box<dyn S
     let port = uri.port_u16().unwrap_or(if tls.is_some() { 443 } else { 80 });
     let address = format!("{host}:{port}");
     if let Some(tls) = tls {
-        return Ok(Box::new(tls.connect(&address, PATIENCE).await?));
+        return Ok(Box::new(tls.connect(&address, TIMEOUT).await?));
     }
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the server does not answer");
-    let stream = tokio::time::timeout(PATIENCE, TcpStream::connect(&address)).await;
+    let stream = tokio::time::timeout(TIMEOUT, TcpStream::connect(&address)).await;
     Ok(Box::new(stream.map_err(late)??))
 }
 

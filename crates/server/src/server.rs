@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use kvorum_core::Error;
 use kvorum_node::{
-    Door, Incoming, Node, Options, Protocol, Refusal, Remedy, Serving, StartError,
+    Incoming, ListenerKind, Node, Options, Protocol, Refusal, Remedy, Serving, StartError,
     introduction_service,
 };
 use tokio::net::TcpListener;
@@ -186,12 +186,12 @@ impl Server {
         let (stop, stopping) = watch::channel(false);
         let mut tasks = JoinSet::new();
         let stopped = told(stopping.clone());
-        let incoming = |name, listener, refusal, door| {
+        let incoming = |name, listener, refusal, listener_kind| {
             let incoming = Incoming::new(name, listener, limit, refusal).per_address(per_address);
-            incoming.guarded(node.guard(), door)
+            incoming.guarded(node.guard(), listener_kind)
         };
-        let http_listener = incoming("http", bound.http, http::FULL, Door::Http);
-        let grpc_listener = incoming("grpc", bound.grpc, b"", Door::Grpc);
+        let http_listener = incoming("http", bound.http, http::FULL, ListenerKind::Http);
+        let grpc_listener = incoming("grpc", bound.grpc, b"", ListenerKind::Grpc);
         let services = grpc.services();
         tasks.spawn(async move { Ok(grpc.serve(grpc_listener, served, stopped).await?) });
         let stopped = told(stopping.clone());
@@ -202,7 +202,7 @@ impl Server {
         if let Some((listener, secret)) = bound.json {
             let json = Json::new(data.clone(), authenticator.clone(), secret);
             let (listener, stopped) =
-                (incoming("json", listener, b"", Door::Redis), told(stopping.clone()));
+                (incoming("json", listener, b"", ListenerKind::Redis), told(stopping.clone()));
             tasks.spawn(async move {
                 json.serve(listener, stopped).await;
                 Ok(())

@@ -20,7 +20,7 @@ pub struct Options {
     pub max_pending_bytes: usize,
     /// Client requests that may be pending; more are refused (`OVERLOAD`).
     pub max_pending_requests: usize,
-    /// Bytes that may be under way to one peer without its acknowledgement.
+    /// Bytes that may be in flight to one peer without its acknowledgement.
     pub max_peer_bytes: usize,
     /// Where a frame is closed and the next one begun, in bytes.
     pub frame_bytes: usize,
@@ -38,7 +38,7 @@ pub struct Options {
     /// for never unless that is asked for.
     pub anti_entropy_interval: Duration,
     /// The writes of strong keyspaces are numbered from here on. Zero but for a gateway, which has
-    /// borrowed its names ([`Shard::lend_names`](crate::Shard::lend_names)).
+    /// borrowed its names ([`Shard::lend_request_ids`](crate::Shard::lend_names)).
     pub first_name: u64,
     /// A deliberate fault of the groups, to prove that tests notice it; nothing in a server.
     pub mutation: Option<leaderless::Mutation>,
@@ -177,7 +177,7 @@ pub enum Out {
     },
     /// Something worth counting happened.
     Count(Event),
-    /// A peer sent a frame that is damaged or makes no sense: close the connection.
+    /// A peer sent a frame that is corrupted or makes no sense: close the connection.
     BadFrame {
         /// The peer.
         from: NodeId,
@@ -217,7 +217,7 @@ pub struct Stats {
     pub pending_bytes: usize,
     /// Effects that wait for the log.
     pub waiting_for_log: usize,
-    /// Bytes under way to each peer, by id.
+    /// Bytes in flight to each peer, by id.
     pub peer_bytes: Vec<(NodeId, usize)>,
     /// What has come of comparing this node with each connected one, by id.
     pub comparisons: Vec<Comparison>,

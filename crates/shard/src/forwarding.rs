@@ -41,10 +41,10 @@ impl Shard {
             });
         };
         let deadline = request.deadline;
-        let patience = deadline.since(turn.now.mono);
+        let timeout = deadline.since(turn.now.mono);
         pending.request = Shard::kept(&pending, &request);
         let id = self.requests.next_ticket();
-        let envelope = Envelope::Forward { id, patience, attempt: None, request };
+        let envelope = Envelope::Forward { id, timeout, attempt: None, request };
         let place = self.links.push(to, &envelope, turn.out).ok_or(nobody)?;
         let stage = Stage::Forwarded { to, place, deadline };
         self.requests.insert(Pending { stage, ..pending });
@@ -58,7 +58,7 @@ impl Shard {
         let usable = |node: &NodeId| *node != self.options.me && self.links.has_room(*node);
         // From the one whose turn it is on, and around.
         let around = replicas.iter().skip(turns).chain(replicas.iter().take(turns)).copied();
-        around.filter(usable).min_by_key(|node| self.links.willingness(*node))
+        around.filter(usable).min_by_key(|node| self.links.leader_preference(*node))
     }
 
     /// Whether another replica may do what this one did not.

@@ -19,7 +19,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kvorum_core::Lsn;
-use kvorum_replication::Willingness;
+use kvorum_replication::LeaderPreference;
 
 use crate::Class;
 use crate::wire::Envelope;
@@ -48,7 +48,7 @@ pub(crate) struct Header {
     /// How far the sender's log is durable.
     pub(crate) durable: Lsn,
     /// Whether the sender should lead.
-    pub(crate) willingness: Willingness,
+    pub(crate) leader_preference: LeaderPreference,
 }
 
 /// Fills in the header in front of the envelopes of `frame`, whose first [`HEADER`] bytes are
@@ -57,7 +57,7 @@ pub(crate) fn seal(header: &Header, frame: &mut BytesMut) -> Bytes {
     let mut bytes = [0u8; HEADER];
     let mut rest: &mut [u8] = &mut bytes;
     rest.put_u8(FORMAT);
-    rest.put_u8(flags(header.class, header.willingness));
+    rest.put_u8(flags(header.class, header.leader_preference));
     rest.put_u16_le(header.count);
     rest.put_u64_le(header.layout);
     rest.put_u64_le(header.seq);
@@ -74,16 +74,16 @@ pub(crate) fn seal(header: &Header, frame: &mut BytesMut) -> Bytes {
     frame.split().freeze()
 }
 
-const fn flags(class: Class, willingness: Willingness) -> u8 {
+const fn flags(class: Class, leader_preference: LeaderPreference) -> u8 {
     let class = match class {
         Class::Data => 0,
         Class::Bulk => BULK,
     };
     class
-        | match willingness {
-            Willingness::Willing => 0,
-            Willingness::Reluctant => RELUCTANT,
-            Willingness::Leaving => LEAVING,
+        | match leader_preference {
+            LeaderPreference::Willing => 0,
+            LeaderPreference::Reluctant => RELUCTANT,
+            LeaderPreference::Leaving => LEAVING,
         }
 }
 
@@ -117,10 +117,10 @@ pub(crate) fn open(mut frame: Bytes) -> Result<(Header, Bytes), &'static str> {
         return Err("the frame fails its checksum");
     }
     let class = if flags & BULK == 0 { Class::Data } else { Class::Bulk };
-    let willingness = match flags & !BULK {
-        0 => Willingness::Willing,
-        RELUCTANT => Willingness::Reluctant,
-        LEAVING => Willingness::Leaving,
+    let leader_preference = match flags & !BULK {
+        0 => LeaderPreference::Willing,
+        RELUCTANT => LeaderPreference::Reluctant,
+        LEAVING => LeaderPreference::Leaving,
         _ => return Err("the frame has flags this node does not know"),
     };
     if (seq == 0) != (count == 0) || (count == 0 && !frame.is_empty()) {
@@ -128,7 +128,7 @@ pub(crate) fn open(mut frame: Bytes) -> Result<(Header, Bytes), &'static str> {
             "the frame's sequence number and its number of envelopes contradict each other",
         );
     }
-    Ok((Header { class, count, layout, seq, acks, durable, willingness }, frame))
+    Ok((Header { class, count, layout, seq, acks, durable, leader_preference }, frame))
 }
 
 /// Decodes the envelopes of a frame into `out`; nothing is added if one of them is malformed.
@@ -173,8 +173,9 @@ mod tests {
             Envelope::Forwarded { id: Ticket(id), outcome }.encode(&mut buffer);
         }
         let seq = u64::from(count > 0) * 7;
-        let (class, durable, willingness) = (Class::Bulk, Lsn(9), Willingness::Leaving);
-        let header = Header { class, count, layout: 3, seq, acks: [5, 6], durable, willingness };
+        let (class, durable, leader_preference) = (Class::Bulk, Lsn(9), LeaderPreference::Leaving);
+        let header =
+            Header { class, count, layout: 3, seq, acks: [5, 6], durable, leader_preference };
         (header, seal(&header, &mut buffer))
     }
 
@@ -203,10 +204,10 @@ mod tests {
         #[test]
         fn one_flipped_bit_anywhere_is_noticed(count in 0u16..4, at in any::<proptest::sample::Index>()) {
             let (_, frame) = frame(count);
-            let mut damaged = BytesMut::from(&frame[..]);
-            let bit = at.index(damaged.len() * 8);
-            damaged[bit / 8] ^= 1 << (bit % 8);
-            prop_assert!(open(damaged.freeze()).is_err());
+            let mut corrupted = BytesMut::from(&frame[..]);
+            let bit = at.index(corrupted.len() * 8);
+            corrupted[bit / 8] ^= 1 << (bit % 8);
+            prop_assert!(open(corrupted.freeze()).is_err());
         }
 
         #[test]

@@ -25,8 +25,8 @@ pub fn frame(input: &[u8]) {
     assert_eq!(frame::decode(again.count, body, &mut read), Ok(()));
     assert_eq!(read, envelopes);
     for envelope in &envelopes {
-        if let Envelope::Group { message: Message::Raft(letter), .. } = envelope {
-            raft::fuzzing::letter(letter);
+        if let Envelope::Group { message: Message::Raft(body), .. } = envelope {
+            raft::fuzzing::message(body);
         }
     }
 }

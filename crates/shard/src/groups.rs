@@ -33,7 +33,7 @@ pub(crate) struct Entry {
     pub(crate) partition: PartitionId,
     /// The group.
     pub(crate) group: Box<dyn Group + Send>,
-    /// The number of the rebuild under way, while its data is incomplete.
+    /// The number of the rebuild in flight, while its data is incomplete.
     pub(crate) rebuild: Option<u64>,
     wakeup: Option<Mono>,
     /// It has handled something in this turn and must be told that the turn ends.

@@ -15,9 +15,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_core::{
-    Attempt, Error, Executed, Hlc, Mono, Names, NodeId, Outcome, PartitionId, Reply, Request,
+    Error, Executed, Hlc, Mono, NodeId, Outcome, PartitionId, Reply, Request, RequestId,
+    RequestIdRange,
 };
-use kvorum_replication::{Input, Peers, Willingness};
+use kvorum_replication::{Input, LeaderPreference, Peers};
 
 use crate::pending::{Origin, Pending, Stage};
 use crate::shard::{Shard, Turn};
@@ -70,12 +71,12 @@ impl Leaders {
 impl Shard {
     /// Names for the writes of a gateway; nothing once all are lent. A node that asks for them anew
     /// gets others.
-    pub fn lend_names(&mut self) -> Option<Names> {
+    pub fn lend_request_ids(&mut self) -> Option<RequestIdRange> {
         let loans = self.leaders.loans + 1;
         // Bit reversal halves the largest range, so ranges are as wide as their number allows.
         let first = (loans < MAX_LOANS).then(|| loans.reverse_bits())?;
         self.leaders.loans = loans;
-        Some(Names { session: self.clock.writer(), first })
+        Some(RequestIdRange { session: self.clock.writer(), first })
     }
 
     /// Takes a request for a strong partition.
@@ -106,7 +107,7 @@ impl Shard {
         // One that leaves may be gone before it answers.
         let usable = |node: &NodeId| {
             let other = *node != self.options.me && self.links.is_up(*node);
-            let stays = self.links.willingness(*node) < Willingness::Leaving;
+            let stays = self.links.leader_preference(*node) < LeaderPreference::Leaving;
             other && stays && self.links.has_room(*node)
         };
         let others = || self.layout().replicas(partition).iter().copied().filter(usable);
@@ -130,7 +131,7 @@ impl Shard {
         if pending.attempt.is_none() {
             self.leaders.named += 1;
             let (session, seq) = (self.clock.writer(), self.leaders.named);
-            pending.attempt = Some(Attempt { session, seq, since: None });
+            pending.attempt = Some(RequestId { session, seq, since: None });
         }
         let reached = || self.leaders.reached.get(&partition).copied().unwrap_or_default();
         pending.known = here.map_or_else(reached, |group| self.groups.reached(group));
@@ -249,11 +250,11 @@ impl Shard {
 
     fn send_to(&mut self, to: NodeId, mut pending: Pending, request: Request, turn: &mut Turn<'_>) {
         let deadline = request.deadline;
-        let patience = deadline.since(turn.now.mono);
+        let timeout = deadline.since(turn.now.mono);
         pending.request = Shard::kept(&pending, &request);
         let id = self.requests.next_ticket();
         let attempt = pending.attempt;
-        let envelope = Envelope::Forward { id, patience, attempt, request };
+        let envelope = Envelope::Forward { id, timeout, attempt, request };
         if let Some(place) = self.links.push(to, &envelope, turn.out) {
             pending.stage = Stage::Forwarded { to, place, deadline };
             self.requests.insert(pending);

@@ -2,7 +2,7 @@
 //!
 //! Every frame with envelopes carries a sequence number in its class, and every frame tells which
 //! numbers its sender has received. What was sent and is not yet acknowledged, and what waits in
-//! an open frame, is *under way*; beyond `max_peer_bytes` a node has no room, and groups send it
+//! an open frame, is *in flight*; beyond `max_peer_bytes` a node has no room, and groups send it
 //! no more requests. Answers are still sent, up to twice that; then the link is choked and the
 //! peer's requests are dropped before they can cause any.
 //!
@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kvorum_core::{Lsn, NodeId};
-use kvorum_replication::{Peers, Willingness};
+use kvorum_replication::{LeaderPreference, Peers};
 
 use crate::frame::{self, HEADER, Header};
 use crate::wire::Envelope;
@@ -45,7 +45,7 @@ pub(crate) struct Links {
 struct Stamp {
     layout: u64,
     durable: Lsn,
-    willingness: Willingness,
+    leader_preference: LeaderPreference,
 }
 
 /// One connection of many to the same node, in the order of time. Whatever belongs to an earlier
@@ -84,7 +84,7 @@ struct Link {
     /// How far the peer's log is durable, as far as its frames have told.
     durable: Lsn,
     /// Whether the peer should lead, as its last frame has told.
-    willingness: Willingness,
+    leader_preference: LeaderPreference,
 }
 
 /// One class of a link.
@@ -108,7 +108,7 @@ impl Links {
             frame_bytes: options.frame_bytes,
             bulk_bytes: options.bulk_bytes,
             envelopes: if options.overfills_frames() { 0 } else { u16::MAX },
-            stamp: Stamp { layout, durable: Lsn(0), willingness: Willingness::Willing },
+            stamp: Stamp { layout, durable: Lsn(0), leader_preference: LeaderPreference::Willing },
             lives: 0,
             links: Vec::new(),
         }
@@ -138,10 +138,10 @@ impl Links {
         self.link(node).is_none_or(|link| link.lane(place.class).next_seq > place.seq)
     }
 
-    /// Whether so much is under way to a node that not even answers can be queued.
+    /// Whether so much is in flight to a node that not even answers can be queued.
     pub(crate) fn is_choked(&self, node: NodeId) -> bool {
         let limit = self.max_peer_bytes.saturating_mul(CHOKED);
-        self.link(node).is_some_and(|link| link.under_way() >= limit)
+        self.link(node).is_some_and(|link| link.in_flight() >= limit)
     }
 
     /// Whether small messages to a node still flow, even if large replies have choked the link.
@@ -151,9 +151,9 @@ impl Links {
         lane.is_some_and(|lane| lane.unacknowledged_bytes + lane.open.len() < limit)
     }
 
-    /// Bytes under way to each connected node.
-    pub(crate) fn under_way(&self) -> Vec<(NodeId, usize)> {
-        self.links.iter().map(|link| (link.node, link.under_way())).collect()
+    /// Bytes in flight to each connected node.
+    pub(crate) fn in_flight(&self) -> Vec<(NodeId, usize)> {
+        self.links.iter().map(|link| (link.node, link.in_flight())).collect()
     }
 
     /// Queues an envelope, and closes the frame it is in when that is full. Nothing happens
@@ -235,8 +235,8 @@ impl Links {
     }
 
     /// Tells in later frames whether this node should lead. True if that has changed.
-    pub(crate) fn set_willingness(&mut self, willingness: Willingness) -> bool {
-        std::mem::replace(&mut self.stamp.willingness, willingness) != willingness
+    pub(crate) fn set_leader_preference(&mut self, leader_preference: LeaderPreference) -> bool {
+        std::mem::replace(&mut self.stamp.leader_preference, leader_preference) != leader_preference
     }
 
     /// How far a connected node's log is durable, as far as its frames have told.
@@ -264,18 +264,18 @@ impl Peers for Links {
         node == self.me
             || self
                 .link(node)
-                .is_some_and(|link| link.life.is_some() && link.under_way() < self.max_peer_bytes)
+                .is_some_and(|link| link.life.is_some() && link.in_flight() < self.max_peer_bytes)
     }
 
     fn queue(&self, node: NodeId) -> usize {
-        self.link(node).map_or(0, Link::under_way)
+        self.link(node).map_or(0, Link::in_flight)
     }
 
-    fn willingness(&self, node: NodeId) -> Willingness {
+    fn leader_preference(&self, node: NodeId) -> LeaderPreference {
         match self.link(node) {
-            Some(link) => link.willingness,
-            None if node == self.me => self.stamp.willingness,
-            None => Willingness::Willing,
+            Some(link) => link.leader_preference,
+            None if node == self.me => self.stamp.leader_preference,
+            None => LeaderPreference::Willing,
         }
     }
 }
@@ -290,7 +290,7 @@ impl Link {
             owed_bytes: 0,
             owed_frames: 0,
             durable: Lsn(0),
-            willingness: Willingness::Willing,
+            leader_preference: LeaderPreference::Willing,
         }
     }
 
@@ -310,7 +310,7 @@ impl Link {
         }
     }
 
-    fn under_way(&self) -> usize {
+    fn in_flight(&self) -> usize {
         self.lanes.iter().map(|lane| lane.unacknowledged_bytes + lane.open.len()).sum()
     }
 
@@ -328,9 +328,9 @@ impl Link {
         let acks = self.acks();
         let to = self.node;
         let lane = self.lane_mut(class);
-        let Stamp { layout, durable, willingness } = stamp;
+        let Stamp { layout, durable, leader_preference } = stamp;
         let (count, seq) = (lane.count, lane.next_seq);
-        let header = Header { class, count, layout, seq, acks, durable, willingness };
+        let header = Header { class, count, layout, seq, acks, durable, leader_preference };
         let frame = frame::seal(&header, &mut lane.open);
         lane.unacknowledged.push_back((lane.next_seq, frame.len()));
         lane.unacknowledged_bytes += frame.len();
@@ -341,9 +341,9 @@ impl Link {
 
     /// Sends a frame that only acknowledges.
     fn acknowledge(&mut self, stamp: Stamp, out: &mut Vec<Out>) {
-        let Stamp { layout, durable, willingness } = stamp;
+        let Stamp { layout, durable, leader_preference } = stamp;
         let (class, count, seq, acks) = (Class::Data, 0, 0, self.acks());
-        let header = Header { class, count, layout, seq, acks, durable, willingness };
+        let header = Header { class, count, layout, seq, acks, durable, leader_preference };
         let frame = frame::seal(&header, &mut BytesMut::zeroed(HEADER));
         out.push(Out::Send { to: self.node, class, frame });
     }
@@ -369,7 +369,7 @@ impl Link {
             lane.acknowledged(ack);
         }
         self.durable = self.durable.max(header.durable);
-        self.willingness = header.willingness;
+        self.leader_preference = header.leader_preference;
         Ok(if fresh { Received::Fresh } else { Received::Nothing })
     }
 }

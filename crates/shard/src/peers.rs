@@ -70,10 +70,10 @@ impl Shard {
                         self.settle(id, outcome, turn);
                     }
                 }
-                Envelope::Forward { id, patience, attempt, mut request } => {
+                Envelope::Forward { id, timeout, attempt, mut request } => {
                     let Some(life) = self.links.life(from) else { continue };
                     let origin = Origin::Peer { node: from, id, life };
-                    request.deadline = arrived + patience.min(limits::MAX_DEADLINE);
+                    request.deadline = arrived + timeout.min(limits::MAX_DEADLINE);
                     match self.capacity(from) {
                         Capacity::Enough => self.submit(origin, request, attempt, turn),
                         Capacity::Full => self.refuse(origin, queue::LOG, turn),

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use kvorum_core::{Attempt, Error, Executed, Hlc, Mono, NodeId, PartitionId, Request};
+use kvorum_core::{Error, Executed, Hlc, Mono, NodeId, PartitionId, Request, RequestId};
 use kvorum_replication::Ticket;
 
 use crate::links::{Life, Place};
@@ -30,7 +30,7 @@ pub(crate) struct Pending {
     /// How often it was sent on.
     pub(crate) hops: u8,
     /// The name of a write of a strong keyspace, under which it may be sent again.
-    pub(crate) attempt: Option<Attempt>,
+    pub(crate) attempt: Option<RequestId>,
     /// What the clock of the partition's log was known to show before it was first sent.
     pub(crate) known: Hlc,
 }
@@ -254,7 +254,7 @@ mod tests {
     /// A write of which an earlier attempt may have been executed.
     fn unsure() -> Pending {
         let since = Some(Hlc(7));
-        let attempt = Some(Attempt { session: Writer(1), seq: 1, since });
+        let attempt = Some(RequestId { session: Writer(1), seq: 1, since });
         let request = Request {
             identity: Identity::ANONYMOUS,
             keyspace: KeyspaceId::DEFAULT,

@@ -37,7 +37,7 @@ pub(crate) struct Rounds {
     interval: Duration,
     seed: u64,
     peers: BTreeMap<NodeId, Peer>,
-    /// Changes whenever a verdict under way must be dropped.
+    /// Changes whenever a verdict in flight must be dropped.
     epoch: u64,
     begun: u64,
 }
@@ -63,8 +63,8 @@ pub struct Comparison {
     pub rounds: u64,
     /// How many partitions differed, or changed just then, in the last one.
     pub unequal: usize,
-    /// A round is under way.
-    pub under_way: bool,
+    /// A round is in flight.
+    pub in_flight: bool,
 }
 
 /// Roots of consecutive partitions of a placement.
@@ -102,7 +102,7 @@ impl Rounds {
         self.peers.remove(&node);
     }
 
-    /// Whatever is under way must not be taken for what is there from now on.
+    /// Whatever is in flight must not be taken for what is there from now on.
     pub(crate) fn forget(&mut self) {
         self.epoch += 1;
         self.peers.values_mut().for_each(|peer| peer.asked.clear());
@@ -127,7 +127,7 @@ impl Rounds {
             with: *with,
             rounds: peer.rounds,
             unequal: peer.unequal,
-            under_way: !peer.asked.is_empty(),
+            in_flight: !peer.asked.is_empty(),
         };
         self.peers.iter().map(comparison).collect()
     }

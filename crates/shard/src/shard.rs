@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use kvorum_core::{
-    Attempt, Error, Executed, Hlc, HybridClock, Layout, Lsn, Mono, NodeId, Now, Outcome,
-    PartitionId, Reply, Request, Store, limits,
+    Error, Executed, Hlc, HybridClock, Layout, Lsn, Mono, NodeId, Now, Outcome, PartitionId, Reply,
+    Request, RequestId, Store, limits,
 };
 use kvorum_replication::pace::Pace;
-use kvorum_replication::{Event, Input, Outbox, Peers, Ticket, Willingness};
+use kvorum_replication::{Event, Input, LeaderPreference, Outbox, Peers, Ticket};
 
 use crate::admission;
 use crate::groups::{self, Factory, Groups};
@@ -130,7 +130,7 @@ impl Shard {
             In::CompareNow(nodes) => self.rounds.hasten(&nodes, now.mono),
             In::Rebuild(partitions) => self.rebuild(&partitions, turn),
         }
-        if self.links.set_willingness(self.willingness()) {
+        if self.links.set_leader_preference(self.leader_preference()) {
             self.reconsider(turn);
         }
         self.tell_locally(turn);
@@ -148,13 +148,13 @@ impl Shard {
     }
 
     /// Whether this node should lead.
-    pub(crate) const fn willingness(&self) -> Willingness {
+    pub(crate) const fn leader_preference(&self) -> LeaderPreference {
         if self.leaving {
-            Willingness::Leaving
+            LeaderPreference::Leaving
         } else if self.slow_disk || self.must_not_stamp() {
-            Willingness::Reluctant
+            LeaderPreference::Reluctant
         } else {
-            Willingness::Willing
+            LeaderPreference::Willing
         }
     }
 
@@ -164,7 +164,7 @@ impl Shard {
     pub fn to_hand_over(&self) -> usize {
         let stays = |node: &NodeId| {
             let other = *node != self.options.me && self.links.is_up(*node);
-            other && self.links.willingness(*node) < Willingness::Leaving
+            other && self.links.leader_preference(*node) < LeaderPreference::Leaving
         };
         let led = self.groups.leadership().filter(|(_, led)| led.leader == Some(self.options.me));
         led.filter(|(partition, _)| self.layout.replicas(*partition).iter().any(stays)).count()
@@ -258,7 +258,7 @@ impl Shard {
             pending_requests: self.requests.count(),
             pending_bytes: self.requests.bytes(),
             waiting_for_log: self.held.count(),
-            peer_bytes: self.links.under_way(),
+            peer_bytes: self.links.in_flight(),
             comparisons: self.rounds.comparisons(),
             sent_records: self.sent_records,
             rebuilding: self.groups.rebuilding().len(),
@@ -274,7 +274,7 @@ impl Shard {
         &mut self,
         origin: Origin,
         mut request: Request,
-        attempt: Option<Attempt>,
+        attempt: Option<RequestId>,
         turn: &mut Turn<'_>,
     ) {
         request.deadline = request.deadline.min(turn.now.mono + limits::MAX_DEADLINE);
@@ -287,7 +287,7 @@ impl Shard {
         &mut self,
         origin: Origin,
         mut request: Request,
-        attempt: Option<Attempt>,
+        attempt: Option<RequestId>,
         turn: &mut Turn<'_>,
     ) -> Result<(), Error> {
         let route = admission::route(&request, &self.layout, turn.now.mono)?;

@@ -24,8 +24,8 @@ pub(crate) struct Shedding {
     interval: Duration,
     /// The share of requests refused, in 64ths.
     share: u8,
-    /// The interval under way; none while there are no requests.
-    interval_under_way: Option<Watch>,
+    /// The interval in flight; none while there are no requests.
+    interval_in_flight: Option<Watch>,
     dice: Dice,
 }
 
@@ -40,14 +40,14 @@ struct Watch {
 impl Shedding {
     /// Nothing is refused yet. `seed` decides which requests will be.
     pub(crate) const fn new(target: Duration, interval: Duration, seed: u64) -> Shedding {
-        Shedding { target, interval, share: 0, interval_under_way: None, dice: Dice(seed) }
+        Shedding { target, interval, share: 0, interval_in_flight: None, dice: Dice(seed) }
     }
 
     /// The requests of a turn have waited for up to `waited`.
     pub(crate) fn waited(&mut self, now: Mono, waited: Duration) {
         let fresh = Watch { since: now, latest: now, least: waited };
-        let Some(watch) = &mut self.interval_under_way else {
-            self.interval_under_way = Some(fresh);
+        let Some(watch) = &mut self.interval_in_flight else {
+            self.interval_in_flight = Some(fresh);
             return;
         };
         if now.since(watch.latest) > self.interval {

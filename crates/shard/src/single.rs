@@ -54,9 +54,9 @@ impl Shard {
             return Err(Error::Unavailable { need: 1, live: 0 });
         }
         let deadline = request.deadline;
-        let patience = deadline.since(turn.now.mono);
+        let timeout = deadline.since(turn.now.mono);
         let id = self.requests.next_ticket();
-        let envelope = Envelope::Forward { id, patience, attempt: None, request };
+        let envelope = Envelope::Forward { id, timeout, attempt: None, request };
         let full = Error::Overloaded { what: queue::PEER, executed: Executed::No };
         let place = self.links.push(node, &envelope, turn.out).ok_or(full)?;
         self.requests

@@ -5,7 +5,7 @@
 //! | kind | envelope | fields |
 //! |---|---|---|
 //! | 1 | group message | placement u16, partition u16, message (encoded by `kvorum-replication`) |
-//! | 2 | forward | id u64, patience, optional name (session u32, number, optional reading), request |
+//! | 2 | forward | id u64, timeout, optional name (session u32, number, optional reading), request |
 //! | 3 | forwarded | id u64, outcome |
 //! | 4 | roots | round varint, layout version u64, count varint, of each run: placement u16, first partition u16, count varint, hashes u64 |
 //! | 5 | roots compared | round varint, count varint, bits: bit `i` of byte `n` is partition `8 n + i`, set if equal |
@@ -16,7 +16,7 @@
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kvorum_core::{Attempt, Done, Hlc, Outcome, PartitionId, Reply, Request, Writer};
+use kvorum_core::{Done, Hlc, Outcome, PartitionId, Reply, Request, RequestId, Writer};
 use kvorum_replication::wire::primitive::{
     get_bytes, get_duration, get_optional, get_size, get_slice, get_varint, put_bytes,
     put_duration, put_optional, put_size, put_varint,
@@ -52,9 +52,9 @@ pub(crate) enum Envelope {
         /// The sender's name for it.
         id: Ticket,
         /// How long the sender waits.
-        patience: Duration,
+        timeout: Duration,
         /// What a write of a strong keyspace is called.
-        attempt: Option<Attempt>,
+        attempt: Option<RequestId>,
         /// The request. Its deadline means nothing on another node: the receiver sets it.
         request: Request,
     },
@@ -111,10 +111,10 @@ impl Envelope {
                 put_partition(out, *partition);
                 wire::encode(message, out);
             }
-            Envelope::Forward { id, patience, attempt, request } => {
+            Envelope::Forward { id, timeout, attempt, request } => {
                 out.put_u8(2);
                 out.put_u64_le(id.0);
-                put_duration(out, *patience);
+                put_duration(out, *timeout);
                 put_optional(out, attempt.as_ref(), put_attempt);
                 request::encode(request, out);
             }
@@ -158,7 +158,7 @@ impl Envelope {
             }),
             2 => Ok(Envelope::Forward {
                 id: Ticket(input.try_get_u64_le()?),
-                patience: get_duration(input)?,
+                timeout: get_duration(input)?,
                 attempt: get_optional(input, get_attempt)?,
                 request: request::decode(input)?,
             }),
@@ -183,7 +183,7 @@ fn payload(message: &Message) -> usize {
         Message::Write { record, .. } => record.weight(),
         Message::Read { key, .. } => key.len(),
         Message::Held { found: Found::Record(_, value), .. } => value.len(),
-        Message::Sync { letter, .. } => letter.weight(),
+        Message::Sync { body, .. } => body.weight(),
         Message::Scan { from, prefix, .. } => from.key.len() + prefix.len(),
         Message::Scanned { page: Some(page), .. } => page
             .items
@@ -243,17 +243,17 @@ fn get_text(input: &mut Bytes) -> Result<String, WireError> {
     }
 }
 
-fn put_attempt(out: &mut BytesMut, attempt: &Attempt) {
+fn put_attempt(out: &mut BytesMut, attempt: &RequestId) {
     out.put_u32_le(attempt.session.0);
     put_varint(out, attempt.seq);
     put_optional(out, attempt.since, |out, since| put_varint(out, since.0));
 }
 
-fn get_attempt(input: &mut Bytes) -> Result<Attempt, WireError> {
+fn get_attempt(input: &mut Bytes) -> Result<RequestId, WireError> {
     let session = Writer(input.try_get_u32_le()?);
     let seq = get_varint(input)?;
     let since = get_optional(input, |input| get_varint(input).map(Hlc))?;
-    Ok(Attempt { session, seq, since })
+    Ok(RequestId { session, seq, since })
 }
 
 fn put_partition(out: &mut BytesMut, partition: PartitionId) {

@@ -156,7 +156,7 @@ pub struct Circumstances {
     /// When everything had settled after the last fault: reads that began later must succeed and
     /// prove that nothing was lost.
     pub healed: Mono,
-    /// No disk was wiped, damaged or replaced by an older image, so that even a write
+    /// No disk was wiped, corrupted or replaced by an older image, so that even a write
     /// acknowledged by one replica alone must survive.
     pub disks_kept: bool,
     /// The wall-clock time, in milliseconds since 1970, at the beginning of virtual time.

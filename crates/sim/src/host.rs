@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kvorum_cluster::founding::Refusal;
+use kvorum_cluster::bootstrap::Refusal;
 use kvorum_core::{Hlc, Layout, Lsn, Mono, NodeId, Now};
 use kvorum_storage::{OpenError, Recovery, Seed, SimDisk, Store, Survival};
 
 use crate::chance::Chance;
-use crate::node::{Node, Upkeep};
+use crate::node::{Maintenance, Node};
 use crate::settings::{Cache, Settings};
 
 /// Wall-clock time at the beginning of every run: 2026-01-01 UTC.
@@ -40,7 +40,7 @@ pub struct Host {
     pub durable: Lsn,
     /// With whom this life of the node has found its replicas clean, and up to which promise.
     pub clean: BTreeMap<NodeId, Hlc>,
-    /// The disk was wiped, damaged or replaced by an older image: what was durable may be gone.
+    /// The disk was wiped, corrupted or replaced by an older image: what was durable may be gone.
     pub harmed: bool,
     /// The node cannot serve any more, which is a violation.
     pub unfit: bool,
@@ -48,7 +48,7 @@ pub struct Host {
     chance: Chance,
 }
 
-/// A log that recovered less than it had called durable, or found itself damaged, on a disk that
+/// A log that recovered less than it had called durable, or found itself corrupted, on a disk that
 /// was not harmed.
 #[derive(Debug)]
 pub struct NotRecovered;
@@ -140,7 +140,7 @@ impl Host {
     /// # Errors
     /// [`NotRecovered`].
     pub fn check_recovery(&mut self, recovery: &Recovery) -> Result<(), NotRecovered> {
-        let whole = recovery.damage.is_none() && recovery.recovered >= self.durable;
+        let whole = recovery.corruption.is_none() && recovery.recovered >= self.durable;
         self.durable = recovery.recovered;
         if whole || self.harmed { Ok(()) } else { Err(NotRecovered) }
     }
@@ -152,9 +152,9 @@ impl Host {
     pub fn crash(&mut self, power: bool) {
         if let Some(mut node) = self.node.take() {
             let job = node.job.take().map(|job| -> Piece { Box::new(|| drop(job.run())) });
-            let work = match node.upkeep.take() {
-                Some(Upkeep::Begun(work)) => Some(work),
-                Some(Upkeep::Ended(_)) | None => None,
+            let work = match node.maintenance.take() {
+                Some(Maintenance::Begun(work)) => Some(work),
+                Some(Maintenance::Ended(_)) | None => None,
             };
             let work = work.map(|work| -> Piece { Box::new(|| drop(work.run())) });
             let mut pieces: Vec<Piece> = job.into_iter().chain(work).collect();

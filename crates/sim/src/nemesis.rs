@@ -16,7 +16,7 @@ pub struct Nemesis {
     injected: usize,
     touched_disks: bool,
     stopped: bool,
-    /// The one disk that may hold damage that nobody has found yet.
+    /// The one disk that may hold corruption that nobody has found yet.
     rotten: Option<usize>,
     /// Power fails with the next write that is acknowledged: on one machine or on all.
     armed: Option<Option<usize>>,
@@ -55,7 +55,7 @@ enum Fault {
     HealNetwork,
     ClockJump,
     ClockDrift,
-    DamageDisk,
+    CorruptionDisk,
     /// A bit flips under a running node.
     Rot,
     ImageDisk,
@@ -195,7 +195,7 @@ impl World {
                     host.drift_ppm = i64::try_from(drift).unwrap_or(0) - 1_000;
                 }
             }
-            Fault::DamageDisk => self.damage(host),
+            Fault::CorruptionDisk => self.corruption(host),
             Fault::Rot => self.rot(host),
             Fault::ImageDisk => {
                 self.nemesis.image =
@@ -337,4 +337,4 @@ const CUTS: &[Fault] = &[
     Fault::HealNetwork,
 ];
 const DISKS: &[Fault] =
-    &[Fault::DamageDisk, Fault::Rot, Fault::Rot, Fault::ImageDisk, Fault::SyncError];
+    &[Fault::CorruptionDisk, Fault::Rot, Fault::Rot, Fault::ImageDisk, Fault::SyncError];

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_cluster::clocks::Clocks;
-use kvorum_cluster::founding::{
-    Candidate, Decision, Founding, Hello, MEMBERSHIP_KEY, Persisted, Refusal, WATERMARKS_KEY,
+use kvorum_cluster::bootstrap::{
+    Bootstrap, Candidate, Decision, Hello, MEMBERSHIP_KEY, Persisted, Refusal, WATERMARKS_KEY,
 };
+use kvorum_cluster::clocks::Clocks;
 use kvorum_core::{
     Hlc, KeyspaceId, Layout, Lsn, NodeId, Now, PartitionId, Record, Slot, Store as _, Version,
     Writer,
@@ -22,7 +22,7 @@ use kvorum_storage::{Fatal, Recovery, Store, SyncJob, Work, WorkDone};
 use self::inputs::{cost, not_serving};
 
 /// A piece of background work under way.
-pub enum Upkeep {
+pub enum Maintenance {
     /// Nothing of it has reached the disk.
     Begun(Work),
     /// All of it has; the node does not know yet.
@@ -44,13 +44,13 @@ pub struct Node {
     /// The log write under way.
     pub job: Option<SyncJob>,
     /// The background work under way.
-    pub upkeep: Option<Upkeep>,
+    pub maintenance: Option<Maintenance>,
     /// Counts what this node has to say that it has not said before.
     pub news: u64,
     nonce: u64,
     recovery: Recovery,
     options: Options,
-    founding: Founding,
+    bootstrap: Bootstrap,
     /// The membership on its way to the disk.
     writing: Option<(Bytes, Lsn)>,
     rebuilding: BTreeSet<PartitionId>,
@@ -85,11 +85,11 @@ impl Node {
         now: Now,
         nonce: u64,
     ) -> Result<Node, Refusal> {
-        let mut damaged = recovery.damage.is_some();
+        let mut corrupted = recovery.corruption.is_some();
         let mut read = |key| match store.value(KeyspaceId::LOCAL, Slot::default(), key) {
             Ok(found) => found.map(|(_, value)| value),
             Err(_) => {
-                damaged = true;
+                corrupted = true;
                 None
             }
         };
@@ -103,9 +103,9 @@ impl Node {
             start: recovery.start,
             recovered: recovery.recovered,
             highest: recovery.highest,
-            damaged,
+            corrupted,
         };
-        let founding = Founding::new(candidate, layout.clone(), persisted, now.mono)?;
+        let bootstrap = Bootstrap::new(candidate, layout.clone(), persisted, now.mono)?;
         Ok(Node {
             store,
             shard: None,
@@ -113,12 +113,12 @@ impl Node {
             turn_due: false,
             deadline: None,
             job: None,
-            upkeep: None,
+            maintenance: None,
             news: 0,
             nonce,
             recovery,
             options,
-            founding,
+            bootstrap,
             writing: None,
             rebuilding: BTreeSet::new(),
             clocks: Clocks::default(),
@@ -148,10 +148,10 @@ impl Node {
         self.shard.as_ref().is_none_or(|shard| shard.stats().rebuilding > 0)
     }
 
-    /// Why the node rebuilds everything it holds, if the founding says that it must.
+    /// Why the node rebuilds everything it holds, if the bootstrap says that it must.
     #[must_use]
     pub fn rebuilds_because(&self) -> Option<String> {
-        let membership = self.founding.membership()?;
+        let membership = self.bootstrap.membership()?;
         membership.rebuilding.then(|| format!("{:?}", membership.settled))
     }
 
@@ -165,7 +165,7 @@ impl Node {
     #[must_use]
     pub fn hello(&self, to: NodeId) -> Hello {
         let clock = self.shard.as_ref().map_or(self.recovery.highest, Shard::clock);
-        self.founding.hello(Some(to), self.store.durable(), clock)
+        self.bootstrap.hello(Some(to), self.store.durable(), clock)
     }
 
     /// Takes the introduction of another node.
@@ -173,17 +173,17 @@ impl Node {
     /// # Errors
     /// This node will not work with that one.
     pub fn receive(&mut self, hello: &Hello, now: Now) -> Result<(), Refusal> {
-        self.founding.receive(hello, now.mono)
+        self.bootstrap.receive(hello, now.mono)
     }
 
     /// Another node refused this one.
     pub fn refused(&mut self, refusal: Refusal) {
-        self.founding.refused(refusal);
+        self.bootstrap.refused(refusal);
     }
 
     /// The connection to a process of another node is complete.
     pub fn connected(&mut self, peer: NodeId, nonce: u64, now: Now) {
-        self.founding.connected(peer, nonce, now.mono);
+        self.bootstrap.connected(peer, nonce, now.mono);
         self.change(In::PeerUp(peer));
     }
 
@@ -199,9 +199,9 @@ impl Node {
     pub fn disconnected(&mut self, peer: NodeId) {
         let told = self.shard.as_ref().and_then(|shard| shard.durable_of(peer));
         if let Some(durable) = told {
-            self.founding.told(peer, durable);
+            self.bootstrap.told(peer, durable);
         }
-        self.founding.disconnected(peer);
+        self.bootstrap.disconnected(peer);
         self.clocks.lost(peer);
         // What was read from the connection and waits is of no use to the next one.
         self.inbox.retain(|input| !matches!(input, In::Frame { from, .. } if *from == peer));
@@ -212,21 +212,21 @@ impl Node {
     pub fn heard(&mut self, peer: NodeId, nonce: u64, now: Now) {
         let told = self.shard.as_ref().and_then(|shard| shard.durable_of(peer));
         if let Some(durable) = told {
-            self.founding.told(peer, durable);
+            self.bootstrap.told(peer, durable);
         }
-        self.founding.heard(peer, nonce, now.mono);
+        self.bootstrap.heard(peer, nonce, now.mono);
     }
 
-    /// Does what the founding state asks for.
+    /// Does what the bootstrap state asks for.
     ///
     /// # Errors
     /// The node must end for good: no schedule of faults may lead to that.
     pub fn advance(&mut self, now: Now) -> Result<(), Refusal> {
-        if let Some(record) = self.founding.watermarks_due(now.mono) {
+        if let Some(record) = self.bootstrap.watermarks_due(now.mono) {
             // What cannot be noted in this turn is noted in a later one.
             let _ = self.note(WATERMARKS_KEY, record);
         }
-        match self.founding.decide(now.mono) {
+        match self.bootstrap.decide(now.mono) {
             Decision::Wait { .. } => {}
             Decision::Persist(record) => {
                 if self.writing.as_ref().is_none_or(|(writing, _)| *writing != record) {
@@ -238,7 +238,7 @@ impl Node {
             Decision::Rebuild { clock_above, .. } => {
                 self.serve(now, clock_above);
                 if self.shard.is_some() && self.rebuilding.is_empty() {
-                    let all = self.founding.layout().partitions_on(self.options.me);
+                    let all = self.bootstrap.layout().partitions_on(self.options.me);
                     self.rebuilding = all.collect();
                     let partitions = self.rebuilding.iter().copied().collect();
                     self.inbox.push_back(In::Rebuild(partitions));
@@ -267,15 +267,15 @@ impl Node {
     }
 
     fn serve(&mut self, now: Now, clock_above: Hlc) {
-        if let Some(membership) = self.founding.membership() {
-            self.store.seed_digests(membership.founded.digest_seed);
+        if let Some(membership) = self.bootstrap.membership() {
+            self.store.seed_digests(membership.bootstrapped.digest_seed);
         }
         if let Some(shard) = &mut self.shard {
             shard.observe(clock_above);
             return;
         }
-        let Some(clock) = self.founding.clock(now.wall_ms) else { return };
-        let layout = Arc::new(self.founding.layout().clone());
+        let Some(clock) = self.bootstrap.clock(now.wall_ms) else { return };
+        let layout = Arc::new(self.bootstrap.layout().clone());
         self.shard = Some(Shard::new(self.options.clone(), layout, clock));
         self.inbox.push_front(In::Durable(self.store.durable()));
     }
@@ -284,7 +284,7 @@ impl Node {
     pub fn rebuilt(&mut self, partition: PartitionId) {
         if self.rebuilding.remove(&partition) && self.rebuilding.is_empty() {
             self.store.rebuilt();
-            self.founding.rebuilt();
+            self.bootstrap.rebuilt();
         }
     }
 
@@ -383,9 +383,9 @@ impl Node {
         let durable = self.store.complete(job.run())?;
         self.inbox.push_front(In::Durable(durable));
         if let Some((record, _)) = self.writing.take_if(|(_, lsn)| *lsn <= durable)
-            && self.founding.decide(now.mono) == Decision::Persist(record)
+            && self.bootstrap.decide(now.mono) == Decision::Persist(record)
         {
-            self.founding.persisted();
+            self.bootstrap.persisted();
             self.news += 1;
         }
         Ok(Some(durable))

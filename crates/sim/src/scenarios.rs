@@ -23,14 +23,14 @@ use crate::trace::Trace;
 use crate::world::{Outcome, World};
 
 /// How long a scenario waits for something that must come.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// How often a round asks whether the members are clean, where that matters.
 const QUESTION: Duration = Duration::from_secs(16);
 /// The lengths of values: one goes with the small messages, one makes a large one.
 const SMALL: u32 = 100;
 const LARGE: u32 = 8 << 10;
 /// A value that will expire some day: as long as there is one, floors keep rising.
-const MORTAL: Kind = Kind::Put(Written { number: 1, len: SMALL, ttl_ms: 3_600_000 });
+const PURGEABLE: Kind = Kind::Put(Written { number: 1, len: SMALL, ttl_ms: 3_600_000 });
 /// The only partition of the eventual keyspace.
 const PARTITION: PartitionId = PartitionId { placement: 0, number: 0 };
 
@@ -109,7 +109,7 @@ impl Scenario {
         settings.shard.leaderless = leaderless::Limits {
             hints: false,
             settle: Duration::from_millis(10),
-            session_patience: Duration::from_secs(1),
+            session_timeout: Duration::from_secs(1),
             // Less than the deadline of a request, so that one can be late.
             gc_lag: Duration::from_millis(20),
             gc_interval,
@@ -143,7 +143,7 @@ fn old_image(world: &mut World) -> anyhow::Result<()> {
 /// rebuild. Large messages are slow, so all members agree on a floor meanwhile.
 fn late_write(world: &mut World) -> anyhow::Result<()> {
     let (coordinator, others, key) = (0, [1, 2], 0);
-    world.write(coordinator, 1, MORTAL)?;
+    world.write(coordinator, 1, PURGEABLE)?;
     // It proposes the floor as well. So it tells us when it has, before its message arrives.
     if let Some(host) = world.host(coordinator) {
         host.sync_micros = (1, 1);
@@ -168,7 +168,7 @@ fn late_write(world: &mut World) -> anyhow::Result<()> {
 /// hears that these two are clean. Then one of them loses its disk, and copies the other three.
 fn lost_in_round(world: &mut World) -> anyhow::Result<()> {
     let (others, lost, holder, key) = ([0, 1, 2], 3, 4, 0);
-    world.write(0, 1, MORTAL)?;
+    world.write(0, 1, PURGEABLE)?;
     world.network.stall(Class::Bulk);
     world.go_on(lost, holder);
     let stamped_ms = world.wall_ms(lost);
@@ -202,7 +202,7 @@ const fn value(number: u64, len: u32) -> Kind {
 impl World {
     /// Lets things happen until something is so.
     fn wait(&mut self, until: &str, is_so: impl Fn(&World) -> bool) -> anyhow::Result<()> {
-        let late = self.now + PATIENCE;
+        let late = self.now + TIMEOUT;
         while !is_so(self) {
             ensure!(self.now < late && self.step(), "waited in vain until {until}");
         }

@@ -75,7 +75,7 @@ pub struct Faults {
     pub cuts: bool,
     /// Clocks jump and drift.
     pub clocks: bool,
-    /// Disks are wiped, damaged or replaced by an older image.
+    /// Disks are wiped, corrupted or replaced by an older image.
     pub disks: bool,
     /// Disks fill up.
     pub space: bool,
@@ -199,7 +199,7 @@ impl Settings {
         let mut limits = leaderless::Limits {
             hints: chance.permille(700),
             settle: Duration::from_millis(chance.between(100, 2_000)),
-            session_patience: Duration::from_secs(2),
+            session_timeout: Duration::from_secs(2),
             // More than the deadline of a request.
             gc_lag: Duration::from_millis(chance.between(2_000, 8_000)),
             gc_interval: Duration::from_millis(chance.between(300, 3_000)),

@@ -16,7 +16,7 @@ pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 /// One ordered table of byte strings. Reads on one thread may overlap a transaction on another;
 /// there is one transaction at a time.
 ///
-/// An error of the kind [`io::ErrorKind::InvalidData`] says that the table is damaged: it is made
+/// An error of the kind [`io::ErrorKind::InvalidData`] says that the table is corrupted: it is made
 /// anew from the log, or from other nodes. After any other error of a transaction it is tried
 /// again.
 pub trait Engine: Send + Sync {
@@ -124,7 +124,7 @@ impl fmt::Display for EngineKind {
 }
 
 /// What is read of a table is not what was written.
-pub(crate) fn damaged(what: &str) -> io::Error {
+pub(crate) fn corrupted(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("{what} does not verify"))
 }
 

@@ -186,8 +186,13 @@ impl Index {
     }
 
     /// The first of the slots that holds a tombstone or a record that expires.
-    pub(crate) fn next_mortal(&self, keyspace: KeyspaceId, from: Slot, last: Slot) -> Option<Slot> {
-        ask!(self, index => index.next_mortal(keyspace, from, last))
+    pub(crate) fn next_purgeable(
+        &self,
+        keyspace: KeyspaceId,
+        from: Slot,
+        last: Slot,
+    ) -> Option<Slot> {
+        ask!(self, index => index.next_purgeable(keyspace, from, last))
     }
 
     /// Hashes everything with this seed, and every change from now on.

@@ -15,7 +15,7 @@ pub(crate) const UNFINISHED: &str = "checkpoint.tmp";
 
 /// What begins like this belongs to the engine, if there is one ...
 const ENGINE: &str = "engine.";
-/// ... but for this file, which says that the engine's table is damaged.
+/// ... but for this file, which says that the engine's table is corrupted.
 pub(crate) const UNTRUSTED: &str = "engine.untrusted";
 
 /// The file name of a checkpoint.
@@ -47,7 +47,7 @@ impl Found {
 #[derive(Default)]
 pub(crate) struct Inventory {
     pub(crate) segments: BTreeMap<u32, Found>,
-    /// Segments without a valid header: damage, never free.
+    /// Segments without a valid header: corruption, never free.
     pub(crate) broken: Vec<u32>,
     /// Spare segments of the configured length.
     pub(crate) spares: Vec<String>,
@@ -60,7 +60,7 @@ pub(crate) struct Inventory {
     pub(crate) store_id: Option<u128>,
     /// Where the index of the store is.
     pub(crate) engine: Option<EngineKind>,
-    /// The table of the engine was found damaged.
+    /// The table of the engine was found corrupted.
     pub(crate) untrusted: bool,
 }
 

@@ -68,7 +68,7 @@
 //! `docs/design/0001-the-log-is-the-store.md` and `docs/design/0013-the-index-on-disk.md`.
 
 mod checkpoint;
-mod damage;
+mod corruption;
 mod disk;
 mod encryption;
 mod engine;
@@ -93,7 +93,7 @@ mod redb_file;
 #[path = "../../engines/src/reopened.rs"]
 mod reopened;
 
-pub use damage::{Cause, Damage};
+pub use corruption::{Cause, Corruption};
 pub use disk::{DirectoryLock, Disk, DiskFile, MemDisk, RealDisk, SimDisk, Survival};
 pub use encryption::{KeyId, MasterKey};
 pub use engine::{Batch, Engine, EngineKind, Fill, OpenEngine, Visit};

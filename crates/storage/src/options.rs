@@ -191,9 +191,9 @@ pub enum Mutation {
     NoRoomForDeletes,
     /// A new checkpoint is read back from the cache, not from the device.
     ReadBackCache,
-    /// A checkpoint that scrub finds damaged is left as it is.
+    /// A checkpoint that scrub finds corrupted is left as it is.
     KeepBadCheckpoint,
-    /// The verdict is voided while the log that a start replays is still damaged.
+    /// The verdict is voided while the log that a start replays is still corrupted.
     VoidVerdictEarly,
     /// A commit begins in a frame that has no room for all of it.
     CommitInPart,

@@ -1,10 +1,10 @@
-//! Finding the end of the log and replaying it: what is trusted, what is damage, what is a tail.
+//! Finding the end of the log and replaying it: what is trusted, what is corruption, what is a tail.
 //!
 //! The log is a chain: the first frame of every segment names the proved end of the segment
 //! before. The chain is traced from the newest segment back to what the checkpoint covers, and
 //! replayed forward. LSNs are consecutive along it, so whatever is missing shows as a jump. Only
 //! behind the last proved frame of the newest segment may something be missing without being
-//! damage: a frame whose sync never returned.
+//! corruption: a frame whose sync never returned.
 
 mod chain;
 mod versions;
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use kvorum_core::{Hlc, Lsn};
 
 use crate::checkpoint::Base;
-use crate::damage::{Cause, Damage};
+use crate::corruption::{Cause, Corruption};
 use crate::encryption::Blocks;
 use crate::error::OpenError;
 use crate::index::{Address, Index};
@@ -43,9 +43,9 @@ pub(crate) struct Recovered {
     /// The LSN of the next new record.
     pub(crate) next: Lsn,
     /// The verdict in the log, from an earlier start.
-    pub(crate) verdict: Option<Damage>,
-    /// What this start found damaged.
-    pub(crate) damage: Option<Damage>,
+    pub(crate) verdict: Option<Corruption>,
+    /// What this start found corrupted.
+    pub(crate) corruption: Option<Corruption>,
     pub(crate) log_id: Option<u128>,
     pub(crate) highest: Hlc,
 }
@@ -53,7 +53,7 @@ pub(crate) struct Recovered {
 /// Recovers what the files hold. `new` is the segment that will be begun.
 ///
 /// # Errors
-/// [`OpenError::Io`]: what cannot be read now may be readable later, so it is not damage.
+/// [`OpenError::Io`]: what cannot be read now may be readable later, so it is not corruption.
 pub(crate) fn recover(
     inventory: &Inventory,
     base: Base,
@@ -110,7 +110,7 @@ impl<'a> Replay<'a> {
             carried_count: 0,
             next: Lsn(base.max().0 + 1),
             verdict: None,
-            damage: None,
+            corruption: None,
             log_id: None,
             highest: base.highest,
         };
@@ -128,8 +128,8 @@ impl<'a> Replay<'a> {
     }
 
     fn note(&mut self, cause: Cause, segment: u32, first: Lsn, last: Lsn) {
-        let found = Damage { cause, segment, first, last: last.max(first) };
-        self.out.damage = Some(Damage::merge(self.out.damage, found));
+        let found = Corruption { cause, segment, first, last: last.max(first) };
+        self.out.corruption = Some(Corruption::merge(self.out.corruption, found));
     }
 
     /// Reads the part of a segment that frames may lie in.
@@ -165,10 +165,10 @@ impl<'a> Replay<'a> {
         let Some(found) = self.inventory.segments.get(&link.number) else { return Ok(()) };
         let bytes = self.load(found, None)?;
         let mut frames = frame::scan(&bytes, &found.life);
-        let damage_before = self.out.damage;
+        let corruption_before = self.out.corruption;
         self.begin(link.number, frames.first());
         self.cut_tail(link.number, &mut frames);
-        let whole = damage_before == self.out.damage;
+        let whole = corruption_before == self.out.corruption;
         let carry = self.carried_from(&frames, whole);
         for (at, frame) in frames.iter().enumerate() {
             if at < carry {
@@ -210,7 +210,7 @@ impl<'a> Replay<'a> {
             Some(expected) if expected <= proved => self.missing(number, expected, proved),
             _ => {}
         }
-        // Behind damage LSNs go on above every one that was seen; such a jump is said here.
+        // Behind corruption LSNs go on above every one that was seen; such a jump is said here.
         self.expected = Some(frame.summary.first);
         if !lacks!(self.options, ForgetVerdict) {
             self.out.verdict = opening.verdict;
@@ -230,7 +230,7 @@ impl<'a> Replay<'a> {
         self.seen = self.seen.max(last);
     }
 
-    /// Records are missing. It is no damage if the checkpoint has all of them: what the index says
+    /// Records are missing. It is no corruption if the checkpoint has all of them: what the index says
     /// is right then, and a value that is gone is found corrupt when it is read.
     fn missing(&mut self, number: u32, first: Lsn, last: Lsn) {
         if last > self.base.min() || last < first {
@@ -239,7 +239,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Drops the frames behind a torn one. A jump is a tear if nothing behind it proves that what
-    /// is missing was durable, else damage.
+    /// is missing was durable, else corruption.
     fn cut_tail(&mut self, number: u32, frames: &mut Vec<Frame<'_>>) {
         let tear = |expected: Option<Lsn>, frame: &Frame<'_>, proved: Lsn| {
             expected.is_some_and(|expected| frame.summary.first != expected && proved < expected)

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use kvorum_core::{Hlc, Lsn, Mono};
 
-use crate::damage::Damage;
+use crate::corruption::Corruption;
 use crate::disk::{DirectoryLock, Disk};
 use crate::index::Index;
 use crate::log::segment::Segment;
@@ -53,7 +53,7 @@ pub struct Recovery {
     /// The store did not exist before.
     pub blank: bool,
     /// Durable records are missing, since this start or an earlier one.
-    pub damage: Option<Damage>,
+    pub corruption: Option<Corruption>,
     /// The largest clock reading of any version in the store.
     pub highest: Hlc,
 }
@@ -67,7 +67,7 @@ pub struct Store {
     store_id: u128,
     log_id: u128,
     start: u32,
-    verdict: Option<Damage>,
+    verdict: Option<Corruption>,
     highest: Hlc,
     index: Index,
     segments: BTreeMap<u32, Segment>,
@@ -126,7 +126,7 @@ pub struct Stats {
 impl Store {
     /// The verdict that stands, if any; see [`Store::rebuilt`].
     #[must_use]
-    pub const fn damage(&self) -> Option<Damage> {
+    pub const fn corruption(&self) -> Option<Corruption> {
         self.verdict
     }
 

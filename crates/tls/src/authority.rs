@@ -9,7 +9,7 @@ use rcgen::{
 };
 use time::OffsetDateTime;
 
-use crate::{Certificate, Holder, Role, TlsError, provider};
+use crate::{Certificate, Role, Subject, TlsError, provider};
 
 /// Certificates are valid from a little earlier on: clocks differ.
 const BACKDATED: Duration = Duration::from_secs(3600);
@@ -25,13 +25,13 @@ pub struct Issued {
 
 /// What signs the certificates of a cluster.
 #[derive(Debug)]
-pub struct Authority {
+pub struct CertificateAuthority {
     cluster: String,
     until: SystemTime,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// Makes the certificate and the key of a new authority.
     ///
     /// # Errors
@@ -56,7 +56,7 @@ impl Authority {
     ///
     /// # Errors
     /// They are of no use, or no authority made here.
-    pub fn open(cert: &str, key: &str) -> Result<Authority, TlsError> {
+    pub fn open(cert: &str, key: &str) -> Result<CertificateAuthority, TlsError> {
         let certificate = Certificate::read_all(cert)?.into_iter().next();
         let cluster = certificate.as_ref().and_then(|certificate| certificate.signs_for.clone());
         let (Some(certificate), Some(cluster)) = (certificate, cluster) else {
@@ -64,7 +64,7 @@ impl Authority {
         };
         let key = KeyPair::from_pem(key).map_err(failed)?;
         let issuer = Issuer::from_ca_cert_pem(cert, key).map_err(failed)?;
-        Ok(Authority { cluster, until: certificate.until, issuer })
+        Ok(CertificateAuthority { cluster, until: certificate.until, issuer })
     }
 
     /// The name of the cluster.
@@ -86,7 +86,7 @@ impl Authority {
         key: Option<&str>,
     ) -> Result<Issued, TlsError> {
         let key = key.map_or_else(KeyPair::generate, KeyPair::from_pem).map_err(failed)?;
-        let holder = Holder { cluster: self.cluster.as_str().into(), role, name: name.into() };
+        let holder = Subject { cluster: self.cluster.as_str().into(), role, name: name.into() };
         let mut params = validity(lifetime, Some(self.until))?;
         params.distinguished_name = common_name(name);
         params.subject_alt_names = CertificateParams::new(hosts).map_err(failed)?.subject_alt_names;

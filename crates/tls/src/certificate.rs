@@ -8,7 +8,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer;
 
-use crate::Holder;
+use crate::Subject;
 use crate::files::{TlsError, certificates};
 
 /// What a certificate says.
@@ -19,11 +19,11 @@ pub struct Certificate {
     /// The name of who signed it.
     pub issuer: String,
     /// Whom it is for; nothing if it names nobody of a cluster.
-    pub holder: Option<Holder>,
+    pub holder: Option<Subject>,
     /// The cluster whose certificates it signs; only an authority has one.
     pub signs_for: Option<String>,
     /// Whether it may sign others.
-    pub is_authority: bool,
+    pub is_ca: bool,
     /// The host names and addresses it is good for.
     pub hosts: Vec<String>,
     /// From when on it is valid.
@@ -53,19 +53,19 @@ impl Certificate {
             issuer: parsed.issuer().to_string(),
             holder: None,
             signs_for: None,
-            is_authority: parsed.is_ca(),
+            is_ca: parsed.is_ca(),
             hosts: Vec::new(),
             from: time(parsed.validity().not_before.timestamp()),
             until: time(parsed.validity().not_after.timestamp()),
         };
         for name in names {
             match name {
-                GeneralName::URI(uri) if certificate.is_authority => {
+                GeneralName::URI(uri) if certificate.is_ca => {
                     certificate.signs_for = uri.strip_prefix("spiffe://").map(str::to_owned);
                 }
                 // The first one counts: a certificate has one holder.
                 GeneralName::URI(uri) if certificate.holder.is_none() => {
-                    certificate.holder = Holder::of_uri(uri);
+                    certificate.holder = Subject::of_uri(uri);
                 }
                 GeneralName::DNSName(host) => certificate.hosts.push((*host).to_owned()),
                 GeneralName::IPAddress(bytes) => certificate.hosts.extend(address(bytes)),

@@ -24,7 +24,7 @@ impl Role {
 
 /// A node or a user of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Holder {
+pub struct Subject {
     /// The name of the cluster.
     pub cluster: Arc<str>,
     /// What it is.
@@ -33,15 +33,15 @@ pub struct Holder {
     pub name: Arc<str>,
 }
 
-impl Holder {
+impl Subject {
     /// Reads the URI of a holder; nothing if it is of another kind.
     #[must_use]
-    pub fn of_uri(uri: &str) -> Option<Holder> {
+    pub fn of_uri(uri: &str) -> Option<Subject> {
         let mut parts = uri.strip_prefix("spiffe://")?.split('/');
         let (cluster, role, name) = (parts.next()?, parts.next()?, parts.next()?);
         let role = [Role::Node, Role::User].into_iter().find(|known| known.word() == role)?;
         let whole = parts.next().is_none() && !cluster.is_empty() && !name.is_empty();
-        whole.then(|| Holder { cluster: cluster.into(), role, name: name.into() })
+        whole.then(|| Subject { cluster: cluster.into(), role, name: name.into() })
     }
 
     /// The URI that names it.
@@ -52,7 +52,7 @@ impl Holder {
 }
 
 /// In words: `node node-1 of the cluster kvorum`.
-impl fmt::Display for Holder {
+impl fmt::Display for Subject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {} of the cluster {}", self.role.word(), self.name, self.cluster)
     }
@@ -65,7 +65,7 @@ mod tests {
     #[test]
     fn a_holder_is_read_as_it_is_written_and_nothing_else_is_one() {
         for uri in ["spiffe://kvorum/node/node-1", "spiffe://a.b/user/alice"] {
-            assert_eq!(Holder::of_uri(uri).unwrap().uri(), uri);
+            assert_eq!(Subject::of_uri(uri).unwrap().uri(), uri);
         }
         for uri in [
             "https://kvorum/node/node-1",
@@ -75,7 +75,7 @@ mod tests {
             "spiffe://kvorum/admin/alice",
             "spiffe://kvorum/node/node-1/more",
         ] {
-            assert_eq!(Holder::of_uri(uri), None, "{uri}");
+            assert_eq!(Subject::of_uri(uri), None, "{uri}");
         }
     }
 }

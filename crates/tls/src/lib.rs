@@ -1,9 +1,9 @@
 //! Certificates: whom they name, the files they lie in, and how connections use them.
 //!
-//! - [`Holder`]: a node or a user of a cluster, as a certificate names it.
+//! - [`Subject`]: a node or a user of a cluster, as a certificate names it.
 //! - [`NodeTls`]: what a node shows and demands on each of its ports; it follows its files.
 //! - [`ClientTls`]: what a client shows and demands.
-//! - [`Authority`]: makes certificates; [`Certificate`]: reads them.
+//! - [`CertificateAuthority`]: makes certificates; [`Certificate`]: reads them.
 //!
 //! Nothing here opens a port or writes a log: the crates that own connections do.
 //!
@@ -22,12 +22,12 @@ use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
 
-pub use authority::{Authority, Issued};
+pub use authority::{CertificateAuthority, Issued};
 pub use certificate::Certificate;
 pub use client::{ClientFiles, ClientTls};
 pub use files::{Files, TlsError, read as read_pem};
-pub use holder::{Holder, Role};
-pub use node::{Door, NodeTls};
+pub use holder::{Role, Subject};
+pub use node::{ListenerKind, NodeTls};
 pub use rustls::ServerConnection;
 pub use tokio_rustls::{TlsAcceptor, TlsStream};
 

@@ -19,11 +19,11 @@ use tokio_rustls::client::TlsStream;
 
 use crate::chain::Chain;
 use crate::files::{Contents, about, authorities, certificates, key};
-use crate::{Certificate, Files, Holder, Role, TlsError, client, provider};
+use crate::{Certificate, Files, Role, Subject, TlsError, client, provider};
 
 /// The ports of a node, by what is spoken there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Door {
+pub enum ListenerKind {
     /// The Redis protocol.
     Redis,
     /// gRPC, for clients and for the introductions of nodes.
@@ -38,7 +38,7 @@ pub enum Door {
 #[derive(Debug)]
 pub struct NodeTls {
     files: Files,
-    us: Holder,
+    us: Subject,
     current: RwLock<Arc<Current>>,
 }
 
@@ -83,7 +83,7 @@ impl NodeTls {
         name: &str,
         client_auth: bool,
     ) -> Result<NodeTls, TlsError> {
-        let us = Holder { cluster: cluster.into(), role: Role::Node, name: name.into() };
+        let us = Subject { cluster: cluster.into(), role: Role::Node, name: name.into() };
         let current = Current::of(files.read()?, &files, &us, client_auth)?;
         Ok(NodeTls { files, us, current: RwLock::new(Arc::new(current)) })
     }
@@ -121,19 +121,19 @@ impl NodeTls {
 
     /// How connections are taken at a door from now on.
     #[must_use]
-    pub fn server(&self, door: Door) -> Arc<ServerConfig> {
+    pub fn server(&self, listener_kind: ListenerKind) -> Arc<ServerConfig> {
         let current = self.current();
-        Arc::clone(match door {
-            Door::Redis => &current.clients,
-            Door::Grpc => &current.grpc,
-            Door::Http => &current.http,
-            Door::Peers => &current.peers,
+        Arc::clone(match listener_kind {
+            ListenerKind::Redis => &current.clients,
+            ListenerKind::Grpc => &current.grpc,
+            ListenerKind::Http => &current.http,
+            ListenerKind::Peers => &current.peers,
         })
     }
 
     /// Whom the certificates of a connection name, if that is a node or a user of this cluster.
     #[must_use]
-    pub fn holder(&self, shown: Option<&[CertificateDer<'_>]>) -> Option<Holder> {
+    pub fn holder(&self, shown: Option<&[CertificateDer<'_>]>) -> Option<Subject> {
         let holder = Certificate::of(shown?.first()?).ok()?.holder?;
         (holder.cluster == self.us.cluster).then_some(holder)
     }
@@ -142,7 +142,7 @@ impl NodeTls {
     ///
     /// # Errors
     /// Those of the connection, and when something else than a node of this cluster answers.
-    pub async fn dial(&self, address: &str) -> io::Result<(TlsStream<TcpStream>, Holder)> {
+    pub async fn dial(&self, address: &str) -> io::Result<(TlsStream<TcpStream>, Subject)> {
         let config = Arc::clone(&self.current().dialling);
         let stream = client::dial(&config, address, client::host_of(address)).await?;
         let holder = self.holder(stream.get_ref().1.peer_certificates());
@@ -161,7 +161,7 @@ impl Current {
     fn of(
         contents: Contents,
         files: &Files,
-        us: &Holder,
+        us: &Subject,
         client_auth: bool,
     ) -> Result<Current, TlsError> {
         let chain = certificates(&contents.cert).map_err(about(&files.cert))?;
@@ -220,7 +220,7 @@ impl Current {
 fn check(
     chain: &[CertificateDer<'static>],
     roots: &Arc<RootCertStore>,
-    us: &Holder,
+    us: &Subject,
     client_auth: bool,
 ) -> Result<(Chain, SystemTime), TlsError> {
     let [own, between @ ..] = chain else {

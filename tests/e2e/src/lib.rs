@@ -22,7 +22,7 @@
 
 mod binary;
 mod cluster;
-mod damage;
+mod corruption;
 mod dev;
 pub mod http;
 mod ledger;
@@ -41,7 +41,7 @@ mod tmpfs;
 
 pub use binary::{exec, kvorum, run, run_with};
 pub use cluster::{Cluster, Plan};
-pub use damage::{checkpoint, find, flip_a_byte, oldest_segment};
+pub use corruption::{checkpoint, find, flip_a_byte, oldest_segment};
 pub use dev::{Dev, DevNode};
 pub use ledger::{Ledger, Reader};
 pub use load::Load;

@@ -53,7 +53,7 @@ impl LoopDisk {
         assert!(status.is_ok_and(|status| status.success()), "the power cannot be cut");
     }
 
-    /// Makes it read-only, as the kernel does when it finds the file system damaged.
+    /// Makes it read-only, as the kernel does when it finds the file system corrupted.
     ///
     /// # Panics
     /// It is not mounted.

@@ -39,10 +39,10 @@ fn a_user_may_do_what_its_roles_allow_together() {
     let ann = policy.log_in("ann").unwrap();
     assert!(reads(&ann, "shop-eu", "a:1") && reads(&ann, "default", "b"));
     assert!(!reads(&ann, "shop-eu", "b"));
-    let rights = ann.identity.rights().unwrap();
-    assert!(rights.all_of("*", Verbs::METRICS) && !rights.all_of("*", Verbs::ADMIN));
+    let permissions = ann.identity.permissions().unwrap();
+    assert!(permissions.all_of("*", Verbs::METRICS) && !permissions.all_of("*", Verbs::ADMIN));
     assert!(policy.user("ann").unwrap().hash.as_ref().unwrap().is_of(b"password"));
-    assert!(ann.allowance.is_some());
+    assert!(ann.rate_limit.is_some());
     assert_eq!(policy.log_in("bob").unwrap_err(), Denied::Disabled);
     assert_eq!(policy.log_in("eve").unwrap_err(), Denied::Unknown);
 }
@@ -52,7 +52,7 @@ fn the_roles_of_every_cluster_are_there_and_the_operator_sees_no_data() {
     let text = "[users.op]\nroles = [\"operator\"]\n[users.root]\nroles = [\"admin\"]\n";
     let policy = Policy::parse(text).unwrap();
     let (operator, admin) = (policy.log_in("op").unwrap(), policy.log_in("root").unwrap());
-    assert!(operator.identity.rights().unwrap().all_of("*", Verbs::ADMIN.and(Verbs::METRICS)));
+    assert!(operator.identity.permissions().unwrap().all_of("*", Verbs::ADMIN.and(Verbs::METRICS)));
     assert!(!reads(&operator, "default", "k") && reads(&admin, "default", "k"));
 }
 
@@ -62,7 +62,7 @@ fn the_roles_of_a_token_count_instead_of_those_of_the_file() {
     let shop = policy.log_in_with(&claims("stranger", Some(&["shop"]), "1")).unwrap();
     assert!(reads(&shop, "shop-eu", "a:1"));
     let none = policy.log_in_with(&claims("ann", Some(&["no such role"]), "1")).unwrap();
-    assert!(!reads(&none, "default", "b") && none.allowance.is_some());
+    assert!(!reads(&none, "default", "b") && none.rate_limit.is_some());
     assert!(reads(&policy.log_in_with(&claims("ann", None, "1")).unwrap(), "default", "b"));
     for (claims, denied) in [
         (claims("stranger", None, "1"), Denied::Unknown),

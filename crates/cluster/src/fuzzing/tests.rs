@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_core::{Layout, Mono, Names, NodeId, Now, Writer, layout::Placement};
+use kvorum_core::{Layout, Mono, NodeId, Now, RequestIdRange, Writer, layout::Placement};
 
-use crate::founding::{Founded, Greeting, Name, Refusal, RefusalKind};
-use crate::gateway::{Bulletin, Pass, Visit};
-use crate::membership::{Effect, Gossip, Path as Way, Pulse, fuzzing::options};
+use crate::bootstrap::{BootstrapRecord, Greeting, Name, Refusal, RefusalKind};
+use crate::gateway::{ClusterReport, Pass, Registration};
+use crate::membership::{Effect, Gossip, HealthReport, Path as Way, fuzzing::options};
 
 fn corpus(target: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/corpus").join(target)
@@ -38,20 +38,20 @@ fn the_corpus_of_greetings_holds() {
     let (cluster, nodes) = ("kvorum".to_owned(), vec![id(1), id(2)]);
     let placement = Placement::new(vec![nodes.clone(); 4]).unwrap();
     let layout = Layout::new(1, nodes, Vec::new(), vec![placement]).unwrap();
-    let founded = Founded::new(vec![(id(1), 7), (id(2), 8)], layout);
-    let names = Some(Names { session: Writer::new(id(1), 3), first: 9 });
+    let bootstrapped = BootstrapRecord::new(vec![(id(1), 7), (id(2), 8)], layout);
+    let names = Some(RequestIdRange { session: Writer::new(id(1), 3), first: 9 });
     let (node, gateway, nonce) = (id(1), id(1 << 19), 5);
     let refusal = Refusal { kind: RefusalKind::Busy, reason: "wait".to_owned() };
     for (name, greeting) in [
         ("name", Greeting::Name(Name { cluster: cluster.clone(), node, nonce })),
         ("refused", Greeting::Refused(refusal)),
-        ("visit", Greeting::Visit(Visit { cluster, gateway, nonce, nameless: true })),
-        ("pass", Greeting::Pass(Box::new(Pass { node, nonce, founded, names }))),
+        ("visit", Greeting::Registration(Registration { cluster, gateway, nonce, nameless: true })),
+        ("pass", Greeting::Pass(Box::new(Pass { node, nonce, bootstrapped, names }))),
     ] {
         write("greetings", name, &greeting.encode());
     }
-    let bulletin = Bulletin { pulse: Pulse::default(), down: vec![id(2)] };
-    write("greetings", "bulletin", &bulletin.encode());
+    let cluster_report = ClusterReport { pulse: HealthReport::default(), down: vec![id(2)] };
+    write("greetings", "bulletin", &cluster_report.encode());
     repeat("greetings", super::greeting);
 }
 
@@ -60,9 +60,9 @@ fn first_seconds() -> Vec<u8> {
     let mut now = Mono(1_000_000);
     let mut nodes: Vec<Gossip> = (1..=3).map(|n| Gossip::new(options(id(n)), now)).collect();
     let mut script = Vec::new();
-    let mut under_way: Vec<(usize, Bytes)> = Vec::new();
+    let mut in_flight: Vec<(usize, Bytes)> = Vec::new();
     while script.len() < 3000 {
-        for (to, datagram) in std::mem::take(&mut under_way) {
+        for (to, datagram) in std::mem::take(&mut in_flight) {
             if to == 0 {
                 script.extend([4 * (datagram.len() >> 8) as u8, datagram.len() as u8]);
                 script.extend(&datagram);
@@ -75,7 +75,7 @@ fn first_seconds() -> Vec<u8> {
             node.tick(now);
             for effect in node.take_effects() {
                 if let Effect::Send { to, datagram, .. } = effect {
-                    under_way.push((to.get() as usize - 1, datagram));
+                    in_flight.push((to.get() as usize - 1, datagram));
                 }
             }
         }

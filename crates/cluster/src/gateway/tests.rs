@@ -4,7 +4,7 @@ use kvorum_core::layout::Placement;
 use kvorum_core::{Consistency, Keyspace, KeyspaceId, Lsn, Mode, Mono};
 
 use super::*;
-use crate::founding::{Candidate, Decision, Founding, Greeting, Persisted};
+use crate::bootstrap::{Bootstrap, Candidate, Decision, Greeting, Persisted};
 
 fn id(n: u32) -> NodeId {
     NodeId::new(n).unwrap()
@@ -24,15 +24,15 @@ fn layout(nodes: u32) -> Layout {
     Layout::new(1, nodes, vec![keyspace], vec![placement]).unwrap()
 }
 
-const NAMES: Names = Names { session: Writer(0x1001), first: 1 << 44 };
+const NAMES: RequestIdRange = RequestIdRange { session: Writer(0x1001), first: 1 << 44 };
 
 /// The pass of a node of a cluster that was born with this log.
-fn pass_of(log: u128, node: u32, nodes: u32, names: Option<Names>) -> Pass {
-    let founded = Founded::new(vec![(id(1), log)], layout(nodes));
-    Pass { node: id(node), nonce: 7, founded, names }
+fn pass_of(log: u128, node: u32, nodes: u32, names: Option<RequestIdRange>) -> Pass {
+    let bootstrapped = BootstrapRecord::new(vec![(id(1), log)], layout(nodes));
+    Pass { node: id(node), nonce: 7, bootstrapped, names }
 }
 
-fn pass(node: u32, nodes: u32, names: Option<Names>) -> Pass {
+fn pass(node: u32, nodes: u32, names: Option<RequestIdRange>) -> Pass {
     pass_of(1, node, nodes, names)
 }
 
@@ -40,8 +40,8 @@ fn gateway(listed: usize) -> Gateway {
     Gateway::new("test".to_owned(), id_of(5), 9, listed)
 }
 
-/// A cluster of one node, founded or not.
-fn member(founded: bool) -> Founding {
+/// A cluster of one node, bootstrapped or not.
+fn member(bootstrapped: bool) -> Bootstrap {
     let me = Candidate {
         cluster: "test".to_owned(),
         node: id(1),
@@ -50,10 +50,10 @@ fn member(founded: bool) -> Founding {
         start: 1,
         recovered: Lsn(0),
         highest: kvorum_core::Hlc(0),
-        damaged: false,
+        corrupted: false,
     };
-    let mut member = Founding::new(me, layout(1), Persisted::default(), Mono(0)).unwrap();
-    if founded {
+    let mut member = Bootstrap::new(me, layout(1), Persisted::default(), Mono(0)).unwrap();
+    if bootstrapped {
         assert!(matches!(member.decide(Mono(0)), Decision::Persist(_)));
         member.persisted();
         assert_eq!(member.decide(Mono(0)), Decision::Serve);
@@ -69,7 +69,7 @@ fn a_gateway_takes_names_once_and_the_layout_all_members_share() {
     assert!(gateway.admitted().is_none(), "without names it cannot take writes");
     gateway.receive(&pass(1, 3, Some(NAMES))).unwrap();
     assert!(!gateway.visit().nameless);
-    let others = Names { session: Writer(0x2001), first: 0 };
+    let others = RequestIdRange { session: Writer(0x2001), first: 0 };
     gateway.receive(&pass(2, 3, Some(others))).unwrap();
     assert_eq!(gateway.admitted(), Some((&layout(3), NAMES)));
 }
@@ -87,7 +87,7 @@ fn members_of_different_clusters_are_not_served_together() {
 }
 
 #[test]
-fn a_cluster_that_was_founded_anew_is_another_one() {
+fn a_cluster_that_was_bootstrapped_anew_is_another_one() {
     let mut gateway = gateway(3);
     gateway.receive(&pass_of(1, 1, 3, Some(NAMES))).unwrap();
     assert!(gateway.receive(&pass_of(2, 1, 3, None)).is_err() && gateway.is_lost());
@@ -107,13 +107,13 @@ fn a_member_admits_gateways_of_its_cluster_and_counts_them_nowhere() {
     assert_eq!(member(false).admit(&visit, Some(NAMES)), Ok(None));
     let member = member(true);
     let pass = member.admit(&visit, Some(NAMES)).unwrap().unwrap();
-    assert_eq!((pass.names, pass.founded.layout.nodes()), (Some(NAMES), &[id(1)][..]));
+    assert_eq!((pass.names, pass.bootstrapped.layout.nodes()), (Some(NAMES), &[id(1)][..]));
     assert_eq!(member.layout().nodes(), [id(1)]);
-    let named = Visit { nameless: false, ..visit.clone() };
+    let named = Registration { nameless: false, ..visit.clone() };
     assert_eq!(member.admit(&named, Some(NAMES)).unwrap().unwrap().names, None);
-    let rival = Visit { gateway: id(1), ..visit.clone() };
+    let rival = Registration { gateway: id(1), ..visit.clone() };
     assert!(!member.admit(&rival, None).unwrap_err().kind.is_fatal());
-    let lost = Visit { cluster: "other".to_owned(), ..visit };
+    let lost = Registration { cluster: "other".to_owned(), ..visit };
     assert!(member.admit(&lost, None).unwrap_err().kind.is_fatal());
 }
 
@@ -126,14 +126,14 @@ fn the_ids_of_gateways_lie_in_the_upper_half() {
 
 #[test]
 fn visits_passes_and_bulletins_are_read_as_they_were_written() {
-    let bulletin = Bulletin { down: vec![id(2)], ..Bulletin::default() };
-    let bytes = bulletin.encode();
-    assert_eq!(Bulletin::decode(bytes.clone()), Ok(bulletin));
+    let cluster_report = ClusterReport { down: vec![id(2)], ..ClusterReport::default() };
+    let bytes = cluster_report.encode();
+    assert_eq!(ClusterReport::decode(bytes.clone()), Ok(cluster_report));
     for len in 0..bytes.len() {
-        assert!(Bulletin::decode(bytes.slice(..len)).is_err());
+        assert!(ClusterReport::decode(bytes.slice(..len)).is_err());
     }
     let greetings = [
-        Greeting::Visit(gateway(3).visit().clone()),
+        Greeting::Registration(gateway(3).visit().clone()),
         Greeting::Pass(Box::new(pass(1, 3, Some(NAMES)))),
         Greeting::Pass(Box::new(pass(1, 3, None))),
     ];

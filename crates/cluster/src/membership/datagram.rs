@@ -5,7 +5,7 @@
 //! | 0 | 1 | format version, 2 |
 //! | 1 | 1 | seal: 0 checksum, 1 HMAC |
 //! | 2 | 1 | kind: 1 SWIM message, 2 echo, 3 answer to one |
-//! | 3 | 8 | fingerprint of the cluster: its name and the nodes it was founded with |
+//! | 3 | 8 | fingerprint of the cluster: its name and the nodes it was bootstrapped with |
 //! | 11 | 4 | sender |
 //! | 15 | 8 | incarnation of the sender: start number, renewals |
 //! | 23 | 8 | random number of the sender's process |
@@ -19,7 +19,7 @@
 //! them, and adds the wall clock in 8 bytes (milliseconds since 1970).
 //!
 //! With a secret the seal is an HMAC, which only who knows the secret can make; without one it is
-//! a checksum, which keeps out what is damaged or meant for somebody else and no attacker.
+//! a checksum, which keeps out what is corrupted or meant for somebody else and no attacker.
 
 use std::fmt;
 
@@ -83,7 +83,7 @@ impl Kind {
 /// Why a datagram was dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Refusal {
-    /// It makes no sense: too short or long, of another format, damaged on its way.
+    /// It makes no sense: too short or long, of another format, corrupted on its way.
     Malformed,
     /// Its seal was not made with this cluster's secret.
     Unauthentic,
@@ -164,7 +164,7 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// Which cluster a datagram belongs to: its name and the nodes it was founded with.
+/// Which cluster a datagram belongs to: its name and the nodes it was bootstrapped with.
 #[must_use]
 pub fn fingerprint(cluster: &str, nodes: &[NodeId]) -> u64 {
     let mut hash = Xxh3::new();

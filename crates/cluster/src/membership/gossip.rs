@@ -13,17 +13,17 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use super::datagram::{Header, Kind, Refusal, Sealer};
 use super::incarnation::{Id, Incarnation};
-use super::peer::{Patience, Peer};
-use super::report::{Board, Clerk, Pulse};
+use super::peer::{Peer, Timeout};
+use super::report::{Board, Clerk, HealthReport};
 use super::swim::Codec;
-use super::timing::{patience, swim_config};
-use super::{Effect, LONGEST_INTERVAL, Options, Path, Standing, View};
+use super::timing::{swim_config, timeout};
+use super::{Effect, LONGEST_INTERVAL, MemberState, Options, Path, View};
 use crate::clocks::Clocks;
 
 /// The gossip of one node.
 pub struct Gossip {
     pub(super) options: Options,
-    pub(super) patience: Patience,
+    pub(super) timeout: Timeout,
     pub(super) sealer: Sealer,
     pub(super) foca: Foca<Id, Codec, ChaCha8Rng, Clerk>,
     pub(super) runtime: AccumulatingRuntime<Id>,
@@ -33,7 +33,7 @@ pub struct Gossip {
     pub(super) peers: BTreeMap<NodeId, Peer>,
     pub(super) clocks: Clocks,
     pub(super) chance: ChaCha8Rng,
-    pub(super) pulse: Pulse,
+    pub(super) pulse: HealthReport,
     pub(super) votes: Vec<NodeId>,
     /// The number of the last report.
     pub(super) reported: u64,
@@ -71,7 +71,7 @@ impl Gossip {
         let config = swim_config(options.interval, nodes.len());
         let foca = Foca::with_custom_broadcast(id, config, theirs, Codec { nodes }, clerk);
         Gossip {
-            patience: patience(options.interval, peers.len()),
+            timeout: timeout(options.interval, peers.len()),
             sealer: Sealer::new(options.secret.as_ref()),
             majority: peers.is_empty(),
             options,
@@ -83,7 +83,7 @@ impl Gossip {
             peers,
             clocks: Clocks::default(),
             chance,
-            pulse: Pulse::default(),
+            pulse: HealthReport::default(),
             votes: Vec::new(),
             reported: 0,
             report_due: true,
@@ -221,10 +221,11 @@ impl Gossip {
     }
 
     /// What this node tells of itself from now on.
-    pub fn set_pulse(&mut self, pulse: Pulse) {
-        let told = |pulse: &Pulse| {
-            let Pulse { layout, serving, rebuilding, disk_full, disk_slow, index_full, .. } =
-                *pulse;
+    pub fn set_health_report(&mut self, pulse: HealthReport) {
+        let told = |pulse: &HealthReport| {
+            let HealthReport {
+                layout, serving, rebuilding, disk_full, disk_slow, index_full, ..
+            } = *pulse;
             let replicas = pulse.rebuilding_replicas;
             (layout, serving, rebuilding, replicas, disk_full, disk_slow, index_full)
         };
@@ -311,7 +312,7 @@ impl Gossip {
 
     /// How many of the other nodes are judged so.
     #[must_use]
-    pub fn count(&self, standing: Standing) -> usize {
+    pub fn count(&self, standing: MemberState) -> usize {
         self.peers.values().filter(|peer| peer.standing == standing).count()
     }
 

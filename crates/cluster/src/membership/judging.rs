@@ -10,14 +10,14 @@ use super::gossip::Gossip;
 use super::peer::Peer;
 use super::report::MOST_VOTES;
 use super::timing::{ECHO_ROUNDS, ECHOES_AT_ONCE, REPORT_ROUNDS};
-use super::{Effect, Path, Standing};
+use super::{Effect, MemberState, Path};
 
 impl Gossip {
     /// What happens once per interval.
     pub(super) fn round(&mut self, at: Mono) {
         self.rounds += 1;
         self.report_due |= self.rounds.is_multiple_of(REPORT_ROUNDS);
-        let is_alive = |peer: &Peer| peer.standing == Standing::Alive;
+        let is_alive = |peer: &Peer| peer.standing == MemberState::Alive;
         let (calm, urgent): (Vec<_>, Vec<_>) = self
             .peers
             .iter()
@@ -40,19 +40,19 @@ impl Gossip {
     fn is_quiet(&self, peer: &Peer, at: Mono) -> bool {
         self.peers.len() <= ECHOES_AT_ONCE
             && peer.connected
-            && peer.silence(at) >= self.patience.quiet
+            && peer.silence(at) >= self.timeout.quiet
     }
 
     /// Asks a node for an echo; through its stream as well if it is doubted or silent, or if its
     /// answers by UDP stay away: a busy stream alone tells neither its clock nor its process.
     pub(super) fn ask(&mut self, node: NodeId, at: Mono) {
         let token = self.chance.next_u64();
-        let patience = self.patience;
+        let timeout = self.timeout;
         let Some(peer) = self.peers.get_mut(&node) else { return };
         let by_stream = peer.connected
             && (peer.swim != Some(State::Alive)
-                || peer.silence(at) >= patience.quiet
-                || peer.needs_stream(at, &patience));
+                || peer.silence(at) >= timeout.quiet
+                || peer.needs_stream(at, &timeout));
         peer.ask(token, by_stream, at);
         let paths: &[Path] = if by_stream { &[Path::Udp, Path::Stream] } else { &[Path::Udp] };
         self.send(node, Kind::Echo, &token.to_le_bytes(), paths);
@@ -60,23 +60,23 @@ impl Gossip {
 
     /// Judges everybody.
     pub(super) fn judge(&mut self, at: Mono) {
-        let patience = self.patience;
+        let timeout = self.timeout;
         let mut alive = vec![self.options.me];
         let mut votes = Vec::new();
         for (node, peer) in &mut self.peers {
-            let standing = peer.note(peer.is_alive(at, &patience), at);
-            if standing == Standing::Alive {
+            let standing = peer.note(peer.is_alive(at, &timeout), at);
+            if standing == MemberState::Alive {
                 alive.push(*node);
-            } else if peer.is_voted_down(at, &patience) && votes.len() < MOST_VOTES {
+            } else if peer.is_voted_down(at, &timeout) && votes.len() < MOST_VOTES {
                 votes.push(*node);
             }
-            if standing != Standing::Alive && peer.is_mute(at, &patience) {
+            if standing != MemberState::Alive && peer.is_mute(at, &timeout) {
                 self.effects.push(Effect::Lost(*node));
             }
             if peer.standing != standing {
                 peer.standing = standing;
                 self.effects.push(Effect::Changed(*node, standing));
-                if standing != Standing::Alive {
+                if standing != MemberState::Alive {
                     // Its clock may be set before it is heard of again.
                     self.clocks.lost(*node);
                 }
@@ -104,9 +104,9 @@ impl Gossip {
             };
             let votes = alive.iter().filter(votes_it).count();
             let Some(peer) = self.peers.get_mut(node) else { continue };
-            if votes > alive.len() / 2 && peer.standing != Standing::Down {
-                peer.standing = Standing::Down;
-                self.effects.push(Effect::Changed(*node, Standing::Down));
+            if votes > alive.len() / 2 && peer.standing != MemberState::Down {
+                peer.standing = MemberState::Down;
+                self.effects.push(Effect::Changed(*node, MemberState::Down));
             }
         }
     }

@@ -7,14 +7,14 @@ use kvorum_core::Mono;
 
 use super::incarnation::Incarnation;
 use super::window::Window;
-use super::{Path, Standing};
+use super::{MemberState, Path};
 
 /// How many questions to a peer may be without an answer before the oldest is forgotten.
 const OPEN_QUESTIONS: usize = 4;
 
 /// How patient a node is with the others.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Patience {
+pub(super) struct Timeout {
     /// A node that gave a sign of life this recently is alive, whatever the SWIM protocol says.
     pub(super) fresh: Duration,
     /// A node that was silent for this long is asked on all paths.
@@ -35,7 +35,7 @@ pub(super) struct Peer {
     pub(super) incarnation: Incarnation,
     /// What the SWIM protocol says.
     pub(super) swim: Option<State>,
-    pub(super) standing: Standing,
+    pub(super) standing: MemberState,
     /// A stream with it is up.
     pub(super) connected: bool,
     /// When this node began to look after it.
@@ -65,7 +65,7 @@ impl Peer {
             window: Window::default(),
             incarnation: Incarnation::default(),
             swim: None,
-            standing: Standing::Suspect,
+            standing: MemberState::Suspect,
             connected: false,
             begun: now,
             alive: None,
@@ -119,9 +119,9 @@ impl Peer {
     }
 
     /// Whether what is sent by UDP may not arrive, or not come back, although a stream does.
-    pub(super) fn needs_stream(&self, now: Mono, patience: &Patience) -> bool {
+    pub(super) fn needs_stream(&self, now: Mono, timeout: &Timeout) -> bool {
         let by_udp = now.since(self.answered_by_udp.unwrap_or(self.begun));
-        self.connected && by_udp >= patience.path
+        self.connected && by_udp >= timeout.path
     }
 
     /// Whether the SWIM protocol counts it in.
@@ -139,33 +139,37 @@ impl Peer {
     }
 
     /// Whether it is alive: in the eyes of the SWIM protocol, or because it was heard just now.
-    pub(super) fn is_alive(&self, now: Mono, patience: &Patience) -> bool {
-        let fresh = self.alive.is_some_and(|at| now.since(at) < patience.fresh);
+    pub(super) fn is_alive(&self, now: Mono, timeout: &Timeout) -> bool {
+        let fresh = self.alive.is_some_and(|at| now.since(at) < timeout.fresh);
         self.swim == Some(State::Alive) || fresh
     }
 
     /// Takes note of whether it is alive. It is down, once it is, until it is alive again.
-    pub(super) fn note(&mut self, alive: bool, now: Mono) -> Standing {
+    pub(super) fn note(&mut self, alive: bool, now: Mono) -> MemberState {
         if alive {
             self.doubted = None;
-            Standing::Alive
+            MemberState::Alive
         } else {
             self.doubted.get_or_insert(now);
-            if self.standing == Standing::Down { Standing::Down } else { Standing::Suspect }
+            if self.standing == MemberState::Down {
+                MemberState::Down
+            } else {
+                MemberState::Suspect
+            }
         }
     }
 
     /// Whether this node votes it down: doubted for long, and itself asked in vain.
-    pub(super) fn is_voted_down(&self, now: Mono, patience: &Patience) -> bool {
-        self.doubted.is_some_and(|since| now.since(since) >= patience.down)
-            && self.asked.is_some_and(|asked| now.since(asked) >= patience.answer)
-            && self.silence(now) >= patience.down
+    pub(super) fn is_voted_down(&self, now: Mono, timeout: &Timeout) -> bool {
+        self.doubted.is_some_and(|since| now.since(since) >= timeout.down)
+            && self.asked.is_some_and(|asked| now.since(asked) >= timeout.answer)
+            && self.silence(now) >= timeout.down
     }
 
     /// Whether it left a question in its stream without an answer: if it is not alive either, the
     /// stream leads nowhere.
-    pub(super) fn is_mute(&self, now: Mono, patience: &Patience) -> bool {
+    pub(super) fn is_mute(&self, now: Mono, timeout: &Timeout) -> bool {
         self.connected
-            && self.asked_by_stream.is_some_and(|asked| now.since(asked) >= patience.answer)
+            && self.asked_by_stream.is_some_and(|asked| now.since(asked) >= timeout.answer)
     }
 }

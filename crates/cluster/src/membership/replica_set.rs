@@ -54,16 +54,17 @@ mod tests {
     use kvorum_core::NodeId;
 
     use super::*;
-    use crate::placement::{MAX_REPLICATION, Wishes, initial_layout};
+    use crate::placement::{BootstrapOptions, MAX_REPLICATION, initial_layout};
 
     #[test]
     fn the_fullest_layouts_fit() {
         let replication = Some(MAX_REPLICATION);
-        let wishes = Wishes { replication, showcase: true, ..Wishes::default() };
+        let bootstrap_options =
+            BootstrapOptions { replication, showcase: true, ..BootstrapOptions::default() };
         // The number of partitions doubles just above each power of two.
         for count in [7, 9, 17, 33, 65] {
             let nodes: Vec<NodeId> = (1..=count).filter_map(NodeId::new).collect();
-            let layout = initial_layout(&nodes, &wishes).unwrap();
+            let layout = initial_layout(&nodes, &bootstrap_options).unwrap();
             assert!(nodes.iter().all(|node| layout.partitions_on(*node).count() <= WORDS * 64));
         }
     }

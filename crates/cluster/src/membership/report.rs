@@ -46,7 +46,7 @@ pub struct Addresses {
 
 /// How a node is, as it says itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Pulse {
+pub struct HealthReport {
     /// How much of its disk space is used, in percent.
     pub disk_percent: u8,
     /// How long requests wait for their turn, in microseconds.
@@ -156,13 +156,13 @@ impl Load {
     }
 }
 
-impl Pulse {
+impl HealthReport {
     pub(crate) fn put(&self, out: &mut BytesMut) {
         out.put_u8(self.disk_percent);
         out.put_u32_le(self.queue_delay_us);
         out.put_u64_le(self.layout);
         put_optional(out, self.clock_ahead_ms.as_ref(), |out, ahead| out.put_i32_le(*ahead));
-        let Pulse { serving, rebuilding, disk_full, disk_slow, index_full, .. } = *self;
+        let HealthReport { serving, rebuilding, disk_full, disk_slow, index_full, .. } = *self;
         let flags = [serving, rebuilding, disk_full, disk_slow, index_full];
         let bits = flags.into_iter().rev().fold(0, |bits, flag| bits << 1 | u16::from(flag));
         out.put_u16_le(bits);
@@ -170,17 +170,17 @@ impl Pulse {
         self.rebuilding_replicas.put(out);
     }
 
-    pub(crate) fn take(reader: &mut Reader) -> Result<Pulse, DecodeError> {
-        let mut pulse = Pulse {
+    pub(crate) fn take(reader: &mut Reader) -> Result<HealthReport, DecodeError> {
+        let mut pulse = HealthReport {
             disk_percent: reader.u8()?,
             queue_delay_us: reader.u32()?,
             layout: reader.u64()?,
             clock_ahead_ms: reader.optional(|reader| Ok(reader.u32()?.cast_signed()))?,
-            ..Pulse::default()
+            ..HealthReport::default()
         };
         // Flags of a later release mean nothing here.
         let bits = reader.u16()?;
-        let Pulse { serving, rebuilding, disk_full, disk_slow, index_full, .. } = &mut pulse;
+        let HealthReport { serving, rebuilding, disk_full, disk_slow, index_full, .. } = &mut pulse;
         let flags = [serving, rebuilding, disk_full, disk_slow, index_full];
         for (at, flag) in flags.into_iter().enumerate() {
             *flag = bits >> at & 1 == 1;
@@ -199,7 +199,7 @@ pub(super) struct Report {
     /// Counts the reports of a process.
     pub(super) number: u64,
     pub(super) addresses: Addresses,
-    pub(super) pulse: Pulse,
+    pub(super) pulse: HealthReport,
     /// The nodes that it votes down: it has asked them in vain. Sorted.
     pub(super) down: Vec<NodeId>,
 }
@@ -235,7 +235,7 @@ impl Report {
             host: text(&mut reader)?,
             ports: [reader.u16()?, reader.u16()?, reader.u16()?, reader.u16()?, reader.u16()?],
         };
-        let pulse = Pulse::take(&mut reader)?;
+        let pulse = HealthReport::take(&mut reader)?;
         let down = reader.list(Reader::node)?;
         reader.end()?;
         if down.len() > MOST_VOTES {
@@ -337,7 +337,7 @@ mod tests {
                 host: "::1".to_owned(),
                 ports: [1, 2, 3, 4, 65535],
             },
-            pulse: Pulse {
+            pulse: HealthReport {
                 disk_percent: 55,
                 queue_delay_us: 900,
                 layout: 3,
@@ -346,7 +346,7 @@ mod tests {
                 rebuilding_replicas: [0, 271].into_iter().collect(),
                 disk_slow: true,
                 load: Load::of(&[1, 2, 3, 4, 5, 6, 7 << 40, 8, 9, 10, 11, 12]),
-                ..Pulse::default()
+                ..HealthReport::default()
             },
             down: vec![NodeId::new(1).unwrap(), NodeId::new(3).unwrap()],
         }
@@ -354,7 +354,8 @@ mod tests {
 
     #[test]
     fn a_report_is_read_as_it_was_written() {
-        for report in [report(9), Report { pulse: Pulse::default(), down: Vec::new(), ..report(1) }]
+        for report in
+            [report(9), Report { pulse: HealthReport::default(), down: Vec::new(), ..report(1) }]
         {
             let bytes = report.encode();
             assert_eq!(Report::decode(&bytes), Ok(report));
@@ -381,7 +382,7 @@ mod tests {
             ..report(1)
         };
         assert!(longest.encode().len() <= 800, "{}", longest.encode().len());
-        let pulse = Pulse { rebuilding_replicas: (0..640).collect(), ..longest.pulse };
+        let pulse = HealthReport { rebuilding_replicas: (0..640).collect(), ..longest.pulse };
         let bytes = Report { pulse, ..longest }.encode().len();
         assert!(bytes <= super::super::datagram::MOST_CONTENT * 2 / 3, "{bytes}");
     }

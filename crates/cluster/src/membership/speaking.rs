@@ -44,7 +44,7 @@ impl Gossip {
     pub(super) fn take_from_swim(&mut self, at: Mono) {
         while let Some((id, content)) = self.runtime.to_send() {
             let peer = self.peers.get(&id.node);
-            let both = peer.is_some_and(|peer| peer.needs_stream(at, &self.patience));
+            let both = peer.is_some_and(|peer| peer.needs_stream(at, &self.timeout));
             let paths: &[Path] = if both { &[Path::Udp, Path::Stream] } else { &[Path::Udp] };
             self.send(id.node, Kind::Swim, &content, paths);
         }

@@ -37,7 +37,7 @@ fn assert_within(
     seed: u64,
     by: &[u32],
     of: u32,
-    standing: Standing,
+    standing: MemberState,
     most: Duration,
 ) {
     let by: Vec<NodeId> = by.iter().map(|node| id(*node)).collect();
@@ -50,8 +50,8 @@ fn assert_within(
 fn nodes_find_each_other_in_any_order_and_tell_how_they_are() {
     for nodes in [1, 2, 3, 5, 12] {
         let mut world = settled(nodes, 7);
-        let pulse = Pulse { disk_percent: 5, serving: true, ..Pulse::default() };
-        world.gossip(id(1)).set_pulse(pulse);
+        let pulse = HealthReport { disk_percent: 5, serving: true, ..HealthReport::default() };
+        world.gossip(id(1)).set_health_report(pulse);
         let told = world.until(seconds(5), |world| {
             world.running().iter().skip(1).all(|by| world.pulse(*by, id(1)) == Some(pulse))
         });
@@ -70,16 +70,16 @@ fn a_dead_node_is_suspect_and_then_down_for_all_others() {
             let others: Vec<u32> = (2..=nodes).collect();
             let dead = world.now;
             for by in &others {
-                let doubted = |world: &World| world.standing(id(*by), id(1)) != Standing::Alive;
+                let doubted = |world: &World| world.standing(id(*by), id(1)) != MemberState::Alive;
                 let left = SUSPECT_WITHIN.saturating_sub(world.now.since(dead));
                 assert!(world.until(left, doubted).is_some(), "seed {seed}, {nodes} nodes");
             }
             let left = DOWN_WITHIN.saturating_sub(world.now.since(dead));
-            assert_within(&mut world, seed, &others, 1, Standing::Down, left);
+            assert_within(&mut world, seed, &others, 1, MemberState::Down, left);
             let suspects = world
                 .log
                 .iter()
-                .filter(|(_, _, of, standing)| *of == id(1) && *standing == Standing::Suspect);
+                .filter(|(_, _, of, standing)| *of == id(1) && *standing == MemberState::Suspect);
             assert_eq!(suspects.count(), others.len(), "nobody is down who was not suspect before");
         }
     }
@@ -91,7 +91,7 @@ fn a_live_node_is_not_down_however_bad_the_network() {
         let mut world = settled(3, seed);
         world.lost_per_mille = 300;
         world.run(seconds(60));
-        let down = world.log.iter().filter(|(_, _, _, standing)| *standing == Standing::Down);
+        let down = world.log.iter().filter(|(_, _, _, standing)| *standing == MemberState::Down);
         assert_eq!(down.count(), 0, "seed {seed}: {:?}", world.log);
         assert_eq!(world.closed, 0, "seed {seed}: no stream is closed");
         world.lost_per_mille = 0;
@@ -112,9 +112,9 @@ fn a_minority_calls_nobody_down_and_a_majority_does() {
                     let apart = |node: NodeId| away.contains(&node.get());
                     let side = if apart(by) { away.len() } else { nodes as usize - away.len() };
                     let expected = match (apart(by) == apart(of), is_majority(side)) {
-                        (true, _) => Standing::Alive,
-                        (false, true) => Standing::Down,
-                        (false, false) => Standing::Suspect,
+                        (true, _) => MemberState::Alive,
+                        (false, true) => MemberState::Down,
+                        (false, false) => MemberState::Suspect,
                     };
                     let got = world.standing(by, of);
                     assert_eq!(got, expected, "seed {seed}: node {by} on {of} of {nodes}");
@@ -134,7 +134,7 @@ fn cut_directions_and_pairs_take_nobody_away_whom_others_reach() {
         world.run(seconds(20));
         world.cut.insert((id(2), id(1)));
         world.run(seconds(20));
-        let down = world.log.iter().filter(|(_, _, _, standing)| *standing == Standing::Down);
+        let down = world.log.iter().filter(|(_, _, _, standing)| *standing == MemberState::Down);
         assert_eq!(down.count(), 0, "seed {seed}: {:?}", world.log);
         world.heal();
         assert!(world.settle(ALIVE_WITHIN).is_some(), "seed {seed}");
@@ -146,11 +146,11 @@ fn a_node_that_hears_nobody_calls_nobody_down_and_is_called_down() {
     for seed in 0..SEEDS {
         let mut world = settled(3, seed);
         world.cut.extend([(id(1), id(3)), (id(2), id(3))]);
-        assert_within(&mut world, seed, &[1, 2], 3, Standing::Down, DOWN_WITHIN);
+        assert_within(&mut world, seed, &[1, 2], 3, MemberState::Down, DOWN_WITHIN);
         world.run(seconds(20));
         for node in [1, 2] {
-            assert_eq!(world.standing(id(3), id(node)), Standing::Suspect);
-            assert_eq!(world.standing(id(3 - node), id(node)), Standing::Alive, "seed {seed}");
+            assert_eq!(world.standing(id(3), id(node)), MemberState::Suspect);
+            assert_eq!(world.standing(id(3 - node), id(node)), MemberState::Alive, "seed {seed}");
         }
         world.heal();
         assert!(world.settle(ALIVE_WITHIN).is_some(), "seed {seed}");
@@ -176,8 +176,8 @@ fn a_restarted_node_is_alive_at_once_whatever_its_disk_remembers() {
             assert!(took.is_some(), "seed {seed}, away for {away} s, start {start}");
             // Not only because its streams have come back.
             world.run(seconds(10));
-            let pulse = Pulse { disk_percent: 7, ..Pulse::default() };
-            world.gossip(id(2)).set_pulse(Pulse { serving: true, ..pulse });
+            let pulse = HealthReport { disk_percent: 7, ..HealthReport::default() };
+            world.gossip(id(2)).set_health_report(HealthReport { serving: true, ..pulse });
             let told =
                 |world: &World| world.pulse(id(1), id(2)).is_some_and(|p| p.disk_percent == 7);
             assert!(world.until(seconds(5), told).is_some(), "seed {seed}: start {start}");
@@ -193,7 +193,7 @@ fn a_stopped_process_is_noticed_and_blames_nobody_when_it_goes_on() {
         world.pause(id(3));
         let closed = |world: &World| world.closed >= 2;
         assert!(world.until(SUSPECT_WITHIN, closed).is_some(), "its streams are closed");
-        assert_within(&mut world, seed, &[1, 2], 3, Standing::Down, DOWN_WITHIN);
+        assert_within(&mut world, seed, &[1, 2], 3, MemberState::Down, DOWN_WITHIN);
         world.run(seconds(30));
         let before = world.log.len();
         world.resume(id(3));
@@ -201,7 +201,7 @@ fn a_stopped_process_is_noticed_and_blames_nobody_when_it_goes_on() {
         world.run(seconds(10));
         let blamed = world.log[before..]
             .iter()
-            .filter(|(_, by, _, standing)| *by == id(3) && *standing != Standing::Alive);
+            .filter(|(_, by, _, standing)| *by == id(3) && *standing != MemberState::Alive);
         assert_eq!(blamed.count(), 0, "seed {seed}");
     }
 }
@@ -212,8 +212,9 @@ fn a_process_that_repeats_a_start_number_is_heard() {
         let mut world = settled(3, seed);
         let start = world.kill(id(3));
         world.start(id(3), start);
-        let pulse = Pulse { rebuilding_replicas: (0..5).collect(), ..Pulse::default() };
-        world.gossip(id(3)).set_pulse(pulse);
+        let pulse =
+            HealthReport { rebuilding_replicas: (0..5).collect(), ..HealthReport::default() };
+        world.gossip(id(3)).set_health_report(pulse);
         let heard = |world: &World| [1, 2].map(|by| world.pulse(id(by), id(3))) == [Some(pulse); 2];
         assert!(world.until(seconds(5), heard).is_some(), "seed {seed}");
     }
@@ -227,19 +228,19 @@ fn without_udp_streams_carry_the_gossip() {
             world.udp_cut.extend([(id(node), id(3)), (id(3), id(node))]);
         }
         world.run(seconds(60));
-        let bad = world.log.iter().filter(|(_, _, _, standing)| *standing == Standing::Down);
+        let bad = world.log.iter().filter(|(_, _, _, standing)| *standing == MemberState::Down);
         assert_eq!((bad.count(), world.closed), (0, 0), "seed {seed}: {:?}", world.log);
         for (by, of) in [(1, 3), (2, 3), (3, 1), (3, 2)] {
-            assert_eq!(world.standing(id(by), id(of)), Standing::Alive, "seed {seed}");
+            assert_eq!(world.standing(id(by), id(of)), MemberState::Alive, "seed {seed}");
         }
-        let pulse = Pulse { disk_percent: 7, serving: true, ..Pulse::default() };
-        world.gossip(id(3)).set_pulse(pulse);
+        let pulse = HealthReport { disk_percent: 7, serving: true, ..HealthReport::default() };
+        world.gossip(id(3)).set_health_report(pulse);
         let told = |world: &World| world.pulse(id(1), id(3)) == Some(pulse);
         assert!(world.until(seconds(5), told).is_some(), "seed {seed}: reports come through");
         world.pause(id(3));
         let closed = |world: &World| world.closed >= 2;
         assert!(world.until(SUSPECT_WITHIN, closed).is_some(), "seed {seed}");
-        assert_within(&mut world, seed, &[1, 2], 3, Standing::Down, DOWN_WITHIN);
+        assert_within(&mut world, seed, &[1, 2], 3, MemberState::Down, DOWN_WITHIN);
         world.resume(id(3));
         assert!(world.settle(ALIVE_WITHIN).is_some(), "seed {seed}");
     }
@@ -303,7 +304,7 @@ fn a_secret_keeps_out_whoever_does_not_know_it() {
     world.secret = secret(b"not a secret of the cluster");
     world.start(id(3), 2);
     world.run(seconds(10));
-    assert_eq!(world.standing(id(1), id(2)), Standing::Alive);
+    assert_eq!(world.standing(id(1), id(2)), MemberState::Alive);
     assert!(world.refused[&Refusal::Unauthentic] > 10);
     let view = world.gossip(id(1)).view(id(3)).unwrap();
     assert_eq!((view.heartbeat, view.pulse), (0, None), "nothing of it was taken");
@@ -364,8 +365,8 @@ fn one_vote_calls_nobody_down() {
         // Node 2 is alive, and says nothing of node 3.
         gossip.heard(id(2), now, 1);
     }
-    assert_eq!(gossip.view(id(2)).unwrap().standing, Standing::Alive);
-    assert_eq!(gossip.view(id(3)).unwrap().standing, Standing::Suspect);
+    assert_eq!(gossip.view(id(2)).unwrap().standing, MemberState::Alive);
+    assert_eq!(gossip.view(id(3)).unwrap().standing, MemberState::Suspect);
 }
 
 #[test]
@@ -377,7 +378,7 @@ fn the_sleep_of_a_process_is_not_held_against_the_others() {
     for begun in [Mono(0), Mono(0) + sleep] {
         let awake = begun + sleep;
         gossip.tick(awake);
-        assert_eq!(gossip.view(id(2)).unwrap().standing, Standing::Alive);
+        assert_eq!(gossip.view(id(2)).unwrap().standing, MemberState::Alive);
         assert!(gossip.next_deadline() > awake, "it has caught up");
         gossip.heard(id(2), awake, 1);
     }
@@ -388,7 +389,7 @@ proptest! {
     fn no_bytes_do_any_harm(bytes in proptest::collection::vec(any::<u8>(), 0..1500)) {
         let (mut gossip, ..) = target();
         assert!(gossip.receive(Now::default(), Path::Udp, &bytes).is_err());
-        assert_eq!(gossip.view(id(2)).unwrap().standing, Standing::Suspect);
+        assert_eq!(gossip.view(id(2)).unwrap().standing, MemberState::Suspect);
         assert_eq!(gossip.view(id(2)).unwrap().seen_ms, 0);
     }
 
@@ -411,6 +412,6 @@ proptest! {
             gossip.tick(Mono(number * 100_000));
             gossip.take_effects();
         }
-        assert_ne!(gossip.view(id(3)).unwrap().standing, Standing::Down);
+        assert_ne!(gossip.view(id(3)).unwrap().standing, MemberState::Down);
     }
 }

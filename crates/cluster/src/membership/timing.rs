@@ -6,7 +6,7 @@ use std::time::Duration;
 use foca::PeriodicParams;
 
 use super::datagram::MOST_CONTENT;
-use super::peer::Patience;
+use super::peer::Timeout;
 
 /// Through how many others a node that does not answer is probed.
 const INDIRECT_PROBES: NonZeroUsize = NonZeroUsize::MIN.saturating_add(2);
@@ -17,10 +17,10 @@ pub(super) const ECHO_ROUNDS: u64 = 2;
 /// Every so many intervals a node reports even if nothing has changed.
 pub(super) const REPORT_ROUNDS: u64 = 20;
 
-pub(super) fn patience(interval: Duration, peers: usize) -> Patience {
+pub(super) fn timeout(interval: Duration, peers: usize) -> Timeout {
     let echo_rounds = u32::try_from(peers.div_ceil(ECHOES_AT_ONCE)).unwrap_or(u32::MAX);
     let echo_every = interval * u32::try_from(ECHO_ROUNDS).unwrap_or(1);
-    Patience {
+    Timeout {
         fresh: interval * 3,
         quiet: interval * 2,
         answer: interval,

@@ -80,12 +80,12 @@ fn a_new_cluster_has_sensible_defaults() {
     };
     let layout = |count, replication| {
         let default_mode = Some(Mode::Eventual);
-        let wishes = Wishes { replication, default_mode, showcase: false };
-        initial_layout(&nodes(1..=count), &wishes)
+        let bootstrap_options = BootstrapOptions { replication, default_mode, showcase: false };
+        initial_layout(&nodes(1..=count), &bootstrap_options)
     };
     assert_eq!(factor(&layout(1, None).unwrap()), (1, Consistency::Quorum));
     assert_eq!(factor(&layout(2, None).unwrap()), (2, Consistency::One));
-    let strong = initial_layout(&nodes(1..=2), &Wishes::default()).unwrap();
+    let strong = initial_layout(&nodes(1..=2), &BootstrapOptions::default()).unwrap();
     assert_eq!(factor(&strong), (2, Consistency::Quorum));
     assert_eq!(factor(&layout(5, None).unwrap()), (3, Consistency::Quorum));
     assert_eq!(factor(&layout(5, Some(5)).unwrap()), (5, Consistency::Quorum));
@@ -98,8 +98,8 @@ fn a_new_cluster_has_sensible_defaults() {
 #[test]
 fn the_default_keyspace_is_strong_unless_wished_otherwise_and_a_showcase_adds_an_eventual_one() {
     let keyspaces = |default_mode, showcase| {
-        let wishes = Wishes { replication: None, default_mode, showcase };
-        let layout = initial_layout(&nodes(1..=3), &wishes).unwrap();
+        let bootstrap_options = BootstrapOptions { replication: None, default_mode, showcase };
+        let layout = initial_layout(&nodes(1..=3), &bootstrap_options).unwrap();
         let keyspaces = layout.keyspaces().iter().map(|keyspace| {
             let partitions = layout.partitions(keyspace.id).count();
             (keyspace.name.clone(), keyspace.mode, keyspace.placement, partitions)

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use clap::Args;
-use kvorum_tls::{Authority, Certificate, Role, read_pem};
+use kvorum_tls::{Certificate, CertificateAuthority, Role, read_pem};
 
 use super::{DIRECTORY, Readers, authority, write};
 use crate::duration;
@@ -93,7 +93,7 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
 /// # Errors
 /// Those of the file system, and names that are none for a certificate.
 pub fn issue(
-    authority: &Authority,
+    authority: &CertificateAuthority,
     dir: &Path,
     kind: &Kind,
     hosts: &[String],

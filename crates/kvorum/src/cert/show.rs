@@ -41,7 +41,7 @@ fn explain(certificate: &Certificate, now: SystemTime) -> String {
     let mut lines = vec![match (&certificate.signs_for, &certificate.holder) {
         (Some(cluster), _) => format!("the authority of the cluster {cluster}"),
         (None, Some(holder)) => format!("the certificate of {holder}"),
-        (None, None) if certificate.is_authority => {
+        (None, None) if certificate.is_ca => {
             format!("an authority, {}, that was not made for a cluster", certificate.subject)
         }
         (None, None) => format!("a certificate for {}", certificate.subject),
@@ -51,7 +51,7 @@ fn explain(certificate: &Certificate, now: SystemTime) -> String {
     }
     lines.push(format!("signed by {}", certificate.issuer));
     lines.push(validity(certificate, now));
-    if certificate.holder.is_none() && !certificate.is_authority {
+    if certificate.holder.is_none() && !certificate.is_ca {
         lines.push("warning: it names no node and no user, so no cluster accepts it".to_owned());
     }
     lines.join("\n")
@@ -76,15 +76,15 @@ fn validity(certificate: &Certificate, now: SystemTime) -> String {
 
 #[cfg(test)]
 mod tests {
-    use kvorum_tls::{Authority, Role};
+    use kvorum_tls::{CertificateAuthority, Role};
 
     use super::*;
 
     #[test]
     fn certificates_are_explained_and_warned_of() {
         let year = 365 * DAY;
-        let ca = Authority::found("shop", 10 * year).unwrap();
-        let authority = Authority::open(&ca.cert, &ca.key).unwrap();
+        let ca = CertificateAuthority::found("shop", 10 * year).unwrap();
+        let authority = CertificateAuthority::open(&ca.cert, &ca.key).unwrap();
         let hosts = ["db1".to_owned(), "10.0.0.1".to_owned()];
         let issued = authority.issue((Role::Node, "node-1"), &hosts, year, None).unwrap();
         let explained = |pem: &str, later: Duration| {

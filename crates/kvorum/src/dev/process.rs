@@ -273,7 +273,7 @@ fn send(child: &Child, signal: Signal) {
     }
 }
 
-/// Stops the process: asks first, kills when it takes too long or patience ends.
+/// Stops the process: asks first, kills when it takes too long or timeout ends.
 async fn end(mut child: Child, mut orders: watch::Receiver<Order>) {
     send(&child, Signal::TERM);
     // One that is paused would not notice.

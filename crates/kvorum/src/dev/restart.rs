@@ -11,7 +11,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 /// A node that lived shorter than this died quickly.
 const QUICK: Duration = Duration::from_secs(10);
 /// After so many quick deaths in a row the pause doubles with each further one.
-const PATIENCE: u32 = 5;
+const TIMEOUT: u32 = 5;
 
 /// How a process ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,14 +51,14 @@ impl Restarts {
             return Next::StayDown;
         }
         self.quick_deaths = if lived < QUICK { self.quick_deaths.saturating_add(1) } else { 0 };
-        let doublings = self.quick_deaths.saturating_sub(PATIENCE).min(16);
+        let doublings = self.quick_deaths.saturating_sub(TIMEOUT).min(16);
         Next::Restart((PAUSE * (1 << doublings)).min(LONGEST_PAUSE))
     }
 
     /// Whether the node keeps dying as soon as it is started.
     #[must_use]
     pub const fn hopeless(&self) -> bool {
-        self.quick_deaths >= PATIENCE
+        self.quick_deaths >= TIMEOUT
     }
 }
 

@@ -11,7 +11,7 @@ use super::budget::{Budget, Share};
 use super::input::Input;
 use crate::seal::{Opened, Seal};
 use crate::socket::write_now;
-use crate::{Errand, Session};
+use crate::{OffloadedTask, Session};
 
 /// Reading stops while requests of more bytes than this wait for answers.
 const PENDING_BYTES: usize = 1 << 20;
@@ -33,7 +33,7 @@ pub(super) struct State {
     /// Calls submitted and not answered, and errands.
     pub(super) unanswered: usize,
     /// What the task shall carry out.
-    pub(super) errand: Option<Errand>,
+    pub(super) offloaded_task: Option<OffloadedTask>,
     /// The turn will write the output.
     pub(super) dirty: bool,
     /// The socket did not take all of the output.

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kvorum_cluster::membership::{Kind, Refusal, Standing};
+use kvorum_cluster::membership::{Kind, MemberState, Refusal};
 use kvorum_core::Mono;
 use metrics::{Counter, Gauge, counter, describe_counter, describe_gauge, gauge};
 
@@ -18,7 +18,7 @@ pub(super) struct GossipMetrics {
     sent: BTreeMap<Kind, Counter>,
     received: BTreeMap<Kind, Counter>,
     refused: BTreeMap<Refusal, Counter>,
-    members: BTreeMap<Standing, Gauge>,
+    members: BTreeMap<MemberState, Gauge>,
     complaints: RefCell<BTreeMap<Refusal, Complaint>>,
 }
 
@@ -41,13 +41,14 @@ impl GossipMetrics {
         let refused = |reason: Refusal| {
             (reason, counter!("kvorum_gossip_refused_total", "reason" => reason.name()))
         };
-        let members = |state: Standing| (state, gauge!("kvorum_members", "state" => state.name()));
+        let members =
+            |state: MemberState| (state, gauge!("kvorum_members", "state" => state.name()));
         GossipMetrics {
             all: counter!("kv_gossip_messages_total"),
             sent: by_kind("kvorum_gossip_sent_total"),
             received: by_kind("kvorum_gossip_received_total"),
             refused: Refusal::ALL.map(refused).into(),
-            members: Standing::ALL.map(members).into(),
+            members: MemberState::ALL.map(members).into(),
             complaints: RefCell::default(),
         }
     }
@@ -81,7 +82,7 @@ impl GossipMetrics {
     }
 
     /// Shows how many nodes are judged how.
-    pub(super) fn show(&self, count: impl Fn(Standing) -> usize) {
+    pub(super) fn show(&self, count: impl Fn(MemberState) -> usize) {
         for (standing, gauge) in &self.members {
             gauge.set(count(*standing) as f64);
         }

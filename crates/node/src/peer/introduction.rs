@@ -40,7 +40,7 @@ pub(crate) struct Announcement {
     pub(crate) name: String,
     /// Where it can be reached.
     pub(crate) advertised: Advertised,
-    /// Who it is, and what it knows of its cluster (`kvorum_cluster::founding::Greeting`).
+    /// Who it is, and what it knows of its cluster (`kvorum_cluster::bootstrap::Greeting`).
     pub(crate) body: Bytes,
 }
 

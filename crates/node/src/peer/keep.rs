@@ -11,7 +11,7 @@ use super::Links;
 use super::dial::connect;
 use super::introduction::{Announcement, introduce};
 use crate::PeerAddress;
-use crate::founding::{Founding, Met};
+use crate::bootstrap::{Bootstrap, Met};
 use crate::turn::inbox::{Arrival, Inbox};
 
 /// The pauses between attempts: doubling from the first to the last.
@@ -24,9 +24,9 @@ pub(crate) struct Keeper {
     /// The place of the peer in the list of peers.
     pub(crate) place: usize,
     pub(crate) address: PeerAddress,
-    /// What this node says of itself, but for its founding state.
+    /// What this node says of itself, but for its bootstrap state.
     pub(crate) ourselves: Announcement,
-    pub(crate) founding: Rc<RefCell<Founding>>,
+    pub(crate) bootstrap: Rc<RefCell<Bootstrap>>,
     pub(crate) links: Rc<Links>,
     pub(crate) inbox: Rc<Inbox>,
 }
@@ -41,7 +41,7 @@ impl Keeper {
         let mut complaint = String::new();
         let mut announced = 0;
         loop {
-            let rebuilds = self.founding.borrow().rebuilds;
+            let rebuilds = self.bootstrap.borrow().rebuilds;
             let connected = announced == rebuilds && peer.is_some_and(|id| self.links.is_up(id));
             if connected {
                 pause = Pause::new();
@@ -77,12 +77,12 @@ impl Keeper {
     }
 
     async fn attempt(&self) -> Result<Met, String> {
-        let body = self.founding.borrow().hello(self.place);
+        let body = self.bootstrap.borrow().hello(self.place);
         let ours = Announcement { body, ..self.ourselves.clone() };
         let gate = self.address.id.and_then(|id| self.links.gate(id));
         let answer = introduce(&self.address, ours, self.links.guard(), gate).await?;
         let now = self.links.mono();
-        let met = self.founding.borrow_mut().answered(self.place, &answer, now);
+        let met = self.bootstrap.borrow_mut().answered(self.place, &answer, now);
         self.inbox.push(Arrival::News);
         if let Ok(Met::Peer(id, process)) = met {
             self.links.introduced(id, process, &answer.name);

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use kvorum_cluster::gateway::Bulletin;
+use kvorum_cluster::gateway::ClusterReport;
 use kvorum_core::{Mono, NodeId};
 use kvorum_proto::kvorum::peer::v1::Frame;
 use kvorum_proto::kvorum::peer::v1::frame::Content;
@@ -59,7 +59,7 @@ struct Peer {
     heard: Mono,
     /// How often a gateway and a node have told each other how they are, and the last of it.
     bulletins: u64,
-    bulletin: Option<Bulletin>,
+    cluster_report: Option<ClusterReport>,
     /// Wakes the task that keeps the peer connected.
     knock: Rc<Notify>,
     metrics: PeerMetrics,
@@ -74,7 +74,7 @@ impl Peer {
             visitor: None,
             heard: Mono::default(),
             bulletins: 0,
-            bulletin: None,
+            cluster_report: None,
             knock: Rc::default(),
             metrics,
         }
@@ -362,8 +362,10 @@ impl Links {
                     peer.metrics.received.increment(body.len() as u64);
                     self.inbox.push(Arrival::Frame { from: id, epoch, body });
                 }
-                Content::Datagram(bulletin) if peer.visitor.is_some() || self.node.gateway => {
-                    if let Err(reason) = peer.take(bulletin) {
+                Content::Datagram(cluster_report)
+                    if peer.visitor.is_some() || self.node.gateway =>
+                {
+                    if let Err(reason) = peer.take(cluster_report) {
                         return reason;
                     }
                 }

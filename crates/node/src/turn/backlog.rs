@@ -14,7 +14,7 @@ const RECORD_OVERHEAD: usize = 96;
 
 /// How long a frame of a peer waits for an index that does not keep up: it may bring what tells that the
 /// peer is there, and the answers that others wait for.
-const FRAME_PATIENCE: Duration = Duration::from_millis(250);
+const FRAME_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A frame of a peer.
 pub(super) struct ReceivedFrame {
@@ -92,7 +92,7 @@ impl Backlog {
     /// not wait.
     pub(super) fn hold(&self, crowded_until: Mono) -> Option<Mono> {
         if let Some(frame) = self.frames.front() {
-            return Some(crowded_until.min(frame.arrived + FRAME_PATIENCE));
+            return Some(crowded_until.min(frame.arrived + FRAME_TIMEOUT));
         }
         let (_, request, _) = self.requests.front()?;
         request.op.is_write().then_some(crowded_until)
@@ -169,7 +169,7 @@ mod tests {
         backlog.push_request(caller(), put(10), Mono(0));
         assert_eq!(backlog.hold(crowded), Some(crowded));
         backlog.push_frame(frame(10));
-        assert_eq!(backlog.hold(crowded), Some(Mono(0) + FRAME_PATIENCE));
+        assert_eq!(backlog.hold(crowded), Some(Mono(0) + FRAME_TIMEOUT));
         let mut reads = Backlog::new(1000);
         let get = Op::Get { key: Bytes::from_static(b"k"), want: kvorum_core::Want::Header };
         reads.push_request(caller(), request(get), Mono(0));

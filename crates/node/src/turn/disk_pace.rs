@@ -30,8 +30,8 @@ pub(super) struct DiskPace {
     slow: u64,
     /// How many of them took longer than [`WELL`].
     not_well: u64,
-    /// Since when a sync is under way.
-    under_way: Option<Mono>,
+    /// Since when a sync is in flight.
+    in_flight: Option<Mono>,
     /// Since when there has been trouble, if there is.
     trouble: Option<Mono>,
     /// Since when there has been none, if the disk is slow.
@@ -47,7 +47,7 @@ impl DiskPace {
             syncs: 0,
             slow: 0,
             not_well: 0,
-            under_way: None,
+            in_flight: None,
             trouble: None,
             health: None,
             is_slow: false,
@@ -61,12 +61,12 @@ impl DiskPace {
 
     /// A sync has begun that ends later.
     pub(super) const fn begun(&mut self, now: Mono) {
-        self.under_way = Some(now);
+        self.in_flight = Some(now);
     }
 
     /// A sync has ended.
     pub(super) fn synced(&mut self, took: Duration) {
-        self.under_way = None;
+        self.in_flight = None;
         self.count(took);
     }
 
@@ -81,7 +81,7 @@ impl DiskPace {
         if now.since(self.began) < PERIOD {
             return false;
         }
-        if let Some(hanging) = self.under_way.map(|began| now.since(began)).filter(|h| *h > SLOW) {
+        if let Some(hanging) = self.in_flight.map(|began| now.since(began)).filter(|h| *h > SLOW) {
             self.count(hanging);
         }
         let trouble = self.slow * 100 > self.syncs;

@@ -1,15 +1,15 @@
-//! What a turn does besides moving requests: founding, background work, the end.
+//! What a turn does besides moving requests: bootstrap, background work, the end.
 
 use std::sync::Arc;
 
-use kvorum_cluster::founding::Greeting;
+use kvorum_cluster::bootstrap::Greeting;
 use kvorum_core::{Error, Hlc, NodeId, Now, Outcome, PartitionId};
 use kvorum_shard::{In, Options, Shard};
 use kvorum_storage::{Fatal, MasterKey};
 use tokio::sync::oneshot;
 
 use super::Turn;
-use crate::founding::{Founding, Met, Step};
+use crate::bootstrap::{Bootstrap, Met, Step};
 use crate::peer::{Announcement, LocalNode};
 use crate::{Convergence, StartError};
 
@@ -21,17 +21,17 @@ impl Turn {
         announcement: &Announcement,
         answer: oneshot::Sender<Announcement>,
     ) {
-        if let Ok(Greeting::Visit(visit)) = Greeting::decode(announcement.body.clone()) {
+        if let Ok(Greeting::Registration(visit)) = Greeting::decode(announcement.body.clone()) {
             let body = self.visited(announcement, &visit).encode();
             // It comes again if this is lost.
             let _ = answer.send(Announcement { body, ..self.parts.ourselves.clone() });
             return;
         }
         self.report_progress();
-        let mut founding = self.parts.founding.borrow_mut();
-        self.remember(&mut founding);
-        let (body, met) = founding.greeted(announcement, now.mono);
-        drop(founding);
+        let mut bootstrap = self.parts.bootstrap.borrow_mut();
+        self.remember(&mut bootstrap);
+        let (body, met) = bootstrap.greeted(announcement, now.mono);
+        drop(bootstrap);
         // An asker that has gone away asks again.
         let _ = answer.send(Announcement { body, ..self.parts.ourselves.clone() });
         let Some(Met::Peer(id, process)) = met else { return };
@@ -44,10 +44,10 @@ impl Turn {
         self.advance(now);
     }
 
-    /// Tells the founding what this node has to tell in introductions.
+    /// Tells the bootstrap what this node has to tell in introductions.
     fn report_progress(&self) {
         let clock = self.shard.as_ref().map_or(Hlc::default(), Shard::clock);
-        self.parts.founding.borrow_mut().progress(self.durable, clock);
+        self.parts.bootstrap.borrow_mut().progress(self.durable, clock);
     }
 
     /// The log has become durable up to `self.durable`.
@@ -55,14 +55,14 @@ impl Turn {
         self.tell_discarded();
         self.report_progress();
         let now = self.parts.clock.now();
-        if self.parts.founding.borrow_mut().persisted(now.mono) {
+        if self.parts.bootstrap.borrow_mut().persisted(now.mono) {
             self.advance(now);
         }
     }
 
-    /// Sees how far the founding is, and does what it says.
+    /// Sees how far the bootstrap is, and does what it says.
     pub(super) fn advance(&mut self, now: Now) {
-        let step = self.parts.founding.borrow_mut().step(&mut self.parts.store, now.mono);
+        let step = self.parts.bootstrap.borrow_mut().step(&mut self.parts.store, now.mono);
         match step {
             Step::Wait(reason) => self.waiting = reason,
             Step::Serve => {
@@ -81,28 +81,28 @@ impl Turn {
             }
             Step::Fail(_) => {}
         }
-        // Not before there is a membership: a log without one is that of a node never founded.
+        // Not before there is a membership: a log without one is that of a node never bootstrapped.
         if self.shard.is_some() {
-            self.parts.founding.borrow_mut().keep_addresses(&mut self.parts.store);
+            self.parts.bootstrap.borrow_mut().keep_addresses(&mut self.parts.store);
         }
     }
 
     /// The cluster is known: from now on requests are taken.
     fn serve(&mut self, now: Now) {
-        if let Some(seed) = self.parts.founding.borrow().digest_seed() {
+        if let Some(seed) = self.parts.bootstrap.borrow().digest_seed() {
             self.parts.store.seed_digests(seed);
         }
         if self.shard.is_some() {
             return;
         }
-        let Some(layout) = self.parts.founding.borrow().layout() else { return };
-        let Some(clock) = self.parts.founding.borrow().clock(now.wall_ms) else {
+        let Some(layout) = self.parts.bootstrap.borrow().layout() else { return };
+        let Some(clock) = self.parts.bootstrap.borrow().clock(now.wall_ms) else {
             "waiting for the clock to pass what this node stamped before"
                 .clone_into(&mut self.waiting);
             return;
         };
         let LocalNode { me, process, gateway, .. } = *self.parts.links.node();
-        let first_name = self.parts.founding.borrow().first_name();
+        let first_name = self.parts.bootstrap.borrow().first_name();
         let mut options = Options { seed: process, first_name, ..Options::new(me) };
         let Convergence { hinted_handoff, anti_entropy_interval, gc_lag, gc_interval } =
             self.parts.convergence;
@@ -121,8 +121,8 @@ impl Turn {
         if gateway {
             tracing::info!("serving as a gateway of a cluster of {nodes} nodes");
         } else {
-            self.parts.members.open(layout.nodes(), self.parts.founding.borrow().start());
-            for wish in self.parts.founding.borrow().ungranted() {
+            self.parts.members.open(layout.nodes(), self.parts.bootstrap.borrow().start());
+            for wish in self.parts.bootstrap.borrow().ungranted() {
                 tracing::warn!("a setting of a cluster's birth is ignored: {wish}");
             }
             tracing::info!("serving in a cluster of {nodes} nodes");
@@ -133,7 +133,7 @@ impl Turn {
     /// This node has lost something: everything it holds is copied from the others.
     fn rebuild_all(&mut self, now: Now, reason: &str, clock_above: Hlc) {
         let Some(shard) = &mut self.shard else { return };
-        if self.parts.founding.borrow().is_rebuilding() {
+        if self.parts.bootstrap.borrow().is_rebuilding() {
             return;
         }
         shard.observe(clock_above);
@@ -143,9 +143,9 @@ impl Turn {
             "[REPLICATE] {} partitions are copied from other nodes: {reason}",
             held.len()
         );
-        self.parts.founding.borrow_mut().rebuild(&held);
+        self.parts.bootstrap.borrow_mut().rebuild(&held);
         if held.is_empty() {
-            self.parts.founding.borrow_mut().all_rebuilt(&mut self.parts.store);
+            self.parts.bootstrap.borrow_mut().all_rebuilt(&mut self.parts.store);
         }
         self.step(now, In::Rebuild(held));
         self.renew();
@@ -154,7 +154,7 @@ impl Turn {
     /// A partition was rebuilt, durably.
     pub(super) fn rebuilt(&mut self, partition: PartitionId) {
         self.readiness.changed |= !self.readiness.marked;
-        let done = self.parts.founding.borrow_mut().rebuilt(partition, &mut self.parts.store);
+        let done = self.parts.bootstrap.borrow_mut().rebuilt(partition, &mut self.parts.store);
         if done {
             tracing::info!("[REPLICATE] all partitions have been copied from other nodes");
             self.advance(self.parts.clock.now());
@@ -164,11 +164,11 @@ impl Turn {
 
     /// Remembers how far the connected peers' logs are durable, as their frames have told: none
     /// has acknowledged anything beyond, so one that comes back with less has lost something.
-    pub(super) fn remember(&self, founding: &mut Founding) {
+    pub(super) fn remember(&self, bootstrap: &mut Bootstrap) {
         let Some(shard) = &self.shard else { return };
         for peer in shard.layout().nodes() {
             if let Some(durable) = shard.durable_of(*peer) {
-                founding.told(*peer, durable);
+                bootstrap.told(*peer, durable);
             }
         }
     }
@@ -186,12 +186,12 @@ impl Turn {
         self.observer.ticks += 1;
         self.parts.links.show_queues();
         {
-            let mut founding = self.parts.founding.borrow_mut();
+            let mut bootstrap = self.parts.bootstrap.borrow_mut();
             for (peer, process) in self.parts.members.take_answered() {
-                founding.heard(peer, process, now.mono);
+                bootstrap.heard(peer, process, now.mono);
             }
-            self.remember(&mut founding);
-            founding.keep_watermarks(&mut self.parts.store, now.mono);
+            self.remember(&mut bootstrap);
+            bootstrap.keep_watermarks(&mut self.parts.store, now.mono);
         }
         self.advance(now);
         self.check_clock(now);
@@ -323,7 +323,7 @@ impl Turn {
         }
         // The store hands out no second piece before it has learned what came of the first.
         while let Some(work) = self.parts.store.maintain(now.mono) {
-            if let Some(done) = self.parts.upkeep.start(work) {
+            if let Some(done) = self.parts.maintenance.start(work) {
                 self.parts.store.work_done(done);
             }
         }

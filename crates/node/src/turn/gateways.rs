@@ -1,21 +1,21 @@
 //! What the turn does for gateways, and for this node if it is one.
 
-use kvorum_cluster::founding::{Greeting, Refusal, RefusalKind};
-use kvorum_cluster::gateway::{Bulletin, Visit};
+use kvorum_cluster::bootstrap::{Greeting, Refusal, RefusalKind};
+use kvorum_cluster::gateway::{ClusterReport, Registration};
 use kvorum_core::{Mono, NodeId, Now};
 use kvorum_shard::Shard;
 
 use super::{TICK, Turn};
 use crate::peer::Announcement;
-use crate::{Led, NodeStatus, Standing, Waiting};
+use crate::{Led, MemberState, NodeStatus, Waiting};
 
 impl Turn {
     /// A gateway introduces itself: what to answer.
-    pub(super) fn visited(&mut self, said: &Announcement, visit: &Visit) -> Greeting {
+    pub(super) fn visited(&mut self, said: &Announcement, visit: &Registration) -> Greeting {
         let serves = self.shard.is_some() && !self.is_leaving();
         let lender = self.shard.as_mut().filter(|_| visit.nameless);
-        let names = lender.and_then(Shard::lend_names);
-        let answer = self.parts.founding.borrow().admit(visit, serves, names);
+        let names = lender.and_then(Shard::lend_request_ids);
+        let answer = self.parts.bootstrap.borrow().admit(visit, serves, names);
         if matches!(answer, Greeting::Pass(_)) && !self.parts.links.visited(visit, said) {
             let reason = format!("another gateway has drawn the id {}", visit.gateway);
             return Greeting::Refused(Refusal { kind: RefusalKind::Busy, reason });
@@ -29,9 +29,9 @@ impl Turn {
         self.parts.links.look_after_visits(slept);
         let Some(pulse) = self.observer.pulse else { return };
         let status = self.parts.shared.status();
-        let down = status.nodes.iter().filter(|node| node.standing == Standing::Down);
+        let down = status.nodes.iter().filter(|node| node.standing == MemberState::Down);
         let down: Vec<NodeId> = down.map(|node| node.id).collect();
-        self.parts.links.publish(&Bulletin { pulse, down });
+        self.parts.links.publish(&ClusterReport { pulse, down });
     }
 
     /// The gateways this node knows: those that are connected to it, and itself if it is one.
@@ -65,7 +65,7 @@ impl Turn {
             name: ours.name.clone(),
             advertised: ours.advertised.clone(),
             up: true,
-            standing: Standing::Alive,
+            standing: MemberState::Alive,
             pulse: self.observer.pulse,
             heartbeat: self.observer.ticks,
             last_seen_s: now.wall_ms / 1000,

@@ -56,7 +56,7 @@ pub(crate) enum Arrival {
     Worked(WorkDone),
     /// A node introduces itself and waits for our answer.
     Greeted { announcement: Announcement, answer: oneshot::Sender<Announcement> },
-    /// Something was said in an introduction that may decide the founding.
+    /// Something was said in an introduction that may decide the bootstrap.
     News,
     /// What this node thinks of another one has changed.
     Members,

@@ -16,7 +16,7 @@ use super::vitals::Vitals;
 use super::{Parts, Turn, health_gauges, repair_gauges};
 use crate::peer::LocalNode;
 use crate::telemetry::node_up;
-use crate::{KeyCount, KeyspaceRepair, Led, NodeStatus, Pulse, Status, Waiting};
+use crate::{HealthReport, KeyCount, KeyspaceRepair, Led, NodeStatus, Status, Waiting};
 
 /// How often the status is renewed.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -32,7 +32,7 @@ pub(super) struct Observer {
     /// How long a request has waited at most since the pulse was told last.
     pub(super) waited: Duration,
     /// What this node told of itself last.
-    pub(super) pulse: Option<Pulse>,
+    pub(super) pulse: Option<HealthReport>,
     pub(super) vitals: Vitals,
     pub(super) pages: Pages,
     /// Writes not sent to a replica since the last complaint.
@@ -54,7 +54,7 @@ pub(super) struct Observer {
     dead_bytes: Gauge,
     replay_bytes: Gauge,
     checkpoint: Gauge,
-    upkeep_failures: Gauge,
+    maintenance_failures: Gauge,
     groups: GroupGauges,
     clock_offset: Gauge,
     disk_slow: Gauge,
@@ -97,7 +97,7 @@ impl Observer {
             dead_bytes: gauge!("kvorum_log_dead_bytes"),
             replay_bytes: gauge!("kvorum_replay_bytes"),
             checkpoint: gauge!("kvorum_checkpoint_lsn"),
-            upkeep_failures: gauge!("kvorum_upkeep_failures"),
+            maintenance_failures: gauge!("kvorum_upkeep_failures"),
             groups: GroupGauges::new(),
             clock_offset: gauge!("kvorum_clock_offset_seconds"),
             disk_slow: gauge!("kvorum_disk_slow"),
@@ -129,7 +129,7 @@ impl Observer {
         self.dead_bytes.set(store.dead_bytes as f64);
         self.replay_bytes.set(store.replay_bytes as f64);
         self.checkpoint.set(store.checkpoint.0 as f64);
-        self.upkeep_failures.set(store.failures as f64);
+        self.maintenance_failures.set(store.failures as f64);
     }
 }
 
@@ -193,7 +193,7 @@ impl Turn {
             }
             // A leader sends an entry to all other replicas, again until they have it.
             Event::Proposed => {
-                let others = self.parts.founding.borrow().replication().saturating_sub(1);
+                let others = self.parts.bootstrap.borrow().replication().saturating_sub(1);
                 self.metrics.attempts.increment(others as u64);
             }
             _ => {}
@@ -249,7 +249,7 @@ impl Turn {
             serving,
             nodes: self.nodes(&shard),
             gateways,
-            replication_factor: self.parts.founding.borrow().replication(),
+            replication_factor: self.parts.bootstrap.borrow().replication(),
             started_s: known.started_s,
             keys,
             key_counts,
@@ -317,7 +317,7 @@ impl Turn {
         let store = &self.parts.store;
         let keeps_some = |partition: PartitionId| {
             let slots = layout.slots(partition)?;
-            store.next_mortal(keyspace.id, *slots.start(), *slots.end())
+            store.next_purgeable(keyspace.id, *slots.start(), *slots.end())
         };
         let floors = stats.floors.iter();
         let ours = floors.filter(|(partition, _)| partition.placement == keyspace.placement);
@@ -339,7 +339,7 @@ impl Turn {
 
     fn nodes(&self, shard: &Stats) -> Vec<NodeStatus> {
         let LocalNode { me, gateway, .. } = *self.parts.links.node();
-        let founding = self.parts.founding.borrow();
+        let bootstrap = self.parts.bootstrap.borrow();
         let mut nodes = Vec::new();
         if !gateway {
             nodes.push(self.myself(self.parts.clock.now(), self.leads(shard, me)));
@@ -347,7 +347,7 @@ impl Turn {
         for (id, sign) in self.parts.links.signs() {
             let heard = if gateway { self.parts.links.view(id) } else { None };
             let view = heard.unwrap_or_else(|| self.parts.members.view(id));
-            let (name, advertised) = founding.address(id);
+            let (name, advertised) = bootstrap.address(id);
             nodes.push(NodeStatus {
                 id,
                 name,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use kvorum_storage::{EngineKind, Stats};
 
 use super::{Turn, vitals};
-use crate::{Load, Pulse};
+use crate::{HealthReport, Load};
 
 impl Turn {
     /// Measures the load during this `span`, for [`Turn::gossip_health`] to send.
@@ -30,12 +30,12 @@ impl Turn {
             cpu_percent: self.observer.vitals.cpu_percent(span),
             disk_bytes: store.disk_bytes,
             started_s: known.started_s,
-            starts: self.parts.founding.borrow().start().into(),
+            starts: self.parts.bootstrap.borrow().start().into(),
             disk_limit_bytes: binding_limit(&store),
             index_limit_bytes: store.index_limit_bytes,
             ..Load::default()
         };
-        let pulse = Pulse {
+        let pulse = HealthReport {
             disk_percent: u8::try_from(percent).unwrap_or(100),
             queue_delay_us: u32::try_from(waited.as_micros()).unwrap_or(u32::MAX),
             clock_ahead_ms: ahead_ms.map(|ms| i32::try_from(ms).unwrap_or(i32::MAX)),
@@ -44,7 +44,7 @@ impl Turn {
             index_full: known.engine == EngineKind::Log
                 && store.index_bytes >= store.index_limit_bytes,
             load,
-            ..Pulse::default()
+            ..HealthReport::default()
         };
         self.observer.pulse = Some(pulse);
     }
@@ -57,7 +57,7 @@ impl Turn {
         let positions = held.filter(|(_, one)| rebuilding.contains(one)).map(|(at, _)| at);
         let count = self.partitions_to_rebuild(stats);
         let measured = self.observer.pulse.unwrap_or_default();
-        let pulse = Pulse {
+        let pulse = HealthReport {
             layout: layout.version(),
             serving: !self.is_leaving(),
             rebuilding: count > 0,
@@ -66,7 +66,7 @@ impl Turn {
             ..measured
         };
         self.observer.pulse = Some(pulse);
-        self.parts.members.set_pulse(pulse);
+        self.parts.members.set_health_report(pulse);
     }
 }
 

@@ -36,10 +36,10 @@ impl Turn {
 
     /// The membership record says, durably, that no data is missing.
     pub(super) fn rebuild_recorded(&mut self) {
-        if self.readiness.marked && self.parts.store.damage().is_none() {
+        if self.readiness.marked && self.parts.store.corruption().is_none() {
             (self.readiness.marked, self.readiness.changed) = (false, true);
             // Until their next hello the peers remember the old log, and would accept it back.
-            self.parts.founding.borrow_mut().rebuilds += 1;
+            self.parts.bootstrap.borrow_mut().rebuilds += 1;
             for (peer, _) in self.parts.links.signs() {
                 self.parts.links.knock(peer);
             }

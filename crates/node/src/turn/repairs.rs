@@ -30,14 +30,14 @@ pub(super) struct Repairs {
 struct Peer {
     figures: PeerRepair,
     pairs: BTreeMap<PartitionId, Pair>,
-    under_way: Option<UnderWay>,
+    in_flight: Option<InFlight>,
     /// Rounds that were answered on the present connection.
     rounds: u64,
 }
 
 /// The sessions with a peer that overlap, told as one: there may be one for each partition.
 #[derive(Default)]
-struct UnderWay {
+struct InFlight {
     sessions: usize,
     failure: bool,
     /// The chunks that differ, in the order in which that was found, and how many of their keys
@@ -64,14 +64,14 @@ impl Repairs {
             Report::SessionBegun { with } => {
                 let peer = self.peer(with);
                 peer.figures.sessions += 1;
-                peer.under_way().sessions += 1;
+                peer.in_flight().sessions += 1;
             }
             Report::ChunkDiffers { with, chunk } => self.differs(now, with, chunk),
             Report::SessionFailed { with, reason } => {
                 let peer = self.peer(with);
                 peer.figures.failures += 1;
                 peer.figures.last_failure = Some(reason);
-                if !std::mem::replace(&mut peer.under_way().failure, true) {
+                if !std::mem::replace(&mut peer.in_flight().failure, true) {
                     tracing::info!(
                         "[ANTI-ENTROPY] not all could be compared with node {with}: {reason}"
                     );
@@ -85,10 +85,10 @@ impl Repairs {
                 peer.figures.bytes += bytes;
                 // If it was clean, that is reported next.
                 peer.pair(partition).compared = Some(now.mono);
-                let under_way = peer.under_way();
-                under_way.sessions = under_way.sessions.saturating_sub(1);
+                let in_flight = peer.in_flight();
+                in_flight.sessions = in_flight.sessions.saturating_sub(1);
                 for (chunk, keys) in chunks.iter() {
-                    under_way.repaired.add(chunk, keys);
+                    in_flight.repaired.add(chunk, keys);
                 }
                 self.repaired.increment(sent + received);
                 self.end(now, with);
@@ -103,7 +103,7 @@ impl Repairs {
 
     /// Tells the first difference that the sessions with a peer find in a chunk.
     fn differs(&mut self, now: Now, with: NodeId, chunk: Chunk) {
-        let differing = &mut self.peer(with).under_way().differing;
+        let differing = &mut self.peer(with).in_flight().differing;
         if !differing.contains(&chunk) {
             differing.push(chunk);
             self.add(now, RepairStep::Mismatch, with, Some((chunk, 0)));
@@ -113,8 +113,8 @@ impl Repairs {
 
     /// Tells the end of the sessions with a peer if none is left.
     fn end(&mut self, now: Now, with: NodeId) {
-        let over = self.peer(with).under_way.take_if(|under_way| under_way.sessions == 0);
-        let Some(UnderWay { differing, repaired, .. }) = over else { return };
+        let over = self.peer(with).in_flight.take_if(|in_flight| in_flight.sessions == 0);
+        let Some(InFlight { differing, repaired, .. }) = over else { return };
         let mut total = 0;
         for (chunk, keys) in repaired.iter().filter(|(chunk, _)| differing.contains(chunk)) {
             total += u64::from(keys);
@@ -174,7 +174,7 @@ impl Repairs {
         let new = || Peer {
             figures: PeerRepair::new(node),
             pairs: BTreeMap::new(),
-            under_way: None,
+            in_flight: None,
             rounds: 0,
         };
         self.peers.entry(node).or_insert_with(new)
@@ -202,8 +202,8 @@ impl Peer {
         self.pairs.entry(partition).or_insert_with(new)
     }
 
-    fn under_way(&mut self) -> &mut UnderWay {
-        self.under_way.get_or_insert_default()
+    fn in_flight(&mut self) -> &mut InFlight {
+        self.in_flight.get_or_insert_default()
     }
 }
 
@@ -367,7 +367,7 @@ mod tests {
         let mut repairs = Repairs::new();
         let mut steps = |rounds| {
             let with = node(2);
-            repairs.look(at(1), &[Comparison { with, rounds, unequal: 0, under_way: false }]);
+            repairs.look(at(1), &[Comparison { with, rounds, unequal: 0, in_flight: false }]);
             repairs.snapshot(node(1), None).events.len()
         };
         assert_eq!([0, 1, 1, 3, 1].map(&mut steps), [0, 2, 2, 4, 6]);

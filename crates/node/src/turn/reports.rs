@@ -120,7 +120,7 @@ impl Reports {
                      will look where the rest is"
                 );
             }
-            Report::FloorRaised { floor } => {
+            Report::HorizonRaised { floor } => {
                 self.floors.increment(1);
                 tracing::debug!(
                     "[ANTI-ENTROPY] the floor of partition {number} of placement {placement} is \
@@ -135,7 +135,7 @@ impl Reports {
                      tombstones and expired values are removed"
                 );
             }
-            Report::LostPromise { peer, floor, promise } => {
+            Report::LostFence { peer, floor, promise } => {
                 self.lost_promises.increment(1);
                 tracing::error!(
                     "[REPLICATE] partition {number} of placement {placement} has lost what it \

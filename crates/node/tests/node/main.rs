@@ -3,9 +3,9 @@
 // A test may panic: that is how it fails.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
 
+mod bootstrap;
 mod cluster;
 mod formats;
-mod founding;
 mod gateways;
 mod replication;
 mod sessions;

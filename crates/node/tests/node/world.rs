@@ -19,7 +19,7 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 
 /// How long anything may take before a test gives up.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Several nodes of one cluster, or the makings of them.
 pub struct World {
@@ -206,7 +206,7 @@ impl Running {
 pub async fn eventually(what: &str, mut check: impl AsyncFnMut() -> bool) {
     let begun = Instant::now();
     while !check().await {
-        assert!(begun.elapsed() < PATIENCE, "in vain: {what}");
+        assert!(begun.elapsed() < TIMEOUT, "in vain: {what}");
         // Sleep, because what is watched is the state of other threads, which tells nobody.
         tokio::time::sleep(Duration::from_millis(5)).await;
     }

@@ -32,7 +32,7 @@ pub(super) enum Held {
     Nothing(Hlc),
     Header(Header),
     Record(Header, Bytes),
-    Damaged(Header),
+    Corrupted(Header),
 }
 
 impl Held {
@@ -43,7 +43,7 @@ impl Held {
             // The header of a tombstone is all there is to it.
             Found::Header(header) if header.tombstone => Some(Held::Record(header, Bytes::new())),
             Found::Header(header) => Some(Held::Header(header)),
-            Found::Corrupt(header) => Some(Held::Damaged(header)),
+            Found::Corrupt(header) => Some(Held::Corrupted(header)),
             Found::Rebuilding | Found::NotReplica => None,
         }
     }
@@ -51,7 +51,9 @@ impl Held {
     fn header(&self) -> Option<&Header> {
         match self {
             Held::Nothing(_) => None,
-            Held::Header(header) | Held::Record(header, _) | Held::Damaged(header) => Some(header),
+            Held::Header(header) | Held::Record(header, _) | Held::Corrupted(header) => {
+                Some(header)
+            }
         }
     }
 
@@ -60,7 +62,7 @@ impl Held {
     pub(super) fn shows(&self, header: &Header) -> bool {
         match self {
             Held::Nothing(floor) => header.may_be_purged(*floor),
-            Held::Damaged(_) => false,
+            Held::Corrupted(_) => false,
             Held::Header(held) | Held::Record(held, _) => held.version >= header.version,
         }
     }
@@ -116,8 +118,8 @@ impl Answers {
             Held::Record(header, value) if header.version == version => {
                 Some((*header, value.clone()))
             }
-            // Nothing is missing of a damaged tombstone.
-            Held::Damaged(header) if header.version == version && header.tombstone => {
+            // Nothing is missing of a corrupted tombstone.
+            Held::Corrupted(header) if header.version == version && header.tombstone => {
                 Some((*header, Bytes::new()))
             }
             _ => None,
@@ -133,7 +135,7 @@ impl Answers {
                     if header.version == version =>
                 {
                     if *fetching {
-                        return Fetch::UnderWay;
+                        return Fetch::InFlight;
                     }
                     if fetch == Fetch::Nowhere {
                         fetch = Fetch::From(*node);
@@ -196,6 +198,6 @@ impl Answers {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fetch {
     From(NodeId),
-    UnderWay,
+    InFlight,
     Nowhere,
 }

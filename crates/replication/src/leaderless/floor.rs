@@ -17,8 +17,8 @@
 //!
 //! **Invariant:** in one life neither goes back.
 
-mod letter;
 mod marks;
+mod message;
 mod round;
 
 use std::collections::BTreeMap;
@@ -26,15 +26,15 @@ use std::time::Duration;
 
 use kvorum_core::{Hlc, Lsn, Mono, NodeId, Version, limits};
 
-pub use self::letter::FloorLetter;
 use self::marks::Marks;
+pub use self::message::HorizonMessage;
 use self::round::{Round, Step};
 use super::Options;
 use super::pending::OpIds;
 use crate::{Context, Message, OpId, Report};
 
 /// How long members may take to promise.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait before something is tried again for which the log had no room.
 const PAUSE: Duration = Duration::from_millis(10);
 /// Partitions begin their rounds at so many different times of an interval.
@@ -138,7 +138,7 @@ impl Floor {
             return Adoption::Adopted;
         }
         if !std::mem::replace(&mut self.lost, true) {
-            ctx.out.report(Report::LostPromise { peer, floor, promise });
+            ctx.out.report(Report::LostFence { peer, floor, promise });
         }
         Adoption::Lost
     }
@@ -201,31 +201,31 @@ impl Floor {
         ctx: &mut Context<'_>,
         ids: &mut OpIds,
         (from, op): (NodeId, OpId),
-        letter: FloorLetter,
+        body: HorizonMessage,
     ) {
-        match letter {
-            FloorLetter::Propose(at) => self.promise_to(options, ctx, (from, op), at),
-            FloorLetter::Ask if self.wanted.incomplete => decline(ctx, from, op),
-            FloorLetter::Ask => {
+        match body {
+            HorizonMessage::Propose(at) => self.promise_to(options, ctx, (from, op), at),
+            HorizonMessage::Ask if self.wanted.incomplete => decline(ctx, from, op),
+            HorizonMessage::Ask => {
                 let Marks { life, promise, .. } = self.durable;
                 let with = self.clean.iter().map(|(node, through)| (*node, *through)).collect();
-                send(ctx, from, op, FloorLetter::Clean { life, promise, with });
+                send(ctx, from, op, HorizonMessage::Clean { life, promise, with });
             }
-            FloorLetter::Commit { floor, lives } => self.commit(options, ctx.me, floor, &lives),
-            FloorLetter::Compare(_) if self.wanted.incomplete => decline(ctx, from, op),
-            FloorLetter::Compare(floor) => {
+            HorizonMessage::Commit { floor, lives } => self.commit(options, ctx.me, floor, &lives),
+            HorizonMessage::Compare(_) if self.wanted.incomplete => decline(ctx, from, op),
+            HorizonMessage::Compare(floor) => {
                 if self.adopt(ctx, from, floor) == Adoption::Lost {
                     return decline(ctx, from, op);
                 }
                 let Marks { floor, promise, .. } = self.durable;
-                send(ctx, from, op, FloorLetter::Told { floor, promise });
+                send(ctx, from, op, HorizonMessage::Told { floor, promise });
             }
-            FloorLetter::Promised { .. }
-            | FloorLetter::Clean { .. }
-            | FloorLetter::Told { .. }
-            | FloorLetter::Declined => {
+            HorizonMessage::Promised { .. }
+            | HorizonMessage::Clean { .. }
+            | HorizonMessage::Told { .. }
+            | HorizonMessage::Declined => {
                 let Some(round) = &mut self.round else { return };
-                let step = round.answered(options, from, op, letter);
+                let step = round.answered(options, from, op, body);
                 self.follow(options, ctx, ids, step);
             }
         }
@@ -254,7 +254,7 @@ impl Floor {
         let durable = self.durable;
         let known = |at: Hlc| at <= durable.promise && durable.life == self.wanted.life;
         if let Some((to, op, _)) = self.asked.take_if(|(.., at)| known(*at)) {
-            send(ctx, to, op, FloorLetter::Promised { life: durable.life });
+            send(ctx, to, op, HorizonMessage::Promised { life: durable.life });
         }
     }
 
@@ -273,7 +273,7 @@ impl Floor {
         let risen = marks.floor > self.durable.floor;
         self.durable = marks;
         if risen {
-            ctx.out.report(Report::FloorRaised { floor: marks.floor });
+            ctx.out.report(Report::HorizonRaised { floor: marks.floor });
         }
         self.answer_promise(ctx);
         risen
@@ -331,17 +331,17 @@ impl Floor {
         };
         let floor = options.lagging(ctx.now.wall_ms);
         let able = first && !ctx.clock_suspect && !self.wanted.incomplete;
-        let useful =
-            floor > self.wanted.promise && (self.is_half_done() || options.holds_mortal(ctx.store));
+        let useful = floor > self.wanted.promise
+            && (self.is_half_done() || options.holds_purgeable(ctx.store));
         if !able || !useful || !members.iter().all(|node| ctx.peers.is_up(*node)) {
             return;
         }
         let op = ids.next(ctx.clock.writer());
         let me = ctx.me;
         for &member in members.iter().filter(|member| **member != me) {
-            send(ctx, member, op, FloorLetter::Propose(floor));
+            send(ctx, member, op, HorizonMessage::Propose(floor));
         }
-        let round = Round::new(floor, me, members, op, ctx.now.mono + PATIENCE);
+        let round = Round::new(floor, me, members, op, ctx.now.mono + TIMEOUT);
         let step = round.waiting();
         self.round = Some(round);
         self.follow(options, ctx, ids, step);
@@ -358,15 +358,15 @@ impl Floor {
             Step::Wait => {}
             Step::Promise(at) => {
                 let (_, op) = round.asked();
-                send(ctx, ctx.me, op, FloorLetter::Propose(at));
+                send(ctx, ctx.me, op, HorizonMessage::Propose(at));
             }
-            Step::Ask(letter) => {
+            Step::Ask(body) => {
                 let pause = options.limits.gc_interval / QUESTIONS;
                 round.ask(options, ids.next(ctx.clock.writer()), ctx.now.mono + pause);
-                ask(ctx, round, &letter);
+                ask(ctx, round, &body);
             }
-            Step::Commit(letter) => {
-                ask(ctx, round, &letter);
+            Step::Commit(body) => {
+                ask(ctx, round, &body);
                 self.round = None;
             }
             Step::End => self.round = None,
@@ -374,17 +374,17 @@ impl Floor {
     }
 }
 
-fn ask(ctx: &mut Context<'_>, round: &Round, letter: &FloorLetter) {
+fn ask(ctx: &mut Context<'_>, round: &Round, body: &HorizonMessage) {
     let (members, op) = round.asked();
     for &member in members {
-        send(ctx, member, op, letter.clone());
+        send(ctx, member, op, body.clone());
     }
 }
 
 fn decline(ctx: &mut Context<'_>, to: NodeId, op: OpId) {
-    send(ctx, to, op, FloorLetter::Declined);
+    send(ctx, to, op, HorizonMessage::Declined);
 }
 
-fn send(ctx: &mut Context<'_>, to: NodeId, op: OpId, letter: FloorLetter) {
-    ctx.out.send(to, Message::Floor { op, letter });
+fn send(ctx: &mut Context<'_>, to: NodeId, op: OpId, body: HorizonMessage) {
+    ctx.out.send(to, Message::Floor { op, body });
 }

@@ -6,7 +6,7 @@
 //! is back, it is sent the record that is stored here then, value or tombstone, as a repair.
 //!
 //! That record is at least as new as the write only if this node's own replica has taken the write.
-//! If it has not, or its copy is damaged, or the keys of the target are more than may be
+//! If it has not, or its copy is corrupted, or the keys of the target are more than may be
 //! remembered, or it is away for too long, then only the slot is remembered, durably (`dirty`):
 //! anti-entropy looks there first. Keys are not durable; what a restart forgets, anti-entropy finds.
 //!
@@ -17,7 +17,7 @@
 //! something newer, and not before; or when its slot is dirty.
 //!
 //! **Invariant:** what is remembered for a target in all partitions of the node stays within
-//! `hint_keys` and `hint_bytes`, and what is under way to it within `hints_in_flight`.
+//! `hint_keys` and `hint_bytes`, and what is in flight to it within `hints_in_flight`.
 
 mod dirty;
 mod target;

@@ -94,7 +94,7 @@ pub(super) fn take_out(
     }
     let value = match ctx.store.value(keyspace, slot, &key) {
         Ok(Some((_, value))) if !header.tombstone => Some(value),
-        // Damaged, it may still be missed.
+        // Corrupted, it may still be missed.
         _ => None,
     };
     let since_ms = ctx.now.wall_ms;

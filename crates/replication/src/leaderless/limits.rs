@@ -14,16 +14,16 @@ pub struct Limits {
     pub hint_bytes: usize,
     /// How long a member may be away before its hints are given up for dirty slots.
     pub hint_window: Duration,
-    /// Hinted records under way to one member at a time, over all partitions. So many that the
+    /// Hinted records in flight to one member at a time, over all partitions. So many that the
     /// allowance limits a replay, and not the time that the member takes for an answer.
     pub hints_in_flight: usize,
-    /// Records younger than this are writes under way: comparing replicas do not repair them.
+    /// Records younger than this are writes in flight: comparing replicas do not repair them.
     pub settle: Duration,
     /// How many records a replica looks at in one step of a session, at most: so many that it takes
     /// about a millisecond.
     pub session_records: usize,
     /// How long a session waits for an answer before it is given up.
-    pub session_patience: Duration,
+    pub session_timeout: Duration,
     /// How far the floor stays behind the present. More than the longest deadline of a request and
     /// the largest error of a clock.
     pub gc_lag: Duration,
@@ -43,7 +43,7 @@ impl Limits {
         hints_in_flight: 8192,
         settle: Duration::from_secs(5),
         session_records: 4096,
-        session_patience: Duration::from_secs(10),
+        session_timeout: Duration::from_secs(10),
         gc_lag: Duration::from_secs(3600),
         gc_interval: Duration::from_secs(600),
         quarantine_bytes: 16 << 20,

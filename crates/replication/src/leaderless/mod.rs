@@ -45,10 +45,10 @@ mod write;
 #[cfg(test)]
 mod tests;
 
-pub use floor::FloorLetter;
+pub use floor::HorizonMessage;
 pub use limits::Limits;
 pub use mutation::Mutation;
 pub use options::Options;
 pub use replica::Replica;
 pub use serve::PAGE;
-pub use sync::Letter;
+pub use sync::SyncMessage;

@@ -52,7 +52,7 @@ pub enum Mutation {
     /// Let a session replace newer records of the other replica by older ones.
     #[cfg(any(test, feature = "mutations"))]
     SendOlder,
-    /// Repair writes that are still under way.
+    /// Repair writes that are still in flight.
     #[cfg(any(test, feature = "mutations"))]
     SkipSettle,
     /// Call two replicas clean before what one of them has shown is durable.

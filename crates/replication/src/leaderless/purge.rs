@@ -1,6 +1,6 @@
 //! Removes what deletions and expiry have left behind, once the floor allows it.
 //!
-//! The replica walks through the slots that hold anything mortal, once for every floor, a few records
+//! The replica walks through the slots that hold anything purgeable, once for every floor, a few records
 //! at a time. Nobody waits until a removal is durable: what comes back with a crash is removed again.
 //!
 //! **Invariant:** nothing is removed above the durable floor, and nothing while the replica is rebuilt.
@@ -55,7 +55,7 @@ impl Purge {
         let Some(&(keyspace, ..)) = options.keyspaces.get(number) else { return self.end(ctx) };
         let last = *options.slots.end();
         let behind = (number + 1, Cursor::start_of(*options.slots.start()));
-        let Some(slot) = ctx.store.next_mortal(keyspace, from.slot, last) else {
+        let Some(slot) = ctx.store.next_purgeable(keyspace, from.slot, last) else {
             self.at = Some(behind);
             return;
         };

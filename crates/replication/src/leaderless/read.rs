@@ -1,13 +1,13 @@
 //! The coordinator of one read: ask R members, compare versions, repair, answer.
 //!
 //! One member is asked for the value, the others for the header: equal versions mean equal
-//! values. A member that is lost, refuses, holds a damaged copy or is slow is replaced by another.
+//! values. A member that is lost, refuses, holds a corrupted copy or is slow is replaced by another.
 //!
 //! **Invariant:** a read at QUORUM or ALL shows a version only when a majority holds it or
 //! something newer, so no later such read shows an older one. Deletions and expired values are
 //! repaired like values: whoever misses them would bring back what they replaced.
 //!
-//! **Invariant:** a damaged copy proves that its version exists. An older version is never shown
+//! **Invariant:** a corrupted copy proves that its version exists. An older version is never shown
 //! in its place.
 
 use bytes::Bytes;
@@ -43,7 +43,7 @@ pub(super) struct Read {
     answers: Answers,
     /// When one more member may be asked, if the budget allows it.
     hurry: Option<Mono>,
-    /// Under way once the answer is known, until a majority holds it.
+    /// In flight once the answer is known, until a majority holds it.
     repair: Option<Repair>,
 }
 
@@ -199,7 +199,7 @@ impl Read {
     /// Gets the value of the newest version from a member that has it.
     fn fetch(&mut self, at: &mut Coordinator<'_, '_>, version: Version) -> Progress {
         match self.answers.fetch_from(version) {
-            Fetch::UnderWay => Progress::Wait,
+            Fetch::InFlight => Progress::Wait,
             Fetch::From(node) if at.can_ask(node) => {
                 self.ask(at, node, Want::Value);
                 Progress::Wait
@@ -224,8 +224,8 @@ impl Read {
             && holders < at.options.majority()
             && !at.options.repairs_without_waiting();
         if !waits {
-            let patience = self.client.deadline.since(at.ctx.now.mono);
-            repair::push_and_forget(at, &self.answers, &record, patience);
+            let timeout = self.client.deadline.since(at.ctx.now.mono);
+            repair::push_and_forget(at, &self.answers, &record, timeout);
             return self.answer(at, header, value);
         }
         self.repair = Some(Repair::new(record));
@@ -273,8 +273,8 @@ impl Read {
         self.answers.ask(node, at.ctx.now.mono);
         let Question { keyspace, slot, key, .. } = &self.question;
         let (op, key) = (at.op, key.clone());
-        let patience = self.client.deadline.since(at.ctx.now.mono);
-        let message = Message::Read { op, keyspace: *keyspace, slot: *slot, key, want, patience };
+        let timeout = self.client.deadline.since(at.ctx.now.mono);
+        let message = Message::Read { op, keyspace: *keyspace, slot: *slot, key, want, timeout };
         at.send(node, message);
     }
 }

@@ -19,7 +19,7 @@
 //! Pages are asked for within the node's background allowance, each for about as many bytes as the
 //! page before it had; leftovers are looked for within it too. The sources take nothing from theirs.
 //!
-//! **Invariant:** the rebuild does not end while an item is known only as damaged.
+//! **Invariant:** the rebuild does not end while an item is known only as corrupted.
 
 mod copying;
 
@@ -34,12 +34,12 @@ use super::floor::Floor;
 use super::leftovers::Stretch;
 use super::pending::OpIds;
 use super::serve::PAGE;
-use super::{FloorLetter, Options};
+use super::{HorizonMessage, Options};
 use crate::pace::Grant;
 use crate::{Context, Message, OpId, PageItem, ScannedPage};
 
 /// How long a source may take for a page before it is asked again.
-const PAGE_PATIENCE: Duration = Duration::from_secs(5);
+const PAGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait before a source that could not help, or a full disk, is tried again.
 const PAUSE: Duration = Duration::from_millis(500);
 /// How many bytes the first page of a source is taken to have.
@@ -71,8 +71,8 @@ struct Source {
     state: State,
     /// The keys it has told of last, while leftovers are looked for between them.
     stretch: Option<Stretch>,
-    /// A record this source holds damaged, which was not stored here when last looked at.
-    damaged: Option<RecordId>,
+    /// A record this source holds corrupted, which was not stored here when last looked at.
+    corrupted: Option<RecordId>,
     /// How many bytes its next page is taken to have.
     expected: usize,
 }
@@ -134,15 +134,15 @@ impl Rebuild {
         now: Mono,
         floor: &mut Floor,
         (from, op): (NodeId, OpId),
-        letter: &FloorLetter,
+        body: &HorizonMessage,
     ) -> bool {
         let asked = |telling| matches!(telling, Telling::Asked { op: asked, .. } if asked == op);
         let mut sources = self.sources.iter_mut();
         let Some(source) = sources.find(|s| s.node == from && asked(s.telling)) else {
             return false;
         };
-        source.telling = match *letter {
-            FloorLetter::Told { floor: reading, promise } => {
+        source.telling = match *body {
+            HorizonMessage::Told { floor: reading, promise } => {
                 floor.learn(reading, promise);
                 Telling::Told
             }
@@ -180,8 +180,8 @@ impl Rebuild {
             Ordering::Equal => floor.learn(page.floor, page.promise),
             Ordering::Less => {
                 source.state = pause;
-                let letter = FloorLetter::Compare(settled);
-                return ctx.out.send(from, Message::Floor { op: OpId::NONE, letter });
+                let body = HorizonMessage::Compare(settled);
+                return ctx.out.send(from, Message::Floor { op: OpId::NONE, body });
             }
             Ordering::Greater => {
                 floor.learn(page.floor, page.promise);
@@ -206,8 +206,8 @@ impl Rebuild {
                 source.from = place;
                 source.state = pause;
             }
-            Err(Stop::Damaged(id, place)) => {
-                source.damaged = Some(id);
+            Err(Stop::Corrupted(id, place)) => {
+                source.corrupted = Some(id);
                 source.from = place;
                 source.state = pause;
             }
@@ -244,9 +244,9 @@ impl Rebuild {
         }
         let looking = self.look_for_leftovers(options, ctx, settled);
         for source in &mut self.sources {
-            let stored = source.damaged.as_ref().and_then(|id| stored(ctx, id));
+            let stored = source.corrupted.as_ref().and_then(|id| stored(ctx, id));
             if let Some(pending) = stored {
-                source.damaged = None;
+                source.corrupted = None;
                 self.last = self.last.max(pending);
                 source.state = State::Idle;
             }
@@ -254,14 +254,14 @@ impl Rebuild {
                 source.state = State::Idle;
             }
         }
-        let undamaged = self.sources.iter().all(|source| source.damaged.is_none());
+        let undamaged = self.sources.iter().all(|source| source.corrupted.is_none());
         let done = self.sources.iter().filter(|source| source.state == State::Done).count();
         if done >= self.cover && undamaged && looking.is_none() {
             // The replica may have to ask again.
             self.wake = Some(now + PAUSE);
             return Rebuilding::Over(self.last);
         }
-        // A damaged record may be whole on any member.
+        // A corrupted record may be whole on any member.
         let wanted = if undamaged { self.cover } else { self.sources.len() };
         let mut allowed = None;
         let mut engaged = self.sources.iter().filter(|source| source.state.is_engaged()).count();
@@ -291,9 +291,9 @@ impl Rebuild {
                 Telling::Told => false,
             };
             if silent && ctx.peers.is_up(source.node) {
-                let (op, letter) = (ids.next(ctx.clock.writer()), FloorLetter::Compare(settled));
-                source.telling = Telling::Asked { op, until: ctx.now.mono + PAGE_PATIENCE };
-                ctx.out.send(source.node, Message::Floor { op, letter });
+                let (op, body) = (ids.next(ctx.clock.writer()), HorizonMessage::Compare(settled));
+                source.telling = Telling::Asked { op, until: ctx.now.mono + PAGE_TIMEOUT };
+                ctx.out.send(source.node, Message::Floor { op, body });
             }
         }
     }
@@ -333,7 +333,7 @@ impl Source {
         let from = Cursor::start_of(*options.slots.start());
         let state = if options.keyspaces.is_empty() { State::Done } else { State::Idle };
         let (telling, expected) = (Telling::Unasked, FIRST_PAGE);
-        Source { node, keyspace: 0, from, telling, state, stretch: None, damaged: None, expected }
+        Source { node, keyspace: 0, from, telling, state, stretch: None, corrupted: None, expected }
     }
 
     fn restart(&mut self, options: &Options) {
@@ -366,7 +366,7 @@ impl Source {
     /// Asks for the next page once everything up to `last` is durable.
     fn ask(&mut self, options: &Options, ctx: &mut Context<'_>, op: OpId, last: Option<Lsn>) {
         let Some(&(keyspace, ..)) = options.keyspaces.get(self.keyspace) else { return };
-        self.state = State::Asked { op, until: ctx.now.mono + PAGE_PATIENCE };
+        self.state = State::Asked { op, until: ctx.now.mono + PAGE_TIMEOUT };
         let message = Message::Scan {
             op,
             keyspace,
@@ -374,7 +374,7 @@ impl Source {
             prefix: Bytes::new(),
             limit: PAGE,
             want: Want::Value,
-            patience: PAGE_PATIENCE,
+            timeout: PAGE_TIMEOUT,
         };
         ctx.out.send_after(last, self.node, message);
     }

@@ -35,7 +35,7 @@ impl Repair {
         &mut self,
         at: &mut Coordinator<'_, '_>,
         answers: &Answers,
-        patience: Duration,
+        timeout: Duration,
     ) {
         let members = &at.options.members;
         for (node, held) in answers.told() {
@@ -45,7 +45,7 @@ impl Repair {
                 self.sent.insert(members, node);
                 self.outstanding.insert(members, node);
                 let op = at.op;
-                at.send(node, push(op, self.record.clone(), patience));
+                at.send(node, push(op, self.record.clone(), timeout));
             }
         }
     }
@@ -92,17 +92,17 @@ pub(super) fn push_and_forget(
     at: &mut Coordinator<'_, '_>,
     answers: &Answers,
     record: &Record,
-    patience: Duration,
+    timeout: Duration,
 ) {
     for (node, held) in answers.told() {
         if !held.shows(&record.header()) && at.can_ask(node) {
-            at.send(node, push(OpId::NONE, record.clone(), patience));
+            at.send(node, push(OpId::NONE, record.clone(), timeout));
         }
     }
 }
 
-fn push(op: OpId, record: Record, patience: Duration) -> Message {
-    Message::Write { op, record, kind: WriteKind::Repair, patience }
+fn push(op: OpId, record: Record, timeout: Duration) -> Message {
+    Message::Write { op, record, kind: WriteKind::Repair, timeout }
 }
 
 /// The record that a header and a value make.

@@ -17,8 +17,8 @@ use super::read::{Question, Read};
 use super::rebuild::{Rebuild, Rebuilding};
 use super::scan::{Range, Scan};
 use super::serve::{PageRequest, Server};
-use super::sync::{self, At, Letter, Sync};
-use super::{FloorLetter, Options};
+use super::sync::{self, At, Sync, SyncMessage};
+use super::{HorizonMessage, Options};
 use crate::{Context, Event, Group, Input, Message, OpId, Root, ScannedPage, Ticket};
 
 /// One replica of a leaderless partition.
@@ -142,10 +142,10 @@ impl Replica {
         let (options, floor) = (&self.options, &self.floor);
         let mut server = Server { options, rebuilding, blind, floor, ctx };
         match message {
-            Message::Write { patience, .. }
-            | Message::Read { patience, .. }
-            | Message::Scan { patience, .. }
-                if patience.is_zero() && !self.options.serves_too_late() =>
+            Message::Write { timeout, .. }
+            | Message::Read { timeout, .. }
+            | Message::Scan { timeout, .. }
+                if timeout.is_zero() && !self.options.serves_too_late() =>
             {
                 ctx.out.count(Event::Expired);
             }
@@ -169,10 +169,10 @@ impl Replica {
             Message::Written { .. } => ctx.out.count(Event::LateAck),
             Message::Held { op, found } => self.step(ctx, op, Step::Held(from, found)),
             Message::Scanned { op, page } => self.scanned(ctx, from, op, page),
-            Message::Sync { session, step, letter } => {
-                self.letter(ctx, from, (session, step), letter);
+            Message::Sync { session, step, body } => {
+                self.sync_message(ctx, from, (session, step), body);
             }
-            Message::Floor { op, letter } => self.floor_letter(ctx, (from, op), letter),
+            Message::Floor { op, body } => self.floor_letter(ctx, (from, op), body),
             // The sender takes this partition for one of a strong keyspace.
             Message::Raft(_) => {}
         }
@@ -198,14 +198,14 @@ impl Replica {
         &mut self,
         ctx: &mut Context<'_>,
         (from, op): (NodeId, OpId),
-        letter: FloorLetter,
+        body: HorizonMessage,
     ) {
         if let Some(rebuild) = &mut self.rebuild
-            && rebuild.on_floor(ctx.now.mono, &mut self.floor, (from, op), &letter)
+            && rebuild.on_floor(ctx.now.mono, &mut self.floor, (from, op), &body)
         {
             return self.advance_rebuild(ctx);
         }
-        self.floor.take(&self.options, ctx, &mut self.ids, (from, op), letter);
+        self.floor.take(&self.options, ctx, &mut self.ids, (from, op), body);
     }
 
     /// Lets a pending operation take a step, and sees to what follows.
@@ -253,10 +253,16 @@ impl Replica {
     }
 
     /// Takes a letter of a session with another replica.
-    fn letter(&mut self, ctx: &mut Context<'_>, from: NodeId, place: (OpId, u32), letter: Letter) {
+    fn sync_message(
+        &mut self,
+        ctx: &mut Context<'_>,
+        from: NodeId,
+        place: (OpId, u32),
+        body: SyncMessage,
+    ) {
         if self.rebuild.is_none() {
-            self.synced(ctx, |sync, at| sync.on_letter(at, from, place, letter));
-        } else if letter.asks() {
+            self.synced(ctx, |sync, at| sync.on_letter(at, from, place, body));
+        } else if body.asks() {
             sync::decline(ctx, from, place);
         }
     }

@@ -4,7 +4,7 @@
 //! page has told all its member holds; there the newest version of each key wins. What lies
 //! behind the horizon belongs to the next page.
 //!
-//! A scan repairs nothing: two scans may see a write that is under way in either order.
+//! A scan repairs nothing: two scans may see a write that is in flight in either order.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -54,7 +54,7 @@ struct Newest {
 }
 
 /// A live value that no page could give.
-struct Damaged;
+struct Corrupted;
 
 impl Scan {
     /// Asks the first members.
@@ -130,13 +130,13 @@ impl Scan {
         }
         match self.merge(at.ctx.now.wall_ms) {
             Ok((items, next)) => at.reply(self.client, Ok(Reply::Page(items, next))),
-            Err(Damaged) if expected > told || self.ask_next(at) => Progress::Wait,
-            Err(Damaged) => at.reply(self.client, Err(Error::Corrupt { executed: Executed::No })),
+            Err(Corrupted) if expected > told || self.ask_next(at) => Progress::Wait,
+            Err(Corrupted) => at.reply(self.client, Err(Error::Corrupt { executed: Executed::No })),
         }
     }
 
     /// The live items up to the horizon or the limit, and where the next page begins.
-    fn merge(&self, wall_ms: u64) -> Result<(Vec<Item>, Option<Cursor>), Damaged> {
+    fn merge(&self, wall_ms: u64) -> Result<(Vec<Item>, Option<Cursor>), Corrupted> {
         let horizon = self.pages().filter_map(|page| page.next.as_ref()).min();
         let mut left = self.range.limit;
         let mut items: Vec<Item> = Vec::new();
@@ -147,7 +147,7 @@ impl Scan {
             let value = match (self.range.want, value) {
                 (Want::Header, _) => Bytes::new(),
                 (Want::Value, Some(value)) => value,
-                (Want::Value, None) => return Err(Damaged),
+                (Want::Value, None) => return Err(Corrupted),
             };
             let size = key.len() + value.len();
             if !items.is_empty() && (left.items == 0 || left.bytes < size) {
@@ -210,7 +210,7 @@ impl Scan {
             prefix: prefix.clone(),
             limit,
             want,
-            patience: self.client.deadline.since(at.ctx.now.mono),
+            timeout: self.client.deadline.since(at.ctx.now.mono),
         };
         at.send(*node, message);
         true

@@ -78,7 +78,7 @@ impl Server<'_, '_> {
                 {
                     // A repair may have brought it after the promise: acknowledged now, it would lie
                     // below the floor without any comparison having seen it. A whole copy of one that
-                    // is damaged comes as a repair.
+                    // is corrupted comes as a repair.
                     return (Status::Late(promise), pending);
                 }
                 if !corrupt {
@@ -106,7 +106,7 @@ impl Server<'_, '_> {
     }
 
     /// A write that would change something although everything up to it is settled, or promised to
-    /// be, changes nothing. A whole copy of a damaged record is no change.
+    /// be, changes nothing. A whole copy of a corrupted record is no change.
     fn refuse_late(
         &mut self,
         record: &Record,
@@ -220,8 +220,8 @@ impl Server<'_, '_> {
         let PageRequest { keyspace, from: start, prefix, want, .. } = request;
         let page = self.ctx.store.page(*keyspace, start, last, prefix, limit, *want);
         let after = page.items.iter().filter_map(|(_, stored)| stored.pending).max();
-        let damaged = page.items.iter().filter(|(_, stored)| stored.corrupt).count();
-        for _ in 0..damaged {
+        let corrupted = page.items.iter().filter(|(_, stored)| stored.corrupt).count();
+        for _ in 0..corrupted {
             self.ctx.out.count(Event::Corrupt);
         }
         let items = page.items.into_iter().map(|(record, stored)| page_item(record, stored, *want));

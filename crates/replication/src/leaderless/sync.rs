@@ -1,7 +1,7 @@
 //! Anti-entropy: finding and repairing what two replicas hold differently.
 //!
 //! The nodes compare one root per partition from time to time, and tell the replicas whether theirs
-//! were equal. If not, the one with the lower node id begins a *session*: the letters of [`Letter`]
+//! were equal. If not, the one with the lower node id begins a *session*: the letters of [`SyncMessage`]
 //! go back and forth, always one question and its answer.
 //!
 //! ```text
@@ -45,14 +45,14 @@
 //! **Invariant:** what an answer shows is durable before it leaves, and the verdict waits until what
 //! the asking replica has shown is durable too. So no loss of power turns clean into not clean.
 //!
-//! **Invariant:** records that are younger than the settle time are writes under way: they are not
+//! **Invariant:** records that are younger than the settle time are writes in flight: they are not
 //! repaired. Records that may be purged are not compared: the other replica may have purged them.
 //!
 //! **Invariant:** a record that cannot be read is not shown, so the other replica sends its own.
 
 mod answer;
 mod diff;
-mod letter;
+mod message;
 mod peer;
 mod session;
 mod transfer;
@@ -69,8 +69,8 @@ use crate::{Context, Message, OpId, Report, Root, Status};
 use peer::{ENGAGED, Peer};
 use session::Flow;
 
-pub use letter::{
-    Bucket, Decline, Item, Letter, Listing, Opening, Ranges, Unequal, Unmatched, Verdict,
+pub use message::{
+    Bucket, Decline, Item, Listing, Opening, Ranges, SyncMessage, Unequal, Unmatched, Verdict,
 };
 
 /// The sessions of one replica.
@@ -90,7 +90,7 @@ pub(super) struct At<'a, 'c> {
 }
 
 impl At<'_, '_> {
-    /// The newest reading at which records are no writes under way any more.
+    /// The newest reading at which records are no writes in flight any more.
     fn settled(&self) -> Hlc {
         if self.options.repairs_the_young() {
             return Hlc(u64::MAX);
@@ -175,31 +175,31 @@ impl Sync {
         at: &mut At<'_, '_>,
         from: NodeId,
         (session, step): (OpId, u32),
-        letter: Letter,
+        body: SyncMessage,
     ) {
         let me = at.ctx.me;
         if from == me {
             // A session that has waited for this node's log.
             let mine = |peer: &&mut Peer| peer.session.as_ref().is_some_and(|s| s.id == session);
             if let Some(peer) = self.peers.iter_mut().find(mine) {
-                peer.on_answer(at, step, letter);
+                peer.on_answer(at, step, body);
             }
             return;
         }
         let engaged = self.engaged(at).is_some_and(|with| with != from);
         let Some(peer) = self.peer(from) else { return };
-        if engaged && matches!(letter, Letter::Open(_)) {
-            let letter = Letter::Later(ENGAGED);
-            at.ctx.out.send(from, Message::Sync { session, step, letter });
-        } else if letter.asks() {
-            peer.answer(at, session, step, letter);
-        } else if let Letter::Close(verdict) = letter {
+        if engaged && matches!(body, SyncMessage::Open(_)) {
+            let body = SyncMessage::Later(ENGAGED);
+            at.ctx.out.send(from, Message::Sync { session, step, body });
+        } else if body.asks() {
+            peer.answer(at, session, step, body);
+        } else if let SyncMessage::Close(verdict) = body {
             let told = peer.answering.take_if(|(known, _)| *known == session);
             if told.is_some_and(|(_, promise)| verdict.through <= Some(promise)) {
                 at.conclude(from, verdict, peer.began);
             }
         } else if peer.session.as_ref().is_some_and(|mine| mine.id == session) {
-            peer.on_answer(at, step, letter);
+            peer.on_answer(at, step, body);
         }
     }
 
@@ -219,7 +219,7 @@ impl Sync {
         peer.after(at, flow);
     }
 
-    /// The connection to a node is lost, and whatever was under way.
+    /// The connection to a node is lost, and whatever was in flight.
     pub(super) fn lost(&mut self, at: &mut At<'_, '_>, node: NodeId) {
         let Some(peer) = self.peer(node) else { return };
         peer.answering = None;
@@ -281,6 +281,6 @@ pub(super) fn root(options: &Options, floor: &Floor, store: &dyn Store) -> Root 
 
 /// Declines a letter of a replica that cannot know that this one is being rebuilt.
 pub(super) fn decline(ctx: &mut Context<'_>, to: NodeId, (session, step): (OpId, u32)) {
-    let letter = Letter::Declined(Decline::Rebuilding);
-    ctx.out.send(to, Message::Sync { session, step, letter });
+    let body = SyncMessage::Declined(Decline::Rebuilding);
+    ctx.out.send(to, Message::Sync { session, step, body });
 }

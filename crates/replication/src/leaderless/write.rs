@@ -97,13 +97,13 @@ impl Write {
     /// Sends the write to every member that can take it.
     pub(super) fn send(&mut self, at: &mut Coordinator<'_, '_>) {
         let members = &at.options.members;
-        let patience = self.client.deadline.since(at.ctx.now.mono);
+        let timeout = self.client.deadline.since(at.ctx.now.mono);
         for &node in members {
             // A rebuilding replica stores writes too, this node's own included.
             if at.ctx.peers.is_up(node) && at.ctx.peers.has_room(node) {
                 self.may_hold.insert(members, node);
                 let (op, record, kind) = (at.op, self.record.clone(), WriteKind::Client);
-                at.send(node, Message::Write { op, record, kind, patience });
+                at.send(node, Message::Write { op, record, kind, timeout });
             } else {
                 self.votes.lose(members, node);
                 self.not_sent.insert(members, node);

@@ -92,7 +92,7 @@ pub struct Background {
     all: Bucket,
     /// Hints alone, by target.
     hints: Vec<(NodeId, Bucket)>,
-    /// The interval under way; none while there are no requests.
+    /// The interval in flight; none while there are no requests.
     interval: Option<Interval>,
     requests: Requests,
 }
@@ -231,7 +231,7 @@ impl Background {
 /// How many requests there are.
 #[derive(Debug, Default)]
 struct Requests {
-    /// When the interval under way began.
+    /// When the interval in flight began.
     since: Mono,
     /// Those of this interval so far.
     current: u64,

@@ -29,11 +29,11 @@ pub struct Lingering(#[allow(dead_code, reason = "only counted")] Arc<()>);
 pub struct PendingHints {
     /// The target.
     pub node: NodeId,
-    /// Keys that it must be sent, those under way included.
+    /// Keys that it must be sent, those in flight included.
     pub keys: usize,
     /// Bytes that these take here.
     pub bytes: usize,
-    /// Those of them that are under way.
+    /// Those of them that are in flight.
     pub in_flight: usize,
     /// Slots in which more than these may differ.
     pub dirty_slots: usize,
@@ -143,7 +143,7 @@ impl HintShare {
         change(&self.account.bytes, &mut self.bytes, bytes);
     }
 
-    /// So many keys of the partition are under way.
+    /// So many keys of the partition are in flight.
     pub fn set_in_flight(&mut self, keys: usize) {
         change(&self.account.in_flight, &mut self.in_flight, keys);
     }
@@ -159,7 +159,7 @@ impl HintShare {
         self.account.keys.load(Relaxed)
     }
 
-    /// Keys of all partitions that are under way.
+    /// Keys of all partitions that are in flight.
     #[must_use]
     pub fn all_in_flight(&self) -> usize {
         self.account.in_flight.load(Relaxed)

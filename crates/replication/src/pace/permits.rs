@@ -15,7 +15,7 @@ pub struct Permits<const MOST: usize>(Arc<()>);
 pub struct Permit(#[allow(dead_code, reason = "only counted")] Arc<()>);
 
 impl<const MOST: usize> Permits<MOST> {
-    /// Leave to do one more; nothing while too many are under way.
+    /// Leave to do one more; nothing while too many are in flight.
     #[must_use]
     pub fn permit(&self) -> Option<Permit> {
         // This itself holds one, and so does each permit.

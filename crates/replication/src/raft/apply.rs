@@ -10,7 +10,7 @@ use raft::eraftpb::{Entry, EntryType};
 
 use super::clients::Clients;
 use super::consensus::{Consensus, Place};
-use super::log::{Damaged, Log};
+use super::log::{Corrupted, Log};
 use super::machine::{Apply, Overlay};
 use super::options::Options;
 use super::payload::{Command, Payload};
@@ -122,7 +122,7 @@ impl Applying {
     /// store has are moved to `done`.
     ///
     /// # Errors
-    /// [`Damaged`] if an entry or a value that is needed cannot be read.
+    /// [`Corrupted`] if an entry or a value that is needed cannot be read.
     pub(super) fn run(
         &mut self,
         consensus: &mut Consensus,
@@ -130,7 +130,7 @@ impl Applying {
         store: &mut dyn Store,
         options: &Options,
         done: &mut Vec<Applied>,
-    ) -> Result<(), Damaged> {
+    ) -> Result<(), Corrupted> {
         let most = entry_bytes(&options.limits, store);
         loop {
             let more = self.fetch(consensus)?;
@@ -181,13 +181,13 @@ impl Applying {
     }
 
     /// Decodes the next entry; false if there is none.
-    fn fetch(&mut self, consensus: &mut Consensus) -> Result<bool, Damaged> {
+    fn fetch(&mut self, consensus: &mut Consensus) -> Result<bool, Corrupted> {
         while self.current.is_none() {
             let Some(entry) = self.entries.pop_front() else { return Ok(false) };
             self.bytes -= entry.data.len();
             let place = Place { term: entry.term, index: entry.index };
             if entry.index != consensus.log().state.applied + 1 {
-                return Err(Damaged("an entry to apply is missing"));
+                return Err(Corrupted("an entry to apply is missing"));
             }
             let changes_members = entry.get_entry_type() != EntryType::EntryNormal;
             let is_empty = entry.data.is_empty() || changes_members;
@@ -205,7 +205,7 @@ impl Applying {
         consensus: &mut Consensus,
         store: &mut dyn Store,
         options: &Options,
-    ) -> Result<(), Damaged> {
+    ) -> Result<(), Corrupted> {
         let Some(Current { place, payload, change }) = &self.current else { return Ok(()) };
         let (place, majority) = (*place, consensus.majority());
         let Log { state, sessions, clients, .. } = consensus.log_mut();

@@ -11,7 +11,7 @@ use kvorum_core::{
     Change, Cursor, Hlc, Intent, KeyspaceId, Record, ScanLimit, Slot, Store, Version, Want, Writer,
 };
 
-use super::log::{Damaged, Home};
+use super::log::{Corrupted, Home};
 use super::piece::{Front, record};
 use super::stretch::At;
 use crate::wire::WireError;
@@ -106,13 +106,13 @@ impl Aside {
     /// What keys from `from` on held, as much as the limit allows, and up to where that is all.
     ///
     /// # Errors
-    /// [`Damaged`] if a record cannot be read.
+    /// [`Corrupted`] if a record cannot be read.
     pub(super) fn page(
         &self,
         from: &At,
         limit: ScanLimit,
         store: &mut dyn Store,
-    ) -> Result<(BTreeMap<At, Old>, Option<At>), Damaged> {
+    ) -> Result<(BTreeMap<At, Old>, Option<At>), Corrupted> {
         let (mut olds, mut end) = (BTreeMap::new(), None);
         if self.stored {
             let slot = self.home.slot;
@@ -121,7 +121,7 @@ impl Aside {
             let page = store.page(KeyspaceId::RAFT, &from, slot, prefix, limit, Want::Value);
             for (record, stored) in page.items {
                 let value = record.value.filter(|_| !stored.corrupt);
-                let value = value.ok_or(Damaged("what was set aside fails its checksum"))?;
+                let value = value.ok_or(Corrupted("what was set aside fails its checksum"))?;
                 let at = self.place(&record.key)?;
                 let old = decode(&at, value)?;
                 olds.insert(at, old);

@@ -1,6 +1,6 @@
 //! The consensus itself: the library `raft`, kept to what cannot make it panic.
 //!
-//! The library takes much for granted that a damaged disk or a broken peer can violate, and ends
+//! The library takes much for granted that a corrupted disk or a broken peer can violate, and ends
 //! the process then. What is checked here before it sees a message makes such a replica stop
 //! instead; see [`Consensus::step`].
 
@@ -11,8 +11,8 @@ use raft::{Config, Progress, RawNode, SnapshotStatus, StateRole, Storage};
 
 use super::election::Draw;
 use super::id::ReplicaId;
-use super::letter::{Letter, letters};
-use super::log::{Damaged, Log};
+use super::log::{Corrupted, Log};
+use super::message::{RaftMessage, letters};
 use super::options::Limits;
 
 /// Raft's number for "nobody".
@@ -20,8 +20,8 @@ const NOBODY: u64 = 0;
 
 /// Bytes of entries in one message.
 const MESSAGE_BYTES: u64 = 256 << 10;
-/// Messages with entries under way to one replica.
-const MESSAGES_UNDER_WAY: usize = 256;
+/// Messages with entries in flight to one replica.
+const MESSAGES_IN_FLIGHT: usize = 256;
 /// Ticks between two heartbeats.
 pub(super) const HEARTBEAT_TICKS: u32 = 4;
 
@@ -66,13 +66,13 @@ impl Consensus {
     /// Goes on from a log.
     ///
     /// # Errors
-    /// [`Damaged`] if the library refuses it.
+    /// [`Corrupted`] if the library refuses it.
     pub(super) fn new(
         me: ReplicaId,
         log: Log,
         limits: &Limits,
         draw: Draw,
-    ) -> Result<Consensus, Damaged> {
+    ) -> Result<Consensus, Corrupted> {
         let config = Config {
             id: me.raft(),
             election_tick: limits.election_ticks,
@@ -80,7 +80,7 @@ impl Consensus {
             applied: log.state.applied,
             // The library wants a message to fit into what may be uncommitted.
             max_size_per_msg: MESSAGE_BYTES.min(limits.max_uncommitted_bytes),
-            max_inflight_msgs: MESSAGES_UNDER_WAY,
+            max_inflight_msgs: MESSAGES_IN_FLIGHT,
             check_quorum: true,
             pre_vote: true,
             // To tell followers at once what is committed would double the messages.
@@ -91,7 +91,7 @@ impl Consensus {
         };
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let node = RawNode::new(&config, log, &logger);
-        let node = node.map_err(|_| Damaged("the log does not fit its configuration"))?;
+        let node = node.map_err(|_| Corrupted("the log does not fit its configuration"))?;
         let election_ticks = limits.election_ticks;
         let drawn = (u64::MAX, StateRole::Follower);
         let mut consensus = Consensus { node, draw, election_ticks, drawn };
@@ -102,8 +102,8 @@ impl Consensus {
     /// Takes a message of another replica.
     ///
     /// # Errors
-    /// [`Damaged`] if it shows that this replica has lost what it had promised to keep.
-    pub(super) fn step(&mut self, message: Message) -> Result<(), Damaged> {
+    /// [`Corrupted`] if it shows that this replica has lost what it had promised to keep.
+    pub(super) fn step(&mut self, message: Message) -> Result<(), Corrupted> {
         if message.to != self.node.raft.id {
             // It was meant for a replica that this node had, or is to have.
             return Ok(());
@@ -119,10 +119,10 @@ impl Consensus {
         match message.get_msg_type() {
             // A leader tells a follower to commit only what the follower has acknowledged.
             MessageType::MsgHeartbeat if message.commit > last => {
-                return Err(Damaged("the leader has seen entries here that are gone"));
+                return Err(Corrupted("the leader has seen entries here that are gone"));
             }
             MessageType::MsgAppend if self.contradicts(&message.entries) => {
-                return Err(Damaged("the leader's log contradicts what was committed here"));
+                return Err(Corrupted("the leader's log contradicts what was committed here"));
             }
             // No replica has more than its leader has sent.
             MessageType::MsgAppendResponse
@@ -319,7 +319,7 @@ impl Consensus {
         for message in last_words {
             ready.hands_over = true;
             if releases {
-                Letter::release(message);
+                RaftMessage::release(message);
             }
         }
         ready.messages = letters(messages, &mut behind);

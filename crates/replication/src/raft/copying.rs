@@ -7,8 +7,8 @@ use bytes::Bytes;
 use kvorum_core::{Change, Error, NodeId};
 
 use super::clients::Clients;
-use super::letter::Letter;
-use super::log::Damaged;
+use super::log::Corrupted;
+use super::message::RaftMessage;
 use super::options::Options;
 use super::piece::{Content, Fate, Front, Piece, Taken};
 use super::ring::Known;
@@ -21,7 +21,7 @@ use crate::{Context, Event, Message};
 
 /// How long a sender waits for a piece to be taken, connected or not, and a receiver for the next
 /// one.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// After how long a piece of which nothing is heard is sent again.
 const AGAIN: Duration = Duration::from_secs(1);
 
@@ -37,7 +37,7 @@ impl Running {
         &mut self,
         options: &Options,
         ctx: &mut Context<'_>,
-    ) -> Result<(), Damaged> {
+    ) -> Result<(), Corrupted> {
         // What the store holds must be the state at one place of the log.
         let settled = self.applying.is_done() && self.consensus.log().state.ordinal == 0;
         if !self.consensus.leads() {
@@ -55,13 +55,13 @@ impl Running {
         let (term, attempt) = (self.consensus.term(), self.attempts);
         let front = Front { place, term, attempt, clock, conf };
         let sessions = self.consensus.log().session_records(options.loses_sessions_in_copy());
-        let patience = ctx.now.mono + PATIENCE;
-        self.sender = Some(Sender::new(to, front, permit, sessions, options, patience));
+        let timeout = ctx.now.mono + TIMEOUT;
+        self.sender = Some(Sender::new(to, front, permit, sessions, options, timeout));
         self.send_piece(ctx)
     }
 
     /// Sends the next piece, if it is due and there is room for it on the way.
-    fn send_piece(&mut self, ctx: &mut Context<'_>) -> Result<(), Damaged> {
+    fn send_piece(&mut self, ctx: &mut Context<'_>) -> Result<(), Corrupted> {
         let Some(sender) = self.sender.as_mut().filter(|sender| sender.due) else { return Ok(()) };
         if !ctx.peers.is_up(sender.to) || !ctx.peers.has_room(sender.to) {
             return Ok(());
@@ -69,7 +69,7 @@ impl Running {
         let (to, piece) = (sender.to, sender.piece(ctx.store)?);
         sender.due = false;
         sender.sent = ctx.now.mono;
-        ctx.out.send(to, Message::Raft(Letter::Piece(piece).encode()));
+        ctx.out.send(to, Message::Raft(RaftMessage::Piece(piece).encode()));
         Ok(())
     }
 
@@ -79,10 +79,10 @@ impl Running {
         ctx: &mut Context<'_>,
         from: NodeId,
         taken: Taken,
-    ) -> Result<(), Damaged> {
+    ) -> Result<(), Corrupted> {
         let awaited = self.sender.as_mut().filter(|sender| sender.awaits(from, taken));
         let Some(sender) = awaited else { return Ok(()) };
-        sender.patience = ctx.now.mono + PATIENCE;
+        sender.timeout = ctx.now.mono + TIMEOUT;
         match taken.fate {
             Fate::Taken => sender.advance(false),
             Fate::TakenBefore => sender.advance(true),
@@ -110,15 +110,15 @@ impl Running {
     /// and the one that is being received if nothing comes any more.
     ///
     /// # Errors
-    /// [`Damaged`] if a value that is to be sent cannot be read.
-    pub(super) fn check_copy(&mut self, ctx: &mut Context<'_>) -> Result<(), Damaged> {
+    /// [`Corrupted`] if a value that is to be sent cannot be read.
+    pub(super) fn check_copy(&mut self, ctx: &mut Context<'_>) -> Result<(), Corrupted> {
         let (term, now) = (self.consensus.term(), ctx.now.mono);
-        self.receiver.take_if(|copy| copy.front.term != term || copy.patience <= now);
+        self.receiver.take_if(|copy| copy.front.term != term || copy.timeout <= now);
         let Some(sender) = &mut self.sender else { return Ok(()) };
         // A piece may be lost, and so may what was said of it.
         sender.due |= sender.sent + AGAIN <= now;
         let leads = self.consensus.leads() && self.consensus.term() == sender.front.term;
-        if !leads || sender.patience <= now {
+        if !leads || sender.timeout <= now {
             self.end_copy(false);
         }
         self.send_piece(ctx)
@@ -127,14 +127,14 @@ impl Running {
     /// Takes a piece of a copy.
     ///
     /// # Errors
-    /// [`Damaged`] if the library refuses the state that has been copied.
+    /// [`Corrupted`] if the library refuses the state that has been copied.
     pub(super) fn piece(
         &mut self,
         options: &Options,
         ctx: &mut Context<'_>,
         from: NodeId,
         piece: Piece,
-    ) -> Result<(), Damaged> {
+    ) -> Result<(), Corrupted> {
         let front = &piece.front;
         let leads = self.consensus.leader() == Some(from) && self.consensus.term() == front.term;
         if !leads || self.consensus.leads() {
@@ -161,9 +161,9 @@ impl Running {
                 return Ok(());
             }
             self.become_incomplete(ctx);
-            let (front, patience) = (front.clone(), ctx.now.mono + PATIENCE);
+            let (front, timeout) = (front.clone(), ctx.now.mono + TIMEOUT);
             let (known, reached) = (Known::default(), Stretch::beginning(options));
-            self.receiver = Some(Receiver { from, front, known, next: 0, reached, patience });
+            self.receiver = Some(Receiver { from, front, known, next: 0, reached, timeout });
         }
         let fate = self.take(options, ctx, from, piece)?;
         if let Some(fate) = fate {
@@ -172,7 +172,7 @@ impl Running {
         Ok(())
     }
 
-    /// Takes a piece if it is the next one of the copy under way. Tells what is to be said of it;
+    /// Takes a piece if it is the next one of the copy in flight. Tells what is to be said of it;
     /// nothing if it makes no sense, which ends the copy.
     fn take(
         &mut self,
@@ -180,7 +180,7 @@ impl Running {
         ctx: &mut Context<'_>,
         from: NodeId,
         piece: Piece,
-    ) -> Result<Option<Fate>, Damaged> {
+    ) -> Result<Option<Fate>, Corrupted> {
         let known = |copy: &&mut Receiver| copy.from == from && copy.front == piece.front;
         let Some(copy) = self.receiver.as_mut().filter(known) else {
             return Ok(Some(Fate::Unknown));
@@ -191,7 +191,7 @@ impl Running {
         let front = piece.front.clone();
         let complete = piece.to.is_none();
         if copy.next == piece.number {
-            copy.patience = ctx.now.mono + PATIENCE;
+            copy.timeout = ctx.now.mono + TIMEOUT;
             let stretch = Stretch { from: copy.reached.clone(), to: piece.to };
             if stretch.goes_back() {
                 return Ok(self.end_receipt(ctx));
@@ -245,8 +245,8 @@ impl Running {
 
     /// Says, once everything before is durable, that a piece has been taken.
     fn receipt(&mut self, to: NodeId, taken: Taken) {
-        let letter: Bytes = Letter::Taken(taken).encode();
-        self.todo.push_back(Todo::Promise(vec![(to, letter)]));
+        let body: Bytes = RaftMessage::Taken(taken).encode();
+        self.todo.push_back(Todo::Promise(vec![(to, body)]));
     }
 
     /// Says that what the replica holds is not the state at one place any more.
@@ -265,7 +265,7 @@ impl Running {
         ctx: &mut Context<'_>,
         front: &Front,
         (sessions, clients): (Sessions, Clients),
-    ) -> Result<(), Damaged> {
+    ) -> Result<(), Corrupted> {
         let mut log = self.consensus.log().clone();
         (log.sessions, log.clients) = (sessions, clients);
         let mut changes = Vec::new();

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use kvorum_core::format::{RAFT_CLIENTS, RAFT_SESSIONS, RAFT_STATE, UnknownFormat};
 
-use super::letter::{check_entry, get_entry};
 use super::log::Home;
+use super::message::{check_entry, get_entry};
 
 /// Checks a record of [`KeyspaceId::RAFT`](kvorum_core::KeyspaceId::RAFT). This must pass for every
 /// record before a replica starts: one that cannot decode its state discards it as corrupt.

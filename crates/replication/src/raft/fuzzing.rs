@@ -3,16 +3,16 @@
 use bytes::Bytes;
 use kvorum_core::NodeId;
 
-use super::letter::Letter;
+use super::message::RaftMessage;
 
 /// Reads what one replica of a group tells another: what can be read is written and read again as the
 /// same.
 ///
 /// # Panics
 /// If something changes on the way.
-pub fn letter(input: &Bytes) {
+pub fn message(input: &Bytes) {
     let (from, to) = (NodeId::FIRST, NodeId::FIRST);
-    if let Ok(letter) = Letter::decode(input.clone(), from, to) {
-        assert_eq!(Letter::decode(letter.encode(), from, to), Ok(letter));
+    if let Ok(body) = RaftMessage::decode(input.clone(), from, to) {
+        assert_eq!(RaftMessage::decode(body.encode(), from, to), Ok(body));
     }
 }

@@ -26,7 +26,7 @@ use raft::eraftpb::{Entry, HardState, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 
 use super::clients::Clients;
-use super::letter::{get_entry, put_entry};
+use super::message::{get_entry, put_entry};
 use super::sessions::Sessions;
 use super::state::State;
 use crate::wire::WireError;
@@ -64,11 +64,11 @@ pub(super) struct Log {
 /// promised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the log of the replica is damaged: {0}")]
-pub(super) struct Damaged(pub(super) &'static str);
+pub(super) struct Corrupted(pub(super) &'static str);
 
-impl From<WireError> for Damaged {
-    fn from(WireError(what): WireError) -> Damaged {
-        Damaged(what)
+impl From<WireError> for Corrupted {
+    fn from(WireError(what): WireError) -> Corrupted {
+        Corrupted(what)
     }
 }
 
@@ -109,8 +109,12 @@ impl Log {
     /// Reads the log; a new one if there is none.
     ///
     /// # Errors
-    /// [`Damaged`] if something is missing or unreadable.
-    pub(super) fn load(home: Home, voters: &[u64], store: &mut dyn Store) -> Result<Log, Damaged> {
+    /// [`Corrupted`] if something is missing or unreadable.
+    pub(super) fn load(
+        home: Home,
+        voters: &[u64],
+        store: &mut dyn Store,
+    ) -> Result<Log, Corrupted> {
         let mut log = Log::empty(home);
         log.state.conf.voters = voters.to_vec();
         if let Some((_, mut value)) = read(store, home, b's')? {
@@ -124,12 +128,12 @@ impl Log {
         }
         log.load_entries(store)?;
         if log.last() < log.state.applied || log.state.applied < log.state.dropped {
-            return Err(Damaged("entries that were applied are missing"));
+            return Err(Corrupted("entries that were applied are missing"));
         }
         let in_order = log.entries.iter().map(|entry| entry.term);
         let terms = std::iter::once(log.state.dropped_term).chain(in_order);
         if !terms.chain([log.hard.term]).is_sorted() {
-            return Err(Damaged("terms go back in the log"));
+            return Err(Corrupted("terms go back in the log"));
         }
         log.hard.commit = log.state.applied;
         Ok(log)
@@ -160,17 +164,17 @@ impl Log {
         }
     }
 
-    fn load_entries(&mut self, store: &mut dyn Store) -> Result<(), Damaged> {
+    fn load_entries(&mut self, store: &mut dyn Store) -> Result<(), Corrupted> {
         let (slot, prefix) = (self.home.slot, self.home.key(b'e', None));
         let mut next = Some(Cursor { slot, key: prefix.clone() });
         while let Some(from) = next {
             let page = store.page(KeyspaceId::RAFT, &from, slot, &prefix, PAGE, Want::Value);
             for (record, stored) in page.items {
                 let mut value = record.value.filter(|_| !stored.corrupt);
-                let value = value.as_mut().ok_or(Damaged("an entry fails its checksum"))?;
+                let value = value.as_mut().ok_or(Corrupted("an entry fails its checksum"))?;
                 let entry = get_entry(value)?;
                 if entry.index != self.last() + 1 {
-                    return Err(Damaged("entries are missing"));
+                    return Err(Corrupted("entries are missing"));
                 }
                 self.bytes += weight(&entry);
                 self.entries.push_back(entry);
@@ -340,8 +344,12 @@ fn weight(entry: &Entry) -> usize {
     entry.data.len() + 64
 }
 
-fn read(store: &mut dyn Store, home: Home, kind: u8) -> Result<Option<(Version, Bytes)>, Damaged> {
+fn read(
+    store: &mut dyn Store,
+    home: Home,
+    kind: u8,
+) -> Result<Option<(Version, Bytes)>, Corrupted> {
     let found = store.value(KeyspaceId::RAFT, home.slot, &home.key(kind, None));
-    let found = found.map_err(|_| Damaged("a record fails its checksum"))?;
+    let found = found.map_err(|_| Corrupted("a record fails its checksum"))?;
     Ok(found.map(|(stored, value)| (stored.header.version, value)))
 }

@@ -14,13 +14,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kvorum_core::{
-    Action, Answer, Attempt, Change, Compare, Condition, Done, Hlc, IdempotencyKey, Item,
-    KeyspaceId, Op, Output, Record, Refusal, Reply, Slot, Step, Store, Txn, Version, Writer,
-    limits,
+    Action, Answer, Change, Compare, Condition, Done, Hlc, IdempotencyKey, Item, KeyspaceId, Op,
+    Output, Record, Refusal, Reply, RequestId, Slot, Step, Store, Txn, Version, Writer, limits,
 };
 
 use super::action::{After, Moment, Value, Write, builds_on_value};
-use super::log::Damaged;
+use super::log::Corrupted;
 use super::payload::{Command, What};
 
 /// The most bytes of values that one answer tells; one value is told whatever its length. It is
@@ -128,8 +127,8 @@ impl Apply<'_> {
     /// Does a command.
     ///
     /// # Errors
-    /// [`Damaged`] if a value it needs cannot be read here: the replica must not go on.
-    pub(super) fn run(&mut self, command: &Command, majority: usize) -> Result<Reply, Damaged> {
+    /// [`Corrupted`] if a value it needs cannot be read here: the replica must not go on.
+    pub(super) fn run(&mut self, command: &Command, majority: usize) -> Result<Reply, Corrupted> {
         let keyspace = command.keyspace;
         let step = match &command.what {
             What::Txn(txn) => return self.txn(keyspace, txn).map(Reply::Txn),
@@ -153,8 +152,8 @@ impl Apply<'_> {
     /// Does a transaction.
     ///
     /// # Errors
-    /// [`Damaged`] if a value it needs cannot be read here.
-    pub(super) fn txn(&mut self, keyspace: KeyspaceId, txn: &Txn) -> Result<Answer, Damaged> {
+    /// [`Corrupted`] if a value it needs cannot be read here.
+    pub(super) fn txn(&mut self, keyspace: KeyspaceId, txn: &Txn) -> Result<Answer, Corrupted> {
         let mut room = Room { write: self.max_bytes, told: 0 };
         self.within(keyspace, txn, &mut room)
     }
@@ -164,7 +163,7 @@ impl Apply<'_> {
         keyspace: KeyspaceId,
         txn: &Txn,
         room: &mut Room,
-    ) -> Result<Answer, Damaged> {
+    ) -> Result<Answer, Corrupted> {
         let mut held = true;
         for compare in &txn.compare {
             held = held && self.holds(keyspace, compare)?;
@@ -189,7 +188,7 @@ impl Apply<'_> {
         Ok(answer)
     }
 
-    fn holds(&mut self, keyspace: KeyspaceId, compare: &Compare) -> Result<bool, Damaged> {
+    fn holds(&mut self, keyspace: KeyspaceId, compare: &Compare) -> Result<bool, Corrupted> {
         let value = matches!(compare.condition, Condition::Value(_));
         let found = self.get(keyspace, &compare.key, value)?;
         let header = found.as_ref().map(|value| value.header);
@@ -207,7 +206,7 @@ impl Apply<'_> {
         keyspace: KeyspaceId,
         step: &Step,
         room: &mut Room,
-    ) -> Result<Done, Damaged> {
+    ) -> Result<Done, Corrupted> {
         if let Action::Txn(inner) = &step.action {
             let answer = self.within(keyspace, inner, room)?;
             let output = Output::Txn(Box::new(answer));
@@ -255,7 +254,7 @@ impl Apply<'_> {
         action: &Action,
         before: Option<&Value>,
         room: &Room,
-    ) -> Result<Result<After, Refusal>, Damaged> {
+    ) -> Result<Result<After, Refusal>, Corrupted> {
         let moment = Moment { version: self.version, time_ms: self.time_ms, room: room.write };
         let Action::Copy { from } = action else { return Ok(moment.outcome(action, before)) };
         let Some(source) = self.get(keyspace, from, true)? else {
@@ -274,14 +273,14 @@ impl Apply<'_> {
         keyspace: KeyspaceId,
         key: &Bytes,
         bytes: bool,
-    ) -> Result<Option<Value>, Damaged> {
+    ) -> Result<Option<Value>, Corrupted> {
         let slot = Slot::of(key);
         let changed = self.overlay.changes.get(&(keyspace, slot, key.clone()));
         let found = match changed {
             Some(changed) => changed.clone(),
             None if bytes => match self.store.value(keyspace, slot, key) {
                 Ok(found) => found.map(|(s, bytes)| Value { header: s.header, bytes }),
-                Err(_) => return Err(Damaged("a value fails its checksum")),
+                Err(_) => return Err(Corrupted("a value fails its checksum")),
             },
             None => {
                 let stored = self.store.header(keyspace, slot, key);
@@ -321,7 +320,7 @@ impl Room {
 /// The command of an operation that changes something; nothing for one that only reads.
 pub(super) fn command(
     keyspace: KeyspaceId,
-    attempt: Option<Attempt>,
+    attempt: Option<RequestId>,
     named: Option<IdempotencyKey>,
     op: Op,
 ) -> Option<Command> {

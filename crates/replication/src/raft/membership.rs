@@ -1,6 +1,6 @@
 //! How a replica that lost something is replaced.
 //!
-//! A replica whose disk was damaged, wiped or set back may have promised what it cannot keep any
+//! A replica whose disk was corrupted, wiped or set back may have promised what it cannot keep any
 //! more: a vote, an entry. It must never vote again. So it forgets everything and begins as
 //! another replica of the same node, which the leader takes in: first as a learner in exchange for
 //! the former one, and as a voter when it has a copy of the partition. In between the group has
@@ -12,8 +12,8 @@ use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry, Entry
 
 use super::consensus::Consensus;
 use super::id::ReplicaId;
-use super::letter::Letter;
-use super::log::Damaged;
+use super::log::Corrupted;
+use super::message::RaftMessage;
 use super::options::Options;
 use super::running::Running;
 use crate::{Context, Message};
@@ -36,11 +36,11 @@ impl Running {
             return;
         }
         let complete = !self.consensus.log().state.incomplete;
-        let join = Letter::Join(Join { generation: self.me.generation(), complete });
-        let letter = join.encode();
+        let join = RaftMessage::Join(Join { generation: self.me.generation(), complete });
+        let body = join.encode();
         for &node in options.members.iter().filter(|&&node| node != ctx.me) {
             // The replica must not be known to others before it is to itself.
-            ctx.out.send_after(self.written, node, Message::Raft(letter.clone()));
+            ctx.out.send_after(self.written, node, Message::Raft(body.clone()));
         }
     }
 
@@ -62,7 +62,7 @@ impl Running {
 
 impl Consensus {
     /// A replica wants to be a member: takes the next step to that, if this replica leads and no
-    /// other change of members is under way.
+    /// other change of members is in flight.
     pub(super) fn admit(&mut self, node: NodeId, join: Join) {
         let id = ReplicaId::new(node, join.generation).raft();
         let conf = &self.log().state.conf;
@@ -93,7 +93,7 @@ impl Consensus {
         }
         let mut change = ConfChangeV2::default();
         change.set_changes(changes.into());
-        // It is refused while another change is under way; the replica will say it again.
+        // It is refused while another change is in flight; the replica will say it again.
         let _ = self.library().propose_conf_change(Vec::new(), change);
     }
 
@@ -107,15 +107,15 @@ impl Consensus {
     /// Applies an entry that changes the members.
     ///
     /// # Errors
-    /// [`Damaged`] if it makes no sense.
-    pub(super) fn change_members(&mut self, entry: &Entry) -> Result<(), Damaged> {
+    /// [`Corrupted`] if it makes no sense.
+    pub(super) fn change_members(&mut self, entry: &Entry) -> Result<(), Corrupted> {
         let mut change = ConfChangeV2::default();
         let known = entry.get_entry_type() == EntryType::EntryConfChangeV2;
         if !known || change.merge_from_bytes(&entry.data).is_err() {
-            return Err(Damaged("a change of members cannot be read"));
+            return Err(Corrupted("a change of members cannot be read"));
         }
         let conf = self.library().apply_conf_change(&change);
-        let conf = conf.map_err(|_| Damaged("a change of members is impossible"))?;
+        let conf = conf.map_err(|_| Corrupted("a change of members is impossible"))?;
         self.log_mut().state.conf = conf;
         Ok(())
     }

@@ -12,7 +12,7 @@
 //! | `running` | a replica whose log is whole: a turn of it |
 //! | `sync_token` | matches a completed sync to the `Ready` that waited for it |
 //! | `timing` | what a replica does because time has passed |
-//! | `rest` | how seldom it looks at the time while nothing is under way |
+//! | `rest` | how seldom it looks at the time while nothing is in flight |
 //! | `requests` | what becomes of a request when it arrives |
 //! | `proposals` | writes on their way into the log, and back as answers |
 //! | `room` | what is refused because it could not be applied |
@@ -39,7 +39,7 @@
 //! | `stretch` | how two replicas find out that they hold the same, so that it is not sent |
 //! | `copying` | how a replica sends and receives one |
 //! | `solo` | for tests of other crates: the state machine without a group |
-//! | `letter` | the encoding of Raft's messages |
+//! | `message` | the encoding of Raft's messages |
 //! | `membership` | how a replica that lost something is replaced |
 //! | `id` | what Raft calls a replica |
 //! | `transfer` | the lead on its way to another replica |
@@ -63,10 +63,10 @@ pub mod fuzzing;
 mod id;
 mod kept;
 mod lease;
-mod letter;
 mod log;
 mod machine;
 mod membership;
+mod message;
 mod mutation;
 mod options;
 mod payload;

@@ -30,7 +30,7 @@ pub struct Options {
 /// nodes, because every replica must refuse the same.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// How often time is looked at while anything is under way; heartbeats are sent every fourth time.
+    /// How often time is looked at while anything is in flight; heartbeats are sent every fourth time.
     pub tick: Duration,
     /// A replica that has not heard of a leader for this many ticks, or at random up to twice as
     /// many, wants to lead. More than two heartbeats, because one may be late.

@@ -8,7 +8,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kvorum_core::format::RAFT_ENTRY;
-use kvorum_core::{Attempt, Change, Expiry, Hlc, IdempotencyKey, KeyspaceId, Txn, Writer};
+use kvorum_core::{Change, Expiry, Hlc, IdempotencyKey, KeyspaceId, RequestId, Txn, Writer};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::wire::WireError;
@@ -36,7 +36,7 @@ mod named {
 pub(super) struct Command {
     pub(super) keyspace: KeyspaceId,
     /// Its name, if it must not be done twice.
-    pub(super) attempt: Option<Attempt>,
+    pub(super) attempt: Option<RequestId>,
     /// The name that its client gave it.
     pub(super) key: Option<IdempotencyKey>,
     pub(super) what: What,
@@ -149,8 +149,8 @@ fn put_what(out: &mut BytesMut, command: &Command) {
     }
 }
 
-fn put_name(out: &mut BytesMut, kind: u8, attempt: Option<&Attempt>, last: &mut Last) {
-    let Some(Attempt { session, seq, since }) = attempt else { return out.put_u8(kind) };
+fn put_name(out: &mut BytesMut, kind: u8, attempt: Option<&RequestId>, last: &mut Last) {
+    let Some(RequestId { session, seq, since }) = attempt else { return out.put_u8(kind) };
     let again = if since.is_some() { named::AGAIN } else { 0 };
     let (known, before) = *last;
     *last = (*session, *seq);
@@ -167,7 +167,7 @@ fn put_name(out: &mut BytesMut, kind: u8, attempt: Option<&Attempt>, last: &mut 
     }
 }
 
-fn get_name(input: &mut Bytes, kind: u8, last: &mut Last) -> Result<Option<Attempt>, WireError> {
+fn get_name(input: &mut Bytes, kind: u8, last: &mut Last) -> Result<Option<RequestId>, WireError> {
     *last = match kind & (named::ANEW | named::ALIKE) {
         0 => return Ok(None),
         named::ANEW => (Writer(input.try_get_u32_le()?), get_varint(input)?),
@@ -175,7 +175,7 @@ fn get_name(input: &mut Bytes, kind: u8, last: &mut Last) -> Result<Option<Attem
         _ => return Err(WireError("unknown kind of name")),
     };
     let since = if kind & named::AGAIN == 0 { None } else { Some(Hlc(get_varint(input)?)) };
-    Ok(Some(Attempt { session: last.0, seq: last.1, since }))
+    Ok(Some(RequestId { session: last.0, seq: last.1, since }))
 }
 
 fn get_command(input: &mut Bytes, last: &mut Last) -> Result<Command, WireError> {

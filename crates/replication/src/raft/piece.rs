@@ -5,7 +5,7 @@ use kvorum_core::{Header, Hlc, KeyspaceId, Record};
 use raft::eraftpb::ConfState;
 
 use super::consensus::Place;
-use super::letter::MAX_NUMBER;
+use super::message::MAX_NUMBER;
 use super::options::Options;
 use super::running::home;
 use super::state::{are_members, get_members, put_members};

@@ -33,12 +33,12 @@ pub(super) struct Proposals {
     late: Vec<Waiting>,
     /// An entry is wanted even without commands: for the leader's lease, or for its time.
     renews: bool,
-    /// The entries under way, in the order of their places.
+    /// The entries in flight, in the order of their places.
     proposed: VecDeque<Proposed>,
     bytes: usize,
 }
 
-/// An entry under way: who waits for its commands, in their order, and which reads wait for it.
+/// An entry in flight: who waits for its commands, in their order, and which reads wait for it.
 #[derive(Debug)]
 struct Proposed {
     place: Place,
@@ -75,7 +75,7 @@ impl Proposals {
         self.bytes
     }
 
-    /// Entries under way.
+    /// Entries in flight.
     pub(super) fn entries(&self) -> usize {
         self.proposed.len()
     }

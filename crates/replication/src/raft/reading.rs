@@ -6,11 +6,11 @@
 
 use kvorum_core::{Consistency, Error, NodeId};
 use raft::StateRole;
-use raft::eraftpb::{Message as RaftMessage, MessageType};
+use raft::eraftpb::{Message as RawMessage, MessageType};
 
 use super::consensus::Consensus;
-use super::letter::Letter;
-use super::log::Damaged;
+use super::log::Corrupted;
+use super::message::RaftMessage;
 use super::options::Options;
 use super::reads::{Questions, Waiting};
 use super::running::Running;
@@ -118,7 +118,7 @@ impl Running {
             return;
         };
         if let Some(number) = self.reads.begin_round(ctx.now) {
-            ctx.out.send(leader, Message::Raft(Letter::Ask(number).encode()));
+            ctx.out.send(leader, Message::Raft(RaftMessage::Ask(number).encode()));
             if options.follows_without_asking() {
                 self.reads.confirmed(number, 0);
             }
@@ -160,7 +160,7 @@ impl Running {
             term: self.consensus.term(),
             front: index.map(|index| Front { index, commit }),
         };
-        ctx.out.send(to, Message::Raft(Letter::Told(told).encode()));
+        ctx.out.send(to, Message::Raft(RaftMessage::Told(told).encode()));
     }
 
     /// Tells followers that what they wait for is committed, as soon as they are known to have it: the next
@@ -188,13 +188,13 @@ impl Running {
     /// The leader has answered.
     ///
     /// # Errors
-    /// [`Damaged`] if it shows that something is lost here.
+    /// [`Corrupted`] if it shows that something is lost here.
     pub(super) fn told(
         &mut self,
         ctx: &mut Context<'_>,
         from: NodeId,
         told: Told,
-    ) -> Result<(), Damaged> {
+    ) -> Result<(), Corrupted> {
         let leader = self.consensus.leader();
         let follows = leader == Some(from) && !self.consensus.leads();
         if !follows || told.term != self.consensus.term() {
@@ -222,7 +222,7 @@ impl Running {
         &mut self,
         options: &Options,
         ctx: &mut Context<'_>,
-    ) -> Result<(), Damaged> {
+    ) -> Result<(), Corrupted> {
         if !self.applying.is_done() || self.consensus.log().state.incomplete {
             return Ok(());
         }
@@ -235,7 +235,7 @@ impl Running {
         options: &Options,
         ctx: &mut Context<'_>,
         reads: Vec<Waiting>,
-    ) -> Result<(), Damaged> {
+    ) -> Result<(), Corrupted> {
         let log_ms = self.consensus.log().state.time_ms();
         let leader = self.consensus.leader();
         let mut result = Ok(());
@@ -253,8 +253,8 @@ impl Running {
                 Err(NotYet::TimeMustPass) => {
                     ctx.out.reply(read.ticket, Err(Error::NotLeader { leader }));
                 }
-                Err(NotYet::Damaged(damaged)) => {
-                    result = Err(damaged);
+                Err(NotYet::Corrupted(corrupted)) => {
+                    result = Err(corrupted);
                     ctx.out.reply(read.ticket, Err(Error::NotLeader { leader: None }));
                 }
             }
@@ -285,14 +285,14 @@ impl Consensus {
     /// The leader has said, as a heartbeat would, that this much is committed.
     ///
     /// # Errors
-    /// [`Damaged`] if that shows that something is lost here.
-    pub(super) fn may_commit(&mut self, commit: u64) -> Result<(), Damaged> {
+    /// [`Corrupted`] if that shows that something is lost here.
+    pub(super) fn may_commit(&mut self, commit: u64) -> Result<(), Corrupted> {
         if commit <= self.front().1 {
             return Ok(());
         }
         let raft = &self.library().raft;
         let (from, to, term) = (raft.leader_id, raft.id, raft.term);
-        let mut message = RaftMessage { from, to, term, commit, ..RaftMessage::default() };
+        let mut message = RawMessage { from, to, term, commit, ..RawMessage::default() };
         message.set_msg_type(MessageType::MsgHeartbeat);
         self.step(message)
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use kvorum_core::{Change, Error, Hlc, Mono};
 
 use super::election::Draw;
-use super::log::{Damaged, Log};
+use super::log::{Corrupted, Log};
 use super::options::Options;
 use super::running::{Running, home};
 use crate::{Context, Event, Group, Input, Leadership};
@@ -47,7 +47,7 @@ impl Replica {
         if matches!(self.stage, Stage::New) {
             match Running::start(&self.options, ctx) {
                 Ok(running) => self.stage = Stage::Running(Box::new(running)),
-                Err(damaged) => self.damaged(damaged, ctx),
+                Err(corrupted) => self.corrupted(corrupted, ctx),
             }
         }
     }
@@ -78,7 +78,7 @@ impl Replica {
         last == committed || running.lease.last_noted() == Some(last)
     }
 
-    fn damaged(&mut self, Damaged(reason): Damaged, ctx: &mut Context<'_>) {
+    fn corrupted(&mut self, Corrupted(reason): Corrupted, ctx: &mut Context<'_>) {
         ctx.out.count(Event::Corrupt);
         ctx.out.gave_up(reason);
         self.lose(ctx);
@@ -114,7 +114,7 @@ impl Replica {
                 running.life = *life;
                 self.stage = Stage::Running(Box::new(running));
             }
-            Err(Damaged(reason)) => {
+            Err(Corrupted(reason)) => {
                 *again = ctx.now.mono + RETRY;
                 ctx.out.count(Event::Corrupt);
                 ctx.out.gave_up(reason);
@@ -137,8 +137,8 @@ impl Group for Replica {
             }
             _ => Ok(()),
         };
-        if let Err(damaged) = result {
-            self.damaged(damaged, ctx);
+        if let Err(corrupted) = result {
+            self.corrupted(corrupted, ctx);
         }
     }
 
@@ -146,8 +146,8 @@ impl Group for Replica {
         self.start(ctx);
         self.replace(ctx);
         let Stage::Running(running) = &mut self.stage else { return };
-        if let Err(damaged) = running.end_of_turn(&self.options, ctx) {
-            self.damaged(damaged, ctx);
+        if let Err(corrupted) = running.end_of_turn(&self.options, ctx) {
+            self.corrupted(corrupted, ctx);
         }
     }
 

@@ -1,6 +1,6 @@
 //! What becomes of requests when they arrive at a replica, and when it goes no further.
 
-use kvorum_core::{Attempt, Error, Executed, Request};
+use kvorum_core::{Error, Executed, Request, RequestId};
 
 use super::machine;
 use super::options::Options;
@@ -18,7 +18,7 @@ impl Running {
         ctx: &mut Context<'_>,
         ticket: Ticket,
         request: Request,
-        attempt: Option<Attempt>,
+        attempt: Option<RequestId>,
     ) {
         let reads = !request.op.is_write();
         let follows = reads && self.may_follow(request.consistency);

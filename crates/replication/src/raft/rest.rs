@@ -15,7 +15,7 @@ use super::running::Running;
 
 impl Running {
     /// When the next tick is to be taken: with those that follow it up to the next heartbeats, if nothing
-    /// is under way.
+    /// is in flight.
     pub(super) fn tick_due(&self) -> Mono {
         if self.rests() { self.heartbeat } else { self.next_tick }
     }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use kvorum_core::{Change, Cursor, Hlc, KeyspaceId, Record, Store, Version, Want, Writer};
 
 use super::clients::{Clients, Session};
-use super::log::{Damaged, Home, Log, PAGE};
+use super::log::{Corrupted, Home, Log, PAGE};
 use super::sessions::{Progress, RING, Sessions};
 use super::state::State;
 use crate::wire::WireError;
@@ -75,8 +75,8 @@ impl Log {
     /// Reads what was done before, and how far the log is applied by now.
     ///
     /// # Errors
-    /// [`Damaged`] if that cannot be read.
-    pub(super) fn load_sessions(&mut self, store: &mut dyn Store) -> Result<(), Damaged> {
+    /// [`Corrupted`] if that cannot be read.
+    pub(super) fn load_sessions(&mut self, store: &mut dyn Store) -> Result<(), Corrupted> {
         if self.state.incomplete {
             // What is there is part of a copy that has yet to arrive as a whole.
             return Ok(());
@@ -88,7 +88,7 @@ impl Log {
             while let Some(from) = next {
                 let page = store.page(KeyspaceId::RAFT, &from, slot, &prefix, PAGE, Want::Value);
                 if page.items.iter().any(|(_, stored)| stored.corrupt) {
-                    return Err(Damaged("what is remembered fails its checksum"));
+                    return Err(Corrupted("what is remembered fails its checksum"));
                 }
                 for (record, _) in &page.items {
                     known.take(record)?;

@@ -56,7 +56,7 @@ impl Running {
             return Err(Error::invalid(text));
         }
         let intent = if matches!(op, Op::Delete { .. }) { Intent::Delete } else { Intent::NewKey };
-        // Each entry under way is written twice: as it is, and as what it does.
+        // Each entry in flight is written twice: as it is, and as what it does.
         let commits = 2 * (self.proposals.entries() + 1);
         let promised = self.proposals.bytes() + becomes;
         store.room_for(intent, commits, 2 * promised).map_err(Error::no_room)

@@ -15,8 +15,8 @@ use super::consensus::{Consensus, Ready};
 use super::election::Draw;
 use super::id::ReplicaId;
 use super::lease::Lease;
-use super::letter::Letter;
-use super::log::{Damaged, Home, Log};
+use super::log::{Corrupted, Home, Log};
+use super::message::RaftMessage;
 use super::options::Options;
 use super::proposals::Proposals;
 use super::reads::Reads;
@@ -26,7 +26,7 @@ use super::sweep::Sweep;
 use super::sync_token::{ready_number, sync_token};
 use super::timing::Reluctance;
 use crate::pace::KeptLog;
-use crate::{Context, Event, Input, Message, Willingness};
+use crate::{Context, Event, Input, LeaderPreference, Message};
 
 /// Messages up to this many bytes are sent to a node whose queue is full all the same: heartbeats
 /// and votes must not wait for the followers of other groups.
@@ -93,8 +93,8 @@ impl Running {
     /// Reads the log and goes on from it.
     ///
     /// # Errors
-    /// [`Damaged`] if something of it is lost.
-    pub(super) fn start(options: &Options, ctx: &mut Context<'_>) -> Result<Running, Damaged> {
+    /// [`Corrupted`] if something of it is lost.
+    pub(super) fn start(options: &Options, ctx: &mut Context<'_>) -> Result<Running, Corrupted> {
         let founder = |node: &NodeId| ReplicaId::new(*node, 0).raft();
         let voters: Vec<u64> = options.members.iter().map(founder).collect();
         let mut log = Log::load(home(options), &voters, ctx.store)?;
@@ -108,12 +108,12 @@ impl Running {
     /// Goes on from a log.
     ///
     /// # Errors
-    /// [`Damaged`] if the library refuses it.
+    /// [`Corrupted`] if the library refuses it.
     pub(super) fn with_log(
         log: Log,
         options: &Options,
         ctx: &mut Context<'_>,
-    ) -> Result<Running, Damaged> {
+    ) -> Result<Running, Corrupted> {
         let mut draw = Draw::new(options.seed);
         let me = ReplicaId::new(ctx.me, log.state.generation);
         let is_member = log.state.conf.voters.contains(&me.raft());
@@ -168,13 +168,13 @@ impl Running {
     /// Takes an input of the present turn.
     ///
     /// # Errors
-    /// [`Damaged`] if it shows that something is lost here.
+    /// [`Corrupted`] if it shows that something is lost here.
     pub(super) fn handle(
         &mut self,
         options: &Options,
         ctx: &mut Context<'_>,
         input: Input,
-    ) -> Result<(), Damaged> {
+    ) -> Result<(), Corrupted> {
         // Ticks that are due come first: those of the time before a heartbeat must not count after it.
         if self.next_tick <= ctx.now.mono || matches!(input, Input::Deadline) {
             self.time(options, ctx)?;
@@ -183,8 +183,8 @@ impl Running {
             Input::Request { ticket, request, attempt } => {
                 self.request(options, ctx, ticket, request, attempt);
             }
-            Input::Message { from, message: Message::Raft(letter) } => {
-                return self.letter(options, ctx, from, letter);
+            Input::Message { from, message: Message::Raft(body) } => {
+                return self.message(options, ctx, from, body);
             }
             Input::Durable(token) => {
                 if let Some(number) = ready_number(self.life, token) {
@@ -202,23 +202,25 @@ impl Running {
         Ok(())
     }
 
-    fn letter(
+    fn message(
         &mut self,
         options: &Options,
         ctx: &mut Context<'_>,
         from: NodeId,
-        letter: Bytes,
-    ) -> Result<(), Damaged> {
+        body: Bytes,
+    ) -> Result<(), Corrupted> {
         let to = ctx.me;
-        match Letter::decode(letter, from, to) {
+        match RaftMessage::decode(body, from, to) {
             // While a copy arrives, the log it replaces must not move.
-            Ok(Letter::Raft(message)) if self.receiver.is_some() && is_append(&message) => Ok(()),
-            Ok(Letter::Raft(message)) if !self.has_room_for(&message, ctx.store) => {
+            Ok(RaftMessage::Raft(message)) if self.receiver.is_some() && is_append(&message) => {
+                Ok(())
+            }
+            Ok(RaftMessage::Raft(message)) if !self.has_room_for(&message, ctx.store) => {
                 ctx.out.count(Event::Shed);
                 Ok(())
             }
-            Ok(Letter::Raft(message)) => {
-                if Letter::releases(&message) {
+            Ok(RaftMessage::Raft(message)) => {
+                if RaftMessage::releases(&message) {
                     self.lease.is_released(message.term);
                 }
                 if !message.entries.is_empty() {
@@ -226,14 +228,14 @@ impl Running {
                 }
                 self.consensus.step(message)
             }
-            Ok(Letter::Ask(number)) => {
+            Ok(RaftMessage::Ask(number)) => {
                 self.asked(ctx, from, number);
                 Ok(())
             }
-            Ok(Letter::Told(told)) => self.told(ctx, from, told),
-            Ok(Letter::Piece(piece)) => self.piece(options, ctx, from, piece),
-            Ok(Letter::Taken(taken)) => self.taken(ctx, from, taken),
-            Ok(Letter::Join(join)) => {
+            Ok(RaftMessage::Told(told)) => self.told(ctx, from, told),
+            Ok(RaftMessage::Piece(piece)) => self.piece(options, ctx, from, piece),
+            Ok(RaftMessage::Taken(taken)) => self.taken(ctx, from, taken),
+            Ok(RaftMessage::Join(join)) => {
                 self.consensus.admit(from, join);
                 Ok(())
             }
@@ -247,12 +249,12 @@ impl Running {
     /// Proposes what has arrived and does what Raft wants done.
     ///
     /// # Errors
-    /// [`Damaged`] if something is lost here.
+    /// [`Corrupted`] if something is lost here.
     pub(super) fn end_of_turn(
         &mut self,
         options: &Options,
         ctx: &mut Context<'_>,
-    ) -> Result<(), Damaged> {
+    ) -> Result<(), Corrupted> {
         if options.commits_by_count() {
             self.consensus.commit_by_count();
         }
@@ -277,7 +279,7 @@ impl Running {
         }
         self.begin_copy(options, ctx)?;
         self.check_membership(ctx);
-        self.reluctance.node = ctx.willingness > Willingness::Willing;
+        self.reluctance.node = ctx.leader_preference > LeaderPreference::Willing;
         Ok(())
     }
 
@@ -285,12 +287,12 @@ impl Running {
         if ready.hands_over {
             self.lease.release(options);
         }
-        for (to, letter) in ready.messages {
-            if letter.len() > SMALL && !ctx.peers.has_room(to) {
-                // Raft sends it again when the follower has answered what is under way.
+        for (to, body) in ready.messages {
+            if body.len() > SMALL && !ctx.peers.has_room(to) {
+                // Raft sends it again when the follower has answered what is in flight.
                 self.consensus.unsent(to);
             } else {
-                ctx.out.send(to, Message::Raft(letter));
+                ctx.out.send(to, Message::Raft(body));
             }
         }
         self.write(ready.changes, ctx.store);
@@ -322,7 +324,7 @@ impl Running {
     }
 
     /// Goes on from another log.
-    pub(super) fn restart(&mut self, log: Log, options: &Options) -> Result<(), Damaged> {
+    pub(super) fn restart(&mut self, log: Log, options: &Options) -> Result<(), Corrupted> {
         self.consensus = Consensus::new(self.me, log, &options.limits, self.draw.fork())?;
         self.applying = Applying::default();
         self.life += 1;
@@ -330,7 +332,11 @@ impl Running {
     }
 
     /// Does as much as the present frame of the store has room for.
-    fn do_what_is_due(&mut self, options: &Options, ctx: &mut Context<'_>) -> Result<(), Damaged> {
+    fn do_what_is_due(
+        &mut self,
+        options: &Options,
+        ctx: &mut Context<'_>,
+    ) -> Result<(), Corrupted> {
         while let Some(todo) = self.todo.pop_front() {
             let after = self.written.filter(|_| !options.promises_before_durable());
             match todo {
@@ -342,8 +348,8 @@ impl Running {
                     }
                 },
                 Todo::Promise(letters) => {
-                    for (to, letter) in letters {
-                        ctx.out.send_after(after, to, Message::Raft(letter));
+                    for (to, body) in letters {
+                        ctx.out.send_after(after, to, Message::Raft(body));
                     }
                 }
                 Todo::Persisted(number) => ctx.out.notify(after, number),
@@ -361,7 +367,7 @@ impl Running {
     }
 
     /// Answers what is applied, unless an earlier leader may still have a lease.
-    fn say(&mut self, options: &Options, ctx: &mut Context<'_>) -> Result<(), Damaged> {
+    fn say(&mut self, options: &Options, ctx: &mut Context<'_>) -> Result<(), Corrupted> {
         if self.lease.is_silent(ctx.now.mono) {
             if self.proposals.entries() == 0 {
                 // Nobody waits for it.

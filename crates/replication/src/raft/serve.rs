@@ -8,7 +8,7 @@ use kvorum_core::{
     Stored, Version, Want,
 };
 
-use super::log::Damaged;
+use super::log::Corrupted;
 use super::machine::{Apply, Overlay};
 
 /// The most that one page of a scan may hold, whatever is asked.
@@ -31,7 +31,7 @@ pub(super) enum NotYet {
     /// for one client and be there again for the next.
     TimeMustPass,
     /// This replica cannot go on.
-    Damaged(Damaged),
+    Corrupted(Corrupted),
 }
 
 impl Reader<'_> {
@@ -58,7 +58,7 @@ impl Reader<'_> {
                 let (version, max_bytes) = (Version::default(), 0);
                 let (store, time_ms) = (&mut *self.store, self.time_ms);
                 let mut apply = Apply { store, overlay: &mut overlay, version, time_ms, max_bytes };
-                apply.txn(keyspace, txn).map(|done| Ok(Reply::Txn(done))).map_err(NotYet::Damaged)
+                apply.txn(keyspace, txn).map(|done| Ok(Reply::Txn(done))).map_err(NotYet::Corrupted)
             }
             Op::Put { .. } | Op::Delete { .. } => Ok(Err(Error::invalid("this is not a read"))),
         }

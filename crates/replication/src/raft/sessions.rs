@@ -2,7 +2,7 @@
 //! name it had before is answered again and not done again.
 //!
 //! A node that takes writes from clients is a session in each of its lives, and numbers what it
-//! takes ([`Attempt`]). Only a write that may have been executed is looked for here: it says what
+//! takes ([`RequestId`]). Only a write that may have been executed is looked for here: it says what
 //! the clock of the log showed before it was first sent. If all entries since then are remembered and
 //! none holds it, it has not been done. If some are forgotten, nobody can tell. So there is no table of
 //! sessions that could be lost or overflow, only a window over the log.
@@ -23,7 +23,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kvorum_core::{Attempt, Error, Hlc, Outcome, Reply, Writer};
+use kvorum_core::{Error, Hlc, Outcome, Reply, RequestId, Writer};
 
 use super::kept::{KINDS, Kept};
 use super::state::get_ordinal;
@@ -127,7 +127,7 @@ impl Sessions {
     /// [`WireError`] if what is remembered makes no sense.
     pub(super) fn answer(
         &self,
-        attempt: &Attempt,
+        attempt: &RequestId,
         majority: usize,
     ) -> Result<Option<Outcome<Reply>>, WireError> {
         let name = (attempt.session, attempt.seq);
@@ -148,7 +148,7 @@ impl Sessions {
 
     /// Remembers what a command has answered. Of its entry at most so many bytes of answers are
     /// kept.
-    pub(super) fn remember(&mut self, at: At, attempt: &Attempt, reply: &Reply, most: usize) {
+    pub(super) fn remember(&mut self, at: At, attempt: &RequestId, reply: &Reply, most: usize) {
         let At { index, stamp, ordinal } = at;
         if self.entries.back().is_none_or(|entry| entry.index != index) {
             self.entries.push_back(Remembered { index, stamp, ..Remembered::default() });
@@ -270,7 +270,7 @@ impl Sessions {
 }
 
 impl Remembered {
-    fn put(&mut self, ordinal: u32, attempt: &Attempt, reply: &Reply, most: usize) {
+    fn put(&mut self, ordinal: u32, attempt: &RequestId, reply: &Reply, most: usize) {
         let kept = Kept::of(reply, most.saturating_sub(self.answers));
         let skipped = ordinal.saturating_sub(self.last.next);
         let other = self.done.is_empty() || self.last.session != attempt.session;

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use kvorum_core::{Change, Cursor, KeyspaceId, Mono, NodeId, Record, ScanLimit, Slot, Store, Want};
 
 use super::aside::{Aside, Room};
-use super::log::Damaged;
+use super::log::Corrupted;
 use super::options::Options;
 use super::piece::{Content, Front, Piece, Taken, record};
 use super::ring::Known;
@@ -61,7 +61,7 @@ pub(super) struct Sender {
     number: u64,
     limit: ScanLimit,
     /// When the receiver is given up if it takes nothing.
-    pub(super) patience: Mono,
+    pub(super) timeout: Mono,
 }
 
 impl Sender {
@@ -72,7 +72,7 @@ impl Sender {
         permit: Permit,
         sessions: Vec<Record>,
         options: &Options,
-        patience: Mono,
+        timeout: Mono,
     ) -> Sender {
         let start = Cursor::start_of(*options.slots.start());
         let mut keyspaces = options.keyspaces.clone();
@@ -97,7 +97,7 @@ impl Sender {
             no_room: false,
             number: 0,
             limit: options.limits.piece,
-            patience,
+            timeout,
         }
     }
 
@@ -105,12 +105,12 @@ impl Sender {
     /// room in the store's frame.
     ///
     /// # Errors
-    /// [`Damaged`] if it cannot be read.
+    /// [`Corrupted`] if it cannot be read.
     pub(super) fn set_aside<'a>(
         &mut self,
         places: impl Iterator<Item = &'a At>,
         store: &mut dyn Store,
-    ) -> Result<bool, Damaged> {
+    ) -> Result<bool, Corrupted> {
         let Some((keyspace, cursor)) = &self.cursor else { return Ok(true) };
         let next = (*keyspace, cursor.slot, cursor.key.clone());
         for place in places.filter(|place| **place >= next) {
@@ -119,7 +119,7 @@ impl Sender {
             }
             let (keyspace, slot, key) = place;
             let found = store.value(*keyspace, *slot, key);
-            let found = found.map_err(|_| Damaged("a value fails its checksum"))?;
+            let found = found.map_err(|_| Corrupted("a value fails its checksum"))?;
             let old = found.map(|(stored, value)| record(place, &stored.header, value));
             self.aside.insert(place.clone(), old);
         }
@@ -136,8 +136,8 @@ impl Sender {
     /// What is to be sent: the piece that has not been taken, or its outline.
     ///
     /// # Errors
-    /// [`Damaged`] if a value cannot be read.
-    pub(super) fn piece(&mut self, store: &mut dyn Store) -> Result<Piece, Damaged> {
+    /// [`Corrupted`] if a value cannot be read.
+    pub(super) fn piece(&mut self, store: &mut dyn Store) -> Result<Piece, Corrupted> {
         let piece = match self.current.take() {
             Some(piece) => piece,
             None => self.next(store)?,
@@ -147,19 +147,19 @@ impl Sender {
         Ok(told)
     }
 
-    /// Whether something is said of the piece under way.
+    /// Whether something is said of the piece in flight.
     pub(super) fn awaits(&self, from: NodeId, taken: Taken) -> bool {
         let of_copy = self.to == from && self.front.attempt == taken.attempt;
         of_copy && self.number == taken.number && self.current.is_some()
     }
 
-    /// The piece under way must go out with all it holds.
+    /// The piece in flight must go out with all it holds.
     pub(super) fn differs(&mut self) {
         self.asks = false;
         self.due = true;
     }
 
-    /// The piece under way has been taken by a receiver that may hold what follows, if it `meets`.
+    /// The piece in flight has been taken by a receiver that may hold what follows, if it `meets`.
     pub(super) fn advance(&mut self, meets: bool) {
         self.current = None;
         self.number += 1;
@@ -168,7 +168,7 @@ impl Sender {
     }
 
     /// Makes the next piece.
-    fn next(&mut self, store: &mut dyn Store) -> Result<Piece, Damaged> {
+    fn next(&mut self, store: &mut dyn Store) -> Result<Piece, Corrupted> {
         let mut items = self.next_sessions();
         // What is remembered is not compared: it is little.
         self.asks = items.is_empty() && self.meets;
@@ -187,10 +187,10 @@ impl Sender {
         keyspace: KeyspaceId,
         from: Cursor,
         store: &mut dyn Store,
-    ) -> Result<Vec<Record>, Damaged> {
+    ) -> Result<Vec<Record>, Corrupted> {
         let page = store.page(keyspace, &from, self.last_slot, &[], self.limit, Want::Value);
         if page.items.iter().any(|(_, stored)| stored.corrupt) {
-            return Err(Damaged("a value fails its checksum"));
+            return Err(Corrupted("a value fails its checksum"));
         }
         let first = (keyspace, from.slot, from.key);
         let next = match page.next {
@@ -258,7 +258,7 @@ pub(super) struct Receiver {
     /// Where it begins.
     pub(super) reached: At,
     /// When the sender is given up.
-    pub(super) patience: Mono,
+    pub(super) timeout: Mono,
 }
 
 impl Receiver {

@@ -41,7 +41,7 @@ impl Solo {
             let mut reader = Reader { store, slots, time_ms: wall_ms, wall_ms };
             return match reader.answer(request) {
                 Ok(outcome) => outcome,
-                Err(NotYet::TimeMustPass | NotYet::Damaged(_)) => {
+                Err(NotYet::TimeMustPass | NotYet::Corrupted(_)) => {
                     Err(Error::invalid("the store in memory is damaged"))
                 }
             };

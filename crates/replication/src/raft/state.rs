@@ -118,7 +118,7 @@ pub(super) fn get_members(input: &mut Bytes) -> Result<ConfState, WireError> {
 
 /// Whether the library takes this for the members of a group: somebody votes; nobody is named twice
 /// in a list, or votes and learns at once; and lists that belong to a change of members are there
-/// only while one is under way.
+/// only while one is in flight.
 pub(super) fn are_members(conf: &ConfState) -> bool {
     let ConfState { voters, learners, voters_outgoing, learners_next, .. } = conf;
     let lists = [voters, learners, voters_outgoing, learners_next];

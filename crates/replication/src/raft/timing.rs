@@ -3,10 +3,10 @@
 use kvorum_core::{Error, Executed, NodeId};
 
 use super::consensus::Consensus;
-use super::log::Damaged;
+use super::log::Corrupted;
 use super::options::Options;
 use super::running::{Running, Todo};
-use crate::{Context, Event, Willingness};
+use crate::{Context, Event, LeaderPreference};
 
 /// How many ticks the replica that should lead waits between two attempts.
 const PREFERRED_TICKS: u64 = 2;
@@ -47,8 +47,12 @@ impl Running {
     /// Looks at the time.
     ///
     /// # Errors
-    /// [`Damaged`] if something is lost here.
-    pub(super) fn time(&mut self, options: &Options, ctx: &mut Context<'_>) -> Result<(), Damaged> {
+    /// [`Corrupted`] if something is lost here.
+    pub(super) fn time(
+        &mut self,
+        options: &Options,
+        ctx: &mut Context<'_>,
+    ) -> Result<(), Corrupted> {
         let now = ctx.now.mono;
         self.lease.speak(now);
         if self.retry.is_some_and(|retry| retry <= now) {
@@ -73,7 +77,7 @@ impl Running {
         Ok(())
     }
 
-    fn tick(&mut self, options: &Options, ctx: &mut Context<'_>) -> Result<(), Damaged> {
+    fn tick(&mut self, options: &Options, ctx: &mut Context<'_>) -> Result<(), Corrupted> {
         let now = ctx.now.mono;
         self.ticks += 1;
         self.consensus.tick();
@@ -101,7 +105,7 @@ impl Running {
     pub(super) fn succeed(&mut self, options: &Options, ctx: &Context<'_>) {
         let reachable = options.members.iter().filter(|&&node| ctx.peers.is_up(node));
         let mut order: Vec<NodeId> = reachable.copied().collect();
-        order.sort_by_key(|&node| willingness_of(node, ctx));
+        order.sort_by_key(|&node| leader_preference_of(node, ctx));
         let rank = order.iter().position(|node| *node == ctx.me).unwrap_or(0);
         let rank = u32::try_from(rank).unwrap_or(0);
         let tick = options.limits.tick;
@@ -111,17 +115,17 @@ impl Running {
     /// Leads where it should, and hands over where another should.
     fn prefer(&mut self, options: &Options, ctx: &mut Context<'_>) {
         let full = self.reluctance.no_room;
-        let least = if full { Willingness::Reluctant } else { Willingness::Willing };
-        match ctx.willingness.max(least) {
-            Willingness::Willing => self.spread(options, ctx),
-            Willingness::Reluctant => {
+        let least = if full { LeaderPreference::Reluctant } else { LeaderPreference::Willing };
+        match ctx.leader_preference.max(least) {
+            LeaderPreference::Willing => self.spread(options, ctx),
+            LeaderPreference::Reluctant => {
                 if self.consensus.leads() && self.ticks.is_multiple_of(self.reluctance.ticks()) {
                     self.reluctance.no_room = false;
                     self.reluctance.times += 1;
-                    self.give_way(options, ctx, Willingness::Reluctant);
+                    self.give_way(options, ctx, LeaderPreference::Reluctant);
                 }
             }
-            Willingness::Leaving => self.give_way(options, ctx, Willingness::Leaving),
+            LeaderPreference::Leaving => self.give_way(options, ctx, LeaderPreference::Leaving),
         }
     }
 
@@ -139,7 +143,7 @@ impl Running {
             }
         } else if self.ticks.is_multiple_of(HAND_OVER_TICKS)
             && ctx.peers.is_up(preferred)
-            && ctx.peers.willingness(preferred) == Willingness::Willing
+            && ctx.peers.leader_preference(preferred) == LeaderPreference::Willing
         {
             self.hand_over(preferred, ctx);
         }
@@ -147,9 +151,9 @@ impl Running {
 
     /// Hands over to the most willing member that can take it, if it is more willing than this
     /// one is.
-    fn give_way(&mut self, options: &Options, ctx: &mut Context<'_>, own: Willingness) {
+    fn give_way(&mut self, options: &Options, ctx: &mut Context<'_>, own: LeaderPreference) {
         let better = |node: NodeId| {
-            let theirs = ctx.peers.willingness(node);
+            let theirs = ctx.peers.leader_preference(node);
             (node != ctx.me && ctx.peers.is_up(node) && theirs < own).then_some((theirs, node))
         };
         let mut better: Vec<_> = options.members.iter().filter_map(|&node| better(node)).collect();
@@ -209,6 +213,6 @@ impl Consensus {
 }
 
 /// Whether a member should lead, as far as is known here.
-fn willingness_of(node: NodeId, ctx: &Context<'_>) -> Willingness {
-    if node == ctx.me { ctx.willingness } else { ctx.peers.willingness(node) }
+fn leader_preference_of(node: NodeId, ctx: &Context<'_>) -> LeaderPreference {
+    if node == ctx.me { ctx.leader_preference } else { ctx.peers.leader_preference(node) }
 }

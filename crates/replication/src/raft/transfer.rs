@@ -10,7 +10,7 @@ use raft::{Progress, ProgressState};
 use super::consensus::Consensus;
 use super::id::ReplicaId;
 
-/// How many entries a replica that is to lead may still lack: under load some are always under way.
+/// How many entries a replica that is to lead may still lack: under load some are always in flight.
 const LACKING_ENTRIES: u64 = 16;
 
 impl Consensus {
@@ -28,7 +28,7 @@ impl Consensus {
         true
     }
 
-    /// Whether a replica has everything but a few entries that are under way. One whose connection
+    /// Whether a replica has everything but a few entries that are in flight. One whose connection
     /// was lost is asked for what it has only when there is something to send: it must have all.
     /// One that waits for a copy of the partition has the log, but cannot lead.
     fn almost_has_all(&self, replica: u64) -> bool {

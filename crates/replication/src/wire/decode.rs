@@ -25,39 +25,39 @@ pub fn decode(input: &mut Bytes) -> Result<Message, WireError> {
         kind::WRITE => write(input, op),
         kind::WRITTEN => Ok(Message::Written { op, status: status(input)? }),
         kind::READ => {
-            let (want, patience) = (get_want(input)?, get_duration(input)?);
+            let (want, timeout) = (get_want(input)?, get_duration(input)?);
             let (keyspace, slot) = place(input)?;
             let key = get_bytes(input)?;
-            Ok(Message::Read { op, keyspace, slot, key, want, patience })
+            Ok(Message::Read { op, keyspace, slot, key, want, timeout })
         }
         kind::HELD => Ok(Message::Held { op, found: found(input)? }),
         kind::SCAN => {
-            let (want, patience) = (get_want(input)?, get_duration(input)?);
+            let (want, timeout) = (get_want(input)?, get_duration(input)?);
             let (keyspace, slot) = place(input)?;
             let from = Cursor { slot, key: get_bytes(input)? };
             let prefix = get_bytes(input)?;
             let limit = ScanLimit { items: get_size(input)?, bytes: get_size(input)? };
-            Ok(Message::Scan { op, keyspace, from, prefix, limit, want, patience })
+            Ok(Message::Scan { op, keyspace, from, prefix, limit, want, timeout })
         }
         kind::SYNC => {
             let step = u32::try_from(get_varint(input)?);
             let step = step.map_err(|_| WireError("a number is too large"))?;
-            Ok(Message::Sync { session: op, step, letter: sync::get_letter(input)? })
+            Ok(Message::Sync { session: op, step, body: sync::get_letter(input)? })
         }
         kind::SCANNED => {
             let page = get_optional(input, page)?;
             Ok(Message::Scanned { op, page })
         }
-        kind::FLOOR => Ok(Message::Floor { op, letter: get_letter(input)? }),
+        kind::FLOOR => Ok(Message::Floor { op, body: get_letter(input)? }),
         _ => Err(WireError("unknown kind of message")),
     }
 }
 
 fn write(input: &mut Bytes, op: OpId) -> Result<Message, WireError> {
     let kind = if get_flag(input)? { WriteKind::Repair } else { WriteKind::Client };
-    let patience = get_duration(input)?;
+    let timeout = get_duration(input)?;
     let record = record(input)?;
-    Ok(Message::Write { op, record, kind, patience })
+    Ok(Message::Write { op, record, kind, timeout })
 }
 
 /// Takes what [`encode::put_record`](super::encode::put_record) has appended.

@@ -14,31 +14,31 @@ use crate::{Found, Message, OpId, PageItem, Status, WriteKind};
 /// Appends a message.
 pub fn encode(message: &Message, out: &mut BytesMut) {
     match message {
-        Message::Raft(letter) => {
+        Message::Raft(body) => {
             out.put_u8(kind::RAFT);
-            put_bytes(out, letter);
+            put_bytes(out, body);
         }
-        Message::Floor { op, letter } => {
+        Message::Floor { op, body } => {
             begin(out, kind::FLOOR, *op);
-            put_letter(out, letter);
+            put_letter(out, body);
         }
-        Message::Write { op, record, kind, patience } => {
+        Message::Write { op, record, kind, timeout } => {
             begin(out, kind::WRITE, *op);
             out.put_u8(match kind {
                 WriteKind::Client => 0,
                 WriteKind::Repair => 1,
             });
-            put_duration(out, *patience);
+            put_duration(out, *timeout);
             put_record(out, record);
         }
         Message::Written { op, status } => {
             begin(out, kind::WRITTEN, *op);
             put_status(out, *status);
         }
-        Message::Read { op, keyspace, slot, key, want, patience } => {
+        Message::Read { op, keyspace, slot, key, want, timeout } => {
             begin(out, kind::READ, *op);
             put_want(out, *want);
-            put_duration(out, *patience);
+            put_duration(out, *timeout);
             put_place(out, *keyspace, *slot);
             put_bytes(out, key);
         }
@@ -46,20 +46,20 @@ pub fn encode(message: &Message, out: &mut BytesMut) {
             begin(out, kind::HELD, *op);
             put_found(out, found);
         }
-        Message::Scan { op, keyspace, from, prefix, limit, want, patience } => {
+        Message::Scan { op, keyspace, from, prefix, limit, want, timeout } => {
             begin(out, kind::SCAN, *op);
             put_want(out, *want);
-            put_duration(out, *patience);
+            put_duration(out, *timeout);
             put_place(out, *keyspace, from.slot);
             put_bytes(out, &from.key);
             put_bytes(out, prefix);
             put_size(out, limit.items);
             put_size(out, limit.bytes);
         }
-        Message::Sync { session, step, letter } => {
+        Message::Sync { session, step, body } => {
             begin(out, kind::SYNC, *session);
             put_varint(out, u64::from(*step));
-            sync::put_letter(out, letter);
+            sync::put_letter(out, body);
         }
         Message::Scanned { op, page } => {
             begin(out, kind::SCANNED, *op);

@@ -19,7 +19,7 @@ use kvorum_core::NodeId;
 
 use super::WireError;
 use super::primitive::{get_hlc, get_version, put_hlc, put_version};
-use crate::leaderless::FloorLetter;
+use crate::leaderless::HorizonMessage;
 
 mod kind {
     pub(super) const PROPOSE: u8 = 1;
@@ -33,38 +33,38 @@ mod kind {
 }
 
 /// Appends a letter.
-pub(super) fn put_letter(out: &mut BytesMut, letter: &FloorLetter) {
-    match letter {
-        FloorLetter::Propose(at) => {
+pub(super) fn put_letter(out: &mut BytesMut, body: &HorizonMessage) {
+    match body {
+        HorizonMessage::Propose(at) => {
             out.put_u8(kind::PROPOSE);
             put_hlc(out, *at);
         }
-        FloorLetter::Promised { life } => {
+        HorizonMessage::Promised { life } => {
             out.put_u8(kind::PROMISED);
             put_version(out, *life);
         }
-        FloorLetter::Ask => out.put_u8(kind::ASK),
-        FloorLetter::Clean { life, promise, with } => {
+        HorizonMessage::Ask => out.put_u8(kind::ASK),
+        HorizonMessage::Clean { life, promise, with } => {
             out.put_u8(kind::CLEAN);
             put_version(out, *life);
             put_hlc(out, *promise);
             put_members(out, with, |out, through| put_hlc(out, *through));
         }
-        FloorLetter::Commit { floor, lives } => {
+        HorizonMessage::Commit { floor, lives } => {
             out.put_u8(kind::COMMIT);
             put_hlc(out, *floor);
             put_members(out, lives, |out, life| put_version(out, *life));
         }
-        FloorLetter::Compare(floor) => {
+        HorizonMessage::Compare(floor) => {
             out.put_u8(kind::COMPARE);
             put_hlc(out, *floor);
         }
-        FloorLetter::Told { floor, promise } => {
+        HorizonMessage::Told { floor, promise } => {
             out.put_u8(kind::TOLD);
             put_hlc(out, *floor);
             put_hlc(out, *promise);
         }
-        FloorLetter::Declined => out.put_u8(kind::DECLINED),
+        HorizonMessage::Declined => out.put_u8(kind::DECLINED),
     }
 }
 
@@ -72,22 +72,23 @@ pub(super) fn put_letter(out: &mut BytesMut, letter: &FloorLetter) {
 ///
 /// # Errors
 /// [`WireError`] if there is none.
-pub(super) fn get_letter(input: &mut Bytes) -> Result<FloorLetter, WireError> {
+pub(super) fn get_letter(input: &mut Bytes) -> Result<HorizonMessage, WireError> {
     Ok(match input.try_get_u8()? {
-        kind::PROPOSE => FloorLetter::Propose(get_hlc(input)?),
-        kind::PROMISED => FloorLetter::Promised { life: get_version(input)? },
-        kind::ASK => FloorLetter::Ask,
-        kind::CLEAN => FloorLetter::Clean {
+        kind::PROPOSE => HorizonMessage::Propose(get_hlc(input)?),
+        kind::PROMISED => HorizonMessage::Promised { life: get_version(input)? },
+        kind::ASK => HorizonMessage::Ask,
+        kind::CLEAN => HorizonMessage::Clean {
             life: get_version(input)?,
             promise: get_hlc(input)?,
             with: get_members(input, get_hlc)?,
         },
-        kind::COMMIT => {
-            FloorLetter::Commit { floor: get_hlc(input)?, lives: get_members(input, get_version)? }
-        }
-        kind::COMPARE => FloorLetter::Compare(get_hlc(input)?),
-        kind::TOLD => FloorLetter::Told { floor: get_hlc(input)?, promise: get_hlc(input)? },
-        kind::DECLINED => FloorLetter::Declined,
+        kind::COMMIT => HorizonMessage::Commit {
+            floor: get_hlc(input)?,
+            lives: get_members(input, get_version)?,
+        },
+        kind::COMPARE => HorizonMessage::Compare(get_hlc(input)?),
+        kind::TOLD => HorizonMessage::Told { floor: get_hlc(input)?, promise: get_hlc(input)? },
+        kind::DECLINED => HorizonMessage::Declined,
         _ => return Err(WireError("unknown letter about floors")),
     })
 }

@@ -26,21 +26,21 @@ use super::primitive::{
 };
 use super::{WireError, decode, encode};
 use crate::leaderless::sync::{
-    Bucket, Decline, Item, Letter, Listing, Opening, Ranges, Unequal, Unmatched, Verdict,
+    Bucket, Decline, Item, Listing, Opening, Ranges, SyncMessage, Unequal, Unmatched, Verdict,
 };
 
 /// Appends a letter.
-pub(super) fn put_letter(out: &mut BytesMut, letter: &Letter) {
-    match letter {
-        Letter::Open(opening) => {
+pub(super) fn put_letter(out: &mut BytesMut, body: &SyncMessage) {
+    match body {
+        SyncMessage::Open(opening) => {
             out.put_u8(0);
             put_opening(out, opening);
         }
-        Letter::Opened(opening) => {
+        SyncMessage::Opened(opening) => {
             out.put_u8(1);
             put_opening(out, opening);
         }
-        Letter::Declined(decline) => {
+        SyncMessage::Declined(decline) => {
             out.put_u8(2);
             out.put_u8(match decline {
                 Decline::Rebuilding => 0,
@@ -48,7 +48,7 @@ pub(super) fn put_letter(out: &mut BytesMut, letter: &Letter) {
                 Decline::NotReplica => 2,
             });
         }
-        Letter::Compare(Ranges { keyspace, first, last, width, sums }) => {
+        SyncMessage::Compare(Ranges { keyspace, first, last, width, sums }) => {
             out.put_u8(3);
             out.put_u32_le(keyspace.0);
             put_slot(out, *first);
@@ -56,7 +56,7 @@ pub(super) fn put_letter(out: &mut BytesMut, letter: &Letter) {
             out.put_u16_le(*width);
             put_list(out, sums, |out, sum| out.put_u64_le(*sum));
         }
-        Letter::Unequal(Unequal { compared, ranges }) => {
+        SyncMessage::Unequal(Unequal { compared, ranges }) => {
             out.put_u8(4);
             out.put_u8(*compared);
             put_list(out, ranges, |out, (range, buckets)| {
@@ -64,29 +64,29 @@ pub(super) fn put_letter(out: &mut BytesMut, letter: &Letter) {
                 put_list(out, buckets, |out, sum| out.put_u64_le(*sum));
             });
         }
-        Letter::List(listing) => {
+        SyncMessage::List(listing) => {
             out.put_u8(5);
             put_listing(out, listing);
         }
-        Letter::Unmatched(unmatched) => {
+        SyncMessage::Unmatched(unmatched) => {
             out.put_u8(6);
             put_unmatched(out, unmatched);
         }
-        Letter::Fetch { keyspace, places } => {
+        SyncMessage::Fetch { keyspace, places } => {
             out.put_u8(7);
             out.put_u32_le(keyspace.0);
             put_list(out, places, put_cursor);
         }
-        Letter::Fetched(records) => {
+        SyncMessage::Fetched(records) => {
             out.put_u8(8);
             put_list(out, records, encode::put_record);
         }
-        Letter::Close(Verdict { through, complete }) => {
+        SyncMessage::Close(Verdict { through, complete }) => {
             out.put_u8(9);
             put_optional(out, *through, put_hlc);
             put_flag(out, *complete);
         }
-        Letter::Later(pause) => {
+        SyncMessage::Later(pause) => {
             out.put_u8(10);
             put_duration(out, *pause);
         }
@@ -97,39 +97,39 @@ pub(super) fn put_letter(out: &mut BytesMut, letter: &Letter) {
 ///
 /// # Errors
 /// [`WireError`] if there is none.
-pub(super) fn get_letter(input: &mut Bytes) -> Result<Letter, WireError> {
+pub(super) fn get_letter(input: &mut Bytes) -> Result<SyncMessage, WireError> {
     Ok(match input.try_get_u8()? {
-        0 => Letter::Open(get_opening(input)?),
-        1 => Letter::Opened(get_opening(input)?),
-        2 => Letter::Declined(match input.try_get_u8()? {
+        0 => SyncMessage::Open(get_opening(input)?),
+        1 => SyncMessage::Opened(get_opening(input)?),
+        2 => SyncMessage::Declined(match input.try_get_u8()? {
             0 => Decline::Rebuilding,
             1 => Decline::Unknown,
             2 => Decline::NotReplica,
             _ => return Err(WireError("unknown reason to decline")),
         }),
-        3 => Letter::Compare(Ranges {
+        3 => SyncMessage::Compare(Ranges {
             keyspace: KeyspaceId(input.try_get_u32_le()?),
             first: get_slot(input)?,
             last: get_slot(input)?,
             width: input.try_get_u16_le()?,
             sums: get_list(input, get_u64)?,
         }),
-        4 => Letter::Unequal(Unequal {
+        4 => SyncMessage::Unequal(Unequal {
             compared: input.try_get_u8()?,
             ranges: get_list(input, |input| Ok((input.try_get_u8()?, get_list(input, get_u64)?)))?,
         }),
-        5 => Letter::List(get_listing(input)?),
-        6 => Letter::Unmatched(get_unmatched(input)?),
-        7 => Letter::Fetch {
+        5 => SyncMessage::List(get_listing(input)?),
+        6 => SyncMessage::Unmatched(get_unmatched(input)?),
+        7 => SyncMessage::Fetch {
             keyspace: KeyspaceId(input.try_get_u32_le()?),
             places: get_list(input, get_cursor)?,
         },
-        8 => Letter::Fetched(get_list(input, decode::record)?),
+        8 => SyncMessage::Fetched(get_list(input, decode::record)?),
         9 => {
             let through = get_optional(input, get_hlc)?;
-            Letter::Close(Verdict { through, complete: get_flag(input)? })
+            SyncMessage::Close(Verdict { through, complete: get_flag(input)? })
         }
-        10 => Letter::Later(get_duration(input)?),
+        10 => SyncMessage::Later(get_duration(input)?),
         _ => return Err(WireError("unknown letter of a session")),
     })
 }

@@ -10,9 +10,9 @@ use kvorum_core::{
 use proptest::prelude::*;
 
 use super::*;
-use crate::leaderless::FloorLetter;
+use crate::leaderless::HorizonMessage;
 use crate::leaderless::sync::{
-    Bucket, Decline, Item, Letter, Listing, Opening, Ranges, Unequal, Unmatched, Verdict,
+    Bucket, Decline, Item, Listing, Opening, Ranges, SyncMessage, Unequal, Unmatched, Verdict,
 };
 use crate::{Found, Message, OpId, PageItem, ScannedPage, Status, WriteKind};
 
@@ -164,95 +164,99 @@ fn unmatched() -> impl Strategy<Value = Unmatched> {
     )
 }
 
-fn letter() -> impl Strategy<Value = Letter> {
+fn sync_message() -> impl Strategy<Value = SyncMessage> {
     let decline =
         prop_oneof![Just(Decline::Rebuilding), Just(Decline::Unknown), Just(Decline::NotReplica)];
     let keyspace = || any::<u32>().prop_map(KeyspaceId);
     let ranges = prop::collection::vec((any::<u8>(), numbers()), 0..4);
     prop_oneof![
-        opening().prop_map(Letter::Open),
-        opening().prop_map(Letter::Opened),
-        decline.prop_map(Letter::Declined),
+        opening().prop_map(SyncMessage::Open),
+        opening().prop_map(SyncMessage::Opened),
+        decline.prop_map(SyncMessage::Declined),
         (keyspace(), slot(), slot(), any::<u16>(), numbers()).prop_map(
             |(keyspace, first, last, width, sums)| {
-                Letter::Compare(Ranges { keyspace, first, last, width, sums })
+                SyncMessage::Compare(Ranges { keyspace, first, last, width, sums })
             }
         ),
         (any::<u8>(), ranges)
-            .prop_map(|(compared, ranges)| Letter::Unequal(Unequal { compared, ranges })),
-        listing().prop_map(Letter::List),
-        unmatched().prop_map(Letter::Unmatched),
+            .prop_map(|(compared, ranges)| SyncMessage::Unequal(Unequal { compared, ranges })),
+        listing().prop_map(SyncMessage::List),
+        unmatched().prop_map(SyncMessage::Unmatched),
         (keyspace(), prop::collection::vec(cursor(), 0..4))
-            .prop_map(|(keyspace, places)| Letter::Fetch { keyspace, places }),
-        prop::collection::vec(record(), 0..4).prop_map(Letter::Fetched),
-        any::<u64>().prop_map(|pause| Letter::Later(Duration::from_micros(pause))),
+            .prop_map(|(keyspace, places)| SyncMessage::Fetch { keyspace, places }),
+        prop::collection::vec(record(), 0..4).prop_map(SyncMessage::Fetched),
+        any::<u64>().prop_map(|pause| SyncMessage::Later(Duration::from_micros(pause))),
         (prop::option::of(any::<u64>()), any::<bool>()).prop_map(|(through, complete)| {
-            Letter::Close(Verdict { through: through.map(Hlc), complete })
+            SyncMessage::Close(Verdict { through: through.map(Hlc), complete })
         }),
     ]
 }
 
-fn floor_letter() -> impl Strategy<Value = FloorLetter> {
+fn floor_letter() -> impl Strategy<Value = HorizonMessage> {
     let node = || (1..100_u32).prop_map(|id| kvorum_core::NodeId::new(id).unwrap());
     let with = prop::collection::vec((node(), reading()), 0..4);
     let lives = prop::collection::vec((node(), version()), 0..4);
     prop_oneof![
-        reading().prop_map(FloorLetter::Propose),
-        version().prop_map(|life| FloorLetter::Promised { life }),
-        Just(FloorLetter::Ask),
-        (version(), reading(), with).prop_map(|(life, promise, with)| FloorLetter::Clean {
+        reading().prop_map(HorizonMessage::Propose),
+        version().prop_map(|life| HorizonMessage::Promised { life }),
+        Just(HorizonMessage::Ask),
+        (version(), reading(), with).prop_map(|(life, promise, with)| HorizonMessage::Clean {
             life,
             promise,
             with
         }),
-        (reading(), lives).prop_map(|(floor, lives)| FloorLetter::Commit { floor, lives }),
-        reading().prop_map(FloorLetter::Compare),
-        (reading(), reading()).prop_map(|(floor, promise)| FloorLetter::Told { floor, promise }),
-        Just(FloorLetter::Declined),
+        (reading(), lives).prop_map(|(floor, lives)| HorizonMessage::Commit { floor, lives }),
+        reading().prop_map(HorizonMessage::Compare),
+        (reading(), reading()).prop_map(|(floor, promise)| HorizonMessage::Told { floor, promise }),
+        Just(HorizonMessage::Declined),
     ]
 }
 
 fn message() -> impl Strategy<Value = Message> {
     let op = || any::<u64>().prop_map(OpId);
-    let patience = || any::<u64>().prop_map(Duration::from_micros);
+    let timeout = || any::<u64>().prop_map(Duration::from_micros);
     let want = || prop_oneof![Just(Want::Value), Just(Want::Header)];
     let kind = prop_oneof![Just(WriteKind::Client), Just(WriteKind::Repair)];
     let keyspace = || any::<u32>().prop_map(KeyspaceId);
     let limit = any::<(usize, usize)>().prop_map(|(items, bytes)| ScanLimit { items, bytes });
     let page = prop::option::of(page());
     prop_oneof![
-        (op(), record(), kind, patience())
-            .prop_map(|(op, record, kind, patience)| Message::Write { op, record, kind, patience }),
+        (op(), record(), kind, timeout()).prop_map(|(op, record, kind, timeout)| Message::Write {
+            op,
+            record,
+            kind,
+            timeout
+        }),
         (op(), status()).prop_map(|(op, status)| Message::Written { op, status }),
-        (op(), keyspace(), slot(), some_bytes(), want(), patience()).prop_map(
-            |(op, keyspace, slot, key, want, patience)| Message::Read {
+        (op(), keyspace(), slot(), some_bytes(), want(), timeout()).prop_map(
+            |(op, keyspace, slot, key, want, timeout)| Message::Read {
                 op,
                 keyspace,
                 slot,
                 key,
                 want,
-                patience
+                timeout
             }
         ),
         (op(), found()).prop_map(|(op, found)| Message::Held { op, found }),
-        (op(), keyspace(), cursor(), some_bytes(), limit, want(), patience()).prop_map(
-            |(op, keyspace, from, prefix, limit, want, patience)| Message::Scan {
+        (op(), keyspace(), cursor(), some_bytes(), limit, want(), timeout()).prop_map(
+            |(op, keyspace, from, prefix, limit, want, timeout)| Message::Scan {
                 op,
                 keyspace,
                 from,
                 prefix,
                 limit,
                 want,
-                patience
+                timeout
             }
         ),
         (op(), page).prop_map(|(op, page)| Message::Scanned { op, page }),
-        (op(), any::<u32>(), letter()).prop_map(|(session, step, letter)| Message::Sync {
+        (op(), any::<u32>(), sync_message()).prop_map(|(session, step, body)| Message::Sync {
             session,
             step,
-            letter
+            body
         }),
-        (op(), floor_letter()).prop_map(|(op, letter)| Message::Floor { op, letter }),
+        (op(), floor_letter()).prop_map(|(op, body)| Message::Floor { op, body }),
     ]
 }
 
@@ -291,7 +295,7 @@ proptest! {
     }
 
     #[test]
-    fn a_damaged_message_never_causes_a_panic(
+    fn a_corrupted_message_never_causes_a_panic(
         message in message(), at in any::<prop::sample::Index>(), byte in any::<u8>()
     ) {
         let mut out = BytesMut::new();
@@ -313,9 +317,9 @@ fn a_write_of_a_small_record_costs_little_more_than_its_bytes() {
         expire_ms: 0,
         value: Some(Bytes::from_static(b"value")),
     };
-    let patience = Duration::from_secs(2);
+    let timeout = Duration::from_secs(2);
     let mut out = BytesMut::new();
-    encode(&Message::Write { op: OpId(1), record, kind: WriteKind::Client, patience }, &mut out);
+    encode(&Message::Write { op: OpId(1), record, kind: WriteKind::Client, timeout }, &mut out);
     assert_eq!(out.len(), 1 + 8 + 1 + 3 + 6 + 13 + (1 + 3) + (1 + 5));
     out.clear();
     encode(&Message::Written { op: OpId(1), status: Status::Rebuilding }, &mut out);

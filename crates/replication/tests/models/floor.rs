@@ -246,7 +246,7 @@ fn a_disk_may_be_lost() {
 }
 
 #[test]
-fn a_disk_may_be_lost_while_snapshots_are_under_way() {
+fn a_disk_may_be_lost_while_snapshots_are_in_flight() {
     explore(
         "floor: a lost disk, late snapshots, the first floor",
         Floor::new(1, 0, 1).only_floor(1),

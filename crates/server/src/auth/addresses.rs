@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use kvorum_auth::Allowance;
+use kvorum_auth::RateLimit;
 use kvorum_core::Outcome;
 use kvorum_node::network_of;
 
@@ -19,13 +19,13 @@ const MOST: usize = 100_000;
 pub struct Addresses {
     per_second: u64,
     begun: Instant,
-    known: Mutex<HashMap<IpAddr, Arc<Allowance>>>,
+    known: Mutex<HashMap<IpAddr, Arc<RateLimit>>>,
 }
 
 /// What one address has left. A connection keeps it, so that no request needs a lock.
 #[derive(Clone, Debug)]
 pub struct Pace {
-    allowance: Arc<Allowance>,
+    rate_limit: Arc<RateLimit>,
     begun: Instant,
 }
 
@@ -42,9 +42,9 @@ impl Addresses {
         if known.len() >= MOST && !known.contains_key(&from) {
             known.clear();
         }
-        let fresh = || Arc::new(Allowance::new(Some(self.per_second), None, None));
-        let allowance = Arc::clone(known.entry(from).or_insert_with(fresh));
-        Pace { allowance, begun: self.begun }
+        let fresh = || Arc::new(RateLimit::new(Some(self.per_second), None, None));
+        let rate_limit = Arc::clone(known.entry(from).or_insert_with(fresh));
+        Pace { rate_limit, begun: self.begun }
     }
 }
 
@@ -57,11 +57,11 @@ impl Pace {
         let what = "the requests_per_address quota";
         self.take_at(self.begun.elapsed())
             .then_some(())
-            .ok_or_else(|| self.allowance.exceeded(what))
+            .ok_or_else(|| self.rate_limit.exceeded(what))
     }
 
     fn take_at(&self, now: Duration) -> bool {
-        self.allowance.take(now, 1, 0)
+        self.rate_limit.take(now, 1, 0)
     }
 }
 

@@ -31,7 +31,7 @@ const STALE: Duration = Duration::from_secs(24 * 3600);
 /// How often a server is asked at most, whatever keys tokens name.
 const PAUSE: Duration = Duration::from_secs(30);
 /// How long a server may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest set of keys, in bytes.
 const LONGEST: usize = 1 << 20;
 
@@ -153,7 +153,7 @@ impl Authenticator {
         let mut fetched = Instant::now();
         loop {
             let asked = Instant::now();
-            match tokio::time::timeout(PATIENCE, fetch(&uri, self.0.settings.tls.as_ref())).await {
+            match tokio::time::timeout(TIMEOUT, fetch(&uri, self.0.settings.tls.as_ref())).await {
                 Ok(Ok(keys)) => {
                     fetched = asked;
                     self.put_keys(keys);

@@ -106,7 +106,7 @@ impl Authenticator {
         changed.await.unwrap_or(Err(UsersError::Lost))
     }
 
-    /// Makes a token for a user of the file, with the rights that the user has there.
+    /// Makes a token for a user of the file, with the permissions that the user has there.
     ///
     /// # Errors
     /// [`UsersError`].

@@ -32,13 +32,13 @@ impl Need {
     /// # Errors
     /// [`Error::Forbidden`].
     pub fn check(self, identity: &Identity, what: &str) -> Outcome<()> {
-        let Some(rights) = identity.rights() else { return Ok(()) };
+        let Some(permissions) = identity.permissions() else { return Ok(()) };
         let allowed = match self {
             Need::Nothing => true,
-            Need::User => !rights.grants().is_empty(),
-            Need::Metrics => rights.all_of("*", Verbs::METRICS),
-            Need::Insight | Need::Admin => rights.all_of("*", Verbs::ADMIN),
-            Need::Everything => rights.all_of("*", Verbs::ALL),
+            Need::User => !permissions.grants().is_empty(),
+            Need::Metrics => permissions.all_of("*", Verbs::METRICS),
+            Need::Insight | Need::Admin => permissions.all_of("*", Verbs::ADMIN),
+            Need::Everything => permissions.all_of("*", Verbs::ALL),
         };
         if allowed {
             return Ok(());

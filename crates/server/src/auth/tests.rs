@@ -10,7 +10,7 @@ use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use kvorum_auth::{Audience, Claims, issue};
-use kvorum_node::{Door, Files, NodeTls};
+use kvorum_node::{Files, ListenerKind, NodeTls};
 use kvorum_tls::TlsAcceptor;
 use tokio::task::JoinHandle;
 
@@ -124,7 +124,7 @@ async fn admitted(world: &World, value: &str, need: Need) -> Outcome<Option<Stri
 }
 
 #[tokio::test]
-async fn a_request_passes_with_the_right_credentials_and_rights() {
+async fn a_request_passes_with_the_right_credentials_and_permissions() {
     let world = World::new();
     for (value, need, expected) in [
         (String::new(), Need::Nothing, Ok("")),
@@ -263,7 +263,7 @@ async fn keys_come_by_tls_from_a_server_that_is_trusted_and_from_no_other() {
     let ca = write("ca", &authority.cert);
     let files = Files { cert: write("cert", &own.cert), key: write("key", &own.key), ca };
     let server = NodeTls::open(files.clone(), "keys", "keys").unwrap();
-    let (address, served) = serve_keys(server.server(Door::Http).into()).await;
+    let (address, served) = serve_keys(server.server(ListenerKind::Http).into()).await;
 
     let uri = format!("https://{address}/keys");
     let config = |ca: &Path| {

@@ -120,10 +120,10 @@ impl Guard {
 fn visible(mut reply: Reply, sight: Option<&Sight>) -> Reply {
     if let (Reply::Page(items, next), Some(Sight { identity, keyspace, want })) =
         (&mut reply, sight)
-        && let Some(rights) = identity.rights()
+        && let Some(permissions) = identity.permissions()
     {
-        rights.hide(keyspace, *want, items);
-        *next = next.take().and_then(|next| rights.past_hidden(keyspace, *want, next));
+        permissions.hide(keyspace, *want, items);
+        *next = next.take().and_then(|next| permissions.past_hidden(keyspace, *want, next));
     }
     reply
 }

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use kvorum_core::{Error, Identity, NodeId, Op, Outcome, Reply, Want};
-use kvorum_node::{NodeStatus, PartitionHealth, Serving, Standing};
+use kvorum_node::{MemberState, NodeStatus, PartitionHealth, Serving};
 
 use super::{Call, Data};
 use crate::auth::Need;
 use crate::diagnosis::{self, Patient, Problem};
 
 /// How long a replica may take to tell what it holds.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a replica holds of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,7 +54,7 @@ impl Data {
                 },
                 state: node.standing.name().to_owned(),
                 connected: node.up,
-                answers: node.standing == Standing::Alive && (node.up || heard(node)),
+                answers: node.standing == MemberState::Alive && (node.up || heard(node)),
                 idle,
                 rebuilding: told.load.rebuilding,
                 stalled: health.stalled_nodes.contains(&node.id),
@@ -84,8 +84,8 @@ impl Data {
         let mut held = Vec::new();
         for node in route.replicas {
             let op = Op::Get { key: key.to_vec().into(), want: Want::Header };
-            let call = Call { timeout: Some(PATIENCE), ..Call::new(keyspace, op) };
-            let answer = if node.standing == Standing::Alive {
+            let call = Call { timeout: Some(TIMEOUT), ..Call::new(keyspace, op) };
+            let answer = if node.standing == MemberState::Alive {
                 self.backend.read_at(node.id, self.request(identity, call)?).await
             } else {
                 Err(Error::Unavailable { need: 1, live: 0 })

@@ -21,7 +21,7 @@ pub struct RepairStatus {
     pub peers: Vec<PeerStatus>,
     /// The eventual keyspaces, by id.
     pub keyspaces: Vec<KeyspaceStatus>,
-    /// How fast the log is read again to find damage, in bytes per second; zero for never.
+    /// How fast the log is read again to find corruption, in bytes per second; zero for never.
     pub scrub_bytes_per_second: u64,
     /// How long ago all of it had last been read.
     pub scrubbed: Option<Duration>,

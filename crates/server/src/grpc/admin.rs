@@ -5,7 +5,7 @@ mod quarantine;
 mod repair;
 
 use kvorum_core::{Keyspace, Layout, Mono, NodeId, PartitionId};
-use kvorum_node::{Led, NodeStatus, PartitionHealth, Pulse, Serving, Status, Waiting};
+use kvorum_node::{HealthReport, Led, NodeStatus, PartitionHealth, Serving, Status, Waiting};
 use kvorum_proto::convert;
 use kvorum_proto::kvorum::v1;
 use kvorum_proto::kvorum::v1::admin_server::Admin;
@@ -215,7 +215,7 @@ fn node(node: &NodeStatus) -> v1::Node {
     }
 }
 
-fn pulse(pulse: &Pulse) -> v1::Pulse {
+fn pulse(pulse: &HealthReport) -> v1::Pulse {
     let load = &pulse.load;
     v1::Pulse {
         serving: pulse.serving,

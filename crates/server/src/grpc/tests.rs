@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::*;
-use crate::auth::LOGIN_PATIENCE;
+use crate::auth::LOGIN_TIMEOUT;
 use crate::auth::tests::{World, basic};
 use crate::backend::memory::Memory;
 use bytes::Bytes;
@@ -81,7 +81,7 @@ async fn a_connection_on_which_nobody_logs_in_is_closed_and_others_stay() {
     let connections = || served.connections.load(Ordering::Relaxed);
     let mut health = HealthClient::new(served.channel.clone());
     health.check(HealthCheckRequest::default()).await.unwrap();
-    tokio::time::advance(LOGIN_PATIENCE).await;
+    tokio::time::advance(LOGIN_TIMEOUT).await;
     // The client notices that its connection is gone, and makes another one.
     while health.check(HealthCheckRequest::default()).await.is_err() {}
     assert_eq!(connections(), 2);
@@ -91,7 +91,7 @@ async fn a_connection_on_which_nobody_logs_in_is_closed_and_others_stay() {
     request.metadata_mut().insert("authorization", ann);
     let refused = admin.repair(request).await.unwrap_err();
     assert_eq!(refused.code(), Code::PermissionDenied, "she is known nevertheless");
-    tokio::time::advance(LOGIN_PATIENCE).await;
+    tokio::time::advance(LOGIN_TIMEOUT).await;
     health.check(HealthCheckRequest::default()).await.unwrap();
     assert_eq!(connections(), 2);
 }

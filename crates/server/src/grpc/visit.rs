@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 use tonic::transport::server::Connected;
 
-use crate::auth::LOGIN_PATIENCE;
+use crate::auth::LOGIN_TIMEOUT;
 
 /// A connection that ends by an error unless somebody logs in on it in time.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub struct Visit {
     connection: Connection,
     welcome: Welcome,
     /// Runs until somebody has logged in.
-    patience: Option<Pin<Box<Sleep>>>,
+    timeout: Option<Pin<Box<Sleep>>>,
 }
 
 /// Whether somebody has logged in on a connection. Clones share it.
@@ -51,17 +51,17 @@ impl Visit {
     /// by that.
     pub fn new(connection: Connection, login_required: bool) -> Visit {
         let is_stranger = login_required && connection.connect_info().proof == Proof::Nothing;
-        let patience = is_stranger.then(|| Box::pin(tokio::time::sleep(LOGIN_PATIENCE)));
-        Visit { connection, welcome: Welcome::default(), patience }
+        let timeout = is_stranger.then(|| Box::pin(tokio::time::sleep(LOGIN_TIMEOUT)));
+        Visit { connection, welcome: Welcome::default(), timeout }
     }
 
     /// Fails when the time is over. Reads and writes both ask: a client that reads nothing could else
     /// keep the connection busy with one of them.
     fn check(&mut self, context: &mut Context<'_>) -> io::Result<()> {
-        let Some(patience) = &mut self.patience else { return Ok(()) };
+        let Some(timeout) = &mut self.timeout else { return Ok(()) };
         if self.welcome.0.load(Ordering::Relaxed) {
-            self.patience = None;
-        } else if patience.as_mut().poll(context).is_ready() {
+            self.timeout = None;
+        } else if timeout.as_mut().poll(context).is_ready() {
             return Err(io::Error::new(ErrorKind::TimedOut, "nobody has logged in in time"));
         }
         Ok(())

@@ -164,7 +164,7 @@ fn level(name: Option<&str>) -> Outcome<Level> {
 #[cfg(test)]
 mod tests {
     use axum::http::StatusCode;
-    use kvorum_node::Standing;
+    use kvorum_node::MemberState;
 
     use super::super::tests::Page;
     use super::*;
@@ -177,7 +177,7 @@ mod tests {
         assert_eq!((&well["node"], &well["problems"]), (&json!(1), &json!([])));
         page.memory.change_status(|status| {
             for node in &mut status.nodes[1..] {
-                node.standing = Standing::Down;
+                node.standing = MemberState::Down;
             }
             status.nodes[2].advertised = kvorum_node::Advertised::default();
         });

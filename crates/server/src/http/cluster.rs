@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use kvorum_core::{Error, Keyspace, Layout, NodeId};
-use kvorum_node::{NodeStatus, Pulse};
+use kvorum_node::{HealthReport, NodeStatus};
 use serde_json::{Map, Value, json};
 
 use super::api::{Api, Doc, Verb};
@@ -106,7 +106,7 @@ fn node(node: &NodeStatus) -> Value {
     })
 }
 
-fn pulse(pulse: &Pulse) -> Value {
+fn pulse(pulse: &HealthReport) -> Value {
     let load = &pulse.load;
     json!({
         "operations_per_second": load.reads + load.writes,

@@ -24,7 +24,7 @@ const LONGEST_DISCARDED: u64 = 64 << 20;
 /// The most elements and fields of a JSON body: parsed, each takes far more memory than its text.
 const MAX_JSON_ELEMENTS: usize = 1 << 16;
 /// How long a body may take to arrive.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Room in a JSON document beside its values.
 const JSON_OVERHEAD: usize = 64 << 10;
 /// The longest batch at least, whatever the longest value.
@@ -109,10 +109,10 @@ impl Payload {
         let length = announced.and_then(|length| usize::try_from(length).ok()).unwrap_or(limit);
         let _held = reserve(&self.budget, length)?;
         let slow = || {
-            let detail = format!("the body is too slow; the limit is {} s", PATIENCE.as_secs());
+            let detail = format!("the body is too slow; the limit is {} s", TIMEOUT.as_secs());
             Problem::new(StatusCode::REQUEST_TIMEOUT, "SLOWBODY", detail)
         };
-        match tokio::time::timeout(PATIENCE, collect(self.body, limit, self.http2)).await {
+        match tokio::time::timeout(TIMEOUT, collect(self.body, limit, self.http2)).await {
             Ok(read) => read,
             Err(_) => Err(slow()),
         }
@@ -166,7 +166,7 @@ async fn discard(body: Body, length: u64) {
     let mut chunks = body.into_data_stream();
     let gone = async { while let Some(Ok(_)) = chunks.next().await {} };
     // Whoever is slower than this has lost the answer.
-    let _ = tokio::time::timeout(PATIENCE, gone).await;
+    let _ = tokio::time::timeout(TIMEOUT, gone).await;
 }
 
 fn too_long(how: &str, limit: usize) -> Problem {

@@ -76,7 +76,7 @@ async fn describe(
 #[cfg(test)]
 mod tests {
     use axum::http::StatusCode;
-    use kvorum_node::Standing;
+    use kvorum_node::MemberState;
 
     use super::super::tests::Page;
     use super::*;
@@ -86,7 +86,7 @@ mod tests {
         let page = Page::new();
         let key = "/v1/keyspaces/eventual/keys/k";
         let version = page.json("PUT", key, &json!({ "value": "hello" })).await.json();
-        page.memory.change_status(|status| status.nodes[2].standing = Standing::Suspect);
+        page.memory.change_status(|status| status.nodes[2].standing = MemberState::Suspect);
         let replicas = page.get(&format!("{key}/replicas")).await.json()["replicas"].clone();
         let held = json!({
             "node": 1, "found": true, "version": version["version"], "value_length": 5,

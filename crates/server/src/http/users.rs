@@ -8,7 +8,7 @@ use axum::extract::{FromRequestParts, State};
 use http::request::Parts;
 use kvorum_auth::password::Hash;
 use kvorum_auth::{Editor, User};
-use kvorum_core::{Error, Rights};
+use kvorum_core::{Error, Permissions};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -116,8 +116,8 @@ async fn list_users(State(app): State<App>) -> Result<Json<Value>, Problem> {
     })))
 }
 
-fn role((name, rights): (&str, &Rights)) -> Value {
-    let grants = rights.grants().iter().map(|grant| {
+fn role((name, permissions): (&str, &Permissions)) -> Value {
+    let grants = permissions.grants().iter().map(|grant| {
         let verbs = grant.verbs.to_string();
         json!({
             "keyspaces": grant.keyspaces,

@@ -2,7 +2,7 @@
 //! file, not here.
 
 use kvorum_auth::User;
-use kvorum_core::{Grant, Rights, Verbs};
+use kvorum_core::{Grant, Permissions, Verbs};
 
 use super::call::{Call, Handled, Step};
 use super::describe::{categories, every_command};
@@ -55,9 +55,11 @@ pub(super) fn list(call: &mut Call<'_, '_>) -> Handled {
     let policy = call.calls.actor.authenticator.policy();
     let line = |(name, user): (&str, &User)| {
         let login = policy.log_in(name);
-        let rights = login.as_ref().ok().and_then(|login| login.identity.rights());
+        let permissions = login.as_ref().ok().and_then(|login| login.identity.permissions());
         let state = if user.disabled { "off" } else { "on" };
-        format!("user {name} {state} {}", rights.map(told).unwrap_or_default()).trim().to_owned()
+        format!("user {name} {state} {}", permissions.map(told).unwrap_or_default())
+            .trim()
+            .to_owned()
     };
     let mut lines: Vec<String> = policy.users().map(line).collect();
     if !call.calls.actor.authenticator.is_required() {
@@ -77,7 +79,7 @@ pub(super) fn getuser(call: &mut Call<'_, '_>) -> Handled {
         return Ok(Step::Replied);
     };
     let login = policy.log_in(&name);
-    let rights = login.as_ref().ok().and_then(|login| login.identity.rights());
+    let permissions = login.as_ref().ok().and_then(|login| login.identity.permissions());
     let reply = &mut *call.reply;
     reply.map(4);
     reply.bulk(b"flags");
@@ -87,19 +89,19 @@ pub(super) fn getuser(call: &mut Call<'_, '_>) -> Handled {
     reply.bulk(b"passwords");
     reply.array(0);
     reply.bulk(b"commands");
-    reply.bulk(rights.map(told).unwrap_or_default().as_bytes());
+    reply.bulk(permissions.map(told).unwrap_or_default().as_bytes());
     reply.bulk(b"roles");
     reply.array(user.roles.len());
     user.roles.iter().for_each(|role| reply.bulk(role.as_bytes()));
     Ok(Step::Replied)
 }
 
-/// Rights in the words of redis-server: keys by pattern, kinds of commands.
-fn told(rights: &Rights) -> String {
+/// Permissions in the words of redis-server: keys by pattern, kinds of commands.
+fn told(permissions: &Permissions) -> String {
     let grant = |Grant { keyspaces, prefix, verbs }: &Grant| {
         let allowed =
             if verbs.contains(Verbs::ALL) { "+@all".to_owned() } else { verbs.to_string() };
         format!("({keyspaces} ~{}* {allowed})", prefix.escape_ascii())
     };
-    rights.grants().iter().map(grant).collect::<Vec<_>>().join(" ")
+    permissions.grants().iter().map(grant).collect::<Vec<_>>().join(" ")
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kvorum_auth::Place;
 use kvorum_core::{Identity, Item, KeyspaceId, Now, Op, Outcome, Verbs, Want};
-use kvorum_node::{Errand, NodeView};
+use kvorum_node::{NodeView, OffloadedTask};
 
 use crate::auth::{Authenticator, Login, Need, Pace};
 
@@ -15,7 +15,7 @@ pub(super) struct Actor {
     /// Who knows the users.
     pub(super) authenticator: Authenticator,
     /// What the connection waits for beside the shard thread.
-    pub(super) errand: Option<Errand>,
+    pub(super) offloaded_task: Option<OffloadedTask>,
     address: IpAddr,
     /// How many requests its address may still make, if that is limited.
     pace: Option<Pace>,
@@ -28,7 +28,7 @@ pub(super) struct Actor {
     generation: u64,
     /// Its place among the connections of its user.
     place: Option<Place>,
-    /// The keyspace it used last, by name: rights are about names.
+    /// The keyspace it used last, by name: permissions are about names.
     keyspace: (KeyspaceId, String),
 }
 
@@ -43,7 +43,7 @@ impl Actor {
         let stranger = authenticator.is_required();
         let generation = authenticator.generation();
         let mut actor = Actor {
-            errand: None,
+            offloaded_task: None,
             address,
             pace: authenticator.pace_of(address),
             login,
@@ -86,7 +86,7 @@ impl Actor {
     /// # Errors
     /// [`kvorum_core::Error::Overloaded`] if the user has as many connections as it may have.
     pub(super) fn enter(&mut self, login: Login, generation: u64) -> Outcome<()> {
-        let own = login.allowance.as_ref();
+        let own = login.rate_limit.as_ref();
         // Who logs in again does not need a second place.
         if !own.is_some_and(|own| self.place.as_ref().is_some_and(|place| place.is_of(own))) {
             let what = "the quota for connections of this user";
@@ -117,7 +117,7 @@ impl Actor {
         }
     }
 
-    /// Whether it may do what needs more than rights on keys.
+    /// Whether it may do what needs more than permissions on keys.
     pub(super) fn judge(&self, need: Need, command: &str) -> Outcome<()> {
         self.authenticator.judge(need, command, self.identity(), Some(self.address))
     }
@@ -138,13 +138,13 @@ impl Actor {
         if let Some(pace) = &self.pace {
             pace.take()?;
         }
-        if let Some(allowance) = &self.login.allowance {
+        if let Some(rate_limit) = &self.login.rate_limit {
             let bytes = op.weight() as u64;
-            if !allowance.take(Duration::from_micros(now.mono.0), 1, bytes) {
-                return Err(allowance.exceeded("the allowance of this user"));
+            if !rate_limit.take(Duration::from_micros(now.mono.0), 1, bytes) {
+                return Err(rate_limit.exceeded("the allowance of this user"));
             }
         }
-        if self.login.identity.rights().is_none() {
+        if self.login.identity.permissions().is_none() {
             return Ok(());
         }
         self.look_up(keyspace, node);
@@ -162,11 +162,11 @@ impl Actor {
         items: &mut Vec<Item>,
         node: &dyn NodeView,
     ) {
-        if self.login.identity.rights().is_some() {
+        if self.login.identity.permissions().is_some() {
             self.look_up(keyspace, node);
         }
-        if let Some(rights) = self.login.identity.rights() {
-            rights.hide(&self.keyspace.1, Want::Header, items);
+        if let Some(permissions) = self.login.identity.permissions() {
+            permissions.hide(&self.keyspace.1, Want::Header, items);
         }
     }
 
@@ -179,8 +179,8 @@ impl Actor {
         node: &dyn NodeView,
     ) -> bool {
         self.look_up(keyspace, node);
-        let Some(rights) = self.login.identity.rights() else { return true };
-        keys.all(|key| rights.allow(&self.keyspace.1, key, verbs))
+        let Some(permissions) = self.login.identity.permissions() else { return true };
+        keys.all(|key| permissions.allow(&self.keyspace.1, key, verbs))
     }
 
     /// Finds out how a keyspace is called, unless it is the one it used last.

@@ -132,7 +132,7 @@ fn log_in(call: &mut Call<'_, '_>, shown: Shown, answer: Answer) -> Handled {
     let found = Arc::new(OnceLock::new());
     let (authenticator, from) = (actor.authenticator.clone(), actor.address());
     let place = Arc::clone(&found);
-    actor.errand = Some(Box::pin(async move {
+    actor.offloaded_task = Some(Box::pin(async move {
         let shown = Credentials::Password { user, password };
         // Nobody else fills the place.
         let _ = place.set(authenticator.identify(shown, Some(from)).await);

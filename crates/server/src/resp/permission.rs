@@ -30,7 +30,7 @@ fn need(command: &Command) -> Need {
 pub(super) fn check(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
     let actor = &*call.calls.actor;
     // Without users this is all that a command pays for them.
-    if !actor.is_stranger() && actor.identity().rights().is_none() {
+    if !actor.is_stranger() && actor.identity().permissions().is_none() {
         return Ok(());
     }
     let command = call.command;
@@ -63,8 +63,8 @@ fn may_flush(call: &mut Call<'_, '_>) -> bool {
     let needed = Verbs::ADMIN | Verbs::DELETE | Verbs::SCAN;
     match call.command.name {
         "flushall" => {
-            let rights = call.calls.actor.identity().rights();
-            rights.is_none_or(|rights| rights.all_of("*", needed))
+            let permissions = call.calls.actor.identity().permissions();
+            permissions.is_none_or(|permissions| permissions.all_of("*", needed))
         }
         "flushdb" => call.calls.allow(call.client.keyspace, needed, std::iter::once(&b""[..])),
         _ => true,

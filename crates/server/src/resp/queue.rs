@@ -286,8 +286,8 @@ impl Queue {
         self.reply_bytes += bytes - std::mem::replace(&mut entry.reply_bytes, bytes);
     }
 
-    /// Marks the last command as done: it waited for an errand, and let no other run beside it.
-    pub(super) fn errand_done(&mut self) {
+    /// Marks the last command as done: it waited for an offloaded task, and let no other run beside it.
+    pub(super) fn offloaded_task_done(&mut self) {
         if let Some(Work::Many(_, done)) = self.entries.back_mut().map(|entry| &mut entry.work) {
             *done = true;
         }

@@ -32,7 +32,7 @@ const CHEAP_SEARCH: usize = 256;
 /// The most partitions that are scanned at the same time.
 const MAX_WINDOW: usize = 64;
 /// After this time a scan answers with what it has; the client comes back with the cursor.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`
 pub(super) fn scan(call: &mut Call<'_, '_>) -> Handled {
@@ -322,7 +322,7 @@ impl Job for Scan {
             self.began = calls.now().mono;
         }
         self.gather();
-        let timed_out = calls.now().mono.since(self.began) > PATIENCE && self.has_advanced();
+        let timed_out = calls.now().mono.since(self.began) > TIMEOUT && self.has_advanced();
         let full = self.page_is_full();
         let enough = match &mut self.purpose {
             Purpose::Page => self.examined >= self.options.count || timed_out || full,

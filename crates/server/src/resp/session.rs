@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use kvorum_core::{Now, Outcome, Reply};
-use kvorum_node::{CallId, Errand, Flow, NodeView, Port};
+use kvorum_node::{CallId, Flow, NodeView, OffloadedTask, Port};
 
 use super::actor::Actor;
 use super::arg::Arg;
@@ -22,7 +22,7 @@ use super::queue::{Entry, Finish, Queue, Work};
 use super::reply_budget::ReplyBudget;
 use super::server::Server;
 use super::transactions;
-use crate::auth::LOGIN_PATIENCE;
+use crate::auth::LOGIN_TIMEOUT;
 
 /// Calls of one connection that may be open; commands behind them wait.
 pub(super) const MAX_OPEN_CALLS: usize = 1024;
@@ -52,13 +52,13 @@ pub(super) struct Session {
     budget: ReplyBudget,
     /// Complete commands that wait because too much is pending, and what follows them.
     backlog: Backlog,
-    /// The errand that the driver is running.
-    errand: Option<ErrandKind>,
+    /// The offloaded task that the driver is running.
+    offloaded_task: Option<OffloadedTaskKind>,
     /// No more commands are executed; the connection ends when the waiting ones are answered.
     closing: bool,
 }
 
-enum ErrandKind {
+enum OffloadedTaskKind {
     Login,
     Backoff,
     MemoryPoll,
@@ -86,7 +86,7 @@ impl Session {
             version: Version::default(),
             budget: ReplyBudget::default(),
             backlog: Backlog::default(),
-            errand: None,
+            offloaded_task: None,
             closing: false,
         }
     }
@@ -362,31 +362,35 @@ impl kvorum_node::Session for Session {
         self.advance(port)
     }
 
-    fn errand(&mut self) -> Option<Errand> {
-        if self.errand.is_some() {
+    fn offloaded_task(&mut self) -> Option<OffloadedTask> {
+        if self.offloaded_task.is_some() {
             return None;
         }
-        let sleep = |pause| -> Errand { Box::pin(async move { tokio::time::sleep(pause).await }) };
-        let (kind, errand) = match (self.budget.poll_after(), self.queue.scheduler.backoff()) {
-            (Some(pause), _) => (ErrandKind::MemoryPoll, sleep(pause)),
-            (_, Some(pause)) if !self.output_is_full() => (ErrandKind::Backoff, sleep(pause)),
-            _ => (ErrandKind::Login, self.actor.errand.take()?),
-        };
-        self.errand = Some(kind);
-        Some(errand)
+        let sleep =
+            |pause| -> OffloadedTask { Box::pin(async move { tokio::time::sleep(pause).await }) };
+        let (kind, offloaded_task) =
+            match (self.budget.poll_after(), self.queue.scheduler.backoff()) {
+                (Some(pause), _) => (OffloadedTaskKind::MemoryPoll, sleep(pause)),
+                (_, Some(pause)) if !self.output_is_full() => {
+                    (OffloadedTaskKind::Backoff, sleep(pause))
+                }
+                _ => (OffloadedTaskKind::Login, self.actor.offloaded_task.take()?),
+            };
+        self.offloaded_task = Some(kind);
+        Some(offloaded_task)
     }
 
-    fn errand_done(&mut self, port: &mut Port<'_>) -> Flow {
-        match self.errand.take() {
-            Some(ErrandKind::Login) => self.queue.errand_done(),
-            Some(ErrandKind::Backoff) => self.queue.scheduler.retry(port),
-            Some(ErrandKind::MemoryPoll) | None => {}
+    fn offloaded_task_done(&mut self, port: &mut Port<'_>) -> Flow {
+        match self.offloaded_task.take() {
+            Some(OffloadedTaskKind::Login) => self.queue.offloaded_task_done(),
+            Some(OffloadedTaskKind::Backoff) => self.queue.scheduler.retry(port),
+            Some(OffloadedTaskKind::MemoryPoll) | None => {}
         }
         self.advance(port)
     }
 
-    fn patience(&self) -> Option<Duration> {
-        (!self.actor.welcomed).then_some(LOGIN_PATIENCE)
+    fn timeout(&self) -> Option<Duration> {
+        (!self.actor.welcomed).then_some(LOGIN_TIMEOUT)
     }
 }
 

@@ -24,7 +24,7 @@ const AT_ONCE: usize = 1000;
 /// How long the first of them waits for others.
 const GATHER: Duration = Duration::from_millis(500);
 /// How long the collector may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long it may take when the server stops.
 const LAST: Duration = Duration::from_secs(1);
 /// How often a collector that is away is worth a line of the log.
@@ -32,7 +32,7 @@ const COMPLAIN: Duration = Duration::from_secs(60);
 
 /// The connection to the collector, made when it is first needed and again when it is lost.
 pub fn channel(collector: &Uri, tls: Option<ClientTls>) -> Channel {
-    Endpoint::from(collector.clone()).timeout(PATIENCE).connect_with_connector_lazy(service_fn(
+    Endpoint::from(collector.clone()).timeout(TIMEOUT).connect_with_connector_lazy(service_fn(
         move |uri: Uri| {
             let tls = tls.clone();
             async move { connect(&uri, tls.as_ref()).await.map(TokioIo::new) }

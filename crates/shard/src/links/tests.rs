@@ -111,7 +111,7 @@ fn room_ends_at_the_limit_and_comes_back_with_acknowledgements() {
     let mut acknowledgement = out.clone();
     assert_eq!(frames(&mut acknowledgement.clone()).len(), 1, "nothing else to send: one frame");
     assert_eq!(deliver(2, &mut acknowledgement, &mut a), []);
-    assert_eq!(a.under_way(), [(node(2), 0)]);
+    assert_eq!(a.in_flight(), [(node(2), 0)]);
     assert!(a.has_room(node(2)));
     out.clear();
     b.flush(&mut out);
@@ -182,11 +182,11 @@ fn a_bad_frame_ends_the_use_of_the_link_and_nothing_of_it_is_applied() {
     let mut frames = frames(&mut out);
     let (_, good) = frames.pop().unwrap();
     let (_, frame) = frames.pop().unwrap();
-    let mut damaged = BytesMut::from(&frame[..]);
-    let last = damaged.len() - 1;
-    damaged[last] ^= 1;
+    let mut corrupted = BytesMut::from(&frame[..]);
+    let last = corrupted.len() - 1;
+    corrupted[last] ^= 1;
     let mut envelopes = Vec::new();
-    assert!(matches!(b.receive(node(1), damaged.freeze(), &mut envelopes), Received::Bad(_)));
+    assert!(matches!(b.receive(node(1), corrupted.freeze(), &mut envelopes), Received::Bad(_)));
     assert!(!b.is_up(node(1)));
     assert_eq!(b.receive(node(1), good, &mut envelopes), Received::Nothing);
     assert!(envelopes.is_empty());
@@ -203,7 +203,7 @@ fn an_acknowledgement_of_what_was_never_sent_is_refused() {
         seq: 0,
         acks: [0, 1],
         durable,
-        willingness: Willingness::Willing,
+        leader_preference: LeaderPreference::Willing,
     };
     let frame = frame::seal(&header, &mut BytesMut::zeroed(HEADER));
     assert!(matches!(a.receive(node(2), frame, &mut Vec::new()), Received::Bad(_)));

@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use kvorum_core::{Action, Error, Executed, Names, NodeId, Op, Outcome, Reply, Step, Txn, Writer};
+use kvorum_core::{
+    Action, Error, Executed, NodeId, Op, Outcome, Reply, RequestIdRange, Step, Txn, Writer,
+};
 
-use super::world::{PATIENCE, World, get, id, key_in, put};
+use super::world::{TIMEOUT, World, get, id, key_in, put};
 use crate::{Class, In, Out};
 
 fn add(key: &str) -> Op {
@@ -111,8 +113,8 @@ fn no_two_gateways_and_no_node_name_writes_alike() {
     let mut first = BTreeSet::new();
     for _ in 0..10 {
         for lender in 1..=3 {
-            let Names { session, first: number } =
-                world.node(id(lender)).shard.lend_names().unwrap();
+            let RequestIdRange { session, first: number } =
+                world.node(id(lender)).shard.lend_request_ids().unwrap();
             assert_eq!(session, Writer::new(id(lender), 1));
             assert!(number >= 1 << 48 && first.insert((session, number)));
         }
@@ -123,7 +125,7 @@ fn no_two_gateways_and_no_node_name_writes_alike() {
 fn a_node_admits_a_million_gateway_starts_with_disjoint_request_ids() {
     let mut world = World::strong(3, |_| {});
     let shard = &mut world.node(id(1)).shard;
-    let lent = std::iter::from_fn(|| shard.lend_names().map(|names| names.first));
+    let lent = std::iter::from_fn(|| shard.lend_request_ids().map(|names| names.first));
     let mut firsts: Vec<u64> = std::iter::once(0).chain(lent).collect();
     for (starts, width) in [(1 << 16, 1 << 48), (1 << 20, 1 << 44)] {
         firsts[..starts].sort_unstable();
@@ -152,7 +154,7 @@ fn what_gateways_send_again_is_done_once() {
         world.connect(at, id(1));
         world.live(Duration::from_millis(50));
     }
-    world.live(PATIENCE);
+    world.live(TIMEOUT);
     for ticket in &tickets {
         let answer = world.answer(*ticket);
         assert!(matches!(answer, Some(Ok(Reply::Txn(_)))), "{answer:?}");

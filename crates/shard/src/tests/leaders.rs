@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kvorum_core::{Action, Error, Executed, Op, Outcome, Reply, Step, Txn};
 
-use super::world::{PATIENCE, World, get, id, key_in, put};
+use super::world::{TIMEOUT, World, get, id, key_in, put};
 use crate::wire::queue;
 use crate::{Class, In, Out};
 
@@ -68,9 +68,9 @@ fn a_request_waits_for_a_leader_as_long_as_its_client_does_and_is_answered_once(
     }
     let tickets = [world.ask(id(4), put(&key, "v")), world.ask(id(4), get(&key))];
     world.end_turn(id(4));
-    world.live(PATIENCE * 3 / 4);
+    world.live(TIMEOUT * 3 / 4);
     assert!(tickets.iter().all(|ticket| world.answer(*ticket).is_none()));
-    world.live(PATIENCE);
+    world.live(TIMEOUT);
     let refused = Some(Err(Error::NotLeader { leader: None }));
     assert!(tickets.iter().all(|ticket| world.answer(*ticket) == refused));
     assert_eq!(world.node(id(4)).shard.stats().pending_requests, 0);
@@ -85,9 +85,9 @@ fn who_asks_a_node_that_has_been_cut_off_for_a_second_is_told_at_once() {
     }
     let early = world.ask(id(4), put(&key, "v"));
     world.end_turn(id(4));
-    world.live(PATIENCE / 4);
+    world.live(TIMEOUT / 4);
     assert_eq!(world.answer(early), None, "the connections may come back");
-    world.live(PATIENCE / 2);
+    world.live(TIMEOUT / 2);
     let refused = Some(Err(Error::Unavailable { need: 2, live: 0 }));
     assert_eq!(world.answer(early), refused);
     let late = [world.ask(id(4), put(&key, "v")), world.ask(id(4), get(&key))];
@@ -105,7 +105,7 @@ fn who_waits_for_nodes_that_take_nothing_more_is_told_so() {
     let writes: Vec<_> = (0..7).map(|_| world.ask(id(4), put(&key, &value))).collect();
     world.end_turn(id(4));
     // Nothing is delivered.
-    world.pass(PATIENCE);
+    world.pass(TIMEOUT);
     let full = Error::Overloaded { what: queue::PEER, executed: Executed::No };
     assert_eq!(world.answer(writes[6]), Some(Err(full)));
 }
@@ -118,7 +118,7 @@ fn a_request_is_answered_when_another_leads_that_was_not_known_before() {
     }
     let write = world.ask(id(4), add(&key));
     world.end_turn(id(4));
-    world.live(PATIENCE);
+    world.live(TIMEOUT);
     let answer = world.answer(write);
     assert!(matches!(answer, Some(Ok(Reply::Txn(_)))), "{answer:?}");
 }
@@ -175,7 +175,7 @@ fn what_may_have_been_done_is_unknown_when_nobody_could_say_in_time() {
     for other in 1..=3 {
         world.disconnect(id(4), id(other));
     }
-    world.live(2 * PATIENCE);
+    world.live(2 * TIMEOUT);
     let unknown = Some(Err(Error::CoordinatorLost { executed: Executed::Unknown }));
     assert_eq!(world.answer(write), unknown);
     assert_eq!(world.node(id(4)).shard.stats().pending_requests, 0);
@@ -197,7 +197,7 @@ fn a_write_of_a_lost_leader_is_answered_by_the_next_one() {
     for other in [2, 3, 4] {
         world.disconnect(id(1), id(other));
     }
-    world.live(PATIENCE);
+    world.live(TIMEOUT);
     let answer = world.answer(write);
     assert!(matches!(answer, Some(Ok(Reply::Txn(_)))), "{answer:?}");
     assert_eq!(read_count(&mut world, 4, &key), 2);

@@ -140,7 +140,7 @@ fn an_eventual_partition_that_has_lost_its_promise_counts_as_rebuilding_until_it
     // One other node is enough to find out, and too few to copy from.
     world.disconnect(id(2), id(3));
     world.live(Duration::from_secs(60));
-    let lost = |out: &Out| matches!(out, Out::Report { report: Report::LostPromise { .. }, .. });
+    let lost = |out: &Out| matches!(out, Out::Report { report: Report::LostFence { .. }, .. });
     assert_eq!(world.others.iter().filter(|(_, out)| lost(out)).count(), 1);
     assert_eq!(world.node(id(3)).shard.stats().rebuilding, 1);
     world.connect(id(2), id(3));
@@ -149,13 +149,13 @@ fn an_eventual_partition_that_has_lost_its_promise_counts_as_rebuilding_until_it
 }
 
 #[test]
-fn a_lost_connection_drops_the_round_under_way() {
+fn a_lost_connection_drops_the_round_in_flight() {
     let mut world = World::new(2, |_| {});
     world.pass(Duration::from_secs(10));
-    assert!(world.node(id(1)).shard.stats().comparisons[0].under_way);
+    assert!(world.node(id(1)).shard.stats().comparisons[0].in_flight);
     world.disconnect(id(1), id(2));
     world.connect(id(1), id(2));
-    assert!(!world.node(id(1)).shard.stats().comparisons[0].under_way);
+    assert!(!world.node(id(1)).shard.stats().comparisons[0].in_flight);
     world.live(Duration::from_secs(10));
     assert_eq!(world.node(id(1)).shard.stats().comparisons[0].rounds, 1);
 }

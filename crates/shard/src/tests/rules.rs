@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kvorum_core::{Action, Error, Executed, Op, Reply, Step, Txn, Writer};
 use kvorum_replication::Ticket;
 
-use super::world::{PATIENCE, World, get, id, key_in, put};
+use super::world::{TIMEOUT, World, get, id, key_in, put};
 use crate::links::{Links, Received};
 use crate::wire::Envelope;
 use crate::{Class, In, Mutation, Options, Out};
@@ -107,7 +107,7 @@ fn does_nothing_that_waited_too_long(broken: Option<Mutation>) -> bool {
     let frame = world.streams.get_mut(&(id(1), id(2), Class::Data)).unwrap().pop_front().unwrap();
     let arrived = world.now;
     // The receiver is busy until the coordinator has given up.
-    world.pass(PATIENCE + Duration::from_millis(1));
+    world.pass(TIMEOUT + Duration::from_millis(1));
     let given_up = Error::Timeout { need: 2, acked: 0, executed: Executed::Unknown };
     assert_eq!(world.answer(write), Some(Err(given_up)));
     world.turn(id(2), In::Frame { from: id(1), body: frame, arrived });

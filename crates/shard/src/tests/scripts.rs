@@ -7,7 +7,7 @@ use kvorum_core::{
 };
 use kvorum_replication::{Event, Message, OpId};
 
-use super::world::{PATIENCE, World, get, id, key_in, layout, put, request};
+use super::world::{TIMEOUT, World, get, id, key_in, layout, put, request};
 use crate::links::Links;
 use crate::wire::{Envelope, queue};
 use crate::{Class, In, Options, Out};
@@ -68,7 +68,7 @@ fn all_requests_of_a_turn_share_one_frame_per_peer() {
 #[test]
 fn requests_that_make_no_sense_are_answered_at_once() {
     let mut world = World::new(3, |_| {});
-    let deadline = world.now + PATIENCE;
+    let deadline = world.now + TIMEOUT;
     let scan = |partition, slot, items| Op::Scan {
         partition: PartitionId { placement: 0, number: partition },
         from: Cursor::start_of(Slot::new(slot).unwrap()),
@@ -146,7 +146,7 @@ fn a_forwarded_request_times_out_here_even_if_its_coordinator_is_silent() {
     let write = world.ask(id(4), put(&key, "v"));
     let read = world.ask(id(4), get(&key));
     world.end_turn(id(4));
-    world.pass(PATIENCE);
+    world.pass(TIMEOUT);
     let late = |executed| Some(Err(Error::Timeout { need: 2, acked: 0, executed }));
     assert_eq!(world.answer(write), late(Executed::Unknown));
     assert_eq!(world.answer(read), late(Executed::No));
@@ -278,16 +278,16 @@ fn acknowledgements_of_a_former_connection_are_not_sent_on_the_next() {
 }
 
 #[test]
-fn a_damaged_frame_is_reported_once_and_not_applied() {
+fn a_corrupted_frame_is_reported_once_and_not_applied() {
     let mut world = World::new(3, |_| {});
     let write = world.ask(id(1), put("k", "v"));
     world.end_turn(id(1));
     let stream = (id(1), id(2), Class::Data);
     let frame = world.streams.get_mut(&stream).unwrap().pop_front().unwrap();
-    let mut damaged = bytes::BytesMut::from(&frame[..]);
-    damaged[50] ^= 4;
+    let mut corrupted = bytes::BytesMut::from(&frame[..]);
+    corrupted[50] ^= 4;
     let arrived = world.now;
-    world.turn(id(2), In::Frame { from: id(1), body: damaged.freeze(), arrived });
+    world.turn(id(2), In::Frame { from: id(1), body: corrupted.freeze(), arrived });
     world.turn(id(2), In::Frame { from: id(1), body: frame, arrived });
     let reported = world.others.iter().filter(|(_, out)| matches!(out, Out::BadFrame { .. }));
     assert_eq!(reported.count(), 1);
@@ -357,17 +357,17 @@ fn a_later_request_may_have_an_earlier_deadline() {
         options.anti_entropy_interval = std::time::Duration::ZERO;
     });
     let now = world.now;
-    let slow = world.submit(id(1), request(put("k", "v"), now + PATIENCE));
-    let fast = world.submit(id(1), request(put("k", "v"), now + PATIENCE / 10));
+    let slow = world.submit(id(1), request(put("k", "v"), now + TIMEOUT));
+    let fast = world.submit(id(1), request(put("k", "v"), now + TIMEOUT / 10));
     world.end_turn(id(1));
-    world.pass(PATIENCE / 10);
+    world.pass(TIMEOUT / 10);
     assert!(matches!(world.answer(fast), Some(Err(Error::Timeout { .. }))));
     assert_eq!(world.answer(slow), None);
-    world.pass(PATIENCE);
+    world.pass(TIMEOUT);
     assert!(matches!(world.answer(slow), Some(Err(Error::Timeout { .. }))));
     world.settle();
     let next = world.nodes[0].shard.next_deadline();
-    assert!(next.is_none_or(|at| at > world.now + PATIENCE), "nothing is left to wait for");
+    assert!(next.is_none_or(|at| at > world.now + TIMEOUT), "nothing is left to wait for");
 }
 
 #[test]
@@ -406,7 +406,7 @@ fn a_peer_that_takes_no_answers_gets_none_made() {
         slot: Slot::of(b"k"),
         key: bytes::Bytes::from_static(b"k"),
         want: Want::Value,
-        patience: PATIENCE,
+        timeout: TIMEOUT,
     };
     for _ in 0..40 {
         let mut out = Vec::new();

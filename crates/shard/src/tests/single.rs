@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use kvorum_core::{Error, NodeId, Outcome, Reply};
 
-use super::world::{PATIENCE, World, get, id, key_in, put, request};
+use super::world::{TIMEOUT, World, get, id, key_in, put, request};
 use crate::In;
 
 /// Has node 1 ask `node` what it holds.
 fn read_at(world: &mut World, node: NodeId, key: &str) -> Option<Outcome<Reply>> {
     let ticket = world.next_ticket();
-    let request = request(get(key), world.now + PATIENCE);
+    let request = request(get(key), world.now + TIMEOUT);
     world.turn(id(1), In::ReadAt { node, ticket, request });
     world.live(Duration::from_millis(50));
     world.answer(ticket)

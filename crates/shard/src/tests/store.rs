@@ -113,10 +113,10 @@ impl Store for MemoryStore {
         headers.filter(|(_, header)| header.tombstone).count() as u64
     }
 
-    fn next_mortal(&self, keyspace: KeyspaceId, from: Slot, last: Slot) -> Option<Slot> {
+    fn next_purgeable(&self, keyspace: KeyspaceId, from: Slot, last: Slot) -> Option<Slot> {
         let mut headers = self.headers(keyspace, from, last);
-        let mortal = headers.find(|(_, header)| header.tombstone || header.expire_ms != 0);
-        mortal.map(|((_, slot, _), _)| *slot)
+        let purgeable = headers.find(|(_, header)| header.tombstone || header.expire_ms != 0);
+        purgeable.map(|((_, slot, _), _)| *slot)
     }
 
     fn digest_seed(&self) -> digest::Seed {

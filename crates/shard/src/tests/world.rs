@@ -16,7 +16,7 @@ use super::store::MemoryStore;
 use crate::{Class, In, Options, Out, Shard};
 
 /// How long clients wait.
-pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
 /// The number of partitions.
 pub(super) const PARTITIONS: usize = 16;
 const REPLICAS: usize = 3;
@@ -25,7 +25,7 @@ const REPLICAS: usize = 3;
 pub(super) struct World {
     pub(super) now: Mono,
     pub(super) nodes: Vec<Node>,
-    /// Frames under way, by sender, receiver and class, in order.
+    /// Frames in flight, by sender, receiver and class, in order.
     pub(super) streams: BTreeMap<(NodeId, NodeId, Class), VecDeque<Bytes>>,
     pub(super) replies: Vec<(Ticket, Outcome<Reply>)>,
     /// Everything else that came out.
@@ -110,7 +110,7 @@ impl World {
     pub(super) fn add_gateway(&mut self, lender: NodeId) -> NodeId {
         let members = self.nodes.len();
         let layout = Arc::clone(self.node(id(1)).shard.layout());
-        let names = self.node(lender).shard.lend_names().unwrap();
+        let names = self.node(lender).shard.lend_request_ids().unwrap();
         let gateway = id(members + 1);
         let options = Options { first_name: names.first, ..Options::new(gateway) };
         let clock = HybridClock::new(names.session, Hlc::default());
@@ -179,7 +179,7 @@ impl World {
 
     /// A client's request, within the present turn of the node.
     pub(super) fn ask(&mut self, node: NodeId, op: Op) -> Ticket {
-        let deadline = self.now + PATIENCE;
+        let deadline = self.now + TIMEOUT;
         self.submit(node, request(op, deadline))
     }
 
@@ -205,7 +205,7 @@ impl World {
         self.turn(b, In::PeerUp(a));
     }
 
-    /// Both ends notice; what was under way is gone.
+    /// Both ends notice; what was in flight is gone.
     pub(super) fn disconnect(&mut self, a: NodeId, b: NodeId) {
         let between = |from, to| (from, to) == (a, b) || (from, to) == (b, a);
         self.streams.retain(|(from, to, _), _| !between(*from, *to));

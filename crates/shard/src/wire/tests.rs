@@ -149,8 +149,8 @@ fn error() -> impl Strategy<Value = Error> {
     ]
 }
 
-fn attempt() -> impl Strategy<Value = Attempt> {
-    any::<(u32, u64, Option<u64>)>().prop_map(|(session, seq, since)| Attempt {
+fn attempt() -> impl Strategy<Value = RequestId> {
+    any::<(u32, u64, Option<u64>)>().prop_map(|(session, seq, since)| RequestId {
         session: Writer(session),
         seq,
         since: since.map(Hlc),
@@ -161,9 +161,9 @@ fn envelope() -> impl Strategy<Value = Envelope> {
     let outcome = prop_oneof![reply().prop_map(Ok), error().prop_map(Err)];
     prop_oneof![
         (any::<u64>(), any::<u32>(), option::of(attempt()), request()).prop_map(
-            |(id, patience, attempt, request)| {
-                let patience = Duration::from_micros(patience.into());
-                Envelope::Forward { id: Ticket(id), patience, attempt, request }
+            |(id, timeout, attempt, request)| {
+                let timeout = Duration::from_micros(timeout.into());
+                Envelope::Forward { id: Ticket(id), timeout, attempt, request }
             }
         ),
         (any::<u64>(), outcome)

@@ -48,7 +48,7 @@ impl World {
     }
 
     /// Wipes a disk, puts back an older image, or flips a bit, while the node is down.
-    pub(super) fn damage(&mut self, host: usize) {
+    pub(super) fn corruption(&mut self, host: usize) {
         if !self.may_harm(host) {
             return;
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kvorum_cluster::founding::{Hello, Refusal};
+use kvorum_cluster::bootstrap::{Hello, Refusal};
 use kvorum_core::{Mono, NodeId};
 use kvorum_shard::In;
 

@@ -11,7 +11,7 @@ use super::{Event, World};
 use crate::checkers::Property;
 use crate::host::StartError;
 use crate::network::Packet;
-use crate::node::Upkeep;
+use crate::node::Maintenance;
 use crate::trace;
 
 impl World {
@@ -51,7 +51,7 @@ impl World {
         for effect in out {
             self.effect(host, effect);
         }
-        self.begin_upkeep(host);
+        self.begin_maintenance(host);
         self.write_log(host);
         self.schedule_deadline(host);
         self.wake(host);
@@ -207,7 +207,7 @@ impl World {
         }
     }
 
-    /// Lets a node do what its founding state asks for.
+    /// Lets a node do what its bootstrap state asks for.
     pub(super) fn advance(&mut self, host: usize) {
         let mono = self.now;
         let Some(target) = self.host(host).filter(|host| !host.paused) else { return };
@@ -270,20 +270,21 @@ impl World {
         let Some(target) = self.host(host).filter(|host| !host.paused) else { return };
         let Some(node) = &mut target.node else { return };
         let idle = node.tick(nodes);
-        self.begin_upkeep(host);
+        self.begin_maintenance(host);
         self.advance(host);
         self.seal(host, idle);
     }
 
     /// Begins a piece of background work, if the store wants one done. Not while the log is being
     /// written: what compaction copies would crowd out the requests.
-    fn begin_upkeep(&mut self, host: usize) {
+    fn begin_maintenance(&mut self, host: usize) {
         let mono = self.now;
         let Some(target) = self.hosts.get_mut(host) else { return };
         let (life, time, at_once) = (target.life, target.work_time(), target.works_at_once());
         let Some(node) = target.node.as_mut().filter(|node| node.job.is_none()) else { return };
         let Some(work) = node.store.maintain(mono) else { return };
-        node.upkeep = Some(if at_once { Upkeep::Ended(work.run()) } else { Upkeep::Begun(work) });
+        node.maintenance =
+            Some(if at_once { Maintenance::Ended(work.run()) } else { Maintenance::Begun(work) });
         self.after(time, Event::Worked { host, life });
         self.work_begun(host, time);
     }
@@ -296,12 +297,12 @@ impl World {
             return;
         }
         let Some(node) = &mut target.node else { return };
-        match node.upkeep.take() {
-            Some(Upkeep::Begun(work)) => node.store.work_done(work.run()),
-            Some(Upkeep::Ended(done)) => node.store.work_done(done),
+        match node.maintenance.take() {
+            Some(Maintenance::Begun(work)) => node.store.work_done(work.run()),
+            Some(Maintenance::Ended(done)) => node.store.work_done(done),
             None => return,
         }
-        self.begin_upkeep(host);
+        self.begin_maintenance(host);
         self.write_log(host);
     }
 }

@@ -78,7 +78,7 @@ impl BlockFile {
     }
 
     /// Reads `len` bytes from the beginning of a block on. Blocks that do not decrypt are noted:
-    /// they may be damaged, and they may never have been written.
+    /// they may be corrupted, and they may never have been written.
     ///
     /// # Errors
     /// Those of the operating system.

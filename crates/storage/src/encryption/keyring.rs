@@ -45,7 +45,7 @@ struct DataKey {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unusable {
     /// Neither copy of it verifies.
-    Damaged,
+    Corrupted,
     /// It is of another format.
     Format(u32),
     /// It is wrapped by the master key of this id, which was not given.
@@ -168,14 +168,14 @@ impl Keyring {
         let copies = file.chunks(BLOCK).take(2);
         let whole = copies.clone().filter(|copy| wrapped(copy).is_ok()).count() == 2;
         let Wrapped { master, salt, clear, secret } =
-            copies.map(wrapped).reduce(Result::or).unwrap_or(Err(Unusable::Damaged))?;
+            copies.map(wrapped).reduce(Result::or).unwrap_or(Err(Unusable::Corrupted))?;
         let Some(key) = masters.iter().find(|key| key.id() == master) else {
             return Err(Unusable::Wrapped(master));
         };
         let mut secret = secret.to_vec();
         let keyring = key.unwrap(&salt, clear, &mut secret).ok().and_then(Keyring::of);
         secret.zeroize();
-        Ok((keyring.ok_or(Unusable::Damaged)?, master, whole))
+        Ok((keyring.ok_or(Unusable::Corrupted)?, master, whole))
     }
 
     fn of(entries: &[u8]) -> Option<Keyring> {
@@ -221,7 +221,7 @@ fn wrapped(copy: &[u8]) -> Result<Wrapped<'_>, Unusable> {
         let (clear, secret) = (copy.get(16..HEADER)?, copy.get(HEADER..end)?);
         Some(Ok(Wrapped { master, salt, clear, secret }))
     };
-    read().unwrap_or(Err(Unusable::Damaged))
+    read().unwrap_or(Err(Unusable::Corrupted))
 }
 
 /// Of everything but itself.

@@ -27,7 +27,7 @@ impl Life {
     }
 
     /// The life of an encrypted file with this header. The seed is a secret too: with it somebody
-    /// who reads the disk could store a value that passes for frames of the log, and damage what
+    /// who reads the disk could store a value that passes for frames of the log, and corruption what
     /// lies before it.
     pub(super) fn encrypted(data_key: &Secret, header: &[u8]) -> Life {
         let secret = derive::<32>(data_key, &[b"kvorum file", header]);

@@ -7,7 +7,7 @@ use std::ops::{Bound, ControlFlow};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use super::{Batch, Engine, EngineKind, Fill, OpenEngine, Visit, damaged};
+use super::{Batch, Engine, EngineKind, Fill, OpenEngine, Visit, corrupted};
 use crate::disk::Disk;
 use crate::log::codec::{Put, Take};
 
@@ -47,7 +47,7 @@ impl OpenEngine for Pages {
                 let file = file?;
                 let mut bytes = vec![0; usize::try_from(file.size()?).unwrap()];
                 file.read_at(&mut bytes, 0)?;
-                decode(&bytes).ok_or_else(|| damaged("a file for tests"))?
+                decode(&bytes).ok_or_else(|| corrupted("a file for tests"))?
             }
         };
         let (disk, watch) = (Arc::clone(disk), Arc::clone(&self.0));

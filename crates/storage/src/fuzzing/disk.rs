@@ -85,7 +85,11 @@ pub fn recovery(input: &[u8]) {
     drop(store);
     let (mut store, second) = open(&disk, options, 101).expect("it has started before");
     assert!(second.recovered >= put && second.start > first.start);
-    assert_eq!(second.damage.is_some(), first.damage.is_some(), "{second:?} behind {first:?}");
+    assert_eq!(
+        second.corruption.is_some(),
+        first.corruption.is_some(),
+        "{second:?} behind {first:?}"
+    );
     let mut after = contents(&mut store);
     let at = after.iter().position(|(record, _)| *record == new).expect("it was durable");
     after.remove(at);

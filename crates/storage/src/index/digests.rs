@@ -58,9 +58,14 @@ impl MemoryIndex {
     }
 
     /// The first of the slots that holds a tombstone or a record that expires.
-    pub(crate) fn next_mortal(&self, keyspace: KeyspaceId, from: Slot, last: Slot) -> Option<Slot> {
+    pub(crate) fn next_purgeable(
+        &self,
+        keyspace: KeyspaceId,
+        from: Slot,
+        last: Slot,
+    ) -> Option<Slot> {
         let mut slots = (from.get()..).zip(self.range(keyspace, from, last));
-        let (number, _) = slots.find(|(_, slot)| slot.is_mortal())?;
+        let (number, _) = slots.find(|(_, slot)| slot.is_purgeable())?;
         Slot::new(number)
     }
 

@@ -71,7 +71,7 @@ impl Entry {
     }
 
     /// Something that may be purged some day: a tombstone, or a record that expires.
-    pub(crate) const fn mortal(&self) -> bool {
+    pub(crate) const fn purgeable(&self) -> bool {
         self.tombstone() || self.expire_ms != 0
     }
 

@@ -15,7 +15,7 @@ pub(crate) struct SlotIndex {
     entries: BTreeMap<IndexKey, Entry>,
     tombstones: u32,
     /// How many are tombstones or expire.
-    mortal: u32,
+    purgeable: u32,
     sums: Sums,
 }
 
@@ -74,11 +74,11 @@ impl SlotIndex {
 
     /// How many values have an expiry.
     pub(super) fn expiring(&self) -> u64 {
-        u64::from(self.mortal.saturating_sub(self.tombstones))
+        u64::from(self.purgeable.saturating_sub(self.tombstones))
     }
 
-    pub(super) fn is_mortal(&self) -> bool {
-        self.mortal > 0
+    pub(super) fn is_purgeable(&self) -> bool {
+        self.purgeable > 0
     }
 
     pub(crate) fn sums(&self) -> &Sums {
@@ -133,7 +133,7 @@ impl SlotIndex {
         let range = IndexKey::new(from)..IndexKey::new(to);
         for (key, entry) in self.entries.extract_if(range, |_, _| true) {
             self.tombstones -= u32::from(entry.tombstone());
-            self.mortal -= u32::from(entry.mortal());
+            self.purgeable -= u32::from(entry.purgeable());
             if let Some(hashing) = hashing {
                 self.sums.replace(hashing, key.as_slice(), Some(&entry), None);
             }
@@ -167,11 +167,11 @@ impl SlotIndex {
 
     fn count(&mut self, entry: &Entry) {
         self.tombstones += u32::from(entry.tombstone());
-        self.mortal += u32::from(entry.mortal());
+        self.purgeable += u32::from(entry.purgeable());
     }
 
     fn discount(&mut self, entry: &Entry) {
         self.tombstones -= u32::from(entry.tombstone());
-        self.mortal -= u32::from(entry.mortal());
+        self.purgeable -= u32::from(entry.purgeable());
     }
 }

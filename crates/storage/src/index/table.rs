@@ -26,7 +26,7 @@ use kvorum_core::{Cursor, KeyspaceId, Lsn, Slot, digest};
 
 use super::{Address, Entry, IndexKey, Unit};
 use crate::checkpoint::SegmentEnd;
-use crate::engine::{Engine, damaged};
+use crate::engine::{Engine, corrupted};
 use crate::log::segment::Segment;
 use delta::{Delta, over};
 use frozen::{Figures, Totals};
@@ -58,7 +58,7 @@ impl Table {
     /// The table of an engine, and its head if there ever was a transaction.
     ///
     /// # Errors
-    /// Those of the engine, and damage.
+    /// Those of the engine, and corruption.
     pub(crate) fn load(engine: Arc<dyn Engine>) -> io::Result<(Table, Option<Head>)> {
         let head = Head::read(&*engine)?;
         let mut table = Table {
@@ -81,7 +81,7 @@ impl Table {
                 table.change_figures(unit, |it| *it = figures);
             })?;
             if keys != table.totals.keys {
-                return Err(damaged("what the index counts"));
+                return Err(corrupted("what the index counts"));
             }
         }
         Ok((table, head))
@@ -152,7 +152,7 @@ impl Table {
             };
             change(&mut figures.keys, |_| true);
             change(&mut figures.tombstones, Entry::tombstone);
-            change(&mut figures.mortal, Entry::mortal);
+            change(&mut figures.purgeable, Entry::purgeable);
             figures.sum = figures.sum.wrapping_add(difference);
         });
         let Totals { keys, key_bytes, segments, .. } = &mut self.totals;

@@ -86,9 +86,9 @@ impl World {
         let dead = self.items().filter(|(_, header)| header.tombstone).count() as u64;
         assert_eq!(self.index.tombstones(SPACE, SLOT, SLOT), dead);
         assert_eq!(self.index.live(SPACE, SLOT, SLOT), self.model.len() as u64 - dead);
-        let mortal = self.items().any(|(_, header)| header.tombstone || header.expire_ms != 0);
-        let found = self.index.next_mortal(SPACE, Slot::default(), SLOT);
-        assert_eq!(found, mortal.then_some(SLOT));
+        let purgeable = self.items().any(|(_, header)| header.tombstone || header.expire_ms != 0);
+        let found = self.index.next_purgeable(SPACE, Slot::default(), SLOT);
+        assert_eq!(found, purgeable.then_some(SLOT));
         most
     }
 

@@ -5,7 +5,7 @@ use kvorum_core::Lsn;
 use super::MAX_LSN;
 use super::codec::{Put, Take, set_u32};
 use super::record::RecordRef;
-use crate::damage::{Cause, Damage};
+use crate::corruption::{Cause, Corruption};
 use crate::encryption::{Blocks, Life};
 
 /// The first bytes of every frame.
@@ -33,7 +33,7 @@ pub(crate) struct Opening {
     pub(crate) log_id: u128,
     pub(crate) start: u32,
     pub(crate) prev: Option<PrevEnd>,
-    pub(crate) verdict: Option<Damage>,
+    pub(crate) verdict: Option<Corruption>,
 }
 
 /// What a frame says about itself.
@@ -111,10 +111,10 @@ impl Opening {
         out.put_u32(prev.segment);
         out.put_u32(prev.end);
         out.put_u64(prev.last.0);
-        out.put_u32(u32::from(self.verdict.map_or(0, |damage| damage.cause.code())));
-        out.put_u32(self.verdict.map_or(0, |damage| damage.segment));
-        out.put_u64(self.verdict.map_or(0, |damage| damage.first.0));
-        out.put_u64(self.verdict.map_or(0, |damage| damage.last.0));
+        out.put_u32(u32::from(self.verdict.map_or(0, |corruption| corruption.cause.code())));
+        out.put_u32(self.verdict.map_or(0, |corruption| corruption.segment));
+        out.put_u64(self.verdict.map_or(0, |corruption| corruption.first.0));
+        out.put_u64(self.verdict.map_or(0, |corruption| corruption.last.0));
         out.put_u32(0);
     }
 
@@ -128,7 +128,7 @@ impl Opening {
         let reserved = take.u32()?;
         let verdict = match u8::try_from(code).ok()? {
             0 => None,
-            code => Some(Damage { cause: Cause::from_code(code)?, segment, first, last }),
+            code => Some(Corruption { cause: Cause::from_code(code)?, segment, first, last }),
         };
         let possible = reserved == 0 && prev.last.max(first).max(last) <= MAX_LSN;
         let prev = (prev.segment != 0).then_some(prev);
@@ -150,7 +150,7 @@ impl<'a> Frame<'a> {
         let front = HEADER + if opening.is_some() { OPENING } else { 0 };
         let whole = front.checked_add(len)?;
         let records = bytes.get(front..whole)?;
-        // The padding is written with the rest: where it cannot be read, something is damaged.
+        // The padding is written with the rest: where it cannot be read, something is corrupted.
         let end = whole.next_multiple_of(life.block());
         bytes.get(..end)?;
         let (records_at, end) = (offset + front, offset + end);
@@ -278,7 +278,12 @@ mod tests {
             log_id: 7,
             start: 3,
             prev: Some(PrevEnd { segment: 1, end: 8192, last: Lsn(9) }),
-            verdict: Some(Damage { cause: Cause::Frames, segment: 1, first: Lsn(4), last: Lsn(6) }),
+            verdict: Some(Corruption {
+                cause: Cause::Frames,
+                segment: 1,
+                first: Lsn(4),
+                last: Lsn(6),
+            }),
         }
     }
 

@@ -18,7 +18,7 @@ pub(crate) enum Kind {
     Tombstone,
     /// The value of this version is lost: an entry of this version is corrupt, nothing else.
     Lost,
-    /// The node has copied what damage had taken; the verdict is void.
+    /// The node has copied what corruption had taken; the verdict is void.
     Rebuilt,
     /// All keys from this one up to the value, which is another key and not among them, are gone.
     Removed,
@@ -97,7 +97,7 @@ impl<'a> RecordRef<'a> {
         }
     }
 
-    /// The record that voids a damage verdict, written in the start of this number: a verdict of
+    /// The record that voids a corruption verdict, written in the start of this number: a verdict of
     /// a later start stands.
     pub(crate) fn rebuilt(start: u32) -> RecordRef<'static> {
         RecordRef {

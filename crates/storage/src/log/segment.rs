@@ -145,7 +145,7 @@ impl SegmentHeader {
             {
                 return None;
             }
-            // An engine that this kvorum does not know is a later format, and no damage.
+            // An engine that this kvorum does not know is a later format, and no corruption.
             let Some(engine) = EngineKind::from_code(engine) else {
                 let format = Format { name: "index engine", oldest: 0, current: 3 };
                 return Some(Err(NotAHeader::Format(UnknownFormat { format, found: engine })));
@@ -261,7 +261,7 @@ mod tests {
     use crate::disk::{Disk, SimDisk};
 
     #[test]
-    fn one_damaged_copy_of_the_header_does_no_harm_and_two_are_noticed() {
+    fn one_corrupted_copy_of_the_header_does_no_harm_and_two_are_noticed() {
         let disk = SimDisk::new();
         let bytes = 64 << 10;
         for key in [KeyId::NONE, KeyId(9)] {

@@ -3,7 +3,7 @@
 use kvorum_core::Lsn;
 
 use super::Replay;
-use crate::damage::Cause;
+use crate::corruption::Cause;
 use crate::encryption::Blocks;
 use crate::error::OpenError;
 use crate::inventory::Found;

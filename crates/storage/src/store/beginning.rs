@@ -38,7 +38,7 @@ pub(super) struct Beginning {
 }
 
 impl Beginning {
-    /// Recovers what is there. A table that turns out to be damaged is begun anew: then the log is
+    /// Recovers what is there. A table that turns out to be corrupted is begun anew: then the log is
     /// replayed as far back as it goes, and recovery says if that is not far enough.
     ///
     /// # Errors
@@ -144,7 +144,7 @@ fn made_room(disk: &dyn Disk, inventory: &mut Inventory, error: &io::Error) -> b
     spare.is_some_and(|name| disk.remove(&name).and_then(|()| disk.sync_dir()).is_ok())
 }
 
-/// The table of the engine, begun anew if it is damaged or was not finished.
+/// The table of the engine, begun anew if it is corrupted or was not finished.
 fn load_table(
     disk: &Arc<dyn Disk>,
     engine: &dyn OpenEngine,

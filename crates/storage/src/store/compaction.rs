@@ -269,7 +269,7 @@ impl Store {
     /// Begins with another segment if enough is dead, space is short, or its key is to go.
     pub(super) fn choose_victim(&mut self) {
         if self.maintenance.compaction.is_none() {
-            self.choose_damaged();
+            self.choose_corrupted();
         }
         if self.maintenance.compaction.is_none() {
             self.choose_mostly_dead();
@@ -279,18 +279,18 @@ impl Store {
         }
     }
 
-    /// A segment in which scrub has found damage, as soon as a checkpoint covers it.
-    fn choose_damaged(&mut self) {
+    /// A segment in which scrub has found corruption, as soon as a checkpoint covers it.
+    fn choose_corrupted(&mut self) {
         let covered = self.maintenance.checkpoints.covered();
         let Store { maintenance, segments, tail, .. } = self;
         let is_live = |number: &u32| segments.get(number).is_some_and(|segment| segment.live > 0);
-        maintenance.damaged.retain(is_live);
+        maintenance.corrupted.retain(is_live);
         let is_ready = |number: &&u32| {
             **number < tail.segment && segments.get(number).is_some_and(|it| it.last <= covered)
         };
-        let ready = maintenance.damaged.iter().find(is_ready).copied();
+        let ready = maintenance.corrupted.iter().find(is_ready).copied();
         if let Some(victim) = ready {
-            maintenance.damaged.remove(&victim);
+            maintenance.corrupted.remove(&victim);
             maintenance.compaction = Some(Compaction::of(victim));
         }
     }

@@ -49,7 +49,7 @@ pub(super) struct Keys {
     masters: Vec<MasterKey>,
     /// Which one wraps it on the disk; nothing before it was written.
     wrapped_by: Option<KeyId>,
-    /// The file has to be written whatever it says: a copy in it is damaged, or a key is new.
+    /// The file has to be written whatever it says: a copy in it is corrupted, or a key is new.
     unwritten: bool,
     /// A new data key is wanted.
     rotate: bool,
@@ -282,7 +282,7 @@ pub(super) fn write(disk: &dyn Disk, bytes: &[u8]) -> io::Result<()> {
 
 fn refused(unusable: Unusable) -> OpenError {
     match unusable {
-        Unusable::Damaged => OpenError::Keyring(format!("{KEYRING} is damaged")),
+        Unusable::Corrupted => OpenError::Keyring(format!("{KEYRING} is damaged")),
         Unusable::Format(found) => UnknownFormat { format: format::KEYRING, found }.into(),
         Unusable::Wrapped(wanted) => OpenError::MasterKey { wanted },
     }

@@ -40,8 +40,8 @@ pub(super) struct Maintenance {
     pub(super) spent: Option<Arc<Frozen>>,
     /// Since when a transaction does not keep up with what changes.
     pub(super) crowded_since: Option<Mono>,
-    /// Segments with a damaged part: what is live there is to be copied out or known to be lost.
-    pub(super) damaged: BTreeSet<u32>,
+    /// Segments with a corrupted part: what is live there is to be copied out or known to be lost.
+    pub(super) corrupted: BTreeSet<u32>,
     /// The verdict is to be voided.
     rebuilt: bool,
     /// The log as this start found it ends here.
@@ -215,15 +215,15 @@ impl Store {
         self.space.checkpoint_bytes = self.maintenance.checkpoints.bytes();
     }
 
-    /// The caller has copied from other nodes what damage may have taken: the verdict is to be
-    /// voided. It is as soon as a checkpoint makes the damaged part of the log needless;
-    /// [`Store::damage`] tells. Until then it stands across restarts.
+    /// The caller has copied from other nodes what corruption may have taken: the verdict is to be
+    /// voided. It is as soon as a checkpoint makes the corrupted part of the log needless;
+    /// [`Store::corruption`] tells. Until then it stands across restarts.
     pub fn rebuilt(&mut self) {
         self.maintenance.rebuilt = self.verdict.is_some();
     }
 
     /// Appends the record that voids the verdict, behind a checkpoint that no longer needs what
-    /// is damaged: otherwise the next start would find the same damage again.
+    /// is corrupted: otherwise the next start would find the same corruption again.
     fn append_rebuilt(&mut self) {
         if !self.maintenance.rebuilt {
             return;

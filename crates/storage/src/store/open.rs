@@ -14,7 +14,7 @@ use super::space::Space;
 use super::sync::{Birth, Born};
 use super::turn::Tail;
 use super::{Recovery, Seed, Store};
-use crate::damage::Damage;
+use crate::corruption::Corruption;
 use crate::disk::Disk;
 use crate::encryption::{BlockFile, Life};
 use crate::error::OpenError;
@@ -33,7 +33,7 @@ impl Store {
     /// new start number. When this returns, everything up to [`Recovery::recovered`] is durable.
     ///
     /// # Errors
-    /// [`OpenError`]; damage is none of them but a verdict in [`Recovery::damage`].
+    /// [`OpenError`]; corruption is none of them but a verdict in [`Recovery::corruption`].
     pub fn open(
         disk: Arc<dyn Disk>,
         options: Options,
@@ -54,7 +54,7 @@ impl Store {
             start: header.start,
             recovered: tail.durable,
             blank,
-            damage: verdict,
+            corruption: verdict,
             highest: recovered.highest,
         };
         let mut store = Store {
@@ -105,11 +105,11 @@ struct Start {
 
 impl Start {
     /// The identity of this life of the log, and the verdict on it: the earlier one stands, and
-    /// new damage makes a new life, because LSNs mean something else from here on.
-    fn identity(&self, recovered: &Recovered) -> (u128, Option<Damage>) {
+    /// new corruption makes a new life, because LSNs mean something else from here on.
+    fn identity(&self, recovered: &Recovered) -> (u128, Option<Corruption>) {
         let fresh = self.seed.derive(LOG_ID);
-        let verdict = match recovered.damage {
-            Some(found) => Some(Damage::merge(recovered.verdict, found)),
+        let verdict = match recovered.corruption {
+            Some(found) => Some(Corruption::merge(recovered.verdict, found)),
             None => recovered.verdict,
         };
         let unchanged = verdict == recovered.verdict || lacks!(self.options, ForgetVerdict);
@@ -121,7 +121,7 @@ impl Start {
         &mut self,
         recovered: &Recovered,
         log_id: u128,
-        verdict: Option<Damage>,
+        verdict: Option<Corruption>,
     ) -> Result<(Tail, Space, BTreeMap<u32, Segment>), OpenError> {
         let mut space = Space { next_spare: self.inventory.next_spare, ..Space::default() };
         // A process that was killed may have left names that a power cut would take back. Then a
@@ -172,7 +172,7 @@ impl Start {
         Ok((tail, space, segments))
     }
 
-    /// Writes an empty frame behind the first one, so that no later damage to that one can pass
+    /// Writes an empty frame behind the first one, so that no later corruption to that one can pass
     /// for a segment that was never born. It need not be durable: losing it loses nothing.
     fn prove(&self, file: &BlockFile, offset: u32, durable: Lsn) -> Result<u32, OpenError> {
         let mut buffer = Vec::new();

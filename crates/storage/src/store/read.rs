@@ -72,8 +72,8 @@ impl kvorum_core::Store for Store {
         self.index.tombstones(keyspace, first, last)
     }
 
-    fn next_mortal(&self, keyspace: KeyspaceId, from: Slot, last: Slot) -> Option<Slot> {
-        self.index.next_mortal(keyspace, from, last)
+    fn next_purgeable(&self, keyspace: KeyspaceId, from: Slot, last: Slot) -> Option<Slot> {
+        self.index.next_purgeable(keyspace, from, last)
     }
 
     /// [`digest::Seed::default`] before [`Store::seed_digests`]; all sums are zero then.
@@ -144,12 +144,12 @@ impl Store {
     /// the turn gets into the log either: [`Store::seal`] returns nothing from then on.
     ///
     /// # Errors
-    /// [`Fatal`]: the process must end. If the table of the engine is damaged, the next start makes
-    /// it anew from the log, and what the log does not hold any more is damage as any other.
+    /// [`Fatal`]: the process must end. If the table of the engine is corrupted, the next start makes
+    /// it anew from the log, and what the log does not hold any more is corruption as any other.
     pub fn check_reads(&self) -> Result<(), Fatal> {
         let Some(failure) = self.index.failure() else { return Ok(()) };
         if failure.kind() == io::ErrorKind::InvalidData {
-            // Without this file the next start finds the damage as late as this one.
+            // Without this file the next start finds the corruption as late as this one.
             let _ = self.disk.create(UNTRUSTED, 0).and_then(|_| self.disk.sync_dir());
         }
         let source = io::Error::new(failure.kind(), failure.to_string());

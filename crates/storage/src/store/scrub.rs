@@ -1,4 +1,4 @@
-//! Scrub: reading old segments again at a bounded rate, so that damage is found while other nodes
+//! Scrub: reading old segments again at a bounded rate, so that corruption is found while other nodes
 //! still have what was lost; and hashing the index again, so that wrong sums do not stay.
 
 use std::time::Duration;
@@ -113,7 +113,7 @@ impl Store {
         }
         if self.index.table().is_some() {
             // To look for the keys is work for the background: compaction has it done.
-            self.maintenance.damaged.insert(number);
+            self.maintenance.corrupted.insert(number);
             return;
         }
         let from = chunk.holes.first().map_or(0, |hole| hole.0);

@@ -157,7 +157,7 @@ impl Store {
     }
 
     /// When the log was idle for a while, and at a clean stop: closes an empty frame that proves
-    /// the last one durable, so that no later damage to it can pass for a torn tail. Nothing if
+    /// the last one durable, so that no later corruption to it can pass for a torn tail. Nothing if
     /// that is proved already or other work is under way.
     pub fn settle(&mut self) -> Option<SyncJob> {
         if !self.tail.unproved || self.tail.open.is_some() || self.tail.in_flight.is_some() {

@@ -2,8 +2,8 @@
 
 mod basics;
 mod commits;
+mod corruption;
 mod crashes;
-mod damage;
 mod encryption;
 mod mutations;
 mod promises;

@@ -84,7 +84,7 @@ impl Store {
     }
 
     /// Takes what came of a transaction, and tells whether it failed. Then it is tried again, with
-    /// the same changes; but not if the table is damaged.
+    /// the same changes; but not if the table is corrupted.
     pub(super) fn transaction_done(&mut self, written: io::Result<u64>) -> bool {
         let now = self.maintenance.now();
         let Index::Table(table) = &mut self.index else { return false };

@@ -12,17 +12,17 @@ use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
 use super::*;
-use crate::{Authority, Issued};
+use crate::{CertificateAuthority, Issued};
 
 const YEAR: Duration = Duration::from_secs(365 * 86_400);
 
-fn authority(cluster: &str) -> (Authority, String) {
-    let Issued { cert, key } = Authority::found(cluster, YEAR).unwrap();
-    (Authority::open(&cert, &key).unwrap(), cert)
+fn authority(cluster: &str) -> (CertificateAuthority, String) {
+    let Issued { cert, key } = CertificateAuthority::found(cluster, YEAR).unwrap();
+    (CertificateAuthority::open(&cert, &key).unwrap(), cert)
 }
 
 /// The files of a certificate that `signer` has made, of which `trusted` is the authority.
-fn files(dir: &TempDir, signer: &Authority, who: (Role, &str), trusted: &str) -> Files {
+fn files(dir: &TempDir, signer: &CertificateAuthority, who: (Role, &str), trusted: &str) -> Files {
     let issued = signer.issue(who, &[], YEAR, None).unwrap();
     let write = |name: &str, content: &str| {
         let path = dir.path().join(format!("{}.{name}", who.1));
@@ -77,12 +77,13 @@ fn files_that_are_of_no_use_change_nothing() {
 }
 
 /// Lets one node dial another, and tells what both found out.
-async fn meet(dials: &NodeTls, answers: &NodeTls) -> (io::Result<Holder>, Option<Holder>) {
+async fn meet(dials: &NodeTls, answers: &NodeTls) -> (io::Result<Subject>, Option<Subject>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let accept = async {
         let (stream, _) = listener.accept().await.unwrap();
-        let stream = TlsAcceptor::from(answers.server(Door::Peers)).accept(stream).await.ok()?;
+        let stream =
+            TlsAcceptor::from(answers.server(ListenerKind::Peers)).accept(stream).await.ok()?;
         answers.holder(stream.get_ref().1.peer_certificates())
     };
     let (dialled, accepted) = tokio::join!(dials.dial(&address), accept);

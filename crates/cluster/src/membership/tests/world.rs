@@ -9,8 +9,8 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use crate::membership::{
-    Addresses, Effect, Gossip, Incarnation, Options, Path, Pulse, Refusal, Secret, Standing,
-    fingerprint,
+    Addresses, Effect, Gossip, HealthReport, Incarnation, MemberState, Options, Path, Refusal,
+    Secret, fingerprint,
 };
 
 /// How soon after its loss a stream is tried again.
@@ -57,7 +57,7 @@ pub struct World {
     /// Streams, the lower id first.
     streams: BTreeSet<(NodeId, NodeId)>,
     /// What happened, for comparisons.
-    pub log: Vec<(Mono, NodeId, NodeId, Standing)>,
+    pub log: Vec<(Mono, NodeId, NodeId, MemberState)>,
     pub refused: BTreeMap<Refusal, u64>,
     /// Streams that were closed because of what a node thinks of another one.
     pub closed: u64,
@@ -150,12 +150,12 @@ impl World {
     }
 
     /// What a node thinks of another one.
-    pub fn standing(&self, by: NodeId, of: NodeId) -> Standing {
+    pub fn standing(&self, by: NodeId, of: NodeId) -> MemberState {
         self.nodes[&by].gossip.view(of).unwrap().standing
     }
 
     /// What a node was told by another one.
-    pub fn pulse(&self, by: NodeId, of: NodeId) -> Option<Pulse> {
+    pub fn pulse(&self, by: NodeId, of: NodeId) -> Option<HealthReport> {
         self.nodes[&by].gossip.view(of).unwrap().pulse
     }
 
@@ -184,7 +184,7 @@ impl World {
             let pairs = nodes.iter().flat_map(|by| nodes.iter().map(move |of| (*by, *of)));
             pairs
                 .filter(|(by, of)| by != of)
-                .all(|(by, of)| world.standing(by, of) == Standing::Alive)
+                .all(|(by, of)| world.standing(by, of) == MemberState::Alive)
         })
     }
 

@@ -107,7 +107,7 @@ async fn a_node_is_killed_on_purpose_stays_down_and_is_told_its_cuts_when_it_com
 }
 
 #[tokio::test]
-async fn a_node_that_will_not_stop_is_killed_when_patience_ends() {
+async fn a_node_that_will_not_stop_is_killed_when_timeout_ends() {
     let directory = tempfile::tempdir().unwrap();
     let ready = directory.path().join("ready");
     let script =

@@ -8,7 +8,7 @@ use kvorum_replication::pace::PendingHints;
 use super::Links;
 
 impl Links {
-    /// Shows how many bytes are under way to a peer.
+    /// Shows how many bytes are in flight to a peer.
     pub(crate) fn set_in_flight(&self, id: NodeId, bytes: usize) {
         if let Some(peer) = self.peers.borrow().get(&id) {
             peer.metrics.in_flight.set(bytes as f64);

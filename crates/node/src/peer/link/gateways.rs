@@ -4,14 +4,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_cluster::gateway::{Bulletin, Visit};
+use kvorum_cluster::gateway::{ClusterReport, Registration};
 use kvorum_cluster::membership::View;
 use kvorum_core::{Mono, NodeId, Now};
 
 use super::{Links, Peer};
 use crate::peer::Announcement;
 use crate::telemetry::PeerMetrics;
-use crate::{Advertised, Pulse, Standing};
+use crate::{Advertised, HealthReport, MemberState};
 
 /// A node that a gateway has not heard of for so long hangs: what was asked of it is asked elsewhere.
 const SILENCE: Duration = Duration::from_secs(2);
@@ -33,7 +33,7 @@ pub(crate) struct Visitor {
 
 impl Links {
     /// A gateway was admitted: its process may connect. False if another process has its id.
-    pub(crate) fn visited(&self, visit: &Visit, said: &Announcement) -> bool {
+    pub(crate) fn visited(&self, visit: &Registration, said: &Announcement) -> bool {
         let mut peers = self.peers.borrow_mut();
         let peer = peers.entry(visit.gateway);
         let peer = peer.or_insert_with(|| Peer::new(PeerMetrics::of_gateways()));
@@ -55,7 +55,7 @@ impl Links {
         let visitor = |(id, peer): (&NodeId, &Peer)| {
             let (_, name) = peer.introduced.clone()?;
             let advertised = peer.visitor.clone()?;
-            Some(Visitor { id: *id, name, advertised, view: peer.view(Standing::Alive, now) })
+            Some(Visitor { id: *id, name, advertised, view: peer.view(MemberState::Alive, now) })
         };
         visitors.filter_map(visitor).collect()
     }
@@ -66,22 +66,22 @@ impl Links {
         let now = self.clock.now();
         let peers = self.peers.borrow();
         let down = |peer: &Peer| {
-            let told = peer.bulletin.as_ref().filter(|_| peer.link.is_some());
+            let told = peer.cluster_report.as_ref().filter(|_| peer.link.is_some());
             told.is_some_and(|told| told.down.contains(&id))
         };
         let peer = peers.get(&id)?;
         let standing = if peer.link.is_some() {
-            Standing::Alive
+            MemberState::Alive
         } else if peers.values().any(down) {
-            Standing::Down
+            MemberState::Down
         } else {
-            Standing::Suspect
+            MemberState::Suspect
         };
         Some(peer.view(standing, now))
     }
 
     /// Tells how this node is: a gateway tells the nodes, a node the gateways.
-    pub(crate) fn publish(&self, bulletin: &Bulletin) {
+    pub(crate) fn publish(&self, cluster_report: &ClusterReport) {
         let listens = |peer: &Peer| peer.visitor.is_some() || self.node.gateway;
         let peers = self.peers.borrow();
         let ids = peers.iter().filter(|(_, peer)| peer.link.is_some() && listens(peer));
@@ -90,7 +90,7 @@ impl Links {
         if ids.is_empty() {
             return;
         }
-        let bytes = bulletin.encode();
+        let bytes = cluster_report.encode();
         for id in ids {
             self.tell(id, bytes.clone());
         }
@@ -125,13 +125,14 @@ impl Peer {
     ///
     /// # Errors
     /// Why it makes no sense.
-    pub(super) fn take(&mut self, bulletin: Bytes) -> Result<(), String> {
-        self.bulletin = Some(Bulletin::decode(bulletin).map_err(|error| error.to_string())?);
+    pub(super) fn take(&mut self, cluster_report: Bytes) -> Result<(), String> {
+        self.cluster_report =
+            Some(ClusterReport::decode(cluster_report).map_err(|error| error.to_string())?);
         self.bulletins += 1;
         Ok(())
     }
 
-    fn view(&self, standing: Standing, now: Now) -> View {
+    fn view(&self, standing: MemberState, now: Now) -> View {
         let ago = u64::try_from(now.mono.since(self.heard).as_millis()).unwrap_or(u64::MAX);
         let met = self.heard != Mono::default();
         View {
@@ -142,7 +143,7 @@ impl Peer {
         }
     }
 
-    fn pulse(&self) -> Option<Pulse> {
-        self.bulletin.as_ref().map(|bulletin| bulletin.pulse)
+    fn pulse(&self) -> Option<HealthReport> {
+        self.cluster_report.as_ref().map(|cluster_report| cluster_report.pulse)
     }
 }

@@ -33,7 +33,7 @@ pub(super) struct Marks {
     pub(super) incomplete: bool,
 }
 
-/// A record that tells nothing: it is damaged, or of a format this node does not know.
+/// A record that tells nothing: it is corrupted, or of a format this node does not know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Unreadable;
 

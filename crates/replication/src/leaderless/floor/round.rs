@@ -16,11 +16,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_core::{Hlc, Mono, NodeId, Version};
 
-use super::FloorLetter;
+use super::HorizonMessage;
 use crate::OpId;
 use crate::leaderless::Options;
 
-/// A round under way.
+/// A round in flight.
 #[derive(Debug)]
 pub(super) struct Round {
     /// The proposed floor.
@@ -63,9 +63,9 @@ pub(super) enum Step {
     /// All others have promised: the proposer promises as well.
     Promise(Hlc),
     /// Ask all members this.
-    Ask(FloorLetter),
+    Ask(HorizonMessage),
     /// Tell all members, and end.
-    Commit(FloorLetter),
+    Commit(HorizonMessage),
     /// The round has failed.
     End,
 }
@@ -96,17 +96,17 @@ impl Round {
         options: &Options,
         from: NodeId,
         op: OpId,
-        letter: FloorLetter,
+        body: HorizonMessage,
     ) -> Step {
         if op != self.question.op || !self.members.contains(&from) {
             return Step::Wait;
         }
-        match (self.question.kind, letter) {
-            (_, FloorLetter::Declined) => return Step::End,
-            (Kind::Promise, FloorLetter::Promised { life }) => {
+        match (self.question.kind, body) {
+            (_, HorizonMessage::Declined) => return Step::End,
+            (Kind::Promise, HorizonMessage::Promised { life }) => {
                 self.lives.insert(from, life);
             }
-            (Kind::Clean | Kind::Confirm, FloorLetter::Clean { life, promise, with }) => {
+            (Kind::Clean | Kind::Confirm, HorizonMessage::Clean { life, promise, with }) => {
                 let same = self.lives.get(&from) == Some(&life) && promise >= self.floor;
                 if !same && !options.ignores_lives() {
                     return Step::End;
@@ -122,11 +122,11 @@ impl Round {
             return self.waiting();
         }
         match self.question.kind {
-            Kind::Promise => Step::Ask(FloorLetter::Ask),
-            Kind::Clean if self.is_clean(options) => Step::Ask(FloorLetter::Ask),
+            Kind::Promise => Step::Ask(HorizonMessage::Ask),
+            Kind::Clean if self.is_clean(options) => Step::Ask(HorizonMessage::Ask),
             // Asked again when it is time.
             Kind::Clean => Step::Wait,
-            Kind::Confirm => Step::Commit(FloorLetter::Commit {
+            Kind::Confirm => Step::Commit(HorizonMessage::Commit {
                 floor: self.floor,
                 lives: self.lives.iter().map(|(node, life)| (*node, *life)).collect(),
             }),
@@ -147,7 +147,7 @@ impl Round {
     pub(super) const fn waited(&self) -> Step {
         match self.question.kind {
             Kind::Promise => Step::End,
-            Kind::Clean | Kind::Confirm => Step::Ask(FloorLetter::Ask),
+            Kind::Clean | Kind::Confirm => Step::Ask(HorizonMessage::Ask),
         }
     }
 

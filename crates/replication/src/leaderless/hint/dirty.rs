@@ -240,7 +240,7 @@ mod tests {
         dirty.mark(slot(1), Mono(1));
         dirty.save(&mut store, Mono(1));
         store.sync();
-        store.damage_all(KeyspaceId::LOCAL);
+        store.corruption_all(KeyspaceId::LOCAL);
         assert_eq!(loaded(&mut store, &(slot(0)..=slot(9))).len(), 10);
     }
 

@@ -19,8 +19,8 @@ use crate::{Context, Event, Message, OpId, Report, Status, WriteKind};
 const OVERHEAD: usize = 64;
 /// How often to look whether a target is back.
 const POLL: Duration = Duration::from_millis(500);
-/// How long a hint may be under way before it is sent again.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// How long a hint may be in flight before it is sent again.
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait after the first refusal, and at most.
 const BACK_OFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 /// How long to wait for room towards the target.
@@ -67,7 +67,7 @@ impl Key {
 #[derive(Debug)]
 pub(super) struct Target {
     node: NodeId,
-    /// What is to be sent. A key can be under way as well, if it was missed again since.
+    /// What is to be sent. A key can be in flight as well, if it was missed again since.
     waiting: BTreeSet<Key>,
     in_flight: BTreeMap<OpId, Flight>,
     dirty: DirtySlots,
@@ -211,7 +211,7 @@ impl Target {
         }
     }
 
-    /// A hint that was under way has to be sent again.
+    /// A hint that was in flight has to be sent again.
     fn keep(&mut self, key: Key) {
         let weight = key.weight();
         if !self.waiting.insert(key) {
@@ -223,7 +223,7 @@ impl Target {
     fn back_off(&mut self, now: Mono) {
         let (least, most) = BACK_OFF;
         let span = match self.refused {
-            // What was under way at the first refusal is refused as well.
+            // What was in flight at the first refusal is refused as well.
             Some((until, _)) if until > now => return,
             Some((_, span)) => (span * 2).min(most),
             None => least,
@@ -368,12 +368,12 @@ impl Target {
             value: (!header.tombstone).then_some(value),
         };
         let op = replay.ids.next(ctx.clock.writer());
-        let message = Message::Write { op, record, kind: WriteKind::Repair, patience: PATIENCE };
+        let message = Message::Write { op, record, kind: WriteKind::Repair, timeout: TIMEOUT };
         ctx.out.send_after(pending, self.node, message);
         if replay.options.drops_hints_when_sent() {
             return self.forget(&key, ctx);
         }
-        self.in_flight.insert(op, Flight { key, until: ctx.now.mono + PATIENCE });
+        self.in_flight.insert(op, Flight { key, until: ctx.now.mono + TIMEOUT });
         self.share.set_in_flight(self.in_flight.len());
     }
 }

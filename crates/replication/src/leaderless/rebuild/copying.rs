@@ -19,7 +19,7 @@ pub(super) struct RecordId {
 /// Why the rest of a page was not stored.
 pub(super) enum Stop {
     /// The source cannot show the record at this place.
-    Damaged(RecordId, Cursor),
+    Corrupted(RecordId, Cursor),
     /// The store takes no more in this turn.
     FrameFull(Cursor),
     /// The store takes no more until something is deleted.
@@ -29,12 +29,12 @@ pub(super) enum Stop {
 impl Stop {
     /// The first place of the page that was not stored.
     pub(super) const fn place(&self) -> &Cursor {
-        let (Stop::Damaged(_, place) | Stop::FrameFull(place) | Stop::NoSpace(place)) = self;
+        let (Stop::Corrupted(_, place) | Stop::FrameFull(place) | Stop::NoSpace(place)) = self;
         place
     }
 }
 
-/// Stores the items of a page that are newer than what is stored, or whole where it is damaged; or
+/// Stores the items of a page that are newer than what is stored, or whole where it is corrupted; or
 /// where what is stored is a leftover.
 pub(super) fn copy(
     options: &Options,
@@ -61,7 +61,7 @@ pub(super) fn copy(
             continue;
         }
         let place = Cursor { slot, key: id.key.clone() };
-        let Some(value) = value else { return Err(Stop::Damaged(id, place)) };
+        let Some(value) = value else { return Err(Stop::Corrupted(id, place)) };
         let record = Record {
             keyspace,
             slot,
@@ -82,7 +82,7 @@ pub(super) fn copy(
 }
 
 /// Whether this version or a newer one is stored here, whole; and if so, the LSN that must be
-/// durable for it to stay. A newer one that is damaged still tells that this one is out of date.
+/// durable for it to stay. A newer one that is corrupted still tells that this one is out of date.
 pub(super) fn stored(ctx: &Context<'_>, id: &RecordId) -> Option<Option<Lsn>> {
     let stored = ctx.store.header(id.keyspace, id.slot, &id.key)?;
     let newer = stored.header.version > id.version;

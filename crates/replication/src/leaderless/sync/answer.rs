@@ -6,7 +6,9 @@ use bytes::Bytes;
 use kvorum_core::{Cursor, KeyspaceId, Record, Slot, Stored, digest};
 
 use super::diff::{self, View};
-use super::letter::{Decline, FAN_OUT, Letter, Listing, Opening, Ranges, Unequal, record_weight};
+use super::message::{
+    Decline, FAN_OUT, Listing, Opening, Ranges, SyncMessage, Unequal, record_weight,
+};
 use super::newest;
 use crate::leaderless::Options;
 use crate::leaderless::floor::Floor;
@@ -29,29 +31,29 @@ pub(super) struct Answerer<'a, 'c> {
 
 impl Answerer<'_, '_> {
     /// The answer to a letter that asks something; nothing if it does not.
-    pub(super) fn answer(&mut self, letter: Letter) -> Option<Letter> {
-        if matches!(letter, Letter::Open(_)) {
-            return Some(Letter::Opened(opening(self.options, self.floor, self.ctx)));
+    pub(super) fn answer(&mut self, body: SyncMessage) -> Option<SyncMessage> {
+        if matches!(body, SyncMessage::Open(_)) {
+            return Some(SyncMessage::Opened(opening(self.options, self.floor, self.ctx)));
         }
         let now = self.ctx.now.mono;
         if let Grant::NotBefore(then) = self.ctx.pace.background.take(now, 0, 0) {
-            return Some(Letter::Later(then.since(now).max(LATER)));
+            return Some(SyncMessage::Later(then.since(now).max(LATER)));
         }
-        let answer = match letter {
-            Letter::Compare(ranges) => self.compare(&ranges),
-            Letter::List(listing) => self.list(&listing),
-            Letter::Fetch { keyspace, places } => self.fetch(keyspace, places),
+        let answer = match body {
+            SyncMessage::Compare(ranges) => self.compare(&ranges),
+            SyncMessage::List(listing) => self.list(&listing),
+            SyncMessage::Fetch { keyspace, places } => self.fetch(keyspace, places),
             _ => return None,
         };
         self.ctx.pace.background.correct(0, 0, answer.weight());
         Some(answer)
     }
 
-    fn compare(&mut self, ranges: &Ranges) -> Letter {
+    fn compare(&mut self, ranges: &Ranges) -> SyncMessage {
         let Ranges { keyspace, first, last, width, ref sums } = *ranges;
         let here = |slot| self.options.holds(keyspace, slot);
         if !here(first) || !here(last) || first > last || width == 0 {
-            return Letter::Declined(Decline::NotReplica);
+            return SyncMessage::Declined(Decline::NotReplica);
         }
         let store = &*self.ctx.store;
         let mut unequal = Unequal { compared: 0, ranges: Vec::new() };
@@ -71,27 +73,27 @@ impl Answerer<'_, '_> {
             }
             unequal.compared = number + 1;
         }
-        Letter::Unequal(unequal)
+        SyncMessage::Unequal(unequal)
     }
 
-    fn list(&mut self, asked: &Listing) -> Letter {
+    fn list(&mut self, asked: &Listing) -> SyncMessage {
         let Listing { keyspace, upper, ref buckets, ref from, ref to, .. } = *asked;
         if !buckets.iter().all(|bucket| self.options.holds(keyspace, bucket.slot)) {
-            return Letter::Declined(Decline::NotReplica);
+            return SyncMessage::Declined(Decline::NotReplica);
         }
         let shows_corrupt = self.options.shows_corrupt();
         let view = View { keyspace, upper, floor: self.floor.floor(), shows_corrupt };
         let (range, most) = ((from, to.as_ref()), self.options.limits.session_records);
         let listed = diff::list(self.ctx.store, view, buckets, range, most);
         self.ctx.pace.background.looked(listed.looked);
-        Letter::Unmatched(listed.unmatched(view, asked))
+        SyncMessage::Unmatched(listed.unmatched(view, asked))
     }
 
-    fn fetch(&mut self, keyspace: KeyspaceId, places: Vec<Cursor>) -> Letter {
+    fn fetch(&mut self, keyspace: KeyspaceId, places: Vec<Cursor>) -> SyncMessage {
         let (mut records, mut bytes) = (Vec::new(), 0);
         for Cursor { slot, key } in places {
             if !self.options.holds(keyspace, slot) {
-                return Letter::Declined(Decline::NotReplica);
+                return SyncMessage::Declined(Decline::NotReplica);
             }
             if bytes > PAGE.bytes || records.len() >= PAGE.items {
                 break;
@@ -102,7 +104,7 @@ impl Answerer<'_, '_> {
             }
         }
         self.ctx.pace.background.correct(0, records.len(), 0);
-        Letter::Fetched(records)
+        SyncMessage::Fetched(records)
     }
 
     /// What must be durable before anybody is told.

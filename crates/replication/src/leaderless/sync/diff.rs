@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use kvorum_core::{Cursor, Hlc, KeyspaceId, ScanLimit, Store, Version, Want, digest};
 
-use super::letter::{Bucket, Item, Listing, Unmatched};
+use super::message::{Bucket, Item, Listing, Unmatched};
 use crate::leaderless::serve::PAGE;
 
 /// An item as it is stored here.

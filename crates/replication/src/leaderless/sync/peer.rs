@@ -8,10 +8,10 @@ use super::answer::Answerer;
 use super::session::{Flow, Session};
 use super::transfer::Tally;
 use super::walk::Place;
-use super::{At, Decline, Letter, Verdict};
+use super::{At, Decline, SyncMessage, Verdict};
 use crate::{Message, OpId, Report};
 
-/// How soon a session is tried again while as many are under way as a node may begin.
+/// How soon a session is tried again while as many are in flight as a node may begin.
 const SOON: Duration = Duration::from_millis(20);
 /// How soon a replica that is comparing itself with another one is asked again.
 pub(super) const ENGAGED: Duration = Duration::from_millis(500);
@@ -52,7 +52,7 @@ impl Peer {
 
     pub(super) fn is_engaged(&self, at: &At<'_, '_>) -> bool {
         // A session that has failed on the other side is told by nobody.
-        let is_heard = at.ctx.now.mono.since(self.answered) < at.options.limits.session_patience;
+        let is_heard = at.ctx.now.mono.since(self.answered) < at.options.limits.session_timeout;
         self.session.is_some() || self.answering.is_some() && is_heard
     }
 
@@ -81,9 +81,15 @@ impl Peer {
     }
 
     /// Answers a letter of the other replica.
-    pub(super) fn answer(&mut self, at: &mut At<'_, '_>, session: OpId, step: u32, letter: Letter) {
+    pub(super) fn answer(
+        &mut self,
+        at: &mut At<'_, '_>,
+        session: OpId,
+        step: u32,
+        body: SyncMessage,
+    ) {
         let options = at.options;
-        if let Letter::Open(opening) = &letter {
+        if let SyncMessage::Open(opening) = &body {
             at.floor.adopt(at.ctx, self.node, opening.floor);
             self.answering = Some((session, at.floor.promise()));
             self.began = at.ctx.now.mono;
@@ -92,21 +98,21 @@ impl Peer {
         let known = self.answering.is_some_and(|(known, _)| known == session);
         let mut answerer = Answerer { options, floor: at.floor, ctx: at.ctx };
         let answer = match known {
-            true => answerer.answer(letter),
-            false => Some(Letter::Declined(Decline::Unknown)),
+            true => answerer.answer(body),
+            false => Some(SyncMessage::Declined(Decline::Unknown)),
         };
         // Without an answer the other replica tries again later.
-        let (Some(letter), Ok(after)) = (answer, answerer.after()) else { return };
-        let message = Message::Sync { session, step, letter };
+        let (Some(body), Ok(after)) = (answer, answerer.after()) else { return };
+        let message = Message::Sync { session, step, body };
         at.ctx.out.send_after(after, self.node, message);
     }
 
-    pub(super) fn on_answer(&mut self, at: &mut At<'_, '_>, step: u32, letter: Letter) {
+    pub(super) fn on_answer(&mut self, at: &mut At<'_, '_>, step: u32, body: SyncMessage) {
         let Some(session) = &mut self.session else { return };
-        if let Letter::Opened(opening) = &letter {
+        if let SyncMessage::Opened(opening) = &body {
             at.floor.adopt(at.ctx, self.node, opening.floor);
         }
-        let flow = session.on_letter(at, step, letter);
+        let flow = session.on_letter(at, step, body);
         self.after(at, flow);
     }
 

@@ -7,7 +7,7 @@ use kvorum_core::{Cursor, Hlc, KeyspaceId, Mono, NodeId, Slot};
 use super::At;
 use super::answer::{SUMS, opening};
 use super::diff::{self, Listed, View};
-use super::letter::{Item, Letter, Opening, Ranges, Unequal, Unmatched, Verdict};
+use super::message::{Item, Opening, Ranges, SyncMessage, Unequal, Unmatched, Verdict};
 use super::transfer::{Tally, Transfer, may_send};
 use super::walk::{self, Place, Walk};
 use crate::pace::Permit;
@@ -92,7 +92,7 @@ impl Session {
 
     fn open(&mut self, at: &mut At<'_, '_>) {
         let opening = opening(at.options, at.floor, at.ctx);
-        self.ask(at, Letter::Open(opening), Awaits::Opened);
+        self.ask(at, SyncMessage::Open(opening), Awaits::Opened);
     }
 
     /// When the session wants to be woken.
@@ -114,50 +114,54 @@ impl Session {
         self.rest.take()
     }
 
-    fn ask(&mut self, at: &mut At<'_, '_>, letter: Letter, awaits: Awaits) {
+    fn ask(&mut self, at: &mut At<'_, '_>, body: SyncMessage, awaits: Awaits) {
         self.step += 1;
         self.awaits = awaits;
-        let weight = letter.weight();
+        let weight = body.weight();
         self.transfer.tally.bytes += weight;
         at.ctx.pace.background.correct(0, 0, weight);
-        let message = Message::Sync { session: self.id, step: self.step, letter };
+        let message = Message::Sync { session: self.id, step: self.step, body };
         at.ctx.out.send(self.with, message);
         self.heard(at);
     }
 
     fn heard(&mut self, at: &At<'_, '_>) {
-        self.until = at.ctx.now.mono + at.options.limits.session_patience;
+        self.until = at.ctx.now.mono + at.options.limits.session_timeout;
     }
 
     /// Takes an answer.
-    pub(super) fn on_letter(&mut self, at: &mut At<'_, '_>, step: u32, letter: Letter) -> Flow {
+    pub(super) fn on_letter(&mut self, at: &mut At<'_, '_>, step: u32, body: SyncMessage) -> Flow {
         if step != self.step {
             return Flow::Going;
         }
         self.heard(at);
-        self.transfer.tally.bytes += letter.weight();
-        match (std::mem::replace(&mut self.awaits, Awaits::Nothing), letter) {
-            (_, Letter::Declined(decline)) => return Flow::Failed(decline.reason()),
+        self.transfer.tally.bytes += body.weight();
+        match (std::mem::replace(&mut self.awaits, Awaits::Nothing), body) {
+            (_, SyncMessage::Declined(decline)) => return Flow::Failed(decline.reason()),
             (
                 asked @ (Awaits::Opened
                 | Awaits::Unequal(_)
                 | Awaits::Unmatched(_)
                 | Awaits::Fetched),
-                Letter::Later(pause),
+                SyncMessage::Later(pause),
             ) => {
                 self.ask_again(asked);
-                self.transfer.wait(at.ctx.now.mono + pause.min(at.options.limits.session_patience));
+                self.transfer.wait(at.ctx.now.mono + pause.min(at.options.limits.session_timeout));
                 return Flow::Going;
             }
-            (Awaits::Opened, Letter::Opened(theirs)) => self.on_opened(at, &theirs),
-            (Awaits::Unequal(asked), Letter::Unequal(unequal)) => {
+            (Awaits::Opened, SyncMessage::Opened(theirs)) => self.on_opened(at, &theirs),
+            (Awaits::Unequal(asked), SyncMessage::Unequal(unequal)) => {
                 self.on_unequal(at, &asked, unequal);
             }
-            (Awaits::Unmatched(listed), Letter::Unmatched(answer)) if self.gets_on(&answer) => {
+            (Awaits::Unmatched(listed), SyncMessage::Unmatched(answer))
+                if self.gets_on(&answer) =>
+            {
                 self.on_unmatched(at, listed, answer);
             }
-            (Awaits::Fetched, Letter::Fetched(records)) => self.transfer.on_fetched(at, records),
-            (Awaits::Closing, Letter::Close(verdict)) => return Flow::Over(verdict),
+            (Awaits::Fetched, SyncMessage::Fetched(records)) => {
+                self.transfer.on_fetched(at, records)
+            }
+            (Awaits::Closing, SyncMessage::Close(verdict)) => return Flow::Over(verdict),
             _ => return Flow::Failed("the other replica answers something else"),
         }
         self.advance(at)
@@ -219,13 +223,13 @@ impl Session {
             let most = at.options.limits.session_records;
             let (listing, listed) = walk.list(at.ctx.store, view, most);
             at.ctx.pace.background.looked(listed.looked);
-            self.ask(at, Letter::List(listing), Awaits::Unmatched(listed));
+            self.ask(at, SyncMessage::List(listing), Awaits::Unmatched(listed));
         } else if let Some(mut ranges) = self.ranges.pop() {
             let store = &*at.ctx.store;
             let sums = (0..u8::MAX).map_while(|number| ranges.range(number));
             ranges.sums =
                 sums.map(|(first, last)| store.sum(ranges.keyspace, first, last)).collect();
-            self.ask(at, Letter::Compare(ranges.clone()), Awaits::Unequal(ranges));
+            self.ask(at, SyncMessage::Compare(ranges.clone()), Awaits::Unequal(ranges));
         }
     }
 
@@ -326,7 +330,7 @@ impl Session {
             if is_settled {
                 differing.insert(item.place.slot);
             } else {
-                tally.is_under_way(item.version.hlc);
+                tally.is_in_flight(item.version.hlc);
             }
             is_settled
         };
@@ -372,8 +376,8 @@ impl Session {
         };
         let after = Some(after).filter(|_| !at.options.cleans_before_durable());
         self.step += 1;
-        let (session, step, letter) = (self.id, self.step, Letter::Close(verdict));
-        at.ctx.out.send_after(after, at.ctx.me, Message::Sync { session, step, letter });
+        let (session, step, body) = (self.id, self.step, SyncMessage::Close(verdict));
+        at.ctx.out.send_after(after, at.ctx.me, Message::Sync { session, step, body });
         self.awaits = Awaits::Closing;
         self.heard(at);
         Flow::Going
@@ -381,8 +385,8 @@ impl Session {
 
     /// Tells the other replica what the session has come to.
     pub(super) fn tell(&self, at: &mut At<'_, '_>, verdict: Verdict) {
-        let letter = Letter::Close(verdict);
-        let message = Message::Sync { session: self.id, step: self.step, letter };
+        let body = SyncMessage::Close(verdict);
+        let message = Message::Sync { session: self.id, step: self.step, body };
         at.ctx.out.send(self.with, message);
     }
 }

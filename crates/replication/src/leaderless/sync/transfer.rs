@@ -9,12 +9,12 @@ use kvorum_core::{
 
 use super::At;
 use super::answer::read;
-use super::letter::{Item, Letter, record_weight};
+use super::message::{Item, SyncMessage, record_weight};
 use crate::leaderless::serve::Server;
 use crate::pace::Grant;
 use crate::{Message, OpId, Report, Status, WriteKind};
 
-/// How many records are under way without an answer.
+/// How many records are in flight without an answer.
 const IN_FLIGHT: usize = 128;
 /// How many keys are fetched at a time.
 const FETCH: usize = 512;
@@ -60,7 +60,7 @@ pub(super) struct Tally {
     pub(super) bytes: usize,
     /// The oldest record that one of the replicas still lacks.
     pub(super) lacking: Option<Hlc>,
-    /// Some of them are no writes under way.
+    /// Some of them are no writes in flight.
     pub(super) incomplete: bool,
     /// Why the other replica, or this one, takes no more for now.
     pub(super) refused: Option<&'static str>,
@@ -69,12 +69,12 @@ pub(super) struct Tally {
 impl Tally {
     /// A replica lacks a record that could not be repaired.
     pub(super) fn lacks(&mut self, hlc: Hlc) {
-        self.is_under_way(hlc);
+        self.is_in_flight(hlc);
         self.incomplete = true;
     }
 
-    /// A replica lacks a record that is still under way to it.
-    pub(super) fn is_under_way(&mut self, hlc: Hlc) {
+    /// A replica lacks a record that is still in flight to it.
+    pub(super) fn is_in_flight(&mut self, hlc: Hlc) {
         self.lacking = Some(self.lacking.map_or(hlc, |other| other.min(hlc)));
     }
 }
@@ -139,7 +139,7 @@ impl Transfer {
     }
 
     /// Sends what may be sent now. Returns a question, if there is one to ask.
-    pub(super) fn pump(&mut self, at: &mut At<'_, '_>, with: NodeId) -> Option<Letter> {
+    pub(super) fn pump(&mut self, at: &mut At<'_, '_>, with: NodeId) -> Option<SyncMessage> {
         let now = at.ctx.now.mono;
         if self.pause.is_some_and(|until| until > now) {
             return None;
@@ -167,7 +167,7 @@ impl Transfer {
         let items: BTreeMap<Cursor, Version> = items.collect();
         let places = items.keys().cloned().collect();
         self.asked = Some(Asked { keyspace, items });
-        Some(Letter::Fetch { keyspace, places })
+        Some(SyncMessage::Fetch { keyspace, places })
     }
 
     fn send(&mut self, at: &mut At<'_, '_>, to: NodeId, keyspace: KeyspaceId, item: Item) {
@@ -182,8 +182,8 @@ impl Transfer {
         at.ctx.pace.background.correct(0, 1, weight);
         let op = at.ids.next(at.ctx.clock.writer());
         self.sent.insert(op, (record.header(), Chunk::of(&record.key)));
-        let (kind, patience) = (WriteKind::Repair, at.options.limits.session_patience);
-        at.ctx.out.send(to, Message::Write { op, record, kind, patience });
+        let (kind, timeout) = (WriteKind::Repair, at.options.limits.session_timeout);
+        at.ctx.out.send(to, Message::Write { op, record, kind, timeout });
     }
 
     /// Takes the other replica's answer to a record.

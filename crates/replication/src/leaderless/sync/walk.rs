@@ -3,7 +3,7 @@
 use kvorum_core::{Cursor, KeyspaceId, Slot, Store, digest};
 
 use super::diff::{self, Listed, View};
-use super::letter::{Bucket, Listing, Unmatched};
+use super::message::{Bucket, Listing, Unmatched};
 
 /// A place in a keyspace.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -17,7 +17,7 @@
 //! rounds come to their end.
 //!
 //! Faults: messages lost, delayed, reordered and repeated; connections cut; crashes that lose
-//! what was not synced; one disk at a time blanked, or replaced by an older image, and rebuilt; copies damaged; disks full;
+//! what was not synced; one disk at a time blanked, or replaced by an older image, and rebuilt; copies corrupted; disks full;
 //! clocks wrong by up to ten seconds. The names E3 to E7 appear in failures.
 //!
 //! Half of the histories keep hints, some of them few: what is remembered stays within its limits
@@ -190,7 +190,7 @@ struct Faults {
     cuts: bool,
     crashes: bool,
     wipes: bool,
-    damage: bool,
+    corruption: bool,
     full: bool,
 }
 
@@ -228,7 +228,8 @@ impl History {
         let nodes = history.world.nodes.len();
         history.world = World::with_limits(nodes, Limits::SERVER, mutation);
         let no = false;
-        history.faults = Faults { crashes: no, wipes: no, damage: no, full: no, ..history.faults };
+        history.faults =
+            Faults { crashes: no, wipes: no, corruption: no, full: no, ..history.faults };
         history.only_writes = true;
         history
     }
@@ -283,10 +284,10 @@ impl History {
             }
             88..90 if self.faults.cuts => self.cut_or_join(node),
             90..94 if self.faults.crashes => self.crash_or_start(node),
-            94 if self.faults.damage => {
+            94 if self.faults.corruption => {
                 let key = self.key().as_bytes();
                 let node = self.world.node(node);
-                node.damaged |= node.store.damage(KeyspaceId::DEFAULT, key);
+                node.corrupted |= node.store.corruption(KeyspaceId::DEFAULT, key);
             }
             95 if self.faults.full => {
                 let full = self.dice.one_in(3);
@@ -420,7 +421,7 @@ impl History {
                 self.send(node, get(key), Consistency::Quorum, What::Read(key));
                 self.world.settle();
                 if let (Some((_, Err(error))), false) =
-                    (self.world.replies.last(), self.faults.damage)
+                    (self.world.replies.last(), self.faults.corruption)
                 {
                     return Err(format!("a read fails after all faults are healed: {error}"));
                 }
@@ -457,8 +458,8 @@ impl History {
                 stored.map(|stored| stored.header.version)
             });
             let first = held.next().flatten();
-            // Nobody can send what is damaged wherever it is.
-            if !self.faults.damage && held.any(|version| version != first) {
+            // Nobody can send what is corrupted wherever it is.
+            if !self.faults.corruption && held.any(|version| version != first) {
                 return Err(format!("the replicas still differ in {key}"));
             }
         }
@@ -502,8 +503,8 @@ impl History {
     /// Whether a key may be gone although a version of it is known: that one, or a newer one, was a
     /// deletion, or of a value that expires, and may have been purged.
     fn is_purged(&self, key: &str, known: Option<Version>) -> bool {
-        let World { floor, mortal, stamped, .. } = &self.world;
-        let newer = mortal.iter().filter(|version| Some(**version) >= known);
+        let World { floor, purgeable, stamped, .. } = &self.world;
+        let newer = purgeable.iter().filter(|version| Some(**version) >= known);
         known.is_none()
             || newer.into_iter().any(|version| {
                 let of_key = stamped.get(version).is_some_and(|(to, _)| to == key);
@@ -613,7 +614,7 @@ impl History {
                 Some(item) => Some(item.header.version) < acknowledged,
                 // Something that was acknowledged is gone: a deletion must have come behind it.
                 None => !self.world.stamped.iter().any(|(version, (deleted, value))| {
-                    let over = value.is_none() || self.world.mortal.contains(version);
+                    let over = value.is_none() || self.world.purgeable.contains(version);
                     deleted == key && over && Some(*version) >= acknowledged
                 }),
             };
@@ -654,7 +655,7 @@ impl Faults {
             cuts: dice.one_in(2),
             crashes: !dice.one_in(3),
             wipes: dice.one_in(2),
-            damage: dice.one_in(4),
+            corruption: dice.one_in(4),
             full: dice.one_in(4),
         }
     }

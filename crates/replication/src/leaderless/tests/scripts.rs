@@ -11,10 +11,10 @@
 //! | `dirty NODE PEER`, `cleaned NODE PEER` | in which slots the peer may differ; it was found equal |
 //! | `put NODE KEY VALUE [LEVEL]`, `del NODE KEY [LEVEL]`, `get NODE KEY [LEVEL] [MIN_VERSION]`, `head NODE KEY [LEVEL]`, `scan NODE [LEVEL ITEMS]`, `count NODE` | a client asks a node; the level is quorum unless given; MIN_VERSION is the number of the write, in the order of their answers, that the read must not miss |
 //! | `expiring NODE KEY VALUE MS` | a put that expires |
-//! | `deliver [FROM TO]`, `lose FROM TO` | what is under way now arrives, or does not |
-//! | `repeat FROM TO` | the oldest message under way there is there twice |
+//! | `deliver [FROM TO]`, `lose FROM TO` | what is in flight now arrives, or does not |
+//! | `repeat FROM TO` | the oldest message in flight there is there twice |
 //! | `sync NODE` | everything written is durable |
-//! | `late FROM TO` | what is under way there arrives when nobody waits for it any more |
+//! | `late FROM TO` | what is in flight there arrives when nobody waits for it any more |
 //! | `usual NODE PEER MS` | the node has learned that the peer answers its reads within this time |
 //! | `compare A B` | the roots of the two are compared, and both are told |
 //! | `settle` | deliver and sync until nothing moves |
@@ -22,7 +22,7 @@
 //! | `cut A B`, `join A B` | disconnect and connect |
 //! | `congest NODE`, `relieve NODE` | its queue has no room, or again |
 //! | `fill NODE`, `free NODE` | its disk is full, or no more |
-//! | `damage NODE KEY` | its stored copy fails its checksum from now on |
+//! | `corruption NODE KEY` | its stored copy fails its checksum from now on |
 //! | `skew NODE MS` | its wall clock is wrong by this much |
 //! | `align A B` | the two replicas compare what they hold at once, and send each other what is missing |
 //! | `keep NODE`, `restore NODE` | remember its disk; put the remembered one into it while it is dead |
@@ -172,7 +172,7 @@ fn execute(world: &mut World, written: &[Version], words: &[&str], mutation: Opt
         ["fill", n] => world.node(node(n)).store.full = true,
         ["free", n] => world.node(node(n)).store.full = false,
         ["damage", n, key] => {
-            assert!(world.node(node(n)).store.damage(KeyspaceId::DEFAULT, key.as_bytes()));
+            assert!(world.node(node(n)).store.corruption(KeyspaceId::DEFAULT, key.as_bytes()));
         }
         ["align", a, b] => world.align(node(a), node(b)),
         ["keep", n] => world.kept = Some(world.node(node(n)).store.clone()),
@@ -196,7 +196,7 @@ fn ask(world: &mut World, n: &str, op: Op, level: &[&str]) {
     world.request(node(n), op, level, None);
 }
 
-/// Does something to every message that is now under way from one node to another.
+/// Does something to every message that is now in flight from one node to another.
 fn between(world: &mut World, from: &str, to: &str, act: fn(&mut World, usize)) {
     let (from, to) = (node(from), node(to));
     let count = world.flights.iter().filter(|f| (f.from, f.to) == (from, to)).count();

@@ -3,8 +3,8 @@
 use kvorum_core::{Cursor, Header, Hlc, Item, Outcome, Record, Reply, Version, Want};
 
 use super::world::BEGINNING;
-use crate::leaderless::FloorLetter;
-use crate::leaderless::sync::{Bucket, Letter, Unmatched};
+use crate::leaderless::HorizonMessage;
+use crate::leaderless::sync::{Bucket, SyncMessage, Unmatched};
 use crate::{Found, Message, OpId, PageItem, Report, Status, WriteKind};
 
 pub(super) fn message(message: &Message) -> String {
@@ -32,39 +32,39 @@ pub(super) fn message(message: &Message) -> String {
             let next = page.next.as_ref().map_or("end".to_owned(), cursor);
             format!("{} page [{}] then {next}", operation(*op), items.join(", "))
         }
-        Message::Sync { session, step, letter } => {
-            format!("session {}.{step} {}", operation(*session), self::letter(letter))
+        Message::Sync { session, step, body } => {
+            format!("session {}.{step} {}", operation(*session), sync_message(body))
         }
-        Message::Floor { op, letter } => format!("{} {}", operation(*op), floor(letter)),
-        Message::Raft(letter) => format!("{} bytes of Raft", letter.len()),
+        Message::Floor { op, body } => format!("{} {}", operation(*op), floor(body)),
+        Message::Raft(body) => format!("{} bytes of Raft", body.len()),
     }
 }
 
-fn letter(letter: &Letter) -> String {
-    match letter {
-        Letter::Open(_) => "open".to_owned(),
-        Letter::Opened(_) => "opened".to_owned(),
-        Letter::Declined(decline) => format!("declined: {decline:?}"),
-        Letter::Compare(ranges) => {
+fn sync_message(body: &SyncMessage) -> String {
+    match body {
+        SyncMessage::Open(_) => "open".to_owned(),
+        SyncMessage::Opened(_) => "opened".to_owned(),
+        SyncMessage::Declined(decline) => format!("declined: {decline:?}"),
+        SyncMessage::Compare(ranges) => {
             let (first, last) = (ranges.first.get(), ranges.last.get());
             format!("compare slots {first} to {last}, {} each", ranges.width)
         }
-        Letter::Unequal(unequal) => {
+        SyncMessage::Unequal(unequal) => {
             let ranges: Vec<String> = unequal.ranges.iter().map(|(at, _)| at.to_string()).collect();
             format!("{} compared, unequal: [{}]", unequal.compared, ranges.join(", "))
         }
-        Letter::List(listing) => {
+        SyncMessage::List(listing) => {
             let buckets: Vec<String> = listing.buckets.iter().map(bucket).collect();
             format!("list {} ({})", buckets.join(", "), listing.prints.len())
         }
-        Letter::Unmatched(Unmatched { until, missing, items, .. }) => {
+        SyncMessage::Unmatched(Unmatched { until, missing, items, .. }) => {
             let items: Vec<String> = items.iter().map(|item| version(item.version)).collect();
             let until = until.as_ref().map_or(String::new(), |at| format!(" until {}", cursor(at)));
             format!("unmatched{until}: missing {missing:?}, here [{}]", items.join(", "))
         }
-        Letter::Fetch { places, .. } => format!("fetch {}", places.len()),
-        Letter::Later(pause) => format!("later: {pause:?}"),
-        Letter::Fetched(records) => {
+        SyncMessage::Fetch { places, .. } => format!("fetch {}", places.len()),
+        SyncMessage::Later(pause) => format!("later: {pause:?}"),
+        SyncMessage::Fetched(records) => {
             let record = |record: &Record| {
                 let value = record.value.as_ref().map_or("(deleted)".to_owned(), |v| string(v));
                 format!("{}={value} @{}", string(&record.key), version(record.version))
@@ -72,7 +72,7 @@ fn letter(letter: &Letter) -> String {
             let records: Vec<String> = records.iter().map(record).collect();
             format!("fetched [{}]", records.join(", "))
         }
-        Letter::Close(verdict) => match (verdict.through, verdict.complete) {
+        SyncMessage::Close(verdict) => match (verdict.through, verdict.complete) {
             (None, _) => "close: not clean".to_owned(),
             (Some(_), false) => "close: clean as far as it matters".to_owned(),
             (Some(_), true) => "close: clean".to_owned(),
@@ -84,23 +84,23 @@ fn bucket(Bucket { slot, bits, number }: &Bucket) -> String {
     format!("slot {} bucket {number} of {}", slot.get(), 1 << bits)
 }
 
-fn floor(letter: &FloorLetter) -> String {
+fn floor(body: &HorizonMessage) -> String {
     let members = |with: String| format!("[{with}]");
-    match letter {
-        FloorLetter::Propose(at) => format!("promise {}?", reading(*at)),
-        FloorLetter::Promised { life } => format!("promised in life {}", version(*life)),
-        FloorLetter::Ask => "clean with whom?".to_owned(),
-        FloorLetter::Clean { life, promise, with } => {
+    match body {
+        HorizonMessage::Propose(at) => format!("promise {}?", reading(*at)),
+        HorizonMessage::Promised { life } => format!("promised in life {}", version(*life)),
+        HorizonMessage::Ask => "clean with whom?".to_owned(),
+        HorizonMessage::Clean { life, promise, with } => {
             let with = with.iter().map(|(node, through)| format!("n{node} {}", reading(*through)));
             let with = members(with.collect::<Vec<_>>().join(", "));
             format!("clean with {with}, promised {}, life {}", reading(*promise), version(*life))
         }
-        FloorLetter::Commit { floor, .. } => format!("commit {}", reading(*floor)),
-        FloorLetter::Compare(floor) => format!("floor here {}, and there?", reading(*floor)),
-        FloorLetter::Told { floor, promise } => {
+        HorizonMessage::Commit { floor, .. } => format!("commit {}", reading(*floor)),
+        HorizonMessage::Compare(floor) => format!("floor here {}, and there?", reading(*floor)),
+        HorizonMessage::Told { floor, promise } => {
             format!("floor {}, promised {}", reading(*floor), reading(*promise))
         }
-        FloorLetter::Declined => "declined".to_owned(),
+        HorizonMessage::Declined => "declined".to_owned(),
     }
 }
 
@@ -140,9 +140,9 @@ pub(super) fn report(report: &Report) -> String {
         Report::ReplayBegan { to, keys } => format!("replays {keys} keys to n{to}"),
         Report::HintsReplayed { to, keys } => format!("has replayed {keys} keys to n{to}"),
         Report::HintsOverflowed { to } => format!("remembers only slots for n{to}"),
-        Report::FloorRaised { floor } => format!("floor {}", reading(*floor)),
+        Report::HorizonRaised { floor } => format!("floor {}", reading(*floor)),
         Report::Purged { items } => format!("purges {items}"),
-        Report::LostPromise { peer, floor, promise } => format!(
+        Report::LostFence { peer, floor, promise } => format!(
             "has lost its promise: n{peer} has the floor {}, it promised {}",
             reading(*floor),
             reading(*promise)

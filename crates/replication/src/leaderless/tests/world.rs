@@ -11,11 +11,12 @@ use kvorum_core::{
 };
 
 use super::text;
-use crate::leaderless::{FloorLetter, Limits, Mutation, Options, Replica};
+use crate::leaderless::{HorizonMessage, Limits, Mutation, Options, Replica};
 use crate::memory_store::MemoryStore;
 use crate::pace::{Pace, PendingHints};
 use crate::{
-    Context, Effect, Event, Group, Input, Message, Outbox, Peers, Ticket, Willingness, WriteKind,
+    Context, Effect, Event, Group, Input, LeaderPreference, Message, Outbox, Peers, Ticket,
+    WriteKind,
 };
 
 /// Wall-clock milliseconds at the beginning.
@@ -23,7 +24,7 @@ pub(super) const BEGINNING: u64 = 1_700_000_000_000;
 /// The only partition.
 pub(super) const PARTITION: PartitionId = PartitionId { placement: 0, number: 0 };
 /// How long clients wait.
-pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(super) struct Node {
@@ -33,10 +34,10 @@ pub(super) struct Node {
     /// By how much its wall clock is wrong.
     pub(super) skew_ms: i64,
     pub(super) rebuilding: bool,
-    /// The damage will be noticed at the next start.
+    /// The corruption will be noticed at the next start.
     pub(super) wiped: bool,
-    /// Copies of it were damaged, and may be repaired below the floor.
-    pub(super) damaged: bool,
+    /// Copies of it were corrupted, and may be repaired below the floor.
+    pub(super) corrupted: bool,
     replica: Replica,
     pace: Pace,
     starts: u32,
@@ -70,7 +71,7 @@ pub(super) struct World {
     /// The highest floor there ever was.
     pub(super) floor: Hlc,
     /// Versions of deletions, and of values that expire.
-    pub(super) mortal: BTreeSet<Version>,
+    pub(super) purgeable: BTreeSet<Version>,
     /// A disk that a script has put aside.
     pub(super) kept: Option<MemoryStore>,
     /// Every version stamped for a client, with the key and the value it stands for.
@@ -126,7 +127,7 @@ impl World {
             congested: BTreeSet::new(),
             violations: Vec::new(),
             floor: Hlc::default(),
-            mortal: BTreeSet::new(),
+            purgeable: BTreeSet::new(),
             kept: None,
             stamped: BTreeMap::new(),
             limits,
@@ -141,7 +142,7 @@ impl World {
                 skew_ms: 0,
                 rebuilding: false,
                 wiped: false,
-                damaged: false,
+                corrupted: false,
                 replica: Replica::new(options(count, limits, mutation)),
                 pace: Pace::default(),
                 starts: 1,
@@ -181,7 +182,7 @@ impl World {
             consistency: Some(consistency),
             min_version,
             key: None,
-            deadline: self.now + PATIENCE,
+            deadline: self.now + TIMEOUT,
         };
         self.input(node, Input::Request { ticket, request, attempt: None });
         ticket
@@ -239,7 +240,7 @@ impl World {
             now,
             me: node,
             clock_suspect: false,
-            willingness: Willingness::Willing,
+            leader_preference: LeaderPreference::Willing,
             clock,
             store,
             peers: &peers,
@@ -262,7 +263,7 @@ impl World {
                     let content = (record.key.clone(), record.value.clone());
                     self.stamped.insert(record.version, content);
                     if record.value.is_none() || record.expire_ms != 0 {
-                        self.mortal.insert(record.version);
+                        self.purgeable.insert(record.version);
                     }
                 }
                 return Some(Input::Message { from: node, message });
@@ -305,7 +306,7 @@ impl World {
         for change in at.store.since(last) {
             let Change::Put(record) = change else { continue };
             let replicated = record.keyspace == KeyspaceId::DEFAULT;
-            if replicated && record.version.hlc <= floor && !at.rebuilding && !at.damaged {
+            if replicated && record.version.hlc <= floor && !at.rebuilding && !at.corrupted {
                 violations.push("E8: something at or below the floor was stored");
             }
         }
@@ -322,8 +323,8 @@ impl World {
         let ((floor, promise), (other_floor, other_promise)) = (self.marks(one), self.marks(other));
         if floor != other_floor {
             let (from, to) = if floor > other_floor { (one, other) } else { (other, one) };
-            let letter = FloorLetter::Compare(floor.max(other_floor));
-            let message = Message::Floor { op: crate::OpId::NONE, letter };
+            let body = HorizonMessage::Compare(floor.max(other_floor));
+            let message = Message::Floor { op: crate::OpId::NONE, body };
             return self.flights.push(Flight { from, to, message });
         }
         let through = promise.min(other_promise);
@@ -358,8 +359,8 @@ impl World {
         let (keyspace, slot, key) = (KeyspaceId::DEFAULT, Slot::of(key), key.clone());
         let value = (!tombstone).then_some(value);
         let record = Record { keyspace, slot, key, version, tag, expire_ms, value };
-        let (op, kind, patience) = (crate::OpId::NONE, WriteKind::Repair, PATIENCE);
-        let message = Message::Write { op, record, kind, patience };
+        let (op, kind, timeout) = (crate::OpId::NONE, WriteKind::Repair, TIMEOUT);
+        let message = Message::Write { op, record, kind, timeout };
         self.flights.push(Flight { from, to, message });
     }
 
@@ -414,7 +415,7 @@ impl World {
 
     /// Lets the message at a position of the list arrive after its coordinator's deadline.
     pub(super) fn deliver_late(&mut self, at: usize) {
-        self.flights[at].message.age(PATIENCE);
+        self.flights[at].message.age(TIMEOUT);
         self.deliver(at);
     }
 
@@ -512,7 +513,7 @@ impl World {
         at.wiped = true;
     }
 
-    /// Loses the connection between two nodes for a moment: what was under way is gone.
+    /// Loses the connection between two nodes for a moment: what was in flight is gone.
     pub(super) fn part(&mut self, one: NodeId, other: NodeId) {
         if !self.connected(one, other) {
             return;

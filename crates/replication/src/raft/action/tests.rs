@@ -139,8 +139,8 @@ fn a_put_decides_the_expiry_by_the_time_of_the_log() {
 #[test]
 fn an_expiry_is_changed_if_all_that_is_asked_of_the_present_one_holds() {
     let in_ms = |ms| Expiry::At(NOW_MS + ms);
-    let (mortal, immortal) = (value("v", NOW_MS + 50), value("v", 0));
-    for (only, expiry, of_mortal, of_immortal) in [
+    let (purgeable, immortal) = (value("v", NOW_MS + 50), value("v", 0));
+    for (only, expiry, of_purgeable, of_immortal) in [
         (vec![], in_ms(10), true, true),
         (vec![], Expiry::Never, true, true),
         (vec![ExpiryIs::Absent], in_ms(10), false, true),
@@ -153,7 +153,7 @@ fn an_expiry_is_changed_if_all_that_is_asked_of_the_present_one_holds() {
         (vec![ExpiryIs::Present, ExpiryIs::Later], in_ms(40), true, false),
     ] {
         let action = Action::Expire { expiry, only };
-        for (old, changes) in [(&mortal, of_mortal), (&immortal, of_immortal)] {
+        for (old, changes) in [(&purgeable, of_purgeable), (&immortal, of_immortal)] {
             if changes {
                 let at = if let Expiry::At(at) = expiry { at } else { 0 };
                 let expected = (bytes("v"), at, 9, Output::Integer(1));

@@ -10,8 +10,8 @@ use crate::raft::machine::Apply;
 
 const MOST: usize = 64 << 10;
 
-fn attempt(session: u32, seq: u64, since: Option<Hlc>) -> Attempt {
-    Attempt { session: Writer(session), seq, since }
+fn attempt(session: u32, seq: u64, since: Option<Hlc>) -> RequestId {
+    RequestId { session: Writer(session), seq, since }
 }
 
 fn sum(number: i64, previous: usize) -> Reply {

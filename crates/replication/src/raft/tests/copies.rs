@@ -181,7 +181,7 @@ fn a_replica_that_lags_gets_only_what_has_changed() {
 }
 
 #[test]
-fn a_value_that_is_damaged_comes_again_though_its_version_is_the_same() {
+fn a_value_that_is_corrupted_comes_again_though_its_version_is_the_same() {
     let mut world = World::new(25, 3);
     for n in 0..50 {
         world.insist(put(&format!("k{n}"), &n.to_string())).unwrap();
@@ -189,8 +189,8 @@ fn a_value_that_is_damaged_comes_again_though_its_version_is_the_same() {
     world.run(Duration::from_secs(1));
     world.crash(node(3));
     let store = &mut world.nodes.get_mut(&node(3)).unwrap().store;
-    assert!(store.damage(KEYSPACE, b"k7"));
-    world.damage_log(node(3));
+    assert!(store.corruption(KEYSPACE, b"k7"));
+    world.corruption_log(node(3));
     world.restart(node(3));
     world.run(Duration::from_secs(5));
     assert!(all_hold(&mut world, 50));
@@ -221,12 +221,12 @@ fn a_piece_of_a_copy_stays_small_whatever_is_deleted_meanwhile() {
 fn change_meanwhile(world: &mut World) {
     world.restart(node(3));
     until_it_holds(world, 20);
-    let patience = Duration::from_secs(1);
+    let timeout = Duration::from_secs(1);
     for n in 0..300 {
         match n % 3 {
-            0 => world.ask(node(1), put(&format!("k{n}"), "new"), patience),
-            1 => world.ask(node(1), Op::Delete { key: format!("k{n}").into() }, patience),
-            _ => world.ask(node(1), put(&format!("other{n}"), "new"), patience),
+            0 => world.ask(node(1), put(&format!("k{n}"), "new"), timeout),
+            1 => world.ask(node(1), Op::Delete { key: format!("k{n}").into() }, timeout),
+            _ => world.ask(node(1), put(&format!("other{n}"), "new"), timeout),
         };
     }
     while !world.has_aside(node(1)) {

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kvorum_core::{
-    Action, Attempt, Compare, Condition, Consistency, Error, Executed, Expiry, Hlc, NodeId, Op,
-    Outcome, Output, Reply, Step, Txn, Want, Writer,
+    Action, Compare, Condition, Consistency, Error, Executed, Expiry, Hlc, NodeId, Op, Outcome,
+    Output, Reply, RequestId, Step, Txn, Want, Writer,
 };
 
 use super::linear::{Did, Operation};
@@ -41,7 +41,7 @@ struct Asked {
     operation: Operation,
     op: Op,
     level: Option<Consistency>,
-    name: Attempt,
+    name: RequestId,
     /// What the clock of the log showed before it was first sent.
     known: Hlc,
     tries: u32,
@@ -158,7 +158,7 @@ impl Run {
         let asker = &mut self.clients[client];
         asker.named += 1;
         let session = Writer(u32::try_from(client).unwrap());
-        let name = Attempt { session, seq: asker.named, since: None };
+        let name = RequestId { session, seq: asker.named, since: None };
         let (ticket, node, known, tries) = (Ticket(0), asker.node, Hlc::default(), 0);
         self.send(client, Asked { ticket, node, at, operation, op, level, name, known, tries });
     }
@@ -177,16 +177,16 @@ impl Run {
         }
         let op = asked.op.clone();
         asked.node = target;
-        let patience = Duration::from_secs(2);
+        let timeout = Duration::from_secs(2);
         asked.ticket = if op.is_write() {
-            self.world.ask_as(target, op, asked.name, patience)
+            self.world.ask_as(target, op, asked.name, timeout)
         } else {
-            self.world.ask_at(asked.level, target, op, patience)
+            self.world.ask_at(asked.level, target, op, timeout)
         };
         self.clients[client].waiting = Some(asked);
     }
 
-    /// What was asked may have been done: it is sent again, unless the client loses patience.
+    /// What was asked may have been done: it is sent again, unless the client loses timeout.
     fn unsure(&mut self, client: usize, mut asked: Asked) {
         asked.tries += 1;
         let patient = asked.tries < TRIES && self.world.draw.between(0, 20) > 0;

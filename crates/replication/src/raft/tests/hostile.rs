@@ -6,11 +6,11 @@ use bytes::Bytes;
 use kvorum_core::{
     Cursor, Error, Executed, Expiry, Mono, NodeId, Op, Reply, ScanLimit, Slot, Want,
 };
-use raft::eraftpb::{Entry, Message as RaftMessage, MessageType};
+use raft::eraftpb::{Entry, Message as RawMessage, MessageType};
 
 use super::super::id::ReplicaId;
-use super::super::letter::Letter;
 use super::super::membership::Join;
+use super::super::message::RaftMessage;
 use super::super::payload::Payload;
 use super::world::{PARTITION, WALL_MS, World, stored};
 use crate::raft::Mutation;
@@ -25,9 +25,9 @@ fn put(key: &str, value: &str) -> Op {
     Op::Put { key, value, expiry: Expiry::Never, tag: 0 }
 }
 
-fn message(kind: MessageType, from: u32, to: u32, term: u64) -> RaftMessage {
+fn message(kind: MessageType, from: u32, to: u32, term: u64) -> RawMessage {
     let raft = |id| ReplicaId::new(node(id), 0).raft();
-    let mut message = RaftMessage { from: raft(from), to: raft(to), term, ..Default::default() };
+    let mut message = RawMessage { from: raft(from), to: raft(to), term, ..Default::default() };
     message.set_msg_type(kind);
     message
 }
@@ -58,10 +58,10 @@ fn what_a_former_leader_said_arrives_late_and_proves_nothing() {
     world.run(Duration::from_secs(1));
     let mut late = message(MessageType::MsgAppend, 1, 2, 1);
     late.entries = (1..=5).map(|index| entry(1, index)).collect::<Vec<_>>().into();
-    world.deliver(node(1), node(2), &Letter::Raft(late));
+    world.deliver(node(1), node(2), &RaftMessage::Raft(late));
     let mut late = message(MessageType::MsgHeartbeat, 1, 3, 1);
     late.commit = 1000;
-    world.deliver(node(1), node(3), &Letter::Raft(late));
+    world.deliver(node(1), node(3), &RaftMessage::Raft(late));
     assert_eq!(world.counted(Event::Corrupt), 0);
     world.insist(put("k", "4")).unwrap();
 }
@@ -76,7 +76,7 @@ fn a_write_that_arrives_with_the_end_of_leadership_is_answered_once_and_not_as_d
     (append.log_term, append.index) = last;
     append.entries = vec![entry(last.0 + 5, last.1 + 1)].into();
     append.commit = last.1 + 1;
-    let append = Message::Raft(Letter::Raft(append).encode());
+    let append = Message::Raft(RaftMessage::Raft(append).encode());
     world.turn(node(1), vec![request, Input::Message { from: node(2), message: append }]);
     world.run(Duration::from_millis(100));
     let answers = world.answers_to(ticket);
@@ -85,7 +85,7 @@ fn a_write_that_arrives_with_the_end_of_leadership_is_answered_once_and_not_as_d
 
 #[test]
 fn no_message_ends_the_process() {
-    let nonsense: [fn(&mut RaftMessage); 8] = [
+    let nonsense: [fn(&mut RawMessage); 8] = [
         |m| m.set_msg_type(MessageType::MsgTransferLeader),
         |m| (m.index, m.log_term) = (1 << 20, 0),
         |m| (m.index, m.commit) = (1 << 20, 1 << 20),
@@ -113,7 +113,7 @@ fn no_message_ends_the_process() {
                 for term in [term, term + 1] {
                     let mut sent = message(kind, 3, to, term);
                     spoil(&mut sent);
-                    world.deliver(node(3), node(to), &Letter::Raft(sent));
+                    world.deliver(node(3), node(to), &RaftMessage::Raft(sent));
                 }
             }
             assert_eq!(world.counted(Event::Corrupt), 0, "{kind:?}");
@@ -133,7 +133,7 @@ fn a_vote_that_nobody_can_have_asked_for_yet_does_not_count() {
     append.entries = vec![entry(last.0, last.1 + 1)].into();
     let timeout = message(MessageType::MsgTimeoutNow, 1, 2, last.0);
     let vote = message(MessageType::MsgRequestVoteResponse, 3, 2, last.0 + 1);
-    let letters = [append, timeout, vote].map(|m| Message::Raft(Letter::Raft(m).encode()));
+    let letters = [append, timeout, vote].map(|m| Message::Raft(RaftMessage::Raft(m).encode()));
     let inputs = letters.map(|message| Input::Message { from: node(3), message });
     world.turn(node(2), inputs.into());
     world.insist(put("k", "v")).unwrap();
@@ -146,7 +146,11 @@ fn the_only_member_survives_whoever_claims_to_lead_it() {
     world.insist(put("k", "v")).unwrap();
     world.ask(node(1), put("k", "w"), Duration::from_secs(5));
     let term = world.last(node(1)).0 + 1;
-    world.deliver(node(2), node(1), &Letter::Raft(message(MessageType::MsgHeartbeat, 2, 1, term)));
+    world.deliver(
+        node(2),
+        node(1),
+        &RaftMessage::Raft(message(MessageType::MsgHeartbeat, 2, 1, term)),
+    );
     world.run(Duration::from_secs(5));
     world.insist(put("k", "x")).unwrap();
 }
@@ -165,7 +169,7 @@ fn a_leader_is_elected_on_disks_that_are_slower_than_the_preferred_one_waits() {
 #[test]
 fn an_old_wish_to_join_does_not_replace_a_replica_that_answers() {
     let mut world = led();
-    let join = Letter::Join(Join { generation: 77, complete: false });
+    let join = RaftMessage::Join(Join { generation: 77, complete: false });
     let before = world.last(node(1));
     world.deliver(node(3), node(1), &join);
     world.run(Duration::from_secs(2));
@@ -173,10 +177,10 @@ fn an_old_wish_to_join_does_not_replace_a_replica_that_answers() {
 }
 
 #[test]
-fn a_request_that_meets_a_damaged_log_is_answered() {
+fn a_request_that_meets_a_corrupted_log_is_answered() {
     let mut world = led();
     world.crash(node(2));
-    world.damage_log(node(2));
+    world.corruption_log(node(2));
     world.restart(node(2));
     let ticket = world.ask(node(2), put("k", "v"), Duration::from_secs(1));
     assert_eq!(world.answers_to(ticket), [&Err(Error::NotLeader { leader: None })]);

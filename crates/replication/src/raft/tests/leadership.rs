@@ -5,7 +5,7 @@ use std::time::Duration;
 use kvorum_core::{Error, Expiry, NodeId, Op};
 
 use super::world::World;
-use crate::{Event, Ticket, Willingness};
+use crate::{Event, LeaderPreference, Ticket};
 
 fn node(id: u32) -> NodeId {
     NodeId::new(id).unwrap()
@@ -38,7 +38,7 @@ fn a_leader_that_leaves_hands_over_under_load_and_every_write_is_answered() {
     for seed in 100..110 {
         let mut world = led(seed);
         let mut tickets = load(&mut world, node(1), 50);
-        world.becomes(node(1), Willingness::Leaving);
+        world.becomes(node(1), LeaderPreference::Leaving);
         tickets.extend(load(&mut world, node(1), 300));
         assert_ne!(world.leader(node(1)), Some(node(1)), "seed {seed}");
         let mut done = 0;
@@ -59,7 +59,7 @@ fn a_leader_that_leaves_hands_over_under_load_and_every_write_is_answered() {
 #[test]
 fn members_that_all_leave_do_not_hand_over_to_each_other() {
     let mut world = led(120);
-    world.unwilling.extend((1..=3).map(|id| (node(id), Willingness::Leaving)));
+    world.unwilling.extend((1..=3).map(|id| (node(id), LeaderPreference::Leaving)));
     let tickets = load(&mut world, node(1), 500);
     world.run(Duration::from_millis(50));
     assert!(tickets.iter().all(|ticket| world.answers_to(*ticket)[0].is_ok()));
@@ -69,7 +69,7 @@ fn members_that_all_leave_do_not_hand_over_to_each_other() {
 #[test]
 fn a_member_that_is_reluctant_leads_again_only_when_it_is_willing() {
     let mut world = led(121);
-    world.unwilling.insert(node(1), Willingness::Reluctant);
+    world.unwilling.insert(node(1), LeaderPreference::Reluctant);
     world.run(Duration::from_secs(30));
     assert_eq!(world.leader(node(1)), Some(node(2)));
     assert_eq!(world.counted(Event::HandedOver), 1);
@@ -81,13 +81,13 @@ fn a_member_that_is_reluctant_leads_again_only_when_it_is_willing() {
 #[test]
 fn a_member_that_is_reluctant_leads_where_nobody_else_can() {
     let mut world = led(122);
-    world.unwilling.insert(node(3), Willingness::Reluctant);
+    world.unwilling.insert(node(3), LeaderPreference::Reluctant);
     world.crash(node(1));
     world.run(Duration::from_millis(100));
     assert_eq!(world.leader(node(3)), Some(node(2)), "the other one comes first");
     world.crash(node(2));
     world.restart(node(1));
-    world.becomes(node(1), Willingness::Leaving);
+    world.becomes(node(1), LeaderPreference::Leaving);
     world.run(Duration::from_secs(4));
     assert_eq!(world.leader(node(1)), Some(node(3)));
     world.insist(put("k")).unwrap();
@@ -99,7 +99,7 @@ fn a_hand_over_to_a_member_that_is_lost_holds_writes_up_only_until_that_is_known
     // Node 2 hears nothing more, and nobody knows yet.
     world.hide_cuts = true;
     world.cut.insert((node(1), node(2)));
-    world.becomes(node(1), Willingness::Leaving);
+    world.becomes(node(1), LeaderPreference::Leaving);
     world.run(Duration::from_millis(110));
     assert_eq!(world.counted(Event::HandedOver), 1);
     let refused = world.ask(node(1), put("k"), Duration::from_secs(2));
@@ -123,7 +123,7 @@ fn an_idle_group_is_handed_over_to_members_that_were_gone_meanwhile() {
         world.run(Duration::from_secs(1));
     }
     assert_eq!(world.leader(node(1)), Some(node(1)));
-    world.becomes(node(1), Willingness::Leaving);
+    world.becomes(node(1), LeaderPreference::Leaving);
     world.run(Duration::from_millis(200));
     assert_eq!(world.leader(node(1)), Some(node(2)));
 }

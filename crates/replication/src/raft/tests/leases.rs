@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kvorum_core::{Consistency, Error, Executed, Expiry, Mono, NodeId, Op, Outcome, Reply, Want};
 
-use super::super::letter::Letter;
+use super::super::message::RaftMessage;
 use super::super::reading::{Front, Told};
 use super::world::World;
 use crate::raft::{Limits, Mutation};
@@ -341,7 +341,7 @@ fn shows_what_is_not_settled(mutation: Option<Mutation>) -> bool {
     let (term, last) = world.last(node(1));
     let number = world.asked.last().copied().unwrap();
     let front = Some(Front { index: last + 2, commit: last });
-    world.deliver(node(1), node(3), &Letter::Told(Told { number, term, front }));
+    world.deliver(node(1), node(3), &RaftMessage::Told(Told { number, term, front }));
     assert_eq!(answer(&world, reading), None);
     cut_off(&mut world, 1, true);
     world.run(ms(150));

@@ -47,7 +47,7 @@ fn a_replica_that_restarts_before_it_votes_again_is_still_rebuilding() {
     world.run(Duration::from_secs(1));
     world.crash(second);
     world.crash(third);
-    world.damage_log(third);
+    world.corruption_log(third);
     for _ in 0..2 {
         world.crash(third);
         world.restart(third);

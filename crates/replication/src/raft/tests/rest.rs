@@ -1,4 +1,4 @@
-//! How seldom replicas look at the time while nothing is under way.
+//! How seldom replicas look at the time while nothing is in flight.
 
 use std::time::Duration;
 

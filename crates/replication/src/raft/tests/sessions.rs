@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use kvorum_core::{
-    Action, Answer, Attempt, Error, Hlc, IdempotencyKey, NodeId, Op, Outcome, Output, Reply, Step,
-    Txn, Want, Writer,
+    Action, Answer, Error, Hlc, IdempotencyKey, NodeId, Op, Outcome, Output, Reply, RequestId,
+    Step, Txn, Want, Writer,
 };
 
 use super::world::{World, stored};
@@ -21,11 +21,11 @@ fn add_one() -> Op {
     Op::Txn(Txn::always(Step::new(COUNTER.into(), Action::Add(1))))
 }
 
-fn name(seq: u64, since: Option<Hlc>) -> Attempt {
-    Attempt { session: Writer(77), seq, since }
+fn name(seq: u64, since: Option<Hlc>) -> RequestId {
+    RequestId { session: Writer(77), seq, since }
 }
 
-fn insist(world: &mut World, name: Attempt) -> Outcome<i64> {
+fn insist(world: &mut World, name: RequestId) -> Outcome<i64> {
     insist_by(world, |world, id| world.ask_as(id, add_one(), name, Duration::from_secs(5)))
 }
 

@@ -4,21 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kvorum_core::{
-    Attempt, Consistency, Hlc, HybridClock, Identity, KeyspaceId, Lsn, Mono, NodeId, Now, Op,
-    Outcome, PartitionId, Reply, Request, Slot, Store, Writer,
+    Consistency, Hlc, HybridClock, Identity, KeyspaceId, Lsn, Mono, NodeId, Now, Op, Outcome,
+    PartitionId, Reply, Request, RequestId, Slot, Store, Writer,
 };
 
 use raft::eraftpb::EntryType;
 use raft::{GetEntriesContext, Storage};
 
 use super::super::election::Draw;
-use super::super::letter::Letter;
 use super::super::log::{Home, Log};
+use super::super::message::RaftMessage;
 use super::super::{Limits, Mutation, Options, Replica};
 use crate::memory_store::MemoryStore;
 use crate::pace::Pace;
 use crate::{
-    Context, Effect, Event, Group, Input, Leadership, Message, Outbox, Peers, Ticket, Willingness,
+    Context, Effect, Event, Group, Input, LeaderPreference, Leadership, Message, Outbox, Peers,
+    Ticket,
 };
 
 pub(super) const KEYSPACE: KeyspaceId = KeyspaceId(7);
@@ -32,7 +33,7 @@ pub(super) struct Node {
     held: Vec<(Lsn, Effect)>,
     clock: HybridClock,
     pub(super) alive: bool,
-    /// The sync under way: when it ends and what it covers.
+    /// The sync in flight: when it ends and what it covers.
     syncing: Option<(Mono, Lsn)>,
     starts: u64,
 }
@@ -46,7 +47,7 @@ pub(super) struct World {
     pub(super) limits: Limits,
     members: Vec<NodeId>,
     pub(super) nodes: BTreeMap<NodeId, Node>,
-    under_way: BTreeMap<(Mono, u64), (NodeId, NodeId, Message)>,
+    in_flight: BTreeMap<(Mono, u64), (NodeId, NodeId, Message)>,
     /// Nothing gets from the first to the second.
     pub(super) cut: BTreeSet<(NodeId, NodeId)>,
     /// What these nodes send is kept back until they go on.
@@ -85,7 +86,7 @@ pub(super) struct World {
     /// Nodes that know that their clock is wrong.
     pub(super) suspect: BTreeSet<NodeId>,
     /// Nodes that had better not lead, and have told the others.
-    pub(super) unwilling: BTreeMap<NodeId, Willingness>,
+    pub(super) unwilling: BTreeMap<NodeId, LeaderPreference>,
     /// Nodes that lost what they held and do not have it again.
     pub(super) rebuilding: BTreeSet<NodeId>,
 }
@@ -93,7 +94,7 @@ pub(super) struct World {
 struct Connected<'a> {
     cut: &'a BTreeSet<(NodeId, NodeId)>,
     alive: &'a BTreeSet<NodeId>,
-    unwilling: &'a BTreeMap<NodeId, Willingness>,
+    unwilling: &'a BTreeMap<NodeId, LeaderPreference>,
     me: NodeId,
     hide_cuts: bool,
 }
@@ -112,7 +113,7 @@ impl Peers for Connected<'_> {
         0
     }
 
-    fn willingness(&self, node: NodeId) -> Willingness {
+    fn leader_preference(&self, node: NodeId) -> LeaderPreference {
         self.unwilling.get(&node).copied().unwrap_or_default()
     }
 }
@@ -133,7 +134,7 @@ impl World {
             limits: Limits::SERVER,
             members: members.clone(),
             nodes: BTreeMap::new(),
-            under_way: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             cut: BTreeSet::new(),
             hung: BTreeSet::new(),
             kept_back: Vec::new(),
@@ -190,7 +191,7 @@ impl World {
         state.held.clear();
         state.syncing = None;
         state.store.crash();
-        self.under_way.retain(|_, (from, _, _)| *from != node);
+        self.in_flight.retain(|_, (from, _, _)| *from != node);
         self.paused.remove(&node);
         self.waiting.retain(|(id, _)| *id != node);
         self.lose(node);
@@ -238,7 +239,7 @@ impl World {
         self.hung.remove(&node);
         for (from, to, message) in std::mem::take(&mut self.kept_back) {
             self.sent += 1;
-            self.under_way.insert((self.now, self.sent), (from, to, message));
+            self.in_flight.insert((self.now, self.sent), (from, to, message));
         }
     }
 
@@ -271,8 +272,8 @@ impl World {
     }
 
     /// Asks a node.
-    pub(super) fn ask(&mut self, node: NodeId, op: Op, patience: Duration) -> Ticket {
-        self.ask_at(None, node, op, patience)
+    pub(super) fn ask(&mut self, node: NodeId, op: Op, timeout: Duration) -> Ticket {
+        self.ask_at(None, node, op, timeout)
     }
 
     /// Asks a node for an answer of a certain consistency.
@@ -281,9 +282,9 @@ impl World {
         level: Option<Consistency>,
         node: NodeId,
         op: Op,
-        patience: Duration,
+        timeout: Duration,
     ) -> Ticket {
-        let (ticket, mut input) = self.request(op, patience);
+        let (ticket, mut input) = self.request(op, timeout);
         if let Input::Request { request, .. } = &mut input {
             request.consistency = level;
         }
@@ -296,10 +297,10 @@ impl World {
         &mut self,
         node: NodeId,
         op: Op,
-        name: Attempt,
-        patience: Duration,
+        name: RequestId,
+        timeout: Duration,
     ) -> Ticket {
-        let (ticket, mut input) = self.request(op, patience);
+        let (ticket, mut input) = self.request(op, timeout);
         if let Input::Request { attempt, .. } = &mut input {
             *attempt = Some(name);
         }
@@ -313,7 +314,7 @@ impl World {
     }
 
     /// A request and its ticket.
-    pub(super) fn request(&mut self, op: Op, patience: Duration) -> (Ticket, Input) {
+    pub(super) fn request(&mut self, op: Op, timeout: Duration) -> (Ticket, Input) {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
         let request = Request {
@@ -323,7 +324,7 @@ impl World {
             consistency: None,
             min_version: None,
             key: None,
-            deadline: self.now + patience,
+            deadline: self.now + timeout,
         };
         (ticket, Input::Request { ticket, request, attempt: None })
     }
@@ -344,8 +345,8 @@ impl World {
     }
 
     /// Hands a node a letter, whoever wrote it.
-    pub(super) fn deliver(&mut self, from: NodeId, to: NodeId, letter: &Letter) {
-        self.turn(to, vec![Input::Message { from, message: Message::Raft(letter.encode()) }]);
+    pub(super) fn deliver(&mut self, from: NodeId, to: NodeId, body: &RaftMessage) {
+        self.turn(to, vec![Input::Message { from, message: Message::Raft(body.encode()) }]);
     }
 
     pub(super) fn turn(&mut self, id: NodeId, inputs: Vec<Input>) {
@@ -368,12 +369,13 @@ impl World {
             let (peers, pace, out) = (&peers, &mut self.pace, &mut out);
             let clock_suspect = self.suspect.contains(&id);
             let told = unwilling.get(&id).copied().unwrap_or_default();
-            let least = if clock_suspect { Willingness::Reluctant } else { Willingness::Willing };
+            let least =
+                if clock_suspect { LeaderPreference::Reluctant } else { LeaderPreference::Willing };
             let mut context = Context {
                 now,
                 me: id,
                 clock_suspect,
-                willingness: told.max(least),
+                leader_preference: told.max(least),
                 clock,
                 store,
                 peers,
@@ -402,14 +404,14 @@ impl World {
                     }
                     (None, Effect::Send { to, message, .. }) => {
                         self.sent += 1;
-                        match letter(&message) {
-                            Some(Letter::Piece(piece)) => {
+                        match raft_message(&message) {
+                            Some(RaftMessage::Piece(piece)) => {
                                 self.pieces += 1;
                                 let records = piece.records().len();
                                 self.records += records;
                                 self.largest_piece = self.largest_piece.max(records);
                             }
-                            Some(Letter::Ask(number)) => self.asked.push(number),
+                            Some(RaftMessage::Ask(number)) => self.asked.push(number),
                             _ => {}
                         }
                         let lost = self.draw.between(0, 100) < self.loss;
@@ -421,7 +423,7 @@ impl World {
                             continue;
                         }
                         let delay = Duration::from_micros(self.draw.between(100, 2000) as u64);
-                        self.under_way.insert((self.now + delay, self.sent), (id, to, message));
+                        self.in_flight.insert((self.now + delay, self.sent), (id, to, message));
                     }
                     (None, Effect::Rebuilt { .. }) => {
                         self.rebuilding.remove(&id);
@@ -458,7 +460,7 @@ impl World {
                 Effect::Send { to, message, .. } if !self.cut.contains(&(id, to)) => {
                     self.sent += 1;
                     let delay = Duration::from_micros(self.draw.between(100, 2000) as u64);
-                    self.under_way.insert((self.now + delay, self.sent), (id, to, message));
+                    self.in_flight.insert((self.now + delay, self.sent), (id, to, message));
                 }
                 Effect::Reply { ticket, outcome, .. } => self.answers.push((id, ticket, outcome)),
                 Effect::Rebuilt { .. } => {
@@ -472,7 +474,7 @@ impl World {
 
     /// Goes on to the next event, but no further than `until`; false if that is reached.
     pub(super) fn step(&mut self, until: Mono) -> bool {
-        let message = self.under_way.first_key_value().map(|((at, _), _)| *at);
+        let message = self.in_flight.first_key_value().map(|((at, _), _)| *at);
         let runs = |id: &NodeId, node: &Node| node.alive && !self.paused.contains(id);
         let alive = || self.nodes.iter().filter(|(id, node)| runs(id, node));
         let sync = alive().filter_map(|(id, node)| Some((node.syncing?.0, *id))).min();
@@ -485,7 +487,7 @@ impl World {
         };
         self.now = self.now.max(next);
         if message == Some(next) {
-            let Some((_, (from, to, message))) = self.under_way.pop_first() else { return true };
+            let Some((_, (from, to, message))) = self.in_flight.pop_first() else { return true };
             if !self.cut.contains(&(from, to)) {
                 self.turn(to, vec![Input::Message { from, message }]);
             }
@@ -527,8 +529,8 @@ impl World {
     }
 
     /// Damages everything that a node holds of its log.
-    pub(super) fn damage_log(&mut self, node: NodeId) {
-        self.nodes.get_mut(&node).unwrap().store.damage_all(KeyspaceId::RAFT);
+    pub(super) fn corruption_log(&mut self, node: NodeId) {
+        self.nodes.get_mut(&node).unwrap().store.corruption_all(KeyspaceId::RAFT);
     }
 
     /// Tells a node's replicas apart.
@@ -537,8 +539,8 @@ impl World {
     }
 
     /// A node had better not lead any more, and its replica looks at that.
-    pub(super) fn becomes(&mut self, id: NodeId, willingness: Willingness) {
-        self.unwilling.insert(id, willingness);
+    pub(super) fn becomes(&mut self, id: NodeId, leader_preference: LeaderPreference) {
+        self.unwilling.insert(id, leader_preference);
         self.turn(id, vec![Input::Deadline]);
     }
 
@@ -600,10 +602,10 @@ impl World {
 }
 
 /// The letter in a message.
-fn letter(message: &Message) -> Option<Letter> {
-    let Message::Raft(letter) = message else { return None };
+fn raft_message(message: &Message) -> Option<RaftMessage> {
+    let Message::Raft(body) = message else { return None };
     let (one, other) = (NodeId::new(1).unwrap(), NodeId::new(2).unwrap());
-    Letter::decode(letter.clone(), one, other).ok()
+    RaftMessage::decode(body.clone(), one, other).ok()
 }
 
 /// What every replica holds for a key.

@@ -101,7 +101,7 @@ pub(super) fn write_is_late(state: &State) -> bool {
     })
 }
 
-/// A repair that is still under way will be refused.
+/// A repair that is still in flight will be refused.
 pub(super) fn repair_is_below_the_floor(state: &State) -> bool {
     state.members.iter().any(|member| {
         let late = |version| existed(state, version) && version > member.stored;

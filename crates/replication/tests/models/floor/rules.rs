@@ -22,7 +22,7 @@ pub(super) enum Step {
     Promise(Version, usize),
     /// Two members compare what they hold.
     Compare(usize, usize),
-    /// A member compares what it holds with the snapshot that is under way.
+    /// A member compares what it holds with the snapshot that is in flight.
     CompareLate(usize),
     /// The commit of this floor reaches a member.
     Commit(Version, usize),
@@ -171,7 +171,7 @@ impl World {
             || self.state.is_whole(member) && self.without(Mutation::SnapshotsAreNotDurable)
     }
 
-    /// Puts the snapshot that a member has just sent under way.
+    /// Puts the snapshot that a member has just sent in flight.
     pub(super) fn show(&mut self, of: usize) -> bool {
         let Member { stored, promise, .. } = self.state.members[of];
         self.state.snapshot = Some(Snapshot { of, stored, promise });
@@ -278,7 +278,7 @@ impl World {
     }
 
     /// The connection to the member is lost with its disk, and with it the acknowledgements that were not
-    /// enough yet, and the messages under way.
+    /// enough yet, and the messages in flight.
     fn lose(&mut self, image: Version, member: usize) {
         let before = self.state.members[member];
         if before.duty != Duty::Whole || (image > 0 && self.state.existed & just(image) == 0) {

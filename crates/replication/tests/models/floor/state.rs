@@ -1,4 +1,4 @@
-//! What the model of the floor remembers: three members or four, and what is under way between them.
+//! What the model of the floor remembers: three members or four, and what is in flight between them.
 
 use std::hash::{Hash, Hasher};
 

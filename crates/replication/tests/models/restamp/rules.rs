@@ -136,7 +136,7 @@ impl World {
         }
         self.state.acknowledged = self.state.acknowledged.max(write.version);
         write.stage = Stage::Acknowledged;
-        // Requests under way still arrive; the rest is forgotten, and makes no states of its own.
+        // Requests in flight still arrive; the rest is forgotten, and makes no states of its own.
         for part in write.parts.iter_mut().chain(&mut write.former_parts) {
             *part = if *part == Part::Asked { Part::Asked } else { Part::Over };
         }
@@ -229,7 +229,7 @@ impl World {
             self.state.fault = Fault::ReadGoesBack;
         }
         self.state.shown = self.state.shown.max(read.newest);
-        // Repairs under way still arrive; the rest is forgotten, and makes no states of its own.
+        // Repairs in flight still arrive; the rest is forgotten, and makes no states of its own.
         let (newest, pushed) = (read.newest, read.pushed);
         *read = Read { begun: true, answered: true, newest, pushed, ..Read::NEW };
         if !read.pushed.contains(&true) {

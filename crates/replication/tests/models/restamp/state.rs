@@ -30,11 +30,11 @@ pub(super) enum Answer {
 /// How far one replica's part of one attempt is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Part {
-    /// Nothing is under way, or nobody listens any more.
+    /// Nothing is in flight, or nobody listens any more.
     Over,
-    /// The request is under way.
+    /// The request is in flight.
     Asked,
-    /// The answer is under way.
+    /// The answer is in flight.
     Answered(Answer),
     /// The coordinator has the answer.
     Counted(Answer),
@@ -57,7 +57,7 @@ pub(super) struct Write {
     /// The newest version that a majority had acknowledged, or that a read had shown, when it began.
     pub(super) after: Version,
     pub(super) parts: [Part; MEMBERS],
-    /// The version of the first attempt, and what is still under way of it.
+    /// The version of the first attempt, and what is still in flight of it.
     pub(super) former: Version,
     pub(super) former_parts: [Part; MEMBERS],
 }

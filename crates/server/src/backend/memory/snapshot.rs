@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_core::{KeyspaceId, Mono, NodeId, PartitionId};
 use kvorum_node::{
-    Activity, Advertised, EngineKind, HotKey, KeyspaceRepair, Led, Load, NodeStatus, Pair,
-    PeerRepair, Pulse, Repair, Serving, SlowRequest, Standing, Status, Waiting,
+    Activity, Advertised, EngineKind, HealthReport, HotKey, KeyspaceRepair, Led, Load, MemberState,
+    NodeStatus, Pair, PeerRepair, Repair, Serving, SlowRequest, Status, Waiting,
 };
 
 use super::WALL_MS;
@@ -26,8 +26,8 @@ pub(super) fn status(ids: &[NodeId]) -> Status {
             start_command: format!("kvorum server --node-num {id}"),
         },
         up: true,
-        standing: Standing::Alive,
-        pulse: Some(Pulse { load, serving: true, ..Pulse::default() }),
+        standing: MemberState::Alive,
+        pulse: Some(HealthReport { load, serving: true, ..HealthReport::default() }),
         heartbeat: 10 + u64::from(id.get()),
         last_seen_s: WALL_MS / 1000,
         leads: vec![Led { keyspace: "strong".to_owned(), partitions: 21 }],

@@ -76,7 +76,7 @@ async fn a_user_reaches_its_own_keys_only_on_every_way_to_them() {
 }
 
 #[tokio::test]
-async fn a_user_with_an_allowance_is_refused_what_is_beyond_it() {
+async fn a_user_with_an_rate_limit_is_refused_what_is_beyond_it() {
     let world = World::new();
     let page = Page::with_users(&world.authenticator);
     let slow = basic("slow", "password");

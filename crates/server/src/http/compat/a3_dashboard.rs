@@ -5,7 +5,7 @@
 
 use axum::Json;
 use axum::extract::State;
-use kvorum_node::{Load, NodeStatus, Standing};
+use kvorum_node::{Load, MemberState, NodeStatus};
 use serde_json::{Map, Value, json};
 
 use super::super::api::{Api, Doc, Verb};
@@ -25,7 +25,7 @@ pub fn routes(api: Api) -> Api {
 
 async fn metrics_summary(State(app): State<App>) -> Json<Value> {
     let status = app.data().status();
-    let up = status.nodes.iter().filter(|node| node.standing == Standing::Alive).count();
+    let up = status.nodes.iter().filter(|node| node.standing == MemberState::Alive).count();
     let text = app.metrics().render();
     let total = |name: &str, label: &str| total(&text, name, label);
     let count = |name: &str, label: &str| total(name, label) as u64;
@@ -63,7 +63,7 @@ fn total(text: &str, name: &str, label: &str) -> f64 {
 async fn node_resources(State(app): State<App>) -> Json<Value> {
     let status = app.data().status();
     let list = |value: fn(&Load) -> Value| {
-        let nodes = status.nodes.iter().filter(|node| node.standing != Standing::Down);
+        let nodes = status.nodes.iter().filter(|node| node.standing != MemberState::Down);
         let told = nodes.filter_map(|node| Some((&node.name, &node.pulse.as_ref()?.load)));
         told.map(|(name, load)| json!({ "pod": name, "value": value(load) })).collect::<Vec<_>>()
     };
@@ -75,7 +75,7 @@ async fn node_resources(State(app): State<App>) -> Json<Value> {
 
 async fn pod_lifecycle(State(app): State<App>) -> Json<Value> {
     let pod = |node: &NodeStatus| {
-        let runs = node.standing == Standing::Alive;
+        let runs = node.standing == MemberState::Alive;
         let starts = node.pulse.as_ref().map_or(0, |pulse| pulse.load.starts);
         json!({
             "pod": node.name,
@@ -108,7 +108,7 @@ mod tests {
         page.memory.change_status(|status| {
             status.nodes[0].pulse.get_or_insert_default().load = load;
             status.nodes[1].pulse = None;
-            status.nodes[2].standing = Standing::Down;
+            status.nodes[2].standing = MemberState::Down;
         });
         let resources = page.get("/api/nodes/resources").await.json();
         let expected = json!({

@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use kvorum_core::Chunk;
-use kvorum_node::{NodeStatus, RepairEvent, RepairStep, Serving, Standing};
+use kvorum_node::{MemberState, NodeStatus, RepairEvent, RepairStep, Serving};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -73,7 +73,7 @@ async fn read(
 
 async fn membership(State(app): State<App>) -> Json<Value> {
     let status = app.data().status();
-    let live = status.nodes.iter().filter(|node| node.standing != Standing::Down);
+    let live = status.nodes.iter().filter(|node| node.standing != MemberState::Down);
     let member = |node: &NodeStatus, weight: u8| {
         json!({
             "addr": node.advertised.grpc(),
@@ -113,7 +113,7 @@ async fn cluster_nodes(State(app): State<App>) -> Json<Value> {
             "node_id": node.name,
             "addr": node.advertised.grpc(),
             "heartbeat": node.heartbeat,
-            "status": if node.standing == Standing::Alive { "UP" } else { "DOWN" },
+            "status": if node.standing == MemberState::Alive { "UP" } else { "DOWN" },
         })
     });
     Json(nodes.collect())
@@ -121,7 +121,7 @@ async fn cluster_nodes(State(app): State<App>) -> Json<Value> {
 
 async fn cluster_health(State(app): State<App>) -> Json<Value> {
     let status = app.data().status();
-    let live = status.nodes.iter().filter(|node| node.standing == Standing::Alive).count();
+    let live = status.nodes.iter().filter(|node| node.standing == MemberState::Alive).count();
     let replicated = app.data().partition_health().is_none_or(|all| all.under_replicated == 0);
     let health = match status.serving {
         Serving::No(_) => "UNKNOWN",

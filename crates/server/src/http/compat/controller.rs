@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use kvorum_node::{NodeStatus, Standing};
+use kvorum_node::{MemberState, NodeStatus};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -58,7 +58,7 @@ fn url(node: &NodeStatus) -> String {
 }
 
 fn is_alive(node: &NodeStatus) -> bool {
-    node.standing == Standing::Alive
+    node.standing == MemberState::Alive
 }
 
 async fn list_nodes(State(app): State<App>) -> Json<Value> {

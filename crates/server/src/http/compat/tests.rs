@@ -5,7 +5,7 @@ use crate::backend::memory::WALL_MS;
 use axum::body::Body;
 use axum::http::StatusCode;
 use kvorum_core::{Chunk, NodeId};
-use kvorum_node::{RepairEvent, RepairStep, Standing};
+use kvorum_node::{MemberState, RepairEvent, RepairStep};
 use serde_json::json;
 
 #[tokio::test]
@@ -34,8 +34,8 @@ async fn the_gateway_of_a3_store_stores_and_reads_texts() {
 #[tokio::test]
 async fn the_members_of_a3_store_are_those_that_are_not_down() {
     let page = Page::new();
-    page.memory.change_status(|status| status.nodes[1].standing = Standing::Suspect);
-    page.memory.change_status(|status| status.nodes[2].standing = Standing::Down);
+    page.memory.change_status(|status| status.nodes[1].standing = MemberState::Suspect);
+    page.memory.change_status(|status| status.nodes[2].standing = MemberState::Down);
     page.memory.change_status(|status| {
         let mut gateway = status.nodes[0].clone();
         (gateway.id, gateway.name) = (NodeId::new(600_000).unwrap(), "gateway".to_owned());
@@ -169,7 +169,7 @@ async fn the_controller_maps_keys_and_knows_its_workers() {
     assert_eq!(mapping["nodes"][0], first);
     assert_eq!(mapping["debug_bucket"], 4);
     assert_eq!(page.get("/mapping").await.status, StatusCode::UNPROCESSABLE_ENTITY);
-    page.memory.change_status(|status| status.nodes[1].standing = Standing::Suspect);
+    page.memory.change_status(|status| status.nodes[1].standing = MemberState::Suspect);
     let nodes = page.get("/nodes").await.json();
     assert_eq!(nodes["workers"]["node-2"]["status"], "dead");
     let alive: Vec<&String> = nodes["alive"].as_object().unwrap().keys().collect();

@@ -119,10 +119,10 @@ fn run(mut input: &[u8], choices: &[usize]) -> String {
         }
         let mut port = Port::new(&world, &mut connection.next_call, &mut connection.calls);
         if lanes.is_empty() {
-            if connection.session.errand().is_none() {
+            if connection.session.offloaded_task().is_none() {
                 return String::from_utf8(output).unwrap();
             }
-            connection.session.errand_done(&mut port);
+            connection.session.offloaded_task_done(&mut port);
             continue;
         }
         let lane = choose(lanes.len());
@@ -189,8 +189,8 @@ fn overload_that_lasts_is_reported() {
         attempts += 1;
         let mut port = Port::new(&world, &mut connection.next_call, &mut connection.calls);
         connection.session.complete(call, Err(OVERLOADED), &mut port);
-        if connection.session.errand().is_some() {
-            connection.session.errand_done(&mut port);
+        if connection.session.offloaded_task().is_some() {
+            connection.session.offloaded_task_done(&mut port);
         }
     }
     assert_eq!(attempts, 21);

@@ -27,11 +27,11 @@ impl<'a> Client<'a> {
     fn say(&mut self, line: &str) -> String {
         self.connection.receive(format!("{line}\r\n").as_bytes(), self.world);
         let mut told = self.connection.settle(self.world);
-        while let Some(errand) = self.connection.session.errand() {
-            self.runtime.block_on(errand);
+        while let Some(offloaded_task) = self.connection.session.offloaded_task() {
+            self.runtime.block_on(offloaded_task);
             let Connection { session, next_call, calls, closed, .. } = &mut self.connection;
-            *closed |=
-                session.errand_done(&mut Port::new(self.world, next_call, calls)) == Flow::Close;
+            *closed |= session.offloaded_task_done(&mut Port::new(self.world, next_call, calls))
+                == Flow::Close;
             told.extend(self.connection.settle(self.world));
         }
         String::from_utf8(told).unwrap()
@@ -137,7 +137,7 @@ fn a_login_answers_late_and_what_follows_it_waits() {
 }
 
 #[test]
-fn an_open_connection_loses_its_rights_as_soon_as_the_file_says_so() {
+fn an_open_connection_loses_its_permissions_as_soon_as_the_file_says_so() {
     let (users, world) = (Users::new(), World::new());
     let mut ann = Client::logged_in(&users, &world, "ann");
     assert_eq!(ann.say("GET ann:1"), "$-1\r\n");
@@ -167,7 +167,7 @@ fn a_stranger_cannot_make_a_connection_hold_much() {
     let behind = "PING ".to_owned() + &"x".repeat(40_000);
     pipelined.connection.receive(format!("AUTH ann password\r\n{behind}").as_bytes(), &world);
     assert_eq!(pipelined.connection.session.pending_bytes(), usize::MAX, "no more is read");
-    assert!(pipelined.connection.session.patience().is_some());
+    assert!(pipelined.connection.session.timeout().is_some());
 }
 
 #[test]
@@ -203,12 +203,12 @@ fn a_login_that_began_before_its_user_was_removed_does_not_last() {
     let mut client = Client::new(&users, &world);
     client.connection.receive(b"AUTH ann password\r\n", &world);
     client.connection.settle(&world);
-    let errand = client.connection.session.errand().unwrap();
-    client.runtime.block_on(errand);
+    let offloaded_task = client.connection.session.offloaded_task().unwrap();
+    client.runtime.block_on(offloaded_task);
     std::fs::write(users.file(), "").unwrap();
     users.authenticator.read_again().unwrap();
     let Connection { session, next_call, calls, .. } = &mut client.connection;
-    session.errand_done(&mut Port::new(&world, next_call, calls));
+    session.offloaded_task_done(&mut Port::new(&world, next_call, calls));
     client.connection.settle(&world);
     assert_eq!(client.say("GET ann:1"), "-NOAUTH Authentication required.\r\n");
 }

@@ -52,12 +52,17 @@ impl Table {
 
     pub(crate) fn expiring(&self, keyspace: KeyspaceId) -> u64 {
         let slots = self.keyspaces.get(&keyspace).into_iter().flatten();
-        slots.map(|it| u64::from(it.mortal.saturating_sub(it.tombstones))).sum()
+        slots.map(|it| u64::from(it.purgeable.saturating_sub(it.tombstones))).sum()
     }
 
-    pub(crate) fn next_mortal(&self, keyspace: KeyspaceId, from: Slot, last: Slot) -> Option<Slot> {
+    pub(crate) fn next_purgeable(
+        &self,
+        keyspace: KeyspaceId,
+        from: Slot,
+        last: Slot,
+    ) -> Option<Slot> {
         let mut slots = (from.get()..).zip(self.range(keyspace, from, last));
-        let (number, _) = slots.find(|(_, figures)| figures.mortal > 0)?;
+        let (number, _) = slots.find(|(_, figures)| figures.purgeable > 0)?;
         Slot::new(number)
     }
 

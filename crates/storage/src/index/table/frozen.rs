@@ -12,7 +12,7 @@ use super::delta::Delta;
 use super::leaf;
 use super::row::{self, HEAD, SLOTS};
 use crate::checkpoint::SegmentEnd;
-use crate::engine::{Engine, damaged};
+use crate::engine::{Engine, corrupted};
 use crate::index::Unit;
 use crate::log::codec::{Put, Take};
 
@@ -28,7 +28,7 @@ pub(super) struct Figures {
     pub(super) keys: u32,
     pub(super) tombstones: u32,
     /// How many are tombstones or expire.
-    pub(super) mortal: u32,
+    pub(super) purgeable: u32,
     /// The sum of the item hashes.
     pub(super) sum: u64,
 }
@@ -133,14 +133,14 @@ impl Head {
     /// The head of a table; nothing if there never was a transaction.
     ///
     /// # Errors
-    /// Those of the engine, and damage.
+    /// Those of the engine, and corruption.
     pub(super) fn read(engine: &dyn Engine) -> io::Result<Option<Head>> {
         let mut head = Ok(None);
         engine.range(&[], &mut |key, value| {
             // Whatever the table holds, the head comes first.
             let read = Some(key).filter(|key| *key == HEAD).and_then(|key| row::open(key, value));
             let read = read.and_then(Head::decode);
-            head = read.map(Some).ok_or_else(|| damaged("the head of the index"));
+            head = read.map(Some).ok_or_else(|| corrupted("the head of the index"));
             ControlFlow::Break(())
         })?;
         head
@@ -153,21 +153,21 @@ impl Figures {
         row::begin(&mut out);
         out.put_u32(self.keys);
         out.put_u32(self.tombstones);
-        out.put_u32(self.mortal);
+        out.put_u32(self.purgeable);
         out.put_u64(self.sum);
         row::seal(&key, &mut out);
         (key, out)
     }
 
     fn decode(mut take: Take<'_>) -> Option<Figures> {
-        let (keys, tombstones, mortal) = (take.u32()?, take.u32()?, take.u32()?);
-        Some(Figures { keys, tombstones, mortal, sum: take.u64()? })
+        let (keys, tombstones, purgeable) = (take.u32()?, take.u32()?, take.u32()?);
+        Some(Figures { keys, tombstones, purgeable, sum: take.u64()? })
     }
 
     /// Shows the figures of all slots.
     ///
     /// # Errors
-    /// Those of the engine, and damage.
+    /// Those of the engine, and corruption.
     pub(super) fn read_all(
         engine: &dyn Engine,
         mut visit: impl FnMut(Unit, Figures),
@@ -184,7 +184,7 @@ impl Figures {
             }
             ControlFlow::Continue(())
         })?;
-        if whole { Ok(()) } else { Err(damaged("what the index counts of a slot")) }
+        if whole { Ok(()) } else { Err(corrupted("what the index counts of a slot")) }
     }
 }
 
@@ -210,7 +210,7 @@ impl Frozen {
     /// does no harm.
     ///
     /// # Errors
-    /// Those of the engine, and damage.
+    /// Those of the engine, and corruption.
     pub(crate) fn write(&self, engine: &dyn Engine, head: Head) -> io::Result<()> {
         let blank = Head::read(engine)?.is_none();
         let head = Head { lsn: self.lsn, totals: self.totals.clone(), ..head };

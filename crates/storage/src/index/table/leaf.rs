@@ -3,7 +3,7 @@
 //! Libraries do not look at their own checksums when they read, and with a row per key a flipped
 //! bit in a key, or in a page above it, would make the key look absent. The ranges of leaves lie
 //! one behind the other without a gap: a key is absent if the leaf that covers its place says so,
-//! and if there is no such leaf, the table is damaged.
+//! and if there is no such leaf, the table is corrupted.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -11,7 +11,7 @@ use std::ops::ControlFlow;
 use super::delta::over;
 use super::row::{self, BEGIN, END, Place};
 use crate::checkpoint::{put_entry, take_entry};
-use crate::engine::{Batch, Engine, damaged};
+use crate::engine::{Batch, Engine, corrupted};
 use crate::index::{Entry, Unit};
 use crate::log::codec::{Put, Take};
 
@@ -53,7 +53,7 @@ impl<'a> Leaf<'a> {
 /// The entry of a key; nothing if the leaf that covers its place has none.
 ///
 /// # Errors
-/// Those of the engine, and damage.
+/// Those of the engine, and corruption.
 pub(super) fn find(engine: &dyn Engine, place: Place<'_>) -> io::Result<Option<Entry>> {
     let at = row::of_place(place);
     let mut found = None;
@@ -63,13 +63,13 @@ pub(super) fn find(engine: &dyn Engine, place: Place<'_>) -> io::Result<Option<E
         found = leaf.map(entry);
         ControlFlow::Break(())
     })?;
-    found.ok_or_else(|| damaged("a leaf of the index"))
+    found.ok_or_else(|| corrupted("a leaf of the index"))
 }
 
 /// Shows all leaves from the one that covers the row key `at` on, until told to break.
 ///
 /// # Errors
-/// Those of the engine, and damage: a gap, or an end that is not the end.
+/// Those of the engine, and corruption: a gap, or an end that is not the end.
 pub(super) fn each(
     engine: &dyn Engine,
     at: &[u8],
@@ -88,14 +88,14 @@ pub(super) fn each(
         whole = flow.is_break() || to == END;
         if whole { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
-    if whole { Ok(()) } else { Err(damaged("a leaf of the index")) }
+    if whole { Ok(()) } else { Err(corrupted("a leaf of the index")) }
 }
 
 /// Makes changes, in their order, in the leaves that cover them. `blank` says that there are no
 /// leaves yet.
 ///
 /// # Errors
-/// Those of the engine, and damage.
+/// Those of the engine, and corruption.
 pub(super) fn merge<'a>(
     engine: &dyn Engine,
     batch: &mut dyn Batch,
@@ -110,7 +110,8 @@ pub(super) fn merge<'a>(
         let next = after.take().or_else(|| changes.peek().map(|(place, _)| row::of_place(*place)));
         let Some(at) = next else { return Ok(()) };
         let (to, row) = if blank { first() } else { covering(engine, &at)? };
-        let leaf = Leaf::covering(&at, &to, &row).ok_or_else(|| damaged("a leaf of the index"))?;
+        let leaf =
+            Leaf::covering(&at, &to, &row).ok_or_else(|| corrupted("a leaf of the index"))?;
         let end = row::place_of(&to);
         let is_mine = |place: Place<'_>| end.is_none_or(|end| place < end);
         let there = || leaf.entries().map(|(place, entry)| (place, Some(entry)));
@@ -151,7 +152,7 @@ fn covering(engine: &dyn Engine, at: &[u8]) -> io::Result<(Vec<u8>, Vec<u8>)> {
         found = Some((to.to_vec(), row.to_vec()));
         ControlFlow::Break(())
     })?;
-    found.ok_or_else(|| damaged("a leaf of the index"))
+    found.ok_or_else(|| corrupted("a leaf of the index"))
 }
 
 fn begin(row: &mut Vec<u8>, from: &[u8]) {

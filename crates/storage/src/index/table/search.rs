@@ -32,7 +32,7 @@ impl Search {
     /// Reads the next piece.
     ///
     /// # Errors
-    /// Those of the engine, and damage.
+    /// Those of the engine, and corruption.
     pub(crate) fn run(&mut self) -> io::Result<()> {
         let Some(from) = self.next.take() else { return Ok(()) };
         let mut left = PIECE;

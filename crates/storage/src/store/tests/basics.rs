@@ -11,11 +11,11 @@ use crate::{MemDisk, OpenError, Options, RealDisk, SimDisk, Store, Survival};
 fn a_new_store_is_blank_and_a_reopened_one_is_not() {
     let disk = SimDisk::new();
     let (store, first) = open(&disk, &small(), 1);
-    assert!(first.blank && first.damage.is_none());
+    assert!(first.blank && first.corruption.is_none());
     assert_eq!((first.start, first.recovered), (1, Lsn(0)));
     drop(store);
     let (_store, second) = open(&disk, &small(), 2);
-    assert!(!second.blank && second.damage.is_none());
+    assert!(!second.blank && second.corruption.is_none());
     assert_eq!((second.start, second.log_id), (2, first.log_id));
 }
 
@@ -55,7 +55,7 @@ fn records_of_many_segments_survive_a_power_cut() {
     disk.power_cycle(Survival::Nothing);
     drop(store);
     let (mut store, recovery) = open(&disk, &small(), 2);
-    assert_eq!((recovery.recovered, recovery.damage), (durable, None));
+    assert_eq!((recovery.recovered, recovery.corruption), (durable, None));
     assert_eq!(recovery.highest.0, 1000);
     for n in (0..400u64).filter(|n| *n != 7) {
         let (stored, value) = get(&mut store, &n.to_le_bytes()).unwrap();
@@ -158,7 +158,7 @@ fn a_failed_sync_is_fatal_and_nothing_is_written_after_it() {
     drop(store);
     disk.power_cycle(Survival::Everything);
     let (store, recovery) = open(&disk, &small(), 2);
-    assert_eq!((recovery.recovered, recovery.damage), (Lsn(0), None));
+    assert_eq!((recovery.recovered, recovery.corruption), (Lsn(0), None));
     assert!(header(&store, b"a").is_none());
 }
 

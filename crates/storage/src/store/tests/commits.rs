@@ -267,7 +267,7 @@ pub(super) fn removed_for_good(options: &Options) -> Checked {
         }
     }
     let (mut store, recovery) = open(&disk, options, 2);
-    check!(recovery.damage.is_some(), "the checkpoint is lost");
+    check!(recovery.corruption.is_some(), "the checkpoint is lost");
     let back = entries(&mut store);
     check!(back.is_empty(), "{back:?} are back");
     Ok(())

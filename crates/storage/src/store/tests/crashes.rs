@@ -176,7 +176,7 @@ fn names_left_by_a_killed_process_are_durable_before_the_files_are_used() {
             drop(Store::open(Arc::new(disk.clone()), options.clone(), seed(2)));
             disk.power_cycle(Survival::Nothing);
             let (_, recovery) = open(&disk, options, 3);
-            assert_eq!(recovery.damage, None, "call {call}");
+            assert_eq!(recovery.corruption, None, "call {call}");
         }
     }
 }

@@ -203,15 +203,15 @@ fn a_new_master_key_wraps_the_keyring_at_once_or_at_the_next_start() {
 }
 
 #[test]
-fn a_damaged_copy_of_the_keyring_is_replaced_and_without_any_the_store_is_not_opened() {
+fn a_corrupted_copy_of_the_keyring_is_replaced_and_without_any_the_store_is_not_opened() {
     let disk = SimDisk::new();
     drop(open(&disk, &encrypted(), 1));
     for copy in [0, 4096] {
         assert!(disk.flip("keyring", copy + 60, 1));
-        let damaged = disk.contents("keyring").unwrap();
+        let corrupted = disk.contents("keyring").unwrap();
         drop(open(&disk, &encrypted(), 2));
         let repaired = disk.contents("keyring").unwrap();
-        assert!(repaired != damaged && repaired[..4096] == repaired[4096..]);
+        assert!(repaired != corrupted && repaired[..4096] == repaired[4096..]);
     }
     disk.flip("keyring", 60, 1);
     disk.flip("keyring", 4096 + 60, 1);
@@ -247,7 +247,7 @@ fn blocks_that_changed_places_are_no_blocks() {
         let image = disk.snapshot();
         exchange(&image, ("0000000001.log", 4), other);
         let (_, recovery) = open(&image, &encrypted(), 2);
-        assert!(recovery.damage.is_some(), "{other:?}");
+        assert!(recovery.corruption.is_some(), "{other:?}");
     }
 }
 

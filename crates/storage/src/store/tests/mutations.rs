@@ -1,11 +1,11 @@
 //! Each rule, left out, is noticed: otherwise the tests would not test it.
 
 use super::commits::removed_for_good;
-use super::crashes::{eventful_life, every_call};
-use super::damage::{
+use super::corruption::{
     bad_checkpoint_is_replaced, checkpoint_is_read_back, flipped_bit, moved_never_creates,
     verdict_stands,
 };
+use super::crashes::{eventful_life, every_call};
 use super::encryption::{becomes_encrypted, keys_change, nonces_are_used_once};
 use super::promises::promises_are_kept;
 use super::rig::{encrypted, small};
@@ -77,7 +77,7 @@ fn a_forgotten_verdict_is_noticed() {
 
 #[test]
 fn a_verdict_voided_early_is_noticed() {
-    // Scrub would find the damage too, and ask for the checkpoint that is missed here.
+    // Scrub would find the corruption too, and ask for the checkpoint that is missed here.
     let options = Options { scrub_bytes_per_second: 0, ..without(Mutation::VoidVerdictEarly) };
     assert!(verdict_stands(&options).is_err());
 }

@@ -103,7 +103,7 @@ impl Follower {
         (self.store, _) = open(&SimDisk::new(), &options, 1);
         let opened = Store::open(disk, options, seed(self.starts));
         let (store, recovery) = opened.map_err(|error| format!("start: {error}"))?;
-        check!(recovery.damage.is_none(), "{:?}", recovery.damage);
+        check!(recovery.corruption.is_none(), "{:?}", recovery.corruption);
         self.store = store;
         Ok(())
     }

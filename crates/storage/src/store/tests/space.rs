@@ -42,7 +42,7 @@ pub(super) fn fills_and_empties(options: &Options) -> Checked {
         let opened =
             Store::open(std::sync::Arc::new(disk.clone()), options.clone(), super::rig::seed(n));
         let (next, recovery) = opened.map_err(|error| format!("start {n}: {error}"))?;
-        check!(recovery.damage.is_none(), "{:?}", recovery.damage);
+        check!(recovery.corruption.is_none(), "{:?}", recovery.corruption);
         store = next;
         turn(&mut store, &mut now)?;
         let mut note = record(b"note", n, Some(b"x"));

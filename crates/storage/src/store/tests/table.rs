@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering;
 
 use kvorum_core::{Change, Cursor, Lsn, Mono, Refused, ScanLimit, Slot, Store as _, Want};
 
+use super::corruption::flipped_bit_of;
 use super::crashes::{eventful_life, every_call};
-use super::damage::flipped_bit_of;
 use super::redb::Redb;
 use super::rig::{KEYSPACE, get, header, materialised, open, put, seed, seeds, small, sync};
 use super::world::Tolerated;
@@ -64,7 +64,7 @@ fn far_more_keys_than_memory_holds_are_taken_and_found() {
     sync(&mut store);
     drop(store);
     let (mut store, recovery) = open(&disk, &options, 2);
-    assert_eq!((recovery.damage, store.stats().keys), (None, 20_000));
+    assert_eq!((recovery.corruption, store.stats().keys), (None, 20_000));
     assert!(store.stats().index_bytes < limit);
     for n in (0..20_000).step_by(97) {
         assert_eq!(get(&mut store, key(n).as_bytes()).unwrap().0.header.version.hlc.0, n + 1);
@@ -152,7 +152,7 @@ fn a_table_made_anew_is_written_in_parts_and_begun_again_when_the_power_goes() {
     let options = Options { index_limit_bytes: 64 << 10, ..materialised() };
     let is_whole = |disk: &SimDisk, number: u64| {
         let (store, recovery) = open(disk, &options, number);
-        assert_eq!((recovery.damage, store.stats().keys), (None, 2000));
+        assert_eq!((recovery.corruption, store.stats().keys), (None, 2000));
         assert!(store.stats().index_bytes <= options.index_limit_bytes / 2);
         store
     };
@@ -319,7 +319,7 @@ fn an_index_that_cannot_be_read_ends_the_store_and_says_nothing_is_absent() {
     drop(store);
     broken.store(false, Ordering::Relaxed);
     let (mut store, recovery) = open(&disk, &options, 2);
-    assert_eq!((recovery.damage, get(&mut store, b"a").unwrap().1), (None, "one".into()));
+    assert_eq!((recovery.corruption, get(&mut store, b"a").unwrap().1), (None, "one".into()));
 }
 
 #[test]
@@ -352,7 +352,7 @@ fn a_start_reads_little_of_the_table_however_many_keys_there_are() {
 }
 
 #[test]
-fn a_damaged_part_of_a_segment_is_searched_for_in_the_table_and_its_keys_are_corrupt() {
+fn a_corrupted_part_of_a_segment_is_searched_for_in_the_table_and_its_keys_are_corrupt() {
     let options = Options { scrub_bytes_per_second: u64::MAX, ..materialised() };
     let disk = SimDisk::new();
     let (mut store, _) = open(&disk, &options, 1);

@@ -454,12 +454,12 @@ impl World {
     }
 
     fn verify(&mut self, recovery: &Recovery) -> Checked {
-        let Recovery { recovered, start, log_id, damage, .. } = *recovery;
+        let Recovery { recovered, start, log_id, corruption, .. } = *recovery;
         self.recovery = Some(*recovery);
         if self.flipped {
             return Ok(());
         }
-        check!(damage.is_none(), "false damage {damage:?}");
+        check!(corruption.is_none(), "false damage {corruption:?}");
         check!(recovered >= self.durable, "{recovered:?} of {:?} durable", self.durable);
         check!(start > self.start, "start {start} after {}", self.start);
         check!(self.log_id == 0 || log_id == self.log_id, "another log");
@@ -533,7 +533,7 @@ impl World {
     fn compare_digests(&mut self, expected: &BTreeMap<Place, Record>) -> Checked {
         let store = self.store.as_ref().ok_or("no store")?;
         for keyspace in SPACES {
-            let mut mortal = Vec::new();
+            let mut purgeable = Vec::new();
             for slot in (0..5).filter_map(Slot::new) {
                 let here = |(place, _): &(&Place, &Record)| (place.0, place.1) == (keyspace, slot);
                 let records: Vec<&Record> =
@@ -557,13 +557,13 @@ impl World {
                 let counted = store.tombstones(keyspace, slot, slot);
                 check!(counted == deleted, "{counted} of {deleted} tombstones in {slot:?}");
                 if items().any(|(_, header)| header.tombstone || header.expire_ms != 0) {
-                    mortal.push(slot);
+                    purgeable.push(slot);
                 }
             }
             let last = Slot::new(kvorum_core::SLOTS - 1).unwrap();
             for from in (0..6).filter_map(Slot::new) {
-                let next = store.next_mortal(keyspace, from, last);
-                let first = mortal.iter().copied().find(|slot| *slot >= from);
+                let next = store.next_purgeable(keyspace, from, last);
+                let first = purgeable.iter().copied().find(|slot| *slot >= from);
                 check!(next == first, "from {from:?}, {next:?} is mortal, not {first:?}");
             }
         }
@@ -572,7 +572,7 @@ impl World {
 
     /// After a flipped bit: a verdict, or every key is right or known to be corrupt.
     pub(super) fn tolerate(&mut self) -> Checked<Tolerated> {
-        if self.recovery.is_some_and(|recovery| recovery.damage.is_some()) {
+        if self.recovery.is_some_and(|recovery| recovery.corruption.is_some()) {
             return Ok(Tolerated::Verdict);
         }
         let expected = self.expected();

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use kvorum_core::{Hlc, HybridClock, KeyspaceId, Layout, Mode, PartitionId, digest};
 
-use super::{Founding, Stage};
+use super::{Bootstrap, Stage};
 
-impl Founding {
+impl Bootstrap {
     /// The layout of the cluster, once the nodes are known.
     pub(crate) fn layout(&self) -> Option<Arc<Layout>> {
         self.known_layout().map(|layout| Arc::new(layout.clone()))
@@ -37,7 +37,7 @@ impl Founding {
     /// What the hashes that replicas compare are keyed with, once the cluster is known.
     pub(crate) fn digest_seed(&self) -> Option<digest::Seed> {
         let Stage::Known(core) = &self.stage else { return None };
-        core.membership().map(|known| known.founded.digest_seed)
+        core.membership().map(|known| known.bootstrapped.digest_seed)
     }
 
     /// The replication factor of the cluster; zero before the nodes are known.
@@ -50,11 +50,15 @@ impl Founding {
     pub(crate) fn ungranted(&self) -> Vec<String> {
         let mut texts = Vec::new();
         let replication = self.replication();
-        if let Some(asked) = self.wishes.replication.filter(|asked| *asked != replication) {
+        if let Some(asked) =
+            self.bootstrap_options.replication.filter(|asked| *asked != replication)
+        {
             texts.push(format!("a replication factor of {asked}; the cluster has {replication}"));
         }
         let mode = self.default_mode();
-        if let Some(asked) = self.wishes.default_mode.filter(|asked| Some(*asked) != mode) {
+        if let Some(asked) =
+            self.bootstrap_options.default_mode.filter(|asked| Some(*asked) != mode)
+        {
             texts.push(format!("a keyspace `default` that is {asked}; the cluster's is not"));
         }
         texts

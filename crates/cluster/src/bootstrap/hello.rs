@@ -3,9 +3,9 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use kvorum_core::{Hlc, Lsn, NodeId};
 
-use super::membership::Founded;
+use super::membership::BootstrapRecord;
 use crate::codec::{DecodeError, Reader, put_list, put_node, put_optional, put_text};
-use crate::gateway::{Pass, Visit};
+use crate::gateway::{Pass, Registration};
 
 /// The version of introductions and frames; nodes of another one are refused.
 pub const PROTOCOL: u16 = kvorum_core::format::PEER_PROTOCOL;
@@ -14,7 +14,7 @@ pub const PROTOCOL: u16 = kvorum_core::format::PEER_PROTOCOL;
 /// back with less has lost something it may have acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Watermark {
-    /// Identifies the log; new when a disk is blank or its log was damaged.
+    /// Identifies the log; new when a disk is blank or its log was corrupted.
     pub log_id: u128,
     /// Identifies the process: random, new at every start.
     pub nonce: u64,
@@ -53,7 +53,7 @@ pub struct Hello {
     /// The fingerprint of the layout it has, or would found a cluster with.
     pub layout: u64,
     /// The cluster it belongs to, durably.
-    pub founded: Option<Founded>,
+    pub bootstrapped: Option<BootstrapRecord>,
     /// Its data is incomplete; it is copying it from the others.
     pub rebuilding: bool,
     /// The losses a rebuild has made, or is making, good.
@@ -148,7 +148,7 @@ pub enum Greeting {
     /// A node will not work with this one.
     Refused(Refusal),
     /// A gateway asks for a pass.
-    Visit(Visit),
+    Registration(Registration),
     /// The pass.
     Pass(Box<Pass>),
 }
@@ -180,7 +180,7 @@ impl Hello {
         out.put_u64_le(self.peers);
         out.put_u8(self.replication);
         out.put_u64_le(self.layout);
-        put_optional(out, self.founded.as_ref(), |out, founded| founded.put(out));
+        put_optional(out, self.bootstrapped.as_ref(), |out, bootstrapped| bootstrapped.put(out));
         out.put_u8(u8::from(self.rebuilding));
         put_settled(out, &self.settled);
         put_optional(out, self.known.as_ref(), put_watermark);
@@ -196,7 +196,7 @@ impl Hello {
             peers: reader.u64()?,
             replication: reader.u8()?,
             layout: reader.u64()?,
-            founded: reader.optional(Founded::take)?,
+            bootstrapped: reader.optional(BootstrapRecord::take)?,
             rebuilding: reader.flag()?,
             settled: take_settled(reader)?,
             known: reader.optional(take_watermark)?,
@@ -227,7 +227,7 @@ impl Greeting {
                 out.put_u8(u8::try_from(kind.unwrap_or_default()).unwrap_or_default());
                 put_text(&mut out, &refusal.reason);
             }
-            Greeting::Visit(visit) => {
+            Greeting::Registration(visit) => {
                 out.put_u8(3);
                 visit.put(&mut out);
             }
@@ -261,7 +261,7 @@ impl Greeting {
                 let kind = kind.ok_or(DecodeError("unknown kind of refusal"))?;
                 Greeting::Refused(Refusal { kind, reason: reader.text()? })
             }
-            3 => Greeting::Visit(Visit::take(&mut reader)?),
+            3 => Greeting::Registration(Registration::take(&mut reader)?),
             4 => Greeting::Pass(Box::new(Pass::take(&mut reader)?)),
             _ => return Err(DecodeError("unknown kind of greeting").into()),
         };

@@ -56,7 +56,7 @@ const RELEASED: &[u8] = b"released";
 
 /// What one replica tells another.
 #[derive(Debug, PartialEq)]
-pub(super) enum Letter {
+pub(super) enum RaftMessage {
     Raft(Message),
     Piece(Piece),
     Taken(Taken),
@@ -65,7 +65,7 @@ pub(super) enum Letter {
     Told(Told),
 }
 
-impl Letter {
+impl RaftMessage {
     /// Whether a message is of a kind that travels.
     pub(super) fn travels(message: &Message) -> bool {
         KINDS.contains(&message.get_msg_type())
@@ -74,27 +74,27 @@ impl Letter {
     pub(super) fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         match self {
-            Letter::Raft(message) => put_message(&mut out, message),
-            Letter::Piece(piece) => {
+            RaftMessage::Raft(message) => put_message(&mut out, message),
+            RaftMessage::Piece(piece) => {
                 out.put_u8(PIECE);
                 piece.encode(&mut out);
             }
-            Letter::Taken(taken) => {
+            RaftMessage::Taken(taken) => {
                 out.put_u8(TAKEN);
                 put_varint(&mut out, taken.attempt);
                 put_varint(&mut out, taken.number);
                 out.put_u8(taken.fate.number());
             }
-            Letter::Join(join) => {
+            RaftMessage::Join(join) => {
                 out.put_u8(JOIN);
                 out.put_u32_le(join.generation);
                 put_flag(&mut out, join.complete);
             }
-            Letter::Ask(number) => {
+            RaftMessage::Ask(number) => {
                 out.put_u8(ASK);
                 put_varint(&mut out, *number);
             }
-            Letter::Told(Told { number, term, front }) => {
+            RaftMessage::Told(Told { number, term, front }) => {
                 out.put_u8(TOLD);
                 put_varint(&mut out, *number);
                 put_varint(&mut out, *term);
@@ -121,21 +121,25 @@ impl Letter {
     ///
     /// # Errors
     /// [`WireError`] if the bytes are none.
-    pub(super) fn decode(mut input: Bytes, from: NodeId, to: NodeId) -> Result<Letter, WireError> {
+    pub(super) fn decode(
+        mut input: Bytes,
+        from: NodeId,
+        to: NodeId,
+    ) -> Result<RaftMessage, WireError> {
         let kind = input.try_get_u8()?;
-        let letter = match kind {
-            PIECE => Letter::Piece(Piece::decode(&mut input)?),
+        let body = match kind {
+            PIECE => RaftMessage::Piece(Piece::decode(&mut input)?),
             TAKEN => {
                 let (attempt, number) = (get_varint(&mut input)?, get_varint(&mut input)?);
                 let fate = Fate::from_number(input.try_get_u8()?);
                 let fate = fate.ok_or(WireError("unknown end of a piece"))?;
-                Letter::Taken(Taken { attempt, number, fate })
+                RaftMessage::Taken(Taken { attempt, number, fate })
             }
             JOIN => {
                 let generation = input.try_get_u32_le()?;
-                Letter::Join(Join { generation, complete: get_flag(&mut input)? })
+                RaftMessage::Join(Join { generation, complete: get_flag(&mut input)? })
             }
-            ASK => Letter::Ask(get_varint(&mut input)?),
+            ASK => RaftMessage::Ask(get_varint(&mut input)?),
             TOLD => {
                 let (number, term) = (get_varint(&mut input)?, get_varint(&mut input)?);
                 let front = get_optional(&mut input, |input| {
@@ -145,15 +149,11 @@ impl Letter {
                 if far || term == 0 {
                     return Err(WireError("a leader's answer makes no sense"));
                 }
-                Letter::Told(Told { number, term, front })
+                RaftMessage::Told(Told { number, term, front })
             }
-            _ => Letter::Raft(get_message(&mut input, kind, from, to)?),
+            _ => RaftMessage::Raft(get_message(&mut input, kind, from, to)?),
         };
-        if input.is_empty() {
-            Ok(letter)
-        } else {
-            Err(WireError("a letter goes on behind its end"))
-        }
+        if input.is_empty() { Ok(body) } else { Err(WireError("a letter goes on behind its end")) }
     }
 }
 
@@ -164,8 +164,8 @@ pub(super) fn letters(messages: Vec<Message>, behind: &mut Vec<NodeId>) -> Vec<(
         let Some(to) = ReplicaId::from_raft(message.to).map(ReplicaId::node) else { continue };
         if message.get_msg_type() == MessageType::MsgSnapshot {
             behind.push(to);
-        } else if Letter::travels(&message) {
-            letters.push((to, Letter::Raft(message).encode()));
+        } else if RaftMessage::travels(&message) {
+            letters.push((to, RaftMessage::Raft(message).encode()));
         }
     }
     letters
@@ -312,7 +312,7 @@ mod tests {
     fn entries_of_an_unknown_version_are_not_accepted() {
         let mut message = message();
         message.entries[1].data = vec![RAFT_ENTRY.current + 1].into();
-        let decoded = Letter::decode(Letter::Raft(message).encode(), node(1), node(2));
+        let decoded = RaftMessage::decode(RaftMessage::Raft(message).encode(), node(1), node(2));
         assert_eq!(decoded.err(), Some(WireError("unknown format of a log entry")));
     }
 
@@ -320,14 +320,15 @@ mod tests {
     fn a_letter_comes_out_as_it_went_in_and_not_if_it_is_cut() {
         let taken = Taken { attempt: 300, number: 2, fate: Fate::Differs };
         let join = Join { generation: 7, complete: false };
-        let told = |front| Letter::Told(Told { number: 1 << 40, term: 9, front });
+        let told = |front| RaftMessage::Told(Told { number: 1 << 40, term: 9, front });
         let front = told(Some(Front { index: 300, commit: 299 }));
-        let letters = [Letter::Raft(message()), Letter::Taken(taken), Letter::Join(join)];
-        for sent in letters.into_iter().chain([Letter::Ask(u64::MAX), told(None), front]) {
+        let letters =
+            [RaftMessage::Raft(message()), RaftMessage::Taken(taken), RaftMessage::Join(join)];
+        for sent in letters.into_iter().chain([RaftMessage::Ask(u64::MAX), told(None), front]) {
             let bytes = sent.encode();
-            assert_eq!(Letter::decode(bytes.clone(), node(1), node(2)).unwrap(), sent);
+            assert_eq!(RaftMessage::decode(bytes.clone(), node(1), node(2)).unwrap(), sent);
             for len in 0..bytes.len() {
-                assert!(Letter::decode(bytes.slice(..len), node(1), node(2)).is_err());
+                assert!(RaftMessage::decode(bytes.slice(..len), node(1), node(2)).is_err());
             }
         }
     }
@@ -336,7 +337,7 @@ mod tests {
     fn entries_with_a_gap_are_refused() {
         let mut sent = message();
         sent.entries.last_mut().unwrap().index = 9;
-        assert!(Letter::decode(Letter::Raft(sent).encode(), node(1), node(2)).is_err());
+        assert!(RaftMessage::decode(RaftMessage::Raft(sent).encode(), node(1), node(2)).is_err());
     }
 
     #[test]
@@ -356,7 +357,9 @@ mod tests {
             let mut sent = message();
             sent.entries.first_mut().unwrap().term = 7;
             change(&mut sent);
-            assert!(Letter::decode(Letter::Raft(sent).encode(), node(1), node(2)).is_err());
+            assert!(
+                RaftMessage::decode(RaftMessage::Raft(sent).encode(), node(1), node(2)).is_err()
+            );
         }
     }
 
@@ -364,7 +367,7 @@ mod tests {
     fn what_stays_inside_a_replica_does_not_travel() {
         let mut hup = Message::default();
         hup.set_msg_type(MessageType::MsgHup);
-        assert!(!Letter::travels(&hup));
-        assert!(Letter::decode(Letter::Raft(hup).encode(), node(1), node(2)).is_err());
+        assert!(!RaftMessage::travels(&hup));
+        assert!(RaftMessage::decode(RaftMessage::Raft(hup).encode(), node(1), node(2)).is_err());
     }
 }

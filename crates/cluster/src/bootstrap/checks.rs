@@ -4,10 +4,10 @@ use kvorum_core::NodeId;
 
 use super::hello::{Hello, Refusal, RefusalKind};
 use super::membership::{self, Membership};
-use super::{Candidate, Founding};
+use super::{Bootstrap, Candidate};
 use crate::peers;
 
-impl Founding {
+impl Bootstrap {
     /// Whether this node will work with the one that introduces itself.
     pub(super) fn check(&self, hello: &Hello) -> Result<(), Refusal> {
         let refuse = |kind, reason| Err(Refusal { kind, reason });
@@ -35,14 +35,14 @@ impl Founding {
             let reason = format!("the nodes {} and {other} have different lists of peers", me.node);
             return refuse(RefusalKind::OtherPeers, reason);
         }
-        self.check_founding(hello)
+        self.check_bootstrap(hello)
     }
 
-    /// Whoever has no cluster yet adopts the founding of who has; otherwise they must agree.
-    fn check_founding(&self, hello: &Hello) -> Result<(), Refusal> {
+    /// Whoever has no cluster yet adopts the bootstrap of who has; otherwise they must agree.
+    fn check_bootstrap(&self, hello: &Hello) -> Result<(), Refusal> {
         let (mine, other) = (self.me.node, hello.node);
-        let theirs = hello.founded.as_ref();
-        let ours = self.membership.as_ref().map(|membership| &membership.founded);
+        let theirs = hello.bootstrapped.as_ref();
+        let ours = self.membership.as_ref().map(|membership| &membership.bootstrapped);
         let same_layout = hello.layout == membership::fingerprint(self.layout());
         let agreed = match (ours, theirs) {
             (Some(ours), Some(theirs)) => same_layout && ours.is_the_birth_of(theirs),
@@ -86,13 +86,13 @@ pub(super) fn directory(
         let reason = format!("the data directory belongs to node {}, not {}", found.node, me.node);
         return refuse(RefusalKind::OtherNode, reason);
     }
-    if found.founded.layout.nodes() != nodes {
+    if found.bootstrapped.layout.nodes() != nodes {
         let list = |nodes: &[NodeId]| {
             nodes.iter().map(ToString::to_string).collect::<Vec<String>>().join(",")
         };
         let reason = format!(
             "the cluster was founded by the nodes {}, but the list of peers has {}",
-            list(found.founded.layout.nodes()),
+            list(found.bootstrapped.layout.nodes()),
             list(nodes)
         );
         return refuse(RefusalKind::OtherPeers, reason);

@@ -1,6 +1,6 @@
 //! Which settings go with a data directory that was refused.
 
-use kvorum_cluster::founding::Membership;
+use kvorum_cluster::bootstrap::Membership;
 use kvorum_core::NodeId;
 
 use super::addresses::Addresses;
@@ -19,7 +19,7 @@ pub(super) fn for_directory(
     if found.node != options.id {
         return Some(Remedy::set("start it as the node that it is", "node_num", &found.node));
     }
-    let nodes = found.founded.layout.nodes();
+    let nodes = found.bootstrapped.layout.nodes();
     let mut listed: Vec<NodeId> = options.peers.iter().filter_map(|peer| peer.id).collect();
     listed.push(options.id);
     listed.sort_unstable();

@@ -102,7 +102,7 @@ impl Watermarks {
         self.marks.get(&node).copied()
     }
 
-    /// Remembers the log a node had when the cluster was founded, unless more is known.
+    /// Remembers the log a node had when the cluster was bootstrapped, unless more is known.
     pub(super) fn begin(&mut self, node: NodeId, log_id: u128) {
         let mark = Watermark { log_id, nonce: 0, start: 0, durable: Lsn(0) };
         self.marks.entry(node).or_insert(mark);

@@ -8,7 +8,7 @@
 //! - **Birth.** A node without a cluster serves nothing until it has met all others of the list.
 //!   If none of them has a cluster either, it founds: it persists the layout and everybody's log
 //!   id. All nodes compute the same layout from the same list and check that they do, so it does
-//!   not matter who founds first, and a node that meets a founded one adopts its founding. If a
+//!   not matter who founds first, and a node that meets a bootstrapped one adopts its bootstrap. If a
 //!   node loses its disk meanwhile, two nodes may both found and remember different logs; of what
 //!   all must share, the seed of digests, the lower one counts from when they meet.
 //! - **Coming back.** Members remember each other's [`Watermark`]. A node of which a member
@@ -19,8 +19,8 @@
 //! - **Duplicates.** While a process is connected under an id, another one is put off; if both
 //!   show signs of life, the newer is refused for good.
 //!
-//! **Invariant:** what a node says of its cluster is durable: a [`Hello`] never tells of a founding
-//! that [`Founding::persisted`] has not confirmed.
+//! **Invariant:** what a node says of its cluster is durable: a [`Hello`] never tells of a bootstrap
+//! that [`Bootstrap::persisted`] has not confirmed.
 
 mod checks;
 mod hello;
@@ -43,7 +43,7 @@ pub use crate::codec::DecodeError;
 pub use hello::{
     Greeting, Hello, HelloError, Name, PROTOCOL, Refusal, RefusalKind, Settled, Watermark,
 };
-pub use membership::{Founded, Membership};
+pub use membership::{BootstrapRecord, Membership};
 use rivals::Rivals;
 use watermarks::{Claim, Watermarks};
 
@@ -76,8 +76,8 @@ pub struct Candidate {
     pub recovered: Lsn,
     /// The largest clock reading of any version in its log at the start.
     pub highest: Hlc,
-    /// Its log was found damaged, now or at an earlier start, and has not been rebuilt since.
-    pub damaged: bool,
+    /// Its log was found corrupted, now or at an earlier start, and has not been rebuilt since.
+    pub corrupted: bool,
 }
 
 /// What a node has persisted; nothing at its first start.
@@ -100,16 +100,16 @@ pub enum Decision {
         /// When waiting ends by itself.
         until: Option<Mono>,
     },
-    /// Make this record durable under [`MEMBERSHIP_KEY`], call [`Founding::persisted`], ask again.
+    /// Make this record durable under [`MEMBERSHIP_KEY`], call [`Bootstrap::persisted`], ask again.
     Persist(Bytes),
     /// Serve.
     Serve,
-    /// Rebuild all partitions while serving, and call [`Founding::rebuilt`] when that is durable.
+    /// Rebuild all partitions while serving, and call [`Bootstrap::rebuilt`] when that is durable.
     /// This stays the decision until then.
     Rebuild {
         /// What was lost, for the log.
         reason: String,
-        /// Versions must be stamped with readings above this one: [`Founding::clock`] begins there,
+        /// Versions must be stamped with readings above this one: [`Bootstrap::clock`] begins there,
         /// and a clock that runs already is to observe it.
         clock_above: Hlc,
     },
@@ -117,9 +117,9 @@ pub enum Decision {
     Refuse(Refusal),
 }
 
-/// The founding state of one node. Its driver feeds it introductions and asks for decisions.
+/// The bootstrap state of one node. Its driver feeds it introductions and asks for decisions.
 #[derive(Clone, Debug)]
-pub struct Founding {
+pub struct Bootstrap {
     me: Candidate,
     nodes: Vec<NodeId>,
     proposal: Layout,
@@ -138,7 +138,7 @@ pub struct Founding {
     refusal: Option<Refusal>,
 }
 
-impl Founding {
+impl Bootstrap {
     /// The state of a process that starts now. `proposal` is the layout this node would found a
     /// cluster with; its nodes are the list of peers, this node included.
     ///
@@ -150,7 +150,7 @@ impl Founding {
         proposal: Layout,
         persisted: Persisted,
         now: Mono,
-    ) -> Result<Founding, Refusal> {
+    ) -> Result<Bootstrap, Refusal> {
         let nodes = proposal.nodes().to_vec();
         let unreadable = |error: DecodeError| Refusal {
             kind: RefusalKind::OtherCluster,
@@ -162,7 +162,7 @@ impl Founding {
             checks::directory(&me, &nodes, membership)?;
         }
         let watermarks = persisted.watermarks.map(Watermarks::decode).transpose();
-        let mut founding = Founding {
+        let mut bootstrap = Bootstrap {
             me,
             nodes,
             proposal,
@@ -177,15 +177,15 @@ impl Founding {
             rivals: Rivals::default(),
             refusal: None,
         };
-        founding.resume();
-        founding.found_if_all_are_met();
-        Ok(founding)
+        bootstrap.resume();
+        bootstrap.found_if_all_are_met();
+        Ok(bootstrap)
     }
 
     /// Brings a membership of an earlier start up to date with the log of this one.
     fn resume(&mut self) {
         let Some(membership) = &mut self.membership else { return };
-        for (node, log_id) in &membership.founded.members {
+        for (node, log_id) in &membership.bootstrapped.members {
             if *node != self.me.node && self.watermarks.get(*node).is_none() {
                 self.watermarks.begin(*node, *log_id);
             }
@@ -195,7 +195,7 @@ impl Founding {
             membership.settle(Settled { log_id: membership.log_id, nonce: 0 });
             membership.log_id = self.me.log_id;
         }
-        if replaced || (self.me.damaged && !membership.rebuilding) {
+        if replaced || (self.me.corrupted && !membership.rebuilding) {
             membership.rebuilding = true;
             self.durable = false;
             "this node's log is damaged".clone_into(&mut self.reason);
@@ -218,7 +218,9 @@ impl Founding {
             peers: peers::fingerprint(&self.nodes),
             replication: membership::replication(self.layout()),
             layout: membership::fingerprint(self.layout()),
-            founded: membership.filter(|_| self.announced).map(|known| known.founded.clone()),
+            bootstrapped: membership
+                .filter(|_| self.announced)
+                .map(|known| known.bootstrapped.clone()),
             rebuilding: membership.is_some_and(|membership| membership.rebuilding),
             settled: membership.map(|known| known.settled.clone()).unwrap_or_default(),
             known: membership.and(to).and_then(|to| self.watermarks.get(to)),
@@ -226,16 +228,16 @@ impl Founding {
     }
 
     /// Takes note of the introduction of another node. If that came as a request, its answer is
-    /// [`Founding::hello`] to that node; if it came as an answer and is refused, the refusal is to
-    /// be noted with [`Founding::refused`].
+    /// [`Bootstrap::hello`] to that node; if it came as an answer and is refused, the refusal is to
+    /// be noted with [`Bootstrap::refused`].
     ///
     /// # Errors
     /// [`Refusal`]: this node will not work with the other one, and should tell it.
     pub fn receive(&mut self, hello: &Hello, now: Mono) -> Result<(), Refusal> {
         self.check(hello)?;
         self.rivals.introduced(hello.node, hello.mark.nonce, now)?;
-        match (&hello.founded, &hello.known) {
-            (Some(founded), Some(known)) => self.learn(hello.node, founded, known),
+        match (&hello.bootstrapped, &hello.known) {
+            (Some(bootstrapped), Some(known)) => self.learn(hello.node, bootstrapped, known),
             // It does not know yet to whom it speaks, so it could not say what it remembers.
             (Some(_), None) => return Ok(()),
             (None, _) => {}
@@ -302,7 +304,7 @@ impl Founding {
     /// The layout of the cluster, or the one this node would found it with.
     #[must_use]
     pub fn layout(&self) -> &Layout {
-        self.membership.as_ref().map_or(&self.proposal, |known| &known.founded.layout)
+        self.membership.as_ref().map_or(&self.proposal, |known| &known.bootstrapped.layout)
     }
 
     /// The node's membership, durable or not.
@@ -338,7 +340,7 @@ impl Founding {
         self.watermarks.due(now)
     }
 
-    /// When [`Founding::watermarks_due`] may have something.
+    /// When [`Bootstrap::watermarks_due`] may have something.
     #[must_use]
     pub fn next_watermarks(&self) -> Option<Mono> {
         self.watermarks.next_due()
@@ -357,27 +359,28 @@ impl Founding {
         let mut members = self.met.clone();
         members.insert(self.me.node, self.me.log_id);
         let members = members.into_iter().collect();
-        let founded = Founded::new(members, self.proposal.clone());
-        self.join(founded);
+        let bootstrapped = BootstrapRecord::new(members, self.proposal.clone());
+        self.join(bootstrapped);
     }
 
-    fn join(&mut self, founded: Founded) {
-        for (node, log_id) in founded.members.iter().filter(|(node, _)| *node != self.me.node) {
+    fn join(&mut self, bootstrapped: BootstrapRecord) {
+        for (node, log_id) in bootstrapped.members.iter().filter(|(node, _)| *node != self.me.node)
+        {
             self.watermarks.begin(*node, *log_id);
         }
-        self.membership = Some(Membership::new(&self.me, founded));
+        self.membership = Some(Membership::new(&self.me, bootstrapped));
         self.durable = false;
     }
 
-    /// Adopts the founding a member tells of, and takes to heart what it remembers of this node.
-    fn learn(&mut self, by: NodeId, founded: &Founded, known: &Watermark) {
+    /// Adopts the bootstrap a member tells of, and takes to heart what it remembers of this node.
+    fn learn(&mut self, by: NodeId, bootstrapped: &BootstrapRecord, known: &Watermark) {
         if self.membership.is_none() {
-            self.join(founded.clone());
+            self.join(bootstrapped.clone());
         }
         let start = self.start();
         let Some(membership) = &mut self.membership else { return };
         // Others may know only the account of this node, so they hear of the change.
-        self.durable &= !membership.founded.agree(founded);
+        self.durable &= !membership.bootstrapped.agree(bootstrapped);
         let me = &self.me;
         let claim = Claim {
             log_id: me.log_id,

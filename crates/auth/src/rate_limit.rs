@@ -15,7 +15,7 @@ const BURST_NS: u64 = 1_000_000_000;
 
 /// Operations and bytes per second and connections, and what has been used of them.
 #[derive(Debug, Default)]
-pub struct Allowance {
+pub struct RateLimit {
     operations: Option<Rate>,
     bytes: Option<Rate>,
     /// The most connections; nothing for no limit.
@@ -25,13 +25,13 @@ pub struct Allowance {
 
 /// A place among the connections of a user; free again when dropped.
 #[derive(Debug)]
-pub struct Place(Arc<Allowance>);
+pub struct Place(Arc<RateLimit>);
 
 impl Place {
     /// Whether it is one of these.
     #[must_use]
-    pub fn is_of(&self, allowance: &Arc<Allowance>) -> bool {
-        Arc::ptr_eq(&self.0, allowance)
+    pub fn is_of(&self, rate_limit: &Arc<RateLimit>) -> bool {
+        Arc::ptr_eq(&self.0, rate_limit)
     }
 }
 
@@ -48,16 +48,16 @@ struct Rate {
     paid_ns: AtomicU64,
 }
 
-impl Allowance {
-    /// An allowance with these limits; nothing for no limit.
+impl RateLimit {
+    /// A rate limit with these limits; nothing for no limit.
     #[must_use]
-    pub fn new(operations: Option<u64>, bytes: Option<u64>, connections: Option<u64>) -> Allowance {
+    pub fn new(operations: Option<u64>, bytes: Option<u64>, connections: Option<u64>) -> RateLimit {
         let rate = |per_second: u64| Rate { per_second, paid_ns: AtomicU64::new(0) };
         let (operations, bytes) = (operations.map(rate), bytes.map(rate));
-        Allowance { operations, bytes, connections, connected: AtomicU64::new(0) }
+        RateLimit { operations, bytes, connections, connected: AtomicU64::new(0) }
     }
 
-    /// The error for a request beyond this allowance, with its limits. `owner` says whose it is.
+    /// The error for a request beyond this rate limit, with its limits. `owner` says whose it is.
     #[must_use]
     pub fn exceeded(&self, owner: &'static str) -> Error {
         let per_second = |rate: &Option<Rate>| rate.as_ref().map(|rate| rate.per_second);
@@ -121,9 +121,9 @@ mod tests {
 
     #[test]
     fn a_second_may_be_used_at_once_and_then_as_much_as_time_brings() {
-        let allowance = Allowance::new(Some(10), None, None);
+        let rate_limit = RateLimit::new(Some(10), None, None);
         let at = Duration::from_millis;
-        let taken = |now| (0..20).filter(|_| allowance.take(now, 1, 1 << 30)).count();
+        let taken = |now| (0..20).filter(|_| rate_limit.take(now, 1, 1 << 30)).count();
         assert_eq!(taken(at(5000)), 10);
         assert_eq!(taken(at(5000)), 0);
         assert_eq!(taken(at(5300)), 3);
@@ -132,24 +132,24 @@ mod tests {
 
     #[test]
     fn a_place_is_free_again_when_its_connection_ends() {
-        let allowance = Arc::new(Allowance::new(None, None, Some(2)));
-        let (one, _two) = (allowance.connect(), allowance.connect());
-        assert!(one.is_some() && allowance.connect().is_none());
+        let rate_limit = Arc::new(RateLimit::new(None, None, Some(2)));
+        let (one, _two) = (rate_limit.connect(), rate_limit.connect());
+        assert!(one.is_some() && rate_limit.connect().is_none());
         drop(one);
-        assert!(allowance.connect().is_some());
+        assert!(rate_limit.connect().is_some());
     }
 
     #[test]
     fn a_large_request_passes_and_is_paid_for_afterwards() {
-        let allowance = Allowance::new(None, Some(1000), None);
-        assert!(allowance.take(Duration::ZERO, 1, 5000));
-        assert!(!allowance.take(Duration::from_secs(3), 1, 1));
-        assert!(allowance.take(Duration::from_millis(4001), 1, 1));
+        let rate_limit = RateLimit::new(None, Some(1000), None);
+        assert!(rate_limit.take(Duration::ZERO, 1, 5000));
+        assert!(!rate_limit.take(Duration::from_secs(3), 1, 1));
+        assert!(rate_limit.take(Duration::from_millis(4001), 1, 1));
     }
 
     #[test]
     fn the_error_names_the_limits() {
-        let error = Allowance::new(Some(5), None, Some(2)).exceeded("the quota").to_string();
+        let error = RateLimit::new(Some(5), None, Some(2)).exceeded("the quota").to_string();
         assert!(error.contains("(limit: 5 operations per second, 2 connections)"), "{error}");
     }
 }

@@ -116,23 +116,23 @@ fn matches(pattern: &str, name: &str) -> bool {
 /// Every request asks, and a user may have many grants, so those that cover a key are found without
 /// looking at the others: they are sorted by prefix, and each knows the one around it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Rights {
+pub struct Permissions {
     grants: Vec<Grant>,
     /// For each grant the place of the last one before it whose prefix its own begins with.
     around: Vec<Option<usize>>,
 }
 
-impl Rights {
+impl Permissions {
     /// What these grants allow together.
     #[must_use]
-    pub fn new(mut grants: Vec<Grant>) -> Rights {
+    pub fn new(mut grants: Vec<Grant>) -> Permissions {
         grants.sort_by(|one, other| one.prefix.cmp(&other.prefix));
-        let mut rights = Rights { around: Vec::with_capacity(grants.len()), grants };
-        for (place, grant) in rights.grants.iter().enumerate() {
-            let around = rights.covering(place, &grant.prefix).next().map(|(place, _)| place);
-            rights.around.push(around);
+        let mut permissions = Permissions { around: Vec::with_capacity(grants.len()), grants };
+        for (place, grant) in permissions.grants.iter().enumerate() {
+            let around = permissions.covering(place, &grant.prefix).next().map(|(place, _)| place);
+            permissions.around.push(around);
         }
-        rights
+        permissions
     }
 
     /// The grants whose prefix a key begins with, the longest first, and their places. They are

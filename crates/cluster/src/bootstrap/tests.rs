@@ -38,7 +38,7 @@ struct Disk {
 struct World {
     proposal: Layout,
     disks: Vec<Disk>,
-    processes: Vec<Option<Founding>>,
+    processes: Vec<Option<Bootstrap>>,
     nonces: u64,
     now: Mono,
     /// What each process has been allowed to do since it started.
@@ -80,10 +80,10 @@ impl World {
             start: disk.start,
             recovered: disk.durable,
             highest: Hlc(0),
-            damaged: false,
+            corrupted: false,
         };
-        let founding = Founding::new(me, self.proposal.clone(), disk.persisted.clone(), self.now);
-        self.processes[at] = Some(founding.unwrap());
+        let bootstrap = Bootstrap::new(me, self.proposal.clone(), disk.persisted.clone(), self.now);
+        self.processes[at] = Some(bootstrap.unwrap());
         (self.served[at], self.rebuilt[at]) = (false, false);
     }
 
@@ -184,7 +184,7 @@ proptest! {
             prop_assert!(world.served[at] && !world.rebuilt[at]);
             let process = world.processes[at].as_ref().unwrap();
             prop_assert_eq!(process.decide(world.now), Decision::Serve);
-            prop_assert_eq!(&process.membership().unwrap().founded.layout, &world.proposal);
+            prop_assert_eq!(&process.membership().unwrap().bootstrapped.layout, &world.proposal);
         }
     }
 
@@ -232,7 +232,7 @@ proptest! {
         world.everybody_meets();
         let durable = |disk: &Disk| {
             let record = disk.persisted.membership.clone().unwrap();
-            Membership::decode(record).unwrap().founded.digest_seed
+            Membership::decode(record).unwrap().bootstrapped.digest_seed
         };
         let seeds: Vec<_> = world.disks.iter().map(durable).collect();
         prop_assert!(seeds.iter().all(|seed| *seed == seeds[0]), "{:?}", seeds);
@@ -269,11 +269,11 @@ proptest! {
     }
 }
 
-fn founding(node: u32, nodes: u32) -> Founding {
+fn bootstrap(node: u32, nodes: u32) -> Bootstrap {
     start(node, node.into(), nodes, Persisted::default()).unwrap()
 }
 
-fn start(node: u32, nonce: u64, nodes: u32, persisted: Persisted) -> Result<Founding, Refusal> {
+fn start(node: u32, nonce: u64, nodes: u32, persisted: Persisted) -> Result<Bootstrap, Refusal> {
     let me = Candidate {
         cluster: "test".to_owned(),
         node: id(node),
@@ -282,18 +282,18 @@ fn start(node: u32, nonce: u64, nodes: u32, persisted: Persisted) -> Result<Foun
         start: 1,
         recovered: Lsn(0),
         highest: Hlc(0),
-        damaged: false,
+        corrupted: false,
     };
-    Founding::new(me, layout(nodes), persisted, Mono(0))
+    Bootstrap::new(me, layout(nodes), persisted, Mono(0))
 }
 
-fn hello(from: &Founding, to: u32) -> Hello {
+fn hello(from: &Bootstrap, to: u32) -> Hello {
     from.hello(Some(id(to)), Lsn(0), Hlc(0))
 }
 
 /// Three nodes that serve.
-fn cluster() -> Vec<Founding> {
-    let mut all: Vec<Founding> = (1..=3).map(|node| founding(node, 3)).collect();
+fn cluster() -> Vec<Bootstrap> {
+    let mut all: Vec<Bootstrap> = (1..=3).map(|node| bootstrap(node, 3)).collect();
     for _ in 0..2 {
         for from in 0..3 {
             for to in (0..3).filter(|to| *to != from) {
@@ -301,7 +301,7 @@ fn cluster() -> Vec<Founding> {
                 all[to].receive(&hello, Mono(0)).unwrap();
             }
         }
-        all.iter_mut().for_each(Founding::persisted);
+        all.iter_mut().for_each(Bootstrap::persisted);
     }
     all
 }
@@ -335,30 +335,30 @@ fn kind(result: Result<(), Refusal>) -> RefusalKind {
 
 #[test]
 fn a_node_alone_founds_at_once() {
-    let mut alone = founding(1, 1);
+    let mut alone = bootstrap(1, 1);
     assert!(matches!(alone.decide(Mono(0)), Decision::Persist(_)));
     alone.persisted();
     assert_eq!(alone.decide(Mono(0)), Decision::Serve);
 }
 
 #[test]
-fn nothing_is_told_of_a_founding_that_is_not_durable() {
-    let (mut a, b) = (founding(1, 2), founding(2, 2));
+fn nothing_is_told_of_a_bootstrap_that_is_not_durable() {
+    let (mut a, b) = (bootstrap(1, 2), bootstrap(2, 2));
     assert!(matches!(a.decide(Mono(0)), Decision::Wait { missing, .. } if missing == [id(2)]));
     a.receive(&hello(&b, 1), Mono(0)).unwrap();
     assert!(matches!(a.decide(Mono(0)), Decision::Persist(_)));
-    assert_eq!(hello(&a, 2).founded, None);
+    assert_eq!(hello(&a, 2).bootstrapped, None);
     a.persisted();
-    assert!(hello(&a, 2).founded.is_some());
+    assert!(hello(&a, 2).bootstrapped.is_some());
     a.rebuilt();
-    assert!(hello(&a, 2).founded.is_some());
+    assert!(hello(&a, 2).bootstrapped.is_some());
 }
 
 #[test]
 fn strangers_are_refused_with_one_sentence() {
-    let mut a = founding(1, 3);
+    let mut a = bootstrap(1, 3);
     let with = |change: &dyn Fn(&mut Hello)| {
-        let mut hello = hello(&founding(2, 3), 1);
+        let mut hello = hello(&bootstrap(2, 3), 1);
         change(&mut hello);
         hello
     };
@@ -418,10 +418,10 @@ fn a_lost_tail_is_found_out_and_settled_by_one_rebuild() {
             start,
             recovered: Lsn(recovered),
             highest: Hlc(0),
-            damaged: false,
+            corrupted: false,
         };
         let persisted = Persisted { membership, watermarks: None };
-        Founding::new(me, layout(3), persisted, Mono(0)).unwrap()
+        Bootstrap::new(me, layout(3), persisted, Mono(0)).unwrap()
     };
     let mut whole = restarted(21, 2, 100, membership.clone());
     whole.receive(&hello(&all[0], 2), Mono(0)).unwrap();
@@ -451,10 +451,10 @@ fn a_lost_tail_is_found_out_and_settled_by_one_rebuild() {
 }
 
 #[test]
-fn a_damaged_log_is_rebuilt_whether_or_not_its_id_has_changed() {
+fn a_corrupted_log_is_rebuilt_whether_or_not_its_id_has_changed() {
     let all = cluster();
     let membership = Some(all[1].membership().unwrap().encode());
-    for (log_id, damaged) in [(2, true), (77, false), (77, true)] {
+    for (log_id, corrupted) in [(2, true), (77, false), (77, true)] {
         let me = Candidate {
             cluster: "test".to_owned(),
             node: id(2),
@@ -463,10 +463,10 @@ fn a_damaged_log_is_rebuilt_whether_or_not_its_id_has_changed() {
             start: 2,
             recovered: Lsn(5),
             highest: Hlc(0),
-            damaged,
+            corrupted,
         };
         let persisted = Persisted { membership: membership.clone(), watermarks: None };
-        let mut node = Founding::new(me, layout(3), persisted, Mono(0)).unwrap();
+        let mut node = Bootstrap::new(me, layout(3), persisted, Mono(0)).unwrap();
         assert!(matches!(node.decide(Mono(0)), Decision::Persist(_)));
         node.persisted();
         assert!(matches!(node.decide(Mono(0)), Decision::Rebuild { .. }));
@@ -530,7 +530,7 @@ fn watermarks_are_persisted_once_a_second_and_survive() {
 fn greetings_and_memberships_round_trip() {
     let all = cluster();
     let hello = hello(&all[0], 2);
-    assert!(hello.founded.is_some() && hello.known.is_some());
+    assert!(hello.bootstrapped.is_some() && hello.known.is_some());
     for greeting in [
         Greeting::Name(Name { cluster: "test".to_owned(), node: id(1), nonce: 5 }),
         Greeting::Hello(Box::new(hello)),
@@ -553,10 +553,10 @@ fn a_replaced_log_is_persisted_at_once() {
     all[0].watermarks_due(second(0)).unwrap();
     let mut replaced = hello(&all[1], 1);
     replaced.mark = Watermark { log_id: 99, nonce: 99, ..replaced.mark };
-    replaced.founded = None;
+    replaced.bootstrapped = None;
     all[0].receive(&replaced, second(1)).unwrap();
     assert_eq!(hello(&all[0], 2).known.unwrap().log_id, 2, "it belongs to no cluster");
-    replaced.founded = all[1].membership().map(|known| known.founded.clone());
+    replaced.bootstrapped = all[1].membership().map(|known| known.bootstrapped.clone());
     replaced.settled = vec![Settled { log_id: 2, nonce: 0 }];
     all[0].receive(&replaced, second(2)).unwrap();
     assert_eq!(hello(&all[0], 2).known.unwrap().log_id, 99);
@@ -564,10 +564,10 @@ fn a_replaced_log_is_persisted_at_once() {
 }
 
 #[test]
-fn a_node_born_damaged_rebuilds() {
-    let me = Candidate { damaged: true, ..founding(1, 2).me };
-    let mut node = Founding::new(me, layout(2), Persisted::default(), Mono(0)).unwrap();
-    node.receive(&hello(&founding(2, 2), 1), Mono(0)).unwrap();
+fn a_node_born_corrupted_rebuilds() {
+    let me = Candidate { corrupted: true, ..bootstrap(1, 2).me };
+    let mut node = Bootstrap::new(me, layout(2), Persisted::default(), Mono(0)).unwrap();
+    node.receive(&hello(&bootstrap(2, 2), 1), Mono(0)).unwrap();
     node.persisted();
     assert!(matches!(node.decide(Mono(0)), Decision::Rebuild { .. }));
 }
@@ -585,20 +585,20 @@ fn who_does_not_know_to_whom_it_speaks_has_not_been_met() {
 #[test]
 fn a_refusal_for_a_moment_is_forgotten_and_one_for_good_is_not() {
     let refuse = |kind| Refusal { kind, reason: String::new() };
-    let mut node = founding(1, 3);
+    let mut node = bootstrap(1, 3);
     node.refused(refuse(RefusalKind::Busy));
     assert!(matches!(node.decide(Mono(0)), Decision::Refuse(_)));
-    node.receive(&hello(&founding(2, 3), 1), Mono(0)).unwrap();
+    node.receive(&hello(&bootstrap(2, 3), 1), Mono(0)).unwrap();
     assert!(matches!(node.decide(Mono(0)), Decision::Wait { .. }));
     node.refused(refuse(RefusalKind::OtherCluster));
     node.refused(refuse(RefusalKind::Busy));
-    node.receive(&hello(&founding(2, 3), 1), Mono(0)).unwrap();
+    node.receive(&hello(&bootstrap(2, 3), 1), Mono(0)).unwrap();
     let decision = node.decide(Mono(0));
     assert_eq!(decision, Decision::Refuse(refuse(RefusalKind::OtherCluster)));
 }
 
 #[test]
-fn a_replaced_node_does_not_hold_the_founding_against_one_replaced_twice() {
+fn a_replaced_node_does_not_hold_the_bootstrap_against_one_replaced_twice() {
     let mut world = World::new(3);
     world.everybody_meets();
     for replaced in [0, 0, 2] {
@@ -673,9 +673,9 @@ fn when_start_numbers_repeat_nothing_is_stamped_before_the_log_is_past() {
             start,
             recovered: Lsn(0),
             highest: Hlc::from_wall_ms(1_700_000_000_000),
-            damaged: false,
+            corrupted: false,
         };
-        Founding::new(me, layout(1), Persisted::default(), Mono(0)).unwrap()
+        Bootstrap::new(me, layout(1), Persisted::default(), Mono(0)).unwrap()
     };
     let last = begun(Writer::STARTS - 1);
     assert!(last.clock(0).is_some(), "nobody has stamped as this start before");

@@ -1,10 +1,10 @@
 //! Gateways: this node as one, and those that visit it.
 
-use kvorum_cluster::founding::{Greeting, Name, Refusal, RefusalKind};
-use kvorum_cluster::gateway::{Gateway, Visit};
-use kvorum_core::Names;
+use kvorum_cluster::bootstrap::{Greeting, Name, Refusal, RefusalKind};
+use kvorum_cluster::gateway::{Gateway, Registration};
+use kvorum_core::RequestIdRange;
 
-use super::{Founding, Stage, Step};
+use super::{Bootstrap, Stage, Step};
 use crate::{Options, StartError};
 
 /// This node as a gateway.
@@ -30,7 +30,7 @@ pub(super) fn refusal() -> Refusal {
     Refusal { kind: RefusalKind::Gateway, reason }
 }
 
-impl Founding {
+impl Bootstrap {
     /// Whether this node is a gateway.
     pub(crate) const fn is_gateway(&self) -> bool {
         matches!(self.stage, Stage::Gateway(_))
@@ -43,7 +43,12 @@ impl Founding {
     }
 
     /// The answer to a gateway, with names for its writes if this node serves.
-    pub(crate) fn admit(&self, visit: &Visit, serves: bool, names: Option<Names>) -> Greeting {
+    pub(crate) fn admit(
+        &self,
+        visit: &Registration,
+        serves: bool,
+        names: Option<RequestIdRange>,
+    ) -> Greeting {
         let admitted = match &self.stage {
             Stage::Known(core) if serves => core.admit(visit, names),
             Stage::Gateway(_) => Err(refusal()),

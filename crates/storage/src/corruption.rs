@@ -2,7 +2,7 @@
 
 use kvorum_core::Lsn;
 
-/// What was found damaged.
+/// What was found corrupted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
     /// Frames that were durable do not verify.
@@ -48,7 +48,7 @@ impl Cause {
 /// everything was copied from other nodes. The verdict stands across restarts until
 /// [`Store::rebuilt`](crate::Store::rebuilt) is durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Damage {
+pub struct Corruption {
     /// What was found first.
     pub cause: Cause,
     /// The segment it was found in or missed; zero if none.
@@ -59,15 +59,15 @@ pub struct Damage {
     pub last: Lsn,
 }
 
-impl Damage {
+impl Corruption {
     /// Both verdicts in one: the first cause, the range that covers both.
-    pub(crate) fn merge(earlier: Option<Damage>, later: Damage) -> Damage {
+    pub(crate) fn merge(earlier: Option<Corruption>, later: Corruption) -> Corruption {
         match earlier {
             None => later,
-            Some(damage) => Damage {
-                first: damage.first.min(later.first),
-                last: damage.last.max(later.last),
-                ..damage
+            Some(corruption) => Corruption {
+                first: corruption.first.min(later.first),
+                last: corruption.last.max(later.last),
+                ..corruption
             },
         }
     }

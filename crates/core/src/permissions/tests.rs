@@ -3,13 +3,13 @@
 use super::*;
 use crate::{Compare, Condition, Cursor, Executed, Expiry, Identity, PartitionId, ScanLimit, Slot};
 
-fn rights(grants: &[(&str, &'static str, Verbs)]) -> Rights {
+fn permissions(grants: &[(&str, &'static str, Verbs)]) -> Permissions {
     let grant = |(keyspaces, prefix, verbs): &(&str, &'static str, Verbs)| Grant {
         keyspaces: (*keyspaces).into(),
         prefix: Bytes::from_static(prefix.as_bytes()),
         verbs: *verbs,
     };
-    Rights::new(grants.iter().map(grant).collect())
+    Permissions::new(grants.iter().map(grant).collect())
 }
 
 fn get(key: &'static str) -> Op {
@@ -30,8 +30,8 @@ fn scan(prefix: &'static str, want: Want) -> Op {
     }
 }
 
-fn admits(rights: &Rights, keyspace: &str, op: &Op) -> bool {
-    let admitted = Identity::new("ann", rights.clone()).admit(keyspace, &mut op.clone());
+fn admits(permissions: &Permissions, keyspace: &str, op: &Op) -> bool {
+    let admitted = Identity::new("ann", permissions.clone()).admit(keyspace, &mut op.clone());
     if let Err(error) = &admitted {
         assert_eq!((error.code(), error.executed()), ("NOPERM", Executed::No));
     }
@@ -39,22 +39,22 @@ fn admits(rights: &Rights, keyspace: &str, op: &Op) -> bool {
 }
 
 #[test]
-fn who_has_no_rights_is_refused_everything_and_who_is_nobody_nothing() {
+fn who_has_no_permissions_is_refused_everything_and_who_is_nobody_nothing() {
     let partition = PartitionId { placement: 0, number: 0 };
     let txn = Txn::always(Step::read("k".into()));
     let delete = Op::Delete { key: "k".into() };
     let all = [get("k"), put("k"), delete, Op::Txn(txn), Op::Count { partition }];
     for op in all.iter().chain([&scan("", Want::Header)]) {
-        assert!(!admits(&Rights::default(), "default", op), "{op:?}");
+        assert!(!admits(&Permissions::default(), "default", op), "{op:?}");
         assert!(Identity::named("ann").admit("default", &mut op.clone()).is_err());
         assert!(Identity::ANONYMOUS.admit("default", &mut op.clone()).is_ok());
-        assert!(admits(&rights(&[("*", "", Verbs::ALL)]), "default", op), "{op:?}");
+        assert!(admits(&permissions(&[("*", "", Verbs::ALL)]), "default", op), "{op:?}");
     }
 }
 
 #[test]
 fn a_right_ends_at_its_keyspace_and_its_prefix() {
-    let own = rights(&[("shop-*", "a:", Verbs::READ), ("shop-eu", "a:b:", Verbs::WRITE)]);
+    let own = permissions(&[("shop-*", "a:", Verbs::READ), ("shop-eu", "a:b:", Verbs::WRITE)]);
     assert!(admits(&own, "shop-eu", &get("a:1")) && admits(&own, "shop-", &get("a:")));
     for (keyspace, op) in
         [("shop-eu", get("b:1")), ("shop-eu", get("a")), ("shop", get("a:1")), ("x", get("a:1"))]
@@ -74,7 +74,7 @@ fn all_grants_that_cover_a_key_count_and_no_others() {
         let chosen = |at: usize| (subset >> at) & 1 == 1;
         let verb = |at: usize| Verbs::named(Verbs::NAMES[at]).unwrap();
         let grants = (0..prefixes.len()).filter(|at| chosen(*at));
-        let own = rights(&grants.map(|at| ("*", prefixes[at], verb(at))).collect::<Vec<_>>());
+        let own = permissions(&grants.map(|at| ("*", prefixes[at], verb(at))).collect::<Vec<_>>());
         for (at, prefix) in prefixes.iter().enumerate() {
             for key in keys {
                 let expected = chosen(at) && key.starts_with(prefix);
@@ -86,7 +86,7 @@ fn all_grants_that_cover_a_key_count_and_no_others() {
 
 #[test]
 fn a_star_stands_for_any_characters() {
-    let own = rights(&[("a*b*", "", Verbs::READ)]);
+    let own = permissions(&[("a*b*", "", Verbs::READ)]);
     let covered = |keyspace: &&str| own.all_of(keyspace, Verbs::READ);
     let names = ["ab", "a-b", "abc", "a-b-b-c", "a", "b", "ba", "xab", "a-c"];
     assert_eq!(names.iter().copied().filter(covered).count(), 4);
@@ -95,7 +95,7 @@ fn a_star_stands_for_any_characters() {
 
 #[test]
 fn a_transaction_needs_what_each_of_its_steps_needs() {
-    let may = |verbs| rights(&[("*", "a:", verbs)]);
+    let may = |verbs| permissions(&[("*", "a:", verbs)]);
     let (write, txn) = (Verbs::WRITE, Verbs::TXN);
     let store = |key: &'static str| {
         let expiry = Some(Expiry::Never);
@@ -119,7 +119,7 @@ fn a_transaction_needs_what_each_of_its_steps_needs() {
 
 #[test]
 fn a_scan_is_narrowed_to_what_may_be_seen() {
-    let own = rights(&[
+    let own = permissions(&[
         ("*", "a:x1", Verbs::SCAN),
         ("*", "a:x2", Verbs::SCAN | Verbs::READ),
         ("*", "b:", Verbs::READ),
@@ -148,7 +148,7 @@ fn verbs_are_shown_by_their_names() {
 
 #[test]
 fn the_place_where_a_scan_goes_on_names_no_hidden_key() {
-    let own = rights(&[
+    let own = permissions(&[
         ("*", "ann:", Verbs::SCAN),
         ("*", "zed:", Verbs::SCAN | Verbs::READ),
         ("other", "cat:", Verbs::ALL),

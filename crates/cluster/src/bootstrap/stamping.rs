@@ -2,9 +2,9 @@
 
 use kvorum_core::{Hlc, HybridClock, Writer};
 
-use super::Founding;
+use super::Bootstrap;
 
-impl Founding {
+impl Bootstrap {
     /// The start number of this process: that of its log, unless an earlier log of this node was
     /// started more often.
     #[must_use]

@@ -13,9 +13,9 @@ const FORMAT: u8 = kvorum_core::format::MEMBERSHIP.current;
 /// made good once more.
 const MAX_SETTLED: usize = 16;
 
-/// A cluster as it was founded.
+/// A cluster as it was bootstrapped.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Founded {
+pub struct BootstrapRecord {
     /// The logs of all nodes at birth, by id.
     pub members: Vec<(NodeId, u128)>,
     /// The layout, as explicit lists: never computed again.
@@ -35,7 +35,7 @@ pub struct Membership {
     /// Its log when this was written.
     pub log_id: u128,
     /// The cluster.
-    pub founded: Founded,
+    pub bootstrapped: BootstrapRecord,
     /// The node's data is incomplete.
     pub rebuilding: bool,
     /// The losses a rebuild has made, or is making, good; the oldest first.
@@ -45,7 +45,7 @@ pub struct Membership {
     pub start_offset: u32,
 }
 
-impl Founded {
+impl BootstrapRecord {
     /// The log a node had at birth.
     #[must_use]
     pub fn log_of(&self, node: NodeId) -> Option<u128> {
@@ -53,13 +53,13 @@ impl Founded {
     }
 
     /// The birth of a cluster. The logs' ids were drawn at random, so nobody can guess the seed.
-    pub(crate) fn new(members: Vec<(NodeId, u128)>, layout: Layout) -> Founded {
+    pub(crate) fn new(members: Vec<(NodeId, u128)>, layout: Layout) -> BootstrapRecord {
         let ids: Vec<u8> = members.iter().flat_map(|(_, id)| id.to_le_bytes()).collect();
-        Founded { members, layout, digest_seed: digest::Seed(xxh3_64(&ids)) }
+        BootstrapRecord { members, layout, digest_seed: digest::Seed(xxh3_64(&ids)) }
     }
 
     /// Agrees with another account on the seed of digests; true if this one has changed.
-    pub(super) fn agree(&mut self, other: &Founded) -> bool {
+    pub(super) fn agree(&mut self, other: &BootstrapRecord) -> bool {
         let ours = self.digest_seed;
         self.digest_seed.0 = ours.0.min(other.digest_seed.0);
         self.digest_seed != ours
@@ -67,7 +67,7 @@ impl Founded {
 
     /// Whether two nodes tell of the same birth. Their accounts may differ in a node that lost its
     /// disk between them, but clusters of the same name and nodes have no log in common.
-    pub(crate) fn is_the_birth_of(&self, other: &Founded) -> bool {
+    pub(crate) fn is_the_birth_of(&self, other: &BootstrapRecord) -> bool {
         self.members.iter().any(|member| other.members.contains(member))
     }
 
@@ -80,8 +80,8 @@ impl Founded {
         out.put_u64_le(self.digest_seed.0);
     }
 
-    pub(crate) fn take(reader: &mut Reader) -> Result<Founded, DecodeError> {
-        Ok(Founded {
+    pub(crate) fn take(reader: &mut Reader) -> Result<BootstrapRecord, DecodeError> {
+        Ok(BootstrapRecord {
             members: reader.list(|reader| Ok((reader.node()?, reader.u128()?)))?,
             layout: reader.layout()?,
             digest_seed: digest::Seed(reader.u64()?),
@@ -91,16 +91,16 @@ impl Founded {
 
 impl Membership {
     /// The membership of a node that joins a cluster now.
-    pub(super) fn new(me: &Candidate, founded: Founded) -> Membership {
-        // With another log than at the founding, this node has been replaced since. Others may know
-        // no more of it than the founding: the rebuild that follows meets their objection as well.
-        let founder = founded.log_of(me.node).filter(|log_id| *log_id != me.log_id);
+    pub(super) fn new(me: &Candidate, bootstrapped: BootstrapRecord) -> Membership {
+        // With another log than at the bootstrap, this node has been replaced since. Others may know
+        // no more of it than the bootstrap: the rebuild that follows meets their objection as well.
+        let founder = bootstrapped.log_of(me.node).filter(|log_id| *log_id != me.log_id);
         Membership {
             cluster: me.cluster.clone(),
             node: me.node,
             log_id: me.log_id,
-            founded,
-            rebuilding: me.damaged || founder.is_some(),
+            bootstrapped,
+            rebuilding: me.corrupted || founder.is_some(),
             settled: founder.map(|log_id| Settled { log_id, nonce: 0 }).into_iter().collect(),
             start_offset: 0,
         }
@@ -114,7 +114,7 @@ impl Membership {
         put_text(&mut out, &self.cluster);
         put_node(&mut out, self.node);
         out.put_u128_le(self.log_id);
-        self.founded.put(&mut out);
+        self.bootstrapped.put(&mut out);
         out.put_u8(u8::from(self.rebuilding));
         put_settled(&mut out, &self.settled);
         out.put_u32_le(self.start_offset);
@@ -134,7 +134,7 @@ impl Membership {
             cluster: reader.text()?,
             node: reader.node()?,
             log_id: reader.u128()?,
-            founded: Founded::take(&mut reader)?,
+            bootstrapped: BootstrapRecord::take(&mut reader)?,
             rebuilding: reader.flag()?,
             settled: take_settled(&mut reader)?,
             start_offset: reader.u32()?,

@@ -22,7 +22,7 @@ impl Addresses {
     /// Reads what is remembered of these nodes.
     ///
     /// # Errors
-    /// A record is damaged.
+    /// A record is corrupted.
     pub(super) fn read(nodes: &[NodeId], store: &mut Store) -> Result<Addresses, ReadError> {
         let mut addresses = Addresses::default();
         for &id in nodes {

@@ -4,17 +4,17 @@ use kvorum_core::{Hlc, NodeId, Version};
 
 /// A question about floors, or the answer to one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum FloorLetter {
+pub enum HorizonMessage {
     /// Take no new writes of clients up to this reading.
     Propose(Hlc),
-    /// The answer to [`FloorLetter::Propose`]: promised, durably.
+    /// The answer to [`HorizonMessage::Propose`]: promised, durably.
     Promised {
         /// The life of the replica's data.
         life: Version,
     },
     /// With whom are you clean, and up to which promise?
     Ask,
-    /// The answer to [`FloorLetter::Ask`].
+    /// The answer to [`HorizonMessage::Ask`].
     Clean {
         /// The life of the replica's data.
         life: Version,
@@ -33,7 +33,7 @@ pub enum FloorLetter {
     },
     /// My floor is this; which are your floor and your promise?
     Compare(Hlc),
-    /// The answer to [`FloorLetter::Compare`].
+    /// The answer to [`HorizonMessage::Compare`].
     Told {
         /// The replica's floor.
         floor: Hlc,
@@ -45,15 +45,15 @@ pub enum FloorLetter {
     Declined,
 }
 
-impl FloorLetter {
+impl HorizonMessage {
     /// Whether the receiver is to do something.
     pub(crate) const fn asks(&self) -> bool {
         matches!(
             self,
-            FloorLetter::Propose(_)
-                | FloorLetter::Ask
-                | FloorLetter::Commit { .. }
-                | FloorLetter::Compare(_)
+            HorizonMessage::Propose(_)
+                | HorizonMessage::Ask
+                | HorizonMessage::Commit { .. }
+                | HorizonMessage::Compare(_)
         )
     }
 }

@@ -11,17 +11,17 @@ use crate::turn::Signal;
 
 /// The thread for background work.
 #[derive(Debug)]
-pub(crate) struct Upkeep {
+pub(crate) struct Maintenance {
     work: Option<mpsc::Sender<Work>>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Upkeep {
+impl Maintenance {
     /// Starts the thread.
     ///
     /// # Errors
     /// The operating system gives no thread.
-    pub(crate) fn new(signals: UnboundedSender<Signal>) -> io::Result<Upkeep> {
+    pub(crate) fn new(signals: UnboundedSender<Signal>) -> io::Result<Maintenance> {
         let (work, queue) = mpsc::channel::<Work>();
         let run = move || {
             for work in queue {
@@ -30,7 +30,7 @@ impl Upkeep {
             }
         };
         let thread = thread::Builder::new().name("kvorum-upkeep".to_owned()).spawn(run)?;
-        Ok(Upkeep { work: Some(work), thread: Some(thread) })
+        Ok(Maintenance { work: Some(work), thread: Some(thread) })
     }
 
     /// Has a piece of work done; its end comes as a signal. If the thread is gone, it is done
@@ -43,7 +43,7 @@ impl Upkeep {
     }
 }
 
-impl Drop for Upkeep {
+impl Drop for Maintenance {
     fn drop(&mut self) {
         drop(self.work.take());
         if let Some(thread) = self.thread.take() {

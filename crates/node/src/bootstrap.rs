@@ -1,4 +1,4 @@
-//! Drives the founding of a cluster: learns who the nodes are, passes introductions on, keeps the
+//! Drives the bootstrap of a cluster: learns who the nodes are, passes introductions on, keeps the
 //! records, and says when to serve.
 
 mod addresses;
@@ -10,11 +10,11 @@ mod remedy;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use kvorum_cluster::founding::{
-    Candidate, Decision, Founding as Core, MEMBERSHIP_KEY, Membership, Persisted, WATERMARKS_KEY,
+use kvorum_cluster::bootstrap::{
+    Bootstrap as Core, Candidate, Decision, MEMBERSHIP_KEY, Membership, Persisted, WATERMARKS_KEY,
 };
 use kvorum_cluster::gateway::Gateway;
-use kvorum_cluster::placement::{self, PlacementError, Wishes};
+use kvorum_cluster::placement::{self, BootstrapOptions, PlacementError};
 use kvorum_core::{Hlc, Lsn, Mono, NodeId, PartitionId};
 use kvorum_storage::{Recovery, Store};
 
@@ -24,11 +24,11 @@ use crate::{Advertised, Options, PeerAddress, StartError, local};
 use self::addresses::Addresses;
 pub(crate) use self::greetings::Met;
 
-/// The founding state of this node, shared by the turn and the tasks that introduce the node.
+/// The bootstrap state of this node, shared by the turn and the tasks that introduce the node.
 #[derive(Debug)]
-pub(crate) struct Founding {
+pub(crate) struct Bootstrap {
     candidate: Candidate,
-    wishes: Wishes,
+    bootstrap_options: BootstrapOptions,
     /// The peer list, with the ids of the nodes that answer there once they are known.
     peers: Vec<PeerAddress>,
     stage: Stage,
@@ -76,7 +76,7 @@ pub(crate) enum Step {
     Fail(StartError),
 }
 
-impl Founding {
+impl Bootstrap {
     /// The state at the start of the process `process`.
     ///
     /// # Errors
@@ -87,13 +87,13 @@ impl Founding {
         recovery: &Recovery,
         store: &mut Store,
         now: Mono,
-    ) -> Result<Founding, StartError> {
-        let mut damaged = recovery.damage.is_some();
+    ) -> Result<Bootstrap, StartError> {
+        let mut corrupted = recovery.corruption.is_some();
         let mut read = |key| match local::get(store, key) {
             Ok(value) => value,
             Err(error) => {
                 tracing::error!("a record of this node's own is damaged: {error}");
-                damaged = true;
+                corrupted = true;
                 None
             }
         };
@@ -103,7 +103,7 @@ impl Founding {
         let addresses = Addresses::read(members.as_deref().unwrap_or_default(), store)
             .unwrap_or_else(|error| {
                 tracing::error!("a record of this node's own is damaged: {error}");
-                damaged = true;
+                corrupted = true;
                 Addresses::default()
             });
         let candidate = Candidate {
@@ -114,11 +114,11 @@ impl Founding {
             start: recovery.start,
             recovered: recovery.recovered,
             highest: recovery.highest,
-            damaged,
+            corrupted,
         };
-        let mut founding = Founding {
+        let mut bootstrap = Bootstrap {
             candidate,
-            wishes: Wishes {
+            bootstrap_options: BootstrapOptions {
                 replication: options.replication_factor.map(usize::from),
                 default_mode: options.default_mode,
                 showcase: options.showcase,
@@ -134,10 +134,10 @@ impl Founding {
             clock: recovery.highest,
         };
         if options.gateway {
-            founding.stage = Stage::Gateway(Box::new(gateways::of(options, process)));
-            return Ok(founding);
+            bootstrap.stage = Stage::Gateway(Box::new(gateways::of(options, process)));
+            return Ok(bootstrap);
         }
-        founding.resume(options, Persisted { membership, watermarks }, now)
+        bootstrap.resume(options, Persisted { membership, watermarks }, now)
     }
 
     /// Goes on from what an earlier start has left behind, if there was one.
@@ -146,7 +146,7 @@ impl Founding {
         options: &Options,
         persisted: Persisted,
         now: Mono,
-    ) -> Result<Founding, StartError> {
+    ) -> Result<Bootstrap, StartError> {
         let own = persisted.membership.clone();
         self.stage = Stage::Learning(Box::new(persisted));
         let known = known_nodes(&options.peers, members_of(own.as_ref()));
@@ -180,7 +180,7 @@ impl Founding {
         };
         nodes.push(self.candidate.node);
         let refused = |error: PlacementError| StartError::refused(error.to_string());
-        let proposal = placement::initial_layout(&nodes, &self.wishes);
+        let proposal = placement::initial_layout(&nodes, &self.bootstrap_options);
         let core = Core::new(self.candidate.clone(), proposal.map_err(refused)?, persisted, now);
         let core = core.map_err(|refusal| StartError::refused(refusal.reason))?;
         self.stage = Stage::Known(Box::new(core));
@@ -262,7 +262,7 @@ impl Founding {
         self.rebuilding.extend(partitions);
     }
 
-    /// Whether a rebuild that a decision ordered is under way.
+    /// Whether a rebuild that a decision ordered is in flight.
     pub(crate) fn is_rebuilding(&self) -> bool {
         !self.rebuilding.is_empty()
     }
@@ -347,10 +347,10 @@ impl Founding {
 }
 
 /// The nodes of the cluster of an earlier start, if there was one. A record that cannot be read
-/// names none; it is reported with the rest of the founding.
+/// names none; it is reported with the rest of the bootstrap.
 fn members_of(membership: Option<&Bytes>) -> Option<Vec<NodeId>> {
     let membership = Membership::decode(membership?.clone());
-    Some(membership.map_or_else(|_| Vec::new(), |own| own.founded.layout.nodes().to_vec()))
+    Some(membership.map_or_else(|_| Vec::new(), |own| own.bootstrapped.layout.nodes().to_vec()))
 }
 
 /// The ids of the peer list, if all of them are known.

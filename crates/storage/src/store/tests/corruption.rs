@@ -79,8 +79,8 @@ fn any_flipped_bit_is_an_error_or_a_verdict_and_never_silence() {
     assert!(corrupt > 5 && verdicts > 10, "{corrupt} corrupt, {verdicts} verdicts");
 }
 
-/// A store of one segment with three synced frames, the middle one damaged.
-fn damaged_middle(options: &Options) -> SimDisk {
+/// A store of one segment with three synced frames, the middle one corrupted.
+fn corrupted_middle(options: &Options) -> SimDisk {
     let disk = SimDisk::new();
     let (mut store, _) = open(&disk, options, 1);
     for n in 1..=3 {
@@ -92,9 +92,9 @@ fn damaged_middle(options: &Options) -> SimDisk {
     disk
 }
 
-/// A store of several segments without a checkpoint, a frame of the first one damaged: every start
+/// A store of several segments without a checkpoint, a frame of the first one corrupted: every start
 /// has to replay it.
-fn damaged_beginning(options: &Options) -> SimDisk {
+fn corrupted_beginning(options: &Options) -> SimDisk {
     let disk = SimDisk::new();
     let (mut store, _) = open(&disk, options, 1);
     for n in 1..40 {
@@ -107,20 +107,25 @@ fn damaged_beginning(options: &Options) -> SimDisk {
     disk
 }
 
-/// The verdict on damage, through power cuts, until the caller has rebuilt.
+/// The verdict on corruption, through power cuts, until the caller has rebuilt.
 pub(super) fn verdict_stands(options: &Options) -> Checked {
-    verdict_stands_on(&damaged_middle(options), options)?;
-    verdict_stands_on(&damaged_beginning(options), options)
+    verdict_stands_on(&corrupted_middle(options), options)?;
+    verdict_stands_on(&corrupted_beginning(options), options)
 }
 
 fn verdict_stands_on(disk: &SimDisk, options: &Options) -> Checked {
     let (mut store, first) = open(disk, options, 2);
-    check!(first.damage.is_some(), "a hole of durable frames is no tail");
+    check!(first.corruption.is_some(), "a hole of durable frames is no tail");
     check!(header(&store, &[3]).is_some(), "what lies behind the hole is replayed");
     for n in 3..8 {
         disk.power_cycle(Survival::Random(n));
         let (next, again) = open(disk, options, n);
-        check!(again.damage == first.damage, "{:?}, not {:?}", again.damage, first.damage);
+        check!(
+            again.corruption == first.corruption,
+            "{:?}, not {:?}",
+            again.corruption,
+            first.corruption
+        );
         check!(again.log_id == first.log_id, "the same damage makes one new log");
         store = next;
     }
@@ -131,14 +136,14 @@ fn verdict_stands_on(disk: &SimDisk, options: &Options) -> Checked {
             store.work_done(done);
         }
         sync(&mut store);
-        if store.damage().is_none() {
+        if store.corruption().is_none() {
             break;
         }
     }
-    check!(store.damage().is_none(), "the verdict does not end");
+    check!(store.corruption().is_none(), "the verdict does not end");
     disk.power_cycle(Survival::Nothing);
     let (_store, last) = open(disk, options, 9);
-    check!(last.damage.is_none(), "{:?} after the rebuild", last.damage);
+    check!(last.corruption.is_none(), "{:?} after the rebuild", last.corruption);
     Ok(())
 }
 
@@ -150,20 +155,20 @@ fn a_verdict_stands_until_the_store_is_rebuilt() {
 }
 
 #[test]
-fn a_hole_of_proved_frames_is_damage_and_says_what_is_lost() {
+fn a_hole_of_proved_frames_is_corruption_and_says_what_is_lost() {
     for options in &all() {
-        let disk = damaged_middle(options);
+        let disk = corrupted_middle(options);
         let (store, recovery) = open(&disk, options, 2);
-        let damage = recovery.damage.unwrap();
-        assert_eq!((damage.cause, damage.segment), (Cause::Frames, 1));
-        assert_eq!((damage.first, damage.last), (Lsn(2), Lsn(2)));
+        let corruption = recovery.corruption.unwrap();
+        assert_eq!((corruption.cause, corruption.segment), (Cause::Frames, 1));
+        assert_eq!((corruption.first, corruption.last), (Lsn(2), Lsn(2)));
         assert_eq!(recovery.recovered, Lsn(3));
         assert!(header(&store, &[1]).is_some() && header(&store, &[2]).is_none());
     }
 }
 
 #[test]
-fn damage_to_the_first_frame_of_a_start_is_no_clean_start() {
+fn corruption_to_the_first_frame_of_a_start_is_no_clean_start() {
     for options in &all() {
         let disk = SimDisk::new();
         let (mut store, _) = open(&disk, options, 1);
@@ -173,7 +178,7 @@ fn damage_to_the_first_frame_of_a_start_is_no_clean_start() {
         drop(open(&disk, options, 2));
         disk.flip("0000000002.log", 4096 + 120, 1);
         let (_store, recovery) = open(&disk, options, 3);
-        assert!(recovery.damage.is_some());
+        assert!(recovery.corruption.is_some());
     }
 }
 
@@ -191,14 +196,14 @@ fn a_lost_opening_does_not_cut_off_what_lies_before_it() {
         disk.flip(&newest, 4096 + 10, 1);
         for n in 2..5 {
             let (store, recovery) = open(&disk, options, n);
-            assert!(recovery.damage.is_some());
+            assert!(recovery.corruption.is_some());
             assert!((1..10).all(|n| header(&store, &[n]).is_some()), "start {n}");
         }
     }
 }
 
 #[test]
-fn the_last_frame_torn_is_a_tail_and_no_damage() {
+fn the_last_frame_torn_is_a_tail_and_no_corruption() {
     for options in &all() {
         let disk = SimDisk::new();
         let (mut store, _) = open(&disk, options, 1);
@@ -211,7 +216,7 @@ fn the_last_frame_torn_is_a_tail_and_no_damage() {
         disk.power_cycle(Survival::Everything);
         disk.flip("0000000001.log", 4 * 4096 + 100, 1);
         let (store, recovery) = open(&disk, options, 2);
-        assert_eq!((recovery.damage, recovery.recovered), (None, Lsn(1)));
+        assert_eq!((recovery.corruption, recovery.recovered), (None, Lsn(1)));
         assert!(header(&store, b"a").is_some() && header(&store, b"b").is_none());
     }
 }
@@ -254,7 +259,7 @@ fn compacted(store: &mut Store, keys: u64) {
 }
 
 #[test]
-fn a_missing_segment_is_damage_and_its_keys_are_corrupt_not_absent() {
+fn a_missing_segment_is_corruption_and_its_keys_are_corrupt_not_absent() {
     for options in &all() {
         let disk = SimDisk::new();
         let (mut store, _) = open(&disk, options, 1);
@@ -265,13 +270,13 @@ fn a_missing_segment_is_damage_and_its_keys_are_corrupt_not_absent() {
         let logs: Vec<_> = names.iter().filter(|name| name.ends_with(".log")).collect();
         disk.remove(logs[1]).unwrap();
         let (mut store, recovery) = open(&disk, options, 2);
-        assert!(recovery.damage.is_some());
+        assert!(recovery.corruption.is_some());
         store.rebuilt();
         let lost = store.stats();
         assert!(lost.keys > 0);
         drop(store);
         let (_store, again) = open(&disk, options, 3);
-        assert!(again.damage.is_some(), "rebuilt is not rebuilt before the log says so");
+        assert!(again.corruption.is_some(), "rebuilt is not rebuilt before the log says so");
     }
 }
 
@@ -290,7 +295,7 @@ pub(super) fn moved_never_creates(options: &Options) -> Checked {
         }
     }
     let (store, recovery) = open(&disk, options, 2);
-    check!(recovery.damage.is_some(), "the checkpoint is lost");
+    check!(recovery.corruption.is_some(), "the checkpoint is lost");
     check!(header(&store, b"old").is_none(), "a copy has brought its key back");
     Ok(())
 }
@@ -320,7 +325,7 @@ pub(super) fn checkpoint_is_read_back(options: &Options) -> Checked {
     drop(store);
     disk.power_cycle(Survival::Everything);
     let (store, recovery) = open(&disk, options, 2);
-    check!(recovery.damage.is_none(), "{:?}", recovery.damage);
+    check!(recovery.corruption.is_none(), "{:?}", recovery.corruption);
     check!(header(&store, b"old").is_some(), "a key is lost");
     Ok(())
 }
@@ -361,7 +366,7 @@ fn a_checkpoint_that_cannot_be_completed_leaves_no_file_behind() {
             assert_eq!((checkpoints(), store.stats().failures), (before, 1), "call {call}");
             drop(store);
             let (store, recovery) = open(&disk, options, 2);
-            assert!(recovery.damage.is_none() && header(&store, b"old").is_some());
+            assert!(recovery.corruption.is_none() && header(&store, b"old").is_some());
         }
     }
 }
@@ -389,7 +394,7 @@ pub(super) fn bad_checkpoint_is_replaced(options: &Options) -> Checked {
     check!(newest(disk.list().unwrap()) > Some(bad), "the bad checkpoint is still there");
     drop(store);
     let (store, recovery) = open(&disk, options, 2);
-    check!(recovery.damage.is_none(), "{:?}", recovery.damage);
+    check!(recovery.corruption.is_none(), "{:?}", recovery.corruption);
     check!(header(&store, b"old").is_some(), "a key is lost");
     Ok(())
 }
@@ -428,7 +433,7 @@ fn a_moved_record_never_creates_a_key() {
 }
 
 #[test]
-fn an_image_with_a_newer_checkpoint_than_log_is_damaged() {
+fn an_image_with_a_newer_checkpoint_than_log_is_corrupted() {
     for options in &all() {
         let disk = SimDisk::new();
         let (mut store, _) = open(&disk, options, 1);
@@ -438,7 +443,7 @@ fn an_image_with_a_newer_checkpoint_than_log_is_damaged() {
         let newest = names.iter().rfind(|name| name.ends_with(".log")).unwrap();
         disk.remove(newest).unwrap();
         let (_store, recovery) = open(&disk, options, 2);
-        assert!(recovery.damage.is_some());
+        assert!(recovery.corruption.is_some());
     }
 }
 
@@ -454,7 +459,10 @@ fn segments_of_two_stores_are_not_mixed() {
         moved[16] = 1;
         file.write_at(&moved, 0).unwrap();
         let opened = Store::open(std::sync::Arc::new(one), options.clone(), super::rig::seed(3));
-        assert!(opened.is_ok_and(|(_, recovery)| recovery.damage.is_some()), "its name is a lie");
+        assert!(
+            opened.is_ok_and(|(_, recovery)| recovery.corruption.is_some()),
+            "its name is a lie"
+        );
     }
 }
 

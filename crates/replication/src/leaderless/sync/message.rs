@@ -10,7 +10,7 @@ pub const FAN_OUT: usize = 64;
 /// A letter of a session. The replica that began it asks; the other one answers each letter with
 /// one of its own, and keeps nothing but the name of the session.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Letter {
+pub enum SyncMessage {
     /// Let us compare what we hold. Asked first.
     Open(Opening),
     /// The answer: what the other replica holds.
@@ -46,7 +46,7 @@ pub enum Letter {
 pub struct Verdict {
     /// The replicas are clean up to this reading, if at all.
     pub through: Option<Hlc>,
-    /// All that was found was repaired, except for writes under way.
+    /// All that was found was repaired, except for writes in flight.
     pub complete: bool,
 }
 
@@ -119,7 +119,7 @@ impl Ranges {
     }
 }
 
-/// Which ranges of a [`Letter::Compare`] are unequal.
+/// Which ranges of a [`SyncMessage::Compare`] are unequal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unequal {
     /// How many ranges were compared: from the first on, and all unless there was too much to tell.
@@ -180,19 +180,22 @@ pub struct Item {
     pub version: Version,
 }
 
-impl Letter {
+impl SyncMessage {
     /// Whether the receiver must do something for the sender.
     #[must_use]
     pub const fn asks(&self) -> bool {
         match self {
-            Letter::Open(_) | Letter::Compare(_) | Letter::List(_) | Letter::Fetch { .. } => true,
-            Letter::Opened(_)
-            | Letter::Declined(_)
-            | Letter::Unequal(_)
-            | Letter::Unmatched(_)
-            | Letter::Fetched(_)
-            | Letter::Later(_)
-            | Letter::Close(_) => false,
+            SyncMessage::Open(_)
+            | SyncMessage::Compare(_)
+            | SyncMessage::List(_)
+            | SyncMessage::Fetch { .. } => true,
+            SyncMessage::Opened(_)
+            | SyncMessage::Declined(_)
+            | SyncMessage::Unequal(_)
+            | SyncMessage::Unmatched(_)
+            | SyncMessage::Fetched(_)
+            | SyncMessage::Later(_)
+            | SyncMessage::Close(_) => false,
         }
     }
 
@@ -200,24 +203,26 @@ impl Letter {
     #[must_use]
     pub fn weight(&self) -> usize {
         match self {
-            Letter::Open(opening) | Letter::Opened(opening) => 16 + 12 * opening.sums.len(),
-            Letter::Declined(_) | Letter::Later(_) | Letter::Close(_) => 10,
-            Letter::Compare(ranges) => 10 + 8 * ranges.sums.len(),
-            Letter::Unequal(unequal) => {
+            SyncMessage::Open(opening) | SyncMessage::Opened(opening) => {
+                16 + 12 * opening.sums.len()
+            }
+            SyncMessage::Declined(_) | SyncMessage::Later(_) | SyncMessage::Close(_) => 10,
+            SyncMessage::Compare(ranges) => 10 + 8 * ranges.sums.len(),
+            SyncMessage::Unequal(unequal) => {
                 unequal.ranges.iter().map(|(_, buckets)| 2 + 8 * buckets.len()).sum::<usize>() + 2
             }
-            Letter::List(Listing { buckets, prints, from, to, .. }) => {
+            SyncMessage::List(Listing { buckets, prints, from, to, .. }) => {
                 let places = from.key.len() + to.as_ref().map_or(0, |to| to.key.len());
                 12 + places + 5 * buckets.len() + 4 * prints.len()
             }
-            Letter::Unmatched(Unmatched { missing, items, .. }) => {
+            SyncMessage::Unmatched(Unmatched { missing, items, .. }) => {
                 let items = items.iter().map(|item| 15 + item.place.key.len());
                 12 + missing.len() + items.sum::<usize>()
             }
-            Letter::Fetch { places, .. } => {
+            SyncMessage::Fetch { places, .. } => {
                 places.iter().map(|place| 3 + place.key.len()).sum::<usize>() + 5
             }
-            Letter::Fetched(records) => records.iter().map(record_weight).sum::<usize>() + 2,
+            SyncMessage::Fetched(records) => records.iter().map(record_weight).sum::<usize>() + 2,
         }
     }
 }

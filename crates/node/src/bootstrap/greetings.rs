@@ -1,10 +1,10 @@
 //! What this node and others say when they introduce themselves.
 
 use bytes::Bytes;
-use kvorum_cluster::founding::{Candidate, Greeting, Name, Refusal, RefusalKind};
+use kvorum_cluster::bootstrap::{Candidate, Greeting, Name, Refusal, RefusalKind};
 use kvorum_core::{Mono, NodeId};
 
-use super::{Founding, Stage, gateways};
+use super::{Bootstrap, Stage, gateways};
 use crate::StartError;
 use crate::peer::Announcement;
 
@@ -19,7 +19,7 @@ pub(crate) enum Met {
     Myself,
 }
 
-impl Founding {
+impl Bootstrap {
     /// What this node says to whoever answers at an entry of the peer list.
     pub(crate) fn hello(&self, place: usize) -> Bytes {
         let to = self.peers.get(place).and_then(|peer| peer.id);
@@ -31,7 +31,7 @@ impl Founding {
             Stage::Known(core) => {
                 Greeting::Hello(Box::new(core.hello(to, self.durable, self.clock)))
             }
-            Stage::Gateway(gateway) => Greeting::Visit(gateway.visit().clone()),
+            Stage::Gateway(gateway) => Greeting::Registration(gateway.visit().clone()),
             Stage::Learning(_) | Stage::Failed(_) => Greeting::Name(self.name()),
         }
     }
@@ -94,7 +94,7 @@ impl Founding {
                         self.stage = Stage::Failed(StartError::refused(refusal.reason));
                     }
                     Stage::Gateway(gateway) => {
-                        if let Some(error) = Founding::refused(gateway, refusal) {
+                        if let Some(error) = Bootstrap::refused(gateway, refusal) {
                             self.stage = Stage::Failed(error);
                         }
                     }
@@ -122,7 +122,7 @@ impl Founding {
                 gateway.receive(pass)?;
                 Ok(Met::Peer(pass.node, pass.nonce))
             }
-            (Greeting::Pass(_) | Greeting::Visit(_), _) => Err(Refusal {
+            (Greeting::Pass(_) | Greeting::Registration(_), _) => Err(Refusal {
                 kind: RefusalKind::OtherProtocol,
                 reason: "what it said makes no sense from a node".to_owned(),
             }),

@@ -3,7 +3,7 @@
 use kvorum_core::{Error, NodeId};
 use kvorum_node::{PeerAddress, StartError};
 
-use crate::world::{PATIENCE, World};
+use crate::world::{TIMEOUT, World};
 
 #[tokio::test]
 async fn a_node_without_peers_serves_alone() {
@@ -95,7 +95,7 @@ async fn nodes_of_two_clusters_do_not_found_one_and_end() {
     options.cluster = "other".to_owned();
     let stranger = world.start_with(options, Vec::new()).await.unwrap();
     for node in [&first, &stranger] {
-        let ended = tokio::time::timeout(PATIENCE, node.node.ended()).await.unwrap();
+        let ended = tokio::time::timeout(TIMEOUT, node.node.ended()).await.unwrap();
         assert!(matches!(ended, Err(StartError::Refused(why)) if why.reason.contains("cluster")));
         assert!(node.node.layout().is_none());
     }
@@ -110,7 +110,7 @@ async fn a_stranger_does_not_disturb_a_cluster() {
     options.cluster = "other".to_owned();
     std::fs::remove_dir_all(&options.data_dir).unwrap();
     let stranger = world.start_with(options, Vec::new()).await.unwrap();
-    let ended = tokio::time::timeout(PATIENCE, stranger.node.ended()).await.unwrap();
+    let ended = tokio::time::timeout(TIMEOUT, stranger.node.ended()).await.unwrap();
     assert!(matches!(ended, Err(StartError::Refused(why)) if why.reason.contains("cluster")));
     nodes[0].put("a", "1").await.unwrap();
     assert_eq!(nodes[1].get("a").await.unwrap().unwrap(), "1");

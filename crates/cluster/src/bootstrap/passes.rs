@@ -1,17 +1,21 @@
 //! What a member tells a gateway that visits it.
 
-use kvorum_core::Names;
+use kvorum_core::RequestIdRange;
 
-use super::{Founding, Refusal, RefusalKind};
-use crate::gateway::{Pass, Visit};
+use super::{Bootstrap, Refusal, RefusalKind};
+use crate::gateway::{Pass, Registration};
 
-impl Founding {
+impl Bootstrap {
     /// Admits a gateway, with names for its writes if it has none. Nothing here counts it: it is no
     /// node of the cluster. Nothing is answered before there is a cluster.
     ///
     /// # Errors
     /// [`Refusal`]: it looks for another cluster, or has drawn the id of a node.
-    pub fn admit(&self, visit: &Visit, names: Option<Names>) -> Result<Option<Pass>, Refusal> {
+    pub fn admit(
+        &self,
+        visit: &Registration,
+        names: Option<RequestIdRange>,
+    ) -> Result<Option<Pass>, Refusal> {
         let (me, nonce) = (self.me.node, self.me.nonce);
         if visit.cluster != self.me.cluster {
             let (ours, theirs) = (&self.me.cluster, &visit.cluster);
@@ -26,8 +30,8 @@ impl Founding {
         }
         let known = self.membership.as_ref().filter(|_| self.announced);
         Ok(known.map(|known| {
-            let founded = known.founded.clone();
-            Pass { node: me, nonce, founded, names: names.filter(|_| visit.nameless) }
+            let bootstrapped = known.bootstrapped.clone();
+            Pass { node: me, nonce, bootstrapped, names: names.filter(|_| visit.nameless) }
         }))
     }
 }

@@ -40,7 +40,7 @@ fn a_flipped_bit_in_an_old_segment_and_one_in_a_checkpoint_are_found_and_made_go
     flip_a_byte(&segment, middle_of(&segment));
     assert_rebuilt(&mut cluster, &ledger, 1);
 
-    // After a rebuild a checkpoint makes the damaged part of the log needless.
+    // After a rebuild a checkpoint makes the corrupted part of the log needless.
     let data_dir = cluster.node(2).data_dir().to_owned();
     let file = until("node 2 has a checkpoint", || checkpoint(&data_dir));
     cluster.node_mut(2).stop();
