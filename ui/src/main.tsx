@@ -59,7 +59,7 @@ function App() {
   return (
     <>
       <a class="skip" href="#content" onClick={(event) => { event.preventDefault(); document.querySelector("main")?.focus(); }}>
-        To the content
+        Skip to content
       </a>
       <Head page={page} cluster={cluster} own={own} failure={failure} caller={caller} />
       <main id="content" tabIndex={-1}>
@@ -85,7 +85,7 @@ function Content({ page, cluster, keyspaces, name, caller }: {
   if (page === "log") return <LogPage name={name} />;
   if (page === "activity") return <ActivityPage name={name} />;
   if (page === "users" && caller && !caller.may_change_users) {
-    return <Empty>Users are for those who may do everything, on nodes that ask who people are.</Empty>;
+    return <Empty>Managing users requires admin permissions and a node with authentication enabled.</Empty>;
   }
   if (cluster && caller && page === "users") return <UsersPage name={name} caller={caller} alone={cluster.nodes.length === 1} />;
   if (cluster && page === "repair") return <RepairPage nodes={cluster.nodes} />;
@@ -94,7 +94,7 @@ function Content({ page, cluster, keyspaces, name, caller }: {
   }
   if (keyspaces && page === "keyspaces") return <Keyspaces keyspaces={keyspaces} />;
   if (keyspaces && page === "keys") return <Keys keyspaces={keyspaces} />;
-  if (PAGES.some(([known]) => known !== "" && known === page)) return <p class="empty">Asking the node …</p>;
+  if (PAGES.some(([known]) => known !== "" && known === page)) return <p class="empty">Loading …</p>;
   return <Overview nodes={cluster?.nodes} health={cluster?.health} />;
 }
 
@@ -149,7 +149,7 @@ function Others({ nodes, own }: { nodes: Node[]; own: Node }) {
     if (address) location.href = `${address}${location.hash}`;
   };
   return (
-    <select aria-label="Node that answers" value={String(own.id)} onChange={move}>
+    <select aria-label="Connected node" value={String(own.id)} onChange={move}>
       {nodes.map((node) => (
         <option key={node.id} value={String(node.id)} disabled={!uiOf(node)}>
           {node.name}
@@ -164,7 +164,7 @@ function Silence({ own, nodes }: { own: Node | undefined; nodes: Node[] }) {
   const others = nodes.filter((node) => node.id !== own?.id && uiOf(node));
   return (
     <div class="notice bad" role="alert">
-      <b>{own?.name ?? "The node"} does not answer any more.</b> What you see is what it said last.
+      <b>{own?.name ?? "The node"} is unreachable.</b> Showing the last data received.
       {others.length > 0 && (
         <>
           {" "}Ask{" "}
@@ -193,11 +193,11 @@ function LogIn({ onDone }: { onDone: () => void }) {
   return (
     <main class="login">
       <h1>kvorum</h1>
-      <p>This node wants to know who asks.</p>
+      <p>This node requires authentication.</p>
       <form onSubmit={enter}>
         <label>
           User
-          <input autocomplete="username" placeholder="none with a token" value={user} onInput={(event) => setUser(event.currentTarget.value)} ref={field} />
+          <input autocomplete="username" placeholder="leave empty for a token" value={user} onInput={(event) => setUser(event.currentTarget.value)} ref={field} />
         </label>
         <label>
           Password or token
@@ -205,7 +205,7 @@ function LogIn({ onDone }: { onDone: () => void }) {
         </label>
         <button type="submit" class="primary">Log in</button>
       </form>
-      <p class="muted">It is kept until this tab is closed.</p>
+      <p class="muted">Credentials are kept until this tab is closed.</p>
     </main>
   );
 }

@@ -28,7 +28,7 @@ after(async () => {
 
 test("the front door leads to an overview that says all is well", async () => {
   await page.goto(`http://127.0.0.1:${cluster.ports(1).http}/`);
-  await page.getByRole("heading", { name: "All three nodes are well" }).waitFor();
+  await page.getByRole("heading", { name: "All three nodes are healthy" }).waitFor();
   assert.match(page.url(), /\/ui\/$/);
   await page.getByText("Requests per second").waitFor();
   assert.equal(await page.locator(".card").count(), 3);
@@ -92,7 +92,7 @@ test("the ring shows who leads and who holds what", async () => {
     return all > 0 && all === led * 3;
   });
   await page.getByRole("button", { name: "eventual" }).click();
-  await page.getByText("is asked first").waitFor();
+  await page.getByText("preferred replica").waitFor();
 });
 
 test("a gateway stands beside the nodes, and shows their keys", async () => {
@@ -114,7 +114,7 @@ test("comparing copies runs to its end", async () => {
   await page.goto(cluster.ui(1, "repair"));
   await page.getByRole("button", { name: "Compare now" }).click();
   assert.equal(await page.locator(".chunks li").count(), 16);
-  await page.getByText(/Compared all \d+ copies: they are the same/).waitFor();
+  await page.getByText(/Compared all \d+ replicas: they are in sync/).waitFor();
 });
 
 test("repair events name the peer", async () => {
@@ -234,15 +234,15 @@ test("a node that is killed turns red within ten seconds, and recovers", async (
   await page.getByText("272 partitions: 0 unavailable, 272 under-replicated").waitFor();
   cluster.launch(3);
   await cluster.serves(3);
-  await page.getByRole("heading", { name: "All three nodes are well" }).waitFor({ timeout: 20_000 });
+  await page.getByRole("heading", { name: "All three nodes are healthy" }).waitFor({ timeout: 20_000 });
 });
 
 test("when the node behind the page is gone, the page says so and leads to others", async () => {
   const other = await open();
   await other.goto(cluster.ui(2));
-  await other.getByRole("heading", { name: "All three nodes are well" }).waitFor();
+  await other.getByRole("heading", { name: "All three nodes are healthy" }).waitFor();
   await cluster.kill(2);
-  await other.getByText("does not answer any more").waitFor();
+  await other.getByText("is unreachable").waitFor();
   await other.getByRole("alert").getByRole("link", { name: "node-1" }).click();
   await other.getByText("Node 2 does not answer").waitFor();
   cluster.launch(2);

@@ -82,7 +82,7 @@ test("who may not do everything sees no users, and is refused by the node", asyn
   await logIn(own, "bob", "wrong", "users");
   await own.getByLabel("Password or token").waitFor();
   await logIn(own, "bob", PASSWORD, "users");
-  await own.getByText("Users are for those who may do everything").waitFor();
+  await own.getByText("Managing users requires admin permissions").waitFor();
   assert.equal(await own.getByRole("link", { name: "Users" }).count(), 0);
   await own.close();
   assert.equal(await status("bob", "GET", "/v1/users"), 403);
@@ -103,7 +103,7 @@ test("a token that is issued lets its user in until it is revoked", async () => 
   assert.equal(await answered(), 200);
   const own = await open();
   await logIn(own, "", token);
-  await own.getByRole("heading", { name: /nodes are well/ }).waitFor();
+  await own.getByRole("heading", { name: /nodes are healthy/ }).waitFor();
   await own.close();
   await page.getByRole("button", { name: "Revoke it" }).click();
   await page.getByText("The token was revoked.").waitFor();
@@ -113,7 +113,7 @@ test("a token that is issued lets its user in until it is revoked", async () => 
 test("a user gets another password and other roles, and is removed after a question", async () => {
   await page.getByLabel("Password").fill("battery staple");
   await page.getByRole("button", { name: "Change password" }).click();
-  await page.getByText("bob has another password.").waitFor();
+  await page.getByText("bob has a new password.").waitFor();
   assert.equal(redis("bob", "battery staple", "get", "cart:1"), "v");
   await page.getByRole("checkbox", { name: "shop" }).uncheck();
   await page.getByRole("checkbox", { name: "metrics" }).check();
@@ -128,7 +128,7 @@ test("a user gets another password and other roles, and is removed after a quest
 
 test("what the node refuses is told where it was asked for", async () => {
   await page.getByRole("link", { name: "root" }).click();
-  await page.getByText("only somebody else can remove you").waitFor();
+  await page.getByText("only another admin can remove you").waitFor();
   await page.getByRole("checkbox", { name: "admin" }).uncheck();
   await page.getByRole("button", { name: "Save roles" }).click();
   await page.getByRole("alert").getByText("only somebody else can do that").waitFor();

@@ -18,7 +18,7 @@ export function ActivityPage({ name }: { name: string }) {
       <p class="muted">Requests that clients have sent to {name}. Other nodes have their own list.</p>
       <Trouble failure={failure} />
       <h2>Hot keys</h2>
-      {data?.hot_keys.length === 0 && <Empty>No key stands out.</Empty>}
+      {data?.hot_keys.length === 0 && <Empty>No hot keys.</Empty>}
       {data && data.hot_keys.length > 0 && <Hot keys={data.hot_keys} />}
       <h2>Slow requests</h2>
       {data?.slow.length === 0 && <Empty>None took 10 ms or longer since the node started.</Empty>}
@@ -53,7 +53,7 @@ function Hot({ keys }: { keys: HotKey[] }) {
 }
 
 const SLOW: Column<SlowRequest>[] = [
-  { name: "When", cell: (one) => time(one.at_ms) },
+  { name: "Time", cell: (one) => time(one.at_ms) },
   { name: "Request", cell: (one) => one.kind },
   {
     name: "Key",
@@ -64,7 +64,7 @@ const SLOW: Column<SlowRequest>[] = [
     },
   },
   { name: "Keyspace", cell: (one) => one.keyspace ?? "–" },
-  { name: "Took", figure: true, cell: (one) => <b>{micros(one.took_us)}</b> },
-  { name: "of it waiting", figure: true, cell: (one) => micros(one.waited_us) },
+  { name: "Duration", figure: true, cell: (one) => <b>{micros(one.took_us)}</b> },
+  { name: "Queued", figure: true, cell: (one) => micros(one.waited_us) },
   { name: "Result", cell: (one) => (one.error ? <span class="bad">{one.error}</span> : "done") },
 ];

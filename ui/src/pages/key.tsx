@@ -139,7 +139,7 @@ function Actions({ keyspace, name, stored, onEdit, onDone }: {
       onDone();
     } catch (error) {
       const changed = error instanceof Failure && error.status === 412;
-      setFailure(changed ? "Nothing was deleted: the value has changed meanwhile. Look at it first." : String((error as Error).message));
+      setFailure(changed ? "Nothing was deleted: the value has changed. Review it first." : String((error as Error).message));
     }
     setAsking(false);
   };
@@ -210,7 +210,7 @@ function Editor({ keyspace, name, stored, onDone, onCancel }: {
   if (draft === null) {
     return (
       <>
-        <p class="notice">This value is no text, and cannot be edited here. <code>kvorum put</code> stores any bytes.</p>
+        <p class="notice">This value is binary and cannot be edited here. <code>kvorum put</code> stores any bytes.</p>
         <button type="button" onClick={onCancel}>Back</button>
       </>
     );
@@ -221,7 +221,7 @@ function Editor({ keyspace, name, stored, onDone, onCancel }: {
         <div class="notice warning" role="alert">
           <p>
             <b>Nothing was saved.</b>{" "}
-            {theirs ? "Somebody has written this meanwhile:" : "Somebody has deleted this key meanwhile."}
+            {theirs ? "Another client has written this value:" : "Another client has deleted this key."}
           </p>
           {theirs && <pre class="value">{shownStart(theirs.bytes)}</pre>}
           <button type="button" onClick={() => { setBase(theirs); setTheirs(undefined); }}>
@@ -242,14 +242,14 @@ function Editor({ keyspace, name, stored, onDone, onCancel }: {
       </label>
       {draftHint(draft) && <p class="muted">{draftHint(draft)}</p>}
       <label class="short">
-        Expires after seconds
+        TTL in seconds
         <input type="number" min="0.001" step="any" placeholder="never" value={ttl} onInput={(event) => setTtl(event.currentTarget.value)} />
       </label>
       <div class="actions">
         <button type="submit" class="primary" disabled={theirs !== undefined}>Save</button>
         <button type="button" class="quiet" onClick={onCancel}>Cancel</button>
         <span class="muted">
-          {strong ? "Saved only if nobody has changed it meanwhile." : "Of two writes at the same moment, the newer one wins."}
+          {strong ? "Saved only if the version is unchanged." : "The last write wins."}
         </span>
       </div>
     </form>
@@ -293,7 +293,7 @@ function Replicas({ path }: { path: string }) {
   const newest = data.replicas.map((one) => one.version ?? "").reduce((a, b) => (a > b ? a : b), "");
   return (
     <>
-      <h3>Copies</h3>
+      <h3>Replicas</h3>
       <ul class="replicas">
         {data.replicas.map((one) => {
           const same = !one.error && (one.version ?? "") === newest;
@@ -313,5 +313,5 @@ function Replicas({ path }: { path: string }) {
 
 function words(replica: Replica, same: boolean): string {
   const what = replica.found ? `${exact(replica.value_length ?? 0)} bytes` : replica.version ? "deleted" : "nothing";
-  return same ? what : `${what}, behind the newest copy`;
+  return same ? what : `${what}, stale`;
 }

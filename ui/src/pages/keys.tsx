@@ -108,8 +108,8 @@ function List({ keyspace, prefix, opened, address, onPrefix, create }: {
     <>
       <div class="tools">
         <Search
-          label="Keys that begin with"
-          placeholder="Begins with …  ( / )"
+          label="Key prefix"
+          placeholder="Prefix …  ( / )"
           value={typed}
           onInput={(value) => {
             setTyped(value);

@@ -7,8 +7,8 @@ import { usePoll } from "../poll";
 import { to } from "../route";
 
 const MEANINGS = {
-  strong: "Linearizable: one order of all writes. Takes conditions, counters and transactions.",
-  eventual: "Any quorum takes a write, the newest wins. Goes on where a strong keyspace must wait.",
+  strong: "Linearizable: one order of all writes. Supports conditions, counters and transactions.",
+  eventual: "Leaderless: any quorum accepts a write, and the last write wins. Never waits for an election.",
 };
 
 /** Counting asks every partition, so it is done seldom. */
@@ -34,7 +34,7 @@ export function Keyspaces({ keyspaces }: { keyspaces: Keyspace[] }) {
       ),
     },
     { name: "Keys", figure: true, cell: (one) => exactly(counts?.get(one.name)) },
-    { name: "Copies", figure: true, cell: (one) => one.replicas ?? "–" },
+    { name: "Replicas", figure: true, cell: (one) => one.replicas ?? "–" },
     { name: "Partitions", figure: true, cell: (one) => one.partitions },
     { name: "Reads", cell: (one) => <code>{one.read_consistency}</code> },
     { name: "Writes", cell: (one) => <code>{one.write_consistency}</code> },

@@ -56,7 +56,7 @@ export function LogPage({ name }: { name: string }) {
     <div class="log">
       <div class="heading">
         <h1>Log of {name}</h1>
-        <Choice label="At least" options={LEVELS} value={level} onChange={setLevel} />
+        <Choice label="Minimum level" options={LEVELS} value={level} onChange={setLevel} />
       </div>
       <div class="tools">
         <Search label="Lines that contain" placeholder="Contains …  ( / )" value={text} onInput={setText} />

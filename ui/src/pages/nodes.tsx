@@ -28,12 +28,12 @@ export function Nodes({ nodes, gateways, keyspaces }: {
       {gateways.length > 0 && (
         <>
           <h2>Gateways</h2>
-          <p class="muted">They hold no data, and pass requests on to the nodes.</p>
+          <p class="muted">Gateways hold no data and forward requests to the nodes.</p>
           <Table label="Gateways" columns={columns} rows={gateways} id={(gateway) => gateway.id} />
         </>
       )}
       <div class="heading">
-        <h2>Who holds what</h2>
+        <h2>Partition placement</h2>
         {keyspaces.length > 1 && (
           <Choice
             label="Keyspace"
@@ -62,7 +62,7 @@ const port = (of: (node: Node) => number) => (node: Node) => {
 const columns: Column<Node>[] = [
   { name: "Node", cell: (node) => <Name node={node} /> },
   { name: "State", cell: (node) => <Status node={node} /> },
-  { name: "Heard of", cell: (node) => (node.last_seen_s ? ago(node.last_seen_s * 1000) : "never") },
+  { name: "Last seen", cell: (node) => (node.last_seen_s ? ago(node.last_seen_s * 1000) : "never") },
   { name: "Redis", cell: port((node) => node.resp_port) },
   { name: "gRPC", cell: port((node) => node.grpc_port) },
   { name: "HTTP", cell: port((node) => node.http_port) },
@@ -117,14 +117,14 @@ function Ring({ nodes, layout, keyspace }: { nodes: Node[]; layout: Layout; keys
         </div>
       </div>
       <p class="legend">
-        <span><i class="swatch first" aria-hidden="true" /> {strong ? "leads" : "is asked first"}</span>
-        <span><i class="swatch first-soft" aria-hidden="true" /> holds a copy</span>
+        <span><i class="swatch first" aria-hidden="true" /> {strong ? "leader" : "preferred replica"}</span>
+        <span><i class="swatch first-soft" aria-hidden="true" /> replica</span>
         {leaderless > 0 && <span class="warning">{many(leaderless, "partition")} without a known leader</span>}
       </p>
       <p class="muted detail">
         {chosen
           ? `Slots ${exact(chosen.first_slot)} to ${exact(chosen.last_slot)}: on nodes ${chosen.replicas.join(", ")}${
-              strong ? `, led by ${chosen.leader ?? "nobody known"}` : ""
+              strong ? `, leader ${chosen.leader ?? "unknown"}` : ""
             }.`
           : `${many(layout.partitions.length, "partition")}, layout version ${layout.version}.`}
       </p>
@@ -134,5 +134,5 @@ function Ring({ nodes, layout, keyspace }: { nodes: Node[]; layout: Layout; keys
 
 function role(partition: Partition, node: Node, strong: boolean): string {
   if (!partition.replicas.includes(node.id)) return "none";
-  return (strong ? partition.leader : partition.replicas[0]) === node.id ? "leads" : "holds";
+  return (strong ? partition.leader : partition.replicas[0]) === node.id ? "leader" : "holds";
 }

@@ -28,7 +28,7 @@ const most = (sample: Sample, of: (load: Load) => number) =>
 
 export function Overview({ nodes, health }: { nodes: Node[] | undefined; health: Problems | undefined }) {
   const { data, failure } = usePoll("history", 2000, history);
-  if (!nodes || !health) return <p class="empty">Asking the node …</p>;
+  if (!nodes || !health) return <p class="empty">Loading …</p>;
   const drawn = data ?? [];
   const times = drawn.map((sample) => sample.at_ms / 1000);
   return (
@@ -69,8 +69,8 @@ export function Overview({ nodes, health }: { nodes: Node[] | undefined; health:
 function Verdict({ nodes, health }: { nodes: Node[]; health: Problems }) {
   const { problems } = health;
   const number = WORDS[nodes.length] ?? String(nodes.length);
-  const all = nodes.length === 1 ? "The node is well" : `All ${number} nodes are well`;
-  const wrong = problems.length === 1 ? "One thing is wrong" : `${many(problems.length, "thing")} are wrong`;
+  const all = nodes.length === 1 ? "The node is healthy" : `All ${number} nodes are healthy`;
+  const wrong = problems.length === 1 ? "1 problem" : many(problems.length, "problem");
   const tone = toneOf(nodes, health);
   return (
     <section class="verdict" aria-live="polite">
@@ -120,7 +120,7 @@ function Waiting({ nodes }: { nodes: Node[] }) {
   const waiting = nodes.filter((node) => node.hint_keys > 0);
   if (waiting.length === 0) return null;
   const each = waiting.map((node) => `${many(node.hint_keys, "key")} for ${node.name}`);
-  return <p class="muted">Waiting to be sent from here: {each.join(", ")}. That happens by itself.</p>;
+  return <p class="muted">Pending hints on this node: {each.join(", ")}. They are replayed automatically.</p>;
 }
 
 function Totals({ nodes }: { nodes: Node[] }) {
@@ -131,9 +131,9 @@ function Totals({ nodes }: { nodes: Node[] }) {
   const failures = total((pulse) => pulse.failures_per_second);
   const figures: [string, string, string][] = [
     ["Requests", `${count(total((pulse) => pulse.reads_per_second + pulse.writes_per_second))}/s`, ""],
-    ["99 % within", micros(slowest), ""],
+    ["p99", micros(slowest), ""],
     ["Failures", `${count(failures)}/s`, failures > 0 ? "bad" : ""],
-    ["Stored copies", count(total((pulse) => pulse.keys)), ""],
+    ["Key replicas", count(total((pulse) => pulse.keys)), ""],
     ["Disk", size(total((pulse) => pulse.disk_bytes)), ""],
     ["Memory", size(total((pulse) => pulse.memory_bytes)), ""],
   ];
@@ -162,20 +162,20 @@ function Card({ node, own, samples: drawn }: { node: Node; own: boolean; samples
   const figures: [string, string][] = pulse && !gone
     ? [
         ["Requests", `${count(pulse.reads_per_second + pulse.writes_per_second)}/s`],
-        ["99 % within", micros(pulse.p99_us)],
-        ["Processor", `${pulse.cpu_percent} %`],
+        ["p99", micros(pulse.p99_us)],
+        ["CPU", `${pulse.cpu_percent} %`],
         ["Memory", size(pulse.memory_bytes)],
         ["Disk used", `${pulse.disk_percent} %`],
-        ["Up for", span(Date.now() / 1000 - pulse.started_s)],
+        ["Uptime", span(Date.now() / 1000 - pulse.started_s)],
         ["Keys", count(pulse.keys)],
-        ["Leads", many(leads, "partition")],
+        ["Leader of", many(leads, "partition")],
       ]
-    : [["Last heard of", node.last_seen_s ? ago(node.last_seen_s * 1000) : "never"]];
+    : [["Last seen", node.last_seen_s ? ago(node.last_seen_s * 1000) : "never"]];
   return (
     <li class={`card ${health}`} data-node={node.id}>
       <header>
         <h3>{own || !address ? node.name : <a href={address}>{node.name}</a>}</h3>
-        {own && <span class="muted">this one</span>}
+        {own && <span class="muted">this node</span>}
         <Status node={node} />
       </header>
       {!gone && <Spark values={requests} label={`Requests of ${node.name} in the last ten minutes`} />}

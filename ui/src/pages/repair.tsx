@@ -10,13 +10,13 @@ import { usePoll } from "../poll";
 const CHUNKS = 16;
 
 const SAYS: Record<string, string> = {
-  round_began: "began to compare",
+  round_began: "started a round",
   round_ended: "compared",
-  no_peers: "reaches no other node",
-  repair_began: "began to repair",
-  mismatch: "found a difference",
+  no_peers: "no reachable peers",
+  repair_began: "started a repair",
+  mismatch: "found a mismatch",
   repair_ended: "repaired",
-  failed: "could not compare to the end",
+  failed: "comparison failed",
 };
 
 export function RepairPage({ nodes }: { nodes: Node[] }) {
@@ -46,8 +46,8 @@ export function RepairPage({ nodes }: { nodes: Node[] }) {
         </button>
       </div>
       <p class="muted">
-        Copies of eventual keyspaces, as {own?.name ?? "this node"} compares them with those of the other nodes. What
-        differs is made equal by itself; strong keyspaces need none of this.
+        Anti-entropy: {own?.name ?? "this node"} compares its replicas of eventual keyspaces with its peers and
+        repairs differences automatically. Strong keyspaces do not need it.
       </p>
       {problem && <p class="notice bad" role="alert">{problem}</p>}
       <Trouble failure={failure} />
@@ -56,20 +56,20 @@ export function RepairPage({ nodes }: { nodes: Node[] }) {
         <Table label="Comparisons" columns={pairs(name, nodes)} rows={repair.peers} id={(peer) => peer.node} />
       )}
       {repair?.peers.length === 0 && <Empty>Nothing has been compared since this node started.</Empty>}
-      <h2>Deletions</h2>
+      <h2>Tombstones</h2>
       {repair && repair.keyspaces.length > 0 ? (
-        <Table label="Deletions" columns={floors(name)} rows={repair.keyspaces} id={(one) => one.name} />
+        <Table label="Tombstones" columns={floors(name)} rows={repair.keyspaces} id={(one) => one.name} />
       ) : (
         <Empty>There is no eventual keyspace.</Empty>
       )}
       <div class="halves">
         <section>
-          <h2>Last quarter of an hour, by chunk</h2>
+          <h2>Last 15 minutes, by chunk</h2>
           <Chunks events={events ?? []} />
         </section>
         <section>
           <h2>Events</h2>
-          {events?.length === 0 && <Empty>Nothing happened.</Empty>}
+          {events?.length === 0 && <Empty>No events.</Empty>}
           <ol class="events">
             {(events ?? []).slice(0, 12).map((event, at) => (
               <li key={`${event.at_ms} ${at}`}>
@@ -99,8 +99,8 @@ function Progress({ repair }: { repair: Repair }) {
     <div class="notice" role="status">
       <progress max={Math.max(all, 1)} value={compared} aria-label="Compared" />
       {done && differing === 0
-        ? `Compared all ${exact(all)} copies: they are the same.`
-        : `Compared ${exact(compared)} of ${exact(all)} copies; ${differing === 0 ? "none differs" : `${many(differing, "differs", "differ")}`} so far.`}
+        ? `Compared all ${exact(all)} replicas: they are in sync.`
+        : `Compared ${exact(compared)} of ${exact(all)} replicas; ${differing === 0 ? "none differs" : `${many(differing, "differs", "differ")}`} so far.`}
     </div>
   );
 }
@@ -109,7 +109,7 @@ function pairs(name: (id: number) => string, nodes: Node[]): Column<RepairPeer>[
   const waiting = (peer: RepairPeer) => nodes.find((node) => node.id === peer.node);
   return [
     {
-      name: "With",
+      name: "Peer",
       cell: (peer) => (
         <span class="status">
           <Dot health={!peer.up ? "bad" : peer.differing > 0 ? "warning" : "good"} />
@@ -117,13 +117,13 @@ function pairs(name: (id: number) => string, nodes: Node[]): Column<RepairPeer>[
         </span>
       ),
     },
-    { name: "In common", figure: true, cell: (peer) => peer.partitions },
-    { name: "Differ", figure: true, cell: (peer) => peer.differing },
-    { name: "All equal", figure: true, cell: (peer) => (peer.last_clean_s === null ? "not yet" : `${span(peer.last_clean_s)} ago`) },
+    { name: "Shared partitions", figure: true, cell: (peer) => peer.partitions },
+    { name: "Differing", figure: true, cell: (peer) => peer.differing },
+    { name: "Last in sync", figure: true, cell: (peer) => (peer.last_clean_s === null ? "not yet" : `${span(peer.last_clean_s)} ago`) },
     { name: "Sent", figure: true, cell: (peer) => count(peer.sent) },
-    { name: "Taken", figure: true, cell: (peer) => count(peer.received) },
+    { name: "Received", figure: true, cell: (peer) => count(peer.received) },
     {
-      name: "Waiting for it",
+      name: "Pending hints",
       figure: true,
       cell: (peer) => {
         const node = waiting(peer);
@@ -138,14 +138,14 @@ function pairs(name: (id: number) => string, nodes: Node[]): Column<RepairPeer>[
 function floors(name: (id: number) => string): Column<RepairKeyspace>[] {
   return [
     { name: "Keyspace", cell: (one) => one.name },
-    { name: "Kept deletions", figure: true, cell: (one) => exact(one.tombstones) },
+    { name: "Tombstones", figure: true, cell: (one) => exact(one.tombstones) },
     {
-      name: "Settled up to",
+      name: "GC horizon",
       figure: true,
       cell: (one) => (one.floor_age_s === null ? "not yet" : `${span(one.floor_age_s)} ago`),
     },
     {
-      name: "Held up by",
+      name: "Blocked by",
       cell: (one) => (one.held_up_by.length > 0 ? one.held_up_by.map(name).join(", ") : "nobody"),
     },
   ];

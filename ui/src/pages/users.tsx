@@ -23,7 +23,7 @@ export function UsersPage({ name, caller, alone }: { name: string; caller: Calle
   const { parameters } = useRoute();
   const { data, failure, refresh } = usePoll("users", 10_000, (signal) => get<Users>("/v1/users", signal));
   const [done, setDone] = useState<string>();
-  if (!data) return failure ? <Trouble failure={failure} /> : <Empty>Asking the node …</Empty>;
+  if (!data) return failure ? <Trouble failure={failure} /> : <Empty>Loading …</Empty>;
   const isNew = parameters.has("new");
   const chosen = data.users.find((user) => user.name === parameters.get("user"));
   const changed = (what: string) => {
@@ -45,7 +45,7 @@ export function UsersPage({ name, caller, alone }: { name: string; caller: Calle
       <div class={isNew || chosen ? "keys opened" : "keys"}>
         <section class="browser" aria-label="All users">
           <Table label="Users" columns={USERS} rows={data.users} id={(user) => user.name} />
-          {data.users.length === 0 && <Empty>Nobody yet: whoever is here came with a token that names its roles.</Empty>}
+          {data.users.length === 0 && <Empty>No users yet. You logged in with a token that carries its own roles.</Empty>}
         </section>
         {isNew && <NewUser roles={data.roles} onDone={changed} />}
         {!isNew && chosen && <OneUser key={chosen.name} user={chosen} data={data} isOwn={chosen.name === caller.user} onDone={changed} />}
@@ -53,14 +53,14 @@ export function UsersPage({ name, caller, alone }: { name: string; caller: Calle
       <h2>Roles</h2>
       <Table label="Roles" columns={ROLES} rows={data.roles.flatMap(grantsOf)} id={(row) => row.id} />
       <p class="muted">
-        <code>kvorum role add</code> makes more of them.
+        <code>kvorum role add</code> creates a role.
       </p>
-      <h2>Where they are kept</h2>
+      <h2>Users file</h2>
       <p>
         In <code>{data.file}</code> on {name}.{" "}
         {!alone && (
           <>
-            Every node reads a file of its own; those that show the mark <code>{data.digest}</code> here have the same users.
+            Each node reads its own file; nodes that show the digest <code>{data.digest}</code> here have the same users.
           </>
         )}
       </p>
@@ -72,7 +72,7 @@ export function UsersPage({ name, caller, alone }: { name: string; caller: Calle
 const USERS: Column<User>[] = [
   { name: "User", cell: (user) => <a href={to("users", { user: user.name })}>{user.name}</a> },
   { name: "Roles", cell: (user) => user.roles.join(", ") || "none" },
-  { name: "Logs in by", cell: (user) => (user.disabled ? "nothing: disabled" : user.logins.join(", ") || "nothing") },
+  { name: "Login methods", cell: (user) => (user.disabled ? "disabled" : user.logins.join(", ") || "none") },
 ];
 
 interface GrantRow {
@@ -92,7 +92,7 @@ const ROLES: Column<GrantRow>[] = [
   { name: "Role", cell: (row) => row.role },
   { name: "Keyspaces", cell: (row) => (row.keyspaces === "*" ? "all" : <code>{row.keyspaces}</code>) },
   { name: "Keys", cell: (row) => (row.prefix === "" ? "all" : <code>{row.prefix}…</code>) },
-  { name: "May", cell: (row) => row.verbs.join(", ") },
+  { name: "Permissions", cell: (row) => row.verbs.join(", ") },
 ];
 
 /** A form that makes one change, and says what was wrong if it was refused. */
@@ -182,12 +182,12 @@ function OneUser({ user, data, isOwn, onDone }: { user: User; data: Users; isOwn
   const [password, setPassword] = useState("");
   const saveRoles = async () => {
     await send("PUT", `${pathOf(user.name)}/roles`, { roles });
-    onDone(`${user.name} has other roles.`);
+    onDone(`${user.name} has new roles.`);
   };
   const savePassword = async () => {
     await send("PUT", `${pathOf(user.name)}/password`, { password });
     setPassword("");
-    onDone(`${user.name} has another password.`);
+    onDone(`${user.name} has a new password.`);
   };
   return (
     <section class="key" aria-label="User">
@@ -202,7 +202,7 @@ function OneUser({ user, data, isOwn, onDone }: { user: User; data: Users; isOwn
         <Password value={password} required onInput={setPassword} />
       </Change>
       {data.issues_tokens && !user.disabled && <Issue name={user.name} onDone={onDone} />}
-      {isOwn ? <p class="muted">This is you: only somebody else can remove you.</p> : <Remove name={user.name} onDone={onDone} />}
+      {isOwn ? <p class="muted">This is you: only another admin can remove you.</p> : <Remove name={user.name} onDone={onDone} />}
     </section>
   );
 }
@@ -224,7 +224,7 @@ function Remove({ name, onDone }: { name: string; onDone: (what: string) => void
     <div class="actions">
       {failure && <p class="notice bad" role="alert">{failure}</p>}
       {asking ? (
-        <Sure question={`Remove ${name}? Open connections lose their rights at once.`} action="Remove" onYes={remove} onNo={() => setAsking(false)} />
+        <Sure question={`Remove ${name}? Open connections lose their permissions at once.`} action="Remove" onYes={remove} onNo={() => setAsking(false)} />
       ) : (
         <button type="button" class="quiet" onClick={() => setAsking(true)}>Remove …</button>
       )}
@@ -307,5 +307,5 @@ function named(text: string): { id: string; query: string } {
   } catch {
     // It is told below.
   }
-  throw new Failure("This is no token with an id (jti) by which it could be revoked.", -1, "PAGE", "no");
+  throw new Failure("Only a token with an id (jti) can be revoked.", -1, "PAGE", "no");
 }

@@ -4,23 +4,23 @@ use super::grafana::{Panel, Row};
 
 pub(super) const ROWS: [Row; 6] = [
     Row {
-        title: "Is it well?",
+        title: "Health",
         panels: &[
             Panel {
-                title: "Nodes that answer",
+                title: "Nodes up",
                 help: "Quorums need more than half of them.",
                 unit: "short",
                 queries: &[("sum(up{job=\"kvorum\"})", "up"), ("count(up{job=\"kvorum\"})", "all")],
             },
             Panel {
                 title: "Requests",
-                help: "What clients ask for, by kind, whatever the protocol.",
+                help: "Client requests by kind, over all protocols.",
                 unit: "reqps",
                 queries: &[("sum by (kind) (rate(kvorum_requests_total[1m]))", "{{kind}}")],
             },
             Panel {
                 title: "Failures",
-                help: "Requests that failed through no fault of their clients.",
+                help: "Requests that failed with a server-side error.",
                 unit: "reqps",
                 queries: &[(
                     "sum by (instance) (rate(kvorum_requests_total{result=\"failed\"}[1m]))",
@@ -28,17 +28,17 @@ pub(super) const ROWS: [Row; 6] = [
                 )],
             },
             Panel {
-                title: "Time to answer",
-                help: "From the arrival of a request to its answer, on the node that took it.",
+                title: "Request latency",
+                help: "From arrival to reply, on the coordinating node.",
                 unit: "s",
                 queries: &[
                     (
                         "histogram_quantile(0.5, sum by (le) (rate(kvorum_request_seconds_bucket[1m])))",
-                        "median",
+                        "p50",
                     ),
                     (
                         "histogram_quantile(0.99, sum by (le) (rate(kvorum_request_seconds_bucket[1m])))",
-                        "99 %",
+                        "p99",
                     ),
                 ],
             },
@@ -94,12 +94,12 @@ pub(super) const ROWS: [Row; 6] = [
         ],
     },
     Row {
-        title: "The turn: one thread, one log, one frame per peer",
+        title: "Event loop and WAL",
         panels: &[
             Panel {
-                title: "Wait for a turn",
-                help: "99 % of the turns began so soon after their oldest input. Beyond 100 ms the \
-                       node has more to do than one core does.",
+                title: "Queue time, p99",
+                help: "Age of the oldest input at the start of a turn. Above 100 ms the \
+                       event loop is saturated.",
                 unit: "s",
                 queries: &[(
                     "histogram_quantile(0.99, sum by (instance, le) (rate(kvorum_queue_seconds_bucket[1m])))",
@@ -107,8 +107,8 @@ pub(super) const ROWS: [Row; 6] = [
                 )],
             },
             Panel {
-                title: "Write and sync of the log",
-                help: "What every acknowledged write waits for.",
+                title: "WAL write and fsync, p99",
+                help: "Every acknowledged write waits for this.",
                 unit: "s",
                 queries: &[(
                     "histogram_quantile(0.99, sum by (instance, le) (rate(kvorum_wal_sync_seconds_bucket[1m])))",
@@ -116,8 +116,8 @@ pub(super) const ROWS: [Row; 6] = [
                 )],
             },
             Panel {
-                title: "Records per sync",
-                help: "The more share a sync, the cheaper each write is.",
+                title: "Records per fsync",
+                help: "Group commit size: larger batches make each write cheaper.",
                 unit: "short",
                 queries: &[(
                     "sum by (instance) (rate(kvorum_wal_sync_records_sum[1m])) \
@@ -128,40 +128,40 @@ pub(super) const ROWS: [Row; 6] = [
         ],
     },
     Row {
-        title: "Copies of eventual keyspaces",
+        title: "Anti-entropy (eventual keyspaces)",
         panels: &[
             Panel {
-                title: "Known to be the same",
+                title: "Time since last in sync",
                 help: "How long ago all partitions that two nodes hold were last found equal.",
                 unit: "s",
                 queries: &[("kvorum_sync_clean_age_seconds", "{{instance}} and {{peer}}")],
             },
             Panel {
                 title: "Records repaired",
-                help: "By hints, comparisons and reads. Zero but after trouble.",
+                help: "By hints, anti-entropy and read repair. Normally zero.",
                 unit: "ops",
                 queries: &[
                     ("sum(rate(kvorum_hints_replayed_total[1m]))", "hints"),
-                    ("sum(rate(kvorum_sync_sent_records_total[1m]))", "comparisons"),
-                    ("sum(rate(kvorum_read_repairs_total[1m]))", "reads"),
+                    ("sum(rate(kvorum_sync_sent_records_total[1m]))", "anti-entropy"),
+                    ("sum(rate(kvorum_read_repairs_total[1m]))", "read repair"),
                 ],
             },
             Panel {
-                title: "Waiting for a node",
+                title: "Pending hints",
                 help: "Keys that a node has missed and will be sent.",
                 unit: "short",
                 queries: &[("sum by (peer) (kvorum_hint_keys)", "node {{peer}}")],
             },
             Panel {
-                title: "Deletions kept",
-                help: "Until all copies agree to forget them, an hour at least.",
+                title: "Tombstones",
+                help: "Kept until the GC horizon passes them, at least an hour.",
                 unit: "short",
                 queries: &[("kvorum_tombstones", "{{instance}} {{keyspace}}")],
             },
         ],
     },
     Row {
-        title: "Leaders of strong keyspaces",
+        title: "Raft (strong keyspaces)",
         panels: &[
             Panel {
                 title: "Partitions led",
@@ -170,19 +170,19 @@ pub(super) const ROWS: [Row; 6] = [
                 queries: &[("kvorum_raft_groups_led", "{{instance}}")],
             },
             Panel {
-                title: "Entries not applied",
-                help: "What a node has in its logs and does not show to reads yet. It grows where \
+                title: "Unapplied entries",
+                help: "Log entries that reads do not see yet. The number grows where \
                        no majority answers, or where a node cannot keep up.",
                 unit: "short",
                 queries: &[("kvorum_raft_unapplied_entries", "{{instance}}")],
             },
             Panel {
-                title: "Elections and hand-overs",
-                help: "Zero but after trouble and restarts.",
+                title: "Elections and leadership transfers",
+                help: "Zero except after failures and restarts.",
                 unit: "ops",
                 queries: &[
                     ("sum(rate(kvorum_raft_elections_total[1m]))", "elections"),
-                    ("sum(rate(kvorum_raft_hand_overs_total[1m]))", "hand-overs"),
+                    ("sum(rate(kvorum_raft_hand_overs_total[1m]))", "transfers"),
                 ],
             },
             Panel {
@@ -197,11 +197,11 @@ pub(super) const ROWS: [Row; 6] = [
         ],
     },
     Row {
-        title: "Between nodes",
+        title: "Peer network",
         panels: &[
             Panel {
                 title: "Bytes sent",
-                help: "All that a node sends the others.",
+                help: "Traffic to all peers.",
                 unit: "Bps",
                 queries: &[(
                     "sum by (instance) (rate(kvorum_peer_sent_bytes_total[1m]))",
@@ -209,7 +209,7 @@ pub(super) const ROWS: [Row; 6] = [
                 )],
             },
             Panel {
-                title: "Round trip",
+                title: "Round-trip time, p99",
                 help: "From an echo to its answer, the work of both nodes included.",
                 unit: "s",
                 queries: &[(
@@ -219,13 +219,13 @@ pub(super) const ROWS: [Row; 6] = [
                 )],
             },
             Panel {
-                title: "What nodes think of each other",
+                title: "Member states",
                 help: "`suspect` after one to three seconds of silence, `down` by a majority.",
                 unit: "short",
                 queries: &[("sum by (state) (kvorum_members)", "{{state}}")],
             },
             Panel {
-                title: "Clocks",
+                title: "Clock offset",
                 help: "How far each clock is ahead of those of the majority. From 250 ms on other \
                        nodes stamp the writes that come to such a node.",
                 unit: "s",
