@@ -51,8 +51,8 @@ export function Overview({ nodes, health }: { nodes: Node[] | undefined; health:
           times={times}
           format={micros}
           lines={[
-            { name: "99 %", colour: "second", values: drawn.map((one) => most(one, (load) => load.p99_us)) },
-            { name: "median", colour: "first", values: drawn.map((one) => most(one, (load) => load.median_us)) },
+            { name: "p99", colour: "second", values: drawn.map((one) => most(one, (load) => load.p99_us)) },
+            { name: "p50", colour: "first", values: drawn.map((one) => most(one, (load) => load.median_us)) },
           ]}
         />
       </div>
