@@ -9,6 +9,7 @@
 
 mod chunk;
 mod clock;
+pub mod codec;
 mod consistency;
 pub mod digest;
 mod error;

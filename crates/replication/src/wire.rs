@@ -21,12 +21,11 @@
 //! present, 4 expiry present. A header is a head and the varint length of the value. An item is
 //! `slot u16 | key bytes | header`, and 0, or 1 and as many bytes of value as the header says.
 //!
-//! [`primitive`] has these pieces, which the shard's envelopes are made of as well.
+//! The field encodings are in [`kvorum_core::codec`].
 
 mod decode;
 mod encode;
 mod floor;
-pub mod primitive;
 mod sync;
 #[cfg(test)]
 mod tests;
@@ -34,11 +33,7 @@ pub mod txn;
 
 pub use decode::decode;
 pub use encode::encode;
-
-/// Bytes that are not a message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("malformed message: {0}")]
-pub struct WireError(pub &'static str);
+pub use kvorum_core::codec::{self as primitive, DecodeError as WireError};
 
 /// The first byte of each message.
 mod kind {

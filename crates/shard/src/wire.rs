@@ -11,16 +11,16 @@
 //! | 5 | roots compared | round varint, count varint, bits: bit `i` of byte `n` is partition `8 n + i`, set if equal |
 //!
 //! Byte strings, optional fields, time spans and sizes are written as in the messages
-//! ([`primitive`](kvorum_replication::wire::primitive)).
+//! ([`kvorum_core::codec`]).
 
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kvorum_core::{Done, Hlc, Outcome, PartitionId, Reply, Request, RequestId, Writer};
-use kvorum_replication::wire::primitive::{
+use kvorum_core::codec::{
     get_bytes, get_duration, get_optional, get_size, get_slice, get_varint, put_bytes,
     put_duration, put_optional, put_size, put_varint,
 };
+use kvorum_core::{Done, Hlc, Outcome, PartitionId, Reply, Request, RequestId, Writer};
 use kvorum_replication::wire::{self, WireError};
 use kvorum_replication::{Found, Message, Ticket};
 

@@ -14,7 +14,7 @@ use kvorum_core::{Hlc, KeyspaceId, Lsn, Slot};
 use crate::disk::DiskFile;
 use crate::encryption::{KeyId, Keyring};
 use crate::index::{Index, MemoryIndex, Unit};
-use format::Reader;
+use format::CheckpointReader;
 pub(crate) use format::{BLOCK_TARGET, BlockWriter, FileHeader, Footer, put_entry, take_entry};
 
 /// Where recovery begins: the newest checkpoint, the table of an engine, or nothing.
@@ -101,7 +101,7 @@ fn read(
     keyring: &Keyring,
     mut block: impl FnMut(Unit, Lsn, format::Entries<'_>) -> Option<()>,
 ) -> io::Result<Option<(FileHeader, Footer)>> {
-    let Some(mut reader) = Reader::open(file, number, keyring)? else { return Ok(None) };
+    let Some(mut reader) = CheckpointReader::open(file, number, keyring)? else { return Ok(None) };
     let mut blocks = 0;
     let mut previous = None;
     loop {

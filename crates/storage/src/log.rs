@@ -1,6 +1,5 @@
 //! The log's layout on disk: segments of frames of records.
 
-pub(crate) mod codec;
 pub(crate) mod frame;
 pub(crate) mod record;
 pub(crate) mod segment;

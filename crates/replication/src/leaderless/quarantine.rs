@@ -11,7 +11,7 @@
 //! | u8 | cause: 0 a client's write, 1 a copy of another replica, 2 a leftover |
 //! | u64 | when it was put here, milliseconds since 1970 |
 //! | u32, u16 | keyspace and slot |
-//! | head | version, flags, tag, expiry, as in messages ([`primitive`](crate::wire::primitive)) |
+//! | head | version, flags, tag, expiry, as in messages ([`kvorum_core::codec`]) |
 //! | bytes | key |
 //! | u8, bytes | 1 and the value; or 0 for a tombstone, or a value that could not be read or is too long |
 //!
@@ -20,15 +20,15 @@
 use std::ops::RangeInclusive;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use kvorum_core::codec::{
+    get_bytes, get_head, get_optional, get_slot, put_bytes, put_head, put_optional, put_slot,
+};
 use kvorum_core::{
     Change, Cursor, Header, Hlc, Intent, KeyspaceId, Lsn, Record, Refused, ScanLimit, Slot, Store,
     Stored, Version, Want, Writer,
 };
 
 use crate::wire::WireError;
-use crate::wire::primitive::{
-    get_bytes, get_head, get_optional, get_slot, put_bytes, put_head, put_optional, put_slot,
-};
 use crate::{Context, Event};
 
 const FORMAT: u8 = kvorum_core::format::QUARANTINE.current;

@@ -1,13 +1,13 @@
 //! Bytes to messages.
 
 use bytes::{Buf, Bytes};
-use kvorum_core::{Cursor, Header, KeyspaceId, Record, ScanLimit, Slot};
-
-use super::floor::get_letter;
-use super::primitive::{
+use kvorum_core::codec::{
     get_bytes, get_cursor, get_duration, get_flag, get_head, get_header, get_hlc, get_optional,
     get_size, get_slice, get_slot, get_varint, get_version, get_want,
 };
+use kvorum_core::{Cursor, Header, KeyspaceId, Record, ScanLimit, Slot};
+
+use super::floor::get_letter;
 use super::{WireError, found, kind, status, sync};
 use crate::{Found, Message, OpId, PageItem, ScannedPage, Status, WriteKind};
 

@@ -1,13 +1,13 @@
 //! Messages to bytes.
 
 use bytes::{BufMut, BytesMut};
-use kvorum_core::{Header, KeyspaceId, Record, Slot};
-
-use super::floor::put_letter;
-use super::primitive::{
+use kvorum_core::codec::{
     put_bytes, put_cursor, put_duration, put_flag, put_head, put_header, put_hlc, put_optional,
     put_size, put_slot, put_varint, put_version, put_want,
 };
+use kvorum_core::{Header, KeyspaceId, Record, Slot};
+
+use super::floor::put_letter;
 use super::{found, kind, status, sync};
 use crate::{Found, Message, OpId, PageItem, Status, WriteKind};
 

@@ -16,9 +16,9 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kvorum_core::NodeId;
+use kvorum_core::codec::{get_hlc, get_version, put_hlc, put_version};
 
 use super::WireError;
-use super::primitive::{get_hlc, get_version, put_hlc, put_version};
 use crate::leaderless::HorizonMessage;
 
 mod kind {

@@ -17,13 +17,13 @@
 //! A place is `slot u16 | key bytes` here.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kvorum_core::{KeyspaceId, digest};
-
-use super::primitive::{
+use kvorum_core::codec::{
     get_cursor, get_duration, get_flag, get_hlc, get_optional, get_slot, get_varint, get_version,
     put_cursor, put_duration, put_flag, put_hlc, put_optional, put_size, put_slot, put_varint,
     put_version,
 };
+use kvorum_core::{KeyspaceId, digest};
+
 use super::{WireError, decode, encode};
 use crate::leaderless::sync::{
     Bucket, Decline, Item, Listing, Opening, Ranges, SyncMessage, Unequal, Unmatched, Verdict,

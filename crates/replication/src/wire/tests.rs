@@ -352,7 +352,7 @@ fn a_count_without_items_allocates_nothing() {
     encode(&Message::Scanned { op: OpId(1), page: Some(ScannedPage::default()) }, &mut out);
     out.truncate(out.len() - 1);
     out.extend_from_slice(&[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f]);
-    assert_eq!(decode(&mut out.freeze()), Err(WireError("it ends too early")));
+    assert_eq!(decode(&mut out.freeze()), Err(WireError("unexpected end of input")));
 }
 
 #[test]

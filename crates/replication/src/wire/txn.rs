@@ -6,15 +6,15 @@
 //! version | kind u8 | field`.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use kvorum_core::codec::{
+    get_bytes, get_duration, get_flag, get_header, get_optional, get_size, get_version, put_bytes,
+    put_duration, put_flag, put_header, put_optional, put_size, put_version,
+};
 use kvorum_core::{
     Action, Answer, Compare, Condition, Done, Expiry, ExpiryIs, Item, Output, Refusal, Step, Txn,
 };
 
 use super::WireError;
-use super::primitive::{
-    get_bytes, get_duration, get_flag, get_header, get_optional, get_size, get_version, put_bytes,
-    put_duration, put_flag, put_header, put_optional, put_size, put_version,
-};
 
 const TOO_DEEP: WireError = WireError("transactions lie too deep in each other");
 

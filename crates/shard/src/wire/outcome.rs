@@ -1,12 +1,12 @@
 //! The encoding of a forwarded request's answer.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kvorum_core::{Error, Executed, NodeId, Outcome, Reply};
-use kvorum_replication::wire::WireError;
-use kvorum_replication::wire::primitive::{
+use kvorum_core::codec::{
     get_cursor, get_flag, get_optional, get_size, get_version, put_cursor, put_flag, put_optional,
     put_size, put_version,
 };
+use kvorum_core::{Error, Executed, NodeId, Outcome, Reply};
+use kvorum_replication::wire::WireError;
 use kvorum_replication::wire::txn::{get_answer, get_item, put_answer, put_item};
 
 use super::{get_text, put_text};

@@ -1,12 +1,12 @@
 //! The encoding of a forwarded request.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kvorum_core::{Consistency, Identity, KeyspaceId, Mono, Op, Request, ScanLimit, Txn};
-use kvorum_replication::wire::WireError;
-use kvorum_replication::wire::primitive::{
+use kvorum_core::codec::{
     get_bytes, get_cursor, get_idempotency_key, get_optional, get_size, get_version, get_want,
     put_bytes, put_cursor, put_idempotency_key, put_optional, put_size, put_version, put_want,
 };
+use kvorum_core::{Consistency, Identity, KeyspaceId, Mono, Op, Request, ScanLimit, Txn};
+use kvorum_replication::wire::WireError;
 use kvorum_replication::wire::txn::{get_expiry, get_txn, put_expiry, put_txn};
 
 use super::{get_partition, get_text, put_partition, put_text};

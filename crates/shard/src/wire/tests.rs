@@ -1,10 +1,10 @@
 //! Everything that can be forwarded survives the journey; nothing that arrives can do harm.
 
+use kvorum_core::codec::TRUNCATED;
 use kvorum_core::{
     Consistency, Cursor, Error, Executed, Expiry, Header, Hlc, IdempotencyKey, Identity, Item,
     KeyspaceId, Mono, Op, ScanLimit, Slot, Version, Want, Writer,
 };
-use kvorum_replication::wire::primitive::TRUNCATED;
 use proptest::prelude::{Just, Strategy, any, prop_assert_eq, proptest};
 use proptest::{collection, option, prop_oneof};
 

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
+use bytes::BufMut;
+use kvorum_core::codec::{Reader, set_u32};
 use kvorum_core::format::{CHECKPOINT, UnknownFormat};
 use kvorum_core::{Header, Hlc, KeyspaceId, Lsn, Slot, Version, Writer};
 
@@ -11,7 +13,6 @@ use super::SegmentEnd;
 use crate::disk::DiskFile;
 use crate::encryption::{BlockFile, KeyId, Keyring, Life};
 use crate::index::{Address, Entry, IndexKey, MemoryIndex, SlotIndex, Unit};
-use crate::log::codec::{Put, Take, set_u32};
 use crate::log::{self, MAX_LSN};
 
 const FORMAT: u32 = 1;
@@ -46,16 +47,16 @@ impl FileHeader {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let encrypted = self.key != KeyId::NONE;
         let mut out = Vec::with_capacity(log::BLOCK);
-        out.put_u64(MAGIC);
-        out.put_u32(if encrypted { ENCRYPTED_FORMAT } else { FORMAT });
-        out.put_u32(0);
-        out.put_u128(self.store_id);
-        out.put_u64(self.number);
-        out.put_u32(self.start);
-        out.put_u32(0);
+        out.put_u64_le(MAGIC);
+        out.put_u32_le(if encrypted { ENCRYPTED_FORMAT } else { FORMAT });
+        out.put_u32_le(0);
+        out.put_u128_le(self.store_id);
+        out.put_u64_le(self.number);
+        out.put_u32_le(self.start);
+        out.put_u32_le(0);
         if encrypted {
-            out.put_u128(self.epoch);
-            out.put_u64(self.key.0);
+            out.put_u128_le(self.epoch);
+            out.put_u64_le(self.key.0);
         }
         let sum = header_sum(&out);
         set_u32(&mut out, 12, sum);
@@ -71,8 +72,8 @@ impl FileHeader {
         if file.size()? >= bytes.len() as u64 {
             file.read_at(&mut bytes, 0)?;
         }
-        let mut take = Take(&bytes);
-        let (Some(MAGIC), Some(version), sum) = (take.u64(), take.u32(), take.u32()) else {
+        let mut take = Reader::new(&bytes);
+        let (Ok(MAGIC), Ok(version), sum) = (take.u64(), take.u32(), take.u32().ok()) else {
             return Ok(Ok(()));
         };
         let intact =
@@ -81,13 +82,13 @@ impl FileHeader {
     }
 
     fn decode(bytes: &[u8], number: u64) -> Option<FileHeader> {
-        let mut take = Take(bytes);
-        let (magic, format, sum) = (take.u64()?, take.u32()?, take.u32()?);
-        let (store_id, at) = (take.u128()?, take.u64()?);
-        let (start, reserved) = (take.u32()?, take.u32()?);
+        let mut take = Reader::new(bytes);
+        let (magic, format, sum) = (take.u64().ok()?, take.u32().ok()?, take.u32().ok()?);
+        let (store_id, at) = (take.u128().ok()?, take.u64().ok()?);
+        let (start, reserved) = (take.u32().ok()?, take.u32().ok()?);
         let (len, epoch, key) = match format {
             FORMAT => (HEADER, 0, KeyId::NONE),
-            ENCRYPTED_FORMAT => (ENCRYPTED_HEADER, take.u128()?, KeyId(take.u64()?)),
+            ENCRYPTED_FORMAT => (ENCRYPTED_HEADER, take.u128().ok()?, KeyId(take.u64().ok()?)),
             _ => return None,
         };
         let valid = magic == MAGIC && at == number && reserved == 0 && start != u32::MAX;
@@ -144,10 +145,10 @@ impl BlockWriter {
     pub(crate) fn add(&mut self, (keyspace, slot): Unit, keys: &SlotIndex) {
         let out = &mut self.bytes;
         self.slots += 1;
-        out.put_u32(keyspace.0);
-        out.put_u16(slot.get());
-        out.put_u16(0);
-        out.put_u32(u32::try_from(keys.iter().len()).unwrap_or(u32::MAX));
+        out.put_u32_le(keyspace.0);
+        out.put_u16_le(slot.get());
+        out.put_u16_le(0);
+        out.put_u32_le(u32::try_from(keys.iter().len()).unwrap_or(u32::MAX));
         for (key, entry) in keys.iter() {
             put_entry(out, key.as_slice(), entry);
         }
@@ -156,14 +157,14 @@ impl BlockWriter {
     /// The finished block: the state of the slots from `first` on at `lsn`.
     pub(crate) fn finish(mut self, first: Unit, lsn: Lsn, life: &Life) -> Vec<u8> {
         let mut front = Vec::with_capacity(FRONT);
-        front.put_u32(BLOCK);
-        front.put_u32(0);
-        front.put_u32(u32::try_from(self.bytes.len() - FRONT).unwrap_or(u32::MAX));
-        front.put_u32(self.slots);
-        front.put_u64(lsn.0);
-        front.put_u32(first.0.0);
-        front.put_u16(first.1.get());
-        front.put_u16(0);
+        front.put_u32_le(BLOCK);
+        front.put_u32_le(0);
+        front.put_u32_le(u32::try_from(self.bytes.len() - FRONT).unwrap_or(u32::MAX));
+        front.put_u32_le(self.slots);
+        front.put_u64_le(lsn.0);
+        front.put_u32_le(first.0.0);
+        front.put_u16_le(first.1.get());
+        front.put_u16_le(0);
         finish(&mut self.bytes, &front, life);
         self.bytes
     }
@@ -192,27 +193,27 @@ impl Footer {
     pub(crate) fn encode(&self, life: &Life) -> Vec<u8> {
         let mut bytes = vec![0; FRONT];
         for (segment, end) in &self.segments {
-            bytes.put_u32(*segment);
-            bytes.put_u32(end.end);
-            bytes.put_u64(end.last.0);
+            bytes.put_u32_le(*segment);
+            bytes.put_u32_le(end.end);
+            bytes.put_u64_le(end.last.0);
         }
         let mut front = Vec::with_capacity(FRONT);
-        front.put_u32(FOOTER);
-        front.put_u32(0);
-        front.put_u32(u32::try_from(bytes.len() - FRONT).unwrap_or(u32::MAX));
-        front.put_u32(self.blocks);
-        front.put_u64(self.highest.0);
-        front.put_u64(0);
+        front.put_u32_le(FOOTER);
+        front.put_u32_le(0);
+        front.put_u32_le(u32::try_from(bytes.len() - FRONT).unwrap_or(u32::MAX));
+        front.put_u32_le(self.blocks);
+        front.put_u64_le(self.highest.0);
+        front.put_u64_le(0);
         finish(&mut bytes, &front, life);
         bytes
     }
 
     fn decode(front: &Front, payload: &[u8]) -> Option<Footer> {
-        let mut take = Take(payload);
+        let mut take = Reader::new(payload);
         let mut segments = BTreeMap::new();
         while !take.0.is_empty() {
-            let segment = take.u32()?;
-            let end = SegmentEnd { end: take.u32()?, last: Lsn(take.u64()?) };
+            let segment = take.u32().ok()?;
+            let end = SegmentEnd { end: take.u32().ok()?, last: Lsn(take.u64().ok()?) };
             segments.insert(segment, Some(end).filter(|end| end.last <= MAX_LSN)?);
         }
         Some(Footer { blocks: front.count, highest: Hlc(front.number), segments })
@@ -232,16 +233,16 @@ struct Front {
 
 impl Front {
     fn decode(bytes: &[u8]) -> Option<Front> {
-        let mut take = Take(bytes);
+        let mut take = Reader::new(bytes);
         let front = Front {
-            magic: take.u32()?,
-            sum: take.u32()?,
-            len: usize::try_from(take.u32()?).ok()?,
-            count: take.u32()?,
-            number: take.u64()?,
-            unit: (KeyspaceId(take.u32()?), Slot::new(take.u16()?)?),
+            magic: take.u32().ok()?,
+            sum: take.u32().ok()?,
+            len: usize::try_from(take.u32().ok()?).ok()?,
+            count: take.u32().ok()?,
+            number: take.u64().ok()?,
+            unit: (KeyspaceId(take.u32().ok()?), Slot::new(take.u16().ok()?)?),
         };
-        (take.u16()? == 0).then_some(front)
+        (take.u16().ok()? == 0).then_some(front)
     }
 }
 
@@ -261,10 +262,10 @@ pub(super) struct Entries<'a> {
 impl Entries<'_> {
     /// Adds them to an index; nothing if they make no sense.
     pub(super) fn add_to(&self, index: &mut MemoryIndex) -> Option<()> {
-        let mut take = Take(self.payload);
+        let mut take = Reader::new(self.payload);
         for _ in 0..self.slots {
-            let (keyspace, slot) = (KeyspaceId(take.u32()?), Slot::new(take.u16()?)?);
-            let (reserved, count) = (take.u16()?, take.u32()?);
+            let (keyspace, slot) = (KeyspaceId(take.u32().ok()?), Slot::new(take.u16().ok()?)?);
+            let (reserved, count) = (take.u16().ok()?, take.u32().ok()?);
             if reserved != 0 {
                 return None;
             }
@@ -279,35 +280,35 @@ impl Entries<'_> {
 /// Appends a key and its entry.
 pub(crate) fn put_entry(out: &mut Vec<u8>, key: &[u8], entry: &Entry) {
     let (header, address) = (entry.header(), entry.address());
-    out.put_u64(header.version.hlc.0);
-    out.put_u64(header.expire_ms);
-    out.put_u32(header.version.writer.0);
-    out.put_u32(header.tag);
-    out.put_u32(header.value_len);
-    out.put_u32(address.segment);
-    out.put_u32(address.offset);
-    out.put_u16(u16::try_from(key.len()).unwrap_or(u16::MAX));
+    out.put_u64_le(header.version.hlc.0);
+    out.put_u64_le(header.expire_ms);
+    out.put_u32_le(header.version.writer.0);
+    out.put_u32_le(header.tag);
+    out.put_u32_le(header.value_len);
+    out.put_u32_le(address.segment);
+    out.put_u32_le(address.offset);
+    out.put_u16_le(u16::try_from(key.len()).unwrap_or(u16::MAX));
     out.put_u8(entry.kept_flags());
     out.put_u8(0);
     out.extend_from_slice(key);
 }
 
 /// Takes a key and its entry; nothing if they make no sense.
-pub(crate) fn take_entry<'a>(take: &mut Take<'a>) -> Option<(&'a [u8], Entry)> {
-    let (hlc, expire_ms) = (Hlc(take.u64()?), take.u64()?);
-    let (writer, tag) = (Writer(take.u32()?), take.u32()?);
-    let value_len = take.u32()?;
-    let address = Address { segment: take.u32()?, offset: take.u32()? };
-    let key_len = usize::from(take.u16()?);
-    let (flags, _reserved) = (take.u8()?, take.u8()?);
-    let key = take.bytes(key_len)?;
+pub(crate) fn take_entry<'a>(take: &mut Reader<&'a [u8]>) -> Option<(&'a [u8], Entry)> {
+    let (hlc, expire_ms) = (Hlc(take.u64().ok()?), take.u64().ok()?);
+    let (writer, tag) = (Writer(take.u32().ok()?), take.u32().ok()?);
+    let value_len = take.u32().ok()?;
+    let address = Address { segment: take.u32().ok()?, offset: take.u32().ok()? };
+    let key_len = usize::from(take.u16().ok()?);
+    let (flags, _reserved) = (take.u8().ok()?, take.u8().ok()?);
+    let key = take.bytes(key_len).ok()?;
     let version = Version { hlc, writer };
     let header = Header { version, tombstone: false, tag, expire_ms, value_len };
     Some((key, Entry::new(&header, address).with_flags(flags)?))
 }
 
 /// Reads a checkpoint part by part.
-pub(super) struct Reader {
+pub(super) struct CheckpointReader {
     file: BlockFile,
     pub(super) header: FileHeader,
     life: Life,
@@ -316,13 +317,13 @@ pub(super) struct Reader {
     buffer: Vec<u8>,
 }
 
-impl Reader {
+impl CheckpointReader {
     /// Nothing if the header does not verify, or the keyring lacks its key.
     pub(super) fn open(
         file: Arc<dyn DiskFile>,
         number: u64,
         keyring: &Keyring,
-    ) -> io::Result<Option<Reader>> {
+    ) -> io::Result<Option<CheckpointReader>> {
         let size = file.size()?;
         if size < HEADER as u64 {
             return Ok(None);
@@ -335,7 +336,7 @@ impl Reader {
         };
         let file = life.of(file)?;
         let (offset, size) = (header.encode().len() as u64, file.size()?);
-        Ok(Some(Reader { file, header, life, offset, size, buffer: Vec::new() }))
+        Ok(Some(CheckpointReader { file, header, life, offset, size, buffer: Vec::new() }))
     }
 
     /// Reads the next `len` bytes; nothing if they are not what was written there.

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use aws_lc_rs::error::Unspecified;
+use bytes::BufMut;
+use kvorum_core::codec::{Reader, set_u32};
 use zeroize::Zeroize;
 
 use super::blocks::PAYLOAD;
 use super::{KeyId, Life, MasterKey, Secret, derive};
 use crate::log::BLOCK;
-use crate::log::codec::{Put, Take, set_u32};
 
 /// The file of the keyring.
 pub(crate) const KEYRING: &str = "keyring";
@@ -132,17 +133,17 @@ impl Keyring {
         // Room for all of it, so that no copy of a key is left behind when it grows.
         let mut secret = Vec::with_capacity(BLOCK);
         for key in std::iter::once(&self.active).chain(self.former.values()) {
-            secret.put_u64(key.id.0);
+            secret.put_u64_le(key.id.0);
             secret.extend_from_slice(key.secret.as_deref().unwrap_or(&[0; 32]));
         }
         let mut out = Vec::with_capacity(2 * BLOCK);
-        out.put_u64(MAGIC);
-        out.put_u32(FORMAT);
-        out.put_u32(0);
-        out.put_u64(master.id().0);
+        out.put_u64_le(MAGIC);
+        out.put_u32_le(FORMAT);
+        out.put_u32_le(0);
+        out.put_u64_le(master.id().0);
         out.extend_from_slice(salt);
-        out.put_u32(u32::try_from(count).unwrap_or(u32::MAX));
-        out.put_u32(0);
+        out.put_u32_le(u32::try_from(count).unwrap_or(u32::MAX));
+        out.put_u32_le(0);
         let wrapped = master.wrap(salt, out.get(16..).unwrap_or_default(), &mut secret);
         if wrapped.is_err() {
             secret.zeroize();
@@ -179,10 +180,10 @@ impl Keyring {
     }
 
     fn of(entries: &[u8]) -> Option<Keyring> {
-        let mut take = Take(entries);
+        let mut take = Reader::new(entries);
         let mut next = || {
-            let id = KeyId(take.u64()?);
-            let secret = Secret::new(take.bytes(32)?.try_into().ok()?);
+            let id = KeyId(take.u64().ok()?);
+            let secret = Secret::new(take.bytes(32).ok()?.try_into().ok()?);
             Some(DataKey { id, secret: (id != KeyId::NONE).then_some(secret) })
         };
         let active = next()?;
@@ -207,10 +208,10 @@ struct Wrapped<'a> {
 
 fn wrapped(copy: &[u8]) -> Result<Wrapped<'_>, Unusable> {
     let read = || {
-        let mut take = Take(copy);
-        let (magic, format, sum) = (take.u64()?, take.u32()?, take.u32()?);
-        let (master, salt) = (KeyId(take.u64()?), take.bytes(16)?.try_into().ok()?);
-        let count = usize::try_from(take.u32()?).ok().filter(|count| *count <= MOST_KEYS)?;
+        let mut take = Reader::new(copy);
+        let (magic, format, sum) = (take.u64().ok()?, take.u32().ok()?, take.u32().ok()?);
+        let (master, salt) = (KeyId(take.u64().ok()?), take.bytes(16).ok()?.try_into().ok()?);
+        let count = usize::try_from(take.u32().ok()?).ok().filter(|count| *count <= MOST_KEYS)?;
         let end = HEADER + count * ENTRY + 16;
         if magic != MAGIC || checksum(copy.get(..end)?) != sum {
             return None;

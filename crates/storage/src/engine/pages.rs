@@ -7,9 +7,11 @@ use std::ops::{Bound, ControlFlow};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use bytes::BufMut;
+use kvorum_core::codec::Reader;
+
 use super::{Batch, Engine, EngineKind, Fill, OpenEngine, Visit, corrupted};
 use crate::disk::Disk;
-use crate::log::codec::{Put, Take};
 
 const FILE: &str = "engine.pages";
 const UNFINISHED: &str = "engine.pages.tmp";
@@ -123,20 +125,20 @@ impl Batch for Changes {
 fn encode(rows: &Rows) -> Vec<u8> {
     let mut out = MAGIC.to_vec();
     for bytes in rows.iter().flat_map(|(key, value)| [key, value]) {
-        out.put_u32(bytes.len() as u32);
+        out.put_u32_le(bytes.len() as u32);
         out.extend_from_slice(bytes);
     }
     out
 }
 
 fn decode(bytes: &[u8]) -> Option<Rows> {
-    let mut take = Take(bytes.strip_prefix(MAGIC)?);
+    let mut take = Reader::new(bytes.strip_prefix(MAGIC)?);
     let mut rows = Rows::new();
     while !take.0.is_empty() {
-        let len = take.u32()? as usize;
-        let key = take.bytes(len)?.to_vec();
-        let len = take.u32()? as usize;
-        rows.insert(key, take.bytes(len)?.to_vec());
+        let len = take.u32().ok()? as usize;
+        let key = take.bytes(len).ok()?.to_vec();
+        let len = take.u32().ok()? as usize;
+        rows.insert(key, take.bytes(len).ok()?.to_vec());
     }
     Some(rows)
 }

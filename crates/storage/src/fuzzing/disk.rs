@@ -6,6 +6,7 @@
 use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
+use kvorum_core::codec::Reader;
 use kvorum_core::{
     Change, Cursor, Hlc, KeyspaceId, Mono, Record, SLOTS, ScanLimit, Slot, Store as _, Version,
     Want, Writer,
@@ -16,7 +17,6 @@ use crate::disk::{Disk, MemDisk};
 use crate::encryption::Keyring;
 use crate::inventory::checkpoint_number;
 use crate::log::BLOCK;
-use crate::log::codec::Take;
 use crate::log::segment::SegmentHeader;
 use crate::{MasterKey, Options, Recovery, Seed, Store};
 
@@ -61,8 +61,8 @@ pub(super) fn plain_files() -> &'static Files {
 /// # Panics
 /// If it starts and does not keep what it has.
 pub fn recovery(input: &[u8]) {
-    let mut script = Take(input);
-    let Some(mode) = script.u8() else { return };
+    let mut script = Reader::new(input);
+    let Ok(mode) = script.u8() else { return };
     let (options, files) = &IMAGES[usize::from(mode & 1)];
     let disk = MemDisk::default();
     for (name, bytes) in files {
@@ -186,34 +186,35 @@ fn write(disk: &MemDisk, name: &str, bytes: &[u8]) {
 }
 
 /// Lets the next mishap of the script happen; nothing at its end.
-fn mishap(disk: &MemDisk, script: &mut Take<'_>) -> Option<()> {
-    let kind = script.u8()?;
-    let name = choose(&disk.list().ok()?, script.u8()?)?;
+fn mishap(disk: &MemDisk, script: &mut Reader<&[u8]>) -> Option<()> {
+    let kind = script.u8().ok()?;
+    let name = choose(&disk.list().ok()?, script.u8().ok()?)?;
     let mut bytes = read(disk, &name);
     let place = |at: u32| at as usize % (bytes.len() + 1);
     match kind % 8 {
         0 => {
-            let (at, len) = (place(script.u32()?), script.u8()?);
-            let new = script.bytes(usize::from(len).min(script.0.len()))?;
+            let (at, len) = (place(script.u32().ok()?), script.u8().ok()?);
+            let new = script.bytes(usize::from(len).min(script.0.len())).ok()?;
             let end = bytes.len().min(at + new.len());
             bytes[at..end].copy_from_slice(&new[..end - at]);
         }
-        1 => bytes.truncate(place(script.u32()?)),
+        1 => bytes.truncate(place(script.u32().ok()?)),
         2 => return disk.remove(&name).ok(),
         3 => {
-            write(disk, &choose(&disk.list().ok()?, script.u8()?)?, &bytes);
+            write(disk, &choose(&disk.list().ok()?, script.u8().ok()?)?, &bytes);
             return Some(());
         }
-        4 => return disk.rename(&name, NAMES[usize::from(script.u8()?) % NAMES.len()]).ok(),
+        4 => return disk.rename(&name, NAMES[usize::from(script.u8().ok()?) % NAMES.len()]).ok(),
         5 => {
             // A block is written to the place of another.
-            let (from, to) = (usize::from(script.u8()?) * BLOCK, usize::from(script.u8()?) * BLOCK);
+            let (from, to) =
+                (usize::from(script.u8().ok()?) * BLOCK, usize::from(script.u8().ok()?) * BLOCK);
             if from.max(to) + BLOCK <= bytes.len() {
                 bytes.copy_within(from..from + BLOCK, to);
             }
         }
-        6 => bytes.resize(bytes.len() + usize::from(script.u8()?), 0),
-        _ => seal(&name, &mut bytes, usize::from(script.u8()?) * BLOCK),
+        6 => bytes.resize(bytes.len() + usize::from(script.u8().ok()?), 0),
+        _ => seal(&name, &mut bytes, usize::from(script.u8().ok()?) * BLOCK),
     }
     write(disk, &name, &bytes);
     Some(())

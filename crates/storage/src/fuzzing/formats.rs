@@ -4,11 +4,12 @@
 
 use std::sync::Arc;
 
+use kvorum_core::codec::{Reader, set_u32};
+
 use crate::checkpoint::{self, Base};
 use crate::disk::{Disk, MemDisk};
 use crate::encryption::{Keyring, Life};
 use crate::log::BLOCK;
-use crate::log::codec::{Take, set_u32};
 use crate::log::frame::{self, Frame};
 use crate::log::record::RecordRef;
 use crate::log::segment::{DATA, SegmentHeader};
@@ -137,6 +138,6 @@ pub(super) fn seal_checkpoint(bytes: &mut [u8], number: u64) {
 }
 
 fn read_u32(bytes: &[u8], at: usize) -> usize {
-    let number = bytes.get(at..).and_then(|bytes| Take(bytes).u32());
+    let number = bytes.get(at..).and_then(|bytes| Reader::new(bytes).u32().ok());
     number.map_or(0, |number| number as usize)
 }

@@ -1,9 +1,10 @@
 //! One frame: everything that one turn adds to the log, written and synced together.
 
+use bytes::BufMut;
 use kvorum_core::Lsn;
+use kvorum_core::codec::{Reader, set_u32};
 
 use super::MAX_LSN;
-use super::codec::{Put, Take, set_u32};
 use super::record::RecordRef;
 use crate::corruption::{Cause, Corruption};
 use crate::encryption::{Blocks, Life};
@@ -77,15 +78,15 @@ pub(crate) fn finish(
 ) {
     let mut front = Vec::with_capacity(HEADER + OPENING);
     let front_len = HEADER + if opening.is_some() { OPENING } else { 0 };
-    front.put_u32(MAGIC);
-    front.put_u32(0);
-    front.put_u16(if opening.is_some() { OPENS } else { 0 });
-    front.put_u16(0);
-    front.put_u32(u32::try_from(buffer.len() - front_len.min(buffer.len())).unwrap_or(u32::MAX));
-    front.put_u64(summary.first.0);
-    front.put_u64(summary.synced.0);
-    front.put_u32(summary.count);
-    front.put_u32(0);
+    front.put_u32_le(MAGIC);
+    front.put_u32_le(0);
+    front.put_u16_le(if opening.is_some() { OPENS } else { 0 });
+    front.put_u16_le(0);
+    front.put_u32_le(u32::try_from(buffer.len() - front_len.min(buffer.len())).unwrap_or(u32::MAX));
+    front.put_u64_le(summary.first.0);
+    front.put_u64_le(summary.synced.0);
+    front.put_u32_le(summary.count);
+    front.put_u32_le(0);
     if let Some(opening) = opening {
         opening.encode(&mut front);
     }
@@ -106,26 +107,30 @@ fn checksum(front: &[u8], offset: u32, seed: u32) -> u32 {
 impl Opening {
     fn encode(&self, out: &mut Vec<u8>) {
         let prev = self.prev.unwrap_or(PrevEnd { segment: 0, end: 0, last: Lsn(0) });
-        out.put_u128(self.log_id);
-        out.put_u32(self.start);
-        out.put_u32(prev.segment);
-        out.put_u32(prev.end);
-        out.put_u64(prev.last.0);
-        out.put_u32(u32::from(self.verdict.map_or(0, |corruption| corruption.cause.code())));
-        out.put_u32(self.verdict.map_or(0, |corruption| corruption.segment));
-        out.put_u64(self.verdict.map_or(0, |corruption| corruption.first.0));
-        out.put_u64(self.verdict.map_or(0, |corruption| corruption.last.0));
-        out.put_u32(0);
+        out.put_u128_le(self.log_id);
+        out.put_u32_le(self.start);
+        out.put_u32_le(prev.segment);
+        out.put_u32_le(prev.end);
+        out.put_u64_le(prev.last.0);
+        out.put_u32_le(u32::from(self.verdict.map_or(0, |corruption| corruption.cause.code())));
+        out.put_u32_le(self.verdict.map_or(0, |corruption| corruption.segment));
+        out.put_u64_le(self.verdict.map_or(0, |corruption| corruption.first.0));
+        out.put_u64_le(self.verdict.map_or(0, |corruption| corruption.last.0));
+        out.put_u32_le(0);
     }
 
-    fn decode(take: &mut Take<'_>) -> Option<Opening> {
-        let log_id = take.u128()?;
-        let start = take.u32()?;
-        let prev = PrevEnd { segment: take.u32()?, end: take.u32()?, last: Lsn(take.u64()?) };
-        let code = take.u32()?;
-        let segment = take.u32()?;
-        let (first, last) = (Lsn(take.u64()?), Lsn(take.u64()?));
-        let reserved = take.u32()?;
+    fn decode(take: &mut Reader<&[u8]>) -> Option<Opening> {
+        let log_id = take.u128().ok()?;
+        let start = take.u32().ok()?;
+        let prev = PrevEnd {
+            segment: take.u32().ok()?,
+            end: take.u32().ok()?,
+            last: Lsn(take.u64().ok()?),
+        };
+        let code = take.u32().ok()?;
+        let segment = take.u32().ok()?;
+        let (first, last) = (Lsn(take.u64().ok()?), Lsn(take.u64().ok()?));
+        let reserved = take.u32().ok()?;
         let verdict = match u8::try_from(code).ok()? {
             0 => None,
             code => Some(Corruption { cause: Cause::from_code(code)?, segment, first, last }),
@@ -200,17 +205,17 @@ struct Front {
 impl Front {
     /// Reads and verifies the front of the frame that begins with `bytes`.
     fn read(bytes: &[u8], offset: usize, seed: u32) -> Option<Front> {
-        let mut take = Take(bytes);
-        if take.u32()? != MAGIC {
+        let mut take = Reader::new(bytes);
+        if take.u32().ok()? != MAGIC {
             return None;
         }
-        let sum = take.u32()?;
-        let flags = take.u16()?;
-        let reserved = take.u16()?;
-        let len = usize::try_from(take.u32()?).ok()?;
-        let (first, synced) = (Lsn(take.u64()?), Lsn(take.u64()?));
-        let summary = Summary { first, synced, count: take.u32()? };
-        if flags & !OPENS != 0 || reserved != 0 || take.u32()? != 0 {
+        let sum = take.u32().ok()?;
+        let flags = take.u16().ok()?;
+        let reserved = take.u16().ok()?;
+        let len = usize::try_from(take.u32().ok()?).ok()?;
+        let (first, synced) = (Lsn(take.u64().ok()?), Lsn(take.u64().ok()?));
+        let summary = Summary { first, synced, count: take.u32().ok()? };
+        if flags & !OPENS != 0 || reserved != 0 || take.u32().ok()? != 0 {
             return None;
         }
         if first.max(synced) > MAX_LSN {

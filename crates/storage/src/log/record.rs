@@ -1,8 +1,8 @@
 //! One record of the log: its bytes and its checksum.
 
+use bytes::BufMut;
+use kvorum_core::codec::{Reader, set_u32};
 use kvorum_core::{Change, Header, Hlc, KeyspaceId, Record, Slot, Version, Writer};
-
-use super::codec::{Put, Take, set_u32};
 
 /// Length of a record without its key and value.
 pub(crate) const HEADER: usize = 44;
@@ -132,18 +132,18 @@ impl<'a> RecordRef<'a> {
     pub(crate) fn encode(&self, seed: u32, out: &mut Vec<u8>) {
         let start = out.len();
         out.reserve(self.len());
-        out.put_u32(0);
+        out.put_u32_le(0);
         out.put_u8(self.kind.code());
         out.put_u8(if self.moved { MOVED } else { 0 });
-        out.put_u16(self.slot.get());
-        out.put_u32(self.keyspace.0);
-        out.put_u64(self.version.hlc.0);
-        out.put_u32(self.version.writer.0);
-        out.put_u32(self.tag);
-        out.put_u64(self.expire_ms);
-        out.put_u16(u16::try_from(self.key.len()).unwrap_or(u16::MAX));
-        out.put_u16(0);
-        out.put_u32(u32::try_from(self.value.len()).unwrap_or(u32::MAX));
+        out.put_u16_le(self.slot.get());
+        out.put_u32_le(self.keyspace.0);
+        out.put_u64_le(self.version.hlc.0);
+        out.put_u32_le(self.version.writer.0);
+        out.put_u32_le(self.tag);
+        out.put_u64_le(self.expire_ms);
+        out.put_u16_le(u16::try_from(self.key.len()).unwrap_or(u16::MAX));
+        out.put_u16_le(0);
+        out.put_u32_le(u32::try_from(self.value.len()).unwrap_or(u32::MAX));
         out.extend_from_slice(self.key);
         out.extend_from_slice(self.value);
         let sum = crc32c::crc32c_append(seed, out.get(start + 4..).unwrap_or_default());
@@ -159,23 +159,23 @@ impl<'a> RecordRef<'a> {
 
     /// Reads the record at the front of `bytes` without looking at its checksum.
     pub(crate) fn parse(bytes: &'a [u8]) -> Option<(RecordRef<'a>, u32)> {
-        let mut take = Take(bytes);
-        let sum = take.u32()?;
-        let kind = Kind::from_code(take.u8()?)?;
-        let flags = take.u8()?;
-        let slot = Slot::new(take.u16()?)?;
-        let keyspace = KeyspaceId(take.u32()?);
-        let version = Version { hlc: Hlc(take.u64()?), writer: Writer(take.u32()?) };
-        let tag = take.u32()?;
-        let expire_ms = take.u64()?;
-        let key_len = usize::from(take.u16()?);
-        let reserved = take.u16()?;
-        let value_len = usize::try_from(take.u32()?).ok()?;
+        let mut take = Reader::new(bytes);
+        let sum = take.u32().ok()?;
+        let kind = Kind::from_code(take.u8().ok()?)?;
+        let flags = take.u8().ok()?;
+        let slot = Slot::new(take.u16().ok()?)?;
+        let keyspace = KeyspaceId(take.u32().ok()?);
+        let version = Version { hlc: Hlc(take.u64().ok()?), writer: Writer(take.u32().ok()?) };
+        let tag = take.u32().ok()?;
+        let expire_ms = take.u64().ok()?;
+        let key_len = usize::from(take.u16().ok()?);
+        let reserved = take.u16().ok()?;
+        let value_len = usize::try_from(take.u32().ok()?).ok()?;
         if flags & !MOVED != 0 || reserved != 0 {
             return None;
         }
-        let key = take.bytes(key_len)?;
-        let value = take.bytes(value_len)?;
+        let key = take.bytes(key_len).ok()?;
+        let value = take.bytes(value_len).ok()?;
         let moved = flags & MOVED != 0;
         let record = RecordRef { kind, moved, keyspace, slot, version, tag, expire_ms, key, value };
         Some((record, sum))

@@ -1,12 +1,13 @@
 //! Segment files: their names, headers and lives.
 
+use bytes::BufMut;
 use kvorum_core::Lsn;
+use kvorum_core::codec::{Reader, set_u32};
 use kvorum_core::format::{Format, SEGMENT, UnknownFormat};
 
 use std::io;
 
 use super::BLOCK;
-use super::codec::{Put, Take, set_u32};
 use crate::disk::DiskFile;
 use crate::encryption::{BlockFile, KeyId, Keyring, Life};
 use crate::engine::EngineKind;
@@ -105,30 +106,30 @@ impl SegmentHeader {
     fn encode(&self) -> Vec<u8> {
         let format = u32::from(SEGMENT.current);
         let mut block = Vec::with_capacity(BLOCK);
-        block.put_u64(MAGIC);
-        block.put_u32(format);
-        block.put_u32(0);
-        block.put_u32(self.number);
-        block.put_u32(self.start);
-        block.put_u128(self.epoch);
-        block.put_u128(self.store_id);
-        block.put_u32(self.bytes);
-        block.put_u32(self.engine.code());
-        block.put_u64(self.key.0);
+        block.put_u64_le(MAGIC);
+        block.put_u32_le(format);
+        block.put_u32_le(0);
+        block.put_u32_le(self.number);
+        block.put_u32_le(self.start);
+        block.put_u128_le(self.epoch);
+        block.put_u128_le(self.store_id);
+        block.put_u32_le(self.bytes);
+        block.put_u32_le(self.engine.code());
+        block.put_u64_le(self.key.0);
         let sum = crc32c::crc32c(block.get(16..HEADER).unwrap_or_default());
         set_u32(&mut block, 12, crc32c::crc32c_append(sum, &format.to_le_bytes()));
-        block.put_u32(crc32c::crc32c(&block));
+        block.put_u32_le(crc32c::crc32c(&block));
         block.resize(BLOCK, 0);
         block
     }
 
     pub(crate) fn decode(block: &[u8]) -> Result<SegmentHeader, NotAHeader> {
         let read = || {
-            let mut take = Take(block);
-            if take.u64()? != MAGIC {
+            let mut take = Reader::new(block);
+            if take.u64().ok()? != MAGIC {
                 return None;
             }
-            let (format, sum) = (take.u32()?, take.u32()?);
+            let (format, sum) = (take.u32().ok()?, take.u32().ok()?);
             let len = if format == ENCRYPTED_V2 { ENCRYPTED_HEADER } else { HEADER };
             let body = crc32c::crc32c(block.get(16..len)?);
             if crc32c::crc32c_append(body, &format.to_le_bytes()) != sum {
@@ -137,11 +138,12 @@ impl SegmentHeader {
             if let Err(unknown) = SEGMENT.check(format) {
                 return Some(Err(NotAHeader::Format(unknown)));
             }
-            let (number, start) = (take.u32()?, take.u32()?);
-            let (epoch, store_id) = (take.u128()?, take.u128()?);
-            let (bytes, engine, key) = (take.u32()?, take.u32()?, KeyId(take.u64()?));
+            let (number, start) = (take.u32().ok()?, take.u32().ok()?);
+            let (epoch, store_id) = (take.u128().ok()?, take.u128().ok()?);
+            let (bytes, engine, key) =
+                (take.u32().ok()?, take.u32().ok()?, KeyId(take.u64().ok()?));
             if format > ENCRYPTED_V2
-                && take.u32()? != crc32c::crc32c(block.get(..ENCRYPTED_HEADER)?)
+                && take.u32().ok()? != crc32c::crc32c(block.get(..ENCRYPTED_HEADER)?)
             {
                 return None;
             }
@@ -180,9 +182,13 @@ impl SegmentHeader {
                 Ok(header) if u64::from(header.bytes) == size => return Ok(Ok(header)),
                 Err(NotAHeader::Format(format)) => verdict = Err(NotAHeader::Format(format)),
                 _ => {
-                    let mut take = Take(&block);
-                    versions
-                        .push(take.u64().filter(|magic| *magic == MAGIC).and_then(|_| take.u32()));
+                    let mut take = Reader::new(&block);
+                    versions.push(
+                        take.u64()
+                            .ok()
+                            .filter(|magic| *magic == MAGIC)
+                            .and_then(|_| take.u32().ok()),
+                    );
                 }
             }
         }

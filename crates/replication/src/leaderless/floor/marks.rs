@@ -11,11 +11,10 @@
 //! | 18 | 12 | life: the version under which the record was begun |
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use kvorum_core::codec::{get_hlc, get_version, put_hlc, put_version};
 use kvorum_core::{
     Hlc, KeyspaceId, Lsn, PartitionId, ReadError, Record, Refused, Slot, Store, Version, Writer,
 };
-
-use crate::wire::primitive::{get_hlc, get_version, put_hlc, put_version};
 
 const FORMAT: u8 = kvorum_core::format::GC_HORIZON.current;
 const INCOMPLETE: u8 = 1;

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
 
+use bytes::BufMut;
+use kvorum_core::codec::Reader;
 use kvorum_core::digest::Seed;
 use kvorum_core::{Hlc, Lsn};
 
@@ -14,7 +16,6 @@ use super::row::{self, HEAD, SLOTS};
 use crate::checkpoint::SegmentEnd;
 use crate::engine::{Engine, corrupted};
 use crate::index::Unit;
-use crate::log::codec::{Put, Take};
 
 /// The format of the table.
 pub(crate) const TABLE_FORMAT: u32 = kvorum_core::format::INDEX_TABLE.current as u32;
@@ -82,48 +83,54 @@ impl Head {
     fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         row::begin(&mut out);
-        out.put_u32(TABLE_FORMAT);
-        out.put_u128(self.store_id);
-        out.put_u32(self.start);
-        out.put_u64(self.lsn.0);
-        out.put_u64(self.highest.0);
+        out.put_u32_le(TABLE_FORMAT);
+        out.put_u128_le(self.store_id);
+        out.put_u32_le(self.start);
+        out.put_u64_le(self.lsn.0);
+        out.put_u64_le(self.highest.0);
         let Totals { keys, key_bytes, seed, segments } = &self.totals;
-        out.put_u64(*keys);
-        out.put_u64(*key_bytes);
+        out.put_u64_le(*keys);
+        out.put_u64_le(*key_bytes);
         out.put_u8(u8::from(seed.is_some()));
-        out.put_u64(seed.unwrap_or_default().0);
-        out.put_u32(u32::try_from(self.segments.len()).unwrap_or(u32::MAX));
+        out.put_u64_le(seed.unwrap_or_default().0);
+        out.put_u32_le(u32::try_from(self.segments.len()).unwrap_or(u32::MAX));
         for (segment, end) in &self.segments {
-            out.put_u32(*segment);
-            out.put_u32(end.end);
-            out.put_u64(end.last.0);
+            out.put_u32_le(*segment);
+            out.put_u32_le(end.end);
+            out.put_u64_le(end.last.0);
         }
         for (segment, live) in segments {
-            out.put_u32(*segment);
-            out.put_u64(live.records);
-            out.put_u64(live.bytes);
+            out.put_u32_le(*segment);
+            out.put_u64_le(live.records);
+            out.put_u64_le(live.bytes);
         }
         row::seal(HEAD, &mut out);
         out
     }
 
-    fn decode(mut take: Take<'_>) -> Option<Head> {
-        let format = take.u32()?;
+    fn decode(mut take: Reader<&[u8]>) -> Option<Head> {
+        let format = take.u32().ok()?;
         if format != TABLE_FORMAT {
             return Some(Head { format, ..Head::default() });
         }
-        let (store_id, start) = (take.u128()?, take.u32()?);
-        let (lsn, highest) = (Lsn(take.u64()?), Hlc(take.u64()?));
-        let (keys, key_bytes) = (take.u64()?, take.u64()?);
-        let (is_seeded, seed) = (take.u8()? == 1, Seed(take.u64()?));
-        let end = |take: &mut Take<'_>| {
-            Some((take.u32()?, SegmentEnd { end: take.u32()?, last: Lsn(take.u64()?) }))
+        let (store_id, start) = (take.u128().ok()?, take.u32().ok()?);
+        let (lsn, highest) = (Lsn(take.u64().ok()?), Hlc(take.u64().ok()?));
+        let (keys, key_bytes) = (take.u64().ok()?, take.u64().ok()?);
+        let (is_seeded, seed) = (take.u8().ok()? == 1, Seed(take.u64().ok()?));
+        let end = |take: &mut Reader<&[u8]>| {
+            Some((
+                take.u32().ok()?,
+                SegmentEnd { end: take.u32().ok()?, last: Lsn(take.u64().ok()?) },
+            ))
         };
-        let count = take.u32()?;
+        let count = take.u32().ok()?;
         let segments = (0..count).map(|_| end(&mut take)).collect::<Option<_>>()?;
         let mut live = BTreeMap::new();
         while !take.0.is_empty() {
-            live.insert(take.u32()?, Live { records: take.u64()?, bytes: take.u64()? });
+            live.insert(
+                take.u32().ok()?,
+                Live { records: take.u64().ok()?, bytes: take.u64().ok()? },
+            );
         }
         let seed = is_seeded.then_some(seed);
         let totals = Totals { keys, key_bytes, seed, segments: live };
@@ -151,17 +158,17 @@ impl Figures {
     fn encode(&self, unit: Unit) -> (Vec<u8>, Vec<u8>) {
         let (key, mut out) = (row::of_slot(unit), Vec::new());
         row::begin(&mut out);
-        out.put_u32(self.keys);
-        out.put_u32(self.tombstones);
-        out.put_u32(self.purgeable);
-        out.put_u64(self.sum);
+        out.put_u32_le(self.keys);
+        out.put_u32_le(self.tombstones);
+        out.put_u32_le(self.purgeable);
+        out.put_u64_le(self.sum);
         row::seal(&key, &mut out);
         (key, out)
     }
 
-    fn decode(mut take: Take<'_>) -> Option<Figures> {
-        let (keys, tombstones, purgeable) = (take.u32()?, take.u32()?, take.u32()?);
-        Some(Figures { keys, tombstones, purgeable, sum: take.u64()? })
+    fn decode(mut take: Reader<&[u8]>) -> Option<Figures> {
+        let (keys, tombstones, purgeable) = (take.u32().ok()?, take.u32().ok()?, take.u32().ok()?);
+        Some(Figures { keys, tombstones, purgeable, sum: take.u64().ok()? })
     }
 
     /// Shows the figures of all slots.

@@ -8,12 +8,14 @@
 use std::io;
 use std::ops::ControlFlow;
 
+use bytes::BufMut;
+use kvorum_core::codec::Reader;
+
 use super::delta::over;
 use super::row::{self, BEGIN, END, Place};
 use crate::checkpoint::{put_entry, take_entry};
 use crate::engine::{Batch, Engine, corrupted};
 use crate::index::{Entry, Unit};
-use crate::log::codec::{Put, Take};
 
 /// A leaf that would be longer is divided, into parts of about [`GOOD`] bytes. Two of them fit into
 /// a page of 4096 bytes, and one into the cell of a `SQLite` page of 8192.
@@ -34,14 +36,14 @@ impl<'a> Leaf<'a> {
     /// Nothing if the row does not verify as a leaf that holds the row key `at`.
     pub(super) fn covering(at: &[u8], to: &[u8], row: &'a [u8]) -> Option<Leaf<'a>> {
         let mut take = row::open(to, row)?;
-        let from_len = usize::try_from(take.u32()?).ok()?;
-        let leaf = Leaf { from: take.bytes(from_len)?, entries: take.0 };
+        let from_len = usize::try_from(take.u32().ok()?).ok()?;
+        let leaf = Leaf { from: take.bytes(from_len).ok()?, entries: take.0 };
         (leaf.from <= at && at < to).then_some(leaf)
     }
 
     /// The entries, in order.
     pub(super) fn entries(self) -> impl Iterator<Item = (Place<'a>, Entry)> {
-        let mut take = Take(self.entries);
+        let mut take = Reader::new(self.entries);
         std::iter::from_fn(move || {
             let unit = row::take_unit(&mut take)?;
             let (key, entry) = take_entry(&mut take)?;
@@ -157,7 +159,7 @@ fn covering(engine: &dyn Engine, at: &[u8]) -> io::Result<(Vec<u8>, Vec<u8>)> {
 
 fn begin(row: &mut Vec<u8>, from: &[u8]) {
     row::begin(row);
-    row.put_u32(u32::try_from(from.len()).unwrap_or(u32::MAX));
+    row.put_u32_le(u32::try_from(from.len()).unwrap_or(u32::MAX));
     row.extend_from_slice(from);
 }
 

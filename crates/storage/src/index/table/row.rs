@@ -3,10 +3,11 @@
 //! The first byte of a key says what the row is. A checksum covers key and value, so no row can
 //! pass for another one.
 
+use bytes::BufMut;
+use kvorum_core::codec::{Reader, set_u32};
 use kvorum_core::{KeyspaceId, Slot};
 
 use crate::index::Unit;
-use crate::log::codec::{Put, Take, set_u32};
 
 /// The key of the row that says what the table is.
 pub(super) const HEAD: &[u8] = &[0];
@@ -52,15 +53,15 @@ fn key(kind: &[u8], ((keyspace, slot), key): Place<'_>) -> Vec<u8> {
 }
 
 fn parse<'a>(kind: &[u8], key: &'a [u8]) -> Option<Place<'a>> {
-    let mut take = Take(key.strip_prefix(kind)?);
-    let (keyspace, slot) = (take.u32()?.swap_bytes(), take.u16()?.swap_bytes());
+    let mut take = Reader::new(key.strip_prefix(kind)?);
+    let (keyspace, slot) = (take.u32().ok()?.swap_bytes(), take.u16().ok()?.swap_bytes());
     Some(((KeyspaceId(keyspace), Slot::new(slot)?), take.0))
 }
 
 /// The beginning of a value, which leaves room for its checksum.
 pub(super) fn begin(value: &mut Vec<u8>) {
     value.clear();
-    value.put_u32(0);
+    value.put_u32_le(0);
 }
 
 /// Puts the checksum into a value that is complete.
@@ -70,9 +71,9 @@ pub(super) fn seal(key: &[u8], value: &mut [u8]) {
 }
 
 /// What stands behind the checksum of a value; nothing if that is wrong.
-pub(super) fn open<'a>(key: &[u8], value: &'a [u8]) -> Option<Take<'a>> {
-    let mut take = Take(value);
-    (take.u32()? == sum(key, value)).then_some(take)
+pub(super) fn open<'a>(key: &[u8], value: &'a [u8]) -> Option<Reader<&'a [u8]>> {
+    let mut take = Reader::new(value);
+    (take.u32().ok()? == sum(key, value)).then_some(take)
 }
 
 fn sum(key: &[u8], value: &[u8]) -> u32 {
@@ -82,11 +83,11 @@ fn sum(key: &[u8], value: &[u8]) -> u32 {
 
 /// Puts a slot into a value.
 pub(super) fn put_unit(value: &mut Vec<u8>, (keyspace, slot): Unit) {
-    value.put_u32(keyspace.0);
-    value.put_u16(slot.get());
+    value.put_u32_le(keyspace.0);
+    value.put_u16_le(slot.get());
 }
 
 /// Takes a slot out of a value.
-pub(super) fn take_unit(take: &mut Take<'_>) -> Option<Unit> {
-    Some((KeyspaceId(take.u32()?), Slot::new(take.u16()?)?))
+pub(super) fn take_unit(take: &mut Reader<&[u8]>) -> Option<Unit> {
+    Some((KeyspaceId(take.u32().ok()?), Slot::new(take.u16().ok()?)?))
 }
