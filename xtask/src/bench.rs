@@ -2,15 +2,15 @@
 //! machine.
 //!
 //! All do the same work, each case three times in turns; the page shows medians. The load comes
-//! from redis-benchmark, for etcd from clients of our own. CPU time of all server processes per
+//! from redis-benchmark, for etcd from `kvorum bench`. CPU time of all server processes per
 //! operation is the steadier figure on small machines, where load and servers share the cores.
 
 pub mod convergence;
 pub mod digests;
 pub mod engines;
-mod etcd;
 pub mod failover;
 pub mod footprint;
+mod generator;
 mod load;
 mod nodes;
 mod page;
@@ -28,6 +28,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::server::{self, Server};
 
+use generator::Protocol;
 use load::{Case, Figures};
 
 /// How to measure.
@@ -78,19 +79,10 @@ pub(crate) struct System<'a> {
     pub(crate) protocol: Protocol,
 }
 
-/// How a system is spoken to.
-#[derive(Clone, Copy)]
-pub(crate) enum Protocol {
-    /// Redis's, in the keyspace with this number.
-    Redis(u8),
-    /// etcd's v3.
-    Etcd,
-}
-
-impl Protocol {
-    /// Whether it can do a case: clients of etcd wait for each answer.
-    fn does(self, case: &Case) -> bool {
-        matches!(self, Protocol::Redis(_)) || case.pipeline == 1
+impl System<'_> {
+    /// etcd has no pipelining to compare with.
+    fn supports(&self, pipeline: u32) -> bool {
+        pipeline == 1 || !matches!(self.protocol, Protocol::Etcd)
     }
 }
 
@@ -118,6 +110,7 @@ pub fn run(root: &Path, options: &Options) -> Result<()> {
 }
 
 fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<Vec<Measured>> {
+    let binary = server::binary(root)?;
     let cluster = Server::cluster(root, &scratch.join("cluster"), &[])?;
     let redis = Server::redis(&scratch.join("redis"))?;
     let etcd = Server::etcd(&scratch.join("etcd"))?;
@@ -131,11 +124,11 @@ fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<Vec<Measure
     let mut measured = Vec::new();
     for case in load::CASES {
         // In turns, so that whatever else the machine does meanwhile falls on all.
-        let able = || systems.iter().filter(|system| system.protocol.does(case));
+        let able = || systems.iter().filter(|system| system.supports(case.pipeline));
         let mut rounds = [const { Vec::new() }; 4];
         for _ in 0..options.rounds {
             for (system, rounds) in able().zip(&mut rounds) {
-                rounds.push(load::run(case, options.scale, system)?);
+                rounds.push(load::run(&binary, case, options.scale, system)?);
             }
         }
         for (system, rounds) in able().zip(&rounds) {

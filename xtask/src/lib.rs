@@ -16,6 +16,7 @@
 
 pub mod bench;
 pub mod coverage;
+mod http;
 pub mod inventory;
 pub mod monitoring;
 pub mod redis_suite;

@@ -35,7 +35,7 @@ impl Server {
         command.arg("--data-dir").arg(folder).arg("--").args(flags);
         let server = Server::start(6379 + offset, &command, folder)?;
         for http in [8001, 8002, 8003] {
-            await_answer(http + offset, "GET /readyz HTTP/1.0\r\n\r\n", "200 OK")?;
+            await_http(http + offset, "/readyz")?;
         }
         Ok(server)
     }
@@ -50,7 +50,7 @@ impl Server {
             command.arg(format!("--{name}-port={port}"));
         }
         let gateway = Server::start(first, &command, directory)?;
-        await_answer(first + 1, "GET /readyz HTTP/1.0\r\n\r\n", "200 OK")?;
+        await_http(first + 1, "/readyz")?;
         Ok((gateway, first + 1))
     }
 
@@ -112,7 +112,7 @@ impl Server {
             server.children.push(spawn(&command, &folder).context("Debian: etcd-server")?);
         }
         for port in clients {
-            await_answer(port, "GET /health HTTP/1.0\r\n\r\n", "true")?;
+            await_http(port, "/health")?;
         }
         Ok(server)
     }
@@ -327,26 +327,23 @@ fn free_offset() -> Result<u16> {
     offsets.find(all_free).context("no free ports for three nodes")
 }
 
-/// Asks again and again until the answer contains `wanted`.
-pub(super) fn await_answer(port: u16, question: &str, wanted: &str) -> Result<()> {
-    let end = Instant::now() + START_TIMEOUT;
-    while Instant::now() < end {
-        if ask(port, question, wanted).unwrap_or(false) {
-            return Ok(());
-        }
-        thread::sleep(Duration::from_millis(50));
-    }
-    bail!("nothing on port {port} answered {wanted} within {START_TIMEOUT:?}")
+/// Polls until a GET of `path` succeeds.
+pub(super) fn await_http(port: u16, path: &str) -> Result<()> {
+    await_start(port, || crate::http::get(port, path).is_ok())
 }
 
-/// All that a port answers until it closes the connection.
-pub(super) fn answer(port: u16, question: &str) -> Result<String> {
-    let mut stream = TcpStream::connect_timeout(&local(port), Duration::from_secs(1))?;
-    stream.set_read_timeout(Some(Duration::from_secs(5)))?;
-    stream.write_all(question.as_bytes())?;
-    let mut text = String::new();
-    stream.read_to_string(&mut text)?;
-    Ok(text)
+/// Polls until the reply to a Redis command contains `wanted`.
+fn await_answer(port: u16, command: &str, wanted: &str) -> Result<()> {
+    await_start(port, || ask(port, command, wanted).unwrap_or(false))
+}
+
+fn await_start(port: u16, is_ready: impl Fn() -> bool) -> Result<()> {
+    let end = Instant::now() + START_TIMEOUT;
+    while !is_ready() {
+        ensure!(Instant::now() < end, "port {port} is not ready after {START_TIMEOUT:?}");
+        thread::sleep(Duration::from_millis(50));
+    }
+    Ok(())
 }
 
 fn ask(port: u16, question: &str, wanted: &str) -> Result<bool> {

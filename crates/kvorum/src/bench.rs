@@ -4,11 +4,13 @@
 //! loop for some time or for a number of operations; what they measure is merged at the end.
 
 mod client;
+mod etcd;
 mod grpc;
 mod keys;
 mod random;
 mod recorder;
 mod report;
+mod request;
 mod resp;
 mod transport;
 mod workload;
@@ -35,7 +37,8 @@ use client::Course;
 use keys::{Distribution, KeyChooser};
 use recorder::Recorder;
 use report::Report;
-use transport::{Command, Connect, Outcome, Protocol, Transport};
+use request::{Command, Connect, Outcome, Protocol};
+use transport::Transport;
 use workload::{Generator, Named};
 
 /// How many keys are loaded in one go.
@@ -61,6 +64,12 @@ pub struct Options {
     /// Over which protocol.
     #[arg(long, value_enum, default_value = "resp", value_name = "NAME")]
     protocol: Protocol,
+    /// Database to SELECT, with --protocol resp.
+    #[arg(long, value_name = "N")]
+    database: Option<u32>,
+    /// Send WAIT 1 after each batch of writes, to measure a replicated redis-server.
+    #[arg(long)]
+    wait_for_replica: bool,
     /// How many clients, each with a connection of its own.
     #[arg(long, default_value_t = 50, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     clients: u32,
@@ -116,6 +125,8 @@ impl Options {
             address: place.addresses.get(index)?.clone(),
             tls: place.tls.clone(),
             keyspace: self.scope.keyspace.clone(),
+            database: self.database,
+            wait_for_replica: self.wait_for_replica,
             consistency: self.scope.consistency,
             timeout: self.target.timeout,
             credentials: place.credentials.clone(),
@@ -142,6 +153,11 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
     let tls = place.tls.map(|files| tls::open(&files, protocols)).transpose()?;
     // Asked for once: there may be a person who types the password.
     let credentials = options.target.credentials()?;
+    if options.protocol == Protocol::Etcd
+        && (tls.is_some() || !matches!(credentials, Credentials::None))
+    {
+        anyhow::bail!(WrongUsage("--protocol etcd supports neither TLS nor login".to_owned()));
+    }
     let place = Where { addresses: place.addresses, tls, credentials };
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(usize::from(options.threads))
@@ -159,17 +175,25 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
     Ok(if recorder.successes() > 0 { Exit::Ok } else { Exit::Unavailable })
 }
 
-/// Refuses what only gRPC can do.
+/// Rejects options that the protocol does not support.
 fn check(options: &Options) -> Result<(), WrongUsage> {
-    if options.protocol == Protocol::Grpc {
-        return Ok(());
-    }
-    let what = match (options.workload, options.scope.keyspace.as_str()) {
-        (Named::E, _) => "workload e scans, which the Redis protocol cannot do by prefix",
-        (_, "default") => return Ok(()),
-        _ => "over resp the load goes to the keyspace default",
+    let resp_only = options.database.is_some() || options.wait_for_replica;
+    let problem = match options.protocol {
+        Protocol::Grpc | Protocol::Etcd if resp_only => {
+            "--database and --wait-for-replica need --protocol resp"
+        }
+        Protocol::Grpc => return Ok(()),
+        _ if options.workload == Named::E => "workload e scans by prefix: use --protocol grpc",
+        _ if options.scope.keyspace != "default" => {
+            "only gRPC selects a keyspace by name: use --protocol grpc"
+        }
+        Protocol::Etcd if !options.target.has_endpoint() => "--protocol etcd needs --endpoint",
+        Protocol::Etcd if options.scope.consistency.is_some() => {
+            "--protocol etcd does not support --consistency"
+        }
+        Protocol::Resp | Protocol::Etcd => return Ok(()),
     };
-    Err(WrongUsage(format!("{what}: use --protocol grpc")))
+    Err(WrongUsage(problem.to_owned()))
 }
 
 /// Writes every key once, in large steps.

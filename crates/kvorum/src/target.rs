@@ -100,6 +100,12 @@ impl Target {
         self.login.credentials()
     }
 
+    /// Whether `--endpoint` was given.
+    #[must_use]
+    pub const fn has_endpoint(&self) -> bool {
+        !self.endpoint.is_empty()
+    }
+
     fn client_options(&self) -> Result<kvorum_client::Options, WrongUsage> {
         let place = self.place(false)?;
         let mut options = kvorum_client::Options::new(place.addresses);
@@ -115,7 +121,7 @@ impl Target {
     /// [`WrongUsage`] if a node is named that does not exist, or a certificate is missing.
     pub fn place(&self, resp: bool) -> Result<Place, WrongUsage> {
         let given = self.tls.files()?;
-        if !self.endpoint.is_empty() {
+        if self.has_endpoint() {
             let addresses = self.endpoint.iter().flat_map(|list| list.split_whitespace());
             return Ok(Place { addresses: addresses.map(str::to_owned).collect(), tls: given });
         }

@@ -1,9 +1,14 @@
-//! A client of HTTP/1.1: one request per connection.
+//! Blocking HTTP/1.1 requests with hyper, one per connection, and a raw socket for malformed input.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 
+use http_body_util::{BodyExt, Full};
+use hyper::Request;
+use hyper::body::Bytes;
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
 use serde_json::Value;
 
 /// How long a request may take: longer than the deadline of any request without its own.
@@ -64,18 +69,34 @@ pub fn request(
     headers: &[(&str, &str)],
     body: &[u8],
 ) -> io::Result<Response> {
-    let mut head = format!("{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n");
-    for (name, value) in headers {
-        head += &format!("{name}: {value}\r\n");
+    let mut request = Request::builder().method(method).uri(path);
+    for (name, value) in [("Host", "localhost"), ("Connection", "close")].iter().chain(headers) {
+        request = request.header(*name, *value);
     }
-    if !body.is_empty() {
-        head += &format!("Content-Length: {}\r\n", body.len());
-    }
-    head += "\r\n";
-    let answer = exchange(port, &[head.as_bytes(), body].concat())?;
-    parse(&answer).ok_or_else(|| {
-        let start = answer.get(..80).unwrap_or(&answer).escape_ascii().to_string();
-        io::Error::new(io::ErrorKind::InvalidData, format!("no answer of HTTP: \"{start}\""))
+    let request = request.body(Full::from(body.to_vec())).map_err(io::Error::other)?;
+    let run = || -> io::Result<Response> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        runtime.block_on(async { tokio::time::timeout(LIMIT, send(port, request)).await? })
+    };
+    // The caller may be inside a runtime, where another cannot block. The new thread inherits the
+    // caller's network namespace.
+    std::thread::scope(|scope| scope.spawn(run).join())
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+async fn send(port: u16, request: Request<Full<Bytes>>) -> io::Result<Response> {
+    let stream = tokio::net::TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;
+    let (mut sender, connection) =
+        http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
+    tokio::spawn(connection);
+    let (head, body) = sender.send_request(request).await.map_err(io::Error::other)?.into_parts();
+    let headers = head.headers.iter().map(|(name, value)| {
+        (name.to_string(), String::from_utf8_lossy(value.as_bytes()).into_owned())
+    });
+    Ok(Response {
+        status: head.status.as_u16(),
+        headers: headers.collect(),
+        body: body.collect().await.map_err(io::Error::other)?.to_bytes().into(),
     })
 }
 
@@ -99,47 +120,24 @@ pub fn exchange(port: u16, bytes: &[u8]) -> io::Result<Vec<u8>> {
     }
 }
 
-fn parse(answer: &[u8]) -> Option<Response> {
-    let end = answer.windows(4).position(|window| window == b"\r\n\r\n")?;
-    let head = std::str::from_utf8(&answer[..end]).ok()?;
-    let mut lines = head.split("\r\n");
-    let status = lines.next()?.strip_prefix("HTTP/1.1 ")?.split(' ').next()?.parse().ok()?;
-    let headers = lines.map(|line| {
-        let (name, value) = line.split_once(':')?;
-        Some((name.to_ascii_lowercase(), value.trim().to_owned()))
-    });
-    let mut response = Response {
-        status,
-        headers: headers.collect::<Option<_>>()?,
-        body: answer[end + 4..].to_vec(),
-    };
-    if response.header("transfer-encoding") == Some("chunked") {
-        response.body = unchunked(&response.body)?;
-    } else if let Some(length) = response.header("content-length") {
-        let whole = length.parse::<usize>().ok()? == response.body.len();
-        whole.then_some(())?;
-    }
-    Some(response)
-}
-
-fn unchunked(mut rest: &[u8]) -> Option<Vec<u8>> {
-    let mut body = Vec::new();
-    loop {
-        let end = rest.windows(2).position(|window| window == b"\r\n")?;
-        let size = std::str::from_utf8(&rest[..end]).ok()?;
-        let size = usize::from_str_radix(size.split(';').next()?.trim(), 16).ok()?;
-        rest = &rest[end + 2..];
-        if size == 0 {
-            return Some(body);
-        }
-        body.extend_from_slice(rest.get(..size)?);
-        rest = rest.get(size..)?.strip_prefix(b"\r\n")?;
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::io::{BufRead, BufReader};
+    use std::net::TcpListener;
+
     use super::*;
+
+    /// The result of a request to a server that replies with these bytes.
+    fn parse(reply: &'static [u8]) -> Option<Response> {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
+        std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            assert!(BufReader::new(&stream).lines().any(|line| line.unwrap().is_empty()));
+            stream.write_all(reply).unwrap();
+        });
+        get(port, "/").ok()
+    }
 
     #[test]
     fn answers_with_a_length_and_in_chunks_are_understood() {

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 
 use super::section;
+use crate::http;
 use crate::server::{self, Server};
 
 /// How often a leader is killed.
@@ -148,8 +149,8 @@ fn await_others(cluster: &Server, keys: &[String], victim: u32, witness: u32) ->
 fn leaders(cluster: &Server, keys: &[String], witness: u32) -> Result<Option<Vec<u32>>> {
     let port = cluster.http_port(witness)?;
     let leader = |key: &String| {
-        let question = format!("GET /v1/route?key={key} HTTP/1.0\r\n\r\n");
-        let answer = server::answer(port, &question)?;
+        let path = format!("/v1/route?key={key}");
+        let answer = http::get(port, &path)?;
         let rest = answer.split_once("\"leader\":").context("a route names a leader")?.1;
         let digits: String = rest.chars().take_while(char::is_ascii_digit).collect();
         Ok(digits.parse::<u32>().ok())

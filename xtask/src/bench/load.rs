@@ -1,10 +1,12 @@
-//! The load, once per case and round: redis-benchmark, or our own clients of etcd.
+//! The load, once per case and round: redis-benchmark, or `kvorum bench` for etcd.
 
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use super::{Protocol, System, etcd};
+use super::System;
+use super::generator::{Generator, Protocol, Report};
 
 /// One kind of load.
 #[derive(Clone, Debug)]
@@ -52,7 +54,7 @@ pub(crate) struct Figures {
 }
 
 /// Runs one round of a case against a system.
-pub(crate) fn run(case: &Case, scale: f64, system: &System<'_>) -> Result<Figures> {
+pub(crate) fn run(binary: &Path, case: &Case, scale: f64, system: &System<'_>) -> Result<Figures> {
     let server = system.server;
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
     let requests = (f64::from(case.requests) * scale).max(1.0) as u32;
@@ -62,7 +64,17 @@ pub(crate) fn run(case: &Case, scale: f64, system: &System<'_>) -> Result<Figure
             let database = ["--dbnum".to_owned(), database.to_string()];
             redis_benchmark(case, requests, server.port, &database)?
         }
-        Protocol::Etcd => etcd::run(case, requests, &server.ports)?,
+        protocol => {
+            let Report { per_second, p50_ms, p99_ms, .. } =
+                Generator::new(binary, protocol, &server.ports)
+                    .single_command(case.command == "set")
+                    .with("clients", case.clients)
+                    .with("keys", KEYS)
+                    .with("value-size", VALUE_BYTES)
+                    .with("operations", requests)
+                    .run()?;
+            Figures { per_second, p50_ms, p99_ms, cpu_seconds: 0.0 }
+        }
     };
     let used = server.cpu_seconds()? - before;
     figures.cpu_seconds = used * 1e6 / f64::from(requests);

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
+use crate::http;
 use crate::server;
 
 /// How many nodes there are.
@@ -105,10 +106,10 @@ impl Nodes {
     /// Waits until a node serves.
     pub(super) fn await_ready(&self, node: usize) -> Result<()> {
         let port = self.ports(node)?.http;
-        let ready = || server::answer(port, "GET /readyz HTTP/1.0\r\n\r\n");
+        let ready = || http::get(port, "/readyz");
         await_that("a node serves", START_LIMIT, || {
             // A node that starts refuses connections for a while.
-            Ok(ready().is_ok_and(|answer| answer.contains("200 OK")).then_some(()))
+            Ok(ready().is_ok().then_some(()))
         })
     }
 
@@ -140,9 +141,9 @@ impl Nodes {
         Ok(self.ports(node)?.resp)
     }
 
-    /// What a node answers to a GET over HTTP, headers included.
+    /// The body of a node's response to a GET.
     pub(super) fn get(&self, node: usize, path: &str) -> Result<String> {
-        server::answer(self.ports(node)?.http, &format!("GET {path} HTTP/1.0\r\n\r\n"))
+        http::get(self.ports(node)?.http, path)
     }
 
     /// The sum of all series of a metric on all nodes that run.

@@ -17,7 +17,7 @@ Written by `just bench`, which measured all systems in one run on one machine; l
 share its cores. All answer a write only when it is on disk: kvorum and etcd on a majority of three
 nodes, all of them on this machine, redis-server on its one. *strong* is a linearizable keyspace, as
 etcd is, *QUORUM* an eventual one. The load comes from redis-benchmark on connections to one node;
-for etcd from gRPC clients of our own, spread over its nodes. *CPU* is CPU seconds of all server
+for etcd from `kvorum bench`, spread over its nodes. *CPU* is CPU seconds of all server
 processes per million requests; compare by it first.
 ";
 

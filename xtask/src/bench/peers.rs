@@ -1,10 +1,8 @@
 //! Measures a cluster beside its peers: redis-server as people run it, and etcd; with small and large
 //! values, one client and many, one request at a time and several.
 //!
-//! All have the same clients, the systems take turns, and the tables show medians. The core workloads of
-//! YCSB come from `kvorum bench`.
+//! All load comes from `kvorum bench`. The systems take turns, and the tables show medians.
 
-mod clients;
 mod large;
 mod ycsb;
 
@@ -15,9 +13,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
+use super::generator::{Generator, Protocol, Report};
 use super::load::median;
-use super::{EVENTUAL, Options, page, section};
-use crate::server::Server;
+use super::{EVENTUAL, Options, System, page, section};
+use crate::server::{self, Server};
 
 /// The heading of the section of the page.
 const HEADING: &str = "Beside its peers";
@@ -71,26 +70,9 @@ fn works() -> Vec<Work> {
     works
 }
 
-/// How a system is spoken to.
-#[derive(Clone, Copy, Debug)]
-enum Speaks {
-    /// The Redis protocol, in this database; `waits` for a replica after each batch of writes.
-    Redis { database: u8, waits: bool },
-    /// etcd's v3.
-    Etcd,
-}
-
-/// A system that is measured.
-struct System {
-    name: &'static str,
-    server: usize,
-    speaks: Speaks,
-}
-
 /// What was measured of one system at one work.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Figures {
-    answers: f64,
     per_second: f64,
     p50_ms: f64,
     p99_ms: f64,
@@ -118,26 +100,25 @@ fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<String> {
         Server::redis_with(&scratch.join("everysec"), &["--appendonly", "yes"])?,
         Server::redis_with(&scratch.join("memory"), &[])?,
     ];
-    let redis = |database| Speaks::Redis { database, waits: false };
-    let system = |name, server, speaks| System { name, server, speaks };
+    let binary = server::binary(root)?;
+    let [cluster, etcd, replicated, always, everysec, memory] = &servers;
+    let system = |name, server, protocol| System { name, server, protocol };
     let systems = [
-        system("kvorum strong", 0, redis(0)),
-        system("etcd", 1, Speaks::Etcd),
-        system("kvorum QUORUM", 0, redis(EVENTUAL)),
-        system("Redis, WAIT 1", 2, Speaks::Redis { database: 0, waits: true }),
-        system("Redis, always", 3, redis(0)),
-        system("Redis, everysec", 4, redis(0)),
-        system("Redis, no AOF", 5, redis(0)),
+        system("kvorum strong", cluster, Protocol::Redis(0)),
+        system("etcd", etcd, Protocol::Etcd),
+        system("kvorum QUORUM", cluster, Protocol::Redis(EVENTUAL)),
+        system("Redis, WAIT 1", replicated, Protocol::ReplicatedRedis),
+        system("Redis, always", always, Protocol::Redis(0)),
+        system("Redis, everysec", everysec, Protocol::Redis(0)),
+        system("Redis, no AOF", memory, Protocol::Redis(0)),
     ];
     let mut rows = Vec::new();
     for work in works() {
         let mut rounds = systems.each_ref().map(|_| Vec::new());
         for _ in 0..options.rounds {
             for (system, rounds) in systems.iter().zip(&mut rounds) {
-                // Its clients wait for each answer.
-                if work.pipeline == 1 || !matches!(system.speaks, Speaks::Etcd) {
-                    let server = servers.get(system.server).context("every system has a server")?;
-                    rounds.push(one(&work, system, server, TIME.mul_f64(options.scale))?);
+                if system.supports(work.pipeline) {
+                    rounds.push(one(&binary, &work, system, TIME.mul_f64(options.scale))?);
                 }
             }
         }
@@ -145,29 +126,31 @@ fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<String> {
         writeln!(std::io::stdout(), "{}", row(&work.name(), &figures, per_second))?;
         rows.push((work.name(), figures));
     }
-    let [cluster, _, _, always, ..] = &servers;
     let ycsb = ycsb::measure(root, cluster, always, options)?;
     render(&systems, &rows, &page::conditions(options)?, &(ycsb + &large))
 }
 
 /// One system at one work for a while.
-fn one(work: &Work, system: &System, server: &Server, time: Duration) -> Result<Figures> {
-    let ports = match system.speaks {
-        Speaks::Redis { .. } => std::slice::from_ref(&server.port),
-        Speaks::Etcd => &server.ports,
-    };
-    let before = server.cpu_seconds()?;
-    let figures = clients::run(work, system.speaks, ports, time);
-    let figures = figures.with_context(|| format!("{}: {}", system.name, work.name()))?;
-    let used = server.cpu_seconds()? - before;
-    Ok(Figures { cpu_seconds: used * 1e6 / figures.answers, ..figures })
+fn one(binary: &Path, work: &Work, system: &System<'_>, time: Duration) -> Result<Figures> {
+    let generator = Generator::new(binary, system.protocol, &system.server.ports)
+        .single_command(work.writes)
+        .with("clients", work.clients)
+        .with("pipeline", work.pipeline)
+        .with("keys", work.keys)
+        .with("value-size", work.value_bytes)
+        .with("warm-up", "0s")
+        .duration(time);
+    let before = system.server.cpu_seconds()?;
+    let Report { operations, per_second, p50_ms, p99_ms, p999_ms } =
+        generator.run().with_context(|| format!("{}: {}", system.name, work.name()))?;
+    let cpu_seconds = (system.server.cpu_seconds()? - before) * 1e6 / operations;
+    Ok(Figures { per_second, p50_ms, p99_ms, p999_ms, cpu_seconds })
 }
 
 /// The median of each figure by itself; nothing of a system that cannot do it.
 fn medians(rounds: &[Figures]) -> Option<Figures> {
     let median = |figure: fn(&Figures) -> f64| median(rounds.iter().map(figure).collect());
     Some(Figures {
-        answers: median(|one| one.answers)?,
         per_second: median(|one| one.per_second)?,
         p50_ms: median(|one| one.p50_ms)?,
         p99_ms: median(|one| one.p99_ms)?,
@@ -215,7 +198,7 @@ const TABLES: Tables = [
 ];
 
 fn render(
-    systems: &[System],
+    systems: &[System<'_>],
     rows: &[(String, Vec<Option<Figures>>)],
     conditions: &str,
     others: &str,
@@ -243,7 +226,6 @@ mod tests {
         assert_eq!(names.len(), 36);
         assert!(names.contains("SET 64 KiB, 200 clients, pipelining 16"));
         let one = Figures {
-            answers: 1.0,
             per_second: 1234.5,
             p50_ms: 0.25,
             p99_ms: 1.0,

@@ -6,13 +6,12 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::server;
+use crate::http;
 
 /// Lints the metrics of the node or gateway with this HTTP port.
 pub(super) fn check(port: u16, scratch: &Path) -> Result<()> {
-    let answer = server::answer(port, "GET /metrics HTTP/1.0\r\n\r\n")?;
-    let (_, body) = answer.split_once("\r\n\r\n").context("/metrics has no body")?;
-    ensure!(body.contains("kvorum_build_info"), "port {port} exports no metrics: {answer}");
+    let body = http::get(port, "/metrics")?;
+    ensure!(body.contains("kvorum_build_info"), "port {port} exports no metrics: {body}");
     let path = scratch.join("metrics.txt");
     fs::write(&path, body)?;
     let status = Command::new("promtool")

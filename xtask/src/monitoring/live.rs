@@ -14,6 +14,7 @@ use serde_json::Value;
 
 use super::dashboard::ROWS;
 use super::lint;
+use crate::http;
 use crate::server::{self, Server};
 
 /// Where the rules lie, below the root of the repository.
@@ -142,14 +143,13 @@ impl Prometheus {
             .spawn()
             .context("starting prometheus (Debian: prometheus)")?;
         let prometheus = Prometheus { port, child };
-        server::await_answer(port, "GET /-/ready HTTP/1.0\r\n\r\n", "200 OK")?;
+        server::await_http(port, "/-/ready")?;
         Ok(prometheus)
     }
 
     fn ask(&self, path: &str) -> Result<Value> {
-        let answer = server::answer(self.port, &format!("GET /api/v1/{path} HTTP/1.0\r\n\r\n"))?;
-        let (_, body) = answer.split_once("\r\n\r\n").context("an answer of Prometheus")?;
-        let value: Value = serde_json::from_str(body).with_context(|| body.to_owned())?;
+        let body = http::get(self.port, &format!("/api/v1/{path}"))?;
+        let value: Value = serde_json::from_str(&body).with_context(|| body.clone())?;
         let done = value.pointer("/status").is_some_and(|status| status == "success");
         ensure!(done, "Prometheus does not understand {path}: {body}");
         Ok(value)

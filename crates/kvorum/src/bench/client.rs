@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::recorder::Recorder;
-use super::transport::{Command, Connect, Outcome, Transport};
+use super::request::{Command, Connect, Outcome};
+use super::transport::Transport;
 use super::workload::{Generator, Kind, Operation};
 
 /// The pause before a lost connection is made again.

@@ -4,7 +4,7 @@ use kvorum_client::{Client, Error, Found, Operation, OperationResult, Options, P
 
 use crate::exit::Failure;
 
-use super::transport::{Command, Connect, Outcome};
+use super::request::{Command, Connect, Outcome};
 
 /// A client with one connection of its own.
 #[derive(Debug)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use hdrhistogram::Histogram;
 
-use super::transport::code_of;
+use super::request::code_of;
 use super::workload::Kind;
 
 /// Latencies are kept in microseconds up to this one, to three digits (Tene, "HdrHistogram").

@@ -14,7 +14,7 @@ use kvorum_client::Credentials;
 
 use crate::exit::{Unreachable, WrongUsage};
 
-use super::transport::{Command, Connect, Outcome};
+use super::request::{Command, Connect, Outcome};
 
 /// A connection with its buffers.
 #[derive(Debug)]
@@ -23,6 +23,7 @@ pub struct RespConnection {
     output: Vec<u8>,
     input: BytesMut,
     timeout: Duration,
+    wait_for_replica: bool,
 }
 
 /// A socket, with TLS or without.
@@ -64,6 +65,7 @@ impl RespConnection {
             output: Vec::new(),
             input: BytesMut::with_capacity(16 << 10),
             timeout: connect.timeout,
+            wait_for_replica: connect.wait_for_replica,
         };
         match &connect.credentials {
             Credentials::None => {}
@@ -74,6 +76,9 @@ impl RespConnection {
                 let text = "the Redis protocol takes a user and a password: use --user";
                 bail!(WrongUsage(text.to_owned()));
             }
+        }
+        if let Some(database) = connect.database {
+            connection.call(&["SELECT", &database.to_string()]).await?;
         }
         let level = connect.consistency.map(|level| level.to_string());
         match &level {
@@ -113,12 +118,32 @@ impl RespConnection {
                 Command::Scan { .. } => bail!("the Redis protocol has no scan in order of keys"),
             }
         }
+        if self.wait_for_replica && commands.iter().any(|one| matches!(one, Command::Put { .. })) {
+            let outcomes = self.send_and_wait(commands.len()).await?;
+            outcomes.into_iter().enumerate().for_each(|(index, outcome)| report(index, outcome));
+            return Ok(());
+        }
         self.send().await?;
         for index in 0..commands.len() {
             let outcome = self.reply().await?;
             report(index, outcome);
         }
         Ok(())
+    }
+
+    /// Sends the encoded commands and returns their outcomes once a replica has the writes.
+    async fn send_and_wait(&mut self, commands: usize) -> anyhow::Result<Vec<Outcome>> {
+        // Without a server-side timeout WAIT never reports fewer replicas; our own timeout applies.
+        encode(&mut self.output, &[b"WAIT", b"1", b"0"]);
+        self.send().await?;
+        let mut outcomes = Vec::with_capacity(commands);
+        for _ in 0..commands {
+            outcomes.push(self.reply().await?);
+        }
+        if let failed @ Outcome::Failed(_) = self.reply().await? {
+            outcomes.fill(failed);
+        }
+        Ok(outcomes)
     }
 
     async fn send(&mut self) -> io::Result<()> {
@@ -226,10 +251,12 @@ mod tests {
             commands
         });
         let connect = Connect {
-            protocol: super::super::transport::Protocol::Resp,
+            protocol: super::super::request::Protocol::Resp,
             address,
             tls: None,
             keyspace: "default".to_owned(),
+            database: None,
+            wait_for_replica: false,
             consistency: None,
             timeout: Duration::from_secs(5),
             credentials: Credentials::None,

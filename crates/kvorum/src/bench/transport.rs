@@ -1,79 +1,9 @@
-//! The two ways in which a client of the load generator reaches the cluster.
+//! Dispatch of the load generator's requests to the chosen protocol.
 
-use bytes::Bytes;
-use kvorum_client::{ClientTls, Consistency, Credentials};
-
+use super::etcd::EtcdConnection;
 use super::grpc::GrpcConnection;
+use super::request::{Command, Connect, Outcome, Protocol};
 use super::resp::RespConnection;
-
-/// One request.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Command {
-    /// Read a key.
-    Get {
-        /// The key.
-        key: Bytes,
-    },
-    /// Write a key.
-    Put {
-        /// The key.
-        key: Bytes,
-        /// The value.
-        value: Bytes,
-    },
-    /// Read several items.
-    Scan {
-        /// Their keys begin with this.
-        prefix: Bytes,
-        /// At most so many.
-        limit: u32,
-    },
-}
-
-/// How a request ended.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
-    /// It did what it should.
-    Done,
-    /// It read a key that does not exist.
-    Missing,
-    /// It failed; the text begins with the code of the error.
-    Failed(String),
-}
-
-/// The code at the beginning of the text of a failure.
-#[must_use]
-pub fn code_of(failure: &str) -> &str {
-    failure.split(' ').next().unwrap_or_default()
-}
-
-/// Where and how to connect.
-#[derive(Clone, Debug)]
-pub struct Connect {
-    /// Which protocol.
-    pub protocol: Protocol,
-    /// `host:port`, with `redis://` or `rediss://` in front or without.
-    pub address: String,
-    /// The certificates, if the cluster speaks TLS.
-    pub tls: Option<ClientTls>,
-    /// The keyspace.
-    pub keyspace: String,
-    /// How many replicas must take part, if not as many as the keyspace says.
-    pub consistency: Option<Consistency>,
-    /// How long a request may take.
-    pub timeout: std::time::Duration,
-    /// What the client shows.
-    pub credentials: Credentials,
-}
-
-/// A protocol.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Protocol {
-    /// The Redis protocol: pipelined commands on one connection.
-    Resp,
-    /// gRPC: with --pipeline, one Batch call for all of them.
-    Grpc,
-}
 
 /// The connection of one client.
 #[derive(Debug)]
@@ -82,6 +12,8 @@ pub enum Transport {
     Resp(RespConnection),
     /// Over gRPC.
     Grpc(GrpcConnection),
+    /// Over etcd's v3 API.
+    Etcd(EtcdConnection),
 }
 
 impl Transport {
@@ -92,6 +24,7 @@ impl Transport {
     pub async fn connect(connect: &Connect) -> anyhow::Result<Transport> {
         Ok(match connect.protocol {
             Protocol::Resp => Transport::Resp(RespConnection::connect(connect).await?),
+            Protocol::Etcd => Transport::Etcd(EtcdConnection::connect(connect).await?),
             Protocol::Grpc => Transport::Grpc(GrpcConnection::connect(connect).await?),
         })
     }
@@ -108,6 +41,7 @@ impl Transport {
     ) -> anyhow::Result<()> {
         match self {
             Transport::Resp(connection) => connection.run(commands, report).await,
+            Transport::Etcd(connection) => connection.run(commands, report).await,
             Transport::Grpc(connection) => connection.run(commands, report).await,
         }
     }

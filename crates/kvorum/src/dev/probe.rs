@@ -1,17 +1,20 @@
 //! Asks a node over HTTP whether it is ready, and whom it sees.
 
-use std::io;
 use std::time::Duration;
 
+use http_body_util::{BodyExt, Limited};
+use hyper::client::conn::http1;
+use hyper::{Request, StatusCode, header};
+use hyper_util::rt::TokioIo;
 use kvorum_client::ClientTls;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time;
 
 const INTERVAL: Duration = Duration::from_millis(50);
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// No answer that matters here is longer, in bytes.
-const LONGEST_ANSWER: u64 = 64 << 10;
+/// Longest response body that is read, in bytes.
+const MAX_BODY: usize = 64 << 10;
 
 /// Where a node answers HTTP.
 #[derive(Clone, Debug)]
@@ -47,73 +50,73 @@ async fn is_ready(http: &Http) -> bool {
 /// # Errors
 /// What it says of itself, or that it says nothing.
 pub async fn ready(http: &Http) -> Result<(), String> {
-    ask(http, "/readyz").await.map(drop)
+    get(http, "/readyz").await.map(drop)
 }
 
 /// How many nodes the one at `http` says are connected.
 async fn members(http: &Http) -> Option<usize> {
-    let body = ask(http, "/membership").await.ok()?;
+    let body = get(http, "/membership").await.ok()?;
     let members: serde_json::Map<String, serde_json::Value> = serde_json::from_slice(&body).ok()?;
     Some(members.values().filter(|member| member.get("weight") != Some(&0.into())).count())
 }
 
 /// How many partitions the node at `http`, whose id is `node`, says that it leads.
 pub async fn leads(http: &Http, node: u32) -> Option<u64> {
-    let body = ask(http, "/v1/nodes").await.ok()?;
+    let body = get(http, "/v1/nodes").await.ok()?;
     let seen: serde_json::Value = serde_json::from_slice(&body).ok()?;
     let mut nodes = seen.get("nodes")?.as_array()?.iter();
     let own = nodes.find(|seen| seen.get("id").is_some_and(|id| *id == node))?;
     Some(own.get("leads")?.as_object()?.values().filter_map(serde_json::Value::as_u64).sum())
 }
 
-/// The body of the answer if its status is 200; otherwise what is wrong.
-async fn ask(http: &Http, path: &str) -> Result<Vec<u8>, String> {
-    let answer = time::timeout(TIMEOUT, exchange(http, path)).await;
-    let answer = answer.map_err(|_| format!("no answer in {} s", TIMEOUT.as_secs()))?;
-    let answer = answer.map_err(|error| error.to_string())?;
-    let end = answer.windows(4).position(|window| window == b"\r\n\r\n");
-    let body = end.and_then(|end| answer.get(end + 4..)).ok_or("the answer is no HTTP")?;
-    if says_ok(&answer) { Ok(body.to_vec()) } else { Err(String::from_utf8_lossy(body).into()) }
-}
-
-/// One request per connection needs no more of HTTP than this.
-async fn exchange(http: &Http, path: &str) -> io::Result<Vec<u8>> {
+/// The body of a 200 response. Any other response's body is the error.
+async fn get(http: &Http, path: &str) -> Result<Vec<u8>, String> {
     let Http { address, tls } = http;
-    match tls {
-        Some(tls) => converse(tls.connect(address, TIMEOUT).await?, address, path).await,
-        None => converse(TcpStream::connect(address).await?, address, path).await,
+    let response = time::timeout(TIMEOUT, async {
+        match tls {
+            Some(tls) => send(tls.connect(address, TIMEOUT).await?, address, path).await,
+            None => send(TcpStream::connect(address).await?, address, path).await,
+        }
+    });
+    match response.await {
+        Ok(Ok((StatusCode::OK, body))) => Ok(body),
+        Ok(Ok((_, body))) => Err(String::from_utf8_lossy(&body).into()),
+        Ok(Err(error)) => Err(format!("{error:#}")),
+        Err(_) => Err(format!("no answer in {} s", TIMEOUT.as_secs())),
     }
 }
 
-async fn converse(
-    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+async fn send(
+    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     address: &str,
     path: &str,
-) -> io::Result<Vec<u8>> {
-    let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await?;
-    stream.flush().await?;
-    let mut answer = Vec::new();
-    stream.take(LONGEST_ANSWER).read_to_end(&mut answer).await?;
-    Ok(answer)
-}
-
-/// Whether a status line (RFC 9112, section 4) says 200.
-fn says_ok(head: &[u8]) -> bool {
-    head.starts_with(b"HTTP/1.") && head.get(8..13) == Some(b" 200 ")
+) -> anyhow::Result<(StatusCode, Vec<u8>)> {
+    let request =
+        Request::get(path).header(header::HOST, address).header(header::CONNECTION, "close");
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+    // The task ends with the request, which also reports its errors.
+    tokio::spawn(connection);
+    let (head, body) = sender.send_request(request.body(String::new())?).await?.into_parts();
+    let body = Limited::new(body, MAX_BODY).collect().await.map_err(anyhow::Error::from_boxed)?;
+    Ok((head.status, body.to_bytes().into()))
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
     use super::*;
 
-    #[test]
-    fn only_status_200_means_ready() {
-        assert!(says_ok(b"HTTP/1.1 200 OK\r"));
-        assert!(!says_ok(b"HTTP/1.1 503 Serv"));
-        assert!(!says_ok(b"-ERR unknown 200 "));
+    #[tokio::test]
+    async fn only_status_200_means_ready() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let http = Http { address: listener.local_addr().unwrap().to_string(), tls: None };
+        let answers = [("503 Service Unavailable", "starting"), ("-ERR unknown 200 ", "")];
+        let server = tokio::spawn(answer(listener, "/readyz", answers));
+        assert_eq!(ready(&http).await, Err("starting".to_owned()));
+        assert!(ready(&http).await.is_err());
+        server.await.unwrap();
     }
 
     /// Answers one request after the other, each with a status and a body.

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use super::{EVENTUAL, Options, Speaks, System, Work, clients, cpu, latency, one, per_second};
-use crate::server::Server;
+use super::{EVENTUAL, Options, System, Work, cpu, latency, one, per_second};
+use crate::bench::generator::{Generator, Protocol};
+use crate::server::{self, Server};
 
 /// Memory of all processes of a system together.
 const MEMORY_BYTES: u64 = 1 << 30;
@@ -27,14 +28,17 @@ pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<
          redis-server is not there, since it holds all data in memory.\n\n\
          | work | system | requests/s | CPU | p50 / p99 / p99.9 ms |\n|---|---|---|---|---|\n"
     );
-    let redis = |database| Speaks::Redis { database, waits: false };
-    let systems =
-        [("kvorum strong", redis(0)), ("kvorum QUORUM", redis(EVENTUAL)), ("etcd", Speaks::Etcd)];
-    for (name, speaks) in systems {
+    let binary = server::binary(root)?;
+    let systems = [
+        ("kvorum strong", Protocol::Redis(0)),
+        ("kvorum QUORUM", Protocol::Redis(EVENTUAL)),
+        ("etcd", Protocol::Etcd),
+    ];
+    for (name, protocol) in systems {
         let folder = scratch.join(name);
-        let server = match speaks {
-            Speaks::Redis { .. } => Server::cluster(root, &folder, &[])?,
-            Speaks::Etcd => Server::etcd(&folder)?,
+        let server = match protocol {
+            Protocol::Etcd => Server::etcd(&folder)?,
+            _ => Server::cluster(root, &folder, &[])?,
         };
         if !server.limit_memory(MEMORY_BYTES)? {
             return Ok(
@@ -43,7 +47,7 @@ pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<
                     .to_owned(),
             );
         }
-        match rows(name, speaks, &server, options) {
+        match rows(&binary, &System { name, server: &server, protocol }, options) {
             // The kernel has ended one of its processes, and the others may have gone on.
             _ if server.ran_out_of_memory() => {
                 writeln!(text, "| all | {name} | ran out of memory | – | – |")?;
@@ -57,15 +61,18 @@ pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<
 }
 
 /// Writes the data of a system, and measures it.
-fn rows(name: &'static str, speaks: Speaks, server: &Server, options: &Options) -> Result<String> {
+fn rows(binary: &Path, system: &System<'_>, options: &Options) -> Result<String> {
+    let System { name, server, protocol } = *system;
     writeln!(std::io::stdout(), "{name}: writing more than fits into memory")?;
-    clients::fill(speaks, &server.ports, KEYS, VALUE_BYTES)?;
-    let system = System { name, server: 0, speaks };
+    Generator::new(binary, protocol, &server.ports)
+        .with("keys", KEYS)
+        .with("value-size", VALUE_BYTES)
+        .fill()?;
     let mut text = String::new();
     for writes in [false, true] {
         let (clients, pipeline) = (50, 1);
         let work = Work { writes, value_bytes: VALUE_BYTES, clients, pipeline, keys: KEYS };
-        let seen = one(&work, &system, server, TIME.mul_f64(options.scale))?;
+        let seen = one(binary, &work, system, TIME.mul_f64(options.scale))?;
         let command = if writes { "SET" } else { "GET" };
         let figures = [per_second(&seen), cpu(&seen), latency(&seen)].join(" | ");
         writeln!(text, "| {command} | {name} | {figures} |")?;

@@ -2,12 +2,12 @@
 
 use std::fmt::Write as _;
 use std::path::Path;
-use std::process::Command;
+use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
-use serde_json::Value;
+use anyhow::{Context, Result};
 
 use super::super::Options;
+use super::super::generator::{Generator, Protocol, Report};
 use super::super::load::median;
 use crate::server::{self, Server};
 
@@ -38,7 +38,8 @@ pub(super) fn measure(
         .to_owned();
     for (letter, name, has_redis) in WORKLOADS {
         let grpc = cluster.port - 6379 + 50051;
-        let (protocol, port) = if has_redis { ("resp", cluster.port) } else { ("grpc", grpc) };
+        let (protocol, port) =
+            if has_redis { (Protocol::Redis(0), cluster.port) } else { (Protocol::Grpc, grpc) };
         let ours = cells(&binary, letter, protocol, port, options)?;
         let theirs = match has_redis {
             true => cells(&binary, letter, protocol, redis.port, options)?,
@@ -53,29 +54,22 @@ pub(super) fn measure(
 fn cells(
     binary: &Path,
     letter: &str,
-    protocol: &str,
+    protocol: Protocol,
     port: u16,
     options: &Options,
 ) -> Result<String> {
-    let time = format!("{:.0}ms", SECONDS * 1000.0 * options.scale);
-    let address = format!("127.0.0.1:{port}");
-    let mut rounds = Vec::new();
-    for _ in 0..options.rounds {
-        let output = Command::new(binary)
-            .args(["bench", "--workload", letter, "--protocol", protocol, "--output", "json"])
-            .args(["--endpoint", &address, "--duration", &time])
-            .output()?;
-        let error = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "kvorum bench failed: {error}");
-        rounds.push(serde_json::from_slice::<Value>(&output.stdout)?);
-    }
-    let figure = |path: &str| -> Result<f64> {
-        let values: Option<Vec<f64>> =
-            rounds.iter().map(|round| round.pointer(path)?.as_f64()).collect();
-        median(values.context("kvorum bench tells other figures")?).context("at least one round")
+    let time = Duration::from_secs_f64(SECONDS * options.scale);
+    let round =
+        |_| Generator::new(binary, protocol, &[port]).with("workload", letter).duration(time).run();
+    let rounds = (0..options.rounds).map(round).collect::<Result<Vec<_>>>()?;
+    let median = |figure: fn(&Report) -> f64| {
+        median(rounds.iter().map(figure).collect()).context("at least one round")
     };
-    let ms =
-        |name: &str| Ok::<_, anyhow::Error>(figure(&format!("/latencies/all/{name}"))? / 1000.0);
-    let (p50, p99, p999) = (ms("p50_us")?, ms("p99_us")?, ms("p999_us")?);
-    Ok(format!("{:.0} | {p50:.2} / {p99:.2} / {p999:.2}", figure("/per_second")?))
+    Ok(format!(
+        "{:.0} | {:.2} / {:.2} / {:.2}",
+        median(|one| one.per_second)?,
+        median(|one| one.p50_ms)?,
+        median(|one| one.p99_ms)?,
+        median(|one| one.p999_ms)?
+    ))
 }
