@@ -1,4 +1,4 @@
-//! Batches: independent operations that travel together.
+//! Batches: independent operations sent in one request.
 
 use kvorum_proto::kvorum::v1;
 
@@ -17,18 +17,18 @@ impl Client {
         &self,
         operations: &[Operation],
     ) -> Result<Vec<Result<OperationResult, Error>>, Error> {
-        let names = self.names();
-        let named = !names.are_refused();
+        let request_ids = self.request_ids();
+        let named = !request_ids.are_refused();
         let mut answer = self.send_batch(operations).await?;
-        if named && answer.results.iter().any(refuses_names) {
-            names.note_refusal();
+        if named && answer.results.iter().any(refuses_request_ids) {
+            request_ids.note_refusal();
             answer = self.send_batch(operations).await?;
         }
         if answer.results.len() != operations.len() {
             let (got, asked) = (answer.results.len(), operations.len());
             return Err(Error::Unknown {
                 code: "BROKEN".into(),
-                message: format!("{got} answers to {asked} operations; the outcome is unknown"),
+                message: format!("{got} results for {asked} operations; the outcome is unknown"),
             });
         }
         let pairs = operations.iter().zip(answer.results);
@@ -89,14 +89,14 @@ fn operation_result(
         (operation, _) => Err(Error::of_code(
             "BROKEN".to_owned(),
             None,
-            "the answer is not one to the operation".to_owned(),
+            "the result does not match the operation".to_owned(),
             effect_of(operation),
         )),
     }
 }
 
 /// Whether an operation of a batch was refused because it had a name.
-fn refuses_names(result: &v1::OperationResult) -> bool {
+fn refuses_request_ids(result: &v1::OperationResult) -> bool {
     use v1::operation_result::Kind;
     matches!(&result.kind, Some(Kind::Failure(failure)) if failure.code == NOT_STRONG)
 }

@@ -1,4 +1,4 @@
-//! The client: each request, and the one place where requests are repeated.
+//! The client's request methods and its retry loop.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,9 +17,9 @@ use v1::kv_client::KvClient;
 use crate::credentials::Authorization;
 use crate::endpoints::{Choice, Endpoints};
 use crate::error::Effect;
-use crate::names::{Name, Names};
 use crate::repair::{RepairStatus, repair_status};
-use crate::retry::{Budget, pause};
+use crate::request_ids::{RequestId, RequestIds};
+use crate::retry::{RetryBudget, pause};
 use crate::types::{
     Found, NodeInfo, NodeStatus, PutOptions, Written, delete_written, found, node_info,
     node_status, put_written,
@@ -29,7 +29,7 @@ use crate::{Error, Options, Scan};
 /// How much longer than the node the client waits, so that the node's own, more telling answer
 /// to a deadline that passed arrives.
 const PATIENCE: Duration = Duration::from_millis(250);
-/// How an eventual keyspace refuses what only strong ones have, names for writes among it.
+/// How an eventual keyspace refuses what only strong ones have, such as request ids.
 pub(crate) const NOT_STRONG: &str = "NOTSTRONG";
 /// Answers up to this size are taken: a batch may hold many values.
 const MAX_ANSWER_BYTES: usize = 256 << 20;
@@ -44,12 +44,12 @@ pub struct Client {
 struct Shared {
     options: Options,
     endpoints: Endpoints,
-    budget: Budget,
-    names: Names,
+    budget: RetryBudget,
+    request_ids: RequestIds,
     authorization: Authorization,
 }
 
-/// One attempt of a request: where it goes and how long it may take.
+/// One attempt of a request: its connection and timeout.
 pub(crate) struct Attempt {
     channel: Channel,
     authorization: Authorization,
@@ -57,7 +57,7 @@ pub(crate) struct Attempt {
     name: Option<MetadataValue<Ascii>>,
 }
 
-/// A connection that shows the client's credentials with every call.
+/// A channel that sends the client's credentials with every call.
 type Authorized = InterceptedService<Channel, Authorization>;
 
 impl Attempt {
@@ -98,16 +98,16 @@ impl Client {
         options.validate()?;
         let first = usize::try_from(random()).unwrap_or_default();
         let endpoints = Endpoints::new(&options, first)?;
-        let budget = Budget::new(options.retries_per_ten);
-        let names = Names::default();
+        let budget = RetryBudget::new(options.retries_per_ten);
+        let request_ids = RequestIds::default();
         let authorization = Authorization::new(&options.credentials)?;
-        let shared = Shared { options, endpoints, budget, names, authorization };
+        let shared = Shared { options, endpoints, budget, request_ids, authorization };
         Ok(Client { shared: Arc::new(shared) })
     }
 
-    /// The names of its writes.
-    pub(crate) fn names(&self) -> &Names {
-        &self.shared.names
+    /// The allocator of request ids.
+    pub(crate) fn request_ids(&self) -> &RequestIds {
+        &self.shared.request_ids
     }
 
     /// The options the client was made with.
@@ -265,7 +265,7 @@ impl Client {
 
     /// Runs a request until it succeeds, the deadline passes, the budget is spent, or repeating
     /// it would be wrong or useless. A write has the same name in all its attempts; where the
-    /// keyspace knows no names, a write whose outcome is unknown is not repeated.
+    /// keyspace rejects request ids, a write whose outcome is unknown is not repeated.
     pub(crate) async fn run<T, F>(
         &self,
         effect: Effect,
@@ -274,25 +274,25 @@ impl Client {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let Shared { options, endpoints, budget, names, .. } = &*self.shared;
+        let Shared { options, endpoints, budget, request_ids, .. } = &*self.shared;
         let deadline = Instant::now() + options.timeout;
         budget.earn();
         // What is never repeated needs no name.
         let wants_name = effect == Effect::Writes && options.retries_per_ten > 0;
-        let mut name = if wants_name { names.take() } else { None };
+        let mut name = if wants_name { request_ids.take() } else { None };
         let mut doubt = None;
         for repetition in 0.. {
             let now = Instant::now();
             let Some(choice) = endpoints.choose(now) else { break };
             let remaining = deadline.saturating_duration_since(now);
-            let metadata = name.as_ref().and_then(Name::metadata);
+            let metadata = name.as_ref().and_then(RequestId::metadata);
             let named = metadata.is_some();
             let error = match self.attempt(effect, &choice, remaining, metadata, &call).await {
                 Ok(answer) => return Ok(answer),
                 Err(error) => error,
             };
             if named && error.code() == NOT_STRONG {
-                names.note_refusal();
+                request_ids.note_refusal();
                 name = None;
                 continue;
             }

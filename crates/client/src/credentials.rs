@@ -1,4 +1,4 @@
-//! Who the client says it is.
+//! Client credentials and the `authorization` header.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use tonic::{Request, Status};
 
 use crate::Error;
 
-/// What a client shows to clusters that want to know who asks.
+/// Credentials for a cluster that requires authentication.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub enum Credentials {
     /// Nothing.
@@ -38,7 +38,7 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// Shows the credentials with every call.
+/// Interceptor that adds the credentials to every call.
 #[derive(Clone, Debug)]
 pub(crate) struct Authorization(Option<MetadataValue<Ascii>>);
 
@@ -52,7 +52,8 @@ impl Authorization {
             }
         };
         let value = text.parse::<MetadataValue<Ascii>>();
-        let mut value = value.map_err(|_| Error::invalid("the token has impossible characters"))?;
+        let mut value =
+            value.map_err(|_| Error::invalid("the token contains invalid characters"))?;
         value.set_sensitive(true);
         Ok(Authorization(Some(value)))
     }

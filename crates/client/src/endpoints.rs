@@ -1,4 +1,4 @@
-//! The nodes a client was told about, and which of them to ask next.
+//! Endpoint selection: load balancing and failover over the configured nodes.
 
 use std::io;
 use std::sync::Mutex;
@@ -54,8 +54,9 @@ impl Endpoints {
             } else {
                 format!("{scheme}://{address}")
             };
-            let endpoint = Endpoint::from_shared(uri)
-                .map_err(|error| Error::invalid(format!("{address:?} is no endpoint: {error}")))?;
+            let endpoint = Endpoint::from_shared(uri).map_err(|error| {
+                Error::invalid(format!("invalid endpoint {address:?}: {error}"))
+            })?;
             let endpoint = endpoint
                 .connect_timeout(CONNECT_TIMEOUT)
                 .tcp_nodelay(true)
@@ -64,7 +65,7 @@ impl Endpoints {
             let channel = match (endpoint.uri().scheme_str(), &options.tls) {
                 (Some("https"), Some(tls)) => connect_by_tls(&endpoint, tls),
                 (Some("https"), None) => {
-                    let text = format!("{address} needs the certificate of an authority to trust");
+                    let text = format!("{address} needs a CA certificate");
                     return Err(Error::invalid(text));
                 }
                 _ => endpoint.connect_lazy(),
@@ -157,7 +158,7 @@ mod tests {
     #[tokio::test]
     async fn https_needs_somebody_to_trust() {
         let error = Endpoints::new(&Options::new(["https://127.0.0.1:1"]), 0).unwrap_err();
-        assert!(error.to_string().contains("an authority to trust"), "{error}");
+        assert!(error.to_string().contains("needs a CA certificate"), "{error}");
     }
 
     #[tokio::test]

@@ -1,4 +1,4 @@
-//! What can go wrong, and whether it may have happened.
+//! Client errors, classified by whether the request may have been executed.
 
 use std::borrow::Cow;
 use std::error::Error as _;
@@ -39,7 +39,7 @@ pub enum Error {
 /// No node could be reached. A node sends this code only to a plaintext client on a TLS port.
 const UNREACHABLE: &str = "UNREACHABLE";
 
-/// Whether a request changes anything: decides what a lost connection means.
+/// Whether a request reads or writes, which decides how a lost connection is classified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
     /// It only reads.

@@ -1,11 +1,11 @@
-//! What a node tells of the keys that encrypt its data.
+//! Status and rotation of a node's encryption keys.
 
 use kvorum_proto::kvorum::v1;
 
 use crate::error::Effect;
 use crate::{Client, Error};
 
-/// What the data of a node is encrypted with. Keys are named by ids of 16 hexadecimal digits.
+/// The encryption keys of a node. Key ids have 16 hexadecimal digits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyStatus {
     /// The master key that wraps the data keys.
@@ -22,7 +22,7 @@ pub struct KeyStatus {
     pub has_former: bool,
 }
 
-/// What is to become of the keys of a node.
+/// A requested change of a node's encryption keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyChange {
     /// A new data key encrypts all that is written from now on, and by and by the rest.

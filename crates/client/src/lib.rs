@@ -11,14 +11,14 @@
 //! # }
 //! ```
 //!
-//! Any node takes any request; the client spreads its requests over the endpoints it was given
-//! and leaves out those that do not answer. It does not know the layout: the node it asks does.
+//! Any node accepts any request and routes it, so the client does not know the layout. It balances
+//! requests over its endpoints and skips unresponsive ones.
 //!
-//! **Invariant:** a request is repeated only when the attempt before is known not to have been
-//! executed, when it reads, or when it is a write under a name by which the keyspace knows it again.
-//! Strong keyspaces do: the client gives every write an idempotency key of its own, and repeats it
-//! until its outcome is known or its time is over. In an eventual keyspace a write whose outcome is
-//! unknown is never repeated; the caller gets [`Error::Unknown`] and decides.
+//! **Invariant:** a request is retried only if the previous attempt is known not to have been
+//! executed, if it is a read, or if it is a write that the keyspace deduplicates by request id.
+//! Strong keyspaces do: the client gives every write its own idempotency key and retries until the
+//! outcome is known or the timeout expires. In an eventual keyspace a write with an unknown outcome
+//! is never retried; the caller gets [`Error::Unknown`] and decides.
 
 mod batch;
 mod client;
@@ -27,10 +27,10 @@ mod endpoints;
 mod error;
 mod health;
 mod keys;
-mod names;
 mod options;
 mod quarantine;
 mod repair;
+mod request_ids;
 mod retry;
 mod scan;
 mod txn;

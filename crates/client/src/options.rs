@@ -1,4 +1,4 @@
-//! What a client needs to know.
+//! Client options and their validation.
 
 use std::time::Duration;
 
@@ -21,10 +21,10 @@ pub struct Options {
     /// What answers must promise; the keyspace's default unless set. A level that only says how to
     /// read ([`Consistency::is_of_reads`]) says nothing of writes.
     pub consistency: Option<Consistency>,
-    /// How long a request may take, repetitions included: up to 30 s, 2 s unless set.
+    /// How long a request may take, retries included: up to 30 s, 2 s unless set.
     pub timeout: Duration,
     /// How many requests in ten may be repeated over the long run; zero turns repeating off, and
-    /// with it the names that writes to strong keyspaces have for it. A limit, because repeating
+    /// with it the request ids that writes to strong keyspaces have for it. A limit, because repeating
     /// everything is the wrong answer to an overloaded cluster.
     pub retries_per_ten: u32,
     /// What the client shows to clusters that want to know who asks; nothing unless set.
@@ -55,7 +55,7 @@ impl Options {
         }
         if self.timeout.is_zero() || self.timeout > limits::MAX_DEADLINE {
             let limit = limits::MAX_DEADLINE.as_secs();
-            return Err(Error::invalid(format!("the timeout lies between 1 ms and {limit} s")));
+            return Err(Error::invalid(format!("the timeout must be between 1 ms and {limit} s")));
         }
         Ok(())
     }

@@ -1,5 +1,5 @@
-//! Records in quarantine: what came when everything up to it was settled, and what an old disk held.
-//! Each node has its own.
+//! Quarantined records: those older than the GC horizon that arrived late or were found on a stale
+//! disk. Each node has its own quarantine.
 
 use bytes::Bytes;
 use kvorum_core::Version;
@@ -32,7 +32,7 @@ pub struct Quarantined {
     pub expires_at_ms: Option<u64>,
 }
 
-/// Some of them, in the order of their versions.
+/// A page of quarantined records, in version order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QuarantinePage {
     /// The records, without their values.

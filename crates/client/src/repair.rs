@@ -1,10 +1,10 @@
-//! What a node tells of keeping its copies equal to those of other nodes.
+//! Anti-entropy and tombstone status of a node.
 
 use std::time::Duration;
 
 use kvorum_proto::kvorum::v1;
 
-/// How repair goes on a node.
+/// The repair status of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RepairStatus {
     /// The node.
@@ -23,7 +23,7 @@ pub struct RepairStatus {
     pub quarantined: u64,
 }
 
-/// How far deletions of an eventual keyspace are settled on a node.
+/// The tombstones and GC horizon of an eventual keyspace on a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyspaceRepair {
     /// Its name.
@@ -36,8 +36,8 @@ pub struct KeyspaceRepair {
     pub held_up_by: Vec<u32>,
 }
 
-/// How the copies of a node compare with those of another one. Figures count since the node's
-/// start. Of two nodes the one with the lower id leads comparisons.
+/// Anti-entropy statistics for one peer, since the node started. The node with the lower id
+/// initiates comparisons.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerRepair {
     /// The other node.

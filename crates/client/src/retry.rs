@@ -1,28 +1,28 @@
-//! When and how often a request is repeated.
+//! Retry policy: backoff and the retry budget.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-/// The most repetitions that can be saved up.
+/// The most retries that can be saved up.
 const MAX_SAVED: u32 = 10;
-/// A repetition costs ten tokens, so that a request can earn tenths of one.
+/// A retry costs ten tokens, so that a request can earn tenths of one.
 const COST: u32 = 10;
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_millis(640);
 
-/// A budget for repetitions: requests fill it, repetitions empty it, so that a cluster in trouble
-/// is not given a multiple of its load (the token bucket of gRPC proposal A6, "Retry throttling").
+/// Retry budget: requests fill it and retries drain it, so that retries do not multiply the load on
+/// a struggling cluster (the token bucket of gRPC proposal A6, "Retry throttling").
 #[derive(Debug)]
-pub(crate) struct Budget {
+pub(crate) struct RetryBudget {
     tokens: AtomicU32,
     per_request: u32,
 }
 
-impl Budget {
-    /// A full budget that earns `per_ten` repetitions with every ten requests.
-    pub(crate) const fn new(per_ten: u32) -> Budget {
+impl RetryBudget {
+    /// A full budget that earns `per_ten` retries with every ten requests.
+    pub(crate) const fn new(per_ten: u32) -> RetryBudget {
         let full = if per_ten == 0 { 0 } else { MAX_SAVED * COST };
-        Budget { tokens: AtomicU32::new(full), per_request: per_ten }
+        RetryBudget { tokens: AtomicU32::new(full), per_request: per_ten }
     }
 
     /// Notes a new request.
@@ -33,14 +33,14 @@ impl Budget {
         let _ = self.tokens.fetch_update(Ordering::Relaxed, Ordering::Relaxed, earned);
     }
 
-    /// Takes one repetition out of the budget, if there is one.
+    /// Takes one retry out of the budget, if there is one.
     pub(crate) fn spend(&self) -> bool {
         let spent = |tokens: u32| tokens.checked_sub(COST);
         self.tokens.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spent).is_ok()
     }
 }
 
-/// The pause before repetition number `repetition` (from zero): exponential with full jitter, so
+/// The pause before retry number `retry` (from zero): exponential with full jitter, so
 /// that clients that failed together do not come back together.
 pub(crate) fn pause(repetition: u32, random: u64) -> Duration {
     let ceiling = (FIRST_PAUSE * 2_u32.saturating_pow(repetition.min(6))).min(LONGEST_PAUSE);
@@ -54,7 +54,7 @@ mod tests {
 
     #[test]
     fn a_budget_runs_dry_and_requests_fill_it() {
-        let budget = Budget::new(2);
+        let budget = RetryBudget::new(2);
         assert_eq!((0..20).filter(|_| budget.spend()).count(), 10);
         for _ in 0..4 {
             budget.earn();
@@ -67,7 +67,7 @@ mod tests {
 
     #[test]
     fn without_a_budget_nothing_is_repeated() {
-        let budget = Budget::new(0);
+        let budget = RetryBudget::new(0);
         budget.earn();
         assert!(!budget.spend());
     }

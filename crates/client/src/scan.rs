@@ -12,8 +12,8 @@ use crate::error::Effect;
 use crate::types::{Found, item};
 use crate::{Error, Options};
 
-/// A scan under way. When a node fails in the middle, it goes on at another one behind the last
-/// page: an item that does not change is returned exactly once.
+/// A scan in progress. If a node fails, it resumes on another after the last page: an unchanged
+/// item is returned exactly once.
 #[derive(Debug)]
 pub struct Scan {
     client: Client,

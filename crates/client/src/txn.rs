@@ -22,7 +22,7 @@ pub struct Txn {
     pub otherwise: Vec<Step>,
 }
 
-/// What must hold of a key.
+/// A precondition on a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Condition {
     /// It has no value.
@@ -73,7 +73,7 @@ pub enum Step {
     },
 }
 
-/// What a transaction gave.
+/// The result of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TxnOutcome {
     /// Whether all comparisons held.
@@ -82,7 +82,7 @@ pub struct TxnOutcome {
     pub steps: Vec<StepOutcome>,
 }
 
-/// What became of a step.
+/// The result of one step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StepOutcome {
     /// To [`Step::Get`].
@@ -160,7 +160,7 @@ impl Client {
             .await?;
         let asked = if answer.succeeded { &txn.then } else { &txn.otherwise };
         if asked.len() != answer.results.len() {
-            return Err(broken("the answer has another number of steps than the transaction"));
+            return Err(broken("the response and the transaction differ in their number of steps"));
         }
         let steps = asked.iter().zip(answer.results).map(|(step, result)| outcome(step, result));
         Ok(TxnOutcome { held: answer.succeeded, steps: steps.collect::<Result<_, _>>()? })
@@ -225,7 +225,7 @@ impl Client {
         let txn = Txn { otherwise: otherwise.collect(), compare, then: vec![step] };
         let TxnOutcome { held, steps } = self.transact(&txn).await?;
         let step = steps.into_iter().next();
-        step.map(|step| (held, step)).ok_or_else(|| broken("the answer has no step"))
+        step.map(|step| (held, step)).ok_or_else(|| broken("the response has no step"))
     }
 }
 
@@ -233,7 +233,7 @@ impl Client {
 fn refused(outcome: StepOutcome) -> Error {
     match outcome {
         StepOutcome::Refused(text) => Error::invalid(format!("{text}; nothing was executed")),
-        _ => broken("the answer is not one to the step"),
+        _ => broken("the result does not match the step"),
     }
 }
 
@@ -291,6 +291,6 @@ fn outcome(step: &Step, result: v1::OperationResult) -> Result<StepOutcome, Erro
         (Step::Expire { .. }, Some(Kind::Expire(answer))) => {
             StepOutcome::Expires { found: answer.found }
         }
-        _ => return Err(broken("the answer is not one to the transaction")),
+        _ => return Err(broken("the response does not match the transaction")),
     })
 }

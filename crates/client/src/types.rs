@@ -1,4 +1,4 @@
-//! What requests take and give.
+//! Request and response types.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -35,7 +35,7 @@ pub struct Written {
     pub was_live: bool,
 }
 
-/// How a value is stored.
+/// Options of a put.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PutOptions {
     /// After this time it is no longer visible; never when absent.
@@ -66,7 +66,7 @@ pub enum Operation {
     },
 }
 
-/// What an operation of a batch gave.
+/// The result of one operation of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OperationResult {
     /// To [`Operation::Get`].
@@ -103,7 +103,7 @@ pub struct NodeInfo {
     pub start_command: String,
 }
 
-/// How a node is, as it says itself.
+/// A node's health report.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pulse {
     /// Whether it takes requests.
@@ -144,7 +144,7 @@ pub struct Pulse {
     pub index_limit_bytes: u64,
 }
 
-/// What a node says of itself.
+/// A node's own status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeStatus {
     /// Its id.
@@ -179,7 +179,7 @@ pub struct NodeStatus {
     pub certificate_until: Option<SystemTime>,
 }
 
-/// What waits on one node for another that has missed writes of eventual keyspaces.
+/// Hints pending on one node for a peer that missed writes to eventual keyspaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Waiting {
     /// The other node.
@@ -194,7 +194,7 @@ pub struct Waiting {
 
 /// The version in an answer. An answer without one is not an answer of kvorum.
 pub(crate) fn version(text: &str) -> Result<Version, Error> {
-    text.parse().map_err(|_| Error::invalid(format!("the answer names a strange version {text:?}")))
+    text.parse().map_err(|_| Error::invalid(format!("invalid version {text:?} in the response")))
 }
 
 pub(crate) fn found(key: Bytes, answer: v1::GetResponse) -> Result<Option<Found>, Error> {

@@ -1,4 +1,4 @@
-//! Commands to paste: how a node that refused to start would, and how one that has ended starts again.
+//! Suggested shell commands for fixing a refused start and for restarting a node.
 
 use std::env;
 use std::fs;

@@ -1,4 +1,4 @@
-//! `kvorum audit`: the record that nodes keep of refusals and changes.
+//! `kvorum audit`: verification of the audit log.
 
 use std::path::PathBuf;
 
@@ -12,16 +12,16 @@ use crate::output;
 /// The commands below `kvorum audit`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Find out whether somebody changed a record.
+    /// Verify the hash chain of an audit log.
     #[command(after_help = "\
 Example:
   kvorum audit verify /var/log/kvorum/audit.log
 
-It prints the hash that the first line names and that of the last line. The first is the last one of the
-file before it. Whoever can write the whole file can forge it: keep last hashes elsewhere, and compare.
-Exit code 1 if a line was changed, removed, inserted or moved.")]
+Prints the hash that the first line refers to (the last hash of the previous file) and the hash
+of the last line. Anyone who can rewrite the whole file can forge it, so store the last hashes
+elsewhere and compare them. Exit code 1 if a line was changed, removed, inserted or moved.")]
     Verify {
-        /// The file.
+        /// Audit log file.
         file: PathBuf,
     },
 }

@@ -33,13 +33,13 @@ use crate::output::{self, Format};
 use crate::target::{Scope, Target};
 use crate::tls;
 
-use client::Course;
+use client::RunState;
 use keys::{Distribution, KeyChooser};
 use recorder::Recorder;
 use report::Report;
-use request::{Command, Connect, Outcome, Protocol};
+use request::{Command, ConnectOptions, Outcome, Protocol};
 use transport::Transport;
-use workload::{Generator, Named};
+use workload::{Generator, Workload};
 
 /// How many keys are loaded in one go.
 const LOAD_PIPELINE: u64 = 64;
@@ -55,13 +55,13 @@ Examples:
   kvorum bench --workload b --protocol grpc --duration 30s --output json
   kvorum bench --workload mixed --read-share 80 --node 1")]
 pub struct Options {
-    /// What to do: writes, reads, a mix of both, or a core workload of YCSB.
+    /// Workload: writes, reads, a mix, or a YCSB core workload.
     #[arg(long, short, value_enum, default_value = "mixed", value_name = "NAME")]
-    workload: Named,
-    /// How many of a hundred operations are reads, with --workload mixed.
+    workload: Workload,
+    /// Percentage of reads, with --workload mixed.
     #[arg(long, default_value_t = 50, value_name = "PERCENT", value_parser = clap::value_parser!(u64).range(0..=100))]
     read_share: u64,
-    /// Over which protocol.
+    /// Wire protocol.
     #[arg(long, value_enum, default_value = "resp", value_name = "NAME")]
     protocol: Protocol,
     /// Database to SELECT, with --protocol resp.
@@ -70,37 +70,37 @@ pub struct Options {
     /// Send WAIT 1 after each batch of writes, to measure a replicated redis-server.
     #[arg(long)]
     wait_for_replica: bool,
-    /// How many clients, each with a connection of its own.
+    /// Number of clients, each with its own connection.
     #[arg(long, default_value_t = 50, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     clients: u32,
-    /// How many operations each client has under way.
+    /// Operations in flight per client.
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=4096))]
     pipeline: u32,
-    /// The size of the values in bytes.
+    /// Value size in bytes.
     #[arg(long, default_value_t = 100, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(0..=i64::from(LARGEST_VALUE)))]
     value_size: u32,
-    /// How many keys there are.
+    /// Number of keys.
     #[arg(long, default_value_t = 100_000, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     keys: u64,
-    /// How keys are chosen, if not as the workload says.
+    /// Key distribution [default: the workload's]
     #[arg(long, value_enum, value_name = "NAME")]
     distribution: Option<Distribution>,
-    /// How long to measure.
+    /// Duration of the measurement.
     #[arg(long, default_value = "10s", value_name = "TIME", value_parser = duration::parse)]
     duration: Duration,
-    /// Measure so many operations instead, without a warm-up.
+    /// Run this many operations instead, without a warm-up.
     #[arg(long, value_name = "N", conflicts_with_all = ["duration", "warm_up"])]
     operations: Option<u32>,
-    /// How long to run before measuring.
+    /// Warm-up time before measuring.
     #[arg(long, default_value = "1s", value_name = "TIME", value_parser = duration::parse)]
     warm_up: Duration,
-    /// Do not write the keys first that the workload reads.
+    /// Skip preloading the keys that the workload reads.
     #[arg(long)]
     no_load: bool,
     /// Threads of the load generator.
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     threads: u16,
-    /// Another seed gives another sequence of operations.
+    /// Random seed for the sequence of operations.
     #[arg(long, default_value_t = 1, value_name = "N")]
     seed: u64,
     #[command(flatten)]
@@ -118,25 +118,25 @@ impl Options {
         self.protocol.to_possible_value().map_or_else(String::new, |v| v.get_name().to_owned())
     }
 
-    fn connect(&self, place: &Where, client: u32) -> Option<Connect> {
-        let index = usize::try_from(client).ok()?.checked_rem(place.addresses.len())?;
-        Some(Connect {
+    fn connect(&self, endpoints: &Destination, client: u32) -> Option<ConnectOptions> {
+        let index = usize::try_from(client).ok()?.checked_rem(endpoints.addresses.len())?;
+        Some(ConnectOptions {
             protocol: self.protocol,
-            address: place.addresses.get(index)?.clone(),
-            tls: place.tls.clone(),
+            address: endpoints.addresses.get(index)?.clone(),
+            tls: endpoints.tls.clone(),
             keyspace: self.scope.keyspace.clone(),
             database: self.database,
             wait_for_replica: self.wait_for_replica,
             consistency: self.scope.consistency,
             timeout: self.target.timeout,
-            credentials: place.credentials.clone(),
+            credentials: endpoints.credentials.clone(),
         })
     }
 }
 
-/// Where the load goes.
+/// Addresses and credentials of the system under load.
 #[derive(Clone, Debug)]
-struct Where {
+struct Destination {
     addresses: Vec<String>,
     tls: Option<ClientTls>,
     credentials: Credentials,
@@ -148,9 +148,9 @@ struct Where {
 /// If the cluster cannot be reached or makes no sense of the load.
 pub fn run(options: &Options) -> anyhow::Result<Exit> {
     check(options)?;
-    let place = options.target.place(options.protocol == Protocol::Resp)?;
+    let endpoints = options.target.endpoints(options.protocol == Protocol::Resp)?;
     let protocols: &[&str] = if options.protocol == Protocol::Grpc { &["h2"] } else { &[] };
-    let tls = place.tls.map(|files| tls::open(&files, protocols)).transpose()?;
+    let tls = endpoints.tls.map(|files| tls::open(&files, protocols)).transpose()?;
     // Asked for once: there may be a person who types the password.
     let credentials = options.target.credentials()?;
     if options.protocol == Protocol::Etcd
@@ -158,16 +158,16 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
     {
         anyhow::bail!(WrongUsage("--protocol etcd supports neither TLS nor login".to_owned()));
     }
-    let place = Where { addresses: place.addresses, tls, credentials };
+    let endpoints = Destination { addresses: endpoints.addresses, tls, credentials };
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(usize::from(options.threads))
         .enable_all()
         .build()?;
     if options.workload.needs_keys() && !options.no_load {
-        runtime.block_on(load(options, &place))?;
+        runtime.block_on(load(options, &endpoints))?;
     }
-    let (recorder, took) = measure(&runtime, options, &place)?;
-    let report = Report { options, addresses: &place.addresses, took, recorder: &recorder };
+    let (recorder, took) = measure(&runtime, options, &endpoints)?;
+    let report = Report { options, addresses: &endpoints.addresses, took, recorder: &recorder };
     match options.target.output {
         Format::Text => output::line(&report.text())?,
         Format::Json => output::json(&report.document())?,
@@ -183,7 +183,7 @@ fn check(options: &Options) -> Result<(), WrongUsage> {
             "--database and --wait-for-replica need --protocol resp"
         }
         Protocol::Grpc => return Ok(()),
-        _ if options.workload == Named::E => "workload e scans by prefix: use --protocol grpc",
+        _ if options.workload == Workload::E => "workload e scans by prefix: use --protocol grpc",
         _ if options.scope.keyspace != "default" => {
             "only gRPC selects a keyspace by name: use --protocol grpc"
         }
@@ -197,25 +197,25 @@ fn check(options: &Options) -> Result<(), WrongUsage> {
 }
 
 /// Writes every key once, in large steps.
-async fn load(options: &Options, place: &Where) -> anyhow::Result<()> {
+async fn load(options: &Options, endpoints: &Destination) -> anyhow::Result<()> {
     let bar = progress(options.keys, "loading keys");
     let next = Arc::new(AtomicU64::new(0));
     let mut tasks = JoinSet::new();
     for client in 0..options.clients.min(16) {
-        let connect = options.connect(place, client).context("no address")?;
+        let connect = options.connect(endpoints, client).context("no address")?;
         let value = workload::value(options.value_size, options.seed);
         let (next, keys, bar) = (Arc::clone(&next), options.keys, bar.clone());
         tasks.spawn(async move { load_share(&connect, &value, keys, &next, &bar).await });
     }
     while let Some(result) = tasks.join_next().await {
-        result.context("a loading client broke")??;
+        result.context("a preloading task failed")??;
     }
     bar.finish_and_clear();
     Ok(())
 }
 
 async fn load_share(
-    connect: &Connect,
+    connect: &ConnectOptions,
     value: &Bytes,
     keys: u64,
     next: &AtomicU64,
@@ -249,13 +249,13 @@ async fn load_share(
 fn measure(
     runtime: &Runtime,
     options: &Options,
-    place: &Where,
+    endpoints: &Destination,
 ) -> anyhow::Result<(Recorder, Duration)> {
     let distribution = options.distribution.unwrap_or(options.workload.distribution());
     let keys = KeyChooser::new(distribution, options.keys);
     let warm_up = if options.operations.is_some() { Duration::ZERO } else { options.warm_up };
     let began = Instant::now();
-    let course = Arc::new(Course {
+    let run_state = Arc::new(RunState {
         running: AtomicBool::new(true),
         remaining: AtomicI64::new(options.operations.map_or(i64::MAX, i64::from)),
         ended: AtomicU64::new(0),
@@ -264,19 +264,19 @@ fn measure(
     runtime.block_on(async {
         let mut tasks = JoinSet::new();
         for client in 0..options.clients {
-            let connect = options.connect(place, client).context("no address")?;
+            let connect = options.connect(endpoints, client).context("no address")?;
             let mix = options.workload.mix(options.read_share);
             let generator = Generator::new(mix, keys.clone(), options.seed, u64::from(client));
             let value = workload::value(options.value_size, options.seed);
-            let (course, pipeline) = (Arc::clone(&course), options.pipeline as usize);
+            let (run_state, pipeline) = (Arc::clone(&run_state), options.pipeline as usize);
             tasks.spawn(async move {
-                client::run(&connect, generator, &value, pipeline, &course).await
+                client::run(&connect, generator, &value, pipeline, &run_state).await
             });
         }
-        let ticker = tokio::spawn(tick(Arc::clone(&course), options.clone(), began + warm_up));
+        let ticker = tokio::spawn(tick(Arc::clone(&run_state), options.clone(), began + warm_up));
         let mut all = Recorder::default();
         while let Some(result) = tasks.join_next().await {
-            all.merge(result.context("a client broke")??);
+            all.merge(result.context("a client task failed")??);
         }
         let took = began.elapsed().saturating_sub(warm_up);
         ticker.abort();
@@ -285,7 +285,7 @@ fn measure(
 }
 
 /// Moves the progress bar and ends the course when its time is up.
-async fn tick(course: Arc<Course>, options: Options, measure_from: Instant) {
+async fn tick(run_state: Arc<RunState>, options: Options, measure_from: Instant) {
     let total = match options.operations {
         Some(operations) => u64::from(operations),
         None => millis(options.duration),
@@ -295,11 +295,11 @@ async fn tick(course: Arc<Course>, options: Options, measure_from: Instant) {
         tokio::time::sleep(PROGRESS_INTERVAL).await;
         let elapsed = Instant::now().saturating_duration_since(measure_from);
         match options.operations {
-            Some(_) => bar.set_position(course.ended.load(Ordering::Relaxed)),
+            Some(_) => bar.set_position(run_state.ended.load(Ordering::Relaxed)),
             None => bar.set_position(millis(elapsed)),
         }
         if options.operations.is_none() && elapsed >= options.duration {
-            course.running.store(false, Ordering::Relaxed);
+            run_state.running.store(false, Ordering::Relaxed);
             bar.finish_and_clear();
             return;
         }

@@ -1,4 +1,4 @@
-//! `kvorum cert`: the certificates by which nodes know each other and users are known.
+//! `kvorum cert`: a cluster's CA and its node and user certificates.
 
 mod issue;
 mod show;
@@ -19,18 +19,18 @@ use crate::output;
 
 /// Where certificates are made unless told otherwise.
 const DIRECTORY: &str = "kvorum-certs";
-/// The authority of a cluster and its key, in that directory.
+/// The CA of a cluster and its key, in that directory.
 pub const CA_CERT: &str = "ca.crt";
 const CA_KEY: &str = "ca.key";
 
 /// The commands below `kvorum cert`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Make the authority that signs a cluster's certificates.
+    /// Create the CA that signs a cluster's certificates.
     Init(InitOptions),
-    /// Make a certificate for a node or a user, or renew it.
+    /// Issue or renew a node or user certificate.
     Issue(issue::Options),
-    /// Tell what a certificate says.
+    /// Show a certificate's subject, hosts and validity.
     Show(show::Options),
 }
 
@@ -40,15 +40,15 @@ pub enum Command {
 Example:
   kvorum cert init --cluster shop
 
-Whoever has the key of the authority can make nodes: keep it away from them.")]
+Anyone with the CA key can issue node certificates: do not store it on the nodes.")]
 pub struct InitOptions {
-    /// The directory.
+    /// Output directory.
     #[arg(long, default_value = DIRECTORY, value_name = "DIR")]
     dir: PathBuf,
-    /// The name of the cluster, as in the settings of its nodes.
+    /// Cluster name, as configured on the nodes.
     #[arg(long, default_value = "kvorum", value_name = "NAME")]
     cluster: String,
-    /// How long it is valid.
+    /// Validity period.
     #[arg(long, default_value = "3650d", value_name = "TIME", value_parser = duration::parse)]
     lifetime: Duration,
 }
@@ -68,30 +68,30 @@ pub fn run(command: &Command) -> anyhow::Result<Exit> {
 fn init(options: &InitOptions) -> anyhow::Result<Exit> {
     let InitOptions { dir, cluster, lifetime } = options;
     let cert = dir.join(CA_CERT);
-    ensure!(!cert.exists(), "{} exists: an authority is made once", cert.display());
+    ensure!(!cert.exists(), "{} exists: refusing to replace a CA", cert.display());
     found(dir, cluster, *lifetime)?;
     let text = format!(
-        "{} is the authority of the cluster {cluster}, and its key is beside it. Next:\n  \
-         kvorum cert issue --node node-1 --host HOST",
+        "{} is the CA of the cluster {cluster}, and its key is beside it. Next:\n  kvorum \
+             cert issue --node node-1 --host HOST",
         cert.display()
     );
     output::line(&text)?;
     Ok(Exit::Ok)
 }
 
-/// Makes an authority in a directory.
+/// Makes a CA in a directory.
 ///
 /// # Errors
 /// Those of the file system, and names that are none for a certificate.
 pub fn found(dir: &Path, cluster: &str, lifetime: Duration) -> anyhow::Result<()> {
     let issued = CertificateAuthority::found(cluster, lifetime)?;
-    fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
+    fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     // The certificate comes last: where it is, all is there.
     write(&dir.join(CA_KEY), &issued.key, Readers::Owner)?;
     write(&dir.join(CA_CERT), &issued.cert, Readers::All)
 }
 
-/// The authority in a directory.
+/// The CA in a directory.
 ///
 /// # Errors
 /// There is none, or it is of no use.
@@ -105,7 +105,7 @@ pub fn authority(dir: &Path) -> anyhow::Result<CertificateAuthority> {
 
 pub use issue::{Kind, LOCAL, issue};
 
-/// Who may read a file.
+/// Read permissions of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Readers {
     /// Everybody who may read the directory.

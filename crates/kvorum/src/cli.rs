@@ -1,4 +1,4 @@
-//! The command line: every command by name, and nothing else.
+//! Command-line definition and dispatch.
 
 use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
@@ -17,11 +17,11 @@ use crate::{
     version,
     max_term_width = 100,
     after_help = "\
-Exit codes: 0 done; 1 not found or refused; 2 wrong usage; 3 unavailable or outcome unknown;
-78 a node refuses to start and starting it again will not help."
+Exit codes: 0 success; 1 not found or refused; 2 usage error; 3 unavailable or outcome unknown;
+78 a node refuses to start and restarting it will not help."
 )]
 pub struct Cli {
-    /// What to do.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: Command,
 }
@@ -33,16 +33,16 @@ pub enum Command {
     Dev(dev::Options),
     /// Run one node.
     Server(server::Options),
-    /// Set up a node: asks a few questions and writes its configuration.
+    /// Write a node's configuration interactively.
     Init(init::Options),
-    /// Look at a node's configuration.
+    /// Inspect a node's configuration.
     #[command(subcommand)]
     Config(config::Command),
-    /// Tell whether the node of this machine takes requests.
+    /// Check whether the local node is ready.
     Healthcheck(healthcheck::Options),
-    /// Make all that protects a cluster: certificates, users, secrets and keys.
+    /// Generate a cluster's certificates, users, secrets and keys.
     Secrets(secrets::Options),
-    /// Make and read the certificates of a cluster.
+    /// Issue and inspect TLS certificates.
     #[command(subcommand)]
     Cert(cert::Command),
     /// Store a value.
@@ -52,54 +52,54 @@ pub enum Command {
     Get(data::GetOptions),
     /// Delete keys.
     Del(data::DelOptions),
-    /// Tell whether a key has a value.
+    /// Check whether a key exists.
     #[command(after_help = "\
 Example:
   kvorum exists greeting && echo there")]
     Exists(data::KeyOptions),
-    /// Add to a number (in a strong keyspace).
+    /// Increment an integer (strong keyspaces).
     Incr(data::IncrOptions),
-    /// Store a value if a condition holds (in a strong keyspace).
+    /// Compare and swap a value (strong keyspaces).
     Cas(data::CasOptions),
-    /// Change how long a value remains visible (in a strong keyspace).
+    /// Set or remove a key's TTL (strong keyspaces).
     Expire(data::ExpireOptions),
-    /// Tell how long a value remains visible.
+    /// Print a key's remaining TTL.
     #[command(after_help = "\
 Example:
   kvorum ttl session:7")]
     Ttl(data::KeyOptions),
     /// List keys and values.
     Scan(data::ScanOptions),
-    /// Tell how the cluster is.
+    /// Show cluster health.
     Status(status::Options),
     /// Watch the load of the nodes.
     Top(top::Options),
-    /// See how the copies of eventual keyspaces are kept equal.
+    /// Inspect and run anti-entropy repair of eventual keyspaces.
     #[command(subcommand)]
     Repair(repair::Command),
-    /// Manage the keys that encrypt the data of nodes.
+    /// Manage the keys for encryption at rest.
     #[command(subcommand)]
     Key(key::Command),
-    /// Change the users of a cluster.
+    /// Manage users.
     #[command(subcommand)]
     User(users::UserCommand),
-    /// Change what users may do.
+    /// Manage roles and their permissions.
     #[command(subcommand)]
     Role(users::RoleCommand),
-    /// Make and revoke tokens.
+    /// Issue and revoke tokens.
     #[command(subcommand)]
     Token(token::Command),
-    /// Look at the record of refusals and changes.
+    /// Inspect the audit log.
     #[command(subcommand)]
     Audit(audit::Command),
-    /// Measure a cluster under load.
+    /// Benchmark a cluster.
     Bench(Box<bench::Options>),
     /// Print a completion script.
     #[command(after_help = "\
 Example:
   kvorum completions bash > ~/.local/share/bash-completion/completions/kvorum")]
     Completions {
-        /// For which shell.
+        /// Target shell.
         shell: Shell,
     },
     /// Write the manual pages of all commands.

@@ -1,4 +1,4 @@
-//! `kvorum config`: what a node would be configured to do.
+//! `kvorum config`: validates and prints a node's effective configuration.
 
 use anyhow::anyhow;
 use clap::{Args, Subcommand};
@@ -14,7 +14,7 @@ use crate::settings::SettingFlags;
 /// The commands below `kvorum config`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Print every setting with its value, where it came from and what it means.
+    /// Print every setting with its value, source and description.
     Check(CheckOptions),
 }
 

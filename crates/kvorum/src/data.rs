@@ -46,7 +46,7 @@ pub struct PutOptions {
     /// The value; `-` reads it from standard input.
     #[arg(allow_hyphen_values = true, value_parser = bytes())]
     value: Bytes,
-    /// Make it invisible after this time (250ms, 10s, 5m, 2h, 7d).
+    /// Time to live (250ms, 10s, 5m, 2h, 7d).
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     ttl: Option<Duration>,
     #[command(flatten)]
@@ -65,7 +65,7 @@ On a terminal, control characters are escaped. A pipe or file gets the exact byt
 pub struct GetOptions {
     #[command(flatten)]
     of: KeyOptions,
-    /// Print the bytes of the value and nothing else, not even an end of line.
+    /// Print the exact bytes of the value, without a trailing newline.
     #[arg(long, conflicts_with = "output")]
     raw: bool,
 }
@@ -76,7 +76,7 @@ pub struct GetOptions {
 Example:
   kvorum del greeting farewell
 
-A key that has no value is no error.")]
+Deleting a missing key is not an error.")]
 pub struct DelOptions {
     /// The keys.
     #[arg(required = true, value_parser = bytes())]
@@ -92,15 +92,15 @@ Examples:
   kvorum scan --prefix user: --limit 20
   kvorum scan --keys-only | wc -l
 
-The order is that of the slots, not of the keys.")]
+Results are ordered by slot, not by key.")]
 pub struct ScanOptions {
-    /// Only keys that begin with this.
+    /// Only keys with this prefix.
     #[arg(long, default_value = "", value_name = "TEXT", value_parser = bytes())]
     prefix: Bytes,
-    /// At most so many.
+    /// Maximum number of keys.
     #[arg(long, value_name = "N")]
     limit: Option<u32>,
-    /// Leave out the values.
+    /// Omit the values.
     #[arg(long)]
     keys_only: bool,
     #[command(flatten)]

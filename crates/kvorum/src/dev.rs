@@ -1,9 +1,8 @@
 //! `kvorum dev`: a real cluster on this machine, one child process per node.
 //!
-//! Everything that can be refused is refused before the first child starts: a busy port is named
-//! with its holder, a data directory in use with the process that uses it. After that `dev` only
-//! watches: it reports what happens to its children, starts again those that die, and leaves
-//! nothing behind, whichever way it ends itself (children ask the kernel to die with it).
+//! All checks run before the first child starts: a busy port or data directory is reported with the
+//! process that holds it. After that `dev` only supervises: it reports events, restarts children
+//! that exit, and leaves no orphans however it ends (children set a parent-death signal).
 
 mod cluster;
 mod command;
@@ -14,10 +13,10 @@ mod plan;
 pub mod ports;
 pub mod probe;
 mod process;
+mod reporter;
 mod restart;
 mod secure;
-mod typed;
-mod voice;
+mod stdin;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -29,7 +28,7 @@ use crate::exit::Exit;
 use crate::output::Format;
 
 use plan::Plan;
-use voice::Voice;
+use reporter::Reporter;
 
 /// Options of `kvorum dev`.
 #[derive(Args, Clone, Debug)]
@@ -39,18 +38,18 @@ Examples:
   kvorum dev --nodes 5 --ephemeral --auto-ports
   kvorum dev --secure
   kvorum dev --gateway
-  kvorum dev -- --wal-sync thread      (what stands behind -- goes to every node)
+  kvorum dev -- --wal-sync thread      (flags after -- go to every node)
 
-In a terminal it takes commands that break things: kill 2, start 2, pause 2, resume 2, cut 1 2,3.
-`heal` ends all of that, `status` tells how the nodes are, `help` tells more.")]
+In a terminal it accepts fault injection commands: kill 2, start 2, pause 2, resume 2, cut 1
+2,3. `heal` undoes them, `status` shows the nodes, and `help` lists the commands.")]
 pub struct Options {
-    /// How many nodes.
+    /// Number of nodes.
     #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=32))]
     nodes: u32,
-    /// Start a gateway beside them: it keeps no data and passes requests on to the nodes.
+    /// Also start a gateway, which stores no data and forwards requests to the nodes.
     #[arg(long)]
     gateway: bool,
-    /// Where the data lives; it survives a restart.
+    /// Data directory, kept across restarts.
     #[arg(long, default_value = DEFAULT_DATA_DIR, value_name = "DIR")]
     data_dir: PathBuf,
     /// Keep the data in a temporary directory and delete it at the end.
@@ -59,23 +58,23 @@ pub struct Options {
     /// Add this to every port, so that several clusters can run.
     #[arg(long, default_value_t = 0, value_name = "K")]
     base_port_offset: u16,
-    /// Where a port is busy, try other offsets.
+    /// Try other offsets if a port is busy.
     #[arg(long)]
     auto_ports: bool,
-    /// Leave a node that dies down.
+    /// Do not restart nodes that exit.
     #[arg(long)]
     no_restart: bool,
-    /// Encrypt and authenticate everything: makes certificates and secrets and starts the nodes with
-    /// them. Commands on this machine find and use them.
+    /// Enable TLS, authentication and encryption at rest with generated certificates and secrets.
+    /// Local commands use them automatically.
     #[arg(long)]
     secure: bool,
-    /// Take commands from standard input although it is no terminal; its end stops the cluster.
+    /// Read console commands even if standard input is not a terminal; EOF stops the cluster.
     #[arg(long)]
     console: bool,
-    /// The form of the output: with `json`, one event per line.
+    /// Output format; `json` prints one event per line.
     #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
     output: Format,
-    /// Further flags for every node; see `kvorum server --help`.
+    /// Extra flags for every node; see `kvorum server --help`.
     #[arg(last = true, value_name = "SERVER FLAGS")]
     server_flags: Vec<OsString>,
 }
@@ -86,10 +85,10 @@ pub struct Options {
 /// What was refused, or which node could not be started and its last words.
 pub fn run(options: &Options) -> anyhow::Result<Exit> {
     let plan = Plan::new(options)?;
-    let voice = Voice::new(options.output);
+    let reporter = Reporter::new(options.output);
     // On the main thread: children die with the thread that started them.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(cluster::run(plan, !options.no_restart, voice))
+    runtime.block_on(cluster::run(plan, !options.no_restart, reporter))
 }
 
 impl Options {

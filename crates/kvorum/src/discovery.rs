@@ -1,8 +1,7 @@
-//! How commands find the cluster that `kvorum dev` runs on this machine.
+//! Discovery of the local cluster that `kvorum dev` runs.
 //!
-//! `dev` holds a lock on its data directory for as long as it lives and keeps a description of
-//! the cluster beside it. A description whose lock is free is a leftover and is ignored, so that
-//! a `dev` that was killed misleads nobody.
+//! `dev` locks its data directory while it runs and writes a description of the cluster beside the
+//! lock. A description whose lock is free was left by a killed `dev` and is ignored.
 
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -40,10 +39,10 @@ pub struct LocalCluster {
     pub tls: Option<LocalTls>,
 }
 
-/// Where the certificates are that a cluster on this machine has made for its user.
+/// Paths of the client certificates that a local cluster generated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocalTls {
-    /// The authority of the cluster.
+    /// The CA of the cluster.
     pub ca: PathBuf,
     /// The user's certificate.
     pub cert: PathBuf,
@@ -100,7 +99,7 @@ fn read(path: &Path) -> Option<String> {
     fs::File::open(path).and_then(kvorum_core::text::read).ok()
 }
 
-/// The right to run a cluster in a data directory; given back when dropped.
+/// An exclusive lock on a data directory, released on drop.
 #[derive(Debug)]
 pub struct Claim {
     data_dir: PathBuf,
@@ -189,8 +188,8 @@ impl Drop for Claim {
     }
 }
 
-/// The right to use a range of port offsets, between processes of `kvorum dev` that start at the
-/// same time: a port that was seen free could otherwise be taken before the node binds it.
+/// A lock on a range of port offsets among concurrent `kvorum dev` processes. Without it, a port
+/// found free could be taken before the node binds it.
 #[derive(Debug)]
 pub struct PortReservation {
     _locks: Vec<File>,

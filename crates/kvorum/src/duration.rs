@@ -1,4 +1,4 @@
-//! Durations as people type them: `250ms`, `10s`, `5m`, `2h`, `7d`.
+//! Parser of duration flags: `250ms`, `10s`, `5m`, `2h`, `7d`.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use std::time::Duration;
 /// A text that shows the form.
 pub fn parse(text: &str) -> Result<Duration, String> {
     kvorum_server::config::duration(text)
-        .ok_or_else(|| format!("{text:?} is no duration; write 250ms, 10s, 5m, 2h or 7d"))
+        .ok_or_else(|| format!("invalid duration {text:?}; write 250ms, 10s, 5m, 2h or 7d"))
 }
 
 #[cfg(test)]

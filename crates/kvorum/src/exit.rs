@@ -1,10 +1,10 @@
-//! Exit codes: what scripts can rely on.
+//! Stable exit codes and the errors that map to them.
 
 use std::process::ExitCode;
 
 use kvorum_client::Error;
 
-/// How a command ended.
+/// The exit code of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
     /// It did what was asked.
@@ -69,12 +69,12 @@ impl Refused {
     }
 }
 
-/// A command line that makes no sense in a way that only shows when it is run.
+/// A usage error detected after argument parsing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct WrongUsage(pub String);
 
-/// A server that cannot be reached, or is no server of ours.
+/// A server that is unreachable or speaks another protocol.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Unreachable(pub String);

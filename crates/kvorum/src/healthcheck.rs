@@ -1,5 +1,4 @@
-//! `kvorum healthcheck`: whether the node of this machine takes requests, for whoever watches a
-//! container that has no other program in it.
+//! `kvorum healthcheck`: readiness probe for containers that hold no other binary.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -22,8 +21,8 @@ Examples:
   kvorum healthcheck
   kvorum healthcheck --config kvorum.toml
 
-It reads the settings of the node as `kvorum server` does, to know where the node answers. Exit
-code 1 if it is not ready (starting, rebuilding or stopping), with the reason.")]
+Reads the same settings as `kvorum server` to find the node's HTTP port. Exit code 1, with the
+reason, if the node is not ready (starting, rebuilding or stopping).")]
 pub struct Options {
     #[command(flatten)]
     settings: SettingFlags,
@@ -59,7 +58,7 @@ fn trusting(files: &Files) -> anyhow::Result<ClientTls> {
     let Files { cert, ca, .. } = files;
     let own = Certificate::read_all(&read_pem(cert)?)?.into_iter().next();
     let host = own.and_then(|own| own.server_name());
-    let host = host.with_context(|| format!("{} is for no host", cert.display()))?;
+    let host = host.with_context(|| format!("{} contains no host name", cert.display()))?;
     Ok(ClientTls::open(&ClientFiles { ca: ca.clone(), own: None }, &[])?.expecting(&host))
 }
 

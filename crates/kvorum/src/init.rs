@@ -1,4 +1,4 @@
-//! `kvorum init`: asks how a node is to be set up, and writes its configuration.
+//! `kvorum init`: interactive setup of a node's configuration.
 //!
 //! Each question has a flag. The same answers with another number set up the next node.
 
@@ -25,39 +25,40 @@ Examples:
   kvorum init --nodes 3 --node 1 --hosts db1.example.org,db2.example.org,db3.example.org --yes
   kvorum init --nodes 1 --yes --run
 
-It asks for what no flag says, and writes a file for `kvorum server --config`. Several nodes on one
-machine get ports of their own. Give every node the same answers, but for its number. Begin with
-node 1: what protects the others is made with its own, and copied to their hosts.")]
+Prompts for anything not given as a flag and writes a file for `kvorum server --config`. Nodes
+on one machine get separate ports. Give every node the same answers except for its number. Start
+with node 1: it generates the certificates and secrets of all nodes, which you copy to their
+hosts.")]
 pub struct Options {
-    /// How many nodes the cluster has.
+    /// Number of nodes in the cluster.
     #[arg(long, value_name = "NUMBER")]
     nodes: Option<u32>,
     /// The host of each node, from node 1 on, as the others and clients reach it; or `localhost`, if all of
     /// them run on this machine.
     #[arg(long, value_name = "HOST,HOST")]
     hosts: Option<Hosts>,
-    /// Which of the nodes this one is, counted from 1.
+    /// Number of this node, starting at 1.
     #[arg(long, value_name = "NUMBER")]
     node: Option<u32>,
-    /// How many nodes hold each key.
+    /// Replicas per key.
     #[arg(long, value_name = "NUMBER")]
     replication_factor: Option<u32>,
-    /// Where its data lives.
+    /// Data directory.
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
-    /// Whether clients have to say who they are, connections use TLS and the data is encrypted: yes or no.
+    /// Enable authentication, TLS and encryption at rest: yes or no.
     #[arg(long, value_name = "YES|NO")]
     secure: Option<YesNo>,
-    /// The folder of certificates, users and secrets; made if it is not there.
+    /// Directory of certificates, users and secrets; created if missing.
     #[arg(long, default_value = "kvorum-secrets", value_name = "DIR")]
     secrets: PathBuf,
     /// The file to write [default: kvorum.toml, or nodeN.toml for several nodes on one machine]
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Replace the file if it is there.
+    /// Overwrite an existing file.
     #[arg(long)]
     force: bool,
-    /// Ask nothing: what no flag says is as the questions propose.
+    /// Accept the defaults instead of prompting.
     #[arg(long)]
     yes: bool,
     /// Start the node.
@@ -75,7 +76,7 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
     let answers = Answers::of(options, &mut questions)?;
     let file = options.file.clone().unwrap_or_else(|| answers.usual_file());
     if file.exists() && !options.force {
-        let said = format!("{} is there already; --force replaces it", file.display());
+        let said = format!("{} already exists; --force replaces it", file.display());
         return Err(WrongUsage(said).into());
     }
     if answers.secure && !answers.are_secrets_in(&options.secrets) {

@@ -8,7 +8,7 @@ use clap::Subcommand;
 use crate::exit::Exit;
 use crate::output;
 
-/// What to do.
+/// Subcommands of `kvorum key`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Print a new master key.
@@ -17,20 +17,20 @@ Example:
   (umask 077; kvorum key new > master.key)
   kvorum server --master-key-file master.key")]
     New,
-    /// Tell what the data of each node is encrypted with, and how far a change of keys is.
+    /// Show each node's encryption keys and rotation progress.
     Status(status::Options),
     /// Encrypt the data of every node with a new data key.
     #[command(after_help = "\
-What is written from now on is encrypted with the new key at once; the rest follows in the background.
-To interrupt it does no harm: the nodes go on.
+New writes use the new key at once; existing data is re-encrypted in the background. The nodes
+continue if the command is interrupted.
 
 Example:
   kvorum key rotate")]
     Rotate(change::Options),
     /// Wrap the data keys of every node with a new master key.
     #[command(after_help = "\
-First put the new key in front of the present one where the nodes find it (master_key_file, or what
-master_key_command prints). When this command has ended the former key can be taken away.
+First put the new key before the current one in master_key_file, or in the output of
+master_key_command. Once this command has finished, the old key can be removed.
 
 Example:
   (umask 077; kvorum key new | cat - master.key > both.key; mv both.key master.key)

@@ -1,5 +1,5 @@
-//! Who the user of a command says they are, and how passwords are asked for: never as arguments,
-//! which everybody on the machine can read.
+//! Login flags and password prompts. Passwords are never arguments, which other local users can
+//! read.
 
 use std::io::{IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
@@ -13,10 +13,10 @@ use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use crate::exit::WrongUsage;
 use crate::output;
 
-/// What a cluster with users is shown.
+/// Credentials for a cluster that requires authentication.
 #[derive(Args, Clone, Debug)]
 pub struct LoginOptions {
-    /// Log in as this user; the password comes from --password-file, or is asked for.
+    /// Log in as this user; prompts for the password unless --password-file is given.
     #[arg(long, env = "KVORUM_USER", hide_env_values = true, value_name = "NAME")]
     user: Option<String>,
     /// A file that holds the password.

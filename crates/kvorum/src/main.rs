@@ -1,4 +1,4 @@
-//! The kvorum binary: the commands people type.
+//! The kvorum binary and its command-line interface.
 //!
 //! One file per command (`server`, `dev`, `bench` and the data commands), each with its options
 //! and a function `run`. What they share: [`exit`] says what a script can rely on, [`output`]

@@ -18,7 +18,7 @@ use crate::output;
 Example:
   kvorum man ~/.local/share/man/man1 && man kvorum-put")]
 pub struct Options {
-    /// Where they go; the directory is made if there is none.
+    /// Output directory; created if missing.
     #[arg(value_name = "DIR")]
     dir: PathBuf,
 }
@@ -29,7 +29,7 @@ pub struct Options {
 /// Those of the files.
 pub fn run(options: &Options, root: Command) -> anyhow::Result<Exit> {
     let dir = &options.dir;
-    fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
+    fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     let pages = pages(root)?;
     for page in &pages {
         let path = dir.join(&page.file);

@@ -1,4 +1,4 @@
-//! Every node of a cluster, for commands that ask each of them.
+//! Clients for every node of a cluster, for commands that query each one.
 
 use kvorum_client::{Client, Error, NodeInfo};
 

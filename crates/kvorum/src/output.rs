@@ -1,4 +1,4 @@
-//! What commands write: text for people, JSON for programs.
+//! Text and JSON output.
 
 use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::time::Duration;
@@ -9,17 +9,17 @@ use base64::engine::general_purpose::STANDARD;
 use kvorum_server::escape;
 use serde_json::Value;
 
-/// The form of a command's output.
+/// An output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
-    /// Text for people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// JSON for programs, one document per line.
+    /// JSON, one document per line.
     Json,
 }
 
-/// Whether anybody still reads the output.
+/// Whether standard output is still open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Printed {
     /// As far as can be told.

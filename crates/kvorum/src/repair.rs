@@ -1,4 +1,4 @@
-//! `kvorum repair`: how the copies of eventual keyspaces are kept equal.
+//! `kvorum repair`: anti-entropy of eventual keyspaces.
 
 mod pairs;
 mod quarantine;
@@ -9,14 +9,14 @@ use clap::Subcommand;
 
 use crate::exit::Exit;
 
-/// What to do.
+/// Subcommands of `kvorum repair`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Tell how the copies of each two nodes compare, and what keeps them from being equal.
+    /// Show the anti-entropy status of each pair of nodes.
     Status(status::Options),
-    /// Compare copies now, and repair what differs.
+    /// Compare replicas now and repair the differences.
     Run(run::Options),
-    /// See and restore records that came too late, or that an old disk held.
+    /// Inspect and restore records quarantined as older than the GC horizon.
     #[command(subcommand)]
     Quarantine(quarantine::Command),
 }

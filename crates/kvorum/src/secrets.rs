@@ -1,6 +1,5 @@
-//! `kvorum secrets`: all that protects a cluster, made at once: an authority with certificates, users
-//! with a token, the secrets of the nodes, and the key that encrypts their data. Containers start with
-//! it, and so does `kvorum dev --secure`.
+//! `kvorum secrets`: generates a CA, certificates, users, a token, the node secrets and the master
+//! key. Containers and `kvorum dev --secure` use it.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -35,21 +34,21 @@ const YEAR: Duration = Duration::from_secs(365 * 86_400);
 Example:
   kvorum secrets --dir secrets --authority authority db1.example.org db2.example.org db3.example.org
 
-The folder then holds ca.crt, node-N.crt and node-N.key, with --gateway also gateway.crt and
-gateway.key, cluster.secret, token.secret, master.key,
-users.toml with the users admin and metrics, their certificates, and a token of admin. What is there
-stays; the same command again renews certificates and the token.")]
+The directory then holds ca.crt, node-N.crt and node-N.key (with --gateway also gateway.crt and
+gateway.key), cluster.secret, token.secret, master.key, users.toml with the users admin and
+metrics, their certificates, and a token for admin. Running the command again keeps the secrets
+and renews the certificates and the token.")]
 pub struct Options {
-    /// The folder.
+    /// Output directory.
     #[arg(long, default_value = "kvorum-secrets", value_name = "DIR")]
     dir: PathBuf,
-    /// Where the authority and its key lie, which nodes do not need [default: the same folder]
+    /// Directory of the CA and its key, which nodes do not need [default: --dir]
     #[arg(long, value_name = "DIR")]
     authority: Option<PathBuf>,
-    /// The name of the cluster, as in the settings of its nodes.
+    /// Cluster name, as configured on the nodes.
     #[arg(long, default_value = "kvorum", value_name = "NAME")]
     cluster: String,
-    /// A host of gateways, which share one certificate; give it once for each.
+    /// Gateway host; repeat for each. Gateways share one certificate.
     #[arg(long, value_name = "HOST")]
     gateway: Vec<String>,
     /// The host of each node, from node 1 on. Its certificate is for localhost as well.
@@ -63,7 +62,7 @@ pub struct Options {
 /// Those of the file system, and names that are none for a certificate.
 pub fn run(options: &Options) -> anyhow::Result<Exit> {
     let Options { dir, authority, cluster, gateway, hosts } = options;
-    let wanted = Wanted {
+    let wanted = SecretsSpec {
         cluster,
         authority: authority.as_deref().unwrap_or(dir),
         hosts: hosts.iter().map(|host| vec![host.clone()]).collect(),
@@ -76,12 +75,12 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// What is to be protected, and from whom.
+/// The cluster to generate secrets for.
 #[derive(Clone, Debug)]
-pub struct Wanted<'a> {
+pub struct SecretsSpec<'a> {
     /// The name of the cluster.
     pub cluster: &'a str,
-    /// The folder of the authority.
+    /// The directory of the CA.
     pub authority: &'a Path,
     /// The hosts of each node, from node 1 on, beside this machine's own.
     pub hosts: Vec<Vec<String>>,
@@ -91,8 +90,8 @@ pub struct Wanted<'a> {
     pub users: &'a [(&'a str, &'a str)],
 }
 
-impl Wanted<'_> {
-    /// Makes what is missing in a folder, and renews certificates and the token.
+impl SecretsSpec<'_> {
+    /// Makes what is missing in a directory, and renews certificates and the token.
     ///
     /// # Errors
     /// Those of the file system, and names that are none for a certificate.
@@ -120,13 +119,13 @@ impl Wanted<'_> {
         }
     }
 
-    /// Makes the authority if there is none, and certificates for nodes and users.
+    /// Makes the CA if there is none, and certificates for nodes and users.
     fn certify(&self, dir: &Path) -> anyhow::Result<()> {
         let ca = self.authority.join(CA_CERT);
         if !ca.exists() {
             cert::found(self.authority, self.cluster, 10 * YEAR)?;
         }
-        let failed = || format!("cannot make {}", dir.display());
+        let failed = || format!("cannot create {}", dir.display());
         std::fs::create_dir_all(dir).with_context(failed)?;
         if self.authority != dir {
             cert::write(&dir.join(CA_CERT), &kvorum_tls::read_pem(&ca)?, Readers::All)?;
@@ -153,7 +152,7 @@ impl Wanted<'_> {
     }
 }
 
-/// The settings by which a node finds what is in a folder, and the files that they name.
+/// The settings by which a node finds what is in a directory, and the files that they name.
 #[must_use]
 pub fn settings(dir: &Path, node: &str) -> [(&'static str, PathBuf); 7] {
     let (cert, key) = Kind::node(node).files(dir);

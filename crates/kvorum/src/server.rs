@@ -24,14 +24,14 @@ Examples:
   kvorum server --node-num 1 --peers 1=10.0.0.1:50051,2=10.0.0.2:50051,3=10.0.0.3:50051
   kvorum server --config kvorum.toml
 
-Flags win over the environment, the environment over the file. `kvorum config check` with the same
-flags prints what every setting would be, and why. Exit code 78: the node refuses to start, and
-starting it again will not help.")]
+Flags override the environment, which overrides the file. `kvorum config check` with the same
+flags prints every effective setting and its source. Exit code 78: the node refuses to start,
+and restarting it will not help.")]
 pub struct Options {
-    /// End when this process ends: how `kvorum dev` leaves nothing behind.
+    /// Exit when this process exits, so that `kvorum dev` leaves no orphans.
     #[arg(long, hide = true, value_name = "PID")]
     die_with_parent: Option<u32>,
-    /// Be cut off from the nodes that each line of standard input names: how `kvorum dev` does that.
+    /// Drop traffic with the nodes listed on each line of standard input (for `kvorum dev`).
     #[arg(long, hide = true)]
     cuts_from_stdin: bool,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! The flags of a node's settings, made from the server's own table: nothing to keep in step.
+//! Flags for a node's settings, generated from the settings table.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -9,7 +9,7 @@ use kvorum_server::config::{Given, Setting, settings};
 const FILE: &str = "config";
 const HEADING: &str = "Settings";
 
-/// What the command line says about a node.
+/// Node settings given on the command line.
 #[derive(Clone, Debug, Default)]
 pub struct SettingFlags {
     flags: Vec<(String, String)>,
@@ -44,7 +44,7 @@ impl Args for SettingFlags {
             .overrides_with(FILE)
             .value_name("FILE")
             .value_parser(value_parser!(PathBuf))
-            .help("A file of settings (TOML); flags and environment win over it");
+            .help("Configuration file (TOML); flags and environment override it");
         command.arg(file).next_help_heading(HEADING).args(with_flags().map(flag))
     }
 

@@ -1,4 +1,4 @@
-//! `kvorum status`: how the cluster is, one sentence per problem.
+//! `kvorum status`: cluster health, one sentence per problem.
 
 mod gateways;
 pub mod partitions;
@@ -174,7 +174,7 @@ fn expiring(rows: &[Row], now: SystemTime) -> Vec<String> {
 fn advice(rows: &[Row]) -> Option<&'static str> {
     let statuses = rows.iter().filter_map(|row| row.status.as_ref());
     let replicas = statuses.map(|status| status.replication_factor).max();
-    (replicas == Some(2)).then_some("with 2 copies no node may fail in a quorum; 3 are better")
+    (replicas == Some(2)).then_some("with 2 replicas a quorum tolerates no failure; 3 are better")
 }
 
 fn text(rows: &[Row], problems: &[Problem]) -> String {

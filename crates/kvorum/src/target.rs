@@ -1,4 +1,4 @@
-//! Which cluster a command talks to, and how.
+//! Connection flags, and their resolution to a client.
 
 use std::time::Duration;
 
@@ -17,8 +17,8 @@ use crate::tls::{self, TlsFlags};
 /// Options of every command that talks to a cluster.
 #[derive(Args, Clone, Debug)]
 pub struct Target {
-    /// Address of a node (host:port), several separated by commas: gRPC, except for a bench over
-    /// resp. Without it: the cluster that `kvorum dev` runs, else this machine's default port.
+    /// Comma-separated node addresses (host:port) for gRPC, or for the protocol of `bench`
+    /// [default: the `kvorum dev` cluster, else the default port on localhost]
     #[arg(
         long,
         env = "KVORUM_ENDPOINT",
@@ -27,17 +27,17 @@ pub struct Target {
         value_delimiter = ','
     )]
     endpoint: Vec<String>,
-    /// Ask this node of the cluster that `kvorum dev` runs.
+    /// Connect to this node of the `kvorum dev` cluster.
     #[arg(long, value_name = "ID", conflicts_with = "endpoint")]
     node: Option<u32>,
     #[command(flatten)]
     login: LoginOptions,
     #[command(flatten)]
     tls: TlsFlags,
-    /// How long a request may take.
+    /// Request timeout.
     #[arg(long, default_value = "2s", value_name = "TIME", value_parser = duration::parse)]
     pub timeout: Duration,
-    /// The form of the output.
+    /// Output format.
     #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
     pub output: Format,
 }
@@ -48,14 +48,13 @@ pub struct Scope {
     /// The keyspace.
     #[arg(long, short, default_value = "default", value_name = "NAME")]
     pub keyspace: String,
-    /// What an answer promises: for reads of strong keyspaces lease, safe, follower or
-    /// stale:MILLISECONDS; in eventual keyspaces one, quorum or all. Without it: the keyspace's
-    /// default.
+    /// Consistency level: lease, safe, follower or stale:MILLISECONDS for reads of strong
+    /// keyspaces; one, quorum or all in eventual keyspaces [default: the keyspace's]
     #[arg(long, short, value_name = "LEVEL")]
     pub consistency: Option<Consistency>,
 }
 
-/// Which data of which cluster a command reads or writes.
+/// The cluster and keyspace of a data command.
 #[derive(Args, Clone, Debug)]
 pub struct Access {
     #[command(flatten)]
@@ -107,9 +106,9 @@ impl Target {
     }
 
     fn client_options(&self) -> Result<kvorum_client::Options, WrongUsage> {
-        let place = self.place(false)?;
-        let mut options = kvorum_client::Options::new(place.addresses);
-        options.tls = place.tls.map(|files| tls::open(&files, &["h2"])).transpose()?;
+        let endpoints = self.endpoints(false)?;
+        let mut options = kvorum_client::Options::new(endpoints.addresses);
+        options.tls = endpoints.tls.map(|files| tls::open(&files, &["h2"])).transpose()?;
         options.timeout = self.timeout;
         options.credentials = self.credentials()?;
         Ok(options)
@@ -119,22 +118,22 @@ impl Target {
     ///
     /// # Errors
     /// [`WrongUsage`] if a node is named that does not exist, or a certificate is missing.
-    pub fn place(&self, resp: bool) -> Result<Place, WrongUsage> {
+    pub fn endpoints(&self, resp: bool) -> Result<Endpoints, WrongUsage> {
         let given = self.tls.files()?;
         if self.has_endpoint() {
             let addresses = self.endpoint.iter().flat_map(|list| list.split_whitespace());
-            return Ok(Place { addresses: addresses.map(str::to_owned).collect(), tls: given });
+            return Ok(Endpoints { addresses: addresses.map(str::to_owned).collect(), tls: given });
         }
         let local = discovery::find();
         let own = local.as_ref().and_then(|cluster| cluster.tls.clone());
         let addresses = choose(local.map(|cluster| cluster.nodes), self.node, resp)?;
-        Ok(Place { addresses, tls: given.or(own.map(Into::into)) })
+        Ok(Endpoints { addresses, tls: given.or(own.map(Into::into)) })
     }
 }
 
-/// Where a cluster is.
+/// The addresses and TLS files of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct Endpoints {
     /// Addresses of nodes.
     pub addresses: Vec<String>,
     /// The certificates to connect with, if the cluster speaks TLS.

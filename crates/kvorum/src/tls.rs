@@ -1,4 +1,4 @@
-//! The flags by which a command trusts a cluster and says who it is.
+//! TLS flags: the CA and the client certificate.
 
 use std::path::PathBuf;
 
@@ -10,13 +10,13 @@ use crate::exit::WrongUsage;
 /// Options of every command that talks to a cluster with TLS.
 #[derive(Args, Clone, Debug, Default)]
 pub struct TlsFlags {
-    /// The certificate of the cluster's authority: connects with TLS.
+    /// CA certificate of the cluster; enables TLS.
     #[arg(long, env = "KVORUM_TLS_CA", hide_env_values = true, value_name = "FILE")]
     tls_ca: Option<PathBuf>,
-    /// Your own certificate, which says who you are.
+    /// Client certificate.
     #[arg(long, env = "KVORUM_TLS_CERT", hide_env_values = true, value_name = "FILE")]
     tls_cert: Option<PathBuf>,
-    /// The key of your certificate.
+    /// Private key of the client certificate.
     #[arg(long, env = "KVORUM_TLS_KEY", hide_env_values = true, value_name = "FILE")]
     tls_key: Option<PathBuf>,
 }
@@ -31,12 +31,12 @@ impl TlsFlags {
         let own = match (&self.tls_cert, &self.tls_key) {
             (Some(cert), Some(key)) => Some((cert.clone(), key.clone())),
             (None, None) => None,
-            _ => return wrong("--tls-cert and --tls-key belong together"),
+            _ => return wrong("--tls-cert and --tls-key must be given together"),
         };
         match (&self.tls_ca, own) {
             (Some(ca), own) => Ok(Some(ClientFiles { ca: ca.clone(), own })),
             (None, None) => Ok(None),
-            (None, Some(_)) => wrong("--tls-cert needs --tls-ca: whom to show it to"),
+            (None, Some(_)) => wrong("--tls-cert needs --tls-ca"),
         }
     }
 }

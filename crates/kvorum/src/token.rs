@@ -14,9 +14,9 @@ use crate::{duration, output};
 /// The commands below `kvorum token`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Make a token and print it.
+    /// Issue a token and print it.
     Issue(IssueOptions),
-    /// Make a token worthless before its end.
+    /// Revoke a token before it expires.
     #[command(after_help = "\
 Examples:
   kvorum token revoke --token-file token.txt
@@ -27,13 +27,13 @@ Nodes refuse it within a second after they see the changed file.")]
         /// A file that holds the token.
         #[arg(long, value_name = "FILE", required_unless_present = "id", conflicts_with = "id")]
         token_file: Option<PathBuf>,
-        /// The id of a token, its claim jti.
+        /// Token id (the jti claim).
         #[arg(long, value_name = "ID")]
         id: Option<String>,
         #[command(flatten)]
         file: UsersFile,
     },
-    /// Print what a token claims. Whether it is genuine is for a node to say.
+    /// Print a token's claims without verifying its signature.
     #[command(after_help = "\
 Example:
   kvorum token show token.txt")]
@@ -53,18 +53,18 @@ Examples:
 
 The secret is that of the nodes (jwt_secret): from a file, or from KVORUM_JWT_SECRET.")]
 pub struct IssueOptions {
-    /// For which user.
+    /// User name.
     user: String,
-    /// Roles that count instead of those the user has in the file; may be given several times.
+    /// Role that overrides the user's roles in the users file; repeatable.
     #[arg(long = "role", value_name = "NAME")]
     roles: Vec<String>,
-    /// How long it is valid (10m, 2h, 7d).
+    /// Validity period (10m, 2h, 7d).
     #[arg(long, default_value = "1h", value_name = "TIME", value_parser = duration::parse)]
     ttl: Duration,
     /// The setting `jwt_issuer` of the nodes.
     #[arg(long, default_value = "kvorum", env = "KVORUM_JWT_ISSUER", value_name = "NAME")]
     issuer: String,
-    /// The setting `jwt_audience` of the nodes: the name of the cluster unless they say otherwise.
+    /// The setting `jwt_audience` of the nodes, which defaults to the cluster name.
     #[arg(long, default_value = "kvorum", env = "KVORUM_JWT_AUDIENCE", value_name = "NAME")]
     audience: String,
     /// A file that holds the secret of the nodes.

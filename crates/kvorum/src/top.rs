@@ -1,4 +1,4 @@
-//! `kvorum top`: the load of the nodes, again every second; where nobody watches, once.
+//! `kvorum top`: node load, refreshed every second on a terminal and printed once otherwise.
 
 mod screen;
 mod table;

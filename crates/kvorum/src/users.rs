@@ -1,4 +1,4 @@
-//! `kvorum user` and `kvorum role`: they change the file of users, which nodes read again.
+//! `kvorum user` and `kvorum role`: edit the users file, which nodes reload.
 
 use std::path::PathBuf;
 
@@ -11,10 +11,10 @@ use crate::exit::Exit;
 use crate::login::new_password;
 use crate::output::{self, Format};
 
-/// The file that is changed.
+/// The users file to edit.
 #[derive(Args, Clone, Debug)]
 pub struct UsersFile {
-    /// The file of users and roles, the setting `users_file` of the nodes. Give every node the same.
+    /// File of users and roles (the `users_file` setting); must be the same on every node.
     #[arg(long, env = "KVORUM_USERS_FILE", default_value = "users.toml", value_name = "FILE")]
     pub users_file: PathBuf,
 }
@@ -31,7 +31,7 @@ Examples:
 
 The password is asked for, or is the first line of standard input.")]
     Add {
-        /// Its name.
+        /// User name.
         name: String,
         /// A role; may be given several times.
         #[arg(long = "role", value_name = "NAME")]
@@ -42,12 +42,12 @@ The password is asked for, or is the first line of standard input.")]
         #[command(flatten)]
         file: UsersFile,
     },
-    /// Give a user another password.
+    /// Change a user's password.
     #[command(after_help = "\
 Example:
   kvorum user password ann")]
     Password {
-        /// Its name.
+        /// User name.
         name: String,
         #[command(flatten)]
         file: UsersFile,
@@ -62,7 +62,7 @@ Example:
 Example:
   kvorum user remove ann")]
     Remove {
-        /// Its name.
+        /// User name.
         name: String,
         #[command(flatten)]
         file: UsersFile,
@@ -81,21 +81,21 @@ Examples:
 The verbs: read, write, delete, scan (to list keys), txn (to compare or read, and write, in one step),
 admin, metrics. Every cluster has the roles admin (everything), operator (no data) and metrics.")]
     Add {
-        /// Its name.
+        /// Role name.
         name: String,
-        /// What it allows.
+        /// Permitted verbs.
         #[arg(long, value_name = "VERBS", value_delimiter = ',', required = true)]
         allow: Vec<String>,
-        /// In which keyspaces; * stands for any characters.
+        /// Keyspace pattern; * matches any characters.
         #[arg(long, default_value = "*", value_name = "PATTERN")]
         keyspace: String,
-        /// On keys that begin with this.
+        /// Key prefix.
         #[arg(long, default_value = "", value_name = "TEXT")]
         prefix: String,
         #[command(flatten)]
         file: UsersFile,
     },
-    /// List roles and what they allow.
+    /// List roles and their permissions.
     #[command(after_help = "\
 Example:
   kvorum role list")]
@@ -105,7 +105,7 @@ Example:
 Example:
   kvorum role remove shop")]
     Remove {
-        /// Its name.
+        /// Role name.
         name: String,
         #[command(flatten)]
         file: UsersFile,
@@ -115,7 +115,7 @@ Example:
 /// Options of the commands that list.
 #[derive(Args, Clone, Debug)]
 pub struct ListOptions {
-    /// The form of the output.
+    /// Output format.
     #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
     output: Format,
     #[command(flatten)]
@@ -196,7 +196,7 @@ pub fn change(
     Ok(Exit::Ok)
 }
 
-/// A line for people and a document for programs.
+/// One row as text and as JSON.
 type Row = (String, serde_json::Value);
 
 fn list(options: &ListOptions, rows: impl FnOnce(&Policy) -> Vec<Row>) -> anyhow::Result<Exit> {

@@ -1,7 +1,7 @@
 //! Conversions between the messages of `kvorum.v1` and the types of `kvorum-core`.
 //!
-//! What a client sends is checked here for meaning (a consistency that does not exist, a version
-//! that is none); lengths of keys and values are the business of the front end.
+//! Client input is validated here (unknown consistency levels, malformed versions). The front end
+//! checks key and value lengths.
 
 use kvorum_core::{Consistency, Error, Expiry, Item, Op, Version, Want, limits};
 

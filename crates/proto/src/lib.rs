@@ -1,10 +1,10 @@
 //! The protocol buffers of kvorum and the conversions to its own types.
 //!
 //! - [`kvorum::v1`]: the client's interface to data and cluster.
-//! - [`kvorum::peer::v1`]: what nodes say to each other.
+//! - [`kvorum::peer::v1`]: the peer protocol.
 //! - [`kv`]: the services of the reference systems, merged into one package.
 //! - [`convert`]: between those messages and the types of `kvorum-core`.
-//! - [`DESCRIPTORS`] and [`methods`]: what all of them look like, for reflection and metrics.
+//! - [`DESCRIPTORS`] and [`methods`]: service descriptors, for reflection and metrics.
 //! - [`GrpcOnly`] and [`is_grpc`]: tell gRPC calls from other HTTP requests.
 //!
 //! **Invariant:** prost types stay in this crate, in the gRPC front end, in the peer streams of

@@ -1,4 +1,4 @@
-//! What a certificate says, for people and for decisions.
+//! X.509 certificate parsing.
 
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -11,7 +11,7 @@ use x509_parser::prelude::FromDer;
 use crate::Subject;
 use crate::files::{TlsError, certificates};
 
-/// What a certificate says.
+/// The fields of a parsed certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certificate {
     /// The name of its subject, as text.
@@ -20,7 +20,7 @@ pub struct Certificate {
     pub issuer: String,
     /// Whom it is for; nothing if it names nobody of a cluster.
     pub holder: Option<Subject>,
-    /// The cluster whose certificates it signs; only an authority has one.
+    /// The cluster whose certificates it signs; only a CA has one.
     pub signs_for: Option<String>,
     /// Whether it may sign others.
     pub is_ca: bool,
@@ -43,7 +43,7 @@ impl Certificate {
 
     /// Reads one certificate.
     pub(crate) fn of(der: &CertificateDer<'_>) -> Result<Certificate, TlsError> {
-        let wrong = |why: String| TlsError(format!("a certificate cannot be read: {why}"));
+        let wrong = |why: String| TlsError(format!("cannot parse a certificate: {why}"));
         let (_, parsed) =
             X509Certificate::from_der(der).map_err(|error| wrong(error.to_string()))?;
         let names = parsed.subject_alternative_name().map_err(|error| wrong(error.to_string()))?;

@@ -66,6 +66,6 @@ fn explain(error: &Error, usage: &str) -> TlsError {
             why @ (CertificateError::ExpiredContext { .. }
             | CertificateError::NotValidYetContext { .. }),
         ) => why.to_string(),
-        _ => format!("no authority of tls_ca stands behind it: {error}"),
+        _ => format!("certificate is not signed by a CA in tls_ca: {error}"),
     })
 }

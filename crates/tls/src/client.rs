@@ -1,4 +1,4 @@
-//! What a client shows and demands.
+//! Client-side TLS: trusted CAs, client certificate and handshake.
 
 use std::future::poll_fn;
 use std::io;
@@ -21,16 +21,16 @@ use crate::files::{
 };
 use crate::provider;
 
-/// Where the certificates of a client lie.
+/// Paths of a client's PEM files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientFiles {
-    /// The authorities whose servers are trusted.
+    /// The CAs whose servers are trusted.
     pub ca: PathBuf,
     /// The client's own certificate and its key, for servers that want to know who it is.
     pub own: Option<(PathBuf, PathBuf)>,
 }
 
-/// How a client makes its connections. Clones share it.
+/// A client's TLS configuration. Clones share it.
 #[derive(Clone, Debug)]
 pub struct ClientTls {
     config: Arc<ClientConfig>,
@@ -58,11 +58,11 @@ impl ClientTls {
         Ok(ClientTls::offering(protocols, config))
     }
 
-    /// For servers that belong to no cluster: the authorities of the file `ca` are trusted, and those of
+    /// For servers that belong to no cluster: the CAs of the file `ca` are trusted, and those of
     /// the operating system if there is none.
     ///
     /// # Errors
-    /// The file cannot be read or holds no certificates; the operating system has no authorities.
+    /// The file cannot be read or holds no certificates; the operating system has no CAs.
     pub fn to_others(ca: Option<&Path>, protocols: &[&str]) -> Result<ClientTls, TlsError> {
         let roots = match ca {
             Some(ca) => authorities(&read(ca)?).map_err(about(ca))?,
@@ -128,7 +128,7 @@ pub(crate) fn host_of(address: &str) -> &str {
     host.trim_start_matches('[').trim_end_matches(']')
 }
 
-/// Begins a configuration that trusts these authorities.
+/// Begins a configuration that trusts these CAs.
 fn trusting(
     roots: RootCertStore,
 ) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, TlsError> {

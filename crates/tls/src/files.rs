@@ -1,4 +1,4 @@
-//! The PEM files of a node or a client, and what can be wrong with them.
+//! Loading and validation of PEM files.
 
 use std::fs::File;
 use std::io::Read;
@@ -12,23 +12,23 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 /// No file of certificates is longer: a bundle holds a few of them.
 const LONGEST: u64 = 1 << 20;
 
-/// Certificates, a key or a connection are of no use, in one sentence.
+/// An unusable certificate, key or TLS connection.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct TlsError(pub(crate) String);
 
-/// Where the certificate of a node lies, with its key and the authorities of its cluster.
+/// Paths of a node's certificate, private key and CA bundle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Files {
-    /// The certificate, and those between it and the authority if there are any.
+    /// The certificate, and those between it and the CA if there are any.
     pub cert: PathBuf,
     /// Its key.
     pub key: PathBuf,
-    /// The authorities whose certificates are accepted: two while one follows the other.
+    /// The CAs whose certificates are accepted: two while one follows the other.
     pub ca: PathBuf,
 }
 
-/// What the files held when they were read.
+/// The contents of a node's PEM files.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Contents {
     pub(crate) cert: String,
@@ -65,9 +65,9 @@ pub fn read(path: &Path) -> Result<String, TlsError> {
 pub(crate) fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
     match all {
-        Ok(all) if all.is_empty() => Err(TlsError("there is no certificate in it".to_owned())),
+        Ok(all) if all.is_empty() => Err(TlsError("the file contains no certificate".to_owned())),
         Ok(all) => Ok(all),
-        Err(error) => Err(TlsError(format!("it is no PEM file of certificates: {error}"))),
+        Err(error) => Err(TlsError(format!("not a PEM certificate file: {error}"))),
     }
 }
 
@@ -77,20 +77,20 @@ pub(crate) fn key(pem: &str) -> Result<PrivateKeyDer<'static>, TlsError> {
         return Err(TlsError("the key has a passphrase; remove it with `openssl pkey`".to_owned()));
     }
     let key = PrivateKeyDer::from_pem_slice(pem.as_bytes());
-    key.map_err(|error| TlsError(format!("it is no PEM file of a key: {error}")))
+    key.map_err(|error| TlsError(format!("not a PEM private key file: {error}")))
 }
 
-/// The authorities of a PEM file.
+/// The CAs of a PEM file.
 pub(crate) fn authorities(pem: &str) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(pem)? {
         let added = roots.add(certificate);
-        added.map_err(|error| TlsError(format!("a certificate in it is no authority: {error}")))?;
+        added.map_err(|error| TlsError(format!("invalid CA certificate: {error}")))?;
     }
     Ok(roots)
 }
 
-/// The authorities that the operating system trusts. Some may be of a kind that is not supported.
+/// The CAs that the operating system trusts. Some may be of a kind that is not supported.
 pub(crate) fn authorities_of_the_system() -> Result<RootCertStore, TlsError> {
     let found = rustls_native_certs::load_native_certs();
     let mut roots = RootCertStore::empty();
@@ -99,7 +99,7 @@ pub(crate) fn authorities_of_the_system() -> Result<RootCertStore, TlsError> {
         return Ok(roots);
     }
     let why = found.errors.first().map(|error| format!(" ({error})")).unwrap_or_default();
-    Err(TlsError(format!("this system has no certificates of authorities{why}")))
+    Err(TlsError(format!("this system has no CA certificates{why}")))
 }
 
 /// An error, with the file it is about.

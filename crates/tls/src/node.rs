@@ -1,5 +1,5 @@
-//! What a node shows and demands on its ports. It follows its files: connections that are open keep
-//! what they began with.
+//! Node-side TLS for listeners and peer connections, with certificate reload. Open connections keep
+//! the configuration they started with.
 
 use std::io;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -21,7 +21,7 @@ use crate::chain::Chain;
 use crate::files::{Contents, about, authorities, certificates, key};
 use crate::{Certificate, Files, Role, Subject, TlsError, client, provider};
 
-/// The ports of a node, by what is spoken there.
+/// A node's listeners, by protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListenerKind {
     /// The Redis protocol.
@@ -34,7 +34,7 @@ pub enum ListenerKind {
     Peers,
 }
 
-/// The certificate of a node in use. Clones of the handle share it.
+/// A node's reloadable TLS configuration. Clones share it.
 #[derive(Debug)]
 pub struct NodeTls {
     files: Files,
@@ -42,7 +42,7 @@ pub struct NodeTls {
     current: RwLock<Arc<Current>>,
 }
 
-/// What was made of the files when they were read last.
+/// The configuration built from the last load of the files.
 struct Current {
     contents: Contents,
     verified: Chain,
@@ -150,7 +150,7 @@ impl NodeTls {
             Some(holder) if holder.role == Role::Node => Ok((stream, holder)),
             _ => {
                 let cluster = &self.us.cluster;
-                let text = format!("its certificate is for no node of the cluster {cluster}");
+                let text = format!("its certificate does not name a node of the cluster {cluster}");
                 Err(io::Error::new(io::ErrorKind::PermissionDenied, text))
             }
         }
@@ -224,7 +224,7 @@ fn check(
     client_auth: bool,
 ) -> Result<(Chain, SystemTime), TlsError> {
     let [own, between @ ..] = chain else {
-        return Err(TlsError("there is no certificate in it".to_owned()));
+        return Err(TlsError("the file contains no certificate".to_owned()));
     };
     let certificate = Certificate::of(own)?;
     if certificate.holder.as_ref() != Some(us) {
@@ -241,8 +241,8 @@ fn check(
     Ok((chain, certificate.until))
 }
 
-/// Accepts what an authority of the cluster has signed, on whatever host it runs: nodes are told
-/// apart by their names, which are compared after the handshake.
+/// Accepts any certificate signed by a cluster CA, without checking the host name. Node names are
+/// compared after the handshake.
 #[derive(Debug)]
 struct AnyHost {
     roots: Arc<RootCertStore>,

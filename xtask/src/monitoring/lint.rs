@@ -45,7 +45,9 @@ mod tests {
     #[test]
     fn every_metric_in_the_source_has_help_text() {
         let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates");
-        let text = source(&crates.join("node/src")) + &source(&crates.join("server/src"));
+        let text = ["node", "server", "resp", "auth"]
+            .map(|name| source(&crates.join(name).join("src")))
+            .concat();
         let names = |call: &str| -> BTreeSet<&str> {
             let literals = text.split(call).filter_map(|rest| rest.trim_start().strip_prefix('"'));
             literals.filter_map(|rest| rest.split('"').next()).collect()

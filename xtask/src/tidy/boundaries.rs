@@ -4,9 +4,10 @@ use super::source::names_path;
 use super::{Report, Rule, Tree};
 
 /// Where generated protocol buffer types may be named.
-const GENERATED_TYPES: [&str; 6] = [
+const GENERATED_TYPES: [&str; 7] = [
     "crates/proto",
     "crates/client",
+    "crates/kvorum/src/bench/etcd.rs",
     "crates/server/src/grpc",
     "crates/server/src/grpc.rs",
     "crates/node/src/peer",

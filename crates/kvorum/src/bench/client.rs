@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::recorder::Recorder;
-use super::request::{Command, Connect, Outcome};
+use super::request::{Command, ConnectOptions, Outcome};
 use super::transport::Transport;
 use super::workload::{Generator, Kind, Operation};
 
@@ -16,9 +16,9 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 /// Keys that differ in no more than so many last digits are scanned together.
 const SCANNED_DIGITS: usize = 3;
 
-/// What all clients share.
+/// Run state shared by all clients.
 #[derive(Debug)]
-pub struct Course {
+pub struct RunState {
     /// Cleared when time is up.
     pub running: AtomicBool,
     /// How many operations may still be begun.
@@ -29,7 +29,7 @@ pub struct Course {
     pub measure_from: Instant,
 }
 
-impl Course {
+impl RunState {
     fn goes_on(&self) -> bool {
         self.running.load(Ordering::Relaxed) && self.remaining.load(Ordering::Relaxed) > 0
     }
@@ -48,31 +48,31 @@ impl Course {
 /// # Errors
 /// If the very first connection cannot be made. Connections lost later are counted and made anew.
 pub async fn run(
-    connect: &Connect,
+    connect: &ConnectOptions,
     mut generator: Generator,
     value: &Bytes,
     pipeline: usize,
-    course: &Course,
+    run_state: &RunState,
 ) -> anyhow::Result<Recorder> {
     let mut recorder = Recorder::default();
     let mut connection = Some(Transport::connect(connect).await?);
-    while course.goes_on() {
+    while run_state.goes_on() {
         let Some(transport) = &mut connection else {
             connection = reconnect(connect, &mut recorder).await;
             continue;
         };
-        let count = course.take(pipeline);
+        let count = run_state.take(pipeline);
         let operations: Vec<Operation> = (0..count).map(|_| generator.next()).collect();
-        let mut wave = Wave { operations: &operations, recorder: &mut recorder, course };
-        if wave.run(transport, value).await.is_err() {
+        let mut batch = Batch { operations: &operations, recorder: &mut recorder, run_state };
+        if batch.run(transport, value).await.is_err() {
             connection = None;
         }
-        course.ended.fetch_add(u64::try_from(count).unwrap_or(0), Ordering::Relaxed);
+        run_state.ended.fetch_add(u64::try_from(count).unwrap_or(0), Ordering::Relaxed);
     }
     Ok(recorder)
 }
 
-async fn reconnect(connect: &Connect, recorder: &mut Recorder) -> Option<Transport> {
+async fn reconnect(connect: &ConnectOptions, recorder: &mut Recorder) -> Option<Transport> {
     tokio::time::sleep(RECONNECT_PAUSE).await;
     let transport = Transport::connect(connect).await.ok();
     if transport.is_none() {
@@ -81,14 +81,14 @@ async fn reconnect(connect: &Connect, recorder: &mut Recorder) -> Option<Transpo
     transport
 }
 
-/// Operations that are under way together.
-struct Wave<'a> {
+/// Operations in flight together.
+struct Batch<'a> {
     operations: &'a [Operation],
     recorder: &'a mut Recorder,
-    course: &'a Course,
+    run_state: &'a RunState,
 }
 
-impl Wave<'_> {
+impl Batch<'_> {
     /// Runs the first request of every operation, and then the second of those that have one.
     async fn run(&mut self, transport: &mut Transport, value: &Bytes) -> anyhow::Result<()> {
         let began = Instant::now();
@@ -119,7 +119,7 @@ impl Wave<'_> {
     ) -> anyhow::Result<Vec<usize>> {
         let mut again = Vec::new();
         let mut answered = 0;
-        let (operations, course) = (self.operations, self.course);
+        let (operations, run_state) = (self.operations, self.run_state);
         let recorder = &mut *self.recorder;
         let result = transport
             .run(commands, |position, outcome| {
@@ -131,12 +131,12 @@ impl Wave<'_> {
                     again.push(index);
                     return;
                 }
-                if began >= course.measure_from {
+                if began >= run_state.measure_from {
                     note(recorder, operation.kind, &outcome, began.elapsed());
                 }
             })
             .await;
-        if result.is_err() && began >= course.measure_from {
+        if result.is_err() && began >= run_state.measure_from {
             (answered..commands.len()).for_each(|_| recorder.error("CONNECTION"));
         }
         result.map(|()| again)

@@ -11,7 +11,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
-use super::request::{Command, Connect, Outcome};
+use super::request::{Command, ConnectOptions, Outcome};
 use crate::exit::Unreachable;
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -49,8 +49,8 @@ impl EtcdConnection {
     ///
     /// # Errors
     /// If the address is invalid or unreachable.
-    pub async fn connect(connect: &Connect) -> anyhow::Result<EtcdConnection> {
-        let Connect { address, timeout, .. } = connect;
+    pub async fn connect(connect: &ConnectOptions) -> anyhow::Result<EtcdConnection> {
+        let ConnectOptions { address, timeout, .. } = connect;
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
         let channel = endpoint.timeout(*timeout).connect_timeout(*timeout).connect().await;
         let channel = channel

@@ -1,10 +1,10 @@
-//! The gRPC side of the load generator: the product's own client.
+//! gRPC transport of the load generator, built on `kvorum-client`.
 
 use kvorum_client::{Client, Error, Found, Operation, OperationResult, Options, PutOptions};
 
 use crate::exit::Failure;
 
-use super::request::{Command, Connect, Outcome};
+use super::request::{Command, ConnectOptions, Outcome};
 
 /// A client with one connection of its own.
 #[derive(Debug)]
@@ -17,7 +17,7 @@ impl GrpcConnection {
     ///
     /// # Errors
     /// If nobody answers.
-    pub async fn connect(connect: &Connect) -> Result<GrpcConnection, Failure> {
+    pub async fn connect(connect: &ConnectOptions) -> Result<GrpcConnection, Failure> {
         let mut options = Options::new([connect.address.clone()]);
         options.keyspace.clone_from(&connect.keyspace);
         options.consistency = connect.consistency;

@@ -1,16 +1,16 @@
-//! Which key an operation touches.
+//! Key distributions: uniform, Zipfian and latest.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::random::{Random, mix};
 
-/// How keys are chosen.
+/// A key distribution.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Distribution {
     /// Every key is as likely as any other.
     Uniform,
-    /// A few keys are hot, as in YCSB (constant 0.99), and lie anywhere.
+    /// A few scattered keys are hot, as in YCSB (constant 0.99).
     Zipfian,
     /// The newest keys are the hottest.
     Latest,

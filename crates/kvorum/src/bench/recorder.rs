@@ -1,4 +1,4 @@
-//! What is measured: latencies by kind of operation, and errors by code.
+//! Latency histograms by operation kind, and error counts by code.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -13,7 +13,7 @@ use super::workload::Kind;
 const LONGEST_US: u64 = 60_000_000;
 const DIGITS: u8 = 3;
 
-/// What one client, or all of them together, measured.
+/// Measurements of one client, or of several merged.
 #[derive(Clone, Debug, Default)]
 pub struct Recorder {
     latencies: BTreeMap<Kind, Histogram<u64>>,
@@ -39,7 +39,7 @@ pub struct Percentiles {
     pub p50_us: u64,
     /// 95 % were at most this.
     pub p95_us: u64,
-    /// 99 % were at most this.
+    /// The 99th percentile.
     pub p99_us: u64,
     /// 99.9 % were at most this.
     pub p999_us: u64,

@@ -1,4 +1,4 @@
-//! The result of a measurement: a table for people, a document for programs.
+//! The benchmark report, as a table or JSON.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use super::Options;
 use super::recorder::{Failures, Percentiles, Recorder};
 use super::workload::Kind;
 
-/// What was measured.
+/// The results of a run.
 #[derive(Debug)]
 pub struct Report<'a> {
     /// How.
@@ -130,5 +130,5 @@ impl Report<'_> {
 /// Said with every result, because it is the usual mistake of reading one (Tene, "How NOT to
 /// Measure Latency", coordinated omission).
 const CLOSED_LOOP: &str = "\
-Closed loop: a client sends again when it has its answers. A server that stalls is asked less
-meanwhile, so that high percentiles look better than an open stream of requests would see them.";
+Closed loop: each client waits for its replies, so a stalled server receives fewer requests and
+high percentiles look better than under open-loop load (coordinated omission).";

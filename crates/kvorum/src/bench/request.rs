@@ -27,7 +27,7 @@ pub enum Command {
     },
 }
 
-/// How a request ended.
+/// The outcome of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// It did what it should.
@@ -44,9 +44,9 @@ pub fn code_of(failure: &str) -> &str {
     failure.split(' ').next().unwrap_or_default()
 }
 
-/// Where and how to connect.
+/// Connection settings.
 #[derive(Clone, Debug)]
-pub struct Connect {
+pub struct ConnectOptions {
     /// Which protocol.
     pub protocol: Protocol,
     /// `host:port`, with `redis://` or `rediss://` in front or without.

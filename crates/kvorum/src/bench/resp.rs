@@ -14,7 +14,7 @@ use kvorum_client::Credentials;
 
 use crate::exit::{Unreachable, WrongUsage};
 
-use super::request::{Command, Connect, Outcome};
+use super::request::{Command, ConnectOptions, Outcome};
 
 /// A connection with its buffers.
 #[derive(Debug)]
@@ -33,14 +33,14 @@ impl<S: AsyncRead + AsyncWrite + Debug + Send + Unpin> Stream for S {}
 
 /// Connects as the address says: `rediss://` means TLS, `redis://` none, and without either it is
 /// what the certificates are for.
-async fn open(connect: &Connect) -> io::Result<Box<dyn Stream>> {
+async fn open(connect: &ConnectOptions) -> io::Result<Box<dyn Stream>> {
     let (scheme, address) = connect.address.split_once("://").unwrap_or(("", &connect.address));
     let tls = connect.tls.as_ref().filter(|_| scheme != "redis");
     if let Some(tls) = tls {
         return Ok(Box::new(tls.connect(address, connect.timeout).await?));
     }
     if scheme == "rediss" {
-        let text = "rediss:// needs --tls-ca, the authority to trust";
+        let text = "rediss:// needs --tls-ca";
         return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
     }
     let stream = TcpStream::connect(address).await?;
@@ -53,7 +53,7 @@ impl RespConnection {
     ///
     /// # Errors
     /// If that is not possible, or nobody answers in the Redis protocol.
-    pub async fn connect(connect: &Connect) -> anyhow::Result<RespConnection> {
+    pub async fn connect(connect: &ConnectOptions) -> anyhow::Result<RespConnection> {
         let address = &connect.address;
         let stream = match timeout(connect.timeout, open(connect)).await {
             Ok(Ok(stream)) => stream,
@@ -191,7 +191,7 @@ fn decode(input: &[u8]) -> anyhow::Result<Option<(Outcome, usize)>> {
             Ok(Some((Outcome::Failed(text), after)))
         }
         b'$' => {
-            let length: i64 = std::str::from_utf8(line)?.parse().context("a broken length")?;
+            let length: i64 = std::str::from_utf8(line)?.parse().context("invalid bulk length")?;
             let Ok(length) = usize::try_from(length) else {
                 return Ok(Some((Outcome::Missing, after)));
             };
@@ -233,6 +233,46 @@ mod tests {
         assert!(decode(b"HTTP/1.1 400 Bad Request\r\n").is_err());
     }
 
+    fn options(address: String) -> ConnectOptions {
+        ConnectOptions {
+            protocol: super::super::request::Protocol::Resp,
+            address,
+            tls: None,
+            keyspace: "default".to_owned(),
+            database: None,
+            wait_for_replica: false,
+            consistency: None,
+            timeout: Duration::from_secs(5),
+            credentials: Credentials::None,
+        }
+    }
+
+    #[tokio::test]
+    async fn a_write_fails_if_its_wait_fails() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let server = tokio::spawn(async move {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            stream.write_all(b"+OK\r\n+PONG\r\n+OK\r\n:1\r\n+OK\r\n-ERR\r\n").await.unwrap();
+            let mut sent = String::new();
+            stream.read_to_string(&mut sent).await.unwrap();
+            sent
+        });
+        let connect =
+            ConnectOptions { database: Some(7), wait_for_replica: true, ..options(address) };
+        let mut connection = RespConnection::connect(&connect).await.unwrap();
+        let put = [Command::Put { key: "k".into(), value: "v".into() }];
+        let mut outcomes = Vec::new();
+        for _ in 0..2 {
+            connection.run(&put, |_, outcome| outcomes.push(outcome)).await.unwrap();
+        }
+        assert_eq!(outcomes, [Outcome::Done, Outcome::Failed("ERR".to_owned())]);
+        drop(connection);
+        let sent = server.await.unwrap();
+        assert!(sent.starts_with("*2\r\n$6\r\nSELECT\r\n$1\r\n7\r\n"), "{sent:?}");
+        assert_eq!(sent.matches("WAIT").count(), 2);
+    }
+
     #[tokio::test]
     async fn pipelined_commands_are_answered_in_order() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -250,18 +290,7 @@ mod tests {
             stream.write_all(b"K\r\n$-1\r\n").await.unwrap();
             commands
         });
-        let connect = Connect {
-            protocol: super::super::request::Protocol::Resp,
-            address,
-            tls: None,
-            keyspace: "default".to_owned(),
-            database: None,
-            wait_for_replica: false,
-            consistency: None,
-            timeout: Duration::from_secs(5),
-            credentials: Credentials::None,
-        };
-        let mut connection = RespConnection::connect(&connect).await.unwrap();
+        let mut connection = RespConnection::connect(&options(address)).await.unwrap();
         let commands =
             [Command::Put { key: "k".into(), value: "v".into() }, Command::Get { key: "x".into() }];
         let mut outcomes = Vec::new();

@@ -2,7 +2,7 @@
 
 use super::etcd::EtcdConnection;
 use super::grpc::GrpcConnection;
-use super::request::{Command, Connect, Outcome, Protocol};
+use super::request::{Command, ConnectOptions, Outcome, Protocol};
 use super::resp::RespConnection;
 
 /// The connection of one client.
@@ -21,7 +21,7 @@ impl Transport {
     ///
     /// # Errors
     /// Why it could not.
-    pub async fn connect(connect: &Connect) -> anyhow::Result<Transport> {
+    pub async fn connect(connect: &ConnectOptions) -> anyhow::Result<Transport> {
         Ok(match connect.protocol {
             Protocol::Resp => Transport::Resp(RespConnection::connect(connect).await?),
             Protocol::Etcd => Transport::Etcd(EtcdConnection::connect(connect).await?),

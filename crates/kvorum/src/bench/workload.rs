@@ -1,4 +1,4 @@
-//! What the clients do: the mix of operations.
+//! Workloads: operation mixes, keys and values.
 
 use std::fmt;
 
@@ -13,12 +13,12 @@ const LONGEST_SCAN: u64 = 100;
 /// A named mix. The letters are the core workloads of YCSB (Cooper et al., "Benchmarking Cloud
 /// Serving Systems with YCSB", 2010).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Named {
+pub enum Workload {
     /// Writes only.
     Put,
     /// Reads only.
     Get,
-    /// Reads and writes; --read-share says how many.
+    /// Reads and writes, in the ratio of --read-share.
     Mixed,
     /// YCSB A: half reads, half updates.
     A,
@@ -76,7 +76,7 @@ pub struct Mix {
     second: Kind,
 }
 
-/// What a client does next.
+/// A generated operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
     /// What.
@@ -87,19 +87,19 @@ pub struct Operation {
     pub scan_length: u32,
 }
 
-impl Named {
-    /// The mix behind the name; `read_share` is the percentage of reads of [`Named::Mixed`].
+impl Workload {
+    /// The mix behind the name; `read_share` is the percentage of reads of [`Workload::Mixed`].
     #[must_use]
     pub const fn mix(self, read_share: u64) -> Mix {
         let (first, share, second) = match self {
-            Named::Put => (Kind::Update, 100, Kind::Read),
-            Named::Get | Named::C => (Kind::Read, 100, Kind::Update),
-            Named::Mixed => (Kind::Read, read_share, Kind::Update),
-            Named::A => (Kind::Read, 50, Kind::Update),
-            Named::B => (Kind::Read, 95, Kind::Update),
-            Named::D => (Kind::Read, 95, Kind::Insert),
-            Named::E => (Kind::Scan, 95, Kind::Insert),
-            Named::F => (Kind::Read, 50, Kind::ReadModifyWrite),
+            Workload::Put => (Kind::Update, 100, Kind::Read),
+            Workload::Get | Workload::C => (Kind::Read, 100, Kind::Update),
+            Workload::Mixed => (Kind::Read, read_share, Kind::Update),
+            Workload::A => (Kind::Read, 50, Kind::Update),
+            Workload::B => (Kind::Read, 95, Kind::Update),
+            Workload::D => (Kind::Read, 95, Kind::Insert),
+            Workload::E => (Kind::Scan, 95, Kind::Insert),
+            Workload::F => (Kind::Read, 50, Kind::ReadModifyWrite),
         };
         Mix { first, share, second }
     }
@@ -108,16 +108,18 @@ impl Named {
     #[must_use]
     pub const fn distribution(self) -> Distribution {
         match self {
-            Named::Put | Named::Get | Named::Mixed => Distribution::Uniform,
-            Named::D => Distribution::Latest,
-            Named::A | Named::B | Named::C | Named::E | Named::F => Distribution::Zipfian,
+            Workload::Put | Workload::Get | Workload::Mixed => Distribution::Uniform,
+            Workload::D => Distribution::Latest,
+            Workload::A | Workload::B | Workload::C | Workload::E | Workload::F => {
+                Distribution::Zipfian
+            }
         }
     }
 
     /// Whether the keys must exist before the measurement begins.
     #[must_use]
     pub const fn needs_keys(self) -> bool {
-        !matches!(self, Named::Put)
+        !matches!(self, Workload::Put)
     }
 }
 
@@ -176,7 +178,7 @@ mod tests {
 
     use super::*;
 
-    fn shares(named: Named, read_share: u64) -> BTreeMap<Kind, u32> {
+    fn shares(named: Workload, read_share: u64) -> BTreeMap<Kind, u32> {
         let keys = KeyChooser::new(named.distribution(), 1000);
         let mut generator = Generator::new(named.mix(read_share), keys, 1, 0);
         let mut counts = BTreeMap::new();
@@ -193,18 +195,18 @@ mod tests {
 
     #[test]
     fn the_mixes_are_those_of_ycsb() {
-        assert_share(&shares(Named::A, 0), Kind::Update, 50);
-        assert_share(&shares(Named::B, 0), Kind::Read, 95);
-        assert_eq!(shares(Named::C, 0).len(), 1);
-        assert_share(&shares(Named::D, 0), Kind::Insert, 5);
-        assert_share(&shares(Named::E, 0), Kind::Scan, 95);
-        assert_share(&shares(Named::F, 0), Kind::ReadModifyWrite, 50);
+        assert_share(&shares(Workload::A, 0), Kind::Update, 50);
+        assert_share(&shares(Workload::B, 0), Kind::Read, 95);
+        assert_eq!(shares(Workload::C, 0).len(), 1);
+        assert_share(&shares(Workload::D, 0), Kind::Insert, 5);
+        assert_share(&shares(Workload::E, 0), Kind::Scan, 95);
+        assert_share(&shares(Workload::F, 0), Kind::ReadModifyWrite, 50);
     }
 
     #[test]
     fn a_mixed_load_has_the_share_of_reads_it_was_told() {
         for percent in [0, 30, 100] {
-            let counts = shares(Named::Mixed, u64::from(percent));
+            let counts = shares(Workload::Mixed, u64::from(percent));
             assert_share(&counts, Kind::Read, percent);
             assert_share(&counts, Kind::Update, 100 - percent);
         }
@@ -213,8 +215,9 @@ mod tests {
     #[test]
     fn inserts_never_repeat_a_key() {
         let keys = KeyChooser::new(Distribution::Latest, 10);
-        let mut clients: Vec<Generator> =
-            (0..2).map(|client| Generator::new(Named::D.mix(0), keys.clone(), 1, client)).collect();
+        let mut clients: Vec<Generator> = (0..2)
+            .map(|client| Generator::new(Workload::D.mix(0), keys.clone(), 1, client))
+            .collect();
         let mut inserted = std::collections::BTreeSet::new();
         for step in 0..2000 {
             let operation = clients[step % 2].next();

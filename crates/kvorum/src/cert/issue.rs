@@ -22,31 +22,31 @@ Examples:
   kvorum cert issue --node node-1 --host db1.example.org,10.0.0.1
   kvorum cert issue --user alice --lifetime 30d
 
-The same command again renews the certificate: key and hosts stay, and a running node takes the new
-one over by itself.")]
+Run the command again to renew the certificate. The key and hosts are kept, and a running node
+reloads it automatically.")]
 pub struct Options {
     #[command(flatten)]
     kind: Kind,
-    /// The names and addresses under which clients reach the node, separated by commas [default:
-    /// those of the certificate it had, else this machine's own]
+    /// Comma-separated host names and addresses at which clients reach the node [default: those of
+    /// its previous certificate, else this machine's]
     #[arg(long, value_name = "HOST", value_delimiter = ',', conflicts_with = "user")]
     host: Vec<String>,
-    /// How long it is valid; never longer than the authority.
+    /// Validity period, capped at the CA's.
     #[arg(long, default_value = "365d", value_name = "TIME", value_parser = duration::parse)]
     lifetime: Duration,
-    /// The directory with the authority.
+    /// Directory of the CA.
     #[arg(long, default_value = DIRECTORY, value_name = "DIR")]
     dir: PathBuf,
 }
 
-/// Whom a certificate is for.
+/// The subject of a certificate.
 #[derive(Args, Clone, Debug)]
 #[group(required = true, multiple = false)]
 pub struct Kind {
-    /// The name of the node, as in its settings.
+    /// Node name, as configured on the node.
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
-    /// The name of the user.
+    /// User name.
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
 }

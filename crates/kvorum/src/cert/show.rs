@@ -1,4 +1,4 @@
-//! `kvorum cert show`: what a certificate says, in words.
+//! `kvorum cert show`: prints a certificate's subject, hosts and validity.
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -22,7 +22,7 @@ Example:
 
 Exit code 1 if a certificate in the file is not valid now.")]
 pub struct Options {
-    /// The file (PEM).
+    /// Certificate file (PEM).
     file: PathBuf,
 }
 
@@ -39,10 +39,10 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
 
 fn explain(certificate: &Certificate, now: SystemTime) -> String {
     let mut lines = vec![match (&certificate.signs_for, &certificate.holder) {
-        (Some(cluster), _) => format!("the authority of the cluster {cluster}"),
+        (Some(cluster), _) => format!("the CA of the cluster {cluster}"),
         (None, Some(holder)) => format!("the certificate of {holder}"),
         (None, None) if certificate.is_ca => {
-            format!("an authority, {}, that was not made for a cluster", certificate.subject)
+            format!("a CA, {}, that was not made for a cluster", certificate.subject)
         }
         (None, None) => format!("a certificate for {}", certificate.subject),
     }];
@@ -95,9 +95,7 @@ mod tests {
         for words in ["node node-1 of the cluster shop", "db1, 10.0.0.1", "valid for 36"] {
             assert!(text.contains(words), "{text}");
         }
-        assert!(
-            explained(&ca.cert, Duration::ZERO).starts_with("the authority of the cluster shop")
-        );
+        assert!(explained(&ca.cert, Duration::ZERO).starts_with("the CA of the cluster shop"));
         assert!(explained(&issued.cert, year - 3 * DAY).contains("warning: it expires in"));
         assert!(explained(&issued.cert, year + 3 * DAY).contains("warning: it expired 3 days ago"));
     }

@@ -1,4 +1,4 @@
-//! What a request gave, as text for people and as a document for programs.
+//! Results of the data commands, as text and JSON.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -11,7 +11,7 @@ use crate::exit::{Exit, Failure};
 use crate::output::{self, Format, Printed, insert_bytes};
 use crate::target::Access;
 
-/// The answer to a request in every form.
+/// A result in every output format.
 pub struct Answer {
     exit: Exit,
     text: Vec<u8>,

@@ -1,5 +1,4 @@
-//! The commands that read and write in one step, which strong keyspaces have: `incr`, `cas`,
-//! `expire`.
+//! Atomic read-modify-write commands of strong keyspaces: `incr`, `cas`, `expire`.
 
 use std::time::Duration;
 
@@ -20,12 +19,12 @@ Examples:
   kvorum incr visits
   kvorum incr stock:7 --by -3
 
-A key that has no value counts as zero. A value that is no integer is left as it is.")]
+A missing key counts as zero. A value that is not an integer is left unchanged.")]
 pub struct IncrOptions {
     /// The key.
     #[arg(value_parser = bytes())]
     key: Bytes,
-    /// What is added.
+    /// Amount to add.
     #[arg(long, value_name = "N", default_value_t = 1, allow_negative_numbers = true)]
     by: i64,
     #[command(flatten)]
@@ -49,8 +48,8 @@ pub struct CasOptions {
     #[arg(allow_hyphen_values = true, value_parser = bytes())]
     value: Bytes,
     #[command(flatten)]
-    only: Only,
-    /// Make it invisible after this time (250ms, 10s, 5m, 2h, 7d).
+    only: CasCondition,
+    /// Time to live (250ms, 10s, 5m, 2h, 7d).
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     ttl: Option<Duration>,
     #[command(flatten)]
@@ -60,7 +59,7 @@ pub struct CasOptions {
 /// The condition under which a value is stored.
 #[derive(Args, Debug)]
 #[group(required = true, multiple = false)]
-struct Only {
+struct CasCondition {
     /// If the key has exactly this value.
     #[arg(long, value_name = "VALUE", allow_hyphen_values = true, value_parser = bytes())]
     if_value: Option<Bytes>,
@@ -75,13 +74,13 @@ struct Only {
     if_present: bool,
 }
 
-impl Only {
+impl CasCondition {
     fn condition(self) -> Condition {
         match self {
-            Only { if_value: Some(value), .. } => Condition::Value(value),
-            Only { if_version: Some(version), .. } => Condition::Version(version),
-            Only { if_absent: true, .. } => Condition::Absent,
-            Only { .. } => Condition::Present,
+            CasCondition { if_value: Some(value), .. } => Condition::Value(value),
+            CasCondition { if_version: Some(version), .. } => Condition::Version(version),
+            CasCondition { if_absent: true, .. } => Condition::Absent,
+            CasCondition { .. } => Condition::Present,
         }
     }
 }
@@ -96,10 +95,10 @@ pub struct ExpireOptions {
     /// The key.
     #[arg(value_parser = bytes())]
     key: Bytes,
-    /// Make the value invisible after this time (250ms, 10s, 5m, 2h, 7d).
+    /// Time to live (250ms, 10s, 5m, 2h, 7d).
     #[arg(value_name = "TIME", value_parser = duration::parse, required_unless_present = "never")]
     ttl: Option<Duration>,
-    /// Make it visible for ever.
+    /// Remove the TTL.
     #[arg(long, conflicts_with = "ttl")]
     never: bool,
     #[command(flatten)]

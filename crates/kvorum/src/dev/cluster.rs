@@ -1,4 +1,4 @@
-//! The life of a local cluster: start, wait until it serves, watch, stop.
+//! Lifecycle of a local cluster: start, wait for readiness, supervise, stop.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -13,9 +13,9 @@ use tokio::time::timeout;
 use super::console::{Console, Controls};
 use super::plan::Plan;
 use super::probe;
-use super::process::{Event, Order, Reins, supervise};
-use super::restart::{Death, Next, Restarts};
-use super::voice::Voice;
+use super::process::{Channels, Event, RunState, supervise};
+use super::reporter::Reporter;
+use super::restart::{Next, Restarts, Termination};
 use crate::discovery::LocalCluster;
 use crate::exit::{Exit, Refused};
 
@@ -27,30 +27,30 @@ const CONNECTED_LIMIT: Duration = Duration::from_secs(5);
 const EVENTS: usize = 64;
 
 /// Runs the cluster until a signal stops it; nothing is left running afterwards.
-pub async fn run(plan: Plan, restart: bool, voice: Voice) -> anyhow::Result<Exit> {
+pub async fn run(plan: Plan, restart: bool, reporter: Reporter) -> anyhow::Result<Exit> {
     let mut signals = Signals::new().context("cannot listen for signals")?;
     let (events_tx, events) = mpsc::channel(EVENTS);
-    let (orders, orders_rx) = watch::channel(Order::Run);
-    voice.starting(&plan.cluster);
+    let (orders, orders_rx) = watch::channel(RunState::Run);
+    reporter.starting(&plan.cluster);
     let (mut tasks, mut controls) = (JoinSet::new(), Controls::default());
     for node in &plan.nodes {
         let restarts = Restarts::new(restart);
         let (deeds, cuts) = controls.add(node);
-        let reins = Reins { orders: orders_rx.clone(), deeds, cuts };
-        tasks.spawn(supervise(node.clone(), restarts, events_tx.clone(), reins));
+        let channels = Channels { orders: orders_rx.clone(), deeds, cuts };
+        tasks.spawn(supervise(node.clone(), restarts, events_tx.clone(), channels));
     }
     drop(events_tx);
-    let console = plan.console.then(|| Console::open(controls, voice)).transpose();
+    let console = plan.console.then(|| Console::open(controls, reporter)).transpose();
     let console = console.context("cannot read commands")?;
 
     let cluster = plan.cluster.clone();
-    let mut watcher = Watcher { plan: &plan, cluster, events, console, voice };
+    let mut watcher = Watcher { plan: &plan, cluster, events, console, reporter };
     let result = tokio::select! {
         result = watcher.watch() => result,
         () = signals.next() => Ok(Exit::Ok),
     };
-    voice.stopping();
-    orders.send_replace(Order::Stop);
+    reporter.stopping();
+    orders.send_replace(RunState::Stop);
     // Reports nobody reads any more must not keep a node's task from ending.
     drop(watcher);
     let stopped = async { while tasks.join_next().await.is_some() {} };
@@ -58,21 +58,21 @@ pub async fn run(plan: Plan, restart: bool, voice: Voice) -> anyhow::Result<Exit
     tokio::select! {
         () = &mut stopped => {}
         () = signals.next() => {
-            orders.send_replace(Order::Kill);
+            orders.send_replace(RunState::Kill);
             stopped.await;
         }
     }
-    voice.stopped();
+    reporter.stopped();
     result
 }
 
-/// Says what happens to the nodes and keeps the published description up to date.
+/// Reports node events and keeps the discovery file up to date.
 struct Watcher<'a> {
     plan: &'a Plan,
     cluster: LocalCluster,
     events: mpsc::Receiver<Event>,
     console: Option<Console>,
-    voice: Voice,
+    reporter: Reporter,
 }
 
 impl Watcher<'_> {
@@ -94,7 +94,7 @@ impl Watcher<'_> {
         let _ = timeout(CONNECTED_LIMIT, self.first_connections()).await;
         self.publish()?;
         let took = began.elapsed();
-        self.voice.ready(&self.cluster, &self.plan.log_dir, took, self.console.is_some());
+        self.reporter.ready(&self.cluster, &self.plan.log_dir, took, self.console.is_some());
         loop {
             tokio::select! {
                 event = self.events.recv() => match event {
@@ -113,9 +113,9 @@ impl Watcher<'_> {
     fn tell(&mut self, event: Event) -> anyhow::Result<()> {
         self.note(&event)?;
         match event {
-            Event::Serving { node } => self.voice.back(node, self.pid(node)),
+            Event::Serving { node } => self.reporter.back(node, self.pid(node)),
             Event::Died { node, death, next, tail, .. } => {
-                self.voice.died(node, death, next, &tail);
+                self.reporter.died(node, death, next, &tail);
             }
             Event::Started { .. } => {}
             Event::Failed { node, error } => {
@@ -149,7 +149,7 @@ impl Watcher<'_> {
                     if hopeless || next == Next::StayDown {
                         return Err(failed_start(node, death, &tail));
                     }
-                    self.voice.died(node, death, next, &tail);
+                    self.reporter.died(node, death, next, &tail);
                 }
                 Event::Failed { node, error } => {
                     bail!("cannot start the process of node {node}: {error}");
@@ -194,16 +194,16 @@ async fn line(console: &mut Option<Console>) -> Option<String> {
 
 /// What is told when the cluster cannot be started. A node that refused has said why in one
 /// sentence, its last.
-fn failed_start(node: u32, death: Death, tail: &[String]) -> anyhow::Error {
+fn failed_start(node: u32, death: Termination, tail: &[String]) -> anyhow::Error {
     let words: String = tail.iter().map(|line| format!("\n    {line}")).collect();
     match death {
-        Death::Exited(code) if code == i32::from(Exit::Refused.code()) => {
+        Termination::Exited(code) if code == i32::from(Exit::Refused.code()) => {
             Refused::because(format!("node {node} refuses to start:{words}")).into()
         }
-        Death::Exited(code) => {
+        Termination::Exited(code) => {
             anyhow::anyhow!("node {node} ended with exit code {code} before it was ready:{words}")
         }
-        Death::Killed(signal) => {
+        Termination::Killed(signal) => {
             anyhow::anyhow!("node {node} was killed by signal {signal} before it was ready:{words}")
         }
     }
@@ -214,7 +214,7 @@ fn names(nodes: &BTreeSet<u32>) -> String {
     format!("node {}", ids.join(" and node "))
 }
 
-/// The signals that end a program: Ctrl-C, a polite kill, the terminal closed.
+/// The termination signals: SIGINT, SIGTERM and SIGHUP.
 struct Signals {
     interrupt: Signal,
     terminate: Signal,

@@ -1,7 +1,7 @@
-//! What can be typed into the console, and what is wrong with anything else.
+//! Parser of console commands.
 
 use super::cuts::list;
-use super::process::Deed;
+use super::process::Action;
 
 /// What `help` says.
 pub const HELP: &str = "\
@@ -10,16 +10,16 @@ What can be typed here:
   start 2       start it again, on its data
   pause 2       let it hang: it keeps its connections and answers nothing
   resume 2      let it go on
-  cut 1 2,3     let nothing through any more between node 1 and the nodes 2 and 3
-  heal          end all of that
-  status        how the nodes are
+  cut 1 2,3     partition node 1 from nodes 2 and 3
+  heal          undo all faults
+  status        show the state of each node
 Ctrl-C, or the end of input, stops all nodes.";
 
 /// A line of the console.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     /// Do something to a node.
-    Do(Deed, u32),
+    Do(Action, u32),
     /// Let nothing through any more between these and those.
     Cut(Vec<u32>, Vec<u32>),
     /// End all faults.
@@ -37,8 +37,8 @@ pub enum Command {
 pub fn parse(line: &str, nodes: &[u32]) -> Result<Option<Command>, String> {
     let words: Vec<&str> = line.split_whitespace().collect();
     let Some((&name, arguments)) = words.split_first() else { return Ok(None) };
-    let to_one = |deed| match arguments {
-        [node] => Ok(Command::Do(deed, number(node, nodes)?)),
+    let to_one = |action| match arguments {
+        [node] => Ok(Command::Do(action, number(node, nodes)?)),
         _ => Err(format!("{name} needs the number of one node: {name} 2")),
     };
     let alone = |command| match arguments {
@@ -46,15 +46,15 @@ pub fn parse(line: &str, nodes: &[u32]) -> Result<Option<Command>, String> {
         _ => Err(format!("{name} stands alone")),
     };
     let command = match name {
-        "kill" => to_one(Deed::Kill),
-        "start" => to_one(Deed::Start),
-        "pause" => to_one(Deed::Pause),
-        "resume" => to_one(Deed::Resume),
+        "kill" => to_one(Action::Kill),
+        "start" => to_one(Action::Start),
+        "pause" => to_one(Action::Pause),
+        "resume" => to_one(Action::Resume),
         "cut" => cut(arguments, nodes),
         "heal" => alone(Command::Heal),
         "status" => alone(Command::Status),
         "help" => alone(Command::Help),
-        _ => Err(format!("there is no command {name:?}; help tells which there are")),
+        _ => Err(format!("unknown command {name:?}; type help for a list")),
     };
     command.map(Some)
 }
@@ -75,7 +75,7 @@ fn cut(arguments: &[&str], nodes: &[u32]) -> Result<Command, String> {
 
 fn number(text: &str, nodes: &[u32]) -> Result<u32, String> {
     let node = text.parse().ok().filter(|node| nodes.contains(node));
-    node.ok_or_else(|| format!("{text:?} is no node; there are {}", list(nodes)))
+    node.ok_or_else(|| format!("unknown node {text:?}; the nodes are {}", list(nodes)))
 }
 
 #[cfg(test)]
@@ -90,7 +90,7 @@ mod tests {
         }
         let cut = Command::Cut(vec![1], vec![2, 3]);
         assert_eq!(parse(" cut  1 2,3\r", &[1, 2, 3]), Ok(Some(cut)));
-        assert_eq!(parse("kill 2", &[1, 2]), Ok(Some(Command::Do(Deed::Kill, 2))));
+        assert_eq!(parse("kill 2", &[1, 2]), Ok(Some(Command::Do(Action::Kill, 2))));
         assert_eq!(parse(" ", &[1]), Ok(None));
     }
 
@@ -99,13 +99,13 @@ mod tests {
         for (line, complaint) in [
             ("kill", "kill needs the number of one node: kill 2"),
             ("kill 1 2", "kill needs the number of one node: kill 2"),
-            ("kill 4", "\"4\" is no node; there are 1, 2, 3"),
-            ("pause two", "\"two\" is no node; there are 1, 2, 3"),
+            ("kill 4", "unknown node \"4\"; the nodes are 1, 2, 3"),
+            ("pause two", "unknown node \"two\"; the nodes are 1, 2, 3"),
             ("cut 1", "cut needs the nodes of both sides: cut 1 2,3"),
-            ("cut 1 2,", "\"\" is no node; there are 1, 2, 3"),
+            ("cut 1 2,", "unknown node \"\"; the nodes are 1, 2, 3"),
             ("cut 1,2 2,3", "node 2 cannot be on both sides of a cut"),
             ("heal 2", "heal stands alone"),
-            ("fix", "there is no command \"fix\"; help tells which there are"),
+            ("fix", "unknown command \"fix\"; type help for a list"),
         ] {
             assert_eq!(parse(line, &[1, 2, 3]), Err(complaint.to_owned()), "{line}");
         }

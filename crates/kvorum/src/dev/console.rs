@@ -1,5 +1,4 @@
-//! The console of a local cluster: kills, pauses and cuts off its nodes while it runs, and heals them,
-//! so that anybody can see what that does.
+//! Fault injection console of a local cluster: kills, pauses, partitions and heals nodes.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,21 +8,21 @@ use tokio::sync::{mpsc, watch};
 use super::command::{self, Command, HELP};
 use super::cuts::{Cuts, list};
 use super::probe::{self, Http};
-use super::process::{Deed, Event, NodePlan};
-use super::typed::{self, LINE_BYTES};
-use super::voice::Voice;
+use super::process::{Action, Event, NodePlan};
+use super::reporter::Reporter;
+use super::stdin::{self, LINE_BYTES};
 
 /// So many deeds may wait until a node is ready for them.
 const WAITING: usize = 16;
 
-/// What somebody types, and what it is done with.
+/// Console input and the controls it acts on.
 pub struct Console {
     lines: mpsc::Receiver<String>,
     controls: Controls,
-    voice: Voice,
+    reporter: Reporter,
 }
 
-/// By what all nodes are controlled.
+/// Control channels of all nodes.
 #[derive(Default)]
 pub struct Controls {
     nodes: BTreeMap<u32, Node>,
@@ -33,11 +32,11 @@ pub struct Controls {
 struct Node {
     state: State,
     paused: bool,
-    deeds: mpsc::Sender<Deed>,
+    deeds: mpsc::Sender<Action>,
     http: Http,
 }
 
-/// How a node is, as the console tells it.
+/// A node's row in the console's `status`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Health {
     /// The node.
@@ -50,7 +49,7 @@ pub struct Health {
     pub leads: Option<u64>,
 }
 
-/// How a node's process is.
+/// The state of a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Down,
@@ -63,8 +62,8 @@ impl Console {
     ///
     /// # Errors
     /// Those of the system.
-    pub fn open(controls: Controls, voice: Voice) -> io::Result<Console> {
-        Ok(Console { lines: typed::lines()?, controls, voice })
+    pub fn open(controls: Controls, reporter: Reporter) -> io::Result<Console> {
+        Ok(Console { lines: stdin::lines()?, controls, reporter })
     }
 
     /// The next line; nothing when the input has ended.
@@ -94,29 +93,31 @@ impl Console {
         };
         let answer = match command {
             Ok(None) => return,
-            Ok(Some(Command::Status)) => return self.voice.status(&self.controls.health().await),
+            Ok(Some(Command::Status)) => {
+                return self.reporter.status(&self.controls.health().await);
+            }
             Ok(Some(Command::Help)) => Ok(HELP.to_owned()),
-            Ok(Some(Command::Do(deed, node))) => self.controls.act(deed, node),
+            Ok(Some(Command::Do(action, node))) => self.controls.act(action, node),
             Ok(Some(Command::Cut(some, others))) => Ok(self.controls.cut(&some, &others)),
             Ok(Some(Command::Heal)) => self.controls.heal(),
             Err(complaint) => Err(complaint),
         };
-        self.voice.answer(&answer);
+        self.reporter.answer(&answer);
     }
 }
 
 impl Controls {
     /// Adds a node; what will be done to it, and the cuts between all nodes.
-    pub fn add(&mut self, plan: &NodePlan) -> (mpsc::Receiver<Deed>, watch::Receiver<Cuts>) {
+    pub fn add(&mut self, plan: &NodePlan) -> (mpsc::Receiver<Action>, watch::Receiver<Cuts>) {
         let (deeds, told) = mpsc::channel(WAITING);
         let node = Node { state: State::Down, paused: false, deeds, http: plan.http.clone() };
         self.nodes.insert(plan.id, node);
         (told, self.cuts.subscribe())
     }
 
-    fn act(&mut self, deed: Deed, id: u32) -> Result<String, String> {
+    fn act(&mut self, action: Action, id: u32) -> Result<String, String> {
         let node = self.nodes.get_mut(&id).ok_or_else(|| format!("there is no node {id}"))?;
-        let done = node.act(deed).map_err(|why| format!("node {id} {why}"))?;
+        let done = node.act(action).map_err(|why| format!("node {id} {why}"))?;
         Ok(format!("node {id} {done}"))
     }
 
@@ -132,13 +133,13 @@ impl Controls {
             done.push("everything gets through again".to_owned());
         }
         let helps = |(id, node): (&u32, &Node)| match (node.state, node.paused) {
-            (State::Down, _) => Some((Deed::Start, *id)),
-            (_, true) => Some((Deed::Resume, *id)),
+            (State::Down, _) => Some((Action::Start, *id)),
+            (_, true) => Some((Action::Resume, *id)),
             _ => None,
         };
-        let deeds: Vec<(Deed, u32)> = self.nodes.iter().filter_map(helps).collect();
-        for (deed, id) in deeds {
-            done.push(self.act(deed, id)?);
+        let deeds: Vec<(Action, u32)> = self.nodes.iter().filter_map(helps).collect();
+        for (action, id) in deeds {
+            done.push(self.act(action, id)?);
         }
         if done.is_empty() { Ok("nothing was broken".to_owned()) } else { Ok(done.join("\n")) }
     }
@@ -166,27 +167,27 @@ impl Node {
     ///
     /// # Errors
     /// Why it is not: what can be said of the node instead.
-    fn act(&mut self, deed: Deed) -> Result<&'static str, &'static str> {
-        let done = match (deed, self.state, self.paused) {
-            (Deed::Kill, State::Down, _) => return Err("is down already"),
-            (Deed::Pause | Deed::Resume, State::Down, _) => {
+    fn act(&mut self, action: Action) -> Result<&'static str, &'static str> {
+        let done = match (action, self.state, self.paused) {
+            (Action::Kill, State::Down, _) => return Err("is down already"),
+            (Action::Pause | Action::Resume, State::Down, _) => {
                 return Err("is down; start brings it back");
             }
-            (Deed::Start, State::Starting | State::Serving, _) => return Err("runs already"),
-            (Deed::Pause, _, true) => return Err("is paused already"),
-            (Deed::Resume, _, false) => return Err("is not paused"),
-            (Deed::Kill, ..) => "is killed; start brings it back",
-            (Deed::Start, ..) => "is started",
-            (Deed::Pause, ..) => "is paused; resume lets it go on",
-            (Deed::Resume, ..) => "goes on",
+            (Action::Start, State::Starting | State::Serving, _) => return Err("runs already"),
+            (Action::Pause, _, true) => return Err("is paused already"),
+            (Action::Resume, _, false) => return Err("is not paused"),
+            (Action::Kill, ..) => "is killed; start brings it back",
+            (Action::Start, ..) => "is started",
+            (Action::Pause, ..) => "is paused; resume lets it go on",
+            (Action::Resume, ..) => "goes on",
         };
-        self.deeds.try_send(deed).map_err(|_| "is still busy with what was done to it before")?;
-        match deed {
-            Deed::Kill => self.state = State::Down,
-            Deed::Start => self.state = State::Starting,
-            Deed::Pause | Deed::Resume => {}
+        self.deeds.try_send(action).map_err(|_| "is still busy with the previous command")?;
+        match action {
+            Action::Kill => self.state = State::Down,
+            Action::Start => self.state = State::Starting,
+            Action::Pause | Action::Resume => {}
         }
-        self.paused = deed == Deed::Pause;
+        self.paused = action == Action::Pause;
         Ok(done)
     }
 }

@@ -1,4 +1,4 @@
-//! Between which nodes nothing gets through.
+//! Injected network partitions.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Who holds a port: read from `/proc`, where there is one.
+//! Finds the process that holds a port, through `/proc` where available.
 
 use std::fmt;
 use std::fs;

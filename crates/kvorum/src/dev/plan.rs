@@ -1,4 +1,4 @@
-//! Everything about a local cluster that is decided, and checked, before its first node starts.
+//! Plans and validates a local cluster before its first node starts.
 
 use std::ffi::OsString;
 use std::fs;
@@ -57,7 +57,7 @@ impl Plan {
         check_node_count(&data_dir, options.nodes)?;
         // After the claim: a cluster that runs there already is named as such, not by its ports.
         let (offset, reservation) = choose_offset(options)?;
-        claim.make_newest().context("cannot note where the cluster is")?;
+        claim.make_newest().context("cannot record the cluster's location")?;
         let log_dir = data_dir.join(LOGS);
         let ports: Vec<(u32, NodePorts)> = (1..=options.processes())
             .map(|id| Ok((id, NodePorts::of(id, offset)?)))
@@ -208,7 +208,7 @@ fn plan_nodes(
     server_flags: &[OsString],
 ) -> anyhow::Result<Vec<NodePlan>> {
     let log_dir = data_dir.join(LOGS);
-    let program = std::env::current_exe().context("cannot tell where this program is")?;
+    let program = std::env::current_exe().context("cannot locate the kvorum binary")?;
     fs::create_dir_all(&log_dir).with_context(|| format!("cannot create {}", log_dir.display()))?;
     let members = ports.iter().filter(|(id, _)| !is_gateway(*id));
     let peers: Vec<String> =

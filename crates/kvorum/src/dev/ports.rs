@@ -1,4 +1,4 @@
-//! Which ports each node of a local cluster uses.
+//! Port assignment for the nodes of a local cluster.
 
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -63,7 +63,7 @@ pub fn loopback(port: u16) -> SocketAddr {
     SocketAddr::from((Ipv4Addr::LOCALHOST, port))
 }
 
-/// A port that somebody else has.
+/// A port that is already in use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Busy {
     /// The node that needs it.

@@ -1,4 +1,4 @@
-//! Asks a node over HTTP whether it is ready, and whom it sees.
+//! HTTP probes of a node's readiness, membership and leader count.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest response body that is read, in bytes.
 const MAX_BODY: usize = 64 << 10;
 
-/// Where a node answers HTTP.
+/// A node's HTTP endpoint.
 #[derive(Clone, Debug)]
 pub struct Http {
     /// `host:port`.

@@ -1,4 +1,4 @@
-//! One node of a local cluster: a child process that is watched, and started again when it dies.
+//! Supervisor of one node's child process.
 
 use std::convert::Infallible;
 use std::ffi::OsString;
@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::cuts::Cuts;
 use super::probe::{self, Http};
-use super::restart::{Death, Next, Restarts};
+use super::restart::{Next, Restarts, Termination};
 
 /// How long a node may take to stop before it is killed.
 const GRACE: Duration = Duration::from_secs(10);
@@ -46,7 +46,7 @@ pub struct NodePlan {
     pub gateway: bool,
 }
 
-/// What happened to a node.
+/// A lifecycle event of a node.
 #[derive(Debug)]
 pub enum Event {
     /// Its process was started.
@@ -66,7 +66,7 @@ pub enum Event {
         /// The node.
         node: u32,
         /// How.
-        death: Death,
+        death: Termination,
         /// What happens now.
         next: Next,
         /// It never lives long.
@@ -83,9 +83,9 @@ pub enum Event {
     },
 }
 
-/// What all nodes are told.
+/// The run state requested of all nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Order {
+pub enum RunState {
     /// Run.
     Run,
     /// Stop, taking the time to do it properly.
@@ -94,9 +94,9 @@ pub enum Order {
     Kill,
 }
 
-/// What is done to one node.
+/// A console action on one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Deed {
+pub enum Action {
     /// Its process is killed, and stays down.
     Kill,
     /// It is started again.
@@ -107,13 +107,13 @@ pub enum Deed {
     Resume,
 }
 
-/// What a node is told while it runs.
+/// The control channels of a running node.
 #[derive(Debug)]
-pub struct Reins {
+pub struct Channels {
     /// What all nodes are told.
-    pub orders: watch::Receiver<Order>,
+    pub orders: watch::Receiver<RunState>,
     /// What is done to this one; closed if nobody will do anything.
-    pub deeds: mpsc::Receiver<Deed>,
+    pub deeds: mpsc::Receiver<Action>,
     /// Between which nodes nothing gets through.
     pub cuts: watch::Receiver<Cuts>,
 }
@@ -123,9 +123,9 @@ pub async fn supervise(
     plan: NodePlan,
     mut restarts: Restarts,
     events: mpsc::Sender<Event>,
-    reins: Reins,
+    channels: Channels,
 ) {
-    let Reins { mut orders, mut deeds, cuts } = reins;
+    let Channels { mut orders, mut deeds, cuts } = channels;
     let node = plan.id;
     loop {
         let started = Instant::now();
@@ -142,21 +142,21 @@ pub async fn supervise(
         let ended = tokio::select! {
             ended = live(&mut child, &plan, &events, &mut deeds) => ended,
             never = telling => match never {},
-            () = ordered(&mut orders, Order::Stop) => return end(child, orders).await,
+            () = ordered(&mut orders, RunState::Stop) => return end(child, orders).await,
         };
         let (death, next) = match ended {
             Ended::Alone(status) => {
                 let death = death_of(status.ok());
                 (death, restarts.after(death, started.elapsed()))
             }
-            Ended::Killed => (Death::Killed(Signal::KILL.as_raw()), Next::StayDown),
+            Ended::Killed => (Termination::Killed(Signal::KILL.as_raw()), Next::StayDown),
         };
         let tail = log_tail(&plan, log_start);
         let hopeless = restarts.hopeless();
         let _ = events.send(Event::Died { node, death, next, hopeless, tail }).await;
         let again = tokio::select! {
             again = again(next, &mut deeds) => again,
-            () = ordered(&mut orders, Order::Stop) => return,
+            () = ordered(&mut orders, RunState::Stop) => return,
         };
         if !again {
             return;
@@ -197,7 +197,7 @@ async fn live(
     child: &mut Child,
     plan: &NodePlan,
     events: &mpsc::Sender<Event>,
-    deeds: &mut mpsc::Receiver<Deed>,
+    deeds: &mut mpsc::Receiver<Action>,
 ) -> Ended {
     let node = plan.id;
     if let Some(pid) = child.id() {
@@ -213,15 +213,15 @@ async fn live(
         tokio::select! {
             status = child.wait() => return Ended::Alone(status),
             never = &mut serving => match never {},
-            Some(deed) = deeds.recv() => match deed {
-                Deed::Kill => {
+            Some(action) = deeds.recv() => match action {
+                Action::Kill => {
                     // It may be gone already, which is as good.
                     let _ = child.kill().await;
                     return Ended::Killed;
                 }
-                Deed::Pause => send(child, Signal::STOP),
-                Deed::Resume => send(child, Signal::CONT),
-                Deed::Start => {}
+                Action::Pause => send(child, Signal::STOP),
+                Action::Resume => send(child, Signal::CONT),
+                Action::Start => {}
             },
         }
     }
@@ -244,10 +244,10 @@ async fn tell(stdin: Option<ChildStdin>, node: u32, mut cuts: watch::Receiver<Cu
 }
 
 /// Waits until the node shall be started again; says whether that will ever be.
-async fn again(next: Next, deeds: &mut mpsc::Receiver<Deed>) -> bool {
+async fn again(next: Next, deeds: &mut mpsc::Receiver<Action>) -> bool {
     let told = async {
-        while let Some(deed) = deeds.recv().await {
-            if deed == Deed::Start {
+        while let Some(action) = deeds.recv().await {
+            if action == Action::Start {
                 return true;
             }
         }
@@ -274,14 +274,14 @@ fn send(child: &Child, signal: Signal) {
 }
 
 /// Stops the process: asks first, kills when it takes too long or timeout ends.
-async fn end(mut child: Child, mut orders: watch::Receiver<Order>) {
+async fn end(mut child: Child, mut orders: watch::Receiver<RunState>) {
     send(&child, Signal::TERM);
     // One that is paused would not notice.
     send(&child, Signal::CONT);
     let ended = tokio::select! {
         _ = child.wait() => true,
         () = tokio::time::sleep(GRACE) => false,
-        () = ordered(&mut orders, Order::Kill) => false,
+        () = ordered(&mut orders, RunState::Kill) => false,
     };
     if !ended {
         let _ = child.kill().await;
@@ -289,17 +289,17 @@ async fn end(mut child: Child, mut orders: watch::Receiver<Order>) {
 }
 
 /// Returns once the order, or a stricter one, is given. Nobody left to give orders means stop.
-async fn ordered(orders: &mut watch::Receiver<Order>, order: Order) {
+async fn ordered(orders: &mut watch::Receiver<RunState>, order: RunState) {
     let _ = orders.wait_for(|given| *given >= order).await;
 }
 
 /// Waiting for a child of ours fails only if somebody else took its status.
-fn death_of(status: Option<ExitStatus>) -> Death {
+fn death_of(status: Option<ExitStatus>) -> Termination {
     let code = status.and_then(|status| status.code());
     let signal = status.and_then(|status| status.signal());
     match (code, signal) {
-        (None, Some(signal)) => Death::Killed(signal),
-        (code, _) => Death::Exited(code.unwrap_or(-1)),
+        (None, Some(signal)) => Termination::Killed(signal),
+        (code, _) => Termination::Exited(code.unwrap_or(-1)),
     }
 }
 

@@ -1,4 +1,4 @@
-//! When a node that died is started again.
+//! Restart policy and backoff for nodes that exit.
 
 use std::time::Duration;
 
@@ -13,16 +13,16 @@ const QUICK: Duration = Duration::from_secs(10);
 /// After so many quick deaths in a row the pause doubles with each further one.
 const TIMEOUT: u32 = 5;
 
-/// How a process ended.
+/// The exit code or signal of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Death {
+pub enum Termination {
     /// By itself, with an exit code.
     Exited(i32),
     /// By a signal.
     Killed(i32),
 }
 
-/// What happens next to a node that died.
+/// The restart decision for a node that exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
     /// It is started again after a pause.
@@ -31,7 +31,7 @@ pub enum Next {
     StayDown,
 }
 
-/// The history of one node's deaths.
+/// The restart history of one node.
 #[derive(Clone, Copy, Debug)]
 pub struct Restarts {
     enabled: bool,
@@ -46,8 +46,8 @@ impl Restarts {
     }
 
     /// Notes a death after a life of `lived` and tells what to do.
-    pub fn after(&mut self, death: Death, lived: Duration) -> Next {
-        if !self.enabled || death == Death::Exited(i32::from(Exit::Refused.code())) {
+    pub fn after(&mut self, death: Termination, lived: Duration) -> Next {
+        if !self.enabled || death == Termination::Exited(i32::from(Exit::Refused.code())) {
             return Next::StayDown;
         }
         self.quick_deaths = if lived < QUICK { self.quick_deaths.saturating_add(1) } else { 0 };
@@ -66,7 +66,7 @@ impl Restarts {
 mod tests {
     use super::*;
 
-    const KILLED: Death = Death::Killed(9);
+    const KILLED: Termination = Termination::Killed(9);
 
     fn pause(next: Next) -> u64 {
         match next {
@@ -79,7 +79,7 @@ mod tests {
     fn a_killed_node_comes_back_after_one_second() {
         let mut restarts = Restarts::new(true);
         assert_eq!(pause(restarts.after(KILLED, Duration::from_secs(30))), 1);
-        assert_eq!(pause(restarts.after(Death::Exited(1), Duration::from_secs(30))), 1);
+        assert_eq!(pause(restarts.after(Termination::Exited(1), Duration::from_secs(30))), 1);
     }
 
     #[test]
@@ -104,7 +104,7 @@ mod tests {
     #[test]
     fn a_node_that_refused_to_start_stays_down() {
         let mut restarts = Restarts::new(true);
-        assert_eq!(restarts.after(Death::Exited(78), Duration::ZERO), Next::StayDown);
+        assert_eq!(restarts.after(Termination::Exited(78), Duration::ZERO), Next::StayDown);
         assert_eq!(Restarts::new(false).after(KILLED, QUICK), Next::StayDown);
     }
 }

@@ -1,19 +1,19 @@
-//! What `kvorum dev --secure` makes before the nodes start, and tells them. All of it lies in the data
-//! directory and stays there.
+//! Certificates, secrets and node flags for `kvorum dev --secure`. The files persist in the data
+//! directory.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use crate::cert::{CA_CERT, Kind};
 use crate::discovery::LocalTls;
-use crate::secrets::{self, TOKEN, Wanted};
+use crate::secrets::{self, SecretsSpec, TOKEN};
 
 /// Where it lies in the data directory.
 const DIRECTORY: &str = "certs";
 /// The user whose certificate commands on this machine show. He may do everything.
 const USER: &str = "dev";
 
-/// What protects a local cluster.
+/// The security files of a local cluster.
 #[derive(Clone, Debug)]
 pub struct Secure {
     directory: PathBuf,
@@ -28,7 +28,7 @@ impl Secure {
     /// Those of the file system.
     pub fn prepare(data_dir: &Path, nodes: u32, gateway: bool) -> anyhow::Result<Secure> {
         let directory = data_dir.join(DIRECTORY);
-        let wanted = Wanted {
+        let wanted = SecretsSpec {
             cluster: "kvorum",
             authority: &directory,
             hosts: (1..=nodes).map(|_| Vec::new()).collect(),

@@ -1,4 +1,4 @@
-//! What somebody wants of a node, and the settings that follow from it.
+//! Answers to the setup prompts, and the settings derived from them.
 
 use std::convert::Infallible;
 use std::fmt;
@@ -12,7 +12,7 @@ use super::Options;
 use super::questions::Questions;
 use crate::cert::Kind;
 use crate::dev::ports::NodePorts;
-use crate::secrets::{self, TOKEN, Wanted, node_name};
+use crate::secrets::{self, SecretsSpec, TOKEN, node_name};
 
 /// What all nodes on this machine have in common.
 const LOCAL: &str = "localhost";
@@ -54,7 +54,7 @@ impl FromStr for YesNo {
         match text.to_ascii_lowercase().as_str() {
             "y" | "yes" => Ok(YesNo(true)),
             "n" | "no" => Ok(YesNo(false)),
-            _ => Err("say yes or no".to_owned()),
+            _ => Err("expected yes or no".to_owned()),
         }
     }
 }
@@ -109,19 +109,19 @@ impl Answers {
         let node =
             questions.answer("Which of them is this one?", this, 1, |node| up_to(nodes, *node))?;
         let replication_factor = questions.answer(
-            "How many nodes hold each key? Three go on when one is lost.",
+            "How many replicas per key? Three tolerate the loss of one node.",
             options.replication_factor.or(alone),
             nodes.min(3),
             |replicas| up_to(nodes.min(MOST_REPLICAS), *replicas),
         )?;
         let data_dir = questions.answer(
-            "Where does its data live?",
+            "Which data directory?",
             options.data_dir.clone(),
             format!("data/node{node}"),
             |_| Ok(()),
         )?;
         let YesNo(secure) = questions.answer(
-            "Shall clients say who they are, connections use TLS and the data be encrypted?",
+            "Enable authentication, TLS and encryption at rest?",
             options.secure,
             // Others reach it.
             YesNo(hosts.is_some()),
@@ -173,13 +173,13 @@ impl Answers {
         Ok(settings)
     }
 
-    /// Whether a folder has what protects this node.
+    /// Whether a directory has what protects this node.
     #[must_use]
     pub fn are_secrets_in(&self, dir: &Path) -> bool {
         Kind::node(node_name(self.node)).files(dir).0.exists()
     }
 
-    /// Refuses to make secrets on a second host: nodes with certificates of two authorities never
+    /// Refuses to make secrets on a second host: nodes with certificates of two CAs never
     /// meet.
     ///
     /// # Errors
@@ -191,19 +191,19 @@ impl Answers {
         }
         let dir = dir.display();
         Err(format!(
-            "{dir} has no certificate for node {id}: run `kvorum init` for node 1 on its host, which \
-             makes those of all nodes, and copy {dir} from there, but for ca.key"
+            "{dir} has no certificate for node {id}: run `kvorum init` for node 1 on its host, \
+             which issues those of all nodes, and copy {dir} from there, except ca.key"
         ))
     }
 
     /// Makes what protects all nodes.
     ///
     /// # Errors
-    /// Those of [`Wanted::make`].
+    /// Those of [`SecretsSpec::make`].
     pub fn make_secrets(&self, dir: &Path) -> anyhow::Result<()> {
         let hosts =
             (1..=self.nodes).map(|id| self.host(id).map(str::to_owned).into_iter().collect());
-        let wanted = Wanted {
+        let wanted = SecretsSpec {
             cluster: "kvorum",
             authority: dir,
             hosts: hosts.collect(),
@@ -236,11 +236,11 @@ impl Answers {
         if self.secure {
             let dir = secrets.display();
             if self.hosts.is_some() {
-                text += &format!("\nCopy {dir} to their hosts before that, but for ca.key.\n");
+                text += &format!("\nFirst copy {dir} to their hosts, except ca.key.\n");
             }
             text += &format!(
                 "\nWithout {dir}/{} nobody can read the data: keep a copy of it.\n\
-                 Commands show the token of the user admin:\n  \
+                 To run commands as admin:\n  \
                  export KVORUM_TLS_CA={dir}/ca.crt KVORUM_TOKEN_FILE={dir}/{TOKEN}\n",
                 secrets::MASTER_KEY
             );
@@ -283,7 +283,7 @@ fn up_to(most: u32, number: u32) -> Result<(), String> {
     if (1..=most).contains(&number) {
         return Ok(());
     }
-    Err(format!("{number} is none of the numbers from 1 to {most}"))
+    Err(format!("{number} is not between 1 and {most}"))
 }
 
 /// Refuses a list that does not name one host for each node.
@@ -292,7 +292,7 @@ fn one_for_each(hosts: &Hosts, nodes: u32) -> Result<(), String> {
     if hosts.0 == [LOCAL] || Ok(named) == usize::try_from(nodes) {
         let wrong =
             hosts.0.iter().find(|host| host.is_empty() || host.contains(char::is_whitespace));
-        return wrong.map_or(Ok(()), |host| Err(format!("{host:?} is no host")));
+        return wrong.map_or(Ok(()), |host| Err(format!("invalid host {host:?}")));
     }
     Err(format!("{named} hosts are named for {nodes} nodes"))
 }

@@ -1,4 +1,4 @@
-//! Questions and what is answered: by a flag, by somebody who types, or by nobody.
+//! Prompts, answered by a flag, interactively or by default.
 
 use std::fmt::Display;
 use std::io::{BufRead, Read, Write};
@@ -11,7 +11,7 @@ use crate::exit::WrongUsage;
 /// The longest answer, with its newline.
 const MAX_ANSWER_BYTES: usize = 64 << 10;
 
-/// Who asks. Questions go to standard error, so that standard output holds results only.
+/// Prompts on standard error, so that standard output holds only results.
 pub struct Questions<I, O> {
     input: I,
     output: O,
@@ -49,8 +49,7 @@ impl<I: BufRead, O: Write> Questions<I, O> {
             let mut line = String::new();
             let mut input = Read::take(&mut self.input, MAX_ANSWER_BYTES as u64 + 1);
             if input.read_line(&mut line).context("cannot read the answer")? == 0 {
-                let said =
-                    "nobody answers: --yes takes what is proposed, and every answer has a flag";
+                let said = "no input: pass the answers as flags, or --yes to accept the defaults";
                 return Err(WrongUsage(said.to_owned()).into());
             }
             if line.len() > MAX_ANSWER_BYTES {
@@ -61,7 +60,7 @@ impl<I: BufRead, O: Write> Questions<I, O> {
             if typed.is_empty() {
                 return Ok(default);
             }
-            let answer = typed.parse().map_err(|_| format!("{typed:?} is no answer to that"));
+            let answer = typed.parse().map_err(|_| format!("invalid answer {typed:?}"));
             match answer.and_then(|answer| check(&answer).map(|()| answer)) {
                 Ok(answer) => return Ok(answer),
                 Err(why) => writeln!(self.output, "{why}").context("cannot ask")?,
@@ -90,7 +89,7 @@ mod tests {
         let (answer, said) = ask("many\n9\n 5 \n", None, false);
         assert_eq!(answer.unwrap(), 5);
         let asked = "How many? [3] ";
-        let complaints = ["\"many\" is no answer to that\n", "9 are too many\n", ""];
+        let complaints = ["invalid answer \"many\"\n", "9 are too many\n", ""];
         assert_eq!(said, complaints.map(|complaint| format!("{asked}{complaint}")).concat());
     }
 

@@ -1,5 +1,5 @@
-//! `kvorum key rotate` and `kvorum key rewrap`: have every node change a key, and watch until the
-//! former one is not needed any more.
+//! `kvorum key rotate` and `kvorum key rewrap`: change a key on every node and wait until the old
+//! one is unused.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use kvorum_client::{Client, Error, KeyChange, KeyStatus};
 
-use super::status::{Told, show};
+use super::status::{NodeReply, show};
 use crate::exit::{Exit, Failure};
 use crate::target::Target;
 use crate::{duration, nodes, output};
@@ -18,7 +18,7 @@ const ASK: Duration = Duration::from_millis(250);
 /// Options of `kvorum key rotate` and `kvorum key rewrap`.
 #[derive(Args, Debug)]
 pub struct Options {
-    /// How long to wait for the end.
+    /// Maximum time to wait for completion.
     #[arg(long, default_value = "60s", value_name = "TIME", value_parser = duration::parse)]
     wait: Duration,
     #[command(flatten)]
@@ -46,7 +46,7 @@ async fn change_all(
     change: KeyChange,
     options: &Options,
     client: &Client,
-) -> Result<(Vec<Told>, Vec<String>), Error> {
+) -> Result<(Vec<NodeReply>, Vec<String>), Error> {
     let deadline = Instant::now() + options.wait;
     let (mut begun, mut problems) = (Vec::new(), Vec::new());
     for (node, its_client) in nodes::each(client).await? {
@@ -63,7 +63,7 @@ async fn change_all(
     loop {
         let mut told = Vec::new();
         for (node, its_client) in &begun {
-            told.push(Told { node: *node, keys: its_client.key_status().await.ok() });
+            told.push(NodeReply { node: *node, keys: its_client.key_status().await.ok() });
         }
         advance(&bar, &told);
         if !told.iter().any(is_under_way) || Instant::now() >= deadline {
@@ -75,7 +75,7 @@ async fn change_all(
     }
 }
 
-fn is_under_way(told: &Told) -> bool {
+fn is_under_way(told: &NodeReply) -> bool {
     told.keys.iter().flatten().any(|keys| keys.pending || keys.has_former)
 }
 
@@ -87,7 +87,7 @@ fn progress_bar() -> ProgressBar {
     }
 }
 
-fn advance(bar: &ProgressBar, told: &[Told]) {
+fn advance(bar: &ProgressBar, told: &[NodeReply]) {
     let keys = || told.iter().filter_map(|told| told.keys.as_ref()?.as_ref());
     let total: u64 = keys().map(|keys| keys.log_bytes).sum();
     let left: u64 = keys().map(|KeyStatus { former_bytes, .. }| former_bytes).sum();
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn a_change_is_over_when_no_node_that_answers_needs_a_former_key() {
-        let told = |keys| Told { node: 1, keys };
+        let told = |keys| NodeReply { node: 1, keys };
         let keys = KeyStatus::default();
         assert!(!is_under_way(&told(None)) && !is_under_way(&told(Some(None))));
         assert!(!is_under_way(&told(Some(Some(keys.clone())))));

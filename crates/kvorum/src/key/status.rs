@@ -21,9 +21,9 @@ pub struct Options {
     target: Target,
 }
 
-/// What a node has told.
+/// One node's reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Told {
+pub(super) struct NodeReply {
     pub(super) node: u32,
     /// Nothing if it does not answer; within, nothing if its data is not encrypted.
     pub(super) keys: Option<Option<KeyStatus>>,
@@ -41,19 +41,19 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
     Ok(if all_answer { Exit::Ok } else { Exit::Unavailable })
 }
 
-async fn ask_all(client: &Client) -> Result<Vec<Told>, Error> {
+async fn ask_all(client: &Client) -> Result<Vec<NodeReply>, Error> {
     let mut all = Vec::new();
     for (node, its_client) in nodes::each(client).await? {
         let keys = match its_client {
             Some(its_client) => its_client.key_status().await.ok(),
             None => None,
         };
-        all.push(Told { node: node.id, keys });
+        all.push(NodeReply { node: node.id, keys });
     }
     Ok(all)
 }
 
-pub(super) fn show(told: &[Told], format: Format) -> anyhow::Result<()> {
+pub(super) fn show(told: &[NodeReply], format: Format) -> anyhow::Result<()> {
     match format {
         Format::Text => output::line(&text(told))?,
         Format::Json => {
@@ -63,8 +63,8 @@ pub(super) fn show(told: &[Told], format: Format) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn text(told: &[Told]) -> String {
-    let line = |told: &Told| {
+fn text(told: &[NodeReply]) -> String {
+    let line = |told: &NodeReply| {
         let keys = match &told.keys {
             None => "does not answer".to_owned(),
             Some(None) => "is not encrypted".to_owned(),
@@ -90,7 +90,7 @@ fn progress(keys: &KeyStatus) -> String {
     }
 }
 
-fn document(told: &Told) -> Value {
+fn document(told: &NodeReply) -> Value {
     let keys = told.keys.iter().flatten().next().map(|keys| {
         json!({
             "master_key": keys.master_key,
@@ -118,7 +118,8 @@ mod tests {
         };
         let changing = KeyStatus { has_former: true, former_bytes: 1024, ..keys.clone() };
         let told = [Some(Some(keys)), Some(Some(changing)), Some(None), None];
-        let told: Vec<Told> = (1..).zip(told).map(|(node, keys)| Told { node, keys }).collect();
+        let told: Vec<NodeReply> =
+            (1..).zip(told).map(|(node, keys)| NodeReply { node, keys }).collect();
         let expected = "  node 1    data key d, master key m: all of 4.0 KiB\n  \
                         node 2    data key d, master key m: 1.0 KiB of 4.0 KiB are still to be \
                         encrypted with it\n  node 3    is not encrypted\n  node 4    does not answer";

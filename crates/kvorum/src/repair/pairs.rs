@@ -1,26 +1,26 @@
-//! What the nodes of a cluster tell of repair, put together: one line for each two nodes.
+//! Merges the nodes' repair status into one row per pair of nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kvorum_client::{PeerRepair, RepairStatus};
 
-/// What a node answered; nothing if it did not.
+/// One node's reply, if it answered.
 #[derive(Clone, Debug)]
-pub struct Told {
+pub struct NodeReply {
     /// The node.
     pub id: u32,
     /// Its answer.
     pub status: Option<RepairStatus>,
 }
 
-impl Told {
-    pub fn of(status: RepairStatus) -> Told {
-        Told { id: status.node, status: Some(status) }
+impl NodeReply {
+    pub fn of(status: RepairStatus) -> NodeReply {
+        NodeReply { id: status.node, status: Some(status) }
     }
 }
 
-/// How the copies of two nodes compare.
+/// The anti-entropy status of a pair of nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PairStatus {
     /// How many partitions both hold.
@@ -46,7 +46,7 @@ pub struct PairStatus {
 }
 
 /// The pairs of nodes of which at least one has answered, the lower id first.
-pub fn pairs(told: &[Told]) -> BTreeMap<(u32, u32), PairStatus> {
+pub fn pairs(told: &[NodeReply]) -> BTreeMap<(u32, u32), PairStatus> {
     let mut pairs: BTreeMap<(u32, u32), PairStatus> = BTreeMap::new();
     for status in told.iter().filter_map(|told| told.status.as_ref()) {
         for peer in &status.peers {
@@ -84,9 +84,9 @@ pub mod tests {
     use super::*;
 
     /// A node that tells this of each peer.
-    pub fn node(id: u32, peers: Option<Vec<PeerRepair>>) -> Told {
+    pub fn node(id: u32, peers: Option<Vec<PeerRepair>>) -> NodeReply {
         let status = |peers| RepairStatus { node: id, peers, ..RepairStatus::default() };
-        Told { id, status: peers.map(status) }
+        NodeReply { id, status: peers.map(status) }
     }
 
     /// What is told of a peer that was compared a second ago and clean so many seconds ago.

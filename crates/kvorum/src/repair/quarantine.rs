@@ -1,5 +1,5 @@
-//! `kvorum repair quarantine`: records that came too late, or that an old disk held. Each node keeps
-//! its own; the commands are about those of all nodes.
+//! `kvorum repair quarantine`: records older than the GC horizon that arrived late or were found on
+//! a stale disk. The commands cover the quarantines of all nodes.
 
 mod listing;
 
@@ -13,16 +13,16 @@ use crate::nodes;
 use crate::output::{self, Format, insert_bytes};
 use crate::target::Target;
 
-/// What to do.
+/// Subcommands of `kvorum repair quarantine`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// List the records in the order of their versions.
+    /// List the records in version order.
     List(ListOptions),
     /// Show a record with its value.
     Show(ShowOptions),
     /// Write a record again, as a new write, and drop it from quarantine.
     Restore(RestoreOptions),
-    /// Drop records for good.
+    /// Drop records permanently.
     Drop(DropOptions),
 }
 
@@ -35,11 +35,11 @@ Examples:
 
 Exit code 0 if every node answers, 3 otherwise.")]
 pub struct ListOptions {
-    /// At most so many.
+    /// Maximum number of records.
     #[arg(long, value_name = "N", default_value_t = 100,
         value_parser = clap::value_parser!(u32).range(1..=1000))]
     limit: u32,
-    /// Begin with this version, where the list before ended.
+    /// Start at this version, to continue a previous listing.
     #[arg(long, value_name = "VERSION")]
     from: Option<Version>,
     #[command(flatten)]
@@ -53,9 +53,9 @@ Examples:
   kvorum repair quarantine show 018f3a2b4c5d0000-00001001
   kvorum repair quarantine show 018f3a2b4c5d0000-00001001 --raw > value")]
 pub struct ShowOptions {
-    /// The version of the record, as the list has it.
+    /// Record version, as shown by `list`.
     version: Version,
-    /// Print the bytes of the value and nothing else, not even an end of line.
+    /// Print the exact bytes of the value, without a trailing newline.
     #[arg(long, conflicts_with = "output")]
     raw: bool,
     #[command(flatten)]
@@ -68,11 +68,11 @@ pub struct ShowOptions {
 Example:
   kvorum repair quarantine restore 018f3a2b4c5d0000-00001001
 
-It gets a new version. A record that is a deletion deletes the key again.")]
+The record gets a new version. Restoring a tombstone deletes the key again.")]
 pub struct RestoreOptions {
-    /// The version of the record, as the list has it.
+    /// Record version, as shown by `list`.
     version: Version,
-    /// Also if the key has a value now, which is lost.
+    /// Overwrite the key's current value, if any.
     #[arg(long)]
     replace: bool,
     #[command(flatten)]
@@ -86,13 +86,13 @@ Examples:
   kvorum repair quarantine drop 018f3a2b4c5d0000-00001001
   kvorum repair quarantine drop --all --yes")]
 pub struct DropOptions {
-    /// The versions of the records, as the list has them.
+    /// Record versions, as shown by `list`.
     #[arg(value_name = "VERSION", required_unless_present = "all", conflicts_with = "all")]
     versions: Vec<Version>,
     /// Drop everything that is in quarantine on any node.
     #[arg(long, requires = "yes")]
     all: bool,
-    /// Confirm that.
+    /// Confirm --all.
     #[arg(long, requires = "all")]
     yes: bool,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! `kvorum repair run`: has every node compare its copies, and watches until they are the same.
+//! `kvorum repair run`: starts anti-entropy on every node and waits until the replicas converge.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use kvorum_client::{Client, Error, NodeInfo};
 use serde_json::{Value, json};
 
-use super::pairs::{PairStatus, Told, pairs};
+use super::pairs::{NodeReply, PairStatus, pairs};
 use crate::exit::{Exit, Failure, WrongUsage};
 use crate::output::{self, Format, size};
 use crate::target::Target;
@@ -24,8 +24,9 @@ Examples:
   kvorum repair run
   kvorum repair run --keyspace eventual --peer 3
 
-Writes of the last seconds are under way and not compared. To interrupt it does no harm: the nodes
-go on. Exit code 0 if all copies are the same, 3 if a node does not answer or some still differ.")]
+Writes of the last few seconds are in flight and not compared. The nodes continue if the command
+is interrupted. Exit code 0 if all replicas are in sync, 3 if a node does not answer or some
+still differ.")]
 pub struct Options {
     /// Wait for this eventual keyspace only; all are compared.
     #[arg(long, short, value_name = "NAME")]
@@ -33,22 +34,22 @@ pub struct Options {
     /// Only between this node and the others.
     #[arg(long, value_name = "ID")]
     peer: Option<u32>,
-    /// How long to wait for the end.
+    /// Maximum time to wait for completion.
     #[arg(long, default_value = "60s", value_name = "TIME", value_parser = duration::parse)]
     wait: Duration,
     #[command(flatten)]
     target: Target,
 }
 
-/// A node that has begun.
-struct Begun {
+/// A node that has started its round.
+struct StartedRound {
     node: NodeInfo,
     client: Client,
     /// Its clock at the beginning.
     clock: u64,
 }
 
-/// What the nodes tell, and what it means.
+/// The combined result of a repair run.
 struct Outcome {
     pairs: BTreeMap<(u32, u32), PairStatus>,
     problems: Vec<String>,
@@ -78,7 +79,7 @@ async fn repair(options: &Options, client: &Client) -> anyhow::Result<Outcome> {
     let (mut begun, mut before) = (Vec::new(), Vec::new());
     let mut silent = Vec::new();
     for (node, its_client) in all {
-        // A node has no copies to compare with its own.
+        // A node has no replicas to compare with its own.
         let peer = options.peer.filter(|peer| *peer != node.id);
         let answer = match &its_client {
             Some(its_client) => begin(its_client, keyspace, peer).await,
@@ -87,7 +88,7 @@ async fn repair(options: &Options, client: &Client) -> anyhow::Result<Outcome> {
         match (answer.map_err(Failure::from)?, its_client) {
             (Some((status, clock)), Some(client)) => {
                 before.push(status);
-                begun.push(Begun { node, client, clock });
+                begun.push(StartedRound { node, client, clock });
             }
             _ => silent.push(node.id),
         }
@@ -115,25 +116,25 @@ async fn begin(
     client: &Client,
     keyspace: Option<&str>,
     peer: Option<u32>,
-) -> Result<Option<(Told, u64)>, Error> {
+) -> Result<Option<(NodeReply, u64)>, Error> {
     let begin = async {
         let status = client.repair_status(keyspace, 0).await?;
         let clock = client.repair(peer).await?;
         Ok((status, clock))
     };
     match begin.await {
-        Ok((status, clock)) => Ok(Some((Told::of(status), clock))),
+        Ok((status, clock)) => Ok(Some((NodeReply::of(status), clock))),
         // What is wrong with the question is wrong on every node.
         Err(error @ Error::Invalid { .. }) => Err(error),
         Err(_) => Ok(None),
     }
 }
 
-async fn ask(begun: &[Begun], keyspace: Option<&str>) -> Vec<Told> {
+async fn ask(begun: &[StartedRound], keyspace: Option<&str>) -> Vec<NodeReply> {
     let mut told = Vec::new();
-    for Begun { node, client, clock } in begun {
+    for StartedRound { node, client, clock } in begun {
         let status = client.repair_status(keyspace, *clock).await.ok();
-        told.push(Told { id: node.id, status });
+        told.push(NodeReply { id: node.id, status });
     }
     told
 }
@@ -217,7 +218,7 @@ fn text(outcome: &Outcome) -> String {
         size(total(|pair| pair.bytes)),
     )];
     match outcome.problems.is_empty() {
-        true => lines.push("all copies are the same".to_owned()),
+        true => lines.push("all replicas are in sync".to_owned()),
         false => lines.extend(outcome.problems.iter().cloned()),
     }
     lines.join("\n")
@@ -287,7 +288,7 @@ mod tests {
         pairs.remove(&(1, 3));
         let outcome = Outcome { pairs, problems: Vec::new() };
         let expected = "256 partitions were compared, 4 records repaired, 1.0 KiB \
-                        exchanged\nall copies are the same";
+                        exchanged\nall replicas are in sync";
         assert_eq!(text(&outcome), expected);
         assert_eq!(document(&outcome)["pairs"][0]["sent"], json!(4));
     }

@@ -1,4 +1,4 @@
-//! `kvorum repair status`: one line for each two nodes, one sentence per problem.
+//! `kvorum repair status`: one row per pair of nodes, one sentence per problem.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,7 +7,7 @@ use clap::Args;
 use kvorum_client::{Client, Error, KeyspaceRepair};
 use serde_json::{Value, json};
 
-use super::pairs::{PairStatus, Told, pairs};
+use super::pairs::{NodeReply, PairStatus, pairs};
 use crate::exit::{Exit, Failure};
 use crate::nodes;
 use crate::output::{self, Format, ago, size};
@@ -20,9 +20,9 @@ Examples:
   kvorum repair status
   kvorum repair status --keyspace eventual --output json
 
-Exit code 0 if every node answers and no copies are known to differ, 3 otherwise.")]
+Exit code 0 if every node answers and no replicas are known to differ, 3 otherwise.")]
 pub struct Options {
-    /// Of this eventual keyspace only.
+    /// Show only this eventual keyspace.
     #[arg(long, short, value_name = "NAME")]
     keyspace: Option<String>,
     #[command(flatten)]
@@ -39,7 +39,7 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
     let told = runtime.block_on(ask_all(&client, keyspace)).map_err(Failure::from)?;
     let pairs = pairs(&told);
     let mut problems = problems(&told, &pairs);
-    problems.extend(held_up(&settling(&told)));
+    problems.extend(held_up(&tombstone_gc(&told)));
     match options.target.output {
         Format::Text => output::line(&text(&told, &pairs, &problems))?,
         Format::Json => output::json(&document(&told, &pairs, &problems))?,
@@ -48,7 +48,7 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
 }
 
 /// Asks every node.
-async fn ask_all(client: &Client, keyspace: Option<&str>) -> Result<Vec<Told>, Error> {
+async fn ask_all(client: &Client, keyspace: Option<&str>) -> Result<Vec<NodeReply>, Error> {
     let mut all = Vec::new();
     for (node, its_client) in nodes::each(client).await? {
         let answer = match its_client {
@@ -60,15 +60,15 @@ async fn ask_all(client: &Client, keyspace: Option<&str>) -> Result<Vec<Told>, E
             Some(Err(error @ Error::Invalid { .. })) => return Err(error),
             answer => answer.and_then(Result::ok),
         };
-        all.push(Told { id: node.id, status });
+        all.push(NodeReply { id: node.id, status });
     }
     Ok(all)
 }
 
 /// One sentence per problem, with the command that helps where there is one.
-fn problems(told: &[Told], pairs: &BTreeMap<(u32, u32), PairStatus>) -> Vec<String> {
+fn problems(told: &[NodeReply], pairs: &BTreeMap<(u32, u32), PairStatus>) -> Vec<String> {
     let mut problems = Vec::new();
-    for Told { id, .. } in told.iter().filter(|told| told.status.is_none()) {
+    for NodeReply { id, .. } in told.iter().filter(|told| told.status.is_none()) {
         problems.push(format!(
             "node {id} does not answer; what it missed is sent to it when it is back: kvorum status"
         ));
@@ -89,9 +89,9 @@ fn problems(told: &[Told], pairs: &BTreeMap<(u32, u32), PairStatus>) -> Vec<Stri
     problems
 }
 
-/// How far the deletions of a keyspace are settled in the cluster.
+/// The tombstones and GC horizon of a keyspace across the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Settling {
+struct TombstoneGc {
     /// Of the node whose floor is the lowest; nothing if one has none.
     floor_age: Option<Duration>,
     /// Of the node that keeps most.
@@ -100,11 +100,11 @@ struct Settling {
 }
 
 /// How far the deletions of each keyspace are settled.
-fn settling(told: &[Told]) -> BTreeMap<String, Settling> {
-    let mut all: BTreeMap<String, Settling> = BTreeMap::new();
+fn tombstone_gc(told: &[NodeReply]) -> BTreeMap<String, TombstoneGc> {
+    let mut all: BTreeMap<String, TombstoneGc> = BTreeMap::new();
     let keyspaces = told.iter().filter_map(|told| told.status.as_ref()).flat_map(|s| &s.keyspaces);
     for KeyspaceRepair { name, floor_age, tombstones, held_up_by } in keyspaces {
-        let begin = || Settling { floor_age: *floor_age, ..Settling::default() };
+        let begin = || TombstoneGc { floor_age: *floor_age, ..TombstoneGc::default() };
         let known = all.entry(name.clone()).or_insert_with(begin);
         let both = known.floor_age.zip(*floor_age);
         known.floor_age = both.map(|(one, other)| one.max(other));
@@ -115,18 +115,22 @@ fn settling(told: &[Told]) -> BTreeMap<String, Settling> {
 }
 
 /// What keeps deletions from being forgotten, if any wait.
-fn held_up(settling: &BTreeMap<String, Settling>) -> Vec<String> {
-    let waiting = settling.iter().filter(|(_, one)| one.tombstones > 0);
-    let sentence = |(name, one): (&String, &Settling), node: &u32| {
+fn held_up(tombstone_gc: &BTreeMap<String, TombstoneGc>) -> Vec<String> {
+    let waiting = tombstone_gc.iter().filter(|(_, one)| one.tombstones > 0);
+    let sentence = |(name, one): (&String, &TombstoneGc), node: &u32| {
         format!(
-            "{} deletions of keyspace {name} take space until node {node} is back: start it",
+            "{} tombstones of keyspace {name} take space until node {node} is back: start it",
             one.tombstones
         )
     };
     waiting.flat_map(|one| one.1.held_up_by.iter().map(move |node| sentence(one, node))).collect()
 }
 
-fn text(told: &[Told], pairs: &BTreeMap<(u32, u32), PairStatus>, problems: &[String]) -> String {
+fn text(
+    told: &[NodeReply],
+    pairs: &BTreeMap<(u32, u32), PairStatus>,
+    problems: &[String],
+) -> String {
     let mut lines = vec![format!(
         "  {:<8}{:>11}{:>8}  {:<13}{:<13}{:>9}{:>9}{:>11}",
         "nodes", "partitions", "differ", "compared", "the same", "sent", "received", "bytes"
@@ -145,12 +149,12 @@ fn text(told: &[Told], pairs: &BTreeMap<(u32, u32), PairStatus>, problems: &[Str
             size(pair.bytes)
         ));
     }
-    for (name, Settling { floor_age, tombstones, .. }) in settling(told) {
+    for (name, TombstoneGc { floor_age, tombstones, .. }) in tombstone_gc(told) {
         let floor = match floor_age {
-            Some(age) => format!("those from before {} are settled", ago(age)),
-            None => "none are settled since the start".to_owned(),
+            Some(age) => format!("GC horizon {}", ago(age)),
+            None => "no GC horizon since the start".to_owned(),
         };
-        lines.push(format!("  keyspace {name}: {tombstones} deletions are kept; {floor}"));
+        lines.push(format!("  keyspace {name}: {tombstones} tombstones; {floor}"));
     }
     let statuses = || told.iter().filter_map(|told| told.status.as_ref());
     for status in statuses().filter(|status| status.quarantined > 0) {
@@ -163,20 +167,24 @@ fn text(told: &[Told], pairs: &BTreeMap<(u32, u32), PairStatus>, problems: &[Str
         let rate = size(status.scrub_bytes_per_second);
         let pass = match status.last_scrub {
             _ if status.scrub_bytes_per_second == 0 => "is off".to_owned(),
-            Some(age) => format!("at {rate}/s was last through {}", ago(age)),
+            Some(age) => format!("at {rate}/s last completed {}", ago(age)),
             None => format!("at {rate}/s is in its first pass since the start"),
         };
         lines.push(format!("  scrub of node {} {pass}", status.node));
     }
     lines.push(String::new());
     if problems.is_empty() {
-        lines.push("no copies are known to differ".to_owned());
+        lines.push("no replicas are known to differ".to_owned());
     }
     lines.extend(problems.iter().cloned());
     lines.join("\n")
 }
 
-fn document(told: &[Told], pairs: &BTreeMap<(u32, u32), PairStatus>, problems: &[String]) -> Value {
+fn document(
+    told: &[NodeReply],
+    pairs: &BTreeMap<(u32, u32), PairStatus>,
+    problems: &[String],
+) -> Value {
     let seconds = |age: Option<Duration>| age.map(|age| age.as_millis() as f64 / 1000.0);
     let pair = |(&(one, other), pair): (&(u32, u32), &PairStatus)| {
         json!({
@@ -192,7 +200,7 @@ fn document(told: &[Told], pairs: &BTreeMap<(u32, u32), PairStatus>, problems: &
             "bytes": pair.bytes,
         })
     };
-    let node = |told: &Told| {
+    let node = |told: &NodeReply| {
         json!({
             "id": told.id,
             "answers": told.status.is_some(),
@@ -201,7 +209,7 @@ fn document(told: &[Told], pairs: &BTreeMap<(u32, u32), PairStatus>, problems: &
             "quarantined": told.status.as_ref().map(|it| it.quarantined),
         })
     };
-    let keyspace = |(name, one): (String, Settling)| {
+    let keyspace = |(name, one): (String, TombstoneGc)| {
         json!({
             "name": name,
             "floor_age_s": seconds(one.floor_age),
@@ -210,7 +218,7 @@ fn document(told: &[Told], pairs: &BTreeMap<(u32, u32), PairStatus>, problems: &
         })
     };
     json!({
-        "keyspaces": settling(told).into_iter().map(keyspace).collect::<Vec<_>>(),
+        "keyspaces": tombstone_gc(told).into_iter().map(keyspace).collect::<Vec<_>>(),
         "pairs": pairs.iter().map(pair).collect::<Vec<_>>(),
         "nodes": told.iter().map(node).collect::<Vec<_>>(),
         "problems": problems,
@@ -249,16 +257,16 @@ mod tests {
         };
         tell(0, keyspace(3600, 5, &[3]));
         tell(1, keyspace(9000, 7, &[3]));
-        let expected = "7 deletions of keyspace eventual take space until node 3 is back: start it";
-        assert_eq!(held_up(&settling(&told)), [expected]);
-        let line =
-            "  keyspace eventual: 7 deletions are kept; those from before 2 h ago are settled";
+        let expected =
+            "7 tombstones of keyspace eventual take space until node 3 is back: start it";
+        assert_eq!(held_up(&tombstone_gc(&told)), [expected]);
+        let line = "  keyspace eventual: 7 tombstones; GC horizon 2 h ago";
         let shown = text(&told, &pairs(&told), &[]);
         assert!(shown.lines().any(|shown| shown == line), "{shown}");
         let document = document(&told, &pairs(&told), &[]);
         assert_eq!(document["keyspaces"][0]["held_up_by"], json!([3]));
         let nothing_waits = [node(1, Some(Vec::new()))];
-        assert!(held_up(&settling(&nothing_waits)).is_empty());
+        assert!(held_up(&tombstone_gc(&nothing_waits)).is_empty());
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The gateways before a cluster, as `kvorum status` shows them.
+//! The gateway table of `kvorum status`.
 
 use std::collections::BTreeMap;
 

@@ -21,7 +21,7 @@ fn authority(cluster: &str) -> (CertificateAuthority, String) {
     (CertificateAuthority::open(&cert, &key).unwrap(), cert)
 }
 
-/// The files of a certificate that `signer` has made, of which `trusted` is the authority.
+/// The files of a certificate that `signer` has made, of which `trusted` is the CA.
 fn files(dir: &TempDir, signer: &CertificateAuthority, who: (Role, &str), trusted: &str) -> Files {
     let issued = signer.issue(who, &[], YEAR, None).unwrap();
     let write = |name: &str, content: &str| {
@@ -51,7 +51,7 @@ fn a_certificate_that_others_would_refuse_is_refused_at_once() {
     let user = files(&dir, &ours, (Role::User, "alice"), &ca);
     assert!(refused(user.clone(), "a", "alice").contains("for user alice"));
     let foreign = files(&dir, &theirs, (Role::Node, "node-3"), &ca);
-    assert!(refused(foreign, "a", "node-3").contains("no authority of tls_ca"));
+    assert!(refused(foreign, "a", "node-3").contains("not signed by a CA in tls_ca"));
     let mixed = Files { key: user.key, ..own.clone() };
     assert!(refused(mixed, "a", "node-1").contains("node-1.crt"));
     let text = refused(Files { ca: dir.path().join("none"), ..own }, "a", "node-1");
@@ -109,7 +109,7 @@ async fn nodes_of_one_cluster_know_each_other_by_name_and_no_others() {
     let admirer = open(&theirs, "node-4", &both);
     assert_eq!(meet(&admirer, &one).await.1, None);
     assert!(meet(&one, &admirer).await.0.is_err());
-    // While one authority follows the other, both count.
+    // While one CA follows the other, both count.
     let (old, new) = (open(&ours, "node-5", &both), open(&theirs, "node-6", &both));
     assert_eq!(&*meet(&old, &new).await.0.unwrap().name, "node-6");
     assert_eq!(&*meet(&new, &old).await.0.unwrap().name, "node-5");

@@ -72,7 +72,7 @@ fn nodes_are_killed_paused_and_cut_off_and_all_is_healed() {
     let mut session = Session::start();
     session.dev.command("kill 4");
     let refused = session.dev.event("refused");
-    assert_eq!(refused["text"], "\"4\" is no node; there are 1, 2, 3");
+    assert_eq!(refused["text"], "unknown node \"4\"; the nodes are 1, 2, 3");
 
     session.run("kill 2");
     session.await_view(1, 2, "down");

@@ -18,19 +18,19 @@ fn plan(directory: &tempfile::TempDir, script: &str) -> NodePlan {
 
 struct Supervised {
     events: mpsc::Receiver<Event>,
-    orders: watch::Sender<Order>,
-    deeds: mpsc::Sender<Deed>,
+    orders: watch::Sender<RunState>,
+    deeds: mpsc::Sender<Action>,
     cuts: watch::Sender<Cuts>,
     task: tokio::task::JoinHandle<()>,
 }
 
 fn start(plan: NodePlan) -> Supervised {
     let (events_tx, events) = mpsc::channel(16);
-    let (orders, orders_rx) = watch::channel(Order::Run);
+    let (orders, orders_rx) = watch::channel(RunState::Run);
     let (deeds, told) = mpsc::channel(16);
     let cuts = watch::Sender::new(Cuts::default());
-    let reins = Reins { orders: orders_rx, deeds: told, cuts: cuts.subscribe() };
-    let task = tokio::spawn(supervise(plan, Restarts::new(true), events_tx, reins));
+    let channels = Channels { orders: orders_rx, deeds: told, cuts: cuts.subscribe() };
+    let task = tokio::spawn(supervise(plan, Restarts::new(true), events_tx, channels));
     Supervised { events, orders, deeds, cuts, task }
 }
 
@@ -52,14 +52,16 @@ async fn a_killed_node_is_reported_and_started_again() {
     let first = pid_of_next_start(&mut node).await;
     rustix::process::kill_process(Pid::from_raw(first).unwrap(), Signal::KILL).unwrap();
     match node.events.recv().await {
-        Some(Event::Died { node: 2, death: Death::Killed(9), next, hopeless: false, .. }) => {
+        Some(Event::Died {
+            node: 2, death: Termination::Killed(9), next, hopeless: false, ..
+        }) => {
             assert_eq!(next, Next::Restart(PAUSE));
         }
         other => panic!("{other:?}"),
     }
     let second = pid_of_next_start(&mut node).await;
     assert_ne!(first, second);
-    node.orders.send(Order::Stop).unwrap();
+    node.orders.send(RunState::Stop).unwrap();
     node.task.await.unwrap();
     assert!(!is_alive(second));
 }
@@ -70,7 +72,9 @@ async fn a_node_that_refuses_to_start_stays_down_and_its_last_words_are_told() {
     let mut node = start(plan(&directory, "echo the disk is not ours >&2; exit 78"));
     pid_of_next_start(&mut node).await;
     match node.events.recv().await {
-        Some(Event::Died { death: Death::Exited(78), next: Next::StayDown, tail, .. }) => {
+        Some(Event::Died {
+            death: Termination::Exited(78), next: Next::StayDown, tail, ..
+        }) => {
             assert_eq!(tail, ["the disk is not ours"]);
         }
         other => panic!("{other:?}"),
@@ -84,25 +88,25 @@ async fn a_node_is_killed_on_purpose_stays_down_and_is_told_its_cuts_when_it_com
     let directory = tempfile::tempdir().unwrap();
     let mut node = start(plan(&directory, "read cuts; echo $cuts; read cuts; exit 78"));
     let first = pid_of_next_start(&mut node).await;
-    node.deeds.send(Deed::Pause).await.unwrap();
-    node.deeds.send(Deed::Kill).await.unwrap();
+    node.deeds.send(Action::Pause).await.unwrap();
+    node.deeds.send(Action::Kill).await.unwrap();
     match node.events.recv().await {
-        Some(Event::Died { death: Death::Killed(9), next: Next::StayDown, .. }) => {}
+        Some(Event::Died { death: Termination::Killed(9), next: Next::StayDown, .. }) => {}
         other => panic!("{other:?}"),
     }
     assert!(!is_alive(first));
     node.cuts.send_modify(|cuts| cuts.add(&[2], &[1, 3]));
-    node.deeds.send(Deed::Start).await.unwrap();
+    node.deeds.send(Action::Start).await.unwrap();
     pid_of_next_start(&mut node).await;
     while !std::fs::read_to_string(directory.path().join("node2.log")).unwrap().ends_with("1 3\n") {
         tokio::task::yield_now().await;
     }
     node.cuts.send_replace(Cuts::default());
     match node.events.recv().await {
-        Some(Event::Died { death: Death::Exited(78), tail, .. }) => assert_eq!(tail, ["1 3"]),
+        Some(Event::Died { death: Termination::Exited(78), tail, .. }) => assert_eq!(tail, ["1 3"]),
         other => panic!("{other:?}"),
     }
-    node.orders.send(Order::Stop).unwrap();
+    node.orders.send(RunState::Stop).unwrap();
     node.task.await.unwrap();
 }
 
@@ -118,10 +122,10 @@ async fn a_node_that_will_not_stop_is_killed_when_timeout_ends() {
     while tokio::fs::read(&ready).await.is_err() {
         tokio::task::yield_now().await;
     }
-    node.orders.send(Order::Stop).unwrap();
+    node.orders.send(RunState::Stop).unwrap();
     tokio::task::yield_now().await;
     assert!(is_alive(pid));
-    node.orders.send(Order::Kill).unwrap();
+    node.orders.send(RunState::Kill).unwrap();
     node.task.await.unwrap();
     assert!(!is_alive(pid));
 }

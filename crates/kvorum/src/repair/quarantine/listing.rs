@@ -1,4 +1,4 @@
-//! What the quarantines of all nodes hold, as one list.
+//! Merges the quarantines of all nodes into one listing.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -12,7 +12,7 @@ use crate::output::{ago, insert_bytes, size};
 /// Records by their versions, each with the nodes that have it.
 type Records = BTreeMap<Version, (Quarantined, Vec<u32>)>;
 
-/// Some records of all nodes.
+/// One page of the merged listing.
 #[derive(Debug, Default)]
 pub struct Listing {
     records: Records,

@@ -1,4 +1,4 @@
-//! What `kvorum dev` says: sentences for people, or one JSON event per line for programs.
+//! Output of `kvorum dev`: text, or one JSON event per line.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -7,21 +7,21 @@ use serde_json::json;
 
 use super::console::Health;
 use super::cuts::list;
-use super::restart::{Death, Next};
+use super::restart::{Next, Termination};
 use crate::discovery::{LocalCluster, LocalNode};
 use crate::output::{self, Format};
 
-/// Says what happens.
+/// Prints cluster events.
 #[derive(Clone, Copy, Debug)]
-pub struct Voice {
+pub struct Reporter {
     format: Format,
 }
 
-impl Voice {
+impl Reporter {
     /// A voice in the given form.
     #[must_use]
-    pub const fn new(format: Format) -> Voice {
-        Voice { format }
+    pub const fn new(format: Format) -> Reporter {
+        Reporter { format }
     }
 
     fn say(self, text: &str, event: &serde_json::Value) {
@@ -71,11 +71,11 @@ impl Voice {
     }
 
     /// A node died.
-    pub fn died(self, node: u32, death: Death, next: Next, tail: &[String]) {
+    pub fn died(self, node: u32, death: Termination, next: Next, tail: &[String]) {
         let text = died_text(node, death, next, tail);
         let (code, signal) = match death {
-            Death::Exited(code) => (Some(code), None),
-            Death::Killed(signal) => (None, Some(signal)),
+            Termination::Exited(code) => (Some(code), None),
+            Termination::Killed(signal) => (None, Some(signal)),
         };
         let restart_ms = match next {
             Next::Restart(pause) => Some(u64::try_from(pause.as_millis()).unwrap_or(u64::MAX)),
@@ -122,17 +122,17 @@ impl Voice {
     }
 }
 
-fn died_text(node: u32, death: Death, next: Next, tail: &[String]) -> String {
+fn died_text(node: u32, death: Termination, next: Next, tail: &[String]) -> String {
     let how = match death {
-        Death::Exited(code) => format!("node {node} ended with exit code {code}"),
-        Death::Killed(signal) => format!("node {node} was killed by signal {signal}"),
+        Termination::Exited(code) => format!("node {node} ended with exit code {code}"),
+        Termination::Killed(signal) => format!("node {node} was killed by signal {signal}"),
     };
     let then = match next {
         Next::Restart(pause) => format!("starting it again in {} s", pause.as_secs()),
         Next::StayDown => "it stays down".to_owned(),
     };
     // Whoever kills a node knows why it died; its last words explain every other death.
-    let words = if matches!(death, Death::Exited(_)) { tail } else { &[] };
+    let words = if matches!(death, Termination::Exited(_)) { tail } else { &[] };
     let words: String = words.iter().map(|line| format!("\n    {line}")).collect();
     format!("{how}; {then}{words}")
 }
@@ -223,9 +223,10 @@ mod tests {
     #[test]
     fn a_death_is_told_with_its_cause_and_what_happens_next() {
         let pause = Next::Restart(Duration::from_secs(1));
-        let killed = died_text(2, Death::Killed(9), pause, &["last line".to_owned()]);
+        let killed = died_text(2, Termination::Killed(9), pause, &["last line".to_owned()]);
         assert_eq!(killed, "node 2 was killed by signal 9; starting it again in 1 s");
-        let refused = died_text(1, Death::Exited(78), Next::StayDown, &["not ours".to_owned()]);
+        let refused =
+            died_text(1, Termination::Exited(78), Next::StayDown, &["not ours".to_owned()]);
         assert_eq!(refused, "node 1 ended with exit code 78; it stays down\n    not ours");
     }
 

@@ -1,10 +1,9 @@
-//! Whom a certificate is for: `spiffe://CLUSTER/node/NAME` or `spiffe://CLUSTER/user/NAME`, a URI
-//! among its alternative names.
+//! Certificate subjects: the URI SAN `spiffe://CLUSTER/node/NAME` or `spiffe://CLUSTER/user/NAME`.
 
 use std::fmt;
 use std::sync::Arc;
 
-/// What a holder may do: only nodes may speak to nodes as one of them.
+/// The kind of a subject. Only nodes may connect as peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// A node of the cluster.

@@ -1,4 +1,4 @@
-//! Makes certificates: those of an authority, of nodes and of users.
+//! The certificate authority (CA): issues CA, node and user certificates.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -23,7 +23,7 @@ pub struct Issued {
     pub key: String,
 }
 
-/// What signs the certificates of a cluster.
+/// The CA of a cluster.
 #[derive(Debug)]
 pub struct CertificateAuthority {
     cluster: String,
@@ -32,14 +32,14 @@ pub struct CertificateAuthority {
 }
 
 impl CertificateAuthority {
-    /// Makes the certificate and the key of a new authority.
+    /// Makes the certificate and the key of a new CA.
     ///
     /// # Errors
     /// The name is none for a certificate.
     pub fn found(cluster: &str, lifetime: Duration) -> Result<Issued, TlsError> {
         let key = KeyPair::generate().map_err(failed)?;
         let mut params = validity(lifetime, None)?;
-        // Two authorities of one cluster, of which one follows the other, have different names.
+        // Two CAs of one cluster, of which one follows the other, have different names.
         let number = params.serial_number.as_ref().map(SerialNumber::to_bytes).unwrap_or_default();
         let number: String = number.iter().take(4).map(|byte| format!("{byte:02x}")).collect();
         let name = format!("authority {number} of the cluster {cluster}");
@@ -51,16 +51,16 @@ impl CertificateAuthority {
         Ok(Issued { cert: cert.pem(), key: key.serialize_pem() })
     }
 
-    /// The authority whose certificate and key these are. Of several certificates the first one
+    /// The CA whose certificate and key these are. Of several certificates the first one
     /// counts.
     ///
     /// # Errors
-    /// They are of no use, or no authority made here.
+    /// They are of no use, or no CA made here.
     pub fn open(cert: &str, key: &str) -> Result<CertificateAuthority, TlsError> {
         let certificate = Certificate::read_all(cert)?.into_iter().next();
         let cluster = certificate.as_ref().and_then(|certificate| certificate.signs_for.clone());
         let (Some(certificate), Some(cluster)) = (certificate, cluster) else {
-            return Err(TlsError("this is no certificate of a cluster's authority".to_owned()));
+            return Err(TlsError("not the CA certificate of a cluster".to_owned()));
         };
         let key = KeyPair::from_pem(key).map_err(failed)?;
         let issuer = Issuer::from_ca_cert_pem(cert, key).map_err(failed)?;
@@ -74,7 +74,7 @@ impl CertificateAuthority {
     }
 
     /// Makes a certificate for a node or a user, which is good for these hosts. It does not outlive
-    /// the authority. With `key`, the PEM of the key it had before, it keeps that.
+    /// the CA. With `key`, the PEM of the key it had before, it keeps that.
     ///
     /// # Errors
     /// A name is none for a certificate, or the key cannot be read.
@@ -104,7 +104,7 @@ impl CertificateAuthority {
 
 #[allow(clippy::needless_pass_by_value, reason = "it stands in map_err")]
 fn failed(error: rcgen::Error) -> TlsError {
-    TlsError(format!("a certificate cannot be made: {error}"))
+    TlsError(format!("cannot create a certificate: {error}"))
 }
 
 fn uri(text: String) -> Result<SanType, TlsError> {
@@ -120,7 +120,7 @@ fn common_name(name: &str) -> DistinguishedName {
 /// The parameters of a certificate that is valid from now on, and a number of its own.
 fn validity(lifetime: Duration, most: Option<SystemTime>) -> Result<CertificateParams, TlsError> {
     let now = SystemTime::now();
-    let wrong = || TlsError("the lifetime of the certificate is impossible".to_owned());
+    let wrong = || TlsError("the certificate lifetime is out of range".to_owned());
     let until = now.checked_add(lifetime).ok_or_else(wrong)?;
     let until = most.map_or(until, |most| most.min(until));
     let date = |time: SystemTime| {
@@ -129,7 +129,7 @@ fn validity(lifetime: Duration, most: Option<SystemTime>) -> Result<CertificateP
     };
     let mut number = [0; 16];
     let drawn = provider().secure_random.fill(&mut number);
-    drawn.map_err(|_| TlsError("there is no randomness to be had".to_owned()))?;
+    drawn.map_err(|_| TlsError("the system random number generator failed".to_owned()))?;
     // It is a positive number.
     number = (u128::from_be_bytes(number) >> 1).to_be_bytes();
     let mut params = CertificateParams::default();

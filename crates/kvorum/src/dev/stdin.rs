@@ -1,4 +1,4 @@
-//! What somebody types, or a script writes: the lines of standard input.
+//! Reads console lines from standard input.
 
 use std::io::{self, BufRead, BufReader, IsTerminal, Read};
 use std::thread;
@@ -25,7 +25,7 @@ pub fn lines() -> io::Result<mpsc::Receiver<String>> {
     let (sender, lines) = mpsc::channel(WAITING);
     // No task of a runtime: that could not end before the next line.
     thread::Builder::new().name("console".to_owned()).spawn(move || {
-        let mut input = BufReader::new(Patient);
+        let mut input = BufReader::new(ForegroundStdin);
         while let Ok(Some(line)) = next(&mut input) {
             if sender.blocking_send(line).is_err() {
                 return;
@@ -45,11 +45,11 @@ fn next(input: &mut impl BufRead) -> io::Result<Option<String>> {
     Ok((read > 0).then(|| String::from_utf8_lossy(&line).into_owned()))
 }
 
-/// Standard input, read only when there is something and it is meant for this process. The system
-/// stops who reads the terminal from the background.
-struct Patient;
+/// Standard input, read only when data is ready and the process is in the foreground. A background
+/// read of the terminal would stop the process (SIGTTIN).
+struct ForegroundStdin;
 
-impl Read for Patient {
+impl Read for ForegroundStdin {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let stdin = io::stdin();
         loop {
