@@ -95,7 +95,7 @@ fn operation_result(
     }
 }
 
-/// Whether an operation of a batch was refused because it had a name.
+/// Whether an operation of a batch was refused because it had a request id.
 fn refuses_request_ids(result: &v1::OperationResult) -> bool {
     use v1::operation_result::Kind;
     matches!(&result.kind, Some(Kind::Failure(failure)) if failure.code == NOT_STRONG)

@@ -54,7 +54,7 @@ pub(crate) struct Attempt {
     channel: Channel,
     authorization: Authorization,
     remaining: Duration,
-    name: Option<MetadataValue<Ascii>>,
+    request_id: Option<MetadataValue<Ascii>>,
 }
 
 /// A channel that sends the client's credentials with every call.
@@ -73,11 +73,11 @@ impl Attempt {
         InterceptedService::new(self.channel.clone(), self.authorization.clone())
     }
 
-    /// A request under the name that it has in all its attempts, if it has one.
+    /// A request with the request id that all its attempts share, if it has one.
     pub(crate) fn request<M>(&self, message: M) -> Request<M> {
         let mut request = Request::new(message);
-        if let Some(name) = &self.name {
-            request.metadata_mut().insert("idempotency-key", name.clone());
+        if let Some(request_id) = &self.request_id {
+            request.metadata_mut().insert("idempotency-key", request_id.clone());
         }
         request
     }
@@ -264,7 +264,7 @@ impl Client {
     }
 
     /// Runs a request until it succeeds, the deadline passes, the budget is spent, or repeating
-    /// it would be wrong or useless. A write has the same name in all its attempts; where the
+    /// it would be wrong or useless. A write has the same id in all its attempts; where the
     /// keyspace rejects request ids, a write whose outcome is unknown is not repeated.
     pub(crate) async fn run<T, F>(
         &self,
@@ -277,15 +277,15 @@ impl Client {
         let Shared { options, endpoints, budget, request_ids, .. } = &*self.shared;
         let deadline = Instant::now() + options.timeout;
         budget.earn();
-        // What is never repeated needs no name.
-        let wants_name = effect == Effect::Writes && options.retries_per_ten > 0;
-        let mut name = if wants_name { request_ids.take() } else { None };
+        // A write that is never retried needs no id.
+        let wants_request_id = effect == Effect::Writes && options.retries_per_ten > 0;
+        let mut request_id = if wants_request_id { request_ids.take() } else { None };
         let mut doubt = None;
         for repetition in 0.. {
             let now = Instant::now();
             let Some(choice) = endpoints.choose(now) else { break };
             let remaining = deadline.saturating_duration_since(now);
-            let metadata = name.as_ref().and_then(RequestId::metadata);
+            let metadata = request_id.as_ref().and_then(RequestId::metadata);
             let named = metadata.is_some();
             let error = match self.attempt(effect, &choice, remaining, metadata, &call).await {
                 Ok(answer) => return Ok(answer),
@@ -293,7 +293,7 @@ impl Client {
             };
             if named && error.code() == NOT_STRONG {
                 request_ids.note_refusal();
-                name = None;
+                request_id = None;
                 continue;
             }
             let wait = pause(repetition, random());
@@ -314,7 +314,7 @@ impl Client {
         effect: Effect,
         choice: &Choice,
         remaining: Duration,
-        name: Option<MetadataValue<Ascii>>,
+        request_id: Option<MetadataValue<Ascii>>,
         call: &impl Fn(Attempt) -> F,
     ) -> Result<T, Error>
     where
@@ -322,11 +322,11 @@ impl Client {
     {
         let endpoints = &self.shared.endpoints;
         // What may be asked again elsewhere does not leave all the time to a node that hangs.
-        let repeatable = effect == Effect::Reads || name.is_some();
+        let repeatable = effect == Effect::Reads || request_id.is_some();
         let elsewhere = repeatable && endpoints.has_alternatives();
         let limit = if elsewhere { remaining / 2 } else { remaining };
         let (channel, authorization) = (choice.channel.clone(), self.shared.authorization.clone());
-        let attempt = Attempt { channel, authorization, remaining: limit, name };
+        let attempt = Attempt { channel, authorization, remaining: limit, request_id };
         let (result, failed) = match tokio::time::timeout(limit + PATIENCE, call(attempt)).await {
             Ok(Ok(answer)) => (Ok(answer.into_inner()), false),
             Ok(Err(status)) => {
