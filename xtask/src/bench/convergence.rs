@@ -18,7 +18,7 @@ use super::nodes::{self, Nodes};
 use super::section;
 
 /// The heading of the section of the page.
-const HEADING: &str = "Keeping replicas equal";
+const HEADING: &str = "Anti-entropy";
 /// How long replicas may take to become equal.
 const PATIENCE: Duration = Duration::from_secs(180);
 

@@ -14,7 +14,7 @@ use super::program::{self, Row};
 use super::section;
 
 /// The heading of the section of the page.
-const HEADING: &str = "What maintaining digests costs";
+const HEADING: &str = "Digest overhead";
 /// How many replicas put what a client sets.
 const REPLICAS: f64 = 3.0;
 /// The cheapest kind of write on the page: the worst one to add something to.
@@ -54,11 +54,10 @@ fn render(puts: &[Row<2>], page: &str) -> Result<String> {
         )
     });
     Ok(format!(
-        "Two stores of a million keys on disks in memory take the same records in turns; one of them \
-         maintains the sums that replicas compare. Nanoseconds of CPU time of a put, medians; less than one \
-         per cent is noise. The last \
-         column is what three replicas spend on it beside all that the cluster spends on a SET (the first \
-         table; 50 clients, pipelining 16, QUORUM).\n\n\
+        "`cargo xtask bench digests`: median CPU nanoseconds per put in a store of a million keys \
+         on an in-memory disk, without and with anti-entropy digests. Less than 1 % is noise. The \
+         last column is the cost on three replicas as a share of a whole SET (first table: 50 \
+         clients, pipelining 16, QUORUM).\n\n\
          | put of | without | with | more | of a SET |\n|---|---|---|---|---|\n{}",
         rows.collect::<String>()
     ))

@@ -9,7 +9,7 @@ use super::program::{self, Row};
 use super::section;
 
 /// The heading of the section of the page.
-const HEADING: &str = "What holds the index";
+const HEADING: &str = "Index engines";
 
 /// Measures, and writes a section of `docs/benchmarks.md` below `root`.
 ///
@@ -26,10 +26,10 @@ fn render(rows: &[Row<5>]) -> String {
         format!("| {name} | {puts:.0} | {gets:.0} | {memory:.0} | {disk:.0} | {start:.0} |\n")
     });
     format!(
-        "One store alone on a disk of this machine, with each `engine` and `index_limit`: 400000 keys with \
-         values of 100 bytes are put twice, in an order that is not theirs, 500 per sync, and read. In \
-         memory their index takes 48 MiB, so `log` takes them only in the first case. *Memory* is that of \
-         the process, *disk* that of log and index in MiB; *start* is how long it takes to open the store.\n\n\
+        "`just bench-engines`: one store on a real disk. 400000 keys with 100-byte values are \
+         written twice out of order, 500 per sync, then read. Their in-memory index takes 48 MiB, \
+         so `log` runs only with the larger limit. *Memory* (process) and *disk* (log and index) \
+         are MiB; *start* is the time to open the store.\n\n\
          | engine, index_limit | puts/s | gets/s | memory | disk | start ms |\n|---|---|---|---|---|---|\n{}",
         rows.collect::<String>()
     )

@@ -35,7 +35,7 @@ const AGAIN: Duration = Duration::from_millis(5);
 /// How long a client waits for an answer: longer than the deadline of a request.
 const ANSWER_LIMIT: Duration = Duration::from_secs(3);
 /// The heading of the section of the page.
-const HEADING: &str = "When a leader is killed";
+const HEADING: &str = "Failover";
 
 /// Times that were measured.
 #[derive(Debug, Default)]
@@ -179,9 +179,9 @@ fn render(Measured { mut led, mut others }: Measured) -> Result<String> {
         Ok(format!("| {name} | {} | {} | {} |\n", ms(&p50), ms(&p99), ms(&max)))
     };
     Ok(format!(
-        "Three nodes on one machine, {KILLS} times `kill -9` of one of them while {KEYS} clients write one \
-         key each through another; milliseconds. A leader that was killed is not one that falls silent: its \
-         connections break at once.\n\n\
+        "`cargo xtask bench failover`: one of three nodes gets `kill -9`, {KILLS} times, while \
+         {KEYS} clients write one key each through another node. Milliseconds. A killed leader's \
+         connections close at once; a silent one takes longer to detect.\n\n\
          | longest time between two acknowledgements of a key | p50 | p99 | max |\n|---|---|---|---|\n{}{}",
         row("that the killed node led", &led)?,
         row("that another node leads", &others)?,

@@ -16,7 +16,7 @@ use super::writer::{Client, VALUE_BYTES};
 use crate::server::{self, Server};
 
 /// The heading of the section of the page.
-const HEADING: &str = "What a node takes";
+const HEADING: &str = "Footprint";
 /// Keys that are written.
 const KEYS: u32 = 1_000_000;
 /// How long idle processes are watched.
@@ -119,10 +119,9 @@ fn resident(status: &str) -> Option<f64> {
 
 fn render(measured: &[Footprint]) -> Result<String> {
     let mut text = format!(
-        "Written by `just bench-footprint`; all on one machine. *Idle CPU* is the share of one core that all \
-         processes of a system take together without clients. *Memory* is that of the largest process, as the system counts it \
-         (RSS): without keys, and what each of {KEYS} keys with a value of {VALUE_BYTES} bytes adds. \
-         *Start* is the time from starting a process that has them until it serves.\n\n\
+        "`just bench-footprint`. *Idle CPU* is the share of one core for all processes. *Memory* \
+         is the RSS of the largest process: empty, and per key with {KEYS} keys and \
+         {VALUE_BYTES}-byte values. *Start* is the time until a process with those keys serves.\n\n\
          | system | idle CPU, % | idle memory, MiB | memory per key, bytes | start, seconds |\n\
          |---|---|---|---|---|\n"
     );

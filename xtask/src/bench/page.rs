@@ -13,12 +13,14 @@ use super::{Measured, Options};
 const HEAD: &str = "\
 # Benchmarks
 
-Written by `just bench`, which measured all systems in one run on one machine; load and servers
-share its cores. All answer a write only when it is on disk: kvorum and etcd on a majority of three
-nodes, all of them on this machine, redis-server on its one. *strong* is a linearizable keyspace, as
-etcd is, *QUORUM* an eventual one. The load comes from redis-benchmark on connections to one node;
-for etcd from `kvorum bench`, spread over its nodes. *CPU* is CPU seconds of all server
-processes per million requests; compare by it first.
+Servers and load share one two-core machine. Each section is a separate run, and machines of this type differ by up
+to a factor of three, so compare within a table only. *CPU* is CPU seconds of all server processes per million
+requests, and is steadier than throughput.
+
+`just bench` measures the `dist` build. Every system syncs a write before acknowledging it: kvorum and etcd on a
+majority of three nodes, redis-server on one. *strong* is a linearizable keyspace, *QUORUM* an eventual one.
+redis-benchmark drives one node of kvorum or Redis; gRPC clients drive all nodes of etcd. RESP is cheaper than gRPC,
+so this table overstates kvorum's lead over etcd: see [gRPC against etcd](#grpc-against-etcd).
 ";
 
 /// The whole page; what was measured where and with what is told by [`conditions`].

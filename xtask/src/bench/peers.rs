@@ -19,7 +19,7 @@ use super::{EVENTUAL, Options, System, page, section};
 use crate::server::{self, Server};
 
 /// The heading of the section of the page.
-const HEADING: &str = "Beside its peers";
+const HEADING: &str = "Larger values and other workloads";
 /// How long each system has each work.
 const TIME: Duration = Duration::from_secs(1);
 /// All values together are about this large.
@@ -124,7 +124,10 @@ fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<String> {
         }
         let figures: Vec<_> = rounds.iter().map(|rounds| medians(rounds)).collect();
         writeln!(std::io::stdout(), "{}", row(&work.name(), &figures, per_second))?;
-        rows.push((work.name(), figures));
+        // The first table of the page covers small values and other client counts.
+        if work.clients == 50 && work.value_bytes >= 1 << 10 {
+            rows.push((work.name(), figures));
+        }
     }
     let ycsb = ycsb::measure(root, cluster, always, options)?;
     render(&systems, &rows, &page::conditions(options)?, &(ycsb + &large))
@@ -183,11 +186,9 @@ fn cpu(figures: &Figures) -> String {
 }
 
 const ABOUT: &str = "\
-Written by `just bench-peers`. Everything runs on one machine, load included. All systems have the same
-clients, those of kvorum and Redis at one node, those of etcd spread over three. *strong* and etcd are
-linearizable on three nodes; *QUORUM* is an eventual keyspace on three. Redis answers when one replica has a
-write as well (`WAIT 1`), when it is on its own disk (`always`), or before that (`everysec`, no AOF). Compare by
-CPU first.
+`just bench-peers`, which also prints other client counts and 100-byte values. Clients use RESP on one node of kvorum
+or Redis, and gRPC on all nodes of etcd. Redis acknowledges once one replica has the write (`WAIT 1`), after its own
+sync (`always`), or before any sync (`everysec`, no AOF).
 ";
 
 type Tables = [(&'static str, fn(&Figures) -> String); 2];

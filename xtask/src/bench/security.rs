@@ -20,7 +20,7 @@ use crate::server;
 use cluster::{Cluster, Protection};
 
 /// The heading of the section of the page.
-const HEADING: &str = "What security costs";
+const HEADING: &str = "Security overhead";
 /// How often each cluster has each load; odd, so that there is a median.
 const ROUNDS: usize = 7;
 /// The loads, each a few seconds long for a plain cluster. Writes come first, so that reads find
@@ -96,31 +96,25 @@ fn start(root: &Path, scratch: &Path) -> Result<Vec<Cluster>> {
 
 fn render(names: &[&str], measured: &[Measured]) -> Result<String> {
     let mut text = format!(
-        "Clusters of three nodes on one machine that differ in what protects them; \
-         strong keyspace, values of {} bytes, {ROUNDS} rounds in turns. *TLS* is on all ports, those between \
-         nodes included; *users* means that clients log in and each request is judged by a role with one \
-         grant; *encryption at rest* that all nodes have a master key. *Of plain* are medians of what each \
-         round shows beside the plain cluster in the same round. *CPU* is as above, without what it takes to \
-         open connections.\n\n\
-         | work | cluster | requests/s | of plain | CPU | of plain |\n|---|---|---|---|---|---|\n",
+        "`cargo xtask bench security`: three nodes, strong keyspace, {}-byte values. Figures are \
+         ratios to an unprotected cluster in the same round, medians of {ROUNDS} rounds, without \
+         connection setup. *TLS* covers client and peer ports; *users* is a login and a role with \
+         one grant.\n\n\
+         | work | cluster | throughput ratio | CPU ratio |\n|---|---|---|---|\n",
         load::VALUE_BYTES,
     );
     for Measured { case, rounds } in measured {
-        for (at, name) in names.iter().enumerate() {
-            let median = |figure: fn(&Figures) -> f64| -> Result<(f64, f64)> {
+        for (at, name) in names.iter().enumerate().skip(1) {
+            let median = |figure: fn(&Figures) -> f64| -> Result<f64> {
                 let pairs =
                     rounds.iter().filter_map(|round| Some((round.first()?, round.get(at)?)));
-                let (own, ratio) =
-                    pairs.map(|(plain, own)| (figure(own), figure(own) / figure(plain))).unzip();
-                load::median(own).zip(load::median(ratio)).context("at least one round")
+                load::median(pairs.map(|(plain, own)| figure(own) / figure(plain)).collect())
+                    .context("at least one round")
             };
-            let (rate, rate_ratio) = median(|figures| figures.per_second)?;
-            let (cpu, cpu_ratio) = median(|figures| figures.cpu_seconds)?;
+            let rate_ratio = median(|figures| figures.per_second)?;
+            let cpu_ratio = median(|figures| figures.cpu_seconds)?;
             let work = page::work(case);
-            writeln!(
-                text,
-                "| {work} | {name} | {rate:.0} | {rate_ratio:.2} | {cpu:.1} | {cpu_ratio:.2} |"
-            )?;
+            writeln!(text, "| {work} | {name} | {rate_ratio:.2} | {cpu_ratio:.2} |")?;
         }
     }
     Ok(text)
@@ -131,7 +125,7 @@ fn render_decisions(rows: &[Row<2>]) -> String {
         format!("| {grants} | {allowed:.0} | {refused:.0} |\n")
     });
     format!(
-        "\nWhether a user may do something with a key is decided for each request; nanoseconds, medians.\n\n\
+        "\nPermission check per request; median nanoseconds.\n\n\
          | grants of the user | allowed | refused |\n|---|---|---|\n{}",
         rows.collect::<String>()
     )
@@ -164,10 +158,7 @@ mod tests {
         let rows: Vec<&str> = text.lines().rev().take(2).collect();
         assert_eq!(
             rows,
-            [
-                "| SET, clients: 50, pipelining: 1 | TLS | 400 | 0.80 | 25.0 | 1.25 |",
-                "| SET, clients: 50, pipelining: 1 | plain | 1000 | 1.00 | 10.0 | 1.00 |",
-            ]
+            ["| SET, clients: 50, pipelining: 1 | TLS | 0.80 | 1.25 |", "|---|---|---|---|",]
         );
     }
 }

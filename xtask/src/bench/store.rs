@@ -10,7 +10,7 @@ use super::program::{self, Row};
 use super::section;
 
 /// The heading of the section of the page.
-const HEADING: &str = "A store under load";
+const HEADING: &str = "Store under load";
 /// The numbers of keys, unless others are asked for.
 const KEYS: [&str; 2] = ["1000000", "100000000"];
 
@@ -35,10 +35,9 @@ fn render(stores: &[Row<10>]) -> String {
         line(name, stores.iter().map(|store| format!("{:.digits$}", figure(store))).collect())
     };
     [
-        "Written by `just bench-store`: one store alone on a disk of this machine. Keys and values of 16 \
-         bytes each are put in an order that is not theirs, 500 per sync, then replaced as fast as they come. Checkpoints and \
-         compaction go on beside, on a thread of their own. Then the store is opened anew without having \
-         been closed.\n\n"
+        "`just bench-store`: one store on a real disk. 16-byte keys and values are inserted out \
+         of order, 500 per sync, then overwritten at full speed, with checkpoints and compaction \
+         on a second thread. The store is then reopened without a clean close.\n\n"
             .to_owned(),
         line("keys", stores.iter().map(|(keys, _)| keys.clone()).collect()),
         line("---", stores.iter().map(|_| "---".to_owned()).collect()),

@@ -72,8 +72,8 @@ pub(super) fn measure(nodes: &mut Nodes, scale: f64) -> Result<String> {
     let during = median(during).context("the repair was over before it was measured")?;
     let after = median(after).context("the repair did not end")?;
     let mut text = format!(
-        "{keys} keys with values of {VALUE_BYTES} bytes on three nodes, RF 3, without hints; one \
-         machine. Nodes compare once a second; bytes are all that nodes send each other, both ways.\n\n\
+        "`cargo xtask bench convergence`: {keys} keys with {VALUE_BYTES}-byte values on three nodes, \
+         RF 3, hints off, one round per second. Bytes are all peer traffic in both directions.\n\n\
          | comparing replicas | |\n|---|---|\n"
     );
     writeln!(text, "| a round of two equal nodes, bytes | {bytes:.0} |")?;
