@@ -105,7 +105,10 @@ pub fn kvorum() -> &'static Path {
 fn build() -> PathBuf {
     let profile: &[&str] = if cfg!(debug_assertions) { &[] } else { &["--release"] };
     let output = Command::new(env!("CARGO"))
-        .args(["build", "--package", "kvorum", "--message-format", "json-render-diagnostics"])
+        // An example makes cargo resolve the same features as for tests, so no dependency is built
+        // again.
+        .args(["build", "--workspace", "--bin", "kvorum", "--example", "seats"])
+        .args(["--message-format", "json-render-diagnostics"])
         .args(profile)
         .current_dir(workspace())
         .stderr(Stdio::inherit())
@@ -115,7 +118,8 @@ fn build() -> PathBuf {
     let messages = String::from_utf8(output.stdout).expect("cargo writes UTF-8");
     let mut executables = messages.lines().filter_map(|line| {
         let message: Value = serde_json::from_str(line).ok()?;
-        message.get("executable")?.as_str().map(PathBuf::from)
+        let is_kvorum = message.pointer("/target/name")? == "kvorum";
+        message.get("executable")?.as_str().filter(|_| is_kvorum).map(PathBuf::from)
     });
     executables.next_back().expect("cargo names the executable it has built")
 }
