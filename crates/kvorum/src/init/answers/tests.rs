@@ -76,5 +76,5 @@ fn what_is_to_be_done_next_is_said_for_each_node() {
     let other =
         "kvorum init --nodes 2 --hosts db1,db2 --node 2 --replication-factor 2 --secure yes";
     assert!(steps.contains(other), "{steps}");
-    assert!(steps.contains("Copy secrets to their hosts"), "{steps}");
+    assert!(steps.contains("First copy secrets to their hosts"), "{steps}");
 }
