@@ -25,10 +25,12 @@ use tokio::time::{Instant, timeout};
 use self::budget::{Budget, DISCONNECT_TIMEOUT, Eviction, RECHECK, Share};
 use self::connection::{Connection, State};
 use self::input::{Input, KEPT_BYTES, READ_BYTES, next_chunk};
+use crate::handle::Node;
+use crate::inbox::{Arrival, Inbox};
+use crate::protocol::{CallId, Flow, NodeView, OffloadedTask, Port, Session};
 use crate::seal::{Opened, Seal};
 use crate::slots::Slots;
-use crate::turn::inbox::{Arrival, Inbox};
-use crate::{CallId, Flow, Node, NodeView, OffloadedTask, Port, Session, Status};
+use crate::status::Status;
 
 /// A client that leaves more bytes than this unread is disconnected.
 const OUTPUT_BYTES: usize = 64 << 20;

@@ -8,7 +8,7 @@
 //! two nodes needs both of them, and is one in both directions.
 //!
 //! **Invariant:** nothing that arrives at a port can cut a node off: the handle belongs to whoever has
-//! started it with [`Options::cuts`](crate::Options::cuts).
+//! started it with `Options::cuts`.
 
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, Read};

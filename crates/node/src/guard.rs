@@ -19,7 +19,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::transport::server::TcpConnectInfo;
 
-use crate::Options;
+use crate::options::Options;
 use crate::socket::Socket;
 
 /// The first byte of every TLS connection: a handshake record (RFC 8446, section 5.1).

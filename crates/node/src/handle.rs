@@ -2,22 +2,29 @@
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
-use kvorum_core::{Error, Executed, Layout, NodeId, Now, Outcome, Reply, Request};
-use kvorum_storage::MasterKey;
+use kvorum_core::{
+    Error, Executed, Layout, NodeId, Now, Outcome, Reply, Request, ScanLimit, Version,
+};
+use kvorum_replication::leaderless::quarantine::Discarded;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::activity::Activity;
+use crate::announcement::Announcement;
 use crate::clock::Clock;
 use crate::guard::Guard;
-use crate::peer::Announcement;
-use crate::quarantine::Quarantine;
-use crate::turn::inbox;
-use crate::{
-    Activity, KeyChange, MasterKeySource, Options, Protocol, Refusal, Repair, Serving, SpanContext,
-    Status, Tracer, start,
-};
+use crate::inbox::{self, Arrival, Control};
+use crate::keys::{KeyChange, MasterKeySource};
+use crate::options::Options;
+use crate::protocol::NodeView;
+use crate::quarantine::{Quarantine, QuarantinePage};
+use crate::refusal::StartError;
+use crate::repair::Repair;
+use crate::status::{Serving, Status};
+use crate::traces::{SpanContext, Tracer};
 
 /// How many batches may wait to be taken by the shard thread.
 pub(crate) const QUEUED_BATCHES: usize = 4096;
@@ -33,7 +40,7 @@ pub struct Node {
 /// What the handle and the shard thread have in common.
 pub(crate) struct Shared {
     pub(crate) clock: Clock,
-    pub(crate) commands: mpsc::Sender<Command>,
+    pub(crate) commands: mpsc::Sender<Arrival>,
     /// Bytes of requests in `commands`.
     pub(crate) queued_bytes: AtomicUsize,
     pub(crate) status: RwLock<Arc<Status>>,
@@ -52,62 +59,7 @@ pub(crate) struct Shared {
 /// How a node ended: because it was told to, or because it found out that it must not serve.
 pub(crate) type Ending = Result<(), StartError>;
 
-/// What a handle asks of the shard thread.
-pub(crate) enum Command {
-    /// Run these requests; they weigh that many bytes, and belong to that span.
-    Run {
-        requests: Vec<Request>,
-        bytes: usize,
-        span: Option<SpanContext>,
-        answer: oneshot::Sender<Vec<Outcome<Reply>>>,
-    },
-    /// Have a read answered by one replica alone.
-    ReadAt { node: NodeId, request: Request, answer: oneshot::Sender<Vec<Outcome<Reply>>> },
-    /// Another node introduces itself.
-    Greet { announcement: Announcement, answer: oneshot::Sender<Announcement> },
-    /// Compare what this node holds with other replicas now; answers when that has begun.
-    Repair { with: Option<NodeId>, answer: oneshot::Sender<Outcome<()>> },
-    /// Read or drop records in quarantine.
-    Quarantine(Quarantine),
-    /// Replace the data key, or the master key with the first of these; answers when that has begun.
-    Keys { masters: Option<Vec<MasterKey>>, answer: oneshot::Sender<Outcome<()>> },
-    /// Hand over what this node leads, and say when that is done.
-    Leave { answer: oneshot::Sender<()> },
-    /// Stop.
-    Stop,
-}
-
-/// Why a node did not start, or ended before it served.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum StartError {
-    /// Starting again will not help: wrong configuration, another node's data. Exit code 78.
-    #[error("{0}")]
-    Refused(Refusal),
-    /// Something failed that may work next time.
-    #[error("{0}")]
-    Failed(String),
-}
-
-impl StartError {
-    /// A refusal for a reason that only a person can mend.
-    pub(crate) fn refused(reason: impl Into<String>) -> StartError {
-        StartError::Refused(Refusal::from(reason.into()))
-    }
-}
-
 impl Node {
-    /// Starts a node: opens its store, binds its listeners, looks for its peers. Returns when
-    /// the listeners are bound; [`Node::status`] tells when it serves.
-    ///
-    /// # Errors
-    /// [`StartError`] in one sentence.
-    pub async fn start(
-        options: Options,
-        protocols: Vec<(SocketAddr, Box<dyn Protocol>)>,
-    ) -> Result<Node, StartError> {
-        start::start(options, protocols).await
-    }
-
     pub(crate) fn new(shared: Arc<Shared>) -> Node {
         Node { shared }
     }
@@ -149,7 +101,7 @@ impl Node {
     pub async fn read_at(&self, node: NodeId, request: Request) -> Outcome<Reply> {
         let stopped = || Error::NotServing("stopped".into());
         let (answer, answered) = oneshot::channel();
-        let command = Command::ReadAt { node, request, answer };
+        let command = Arrival::ReadAt { node, request, answer };
         self.shared.commands.send(command).await.map_err(|_| stopped())?;
         answered.await.ok().and_then(|mut answers| answers.pop()).unwrap_or_else(|| Err(stopped()))
     }
@@ -167,7 +119,7 @@ impl Node {
             return Err(full);
         }
         let span = self.shared.tracer.as_ref().and_then(|_| SpanContext::current());
-        let command = Command::Run { requests, bytes, span, answer };
+        let command = Arrival::Batch { requests, bytes, span, answer };
         self.shared.commands.try_send(command).map_err(|refused| {
             queued.fetch_sub(bytes, Ordering::Relaxed);
             match refused {
@@ -215,17 +167,48 @@ impl Node {
     /// [`Error::NotServing`] if the node does not know its cluster, or stops.
     pub async fn repair(&self, with: Option<NodeId>) -> Outcome<()> {
         let (answer, begun) = oneshot::channel();
-        self.ask(Command::Repair { with, answer }, begun).await
+        self.ask(Control::Repair { with, answer }, begun).await
+    }
+
+    /// The records in quarantine on this node from a version on; the first is there whatever its
+    /// size.
+    ///
+    /// # Errors
+    /// [`NotServing`](kvorum_core::Error::NotServing) if the node stops.
+    pub async fn quarantined(&self, from: Version, limit: ScanLimit) -> Outcome<QuarantinePage> {
+        let (answer, answered) = oneshot::channel();
+        let wanted = Quarantine::Read { from, limit, answer };
+        self.ask(Control::Quarantine(wanted), answered).await
+    }
+
+    /// Drops the records of these versions from quarantine on this node. Returns how many there
+    /// were, when that is durable.
+    ///
+    /// # Errors
+    /// [`NotServing`](kvorum_core::Error::NotServing) if the node does not know its cluster, or
+    /// stops; [`Overloaded`](kvorum_core::Error::Overloaded). Some may have been dropped.
+    pub async fn discard(&self, versions: RangeInclusive<Version>) -> Outcome<u64> {
+        let (mut total, mut rest) = (0, Some(versions));
+        while let Some(versions) = rest {
+            let last = *versions.end();
+            let (answer, answered) = oneshot::channel();
+            let wanted = Quarantine::Discard { versions, answer };
+            let done = self.ask(Control::Quarantine(wanted), answered).await?;
+            let Discarded { entries, next, .. } = done;
+            total += entries as u64;
+            rest = next.map(|next| next..=last);
+        }
+        Ok(total)
     }
 
     /// Has the shard thread do something, and waits for the answer.
-    pub(crate) async fn ask<T>(
+    async fn ask<T>(
         &self,
-        command: Command,
+        control: Control,
         answered: oneshot::Receiver<Outcome<T>>,
     ) -> Outcome<T> {
         let stopped = || Error::NotServing("stopped".into());
-        self.shared.commands.send(command).await.map_err(|_| stopped())?;
+        self.shared.commands.send(Arrival::Control(control)).await.map_err(|_| stopped())?;
         answered.await.unwrap_or_else(|_| Err(stopped()))
     }
 
@@ -245,7 +228,7 @@ impl Node {
         };
         let stopped = || Error::NotServing("stopping".into());
         let (answer, begun) = oneshot::channel();
-        let command = Command::Keys { masters, answer };
+        let command = Arrival::Control(Control::Keys { masters, answer });
         self.shared.commands.send(command).await.map_err(|_| stopped())?;
         begun.await.unwrap_or_else(|_| Err(stopped()))
     }
@@ -255,7 +238,7 @@ impl Node {
     /// after a few seconds at the latest.
     pub async fn leave(&self) {
         let (answer, done) = oneshot::channel();
-        if self.shared.commands.send(Command::Leave { answer }).await.is_ok() {
+        if self.shared.commands.send(Arrival::Control(Control::Leave { answer })).await.is_ok() {
             // A node that has ended meanwhile leads nothing.
             let _ = done.await;
         }
@@ -264,7 +247,7 @@ impl Node {
     /// Stops the node: takes no more requests, finishes the pending ones, syncs the log.
     pub async fn stop(&self) {
         // A full queue or an ended thread: waiting for the end is all that is left to do.
-        let _ = self.shared.commands.send(Command::Stop).await;
+        let _ = self.shared.commands.send(Arrival::Control(Control::Stop)).await;
         // How it ends makes no difference to whoever wanted it to.
         let _ = self.ended().await;
     }
@@ -291,9 +274,27 @@ impl Node {
     pub(crate) async fn greet(&self, announcement: Announcement) -> Result<Announcement, String> {
         let gone = |_| "the node is stopping".to_owned();
         let (answer, answered) = oneshot::channel();
-        let command = Command::Greet { announcement, answer };
+        let command = Arrival::Control(Control::Hello { announcement, answer });
         self.shared.commands.send(command).await.map_err(|_| "the node is stopping".to_owned())?;
         answered.await.map_err(gone)
+    }
+}
+
+impl NodeView for Node {
+    fn now(&self) -> Now {
+        Node::now(self)
+    }
+
+    fn layout(&self) -> Option<Arc<Layout>> {
+        Node::layout(self)
+    }
+
+    fn status(&self) -> Arc<Status> {
+        Node::status(self)
+    }
+
+    fn max_value(&self) -> usize {
+        Node::max_value(self)
     }
 }
 

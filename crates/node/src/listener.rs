@@ -4,9 +4,9 @@ use std::rc::Rc;
 
 use tonic::transport::server::Connected;
 
-use crate::Protocol;
 use crate::connections::Connections;
 use crate::incoming::Incoming;
+use crate::protocol::Protocol;
 use crate::seal::Seal;
 
 /// Accepts connections for ever.

@@ -12,8 +12,12 @@ use kvorum_core::{Mode, NodeId};
 use kvorum_storage::EngineKind;
 use kvorum_tls::NodeTls;
 
+use crate::cuts::Cuts;
 use crate::keys::MasterKeySource;
-use crate::{Cuts, Tracer};
+use crate::traces::Tracer;
+
+/// The directory of the store inside the data directory.
+pub(crate) const STORE_DIRECTORY: &str = "store";
 
 /// Where a node of the cluster can be reached: its gRPC address, which answers Hello. The address of
 /// its HTTP port, where gRPC is answered as well, does too.

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use kvorum_core::{Layout, Now, Outcome, Reply, Request};
 
-use crate::{Node, Status};
+use crate::status::Status;
 
 /// A wire protocol with a listener of its own.
 pub trait Protocol: Send + 'static {
@@ -117,24 +117,6 @@ pub trait NodeView {
     /// Whether all connections together buffer more than the client buffer limit.
     fn client_buffers_are_full(&self) -> bool {
         false
-    }
-}
-
-impl NodeView for Node {
-    fn now(&self) -> Now {
-        Node::now(self)
-    }
-
-    fn layout(&self) -> Option<Arc<Layout>> {
-        Node::layout(self)
-    }
-
-    fn status(&self) -> Arc<Status> {
-        Node::status(self)
-    }
-
-    fn max_value(&self) -> usize {
-        Node::max_value(self)
     }
 }
 

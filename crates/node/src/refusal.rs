@@ -5,7 +5,25 @@ use std::path::Path;
 
 use rustix::fs::{major, minor, stat};
 
-use crate::start::STORE_DIRECTORY;
+use crate::options::STORE_DIRECTORY;
+
+/// Why a node did not start, or ended before it served.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum StartError {
+    /// Starting again will not help: wrong configuration, another node's data. Exit code 78.
+    #[error("{0}")]
+    Refused(Refusal),
+    /// Something failed that may work next time.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl StartError {
+    /// A refusal for a reason that only a person can mend.
+    pub(crate) fn refused(reason: impl Into<String>) -> StartError {
+        StartError::Refused(Refusal::from(reason.into()))
+    }
+}
 
 /// A refusal to start: trying again is useless until somebody changes something.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

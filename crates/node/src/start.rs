@@ -1,6 +1,5 @@
 //! Puts a node together: the store, the listeners, the shard thread.
 
-use std::cell::RefCell;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -21,27 +20,26 @@ use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::spawn_local;
 
-use crate::bootstrap::Bootstrap;
+use crate::announcement::Announcement;
 use crate::clock::Clock;
 use crate::connections::Connections;
-use crate::gossip::Members;
+use crate::controller::{Bootstrap, Controller};
 use crate::guard::Guard;
-use crate::handle::{self, Command, Ending, QUEUED_BATCHES, Shared};
+use crate::handle::{self, Ending, Node, QUEUED_BATCHES, Shared};
+use crate::host::Host;
+use crate::inbox::Inbox;
 use crate::incoming::Incoming;
-use crate::peer::Announcement;
-use crate::peer::{self, Keeper, Links, LocalNode};
-use crate::turn::inbox::Inbox;
-use crate::turn::maintenance::Maintenance;
-use crate::turn::wal::Wal;
-use crate::turn::{Parts, Signal, Turn, inputs};
-use crate::{Node, Options, Protocol, Refusal, Remedy, StartError};
+use crate::options::{Options, STORE_DIRECTORY};
+use crate::peer::{self, Links, LocalNode};
+use crate::protocol::Protocol;
+use crate::recorder::Recorder;
+use crate::refusal::{Refusal, Remedy, StartError};
+use crate::shard_loop::ShardLoop;
 use crate::{listener, local};
 
 /// The exit code after a fatal error of the disk (`EX_IOERR` of sysexits.h).
 const EXIT_IO: i32 = 74;
-/// The directory of the store inside the data directory.
-pub(crate) const STORE_DIRECTORY: &str = "store";
-/// That of an engine with files of its own.
+/// The directory of an engine with files of its own.
 const INDEX_DIRECTORY: &str = "index";
 
 /// How long the directory may be in use: a process that was killed lets go of it when its last write
@@ -52,19 +50,29 @@ const LOCK_POLL: Duration = Duration::from_millis(50);
 
 type Protocols = Vec<(SocketAddr, Box<dyn Protocol>)>;
 
-/// Starts the shard thread and waits until its listeners are bound.
-pub(crate) async fn start(options: Options, protocols: Protocols) -> Result<Node, StartError> {
-    let (ready, started) = oneshot::channel();
-    let (end, ended) = watch::channel(None);
-    let body = move || {
-        let ending = shard_thread(options, protocols, ended, ready);
-        // The store is closed by now: its directory may be opened again.
-        end.send_replace(Some(ending));
-    };
-    let thread = thread::Builder::new().name("kvorum-shard".to_owned()).spawn(body);
-    thread.map_err(|error| StartError::Failed(format!("cannot start a thread: {error}")))?;
-    let ended_early = |_| StartError::Failed("the shard thread ended while starting".to_owned());
-    started.await.map_err(ended_early)?
+impl Node {
+    /// Starts a node: opens its store, binds its listeners, looks for its peers. Returns when
+    /// the listeners are bound; [`Node::status`] tells when it serves.
+    ///
+    /// # Errors
+    /// [`StartError`] in one sentence.
+    pub async fn start(
+        options: Options,
+        protocols: Vec<(SocketAddr, Box<dyn Protocol>)>,
+    ) -> Result<Node, StartError> {
+        let (ready, started) = oneshot::channel();
+        let (end, ended) = watch::channel(None);
+        let body = move || {
+            let ending = shard_thread(options, protocols, ended, ready);
+            // The store is closed by now: its directory may be opened again.
+            end.send_replace(Some(ending));
+        };
+        let thread = thread::Builder::new().name("kvorum-shard".to_owned()).spawn(body);
+        thread.map_err(|error| StartError::Failed(format!("cannot start a thread: {error}")))?;
+        let ended_early =
+            |_| StartError::Failed("the shard thread ended while starting".to_owned());
+        started.await.map_err(ended_early)?
+    }
 }
 
 fn shard_thread(
@@ -84,12 +92,12 @@ fn shard_thread(
         }
     };
     runtime.block_on(async move {
-        let turn = match prepare(options, protocols, ended).await {
-            Ok((node, turn)) => {
+        let shard_loop = match prepare(options, protocols, ended).await {
+            Ok((node, shard_loop)) => {
                 if ready.send(Ok(node)).is_err() {
                     return Ok(());
                 }
-                turn
+                shard_loop
             }
             Err(error) => {
                 // As above.
@@ -97,7 +105,7 @@ fn shard_thread(
                 return Err(error);
             }
         };
-        turn.run().await.unwrap_or_else(|fatal| {
+        shard_loop.run().await.unwrap_or_else(|fatal| {
             tracing::error!("{fatal}");
             std::process::exit(EXIT_IO);
         })
@@ -109,17 +117,17 @@ async fn prepare(
     mut options: Options,
     protocols: Protocols,
     ended: watch::Receiver<Option<Ending>>,
-) -> Result<(Node, Turn), StartError> {
+) -> Result<(Node, ShardLoop), StartError> {
     let clock = Clock::start();
     let now = clock.now();
     let guard = Guard::of(&options);
-    let process = peer::random().map_err(StartError::Failed)?;
+    let process = crate::random::random().map_err(StartError::Failed)?;
     options.id = id_of(&options, process);
     let (mut store, recovery) = open_store(&options).await?;
     let bootstrap = Bootstrap::open(&options, process, &recovery, &mut store, now.mono);
     // A membership that could not be read looks like one that never was, or like a foreign one.
     store.check_reads().map_err(|error| StartError::Failed(error.to_string()))?;
-    let bootstrap = Rc::new(RefCell::new(bootstrap?));
+    let bootstrap = bootstrap?;
     let listeners = bind_all(protocols, &options, &guard).await?;
     let peer_listener = bind("peer", options.peer_listen).await?;
     let peer_address = address_of(&peer_listener)?;
@@ -138,12 +146,9 @@ async fn prepare(
         ended,
     });
     let node = Node::new(Arc::clone(&shared));
-    let (signals, signalled) = mpsc::unbounded_channel();
-    let thread = |error| StartError::Failed(format!("cannot start a thread: {error}"));
-    let wal = Wal::new(options.wal_sync, signals.clone()).map_err(thread)?;
-    let maintenance = Maintenance::new(signals).map_err(thread)?;
     let inbox = Rc::new(Inbox::default());
-    take_inputs(taken, signalled, clock, &inbox);
+    spawn_local(Rc::clone(&inbox).forward_commands(taken));
+    spawn_local(Rc::clone(&inbox).generate_ticks(clock));
     let connections =
         Rc::new(Connections::new(node.clone(), Rc::clone(&inbox), options.client_buffer_bytes));
     for (incoming, protocol) in listeners {
@@ -157,24 +162,12 @@ async fn prepare(
     let incoming = Incoming::new("peer", peer_listener, options.max_connections, b"");
     spawn_local(peer::listen(incoming.guarded(&guard, ListenerKind::Peers), Rc::clone(&links)));
     let ourselves = announcement(&options, peer_address.port(), gossip_port);
-    keep_connected(&options, &ourselves, &bootstrap, &links, &inbox);
-    let members = Members::start(socket, &options, &ourselves, &bootstrap, &links);
-    let turn = Turn::new(Parts {
-        clock,
-        shared,
-        inbox,
-        connections,
-        links,
-        members,
-        ourselves,
-        store,
-        frame_room: frame_room(&options),
-        convergence: options.convergence,
-        bootstrap,
-        wal,
-        maintenance,
-    });
-    Ok((node, turn))
+    let controller =
+        Controller::start(&options, &shared, &inbox, &links, bootstrap, ourselves, socket);
+    let host = Host::new(store, Recorder::new(process, options.tracer.clone()));
+    let shard_loop = ShardLoop::new(&options, shared, inbox, connections, links, host, controller)
+        .map_err(|error| StartError::Failed(format!("cannot start a thread: {error}")))?;
+    Ok((node, shard_loop))
 }
 
 /// The id of this node. A gateway has none of its own and draws one.
@@ -182,27 +175,9 @@ const fn id_of(options: &Options, process: u64) -> NodeId {
     if options.gateway { gateway::id_of(process) } else { options.id }
 }
 
-/// Starts the tasks that bring the turn what does not come through connections.
-fn take_inputs(
-    commands: mpsc::Receiver<Command>,
-    signals: mpsc::UnboundedReceiver<Signal>,
-    clock: Clock,
-    inbox: &Rc<Inbox>,
-) {
-    spawn_local(inputs::commands(commands, Rc::clone(inbox)));
-    spawn_local(inputs::signals(signals, Rc::clone(inbox)));
-    spawn_local(inputs::ticks(clock, Rc::clone(inbox)));
-}
-
 /// Where a listener was really bound.
 fn address_of(listener: &TcpListener) -> Result<SocketAddr, StartError> {
     listener.local_addr().map_err(|error| StartError::Failed(error.to_string()))
-}
-
-/// How many bytes of records one turn may write. The store's frames hold a quarter of a segment; what
-/// this node writes besides requests (compaction, its own records) needs a part of it.
-fn frame_room(options: &Options) -> usize {
-    usize::try_from(options.segment_bytes / 6).unwrap_or(usize::MAX)
 }
 
 /// What this node says of itself, but for its bootstrap state.
@@ -215,30 +190,6 @@ fn announcement(options: &Options, peer_port: u16, gossip_port: u16) -> Announce
         advertised.gossip_port = gossip_port;
     }
     Announcement { name: options.name.clone(), advertised, body: Bytes::new() }
-}
-
-/// Starts the tasks that introduce this node to its peers and keep it connected.
-fn keep_connected(
-    options: &Options,
-    ourselves: &Announcement,
-    bootstrap: &Rc<RefCell<Bootstrap>>,
-    links: &Rc<Links>,
-    inbox: &Rc<Inbox>,
-) {
-    for (place, address) in options.peers.iter().cloned().enumerate() {
-        if address.id == Some(options.id) {
-            continue;
-        }
-        let keeper = Keeper {
-            place,
-            address,
-            ourselves: ourselves.clone(),
-            bootstrap: Rc::clone(bootstrap),
-            links: Rc::clone(links),
-            inbox: Rc::clone(inbox),
-        };
-        spawn_local(keeper.run());
-    }
 }
 
 /// Why there is no data directory. A path that leads nowhere, or where nothing may be written, is

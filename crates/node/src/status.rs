@@ -1,9 +1,13 @@
 //! What a node tells about itself and its cluster.
 
+use kvorum_cluster::health::PartitionHealth;
+use kvorum_cluster::membership::{HealthReport, MemberState};
 use kvorum_core::{Layout, NodeId, PartitionId};
 use kvorum_storage::{EngineKind, KeyStatus};
 
-use crate::{Activity, Advertised, HealthReport, MemberState, PartitionHealth, Repair};
+use crate::activity::Activity;
+use crate::options::Advertised;
+use crate::repair::Repair;
 
 /// Whether a node serves requests.
 #[derive(Clone, Debug, PartialEq, Eq)]

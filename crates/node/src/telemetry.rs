@@ -27,12 +27,6 @@ pub(crate) struct TurnMetrics {
     pub(crate) sync: Histogram,
     /// Records made durable by one sync.
     pub(crate) sync_records: Histogram,
-    /// Writes and entries that should reach another replica, once for each.
-    pub(crate) attempts: Counter,
-    /// Writes that were not sent to a replica.
-    pub(crate) failures: Counter,
-    /// Slots whose sums were found wrong.
-    pub(crate) wrong_sums: Counter,
 }
 
 impl TurnMetrics {
@@ -49,9 +43,6 @@ impl TurnMetrics {
             frame_messages: histogram!("kvorum_peer_frame_messages"),
             sync: histogram!("kvorum_wal_sync_seconds"),
             sync_records: histogram!("kvorum_wal_sync_records"),
-            attempts: counter!("kv_replication_attempts_total"),
-            failures: counter!("kv_replication_failures_total"),
-            wrong_sums: counter!("kvorum_wrong_sums_total"),
         }
     }
 }
@@ -101,7 +92,11 @@ fn describe() {
     describe_gauge!("kvorum_quarantine_bytes", "Bytes that they take");
     describe_counter!("kvorum_late_acks_total", "Answers to operations that were over");
     describe_counter!("kvorum_corrupt_records_total", "Stored records that failed their checksum");
-    describe_counter!("kvorum_wrong_sums_total", "Slots whose sums did not match their records");
+    describe_counter!(
+        "kvorum_digest_mismatches_total",
+        "Slots whose digests did not match their records"
+    );
+    describe_counter!("kvorum_wrong_sums_total", "Alias of kvorum_digest_mismatches_total");
     describe_counter!("kvorum_malformed_messages_total", "Messages of peers that make no sense");
     describe_counter!("kvorum_shed_total", "Messages of peers refused for want of room");
     describe_counter!("kvorum_expired_total", "Messages dropped: their senders wait no longer");
@@ -110,15 +105,31 @@ fn describe() {
         "Requests refused because requests wait too long for their turn"
     );
     describe_counter!(
-        "kvorum_hurried_reads_total",
-        "Reads that asked one replica more because another was slow"
+        "kvorum_hedged_reads_total",
+        "Reads sent to one more replica because another was slow"
     );
+    describe_counter!("kvorum_hurried_reads_total", "Alias of kvorum_hedged_reads_total");
     describe_counter!("kvorum_raft_elections_total", "Times this node began to lead a partition");
-    describe_counter!("kvorum_raft_hand_overs_total", "Times it began to hand one over");
+    describe_counter!(
+        "kvorum_raft_leadership_transfers_total",
+        "Leadership transfers started by this node"
+    );
+    describe_counter!(
+        "kvorum_raft_hand_overs_total",
+        "Alias of kvorum_raft_leadership_transfers_total"
+    );
     describe_counter!("kvorum_raft_proposals_total", "Entries that it appended as a leader");
     describe_counter!("kvorum_raft_read_rounds_total", "Rounds that confirmed its lead for reads");
-    describe_counter!("kvorum_raft_copies_sent_total", "Copies of partitions that others took");
-    describe_counter!("kvorum_raft_copies_received_total", "Copies that it took of others");
+    describe_counter!("kvorum_raft_snapshots_sent_total", "Raft snapshots sent by this node");
+    describe_counter!("kvorum_raft_copies_sent_total", "Alias of kvorum_raft_snapshots_sent_total");
+    describe_counter!(
+        "kvorum_raft_snapshots_received_total",
+        "Raft snapshots received by this node"
+    );
+    describe_counter!(
+        "kvorum_raft_copies_received_total",
+        "Alias of kvorum_raft_snapshots_received_total"
+    );
     describe_gauge!("kvorum_clock_offset_seconds", "How far its clock is ahead of most others");
     describe_gauge!("kvorum_gateways", "Gateways that are connected");
     describe_gauge!("kvorum_disk_slow", "Whether the disk is too slow for a leader");
@@ -150,7 +161,8 @@ fn describe_store() {
     describe_gauge!("kvorum_log_segments", "Segments of the log");
     describe_gauge!("kvorum_log_live_bytes", "Bytes of live records in the log");
     describe_gauge!("kvorum_log_dead_bytes", "Bytes of the log that compaction can reclaim");
-    describe_gauge!("kvorum_upkeep_failures", "Failed background maintenance jobs");
+    describe_gauge!("kvorum_upkeep_failures", "Alias of kvorum_maintenance_failures");
+    describe_gauge!("kvorum_maintenance_failures", "Failed background maintenance jobs");
 }
 
 fn describe_traffic() {
@@ -168,7 +180,7 @@ pub(crate) struct EventMetrics {
     restamps: Counter,
     superseded: Counter,
     read_repairs: Counter,
-    hurried: Counter,
+    hurried: AliasedCounter,
     under_replicated: Counter,
     hinted: Counter,
     hints_replayed: Counter,
@@ -182,11 +194,11 @@ pub(crate) struct EventMetrics {
     expired: Counter,
     refused: Counter,
     elected: Counter,
-    handed_over: Counter,
+    handed_over: AliasedCounter,
     proposed: Counter,
     read_rounds: Counter,
-    copies_sent: Counter,
-    copies_taken: Counter,
+    copies_sent: AliasedCounter,
+    copies_taken: AliasedCounter,
 }
 
 impl EventMetrics {
@@ -195,7 +207,10 @@ impl EventMetrics {
             restamps: counter!("kvorum_restamps_total"),
             superseded: counter!("kvorum_superseded_total"),
             read_repairs: counter!("kvorum_read_repairs_total"),
-            hurried: counter!("kvorum_hurried_reads_total"),
+            hurried: AliasedCounter::new(
+                counter!("kvorum_hedged_reads_total"),
+                counter!("kvorum_hurried_reads_total"),
+            ),
             under_replicated: counter!("kvorum_under_replicated_total"),
             hinted: counter!("kvorum_hints_recorded_total"),
             hints_replayed: counter!("kvorum_hints_replayed_total"),
@@ -209,40 +224,66 @@ impl EventMetrics {
             expired: counter!("kvorum_expired_total"),
             refused: counter!("kvorum_refused_requests_total"),
             elected: counter!("kvorum_raft_elections_total"),
-            handed_over: counter!("kvorum_raft_hand_overs_total"),
+            handed_over: AliasedCounter::new(
+                counter!("kvorum_raft_leadership_transfers_total"),
+                counter!("kvorum_raft_hand_overs_total"),
+            ),
             proposed: counter!("kvorum_raft_proposals_total"),
             read_rounds: counter!("kvorum_raft_read_rounds_total"),
-            copies_sent: counter!("kvorum_raft_copies_sent_total"),
-            copies_taken: counter!("kvorum_raft_copies_received_total"),
+            copies_sent: AliasedCounter::new(
+                counter!("kvorum_raft_snapshots_sent_total"),
+                counter!("kvorum_raft_copies_sent_total"),
+            ),
+            copies_taken: AliasedCounter::new(
+                counter!("kvorum_raft_snapshots_received_total"),
+                counter!("kvorum_raft_copies_received_total"),
+            ),
         }
     }
 
-    /// The counter of an event.
-    pub(crate) const fn of(&self, event: Event) -> &Counter {
+    /// Counts an event.
+    pub(crate) fn count(&self, event: Event) {
         match event {
-            Event::Restamp => &self.restamps,
-            Event::Superseded => &self.superseded,
-            Event::ReadRepair => &self.read_repairs,
-            Event::Hurried => &self.hurried,
-            Event::UnderReplicated => &self.under_replicated,
-            Event::Hinted => &self.hinted,
-            Event::HintReplayed => &self.hints_replayed,
-            Event::HintOverflow => &self.hints_overflowed,
-            Event::HintDropped => &self.hints_dropped,
-            Event::QuarantineDropped => &self.quarantine_drops,
-            Event::LateAck => &self.late_acks,
-            Event::Corrupt => &self.corrupt,
-            Event::Malformed => &self.malformed,
-            Event::Shed => &self.shed,
-            Event::Expired => &self.expired,
-            Event::Refused => &self.refused,
-            Event::Elected => &self.elected,
-            Event::HandedOver => &self.handed_over,
-            Event::Proposed => &self.proposed,
-            Event::ReadRound => &self.read_rounds,
-            Event::CopySent => &self.copies_sent,
-            Event::CopyTaken => &self.copies_taken,
+            Event::Restamp => self.restamps.increment(1),
+            Event::Superseded => self.superseded.increment(1),
+            Event::ReadRepair => self.read_repairs.increment(1),
+            Event::Hurried => self.hurried.increment(1),
+            Event::UnderReplicated => self.under_replicated.increment(1),
+            Event::Hinted => self.hinted.increment(1),
+            Event::HintReplayed => self.hints_replayed.increment(1),
+            Event::HintOverflow => self.hints_overflowed.increment(1),
+            Event::HintDropped => self.hints_dropped.increment(1),
+            Event::QuarantineDropped => self.quarantine_drops.increment(1),
+            Event::LateAck => self.late_acks.increment(1),
+            Event::Corrupt => self.corrupt.increment(1),
+            Event::Malformed => self.malformed.increment(1),
+            Event::Shed => self.shed.increment(1),
+            Event::Expired => self.expired.increment(1),
+            Event::Refused => self.refused.increment(1),
+            Event::Elected => self.elected.increment(1),
+            Event::HandedOver => self.handed_over.increment(1),
+            Event::Proposed => self.proposed.increment(1),
+            Event::ReadRound => self.read_rounds.increment(1),
+            Event::CopySent => self.copies_sent.increment(1),
+            Event::CopyTaken => self.copies_taken.increment(1),
         }
+    }
+}
+
+/// A counter that is also exported under a second name, which dashboards may rely on.
+pub(crate) struct AliasedCounter {
+    counter: Counter,
+    alias: Counter,
+}
+
+impl AliasedCounter {
+    pub(crate) const fn new(counter: Counter, alias: Counter) -> AliasedCounter {
+        AliasedCounter { counter, alias }
+    }
+
+    pub(crate) fn increment(&self, by: u64) {
+        self.counter.increment(by);
+        self.alias.increment(by);
     }
 }
 

@@ -146,7 +146,7 @@ impl Tracer {
         let inner = Inner {
             share: (ratio > 0.0).then_some((ratio * u64::MAX as f64) as u64),
             sessions,
-            ids: AtomicU64::new(crate::peer::random()?),
+            ids: AtomicU64::new(crate::random::random()?),
             spans: sender,
             bytes: Arc::clone(&bytes),
             dropped: counter!("kvorum_spans_total", "result" => "dropped"),

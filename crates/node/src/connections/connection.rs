@@ -9,9 +9,9 @@ use tokio::sync::Notify;
 
 use super::budget::{Budget, Share};
 use super::input::Input;
+use crate::protocol::{OffloadedTask, Session};
 use crate::seal::{Opened, Seal};
 use crate::socket::write_now;
-use crate::{OffloadedTask, Session};
 
 /// Reading stops while requests of more bytes than this wait for answers.
 const PENDING_BYTES: usize = 1 << 20;

@@ -19,9 +19,10 @@ use crate::guard::{Proof, Remote};
 use crate::incoming::Incoming;
 
 use super::handshake::Handshake;
+use super::link::Links;
 use super::outgoing::{OutgoingFrames, queue};
-use super::{
-    CONNECTION_WINDOW, HANDSHAKE_TIMEOUT, Half, KEEP_ALIVE_TIMEOUT, Links, MESSAGE_BYTES,
+use super::stream::{
+    CONNECTION_WINDOW, HANDSHAKE_TIMEOUT, Half, KEEP_ALIVE_TIMEOUT, MESSAGE_BYTES,
     SECOND_KEEP_ALIVE, STREAM_WINDOW, Streams,
 };
 

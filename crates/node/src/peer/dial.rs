@@ -11,10 +11,11 @@ use tonic::transport::Endpoint;
 
 use super::channel;
 use super::handshake::Handshake;
+use super::link::Links;
 use super::outgoing::queue;
-use super::{
-    CONNECTION_WINDOW, HANDSHAKE_TIMEOUT, Half, KEEP_ALIVE, KEEP_ALIVE_TIMEOUT, Links,
-    MESSAGE_BYTES, SECOND_KEEP_ALIVE, STREAM_WINDOW, Streams,
+use super::stream::{
+    CONNECTION_WINDOW, HANDSHAKE_TIMEOUT, Half, KEEP_ALIVE, KEEP_ALIVE_TIMEOUT, MESSAGE_BYTES,
+    SECOND_KEEP_ALIVE, STREAM_WINDOW, Streams,
 };
 
 /// Opens both streams to a peer and installs the connection.
@@ -27,7 +28,7 @@ pub(crate) async fn connect(
     host: &str,
     port: u16,
 ) -> Result<(), String> {
-    let connection = super::random()?;
+    let connection = crate::random::random()?;
     let both = async {
         tokio::try_join!(
             open(links, peer, channel::uri(host, port), Class::Data, connection),

@@ -4,7 +4,7 @@ use kvorum_core::NodeId;
 use kvorum_proto::kvorum::peer::v1 as proto;
 use kvorum_shard::Class;
 
-use crate::Options;
+use crate::options::Options;
 
 /// The version of the stream protocol.
 const PROTOCOL: u32 = kvorum_core::format::PEER_PROTOCOL as u32;

@@ -17,9 +17,11 @@ use wire::introduction_client::IntroductionClient;
 use wire::introduction_server::{Introduction, IntroductionServer};
 
 use super::channel::{self, describe, uri};
+use crate::announcement::Announcement;
 use crate::cuts::Gate;
 use crate::guard::{Guard, Proof, Remote};
-use crate::{Advertised, Node, PeerAddress};
+use crate::handle::Node;
+use crate::options::{Advertised, PeerAddress};
 
 /// How long an introduction may take.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -32,17 +34,6 @@ const LONGEST_HOST: usize = 255;
 const LONGEST_COMMAND: usize = 4096;
 /// How often the log says that an introduction was refused.
 const COMPLAINTS: Duration = Duration::from_secs(1);
-
-/// What a node says of itself.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Announcement {
-    /// Its name.
-    pub(crate) name: String,
-    /// Where it can be reached.
-    pub(crate) advertised: Advertised,
-    /// Who it is, and what it knows of its cluster (`kvorum_cluster::bootstrap::Greeting`).
-    pub(crate) body: Bytes,
-}
 
 /// The service that other nodes introduce themselves to, to be mounted on the gRPC port.
 #[must_use]
@@ -130,28 +121,18 @@ fn is_this_machine(host: &str) -> bool {
     host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
 }
 
-impl Announcement {
-    /// The same from somebody who may be anybody: people paste commands into their shells.
-    fn without_command_unless(mut self, trusted: bool) -> Announcement {
-        if !trusted {
-            self.advertised.start_command.clear();
-        }
-        self
-    }
+/// Encodes an announcement for storage, in its wire format.
+pub(crate) fn encode_announcement(announcement: Announcement) -> Bytes {
+    wire::Announcement::from(announcement).encode_to_vec().into()
+}
 
-    /// The bytes to be remembered, as they travel.
-    pub(crate) fn encode(self) -> Bytes {
-        wire::Announcement::from(self).encode_to_vec().into()
-    }
-
-    /// Reads [`Announcement::encode`].
-    ///
-    /// # Errors
-    /// Why the bytes are no announcement, in words for the log.
-    pub(crate) fn decode(bytes: Bytes) -> Result<Announcement, String> {
-        let said = wire::Announcement::decode(bytes).map_err(|error| error.to_string())?;
-        Announcement::try_from(said).map_err(str::to_owned)
-    }
+/// Reads [`encode_announcement`].
+///
+/// # Errors
+/// Why the bytes are no announcement, in words for the log.
+pub(crate) fn decode_announcement(bytes: Bytes) -> Result<Announcement, String> {
+    let said = wire::Announcement::decode(bytes).map_err(|error| error.to_string())?;
+    Announcement::try_from(said).map_err(str::to_owned)
 }
 
 impl From<Announcement> for wire::Announcement {

@@ -1,35 +1,41 @@
 //! The connections in force, and what is known of each peer.
 
-mod figures;
-mod gateways;
-
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_cluster::gateway::ClusterReport;
-use kvorum_core::{Mono, NodeId};
+use kvorum_cluster::gateway::{ClusterReport, Registration};
+use kvorum_cluster::membership::{HealthReport, MemberState, View};
+use kvorum_core::{Mono, NodeId, Now};
 use kvorum_proto::kvorum::peer::v1::Frame;
 use kvorum_proto::kvorum::peer::v1::frame::Content;
+use kvorum_replication::pace::PendingHints;
 use kvorum_shard::Class;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tonic::Streaming;
 
-use super::Streams;
 use super::handshake::{Handshake, LocalNode};
 use super::outgoing::Outgoing;
+use super::stream::Streams;
+use crate::announcement::Announcement;
 use crate::clock::Clock;
-use crate::cuts::Gate;
+use crate::cuts::{Cuts, Gate};
 use crate::guard::{Guard, Proof};
+use crate::inbox::{Arrival, Control, Inbox};
+use crate::options::Advertised;
 use crate::telemetry::PeerMetrics;
-use crate::turn::inbox::{Arrival, Inbox};
-use crate::{Advertised, Cuts};
 
 /// How many datagrams that came through streams wait for the gossip; of more the oldest are dropped,
 /// as those by UDP are.
 const WAITING_DATAGRAMS: usize = 64;
+
+/// A node that a gateway has not heard of for so long hangs: what was asked of it is asked elsewhere.
+const SILENCE: Duration = Duration::from_secs(2);
+/// A gateway that is not connected is forgotten after this time.
+const FORGOTTEN: Duration = Duration::from_secs(10);
 
 /// All connections to peers. Lives on the shard thread.
 pub(crate) struct Links {
@@ -79,6 +85,45 @@ impl Peer {
             metrics,
         }
     }
+
+    /// Takes what the other end tells of itself.
+    ///
+    /// # Errors
+    /// Why it makes no sense.
+    fn take(&mut self, cluster_report: Bytes) -> Result<(), String> {
+        self.cluster_report =
+            Some(ClusterReport::decode(cluster_report).map_err(|error| error.to_string())?);
+        self.bulletins += 1;
+        Ok(())
+    }
+
+    fn view(&self, standing: MemberState, now: Now) -> View {
+        let ago = u64::try_from(now.mono.since(self.heard).as_millis()).unwrap_or(u64::MAX);
+        let met = self.heard != Mono::default();
+        View {
+            standing,
+            heartbeat: self.bulletins,
+            seen_ms: if met { now.wall_ms.saturating_sub(ago) } else { 0 },
+            pulse: self.pulse(),
+        }
+    }
+
+    fn pulse(&self) -> Option<HealthReport> {
+        self.cluster_report.as_ref().map(|cluster_report| cluster_report.pulse)
+    }
+}
+
+/// A gateway that is connected to this node.
+#[derive(Clone, Debug)]
+pub(crate) struct Visitor {
+    /// Its id.
+    pub(crate) id: NodeId,
+    /// Its name.
+    pub(crate) name: String,
+    /// Where clients reach it.
+    pub(crate) advertised: Advertised,
+    /// How it is.
+    pub(crate) view: View,
 }
 
 /// The signs of life that a peer's streams give.
@@ -133,12 +178,12 @@ impl Links {
     }
 
     /// What other nodes must prove.
-    pub(super) const fn guard(&self) -> &Guard {
+    pub(crate) const fn guard(&self) -> &Guard {
         &self.guard
     }
 
     /// What connections to a peer pass, if this node can be cut off.
-    pub(super) fn gate(&self, peer: NodeId) -> Option<Gate> {
+    pub(crate) fn gate(&self, peer: NodeId) -> Option<Gate> {
         Some(Gate { cuts: self.cuts.clone()?, peer })
     }
 
@@ -324,7 +369,7 @@ impl Links {
 
     /// A peer is judged otherwise than before: the turn shows it.
     pub(crate) fn judged(&self) {
-        self.inbox.push(Arrival::Members);
+        self.inbox.push(Arrival::Control(Control::MembersChanged));
     }
 
     /// Takes the oldest datagram that came through a stream.
@@ -374,6 +419,125 @@ impl Links {
                     return "it sent a second handshake".to_owned();
                 }
             }
+        }
+    }
+
+    /// A gateway was admitted: its process may connect. False if another process has its id.
+    pub(crate) fn visited(&self, visit: &Registration, said: &Announcement) -> bool {
+        let mut peers = self.peers.borrow_mut();
+        let peer = peers.entry(visit.gateway);
+        let peer = peer.or_insert_with(|| Peer::new(PeerMetrics::of_gateways()));
+        let known = peer.introduced.as_ref().map_or(visit.nonce, |(process, _)| *process);
+        if peer.link.is_some() && known != visit.nonce {
+            return false;
+        }
+        peer.introduced = Some((visit.nonce, said.name.clone()));
+        peer.visitor = Some(said.advertised.clone());
+        peer.heard = self.clock.mono();
+        true
+    }
+
+    /// The gateways that are connected, by id.
+    pub(crate) fn visitors(&self) -> Vec<Visitor> {
+        let now = self.clock.now();
+        let peers = self.peers.borrow();
+        let visitors = peers.iter().filter(|(_, peer)| peer.link.is_some());
+        let visitor = |(id, peer): (&NodeId, &Peer)| {
+            let (_, name) = peer.introduced.clone()?;
+            let advertised = peer.visitor.clone()?;
+            Some(Visitor { id: *id, name, advertised, view: peer.view(MemberState::Alive, now) })
+        };
+        visitors.filter_map(visitor).collect()
+    }
+
+    /// What a gateway thinks of a node: what the connection shows, and of one that is not connected what
+    /// the others say.
+    pub(crate) fn view(&self, id: NodeId) -> Option<View> {
+        let now = self.clock.now();
+        let peers = self.peers.borrow();
+        let down = |peer: &Peer| {
+            let told = peer.cluster_report.as_ref().filter(|_| peer.link.is_some());
+            told.is_some_and(|told| told.down.contains(&id))
+        };
+        let peer = peers.get(&id)?;
+        let standing = if peer.link.is_some() {
+            MemberState::Alive
+        } else if peers.values().any(down) {
+            MemberState::Down
+        } else {
+            MemberState::Suspect
+        };
+        Some(peer.view(standing, now))
+    }
+
+    /// Tells how this node is: a gateway tells the nodes, a node the gateways.
+    pub(crate) fn publish(&self, cluster_report: &ClusterReport) {
+        let listens = |peer: &Peer| peer.visitor.is_some() || self.node.gateway;
+        let peers = self.peers.borrow();
+        let ids = peers.iter().filter(|(_, peer)| peer.link.is_some() && listens(peer));
+        let ids: Vec<NodeId> = ids.map(|(id, _)| *id).collect();
+        drop(peers);
+        if ids.is_empty() {
+            return;
+        }
+        let bytes = cluster_report.encode();
+        for id in ids {
+            self.tell(id, bytes.clone());
+        }
+    }
+
+    /// Ends the connections of a gateway with nodes that hang, and forgets gateways that are gone.
+    /// `slept`: this process itself did not run, so their silence means nothing.
+    pub(crate) fn look_after_visits(&self, slept: bool) {
+        let now = self.clock.mono();
+        let mut peers = self.peers.borrow_mut();
+        peers.retain(|_, peer| {
+            let gone = peer.visitor.is_some() && peer.link.is_none();
+            !gone || now.since(peer.heard) < FORGOTTEN
+        });
+        let mut silent = Vec::new();
+        for (id, peer) in peers.iter_mut().filter(|_| self.node.gateway) {
+            if slept {
+                peer.heard = now;
+            } else if peer.link.is_some() && now.since(peer.heard) >= SILENCE {
+                silent.push(*id);
+            }
+        }
+        drop(peers);
+        for id in silent {
+            self.lose(id, None, "it has been silent for two seconds");
+        }
+    }
+
+    /// Shows how many bytes are in flight to a peer.
+    pub(crate) fn set_in_flight(&self, id: NodeId, bytes: usize) {
+        if let Some(peer) = self.peers.borrow().get(&id) {
+            peer.metrics.in_flight.set(bytes as f64);
+        }
+    }
+
+    /// Shows what waits for a node that has missed writes.
+    pub(crate) fn set_hints(&self, hints: &PendingHints) {
+        if let Some(peer) = self.peers.borrow().get(&hints.node) {
+            peer.metrics.hint_keys.set(hints.keys as f64);
+            peer.metrics.hint_bytes.set(hints.bytes as f64);
+            peer.metrics.dirty_slots.set(hints.dirty_slots as f64);
+        }
+    }
+
+    /// Shows how many bytes the streams have not taken yet.
+    pub(crate) fn show_queues(&self) {
+        for peer in self.peers.borrow().values() {
+            let queued =
+                peer.link.as_ref().map_or(0, |link| link.data.queued() + link.bulk.queued());
+            peer.metrics.queued.set(queued as f64);
+        }
+    }
+
+    /// Shows how long a peer took to answer.
+    pub(crate) fn show_round_trip(&self, id: NodeId, took: Duration) {
+        if let Some(peer) = self.peers.borrow().get(&id) {
+            peer.metrics.round_trip.record(took.as_secs_f64());
         }
     }
 }

@@ -1,0 +1,565 @@
+//! The node controller: bootstrap, gossip, peer links, status and shutdown.
+//!
+//! The shard loop calls the controller and lends it the [`Host`]; the controller never calls back.
+//! It steers the shard through inputs, whose outputs the loop executes. Both run on the shard
+//! thread, so there is no lock or queue between them.
+
+mod bootstrap;
+mod connector;
+mod gauges;
+mod gossip;
+mod huge_pages;
+mod process_stats;
+mod quarantine;
+mod readiness;
+mod repairs;
+mod reports;
+mod shutdown;
+mod slow_disk;
+mod status;
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kvorum_cluster::bootstrap::{Greeting, Refusal, RefusalKind};
+use kvorum_cluster::gateway::Registration;
+use kvorum_core::{Error, Hlc, KeyspaceId, Mono, NodeId, Now, Outcome, PartitionId, Slot};
+use kvorum_replication::{Event, Report};
+use kvorum_shard::{In, Shard};
+use kvorum_storage::{Fatal, MasterKey, Store};
+use tokio::net::UdpSocket;
+use tokio::sync::oneshot;
+
+pub(crate) use self::bootstrap::Bootstrap;
+use self::bootstrap::{Met, Step};
+use self::connector::Keeper;
+use self::gossip::Members;
+use self::quarantine::QuarantineAdmin;
+use self::readiness::Readiness;
+use self::reports::Reports;
+use self::shutdown::Shutdown;
+use self::slow_disk::DiskPace;
+use self::status::{Condition, StatusPublisher};
+use crate::announcement::Announcement;
+use crate::clock::Clock;
+use crate::connections::Connections;
+use crate::handle::{Ending, Shared};
+use crate::host::Host;
+use crate::inbox::{Control, Inbox, TICK};
+use crate::options::{Convergence, Options};
+use crate::peer::{Links, LocalNode};
+use crate::refusal::StartError;
+
+/// The control plane of one node.
+pub(crate) struct Controller {
+    clock: Clock,
+    shared: Arc<Shared>,
+    links: Rc<Links>,
+    members: Rc<Members>,
+    bootstrap: Rc<RefCell<Bootstrap>>,
+    ourselves: Announcement,
+    convergence: Convergence,
+    readiness: Readiness,
+    shutdown: Shutdown,
+    status: StatusPublisher,
+    reports: Reports,
+    quarantine: QuarantineAdmin,
+    disk_pace: DiskPace,
+    /// This node's clock is skewed too far from the others'.
+    clock_suspect: bool,
+    /// Slots with corrupt records, to be rebuilt from other replicas.
+    corrupt: Vec<(KeyspaceId, Slot)>,
+    last_tick: Option<Mono>,
+    /// The error that stops the node, unless it was told to stop.
+    refusal: Option<StartError>,
+}
+
+impl Controller {
+    /// Creates the controller and spawns its tasks: one connector per peer, and gossip on `socket`.
+    pub(crate) fn start(
+        options: &Options,
+        shared: &Arc<Shared>,
+        inbox: &Rc<Inbox>,
+        links: &Rc<Links>,
+        bootstrap: Bootstrap,
+        ourselves: Announcement,
+        socket: UdpSocket,
+    ) -> Controller {
+        let bootstrap = Rc::new(RefCell::new(bootstrap));
+        Keeper::spawn_all(options, &ourselves, &bootstrap, links, inbox);
+        let members = Members::start(socket, options, &ourselves, &bootstrap, links);
+        Controller {
+            clock: shared.clock,
+            shared: Arc::clone(shared),
+            links: Rc::clone(links),
+            status: StatusPublisher::new(shared, links, &members, &bootstrap, &ourselves),
+            members,
+            bootstrap,
+            ourselves,
+            convergence: options.convergence,
+            readiness: Readiness::new(options.gateway),
+            shutdown: Shutdown::default(),
+            reports: Reports::new(),
+            quarantine: QuarantineAdmin::default(),
+            disk_pace: DiskPace::new(shared.clock.mono()),
+            clock_suspect: false,
+            corrupt: Vec::new(),
+            last_tick: None,
+            refusal: None,
+        }
+    }
+
+    /// Handles a control message. A reply whose receiver is gone is dropped.
+    ///
+    /// # Errors
+    /// [`Fatal`] if the index could not be read.
+    pub(crate) fn handle(
+        &mut self,
+        host: &mut Host,
+        now: Now,
+        control: Control,
+    ) -> Result<(), Fatal> {
+        match control {
+            Control::Hello { announcement, answer } => {
+                self.greeted(host, now, &announcement, answer)
+            }
+            Control::HelloAnswered => self.advance_bootstrap(host, now),
+            Control::MembersChanged => self.publish_status(host),
+            Control::Repair { with, answer } => {
+                let _ = answer.send(self.repair_now(host, now, with));
+            }
+            Control::Quarantine(request) => {
+                self.quarantine.handle(host, &self.readiness, request)?
+            }
+            Control::Keys { masters, answer } => {
+                let _ = answer.send(change_keys(host.store_mut(), masters));
+            }
+            Control::Leave { answer } => {
+                if self.shutdown.leave(host, now, answer) {
+                    self.publish_status(host);
+                }
+            }
+            Control::Stop => self.stop(host, now),
+        }
+        Ok(())
+    }
+
+    /// Runs the periodic checks, every [`TICK`].
+    pub(crate) fn tick(&mut self, host: &mut Host, now: Now) {
+        self.status.heartbeat();
+        self.links.show_queues();
+        {
+            let mut bootstrap = self.bootstrap.borrow_mut();
+            for (peer, process) in self.members.take_answered() {
+                bootstrap.heard(peer, process, now.mono);
+            }
+            record_watermarks(host, &mut bootstrap);
+            bootstrap.keep_watermarks(host.store_mut(), now.mono);
+        }
+        self.advance_bootstrap(host, now);
+        self.check_clock(host, now);
+        self.check_disk(host, now);
+        self.rebuild_corrupt(host, now);
+        self.reports.digest_mismatches(&host.store_mut().take_wrongly_summed());
+        if self.status.measure_if_due(host, now.mono, self.disk_pace.is_slow()) {
+            self.publish_status(host);
+        }
+        self.reports.warn_if_due(now.mono, &self.shared.status());
+        let last = self.last_tick.replace(now.mono);
+        let paused = last.is_some_and(|last| now.mono.since(last) > 5 * TICK);
+        self.links.look_after_visits(paused);
+        self.status.send_cluster_report();
+    }
+
+    /// Whether client requests may enter the shard.
+    #[inline]
+    pub(crate) const fn accepts_requests(&self, host: &Host) -> bool {
+        !self.shutdown.is_stopping() && host.shard().is_some()
+    }
+
+    /// The error for a request that is not accepted.
+    pub(crate) fn rejection(&self) -> Error {
+        if self.shutdown.is_stopping() {
+            Error::NotServing("stopping".into())
+        } else {
+            self.readiness.not_serving()
+        }
+    }
+
+    /// Steps the bootstrap state machine and acts on its decision.
+    pub(crate) fn advance_bootstrap(&mut self, host: &mut Host, now: Now) {
+        let step = self.bootstrap.borrow_mut().step(host.store_mut(), now.mono);
+        match step {
+            Step::Wait(reason) => self.readiness.wait_for(reason),
+            Step::Serve => {
+                self.serve(host, now);
+                self.rebuild_recorded(host);
+            }
+            Step::Rebuild { reason, clock_above } => {
+                self.readiness.mark_incomplete();
+                self.serve(host, now);
+                self.rebuild_all(host, now, &reason, clock_above);
+            }
+            // A node that serves already goes on: the others decide whether they talk to it. A gateway
+            // has nothing to keep.
+            Step::Fail(error) if host.shard().is_none() || self.links.node().gateway => {
+                self.refuse(host, now, error);
+            }
+            Step::Fail(_) => {}
+        }
+        // Not before there is a membership: a log without one is that of a node never bootstrapped.
+        if host.shard().is_some() {
+            self.bootstrap.borrow_mut().keep_addresses(host.store_mut());
+        }
+    }
+
+    /// Creates the shard, now that the cluster is known, and opens links and gossip.
+    fn serve(&mut self, host: &mut Host, now: Now) {
+        if let Some(seed) = self.bootstrap.borrow().digest_seed() {
+            host.store_mut().seed_digests(seed);
+        }
+        if host.shard().is_some() {
+            return;
+        }
+        let Some(layout) = self.bootstrap.borrow().layout() else { return };
+        let Some(clock) = self.bootstrap.borrow().clock(now.wall_ms) else {
+            let reason = "waiting for the clock to pass what this node stamped before";
+            self.readiness.wait_for(reason.to_owned());
+            return;
+        };
+        let LocalNode { me, process, gateway, .. } = *self.links.node();
+        let first_name = self.bootstrap.borrow().first_name();
+        let mut options =
+            kvorum_shard::Options { seed: process, first_name, ..kvorum_shard::Options::new(me) };
+        let Convergence { hinted_handoff, anti_entropy_interval, gc_lag, gc_interval } =
+            self.convergence;
+        let leaderless = &mut options.leaderless;
+        (leaderless.hints, leaderless.gc_lag) = (hinted_handoff, gc_lag);
+        leaderless.gc_interval = gc_interval;
+        options.anti_entropy_interval = anti_entropy_interval;
+        host.install(now, Shard::new(options, Arc::clone(&layout), clock));
+        self.readiness.bootstrapped(now.mono);
+        self.shared.publish_layout(Arc::clone(&layout));
+        let peers: Vec<NodeId> = layout.nodes().iter().copied().filter(|id| *id != me).collect();
+        self.links.open(&peers);
+        let nodes = layout.nodes().len();
+        if gateway {
+            tracing::info!("serving as a gateway of a cluster of {nodes} nodes");
+        } else {
+            self.members.open(layout.nodes(), self.bootstrap.borrow().start());
+            for wish in self.bootstrap.borrow().ungranted() {
+                tracing::warn!("a setting of a cluster's birth is ignored: {wish}");
+            }
+            tracing::info!("serving in a cluster of {nodes} nodes");
+        }
+        self.publish_status(host);
+    }
+
+    /// Stops a node that must not serve.
+    fn refuse(&mut self, host: &mut Host, now: Now, error: StartError) {
+        tracing::error!("{error}");
+        self.readiness.wait_for(error.to_string());
+        self.refusal = Some(error);
+        self.stop(host, now);
+    }
+
+    /// Answers the Hello of a node or gateway.
+    fn greeted(
+        &mut self,
+        host: &mut Host,
+        now: Now,
+        announcement: &Announcement,
+        answer: oneshot::Sender<Announcement>,
+    ) {
+        if let Ok(Greeting::Registration(visit)) = Greeting::decode(announcement.body.clone()) {
+            let body = self.register_gateway(host, announcement, &visit).encode();
+            // It comes again if this is lost.
+            let _ = answer.send(Announcement { body, ..self.ourselves.clone() });
+            return;
+        }
+        self.report_progress(host);
+        let mut bootstrap = self.bootstrap.borrow_mut();
+        record_watermarks(host, &mut bootstrap);
+        let (body, met) = bootstrap.greeted(announcement, now.mono);
+        drop(bootstrap);
+        // An asker that has gone away asks again.
+        let _ = answer.send(Announcement { body, ..self.ourselves.clone() });
+        let Some(Met::Peer(id, process)) = met else { return };
+        self.links.introduced(id, process, &announcement.name);
+        // A node that introduces itself is reachable. Only the dialling side concludes something
+        // from it, or two nodes would greet each other without a pause.
+        if self.links.node().me < id && !self.links.is_up(id) {
+            self.links.knock(id);
+        }
+        self.advance_bootstrap(host, now);
+    }
+
+    /// Answers a gateway's registration.
+    fn register_gateway(
+        &self,
+        host: &mut Host,
+        said: &Announcement,
+        visit: &Registration,
+    ) -> Greeting {
+        let serves = host.shard().is_some() && !self.shutdown.is_leaving();
+        let lender = host.shard_mut().filter(|_| visit.nameless);
+        let names = lender.and_then(Shard::lend_request_ids);
+        let answer = self.bootstrap.borrow().admit(visit, serves, names);
+        if matches!(answer, Greeting::Pass(_)) && !self.links.visited(visit, said) {
+            let reason = format!("another gateway has drawn the id {}", visit.gateway);
+            return Greeting::Refused(Refusal { kind: RefusalKind::Busy, reason });
+        }
+        answer
+    }
+
+    /// Updates the durable LSN and clock that this node announces in Hello.
+    fn report_progress(&self, host: &Host) {
+        let clock = host.shard().map_or(Hlc::default(), Shard::clock);
+        self.bootstrap.borrow_mut().progress(host.durable(), clock);
+    }
+
+    pub(crate) fn peer_connected(&self, peer: NodeId, process: u64, now: Now) {
+        self.bootstrap.borrow_mut().connected(peer, process, now.mono);
+    }
+
+    /// Must be called before the shard learns of the loss, while it knows the peer's durable LSN.
+    pub(crate) fn peer_disconnected(&self, host: &Host, peer: NodeId) {
+        let mut bootstrap = self.bootstrap.borrow_mut();
+        record_watermarks(host, &mut bootstrap);
+        bootstrap.disconnected(peer);
+    }
+
+    /// A sync has started on the WAL thread.
+    pub(crate) const fn sync_started(&mut self, now: Mono) {
+        self.disk_pace.begun(now);
+    }
+
+    /// A sync has completed: the log is durable up to [`Host::durable`].
+    pub(crate) fn synced(&mut self, host: &mut Host, took: Duration) {
+        self.disk_pace.synced(took);
+        self.quarantine.reply_durable(host.durable());
+        self.report_progress(host);
+        let now = self.clock.now();
+        if self.bootstrap.borrow_mut().persisted(now.mono) {
+            self.advance_bootstrap(host, now);
+        }
+    }
+
+    /// Rebuilds every replica from the other nodes, because this node has lost data.
+    fn rebuild_all(&mut self, host: &mut Host, now: Now, reason: &str, clock_above: Hlc) {
+        let Some(shard) = host.shard_mut() else { return };
+        if self.bootstrap.borrow().is_rebuilding() {
+            return;
+        }
+        shard.observe(clock_above);
+        let me = self.links.node().me;
+        let held: Vec<PartitionId> = shard.layout().partitions_on(me).collect();
+        tracing::warn!(
+            "[REPLICATE] {} partitions are copied from other nodes: {reason}",
+            held.len()
+        );
+        self.bootstrap.borrow_mut().rebuild(&held);
+        if held.is_empty() {
+            self.bootstrap.borrow_mut().all_rebuilt(host.store_mut());
+        }
+        host.step(now, In::Rebuild(held));
+        self.publish_status(host);
+    }
+
+    /// Rebuilds partitions with corrupt records, once all their other replicas are up: a replica
+    /// that is rebuilding does not answer reads.
+    fn rebuild_corrupt(&mut self, host: &mut Host, now: Now) {
+        self.corrupt.extend(host.store_mut().take_corrupt());
+        let Some(shard) = host.shard() else { return };
+        let (layout, me) = (Arc::clone(shard.layout()), self.links.node().me);
+        let whole = |partition: PartitionId| {
+            let replicas = layout.replicas(partition);
+            replicas.len() > 1 && replicas.iter().all(|id| *id == me || shard.is_up(*id))
+        };
+        let mut partitions = Vec::new();
+        self.corrupt.retain(|(keyspace, slot)| match layout.partition_of(*keyspace, *slot) {
+            Some(partition) if whole(partition) => {
+                partitions.push(partition);
+                false
+            }
+            other => other.is_some(),
+        });
+        partitions.sort_unstable();
+        partitions.dedup();
+        if !partitions.is_empty() {
+            let count = partitions.len();
+            tracing::warn!("[REPLICATE] {count} partitions hold damaged records: copying them");
+            host.step(now, In::Rebuild(partitions));
+            self.readiness.invalidate();
+        }
+    }
+
+    /// The shard has abandoned a replica and rebuilds it.
+    pub(crate) fn replica_failed(&mut self, partition: PartitionId, reason: &str) {
+        self.readiness.invalidate();
+        tracing::error!(
+            "[REPLICATE] partition {} of placement {} is given up here and copied from \
+                         another node: {reason}",
+            partition.number,
+            partition.placement
+        );
+    }
+
+    /// A partition was rebuilt, durably.
+    pub(crate) fn rebuilt(&mut self, host: &mut Host, partition: PartitionId) {
+        if !self.readiness.is_incomplete() {
+            self.readiness.invalidate();
+        }
+        let done = self.bootstrap.borrow_mut().rebuilt(partition, host.store_mut());
+        if done {
+            tracing::info!("[REPLICATE] all partitions have been copied from other nodes");
+            self.advance_bootstrap(host, self.clock.now());
+            self.publish_status(host);
+        }
+    }
+
+    /// The membership record says, durably, that no data is missing.
+    fn rebuild_recorded(&mut self, host: &Host) {
+        if self.readiness.is_incomplete() && host.store().corruption().is_none() {
+            self.readiness.mark_complete();
+            // Until their next hello the peers remember the old log, and would accept it back.
+            self.bootstrap.borrow_mut().rebuild_recorded();
+            for (peer, _) in self.links.signs() {
+                self.links.knock(peer);
+            }
+        }
+    }
+
+    /// Leaves timestamping to other nodes while this node's clock is skewed.
+    fn check_clock(&mut self, host: &mut Host, now: Now) {
+        let (ahead, suspect) = self.members.clock_error_ms();
+        if suspect == self.clock_suspect {
+            return;
+        }
+        self.clock_suspect = suspect;
+        match ahead.filter(|_| suspect) {
+            Some(ahead) => tracing::error!(
+                "the clocks of the other nodes are {ahead} ms ahead of this node's: other nodes \
+                 take the writes that come here until it is right"
+            ),
+            None => tracing::info!("this node's clock agrees with the others' again"),
+        }
+        host.step(now, In::ClockSuspect(self.clock_suspect));
+    }
+
+    /// Gives up leadership while this node's disk is slow.
+    fn check_disk(&mut self, host: &mut Host, now: Now) {
+        if !self.disk_pace.look(now.mono) {
+            return;
+        }
+        let slow = self.disk_pace.is_slow();
+        if slow {
+            tracing::error!(
+                "syncs of the log have taken more than 500 ms for half a minute: other nodes lead \
+                 the partitions of strong keyspaces until this node's disk is well"
+            );
+        } else {
+            tracing::info!("this node's disk has been well for a minute: it may lead again");
+        }
+        host.step(now, In::SlowDisk(slow));
+    }
+
+    /// Starts anti-entropy with one node, or with all.
+    fn repair_now(&self, host: &mut Host, now: Now, with: Option<NodeId>) -> Outcome<()> {
+        if host.shard().is_none() {
+            return Err(self.readiness.not_serving());
+        }
+        tracing::info!("[ANTI-ENTROPY] replicas are compared because somebody asked for it");
+        host.step(now, In::CompareNow(with.into_iter().collect()));
+        Ok(())
+    }
+
+    /// Logs and counts a replica's report, and adds it to the status.
+    pub(crate) fn report(&mut self, now: Now, partition: PartitionId, report: &Report) {
+        self.reports.take(partition, report);
+        self.status.report(now, partition, report);
+    }
+
+    /// Counts replication attempts and failures.
+    #[inline]
+    pub(crate) fn count(&mut self, event: Event) {
+        match event {
+            Event::UnderReplicated => self.reports.under_replicated(),
+            // A leader sends an entry to all other replicas, again until they have it.
+            Event::Proposed => {
+                let others = self.bootstrap.borrow().replication().saturating_sub(1);
+                self.reports.replicated(others as u64);
+            }
+            _ => {}
+        }
+    }
+
+    /// Publishes a change of readiness. Called once the shard has ended its turn.
+    pub(crate) fn publish_readiness(&mut self, host: &mut Host) {
+        if host.shard().is_some() && self.readiness.take_changed() {
+            self.publish_status(host);
+        }
+    }
+
+    /// Publishes the status, the gauges and the health report.
+    pub(crate) fn publish_status(&mut self, host: &mut Host) {
+        let stats = host.shard().map(Shard::stats).unwrap_or_default();
+        let leaving = self.shutdown.is_leaving();
+        let condition = Condition {
+            serving: self.readiness.assess(host.shard(), &stats, leaving, self.clock.mono()),
+            leaving,
+            rebuilding: self.readiness.partitions_to_rebuild(&stats),
+            disk_slow: self.disk_pace.is_slow(),
+        };
+        self.reports.set_sent_records(stats.sent_records);
+        self.status.publish(host, &stats, condition);
+    }
+
+    fn stop(&mut self, host: &mut Host, now: Now) {
+        self.shutdown.stop(now.mono);
+        self.publish_status(host);
+    }
+
+    /// Advances a graceful shutdown. Called once in every turn.
+    pub(crate) fn advance_shutdown(&mut self, host: &Host, connections: &Connections, now: Now) {
+        self.shutdown.advance(host, connections, now);
+    }
+
+    pub(crate) const fn shutdown(&self) -> &Shutdown {
+        &self.shutdown
+    }
+
+    /// Leaves gossip, closes all links and returns why the node ended.
+    pub(crate) fn close(&mut self) -> Ending {
+        self.members.close();
+        self.links.close();
+        self.refusal.take().map_or(Ok(()), Err)
+    }
+}
+
+/// Records the durable LSNs that connected peers have reported in their frames. No peer has
+/// acknowledged anything beyond, so one that returns with less has lost data.
+fn record_watermarks(host: &Host, bootstrap: &mut Bootstrap) {
+    let Some(shard) = host.shard() else { return };
+    for peer in shard.layout().nodes() {
+        if let Some(durable) = shard.durable_of(*peer) {
+            bootstrap.told(*peer, durable);
+        }
+    }
+}
+
+/// Starts rotating the data key, or rewrapping it with a new master key.
+fn change_keys(store: &mut Store, masters: Option<Vec<MasterKey>>) -> Outcome<()> {
+    match masters {
+        Some(masters) => store.rewrap_keys(masters),
+        None if store.rotate_key() => {}
+        None => {
+            let text = "an earlier data key is still being replaced: kvorum key status";
+            return Err(Error::invalid(text));
+        }
+    }
+    tracing::info!("[STORE] a key of the data is replaced because somebody asked for it");
+    Ok(())
+}

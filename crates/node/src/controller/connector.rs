@@ -1,0 +1,147 @@
+//! Keeps a peer introduced and connected: one task per entry of the peer list.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use kvorum_core::NodeId;
+use tokio::task::spawn_local;
+use tokio::time::timeout;
+
+use super::bootstrap::{Bootstrap, Met};
+use crate::announcement::Announcement;
+use crate::inbox::{Arrival, Control, Inbox};
+use crate::options::{Options, PeerAddress};
+use crate::peer::{Links, connect, introduce};
+
+/// The pauses between attempts: doubling from the first to the last.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
+/// While this node does not serve yet, pauses stay short.
+const EAGER_PAUSE: Duration = Duration::from_millis(500);
+
+/// Keeps one peer introduced and connected.
+pub(super) struct Keeper {
+    /// The place of the peer in the list of peers.
+    place: usize,
+    address: PeerAddress,
+    /// What this node says of itself, but for its bootstrap state.
+    ourselves: Announcement,
+    bootstrap: Rc<RefCell<Bootstrap>>,
+    links: Rc<Links>,
+    inbox: Rc<Inbox>,
+}
+
+impl Keeper {
+    /// Starts the tasks that introduce this node to its peers and keep it connected.
+    pub(super) fn spawn_all(
+        options: &Options,
+        ourselves: &Announcement,
+        bootstrap: &Rc<RefCell<Bootstrap>>,
+        links: &Rc<Links>,
+        inbox: &Rc<Inbox>,
+    ) {
+        for (place, address) in options.peers.iter().cloned().enumerate() {
+            if address.id == Some(options.id) {
+                continue;
+            }
+            let keeper = Keeper {
+                place,
+                address,
+                ourselves: ourselves.clone(),
+                bootstrap: Rc::clone(bootstrap),
+                links: Rc::clone(links),
+                inbox: Rc::clone(inbox),
+            };
+            spawn_local(keeper.run());
+        }
+    }
+
+    /// Introduces this node until both serve, dials the peer if that is this node's part, and
+    /// starts over when the connection is lost or a rebuild ends. Ends only if the peer is this
+    /// node itself.
+    async fn run(self) {
+        let mut pause = Pause::new();
+        let mut peer = self.address.id;
+        let mut complaint = String::new();
+        let mut announced = 0;
+        loop {
+            let rebuilds = self.bootstrap.borrow().rebuilds();
+            let connected = announced == rebuilds && peer.is_some_and(|id| self.links.is_up(id));
+            if connected {
+                pause = Pause::new();
+                complaint.clear();
+            } else {
+                match self.attempt().await {
+                    Ok(Met::Peer(id, _) | Met::Stranger(id)) => {
+                        (peer, announced) = (Some(id), rebuilds);
+                    }
+                    Ok(Met::Myself) => return,
+                    Err(reason) if reason == complaint => {}
+                    Err(reason) => {
+                        let PeerAddress { host, port, .. } = &self.address;
+                        tracing::warn!("[GOSSIP] no connection to {host}:{port}: {reason}");
+                        complaint = reason;
+                    }
+                }
+            }
+            let knock = peer.and_then(|id| self.links.knocker(id));
+            let wait = pause.next(self.links.is_open());
+            match knock {
+                // The loss of the connection or the end of a rebuild ends the wait.
+                Some(knock) if connected => knock.notified().await,
+                // News of the peer end the pause.
+                Some(knock) => {
+                    if timeout(wait, knock.notified()).await.is_ok() {
+                        pause = Pause::new();
+                    }
+                }
+                None => tokio::time::sleep(wait).await,
+            }
+        }
+    }
+
+    async fn attempt(&self) -> Result<Met, String> {
+        let body = self.bootstrap.borrow().hello(self.place);
+        let ours = Announcement { body, ..self.ourselves.clone() };
+        let gate = self.address.id.and_then(|id| self.links.gate(id));
+        let answer = introduce(&self.address, ours, self.links.guard(), gate).await?;
+        let now = self.links.mono();
+        let met = self.bootstrap.borrow_mut().answered(self.place, &answer, now);
+        self.inbox.push(Arrival::Control(Control::HelloAnswered));
+        if let Ok(Met::Peer(id, process)) = met {
+            self.links.introduced(id, process, &answer.name);
+            // The node with the lower id dials, so that there is one connection; the other one
+            // has knocked by its introduction.
+            if self.links.node().dials(id) && self.links.is_open() && !self.links.is_up(id) {
+                self.dial(id, answer.advertised.peer_port).await?;
+            }
+        }
+        met
+    }
+
+    async fn dial(&self, id: NodeId, port: u16) -> Result<(), String> {
+        connect(&self.links, id, &self.address.host, port).await
+    }
+}
+
+/// Pauses that double, each drawn at random from its second half so that nodes do not march in
+/// step.
+struct Pause {
+    next: Duration,
+}
+
+impl Pause {
+    const fn new() -> Pause {
+        Pause { next: PAUSES.0 }
+    }
+
+    fn next(&mut self, open: bool) -> Duration {
+        let longest = if open { PAUSES.1 } else { EAGER_PAUSE };
+        let full = self.next.min(longest);
+        self.next = (full * 2).min(PAUSES.1);
+        let half = full / 2;
+        let micros = u64::try_from(half.as_micros()).unwrap_or(u64::MAX).max(1);
+        // Without randomness the pauses are merely regular.
+        half + Duration::from_micros(crate::random::random().map_or(0, |number| number % micros))
+    }
+}

@@ -1,0 +1,117 @@
+//! Decides whether the node is ready.
+//!
+//! **Invariant:** a ready node counts in the quorums of all its partitions, and still does after a
+//! restart, so an operator may take the next node's disk away.
+
+use std::time::Duration;
+
+use kvorum_core::{Error, Mono};
+use kvorum_shard::{Shard, Stats};
+
+use crate::status::Serving;
+
+/// After this long a node says that it serves even if it sees no majority of the nodes.
+const ALONE: Duration = Duration::from_secs(5);
+
+/// The inputs of readiness that the shard does not know.
+#[derive(Default)]
+pub(super) struct Readiness {
+    /// The replicas have read their stored state, which may be that of an interrupted rebuild.
+    opened: bool,
+    /// The data directory is marked as incomplete: a restart would rebuild every replica again.
+    incomplete: bool,
+    /// The status must be published at the end of this turn.
+    changed: bool,
+    gateway: bool,
+    /// The reason why bootstrap is not complete.
+    waiting: String,
+    bootstrapped: Option<Mono>,
+    /// A majority of the nodes was connected once, or the wait for it timed out.
+    connected: bool,
+}
+
+impl Readiness {
+    pub(super) fn new(gateway: bool) -> Readiness {
+        Readiness { gateway, waiting: "starting".to_owned(), ..Readiness::default() }
+    }
+
+    pub(super) fn wait_for(&mut self, reason: String) {
+        self.waiting = reason;
+    }
+
+    /// The error for a request that arrives before bootstrap is complete.
+    pub(super) fn not_serving(&self) -> Error {
+        Error::NotServing(self.waiting.clone().into())
+    }
+
+    pub(super) const fn bootstrapped(&mut self, now: Mono) {
+        self.bootstrapped = Some(now);
+    }
+
+    pub(super) const fn is_incomplete(&self) -> bool {
+        self.incomplete
+    }
+
+    pub(super) const fn mark_incomplete(&mut self) {
+        self.incomplete = true;
+    }
+
+    pub(super) const fn mark_complete(&mut self) {
+        (self.incomplete, self.changed) = (false, true);
+    }
+
+    /// Has the status published at the end of this turn.
+    pub(super) const fn invalidate(&mut self) {
+        self.changed = true;
+    }
+
+    /// Whether the status must be published, now that the shard has ended a turn.
+    pub(super) const fn take_changed(&mut self) -> bool {
+        let changed = self.changed || !self.opened;
+        (self.opened, self.changed) = (true, false);
+        changed
+    }
+
+    /// The partitions left to rebuild. The last one counts until the directory's mark is cleared.
+    pub(super) fn partitions_to_rebuild(&self, shard: &Stats) -> usize {
+        shard.rebuilding.max(self.incomplete.into())
+    }
+
+    pub(super) fn assess(
+        &mut self,
+        shard: Option<&Shard>,
+        stats: &Stats,
+        leaving: bool,
+        now: Mono,
+    ) -> Serving {
+        let (connected, rebuilding) =
+            (self.has_connected(shard, now), self.partitions_to_rebuild(stats));
+        if leaving {
+            Serving::No("stopping".to_owned())
+        } else if shard.is_none() {
+            Serving::No(self.waiting.clone())
+        } else if !connected {
+            Serving::No("connecting to the other nodes".to_owned())
+        } else if !self.opened {
+            Serving::No("opening its replicas".to_owned())
+        } else if self.gateway && stats.peer_bytes.is_empty() {
+            Serving::No("no node of the cluster is connected".to_owned())
+        } else if rebuilding > 0 {
+            Serving::Rebuilding(rebuilding)
+        } else {
+            Serving::Yes
+        }
+    }
+
+    /// Whether this node has been connected to a majority since its start. Until then it accepts
+    /// requests but can answer few of them, so it is not ready.
+    fn has_connected(&mut self, shard: Option<&Shard>, now: Mono) -> bool {
+        if let (false, Some(shard), Some(since)) = (self.connected, shard, self.bootstrapped) {
+            let nodes = shard.layout().nodes();
+            let up = nodes.iter().filter(|node| shard.is_up(**node)).count();
+            let waited = now.since(since);
+            self.connected = up > nodes.len() / 2 || waited > ALONE;
+        }
+        self.connected
+    }
+}

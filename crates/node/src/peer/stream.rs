@@ -1,0 +1,43 @@
+//! The gRPC streams of a peer connection, and their limits and timeouts.
+
+use std::time::Duration;
+
+use kvorum_proto::kvorum::peer::v1::Frame;
+use tonic::Streaming;
+use tonic::transport::Channel;
+
+use super::outgoing::Outgoing;
+use crate::guard::Proof;
+
+/// The longest message of a stream.
+pub(super) const MESSAGE_BYTES: usize = 32 << 20;
+/// HTTP/2 windows: large enough never to be what limits a stream.
+pub(super) const STREAM_WINDOW: u32 = 16 << 20;
+pub(super) const CONNECTION_WINDOW: u32 = 32 << 20;
+/// How long each step of a handshake may take.
+pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+/// HTTP/2 pings notice a dead connection even while a long message is on its way.
+pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(1);
+/// Where another one asks that often, seldom is enough: whoever has dialled asks those who have not, and what
+/// cuts off the stream of large messages cuts off the one beside it. Only a gateway that vanishes looks
+/// connected for some seconds more.
+pub(super) const SECOND_KEEP_ALIVE: Duration = Duration::from_secs(5);
+pub(super) const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// One open stream.
+#[derive(Debug)]
+pub(super) struct Half {
+    pub(super) incoming: Streaming<Frame>,
+    pub(super) outgoing: Outgoing,
+    /// What the other end has proved.
+    pub(super) proof: Proof,
+    /// The dialling side owns the transport.
+    pub(super) channel: Option<Channel>,
+}
+
+/// The streams of one connection.
+#[derive(Debug)]
+pub(super) struct Streams {
+    pub(super) data: Half,
+    pub(super) bulk: Half,
+}

@@ -1,0 +1,243 @@
+//! What the turn remembers of the requests it has answered: rates, latencies, hot keys, slow requests.
+//!
+//! Everything here runs once per request on the shard thread, so it is a few additions and a copy of a
+//! few bytes: no lock, no allocation, no reading of a clock. Only a request that is traced costs more.
+
+mod hot_keys;
+mod latencies;
+mod meters;
+mod request;
+mod slow;
+mod times;
+
+use std::time::{Duration, SystemTime};
+
+use kvorum_core::{Error, Mono, Now, Outcome, Reply, Request};
+
+use self::hot_keys::HotKeys;
+use self::latencies::Latencies;
+use self::meters::{Ending, Meters};
+pub(crate) use self::request::Asked;
+use self::request::{Traced, key_of};
+use self::slow::SlowRequests;
+use self::times::{Spent, Times};
+use crate::activity::Activity;
+use crate::traces::{Operation, Span, SpanContext, Tracer, Work};
+
+/// How many requests were answered per second, and how fast.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Rates {
+    pub(crate) reads: u64,
+    pub(crate) writes: u64,
+    pub(crate) failures: u64,
+    pub(crate) median_us: u64,
+    pub(crate) p99_us: u64,
+}
+
+/// Remembers requests.
+pub(crate) struct Recorder {
+    reads: u64,
+    writes: u64,
+    failures: u64,
+    latencies: Latencies,
+    meters: Meters,
+    hot_keys: HotKeys,
+    slow: SlowRequests,
+    tracer: Option<Tracer>,
+    times: Times,
+    longest_wait: Duration,
+}
+
+impl Recorder {
+    pub(crate) fn new(seed: u64, tracer: Option<Tracer>) -> Recorder {
+        Recorder {
+            reads: 0,
+            writes: 0,
+            failures: 0,
+            latencies: Latencies::new(),
+            meters: Meters::new(),
+            hot_keys: HotKeys::new(seed),
+            slow: SlowRequests::default(),
+            tracer,
+            times: Times::default(),
+            longest_wait: Duration::ZERO,
+        }
+    }
+
+    /// A request is handed to the shard in the turn that began at `taken`; `span` is its own if it is
+    /// traced.
+    pub(crate) fn asked(
+        &mut self,
+        request: &Request,
+        arrived: Mono,
+        taken: Mono,
+        span: Option<SpanContext>,
+    ) -> Asked {
+        let key = key_of(&request.op);
+        if !key.is_empty() {
+            self.hot_keys.asked(request.keyspace, key);
+        }
+        self.meters.arrived(request.consistency);
+        let traced = span.map(|span| self.trace(span, request, taken));
+        Asked { traced, ..Asked::new(request, arrived, taken) }
+    }
+
+    /// It is answered.
+    pub(crate) fn answered(&mut self, asked: &Asked, outcome: &Outcome<Reply>, now: Now) {
+        if asked.is_write {
+            self.writes += 1;
+        } else {
+            self.reads += 1;
+        }
+        let error = outcome.as_ref().err();
+        let ending = match error {
+            None => Ending::Answered,
+            Some(error) if is_ours(error) => Ending::Failed,
+            Some(_) => Ending::Refused,
+        };
+        self.failures += u64::from(ending == Ending::Failed);
+        let took = now.mono.since(asked.arrived);
+        self.meters.count(asked.kind, ending, took);
+        self.latencies.add(took);
+        if self.slow.is_slow(took) {
+            self.slow.add(asked, took, error.map(Error::code), now.wall_ms);
+        }
+        if let Some(traced) = &asked.traced {
+            self.tell(asked, traced, took, error.map(Error::code), now.mono);
+        }
+    }
+
+    /// What was answered during the last `span`, which ends now.
+    pub(crate) fn take(&mut self, span: Duration) -> Rates {
+        let seconds = span.as_secs_f64().max(0.001);
+        let rate = |count: &mut u64| (std::mem::take(count) as f64 / seconds).round() as u64;
+        self.latencies.second();
+        self.meters.second();
+        self.hot_keys.second(seconds);
+        self.slow.second();
+        Rates {
+            reads: rate(&mut self.reads),
+            writes: rate(&mut self.writes),
+            failures: rate(&mut self.failures),
+            median_us: self.latencies.at_most(50),
+            p99_us: self.latencies.at_most(99),
+        }
+    }
+
+    /// The hot keys and the slow requests.
+    pub(crate) fn activity(&self) -> Activity {
+        Activity { hot_keys: self.hot_keys.list().into(), slow: self.slow.list() }
+    }
+
+    /// The time that the shard thread spends in turns and syncs.
+    pub(crate) const fn times(&mut self) -> &mut Times {
+        &mut self.times
+    }
+
+    /// Records the queue delay of a turn.
+    pub(crate) fn waited(&mut self, waited: Duration) {
+        self.longest_wait = self.longest_wait.max(waited);
+    }
+
+    /// The longest queue delay since the last call.
+    pub(crate) fn take_longest_wait(&mut self) -> Duration {
+        std::mem::take(&mut self.longest_wait)
+    }
+
+    fn trace(&self, context: SpanContext, request: &Request, taken: Mono) -> Box<Traced> {
+        let (consistency, spent) = (request.consistency, self.times.spent(taken));
+        Box::new(Traced { context, consistency, spent })
+    }
+
+    /// Tells of a request that is answered `now`.
+    fn tell(
+        &self,
+        asked: &Asked,
+        traced: &Traced,
+        took: Duration,
+        error: Option<&'static str>,
+        now: Mono,
+    ) {
+        let Some(tracer) = &self.tracer else { return };
+        let Spent { turns, syncs } = self.times.spent(now).since(traced.spent);
+        let operation = Operation {
+            kind: asked.kind.name(),
+            keyspace: asked.keyspace,
+            consistency: traced.consistency,
+            waited: asked.taken.since(asked.arrived),
+            turns,
+            syncs,
+            error,
+        };
+        let work = Work::Operation(operation);
+        tracer.push(Span { context: traced.context, ended: SystemTime::now(), took, work });
+    }
+}
+
+/// Whether an error is no fault of the client's.
+const fn is_ours(error: &Error) -> bool {
+    !matches!(
+        error,
+        Error::Invalid(_)
+            | Error::NoKeyspace(_)
+            | Error::NotStrong(_)
+            | Error::CrossSlot
+            | Error::KeyReused
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use kvorum_core::{Executed, Expiry, Identity, KeyspaceId, Op};
+
+    use super::request::KEY_START;
+    use super::*;
+
+    fn request(op: Op) -> Request {
+        Request {
+            identity: Identity::ANONYMOUS,
+            keyspace: KeyspaceId::DEFAULT,
+            op,
+            consistency: None,
+            min_version: None,
+            key: None,
+            deadline: Mono(0),
+        }
+    }
+
+    #[test]
+    fn reads_writes_and_failures_are_told_per_second() {
+        let mut recorder = Recorder::new(1, None);
+        let now = Now { mono: Mono(12_000), wall_ms: 5 };
+        let key = Bytes::from_static(b"k");
+        let put = Op::Put { key: key.clone(), value: key.clone(), expiry: Expiry::Never, tag: 0 };
+        let put = Asked::new(&request(put), Mono(1_000), Mono(3_000));
+        let delete = Asked::new(&request(Op::Delete { key }), Mono(11_000), Mono(11_000));
+        let lost = Err(Error::CoordinatorLost { executed: Executed::Unknown });
+        for _ in 0..10 {
+            recorder.answered(&put, &lost, now);
+            recorder.answered(&delete, &Err(Error::CrossSlot), now);
+        }
+        let rates = recorder.take(Duration::from_secs(2));
+        assert_eq!((rates.reads, rates.writes, rates.failures), (0, 10, 5));
+        assert!((900..=1100).contains(&rates.median_us), "{rates:?}");
+        assert!((9_900..=12_100).contains(&rates.p99_us), "{rates:?}");
+        assert_eq!(recorder.take(Duration::from_secs(2)).writes, 0);
+        let slow = recorder.activity().slow;
+        let first = slow.first().unwrap();
+        assert_eq!((first.kind, first.key_start.as_ref(), first.key_len), ("put", &b"k"[..], 1));
+        assert_eq!(
+            (first.took, first.waited),
+            (Duration::from_millis(11), Duration::from_millis(2))
+        );
+        assert_eq!(first.error, Some("COORDINATORLOST"));
+    }
+
+    #[test]
+    fn a_long_key_is_remembered_by_its_beginning() {
+        let key = Bytes::from(vec![b'x'; 4096]);
+        let asked = Asked::new(&request(Op::Delete { key }), Mono(0), Mono(0));
+        assert_eq!((asked.key_start().len(), asked.key_len), (KEY_START, 4096));
+    }
+}

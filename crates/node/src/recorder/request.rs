@@ -1,0 +1,103 @@
+//! The summary of a request that is kept until it is answered.
+
+use kvorum_core::{Consistency, KeyspaceId, Mono, Op, Request};
+
+use super::times::Spent;
+use crate::traces::SpanContext;
+
+/// How many bytes of a key are remembered until its request is answered.
+pub(super) const KEY_START: usize = 32;
+
+/// What is remembered of a request until it is answered.
+#[derive(Debug)]
+pub(crate) struct Asked {
+    pub(super) arrived: Mono,
+    /// When its turn began.
+    pub(super) taken: Mono,
+    pub(super) keyspace: KeyspaceId,
+    pub(super) kind: Kind,
+    pub(super) is_write: bool,
+    pub(super) key_len: u16,
+    pub(super) key_start: [u8; KEY_START],
+    pub(super) traced: Option<Box<Traced>>,
+}
+
+impl Asked {
+    pub(crate) fn new(request: &Request, arrived: Mono, taken: Mono) -> Asked {
+        let key = key_of(&request.op);
+        let mut key_start = [0; KEY_START];
+        key_start.iter_mut().zip(key).for_each(|(to, from)| *to = *from);
+        Asked {
+            arrived,
+            taken,
+            keyspace: request.keyspace,
+            kind: Kind::of(&request.op),
+            is_write: request.op.is_write(),
+            key_len: u16::try_from(key.len()).unwrap_or(u16::MAX),
+            key_start,
+            traced: None,
+        }
+    }
+
+    /// How the key begins.
+    pub(super) fn key_start(&self) -> &[u8] {
+        let len = usize::from(self.key_len).min(KEY_START);
+        self.key_start.get(..len).unwrap_or_default()
+    }
+}
+
+/// The key that a request is about; the first one of a transaction, nothing of a scan.
+pub(super) fn key_of(op: &Op) -> &[u8] {
+    match op {
+        Op::Get { key, .. } | Op::Put { key, .. } | Op::Delete { key } => key,
+        Op::Txn(txn) => txn.then.first().map_or(&[], |step| &step.key),
+        Op::Scan { .. } | Op::Count { .. } => &[],
+    }
+}
+
+/// What is asked, as metrics and the list of slow requests name it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Get,
+    Put,
+    Delete,
+    Txn,
+    Scan,
+    Count,
+}
+
+impl Kind {
+    pub(super) const ALL: [Kind; 6] =
+        [Kind::Get, Kind::Put, Kind::Delete, Kind::Txn, Kind::Scan, Kind::Count];
+
+    pub(super) const fn of(op: &Op) -> Kind {
+        match op {
+            Op::Get { .. } => Kind::Get,
+            Op::Put { .. } => Kind::Put,
+            Op::Delete { .. } => Kind::Delete,
+            Op::Txn(_) => Kind::Txn,
+            Op::Scan { .. } => Kind::Scan,
+            Op::Count { .. } => Kind::Count,
+        }
+    }
+
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Kind::Get => "get",
+            Kind::Put => "put",
+            Kind::Delete => "delete",
+            Kind::Txn => "txn",
+            Kind::Scan => "scan",
+            Kind::Count => "count",
+        }
+    }
+}
+
+/// What is remembered of a request because it is traced.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Traced {
+    pub(super) context: SpanContext,
+    pub(super) consistency: Option<Consistency>,
+    /// How the time had gone when its turn began.
+    pub(super) spent: Spent,
+}
