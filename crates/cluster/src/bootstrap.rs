@@ -1,33 +1,29 @@
-//! How blank nodes become a cluster exactly once, and how a node that comes back with less than
-//! it once acknowledged is found out.
+//! Cluster bootstrap: forms a cluster from blank nodes exactly once, and detects a node that
+//! restarts without data that it had acknowledged.
 //!
-//! Every node has a list of all nodes. They introduce themselves to each other ([`Hello`], in both
-//! directions at once) until everything is decided, again whenever they connect, and again after
-//! something they said has changed. From that follows:
+//! Every node has the full peer list. Nodes exchange a [`Hello`] (in both directions at once) until
+//! bootstrap is decided, on every reconnect, and whenever its content has changed.
 //!
-//! - **Birth.** A node without a cluster serves nothing until it has met all others of the list.
-//!   If none of them has a cluster either, it founds: it persists the layout and everybody's log
-//!   id. All nodes compute the same layout from the same list and check that they do, so it does
-//!   not matter who founds first, and a node that meets a bootstrapped one adopts its bootstrap. If a
-//!   node loses its disk meanwhile, two nodes may both found and remember different logs; of what
-//!   all must share, the seed of digests, the lower one counts from when they meet.
-//! - **Coming back.** Members remember each other's [`Watermark`]. A node of which a member
-//!   remembers another log, a durable record it has not recovered, or a start it has not seen, has
-//!   lost something: it is *rebuilding* and says so durably before it serves anything. What a
-//!   rebuild makes good is noted as [`Settled`], so that a member that hears of it late does not
-//!   object again.
-//! - **Duplicates.** While a process is connected under an id, another one is put off; if both
-//!   show signs of life, the newer is refused for good.
+//! - **Bootstrap.** A blank node serves nothing until it has met every other node of the list. If
+//!   all of them are blank, it persists the layout and every node's log id. All nodes compute the
+//!   same layout from the same list and verify that, so it does not matter which is first; a node
+//!   that meets a bootstrapped one adopts its record. If a node loses its disk meanwhile, two nodes
+//!   may both bootstrap and record different log ids. They must share only the digest seed, and the
+//!   lower one wins when they meet.
+//! - **Restart.** Members record each other's [`Watermark`]. A node has lost data if a member has
+//!   recorded another log id for it, a durable LSN that it did not recover, or a start that it has
+//!   not seen. It then durably marks itself as *rebuilding* before it serves. A loss that a rebuild
+//!   covers is recorded as [`Settled`], so that a member that learns of it late does not trigger
+//!   another one.
+//! - **Duplicate ids.** While one process is connected under an id, a second one is told to retry;
+//!   if both prove to be alive, the newer one is refused permanently.
 //!
-//! **Invariant:** what a node says of its cluster is durable: a [`Hello`] never tells of a bootstrap
+//! **Invariant:** a node announces only durable state: a [`Hello`] never carries a bootstrap record
 //! that [`Bootstrap::persisted`] has not confirmed.
 
-mod checks;
+mod duplicates;
 mod hello;
 mod membership;
-mod passes;
-mod rivals;
-mod stamping;
 mod watermarks;
 
 #[cfg(test)]
@@ -37,16 +33,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_core::{Hlc, Layout, Lsn, Mono, NodeId};
+use kvorum_core::{Hlc, HybridClock, Layout, Lsn, Mono, NodeId, RequestIdRange, Writer};
 
-pub use crate::codec::DecodeError;
+use duplicates::Duplicates;
 pub use hello::{
     Greeting, Hello, HelloError, Name, PROTOCOL, Refusal, RefusalKind, Settled, Watermark,
 };
+pub use kvorum_core::codec::DecodeError;
 pub use membership::{BootstrapRecord, Membership};
-use rivals::Rivals;
 use watermarks::{Claim, Watermarks};
 
+use crate::gateway::{Admission, Registration};
 use crate::peers;
 
 /// The key of the record that holds the membership, in [`kvorum_core::KeyspaceId::LOCAL`].
@@ -59,7 +56,7 @@ pub const WATERMARKS_KEY: &[u8] = b"watermarks";
 /// long all the same: the others may be gone for good.
 const SERVE_ANYWAY_AFTER: Duration = Duration::from_secs(5);
 
-/// What a process knows of itself when it starts.
+/// The identity and recovered log state of a starting process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
     /// The name of its cluster.
@@ -80,7 +77,7 @@ pub struct Candidate {
     pub corrupted: bool,
 }
 
-/// What a node has persisted; nothing at its first start.
+/// The bootstrap records read from disk; empty at the first start.
 #[derive(Clone, Debug, Default)]
 pub struct Persisted {
     /// The record of [`MEMBERSHIP_KEY`].
@@ -89,7 +86,7 @@ pub struct Persisted {
     pub watermarks: Option<Bytes>,
 }
 
-/// What is to be done.
+/// The driver's next action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
     /// Go on introducing this node to the missing ones, and ask again: after every introduction,
@@ -117,7 +114,7 @@ pub enum Decision {
     Refuse(Refusal),
 }
 
-/// The bootstrap state of one node. Its driver feeds it introductions and asks for decisions.
+/// The bootstrap state machine of one node. Its driver feeds it Hellos and polls for decisions.
 #[derive(Clone, Debug)]
 pub struct Bootstrap {
     me: Candidate,
@@ -131,10 +128,10 @@ pub struct Bootstrap {
     announced: bool,
     reason: String,
     clock_above: Hlc,
-    /// Who has introduced itself, and its log.
+    /// The peers that have sent a Hello, and their log ids.
     met: BTreeMap<NodeId, u128>,
     watermarks: Watermarks,
-    rivals: Rivals,
+    duplicates: Duplicates,
     refusal: Option<Refusal>,
 }
 
@@ -154,12 +151,12 @@ impl Bootstrap {
         let nodes = proposal.nodes().to_vec();
         let unreadable = |error: DecodeError| Refusal {
             kind: RefusalKind::OtherCluster,
-            reason: format!("the data directory's record of its cluster cannot be read: {error}"),
+            reason: format!("cannot read the membership record in the data directory: {error}"),
         };
         let membership = persisted.membership.map(Membership::decode).transpose();
         let membership = membership.map_err(unreadable)?;
         if let Some(membership) = &membership {
-            checks::directory(&me, &nodes, membership)?;
+            directory(&me, &nodes, membership)?;
         }
         let watermarks = persisted.watermarks.map(Watermarks::decode).transpose();
         let mut bootstrap = Bootstrap {
@@ -174,11 +171,11 @@ impl Bootstrap {
             clock_above: Hlc::default(),
             met: BTreeMap::new(),
             watermarks: watermarks.map_err(unreadable)?.unwrap_or_default(),
-            rivals: Rivals::default(),
+            duplicates: Duplicates::default(),
             refusal: None,
         };
         bootstrap.resume();
-        bootstrap.found_if_all_are_met();
+        bootstrap.bootstrap_if_all_are_met();
         Ok(bootstrap)
     }
 
@@ -198,12 +195,12 @@ impl Bootstrap {
         if replaced || (self.me.corrupted && !membership.rebuilding) {
             membership.rebuilding = true;
             self.durable = false;
-            "this node's log is damaged".clone_into(&mut self.reason);
+            "this node's log is corrupt".clone_into(&mut self.reason);
         }
     }
 
-    /// What this node says of itself to `to`, or to whoever listens at an address whose node is
-    /// not known yet. `durable` is how far its log is durable now, `clock` its hybrid clock.
+    /// The Hello for `to`, or for an address whose node is not known yet. `durable` is this node's
+    /// durable LSN, `clock` its hybrid clock.
     #[must_use]
     pub fn hello(&self, to: Option<NodeId>, durable: Lsn, clock: Hlc) -> Hello {
         let Candidate { cluster, node, nonce, log_id, recovered, .. } = self.me.clone();
@@ -235,7 +232,7 @@ impl Bootstrap {
     /// [`Refusal`]: this node will not work with the other one, and should tell it.
     pub fn receive(&mut self, hello: &Hello, now: Mono) -> Result<(), Refusal> {
         self.check(hello)?;
-        self.rivals.introduced(hello.node, hello.mark.nonce, now)?;
+        self.duplicates.introduced(hello.node, hello.mark.nonce, now)?;
         match (&hello.bootstrapped, &hello.known) {
             (Some(bootstrapped), Some(known)) => self.learn(hello.node, bootstrapped, known),
             // It does not know yet to whom it speaks, so it could not say what it remembers.
@@ -248,7 +245,7 @@ impl Bootstrap {
         if self.membership.is_some() {
             self.watermarks.introduced(hello);
         }
-        self.found_if_all_are_met();
+        self.bootstrap_if_all_are_met();
         Ok(())
     }
 
@@ -260,7 +257,7 @@ impl Bootstrap {
         }
     }
 
-    /// What is to be done. The answer changes with what is received, and with time while waiting.
+    /// The next action. It changes with the Hellos received, and with time while waiting.
     #[must_use]
     pub fn decide(&self, now: Mono) -> Decision {
         let majority = self.met.len() + 1 > self.nodes.len() / 2;
@@ -315,24 +312,24 @@ impl Bootstrap {
 
     /// A stream to the process `nonce` of a node is complete.
     pub fn connected(&mut self, node: NodeId, nonce: u64, now: Mono) {
-        self.rivals.connected(node, nonce, now);
+        self.duplicates.connected(node, nonce, now);
     }
 
     /// The process `nonce` of a node has given a sign of life.
     pub fn heard(&mut self, node: NodeId, nonce: u64, now: Mono) {
-        self.rivals.heard(node, nonce, now);
+        self.duplicates.heard(node, nonce, now);
     }
 
-    /// A connected node has told how far its log is durable; not necessarily just now.
+    /// Records a connected peer's durable LSN, which may be stale.
     pub fn told(&mut self, node: NodeId, durable: Lsn) {
-        if let Some(nonce) = self.rivals.process(node) {
+        if let Some(nonce) = self.duplicates.process(node) {
             self.watermarks.reported(node, nonce, durable);
         }
     }
 
     /// The stream is lost.
     pub fn disconnected(&mut self, node: NodeId) {
-        self.rivals.disconnected(node);
+        self.duplicates.disconnected(node);
     }
 
     /// The record to write under [`WATERMARKS_KEY`], if it is time to.
@@ -351,8 +348,8 @@ impl Bootstrap {
         others.filter(|node| !self.met.contains_key(node)).collect()
     }
 
-    /// Birth: everybody has been met, and nobody had a cluster to adopt.
-    fn found_if_all_are_met(&mut self) {
+    /// Bootstrap: everybody has been met, and nobody had a cluster to adopt.
+    fn bootstrap_if_all_are_met(&mut self) {
         if self.membership.is_some() || !self.missing().is_empty() {
             return;
         }
@@ -399,4 +396,154 @@ impl Bootstrap {
         membership.rebuilding = true;
         self.durable = false;
     }
+
+    /// Whether this node will work with the one that introduces itself.
+    fn check(&self, hello: &Hello) -> Result<(), Refusal> {
+        let refuse = |kind, reason| Err(Refusal { kind, reason });
+        let (me, other) = (&self.me, hello.node);
+        if hello.cluster != me.cluster {
+            let (ours, theirs) = (&me.cluster, &hello.cluster);
+            let reason = format!(
+                "node {other} belongs to the cluster {theirs:?} and node {} to {ours:?}",
+                me.node
+            );
+            return refuse(RefusalKind::OtherCluster, reason);
+        }
+        if other == me.node && hello.mark.nonce == me.nonce {
+            return refuse(RefusalKind::Myself, "this is the node itself".to_owned());
+        }
+        if other == me.node {
+            let reason = format!("another process already runs as node {other}");
+            return refuse(RefusalKind::Duplicate, reason);
+        }
+        if !self.nodes.contains(&other) {
+            let reason = format!("node {other} is not in the list of peers of node {}", me.node);
+            return refuse(RefusalKind::OtherNode, reason);
+        }
+        if hello.peers != peers::fingerprint(&self.nodes) {
+            let reason = format!("the nodes {} and {other} have different lists of peers", me.node);
+            return refuse(RefusalKind::OtherPeers, reason);
+        }
+        self.check_bootstrap(hello)
+    }
+
+    /// A blank node adopts its peer's bootstrap record; otherwise the two must agree.
+    fn check_bootstrap(&self, hello: &Hello) -> Result<(), Refusal> {
+        let (mine, other) = (self.me.node, hello.node);
+        let theirs = hello.bootstrapped.as_ref();
+        let ours = self.membership.as_ref().map(|membership| &membership.bootstrapped);
+        let same_layout = hello.layout == membership::fingerprint(self.layout());
+        let agreed = match (ours, theirs) {
+            (Some(ours), Some(theirs)) => same_layout && ours.is_the_bootstrap_of(theirs),
+            (None, None) => same_layout,
+            _ => true,
+        };
+        if agreed {
+            return Ok(());
+        }
+        let (kind, reason) = if ours.is_some() {
+            let reason = format!("the nodes {mine} and {other} bootstrapped different clusters");
+            (RefusalKind::OtherCluster, reason)
+        } else {
+            let ours = membership::replication(&self.proposal);
+            let reason = format!(
+                "node {mine} would bootstrap the cluster with {ours} replicas of each key and \
+                 node {other} with {}, or with other keyspaces or another release",
+                hello.replication
+            );
+            (RefusalKind::OtherSettings, reason)
+        };
+        Err(Refusal { kind, reason })
+    }
+
+    /// Admits a gateway, lending it request ids if it has none. It does not become a member. There
+    /// is no reply before bootstrap.
+    ///
+    /// # Errors
+    /// [`Refusal`]: it looks for another cluster, or has drawn the id of a node.
+    pub fn admit(
+        &self,
+        registration: &Registration,
+        request_ids: Option<RequestIdRange>,
+    ) -> Result<Option<Admission>, Refusal> {
+        let (me, nonce) = (self.me.node, self.me.nonce);
+        if registration.cluster != self.me.cluster {
+            let (ours, theirs) = (&self.me.cluster, &registration.cluster);
+            let reason = format!(
+                "node {me} belongs to the cluster {ours:?}; the gateway looks for {theirs:?}"
+            );
+            return Err(Refusal { kind: RefusalKind::OtherCluster, reason });
+        }
+        if self.nodes.contains(&registration.gateway) {
+            let reason = format!("node {} is not a gateway; restart it", registration.gateway);
+            return Err(Refusal { kind: RefusalKind::Busy, reason });
+        }
+        let known = self.membership.as_ref().filter(|_| self.announced);
+        Ok(known.map(|known| {
+            let bootstrapped = known.bootstrapped.clone();
+            Admission {
+                node: me,
+                nonce,
+                bootstrapped,
+                request_ids: request_ids.filter(|_| registration.needs_request_ids),
+            }
+        }))
+    }
+
+    /// The start number of this process: that of its log, unless an earlier log of this node was
+    /// started more often.
+    #[must_use]
+    pub fn start(&self) -> u32 {
+        let offset = self.membership.as_ref().map_or(0, |membership| membership.start_offset);
+        self.me.start.saturating_add(offset)
+    }
+
+    /// The clock that this process stamps versions with, once it serves at `wall_ms` (milliseconds
+    /// since 1970).
+    ///
+    /// A version holds the start number modulo [`Writer::STARTS`], so from there on an earlier
+    /// start has stamped under the same name. Nothing it stamped may be stamped again: there is no
+    /// clock as long as the wall clock has not passed every reading in the log.
+    #[must_use]
+    pub fn clock(&self, wall_ms: u64) -> Option<HybridClock> {
+        let rebuilding = self.membership.as_ref().is_some_and(|membership| membership.rebuilding);
+        let above = if rebuilding { self.clock_above } else { Hlc::default() };
+        let highest = self.me.highest.max(above);
+        let mut clock = HybridClock::new(Writer::new(self.me.node, self.start()), highest);
+        if self.start() >= Writer::STARTS {
+            if wall_ms <= highest.wall_ms() {
+                return None;
+            }
+            clock.observe(Hlc::from_wall_ms(wall_ms));
+        }
+        Some(clock)
+    }
+}
+
+/// Whether a data directory is the one this process should have.
+fn directory(me: &Candidate, nodes: &[NodeId], found: &Membership) -> Result<(), Refusal> {
+    let refuse = |kind, reason| Err(Refusal { kind, reason });
+    if found.cluster != me.cluster {
+        let reason = format!(
+            "the data directory belongs to the cluster {:?}, not to {:?}",
+            found.cluster, me.cluster
+        );
+        return refuse(RefusalKind::OtherCluster, reason);
+    }
+    if found.node != me.node {
+        let reason = format!("the data directory belongs to node {}, not {}", found.node, me.node);
+        return refuse(RefusalKind::OtherNode, reason);
+    }
+    if found.bootstrapped.layout.nodes() != nodes {
+        let list = |nodes: &[NodeId]| {
+            nodes.iter().map(ToString::to_string).collect::<Vec<String>>().join(",")
+        };
+        let reason = format!(
+            "the cluster was bootstrapped by the nodes {}, but the list of peers has {}",
+            list(found.bootstrapped.layout.nodes()),
+            list(nodes)
+        );
+        return refuse(RefusalKind::OtherPeers, reason);
+    }
+    Ok(())
 }

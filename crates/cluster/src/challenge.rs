@@ -1,39 +1,38 @@
-//! How two nodes show each other that they know the cluster's secret, before the first request of a
-//! connection that TLS does not protect.
+//! Mutual challenge-response authentication with the cluster secret, before the first request on a
+//! connection without TLS.
 //!
-//! | who | says | bytes |
+//! | sender | content | bytes |
 //! |---|---|---|
-//! | the node that dials | [`GREETING`], a random number | 16 + 32 |
-//! | the one that answers | a random number | 32 |
-//! | the node that dials | a proof for each secret it knows | 2 × 32 |
-//! | the one that answers | a proof with the secret it has found among them | 32 |
+//! | dialler | [`GREETING`], a nonce | 16 + 32 |
+//! | listener | a nonce | 32 |
+//! | dialler | a proof for each secret it knows | 2 × 32 |
+//! | listener | a proof with the secret that matched | 32 |
 //!
-//! A proof is an HMAC-SHA-256 over both numbers and the side that makes it. Both sides draw their
-//! number for this connection alone, so what somebody has recorded proves nothing later, and what one
-//! side says is of no use to the other.
+//! A proof is an HMAC-SHA-256 over both nonces and the sender's side. Nonces are fresh for each
+//! connection, so a proof can be neither replayed nor reflected.
 //!
-//! It keeps strangers out. Somebody who sits between two nodes can still read, and take over what
-//! they have begun: against that there is TLS.
+//! This keeps unauthenticated peers out. A man in the middle can still read and hijack the
+//! connection; only TLS prevents that.
 
 use hmac::Mac;
 
 use crate::membership::Secret;
 
-/// What the node that dials says first: nothing that begins like HTTP/2 or TLS.
+/// The dialler's first bytes, distinct from HTTP/2 and TLS.
 pub const GREETING: [u8; 16] = *b"kvorum secret 1\n";
 /// The length of the random number of each side.
 pub const NUMBER_BYTES: usize = 32;
 /// The length of a proof.
 pub const PROOF_BYTES: usize = 32;
-/// What the key is made for, so that the same secret may serve other purposes as well.
+/// The domain separation label, so that the secret can serve other purposes too.
 const PURPOSE: &[u8] = b"kvorum connections 1";
 
-/// The secrets that a node knows: one, and while it is being changed the former one.
+/// The current cluster secret and, during rotation, the previous one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Secrets {
     /// The one in force.
     pub current: Secret,
-    /// The one that nodes may still have that have not been told yet.
+    /// The previous secret, which peers may still use.
     pub former: Option<Secret>,
 }
 
@@ -44,7 +43,7 @@ enum Side {
     Answering,
 }
 
-/// The random numbers of one connection.
+/// The nonces of one connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Challenge {
     /// Drawn by the node that dials.
@@ -54,15 +53,14 @@ pub struct Challenge {
 }
 
 impl Challenge {
-    /// What the node that dials shows: a proof for each of its secrets.
+    /// The dialler's proofs, one for each of its secrets.
     #[must_use]
     pub fn prove(&self, secrets: &Secrets) -> [[u8; PROOF_BYTES]; 2] {
         let former = secrets.former.as_ref().unwrap_or(&secrets.current);
         [&secrets.current, former].map(|secret| self.proof(secret, Side::Dialling))
     }
 
-    /// What the node that was dialled answers; nothing if no secret that it knows is behind the
-    /// proofs.
+    /// The listener's proof; `None` if none of its secrets matches the dialler's proofs.
     #[must_use]
     pub fn answer(
         &self,

@@ -1,8 +1,8 @@
-//! How far this node's wall clock is from the others': a node that is wrong must not stamp.
+//! Clock skew detection: a node whose wall clock is wrong must not assign timestamps.
 //!
-//! A replica refuses a stamp that is far ahead of its own clock, but the coordinator's own replica
-//! cannot: it has the same clock. So a node compares its clock with its peers' whenever they
-//! answer an echo, and leaves the stamping to others while it is wrong.
+//! A replica rejects a timestamp far ahead of its own clock, but the coordinator's local replica
+//! cannot: it has the same clock. So a node samples its peers' clocks in every echo reply, and
+//! leaves timestamping to others while it is skewed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,11 +11,11 @@ use kvorum_core::NodeId;
 
 /// A node whose clock is further than this from the others' stamps nothing, in milliseconds. Half
 /// of what a replica refuses, so that a stamp is never refused for the error of the estimate.
-const MOST_MS: i64 = 250;
+const MAX_MS: i64 = 250;
 /// An answer that took longer tells too little of the moment the clock was read.
 const LONGEST_ROUND_TRIP: Duration = Duration::from_millis(200);
 
-/// How far the peers' clocks are ahead of this node's, in milliseconds.
+/// The offsets of the peers' clocks from this node's, in milliseconds; positive is ahead.
 #[derive(Clone, Debug, Default)]
 pub struct Clocks {
     ahead_ms: BTreeMap<NodeId, i64>,
@@ -55,7 +55,7 @@ impl Clocks {
     /// Whether this node's clock is too far from those of a majority to stamp anything.
     #[must_use]
     pub fn is_suspect(&self, nodes: usize) -> bool {
-        self.majority_ahead_ms(nodes).is_some_and(|ahead| !(-MOST_MS..=MOST_MS).contains(&ahead))
+        self.majority_ahead_ms(nodes).is_some_and(|ahead| !(-MAX_MS..=MAX_MS).contains(&ahead))
     }
 }
 

@@ -1,4 +1,5 @@
-//! What the fuzz targets check of this crate (`fuzz/README.md`); tests repeat it with their corpora.
+//! The properties that this crate's fuzz targets check (`fuzz/README.md`); tests replay the
+//! corpora.
 
 use bytes::Bytes;
 

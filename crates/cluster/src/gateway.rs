@@ -1,18 +1,18 @@
-//! Gateways: nodes that keep no copies. A gateway has no part in the bootstrap, in the gossip or in any
-//! majority. It *visits* the members of a cluster, and whoever serves gives it a *pass*: the layout,
-//! and names for its writes. Both tell each other how they are as long as they are connected.
+//! Gateways: nodes without replicas. A gateway takes no part in bootstrap, gossip or any quorum. It
+//! registers with the members, and each one that serves replies with the layout and a range of
+//! request ids. Both sides exchange health reports while they are connected.
 //!
-//! **Invariant:** nothing a gateway knows outlives its process, so it may come back blank, elsewhere
-//! and as often as it likes. What must be unique in the cluster it borrows from a member: names for
-//! writes. It stamps no versions.
+//! **Invariant:** a gateway has no durable state, so it may restart blank, anywhere and any number
+//! of times. It borrows its request ids, which must be unique in the cluster, from a member, and
+//! assigns no versions.
 
 use std::collections::BTreeSet;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use kvorum_core::codec::{DecodeError, Reader, put_list, put_node, put_optional, put_text};
 use kvorum_core::{Layout, NodeId, RequestIdRange, Writer};
 
 use crate::bootstrap::{BootstrapRecord, Refusal, RefusalKind};
-use crate::codec::{DecodeError, Reader, put_list, put_node, put_optional, put_text};
 use crate::membership::HealthReport;
 
 /// The ids of gateways are drawn from here on. They tell connections apart and nothing else.
@@ -29,7 +29,7 @@ pub const fn id_of(drawn: u64) -> NodeId {
     }
 }
 
-/// What a gateway says when it introduces itself.
+/// A gateway's registration request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registration {
     /// The name of the cluster it looks for.
@@ -38,28 +38,28 @@ pub struct Registration {
     pub gateway: NodeId,
     /// A random number, new at every start.
     pub nonce: u64,
-    /// It has no names for writes yet.
-    pub nameless: bool,
+    /// It has no request ids yet.
+    pub needs_request_ids: bool,
 }
 
-/// What a member that serves answers.
+/// A serving member's reply to a registration.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Pass {
+pub struct Admission {
     /// The member.
     pub node: NodeId,
     /// The random number of its process.
     pub nonce: u64,
     /// The cluster, with who holds what.
     pub bootstrapped: BootstrapRecord,
-    /// Names for writes, if the gateway has none.
-    pub names: Option<RequestIdRange>,
+    /// A range of request ids, if the gateway has none.
+    pub request_ids: Option<RequestIdRange>,
 }
 
-/// What a gateway knows of its cluster. One that was wiped and bootstrapped anew is another cluster, even
-/// with the same layout: its nodes may lend the same names again.
+/// A gateway's view of its cluster. A cluster that was wiped and bootstrapped again is a different
+/// one, even with the same layout: its nodes may lend the same request ids again.
 #[derive(Clone, Debug)]
 pub struct Gateway {
-    visit: Registration,
+    registration: Registration,
     /// How many nodes its list of peers names.
     listed: usize,
     admitted: Option<(BootstrapRecord, RequestIdRange)>,
@@ -72,14 +72,14 @@ impl Gateway {
     /// A gateway that has met nobody. `listed` is how many nodes its list of peers names.
     #[must_use]
     pub fn new(cluster: String, gateway: NodeId, nonce: u64, listed: usize) -> Gateway {
-        let visit = Registration { cluster, gateway, nonce, nameless: true };
-        Gateway { visit, listed, admitted: None, connected: BTreeSet::new(), foreign: false }
+        let registration = Registration { cluster, gateway, nonce, needs_request_ids: true };
+        Gateway { registration, listed, admitted: None, connected: BTreeSet::new(), foreign: false }
     }
 
-    /// What it says to the members.
+    /// The request to send to the members.
     #[must_use]
-    pub const fn visit(&self) -> &Registration {
-        &self.visit
+    pub const fn registration(&self) -> &Registration {
+        &self.registration
     }
 
     /// Takes the pass of a member.
@@ -87,30 +87,31 @@ impl Gateway {
     /// # Errors
     /// [`Refusal`]: the member belongs to another cluster than the first one did, or the list of peers
     /// lacks some.
-    pub fn receive(&mut self, pass: &Pass) -> Result<(), Refusal> {
+    pub fn receive(&mut self, admission: &Admission) -> Result<(), Refusal> {
         let refuse = |kind, reason| Err(Refusal { kind, reason });
-        let (node, nodes) = (pass.node, pass.bootstrapped.layout.nodes().len());
+        let (node, nodes) = (admission.node, admission.bootstrapped.layout.nodes().len());
         if self.listed < nodes {
             let listed = self.listed;
             let reason =
                 format!("the list of peers names {listed} of the {nodes} nodes of the cluster");
             return refuse(RefusalKind::OtherPeers, reason);
         }
-        let theirs = &pass.bootstrapped;
-        let differs =
-            |ours: &BootstrapRecord| ours.layout != theirs.layout || !ours.is_the_birth_of(theirs);
+        let theirs = &admission.bootstrapped;
+        let differs = |ours: &BootstrapRecord| {
+            ours.layout != theirs.layout || !ours.is_the_bootstrap_of(theirs)
+        };
         self.foreign = self.admitted.as_ref().is_some_and(|(ours, _)| differs(ours));
-        match (&self.admitted, pass.names) {
+        match (&self.admitted, admission.request_ids) {
             _ if self.foreign => {
                 let reason =
                     format!("node {node} belongs to another cluster than the nodes before");
                 return refuse(RefusalKind::OtherCluster, reason);
             }
-            (None, Some(names)) => {
-                self.admitted = Some((theirs.clone(), names));
-                self.visit.nameless = false;
+            (None, Some(request_ids)) => {
+                self.admitted = Some((theirs.clone(), request_ids));
+                self.registration.needs_request_ids = false;
             }
-            // Without names it is no use; the next visit asks for them.
+            // Without request ids it cannot serve; the next registration asks for them.
             (Some(_), _) | (None, None) => {}
         }
         Ok(())
@@ -126,24 +127,26 @@ impl Gateway {
         self.connected.remove(&node);
     }
 
-    /// Whether the cluster it serves is gone and another one has its place: only a new start helps.
+    /// Whether its cluster was replaced by another one, which requires a restart.
     #[must_use]
     pub fn is_lost(&self) -> bool {
         self.foreign && self.connected.is_empty()
     }
 
-    /// The layout and the names for writes, once a member has given them.
+    /// The layout and the request ids, once a member has admitted it.
     #[must_use]
     pub fn admitted(&self) -> Option<(&Layout, RequestIdRange)> {
-        self.admitted.as_ref().map(|(bootstrapped, names)| (&bootstrapped.layout, *names))
+        self.admitted
+            .as_ref()
+            .map(|(bootstrapped, request_ids)| (&bootstrapped.layout, *request_ids))
     }
 }
 
-/// What a gateway and a member tell each other of themselves, again and again: a sign of life.
+/// The periodic health report between a gateway and a member, which doubles as a heartbeat.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterReport {
     /// How the sender is.
-    pub pulse: HealthReport,
+    pub health: HealthReport,
     /// The nodes that are down, as far as it knows.
     pub down: Vec<NodeId>,
 }
@@ -157,7 +160,7 @@ impl ClusterReport {
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         out.put_u8(FORMAT);
-        self.pulse.put(&mut out);
+        self.health.put(&mut out);
         put_list(&mut out, &self.down, |out, node| put_node(out, *node));
         out.freeze()
     }
@@ -171,10 +174,10 @@ impl ClusterReport {
         if reader.u8()? != FORMAT {
             return Err(DecodeError("unknown format version"));
         }
-        let pulse = HealthReport::take(&mut reader)?;
+        let health = HealthReport::take(&mut reader)?;
         let down = reader.list(Reader::node)?;
         reader.end()?;
-        Ok(ClusterReport { pulse, down })
+        Ok(ClusterReport { health, down })
     }
 }
 
@@ -183,7 +186,7 @@ impl Registration {
         put_text(out, &self.cluster);
         put_node(out, self.gateway);
         out.put_u64_le(self.nonce);
-        out.put_u8(u8::from(self.nameless));
+        out.put_u8(u8::from(self.needs_request_ids));
     }
 
     pub(crate) fn take(reader: &mut Reader) -> Result<Registration, DecodeError> {
@@ -191,31 +194,31 @@ impl Registration {
             cluster: reader.text()?,
             gateway: reader.node()?,
             nonce: reader.u64()?,
-            nameless: reader.flag()?,
+            needs_request_ids: reader.flag()?,
         })
     }
 }
 
-impl Pass {
+impl Admission {
     pub(crate) fn put(&self, out: &mut BytesMut) {
         put_node(out, self.node);
         out.put_u64_le(self.nonce);
         self.bootstrapped.put(out);
-        put_optional(out, self.names.as_ref(), |out, names| {
-            out.put_u32_le(names.session.0);
-            out.put_u64_le(names.first);
+        put_optional(out, self.request_ids.as_ref(), |out, request_ids| {
+            out.put_u32_le(request_ids.session.0);
+            out.put_u64_le(request_ids.first);
         });
     }
 
-    pub(crate) fn take(reader: &mut Reader) -> Result<Pass, DecodeError> {
-        let names = |reader: &mut Reader| {
+    pub(crate) fn take(reader: &mut Reader) -> Result<Admission, DecodeError> {
+        let request_ids = |reader: &mut Reader| {
             Ok(RequestIdRange { session: Writer(reader.u32()?), first: reader.u64()? })
         };
-        Ok(Pass {
+        Ok(Admission {
             node: reader.node()?,
             nonce: reader.u64()?,
             bootstrapped: BootstrapRecord::take(reader)?,
-            names: reader.optional(names)?,
+            request_ids: reader.optional(request_ids)?,
         })
     }
 }

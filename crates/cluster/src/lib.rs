@@ -1,25 +1,22 @@
-//! Who is here and who owns what, without I/O: placement, bootstrap, gossip.
+//! Placement, bootstrap and gossip, without I/O.
 //!
-//! - [`placement`]: which nodes hold which partition, computed once and then stored as lists;
-//! - [`peers`]: the list of peers an operator writes;
-//! - [`bootstrap`]: how blank nodes become a cluster exactly once, and how a node that comes back
-//!   with less than it once acknowledged is found out;
-//! - [`membership`]: who is alive, by gossip;
-//! - [`health`]: which partitions are unavailable or under-replicated;
-//! - [`gateway`]: nodes that keep no copies, and what they learn from those that do;
-//! - [`challenge`]: how nodes show each other that they know the cluster's secret;
-//! - [`clocks`]: whether this node's clock is the one that is wrong.
+//! - [`placement`]: the assignment of partitions to nodes, computed once and stored as lists;
+//! - [`peers`]: the configured peer list;
+//! - [`bootstrap`]: cluster formation, and detection of nodes that have lost data;
+//! - [`membership`]: gossip and failure detection;
+//! - [`health`]: unavailable and under-replicated partitions;
+//! - [`gateway`]: registration of nodes without replicas;
+//! - [`challenge`]: authentication with the cluster secret;
+//! - [`clocks`]: clock skew detection.
 //!
-//! What it deliberately is not: a source of truth that changes. The list of nodes is static until
-//! a control plane exists.
+//! The set of nodes is static: there are no membership changes.
 //!
-//! **Invariant:** nothing here reads a clock, draws a random number or does I/O; what must be
-//! durable goes out as bytes, and is announced to others only after the driver has said that it is.
+//! **Invariant:** nothing here reads a clock, draws a random number or does I/O. Durable state is
+//! handed to the driver as bytes, and announced to peers only after the driver has persisted it.
 
 pub mod bootstrap;
 pub mod challenge;
 pub mod clocks;
-mod codec;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 pub mod gateway;

@@ -1,42 +1,40 @@
-//! Who is here: gossip and failure detection, without I/O.
+//! Gossip and failure detection, without I/O.
 //!
-//! Three things decide what a node thinks of another one:
+//! Three inputs decide a peer's [`MemberState`]:
 //!
-//! - **SWIM** (the library `foca`): every interval each node probes another one, through others if
-//!   it does not answer, and what it finds spreads with the probes. It notices within about two
-//!   seconds who does not answer any more, at a cost that does not grow with the cluster.
-//! - **Signs of life** of this node's own: every answer to an *echo*, every frame of a stream.
-//!   A node that gave one just now is alive, whatever SWIM says. So a network that lets TCP through
-//!   and no UDP takes no node out of service: a node whose answers by UDP stay away, and that is
-//!   connected, gets a copy of each datagram through its stream, and answers the same way.
-//!   Conversely an open socket proves nothing: a node that is suspect and leaves an echo in its
-//!   stream unanswered is reported as lost ([`Effect::Lost`]), and its stream is closed.
-//! - **Votes**: a node that has been suspect for some seconds, and did not answer this node itself
-//!   either, is voted down in this node's next *report*. It is *down* when a majority of the nodes
-//!   that are alive say so, and these are a majority of all: who is cut off with a minority calls
-//!   the others suspect and himself alone ([`Effect::Majority`]).
+//! - **SWIM** (the library `foca`): every interval each node probes another, indirectly if it does
+//!   not answer, and piggybacks the results on its probes. It detects a failure within about two
+//!   seconds, at a cost that does not grow with the cluster.
+//! - **Direct evidence**: every reply to an *echo* and every frame on a stream. A peer heard from
+//!   just now is alive, whatever SWIM says. So a network that passes TCP but no UDP takes no node
+//!   out of service: a connected peer that does not answer over UDP also gets each datagram through
+//!   its stream, and answers the same way. Conversely, an open socket proves nothing: a suspect
+//!   peer that ignores an echo on its stream is reported as [`Effect::Lost`], and the stream is
+//!   closed.
+//! - **Votes**: a peer that has been suspect for some seconds and has not answered this node either
+//!   is voted down in this node's next *report*. It is *down* when a majority of the live nodes
+//!   vote so, and these are a majority of all. A node in a minority partition only suspects the
+//!   others, and reports that it has lost the majority ([`Effect::Majority`]).
 //!
-//! Restarts: a node names itself by its id and its [`Incarnation`]; a later one wins at once.
+//! A member is identified by its id and [`Incarnation`]; after a restart the later one wins at
+//! once.
 //!
-//! A standing steers where requests go first; a wrong one costs latency, never safety, and none
-//! ever moves the ownership of a key.
+//! Member states only steer routing: a wrong one costs latency, never safety, and none changes the
+//! ownership of a key.
 //!
-//! **Invariant:** a datagram that is malformed, of another cluster, not authentic or a replay
-//! changes nothing but a count.
+//! **Invariant:** a datagram that is malformed, from another cluster, not authentic or replayed
+//! changes nothing but a counter.
 //!
-//! **Invariant:** while this process does not run, no time passes: its own sleep is not held
-//! against the others.
+//! **Invariant:** a pause of this process does not count towards its peers' timeouts.
 
 mod datagram;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzzing;
 mod gossip;
 mod incarnation;
-mod judging;
 mod peer;
 mod replica_set;
 mod report;
-mod speaking;
 mod swim;
 mod timing;
 mod window;
@@ -56,7 +54,7 @@ pub use self::report::{Addresses, HealthReport, Load};
 /// down within ten.
 pub const LONGEST_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What a node is told about its part in the gossip.
+/// The gossip configuration of a node.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// This node.
@@ -69,7 +67,7 @@ pub struct Options {
     pub incarnation: Incarnation,
     /// Drawn at random by this process at its start; also the seed of all choices made here.
     pub process: u64,
-    /// What seals the datagrams.
+    /// The secret that authenticates datagrams.
     pub secret: Option<Secret>,
     /// The time between two probes; all other times are multiples of it. A longer one than
     /// [`LONGEST_INTERVAL`] counts as that.
@@ -78,7 +76,7 @@ pub struct Options {
     pub addresses: Addresses,
 }
 
-/// What a node thinks of another one.
+/// The failure detector's assessment of a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum MemberState {
     /// It answers.
@@ -104,7 +102,7 @@ impl MemberState {
     }
 }
 
-/// How a datagram travels.
+/// The transport of a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Path {
     /// By UDP.
@@ -113,7 +111,7 @@ pub enum Path {
     Stream,
 }
 
-/// What the driver shall do, or may tell.
+/// An action or notification for the driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Send these bytes.
@@ -122,12 +120,12 @@ pub enum Effect {
         to: NodeId,
         /// This way.
         path: Path,
-        /// What they are.
+        /// The type of the datagram.
         kind: Kind,
         /// The bytes.
         datagram: Bytes,
     },
-    /// The standing of a node has changed.
+    /// The state of a member has changed.
     Changed(NodeId, MemberState),
     /// The node is suspect and has left a question unanswered: end the stream with it.
     Lost(NodeId),
@@ -146,17 +144,17 @@ pub enum Effect {
     Moved(NodeId, Addresses),
 }
 
-/// What is known of a node.
+/// A peer's state and latest health report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct View {
-    /// What this node thinks of it.
-    pub standing: MemberState,
+    /// Its state in this node's failure detector.
+    pub state: MemberState,
     /// How many questions it has answered.
     pub heartbeat: u64,
     /// When it was last heard of, in milliseconds since 1970; zero for never.
     pub seen_ms: u64,
-    /// What it says of itself; nothing before it has said anything.
-    pub pulse: Option<HealthReport>,
+    /// Its latest health report, if any.
+    pub health: Option<HealthReport>,
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! The list of peers an operator writes: `1=host:port,2=host:port`, or `host:port,host:port`
-//! where the nodes tell their ids themselves.
+//! Parses the peer list: `1=host:port,2=host:port`, or `host:port,host:port` if ids are discovered
+//! through Hello.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 /// The URL schemes that an address may have.
 const SCHEMES: [&str; 4] = ["http", "https", "grpc", "tcp"];
 
-/// One entry of the list: a node's address for introductions.
+/// One entry of the list: the address at which a node answers Hello.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
     /// The node's id, if the list names it.
@@ -34,7 +34,7 @@ impl fmt::Display for Peer {
     }
 }
 
-/// What is wrong with a list of peers.
+/// An invalid peer list.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeersError {
     /// The list has no entries.

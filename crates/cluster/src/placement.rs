@@ -1,4 +1,4 @@
-//! Which nodes hold which partition: bounded rendezvous hashing over a list of nodes.
+//! Replica placement: bounded rendezvous hashing over a list of nodes.
 //!
 //! Every (partition, node) pair has a score (Thaler and Ravishankar, "Using name-based mappings to
 //! increase hit rates", 1998), and pairs are taken from the best score down, as long as the
@@ -23,18 +23,18 @@ const MAX_PARTITIONS: usize = 4096;
 /// The keyspace of a showcase beside `default`.
 const EVENTUAL: KeyspaceId = KeyspaceId(2);
 
-/// What a new cluster is to be like. The nodes that found it together must agree.
+/// The settings of a new cluster. All nodes that bootstrap it must agree on them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BootstrapOptions {
     /// How many replicas each partition has; three, or as many as there are nodes, when absent.
     pub replication: Option<usize>,
-    /// How the copies of the keyspace `default` agree; strong when absent.
+    /// The replication mode of the keyspace `default`; strong when absent.
     pub default_mode: Option<Mode>,
     /// Whether there is a keyspace `eventual` beside `default`.
     pub showcase: bool,
 }
 
-/// Why nodes and a replication factor make no layout.
+/// The nodes and the replication factor allow no layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementError {
     /// There are no nodes.
@@ -43,7 +43,7 @@ pub enum PlacementError {
     /// The replication factor is impossible.
     #[error("the replication factor must be between 1 and {max} here, not {asked}")]
     Replication {
-        /// What was asked for.
+        /// The requested replication factor.
         asked: usize,
         /// The number of nodes, or the most a partition can have.
         max: usize,
@@ -205,10 +205,10 @@ fn capacities(nodes: &[NodeId], total: usize) -> Vec<usize> {
     shares
 }
 
-/// An assignment in the making.
+/// A partial assignment of replicas to nodes.
 struct Plan<'a> {
     candidates: &'a [Vec<usize>],
-    /// What each node can still take.
+    /// The remaining capacity of each node.
     room: Vec<usize>,
     /// The nodes of each partition so far.
     chosen: Vec<Vec<usize>>,

@@ -1,4 +1,4 @@
-//! What clients have asked of a node lately, as it tells its operator.
+//! Recent client activity in the status: hot keys and slow requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,16 +6,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_core::KeyspaceId;
 
-/// What clients have asked of a node lately.
+/// The recent hot keys and slow requests of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Activity {
-    /// The keys that are asked for most, the most wanted first. What is told of them is a sample.
+    /// The most requested keys, hottest first, estimated from a sample.
     pub hot_keys: Arc<[HotKey]>,
     /// Requests that took long, the newest first.
     pub slow: Arc<[SlowRequest]>,
 }
 
-/// A key that many requests are about.
+/// A frequently requested key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HotKey {
     /// Its keyspace.
@@ -26,7 +26,7 @@ pub struct HotKey {
     pub per_second: u64,
 }
 
-/// A request that took long.
+/// An entry of the slow request log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SlowRequest {
     /// Counts the slow requests of this process.
@@ -35,7 +35,7 @@ pub struct SlowRequest {
     pub at_ms: u64,
     /// Its keyspace.
     pub keyspace: KeyspaceId,
-    /// What it was: `get`, `put`, `delete`, `txn`, `scan` or `count`.
+    /// The operation: `get`, `put`, `delete`, `txn`, `scan` or `count`.
     pub kind: &'static str,
     /// How its key begins; empty if it was about none.
     pub key_start: Bytes,

@@ -4,19 +4,19 @@ use bytes::Bytes;
 
 use crate::options::Advertised;
 
-/// What a node says of itself.
+/// A node's name, addresses and bootstrap state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Announcement {
     /// Its name.
     pub(crate) name: String,
     /// Where it can be reached.
     pub(crate) advertised: Advertised,
-    /// Who it is, and what it knows of its cluster (`kvorum_cluster::bootstrap::Greeting`).
+    /// An encoded `kvorum_cluster::bootstrap::Greeting`.
     pub(crate) body: Bytes,
 }
 
 impl Announcement {
-    /// The same from somebody who may be anybody: people paste commands into their shells.
+    /// Drops the start command of an untrusted sender, because operators paste it into a shell.
     pub(crate) fn without_command_unless(mut self, trusted: bool) -> Announcement {
         if !trusted {
             self.advertised.start_command.clear();

@@ -33,7 +33,7 @@ impl Clock {
         self.reading(Instant::now())
     }
 
-    /// What the monotonic clock read at a moment.
+    /// The monotonic time of an instant.
     pub(crate) fn reading(self, at: Instant) -> Mono {
         let micros = at.saturating_duration_since(self.origin).as_micros();
         Mono(u64::try_from(micros).unwrap_or(u64::MAX))

@@ -1,9 +1,9 @@
 //! Connections of clients: bytes in, calls to the shard, one write per turn.
 //!
-//! A connection is read by a task of its own, which parses what has arrived and puts the calls
-//! into the inbox. The turn completes calls and writes what the sessions have put out, once per
-//! connection; only what the socket does not take at once is left to the task. With TLS the bytes
-//! are opened before the session sees them and sealed after it ([`Seal`]); the rest is the same.
+//! Each connection has a task that reads, parses and pushes calls into the inbox. The shard loop
+//! completes the calls and writes each session's output once per turn; only what the socket does
+//! not accept at once is left to the task. With TLS, [`ClientTls`] decrypts before the session and
+//! encrypts after it.
 
 mod budget;
 mod connection;
@@ -25,11 +25,11 @@ use tokio::time::{Instant, timeout};
 use self::budget::{Budget, DISCONNECT_TIMEOUT, Eviction, RECHECK, Share};
 use self::connection::{Connection, State};
 use self::input::{Input, KEPT_BYTES, READ_BYTES, next_chunk};
+use crate::client_tls::{ClientTls, Decrypted};
 use crate::handle::Node;
 use crate::inbox::{Arrival, Inbox};
 use crate::protocol::{CallId, Flow, NodeView, OffloadedTask, Port, Session};
-use crate::seal::{Opened, Seal};
-use crate::slots::Slots;
+use crate::slab::Slab;
 use crate::status::Status;
 
 /// A client that leaves more bytes than this unread is disconnected.
@@ -39,14 +39,14 @@ const OUTPUT_BYTES: usize = 64 << 20;
 pub(crate) struct Connections {
     view: View,
     inbox: Rc<Inbox>,
-    open: RefCell<Slots<Rc<Connection>>>,
+    open: RefCell<Slab<Rc<Connection>>>,
     /// Connections with output to be written at the end of this turn.
     dirty: RefCell<Vec<u64>>,
     /// Scratch space for the calls a session submits.
     calls: RefCell<Vec<(CallId, Request)>>,
 }
 
-/// What sessions see of the node. The clock is read once per turn and per read.
+/// The sessions' view of the node. The clock is read once per turn and per read.
 struct View {
     node: Node,
     now: Cell<Now>,
@@ -80,7 +80,7 @@ impl Connections {
         Connections {
             view: View { now: Cell::new(node.now()), node, budget: Budget::new(buffer_limit) },
             inbox,
-            open: RefCell::new(Slots::new()),
+            open: RefCell::new(Slab::new()),
             dirty: RefCell::default(),
             calls: RefCell::default(),
         }
@@ -95,7 +95,7 @@ impl Connections {
     pub(crate) async fn serve(
         &self,
         stream: TcpStream,
-        seal: Option<Seal>,
+        seal: Option<ClientTls>,
         session: Box<dyn Session>,
     ) {
         let (mut reader, writer) = stream.into_split();
@@ -144,7 +144,7 @@ impl Connections {
             self.take(connection, &mut input);
         }
         while let Some(wait) = connection.wait(&self.view.budget) {
-            self.inbox.room().await;
+            self.inbox.capacity().await;
             let arrived = input.room(connection.is_sealed(), chunk);
             let time_limit = connection.state.borrow().session.timeout();
             offloaded_task =
@@ -164,7 +164,7 @@ impl Connections {
                     }
                     Err(_) => connection.state.borrow_mut().broken = true,
                 },
-                () = carry_out(&mut offloaded_task), if offloaded_task.is_some() => {
+                () = execute(&mut offloaded_task), if offloaded_task.is_some() => {
                     offloaded_task = None;
                     self.set_now(self.view.node.now());
                     self.enter(connection, |session, port| session.offloaded_task_done(port));
@@ -211,8 +211,8 @@ impl Connections {
     /// Opens what has arrived, if it is sealed, and hands it to the session.
     fn take(&self, connection: &Connection, input: &mut Input) {
         match connection.open(input) {
-            Ok(Opened::More) => self.receive(connection, &mut input.clear),
-            Ok(Opened::Last) => {
+            Ok(Decrypted::More) => self.receive(connection, &mut input.clear),
+            Ok(Decrypted::Last) => {
                 self.receive(connection, &mut input.clear);
                 connection.state.borrow_mut().ended = true;
             }
@@ -335,7 +335,7 @@ impl Connections {
     }
 }
 
-async fn carry_out(offloaded_task: &mut Option<OffloadedTask>) {
+async fn execute(offloaded_task: &mut Option<OffloadedTask>) {
     if let Some(offloaded_task) = offloaded_task {
         offloaded_task.await;
     }

@@ -33,14 +33,14 @@ use tokio::net::UdpSocket;
 use tokio::sync::oneshot;
 
 pub(crate) use self::bootstrap::Bootstrap;
-use self::bootstrap::{Met, Step};
-use self::connector::Keeper;
-use self::gossip::Members;
+use self::bootstrap::{Contact, Step};
+use self::connector::Connector;
+use self::gossip::GossipTask;
 use self::quarantine::QuarantineAdmin;
 use self::readiness::Readiness;
 use self::reports::Reports;
 use self::shutdown::Shutdown;
-use self::slow_disk::DiskPace;
+use self::slow_disk::SlowDiskDetector;
 use self::status::{Condition, StatusPublisher};
 use crate::announcement::Announcement;
 use crate::clock::Clock;
@@ -50,14 +50,14 @@ use crate::host::Host;
 use crate::inbox::{Control, Inbox, TICK};
 use crate::options::{Convergence, Options};
 use crate::peer::{Links, LocalNode};
-use crate::refusal::StartError;
+use crate::start_error::StartError;
 
 /// The control plane of one node.
 pub(crate) struct Controller {
     clock: Clock,
     shared: Arc<Shared>,
     links: Rc<Links>,
-    members: Rc<Members>,
+    members: Rc<GossipTask>,
     bootstrap: Rc<RefCell<Bootstrap>>,
     ourselves: Announcement,
     convergence: Convergence,
@@ -66,7 +66,7 @@ pub(crate) struct Controller {
     status: StatusPublisher,
     reports: Reports,
     quarantine: QuarantineAdmin,
-    disk_pace: DiskPace,
+    disk: SlowDiskDetector,
     /// This node's clock is skewed too far from the others'.
     clock_suspect: bool,
     /// Slots with corrupt records, to be rebuilt from other replicas.
@@ -88,8 +88,8 @@ impl Controller {
         socket: UdpSocket,
     ) -> Controller {
         let bootstrap = Rc::new(RefCell::new(bootstrap));
-        Keeper::spawn_all(options, &ourselves, &bootstrap, links, inbox);
-        let members = Members::start(socket, options, &ourselves, &bootstrap, links);
+        Connector::spawn_all(options, &ourselves, &bootstrap, links, inbox);
+        let members = GossipTask::start(socket, options, &ourselves, &bootstrap, links);
         Controller {
             clock: shared.clock,
             shared: Arc::clone(shared),
@@ -103,7 +103,7 @@ impl Controller {
             shutdown: Shutdown::default(),
             reports: Reports::new(),
             quarantine: QuarantineAdmin::default(),
-            disk_pace: DiskPace::new(shared.clock.mono()),
+            disk: SlowDiskDetector::new(shared.clock.mono()),
             clock_suspect: false,
             corrupt: Vec::new(),
             last_tick: None,
@@ -123,7 +123,7 @@ impl Controller {
     ) -> Result<(), Fatal> {
         match control {
             Control::Hello { announcement, answer } => {
-                self.greeted(host, now, &announcement, answer)
+                self.on_hello(host, now, &announcement, answer);
             }
             Control::HelloAnswered => self.advance_bootstrap(host, now),
             Control::MembersChanged => self.publish_status(host),
@@ -131,7 +131,7 @@ impl Controller {
                 let _ = answer.send(self.repair_now(host, now, with));
             }
             Control::Quarantine(request) => {
-                self.quarantine.handle(host, &self.readiness, request)?
+                self.quarantine.handle(host, &self.readiness, request)?;
             }
             Control::Keys { masters, answer } => {
                 let _ = answer.send(change_keys(host.store_mut(), masters));
@@ -163,13 +163,13 @@ impl Controller {
         self.check_disk(host, now);
         self.rebuild_corrupt(host, now);
         self.reports.digest_mismatches(&host.store_mut().take_wrongly_summed());
-        if self.status.measure_if_due(host, now.mono, self.disk_pace.is_slow()) {
+        if self.status.measure_if_due(host, now.mono, self.disk.is_slow()) {
             self.publish_status(host);
         }
         self.reports.warn_if_due(now.mono, &self.shared.status());
         let last = self.last_tick.replace(now.mono);
         let paused = last.is_some_and(|last| now.mono.since(last) > 5 * TICK);
-        self.links.look_after_visits(paused);
+        self.links.expire_gateway_links(paused);
         self.status.send_cluster_report();
     }
 
@@ -225,7 +225,7 @@ impl Controller {
         }
         let Some(layout) = self.bootstrap.borrow().layout() else { return };
         let Some(clock) = self.bootstrap.borrow().clock(now.wall_ms) else {
-            let reason = "waiting for the clock to pass what this node stamped before";
+            let reason = "waiting for the clock to pass this node's last timestamp";
             self.readiness.wait_for(reason.to_owned());
             return;
         };
@@ -249,8 +249,8 @@ impl Controller {
             tracing::info!("serving as a gateway of a cluster of {nodes} nodes");
         } else {
             self.members.open(layout.nodes(), self.bootstrap.borrow().start());
-            for wish in self.bootstrap.borrow().ungranted() {
-                tracing::warn!("a setting of a cluster's birth is ignored: {wish}");
+            for setting in self.bootstrap.borrow().ignored_options() {
+                tracing::warn!("ignoring bootstrap-only setting: {setting}");
             }
             tracing::info!("serving in a cluster of {nodes} nodes");
         }
@@ -266,15 +266,17 @@ impl Controller {
     }
 
     /// Answers the Hello of a node or gateway.
-    fn greeted(
+    fn on_hello(
         &mut self,
         host: &mut Host,
         now: Now,
         announcement: &Announcement,
         answer: oneshot::Sender<Announcement>,
     ) {
-        if let Ok(Greeting::Registration(visit)) = Greeting::decode(announcement.body.clone()) {
-            let body = self.register_gateway(host, announcement, &visit).encode();
+        if let Ok(Greeting::Registration(registration)) =
+            Greeting::decode(announcement.body.clone())
+        {
+            let body = self.register_gateway(host, announcement, &registration).encode();
             // It comes again if this is lost.
             let _ = answer.send(Announcement { body, ..self.ourselves.clone() });
             return;
@@ -282,16 +284,16 @@ impl Controller {
         self.report_progress(host);
         let mut bootstrap = self.bootstrap.borrow_mut();
         record_watermarks(host, &mut bootstrap);
-        let (body, met) = bootstrap.greeted(announcement, now.mono);
+        let (body, met) = bootstrap.on_hello(announcement, now.mono);
         drop(bootstrap);
         // An asker that has gone away asks again.
         let _ = answer.send(Announcement { body, ..self.ourselves.clone() });
-        let Some(Met::Peer(id, process)) = met else { return };
+        let Some(Contact::Peer(id, process)) = met else { return };
         self.links.introduced(id, process, &announcement.name);
         // A node that introduces itself is reachable. Only the dialling side concludes something
         // from it, or two nodes would greet each other without a pause.
         if self.links.node().me < id && !self.links.is_up(id) {
-            self.links.knock(id);
+            self.links.wake_connector(id);
         }
         self.advance_bootstrap(host, now);
     }
@@ -301,14 +303,16 @@ impl Controller {
         &self,
         host: &mut Host,
         said: &Announcement,
-        visit: &Registration,
+        registration: &Registration,
     ) -> Greeting {
         let serves = host.shard().is_some() && !self.shutdown.is_leaving();
-        let lender = host.shard_mut().filter(|_| visit.nameless);
-        let names = lender.and_then(Shard::lend_request_ids);
-        let answer = self.bootstrap.borrow().admit(visit, serves, names);
-        if matches!(answer, Greeting::Pass(_)) && !self.links.visited(visit, said) {
-            let reason = format!("another gateway has drawn the id {}", visit.gateway);
+        let lender = host.shard_mut().filter(|_| registration.needs_request_ids);
+        let request_ids = lender.and_then(Shard::lend_request_ids);
+        let answer = self.bootstrap.borrow().admit(registration, serves, request_ids);
+        if matches!(answer, Greeting::Admission(_))
+            && !self.links.register_gateway(registration, said)
+        {
+            let reason = format!("another gateway already has the id {}", registration.gateway);
             return Greeting::Refused(Refusal { kind: RefusalKind::Busy, reason });
         }
         answer
@@ -333,12 +337,12 @@ impl Controller {
 
     /// A sync has started on the WAL thread.
     pub(crate) const fn sync_started(&mut self, now: Mono) {
-        self.disk_pace.begun(now);
+        self.disk.begun(now);
     }
 
     /// A sync has completed: the log is durable up to [`Host::durable`].
     pub(crate) fn synced(&mut self, host: &mut Host, took: Duration) {
-        self.disk_pace.synced(took);
+        self.disk.synced(took);
         self.quarantine.reply_durable(host.durable());
         self.report_progress(host);
         let now = self.clock.now();
@@ -390,7 +394,7 @@ impl Controller {
         partitions.dedup();
         if !partitions.is_empty() {
             let count = partitions.len();
-            tracing::warn!("[REPLICATE] {count} partitions hold damaged records: copying them");
+            tracing::warn!("[REPLICATE] rebuilding {count} partitions with corrupt records");
             host.step(now, In::Rebuild(partitions));
             self.readiness.invalidate();
         }
@@ -400,8 +404,8 @@ impl Controller {
     pub(crate) fn replica_failed(&mut self, partition: PartitionId, reason: &str) {
         self.readiness.invalidate();
         tracing::error!(
-            "[REPLICATE] partition {} of placement {} is given up here and copied from \
-                         another node: {reason}",
+            "[REPLICATE] the replica of partition {} of placement {} failed; rebuilding it from \
+             another node: {reason}",
             partition.number,
             partition.placement
         );
@@ -426,8 +430,8 @@ impl Controller {
             self.readiness.mark_complete();
             // Until their next hello the peers remember the old log, and would accept it back.
             self.bootstrap.borrow_mut().rebuild_recorded();
-            for (peer, _) in self.links.signs() {
-                self.links.knock(peer);
+            for (peer, _) in self.links.liveness() {
+                self.links.wake_connector(peer);
             }
         }
     }
@@ -441,8 +445,8 @@ impl Controller {
         self.clock_suspect = suspect;
         match ahead.filter(|_| suspect) {
             Some(ahead) => tracing::error!(
-                "the clocks of the other nodes are {ahead} ms ahead of this node's: other nodes \
-                 take the writes that come here until it is right"
+                "clock skew: the other nodes are {ahead} ms ahead of this node; forwarding writes \
+                 to them until it is corrected"
             ),
             None => tracing::info!("this node's clock agrees with the others' again"),
         }
@@ -451,17 +455,17 @@ impl Controller {
 
     /// Gives up leadership while this node's disk is slow.
     fn check_disk(&mut self, host: &mut Host, now: Now) {
-        if !self.disk_pace.look(now.mono) {
+        if !self.disk.look(now.mono) {
             return;
         }
-        let slow = self.disk_pace.is_slow();
+        let slow = self.disk.is_slow();
         if slow {
             tracing::error!(
-                "syncs of the log have taken more than 500 ms for half a minute: other nodes lead \
-                 the partitions of strong keyspaces until this node's disk is well"
+                "slow disk: WAL syncs have exceeded 500 ms for 30 s; transferring leadership to \
+                 other nodes until it recovers"
             );
         } else {
-            tracing::info!("this node's disk has been well for a minute: it may lead again");
+            tracing::info!("the disk has been healthy for a minute: this node may lead again");
         }
         host.step(now, In::SlowDisk(slow));
     }
@@ -471,7 +475,7 @@ impl Controller {
         if host.shard().is_none() {
             return Err(self.readiness.not_serving());
         }
-        tracing::info!("[ANTI-ENTROPY] replicas are compared because somebody asked for it");
+        tracing::info!("[ANTI-ENTROPY] comparing replicas on operator request");
         host.step(now, In::CompareNow(with.into_iter().collect()));
         Ok(())
     }
@@ -511,7 +515,7 @@ impl Controller {
             serving: self.readiness.assess(host.shard(), &stats, leaving, self.clock.mono()),
             leaving,
             rebuilding: self.readiness.partitions_to_rebuild(&stats),
-            disk_slow: self.disk_pace.is_slow(),
+            disk_slow: self.disk.is_slow(),
         };
         self.reports.set_sent_records(stats.sent_records);
         self.status.publish(host, &stats, condition);
@@ -556,10 +560,10 @@ fn change_keys(store: &mut Store, masters: Option<Vec<MasterKey>>) -> Outcome<()
         Some(masters) => store.rewrap_keys(masters),
         None if store.rotate_key() => {}
         None => {
-            let text = "an earlier data key is still being replaced: kvorum key status";
+            let text = "a data key rotation is still in progress: kvorum key status";
             return Err(Error::invalid(text));
         }
     }
-    tracing::info!("[STORE] a key of the data is replaced because somebody asked for it");
+    tracing::info!("[STORE] rotating an encryption key on operator request");
     Ok(())
 }

@@ -1,14 +1,14 @@
-//! Peers that this node is cut off from on purpose, so that anybody can see what that does.
+//! Fault injection: simulated network partitions between this node and chosen peers.
 //!
-//! What it sends to them is held back, and what they send is not read. Both sides meet silence, as when
-//! a network loses everything: no connection ends because of it, and none begins. Afterwards what was
-//! held back arrives, as what is sent again does.
+//! Outgoing bytes are held back and incoming bytes are not read. Both sides see silence, as with
+//! total packet loss: no connection is reset and none is established. After healing, the held bytes
+//! arrive like retransmissions.
 //!
-//! A node holds up the connections that it has dialled and the datagrams that it sends. So a cut between
-//! two nodes needs both of them, and is one in both directions.
+//! A node blocks only the connections that it has dialled and the datagrams that it sends. So a cut
+//! must be set on both nodes, and is symmetric.
 //!
-//! **Invariant:** nothing that arrives at a port can cut a node off: the handle belongs to whoever has
-//! started it with `Options::cuts`.
+//! **Invariant:** no network input can cut a node off: only the code that started it with
+//! `Options::cuts` holds the handle.
 
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, Read};
@@ -34,8 +34,8 @@ pub struct Cuts {
 }
 
 impl Cuts {
-    /// Lets somebody decide who writes lines such as `2 3`: the peers, in the place of those before. The
-    /// first line is waited for; the others are read by a thread, as long as there are any.
+    /// Reads lines of peer ids such as `2 3`, each of which replaces the cuts. Waits for the first
+    /// line; a thread reads the rest.
     ///
     /// # Errors
     /// Nothing can be read, or no thread can be started.
@@ -70,7 +70,7 @@ fn next(lines: &mut impl BufRead) -> io::Result<Option<BTreeSet<NodeId>>> {
     Ok((read > 0).then(|| peers.collect()))
 }
 
-/// What everything passes that goes to one peer.
+/// Blocks the traffic to one peer while it is cut off.
 #[derive(Clone, Debug)]
 pub(crate) struct Gate {
     pub(crate) cuts: Cuts,

@@ -1,9 +1,8 @@
-//! What the other end of a connection must prove before it is served, and what this node proves
-//! where it dials.
+//! Transport authentication of inbound and outbound connections.
 //!
-//! With certificates every port speaks TLS, and nodes know each other by their names in them.
-//! Without them, but with a secret of the cluster, nodes prove that they know it
-//! ([`kvorum_cluster::challenge`]); clients prove nothing. With neither, everybody is let in.
+//! With certificates, every port uses TLS and nodes are identified by the names in them. With only
+//! a cluster secret, nodes authenticate by [`kvorum_cluster::challenge`] and clients do not. With
+//! neither, every connection is accepted.
 
 mod plaintext;
 
@@ -25,18 +24,18 @@ use crate::socket::Socket;
 /// The first byte of every TLS connection: a handshake record (RFC 8446, section 5.1).
 const TLS_HANDSHAKE: u8 = 22;
 
-/// What proves who is at the other end.
+/// The transport authentication method of a node.
 #[derive(Clone, Debug)]
 pub enum Guard {
     /// Nothing does.
     Nothing,
     /// Nodes know a secret.
     Secret(Arc<Secrets>),
-    /// Everybody is told apart by certificates.
+    /// TLS certificates.
     Tls(Arc<NodeTls>),
 }
 
-/// What the other end of a connection has proved.
+/// The credential that the remote end has presented.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Proof {
     /// Nothing.
@@ -51,7 +50,7 @@ pub enum Proof {
 #[derive(Clone, Debug)]
 pub struct Remote {
     info: TcpConnectInfo,
-    /// What it has proved.
+    /// The credential that it has presented.
     pub proof: Proof,
 }
 
@@ -96,7 +95,7 @@ impl Remote {
 }
 
 impl Guard {
-    /// What guards the ports of a node with these options.
+    /// The authentication method for these options.
     #[must_use]
     pub fn of(options: &Options) -> Guard {
         let secrets = || {
@@ -176,7 +175,7 @@ impl Guard {
             {
                 Ok(())
             }
-            (_, proof) => Err(format!("{name} has not proved to be a node: {proof}")),
+            (_, proof) => Err(format!("{name} is not authenticated as a node: {proof}")),
         }
     }
 }
@@ -196,7 +195,7 @@ fn refused(why: &str) -> io::Error {
     io::Error::new(ErrorKind::PermissionDenied, why.to_owned())
 }
 
-/// What somebody is told who does not speak TLS, in the language of the port.
+/// The error for a plaintext client, in the protocol of the port.
 const fn plain_answer(listener_kind: ListenerKind) -> &'static [u8] {
     match listener_kind {
         ListenerKind::Redis => b"-ERR this port speaks TLS only; with redis-cli use --tls\r\n",
@@ -231,7 +230,7 @@ async fn greet_by_tls(
     let proof = holder.map_or(Proof::Nothing, Proof::Certificate);
     let is_node = matches!(&proof, Proof::Certificate(Subject { role: Role::Node, .. }));
     if listener_kind == ListenerKind::Peers && !is_node {
-        return Err(refused(&format!("only nodes may speak here: {proof}")));
+        return Err(refused(&format!("only nodes may connect to this port: {proof}")));
     }
     Ok((Socket::Tls(Box::new(TlsStream::Server(stream))), proof))
 }

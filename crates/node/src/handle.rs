@@ -21,8 +21,8 @@ use crate::keys::{KeyChange, MasterKeySource};
 use crate::options::Options;
 use crate::protocol::NodeView;
 use crate::quarantine::{Quarantine, QuarantinePage};
-use crate::refusal::StartError;
 use crate::repair::Repair;
+use crate::start_error::StartError;
 use crate::status::{Serving, Status};
 use crate::traces::{SpanContext, Tracer};
 
@@ -37,7 +37,7 @@ pub struct Node {
     shared: Arc<Shared>,
 }
 
-/// What the handle and the shard thread have in common.
+/// State shared between the handles and the shard thread.
 pub(crate) struct Shared {
     pub(crate) clock: Clock,
     pub(crate) commands: mpsc::Sender<Arrival>,
@@ -48,15 +48,15 @@ pub(crate) struct Shared {
     pub(crate) max_value: usize,
     pub(crate) peer_address: SocketAddr,
     pub(crate) master_key: Option<MasterKeySource>,
-    /// What other nodes must prove.
+    /// The transport authentication method.
     pub(crate) guard: Guard,
-    /// Who wants to know how single requests went.
+    /// Set if requests are traced.
     pub(crate) tracer: Option<Tracer>,
     /// Why the shard thread has ended, once it has.
     pub(crate) ended: watch::Receiver<Option<Ending>>,
 }
 
-/// How a node ended: because it was told to, or because it found out that it must not serve.
+/// The exit result of a node: an error if it found that it must not serve.
 pub(crate) type Ending = Result<(), StartError>;
 
 impl Node {
@@ -233,9 +233,8 @@ impl Node {
         begun.await.unwrap_or_else(|_| Err(stopped()))
     }
 
-    /// Hands over the partitions of strong keyspaces that this node leads, because it will stop.
-    /// Meanwhile it goes on answering. Returns when nothing is left that another node would take,
-    /// after a few seconds at the latest.
+    /// Transfers leadership of this node's Raft groups before a stop, while it keeps serving.
+    /// Returns when nothing more can be transferred, after a few seconds at the latest.
     pub async fn leave(&self) {
         let (answer, done) = oneshot::channel();
         if self.shared.commands.send(Arrival::Control(Control::Leave { answer })).await.is_ok() {
@@ -265,7 +264,7 @@ impl Node {
         }
     }
 
-    /// What guards its ports.
+    /// The transport authentication method of its ports.
     #[must_use]
     pub fn guard(&self) -> &Guard {
         &self.shared.guard
@@ -322,7 +321,7 @@ impl fmt::Debug for Node {
     }
 }
 
-/// What to say if the shard thread ends before it answers a request.
+/// The error for a request that is unanswered when the shard thread ends.
 fn lost(request: &Request) -> Error {
     let executed = if request.op.is_write() { Executed::Unknown } else { Executed::No };
     Error::CoordinatorLost { executed }

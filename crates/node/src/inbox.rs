@@ -1,4 +1,4 @@
-//! What has arrived for the next turn.
+//! The input queue of the shard loop, bounded in bytes to apply backpressure to its producers.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -24,10 +24,10 @@ pub(crate) const TICK: Duration = Duration::from_millis(200);
 const COMMAND_BATCH: usize = 256;
 
 /// How often a turn lets others bring more before it begins.
-const MOST_YIELDS: usize = 3;
+const MAX_YIELDS: usize = 3;
 
 /// Above this many bytes those who bring more wait until a turn has worked off what is there.
-const ROOM_BYTES: usize = 64 << 20;
+const CAPACITY_BYTES: usize = 64 << 20;
 
 /// Bytes assumed for everything of a request that is neither key nor value: its place in the
 /// inbox, and what its front end keeps until it is answered.
@@ -38,7 +38,7 @@ pub(crate) fn weight(request: &Request) -> usize {
     REQUEST_OVERHEAD + request.op.weight()
 }
 
-/// Something for the next turn.
+/// An input of the shard loop.
 pub(crate) enum Arrival {
     /// A call of a session.
     Call { connection: u64, call: CallId, request: Request },
@@ -83,13 +83,13 @@ pub(crate) enum Control {
     Quarantine(Quarantine),
     /// Replace the data key, or the master key with the first of these.
     Keys { masters: Option<Vec<MasterKey>>, answer: oneshot::Sender<Outcome<()>> },
-    /// Hand over what this node leads, and say when that is done.
+    /// Transfer leadership, and reply when that is done.
     Leave { answer: oneshot::Sender<()> },
     /// Finish the pending requests and stop.
     Stop,
 }
 
-/// What came of a sync, and how long it took.
+/// The result and duration of a WAL sync.
 pub(crate) struct SyncDone {
     pub(crate) done: kvorum_storage::SyncDone,
     pub(crate) took: Duration,
@@ -106,7 +106,7 @@ impl Arrival {
     }
 }
 
-/// The queue in front of the turn. Lives on the shard thread.
+/// The inputs of the next turn. Lives on the shard thread.
 #[derive(Default)]
 pub(crate) struct Inbox {
     arrivals: RefCell<Vec<Arrival>>,
@@ -132,7 +132,7 @@ impl Inbox {
     pub(crate) async fn forward_commands(self: Rc<Self>, mut commands: mpsc::Receiver<Arrival>) {
         let mut taken = Vec::with_capacity(COMMAND_BATCH);
         loop {
-            self.room().await;
+            self.capacity().await;
             if commands.recv_many(&mut taken, COMMAND_BATCH).await == 0 {
                 return;
             }
@@ -161,8 +161,8 @@ impl Inbox {
     }
 
     /// Waits while too much lies here already.
-    pub(crate) async fn room(&self) {
-        while self.bytes.get() > ROOM_BYTES {
+    pub(crate) async fn capacity(&self) {
+        while self.bytes.get() > CAPACITY_BYTES {
             self.released.notified().await;
         }
     }
@@ -176,7 +176,7 @@ impl Inbox {
     /// some are read, others become ready, and a turn costs less than two.
     pub(crate) async fn gather(&self) {
         let mut known = self.arrivals.borrow().len();
-        for _ in 0..MOST_YIELDS {
+        for _ in 0..MAX_YIELDS {
             yield_now().await;
             let arrived = self.arrivals.borrow().len();
             if arrived == known {
@@ -203,7 +203,7 @@ impl Inbox {
     /// So many bytes have been worked off.
     pub(crate) fn release(&self, bytes: usize) {
         let left = self.bytes.get().saturating_sub(bytes);
-        if self.bytes.replace(left) > ROOM_BYTES && left <= ROOM_BYTES {
+        if self.bytes.replace(left) > CAPACITY_BYTES && left <= CAPACITY_BYTES {
             self.released.notify_waiters();
         }
     }
@@ -236,10 +236,10 @@ mod tests {
     #[tokio::test]
     async fn a_full_inbox_lets_others_wait_until_it_is_worked_off() {
         let inbox = Inbox::default();
-        inbox.push(frame(ROOM_BYTES));
-        inbox.room().await;
+        inbox.push(frame(CAPACITY_BYTES));
+        inbox.capacity().await;
         inbox.push(frame(1));
-        let mut waiting = polled(inbox.room());
+        let mut waiting = polled(inbox.capacity());
         assert!(!waiting.is_done());
         let mut taken = Vec::new();
         assert!(inbox.take(&mut taken).is_some());

@@ -1,11 +1,11 @@
-//! The connections that arrive at a listener, up to a limit.
+//! Accepts connections up to a limit, and runs their handshakes.
 //!
-//! Every connection holds a file of the process, and the store needs files as well: a node whose
-//! clients could take the last one would have to end. So each listener has places for so many
-//! connections, and refuses the next one at once.
+//! Every connection takes a file descriptor, and the node would have to exit if the store found
+//! none left. So each listener has a fixed number of permits, and refuses further connections at
+//! once.
 //!
-//! What a connection has to prove first ([`Guard`]) it proves beside all others and within a few
-//! seconds, on a place that it already has: who is slow about it, or never ends, holds up nobody.
+//! Handshakes ([`Guard`]) run concurrently, with a timeout, while holding a permit: a slow one
+//! blocks no other connection.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -34,22 +34,22 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// How long a connection may take to prove what it must.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the log says why connections were refused: anybody can cause it.
-const COMPLAINTS: Duration = Duration::from_secs(1);
+const WARNING_PERIOD: Duration = Duration::from_secs(1);
 
 /// The connections of one listener.
 #[derive(Debug)]
 pub struct Incoming {
     name: &'static str,
     listener: TcpListener,
-    /// What a connection is told that finds no place.
+    /// Sent to a connection over the limit.
     refusal: &'static [u8],
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     limit: usize,
     addresses: Arc<Addresses>,
     /// The last connection was refused: said once in the log, not for each.
     full: bool,
     pause: Option<Pin<Box<Sleep>>>,
-    /// What connections prove before they are served, and at which port.
+    /// The handshake that precedes serving a connection.
     guard: Guard,
     listener_kind: ListenerKind,
     greetings: JoinSet<(io::Result<Connection>, SocketAddr)>,
@@ -60,32 +60,32 @@ pub struct Incoming {
     unproved: Counter,
 }
 
-/// A connection, with its place among those of its listener.
+/// An accepted connection and its permit.
 #[derive(Debug)]
 pub struct Connection {
     socket: Socket,
     remote: Remote,
-    place: Place,
+    permit: Permit,
 }
 
-/// A place among the connections of a listener; free again when dropped.
+/// A permit for one connection of a listener, released on drop.
 #[derive(Debug)]
-pub struct Place {
+pub struct Permit {
     _permit: OwnedSemaphorePermit,
     open: Gauge,
     addresses: Arc<Addresses>,
     client: IpAddr,
 }
 
-/// How many connections each address has open; counted only if that is limited.
+/// Open connections per client address; counted only if there is a limit.
 #[derive(Debug, Default)]
 struct Addresses {
     limit: usize,
     open: Mutex<HashMap<IpAddr, usize>>,
 }
 
-/// Whom a client's address stands for where clients are counted: the address, or its network in IPv6,
-/// where everybody has as many addresses as they like.
+/// The key under which a client is counted: its IPv4 address, or its IPv6 /64, within which a
+/// client has any number of addresses.
 #[must_use]
 pub fn network_of(client: IpAddr) -> IpAddr {
     match client.to_canonical() {
@@ -141,7 +141,7 @@ impl Incoming {
             name,
             listener,
             refusal,
-            places: Arc::new(Semaphore::new(limit.min(Semaphore::MAX_PERMITS))),
+            permits: Arc::new(Semaphore::new(limit.min(Semaphore::MAX_PERMITS))),
             limit,
             addresses: Arc::default(),
             full: false,
@@ -163,13 +163,13 @@ impl Incoming {
         self
     }
 
-    /// Has every connection prove first what the guard demands at this door.
+    /// Requires the guard's handshake for this kind of listener.
     #[must_use]
     pub fn guarded(self, guard: &Guard, listener_kind: ListenerKind) -> Incoming {
         Incoming { guard: guard.clone(), listener_kind, ..self }
     }
 
-    /// The next connection that finds a place and has proved what it must, and where it comes from.
+    /// The next connection that has a permit and has completed its handshake, and its address.
     pub async fn accept(&mut self) -> (Connection, SocketAddr) {
         poll_fn(|context| self.poll_accept(context)).await
     }
@@ -188,7 +188,7 @@ impl Incoming {
                 match greeted {
                     Ok((Ok(connection), client)) => return Poll::Ready((connection, client)),
                     Ok((Err(error), client)) => self.note_refusal(client, &error),
-                    Err(error) => tracing::error!(%error, "a handshake was broken off"),
+                    Err(error) => tracing::error!(%error, "a handshake task failed"),
                 }
                 continue;
             }
@@ -225,15 +225,15 @@ impl Incoming {
         self.unproved.increment(1);
         let now = Instant::now();
         if self.silent_until.is_none_or(|until| until <= now) {
-            self.silent_until = Some(now + COMPLAINTS);
+            self.silent_until = Some(now + WARNING_PERIOD);
             let protocol = self.name;
             tracing::warn!(protocol, "a connection from {client} was refused: {error}");
         }
     }
 
-    /// Gives a connection its place; nothing if there is none, or if the client has gone.
+    /// Gives a connection its permit; `None` at the limit, or if the client has gone.
     fn admit(&mut self, stream: TcpStream, client: IpAddr) -> Option<Connection> {
-        let Ok(permit) = Arc::clone(&self.places).try_acquire_owned() else {
+        let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
             if !std::mem::replace(&mut self.full, true) {
                 let (protocol, limit) = (self.name, self.limit);
                 tracing::warn!(protocol, "connections are refused: {limit} are open");
@@ -250,15 +250,15 @@ impl Incoming {
         let set = stream.set_nodelay(true).and_then(|()| crate::socket::enable_keepalive(&stream));
         self.open.increment(1.0);
         let (open, addresses) = (self.open.clone(), Arc::clone(&self.addresses));
-        let place = Place { _permit: permit, open, addresses, client: network_of(client) };
+        let permit = Permit { _permit: permit, open, addresses, client: network_of(client) };
         set.ok()?;
         let remote = Remote::new(stream.connect_info());
-        Some(Connection { socket: Socket::Plain(stream), remote, place })
+        Some(Connection { socket: Socket::Plain(stream), remote, permit })
     }
 }
 
 impl Incoming {
-    /// Counts a connection that finds no place, and tells it so; in TLS there are no words for it yet.
+    /// Counts a connection over the limit and sends it the refusal, unless that would need TLS.
     fn refuse(&self, stream: &TcpStream) {
         self.refused.increment(1);
         if !matches!(self.guard, Guard::Tls(_)) {
@@ -274,12 +274,12 @@ async fn greet(
     listener_kind: ListenerKind,
     connection: Connection,
 ) -> io::Result<Connection> {
-    let Connection { socket, remote, place } = connection;
-    let late = |_| io::Error::new(io::ErrorKind::TimedOut, "its handshake took too long");
+    let Connection { socket, remote, permit } = connection;
+    let late = |_| io::Error::new(io::ErrorKind::TimedOut, "handshake timed out");
     let greeted =
         timeout(GREETING_TIMEOUT, guard.greet(listener_kind, socket.into_parts().0)).await;
     let (socket, proof) = greeted.map_err(late)??;
-    Ok(Connection { socket, remote: remote.proving(proof), place })
+    Ok(Connection { socket, remote: remote.proving(proof), permit })
 }
 
 impl Stream for Incoming {
@@ -305,13 +305,13 @@ impl Connection {
 
     /// The socket, what seals its bytes if anything does, and the place that must be kept as long as
     /// it is.
-    pub(crate) fn into_parts(self) -> (TcpStream, Option<Box<ServerConnection>>, Place) {
+    pub(crate) fn into_parts(self) -> (TcpStream, Option<Box<ServerConnection>>, Permit) {
         let (stream, tls) = self.socket.into_parts();
-        (stream, tls, self.place)
+        (stream, tls, self.permit)
     }
 }
 
-impl Drop for Place {
+impl Drop for Permit {
     fn drop(&mut self) {
         self.open.decrement(1.0);
         self.addresses.leave(self.client);

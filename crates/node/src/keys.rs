@@ -1,4 +1,4 @@
-//! Where the master key of an encrypted node comes from, and how its keys are changed.
+//! Master key sources and key rotation requests for encryption at rest.
 
 use std::fmt;
 use std::io;
@@ -13,14 +13,13 @@ use tokio::process::Command;
 use zeroize::Zeroizing;
 
 /// How many keys one source may give: the present one and some former ones.
-const MOST_KEYS: usize = 8;
+const MAX_KEYS: usize = 8;
 /// The longest text that these take, with as much white space, in UTF-16.
-const MOST_BYTES: usize = MOST_KEYS * 256;
+const MAX_BYTES: usize = MAX_KEYS * 256;
 /// How long a command may take.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Where a node finds its master keys. It is asked at every start, and whenever the keyring is to be
-/// wrapped anew.
+/// The source of a node's master keys, read at every start and whenever the keyring is rewrapped.
 #[derive(Clone, PartialEq, Eq)]
 pub enum MasterKeySource {
     /// In a file.
@@ -31,7 +30,7 @@ pub enum MasterKeySource {
     Given(Vec<MasterKey>),
 }
 
-/// What is to become of the keys of a node.
+/// A key rotation request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyChange {
     /// A new data key encrypts all that is written from now on, and by and by the rest.
@@ -51,10 +50,10 @@ impl MasterKeySource {
         let words = text.split(text::BOM).flat_map(str::split_whitespace);
         let keys: Option<Vec<MasterKey>> = words.map(key).collect();
         match keys {
-            Some(keys) if (1..=MOST_KEYS).contains(&keys.len()) => Ok(keys),
+            Some(keys) if (1..=MAX_KEYS).contains(&keys.len()) => Ok(keys),
             _ => Err(format!(
                 "a master key has 64 hexadecimal digits, as `kvorum key new` prints it, and there \
-                 are 1 to {MOST_KEYS} of them"
+                 are 1 to {MAX_KEYS} of them"
             )),
         }
     }
@@ -64,7 +63,7 @@ impl MasterKeySource {
     /// # Errors
     /// A sentence that names the source.
     pub async fn read(&self) -> Result<Vec<MasterKey>, String> {
-        let failed = |why: String| format!("no master key comes from {self}: {why}");
+        let failed = |why: String| format!("cannot read a master key from {self}: {why}");
         let text = match self {
             MasterKeySource::Given(keys) => return Ok(keys.clone()),
             MasterKeySource::File(path) => match tokio::fs::File::open(path).await {
@@ -101,15 +100,15 @@ async fn output_of(line: &str) -> io::Result<Zeroizing<String>> {
         if status.success() { Ok(text) } else { Err(io::Error::other(format!("{status}"))) }
     };
     tokio::time::timeout(TIMEOUT, run).await.unwrap_or_else(|_| {
-        Err(io::Error::new(io::ErrorKind::TimedOut, "it has not ended within a minute"))
+        Err(io::Error::new(io::ErrorKind::TimedOut, "timed out after a minute"))
     })
 }
 
 async fn text_of(from: impl AsyncRead + Unpin) -> io::Result<Zeroizing<String>> {
     // Room for all of it, so that no copy is left behind when it grows.
-    let mut bytes = Zeroizing::new(Vec::with_capacity(2 * MOST_BYTES));
-    if from.take(MOST_BYTES as u64 + 1).read_to_end(&mut bytes).await? > MOST_BYTES {
-        return Err(io::Error::other(format!("it exceeds the limit of {MOST_BYTES} bytes")));
+    let mut bytes = Zeroizing::new(Vec::with_capacity(2 * MAX_BYTES));
+    if from.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes).await? > MAX_BYTES {
+        return Err(io::Error::other(format!("it exceeds the limit of {MAX_BYTES} bytes")));
     }
     text::decode(&bytes).map(Zeroizing::new)
 }

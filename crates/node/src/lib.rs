@@ -5,11 +5,21 @@
 //! protocols that were registered as [`Protocol`]s, the streams between nodes and their gossip. Other
 //! threads (gRPC, HTTP) enter through a [`Node`], which is a cheap handle.
 //!
-//! One *turn* of the shard thread: take everything that is ready, step the shard, send one frame
-//! per peer, write once per client connection, write and sync the log once.
+//! Modules depend only downwards:
+//!
+//! | module | role |
+//! |---|---|
+//! | `start` | assembles a node |
+//! | `shard_loop` | the data path: requests, frames, WAL group commit |
+//! | `controller` | bootstrap, gossip, links, status, shutdown |
+//! | `host` | the shard and its store, which the loop lends to the controller |
+//! | `connections`, `peer` | client connections and streams between nodes |
+//! | `handle` | [`Node`], the entry for other threads |
+//! | `inbox` | the queue through which all input reaches the loop |
 
 mod activity;
 mod announcement;
+mod client_tls;
 mod clock;
 mod connections;
 mod controller;
@@ -28,13 +38,12 @@ mod protocol;
 mod quarantine;
 mod random;
 mod recorder;
-mod refusal;
 mod repair;
-mod seal;
 mod shard_loop;
-mod slots;
+mod slab;
 mod socket;
 mod start;
+mod start_error;
 mod status;
 mod telemetry;
 mod traces;
@@ -47,7 +56,7 @@ pub use kvorum_cluster::membership::{HealthReport, Load, MemberState, Secret};
 pub use kvorum_replication::leaderless::quarantine::{Cause, Entry as Quarantined};
 
 pub use guard::{Guard, Proof, Remote};
-pub use incoming::{Connection, Incoming, Place, network_of};
+pub use incoming::{Connection, Incoming, Permit, network_of};
 pub use keys::{KeyChange, MasterKeySource};
 pub use kvorum_storage::{EngineKind, KeyId, KeyStatus, MasterKey};
 pub use kvorum_tls::{Files, ListenerKind, NodeTls};
@@ -55,7 +64,7 @@ pub use options::{Advertised, Convergence, Options, PeerAddress, WalSync};
 pub use peer::{IntroductionService, introduction_service};
 pub use protocol::{CallId, Flow, NodeView, OffloadedTask, Port, Protocol, Session};
 pub use quarantine::QuarantinePage;
-pub use refusal::{Refusal, Remedy, StartError};
 pub use repair::{KeyspaceRepair, Pair, PeerRepair, Repair, RepairEvent, RepairStep};
+pub use start_error::{Refusal, Remedy, StartError};
 pub use status::{KeyCount, Led, NodeStatus, Serving, Status, Waiting};
 pub use traces::{Operation, Span, SpanContext, Spans, Tracer, Work};

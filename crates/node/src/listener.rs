@@ -4,10 +4,10 @@ use std::rc::Rc;
 
 use tonic::transport::server::Connected;
 
+use crate::client_tls::ClientTls;
 use crate::connections::Connections;
 use crate::incoming::Incoming;
 use crate::protocol::Protocol;
-use crate::seal::Seal;
 
 /// Accepts connections for ever.
 pub(crate) async fn accept(
@@ -21,7 +21,7 @@ pub(crate) async fn accept(
         let connections = Rc::clone(&connections);
         tokio::task::spawn_local(async move {
             let (stream, tls, _place) = connection.into_parts();
-            connections.serve(stream, tls.map(Seal::new), session).await;
+            connections.serve(stream, tls.map(ClientTls::new), session).await;
         });
     }
 }

@@ -1,4 +1,4 @@
-//! What a node remembers for itself, as records of [`KeyspaceId::LOCAL`] in its own log.
+//! Node-local metadata, stored as records of [`KeyspaceId::LOCAL`] in the node's log.
 //!
 //! | key | value |
 //! |---|---|

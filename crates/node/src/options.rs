@@ -1,4 +1,4 @@
-//! What a node needs to know before it starts.
+//! The configuration of a node.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -19,8 +19,8 @@ use crate::traces::Tracer;
 /// The directory of the store inside the data directory.
 pub(crate) const STORE_DIRECTORY: &str = "store";
 
-/// Where a node of the cluster can be reached: its gRPC address, which answers Hello. The address of
-/// its HTTP port, where gRPC is answered as well, does too.
+/// The address at which a peer answers Hello: its gRPC port, or its HTTP port, which also serves
+/// gRPC.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerAddress {
     /// The id of the node, if the list names it; otherwise Hello tells.
@@ -50,7 +50,7 @@ impl fmt::Display for PeerAddress {
     }
 }
 
-/// Where the log is synced.
+/// The thread that syncs the WAL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum WalSync {
     /// On the shard thread: best on few cores.
@@ -69,7 +69,7 @@ pub struct Options {
     pub cluster: String,
     /// The id of this node. A gateway draws another one.
     pub id: NodeId,
-    /// The node is a gateway: it keeps no copies, and nothing on disk.
+    /// The node is a gateway: it has no replicas and nothing on disk.
     pub gateway: bool,
     /// The name of this node.
     pub name: String,
@@ -84,11 +84,11 @@ pub struct Options {
     /// The time between two probes of other nodes; how soon a node is called suspect or down is a
     /// multiple of it. More than half a second counts as that.
     pub gossip_interval: Duration,
-    /// What seals the datagrams of gossip, and by which nodes know each other without `tls`.
+    /// Authenticates gossip datagrams and, without `tls`, peer connections.
     pub cluster_secret: Option<Secret>,
     /// The secret before it, which nodes may still have.
     pub former_secret: Option<Secret>,
-    /// The certificate of this node, and the authorities of those of others.
+    /// This node's certificate and the trusted CAs.
     pub tls: Option<Arc<NodeTls>>,
     /// How many connections each listener keeps open.
     pub max_connections: usize,
@@ -98,11 +98,11 @@ pub struct Options {
     pub client_buffer_bytes: usize,
     /// The addresses told to others, as host and port.
     pub advertised: Advertised,
-    /// How many replicas each key has; `min(3, nodes)` when absent. Frozen at birth.
+    /// Replicas per key; `min(3, nodes)` when absent. Fixed at bootstrap.
     pub replication_factor: Option<u8>,
-    /// How the copies of the keyspace `default` agree; strong when absent. Frozen at birth.
+    /// The replication mode of the keyspace `default`; strong when absent. Fixed at bootstrap.
     pub default_mode: Option<Mode>,
-    /// Whether a new cluster also gets the keyspace `eventual`. Frozen at birth.
+    /// Whether a new cluster also gets the keyspace `eventual`. Fixed at bootstrap.
     pub showcase: bool,
     /// Where the log is synced.
     pub wal_sync: WalSync,
@@ -110,13 +110,13 @@ pub struct Options {
     pub max_value: usize,
     /// The size of the log's segments, in bytes.
     pub segment_bytes: u64,
-    /// What holds the index of all keys. Fixed when the node is born.
+    /// The index engine. Fixed at the node's first start.
     pub engine: EngineKind,
     /// The memory the index may use, in bytes.
     pub index_limit_bytes: u64,
     /// The disk space the store may use, in bytes; zero means all there is.
     pub max_disk_bytes: u64,
-    /// How the copies of eventual keyspaces become equal.
+    /// Hinted handoff, anti-entropy and garbage collection.
     pub convergence: Convergence,
     /// How fast the log is read again to find corruption, in bytes per second; zero for never.
     pub scrub_bytes_per_second: u64,
@@ -124,11 +124,11 @@ pub struct Options {
     pub master_key: Option<MasterKeySource>,
     /// By what this node can be cut off from others; nothing but in experiments.
     pub cuts: Option<Cuts>,
-    /// Who wants to know how single requests went.
+    /// Set if requests are traced.
     pub tracer: Option<Tracer>,
 }
 
-/// How the copies of eventual keyspaces become equal, and when deletions end.
+/// Settings of hinted handoff, anti-entropy and tombstone GC in eventual keyspaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Convergence {
     /// Whether keys that a node has missed are remembered for it.
@@ -142,9 +142,8 @@ pub struct Convergence {
     pub gc_interval: Duration,
 }
 
-/// The addresses under which clients and peers reach a node, and how it is started. Of a node that was
-/// never met only those are known that the list of peers names: the host and the gRPC port; other ports
-/// are zero.
+/// A node's advertised addresses and start command. For a node that was never reached, only the
+/// host and gRPC port from the peer list are known; the other ports are zero.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Advertised {
     /// The host, as others name it.

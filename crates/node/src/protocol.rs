@@ -1,8 +1,8 @@
 //! Wire protocols that run on the shard thread.
 //!
-//! A protocol (RESP) is implemented in the `server` crate and driven here, so that its commands
-//! enter the turn without crossing a thread: bytes in, calls to the shard, bytes out. Sessions do
-//! no I/O themselves.
+//! A protocol (RESP) is implemented in another crate and driven here, so that its commands reach
+//! the shard without crossing a thread: bytes in, calls to the shard, bytes out. Sessions do no I/O
+//! themselves.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -19,7 +19,7 @@ pub trait Protocol: Send + 'static {
     /// Its name in metrics and logs.
     fn name(&self) -> &'static str;
 
-    /// What a client is told that connects when too many are connected.
+    /// The bytes sent to a client over the connection limit.
     fn refusal(&self) -> &'static [u8];
 
     /// A session for a new connection. `user` is whom the client's certificate is for, if it has
@@ -27,7 +27,7 @@ pub trait Protocol: Send + 'static {
     fn open(&mut self, client: SocketAddr, user: Option<Arc<str>>) -> Box<dyn Session>;
 }
 
-/// Something that a session waits for and the shard does not do, such as checking a password.
+/// Work that a session awaits off the shard thread, such as verifying a password.
 pub type OffloadedTask = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The state of one connection.
@@ -68,8 +68,7 @@ pub trait Session {
         Flow::Close
     }
 
-    /// What the session wants to have done beside the shard thread; asked for after every other
-    /// call. There is one at a time.
+    /// Work to run off the shard thread, one task at a time. Polled after each of the other calls.
     fn offloaded_task(&mut self) -> Option<OffloadedTask> {
         None
     }
@@ -86,7 +85,7 @@ pub trait Session {
     }
 }
 
-/// What becomes of the connection.
+/// Whether to keep the connection open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flow {
     /// It goes on.
@@ -99,8 +98,7 @@ pub enum Flow {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CallId(pub u64);
 
-/// What a session may ask of the node it runs on. It is a trait so that sessions can be tested
-/// without a running node.
+/// A session's read-only view of its node. A trait, so that sessions can be tested without one.
 pub trait NodeView {
     /// The present time: deadlines of requests are counted from it.
     fn now(&self) -> Now;
@@ -120,7 +118,7 @@ pub trait NodeView {
     }
 }
 
-/// What a session may use while it runs.
+/// The context through which a session submits requests.
 pub struct Port<'a> {
     pub(crate) node: &'a dyn NodeView,
     pub(crate) next_call: &'a mut u64,

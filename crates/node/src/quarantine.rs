@@ -1,4 +1,4 @@
-//! The records in quarantine on this node, for its operator.
+//! Operator requests for the quarantined records of a node.
 
 use std::ops::RangeInclusive;
 
@@ -6,7 +6,7 @@ use kvorum_core::{Outcome, ScanLimit, Version};
 use kvorum_replication::leaderless::quarantine::{Discarded, Entry};
 use tokio::sync::oneshot;
 
-/// Some of them, in the order of their versions.
+/// A page of quarantined records, in version order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QuarantinePage {
     /// The records.
@@ -15,7 +15,7 @@ pub struct QuarantinePage {
     pub next: Option<Version>,
 }
 
-/// What a handle wants of them.
+/// A request to list or discard quarantined records.
 pub(crate) enum Quarantine {
     /// Those from this version on.
     Read { from: Version, limit: ScanLimit, answer: oneshot::Sender<Outcome<QuarantinePage>> },

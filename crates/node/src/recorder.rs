@@ -1,4 +1,4 @@
-//! What the turn remembers of the requests it has answered: rates, latencies, hot keys, slow requests.
+//! Request statistics: rates, latencies, hot keys and slow requests.
 //!
 //! Everything here runs once per request on the shard thread, so it is a few additions and a copy of a
 //! few bytes: no lock, no allocation, no reading of a clock. Only a request that is traced costs more.
@@ -17,14 +17,14 @@ use kvorum_core::{Error, Mono, Now, Outcome, Reply, Request};
 use self::hot_keys::HotKeys;
 use self::latencies::Latencies;
 use self::meters::{Ending, Meters};
-pub(crate) use self::request::Asked;
+pub(crate) use self::request::RequestSummary;
 use self::request::{Traced, key_of};
 use self::slow::SlowRequests;
 use self::times::{Spent, Times};
 use crate::activity::Activity;
 use crate::traces::{Operation, Span, SpanContext, Tracer, Work};
 
-/// How many requests were answered per second, and how fast.
+/// Request rates per second, and latency percentiles.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Rates {
     pub(crate) reads: u64,
@@ -34,7 +34,7 @@ pub(crate) struct Rates {
     pub(crate) p99_us: u64,
 }
 
-/// Remembers requests.
+/// Collects request statistics.
 pub(crate) struct Recorder {
     reads: u64,
     writes: u64,
@@ -72,18 +72,18 @@ impl Recorder {
         arrived: Mono,
         taken: Mono,
         span: Option<SpanContext>,
-    ) -> Asked {
+    ) -> RequestSummary {
         let key = key_of(&request.op);
         if !key.is_empty() {
             self.hot_keys.asked(request.keyspace, key);
         }
         self.meters.arrived(request.consistency);
         let traced = span.map(|span| self.trace(span, request, taken));
-        Asked { traced, ..Asked::new(request, arrived, taken) }
+        RequestSummary { traced, ..RequestSummary::new(request, arrived, taken) }
     }
 
     /// It is answered.
-    pub(crate) fn answered(&mut self, asked: &Asked, outcome: &Outcome<Reply>, now: Now) {
+    pub(crate) fn answered(&mut self, asked: &RequestSummary, outcome: &Outcome<Reply>, now: Now) {
         if asked.is_write {
             self.writes += 1;
         } else {
@@ -103,11 +103,11 @@ impl Recorder {
             self.slow.add(asked, took, error.map(Error::code), now.wall_ms);
         }
         if let Some(traced) = &asked.traced {
-            self.tell(asked, traced, took, error.map(Error::code), now.mono);
+            self.finish_span(asked, traced, took, error.map(Error::code), now.mono);
         }
     }
 
-    /// What was answered during the last `span`, which ends now.
+    /// The rates during the last `span`, which ends now.
     pub(crate) fn take(&mut self, span: Duration) -> Rates {
         let seconds = span.as_secs_f64().max(0.001);
         let rate = |count: &mut u64| (std::mem::take(count) as f64 / seconds).round() as u64;
@@ -149,10 +149,10 @@ impl Recorder {
         Box::new(Traced { context, consistency, spent })
     }
 
-    /// Tells of a request that is answered `now`.
-    fn tell(
+    /// Queues the span of a request that is answered `now`.
+    fn finish_span(
         &self,
-        asked: &Asked,
+        asked: &RequestSummary,
         traced: &Traced,
         took: Duration,
         error: Option<&'static str>,
@@ -212,8 +212,8 @@ mod tests {
         let now = Now { mono: Mono(12_000), wall_ms: 5 };
         let key = Bytes::from_static(b"k");
         let put = Op::Put { key: key.clone(), value: key.clone(), expiry: Expiry::Never, tag: 0 };
-        let put = Asked::new(&request(put), Mono(1_000), Mono(3_000));
-        let delete = Asked::new(&request(Op::Delete { key }), Mono(11_000), Mono(11_000));
+        let put = RequestSummary::new(&request(put), Mono(1_000), Mono(3_000));
+        let delete = RequestSummary::new(&request(Op::Delete { key }), Mono(11_000), Mono(11_000));
         let lost = Err(Error::CoordinatorLost { executed: Executed::Unknown });
         for _ in 0..10 {
             recorder.answered(&put, &lost, now);
@@ -237,7 +237,7 @@ mod tests {
     #[test]
     fn a_long_key_is_remembered_by_its_beginning() {
         let key = Bytes::from(vec![b'x'; 4096]);
-        let asked = Asked::new(&request(Op::Delete { key }), Mono(0), Mono(0));
+        let asked = RequestSummary::new(&request(Op::Delete { key }), Mono(0), Mono(0));
         assert_eq!((asked.key_start().len(), asked.key_len), (KEY_START, 4096));
     }
 }

@@ -1,10 +1,10 @@
-//! How a node keeps its copies equal to those of other nodes, as it tells its operator.
+//! Anti-entropy and garbage collection progress in the status.
 
 use std::sync::Arc;
 
 use kvorum_core::{Chunk, Mono, NodeId, PartitionId};
 
-/// All that a node tells of repair.
+/// The repair status of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Repair {
     /// The other nodes, by id.
@@ -21,8 +21,7 @@ pub struct Repair {
     pub quarantined: u64,
 }
 
-/// How the copies of this node compare with those of another one. Figures count since this node's
-/// start.
+/// Anti-entropy statistics for one peer, since this node started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerRepair {
     /// The other node.
@@ -43,26 +42,26 @@ pub struct PeerRepair {
     pub bytes: u64,
 }
 
-/// How far deletions of an eventual keyspace are settled on this node.
+/// The GC horizon and tombstones of an eventual keyspace on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyspaceRepair {
     /// The name of the keyspace.
     pub name: String,
     /// Its placement.
     pub placement: u16,
-    /// The floor, in milliseconds since 1970: deletions up to there may be forgotten. The lowest of
-    /// its partitions here that keep any; nothing if none does, or before it has risen.
+    /// The GC horizon, in milliseconds since 1970: older tombstones may be purged. The lowest among
+    /// the local partitions that have any; `None` if none has, or before it has advanced.
     pub floor_ms: Option<u64>,
     /// A sum over all records of the keyspace on this node: two nodes that hold the same partitions
     /// tell the same if they hold the same records.
     pub digest: u64,
     /// Deletions that are kept on this node because they may not be forgotten yet, or have not been.
     pub tombstones: u64,
-    /// The nodes that keep the floor from rising, because they cannot be reached.
+    /// The unreachable nodes that hold the GC horizon back.
     pub held_up_by: Vec<NodeId>,
 }
 
-/// How two copies of a partition compare.
+/// The sync state of two replicas of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pair {
     /// The partition.
@@ -73,12 +72,12 @@ pub struct Pair {
     pub clean: Option<Mono>,
 }
 
-/// Something that comparing and repairing copies has come to.
+/// An entry of the anti-entropy event history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RepairEvent {
     /// When, in milliseconds since 1970.
     pub at_ms: u64,
-    /// What.
+    /// The type of the event.
     pub step: RepairStep,
     /// Which other node took part, if one did.
     pub peer: Option<NodeId>,
@@ -88,22 +87,22 @@ pub struct RepairEvent {
     pub keys: u64,
 }
 
-/// The steps of comparing and repairing copies.
+/// The type of an anti-entropy event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RepairStep {
-    /// This node has begun to compare its copies with a peer's; told when that is over.
+    /// A comparison round with a peer has begun; recorded when it ends.
     RoundBegan,
     /// That is over.
     RoundEnded,
     /// No other node can be reached, so nothing is compared.
     NoPeers,
-    /// The copies of a chunk are being made equal.
+    /// The repair of a chunk has begun.
     RepairBegan,
     /// They differ.
     Mismatch,
     /// They are equal, or as equal as they could be made.
     RepairEnded,
-    /// Two copies could not be compared to the end, or not all be repaired.
+    /// A comparison or repair was left incomplete.
     Failed,
 }
 

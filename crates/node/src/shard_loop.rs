@@ -40,7 +40,7 @@ use crate::host::Host;
 use crate::inbox::{Arrival, Inbox, SyncDone};
 use crate::options::Options;
 use crate::peer::Links;
-use crate::recorder::Asked;
+use crate::recorder::RequestSummary;
 use crate::telemetry::{EventMetrics, TurnMetrics, seconds};
 use crate::traces::SpanContext;
 
@@ -315,7 +315,7 @@ impl ShardLoop {
         if !self.controller.accepts_requests(&self.host) {
             return self.answer(caller, Err(self.controller.rejection()));
         }
-        let ticket = self.callers.enter(caller, Asked::new(&request, arrived, now.mono));
+        let ticket = self.callers.enter(caller, RequestSummary::new(&request, arrived, now.mono));
         self.host.step(now, In::ReadAt { node, ticket, request });
     }
 
@@ -366,10 +366,10 @@ impl ShardLoop {
                 }
                 Out::Rebuilt(partition) => self.controller.rebuilt(&mut self.host, partition),
                 Out::GaveUp { partition, reason } => {
-                    self.controller.replica_failed(partition, &reason)
+                    self.controller.replica_failed(partition, reason);
                 }
                 Out::Report { partition, report } => {
-                    self.controller.report(now, partition, &report)
+                    self.controller.report(now, partition, &report);
                 }
                 Out::Count(event) => {
                     self.events.count(event);

@@ -1,4 +1,4 @@
-//! A connection's socket: as it is, or with TLS around it.
+//! A plain or TLS socket.
 
 use std::io;
 use std::pin::Pin;
@@ -47,7 +47,7 @@ pub(crate) fn enable_keepalive(stream: &TcpStream) -> io::Result<()> {
     Ok(sockopt::set_socket_keepalive(stream, true)?)
 }
 
-/// What HTTP/2 begins with (RFC 9113, section 3.4), and no method of HTTP/1.
+/// The start of the HTTP/2 preface (RFC 9113, section 3.4), which is no HTTP/1 method.
 const PREFACE: [u8; 3] = *b"PRI";
 
 impl Socket {

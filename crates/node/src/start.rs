@@ -1,4 +1,4 @@
-//! Puts a node together: the store, the listeners, the shard thread.
+//! Node startup: opens the store, binds the listeners and spawns the shard thread.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -33,8 +33,8 @@ use crate::options::{Options, STORE_DIRECTORY};
 use crate::peer::{self, Links, LocalNode};
 use crate::protocol::Protocol;
 use crate::recorder::Recorder;
-use crate::refusal::{Refusal, Remedy, StartError};
 use crate::shard_loop::ShardLoop;
+use crate::start_error::{Refusal, Remedy, StartError};
 use crate::{listener, local};
 
 /// The exit code after a fatal error of the disk (`EX_IOERR` of sysexits.h).
@@ -180,7 +180,7 @@ fn address_of(listener: &TcpListener) -> Result<SocketAddr, StartError> {
     listener.local_addr().map_err(|error| StartError::Failed(error.to_string()))
 }
 
-/// What this node says of itself, but for its bootstrap state.
+/// This node's announcement, without its bootstrap state.
 fn announcement(options: &Options, peer_port: u16, gossip_port: u16) -> Announcement {
     let mut advertised = options.advertised.clone();
     if advertised.peer_port == 0 {
@@ -273,7 +273,7 @@ async fn open_store(options: &Options) -> Result<(Store, Recovery), StartError> 
     let disk = Arc::new(disk);
     let mut opened = Store::open(disk.clone(), store_options.clone(), draw_seed()?);
     if matches!(opened, Err(OpenError::Locked)) {
-        tracing::info!("another process still has {}: waiting for its end", path.display());
+        tracing::info!("{} is locked by another process: waiting for it to exit", path.display());
     }
     let began = Instant::now();
     while let (Err(OpenError::Locked), true) = (&opened, began.elapsed() < LOCK_TIMEOUT) {

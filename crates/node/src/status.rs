@@ -1,4 +1,4 @@
-//! What a node tells about itself and its cluster.
+//! The published status of a node and its view of the cluster.
 
 use kvorum_cluster::health::PartitionHealth;
 use kvorum_cluster::membership::{HealthReport, MemberState};
@@ -43,9 +43,9 @@ pub struct NodeStatus {
     pub advertised: Advertised,
     /// Whether it is connected (this node itself always is).
     pub up: bool,
-    /// What this node thinks of it (it thinks well of itself).
+    /// Its state in this node's failure detector; always alive for the node itself.
     pub standing: MemberState,
-    /// What it says of itself by gossip; nothing before it has said anything.
+    /// Its latest health report, if any.
     pub pulse: Option<HealthReport>,
     /// How often it has answered this node since that started.
     pub heartbeat: u64,
@@ -54,11 +54,11 @@ pub struct NodeStatus {
     /// The partitions of strong keyspaces that it leads, as far as this node knows: it knows of
     /// those that it holds itself.
     pub leads: Vec<Led>,
-    /// What waits for it on this node, because it has missed writes.
+    /// The hints pending for it on this node.
     pub waiting: Waiting,
 }
 
-/// What waits on one node for another that has missed writes.
+/// The hints pending for a node that has missed writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Waiting {
     /// Keys of eventual keyspaces that are remembered for it, and will be sent to it.
@@ -69,7 +69,7 @@ pub struct Waiting {
     pub dirty_slots: usize,
 }
 
-/// How many partitions of a strong keyspace a node leads.
+/// The number of partitions of a strong keyspace that a node leads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Led {
     /// The name of the keyspace.
@@ -108,7 +108,7 @@ pub struct Status {
     pub key_counts: Vec<KeyCount>,
     /// Bytes of disk space used.
     pub disk_bytes: u64,
-    /// What holds the index of all keys.
+    /// The index engine.
     pub engine: EngineKind,
     /// Bytes of index memory used.
     pub index_bytes: u64,
@@ -116,13 +116,13 @@ pub struct Status {
     pub index_limit_bytes: u64,
     /// Client requests pending.
     pub pending_requests: usize,
-    /// Who leads the partitions of strong keyspaces that this node holds, as far as it knows.
+    /// The known leaders of the Raft groups with a replica on this node.
     pub leaders: Vec<(PartitionId, NodeId)>,
-    /// How its copies of eventual keyspaces are kept equal to those of other nodes.
+    /// Anti-entropy and garbage collection progress.
     pub repair: Repair,
-    /// What clients have asked of it lately.
+    /// Recent hot keys and slow requests.
     pub activity: Activity,
-    /// What its data is encrypted with; nothing if it is not.
+    /// The state of its encryption keys; `None` if the data is not encrypted.
     pub encryption: Option<KeyStatus>,
     /// Until when its certificate is valid, in seconds since 1970; nothing without TLS.
     pub certificate_until_s: Option<u64>,
@@ -138,7 +138,7 @@ impl Status {
         PartitionHealth::assess(layout, reachable, |partition| self.leader_of(partition).is_some())
     }
 
-    /// Who leads a partition, if it is one of a strong keyspace and this node knows.
+    /// The leader of a strong partition, if known.
     #[must_use]
     pub fn leader_of(&self, partition: PartitionId) -> Option<NodeId> {
         let mut leaders = self.leaders.iter();

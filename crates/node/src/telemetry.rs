@@ -47,69 +47,72 @@ impl TurnMetrics {
     }
 }
 
-/// Says what the metrics mean that do not say it themselves.
+/// Registers the help texts.
 fn describe() {
-    describe_histogram!("kvorum_queue_seconds", "From the arrival of a turn's oldest input to it");
+    describe_histogram!("kvorum_queue_seconds", "Queue delay of the oldest input of a turn");
     describe_histogram!(
         "kvorum_request_wait_seconds",
-        "From the arrival of a turn's oldest input until its last request was taken on"
+        "Time from the arrival of a turn's oldest input until its last request was submitted"
     );
-    describe_histogram!("kvorum_turn_seconds", "A turn of the shard thread, without its sync");
+    describe_histogram!(
+        "kvorum_turn_seconds",
+        "Duration of a shard loop turn, excluding its WAL sync"
+    );
     describe_histogram!("kvorum_turn_inputs", "Requests, frames and events of one turn");
-    describe_histogram!("kvorum_wal_sync_seconds", "One write and sync of the log");
+    describe_histogram!("kvorum_wal_sync_seconds", "Duration of one WAL write and fsync");
     describe_histogram!("kvorum_wal_sync_records", "Records made durable by one sync");
     describe_histogram!("kvorum_peer_frame_bytes", "Bytes of a frame sent to a peer");
     describe_histogram!("kvorum_peer_frame_messages", "Messages of a frame sent to a peer");
-    describe_histogram!(
-        "kvorum_peer_round_trip_seconds",
-        "From an echo of the gossip to its answer"
-    );
+    describe_histogram!("kvorum_peer_round_trip_seconds", "Round-trip time of gossip echoes");
     describe_counter!(
         "kvorum_restamps_total",
-        "Writes stamped again: a replica held something newer"
+        "Writes given a new timestamp because a replica held a newer version"
     );
-    describe_counter!("kvorum_superseded_total", "Writes that a replica held something newer than");
-    describe_counter!("kvorum_read_repairs_total", "Reads that found replicas which disagree");
+    describe_counter!(
+        "kvorum_superseded_total",
+        "Writes superseded by a newer version on a replica"
+    );
+    describe_counter!(
+        "kvorum_read_repairs_total",
+        "Read repairs: reads that found diverging replicas"
+    );
     describe_counter!(
         "kvorum_under_replicated_total",
         "Writes not sent to a replica, down or full"
     );
     describe_counter!(
         "kvorum_hints_recorded_total",
-        "Keys remembered for a node that may have missed a write"
+        "Hints recorded for nodes that may have missed a write"
     );
-    describe_counter!("kvorum_hints_replayed_total", "Keys that such a node has taken");
+    describe_counter!("kvorum_hints_replayed_total", "Hints delivered");
+    describe_counter!("kvorum_hints_overflowed_total", "Hints that overflowed into a dirty slot");
     describe_counter!(
-        "kvorum_hints_overflowed_total",
-        "Missed writes of which only the slot was remembered"
+        "kvorum_hints_dropped_total",
+        "Hints dropped because the key no longer exists"
     );
-    describe_counter!("kvorum_hints_dropped_total", "Keys forgotten: nothing is stored there now");
-    describe_counter!(
-        "kvorum_quarantine_drops_total",
-        "Records in quarantine that gave way to newer ones"
-    );
+    describe_counter!("kvorum_quarantine_drops_total", "Quarantined records evicted by newer ones");
     describe_gauge!("kvorum_quarantine_records", "Records in quarantine");
-    describe_gauge!("kvorum_quarantine_bytes", "Bytes that they take");
-    describe_counter!("kvorum_late_acks_total", "Answers to operations that were over");
+    describe_gauge!("kvorum_quarantine_bytes", "Bytes of records in quarantine");
+    describe_counter!(
+        "kvorum_late_acks_total",
+        "Acknowledgements received after their operation ended"
+    );
     describe_counter!("kvorum_corrupt_records_total", "Stored records that failed their checksum");
     describe_counter!(
         "kvorum_digest_mismatches_total",
         "Slots whose digests did not match their records"
     );
     describe_counter!("kvorum_wrong_sums_total", "Alias of kvorum_digest_mismatches_total");
-    describe_counter!("kvorum_malformed_messages_total", "Messages of peers that make no sense");
-    describe_counter!("kvorum_shed_total", "Messages of peers refused for want of room");
-    describe_counter!("kvorum_expired_total", "Messages dropped: their senders wait no longer");
-    describe_counter!(
-        "kvorum_refused_requests_total",
-        "Requests refused because requests wait too long for their turn"
-    );
+    describe_counter!("kvorum_malformed_messages_total", "Malformed peer messages");
+    describe_counter!("kvorum_shed_total", "Peer messages shed for lack of capacity");
+    describe_counter!("kvorum_expired_total", "Messages dropped after their deadline");
+    describe_counter!("kvorum_refused_requests_total", "Requests shed because of queue delay");
     describe_counter!(
         "kvorum_hedged_reads_total",
         "Reads sent to one more replica because another was slow"
     );
     describe_counter!("kvorum_hurried_reads_total", "Alias of kvorum_hedged_reads_total");
-    describe_counter!("kvorum_raft_elections_total", "Times this node began to lead a partition");
+    describe_counter!("kvorum_raft_elections_total", "Raft elections won by this node");
     describe_counter!(
         "kvorum_raft_leadership_transfers_total",
         "Leadership transfers started by this node"
@@ -118,8 +121,11 @@ fn describe() {
         "kvorum_raft_hand_overs_total",
         "Alias of kvorum_raft_leadership_transfers_total"
     );
-    describe_counter!("kvorum_raft_proposals_total", "Entries that it appended as a leader");
-    describe_counter!("kvorum_raft_read_rounds_total", "Rounds that confirmed its lead for reads");
+    describe_counter!("kvorum_raft_proposals_total", "Raft entries proposed by this node");
+    describe_counter!(
+        "kvorum_raft_read_rounds_total",
+        "Quorum rounds that confirmed leadership for reads"
+    );
     describe_counter!("kvorum_raft_snapshots_sent_total", "Raft snapshots sent by this node");
     describe_counter!("kvorum_raft_copies_sent_total", "Alias of kvorum_raft_snapshots_sent_total");
     describe_counter!(
@@ -130,18 +136,24 @@ fn describe() {
         "kvorum_raft_copies_received_total",
         "Alias of kvorum_raft_snapshots_received_total"
     );
-    describe_gauge!("kvorum_clock_offset_seconds", "How far its clock is ahead of most others");
+    describe_gauge!(
+        "kvorum_clock_offset_seconds",
+        "Offset of this node's clock from the majority; positive is ahead"
+    );
     describe_gauge!("kvorum_gateways", "Gateways that are connected");
     describe_gauge!("kvorum_disk_slow", "Whether the disk is too slow for a leader");
     describe_gauge!(
         "kvorum_background_bytes_per_second",
-        "What repair may send at present; less while requests wait for their turn"
+        "Current rate limit of repair traffic; lower under queue delay"
     );
-    describe_gauge!("kvorum_waiting_for_log", "Answers and messages that wait for the log");
+    describe_gauge!("kvorum_waiting_for_log", "Replies and messages waiting for a WAL sync");
     describe_gauge!("kvorum_replay_bytes", "Bytes of log that a start would replay");
-    describe_gauge!("kvorum_hint_keys", "Keys that wait for a peer, which may have missed them");
-    describe_gauge!("kvorum_hint_bytes", "Bytes of memory that these keys take");
-    describe_gauge!("kvorum_dirty_slots", "Slots in which a peer may have missed more than that");
+    describe_gauge!("kvorum_hint_keys", "Hints pending for a peer");
+    describe_gauge!("kvorum_hint_bytes", "Memory used by the hints for a peer");
+    describe_gauge!(
+        "kvorum_dirty_slots",
+        "Slots in which a peer may lack writes that have no hint"
+    );
     describe_gauge!("kvorum_peer_in_flight_bytes", "Bytes sent to a peer and not acknowledged");
     describe_gauge!(
         "kvorum_peer_queue_bytes",
@@ -175,12 +187,12 @@ fn describe_traffic() {
     describe_gauge!("kvorum_pending_bytes", "Bytes of client requests in flight");
 }
 
-/// The counters of what happens inside the replica groups.
+/// Counters of replication events.
 pub(crate) struct EventMetrics {
     restamps: Counter,
     superseded: Counter,
     read_repairs: Counter,
-    hurried: AliasedCounter,
+    hedged: AliasedCounter,
     under_replicated: Counter,
     hinted: Counter,
     hints_replayed: Counter,
@@ -194,11 +206,11 @@ pub(crate) struct EventMetrics {
     expired: Counter,
     refused: Counter,
     elected: Counter,
-    handed_over: AliasedCounter,
+    transfers: AliasedCounter,
     proposed: Counter,
     read_rounds: Counter,
-    copies_sent: AliasedCounter,
-    copies_taken: AliasedCounter,
+    snapshots_sent: AliasedCounter,
+    snapshots_received: AliasedCounter,
 }
 
 impl EventMetrics {
@@ -207,7 +219,7 @@ impl EventMetrics {
             restamps: counter!("kvorum_restamps_total"),
             superseded: counter!("kvorum_superseded_total"),
             read_repairs: counter!("kvorum_read_repairs_total"),
-            hurried: AliasedCounter::new(
+            hedged: AliasedCounter::new(
                 counter!("kvorum_hedged_reads_total"),
                 counter!("kvorum_hurried_reads_total"),
             ),
@@ -224,17 +236,17 @@ impl EventMetrics {
             expired: counter!("kvorum_expired_total"),
             refused: counter!("kvorum_refused_requests_total"),
             elected: counter!("kvorum_raft_elections_total"),
-            handed_over: AliasedCounter::new(
+            transfers: AliasedCounter::new(
                 counter!("kvorum_raft_leadership_transfers_total"),
                 counter!("kvorum_raft_hand_overs_total"),
             ),
             proposed: counter!("kvorum_raft_proposals_total"),
             read_rounds: counter!("kvorum_raft_read_rounds_total"),
-            copies_sent: AliasedCounter::new(
+            snapshots_sent: AliasedCounter::new(
                 counter!("kvorum_raft_snapshots_sent_total"),
                 counter!("kvorum_raft_copies_sent_total"),
             ),
-            copies_taken: AliasedCounter::new(
+            snapshots_received: AliasedCounter::new(
                 counter!("kvorum_raft_snapshots_received_total"),
                 counter!("kvorum_raft_copies_received_total"),
             ),
@@ -247,7 +259,7 @@ impl EventMetrics {
             Event::Restamp => self.restamps.increment(1),
             Event::Superseded => self.superseded.increment(1),
             Event::ReadRepair => self.read_repairs.increment(1),
-            Event::Hurried => self.hurried.increment(1),
+            Event::Hurried => self.hedged.increment(1),
             Event::UnderReplicated => self.under_replicated.increment(1),
             Event::Hinted => self.hinted.increment(1),
             Event::HintReplayed => self.hints_replayed.increment(1),
@@ -261,11 +273,11 @@ impl EventMetrics {
             Event::Expired => self.expired.increment(1),
             Event::Refused => self.refused.increment(1),
             Event::Elected => self.elected.increment(1),
-            Event::HandedOver => self.handed_over.increment(1),
+            Event::HandedOver => self.transfers.increment(1),
             Event::Proposed => self.proposed.increment(1),
             Event::ReadRound => self.read_rounds.increment(1),
-            Event::CopySent => self.copies_sent.increment(1),
-            Event::CopyTaken => self.copies_taken.increment(1),
+            Event::CopySent => self.snapshots_sent.increment(1),
+            Event::CopyTaken => self.snapshots_received.increment(1),
         }
     }
 }
@@ -340,8 +352,8 @@ impl PeerMetrics {
     }
 }
 
-/// That this node is up; its label is the name that a node has unless told otherwise. Dashboards add
-/// up what all nodes say, so each speaks of itself alone.
+/// This node's up gauge, labelled with its default name. Dashboards sum over all nodes, so each
+/// exports only its own.
 pub(crate) fn node_up(id: NodeId) -> Gauge {
     gauge!("kv_node_up", "node_id" => format!("node-{id}"))
 }

@@ -1,9 +1,9 @@
-//! Traces: which requests are followed, and the spans that are told of them.
+//! Request tracing: sampling and the span queue.
 //!
-//! A *trace* is all that one request of a client causes anywhere; a *span* is one piece of work in it
-//! (W3C Trace Context; OpenTelemetry). Spans gather in a queue until the server sends them on.
+//! Traces and spans follow W3C Trace Context and OpenTelemetry. Spans are queued until the server
+//! exports them.
 //!
-//! **Invariant:** a span has no place for keys and values, and none waits for its queue.
+//! **Invariant:** a span cannot hold keys or values, and queueing one never blocks.
 
 use std::fmt;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ tokio::task_local! {
     static CURRENT: SpanContext;
 }
 
-/// Where a span stands.
+/// The ids that place a span in its trace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SpanContext {
     /// The trace it belongs to.
@@ -59,7 +59,7 @@ impl SpanContext {
     }
 }
 
-/// A piece of work that is done.
+/// A finished span.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Span {
     /// Where it stands.
@@ -68,11 +68,11 @@ pub struct Span {
     pub ended: SystemTime,
     /// How long it took.
     pub took: Duration,
-    /// What it was.
+    /// Its subject.
     pub work: Work,
 }
 
-/// What a span is about.
+/// The subject of a span.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Work {
     /// A call of gRPC or HTTP, with all that its front end did for it.
@@ -84,7 +84,7 @@ pub enum Work {
         /// Whether that means a fault of ours.
         failed: bool,
     },
-    /// What was asked of the node.
+    /// An operation on a keyspace.
     Operation(Operation),
 }
 
@@ -95,7 +95,7 @@ pub struct Operation {
     pub kind: &'static str,
     /// In which keyspace.
     pub keyspace: KeyspaceId,
-    /// What the client wanted the answer to promise; the keyspace's default when absent.
+    /// The requested consistency level; the keyspace's default when absent.
     pub consistency: Option<Consistency>,
     /// How long it waited for its turn.
     pub waited: Duration,
@@ -122,7 +122,7 @@ struct Inner {
     dropped: Counter,
 }
 
-/// The spans that wait to be sent on.
+/// The spans that wait for export.
 #[derive(Debug)]
 pub struct Spans {
     spans: mpsc::UnboundedReceiver<Span>,
@@ -138,7 +138,7 @@ impl Tracer {
     pub fn new(ratio: f64, sessions: &'static str) -> Result<(Tracer, Spans), String> {
         describe_counter!(
             "kvorum_spans_total",
-            "Spans of traces: sent, refused by the collector, dropped because there was no room, or lost \
+            "Trace spans: sent, refused by the collector, dropped from a full queue, or lost \
              because the collector did not answer"
         );
         let (sender, spans) = mpsc::unbounded_channel();

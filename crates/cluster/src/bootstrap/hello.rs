@@ -1,17 +1,17 @@
-//! What nodes say when they introduce themselves, and how it is encoded.
+//! The messages of the Hello exchange and their wire format.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use kvorum_core::codec::{DecodeError, Reader, put_list, put_node, put_optional, put_text};
 use kvorum_core::{Hlc, Lsn, NodeId};
 
 use super::membership::BootstrapRecord;
-use crate::codec::{DecodeError, Reader, put_list, put_node, put_optional, put_text};
-use crate::gateway::{Pass, Registration};
+use crate::gateway::{Admission, Registration};
 
 /// The version of introductions and frames; nodes of another one are refused.
 pub const PROTOCOL: u16 = kvorum_core::format::PEER_PROTOCOL;
 
-/// What is known of a node's log: which log it is and how far it has been durable. Whoever comes
-/// back with less has lost something it may have acknowledged.
+/// The identity and durable LSN of a node's log. A node that restarts below its watermark has lost
+/// data that it may have acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Watermark {
     /// Identifies the log; new when a disk is blank or its log was corrupted.
@@ -24,7 +24,7 @@ pub struct Watermark {
     pub durable: Lsn,
 }
 
-/// A loss that a rebuild has made, or is making, good.
+/// A data loss that a finished or running rebuild covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settled {
     /// The log that lost something, or was lost.
@@ -33,7 +33,7 @@ pub struct Settled {
     pub nonce: u64,
 }
 
-/// What a node says of itself, to one other node.
+/// A node's bootstrap state, addressed to one peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
     /// The name of its cluster.
@@ -58,11 +58,11 @@ pub struct Hello {
     pub rebuilding: bool,
     /// The losses a rebuild has made, or is making, good.
     pub settled: Vec<Settled>,
-    /// What it remembers of the receiver.
+    /// The sender's watermark for the receiver.
     pub known: Option<Watermark>,
 }
 
-/// Why a node will not work with another one.
+/// The rejection of a peer, with its reason.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub struct Refusal {
@@ -126,7 +126,7 @@ impl RefusalKind {
     ];
 }
 
-/// Who a node is: enough to find the ids of a list of peers that does not name them.
+/// A node's identity: enough to resolve the ids of a peer list that has none.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Name {
     /// The name of its cluster.
@@ -137,23 +137,23 @@ pub struct Name {
     pub nonce: u64,
 }
 
-/// What nodes say to each other outside the streams of frames, and first in each stream. A request
-/// is a name or a hello; the answer to it is the same or a refusal.
+/// A message of the Hello exchange. A request is a name or a hello; the response is the same or a
+/// refusal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Greeting {
-    /// Who a node is, said by one that does not know yet who all the others are.
+    /// The identity of a node that does not know all its peers' ids yet.
     Name(Name),
-    /// What a node is.
+    /// The bootstrap state of a node.
     Hello(Box<Hello>),
     /// A node will not work with this one.
     Refused(Refusal),
-    /// A gateway asks for a pass.
+    /// A gateway asks for admission.
     Registration(Registration),
     /// The pass.
-    Pass(Box<Pass>),
+    Admission(Box<Admission>),
 }
 
-/// Bytes that are no greeting.
+/// A greeting could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HelloError {
     /// The sender speaks another version of the protocol.
@@ -227,13 +227,13 @@ impl Greeting {
                 out.put_u8(u8::try_from(kind.unwrap_or_default()).unwrap_or_default());
                 put_text(&mut out, &refusal.reason);
             }
-            Greeting::Registration(visit) => {
+            Greeting::Registration(registration) => {
                 out.put_u8(3);
-                visit.put(&mut out);
+                registration.put(&mut out);
             }
-            Greeting::Pass(pass) => {
+            Greeting::Admission(admission) => {
                 out.put_u8(4);
-                pass.put(&mut out);
+                admission.put(&mut out);
             }
         }
         out.freeze()
@@ -262,7 +262,7 @@ impl Greeting {
                 Greeting::Refused(Refusal { kind, reason: reader.text()? })
             }
             3 => Greeting::Registration(Registration::take(&mut reader)?),
-            4 => Greeting::Pass(Box::new(Pass::take(&mut reader)?)),
+            4 => Greeting::Admission(Box::new(Admission::take(&mut reader)?)),
             _ => return Err(DecodeError("unknown kind of greeting").into()),
         };
         reader.end()?;

@@ -1,12 +1,12 @@
-//! What a node persists about the cluster it belongs to.
+//! The durable membership record and its format.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use kvorum_core::codec::{DecodeError, Reader, put_layout, put_list, put_node, put_text};
 use kvorum_core::{Layout, NodeId, PartitionId, digest};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Candidate;
 use super::hello::{Settled, put_settled, take_settled};
-use crate::codec::{DecodeError, Reader, put_layout, put_list, put_node, put_text};
 
 const FORMAT: u8 = kvorum_core::format::MEMBERSHIP.current;
 /// How many settled losses are remembered: a loss older than this many others would at worst be
@@ -16,12 +16,12 @@ const MAX_SETTLED: usize = 16;
 /// A cluster as it was bootstrapped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BootstrapRecord {
-    /// The logs of all nodes at birth, by id.
+    /// The logs of all nodes at bootstrap, by id.
     pub members: Vec<(NodeId, u128)>,
     /// The layout, as explicit lists: never computed again.
     pub layout: Layout,
-    /// What the hashes are keyed with that replicas compare. Hashes of different seeds cannot be
-    /// compared, so of two accounts the lower seed counts.
+    /// The key of anti-entropy digests. Digests with different seeds cannot be compared, so the
+    /// lower of two seeds wins.
     pub digest_seed: digest::Seed,
 }
 
@@ -40,19 +40,19 @@ pub struct Membership {
     pub rebuilding: bool,
     /// The losses a rebuild has made, or is making, good; the oldest first.
     pub settled: Vec<Settled>,
-    /// What is added to the start number of the log: the node may have had a log before that was
-    /// started more often, and no start number is used twice.
+    /// Added to the log's start number so that none is reused: an earlier log of this node may have
+    /// been started more often.
     pub start_offset: u32,
 }
 
 impl BootstrapRecord {
-    /// The log a node had at birth.
+    /// The log a node had at bootstrap.
     #[must_use]
     pub fn log_of(&self, node: NodeId) -> Option<u128> {
         self.members.iter().find(|(member, _)| *member == node).map(|(_, log_id)| *log_id)
     }
 
-    /// The birth of a cluster. The logs' ids were drawn at random, so nobody can guess the seed.
+    /// The bootstrap of a cluster. The logs' ids were drawn at random, so nobody can guess the seed.
     pub(crate) fn new(members: Vec<(NodeId, u128)>, layout: Layout) -> BootstrapRecord {
         let ids: Vec<u8> = members.iter().flat_map(|(_, id)| id.to_le_bytes()).collect();
         BootstrapRecord { members, layout, digest_seed: digest::Seed(xxh3_64(&ids)) }
@@ -65,9 +65,9 @@ impl BootstrapRecord {
         self.digest_seed != ours
     }
 
-    /// Whether two nodes tell of the same birth. Their accounts may differ in a node that lost its
+    /// Whether two nodes tell of the same bootstrap. Their accounts may differ in a node that lost its
     /// disk between them, but clusters of the same name and nodes have no log in common.
-    pub(crate) fn is_the_birth_of(&self, other: &BootstrapRecord) -> bool {
+    pub(crate) fn is_the_bootstrap_of(&self, other: &BootstrapRecord) -> bool {
         self.members.iter().any(|member| other.members.contains(member))
     }
 

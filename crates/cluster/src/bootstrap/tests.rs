@@ -173,7 +173,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 100, ..ProptestConfig::default() })]
 
     #[test]
-    fn whatever_happens_at_birth_every_node_serves_the_same_cluster(
+    fn whatever_happens_at_bootstrap_every_node_serves_the_same_cluster(
         nodes in 1u32..5,
         steps in proptest::collection::vec(any::<(u8, u8, u8)>(), 0..80),
     ) {
@@ -219,7 +219,7 @@ proptest! {
 
     /// A node that loses its disk while the others found the cluster makes their accounts differ.
     #[test]
-    fn all_nodes_key_their_digests_alike_even_if_a_disk_is_lost_during_the_birth(
+    fn all_nodes_key_their_digests_alike_even_if_a_disk_is_lost_during_the_bootstrap(
         nodes in 2u32..5,
         wiped in any::<proptest::sample::Index>(),
         before in proptest::collection::vec(any::<(u8, u8, u8)>(), 0..40),
@@ -334,7 +334,7 @@ fn kind(result: Result<(), Refusal>) -> RefusalKind {
 }
 
 #[test]
-fn a_node_alone_founds_at_once() {
+fn a_node_alone_bootstraps_at_once() {
     let mut alone = bootstrap(1, 1);
     assert!(matches!(alone.decide(Mono(0)), Decision::Persist(_)));
     alone.persisted();

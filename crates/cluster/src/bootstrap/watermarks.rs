@@ -1,19 +1,19 @@
-//! What a node remembers of the other nodes' logs.
+//! Durability watermarks of the peers' logs, used to detect data loss.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use kvorum_core::codec::{DecodeError, Reader, put_list, put_node};
 use kvorum_core::{Lsn, Mono, NodeId};
 
 use super::hello::{Hello, Settled, Watermark, put_watermark, take_watermark};
-use crate::codec::{DecodeError, Reader, put_list, put_node};
 
 const FORMAT: u8 = kvorum_core::format::WATERMARKS.current;
 /// How often changed watermarks are persisted, unless a log was replaced.
 const PERSIST_EVERY: Duration = Duration::from_secs(1);
 
-/// What a node claims about its log when it introduces itself.
+/// The log state that a node reports in its Hello.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Claim<'a> {
     pub(super) log_id: u128,
@@ -23,7 +23,7 @@ pub(super) struct Claim<'a> {
     pub(super) settled: &'a [Settled],
 }
 
-/// How a claim falls short of what is remembered.
+/// The way in which a claim falls short of the recorded watermark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Loss {
     /// The log is another one.
@@ -39,7 +39,7 @@ impl Loss {
     /// its log up to `recovered`.
     pub(super) fn reason(self, by: NodeId, known: &Watermark, recovered: Lsn) -> String {
         match self {
-            Loss::OtherLog => format!("node {by} knows this node by another log"),
+            Loss::OtherLog => format!("node {by} has recorded another log id for this node"),
             Loss::Shorter => format!(
                 "node {by} knows that this node's log was durable up to record {}, but only {} \
                  were recovered",
@@ -51,8 +51,8 @@ impl Loss {
 }
 
 impl Claim<'_> {
-    /// What the claimant has lost, judged by what somebody remembers of it. Claimant and rememberer
-    /// judge by the same facts, so they agree.
+    /// The claimant's loss relative to a recorded watermark. Both sides evaluate the same facts, so
+    /// they agree.
     pub(super) fn loss(&self, known: &Watermark) -> Option<Loss> {
         if known.nonce == self.nonce || self.is_settled(known) {
             None
@@ -88,7 +88,7 @@ impl Hello {
     }
 }
 
-/// What a node remembers of the other nodes' logs.
+/// The recorded watermark of each peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Watermarks {
     marks: BTreeMap<NodeId, Watermark>,

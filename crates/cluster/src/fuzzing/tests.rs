@@ -9,7 +9,7 @@ use bytes::Bytes;
 use kvorum_core::{Layout, Mono, NodeId, Now, RequestIdRange, Writer, layout::Placement};
 
 use crate::bootstrap::{BootstrapRecord, Greeting, Name, Refusal, RefusalKind};
-use crate::gateway::{ClusterReport, Pass, Registration};
+use crate::gateway::{Admission, ClusterReport, Registration};
 use crate::membership::{Effect, Gossip, HealthReport, Path as Way, fuzzing::options};
 
 fn corpus(target: &str) -> PathBuf {
@@ -39,18 +39,29 @@ fn the_corpus_of_greetings_holds() {
     let placement = Placement::new(vec![nodes.clone(); 4]).unwrap();
     let layout = Layout::new(1, nodes, Vec::new(), vec![placement]).unwrap();
     let bootstrapped = BootstrapRecord::new(vec![(id(1), 7), (id(2), 8)], layout);
-    let names = Some(RequestIdRange { session: Writer::new(id(1), 3), first: 9 });
+    let request_ids = Some(RequestIdRange { session: Writer::new(id(1), 3), first: 9 });
     let (node, gateway, nonce) = (id(1), id(1 << 19), 5);
     let refusal = Refusal { kind: RefusalKind::Busy, reason: "wait".to_owned() };
     for (name, greeting) in [
         ("name", Greeting::Name(Name { cluster: cluster.clone(), node, nonce })),
         ("refused", Greeting::Refused(refusal)),
-        ("visit", Greeting::Registration(Registration { cluster, gateway, nonce, nameless: true })),
-        ("pass", Greeting::Pass(Box::new(Pass { node, nonce, bootstrapped, names }))),
+        (
+            "visit",
+            Greeting::Registration(Registration {
+                cluster,
+                gateway,
+                nonce,
+                needs_request_ids: true,
+            }),
+        ),
+        (
+            "pass",
+            Greeting::Admission(Box::new(Admission { node, nonce, bootstrapped, request_ids })),
+        ),
     ] {
         write("greetings", name, &greeting.encode());
     }
-    let cluster_report = ClusterReport { pulse: HealthReport::default(), down: vec![id(2)] };
+    let cluster_report = ClusterReport { health: HealthReport::default(), down: vec![id(2)] };
     write("greetings", "bulletin", &cluster_report.encode());
     repeat("greetings", super::greeting);
 }

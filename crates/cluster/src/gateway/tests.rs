@@ -24,16 +24,16 @@ fn layout(nodes: u32) -> Layout {
     Layout::new(1, nodes, vec![keyspace], vec![placement]).unwrap()
 }
 
-const NAMES: RequestIdRange = RequestIdRange { session: Writer(0x1001), first: 1 << 44 };
+const REQUEST_IDS: RequestIdRange = RequestIdRange { session: Writer(0x1001), first: 1 << 44 };
 
-/// The pass of a node of a cluster that was born with this log.
-fn pass_of(log: u128, node: u32, nodes: u32, names: Option<RequestIdRange>) -> Pass {
+/// The admission by a node of a cluster that was bootstrapped with this log.
+fn pass_of(log: u128, node: u32, nodes: u32, request_ids: Option<RequestIdRange>) -> Admission {
     let bootstrapped = BootstrapRecord::new(vec![(id(1), log)], layout(nodes));
-    Pass { node: id(node), nonce: 7, bootstrapped, names }
+    Admission { node: id(node), nonce: 7, bootstrapped, request_ids }
 }
 
-fn pass(node: u32, nodes: u32, names: Option<RequestIdRange>) -> Pass {
-    pass_of(1, node, nodes, names)
+fn admission(node: u32, nodes: u32, request_ids: Option<RequestIdRange>) -> Admission {
+    pass_of(1, node, nodes, request_ids)
 }
 
 fn gateway(listed: usize) -> Gateway {
@@ -64,23 +64,23 @@ fn member(bootstrapped: bool) -> Bootstrap {
 #[test]
 fn a_gateway_takes_names_once_and_the_layout_all_members_share() {
     let mut gateway = gateway(3);
-    assert!(gateway.visit().nameless && gateway.admitted().is_none());
-    gateway.receive(&pass(1, 3, None)).unwrap();
+    assert!(gateway.registration().needs_request_ids && gateway.admitted().is_none());
+    gateway.receive(&admission(1, 3, None)).unwrap();
     assert!(gateway.admitted().is_none(), "without names it cannot take writes");
-    gateway.receive(&pass(1, 3, Some(NAMES))).unwrap();
-    assert!(!gateway.visit().nameless);
+    gateway.receive(&admission(1, 3, Some(REQUEST_IDS))).unwrap();
+    assert!(!gateway.registration().needs_request_ids);
     let others = RequestIdRange { session: Writer(0x2001), first: 0 };
-    gateway.receive(&pass(2, 3, Some(others))).unwrap();
-    assert_eq!(gateway.admitted(), Some((&layout(3), NAMES)));
+    gateway.receive(&admission(2, 3, Some(others))).unwrap();
+    assert_eq!(gateway.admitted(), Some((&layout(3), REQUEST_IDS)));
 }
 
 #[test]
 fn members_of_different_clusters_are_not_served_together() {
     let mut gateway = gateway(3);
-    gateway.receive(&pass(1, 3, Some(NAMES))).unwrap();
-    let refusal = gateway.receive(&pass(2, 2, None)).unwrap_err();
+    gateway.receive(&admission(1, 3, Some(REQUEST_IDS))).unwrap();
+    let refusal = gateway.receive(&admission(2, 2, None)).unwrap_err();
     assert_eq!(refusal.kind, RefusalKind::OtherCluster);
-    assert_eq!(gateway.admitted(), Some((&layout(3), NAMES)));
+    assert_eq!(gateway.admitted(), Some((&layout(3), REQUEST_IDS)));
     assert!(gateway.is_lost());
     gateway.connected(id(1));
     assert!(!gateway.is_lost(), "it serves on as long as somebody of its cluster is there");
@@ -89,7 +89,7 @@ fn members_of_different_clusters_are_not_served_together() {
 #[test]
 fn a_cluster_that_was_bootstrapped_anew_is_another_one() {
     let mut gateway = gateway(3);
-    gateway.receive(&pass_of(1, 1, 3, Some(NAMES))).unwrap();
+    gateway.receive(&pass_of(1, 1, 3, Some(REQUEST_IDS))).unwrap();
     assert!(gateway.receive(&pass_of(2, 1, 3, None)).is_err() && gateway.is_lost());
     gateway.receive(&pass_of(1, 1, 3, None)).unwrap();
     assert!(!gateway.is_lost());
@@ -97,23 +97,26 @@ fn a_cluster_that_was_bootstrapped_anew_is_another_one() {
 
 #[test]
 fn a_list_that_lacks_nodes_is_refused_because_their_keys_could_not_be_reached() {
-    let refusal = gateway(2).receive(&pass(1, 3, Some(NAMES))).unwrap_err();
+    let refusal = gateway(2).receive(&admission(1, 3, Some(REQUEST_IDS))).unwrap_err();
     assert!(refusal.kind.is_fatal() && refusal.reason.contains("2 of the 3"), "{refusal}");
 }
 
 #[test]
 fn a_member_admits_gateways_of_its_cluster_and_counts_them_nowhere() {
-    let visit = gateway(1).visit().clone();
-    assert_eq!(member(false).admit(&visit, Some(NAMES)), Ok(None));
+    let registration = gateway(1).registration().clone();
+    assert_eq!(member(false).admit(&registration, Some(REQUEST_IDS)), Ok(None));
     let member = member(true);
-    let pass = member.admit(&visit, Some(NAMES)).unwrap().unwrap();
-    assert_eq!((pass.names, pass.bootstrapped.layout.nodes()), (Some(NAMES), &[id(1)][..]));
+    let admission = member.admit(&registration, Some(REQUEST_IDS)).unwrap().unwrap();
+    assert_eq!(
+        (admission.request_ids, admission.bootstrapped.layout.nodes()),
+        (Some(REQUEST_IDS), &[id(1)][..])
+    );
     assert_eq!(member.layout().nodes(), [id(1)]);
-    let named = Registration { nameless: false, ..visit.clone() };
-    assert_eq!(member.admit(&named, Some(NAMES)).unwrap().unwrap().names, None);
-    let rival = Registration { gateway: id(1), ..visit.clone() };
+    let named = Registration { needs_request_ids: false, ..registration.clone() };
+    assert_eq!(member.admit(&named, Some(REQUEST_IDS)).unwrap().unwrap().request_ids, None);
+    let rival = Registration { gateway: id(1), ..registration.clone() };
     assert!(!member.admit(&rival, None).unwrap_err().kind.is_fatal());
-    let lost = Registration { cluster: "other".to_owned(), ..visit };
+    let lost = Registration { cluster: "other".to_owned(), ..registration };
     assert!(member.admit(&lost, None).unwrap_err().kind.is_fatal());
 }
 
@@ -125,7 +128,7 @@ fn the_ids_of_gateways_lie_in_the_upper_half() {
 }
 
 #[test]
-fn visits_passes_and_bulletins_are_read_as_they_were_written() {
+fn gateway_messages_are_read_as_they_were_written() {
     let cluster_report = ClusterReport { down: vec![id(2)], ..ClusterReport::default() };
     let bytes = cluster_report.encode();
     assert_eq!(ClusterReport::decode(bytes.clone()), Ok(cluster_report));
@@ -133,9 +136,9 @@ fn visits_passes_and_bulletins_are_read_as_they_were_written() {
         assert!(ClusterReport::decode(bytes.slice(..len)).is_err());
     }
     let greetings = [
-        Greeting::Registration(gateway(3).visit().clone()),
-        Greeting::Pass(Box::new(pass(1, 3, Some(NAMES)))),
-        Greeting::Pass(Box::new(pass(1, 3, None))),
+        Greeting::Registration(gateway(3).registration().clone()),
+        Greeting::Admission(Box::new(admission(1, 3, Some(REQUEST_IDS)))),
+        Greeting::Admission(Box::new(admission(1, 3, None))),
     ];
     for greeting in greetings {
         let bytes = greeting.encode();

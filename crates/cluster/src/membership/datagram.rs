@@ -1,4 +1,4 @@
-//! The datagrams of gossip: who speaks to whom, in which cluster, and the seal over it.
+//! Wire format and authentication of gossip datagrams.
 //!
 //! | offset | length | what |
 //! |---|---|---|
@@ -15,38 +15,38 @@
 //! | 51 | | content |
 //! | end | 4 or 16 | seal over all before: CRC-32C, or the first half of an HMAC-SHA-256 |
 //!
-//! All integers are little endian. An echo holds 8 bytes of the asker's choice; the answer repeats
-//! them, and adds the wall clock in 8 bytes (milliseconds since 1970).
+//! All integers are little endian. An echo holds 8 opaque bytes; the reply repeats them and adds
+//! the wall clock in 8 bytes (milliseconds since 1970).
 //!
-//! With a secret the seal is an HMAC, which only who knows the secret can make; without one it is
-//! a checksum, which keeps out what is corrupted or meant for somebody else and no attacker.
+//! With a cluster secret the seal is an HMAC. Without one it is a checksum, which rejects corrupt
+//! or misdirected datagrams but stops no attacker.
 
 use std::fmt;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use hmac::{Hmac, KeyInit, Mac};
 use kvorum_core::NodeId;
+use kvorum_core::codec::{DecodeError, Reader, put_node};
 use sha2::{Digest, Sha256};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::incarnation::Incarnation;
-use crate::codec::{DecodeError, Reader, put_node};
 
 /// The version of the format. A node drops what it does not know, so a new one takes two releases.
 const FORMAT: u8 = 2;
 /// The longest datagram: it fits into one packet on every usual network.
-pub(super) const MOST_BYTES: usize = 1400;
+pub(super) const MAX_BYTES: usize = 1400;
 /// The bytes in front of the content.
 const HEADER_BYTES: usize = 51;
 /// The seal with a secret: HMAC-SHA-256-128 (RFC 4868).
 const MAC_BYTES: usize = 16;
 const CRC_BYTES: usize = 4;
 /// The longest content.
-pub(super) const MOST_CONTENT: usize = MOST_BYTES - HEADER_BYTES - MAC_BYTES;
-/// What the key is made for, so that the same secret may serve other purposes as well.
+pub(super) const MAX_CONTENT: usize = MAX_BYTES - HEADER_BYTES - MAC_BYTES;
+/// The domain separation label, so that the secret can serve other purposes too.
 const PURPOSE: &[u8] = b"kvorum gossip 1";
 
-/// What a datagram is.
+/// The type of a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// A message of the SWIM protocol.
@@ -80,7 +80,7 @@ impl Kind {
     }
 }
 
-/// Why a datagram was dropped.
+/// The reason for dropping a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Refusal {
     /// It makes no sense: too short or long, of another format, corrupted on its way.
@@ -89,7 +89,7 @@ pub enum Refusal {
     Unauthentic,
     /// It belongs to another cluster.
     OtherCluster,
-    /// It comes from somebody who is no member, or says to be from this node itself.
+    /// The sender is not a member, or claims to be this node.
     Stranger,
     /// It is meant for another node.
     Misaddressed,
@@ -128,7 +128,7 @@ impl From<DecodeError> for Refusal {
     }
 }
 
-/// What all nodes of a cluster know and nobody else. Never shown.
+/// The cluster's shared secret. Never printed.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(Bytes);
 
@@ -175,7 +175,7 @@ pub fn fingerprint(cluster: &str, nodes: &[NodeId]) -> u64 {
     hash.digest()
 }
 
-/// Who speaks to whom.
+/// The sender and addressee of a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) kind: Kind,
@@ -191,7 +191,7 @@ pub(super) struct Header {
     pub(super) number: u64,
 }
 
-/// Seals datagrams and checks seals.
+/// Appends and verifies the checksum or HMAC of datagrams.
 #[derive(Clone)]
 pub(super) struct Sealer {
     key: Option<Hmac<Sha256>>,
@@ -236,7 +236,7 @@ impl Sealer {
 
     /// Checks a datagram's seal and reads its header.
     pub(super) fn open(&self, datagram: &[u8]) -> Result<(Header, Bytes), Refusal> {
-        if datagram.len() > MOST_BYTES {
+        if datagram.len() > MAX_BYTES {
             return Err(Refusal::Malformed);
         }
         let [format, sealed, ..] = *datagram else { return Err(Refusal::Malformed) };
@@ -324,10 +324,10 @@ mod tests {
         for sealer in [Sealer::new(None), Sealer::new(Some(&ours))] {
             let datagram = sealer.seal(&header(), b"content");
             assert_eq!(sealer.open(&datagram), Ok((header(), Bytes::from_static(b"content"))));
-            let most = sealer.seal(&header(), &[1; MOST_CONTENT]);
-            assert!(most.len() <= MOST_BYTES);
+            let most = sealer.seal(&header(), &[1; MAX_CONTENT]);
+            assert!(most.len() <= MAX_BYTES);
             assert!(sealer.open(&most).is_ok());
-            assert_eq!(sealer.open(&[0; MOST_BYTES + 1]), Err(Refusal::Malformed));
+            assert_eq!(sealer.open(&[0; MAX_BYTES + 1]), Err(Refusal::Malformed));
         }
         let sealed = Sealer::new(None).seal(&header(), b"");
         assert_eq!(sealed.len(), HEADER_BYTES + CRC_BYTES);

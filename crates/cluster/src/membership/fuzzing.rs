@@ -1,13 +1,14 @@
-//! What the fuzz target of gossip checks: a node that gets any datagrams at any time (`fuzz/README.md`).
+//! The gossip fuzz target: a node that receives arbitrary datagrams at arbitrary times
+//! (`fuzz/README.md`).
 
 use std::time::Duration;
 
 use kvorum_core::{Mono, NodeId, Now};
 
-use super::datagram::MOST_BYTES;
+use super::datagram::MAX_BYTES;
 use super::{Addresses, Effect, Gossip, Incarnation, Options, Path, fingerprint};
 
-/// What one of three nodes is told.
+/// The options of one of three nodes.
 pub(crate) fn options(me: NodeId) -> Options {
     let nodes: Vec<NodeId> = (1..=3).filter_map(NodeId::new).collect();
     Options {
@@ -68,7 +69,7 @@ fn pass(node: &mut Gossip, now: &mut Mono, span: Duration) {
 fn carry_out(node: &mut Gossip) {
     for effect in node.take_effects() {
         if let Effect::Send { datagram, .. } = effect {
-            assert!(datagram.len() <= MOST_BYTES, "{} bytes", datagram.len());
+            assert!(datagram.len() <= MAX_BYTES, "{} bytes", datagram.len());
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The state of a node's gossip, and what goes in: datagrams, signs of life, time.
+//! The gossip state machine: takes datagrams, stream activity and time; sends probes, SWIM messages
+//! and reports; decides member states.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -6,46 +7,46 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use foca::{AccumulatingRuntime, Foca, Timer};
+use foca::{AccumulatingRuntime, Foca, OwnedNotification, State, Timer};
 use kvorum_core::{Mono, NodeId, Now};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use super::datagram::{Header, Kind, Refusal, Sealer};
 use super::incarnation::{Id, Incarnation};
-use super::peer::{Peer, Timeout};
-use super::report::{Board, Clerk, HealthReport};
+use super::peer::{Peer, Timeouts};
+use super::report::{HealthReport, MAX_VOTES, Report, ReportHandler, ReportTable};
 use super::swim::Codec;
-use super::timing::{swim_config, timeout};
+use super::timing::{ECHO_ROUNDS, ECHOES_AT_ONCE, REPORT_ROUNDS, swim_config, timeout};
 use super::{Effect, LONGEST_INTERVAL, MemberState, Options, Path, View};
 use crate::clocks::Clocks;
 
 /// The gossip of one node.
 pub struct Gossip {
-    pub(super) options: Options,
-    pub(super) timeout: Timeout,
-    pub(super) sealer: Sealer,
-    pub(super) foca: Foca<Id, Codec, ChaCha8Rng, Clerk>,
-    pub(super) runtime: AccumulatingRuntime<Id>,
-    pub(super) timers: BTreeMap<(Mono, u64), Timer<Id>>,
-    pub(super) timers_set: u64,
-    pub(super) board: Rc<RefCell<Board>>,
-    pub(super) peers: BTreeMap<NodeId, Peer>,
-    pub(super) clocks: Clocks,
-    pub(super) chance: ChaCha8Rng,
-    pub(super) pulse: HealthReport,
-    pub(super) votes: Vec<NodeId>,
+    options: Options,
+    timeout: Timeouts,
+    sealer: Sealer,
+    foca: Foca<Id, Codec, ChaCha8Rng, ReportHandler>,
+    runtime: AccumulatingRuntime<Id>,
+    timers: BTreeMap<(Mono, u64), Timer<Id>>,
+    timers_set: u64,
+    table: Rc<RefCell<ReportTable>>,
+    peers: BTreeMap<NodeId, Peer>,
+    clocks: Clocks,
+    chance: ChaCha8Rng,
+    health: HealthReport,
+    votes: Vec<NodeId>,
     /// The number of the last report.
-    pub(super) reported: u64,
-    pub(super) report_due: bool,
+    reported: u64,
+    report_due: bool,
     /// The number of the last datagram.
-    pub(super) sent: u64,
-    pub(super) majority: bool,
-    pub(super) rounds: u64,
-    pub(super) next_round: Mono,
+    sent: u64,
+    majority: bool,
+    rounds: u64,
+    next_round: Mono,
     /// How long this process did not run although it wanted to.
-    pub(super) asleep: Duration,
-    pub(super) effects: Vec<Effect>,
+    asleep: Duration,
+    effects: Vec<Effect>,
 }
 
 impl std::fmt::Debug for Gossip {
@@ -63,13 +64,13 @@ impl Gossip {
         let (me, nodes) = (options.me, options.nodes.clone());
         let others = nodes.iter().filter(|node| **node != me);
         let peers: BTreeMap<NodeId, Peer> = others.map(|node| (*node, Peer::new(now))).collect();
-        let board: Rc<RefCell<Board>> = Rc::default();
+        let table: Rc<RefCell<ReportTable>> = Rc::default();
         let id = Id { node: me, incarnation: options.incarnation };
-        let clerk = Clerk { me, nodes: nodes.clone(), board: Rc::clone(&board) };
+        let handler = ReportHandler { me, nodes: nodes.clone(), table: Rc::clone(&table) };
         let mut chance = ChaCha8Rng::seed_from_u64(options.process);
         let theirs = ChaCha8Rng::seed_from_u64(chance.next_u64());
         let config = swim_config(options.interval, nodes.len());
-        let foca = Foca::with_custom_broadcast(id, config, theirs, Codec { nodes }, clerk);
+        let foca = Foca::with_custom_broadcast(id, config, theirs, Codec { nodes }, handler);
         Gossip {
             timeout: timeout(options.interval, peers.len()),
             sealer: Sealer::new(options.secret.as_ref()),
@@ -79,11 +80,11 @@ impl Gossip {
             runtime: AccumulatingRuntime::new(),
             timers: BTreeMap::new(),
             timers_set: 0,
-            board,
+            table,
             peers,
             clocks: Clocks::default(),
             chance,
-            pulse: HealthReport::default(),
+            health: HealthReport::default(),
             votes: Vec::new(),
             reported: 0,
             report_due: true,
@@ -220,17 +221,17 @@ impl Gossip {
         }
     }
 
-    /// What this node tells of itself from now on.
-    pub fn set_health_report(&mut self, pulse: HealthReport) {
-        let told = |pulse: &HealthReport| {
+    /// Replaces this node's health report.
+    pub fn set_health_report(&mut self, health: HealthReport) {
+        let told = |health: &HealthReport| {
             let HealthReport {
                 layout, serving, rebuilding, disk_full, disk_slow, index_full, ..
-            } = *pulse;
-            let replicas = pulse.rebuilding_replicas;
+            } = *health;
+            let replicas = health.rebuilding_replicas;
             (layout, serving, rebuilding, replicas, disk_full, disk_slow, index_full)
         };
-        self.report_due |= told(&pulse) != told(&self.pulse);
-        self.pulse = pulse;
+        self.report_due |= told(&health) != told(&self.health);
+        self.health = health;
     }
 
     /// Whether the next [`Gossip::tick`] will send a report.
@@ -289,31 +290,31 @@ impl Gossip {
 
     /// Takes what the driver shall do, in order.
     pub fn take_effects(&mut self) -> Vec<Effect> {
-        let moved = self.board.borrow_mut().take_moved();
+        let moved = self.table.borrow_mut().take_moved();
         for node in moved {
-            if let Some(report) = self.board.borrow().get(node) {
+            if let Some(report) = self.table.borrow().get(node) {
                 self.effects.push(Effect::Moved(node, report.addresses.clone()));
             }
         }
         std::mem::take(&mut self.effects)
     }
 
-    /// What is known of another node.
+    /// The state and health of a peer.
     #[must_use]
     pub fn view(&self, node: NodeId) -> Option<View> {
         let peer = self.peers.get(&node)?;
         Some(View {
-            standing: peer.standing,
+            state: peer.state,
             heartbeat: peer.answers,
             seen_ms: peer.seen_ms,
-            pulse: self.board.borrow().get(node).map(|report| report.pulse),
+            health: self.table.borrow().get(node).map(|report| report.health),
         })
     }
 
     /// How many of the other nodes are judged so.
     #[must_use]
-    pub fn count(&self, standing: MemberState) -> usize {
-        self.peers.values().filter(|peer| peer.standing == standing).count()
+    pub fn count(&self, state: MemberState) -> usize {
+        self.peers.values().filter(|peer| peer.state == state).count()
     }
 
     /// How far the clocks of a majority are ahead of this node's, in milliseconds, if that is
@@ -322,6 +323,186 @@ impl Gossip {
     pub fn clock_error_ms(&self) -> (Option<i64>, bool) {
         let nodes = self.options.nodes.len();
         (self.clocks.majority_ahead_ms(nodes), self.clocks.is_suspect(nodes))
+    }
+
+    /// Runs once per interval.
+    fn round(&mut self, at: Mono) {
+        self.rounds += 1;
+        self.report_due |= self.rounds.is_multiple_of(REPORT_ROUNDS);
+        let is_alive = |peer: &Peer| peer.state == MemberState::Alive;
+        let (calm, urgent): (Vec<_>, Vec<_>) = self
+            .peers
+            .iter()
+            .map(|(node, peer)| (*node, is_alive(peer) && !self.is_quiet(peer, at)))
+            .partition(|(_, calm)| *calm);
+        let mut asked: Vec<NodeId> = urgent.into_iter().map(|(node, _)| node).collect();
+        if self.rounds.is_multiple_of(ECHO_ROUNDS) {
+            let turn = usize::try_from(self.rounds / ECHO_ROUNDS).unwrap_or_default();
+            let first = turn.wrapping_mul(ECHOES_AT_ONCE) % calm.len().max(1);
+            let some = calm.iter().cycle().skip(first).take(calm.len().min(ECHOES_AT_ONCE));
+            asked.extend(some.map(|(node, _)| *node));
+        }
+        for node in asked {
+            self.ask(node, at);
+        }
+    }
+
+    /// Whether a connected node has given no sign of life for a while, and should be asked. Of a
+    /// large cluster only a few are asked at a time, so silence means nothing there.
+    fn is_quiet(&self, peer: &Peer, at: Mono) -> bool {
+        self.peers.len() <= ECHOES_AT_ONCE
+            && peer.connected
+            && peer.silence(at) >= self.timeout.quiet
+    }
+
+    /// Asks a node for an echo; through its stream as well if it is doubted or silent, or if its
+    /// answers by UDP stay away: a busy stream alone tells neither its clock nor its process.
+    fn ask(&mut self, node: NodeId, at: Mono) {
+        let token = self.chance.next_u64();
+        let timeout = self.timeout;
+        let Some(peer) = self.peers.get_mut(&node) else { return };
+        let by_stream = peer.connected
+            && (peer.swim != Some(State::Alive)
+                || peer.silence(at) >= timeout.quiet
+                || peer.needs_stream(at, &timeout));
+        peer.ask(token, by_stream, at);
+        let paths: &[Path] = if by_stream { &[Path::Udp, Path::Stream] } else { &[Path::Udp] };
+        self.send(node, Kind::Echo, &token.to_le_bytes(), paths);
+    }
+
+    /// Judges everybody.
+    fn judge(&mut self, at: Mono) {
+        let timeout = self.timeout;
+        let mut alive = vec![self.options.me];
+        let mut votes = Vec::new();
+        for (node, peer) in &mut self.peers {
+            let state = peer.note(peer.is_alive(at, &timeout), at);
+            if state == MemberState::Alive {
+                alive.push(*node);
+            } else if peer.is_voted_down(at, &timeout) && votes.len() < MAX_VOTES {
+                votes.push(*node);
+            }
+            if state != MemberState::Alive && peer.is_mute(at, &timeout) {
+                self.effects.push(Effect::Lost(*node));
+            }
+            if peer.state != state {
+                peer.state = state;
+                self.effects.push(Effect::Changed(*node, state));
+                if state != MemberState::Alive {
+                    // Its clock may be set before it is heard of again.
+                    self.clocks.lost(*node);
+                }
+            }
+        }
+        let majority = alive.len() > self.options.nodes.len() / 2;
+        if majority != self.majority {
+            self.majority = majority;
+            self.effects.push(Effect::Majority(majority));
+        }
+        if majority {
+            self.count_votes(&alive, &votes);
+        }
+        self.report_due |= votes != self.votes;
+        self.votes = votes;
+    }
+
+    /// Calls down whom a majority of the living vote down, this node among them.
+    fn count_votes(&mut self, alive: &[NodeId], ours: &[NodeId]) {
+        let table = self.table.borrow();
+        for node in ours {
+            let votes_it = |voter: &&NodeId| {
+                **voter == self.options.me
+                    || table.get(**voter).is_some_and(|report| report.down.contains(node))
+            };
+            let votes = alive.iter().filter(votes_it).count();
+            let Some(peer) = self.peers.get_mut(node) else { continue };
+            if votes > alive.len() / 2 && peer.state != MemberState::Down {
+                peer.state = MemberState::Down;
+                self.effects.push(Effect::Changed(*node, MemberState::Down));
+            }
+        }
+    }
+
+    /// Invites a node that speaks, and does not take part, to do so.
+    fn invite(&mut self, node: NodeId, incarnation: Incarnation, at: Mono) {
+        let interval = self.options.interval;
+        let due = |peer: &mut Peer| !peer.takes_part() && peer.may_be_invited(at, interval);
+        if self.peers.get_mut(&node).is_some_and(due) {
+            // Ids can always be written: this cannot fail.
+            let _ = self.foca.announce(Id { node, incarnation }, &mut self.runtime);
+            self.take_from_swim(at);
+        }
+    }
+
+    /// Starts spreading this node's report, beginning with a few peers.
+    fn report(&mut self, at: Mono) {
+        self.report_due = false;
+        self.reported += 1;
+        let report = Report {
+            node: self.options.me,
+            incarnation: self.foca.identity().incarnation,
+            number: self.reported,
+            addresses: self.options.addresses.clone(),
+            health: self.health,
+            down: self.votes.clone(),
+        };
+        // A report is shorter than a datagram and can be read: neither fails.
+        let _ = self.foca.add_broadcast(&report.encode());
+        let _ = self.foca.gossip(&mut self.runtime);
+        self.take_from_swim(at);
+    }
+
+    /// Takes what the SWIM library wants done and knows.
+    fn take_from_swim(&mut self, at: Mono) {
+        while let Some((id, content)) = self.runtime.to_send() {
+            let peer = self.peers.get(&id.node);
+            let both = peer.is_some_and(|peer| peer.needs_stream(at, &self.timeout));
+            let paths: &[Path] = if both { &[Path::Udp, Path::Stream] } else { &[Path::Udp] };
+            self.send(id.node, Kind::Swim, &content, paths);
+        }
+        while let Some((after, timer)) = self.runtime.to_schedule() {
+            self.timers_set += 1;
+            self.timers.insert((at + after, self.timers_set), timer);
+        }
+        while let Some(news) = self.runtime.to_notify() {
+            // Who has just come has heard no report yet.
+            let came =
+                matches!(news, OwnedNotification::MemberUp(_) | OwnedNotification::Rename(..));
+            self.report_due |= came;
+        }
+        let mut doubted = Vec::new();
+        for member in self.foca.iter_membership_state() {
+            let Some(peer) = self.peers.get_mut(&member.id().node) else { continue };
+            peer.incarnation = peer.incarnation.max(member.id().incarnation);
+            let before = peer.swim.replace(member.state());
+            if before == Some(State::Alive) && member.state() != State::Alive {
+                doubted.push(member.id().node);
+            }
+        }
+        // Before this node believes it, it asks.
+        for node in doubted {
+            self.ask(node, at);
+        }
+    }
+
+    /// Seals a datagram, once for every path.
+    fn send(&mut self, to: NodeId, kind: Kind, content: &[u8], paths: &[Path]) {
+        let Some(peer) = self.peers.get(&to) else { return };
+        for &path in paths {
+            self.sent += 1;
+            let header = Header {
+                kind,
+                cluster: self.options.cluster,
+                from: self.options.me,
+                incarnation: self.foca.identity().incarnation,
+                process: self.options.process,
+                to,
+                known: peer.incarnation,
+                number: self.sent,
+            };
+            let datagram = self.sealer.seal(&header, content);
+            self.effects.push(Effect::Send { to, path, kind, datagram });
+        }
     }
 }
 

@@ -1,11 +1,11 @@
-//! Which life of a node: what lets a restarted node replace its former self at once.
+//! Incarnation numbers, which let a restarted node replace its previous identity at once.
 
 use std::fmt;
 
 use kvorum_core::NodeId;
 
-/// A life of a node. A later one wins over an earlier one, without anybody waiting for the earlier
-/// one to be forgotten.
+/// An incarnation of a node. A later one supersedes an earlier one without waiting for it to
+/// expire.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Incarnation {
     /// The start number of the process; raised durably before anything is said.
@@ -35,7 +35,7 @@ impl fmt::Display for Incarnation {
     }
 }
 
-/// How the SWIM library names a member.
+/// A member's identity in the SWIM library.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Id {
     pub(super) node: NodeId,

@@ -1,4 +1,4 @@
-//! What this node has seen of one other node, and how it judges that.
+//! The failure detector's state for one peer.
 
 use std::time::Duration;
 
@@ -6,15 +6,15 @@ use foca::State;
 use kvorum_core::Mono;
 
 use super::incarnation::Incarnation;
-use super::window::Window;
+use super::window::ReplayWindow;
 use super::{MemberState, Path};
 
 /// How many questions to a peer may be without an answer before the oldest is forgotten.
 const OPEN_QUESTIONS: usize = 4;
 
-/// How patient a node is with the others.
+/// The failure detector's timeouts.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Timeout {
+pub(super) struct Timeouts {
     /// A node that gave a sign of life this recently is alive, whatever the SWIM protocol says.
     pub(super) fresh: Duration,
     /// A node that was silent for this long is asked on all paths.
@@ -30,12 +30,12 @@ pub(super) struct Timeout {
 /// One other node.
 #[derive(Clone, Debug)]
 pub(super) struct Peer {
-    pub(super) window: Window,
+    pub(super) window: ReplayWindow,
     /// The latest incarnation it has spoken as.
     pub(super) incarnation: Incarnation,
-    /// What the SWIM protocol says.
+    /// Its state according to SWIM.
     pub(super) swim: Option<State>,
-    pub(super) standing: MemberState,
+    pub(super) state: MemberState,
     /// A stream with it is up.
     pub(super) connected: bool,
     /// When this node began to look after it.
@@ -62,10 +62,10 @@ pub(super) struct Peer {
 impl Peer {
     pub(super) fn new(now: Mono) -> Peer {
         Peer {
-            window: Window::default(),
+            window: ReplayWindow::default(),
             incarnation: Incarnation::default(),
             swim: None,
-            standing: MemberState::Suspect,
+            state: MemberState::Suspect,
             connected: false,
             begun: now,
             alive: None,
@@ -119,7 +119,7 @@ impl Peer {
     }
 
     /// Whether what is sent by UDP may not arrive, or not come back, although a stream does.
-    pub(super) fn needs_stream(&self, now: Mono, timeout: &Timeout) -> bool {
+    pub(super) fn needs_stream(&self, now: Mono, timeout: &Timeouts) -> bool {
         let by_udp = now.since(self.answered_by_udp.unwrap_or(self.begun));
         self.connected && by_udp >= timeout.path
     }
@@ -139,7 +139,7 @@ impl Peer {
     }
 
     /// Whether it is alive: in the eyes of the SWIM protocol, or because it was heard just now.
-    pub(super) fn is_alive(&self, now: Mono, timeout: &Timeout) -> bool {
+    pub(super) fn is_alive(&self, now: Mono, timeout: &Timeouts) -> bool {
         let fresh = self.alive.is_some_and(|at| now.since(at) < timeout.fresh);
         self.swim == Some(State::Alive) || fresh
     }
@@ -151,16 +151,12 @@ impl Peer {
             MemberState::Alive
         } else {
             self.doubted.get_or_insert(now);
-            if self.standing == MemberState::Down {
-                MemberState::Down
-            } else {
-                MemberState::Suspect
-            }
+            if self.state == MemberState::Down { MemberState::Down } else { MemberState::Suspect }
         }
     }
 
     /// Whether this node votes it down: doubted for long, and itself asked in vain.
-    pub(super) fn is_voted_down(&self, now: Mono, timeout: &Timeout) -> bool {
+    pub(super) fn is_voted_down(&self, now: Mono, timeout: &Timeouts) -> bool {
         self.doubted.is_some_and(|since| now.since(since) >= timeout.down)
             && self.asked.is_some_and(|asked| now.since(asked) >= timeout.answer)
             && self.silence(now) >= timeout.down
@@ -168,7 +164,7 @@ impl Peer {
 
     /// Whether it left a question in its stream without an answer: if it is not alive either, the
     /// stream leads nowhere.
-    pub(super) fn is_mute(&self, now: Mono, timeout: &Timeout) -> bool {
+    pub(super) fn is_mute(&self, now: Mono, timeout: &Timeouts) -> bool {
         self.connected
             && self.asked_by_stream.is_some_and(|asked| now.since(asked) >= timeout.answer)
     }

@@ -1,8 +1,7 @@
 //! A subset of one node's replicas, small enough to gossip.
 
 use bytes::{BufMut, BytesMut};
-
-use crate::codec::{DecodeError, Reader, put_list};
+use kvorum_core::codec::{DecodeError, Reader, put_list};
 
 const WORDS: usize = 10;
 

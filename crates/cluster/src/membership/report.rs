@@ -1,4 +1,4 @@
-//! What each node tells all others about itself, spread from node to node.
+//! The report that each node gossips about itself: addresses, health, load and votes.
 //!
 //! | length | what |
 //! |---|---|
@@ -11,7 +11,7 @@
 //! | 8 | layout version |
 //! | 1, or 5 | whether it knows how far the clocks of a majority are ahead, and that in milliseconds |
 //! | 2 | flags: bit 0 serving, 1 rebuilding, 2 disk full, 3 disk slow, 4 index full |
-//! | 2 + n × 8 | figures ([`Load`]) behind their number; those of a later release are passed over |
+//! | 2 + n × 8 | statistics ([`Load`]) behind their number; those of a later release are passed over |
 //! | 2 + n × 8 | bitmap of its rebuilding replicas ([`ReplicaSet`]), after the number of words |
 //! | 2 + n × 4 | the nodes it votes down, behind their number |
 
@@ -21,19 +21,19 @@ use std::rc::Rc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kvorum_core::NodeId;
+use kvorum_core::codec::{DecodeError, Reader, put_list, put_node, put_optional, put_text};
 
 use super::incarnation::Incarnation;
 use super::replica_set::ReplicaSet;
-use crate::codec::{DecodeError, Reader, put_list, put_node, put_optional, put_text};
 
 /// The version of the format.
 const FORMAT: u8 = 3;
-/// The longest name or host that is told, in bytes.
-const MOST_TEXT: usize = 253;
+/// The longest name or host in a report, in bytes.
+const MAX_TEXT: usize = 253;
 /// How many nodes a report can vote down. Of more than these the rest stay suspect.
-pub(super) const MOST_VOTES: usize = 64;
+pub(super) const MAX_VOTES: usize = 64;
 
-/// Where a node can be reached, as it says itself.
+/// A node's advertised addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Addresses {
     /// The name of the node.
@@ -44,7 +44,7 @@ pub struct Addresses {
     pub ports: [u16; 5],
 }
 
-/// How a node is, as it says itself.
+/// A node's self-reported health.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HealthReport {
     /// How much of its disk space is used, in percent.
@@ -57,7 +57,7 @@ pub struct HealthReport {
     pub clock_ahead_ms: Option<i32>,
     /// Whether it serves requests.
     pub serving: bool,
-    /// Whether it copies partitions from other nodes.
+    /// Whether it is rebuilding partitions.
     pub rebuilding: bool,
     /// Its replicas that lost data and do not count in quorums yet.
     pub rebuilding_replicas: ReplicaSet,
@@ -67,11 +67,11 @@ pub struct HealthReport {
     pub disk_slow: bool,
     /// Whether its index has taken all memory that it may, and no engine can take from it.
     pub index_full: bool,
-    /// What it does, and what that takes.
+    /// Its load and resource usage.
     pub load: Load,
 }
 
-/// What a node does, and what that takes, as it says itself.
+/// A node's self-reported load and resource usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Load {
     /// Reads of clients per second.
@@ -88,7 +88,7 @@ pub struct Load {
     pub keys: u64,
     /// Memory of the process, in bytes; zero where the system does not tell.
     pub memory_bytes: u64,
-    /// What the process uses of one core, in percent; more than 100 if it uses several.
+    /// CPU usage in percent of one core; may exceed 100.
     pub cpu_percent: u64,
     /// Disk space used, in bytes.
     pub disk_bytes: u64,
@@ -105,12 +105,12 @@ pub struct Load {
     pub index_limit_bytes: u64,
 }
 
-/// How many figures a [`Load`] has.
-const FIGURES: usize = 14;
+/// How many statistics a [`Load`] has.
+const STATISTICS: usize = 14;
 
 impl Load {
-    /// All figures, in the order in which they are told. New ones come last.
-    const fn figures(&self) -> [u64; FIGURES] {
+    /// All statistics in wire order. New ones come last.
+    const fn statistics(&self) -> [u64; STATISTICS] {
         let Load { reads, writes, failures, median_us, p99_us, keys, .. } = *self;
         let Load { memory_bytes, cpu_percent, disk_bytes, rebuilding, started_s, starts, .. } =
             *self;
@@ -133,10 +133,10 @@ impl Load {
         ]
     }
 
-    /// The load with these figures; what is not told is zero.
-    fn of(figures: &[u64]) -> Load {
-        let mut figures = figures.iter().copied();
-        let mut next = || figures.next().unwrap_or_default();
+    /// The load with these statistics; missing ones are zero.
+    fn of(statistics: &[u64]) -> Load {
+        let mut statistics = statistics.iter().copied();
+        let mut next = || statistics.next().unwrap_or_default();
         Load {
             reads: next(),
             writes: next(),
@@ -166,12 +166,12 @@ impl HealthReport {
         let flags = [serving, rebuilding, disk_full, disk_slow, index_full];
         let bits = flags.into_iter().rev().fold(0, |bits, flag| bits << 1 | u16::from(flag));
         out.put_u16_le(bits);
-        put_list(out, &self.load.figures(), |out, figure| out.put_u64_le(*figure));
+        put_list(out, &self.load.statistics(), |out, figure| out.put_u64_le(*figure));
         self.rebuilding_replicas.put(out);
     }
 
     pub(crate) fn take(reader: &mut Reader) -> Result<HealthReport, DecodeError> {
-        let mut pulse = HealthReport {
+        let mut health = HealthReport {
             disk_percent: reader.u8()?,
             queue_delay_us: reader.u32()?,
             layout: reader.u64()?,
@@ -180,18 +180,19 @@ impl HealthReport {
         };
         // Flags of a later release mean nothing here.
         let bits = reader.u16()?;
-        let HealthReport { serving, rebuilding, disk_full, disk_slow, index_full, .. } = &mut pulse;
+        let HealthReport { serving, rebuilding, disk_full, disk_slow, index_full, .. } =
+            &mut health;
         let flags = [serving, rebuilding, disk_full, disk_slow, index_full];
         for (at, flag) in flags.into_iter().enumerate() {
             *flag = bits >> at & 1 == 1;
         }
-        pulse.load = Load::of(&reader.list(Reader::u64)?);
-        pulse.rebuilding_replicas = ReplicaSet::take(reader)?;
-        Ok(pulse)
+        health.load = Load::of(&reader.list(Reader::u64)?);
+        health.rebuilding_replicas = ReplicaSet::take(reader)?;
+        Ok(health)
     }
 }
 
-/// A report.
+/// One version of a node's gossiped state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Report {
     pub(super) node: NodeId,
@@ -199,7 +200,7 @@ pub(super) struct Report {
     /// Counts the reports of a process.
     pub(super) number: u64,
     pub(super) addresses: Addresses,
-    pub(super) pulse: HealthReport,
+    pub(super) health: HealthReport,
     /// The nodes that it votes down: it has asked them in vain. Sorted.
     pub(super) down: Vec<NodeId>,
 }
@@ -217,7 +218,7 @@ impl Report {
         for port in self.addresses.ports {
             out.put_u16_le(port);
         }
-        self.pulse.put(&mut out);
+        self.health.put(&mut out);
         put_list(&mut out, &self.down, |out, node| put_node(out, *node));
         out.freeze()
     }
@@ -235,30 +236,30 @@ impl Report {
             host: text(&mut reader)?,
             ports: [reader.u16()?, reader.u16()?, reader.u16()?, reader.u16()?, reader.u16()?],
         };
-        let pulse = HealthReport::take(&mut reader)?;
+        let health = HealthReport::take(&mut reader)?;
         let down = reader.list(Reader::node)?;
         reader.end()?;
-        if down.len() > MOST_VOTES {
+        if down.len() > MAX_VOTES {
             return Err(DecodeError("a report votes too many nodes down"));
         }
-        Ok(Report { node, incarnation, number, addresses, pulse, down })
+        Ok(Report { node, incarnation, number, addresses, health, down })
     }
 }
 
 fn text(reader: &mut Reader) -> Result<String, DecodeError> {
     let text = reader.text()?;
-    if text.len() <= MOST_TEXT { Ok(text) } else { Err(DecodeError("a name is too long")) }
+    if text.len() <= MAX_TEXT { Ok(text) } else { Err(DecodeError("a name is too long")) }
 }
 
 /// The latest report of every other node.
 #[derive(Debug, Default)]
-pub(super) struct Board {
+pub(super) struct ReportTable {
     reports: BTreeMap<NodeId, Report>,
-    /// The nodes whose addresses were told for the first time, or anew.
+    /// The nodes whose addresses are new or have changed.
     moved: Vec<NodeId>,
 }
 
-impl Board {
+impl ReportTable {
     pub(super) fn get(&self, node: NodeId) -> Option<&Report> {
         self.reports.get(&node)
     }
@@ -282,43 +283,43 @@ impl Board {
     }
 }
 
-/// Takes reports out of the SWIM library's messages and into the board.
+/// Stores the reports that are piggybacked on SWIM messages.
 #[derive(Debug)]
-pub(super) struct Clerk {
+pub(super) struct ReportHandler {
     pub(super) me: NodeId,
     /// Sorted.
     pub(super) nodes: Vec<NodeId>,
-    pub(super) board: Rc<RefCell<Board>>,
+    pub(super) table: Rc<RefCell<ReportTable>>,
 }
 
-/// The node a report is of. A report replaces an earlier one that is still being spread.
+/// The broadcast key of a report: a newer one replaces an older one that is still spreading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Author(NodeId);
+pub(super) struct ReportKey(NodeId);
 
-impl foca::Invalidates for Author {
-    fn invalidates(&self, other: &Author) -> bool {
+impl foca::Invalidates for ReportKey {
+    fn invalidates(&self, other: &ReportKey) -> bool {
         self == other
     }
 }
 
-impl<T> foca::BroadcastHandler<T> for Clerk {
-    type Key = Author;
+impl<T> foca::BroadcastHandler<T> for ReportHandler {
+    type Key = ReportKey;
     type Error = DecodeError;
 
     fn receive_item(
         &mut self,
         data: &[u8],
         sender: Option<&T>,
-    ) -> Result<Option<Author>, DecodeError> {
+    ) -> Result<Option<ReportKey>, DecodeError> {
         let report = Report::decode(data)?;
-        let author = Author(report.node);
+        let author = ReportKey(report.node);
         if sender.is_none() {
             return Ok(Some(author));
         }
         if self.nodes.binary_search(&report.node).is_err() {
-            return Err(DecodeError("a report of a node that is no member"));
+            return Err(DecodeError("report from an unknown node"));
         }
-        let news = report.node != self.me && self.board.borrow_mut().take(report);
+        let news = report.node != self.me && self.table.borrow_mut().take(report);
         Ok(news.then_some(author))
     }
 }
@@ -337,7 +338,7 @@ mod tests {
                 host: "::1".to_owned(),
                 ports: [1, 2, 3, 4, 65535],
             },
-            pulse: HealthReport {
+            health: HealthReport {
                 disk_percent: 55,
                 queue_delay_us: 900,
                 layout: 3,
@@ -355,7 +356,7 @@ mod tests {
     #[test]
     fn a_report_is_read_as_it_was_written() {
         for report in
-            [report(9), Report { pulse: HealthReport::default(), down: Vec::new(), ..report(1) }]
+            [report(9), Report { health: HealthReport::default(), down: Vec::new(), ..report(1) }]
         {
             let bytes = report.encode();
             assert_eq!(Report::decode(&bytes), Ok(report));
@@ -367,9 +368,9 @@ mod tests {
     }
 
     #[test]
-    fn figures_of_other_releases_are_passed_over_or_zero() {
-        let load = report(1).pulse.load;
-        let later = [&load.figures()[..], &[99]].concat();
+    fn statistics_of_other_releases_are_passed_over_or_zero() {
+        let load = report(1).health.load;
+        let later = [&load.statistics()[..], &[99]].concat();
         assert_eq!((Load::of(&later), load.starts), (load, 12));
         assert_eq!(Load::of(&[3]), Load { reads: 3, ..Load::default() });
     }
@@ -382,18 +383,18 @@ mod tests {
             ..report(1)
         };
         assert!(longest.encode().len() <= 800, "{}", longest.encode().len());
-        let pulse = HealthReport { rebuilding_replicas: (0..640).collect(), ..longest.pulse };
-        let bytes = Report { pulse, ..longest }.encode().len();
-        assert!(bytes <= super::super::datagram::MOST_CONTENT * 2 / 3, "{bytes}");
+        let health = HealthReport { rebuilding_replicas: (0..640).collect(), ..longest.health };
+        let bytes = Report { health, ..longest }.encode().len();
+        assert!(bytes <= super::super::datagram::MAX_CONTENT * 2 / 3, "{bytes}");
     }
 
     #[test]
     fn the_latest_report_counts() {
-        let mut board = Board::default();
-        assert!(board.take(report(2)) && !board.take(report(2)) && !board.take(report(1)));
-        assert_eq!(board.take_moved(), [NodeId::new(2).unwrap()]);
-        assert!(board.take(report(3)) && board.take_moved().is_empty());
+        let mut table = ReportTable::default();
+        assert!(table.take(report(2)) && !table.take(report(2)) && !table.take(report(1)));
+        assert_eq!(table.take_moved(), [NodeId::new(2).unwrap()]);
+        assert!(table.take(report(3)) && table.take_moved().is_empty());
         let restarted = Report { incarnation: Incarnation::of_start(5), ..report(1) };
-        assert!(board.take(restarted) && !board.take(report(4)));
+        assert!(table.take(restarted) && !table.take(report(4)));
     }
 }

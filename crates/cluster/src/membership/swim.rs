@@ -1,26 +1,26 @@
-//! The bytes of the SWIM library's messages.
+//! Wire format of SWIM messages.
 //!
-//! Numbers are little endian but for the counts that the library itself writes between the parts.
+//! Integers are little endian, except for the counts that the library itself writes between the
+//! parts.
 
 use bytes::{Buf, BufMut};
 use foca::{Header, Member, Message, State};
 use kvorum_core::NodeId;
+use kvorum_core::codec::{DecodeError, TRUNCATED};
 
 use super::incarnation::{Id, Incarnation};
-use crate::codec::{DecodeError, TRUNCATED};
 
 /// A node, its start number and its renewal.
 const ID_BYTES: usize = 12;
 /// An id, how often it refuted a suspicion, and its state.
 const MEMBER_BYTES: usize = ID_BYTES + 3;
 /// Two ids, a refutation count, the kind of the message, its number and a third id.
-const MOST_HEADER_BYTES: usize = 3 * ID_BYTES + 4;
+const MAX_HEADER_BYTES: usize = 3 * ID_BYTES + 4;
 
 /// There is no room for what is to be written.
-const FULL: DecodeError = DecodeError("there is no room left");
+const FULL: DecodeError = DecodeError("the buffer is full");
 
-/// Writes and reads headers and members. Holds the nodes of the cluster, because no other can be
-/// spoken of.
+/// Encodes and decodes headers and members, rejecting nodes outside the cluster.
 #[derive(Debug)]
 pub(super) struct Codec {
     /// Sorted.
@@ -30,7 +30,7 @@ pub(super) struct Codec {
 impl Codec {
     fn id(&self, buf: &mut impl Buf) -> Result<Id, DecodeError> {
         let node = NodeId::new(u32(buf)?).filter(|id| self.nodes.binary_search(id).is_ok());
-        let node = node.ok_or(DecodeError("it names a node that is no member"))?;
+        let node = node.ok_or(DecodeError("unknown node id"))?;
         Ok(Id { node, incarnation: Incarnation { start: u32(buf)?, renewal: u32(buf)? } })
     }
 }
@@ -61,7 +61,7 @@ impl foca::Codec<Id> for Codec {
         header: &Header<Id>,
         mut buf: impl BufMut,
     ) -> Result<(), DecodeError> {
-        if buf.remaining_mut() < MOST_HEADER_BYTES {
+        if buf.remaining_mut() < MAX_HEADER_BYTES {
             return Err(FULL);
         }
         put_id(&mut buf, &header.src);
@@ -183,7 +183,7 @@ mod tests {
             let header = Header { src: id(1), src_incarnation: 9, dst: id(2), message };
             let mut bytes = BytesMut::new();
             codec().encode_header(&header, &mut bytes).unwrap();
-            assert!(bytes.len() <= MOST_HEADER_BYTES);
+            assert!(bytes.len() <= MAX_HEADER_BYTES);
             let mut read = &bytes[..];
             assert_eq!(codec().decode_header(&mut read), Ok(header));
             assert!(read.is_empty());

@@ -37,23 +37,23 @@ fn assert_within(
     seed: u64,
     by: &[u32],
     of: u32,
-    standing: MemberState,
+    state: MemberState,
     most: Duration,
 ) {
     let by: Vec<NodeId> = by.iter().map(|node| id(*node)).collect();
-    let all = |world: &World| by.iter().all(|by| world.standing(*by, id(of)) == standing);
+    let all = |world: &World| by.iter().all(|by| world.state(*by, id(of)) == state);
     let took = world.until(most, all);
-    assert!(took.is_some(), "seed {seed}: node {of} is not {} after {most:?}", standing.name());
+    assert!(took.is_some(), "seed {seed}: node {of} is not {} after {most:?}", state.name());
 }
 
 #[test]
 fn nodes_find_each_other_in_any_order_and_tell_how_they_are() {
     for nodes in [1, 2, 3, 5, 12] {
         let mut world = settled(nodes, 7);
-        let pulse = HealthReport { disk_percent: 5, serving: true, ..HealthReport::default() };
-        world.gossip(id(1)).set_health_report(pulse);
+        let health = HealthReport { disk_percent: 5, serving: true, ..HealthReport::default() };
+        world.gossip(id(1)).set_health_report(health);
         let told = world.until(seconds(5), |world| {
-            world.running().iter().skip(1).all(|by| world.pulse(*by, id(1)) == Some(pulse))
+            world.running().iter().skip(1).all(|by| world.health(*by, id(1)) == Some(health))
         });
         assert!(told.is_some(), "{nodes} nodes");
         assert!(world.refused.is_empty(), "{:?}", world.refused);
@@ -70,7 +70,7 @@ fn a_dead_node_is_suspect_and_then_down_for_all_others() {
             let others: Vec<u32> = (2..=nodes).collect();
             let dead = world.now;
             for by in &others {
-                let doubted = |world: &World| world.standing(id(*by), id(1)) != MemberState::Alive;
+                let doubted = |world: &World| world.state(id(*by), id(1)) != MemberState::Alive;
                 let left = SUSPECT_WITHIN.saturating_sub(world.now.since(dead));
                 assert!(world.until(left, doubted).is_some(), "seed {seed}, {nodes} nodes");
             }
@@ -79,7 +79,7 @@ fn a_dead_node_is_suspect_and_then_down_for_all_others() {
             let suspects = world
                 .log
                 .iter()
-                .filter(|(_, _, of, standing)| *of == id(1) && *standing == MemberState::Suspect);
+                .filter(|(_, _, of, state)| *of == id(1) && *state == MemberState::Suspect);
             assert_eq!(suspects.count(), others.len(), "nobody is down who was not suspect before");
         }
     }
@@ -91,7 +91,7 @@ fn a_live_node_is_not_down_however_bad_the_network() {
         let mut world = settled(3, seed);
         world.lost_per_mille = 300;
         world.run(seconds(60));
-        let down = world.log.iter().filter(|(_, _, _, standing)| *standing == MemberState::Down);
+        let down = world.log.iter().filter(|(_, _, _, state)| *state == MemberState::Down);
         assert_eq!(down.count(), 0, "seed {seed}: {:?}", world.log);
         assert_eq!(world.closed, 0, "seed {seed}: no stream is closed");
         world.lost_per_mille = 0;
@@ -116,7 +116,7 @@ fn a_minority_calls_nobody_down_and_a_majority_does() {
                         (false, true) => MemberState::Down,
                         (false, false) => MemberState::Suspect,
                     };
-                    let got = world.standing(by, of);
+                    let got = world.state(by, of);
                     assert_eq!(got, expected, "seed {seed}: node {by} on {of} of {nodes}");
                 }
             }
@@ -134,7 +134,7 @@ fn cut_directions_and_pairs_take_nobody_away_whom_others_reach() {
         world.run(seconds(20));
         world.cut.insert((id(2), id(1)));
         world.run(seconds(20));
-        let down = world.log.iter().filter(|(_, _, _, standing)| *standing == MemberState::Down);
+        let down = world.log.iter().filter(|(_, _, _, state)| *state == MemberState::Down);
         assert_eq!(down.count(), 0, "seed {seed}: {:?}", world.log);
         world.heal();
         assert!(world.settle(ALIVE_WITHIN).is_some(), "seed {seed}");
@@ -149,8 +149,8 @@ fn a_node_that_hears_nobody_calls_nobody_down_and_is_called_down() {
         assert_within(&mut world, seed, &[1, 2], 3, MemberState::Down, DOWN_WITHIN);
         world.run(seconds(20));
         for node in [1, 2] {
-            assert_eq!(world.standing(id(3), id(node)), MemberState::Suspect);
-            assert_eq!(world.standing(id(3 - node), id(node)), MemberState::Alive, "seed {seed}");
+            assert_eq!(world.state(id(3), id(node)), MemberState::Suspect);
+            assert_eq!(world.state(id(3 - node), id(node)), MemberState::Alive, "seed {seed}");
         }
         world.heal();
         assert!(world.settle(ALIVE_WITHIN).is_some(), "seed {seed}");
@@ -176,10 +176,10 @@ fn a_restarted_node_is_alive_at_once_whatever_its_disk_remembers() {
             assert!(took.is_some(), "seed {seed}, away for {away} s, start {start}");
             // Not only because its streams have come back.
             world.run(seconds(10));
-            let pulse = HealthReport { disk_percent: 7, ..HealthReport::default() };
-            world.gossip(id(2)).set_health_report(HealthReport { serving: true, ..pulse });
+            let health = HealthReport { disk_percent: 7, ..HealthReport::default() };
+            world.gossip(id(2)).set_health_report(HealthReport { serving: true, ..health });
             let told =
-                |world: &World| world.pulse(id(1), id(2)).is_some_and(|p| p.disk_percent == 7);
+                |world: &World| world.health(id(1), id(2)).is_some_and(|p| p.disk_percent == 7);
             assert!(world.until(seconds(5), told).is_some(), "seed {seed}: start {start}");
             assert!(world.settle(Duration::ZERO).is_some(), "seed {seed}: {:?}", world.log);
         }
@@ -201,7 +201,7 @@ fn a_stopped_process_is_noticed_and_blames_nobody_when_it_goes_on() {
         world.run(seconds(10));
         let blamed = world.log[before..]
             .iter()
-            .filter(|(_, by, _, standing)| *by == id(3) && *standing != MemberState::Alive);
+            .filter(|(_, by, _, state)| *by == id(3) && *state != MemberState::Alive);
         assert_eq!(blamed.count(), 0, "seed {seed}");
     }
 }
@@ -212,10 +212,11 @@ fn a_process_that_repeats_a_start_number_is_heard() {
         let mut world = settled(3, seed);
         let start = world.kill(id(3));
         world.start(id(3), start);
-        let pulse =
+        let health =
             HealthReport { rebuilding_replicas: (0..5).collect(), ..HealthReport::default() };
-        world.gossip(id(3)).set_health_report(pulse);
-        let heard = |world: &World| [1, 2].map(|by| world.pulse(id(by), id(3))) == [Some(pulse); 2];
+        world.gossip(id(3)).set_health_report(health);
+        let heard =
+            |world: &World| [1, 2].map(|by| world.health(id(by), id(3))) == [Some(health); 2];
         assert!(world.until(seconds(5), heard).is_some(), "seed {seed}");
     }
 }
@@ -228,14 +229,14 @@ fn without_udp_streams_carry_the_gossip() {
             world.udp_cut.extend([(id(node), id(3)), (id(3), id(node))]);
         }
         world.run(seconds(60));
-        let bad = world.log.iter().filter(|(_, _, _, standing)| *standing == MemberState::Down);
+        let bad = world.log.iter().filter(|(_, _, _, state)| *state == MemberState::Down);
         assert_eq!((bad.count(), world.closed), (0, 0), "seed {seed}: {:?}", world.log);
         for (by, of) in [(1, 3), (2, 3), (3, 1), (3, 2)] {
-            assert_eq!(world.standing(id(by), id(of)), MemberState::Alive, "seed {seed}");
+            assert_eq!(world.state(id(by), id(of)), MemberState::Alive, "seed {seed}");
         }
-        let pulse = HealthReport { disk_percent: 7, serving: true, ..HealthReport::default() };
-        world.gossip(id(3)).set_health_report(pulse);
-        let told = |world: &World| world.pulse(id(1), id(3)) == Some(pulse);
+        let health = HealthReport { disk_percent: 7, serving: true, ..HealthReport::default() };
+        world.gossip(id(3)).set_health_report(health);
+        let told = |world: &World| world.health(id(1), id(3)) == Some(health);
         assert!(world.until(seconds(5), told).is_some(), "seed {seed}: reports come through");
         world.pause(id(3));
         let closed = |world: &World| world.closed >= 2;
@@ -304,10 +305,10 @@ fn a_secret_keeps_out_whoever_does_not_know_it() {
     world.secret = secret(b"not a secret of the cluster");
     world.start(id(3), 2);
     world.run(seconds(10));
-    assert_eq!(world.standing(id(1), id(2)), MemberState::Alive);
+    assert_eq!(world.state(id(1), id(2)), MemberState::Alive);
     assert!(world.refused[&Refusal::Unauthentic] > 10);
     let view = world.gossip(id(1)).view(id(3)).unwrap();
-    assert_eq!((view.heartbeat, view.pulse), (0, None), "nothing of it was taken");
+    assert_eq!((view.heartbeat, view.health), (0, None), "nothing of it was taken");
 }
 
 /// A node of a cluster of three that is alone, and a datagram that it would take.
@@ -365,8 +366,8 @@ fn one_vote_calls_nobody_down() {
         // Node 2 is alive, and says nothing of node 3.
         gossip.heard(id(2), now, 1);
     }
-    assert_eq!(gossip.view(id(2)).unwrap().standing, MemberState::Alive);
-    assert_eq!(gossip.view(id(3)).unwrap().standing, MemberState::Suspect);
+    assert_eq!(gossip.view(id(2)).unwrap().state, MemberState::Alive);
+    assert_eq!(gossip.view(id(3)).unwrap().state, MemberState::Suspect);
 }
 
 #[test]
@@ -378,7 +379,7 @@ fn the_sleep_of_a_process_is_not_held_against_the_others() {
     for begun in [Mono(0), Mono(0) + sleep] {
         let awake = begun + sleep;
         gossip.tick(awake);
-        assert_eq!(gossip.view(id(2)).unwrap().standing, MemberState::Alive);
+        assert_eq!(gossip.view(id(2)).unwrap().state, MemberState::Alive);
         assert!(gossip.next_deadline() > awake, "it has caught up");
         gossip.heard(id(2), awake, 1);
     }
@@ -389,7 +390,7 @@ proptest! {
     fn no_bytes_do_any_harm(bytes in proptest::collection::vec(any::<u8>(), 0..1500)) {
         let (mut gossip, ..) = target();
         assert!(gossip.receive(Now::default(), Path::Udp, &bytes).is_err());
-        assert_eq!(gossip.view(id(2)).unwrap().standing, MemberState::Suspect);
+        assert_eq!(gossip.view(id(2)).unwrap().state, MemberState::Suspect);
         assert_eq!(gossip.view(id(2)).unwrap().seen_ms, 0);
     }
 
@@ -412,6 +413,6 @@ proptest! {
             gossip.tick(Mono(number * 100_000));
             gossip.take_effects();
         }
-        assert_ne!(gossip.view(id(3)).unwrap().standing, MemberState::Down);
+        assert_ne!(gossip.view(id(3)).unwrap().state, MemberState::Down);
     }
 }

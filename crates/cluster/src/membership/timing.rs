@@ -1,12 +1,12 @@
-//! How often and how patiently: all times are multiples of one interval.
+//! Gossip periods and timeouts, all multiples of one interval.
 
 use std::num::{NonZeroU8, NonZeroUsize};
 use std::time::Duration;
 
 use foca::PeriodicParams;
 
-use super::datagram::MOST_CONTENT;
-use super::peer::Timeout;
+use super::datagram::MAX_CONTENT;
+use super::peer::Timeouts;
 
 /// Through how many others a node that does not answer is probed.
 const INDIRECT_PROBES: NonZeroUsize = NonZeroUsize::MIN.saturating_add(2);
@@ -17,10 +17,10 @@ pub(super) const ECHO_ROUNDS: u64 = 2;
 /// Every so many intervals a node reports even if nothing has changed.
 pub(super) const REPORT_ROUNDS: u64 = 20;
 
-pub(super) fn timeout(interval: Duration, peers: usize) -> Timeout {
+pub(super) fn timeout(interval: Duration, peers: usize) -> Timeouts {
     let echo_rounds = u32::try_from(peers.div_ceil(ECHOES_AT_ONCE)).unwrap_or(u32::MAX);
     let echo_every = interval * u32::try_from(ECHO_ROUNDS).unwrap_or(1);
-    Timeout {
+    Timeouts {
         fresh: interval * 3,
         quiet: interval * 2,
         answer: interval,
@@ -42,7 +42,7 @@ pub(super) fn swim_config(interval: Duration, nodes: usize) -> foca::Config {
         suspect_to_down_after: interval * 6,
         // The list of members is as long as the list of nodes.
         remove_down_after: None,
-        max_packet_size: NonZeroUsize::new(MOST_CONTENT).unwrap_or(NonZeroUsize::MIN),
+        max_packet_size: NonZeroUsize::new(MAX_CONTENT).unwrap_or(NonZeroUsize::MIN),
         notify_down_members: true,
         // Who speaks and does not take part is invited here.
         periodic_announce: None,

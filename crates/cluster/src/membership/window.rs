@@ -1,15 +1,15 @@
-//! Which datagrams of a peer have been taken already: a bound on replays.
+//! Replay protection for gossip datagrams.
 //!
-//! The sliding window of RFC 4303 (section 3.4.3), begun anew by every process of the peer.
+//! The sliding window of RFC 4303 (section 3.4.3), reset for each process of the peer.
 
 use super::incarnation::Incarnation;
 
 /// How far datagrams may overtake each other.
 const WIDTH: u64 = 128;
 
-/// The datagrams taken of one peer.
+/// The sequence numbers accepted from one peer.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Window {
+pub(super) struct ReplayWindow {
     process: u64,
     start: u32,
     highest: u64,
@@ -17,12 +17,12 @@ pub(super) struct Window {
     seen: u128,
 }
 
-impl Window {
+impl ReplayWindow {
     /// Takes a datagram by its process, incarnation and number; false if it is a replay or comes
     /// from a process that was replaced.
     pub(super) fn take(&mut self, process: u64, from: Incarnation, number: u64) -> bool {
         if from.start > self.start || self.process == 0 {
-            *self = Window { process, start: from.start, highest: number, seen: 1 };
+            *self = ReplayWindow { process, start: from.start, highest: number, seen: 1 };
             return true;
         }
         if from.start < self.start || process != self.process {
@@ -63,7 +63,7 @@ mod tests {
     #[test]
     fn a_datagram_is_taken_once_and_only_while_it_is_recent() {
         let life = Incarnation::of_start(3);
-        let mut window = Window::default();
+        let mut window = ReplayWindow::default();
         let mut take = |number| window.take(9, life, number);
         assert!(take(5) && !take(5));
         assert!(take(4), "overtaken by one");
@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn a_later_process_begins_anew_and_an_earlier_one_is_over() {
-        let mut window = Window::default();
+        let mut window = ReplayWindow::default();
         assert!(window.take(9, Incarnation::of_start(3), 1000));
         assert!(window.take(9, Incarnation { start: 3, renewal: 4 }, 1001));
         assert!(window.take(10, Incarnation::of_start(4), 1));

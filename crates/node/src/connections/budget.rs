@@ -33,7 +33,7 @@ pub(super) struct Share {
     pub(super) overflowed: bool,
 }
 
-/// What to do with a stalled connection.
+/// The action to take on a stalled connection.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Eviction {
     DiscardInput,

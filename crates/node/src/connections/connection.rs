@@ -9,8 +9,8 @@ use tokio::sync::Notify;
 
 use super::budget::{Budget, Share};
 use super::input::Input;
+use crate::client_tls::{ClientTls, Decrypted};
 use crate::protocol::{OffloadedTask, Session};
-use crate::seal::{Opened, Seal};
 use crate::socket::write_now;
 
 /// Reading stops while requests of more bytes than this wait for answers.
@@ -27,12 +27,12 @@ pub(super) struct Connection {
 pub(super) struct State {
     pub(super) session: Box<dyn Session>,
     /// There is one if the connection is encrypted.
-    pub(super) seal: Option<Seal>,
+    pub(super) seal: Option<ClientTls>,
     pub(super) share: Share,
     pub(super) next_call: u64,
     /// Calls submitted and not answered, and errands.
     pub(super) unanswered: usize,
-    /// What the task shall carry out.
+    /// Work for the connection's task to run.
     pub(super) offloaded_task: Option<OffloadedTask>,
     /// The turn will write the output.
     pub(super) dirty: bool,
@@ -66,7 +66,7 @@ impl State {
 
     /// Whether anything waits for the socket.
     pub(super) fn has_output(&mut self) -> bool {
-        !self.session.output().is_empty() || self.seal.as_ref().is_some_and(Seal::has_output)
+        !self.session.output().is_empty() || self.seal.as_ref().is_some_and(ClientTls::has_output)
     }
 
     fn finished(&mut self) -> bool {
@@ -75,7 +75,7 @@ impl State {
     }
 }
 
-/// What the task of a connection may wait for.
+/// The events that a connection's task waits for.
 pub(super) struct Wait {
     pub(super) read: bool,
     pub(super) write: bool,
@@ -84,7 +84,7 @@ pub(super) struct Wait {
 }
 
 impl Connection {
-    /// What the task waits for; nothing if the connection is finished.
+    /// The events that the task waits for; `None` if the connection is finished.
     pub(super) fn wait(&self, budget: &Budget) -> Option<Wait> {
         let mut state = self.state.borrow_mut();
         if state.finished() {
@@ -104,10 +104,10 @@ impl Connection {
     }
 
     /// Makes what has arrived readable for the session.
-    pub(super) fn open(&self, input: &mut Input) -> io::Result<Opened> {
+    pub(super) fn open(&self, input: &mut Input) -> io::Result<Decrypted> {
         match &mut self.state.borrow_mut().seal {
             Some(seal) => seal.open(&mut input.sealed, &mut input.clear),
-            None => Ok(Opened::More),
+            None => Ok(Decrypted::More),
         }
     }
 

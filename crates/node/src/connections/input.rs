@@ -1,4 +1,4 @@
-//! What arrives on a connection, and how much of it is read at once.
+//! The read buffer of a connection and its sizing.
 
 use bytes::BytesMut;
 
@@ -8,7 +8,7 @@ pub(super) const READ_BYTES: std::ops::RangeInclusive<usize> = 4 << 10..=256 << 
 /// A buffer that has grown beyond this is given back once it is empty.
 pub(super) const KEPT_BYTES: usize = 64 << 10;
 
-/// What has arrived and was not consumed.
+/// Bytes received and not yet consumed.
 #[derive(Default)]
 pub(super) struct Input {
     /// As the session reads it.

@@ -1,5 +1,5 @@
-//! Drives the bootstrap of a cluster: learns who the nodes are, passes introductions on, keeps the
-//! records, and says when to serve.
+//! Drives cluster bootstrap: discovers node ids, handles Hellos and gateway registrations, persists
+//! the membership and watermarks, and decides when to serve.
 
 mod addresses;
 mod remedy;
@@ -23,11 +23,11 @@ use kvorum_storage::{Recovery, Store};
 use crate::announcement::Announcement;
 use crate::local;
 use crate::options::{Advertised, Options, PeerAddress};
-use crate::refusal::StartError;
+use crate::start_error::StartError;
 
 use self::addresses::Addresses;
 
-/// The bootstrap state of this node, shared by the turn and the tasks that introduce the node.
+/// The bootstrap state of this node, shared by the controller, its connectors and gossip.
 #[derive(Debug)]
 pub(crate) struct Bootstrap {
     candidate: Candidate,
@@ -48,20 +48,20 @@ pub(crate) struct Bootstrap {
     clock: Hlc,
 }
 
-/// How far the node is.
+/// The progress of bootstrap.
 #[derive(Debug)]
 enum Stage {
     /// The peer list has no ids: its nodes are asked for them.
     Learning(Box<Persisted>),
     /// The nodes are known.
     Known(Box<Core>),
-    /// This node is a gateway: it founds nothing, and asks the others for all it knows.
+    /// This node is a gateway: it takes no part in bootstrap, and registers with the members.
     Gateway(Box<Gateway>),
     /// The node must not go on.
     Failed(StartError),
 }
 
-/// What is to be done next.
+/// The controller's next action.
 #[derive(Debug)]
 pub(crate) enum Step {
     /// Wait; the text says what for.
@@ -79,13 +79,13 @@ pub(crate) enum Step {
     Fail(StartError),
 }
 
-/// What came of an introduction.
+/// The other side of a successful Hello.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Met {
+pub(crate) enum Contact {
     /// A node and the number of its process.
     Peer(NodeId, u64),
     /// A node whose process is not known yet, because it does not know the nodes yet.
-    Stranger(NodeId),
+    NameOnly(NodeId),
     /// This node itself.
     Myself,
 }
@@ -106,7 +106,7 @@ impl Bootstrap {
         let mut read = |key| match local::get(store, key) {
             Ok(value) => value,
             Err(error) => {
-                tracing::error!("a record of this node's own is damaged: {error}");
+                tracing::error!("a local metadata record is corrupt: {error}");
                 corrupted = true;
                 None
             }
@@ -116,7 +116,7 @@ impl Bootstrap {
         let members = members_of(membership.as_ref());
         let addresses = Addresses::read(members.as_deref().unwrap_or_default(), store)
             .unwrap_or_else(|error| {
-                tracing::error!("a record of this node's own is damaged: {error}");
+                tracing::error!("a local metadata record is corrupt: {error}");
                 corrupted = true;
                 Addresses::default()
             });
@@ -148,7 +148,7 @@ impl Bootstrap {
             clock: recovery.highest,
         };
         if options.gateway {
-            bootstrap.stage = Stage::Gateway(Box::new(gateway_of(options, process)));
+            bootstrap.stage = Stage::Gateway(Box::new(new_gateway(options, process)));
             return Ok(bootstrap);
         }
         bootstrap.resume(options, Persisted { membership, watermarks }, now)
@@ -332,7 +332,7 @@ impl Bootstrap {
         }
     }
 
-    /// Another node has told by gossip where it can be reached.
+    /// Records the addresses that a peer has gossiped.
     pub(crate) fn published(&mut self, node: NodeId, said: &Announcement) {
         self.addresses.note_published(node, said);
     }
@@ -345,7 +345,7 @@ impl Bootstrap {
         }
     }
 
-    /// A connected node's frames have told how far its log is durable.
+    /// Records the durable LSN from a connected peer's frames.
     pub(crate) fn told(&mut self, node: NodeId, durable: Lsn) {
         if let Stage::Known(core) = &mut self.stage {
             core.told(node, durable);
@@ -368,9 +368,9 @@ impl Bootstrap {
         }
     }
 
-    /// What this node says to whoever answers at an entry of the peer list.
-    pub(crate) fn hello(&self, place: usize) -> Bytes {
-        let to = self.peers.get(place).and_then(|peer| peer.id);
+    /// The encoded greeting for an entry of the peer list.
+    pub(crate) fn hello(&self, index: usize) -> Bytes {
+        let to = self.peers.get(index).and_then(|peer| peer.id);
         self.greeting(to).encode()
     }
 
@@ -379,13 +379,13 @@ impl Bootstrap {
             Stage::Known(core) => {
                 Greeting::Hello(Box::new(core.hello(to, self.durable, self.clock)))
             }
-            Stage::Gateway(gateway) => Greeting::Registration(gateway.visit().clone()),
+            Stage::Gateway(gateway) => Greeting::Registration(gateway.registration().clone()),
             Stage::Learning(_) | Stage::Failed(_) => Greeting::Name(self.name()),
         }
     }
 
     /// Another node introduces itself: what to answer, and whom this node has met.
-    pub(crate) fn greeted(&mut self, said: &Announcement, now: Mono) -> (Bytes, Option<Met>) {
+    pub(crate) fn on_hello(&mut self, said: &Announcement, now: Mono) -> (Bytes, Option<Contact>) {
         if self.is_gateway() {
             return (Greeting::Refused(gateway_refusal()).encode(), None);
         }
@@ -394,11 +394,11 @@ impl Bootstrap {
         match met {
             Ok(met) => {
                 let answer = match met {
-                    Met::Peer(id, _) => {
+                    Contact::Peer(id, _) => {
                         self.addresses.note(id, said);
                         Some(id)
                     }
-                    Met::Stranger(_) | Met::Myself => None,
+                    Contact::NameOnly(_) | Contact::Myself => None,
                 };
                 (self.greeting(answer).encode(), Some(met))
             }
@@ -406,34 +406,34 @@ impl Bootstrap {
         }
     }
 
-    /// What was answered at an entry of the peer list.
+    /// Handles the response from an entry of the peer list.
     ///
     /// # Errors
     /// The node there and this one do not work together; the reason in words.
     pub(crate) fn answered(
         &mut self,
-        place: usize,
+        index: usize,
         said: &Announcement,
         now: Mono,
-    ) -> Result<Met, String> {
+    ) -> Result<Contact, String> {
         let greeting = Greeting::decode(said.body.clone()).map_err(Refusal::from);
         match greeting.and_then(|greeting| self.meet(&greeting, now)) {
             Ok(met) => {
                 let id = match met {
-                    Met::Peer(id, _) => {
+                    Contact::Peer(id, _) => {
                         self.addresses.note(id, said);
                         id
                     }
-                    Met::Stranger(id) => id,
-                    Met::Myself => self.candidate.node,
+                    Contact::NameOnly(id) => id,
+                    Contact::Myself => self.candidate.node,
                 };
-                if let Some(peer) = self.peers.get_mut(place).filter(|peer| peer.id.is_none()) {
+                if let Some(peer) = self.peers.get_mut(index).filter(|peer| peer.id.is_none()) {
                     peer.id = Some(id);
                     self.know_if_all_are_learned(now);
                 }
                 Ok(met)
             }
-            Err(refusal) if refusal.kind == RefusalKind::Myself => Ok(Met::Myself),
+            Err(refusal) if refusal.kind == RefusalKind::Myself => Ok(Contact::Myself),
             Err(refusal) => {
                 let reason = refusal.reason.clone();
                 match &mut self.stage {
@@ -454,11 +454,11 @@ impl Bootstrap {
     }
 
     /// Takes note of what a node has said.
-    fn meet(&mut self, greeting: &Greeting, now: Mono) -> Result<Met, Refusal> {
+    fn meet(&mut self, greeting: &Greeting, now: Mono) -> Result<Contact, Refusal> {
         match (greeting, &mut self.stage) {
             (Greeting::Hello(hello), Stage::Known(core)) => {
                 core.receive(hello, now)?;
-                Ok(Met::Peer(hello.node, hello.mark.nonce))
+                Ok(Contact::Peer(hello.node, hello.mark.nonce))
             }
             (Greeting::Hello(hello), _) => self.meet_by_name(&Name {
                 cluster: hello.cluster.clone(),
@@ -466,19 +466,19 @@ impl Bootstrap {
                 nonce: hello.mark.nonce,
             }),
             (Greeting::Name(name), _) => self.meet_by_name(name),
-            (Greeting::Pass(pass), Stage::Gateway(gateway)) => {
-                gateway.receive(pass)?;
-                Ok(Met::Peer(pass.node, pass.nonce))
+            (Greeting::Admission(admission), Stage::Gateway(gateway)) => {
+                gateway.receive(admission)?;
+                Ok(Contact::Peer(admission.node, admission.nonce))
             }
-            (Greeting::Pass(_) | Greeting::Registration(_), _) => Err(Refusal {
+            (Greeting::Admission(_) | Greeting::Registration(_), _) => Err(Refusal {
                 kind: RefusalKind::OtherProtocol,
-                reason: "what it said makes no sense from a node".to_owned(),
+                reason: "unexpected gateway message from a node".to_owned(),
             }),
             (Greeting::Refused(refusal), _) => Err(refusal.clone()),
         }
     }
 
-    fn meet_by_name(&self, name: &Name) -> Result<Met, Refusal> {
+    fn meet_by_name(&self, name: &Name) -> Result<Contact, Refusal> {
         let refuse = |kind, reason| Err(Refusal { kind, reason });
         let Candidate { cluster, node, nonce, .. } = &self.candidate;
         if name.cluster != *cluster {
@@ -489,8 +489,8 @@ impl Bootstrap {
             return refuse(RefusalKind::OtherCluster, reason);
         }
         match (name.node == *node, name.nonce == *nonce) {
-            (false, _) => Ok(Met::Stranger(name.node)),
-            (true, true) => Ok(Met::Myself),
+            (false, _) => Ok(Contact::NameOnly(name.node)),
+            (true, true) => Ok(Contact::Myself),
             (true, false) => {
                 let reason = format!("another process already runs as node {node}");
                 refuse(RefusalKind::Duplicate, reason)
@@ -506,23 +506,23 @@ impl Bootstrap {
     /// Where a gateway begins to number its writes; every other node begins at zero.
     pub(crate) fn first_name(&self) -> u64 {
         let Stage::Gateway(gateway) = &self.stage else { return 0 };
-        gateway.admitted().map_or(0, |(_, names)| names.first)
+        gateway.admitted().map_or(0, |(_, request_ids)| request_ids.first)
     }
 
-    /// The answer to a gateway, with names for its writes if this node serves.
+    /// The reply to a gateway's registration, with request ids if this node serves.
     pub(crate) fn admit(
         &self,
-        visit: &Registration,
+        registration: &Registration,
         serves: bool,
-        names: Option<RequestIdRange>,
+        request_ids: Option<RequestIdRange>,
     ) -> Greeting {
         let admitted = match &self.stage {
-            Stage::Known(core) if serves => core.admit(visit, names),
+            Stage::Known(core) if serves => core.admit(registration, request_ids),
             Stage::Gateway(_) => Err(gateway_refusal()),
             Stage::Known(_) | Stage::Learning(_) | Stage::Failed(_) => Ok(None),
         };
         match admitted {
-            Ok(Some(pass)) => Greeting::Pass(Box::new(pass)),
+            Ok(Some(admission)) => Greeting::Admission(Box::new(admission)),
             // It comes again.
             Ok(None) => Greeting::Name(self.name()),
             Err(refusal) => Greeting::Refused(refusal),
@@ -568,14 +568,14 @@ impl Bootstrap {
             Stage::Known(core) => core.clock(wall_ms),
             // It stamps nothing; what counts is by which names it calls writes.
             Stage::Gateway(gateway) => {
-                let (_, names) = gateway.admitted()?;
-                Some(HybridClock::new(names.session, Hlc::default()))
+                let (_, request_ids) = gateway.admitted()?;
+                Some(HybridClock::new(request_ids.session, Hlc::default()))
             }
             Stage::Learning(_) | Stage::Failed(_) => None,
         }
     }
 
-    /// What the hashes that replicas compare are keyed with, once the cluster is known.
+    /// The key of anti-entropy digests, once the cluster is known.
     pub(crate) fn digest_seed(&self) -> Option<digest::Seed> {
         let Stage::Known(core) = &self.stage else { return None };
         core.membership().map(|known| known.bootstrapped.digest_seed)
@@ -587,8 +587,8 @@ impl Bootstrap {
         self.known_layout().map_or(0, |layout| layout.replicas(first).len())
     }
 
-    /// What was wished for and is otherwise in this cluster, which keeps what it was born with.
-    pub(crate) fn ungranted(&self) -> Vec<String> {
+    /// The bootstrap-only options that differ from those the cluster was bootstrapped with.
+    pub(crate) fn ignored_options(&self) -> Vec<String> {
         let mut texts = Vec::new();
         let replication = self.replication();
         if let Some(asked) =
@@ -605,14 +605,14 @@ impl Bootstrap {
         texts
     }
 
-    /// How the copies of the keyspace `default` agree, once the nodes are known.
+    /// The replication mode of the keyspace `default`, once the nodes are known.
     fn default_mode(&self) -> Option<Mode> {
         self.known_layout()?.keyspace(KeyspaceId::DEFAULT).map(|keyspace| keyspace.mode)
     }
 }
 
 /// This node as a gateway.
-fn gateway_of(options: &Options, process: u64) -> Gateway {
+fn new_gateway(options: &Options, process: u64) -> Gateway {
     Gateway::new(options.cluster.clone(), options.id, process, options.peers.len())
 }
 
@@ -628,7 +628,7 @@ fn gateway_step(gateway: &Gateway) -> Step {
     }
 }
 
-/// What a gateway says to whoever takes it for a node.
+/// A gateway's reply to a caller that takes it for a member.
 fn gateway_refusal() -> Refusal {
     let reason = "this is a gateway: it keeps no data and belongs in no list of peers".to_owned();
     Refusal { kind: RefusalKind::Gateway, reason }

@@ -1,4 +1,4 @@
-//! Keeps a peer introduced and connected: one task per entry of the peer list.
+//! Sends Hello to a peer and reconnects with backoff: one task per entry of the peer list.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -8,7 +8,7 @@ use kvorum_core::NodeId;
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
-use super::bootstrap::{Bootstrap, Met};
+use super::bootstrap::{Bootstrap, Contact};
 use crate::announcement::Announcement;
 use crate::inbox::{Arrival, Control, Inbox};
 use crate::options::{Options, PeerAddress};
@@ -19,19 +19,19 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_
 /// While this node does not serve yet, pauses stay short.
 const EAGER_PAUSE: Duration = Duration::from_millis(500);
 
-/// Keeps one peer introduced and connected.
-pub(super) struct Keeper {
+/// Maintains the connection to one peer.
+pub(super) struct Connector {
     /// The place of the peer in the list of peers.
-    place: usize,
+    index: usize,
     address: PeerAddress,
-    /// What this node says of itself, but for its bootstrap state.
+    /// This node's announcement, without its bootstrap state.
     ourselves: Announcement,
     bootstrap: Rc<RefCell<Bootstrap>>,
     links: Rc<Links>,
     inbox: Rc<Inbox>,
 }
 
-impl Keeper {
+impl Connector {
     /// Starts the tasks that introduce this node to its peers and keep it connected.
     pub(super) fn spawn_all(
         options: &Options,
@@ -40,19 +40,19 @@ impl Keeper {
         links: &Rc<Links>,
         inbox: &Rc<Inbox>,
     ) {
-        for (place, address) in options.peers.iter().cloned().enumerate() {
+        for (index, address) in options.peers.iter().cloned().enumerate() {
             if address.id == Some(options.id) {
                 continue;
             }
-            let keeper = Keeper {
-                place,
+            let connector = Connector {
+                index,
                 address,
                 ourselves: ourselves.clone(),
                 bootstrap: Rc::clone(bootstrap),
                 links: Rc::clone(links),
                 inbox: Rc::clone(inbox),
             };
-            spawn_local(keeper.run());
+            spawn_local(connector.run());
         }
     }
 
@@ -60,39 +60,39 @@ impl Keeper {
     /// starts over when the connection is lost or a rebuild ends. Ends only if the peer is this
     /// node itself.
     async fn run(self) {
-        let mut pause = Pause::new();
+        let mut pause = Backoff::new();
         let mut peer = self.address.id;
-        let mut complaint = String::new();
+        let mut warning = String::new();
         let mut announced = 0;
         loop {
             let rebuilds = self.bootstrap.borrow().rebuilds();
             let connected = announced == rebuilds && peer.is_some_and(|id| self.links.is_up(id));
             if connected {
-                pause = Pause::new();
-                complaint.clear();
+                pause = Backoff::new();
+                warning.clear();
             } else {
                 match self.attempt().await {
-                    Ok(Met::Peer(id, _) | Met::Stranger(id)) => {
+                    Ok(Contact::Peer(id, _) | Contact::NameOnly(id)) => {
                         (peer, announced) = (Some(id), rebuilds);
                     }
-                    Ok(Met::Myself) => return,
-                    Err(reason) if reason == complaint => {}
+                    Ok(Contact::Myself) => return,
+                    Err(reason) if reason == warning => {}
                     Err(reason) => {
                         let PeerAddress { host, port, .. } = &self.address;
                         tracing::warn!("[GOSSIP] no connection to {host}:{port}: {reason}");
-                        complaint = reason;
+                        warning = reason;
                     }
                 }
             }
-            let knock = peer.and_then(|id| self.links.knocker(id));
+            let wake_connector = peer.and_then(|id| self.links.connector_waker(id));
             let wait = pause.next(self.links.is_open());
-            match knock {
+            match wake_connector {
                 // The loss of the connection or the end of a rebuild ends the wait.
-                Some(knock) if connected => knock.notified().await,
+                Some(wake_connector) if connected => wake_connector.notified().await,
                 // News of the peer end the pause.
-                Some(knock) => {
-                    if timeout(wait, knock.notified()).await.is_ok() {
-                        pause = Pause::new();
+                Some(wake_connector) => {
+                    if timeout(wait, wake_connector.notified()).await.is_ok() {
+                        pause = Backoff::new();
                     }
                 }
                 None => tokio::time::sleep(wait).await,
@@ -100,15 +100,15 @@ impl Keeper {
         }
     }
 
-    async fn attempt(&self) -> Result<Met, String> {
-        let body = self.bootstrap.borrow().hello(self.place);
+    async fn attempt(&self) -> Result<Contact, String> {
+        let body = self.bootstrap.borrow().hello(self.index);
         let ours = Announcement { body, ..self.ourselves.clone() };
         let gate = self.address.id.and_then(|id| self.links.gate(id));
         let answer = introduce(&self.address, ours, self.links.guard(), gate).await?;
         let now = self.links.mono();
-        let met = self.bootstrap.borrow_mut().answered(self.place, &answer, now);
+        let met = self.bootstrap.borrow_mut().answered(self.index, &answer, now);
         self.inbox.push(Arrival::Control(Control::HelloAnswered));
-        if let Ok(Met::Peer(id, process)) = met {
+        if let Ok(Contact::Peer(id, process)) = met {
             self.links.introduced(id, process, &answer.name);
             // The node with the lower id dials, so that there is one connection; the other one
             // has knocked by its introduction.
@@ -124,15 +124,14 @@ impl Keeper {
     }
 }
 
-/// Pauses that double, each drawn at random from its second half so that nodes do not march in
-/// step.
-struct Pause {
+/// Exponential backoff with jitter: each delay is drawn from the upper half of its range.
+struct Backoff {
     next: Duration,
 }
 
-impl Pause {
-    const fn new() -> Pause {
-        Pause { next: PAUSES.0 }
+impl Backoff {
+    const fn new() -> Backoff {
+        Backoff { next: PAUSES.0 }
     }
 
     fn next(&mut self, open: bool) -> Duration {

@@ -182,14 +182,14 @@ pub(super) fn show_health(status: &Status, layout: Option<&Layout>) {
 fn describe_repair() {
     describe_gauge!(
         "kvorum_sync_clean_age_seconds",
-        "How long ago all partitions held by this node and a peer were last known to be the same"
+        "Time since all partitions shared with a peer were last known to be in sync"
     );
     describe_gauge!("kvorum_floor_age_seconds", "Alias of kvorum_gc_horizon_age_seconds");
     describe_gauge!(
         "kvorum_gc_horizon_age_seconds",
         "Age of the tombstone GC horizon of a keyspace on this node"
     );
-    describe_gauge!("kvorum_tombstones", "Deletions of a keyspace that this node keeps");
+    describe_gauge!("kvorum_tombstones", "Tombstones of a keyspace on this node");
 }
 
 /// An age that is not known yet has no series, so that it raises no alarm.

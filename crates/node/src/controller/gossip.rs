@@ -1,8 +1,8 @@
-//! Drives the gossip: a UDP socket, timers, and the streams as a second way.
+//! Drives gossip: a UDP socket, timers, and the peer streams as a fallback transport.
 //!
-//! It runs as a task of the shard thread, on purpose: a node whose shard thread hangs is no use to
-//! anybody, and shall not be alive in the others' eyes because another thread answers for it. A
-//! datagram costs microseconds; none of them ever waits for a turn or makes one wait.
+//! It runs on the shard thread on purpose: a node whose shard thread hangs must not look alive
+//! because another thread answers for it. A datagram costs microseconds, and is handled outside of
+//! turns.
 
 mod metrics;
 mod targets;
@@ -38,8 +38,8 @@ const LOOK: Duration = Duration::from_millis(500);
 /// How many datagrams are taken before others have their turn.
 const AT_ONCE: usize = 64;
 
-/// What the members of the cluster say of each other.
-pub(crate) struct Members {
+/// The gossip task and its view of the members.
+pub(crate) struct GossipTask {
     options: Options,
     ourselves: Announcement,
     clock: Clock,
@@ -59,7 +59,7 @@ pub(crate) struct Members {
     metrics: GossipMetrics,
 }
 
-impl Members {
+impl GossipTask {
     /// Starts the task that takes part once this node serves.
     pub(crate) fn start(
         socket: UdpSocket,
@@ -67,9 +67,9 @@ impl Members {
         ourselves: &Announcement,
         bootstrap: &Rc<RefCell<Bootstrap>>,
         links: &Rc<Links>,
-    ) -> Rc<Members> {
+    ) -> Rc<GossipTask> {
         let ipv6 = socket.local_addr().is_ok_and(|address| address.is_ipv6());
-        let members = Rc::new(Members {
+        let members = Rc::new(GossipTask {
             options: options.clone(),
             ourselves: ourselves.clone(),
             clock: links.clock(),
@@ -102,7 +102,7 @@ impl Members {
             addresses: published(&self.ourselves),
         };
         let gossip = Gossip::new(own, self.clock.mono());
-        self.metrics.show(|standing| gossip.count(standing));
+        self.metrics.show(|state| gossip.count(state));
         self.gossip.replace(Some(gossip));
         self.opened.notify_one();
     }
@@ -112,14 +112,13 @@ impl Members {
         let gossip = self.gossip.borrow_mut().take();
         if let Some(mut gossip) = gossip {
             gossip.leave(self.clock.mono());
-            self.carry_out(gossip.take_effects());
+            self.execute(gossip.take_effects());
         }
     }
 
-    /// What is known of a node.
+    /// The state and health of a peer.
     pub(crate) fn view(&self, node: NodeId) -> View {
-        let unknown =
-            View { standing: MemberState::Suspect, heartbeat: 0, seen_ms: 0, pulse: None };
+        let unknown = View { state: MemberState::Suspect, heartbeat: 0, seen_ms: 0, health: None };
         self.gossip.borrow().as_ref().and_then(|gossip| gossip.view(node)).unwrap_or(unknown)
     }
 
@@ -129,10 +128,10 @@ impl Members {
         self.gossip.borrow().as_ref().map_or((None, false), Gossip::clock_error_ms)
     }
 
-    /// What this node tells of itself from now on.
-    pub(crate) fn set_health_report(&self, pulse: HealthReport) {
+    /// Replaces this node's health report.
+    pub(crate) fn set_health_report(&self, health: HealthReport) {
         if let Some(gossip) = self.gossip.borrow_mut().as_mut() {
-            gossip.set_health_report(pulse);
+            gossip.set_health_report(health);
             if gossip.is_report_due() {
                 self.report_due.notify_one();
             }
@@ -157,7 +156,7 @@ impl Members {
             tokio::select! {
                 // An error is met again, and reported, when the socket is read.
                 _ = self.socket.readable() => {}
-                () = self.links.stirred() => {}
+                () = self.links.gossip_wakeup() => {}
                 () = self.report_due.notified() => {}
                 () = tokio::time::sleep_until(deadline) => {}
             }
@@ -177,7 +176,7 @@ impl Members {
                 }
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => break,
                 Err(error) => {
-                    tracing::debug!("[GOSSIP] nothing can be received: {error}");
+                    tracing::debug!("[GOSSIP] receive failed: {error}");
                     break;
                 }
             }
@@ -203,7 +202,7 @@ impl Members {
             }
             Err(refusal) => self.refused(refusal, source, now.mono),
         }
-        self.carry_out(effects);
+        self.execute(effects);
     }
 
     fn refused(&self, refusal: Refusal, source: Option<SocketAddr>, now: Mono) {
@@ -219,12 +218,12 @@ impl Members {
         let effects = {
             let mut gossip = self.gossip.borrow_mut();
             let Some(gossip) = gossip.as_mut() else { return };
-            for (node, sign) in self.links.signs() {
-                gossip.set_connected(node, sign.connected);
-                if sign.connected {
-                    let ago = now.mono.since(sign.heard).as_millis();
+            for (node, liveness) in self.links.liveness() {
+                gossip.set_connected(node, liveness.connected);
+                if liveness.connected {
+                    let ago = now.mono.since(liveness.heard).as_millis();
                     let ago = u64::try_from(ago).unwrap_or(u64::MAX);
-                    gossip.heard(node, sign.heard, now.wall_ms.saturating_sub(ago));
+                    gossip.heard(node, liveness.heard, now.wall_ms.saturating_sub(ago));
                 }
             }
             if gossip.next_deadline() <= now.mono || gossip.is_report_due() {
@@ -234,32 +233,32 @@ impl Members {
         };
         if now.mono.since(self.looked.get()) >= LOOK {
             self.looked.set(now.mono);
-            self.look_after_targets(now.mono);
+            self.refresh_targets(now.mono);
         }
-        self.carry_out(effects);
+        self.execute(effects);
     }
 
     /// Sees where the others are to be found now.
-    fn look_after_targets(&self, now: Mono) {
-        for (node, _) in self.links.signs() {
-            let lost = self.view(node).standing != MemberState::Alive;
+    fn refresh_targets(&self, now: Mono) {
+        for (node, _) in self.links.liveness() {
+            let lost = self.view(node).state != MemberState::Alive;
             let (_, advertised) = self.bootstrap.borrow().address(node);
             Targets::look(&self.targets, node, &advertised, lost, now);
         }
     }
 
-    fn carry_out(&self, effects: Vec<Effect>) {
+    fn execute(&self, effects: Vec<Effect>) {
         for effect in effects {
             match effect {
                 Effect::Send { to, path: Path::Stream, kind, datagram } => {
                     self.metrics.sent(kind);
-                    self.links.tell(to, datagram);
+                    self.links.send_datagram(to, datagram);
                 }
                 Effect::Send { to, path: Path::Udp, kind, datagram } => {
                     self.metrics.sent(kind);
                     self.send(to, &datagram);
                 }
-                Effect::Changed(node, standing) => self.changed(node, standing),
+                Effect::Changed(node, state) => self.changed(node, state),
                 Effect::Lost(node) => {
                     self.links.lose(node, None, "it is suspect and does not answer");
                 }
@@ -280,8 +279,8 @@ impl Members {
         }
     }
 
-    fn changed(&self, node: NodeId, standing: MemberState) {
-        match standing {
+    fn changed(&self, node: NodeId, state: MemberState) {
+        match state {
             MemberState::Alive => tracing::info!("[GOSSIP] node {node} is alive"),
             MemberState::Suspect => tracing::warn!("[GOSSIP] node {node} is suspect: no answer"),
             MemberState::Down => {
@@ -289,10 +288,10 @@ impl Members {
             }
         }
         if let Some(gossip) = self.gossip.borrow().as_ref() {
-            self.metrics.show(|standing| gossip.count(standing));
+            self.metrics.show(|state| gossip.count(state));
         }
         // What the status shows has changed.
-        self.links.judged();
+        self.links.members_changed();
     }
 
     /// Sends a datagram. One that the socket does not take is lost, as others are on their way.
@@ -300,7 +299,7 @@ impl Members {
         if self.options.cuts.as_ref().is_some_and(|cuts| cuts.has(to)) {
             return;
         }
-        let alive = self.view(to).standing == MemberState::Alive;
+        let alive = self.view(to).state == MemberState::Alive;
         let Some(target) = self.targets.of(to, alive) else { return };
         if let Err(error) = self.socket.try_send_to(datagram, target) {
             tracing::debug!("[GOSSIP] a datagram to node {to} at {target} was not sent: {error}");

@@ -1,23 +1,22 @@
-//! How large the pages of memory are that the kernel gives this process.
+//! Enables transparent huge pages once the process is large.
 //!
-//! Huge pages (2 MiB) spare a processor misses of its address cache: requests to some millions of keys took a
-//! tenth less of its time. But every part of the heap that is touched then takes 2 MiB at once, which made an
-//! empty node twice as large. So a process gets them once it is large.
+//! Huge pages (2 MiB) reduce TLB misses, which saves a tenth of the CPU time with millions of keys.
+//! But every touched part of the heap then takes 2 MiB, which doubles the size of an empty node.
 
 /// A process that has more memory than this in use gets huge pages.
 const LARGE: u64 = 96 << 20;
 
 /// Whether this process gets huge pages.
 #[derive(Debug)]
-pub(super) struct Pages {
+pub(super) struct HugePages {
     huge: bool,
 }
 
-impl Pages {
+impl HugePages {
     /// Those of a process that starts: small ones.
-    pub(super) fn small() -> Pages {
+    pub(super) fn small() -> HugePages {
         set(false);
-        Pages { huge: false }
+        HugePages { huge: false }
     }
 
     /// The process has so many bytes of memory in use.

@@ -4,15 +4,14 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// Remembers how much processor time the process had used.
+/// Measures CPU usage between calls.
 #[derive(Debug, Default)]
-pub(super) struct Vitals {
+pub(super) struct CpuMeter {
     cpu_time: Option<Duration>,
 }
 
-impl Vitals {
-    /// What the process has used of one core during the last `span`, in percent; at first nothing is
-    /// known.
+impl CpuMeter {
+    /// CPU usage during the last `span`, in percent of one core; zero at the first call.
     pub(super) fn cpu_percent(&mut self, span: Duration) -> u64 {
         let now = cpu_time();
         let used = now.saturating_sub(self.cpu_time.replace(now).unwrap_or(now));
@@ -35,11 +34,11 @@ mod tests {
 
     #[test]
     fn cpu_time_is_a_share_of_the_span() {
-        let (mut vitals, span) = (Vitals::default(), Duration::from_millis(20));
-        assert_eq!(vitals.cpu_percent(span), 0);
+        let (mut cpu, span) = (CpuMeter::default(), Duration::from_millis(20));
+        assert_eq!(cpu.cpu_percent(span), 0);
         let end = cpu_time() + span / 2;
         while cpu_time() < end {}
-        assert!(vitals.cpu_percent(span) >= 50);
+        assert!(cpu.cpu_percent(span) >= 50);
     }
 
     #[test]

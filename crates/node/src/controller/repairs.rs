@@ -1,5 +1,4 @@
-//! What comparing and repairing copies has come to, for the operator: gathered from the reports of
-//! the replicas, shown with the status.
+//! Aggregates the replicas' anti-entropy reports for the status.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -28,14 +27,14 @@ pub(super) struct Repairs {
 }
 
 struct Peer {
-    figures: PeerRepair,
+    stats: PeerRepair,
     pairs: BTreeMap<PartitionId, Pair>,
     in_flight: Option<InFlight>,
     /// Rounds that were answered on the present connection.
     rounds: u64,
 }
 
-/// The sessions with a peer that overlap, told as one: there may be one for each partition.
+/// Overlapping sessions with a peer (up to one per partition), reported as one.
 #[derive(Default)]
 struct InFlight {
     sessions: usize,
@@ -63,26 +62,26 @@ impl Repairs {
         match *report {
             Report::SessionBegun { with } => {
                 let peer = self.peer(with);
-                peer.figures.sessions += 1;
+                peer.stats.sessions += 1;
                 peer.in_flight().sessions += 1;
             }
             Report::ChunkDiffers { with, chunk } => self.differs(now, with, chunk),
             Report::SessionFailed { with, reason } => {
                 let peer = self.peer(with);
-                peer.figures.failures += 1;
-                peer.figures.last_failure = Some(reason);
+                peer.stats.failures += 1;
+                peer.stats.last_failure = Some(reason);
                 if !std::mem::replace(&mut peer.in_flight().failure, true) {
                     tracing::info!(
-                        "[ANTI-ENTROPY] not all could be compared with node {with}: {reason}"
+                        "[ANTI-ENTROPY] comparison with node {with} is incomplete: {reason}"
                     );
                     self.add(now, RepairStep::Failed, with, None);
                 }
             }
             Report::SessionEnded { with, sent, received, chunks, bytes, .. } => {
                 let peer = self.peer(with);
-                peer.figures.sent += sent;
-                peer.figures.received += received;
-                peer.figures.bytes += bytes;
+                peer.stats.sent += sent;
+                peer.stats.received += received;
+                peer.stats.bytes += bytes;
                 // If it was clean, that is reported next.
                 peer.pair(partition).compared = Some(now.mono);
                 let in_flight = peer.in_flight();
@@ -101,7 +100,7 @@ impl Repairs {
         }
     }
 
-    /// Tells the first difference that the sessions with a peer find in a chunk.
+    /// Records the first difference that the sessions with a peer find in a chunk.
     fn differs(&mut self, now: Now, with: NodeId, chunk: Chunk) {
         let differing = &mut self.peer(with).in_flight().differing;
         if !differing.contains(&chunk) {
@@ -111,7 +110,7 @@ impl Repairs {
         }
     }
 
-    /// Tells the end of the sessions with a peer if none is left.
+    /// Records the end of the sessions with a peer if none is left.
     fn end(&mut self, now: Now, with: NodeId) {
         let over = self.peer(with).in_flight.take_if(|in_flight| in_flight.sessions == 0);
         let Some(InFlight { differing, repaired, .. }) = over else { return };
@@ -122,7 +121,7 @@ impl Repairs {
         }
         if !differing.is_empty() {
             tracing::info!(
-                "[ANTI-ENTROPY] copies here and on node {with} differed: {total} records were \
+                "[ANTI-ENTROPY] replicas here and on node {with} differed: {total} records were \
                  repaired"
             );
         }
@@ -162,17 +161,17 @@ impl Repairs {
         let mut peers: BTreeMap<NodeId, PeerRepair> = BTreeMap::new();
         for (partition, node) in layout.into_iter().flat_map(|layout| pairs(layout, me)) {
             let known = self.peers.get(&node);
-            let figures = || known.map_or(PeerRepair::new(node), |peer| peer.figures.clone());
+            let stats = || known.map_or(PeerRepair::new(node), |peer| peer.stats.clone());
             let pair = known.and_then(|peer| peer.pairs.get(&partition).copied());
             let pair = pair.unwrap_or(Pair { partition, compared: None, clean: None });
-            peers.entry(node).or_insert_with(figures).pairs.push(pair);
+            peers.entry(node).or_insert_with(stats).pairs.push(pair);
         }
         peers.into_values().collect()
     }
 
     fn peer(&mut self, node: NodeId) -> &mut Peer {
         let new = || Peer {
-            figures: PeerRepair::new(node),
+            stats: PeerRepair::new(node),
             pairs: BTreeMap::new(),
             in_flight: None,
             rounds: 0,

@@ -1,4 +1,4 @@
-//! What replicas report to the operator: logged, and counted.
+//! Turns the replicas' reports into log lines and counters.
 
 use std::time::Duration;
 
@@ -12,13 +12,13 @@ use crate::telemetry::AliasedCounter;
 /// The interval between warnings about a recurring problem.
 const WARNING_PERIOD: Duration = Duration::from_secs(10);
 
-/// The counters of what was reported.
+/// Replication counters and rate-limited warnings.
 pub(super) struct Reports {
     late: Counter,
     quarantined: Counter,
     floors: AliasedCounter,
     purged: Counter,
-    lost_promises: AliasedCounter,
+    lost_fences: AliasedCounter,
     sessions: Counter,
     failed_sessions: Counter,
     sent: Counter,
@@ -27,23 +27,23 @@ pub(super) struct Reports {
     /// Writes and entries that should reach another replica, once per replica.
     attempts: Counter,
     failures: Counter,
-    wrong_sums: AliasedCounter,
+    digest_mismatches: AliasedCounter,
     /// The part of the shard's total that `attempts` already includes.
     sent_records: u64,
     warned: Option<Mono>,
     /// Writes not sent to a replica since the last warning.
     under_replicated: u64,
-    /// Records that were put into quarantine, and have not been told of yet.
-    set_aside: u64,
+    /// Records quarantined since the last warning.
+    newly_quarantined: u64,
 }
 
 impl Reports {
     pub(super) fn new() -> Reports {
         describe_counter!(
             "kvorum_late_writes_total",
-            "Writes refused because everything up to their versions was settled"
+            "Writes rejected because their versions are below the GC horizon"
         );
-        describe_counter!("kvorum_quarantined_records_total", "Records taken out as leftovers");
+        describe_counter!("kvorum_quarantined_records_total", "Stale records moved to quarantine");
         describe_counter!(
             "kvorum_gc_horizon_advances_total",
             "Advances of the GC horizon of a partition"
@@ -54,29 +54,29 @@ impl Reports {
         );
         describe_counter!(
             "kvorum_purged_records_total",
-            "Tombstones and expired values removed below the floor"
+            "Tombstones and expired values purged below the GC horizon"
         );
         describe_counter!("kvorum_lost_write_fences_total", "Replicas that lost their write fence");
         describe_counter!("kvorum_lost_promises_total", "Alias of kvorum_lost_write_fences_total");
         describe_counter!(
             "kvorum_sync_sessions_total",
-            "Comparisons of two replicas that this node has begun"
+            "Anti-entropy sessions started by this node"
         );
         describe_counter!(
             "kvorum_sync_failed_sessions_total",
-            "Comparisons that were given up or could not repair all they found"
+            "Anti-entropy sessions that were aborted or left differences"
         );
         describe_counter!(
             "kvorum_sync_sent_records_total",
-            "Records that other replicas lacked and have taken"
+            "Records repaired on other replicas by anti-entropy"
         );
         describe_counter!(
             "kvorum_sync_received_records_total",
-            "Records that were lacking here and were taken from other replicas"
+            "Records repaired on this node by anti-entropy"
         );
         describe_counter!(
             "kvorum_sync_bytes_total",
-            "Bytes of comparisons and of the records they have moved"
+            "Bytes of anti-entropy traffic, including records"
         );
         Reports {
             sessions: counter!("kvorum_sync_sessions_total"),
@@ -91,20 +91,20 @@ impl Reports {
                 counter!("kvorum_floors_raised_total"),
             ),
             purged: counter!("kvorum_purged_records_total"),
-            lost_promises: AliasedCounter::new(
+            lost_fences: AliasedCounter::new(
                 counter!("kvorum_lost_write_fences_total"),
                 counter!("kvorum_lost_promises_total"),
             ),
             attempts: counter!("kv_replication_attempts_total"),
             failures: counter!("kv_replication_failures_total"),
-            wrong_sums: AliasedCounter::new(
+            digest_mismatches: AliasedCounter::new(
                 counter!("kvorum_digest_mismatches_total"),
                 counter!("kvorum_wrong_sums_total"),
             ),
             sent_records: 0,
             warned: None,
             under_replicated: 0,
-            set_aside: 0,
+            newly_quarantined: 0,
         }
     }
 
@@ -129,10 +129,10 @@ impl Reports {
     /// Logs the slots in which scrub found a wrong digest, which is a bug in kvorum.
     pub(super) fn digest_mismatches(&self, wrong: &[(KeyspaceId, Slot)]) {
         if let Some((keyspace, slot)) = wrong.first() {
-            self.wrong_sums.increment(wrong.len() as u64);
+            self.digest_mismatches.increment(wrong.len() as u64);
             tracing::error!(
-                "[ANTI-ENTROPY] the sums of {} slots did not match their records, first of slot \
-                 {} of keyspace {}; they do again",
+                "[ANTI-ENTROPY] corrected the digests of {} slots that did not match their \
+                 records, starting with slot {} of keyspace {}",
                 wrong.len(),
                 slot.get(),
                 keyspace.0
@@ -146,7 +146,7 @@ impl Reports {
             return;
         }
         let writes = std::mem::take(&mut self.under_replicated);
-        let records = std::mem::take(&mut self.set_aside);
+        let records = std::mem::take(&mut self.newly_quarantined);
         if writes + records > 0 {
             self.warned = Some(now);
         }
@@ -159,8 +159,8 @@ impl Reports {
         }
         if records > 0 {
             tracing::warn!(
-                "[REPLICATE] {records} records that are older than what is settled were not taken, \
-                 or taken out: kvorum repair quarantine list"
+                "[REPLICATE] quarantined {records} records older than the GC horizon: kvorum \
+                 repair quarantine list"
             );
         }
     }
@@ -171,11 +171,11 @@ impl Reports {
         match report {
             Report::LateRefused { keyspace, slot, key, version, .. } => {
                 self.late.increment(1);
-                self.set_aside += 1;
+                self.newly_quarantined += 1;
                 tracing::debug!(
                     "[REPLICATE] partition {number} of placement {placement} refused a late write \
-                     of {:?} (keyspace {}, slot {}) with version {version}: everything up to it is \
-                     settled",
+                     of {:?} (keyspace {}, slot {}) with version {version}: it is below the GC \
+                     horizon",
                     String::from_utf8_lossy(key),
                     keyspace.0,
                     slot.get()
@@ -183,7 +183,7 @@ impl Reports {
             }
             Report::Quarantined { keyspace, slot, key, version } => {
                 self.quarantined.increment(1);
-                self.set_aside += 1;
+                self.newly_quarantined += 1;
                 tracing::debug!(
                     "[REPLICATE] partition {number} of placement {placement} held {:?} (keyspace \
                      {}, slot {}) with version {version}, which the other replicas have deleted or \
@@ -194,26 +194,22 @@ impl Reports {
                 );
             }
             Report::ReplayBegan { to, keys } => {
-                tracing::info!(
-                    "[REPLICATE] node {to} is back: {keys} keys that it may have missed"
-                );
+                tracing::info!("[REPLICATE] node {to} is back: replaying {keys} hints");
             }
             Report::HintsReplayed { to, keys } => {
-                tracing::info!(
-                    "[REPLICATE] node {to} has what it may have missed: it took {keys} keys"
-                );
+                tracing::info!("[REPLICATE] hint replay to node {to} is complete: {keys} keys");
             }
             Report::HintsOverflowed { to } => {
                 tracing::warn!(
-                    "[REPLICATE] node {to} has missed more than is remembered by key; anti-entropy \
-                     will look where the rest is"
+                    "[REPLICATE] hints for node {to} overflowed; anti-entropy will repair the \
+                     rest"
                 );
             }
             Report::HorizonRaised { floor } => {
                 self.floors.increment(1);
                 tracing::debug!(
-                    "[ANTI-ENTROPY] the floor of partition {number} of placement {placement} is \
-                     {} ms since 1970",
+                    "[ANTI-ENTROPY] the GC horizon of partition {number} of placement {placement} \
+                     is {} ms since 1970",
                     floor.wall_ms()
                 );
             }
@@ -225,11 +221,11 @@ impl Reports {
                 );
             }
             Report::LostFence { peer, floor, promise } => {
-                self.lost_promises.increment(1);
+                self.lost_fences.increment(1);
                 tracing::error!(
-                    "[REPLICATE] partition {number} of placement {placement} has lost what it \
-                     promised: node {peer} has settled everything up to {} ms since 1970, this one \
-                     remembers {}; it is copied from the other nodes",
+                    "[REPLICATE] partition {number} of placement {placement} has lost its write \
+                     fence: the GC horizon of node {peer} is {} ms since 1970, the local fence \
+                     {}; rebuilding it from the other nodes",
                     floor.wall_ms(),
                     promise.wall_ms()
                 );
@@ -292,8 +288,7 @@ fn log_hints(status: &Status) {
         let Waiting { keys, dirty_slots, .. } = node.waiting;
         if keys + dirty_slots > 0 {
             tracing::debug!(
-                "[REPLICATE] {keys} keys and {dirty_slots} slots are remembered for node {}, \
-                     which may have missed writes there",
+                "[REPLICATE] {keys} hints and {dirty_slots} dirty slots are pending for node {}",
                 node.id
             );
         }

@@ -1,8 +1,8 @@
-//! How a node goes: it hands over what it leads, then refuses, then ends.
+//! Graceful shutdown: transfer leadership, reject requests, close connections.
 //!
-//! Handing over comes first and takes a fraction of a second, while the node answers as ever. When
-//! it is told to stop it answers every request with "nothing was executed" for a moment before it
-//! closes the connections: a connection that closes under a request leaves its client in doubt.
+//! The transfers take a fraction of a second, during which the node serves normally. Once told to
+//! stop, it rejects every request as not executed for a grace period before it closes the
+//! connections: closing one under a request would leave the outcome unknown to its client.
 
 use std::time::Duration;
 
@@ -13,20 +13,20 @@ use tokio::sync::oneshot;
 use crate::connections::Connections;
 use crate::host::Host;
 
-/// How long a node hands over at most.
-const HAND_OVER_LIMIT: Duration = Duration::from_secs(5);
+/// The time limit for all leadership transfers.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 /// It gives up earlier if nobody takes anything for so long.
-const HAND_OVER_STALL: Duration = Duration::from_secs(2);
+const TRANSFER_STALL: Duration = Duration::from_secs(2);
 /// How long a stopping node refuses requests before it closes its connections.
-const FAREWELL: Duration = Duration::from_millis(500);
+const GRACE_PERIOD: Duration = Duration::from_millis(500);
 
-/// A node that is about to stop.
+/// The progress of a shutdown.
 #[derive(Debug, Default)]
 pub(crate) struct Shutdown {
-    hand_over: Option<HandOver>,
-    /// Everything is handed over that somebody takes.
+    transfers: Option<Transfers>,
+    /// The transfers have finished or timed out.
     done: bool,
-    /// Who wants to know when that is so.
+    /// Notified once `done` is set.
     waiting: Vec<oneshot::Sender<()>>,
     /// Since when the node is stopping.
     stopping: Option<Mono>,
@@ -34,24 +34,24 @@ pub(crate) struct Shutdown {
     closed: bool,
 }
 
-/// How far handing over has come.
+/// The progress of the leadership transfers.
 #[derive(Clone, Copy, Debug)]
-struct HandOver {
+struct Transfers {
     since: Mono,
     left: usize,
     /// When `left` has become less.
     progress: Mono,
 }
 
-impl HandOver {
+impl Transfers {
     /// Whether to go on, with so many partitions left.
     fn goes_on(&mut self, left: usize, now: Mono) -> bool {
         if left < self.left {
             self.progress = now;
         }
         self.left = left;
-        let stalls = now.since(self.progress) >= HAND_OVER_STALL;
-        left > 0 && !stalls && now.since(self.since) < HAND_OVER_LIMIT
+        let stalls = now.since(self.progress) >= TRANSFER_STALL;
+        left > 0 && !stalls && now.since(self.since) < TRANSFER_TIMEOUT
     }
 }
 
@@ -59,16 +59,16 @@ impl Shutdown {
     /// Starts transferring leadership; `answer` fires when that is done. False if already started.
     pub(super) fn leave(&mut self, host: &mut Host, now: Now, answer: oneshot::Sender<()>) -> bool {
         self.waiting.push(answer);
-        if self.hand_over.is_some() {
+        if self.transfers.is_some() {
             return false;
         }
         host.step(now, In::Leave);
         let left = left_to_transfer(host);
         if left > 0 {
-            tracing::info!("{left} partitions are handed over to other nodes");
+            tracing::info!("transferring leadership of {left} partitions");
         }
         let (since, progress) = (now.mono, now.mono);
-        self.hand_over = Some(HandOver { since, left, progress });
+        self.transfers = Some(Transfers { since, left, progress });
         true
     }
 
@@ -79,12 +79,12 @@ impl Shutdown {
 
     /// Checks the transfers, and closes the client connections after the grace period.
     pub(super) fn advance(&mut self, host: &Host, connections: &Connections, now: Now) {
-        if let Some(mut hand_over) = self.hand_over.filter(|_| !self.done) {
+        if let Some(mut transfers) = self.transfers.filter(|_| !self.done) {
             let left = left_to_transfer(host);
-            self.done = !hand_over.goes_on(left, now.mono);
-            self.hand_over = Some(hand_over);
+            self.done = !transfers.goes_on(left, now.mono);
+            self.transfers = Some(transfers);
             if self.done && left > 0 {
-                tracing::warn!("nobody has taken over {left} partitions that this node leads");
+                tracing::warn!("could not transfer leadership of {left} partitions");
             }
         }
         if self.done {
@@ -94,7 +94,7 @@ impl Shutdown {
             }
         }
         let Some(since) = self.stopping else { return };
-        let over = now.mono.since(since) >= FAREWELL || connections.is_empty();
+        let over = now.mono.since(since) >= GRACE_PERIOD || connections.is_empty();
         if over && !self.closed {
             self.closed = true;
             connections.close_all();
@@ -103,7 +103,7 @@ impl Shutdown {
 
     /// Whether the node will stop soon, so that new connections should go elsewhere.
     pub(super) const fn is_leaving(&self) -> bool {
-        self.hand_over.is_some() || self.is_stopping()
+        self.transfers.is_some() || self.is_stopping()
     }
 
     /// Whether the node rejects requests.
@@ -130,8 +130,8 @@ mod tests {
 
     const SECOND: u64 = 1_000_000;
 
-    fn begun(left: usize) -> HandOver {
-        HandOver { since: Mono(SECOND), left, progress: Mono(SECOND) }
+    fn begun(left: usize) -> Transfers {
+        Transfers { since: Mono(SECOND), left, progress: Mono(SECOND) }
     }
 
     #[test]

@@ -1,9 +1,9 @@
-//! Whether this node's disk is too slow for a leader.
+//! Detects a disk that is too slow for a Raft leader.
 //!
-//! Every acknowledged write of a strong keyspace waits for the disk of its leader or for those of
-//! two others, and clients wait for the leader in any case. A disk that fails slowly, without an
-//! error, makes its node a bad leader long before it makes it a bad replica. The verdict needs
-//! trouble that lasts, and health that lasts longer, so that leaders do not move to and fro.
+//! Every acknowledged write of a strong keyspace waits for the leader's disk or for those of two
+//! followers, and clients wait for the leader in any case. A fail-slow disk makes its node a bad
+//! leader long before it makes it a bad replica. Hysteresis keeps leadership from flapping:
+//! slowness must last, and recovery must last longer.
 
 use std::time::Duration;
 
@@ -20,9 +20,9 @@ const TROUBLE: Duration = Duration::from_secs(30);
 /// It is well again when all periods with syncs have been of health for so long.
 const HEALTH: Duration = Duration::from_secs(60);
 
-/// The syncs of a disk as they come, and what they say.
+/// Classifies a disk by its sync latencies.
 #[derive(Debug)]
-pub(super) struct DiskPace {
+pub(super) struct SlowDiskDetector {
     /// When this period began.
     began: Mono,
     syncs: u64,
@@ -39,10 +39,10 @@ pub(super) struct DiskPace {
     is_slow: bool,
 }
 
-impl DiskPace {
+impl SlowDiskDetector {
     /// A disk of which nothing is known is not slow.
-    pub(super) const fn new(now: Mono) -> DiskPace {
-        DiskPace {
+    pub(super) const fn new(now: Mono) -> SlowDiskDetector {
+        SlowDiskDetector {
             began: now,
             syncs: 0,
             slow: 0,
@@ -112,11 +112,11 @@ mod tests {
     use super::*;
 
     /// A disk and its clock.
-    struct Watched(DiskPace, Mono);
+    struct Watched(SlowDiskDetector, Mono);
 
     impl Watched {
         fn new() -> Watched {
-            Watched(DiskPace::new(Mono(0)), Mono(0))
+            Watched(SlowDiskDetector::new(Mono(0)), Mono(0))
         }
 
         /// Syncs of which one in a hundred and one more take this long, for so many seconds.

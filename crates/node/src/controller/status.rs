@@ -17,9 +17,9 @@ use kvorum_storage::{EngineKind, Store};
 
 use super::bootstrap::Bootstrap;
 use super::gauges::{self, Gauges};
-use super::gossip::Members;
-use super::huge_pages::Pages;
-use super::process_stats::{self, Vitals};
+use super::gossip::GossipTask;
+use super::huge_pages::HugePages;
+use super::process_stats::{self, CpuMeter};
 use super::repairs::Repairs;
 use crate::announcement::Announcement;
 use crate::clock::Clock;
@@ -47,7 +47,7 @@ pub(super) struct StatusPublisher {
     clock: Clock,
     shared: Arc<Shared>,
     links: Rc<Links>,
-    members: Rc<Members>,
+    members: Rc<GossipTask>,
     bootstrap: Rc<RefCell<Bootstrap>>,
     ourselves: Announcement,
     measured: Option<Mono>,
@@ -55,8 +55,8 @@ pub(super) struct StatusPublisher {
     ticks: u64,
     /// This node's latest health report.
     health: Option<HealthReport>,
-    vitals: Vitals,
-    pages: Pages,
+    cpu: CpuMeter,
+    pages: HugePages,
     repairs: Repairs,
     gauges: Gauges,
 }
@@ -65,7 +65,7 @@ impl StatusPublisher {
     pub(super) fn new(
         shared: &Arc<Shared>,
         links: &Rc<Links>,
-        members: &Rc<Members>,
+        members: &Rc<GossipTask>,
         bootstrap: &Rc<RefCell<Bootstrap>>,
         ourselves: &Announcement,
     ) -> StatusPublisher {
@@ -83,8 +83,8 @@ impl StatusPublisher {
             measured: None,
             ticks: 0,
             health: None,
-            vitals: Vitals::default(),
-            pages: Pages::small(),
+            cpu: CpuMeter::default(),
+            pages: HugePages::small(),
             repairs: Repairs::new(),
             gauges: Gauges::new(),
         }
@@ -185,7 +185,7 @@ impl StatusPublisher {
             p99_us: rates.p99_us,
             keys: known.keys,
             memory_bytes,
-            cpu_percent: self.vitals.cpu_percent(span),
+            cpu_percent: self.cpu.cpu_percent(span),
             disk_bytes: store.disk_bytes,
             started_s: known.started_s,
             starts: self.bootstrap.borrow().start().into(),
@@ -193,7 +193,7 @@ impl StatusPublisher {
             index_limit_bytes: store.index_limit_bytes,
             ..Load::default()
         };
-        let pulse = HealthReport {
+        let health = HealthReport {
             disk_percent: u8::try_from(percent).unwrap_or(100),
             queue_delay_us: u32::try_from(waited.as_micros()).unwrap_or(u32::MAX),
             clock_ahead_ms: ahead_ms.map(|ms| i32::try_from(ms).unwrap_or(i32::MAX)),
@@ -204,7 +204,7 @@ impl StatusPublisher {
             load,
             ..HealthReport::default()
         };
-        self.health = Some(pulse);
+        self.health = Some(health);
     }
 
     /// Gossips the last measurements together with the present state of the replicas.
@@ -215,7 +215,7 @@ impl StatusPublisher {
         let positions = held.filter(|(_, one)| rebuilding.contains(one)).map(|(at, _)| at);
         let count = condition.rebuilding;
         let measured = self.health.unwrap_or_default();
-        let pulse = HealthReport {
+        let health = HealthReport {
             layout: layout.version(),
             serving: !condition.leaving,
             rebuilding: count > 0,
@@ -223,17 +223,17 @@ impl StatusPublisher {
             load: Load { rebuilding: count as u64, ..measured.load },
             ..measured
         };
-        self.health = Some(pulse);
-        self.members.set_health_report(pulse);
+        self.health = Some(health);
+        self.members.set_health_report(health);
     }
 
     /// Sends this node's health to its gateways, or this gateway's health to the nodes.
     pub(super) fn send_cluster_report(&self) {
-        let Some(pulse) = self.health else { return };
+        let Some(health) = self.health else { return };
         let status = self.shared.status();
         let down = status.nodes.iter().filter(|node| node.standing == MemberState::Down);
         let down: Vec<NodeId> = down.map(|node| node.id).collect();
-        self.links.publish(&ClusterReport { pulse, down });
+        self.links.publish(&ClusterReport { health, down });
     }
 
     /// The number of quarantined records; `None` if the index could not be read.
@@ -275,7 +275,7 @@ impl StatusPublisher {
         if !gateway {
             nodes.push(self.myself(self.clock.now(), leads(host, shard, me)));
         }
-        for (id, sign) in self.links.signs() {
+        for (id, liveness) in self.links.liveness() {
             let heard = if gateway { self.links.view(id) } else { None };
             let view = heard.unwrap_or_else(|| self.members.view(id));
             let (name, advertised) = bootstrap.address(id);
@@ -283,9 +283,9 @@ impl StatusPublisher {
                 id,
                 name,
                 advertised,
-                up: sign.connected,
-                standing: view.standing,
-                pulse: view.pulse,
+                up: liveness.connected,
+                standing: view.state,
+                pulse: view.health,
                 heartbeat: view.heartbeat,
                 last_seen_s: view.seen_ms / 1000,
                 leads: leads(host, shard, id),
@@ -298,17 +298,17 @@ impl StatusPublisher {
 
     /// The gateways that are connected to this node, and itself if it is one.
     fn gateways(&self, now: Now) -> Vec<NodeStatus> {
-        let visitors = self.links.visitors().into_iter();
-        let mut gateways: Vec<NodeStatus> = visitors
-            .map(|visitor| NodeStatus {
-                id: visitor.id,
-                name: visitor.name,
-                advertised: visitor.advertised,
+        let gateways = self.links.gateways().into_iter();
+        let mut gateways: Vec<NodeStatus> = gateways
+            .map(|gateway| NodeStatus {
+                id: gateway.id,
+                name: gateway.name,
+                advertised: gateway.advertised,
                 up: true,
-                standing: visitor.view.standing,
-                pulse: visitor.view.pulse,
-                heartbeat: visitor.view.heartbeat,
-                last_seen_s: visitor.view.seen_ms / 1000,
+                standing: gateway.view.state,
+                pulse: gateway.view.health,
+                heartbeat: gateway.view.heartbeat,
+                last_seen_s: gateway.view.seen_ms / 1000,
                 leads: Vec::new(),
                 waiting: Waiting::default(),
             })

@@ -22,8 +22,8 @@ use super::handshake::Handshake;
 use super::link::Links;
 use super::outgoing::{OutgoingFrames, queue};
 use super::stream::{
-    CONNECTION_WINDOW, HANDSHAKE_TIMEOUT, Half, KEEP_ALIVE_TIMEOUT, MESSAGE_BYTES,
-    SECOND_KEEP_ALIVE, STREAM_WINDOW, Streams,
+    CONNECTION_WINDOW, HANDSHAKE_TIMEOUT, KEEP_ALIVE_TIMEOUT, MESSAGE_BYTES, SECOND_KEEP_ALIVE,
+    STREAM_WINDOW, Stream, Streams,
 };
 
 /// How many streams may be between their opening and their handshake.
@@ -63,7 +63,7 @@ pub(crate) async fn listen(incoming: Incoming, links: Rc<Links>) {
 
 /// Hands every opened stream to the shard thread's own tasks.
 struct Service {
-    opened: mpsc::Sender<Half>,
+    opened: mpsc::Sender<Stream>,
 }
 
 #[tonic::async_trait]
@@ -78,7 +78,7 @@ impl Peer for Service {
         let (outgoing, frames) = queue();
         let remote = request.extensions().get::<Remote>();
         let proof = remote.map_or(Proof::Nothing, |remote| remote.proof.clone());
-        let half = Half { incoming: request.into_inner(), outgoing, proof, channel: None };
+        let half = Stream { incoming: request.into_inner(), outgoing, proof, channel: None };
         let busy = |_| Status::resource_exhausted("too many streams wait for their handshakes");
         self.opened.try_send(half).map_err(busy)?;
         Ok(Response::new(frames.map(Ok as fn(Frame) -> Result<Frame, Status>)))
@@ -87,7 +87,7 @@ impl Peer for Service {
 
 /// Reads the handshake of a stream, and completes its connection if it is the second one.
 async fn welcome(
-    mut half: Half,
+    mut half: Stream,
     links: &Rc<Links>,
     waiting: &RefCell<Waiting>,
 ) -> Result<(), String> {
@@ -119,14 +119,14 @@ async fn welcome(
     Ok(())
 }
 
-/// Streams whose handshake is complete and whose sister is missing.
+/// Streams that have completed their handshake and wait for the other one of their pair.
 #[derive(Default)]
 struct Waiting {
-    halves: BTreeMap<(NodeId, u64), (Class, Half, Mono)>,
+    halves: BTreeMap<(NodeId, u64), (Class, Stream, Mono)>,
 }
 
 impl Waiting {
-    fn join(&mut self, heard: Handshake, half: Half, now: Mono) -> Option<Streams> {
+    fn join(&mut self, heard: Handshake, half: Stream, now: Mono) -> Option<Streams> {
         self.halves.retain(|_, (_, _, since)| now.since(*since) < PAIR_TIMEOUT);
         let key = (heard.from, heard.connection);
         match (self.halves.remove(&key), heard.class) {

@@ -1,4 +1,4 @@
-//! The transport to another node: gRPC over a connection on which both have proved what they must.
+//! Opens an authenticated gRPC channel to another node.
 
 use std::io;
 use std::sync::{Arc, OnceLock};

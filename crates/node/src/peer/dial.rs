@@ -14,8 +14,8 @@ use super::handshake::Handshake;
 use super::link::Links;
 use super::outgoing::queue;
 use super::stream::{
-    CONNECTION_WINDOW, HANDSHAKE_TIMEOUT, Half, KEEP_ALIVE, KEEP_ALIVE_TIMEOUT, MESSAGE_BYTES,
-    SECOND_KEEP_ALIVE, STREAM_WINDOW, Streams,
+    CONNECTION_WINDOW, HANDSHAKE_TIMEOUT, KEEP_ALIVE, KEEP_ALIVE_TIMEOUT, MESSAGE_BYTES,
+    SECOND_KEEP_ALIVE, STREAM_WINDOW, Stream, Streams,
 };
 
 /// Opens both streams to a peer and installs the connection.
@@ -54,7 +54,7 @@ async fn open(
     uri: String,
     class: Class,
     connection: u64,
-) -> Result<(Handshake, Half), String> {
+) -> Result<(Handshake, Stream), String> {
     let asks = if class == Class::Data { KEEP_ALIVE } else { SECOND_KEEP_ALIVE };
     let endpoint = Endpoint::from_shared(uri).map_err(|error| error.to_string())?;
     let endpoint = endpoint
@@ -82,7 +82,7 @@ async fn open(
     };
     let heard = links.node().check(&said)?;
     if heard.from != peer || heard.class != class || heard.connection != connection {
-        return Err(format!("node {} answered in the place of node {peer}", heard.from));
+        return Err(format!("node {} answered instead of node {peer}", heard.from));
     }
-    Ok((heard, Half { incoming, outgoing, proof, channel: Some(channel) }))
+    Ok((heard, Stream { incoming, outgoing, proof, channel: Some(channel) }))
 }

@@ -1,4 +1,4 @@
-//! The first frame of a stream: who speaks, and to whom.
+//! The handshake frame, which identifies both ends of a stream.
 
 use kvorum_core::NodeId;
 use kvorum_proto::kvorum::peer::v1 as proto;
@@ -9,7 +9,7 @@ use crate::options::Options;
 /// The version of the stream protocol.
 const PROTOCOL: u32 = kvorum_core::format::PEER_PROTOCOL as u32;
 
-/// What is the same in all handshakes of one process.
+/// The identity of this process in handshakes.
 #[derive(Clone, Debug)]
 pub(crate) struct LocalNode {
     /// The name of the cluster.
@@ -47,7 +47,7 @@ impl LocalNode {
         self.gateway || self.me < peer
     }
 
-    /// What this node says first on a stream.
+    /// This node's handshake for a stream.
     pub(crate) fn speak(&self, to: NodeId, class: Class, connection: u64) -> proto::Handshake {
         proto::Handshake {
             protocol: PROTOCOL,

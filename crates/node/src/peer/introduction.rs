@@ -1,7 +1,7 @@
-//! Introductions between nodes: the Hello of the gRPC port.
+//! The Hello RPC on the gRPC port: client and service.
 //!
-//! A list of gRPC addresses is all a node is given; Hello tells who answers there, where its
-//! streams arrive, and what it remembers of the asking node.
+//! A node is configured with gRPC addresses only. Hello returns the peer's identity, its stream
+//! port and its watermark for the caller.
 
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
@@ -25,7 +25,7 @@ use crate::options::{Advertised, PeerAddress};
 
 /// How long an introduction may take.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// The longest introduction in bytes: strangers can send as many as they like.
+/// The size limit of a Hello in bytes: unauthenticated clients can send any number of them.
 const LONGEST: usize = 64 << 10;
 /// The longest name of a node, and of its host.
 const LONGEST_NAME: usize = 63;
@@ -33,7 +33,7 @@ const LONGEST_HOST: usize = 255;
 /// The longest command that starts a node.
 const LONGEST_COMMAND: usize = 4096;
 /// How often the log says that an introduction was refused.
-const COMPLAINTS: Duration = Duration::from_secs(1);
+const WARNING_PERIOD: Duration = Duration::from_secs(1);
 
 /// The service that other nodes introduce themselves to, to be mounted on the gRPC port.
 #[must_use]
@@ -42,7 +42,7 @@ pub fn introduction_service(node: &Node) -> IntroductionServer<IntroductionServi
     IntroductionServer::new(service).accept_compressed(Gzip).max_decoding_message_size(LONGEST)
 }
 
-/// Answers introductions on behalf of a node.
+/// Serves the Hello RPC of a node.
 #[derive(Debug)]
 pub struct IntroductionService {
     node: Node,
@@ -51,12 +51,12 @@ pub struct IntroductionService {
 }
 
 impl IntroductionService {
-    /// Says in the log why an introduction was refused, unless it has said so a moment ago.
-    fn complain(&self, remote: Option<&Remote>, reason: &str) {
+    /// Logs a refused Hello, rate-limited.
+    fn warn(&self, remote: Option<&Remote>, reason: &str) {
         let now = Instant::now();
         let mut silent_until = self.silent_until.lock().unwrap_or_else(PoisonError::into_inner);
         if silent_until.is_none_or(|until| until <= now) {
-            *silent_until = Some(now + COMPLAINTS);
+            *silent_until = Some(now + WARNING_PERIOD);
             let from = remote.and_then(Remote::address);
             let from = from.map_or_else(String::new, |address| format!(" from {address}"));
             tracing::warn!("[GOSSIP] an introduction{from} was refused: {reason}");
@@ -75,7 +75,7 @@ impl Introduction for IntroductionService {
         let said = said.map_err(Status::invalid_argument)?;
         let proof = remote.as_ref().map_or(&Proof::Nothing, |remote| &remote.proof);
         if let Err(reason) = self.node.guard().check_node(proof, &said.name) {
-            self.complain(remote.as_ref(), &reason);
+            self.warn(remote.as_ref(), &reason);
             return Err(Status::permission_denied(reason));
         }
         let said = said.without_command_unless(remote.as_ref().is_some_and(Remote::is_trusted));

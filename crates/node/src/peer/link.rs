@@ -1,4 +1,4 @@
-//! The connections in force, and what is known of each peer.
+//! The table of peers and gateways, and their established connections.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -47,10 +47,10 @@ pub(crate) struct Links {
     /// Streams are taken only once this node serves.
     open: Cell<bool>,
     epochs: Cell<u64>,
-    /// What came through streams and belongs to the gossip.
+    /// Gossip datagrams received through streams.
     datagrams: RefCell<VecDeque<Bytes>>,
     /// Wakes the gossip: there are datagrams, or connections have changed.
-    stirred: Notify,
+    gossip_wakeup: Notify,
     peers: RefCell<BTreeMap<NodeId, Peer>>,
 }
 
@@ -59,15 +59,15 @@ struct Peer {
     link: Option<Link>,
     /// The process that has introduced itself last, and the name it gave: only it may connect.
     introduced: Option<(u64, String)>,
-    /// Where clients reach it, if it is a gateway that visits this node.
-    visitor: Option<Advertised>,
+    /// Its advertised addresses, if it is a gateway registered with this node.
+    gateway: Option<Advertised>,
     /// When a frame of it was read last.
     heard: Mono,
-    /// How often a gateway and a node have told each other how they are, and the last of it.
-    bulletins: u64,
+    /// The number of cluster reports received from it.
+    reports_received: u64,
     cluster_report: Option<ClusterReport>,
     /// Wakes the task that keeps the peer connected.
-    knock: Rc<Notify>,
+    wake_connector: Rc<Notify>,
     metrics: PeerMetrics,
 }
 
@@ -77,11 +77,11 @@ impl Peer {
         Peer {
             link: None,
             introduced: None,
-            visitor: None,
+            gateway: None,
             heard: Mono::default(),
-            bulletins: 0,
+            reports_received: 0,
             cluster_report: None,
-            knock: Rc::default(),
+            wake_connector: Rc::default(),
             metrics,
         }
     }
@@ -93,29 +93,29 @@ impl Peer {
     fn take(&mut self, cluster_report: Bytes) -> Result<(), String> {
         self.cluster_report =
             Some(ClusterReport::decode(cluster_report).map_err(|error| error.to_string())?);
-        self.bulletins += 1;
+        self.reports_received += 1;
         Ok(())
     }
 
-    fn view(&self, standing: MemberState, now: Now) -> View {
+    fn view(&self, state: MemberState, now: Now) -> View {
         let ago = u64::try_from(now.mono.since(self.heard).as_millis()).unwrap_or(u64::MAX);
         let met = self.heard != Mono::default();
         View {
-            standing,
-            heartbeat: self.bulletins,
+            state,
+            heartbeat: self.reports_received,
             seen_ms: if met { now.wall_ms.saturating_sub(ago) } else { 0 },
-            pulse: self.pulse(),
+            health: self.health(),
         }
     }
 
-    fn pulse(&self) -> Option<HealthReport> {
-        self.cluster_report.as_ref().map(|cluster_report| cluster_report.pulse)
+    fn health(&self) -> Option<HealthReport> {
+        self.cluster_report.as_ref().map(|cluster_report| cluster_report.health)
     }
 }
 
 /// A gateway that is connected to this node.
 #[derive(Clone, Debug)]
-pub(crate) struct Visitor {
+pub(crate) struct ConnectedGateway {
     /// Its id.
     pub(crate) id: NodeId,
     /// Its name.
@@ -126,16 +126,16 @@ pub(crate) struct Visitor {
     pub(crate) view: View,
 }
 
-/// The signs of life that a peer's streams give.
+/// A peer's liveness as seen on its streams.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Sign {
+pub(crate) struct Liveness {
     /// Whether it is connected.
     pub(crate) connected: bool,
     /// When a frame of it was read last.
     pub(crate) heard: Mono,
 }
 
-/// A connection in force.
+/// An established connection.
 struct Link {
     epoch: u64,
     data: Outgoing,
@@ -168,7 +168,7 @@ impl Links {
             open: Cell::new(false),
             epochs: Cell::new(0),
             datagrams: RefCell::default(),
-            stirred: Notify::new(),
+            gossip_wakeup: Notify::new(),
             peers: RefCell::default(),
         }
     }
@@ -177,12 +177,12 @@ impl Links {
         &self.node
     }
 
-    /// What other nodes must prove.
+    /// The transport authentication method.
     pub(crate) const fn guard(&self) -> &Guard {
         &self.guard
     }
 
-    /// What connections to a peer pass, if this node can be cut off.
+    /// The fault injection gate for a peer, if cuts are enabled.
     pub(crate) fn gate(&self, peer: NodeId) -> Option<Gate> {
         Some(Gate { cuts: self.cuts.clone()?, peer })
     }
@@ -200,7 +200,7 @@ impl Links {
         self.open.set(true);
         for &peer in peers {
             self.meet(peer);
-            self.knock(peer);
+            self.wake_connector(peer);
         }
     }
 
@@ -224,15 +224,15 @@ impl Links {
     }
 
     /// Wakes the task that keeps a peer connected: there is news of it.
-    pub(crate) fn knock(&self, id: NodeId) {
+    pub(crate) fn wake_connector(&self, id: NodeId) {
         if let Some(peer) = self.peers.borrow().get(&id) {
-            peer.knock.notify_one();
+            peer.wake_connector.notify_one();
         }
     }
 
-    /// What wakes when the peer shall be dialled.
-    pub(crate) fn knocker(&self, id: NodeId) -> Option<Rc<Notify>> {
-        self.peers.borrow().get(&id).map(|peer| Rc::clone(&peer.knock))
+    /// Notified when the peer should be dialled.
+    pub(crate) fn connector_waker(&self, id: NodeId) -> Option<Rc<Notify>> {
+        self.peers.borrow().get(&id).map(|peer| Rc::clone(&peer.wake_connector))
     }
 
     /// Whether a peer is connected.
@@ -241,11 +241,11 @@ impl Links {
     }
 
     /// The signs of life of all nodes of the cluster, by id.
-    pub(crate) fn signs(&self) -> Vec<(NodeId, Sign)> {
-        let sign = |peer: &Peer| Sign { connected: peer.link.is_some(), heard: peer.heard };
+    pub(crate) fn liveness(&self) -> Vec<(NodeId, Liveness)> {
+        let liveness = |peer: &Peer| Liveness { connected: peer.link.is_some(), heard: peer.heard };
         let peers = self.peers.borrow();
-        let members = peers.iter().filter(|(_, peer)| peer.visitor.is_none());
-        members.map(|(id, peer)| (*id, sign(peer))).collect()
+        let members = peers.iter().filter(|(_, peer)| peer.gateway.is_none());
+        members.map(|(id, peer)| (*id, liveness(peer))).collect()
     }
 
     /// Decides whether a peer whose handshake is in order, and which has proved this, may connect now.
@@ -263,14 +263,14 @@ impl Links {
             Some((process, name)) if *process == heard.process => {
                 self.guard.check_node(proof, name)
             }
-            _ => Err(format!("this process of node {them} has not introduced itself")),
+            _ => Err(format!("this process of node {them} has not sent a Hello")),
         }
     }
 
     /// Puts a connection into force; an older one to the same peer ends.
     pub(super) fn install(self: &Rc<Self>, heard: &Handshake, streams: Streams) {
         let id = heard.from;
-        self.lose(id, None, "a new connection took its place");
+        self.lose(id, None, "replaced by a new connection");
         let epoch = self.epochs.get() + 1;
         self.epochs.set(epoch);
         let Streams { data, bulk } = streams;
@@ -292,7 +292,7 @@ impl Links {
         peer.metrics.up.set(1.0);
         tracing::info!("node {id} is connected");
         self.inbox.push(Arrival::PeerUp { peer: id, epoch, process: heard.process });
-        self.stirred.notify_one();
+        self.gossip_wakeup.notify_one();
     }
 
     /// Ends a connection (the one of `epoch` only, if given).
@@ -305,9 +305,9 @@ impl Links {
         };
         drop(link);
         peer.metrics.up.set(0.0);
-        peer.knock.notify_one();
+        peer.wake_connector.notify_one();
         tracing::warn!("node {id} is not connected any more: {reason}");
-        self.stirred.notify_one();
+        self.gossip_wakeup.notify_one();
         self.inbox.push(Arrival::PeerDown { peer: id });
     }
 
@@ -356,19 +356,19 @@ impl Links {
 
     /// Sends a datagram of the gossip to a peer, if it is connected. Its loss is no news: nobody
     /// waits for a datagram.
-    pub(crate) fn tell(&self, id: NodeId, datagram: Bytes) {
+    pub(crate) fn send_datagram(&self, id: NodeId, datagram: Bytes) {
         if let Some(link) = self.peers.borrow().get(&id).and_then(|peer| peer.link.as_ref()) {
             let _ = link.data.send(Content::Datagram(datagram));
         }
     }
 
     /// Waits until there are datagrams for the gossip, or connections have changed.
-    pub(crate) async fn stirred(&self) {
-        self.stirred.notified().await;
+    pub(crate) async fn gossip_wakeup(&self) {
+        self.gossip_wakeup.notified().await;
     }
 
     /// A peer is judged otherwise than before: the turn shows it.
-    pub(crate) fn judged(&self) {
+    pub(crate) fn members_changed(&self) {
         self.inbox.push(Arrival::Control(Control::MembersChanged));
     }
 
@@ -383,13 +383,13 @@ impl Links {
             datagrams.pop_front();
         }
         datagrams.push_back(datagram);
-        self.stirred.notify_one();
+        self.gossip_wakeup.notify_one();
     }
 
     /// Reads a stream until it ends; says why it did.
     async fn read(&self, id: NodeId, epoch: u64, mut incoming: Streaming<Frame>) -> String {
         loop {
-            self.inbox.room().await;
+            self.inbox.capacity().await;
             let content = match incoming.message().await {
                 Ok(Some(Frame { content: Some(content) })) => content,
                 Ok(Some(Frame { content: None })) => return "it sent an empty frame".to_owned(),
@@ -397,7 +397,7 @@ impl Links {
                 Err(status) => return format!("the stream broke: {}", status.message()),
             };
             let mut peers = self.peers.borrow_mut();
-            let Some(peer) = peers.get_mut(&id) else { return "it is no peer".to_owned() };
+            let Some(peer) = peers.get_mut(&id) else { return "unknown peer".to_owned() };
             if peer.link.as_ref().is_none_or(|link| link.epoch != epoch) {
                 return "it was replaced".to_owned();
             }
@@ -408,7 +408,7 @@ impl Links {
                     self.inbox.push(Arrival::Frame { from: id, epoch, body });
                 }
                 Content::Datagram(cluster_report)
-                    if peer.visitor.is_some() || self.node.gateway =>
+                    if peer.gateway.is_some() || self.node.gateway =>
                 {
                     if let Err(reason) = peer.take(cluster_report) {
                         return reason;
@@ -423,35 +423,43 @@ impl Links {
     }
 
     /// A gateway was admitted: its process may connect. False if another process has its id.
-    pub(crate) fn visited(&self, visit: &Registration, said: &Announcement) -> bool {
+    pub(crate) fn register_gateway(
+        &self,
+        registration: &Registration,
+        said: &Announcement,
+    ) -> bool {
         let mut peers = self.peers.borrow_mut();
-        let peer = peers.entry(visit.gateway);
+        let peer = peers.entry(registration.gateway);
         let peer = peer.or_insert_with(|| Peer::new(PeerMetrics::of_gateways()));
-        let known = peer.introduced.as_ref().map_or(visit.nonce, |(process, _)| *process);
-        if peer.link.is_some() && known != visit.nonce {
+        let known = peer.introduced.as_ref().map_or(registration.nonce, |(process, _)| *process);
+        if peer.link.is_some() && known != registration.nonce {
             return false;
         }
-        peer.introduced = Some((visit.nonce, said.name.clone()));
-        peer.visitor = Some(said.advertised.clone());
+        peer.introduced = Some((registration.nonce, said.name.clone()));
+        peer.gateway = Some(said.advertised.clone());
         peer.heard = self.clock.mono();
         true
     }
 
     /// The gateways that are connected, by id.
-    pub(crate) fn visitors(&self) -> Vec<Visitor> {
+    pub(crate) fn gateways(&self) -> Vec<ConnectedGateway> {
         let now = self.clock.now();
         let peers = self.peers.borrow();
-        let visitors = peers.iter().filter(|(_, peer)| peer.link.is_some());
-        let visitor = |(id, peer): (&NodeId, &Peer)| {
+        let gateways = peers.iter().filter(|(_, peer)| peer.link.is_some());
+        let gateway = |(id, peer): (&NodeId, &Peer)| {
             let (_, name) = peer.introduced.clone()?;
-            let advertised = peer.visitor.clone()?;
-            Some(Visitor { id: *id, name, advertised, view: peer.view(MemberState::Alive, now) })
+            let advertised = peer.gateway.clone()?;
+            Some(ConnectedGateway {
+                id: *id,
+                name,
+                advertised,
+                view: peer.view(MemberState::Alive, now),
+            })
         };
-        visitors.filter_map(visitor).collect()
+        gateways.filter_map(gateway).collect()
     }
 
-    /// What a gateway thinks of a node: what the connection shows, and of one that is not connected what
-    /// the others say.
+    /// A gateway's view of a node: alive if connected, otherwise as the other nodes report.
     pub(crate) fn view(&self, id: NodeId) -> Option<View> {
         let now = self.clock.now();
         let peers = self.peers.borrow();
@@ -460,19 +468,19 @@ impl Links {
             told.is_some_and(|told| told.down.contains(&id))
         };
         let peer = peers.get(&id)?;
-        let standing = if peer.link.is_some() {
+        let state = if peer.link.is_some() {
             MemberState::Alive
         } else if peers.values().any(down) {
             MemberState::Down
         } else {
             MemberState::Suspect
         };
-        Some(peer.view(standing, now))
+        Some(peer.view(state, now))
     }
 
-    /// Tells how this node is: a gateway tells the nodes, a node the gateways.
+    /// Sends a cluster report: from a gateway to the nodes, or from a node to its gateways.
     pub(crate) fn publish(&self, cluster_report: &ClusterReport) {
-        let listens = |peer: &Peer| peer.visitor.is_some() || self.node.gateway;
+        let listens = |peer: &Peer| peer.gateway.is_some() || self.node.gateway;
         let peers = self.peers.borrow();
         let ids = peers.iter().filter(|(_, peer)| peer.link.is_some() && listens(peer));
         let ids: Vec<NodeId> = ids.map(|(id, _)| *id).collect();
@@ -482,17 +490,17 @@ impl Links {
         }
         let bytes = cluster_report.encode();
         for id in ids {
-            self.tell(id, bytes.clone());
+            self.send_datagram(id, bytes.clone());
         }
     }
 
     /// Ends the connections of a gateway with nodes that hang, and forgets gateways that are gone.
     /// `slept`: this process itself did not run, so their silence means nothing.
-    pub(crate) fn look_after_visits(&self, slept: bool) {
+    pub(crate) fn expire_gateway_links(&self, slept: bool) {
         let now = self.clock.mono();
         let mut peers = self.peers.borrow_mut();
         peers.retain(|_, peer| {
-            let gone = peer.visitor.is_some() && peer.link.is_none();
+            let gone = peer.gateway.is_some() && peer.link.is_none();
             !gone || now.since(peer.heard) < FORGOTTEN
         });
         let mut silent = Vec::new();

@@ -22,19 +22,19 @@ pub(crate) struct Outgoing {
     queued: Arc<AtomicUsize>,
 }
 
-/// What the stream takes its frames from.
+/// The receiving end of the queue, polled by the stream.
 #[derive(Debug)]
 pub(crate) struct OutgoingFrames {
     frames: mpsc::UnboundedReceiver<Frame>,
     queued: Arc<AtomicUsize>,
 }
 
-/// Why a frame was not taken.
+/// The reason why a frame was not queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Rejected {
     #[error("the stream was closed")]
     Closed,
-    #[error("the peer does not take the frames sent to it")]
+    #[error("the send queue to the peer is full")]
     Full,
 }
 

@@ -26,10 +26,10 @@ pub(super) const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One open stream.
 #[derive(Debug)]
-pub(super) struct Half {
+pub(super) struct Stream {
     pub(super) incoming: Streaming<Frame>,
     pub(super) outgoing: Outgoing,
-    /// What the other end has proved.
+    /// The credential that the remote end has presented.
     pub(super) proof: Proof,
     /// The dialling side owns the transport.
     pub(super) channel: Option<Channel>,
@@ -38,6 +38,6 @@ pub(super) struct Half {
 /// The streams of one connection.
 #[derive(Debug)]
 pub(super) struct Streams {
-    pub(super) data: Half,
-    pub(super) bulk: Half,
+    pub(super) data: Stream,
+    pub(super) bulk: Stream,
 }

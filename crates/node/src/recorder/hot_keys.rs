@@ -1,9 +1,9 @@
-//! Which keys are asked for most: a sample of the requests, counted by the Space-Saving algorithm
-//! (Metwally, Agrawal and El Abbadi, "Efficient Computation of Frequent and Top-k Elements in Data
-//! Streams", 2005) with counts that fade.
+//! Hot key detection: sampled requests, counted by the Space-Saving algorithm (Metwally, Agrawal
+//! and El Abbadi, "Efficient Computation of Frequent and Top-k Elements in Data Streams", 2005)
+//! with decaying counts.
 //!
-//! A key that is not among those counted takes the place of the one with the smallest count, and that
-//! count with it, which is how much its own may be too large: only what is above is told.
+//! A new key evicts the one with the smallest count and inherits that count as its error bound.
+//! Only the count above the bound is reported.
 
 use bytes::Bytes;
 use kvorum_core::KeyspaceId;
@@ -12,13 +12,13 @@ use crate::activity::HotKey;
 
 /// How many keys are counted. One that has more than this share of all requests is found.
 const COUNTED: usize = 64;
-/// How many are told.
+/// The number of keys reported.
 const TOLD: usize = 20;
-/// How often a key must have been looked at lately to be told.
+/// The recent samples that a key needs to be reported.
 const SEEN: f64 = 5.0;
 /// About how many requests per second are looked at: the price is theirs.
 const SAMPLES: f64 = 1000.0;
-/// What is left of a count after a second: a rate counts for about ten seconds.
+/// The decay factor per second: a rate counts for about ten seconds.
 const KEPT: f64 = 0.9;
 
 /// The keys that are counted.

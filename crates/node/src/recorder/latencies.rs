@@ -1,9 +1,8 @@
-//! How long requests take: counts by magnitude, in which percentiles are found.
+//! A logarithmic latency histogram for percentiles.
 
 use std::time::Duration;
 
-/// Each power of two microseconds has so many buckets (as in HdrHistogram): a latency is told to
-/// within a sixteenth.
+/// Buckets per power of two microseconds (as in HdrHistogram): the error is at most a sixteenth.
 const STEPS: u32 = 8;
 /// Enough for latencies of half an hour.
 const BUCKETS: usize = 32 * STEPS as usize;
@@ -65,7 +64,7 @@ fn bucket(took: Duration) -> usize {
     ((magnitude - STEPS.ilog2() + 1) * STEPS + step) as usize
 }
 
-/// What stands for all latencies of a bucket, in microseconds.
+/// The midpoint of a bucket, in microseconds.
 fn middle(bucket: usize) -> u64 {
     let steps = u64::from(STEPS);
     let (magnitude, step) = (bucket as u64 / steps, bucket as u64 % steps);

@@ -1,4 +1,4 @@
-//! What Prometheus is told of requests: counted here for each request, told once a second.
+//! Prometheus request metrics, accumulated locally and flushed once a second.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use super::request::Kind;
 const RESULTS: [&str; 3] = ["ok", "refused", "failed"];
 /// The consistency that requests name; the first is that of their keyspace.
 const LEVELS: [&str; 8] = ["default", "one", "quorum", "all", "lease", "safe", "follower", "stale"];
-/// Latencies are told by powers of two microseconds, from 32 µs to 33 s.
+/// Latency buckets are powers of two microseconds, from 32 µs to 33 s.
 const MAGNITUDES: std::ops::RangeInclusive<u32> = 5..=25;
 
-/// How a request ended.
+/// The result label of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
     Answered,
@@ -36,7 +36,7 @@ pub(super) struct Meters {
     seconds: Gauge,
 }
 
-/// A counter, and what it has not been told.
+/// A counter and its unflushed increments.
 struct Tally {
     fresh: u64,
     counter: Counter,
@@ -47,15 +47,15 @@ impl Tally {
         Tally { fresh: 0, counter }
     }
 
-    fn tell(&mut self) {
+    fn flush(&mut self) {
         self.counter.increment(std::mem::take(&mut self.fresh));
     }
 }
 
 impl Meters {
     pub(super) fn new() -> Meters {
-        describe_counter!("kvorum_requests_total", "Requests by kind, and how they ended");
-        describe_counter!("kvorum_consistency_total", "Requests by the consistency they name");
+        describe_counter!("kvorum_requests_total", "Requests by kind and result");
+        describe_counter!("kvorum_consistency_total", "Requests by consistency level");
         let level = |name| Tally::new(counter!("kvorum_consistency_total", "consistency" => name));
         let of = |kind: Kind| {
             let with = |result| {
@@ -113,8 +113,8 @@ impl Meters {
 
     /// A second is over.
     pub(super) fn second(&mut self) {
-        self.requests.iter_mut().flatten().chain(&mut self.levels).for_each(Tally::tell);
-        self.all.tell();
+        self.requests.iter_mut().flatten().chain(&mut self.levels).for_each(Tally::flush);
+        self.all.flush();
         self.seconds.increment(std::mem::take(&mut self.micros) as f64 / 1e6);
         // Each counts those below it as well.
         let mut below = 0;

@@ -8,9 +8,9 @@ use crate::traces::SpanContext;
 /// How many bytes of a key are remembered until its request is answered.
 pub(super) const KEY_START: usize = 32;
 
-/// What is remembered of a request until it is answered.
+/// The summary of a request in flight.
 #[derive(Debug)]
-pub(crate) struct Asked {
+pub(crate) struct RequestSummary {
     pub(super) arrived: Mono,
     /// When its turn began.
     pub(super) taken: Mono,
@@ -22,12 +22,12 @@ pub(crate) struct Asked {
     pub(super) traced: Option<Box<Traced>>,
 }
 
-impl Asked {
-    pub(crate) fn new(request: &Request, arrived: Mono, taken: Mono) -> Asked {
+impl RequestSummary {
+    pub(crate) fn new(request: &Request, arrived: Mono, taken: Mono) -> RequestSummary {
         let key = key_of(&request.op);
         let mut key_start = [0; KEY_START];
         key_start.iter_mut().zip(key).for_each(|(to, from)| *to = *from);
-        Asked {
+        RequestSummary {
             arrived,
             taken,
             keyspace: request.keyspace,
@@ -55,7 +55,7 @@ pub(super) fn key_of(op: &Op) -> &[u8] {
     }
 }
 
-/// What is asked, as metrics and the list of slow requests name it.
+/// The operation label in metrics and in the slow request log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Get,
@@ -93,7 +93,7 @@ impl Kind {
     }
 }
 
-/// What is remembered of a request because it is traced.
+/// The additional state of a traced request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Traced {
     pub(super) context: SpanContext,

@@ -1,4 +1,4 @@
-//! Requests that took long: the slowest of each second, and of these the last ones.
+//! The slow request log: a bounded history of the slowest requests of each second.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::request::Asked;
+use super::request::RequestSummary;
 use crate::activity::SlowRequest;
 
-/// What takes less is not slow, as in redis-server.
+/// The threshold of the slow log, as in redis-server.
 const SLOW: Duration = Duration::from_millis(10);
 /// How many of each second are remembered: when everything is slow, what was before is not lost.
 const PER_SECOND: usize = 4;
@@ -23,7 +23,7 @@ pub(super) struct SlowRequests {
     latest: Vec<SlowRequest>,
     /// The newest last.
     kept: VecDeque<SlowRequest>,
-    /// What is told: made anew only when there is something new.
+    /// The published list, rebuilt only on change.
     list: Arc<[SlowRequest]>,
     number: u64,
 }
@@ -37,7 +37,7 @@ impl SlowRequests {
 
     pub(super) fn add(
         &mut self,
-        asked: &Asked,
+        asked: &RequestSummary,
         took: Duration,
         error: Option<&'static str>,
         at_ms: u64,
@@ -86,7 +86,7 @@ mod tests {
 
     use super::*;
 
-    fn asked() -> Asked {
+    fn asked() -> RequestSummary {
         let request = Request {
             identity: Identity::ANONYMOUS,
             keyspace: KeyspaceId::DEFAULT,
@@ -96,7 +96,7 @@ mod tests {
             key: None,
             deadline: Mono(0),
         };
-        Asked::new(&request, Mono(0), Mono(0))
+        RequestSummary::new(&request, Mono(0), Mono(0))
     }
 
     #[test]

@@ -1,11 +1,11 @@
-//! How the time of a node goes: the part of a request's time that turns and syncs took is the
-//! difference of two readings.
+//! Cumulative time in turns and syncs. Their share of a request's latency is the difference of two
+//! readings.
 
 use std::time::Duration;
 
 use kvorum_core::Mono;
 
-/// What has been spent since the start of the node.
+/// Time spent since the node started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Spent {
     /// By turns, without their syncs.
@@ -14,7 +14,7 @@ pub(super) struct Spent {
     pub(super) syncs: Duration,
 }
 
-/// Adds it up.
+/// Accumulates the time spent in turns and syncs.
 #[derive(Debug, Default)]
 pub(crate) struct Times {
     ended: Spent,
@@ -44,7 +44,7 @@ impl Times {
         self.ended.syncs += took;
     }
 
-    /// What has been spent until now, also by what has not ended.
+    /// The time spent until now, including a turn or sync in progress.
     pub(super) fn spent(&self, now: Mono) -> Spent {
         let open = |since: Option<Mono>| since.map_or(Duration::ZERO, |since| now.since(since));
         Spent {
@@ -55,7 +55,7 @@ impl Times {
 }
 
 impl Spent {
-    /// What has been spent since an earlier reading.
+    /// The time spent since an earlier reading.
     pub(super) const fn since(self, earlier: Spent) -> Spent {
         Spent {
             turns: self.turns.saturating_sub(earlier.turns),

@@ -1,4 +1,4 @@
-//! What has been taken out of the inbox and waits for room in the log's open frame.
+//! Frames and requests that have left the inbox and wait for space in the open log frame.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -26,7 +26,7 @@ pub(super) struct ReceivedFrame {
     pub(super) arrived: Mono,
 }
 
-/// What a turn takes on next. With a request comes when it arrived, or a little earlier.
+/// The next item for the shard. A request carries a lower bound of its arrival time.
 pub(super) enum Next {
     Frame(ReceivedFrame),
     Request(Caller, Request, Mono),
@@ -39,20 +39,19 @@ pub(super) struct Cost {
     pub(super) next: usize,
 }
 
-/// Frames and requests in the order of their arrival; frames first, since others wait for what
-/// they bring.
+/// FIFO queues of frames and requests. Frames go first, because requests in flight wait for them.
 pub(super) struct Backlog {
     frames: VecDeque<ReceivedFrame>,
     requests: VecDeque<(Caller, Request, Mono)>,
     /// About how many bytes of the open frame of the log are filled.
     filled: usize,
     /// How many may be.
-    room: usize,
+    capacity: usize,
 }
 
 impl Backlog {
-    pub(super) const fn new(room: usize) -> Backlog {
-        Backlog { frames: VecDeque::new(), requests: VecDeque::new(), filled: 0, room }
+    pub(super) const fn new(capacity: usize) -> Backlog {
+        Backlog { frames: VecDeque::new(), requests: VecDeque::new(), filled: 0, capacity }
     }
 
     pub(super) fn push_frame(&mut self, frame: ReceivedFrame) {
@@ -81,7 +80,7 @@ impl Backlog {
         let request = self.requests.front().map(|(_, request, _)| request_cost(request));
         match frame.or(request)? {
             0 => Some(Cost { total: 0, next: 0 }),
-            next if self.filled == 0 || self.filled + next <= self.room => {
+            next if self.filled == 0 || self.filled + next <= self.capacity => {
                 Some(Cost { total: self.filled + next, next })
             }
             _ => None,

@@ -1,15 +1,15 @@
-//! Who waits for the answer to which request.
+//! Routes the shard's replies to the sessions and batches that wait for them.
 
 use kvorum_core::{Error, Outcome, Reply};
 use kvorum_replication::Ticket;
 use tokio::sync::oneshot;
 
 use crate::protocol::CallId;
-use crate::recorder::Asked;
-use crate::slots::Slots;
+use crate::recorder::RequestSummary;
+use crate::slab::Slab;
 use crate::traces::SpanContext;
 
-/// Who waits for an answer.
+/// The origin of a request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Caller {
     /// A session.
@@ -31,22 +31,22 @@ struct Batch {
 /// The requests the shard has not answered yet.
 #[derive(Debug)]
 pub(crate) struct Callers {
-    waiting: Slots<(Caller, Asked)>,
-    batches: Slots<Batch>,
+    waiting: Slab<(Caller, RequestSummary)>,
+    batches: Slab<Batch>,
 }
 
 impl Callers {
     pub(crate) const fn new() -> Callers {
-        Callers { waiting: Slots::new(), batches: Slots::new() }
+        Callers { waiting: Slab::new(), batches: Slab::new() }
     }
 
     /// A ticket for a new request.
-    pub(crate) fn enter(&mut self, caller: Caller, asked: Asked) -> Ticket {
+    pub(crate) fn enter(&mut self, caller: Caller, asked: RequestSummary) -> Ticket {
         Ticket(self.waiting.insert((caller, asked)))
     }
 
-    /// Who waits for a ticket's answer, and what was asked; a ticket is answered once.
-    pub(crate) fn leave(&mut self, ticket: Ticket) -> Option<(Caller, Asked)> {
+    /// Removes a ticket and returns its caller and request; a ticket is answered once.
+    pub(crate) fn leave(&mut self, ticket: Ticket) -> Option<(Caller, RequestSummary)> {
         self.waiting.remove(ticket.0)
     }
 

@@ -1,4 +1,4 @@
-//! The store's background work, one piece at a time on a thread of its own.
+//! Runs the store's background maintenance on its own thread, one job at a time.
 
 use std::io;
 use std::sync::mpsc;

@@ -1,4 +1,4 @@
-//! Where the log is written and synced: on the shard thread, or on a thread of its own.
+//! WAL fsync scheduling (group commit), inline on the shard thread or on a dedicated thread.
 
 use std::io;
 use std::sync::mpsc;

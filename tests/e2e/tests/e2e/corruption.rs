@@ -59,7 +59,7 @@ fn a_bit_that_flips_while_the_node_runs_is_never_served() {
     let ports = cluster.resp_ports();
     ledger.verify(&ports);
     until("node 2 has noticed the damage and is whole again", || {
-        let noticed = cluster.node(2).log().contains("damaged records");
+        let noticed = cluster.node(2).log().contains("corrupt records");
         (noticed && cluster.node(2).is_whole()).then_some(())
     });
     ledger.verify_alone(ports[1]);

@@ -62,7 +62,7 @@ fn a_node_waits_for_a_process_that_is_only_just_ending() {
     let store = File::open(node.data_dir().join("store")).unwrap();
     store.lock().unwrap();
     node.start();
-    until("it waits", || node.log().contains("waiting for its end").then_some(()));
+    until("it waits", || node.log().contains("waiting for it to exit").then_some(()));
     drop(store);
     node.await_whole();
 }

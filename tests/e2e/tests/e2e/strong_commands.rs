@@ -123,6 +123,9 @@ fn the_mode_of_the_default_keyspace_is_fixed_at_birth() {
     cluster.start_all();
     assert_eq!(cluster.node(1).resp().say(&["INCR", "n"]), refused);
     assert!(
-        cluster.node(1).log().contains("birth is ignored: a keyspace `default` that is strong")
+        cluster
+            .node(1)
+            .log()
+            .contains("bootstrap-only setting: a keyspace `default` that is strong")
     );
 }

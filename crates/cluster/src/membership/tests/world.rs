@@ -150,13 +150,13 @@ impl World {
     }
 
     /// What a node thinks of another one.
-    pub fn standing(&self, by: NodeId, of: NodeId) -> MemberState {
-        self.nodes[&by].gossip.view(of).unwrap().standing
+    pub fn state(&self, by: NodeId, of: NodeId) -> MemberState {
+        self.nodes[&by].gossip.view(of).unwrap().state
     }
 
     /// What a node was told by another one.
-    pub fn pulse(&self, by: NodeId, of: NodeId) -> Option<HealthReport> {
-        self.nodes[&by].gossip.view(of).unwrap().pulse
+    pub fn health(&self, by: NodeId, of: NodeId) -> Option<HealthReport> {
+        self.nodes[&by].gossip.view(of).unwrap().health
     }
 
     /// The nodes that run.
@@ -184,7 +184,7 @@ impl World {
             let pairs = nodes.iter().flat_map(|by| nodes.iter().map(move |of| (*by, *of)));
             pairs
                 .filter(|(by, of)| by != of)
-                .all(|(by, of)| world.standing(by, of) == MemberState::Alive)
+                .all(|(by, of)| world.state(by, of) == MemberState::Alive)
         })
     }
 
@@ -286,7 +286,7 @@ impl World {
                 Effect::Send { to, path, datagram, .. } => {
                     self.send(from, to, path, datagram.to_vec());
                 }
-                Effect::Changed(of, standing) => self.log.push((self.now, from, of, standing)),
+                Effect::Changed(of, state) => self.log.push((self.now, from, of, state)),
                 Effect::Lost(other) => {
                     self.closed += 1;
                     self.disconnect(from, other);

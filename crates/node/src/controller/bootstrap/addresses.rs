@@ -1,5 +1,5 @@
-//! Where the other nodes can be reached: what they said last, remembered across restarts, so that
-//! a node that is down is still shown by its name and with its addresses.
+//! The peers' last announced names and addresses, persisted so that the status can show them for a
+//! node that is down.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,14 +1,14 @@
-//! Which settings go with a data directory that was refused.
+//! Suggests the settings that match a refused data directory.
 
 use kvorum_cluster::bootstrap::Membership;
 use kvorum_core::NodeId;
 
 use super::addresses::Addresses;
 use crate::options::Options;
-use crate::refusal::Remedy;
+use crate::start_error::Remedy;
 
-/// What lets a node start whose data directory names another cluster, another node or other peers than
-/// its settings do; nothing if they agree.
+/// The fix for a data directory whose cluster, node id or peers differ from the settings; `None` if
+/// they agree.
 pub(super) fn for_directory(
     options: &Options,
     found: &Membership,
@@ -18,7 +18,7 @@ pub(super) fn for_directory(
         return Some(Remedy::set("start it in that cluster", "cluster", &found.cluster));
     }
     if found.node != options.id {
-        return Some(Remedy::set("start it as the node that it is", "node_num", &found.node));
+        return Some(Remedy::set("start it with its own node id", "node_num", &found.node));
     }
     let nodes = found.bootstrapped.layout.nodes();
     let mut listed: Vec<NodeId> = options.peers.iter().filter_map(|peer| peer.id).collect();
@@ -36,5 +36,5 @@ pub(super) fn for_directory(
         (!grpc.is_empty()).then(|| format!("{id}={grpc}"))
     };
     let peers: Option<Vec<String>> = nodes.iter().map(address).collect();
-    Some(Remedy::set("give it the nodes that it knows", "peers", &peers?.join(",")))
+    Some(Remedy::set("start it with its original peers", "peers", &peers?.join(",")))
 }

@@ -9,9 +9,9 @@ use kvorum_core::Mono;
 use metrics::{Counter, Gauge, counter, describe_counter, describe_gauge, gauge};
 
 /// How often datagrams that are refused for the same reason are logged.
-const COMPLAINT_PERIOD: Duration = Duration::from_secs(10);
+const WARNING_PERIOD: Duration = Duration::from_secs(10);
 
-/// Counts what is sent, taken and refused.
+/// Counts datagrams sent, received and rejected.
 pub(super) struct GossipMetrics {
     /// Under the name that the dashboards of a3.store know.
     all: Counter,
@@ -19,22 +19,22 @@ pub(super) struct GossipMetrics {
     received: BTreeMap<Kind, Counter>,
     refused: BTreeMap<Refusal, Counter>,
     members: BTreeMap<MemberState, Gauge>,
-    complaints: RefCell<BTreeMap<Refusal, Complaint>>,
+    warnings: RefCell<BTreeMap<Refusal, Warning>>,
 }
 
 /// Datagrams refused for one reason since that was logged last.
 #[derive(Default)]
-struct Complaint {
+struct Warning {
     count: u64,
     logged: Option<Mono>,
 }
 
 impl GossipMetrics {
     pub(super) fn new() -> GossipMetrics {
-        describe_counter!("kvorum_gossip_sent_total", "Datagrams of gossip sent, by kind");
-        describe_counter!("kvorum_gossip_received_total", "Datagrams of gossip taken, by kind");
+        describe_counter!("kvorum_gossip_sent_total", "Gossip datagrams sent, by kind");
+        describe_counter!("kvorum_gossip_received_total", "Gossip datagrams received, by kind");
         describe_counter!("kvorum_gossip_refused_total", "Datagrams dropped, by reason");
-        describe_gauge!("kvorum_members", "The other nodes, by what this node thinks of them");
+        describe_gauge!("kvorum_members", "Peers, by member state");
         let by_kind = |name: &'static str| {
             Kind::ALL.map(|kind| (kind, counter!(name, "kind" => kind.name()))).into()
         };
@@ -49,7 +49,7 @@ impl GossipMetrics {
             received: by_kind("kvorum_gossip_received_total"),
             refused: Refusal::ALL.map(refused).into(),
             members: MemberState::ALL.map(members).into(),
-            complaints: RefCell::default(),
+            warnings: RefCell::default(),
         }
     }
 
@@ -71,20 +71,20 @@ impl GossipMetrics {
         if let Some(counter) = self.refused.get(&reason) {
             counter.increment(1);
         }
-        let mut complaints = self.complaints.borrow_mut();
-        let complaint = complaints.entry(reason).or_default();
-        complaint.count += 1;
-        if complaint.logged.is_some_and(|logged| now.since(logged) < COMPLAINT_PERIOD) {
+        let mut warnings = self.warnings.borrow_mut();
+        let warning = warnings.entry(reason).or_default();
+        warning.count += 1;
+        if warning.logged.is_some_and(|logged| now.since(logged) < WARNING_PERIOD) {
             return None;
         }
-        complaint.logged = Some(now);
-        Some(std::mem::take(&mut complaint.count))
+        warning.logged = Some(now);
+        Some(std::mem::take(&mut warning.count))
     }
 
     /// Shows how many nodes are judged how.
     pub(super) fn show(&self, count: impl Fn(MemberState) -> usize) {
-        for (standing, gauge) in &self.members {
-            gauge.set(count(*standing) as f64);
+        for (state, gauge) in &self.members {
+            gauge.set(count(*state) as f64);
         }
     }
 }

@@ -1,7 +1,7 @@
-//! Where the datagrams to each node go.
+//! Resolves the UDP address of each peer.
 //!
-//! A node that is alive is answered where its last datagram came from. One that is not is looked
-//! for where it says it is, by its host name if it has one, which may lead elsewhere than before.
+//! A live peer is answered at the source address of its last datagram. For any other, the
+//! advertised host is resolved again, because its address may have changed.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use crate::options::Advertised;
 /// How often the host name of a node that is not alive is looked up.
 const LOOK_UP_AGAIN: Duration = Duration::from_secs(5);
 
-/// Where the datagrams go, by node.
+/// The UDP address of each peer.
 pub(super) struct Targets {
     /// The family of the addresses that the socket can send to.
     ipv6: bool,
@@ -28,7 +28,7 @@ pub(super) struct Targets {
 struct Target {
     host: String,
     port: u16,
-    /// What the host stands for.
+    /// The result of resolving the host.
     resolved: Option<SocketAddr>,
     looked_up: Mono,
     /// Where its last datagram came from.
@@ -93,7 +93,7 @@ impl Targets {
                     target.resolved = found.or(target.resolved);
                 }
             }
-            Err(error) => tracing::debug!("[GOSSIP] the host {host} cannot be found: {error}"),
+            Err(error) => tracing::debug!("[GOSSIP] cannot resolve {host}: {error}"),
         }
     }
 }

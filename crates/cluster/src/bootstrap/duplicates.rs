@@ -1,4 +1,4 @@
-//! Two processes under one id: a copied data directory, or two nodes configured alike.
+//! Detects two processes with one node id: a copied data directory, or identical configurations.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,9 +10,9 @@ use super::hello::{Refusal, RefusalKind};
 /// Whatever a process sent before it ended has arrived after this long.
 const LATE_SIGNS: Duration = Duration::from_secs(2);
 
-/// The processes this node is connected to, and who else claims their ids.
+/// The connected processes, and other processes that claim their ids.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Rivals {
+pub(super) struct Duplicates {
     running: BTreeMap<NodeId, Running>,
 }
 
@@ -23,7 +23,7 @@ struct Running {
     rival: Option<(u64, Mono)>,
 }
 
-impl Rivals {
+impl Duplicates {
     /// A process introduces itself. A restarted one may be faster than the news that its
     /// predecessor is gone, so it is only put off at first; but if the predecessor gives signs of
     /// life after that, there are two.

@@ -1,21 +1,21 @@
-//! A table that hands out ids and never confuses an old id with a new entry.
+//! A generational slab: a stale id never resolves to a new entry.
 
-/// Entries addressed by ids. An id is never handed out twice within 2^32 uses of its place.
+/// Entries addressed by ids. An id does not repeat within 2^32 reuses of its index.
 #[derive(Debug)]
-pub(crate) struct Slots<T> {
-    places: Vec<Place<T>>,
+pub(crate) struct Slab<T> {
+    places: Vec<Permit<T>>,
     free: Vec<u32>,
 }
 
 #[derive(Debug)]
-struct Place<T> {
+struct Permit<T> {
     generation: u32,
     entry: Option<T>,
 }
 
-impl<T> Slots<T> {
-    pub(crate) const fn new() -> Slots<T> {
-        Slots { places: Vec::new(), free: Vec::new() }
+impl<T> Slab<T> {
+    pub(crate) const fn new() -> Slab<T> {
+        Slab { places: Vec::new(), free: Vec::new() }
     }
 
     /// Adds an entry and returns its id.
@@ -27,7 +27,7 @@ impl<T> Slots<T> {
             return id_of(place.generation, at);
         }
         let at = u32::try_from(self.places.len()).unwrap_or(u32::MAX);
-        self.places.push(Place { generation: 0, entry: Some(entry) });
+        self.places.push(Permit { generation: 0, entry: Some(entry) });
         id_of(0, at)
     }
 
@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn an_old_id_does_not_reach_the_entry_that_took_its_place() {
-        let mut slots = Slots::new();
+        let mut slots = Slab::new();
         let first = slots.insert("first");
         assert_eq!(slots.remove(first), Some("first"));
         let second = slots.insert("second");

@@ -1,5 +1,5 @@
-//! TLS between a session and its socket, without I/O of its own: what arrives is opened, what leaves
-//! is sealed, and a turn still makes one write for a connection.
+//! Sans-I/O TLS between a session and its socket, so that a turn still makes one write per
+//! connection.
 
 use std::io::{self, BufRead, ErrorKind, IoSlice, Write};
 
@@ -10,25 +10,25 @@ use tokio::net::tcp::OwnedWriteHalf;
 /// How many sealed bytes may wait for the socket: as many as one write takes at best.
 const SEALED_BYTES: usize = 512 << 10;
 
-/// What opens and seals the bytes of one connection, whose handshake is over.
+/// Encrypts and decrypts one connection after its handshake.
 #[derive(Debug)]
-pub(crate) struct Seal {
+pub(crate) struct ClientTls {
     tls: Box<ServerConnection>,
 }
 
-/// What came of opening.
+/// The result of decrypting input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Opened {
+pub(crate) enum Decrypted {
     /// More may come.
     More,
     /// The client has said that nothing more comes.
     Last,
 }
 
-impl Seal {
-    pub(crate) fn new(mut tls: Box<ServerConnection>) -> Seal {
+impl ClientTls {
+    pub(crate) fn new(mut tls: Box<ServerConnection>) -> ClientTls {
         tls.set_buffer_limit(Some(SEALED_BYTES));
-        Seal { tls }
+        ClientTls { tls }
     }
 
     /// Opens all that has arrived and appends it to `clear`. What came together with the handshake
@@ -40,7 +40,7 @@ impl Seal {
         &mut self,
         arrived: &mut BytesMut,
         clear: &mut BytesMut,
-    ) -> io::Result<Opened> {
+    ) -> io::Result<Decrypted> {
         loop {
             let mut rest: &[u8] = arrived;
             if !rest.is_empty() {
@@ -59,10 +59,10 @@ impl Seal {
                 left = left.saturating_sub(length);
             }
             if state.peer_has_closed() {
-                return Ok(Opened::Last);
+                return Ok(Decrypted::Last);
             }
             if taken == 0 {
-                return Ok(Opened::More);
+                return Ok(Decrypted::More);
             }
         }
     }
@@ -93,7 +93,7 @@ impl Seal {
         Ok(sealed > 0)
     }
 
-    /// Tells the client that nothing more comes, if the socket takes it.
+    /// Sends `close_notify`, if the socket accepts it.
     pub(crate) fn close(&mut self, socket: &OwnedWriteHalf) {
         self.tls.send_close_notify();
         // The connection ends either way.
@@ -101,7 +101,7 @@ impl Seal {
     }
 }
 
-/// Writes without waiting.
+/// A non-blocking writer.
 struct Once<'a>(&'a OwnedWriteHalf);
 
 impl Write for Once<'_> {

@@ -1,4 +1,4 @@
-//! Why a node will not start, and what would let it.
+//! Startup errors and their suggested fixes.
 
 use std::fs;
 use std::path::Path;
@@ -7,7 +7,7 @@ use rustix::fs::{major, minor, stat};
 
 use crate::options::STORE_DIRECTORY;
 
-/// Why a node did not start, or ended before it served.
+/// A node failed to start, or ended before it served.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StartError {
     /// Starting again will not help: wrong configuration, another node's data. Exit code 78.
@@ -25,20 +25,20 @@ impl StartError {
     }
 }
 
-/// A refusal to start: trying again is useless until somebody changes something.
+/// A startup error that persists until the operator intervenes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub struct Refusal {
     /// Why, in one sentence.
     pub reason: String,
-    /// What would let the node start; nothing where only a person can tell.
+    /// A suggested fix, if one is known.
     pub remedy: Option<Remedy>,
 }
 
-/// What lets a node start that refused to.
+/// A suggested fix for a [`Refusal`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remedy {
-    /// What it does, as a person would say it, without a full stop.
+    /// A description of the fix, without a full stop.
     pub advice: &'static str,
     /// A command of the shell that has to run before the node is started again; empty for none.
     pub first: String,
@@ -61,8 +61,8 @@ impl Remedy {
 }
 
 impl Refusal {
-    /// Another process has the data: it may hang, or be the node that somebody wants to start twice.
-    /// Nothing if there is none, or Linux does not tell.
+    /// The refusal for a data directory locked by another process, which may hang or be the same
+    /// node started twice. `None` if Linux reports no such process.
     #[must_use]
     pub fn in_use(data_dir: &Path, text: &str) -> Option<Refusal> {
         let process = holder(&data_dir.join(STORE_DIRECTORY))?;
