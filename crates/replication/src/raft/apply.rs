@@ -1,135 +1,114 @@
-//! Committed entries on their way through the state machine into the store.
+//! Applies committed entries to the state machine, skipping duplicate requests.
 //!
-//! The store takes changes frame by frame. What does not fit waits for the next turn, and the
-//! answers with it.
+//! The store accepts changes one frame at a time. Changes that do not fit wait for the next turn,
+//! and so do their replies.
 
 use std::collections::VecDeque;
 
+use kvorum_commands::{ApplyContext, StateMachine, command_version};
 use kvorum_core::{Change, Outcome, Reply, Store};
 use raft::eraftpb::{Entry, EntryType};
 
-use super::clients::Clients;
-use super::consensus::{Consensus, Place};
-use super::log::{Corrupted, Log};
-use super::machine::{Apply, Overlay};
-use super::options::Options;
-use super::payload::{Command, Payload};
-use super::room::{entry_bytes, remembered_bytes};
-use super::sessions::{At, COVERED, Sessions};
-use super::snapshot::Sender;
-use crate::wire::WireError;
+use crate::raft::admission::{entry_bytes, reply_cache_bytes};
+use crate::raft::consensus::Consensus;
+use crate::raft::dedup::{COVERED, CommandPosition, Dedup};
+use crate::raft::error::Corrupted;
+use crate::raft::log::{Log, Payload, Position};
+use crate::raft::options::Options;
+use crate::raft::snapshot::SnapshotSender;
 
-/// What is on its way.
-#[derive(Debug, Default)]
-pub(super) struct Applying {
+/// The state machine, its dedup state, and the committed entries that wait for it.
+#[derive(Debug)]
+pub(crate) struct Applier {
     entries: VecDeque<Entry>,
     /// Their bytes.
     bytes: usize,
     /// The first of the entries, decoded.
     current: Option<Current>,
-    overlay: Overlay,
-    /// What the changes in it take of a commit beside keys and values, at most.
+    machine: StateMachine,
+    /// Upper bound on the commit overhead of the pending changes.
     overhead: usize,
-    /// Something has been applied that the store does not have, from this entry on.
+    /// The first entry with changes that the store does not have yet.
     uncommitted: Option<u64>,
-    /// That changes the members.
+    /// The pending changes include a membership change.
     changes_members: bool,
-    /// The answers to that.
+    /// The results of the pending changes.
     answers: Vec<Applied>,
+    /// Results whose changes the store has.
+    results: Vec<Applied>,
+    dedup: Dedup,
 }
 
 /// The entry whose commands are being applied.
 #[derive(Debug)]
 struct Current {
-    place: Place,
+    position: Position,
     payload: Payload,
-    /// The entry, if it changes the members. That counts with its end, so that no state that is
-    /// stored has the members of one place and the index of another.
+    /// The entry, if it is a membership change. It takes effect at the entry's end, so the stored
+    /// members always match the stored index.
     change: Option<Entry>,
 }
 
-/// What was done before, by the names of writes.
-struct Memory<'a> {
-    sessions: &'a mut Sessions,
-    clients: &'a mut Clients,
-    majority: usize,
-    options: &'a Options,
-}
-
-impl Memory<'_> {
-    /// What to answer to a command instead of doing it; nothing if it must be done.
-    fn answer(
-        &self,
-        command: &Command,
-        fingerprint: u64,
-    ) -> Result<Option<Outcome<Reply>>, WireError> {
-        if self.options.applies_twice() {
-            return Ok(None);
-        }
-        if let Some(attempt) = &command.attempt
-            && let Some(answer) = self.sessions.answer(attempt, self.majority)?
-        {
-            return Ok(Some(answer));
-        }
-        let Some(key) = command.key else { return Ok(None) };
-        self.clients.answer(key, fingerprint, self.majority)
-    }
-
-    /// Remembers what a command has answered.
-    fn remember(&mut self, at: At, command: &Command, fingerprint: u64, reply: &Reply) {
-        let most = remembered_bytes(&self.options.limits);
-        if let Some(attempt) = &command.attempt {
-            self.sessions.remember(at, attempt, reply, most);
-        }
-        if let Some(key) = command.key {
-            // All writes of a session are one record.
-            self.clients.remember(at, key, fingerprint, reply, most / PART);
-        }
-    }
-}
-
-/// Of what is remembered of an entry, the answer to one write of a client's session takes at most
-/// one part in so many: it is written again with those of the session's other writes.
-const PART: usize = 32;
-
 /// A command that has been applied, or the end of an entry.
 #[derive(Debug)]
-pub(super) struct Applied {
+pub(crate) struct Applied {
     /// The entry.
-    pub(super) place: Place,
-    /// The number of the command in the entry, and what it answers; nothing for the entry's end.
-    pub(super) reply: Option<(usize, Outcome<Reply>)>,
+    pub(crate) position: Position,
+    /// The command's ordinal and reply; `None` marks the end of the entry.
+    pub(crate) reply: Option<(usize, Outcome<Reply>)>,
 }
 
-impl Applying {
+impl Applier {
+    pub(crate) fn new(dedup: Dedup) -> Applier {
+        Applier {
+            entries: VecDeque::new(),
+            bytes: 0,
+            current: None,
+            machine: StateMachine::default(),
+            overhead: 0,
+            uncommitted: None,
+            changes_members: false,
+            answers: Vec::new(),
+            results: Vec::new(),
+            dedup,
+        }
+    }
+
+    pub(crate) const fn dedup(&self) -> &Dedup {
+        &self.dedup
+    }
+
+    /// Takes the results of the commands whose changes the store has.
+    pub(crate) fn take_results(&mut self) -> Vec<Applied> {
+        std::mem::take(&mut self.results)
+    }
+
     /// Adds entries that are committed.
-    pub(super) fn push(&mut self, entries: Vec<Entry>) {
+    pub(crate) fn push(&mut self, entries: Vec<Entry>) {
         self.bytes += entries.iter().map(|entry| entry.data.len()).sum::<usize>();
         self.entries.extend(entries);
     }
 
     /// Bytes of the entries that are not applied.
-    pub(super) const fn bytes(&self) -> usize {
+    pub(crate) const fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Whether everything has been applied and committed to the store.
-    pub(super) fn is_done(&self) -> bool {
+    pub(crate) fn is_done(&self) -> bool {
         self.entries.is_empty() && self.current.is_none() && self.uncommitted.is_none()
     }
 
-    /// Applies as much as the present frame of the store has room for. The answers of what the
-    /// store has are moved to `done`.
+    /// Applies entries until none is left or the store's frame is full.
     ///
     /// # Errors
     /// [`Corrupted`] if an entry or a value that is needed cannot be read.
-    pub(super) fn run(
+    pub(crate) fn run(
         &mut self,
         consensus: &mut Consensus,
-        copy: &mut Option<Sender>,
+        sender: &mut SnapshotSender,
         store: &mut dyn Store,
         options: &Options,
-        done: &mut Vec<Applied>,
     ) -> Result<(), Corrupted> {
         let most = entry_bytes(&options.limits, store);
         loop {
@@ -137,47 +116,43 @@ impl Applying {
             if let Some(first) = self.uncommitted
                 && (!more || self.is_full(first, consensus.log(), most))
             {
-                if let Some(copy) = copy
-                    && !copy.set_aside(self.overlay.places(), store)?
-                {
+                if !sender.save_preimages(self.machine.pending_keys(), store)? {
                     return Ok(());
                 }
                 let progress = self.progress(first, consensus.log(), options);
-                if !self.overlay.commit(progress, store) {
+                if !self.machine.commit(progress, store) {
                     return Ok(());
                 }
                 self.uncommitted = None;
-                consensus.log_mut().clients.committed();
+                self.dedup.committed();
                 self.changes_members = false;
                 self.overhead = 0;
                 consensus.applied();
-                done.append(&mut self.answers);
+                self.results.append(&mut self.answers);
             }
             if !more {
                 return Ok(());
             }
-            self.one(consensus, store, options)?;
+            self.apply_next(consensus, store, options)?;
         }
     }
 
     /// Whether what has been applied since the entry `first` began is enough for one commit.
     fn is_full(&self, first: u64, log: &Log, most: usize) -> bool {
-        // What an entry that is not done has answered is written again with the rest of it.
-        let remembered =
-            if log.state.applied < first { 0 } else { log.sessions.weight_from(first) };
-        let covered = log.state.applied + 1 - first;
-        let clients = log.clients.changed_bytes();
-        covered >= COVERED || self.overlay.bytes() + self.overhead + remembered + clients >= most
+        let applied = log.state().applied;
+        let bytes =
+            self.machine.pending_bytes() + self.overhead + self.dedup.pending_bytes(first, applied);
+        applied + 1 - first >= COVERED || bytes >= most
     }
 
-    /// What is committed with the changes.
+    /// The applied index and dedup records to commit with the changes.
     fn progress(&self, first: u64, log: &Log, options: &Options) -> Vec<Change> {
         if options.forgets_applied() {
             return Vec::new();
         }
         let members = self.changes_members.then(|| log.state_record());
-        let progress = members.into_iter().chain([log.progress_record(first)]);
-        progress.chain(log.client_changes()).collect()
+        let progress = members.into_iter().chain([self.dedup.progress_record(log.state(), first)]);
+        progress.chain(self.dedup.client_changes()).collect()
     }
 
     /// Decodes the next entry; false if there is none.
@@ -185,8 +160,8 @@ impl Applying {
         while self.current.is_none() {
             let Some(entry) = self.entries.pop_front() else { return Ok(false) };
             self.bytes -= entry.data.len();
-            let place = Place { term: entry.term, index: entry.index };
-            if entry.index != consensus.log().state.applied + 1 {
+            let position = Position { term: entry.term, index: entry.index };
+            if entry.index != consensus.log().state().applied + 1 {
                 return Err(Corrupted("an entry to apply is missing"));
             }
             let changes_members = entry.get_entry_type() != EntryType::EntryNormal;
@@ -194,59 +169,65 @@ impl Applying {
             let payload =
                 if is_empty { Payload::default() } else { Payload::decode(entry.data.clone())? };
             let change = changes_members.then_some(entry);
-            self.current = Some(Current { place, payload, change });
+            self.current = Some(Current { position, payload, change });
         }
         Ok(true)
     }
 
-    /// Applies the next command, or ends the entry behind its last one.
-    fn one(
+    /// Applies the next command, or ends the entry after its last one.
+    fn apply_next(
         &mut self,
         consensus: &mut Consensus,
         store: &mut dyn Store,
         options: &Options,
     ) -> Result<(), Corrupted> {
-        let Some(Current { place, payload, change }) = &self.current else { return Ok(()) };
-        let (place, majority) = (*place, consensus.majority());
-        let Log { state, sessions, clients, .. } = consensus.log_mut();
-        if state.ordinal == 0 {
-            state.begin_entry(payload.time_ms);
-        }
-        self.uncommitted.get_or_insert(place.index);
+        let Some(Current { position, payload, change }) = &self.current else { return Ok(()) };
+        let (position, majority) = (*position, consensus.majority());
+        consensus.log_mut().begin_entry(payload.time_ms);
+        let state = consensus.log().state();
+        self.uncommitted.get_or_insert(position.index);
         let Some(command) = payload.commands.get(state.ordinal as usize) else {
             if let Some(change) = change {
                 consensus.change_members(change)?;
                 self.changes_members = true;
             }
-            let Log { state, sessions, .. } = consensus.log_mut();
-            state.applied = place.index;
-            state.ordinal = 0;
-            sessions.forget(place.index);
+            consensus.log_mut().entry_applied(position.index);
+            self.dedup.entry_applied(position.index);
             self.current = None;
-            self.answers.push(Applied { place, reply: None });
+            self.answers.push(Applied { position, reply: None });
             return Ok(());
         };
-        let mut apply = Apply {
-            store,
-            overlay: &mut self.overlay,
-            version: Apply::version(state.clock, state.ordinal),
+        let context = ApplyContext {
+            majority,
+            version: command_version(state.clock, state.ordinal),
             time_ms: state.time_ms(),
             max_bytes: options.limits.max_write_bytes,
         };
-        let at = At { index: place.index, stamp: state.clock, ordinal: state.ordinal };
-        let mut memory = Memory { sessions, clients, majority, options };
+        let at =
+            CommandPosition { index: position.index, stamp: state.clock, ordinal: state.ordinal };
         let fingerprint = if command.key.is_some() { command.fingerprint() } else { 0 };
-        let outcome = if let Some(answer) = memory.answer(command, fingerprint)? {
+        let cached = if options.applies_twice() {
+            None
+        } else {
+            self.dedup.answer(command, fingerprint, majority)?
+        };
+        let outcome = if let Some(answer) = cached {
             answer
         } else {
-            let reply = apply.run(command, majority)?;
+            let reply = self.machine.apply(store, command.keyspace, &command.operation, context)?;
             self.overhead += command.overhead();
-            memory.remember(at, command, fingerprint, &reply);
+            self.dedup.remember(
+                at,
+                command,
+                fingerprint,
+                &reply,
+                reply_cache_bytes(&options.limits),
+            );
             Ok(reply)
         };
         let number = state.ordinal as usize;
-        state.ordinal += 1;
-        self.answers.push(Applied { place, reply: Some((number, outcome)) });
+        consensus.log_mut().command_applied();
+        self.answers.push(Applied { position, reply: Some((number, outcome)) });
         Ok(())
     }
 }

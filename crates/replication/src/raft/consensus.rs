@@ -1,19 +1,20 @@
-//! The consensus itself: the library `raft`, kept to what cannot make it panic.
+//! Wrapper around raft-rs, which implements elections and log replication.
 //!
-//! The library takes much for granted that a corrupted disk or a broken peer can violate, and ends
-//! the process then. What is checked here before it sees a message makes such a replica stop
-//! instead; see [`Consensus::step`].
+//! The library panics when its assumptions are violated, which a corrupt disk or a faulty peer can
+//! cause. [`Consensus::step`] checks them first, so that only the replica stops, not the process.
 
 use bytes::Bytes;
 use kvorum_core::{Change, NodeId};
-use raft::eraftpb::{Entry, HardState, Message, MessageType};
+use protobuf::Message as _;
+use raft::eraftpb::{ConfChangeV2, Entry, EntryType, HardState, Message, MessageType};
 use raft::{Config, Progress, RawNode, SnapshotStatus, StateRole, Storage};
 
-use super::election::Draw;
-use super::id::ReplicaId;
-use super::log::{Corrupted, Log};
-use super::message::{RaftMessage, letters};
-use super::options::Limits;
+use crate::raft::error::Corrupted;
+use crate::raft::id::ReplicaId;
+use crate::raft::log::{Log, Position};
+use crate::raft::message::{RaftMessage, encode_all};
+use crate::raft::options::Limits;
+use crate::raft::random::SplitMix;
 
 /// Raft's number for "nobody".
 const NOBODY: u64 = 0;
@@ -23,61 +24,54 @@ const MESSAGE_BYTES: u64 = 256 << 10;
 /// Messages with entries in flight to one replica.
 const MESSAGES_IN_FLIGHT: usize = 256;
 /// Ticks between two heartbeats.
-pub(super) const HEARTBEAT_TICKS: u32 = 4;
+pub(crate) const HEARTBEAT_TICKS: u32 = 4;
 
-/// A place in the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
-    pub(super) term: u64,
-    pub(super) index: u64,
-}
-
-/// What follows from the steps since the last one.
+/// The work that raft-rs has produced since the last `Ready`.
 #[derive(Debug, Default)]
-pub(super) struct Ready {
+pub(crate) struct Ready {
     /// Its number, for [`Consensus::persisted`].
-    pub(super) number: u64,
+    pub(crate) number: u64,
     /// Messages to send at once.
-    pub(super) messages: Vec<(NodeId, Bytes)>,
-    /// What to write.
-    pub(super) changes: Vec<Change>,
+    pub(crate) messages: Vec<(NodeId, Bytes)>,
+    /// Entries and hard state to persist.
+    pub(crate) changes: Vec<Change>,
     /// Messages to send when that is durable.
-    pub(super) promises: Vec<(NodeId, Bytes)>,
-    /// What to apply.
-    pub(super) committed: Vec<Entry>,
-    /// Rounds of reads that have succeeded, and what must be applied before each is answered.
-    pub(super) reads: Vec<(u64, u64)>,
-    /// Replicas that are too far behind for the log.
-    pub(super) behind: Vec<NodeId>,
+    pub(crate) durable_messages: Vec<(NodeId, Bytes)>,
+    /// Entries to apply.
+    pub(crate) committed: Vec<Entry>,
+    /// Confirmed read rounds, each with its read index.
+    pub(crate) reads: Vec<(u64, u64)>,
+    /// Followers that need a snapshot.
+    pub(crate) behind: Vec<NodeId>,
     /// Another replica is asked to lead at once.
-    pub(super) hands_over: bool,
+    pub(crate) transfers_leadership: bool,
 }
 
-/// One replica's part in the consensus.
-pub(super) struct Consensus {
+/// One replica's Raft node.
+pub(crate) struct Consensus {
     node: RawNode<Log>,
-    pub(super) draw: Draw,
-    pub(super) election_ticks: usize,
+    random: SplitMix,
+    election_ticks: usize,
     /// Term and role at the last draw of an election timeout.
-    pub(super) drawn: (u64, StateRole),
+    drawn: (u64, StateRole),
 }
 
 impl Consensus {
-    /// Goes on from a log.
+    /// Starts from a log.
     ///
     /// # Errors
     /// [`Corrupted`] if the library refuses it.
-    pub(super) fn new(
+    pub(crate) fn new(
         me: ReplicaId,
         log: Log,
         limits: &Limits,
-        draw: Draw,
+        random: SplitMix,
     ) -> Result<Consensus, Corrupted> {
         let config = Config {
             id: me.raft(),
             election_tick: limits.election_ticks,
             heartbeat_tick: HEARTBEAT_TICKS as usize,
-            applied: log.state.applied,
+            applied: log.state().applied,
             // The library wants a message to fit into what may be uncommitted.
             max_size_per_msg: MESSAGE_BYTES.min(limits.max_uncommitted_bytes),
             max_inflight_msgs: MESSAGES_IN_FLIGHT,
@@ -94,7 +88,7 @@ impl Consensus {
         let node = node.map_err(|_| Corrupted("the log does not fit its configuration"))?;
         let election_ticks = limits.election_ticks;
         let drawn = (u64::MAX, StateRole::Follower);
-        let mut consensus = Consensus { node, draw, election_ticks, drawn };
+        let mut consensus = Consensus { node, random, election_ticks, drawn };
         consensus.draw_timeout();
         Ok(consensus)
     }
@@ -102,15 +96,14 @@ impl Consensus {
     /// Takes a message of another replica.
     ///
     /// # Errors
-    /// [`Corrupted`] if it shows that this replica has lost what it had promised to keep.
-    pub(super) fn step(&mut self, message: Message) -> Result<(), Corrupted> {
+    /// [`Corrupted`] if it shows that this replica has lost acknowledged entries.
+    pub(crate) fn step(&mut self, message: Message) -> Result<(), Corrupted> {
         if message.to != self.node.raft.id {
-            // It was meant for a replica that this node had, or is to have.
+            // Addressed to another generation of this node's replica.
             return Ok(());
         }
         if message.term < self.node.raft.term {
-            // Of a leader that is none any more, whose log may have been anything. The library
-            // tells it so.
+            // From a deposed leader, whose log proves nothing. The library sends it the new term.
             let _ = self.node.step(message);
             return Ok(());
         }
@@ -119,7 +112,7 @@ impl Consensus {
         match message.get_msg_type() {
             // A leader tells a follower to commit only what the follower has acknowledged.
             MessageType::MsgHeartbeat if message.commit > last => {
-                return Err(Corrupted("the leader has seen entries here that are gone"));
+                return Err(Corrupted("acknowledged entries are missing from the log"));
             }
             MessageType::MsgAppend if self.contradicts(&message.entries) => {
                 return Err(Corrupted("the leader's log contradicts what was committed here"));
@@ -130,10 +123,10 @@ impl Consensus {
             {
                 return Ok(());
             }
-            // Nobody can have been asked yet: that is done when the log is durable.
+            // Vote requests leave only once the log is durable, so this cannot answer one.
             MessageType::MsgRequestVoteResponse if log.persisted < last => return Ok(()),
             // Whoever lacks the data cannot lead.
-            MessageType::MsgTimeoutNow if self.log().state.incomplete => return Ok(()),
+            MessageType::MsgTimeoutNow if self.log().state().incomplete => return Ok(()),
             _ => {}
         }
         // What the library refuses, an old message or one it has no use for, changes nothing.
@@ -150,15 +143,15 @@ impl Consensus {
         committed.into_iter().any(|entry| here(entry).is_some_and(|term| term != entry.term))
     }
 
-    /// Time has passed.
-    pub(super) fn tick(&mut self) {
-        if !self.log().state.incomplete {
+    /// Advances the election and heartbeat timers.
+    pub(crate) fn tick(&mut self) {
+        if !self.log().state().incomplete {
             if self.may_campaign() || self.leads() {
                 self.node.tick();
             }
         } else {
-            // Without its data it waits for a copy and does not want to lead. But it must not wait
-            // for a leader that is silent: who believes in one votes for nobody else.
+            // An incomplete replica waits for a snapshot and does not campaign. Its election timer
+            // must still run, or it would refuse votes for ever after losing its leader.
             let raft = &mut self.node.raft;
             raft.election_elapsed = raft.election_elapsed.saturating_add(1);
             if raft.pending_request_snapshot == 0 {
@@ -168,16 +161,16 @@ impl Consensus {
         self.draw_timeout();
     }
 
-    /// Asks the others whether this replica may lead; harmless while they hear of a leader.
-    pub(super) fn campaign(&mut self) {
-        // One that waits for votes goes on waiting: to begin anew would make them worthless, and
-        // with disks that need longer than its caller waits, nobody would ever be elected.
+    /// Starts a pre-vote, which is harmless while the others have a leader.
+    pub(crate) fn campaign(&mut self) {
+        // A candidate keeps waiting. Restarting would void its votes, and with slow disks no
+        // election would ever finish.
         let raft = &self.node.raft;
         let waits = raft.state == StateRole::Candidate;
-        // Others vote for one that has no vote itself if the library is told to campaign. It would
-        // lead for good and never get a vote, because that is for another leader to give.
+        // The library lets a learner campaign and win. It would then lead for good without becoming
+        // a voter, since only another leader can promote it.
         let votes = raft.promotable();
-        if votes && !waits && !self.log().state.incomplete && self.may_campaign() {
+        if votes && !waits && !self.log().state().incomplete && self.may_campaign() {
             let _ = self.node.campaign();
         }
         self.draw_timeout();
@@ -190,13 +183,13 @@ impl Consensus {
         log.persisted == log.last_index() || !self.node.raft.prs().is_singleton()
     }
 
-    /// The connection to a node is lost. Tells whether it led.
-    pub(super) fn lost(&mut self, node: NodeId) -> bool {
-        self.unsent(node);
-        self.take_back(node);
+    /// Handles a lost connection. Returns whether that node was the leader.
+    pub(crate) fn lost(&mut self, node: NodeId) -> bool {
+        self.report_unreachable(node);
+        self.abort_transfer_to(node);
         let led = !self.leads() && self.leader() == Some(node);
         if led {
-            // A follower that waits for its leader votes for nobody else. This one knows better.
+            // Forget the leader: a follower that has one refuses to vote.
             let term = self.node.raft.term;
             self.node.raft.become_follower(term, NOBODY);
             self.set_timeout();
@@ -204,109 +197,108 @@ impl Consensus {
         led
     }
 
-    /// What was to be sent to a node may not have left.
-    pub(super) fn unsent(&mut self, node: NodeId) {
+    /// Reports that messages to a node may have been dropped.
+    pub(crate) fn report_unreachable(&mut self, node: NodeId) {
         for replica in self.replicas_on(node) {
             self.node.report_unreachable(replica);
         }
     }
 
-    /// Appends an entry. Nothing if this replica does not lead or too much waits to be committed.
-    pub(super) fn propose(&mut self, payload: Vec<u8>) -> Option<Place> {
+    /// Appends an entry. `None` if this replica does not lead or too much waits to be committed.
+    pub(crate) fn propose(&mut self, payload: Vec<u8>) -> Option<Position> {
         if !self.takes_proposals() {
             // The library would say that it has sent it to the leader.
             return None;
         }
         self.node.propose(Vec::new(), payload).ok()?;
         let raft = &self.node.raft;
-        Some(Place { term: raft.term, index: raft.raft_log.last_index() })
+        Some(Position { term: raft.term, index: raft.raft_log.last_index() })
     }
 
     /// Begins a round that confirms that this replica leads. Nothing happens if it does not.
-    pub(super) fn confirm(&mut self, round: u64) {
+    pub(crate) fn confirm(&mut self, round: u64) {
         self.node.read_index(round.to_be_bytes().to_vec());
     }
 
     /// Whether this replica believes that it leads.
-    pub(super) fn leads(&self) -> bool {
+    pub(crate) fn leads(&self) -> bool {
         self.node.raft.state == StateRole::Leader
     }
 
-    /// Whether there is a leader, whose last heartbeat did not fail to come.
-    pub(super) fn has_heard(&self) -> bool {
+    /// Whether there is a leader and its last heartbeat arrived on time.
+    pub(crate) fn has_heard(&self) -> bool {
         let raft = &self.node.raft;
         self.leads() || self.leader().is_some() && raft.election_elapsed <= HEARTBEAT_TICKS as usize
     }
 
     /// Whether it leads and knows what is committed.
-    pub(super) fn can_confirm(&self) -> bool {
+    pub(crate) fn can_confirm(&self) -> bool {
         self.leads() && self.node.raft.commit_to_current_term()
     }
 
     /// The index of the last entry, and of the last one that is known to be committed.
-    pub(super) fn front(&self) -> (u64, u64) {
+    pub(crate) fn last_and_committed(&self) -> (u64, u64) {
         let log = &self.node.raft.raft_log;
         (log.last_index(), log.committed)
     }
 
     /// Who leads, as far as is known.
-    pub(super) fn leader(&self) -> Option<NodeId> {
+    pub(crate) fn leader(&self) -> Option<NodeId> {
         ReplicaId::from_raft(self.node.raft.leader_id).map(ReplicaId::node)
     }
 
-    /// The present term.
-    pub(super) fn term(&self) -> u64 {
+    /// The current term.
+    pub(crate) fn term(&self) -> u64 {
         self.node.raft.term
     }
 
     /// Term and vote.
-    pub(super) fn hard(&self) -> HardState {
+    pub(crate) fn hard(&self) -> HardState {
         self.node.raft.hard_state()
     }
 
     /// How many replicas are a majority.
-    pub(super) fn majority(&self) -> usize {
-        self.log().state.conf.voters.len() / 2 + 1
+    pub(crate) fn majority(&self) -> usize {
+        self.log().state().conf.voters.len() / 2 + 1
     }
 
     /// Whether a proposal would be taken if there were room.
-    pub(super) fn takes_proposals(&self) -> bool {
+    pub(crate) fn takes_proposals(&self) -> bool {
         self.leads() && self.node.raft.lead_transferee.is_none()
     }
 
     /// Up to where the log is applied.
-    pub(super) fn applied_place(&self) -> Option<Place> {
-        let index = self.log().state.applied;
+    pub(crate) fn applied_position(&self) -> Option<Position> {
+        let index = self.log().state().applied;
         let term = self.log().term(index).ok().filter(|_| index > 0)?;
-        Some(Place { term, index })
+        Some(Position { term, index })
     }
 
     /// Whether the log has this entry.
-    pub(super) fn has(&self, place: Place) -> bool {
+    pub(crate) fn has(&self, position: Position) -> bool {
         let log = &self.node.raft.raft_log;
-        place.index <= log.committed || log.term(place.index) == Ok(place.term)
+        position.index <= log.committed || log.term(position.index) == Ok(position.term)
     }
 
-    /// Whether log and data may be replaced by a copy that ends at `place`, which the leader of
-    /// the present term sends. Not if entries behind it would be lost that this replica may have
-    /// acknowledged.
-    pub(super) fn may_be_replaced_at(&self, place: Place) -> bool {
+    /// Whether the current leader's snapshot at `position` may replace log and data. It must not
+    /// discard later entries that this replica may have acknowledged.
+    pub(crate) fn may_be_replaced_at(&self, position: Position) -> bool {
         let log = &self.node.raft.raft_log;
-        let agrees = log.term(place.index) == Ok(place.term);
-        place.index >= log.committed && (place.index >= log.last_index() || !agrees)
+        let agrees = log.term(position.index) == Ok(position.term);
+        position.index >= log.committed && (position.index >= log.last_index() || !agrees)
     }
 
-    /// A copy has arrived, or will not.
-    pub(super) fn report_copy(&mut self, to: NodeId, complete: bool) {
+    /// Reports that a snapshot succeeded or failed.
+    pub(crate) fn report_snapshot(&mut self, to: NodeId, complete: bool) {
         let status = if complete { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
         for replica in self.replicas_on(to) {
             self.node.report_snapshot(replica, status);
         }
     }
 
-    /// What follows, if anything does. Whoever is asked to lead at once is told that it need not
-    /// wait for this replica's lease, if `releases`.
-    pub(super) fn ready(&mut self, releases: bool) -> Option<Ready> {
+    /// Takes the pending work, if any. With `releases`, the target of a leadership transfer is told
+    /// not to wait for this replica's lease.
+    pub(crate) fn ready(&mut self, releases: bool) -> Option<Ready> {
         if !self.node.has_ready() {
             return None;
         }
@@ -314,16 +306,16 @@ impl Consensus {
         let mut ready = Ready { number: found.number(), ..Ready::default() };
         let mut behind = Vec::new();
         let mut messages = found.take_messages();
-        let last_words =
+        let transfers =
             messages.iter_mut().filter(|m| m.get_msg_type() == MessageType::MsgTimeoutNow);
-        for message in last_words {
-            ready.hands_over = true;
+        for message in transfers {
+            ready.transfers_leadership = true;
             if releases {
                 RaftMessage::release(message);
             }
         }
-        ready.messages = letters(messages, &mut behind);
-        ready.promises = letters(found.take_persisted_messages(), &mut behind);
+        ready.messages = encode_all(messages, &mut behind);
+        ready.durable_messages = encode_all(found.take_persisted_messages(), &mut behind);
         ready.behind = behind;
         ready.committed = found.take_committed_entries();
         let number = |context: &[u8]| context.try_into().map(u64::from_be_bytes).ok();
@@ -339,32 +331,32 @@ impl Consensus {
         Some(ready)
     }
 
-    /// What the step with this number wrote is durable, and everything before it.
-    pub(super) fn persisted(&mut self, number: u64) {
+    /// Reports that this `Ready` and all earlier ones are durable.
+    pub(crate) fn persisted(&mut self, number: u64) {
         self.node.on_persist_ready(number);
         self.draw_timeout();
     }
 
-    /// The log's state says how far it is applied: tells the library.
-    pub(super) fn applied(&mut self) {
-        let applied = self.log().state.applied;
+    /// Reports the log's applied index to the library.
+    pub(crate) fn applied(&mut self) {
+        let applied = self.log().state().applied;
         self.node.advance_apply_to(applied);
     }
 
-    /// The other members, and up to which index each has the log for certain.
-    pub(super) fn others(&self) -> Vec<(NodeId, u64)> {
+    /// The other members and their match indexes.
+    pub(crate) fn others(&self) -> Vec<(NodeId, u64)> {
         let others = self.node.raft.prs().iter().filter(|(id, _)| **id != self.node.raft.id);
         let node = |id: u64| ReplicaId::from_raft(id).map(ReplicaId::node);
         others.filter_map(|(id, progress)| Some((node(*id)?, progress.matched))).collect()
     }
 
-    /// What the leader knows of a replica.
-    pub(super) fn progress(&self, replica: u64) -> Option<&Progress> {
+    /// The replication progress of a member.
+    pub(crate) fn progress(&self, replica: u64) -> Option<&Progress> {
         self.node.raft.prs().get(replica)
     }
 
-    /// What Raft calls the replicas of a node that are members.
-    pub(super) fn replicas_on(&self, node: NodeId) -> Vec<u64> {
+    /// The Raft ids of the members on a node.
+    pub(crate) fn replicas_on(&self, node: NodeId) -> Vec<u64> {
         let members = self.node.raft.prs().iter().map(|(id, _)| *id);
         let here = |id: &u64| ReplicaId::from_raft(*id).is_some_and(|id| id.node() == node);
         let mut replicas: Vec<u64> = members.filter(here).collect();
@@ -372,18 +364,113 @@ impl Consensus {
         replicas
     }
 
-    /// The library, for changes of membership.
-    pub(super) fn library(&mut self) -> &mut RawNode<Log> {
-        &mut self.node
-    }
-
     /// The log.
-    pub(super) fn log(&self) -> &Log {
+    pub(crate) fn log(&self) -> &Log {
         self.node.store()
     }
 
     /// The log, to note what is applied and what is dropped.
-    pub(super) fn log_mut(&mut self) -> &mut Log {
+    pub(crate) fn log_mut(&mut self) -> &mut Log {
         self.node.mut_store()
+    }
+
+    /// The library draws an election timeout whenever term or role change, from randomness of
+    /// its own: this replaces it by one that the seed decides.
+    fn draw_timeout(&mut self) {
+        let raft = &self.node.raft;
+        let present = (raft.term, raft.state);
+        if self.drawn != present {
+            self.set_timeout();
+        }
+    }
+
+    /// Draws from timeouts that no other voter uses. Ticks are aligned across nodes, so equal
+    /// timeouts would split the vote.
+    fn set_timeout(&mut self) {
+        let me = self.node.raft.id;
+        let voters = &self.log().state().conf.voters;
+        let number = voters.len().max(1);
+        let rank = voters.iter().filter(|&&voter| voter < me).count() % number;
+        let round = self.random.between(0, self.election_ticks / number);
+        let ticks = self.election_ticks + round * number + rank % self.election_ticks;
+        let raft = &mut self.node.raft;
+        raft.set_randomized_election_timeout(ticks);
+        self.drawn = (raft.term, raft.state);
+    }
+
+    /// Aborts a leadership transfer to this node.
+    fn abort_transfer_to(&mut self, from: NodeId) {
+        let raft = &mut self.node.raft;
+        let target = raft.lead_transferee.and_then(ReplicaId::from_raft);
+        if target.is_some_and(|target| target.node() == from) {
+            raft.abort_leader_transfer();
+        }
+    }
+
+    /// The heartbeats of all groups are due now. A leader that has sent its last ones at another
+    /// time takes some ticks at once, and is in step with the others from then on.
+    pub(crate) fn align_heartbeats(&mut self) {
+        while self.leads() && self.node.raft.heartbeat_elapsed() > 0 {
+            self.node.tick();
+        }
+    }
+
+    /// The commit index that a heartbeat to this node would carry.
+    pub(crate) fn committed_at(&self, node: NodeId) -> u64 {
+        let (_, committed) = self.last_and_committed();
+        let replicas = self.replicas_on(node);
+        let members = self.node.raft.prs();
+        let has = replicas.into_iter().filter_map(|id| members.get(id)).map(|p| p.matched);
+        has.min().unwrap_or(0).min(committed)
+    }
+
+    /// Commits what a majority has, of whichever term: a fault (Ongaro and Ousterhout, figure 8).
+    pub(crate) fn commit_by_count(&mut self) {
+        let raft = &mut self.node.raft;
+        if raft.state == StateRole::Leader {
+            let (index, _) = raft.mut_prs().maximal_committed_index();
+            raft.raft_log.commit_to(index);
+        }
+    }
+
+    /// The leader has said, as a heartbeat would, that this much is committed.
+    ///
+    /// # Errors
+    /// [`Corrupted`] if that shows that this replica has lost state.
+    pub(crate) fn may_commit(&mut self, commit: u64) -> Result<(), Corrupted> {
+        if commit <= self.last_and_committed().1 {
+            return Ok(());
+        }
+        let raft = &self.node.raft;
+        let (from, to, term) = (raft.leader_id, raft.id, raft.term);
+        let mut message = Message { from, to, term, commit, ..Message::default() };
+        message.set_msg_type(MessageType::MsgHeartbeat);
+        self.step(message)
+    }
+
+    /// Applies an entry that changes the members.
+    ///
+    /// # Errors
+    /// [`Corrupted`] if it is malformed.
+    pub(crate) fn change_members(&mut self, entry: &Entry) -> Result<(), Corrupted> {
+        let mut change = ConfChangeV2::default();
+        let known = entry.get_entry_type() == EntryType::EntryConfChangeV2;
+        if !known || change.merge_from_bytes(&entry.data).is_err() {
+            return Err(Corrupted("cannot decode a membership change"));
+        }
+        let conf = self.node.apply_conf_change(&change);
+        let conf = conf.map_err(|_| Corrupted("invalid membership change"))?;
+        self.log_mut().set_members(conf);
+        Ok(())
+    }
+
+    /// Proposes a membership change. It is dropped while another one is in flight.
+    pub(crate) fn propose_members(&mut self, change: ConfChangeV2) {
+        let _ = self.node.propose_conf_change(Vec::new(), change);
+    }
+
+    /// Starts a leadership transfer to the replica with this Raft id.
+    pub(crate) fn transfer_leader(&mut self, replica: u64) {
+        self.node.transfer_leader(replica);
     }
 }

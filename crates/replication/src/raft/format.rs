@@ -3,8 +3,7 @@
 use bytes::Bytes;
 use kvorum_core::format::{RAFT_CLIENTS, RAFT_SESSIONS, RAFT_STATE, UnknownFormat};
 
-use super::log::Home;
-use super::message::{check_entry, get_entry};
+use crate::raft::log::{LogKeys, check_entry, get_entry};
 
 /// Checks a record of [`KeyspaceId::RAFT`](kvorum_core::KeyspaceId::RAFT). This must pass for every
 /// record before a replica starts: one that cannot decode its state discards it as corrupt.
@@ -12,7 +11,7 @@ use super::message::{check_entry, get_entry};
 /// # Errors
 /// [`UnknownFormat`] if another release wrote it.
 pub fn check_record(key: &[u8], value: &[u8]) -> Result<(), UnknownFormat> {
-    match key.get(Home::PREFIX - 1) {
+    match key.get(LogKeys::PREFIX - 1) {
         Some(b's') => RAFT_STATE.check_record(value),
         Some(b'r') => RAFT_SESSIONS.check_record(value),
         Some(b'c') => RAFT_CLIENTS.check_record(value),

@@ -1,12 +1,11 @@
-//! What the fuzz target of frames between nodes checks of the letters inside them (`fuzz/README.md`).
+//! Round-trip check of Raft messages, for the fuzz target of peer frames (`fuzz/README.md`).
 
 use bytes::Bytes;
 use kvorum_core::NodeId;
 
-use super::message::RaftMessage;
+use crate::raft::message::RaftMessage;
 
-/// Reads what one replica of a group tells another: what can be read is written and read again as the
-/// same.
+/// Checks that a message that decodes survives encoding and decoding unchanged.
 ///
 /// # Panics
 /// If something changes on the way.

@@ -1,99 +1,102 @@
 //! Strong keyspaces: one Raft group per partition (Ongaro and Ousterhout, "In Search of an
-//! Understandable Consensus Algorithm", 2014), linearizable.
+//! Understandable Consensus Algorithm", 2014).
 //!
-//! A [`Replica`] is one replica of one group. What clients ask in one turn becomes one entry of
-//! the log (or few, if it is much), so that a majority has it after one frame to each peer and one
-//! sync on each node. The leader answers reads by itself while it has a lease; else they wait for one
-//! round that confirms that it still leads, which all reads of a turn share.
+//! Replicas that apply the same commands in the same order hold the same data. Raft makes them
+//! agree on that order, the *log*, and makes progress while a majority can communicate. raft-rs
+//! supplies elections and log replication, [`kvorum_commands`] the state machine, and this module
+//! the rest. A [`Replica`] does no I/O: each turn it takes inputs and emits effects.
 //!
-//! | module | what |
+//! # Elections
+//!
+//! Time is divided into numbered *terms*. A follower that hears no leader for a random election
+//! timeout, or loses its connection to it, starts the next term and asks for votes. A replica votes
+//! once per term and a candidate needs a majority, so a term has at most one leader. A *pre-vote*
+//! comes first, so that a replica that cannot win does not depose a healthy leader. A leader steps
+//! down when it sees a higher term or stops hearing from a majority.
+//!
+//! # Writes
+//!
+//! The leader batches the writes of a turn into an entry (a few, if they are large) and sends it
+//! with the index and term of the entry before. A follower accepts it only if it has that
+//! predecessor; otherwise the leader backs up to where their logs agree and overwrites the rest.
+//!
+//! ```text
+//! client         leader              follower
+//!   |--- put ----->|                    |
+//!   |              |----- append ------>|
+//!   |            fsync                fsync
+//!   |              |<------ ack --------|    durable on a majority: committed
+//!   |<--- ok ----apply                  |
+//!   |              |-- commit index -> apply (with the next append or heartbeat)
+//! ```
+//!
+//! An entry of the leader's term is *committed*, with all before it, once it is durable on a
+//! majority. It then survives every election: any two majorities overlap, and no replica votes for
+//! a candidate whose log is less up to date than its own. That argument fails for entries of
+//! earlier terms, so a new leader commits them indirectly, by appending a no-op.
+//!
+//! Entries carry the leader's time. This *log time*, not a replica's clock, decides versions and
+//! expiry. A write whose reply is lost may still commit, so a retry carries the same request id and
+//! gets the cached reply.
+//!
+//! # Reads
+//!
+//! Reads bypass the log, but a leader may have been deposed without knowing it. It answers alone
+//! only under a *lease*, which runs from the creation of its newest committed entry and which any
+//! successor waits out. Without one it first confirms its leadership with a heartbeat round. Leases
+//! assume that clocks run at nearly the same rate; reads at level `safe` do not use them.
+//!
+//! # Snapshots and membership
+//!
+//! Applied entries are compacted away. A follower that still needs them gets a *snapshot* of the
+//! partition, in chunks, and resumes from the log. A replica that has lost durable state could vote
+//! twice or help elect a leader that lacks committed entries, so it rejoins under a new id. That is
+//! the only membership change: the nodes of a group are fixed.
+//!
+//! # Layout
+//!
+//! Each module imports only from rows below its own. The golden scripts in this crate's
+//! `tests/raft/` show an election, a snapshot and a lease read message by message.
+//!
+//! | module | role |
 //! |---|---|
-//! | `replica` | the group as the shard sees it |
-//! | `running` | a replica whose log is whole: a turn of it |
-//! | `sync_token` | matches a completed sync to the `Ready` that waited for it |
-//! | `timing` | what a replica does because time has passed |
-//! | `rest` | how seldom it looks at the time while nothing is in flight |
-//! | `requests` | what becomes of a request when it arrives |
-//! | `proposals` | writes on their way into the log, and back as answers |
-//! | `room` | what is refused because it could not be applied |
-//! | `consensus` | the library `raft`, with everything that could make it panic kept away |
-//! | `log` | entries, term, vote and applied index, as records of the node's store |
-//! | `sessions` | what the last entries answered, so that nothing is done twice |
-//! | `clients` | what clients were answered that name their writes themselves |
-//! | `kept` | what is kept of an answer |
-//! | `ring` | all that, as records of the node's store |
-//! | `retention` | which entries are kept |
-//! | `state` | how far the log is applied, and who is a member |
-//! | `payload` | what an entry says |
-//! | `machine` | what it does to keys |
-//! | `action` | what one action makes of one value |
-//! | `decimal` | sums of decimal numbers |
-//! | `apply` | committed entries on their way through the machine into the store |
-//! | `reads` | reads that wait until it is known what they must see |
-//! | `reading` | how a leader and a follower find that out |
-//! | `lease` | when a leader may answer by itself, and when a new one must not answer yet |
-//! | `serve` | their answers |
-//! | `snapshot` | a copy of the partition for a replica that is too far behind, in pieces |
-//! | `aside` | what is set aside meanwhile, as it was |
-//! | `piece` | its pieces on the wire |
-//! | `stretch` | how two replicas find out that they hold the same, so that it is not sent |
-//! | `copying` | how a replica sends and receives one |
-//! | `solo` | for tests of other crates: the state machine without a group |
-//! | `message` | the encoding of Raft's messages |
-//! | `membership` | how a replica that lost something is replaced |
-//! | `id` | what Raft calls a replica |
-//! | `transfer` | the lead on its way to another replica |
-//! | `election` | election timeouts from a seed |
-//! | `fuzzing` | what a fuzz target checks |
+//! | `replica` | lifecycle, and the order of work in a turn |
+//! | `expiry` | removal of expired values |
+//! | `proposals` | writes awaiting a reply |
+//! | `apply` | feeds committed entries to the state machine |
+//! | `read`, `snapshot`, `leadership`, `membership` | the protocols around the log |
+//! | `consensus` | raft-rs, guarded against panics |
+//! | `message`, `dedup`, `admission` | wire format, reply cache, space checks |
+//! | `log` | entries and persistent state |
 //!
-//! **Invariant:** nothing of the library leaves this module, and nothing it sends leaves the node
-//! before what it promises is durable.
+//! **Invariant:** no raft-rs type leaves this module, and no vote or acknowledgement leaves the
+//! node before the state it vouches for is durable.
 
-mod action;
+mod admission;
 mod apply;
-mod aside;
-mod clients;
 mod consensus;
-mod copying;
-mod decimal;
-mod election;
+mod dedup;
+mod error;
+mod expiry;
 pub mod format;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 mod id;
-mod kept;
-mod lease;
+mod leadership;
 mod log;
-mod machine;
 mod membership;
 mod message;
 mod mutation;
 mod options;
-mod payload;
-mod piece;
 mod proposals;
-mod reading;
-mod reads;
+mod random;
+mod read;
 mod replica;
-mod requests;
-mod rest;
-mod retention;
-mod ring;
-mod room;
-mod running;
-mod serve;
-mod sessions;
 mod snapshot;
 #[cfg(any(test, feature = "testing"))]
 mod solo;
-mod state;
-mod stretch;
-mod sweep;
-mod sync_token;
 #[cfg(test)]
 mod tests;
-mod timing;
-mod transfer;
 
 pub use mutation::Mutation;
 pub use options::{Limits, Options};

@@ -1,10 +1,6 @@
-//! Deliberate faults: each breaks one rule, and a test proves that somebody notices.
+//! Deliberate faults: each breaks one rule, and a test proves that this is detected.
 //!
-//! Without the feature `mutations` the type has no values, every question here answers no, and
-//! the compiler removes both.
-
-use super::Options;
-use crate::questions::questions;
+//! Without the feature `mutations` the enum is empty and the checks compile away.
 
 /// A rule to break.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,10 +47,10 @@ pub enum Mutation {
     /// Do a write again that is sent again.
     #[cfg(any(test, feature = "mutations"))]
     ApplyTwice,
-    /// Forget at a start what the last entries answered.
+    /// Drop cached replies on restart.
     #[cfg(any(test, feature = "mutations"))]
     ForgetSessions,
-    /// Leave what they answered out of copies of the partition.
+    /// Leave cached replies out of snapshots.
     #[cfg(any(test, feature = "mutations"))]
     LoseSessionsInCopy,
 }
@@ -80,23 +76,4 @@ impl Mutation {
         Mutation::ForgetSessions,
         Mutation::LoseSessionsInCopy,
     ];
-}
-
-questions! {
-    promises_before_durable asks PromiseBeforeDurable;
-    reads_without_round asks ReadWithoutRound;
-    forgets_applied asks ForgetApplied;
-    keeps_identity asks KeepIdentity;
-    expires_by_own_clock asks ExpireByOwnClock;
-    refuses_proposed asks RefuseProposed;
-    leases_by_wall_clock asks LeaseByWallClock;
-    keeps_released_lease asks LeaseAfterTransfer;
-    does_not_wait_for_leases asks NoWaitForLease;
-    keeps_reads_of_followers asks FollowerReadSurvivesTerm;
-    follows_without_asking asks FollowerReadWithoutIndex;
-    forgets_how_old asks StaleWithoutBound;
-    commits_by_count asks CommitOlderByCount;
-    applies_twice asks ApplyTwice;
-    forgets_sessions asks ForgetSessions;
-    loses_sessions_in_copy asks LoseSessionsInCopy;
 }

@@ -1,14 +1,14 @@
-//! Writes on their way into the log, and back as answers.
+//! Batches writes into log entries and routes the results back to their clients.
 
 use std::collections::VecDeque;
 
 use kvorum_core::{Error, Executed, Mono, NodeId};
 
-use super::apply::Applied;
-use super::consensus::{Consensus, Place};
-use super::options::Options;
-use super::payload::{Command, Payload};
-use super::reads::Waiting;
+use crate::raft::apply::Applied;
+use crate::raft::consensus::Consensus;
+use crate::raft::log::{Command, Payload, Position};
+use crate::raft::options::Options;
+use crate::raft::read::PendingRead;
 use crate::{Event, Outbox, Ticket};
 
 /// The queue an [`Error::Overloaded`] names.
@@ -16,72 +16,72 @@ const LOG: &str = "the log of the partition";
 
 /// A write that has arrived.
 #[derive(Debug)]
-pub(super) struct Write {
-    pub(super) ticket: Ticket,
-    pub(super) deadline: Mono,
+pub(crate) struct PendingWrite {
+    pub(crate) ticket: Ticket,
+    pub(crate) deadline: Mono,
     /// Bytes of the log that it takes at most, unless it makes a value longer.
-    pub(super) weight: usize,
-    pub(super) command: Command,
+    pub(crate) weight: usize,
+    pub(crate) command: Command,
 }
 
 /// Writes that have no answer yet.
 #[derive(Debug, Default)]
-pub(super) struct Proposals {
+pub(crate) struct Proposals {
     /// Those of this turn.
-    arrived: Vec<Write>,
-    /// Reads that want time to pass.
-    late: Vec<Waiting>,
+    arrived: Vec<PendingWrite>,
+    /// Reads that need log time to advance.
+    late: Vec<PendingRead>,
     /// An entry is wanted even without commands: for the leader's lease, or for its time.
     renews: bool,
-    /// The entries in flight, in the order of their places.
+    /// The entries in flight, in the order of their positions.
     proposed: VecDeque<Proposed>,
     bytes: usize,
 }
 
-/// An entry in flight: who waits for its commands, in their order, and which reads wait for it.
+/// An entry in flight, with the tickets of its commands and the reads that wait for it.
 #[derive(Debug)]
 struct Proposed {
-    place: Place,
+    position: Position,
     commands: Vec<Option<(Ticket, Mono)>>,
     bytes: usize,
-    reads: Vec<Waiting>,
+    reads: Vec<PendingRead>,
 }
 
 impl Proposals {
     /// Whether nothing is on its way.
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         let nothing = self.arrived.is_empty() && self.late.is_empty();
         nothing && self.proposed.is_empty() && !self.renews
     }
 
     /// Adds a write.
-    pub(super) fn push(&mut self, write: Write) {
+    pub(crate) fn push(&mut self, write: PendingWrite) {
         self.bytes += write.weight;
         self.arrived.push(write);
     }
 
-    /// Adds a read that can be answered when an entry of the present time is applied.
-    pub(super) fn push_time(&mut self, read: Waiting) {
+    /// Adds a read that can be answered when an entry of the current time is applied.
+    pub(crate) fn push_deferred_read(&mut self, read: PendingRead) {
         self.late.push(read);
     }
 
     /// Asks for an entry, whether there are commands or not.
-    pub(super) const fn renew(&mut self) {
+    pub(crate) const fn renew(&mut self) {
         self.renews = true;
     }
 
     /// Bytes of the writes that have no answer yet.
-    pub(super) const fn bytes(&self) -> usize {
+    pub(crate) const fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Entries in flight.
-    pub(super) fn entries(&self) -> usize {
+    pub(crate) fn entries(&self) -> usize {
         self.proposed.len()
     }
 
-    /// Proposes what has arrived: one entry, or few if it is much.
-    pub(super) fn propose(
+    /// Proposes the queued writes, in entries of about `entry_bytes`.
+    pub(crate) fn propose(
         &mut self,
         consensus: &mut Consensus,
         time_ms: u64,
@@ -104,22 +104,23 @@ impl Proposals {
                 payload.commands.push(write.command);
             }
             let reads = std::mem::take(&mut reads);
-            let Some(place) = consensus.propose(payload.encode()) else {
+            let Some(position) = consensus.propose(payload.encode()) else {
                 self.bytes -= bytes;
                 refuse(consensus, commands, reads, out);
                 continue;
             };
             out.count(Event::Proposed);
-            self.proposed.push_back(Proposed { place, commands, bytes, reads });
+            self.proposed.push_back(Proposed { position, commands, bytes, reads });
         }
     }
 
     /// Answers the writes that have been applied. Returns the reads that waited for that.
-    pub(super) fn settle(&mut self, applied: Vec<Applied>, out: &mut Outbox) -> Vec<Waiting> {
+    pub(crate) fn settle(&mut self, applied: Vec<Applied>, out: &mut Outbox) -> Vec<PendingRead> {
         let mut reads = Vec::new();
-        for Applied { place, reply } in applied {
-            self.forget_overwritten(place, out);
-            let Some(front) = self.proposed.front_mut().filter(|front| front.place == place) else {
+        for Applied { position, reply } in applied {
+            self.forget_overwritten(position, out);
+            let Some(front) = self.proposed.front_mut().filter(|front| front.position == position)
+            else {
                 continue;
             };
             if let Some((number, outcome)) = reply {
@@ -135,12 +136,12 @@ impl Proposals {
         reads
     }
 
-    /// What another leader's entry at `place` has taken the place of will never be executed: an
-    /// entry of an older term at this place or behind it is in no log that can still win.
-    fn forget_overwritten(&mut self, place: Place, out: &mut Outbox) {
+    /// Fails the proposals superseded by another leader's entry at `position`. An entry of an older
+    /// term at or after it is in no log that can still win an election.
+    fn forget_overwritten(&mut self, position: Position, out: &mut Outbox) {
         let lost = |front: &mut Proposed| {
-            front.place.index < place.index
-                || (front.place != place && front.place.term < place.term)
+            front.position.index < position.index
+                || (front.position != position && front.position.term < position.term)
         };
         while let Some(lost) = self.proposed.pop_front_if(lost) {
             self.bytes -= lost.bytes;
@@ -152,15 +153,15 @@ impl Proposals {
     }
 
     /// Takes the reads: another leader may have committed more than they may see.
-    pub(super) fn take_reads(&mut self) -> Vec<Waiting> {
+    pub(crate) fn take_reads(&mut self) -> Vec<PendingRead> {
         let proposed = self.proposed.iter_mut().flat_map(|proposed| proposed.reads.drain(..));
-        let mut reads: Vec<Waiting> = proposed.collect();
+        let mut reads: Vec<PendingRead> = proposed.collect();
         reads.append(&mut self.late);
         reads
     }
 
     /// Takes those whose callers have stopped waiting, and whether they may have been executed.
-    pub(super) fn take_overdue(&mut self, now: Mono) -> Vec<(Ticket, Executed)> {
+    pub(crate) fn take_overdue(&mut self, now: Mono) -> Vec<(Ticket, Executed)> {
         let mut overdue = Vec::new();
         for proposed in &mut self.proposed {
             let commands = proposed.commands.iter_mut();
@@ -172,9 +173,8 @@ impl Proposals {
         overdue
     }
 
-    /// This replica leads no more, or anew. What is proposed may still be executed, so nothing is
-    /// said of it yet.
-    pub(super) fn deposed(&mut self, options: &Options, leader: Option<NodeId>, out: &mut Outbox) {
+    /// Handles a change of leader or term. Proposed entries may still commit, so they stay pending.
+    pub(crate) fn deposed(&mut self, options: &Options, leader: Option<NodeId>, out: &mut Outbox) {
         if options.refuses_proposed() {
             for (ticket, _) in self.take_all() {
                 out.reply(ticket, Err(Error::NotLeader { leader }));
@@ -183,7 +183,7 @@ impl Proposals {
     }
 
     /// Takes all, and whether they may have been executed.
-    pub(super) fn take_all(&mut self) -> Vec<(Ticket, Executed)> {
+    pub(crate) fn take_all(&mut self) -> Vec<(Ticket, Executed)> {
         let mut all = Vec::new();
         self.bytes = 0;
         all.extend(self.arrived.drain(..).map(|write| (write.ticket, Executed::No)));
@@ -201,7 +201,7 @@ impl Proposals {
 fn refuse(
     consensus: &Consensus,
     commands: Vec<Option<(Ticket, Mono)>>,
-    reads: Vec<Waiting>,
+    reads: Vec<PendingRead>,
     out: &mut Outbox,
 ) {
     let error = if consensus.takes_proposals() {

@@ -1,16 +1,16 @@
-//! A strong keyspace on its own, for the tests of other crates: the real state machine and a store
-//! in memory, without a log, peers or a leader. What it is asked happens at once.
+//! A test double for strong keyspaces: the real state machine over an in-memory store, without
+//! replication. Requests complete at once.
 
 use std::ops::RangeInclusive;
 
+use kvorum_commands::{ApplyContext, ReadError, Reader, StateMachine, command_version};
 use kvorum_core::{Error, Hlc, Op, Outcome, Reply, Request, Slot};
 
-use super::machine::{self, Apply, Overlay};
-use super::options::Limits;
-use super::serve::{NotYet, Reader};
 use crate::memory_store::MemoryStore;
+use crate::raft::log::Command;
+use crate::raft::options::Limits;
 
-/// The keys of strong keyspaces.
+/// An unreplicated strong keyspace.
 #[derive(Debug, Default)]
 pub struct Solo {
     store: MemoryStore,
@@ -41,24 +41,25 @@ impl Solo {
             let mut reader = Reader { store, slots, time_ms: wall_ms, wall_ms };
             return match reader.answer(request) {
                 Ok(outcome) => outcome,
-                Err(NotYet::TimeMustPass | NotYet::Corrupted(_)) => {
-                    Err(Error::invalid("the store in memory is damaged"))
+                Err(ReadError::LogTimeBehind | ReadError::Corrupted(_)) => {
+                    Err(Error::invalid("the in-memory store is corrupt"))
                 }
             };
         }
-        let command = machine::command(request.keyspace, None, None, request.op.clone())
-            .ok_or(Error::invalid("this is no write"))?;
+        let command = Command::new(request.keyspace, None, None, request.op.clone())
+            .ok_or(Error::invalid("this is not a write"))?;
         self.clock = self.clock.next().max(Hlc::from_wall_ms(wall_ms));
-        let mut overlay = Overlay::default();
-        let mut apply = Apply {
-            store: &mut self.store,
-            overlay: &mut overlay,
-            version: Apply::version(self.clock, 0),
+        let mut machine = StateMachine::default();
+        let context = ApplyContext {
+            version: command_version(self.clock, 0),
             time_ms: wall_ms,
             max_bytes: Limits::SERVER.max_write_bytes,
+            majority: 2,
         };
-        let done = apply.run(&command, 2).map_err(|_| Error::invalid("the store is damaged"));
-        overlay.commit(Vec::new(), &mut self.store);
+        let done = machine
+            .apply(&mut self.store, command.keyspace, &command.operation, context)
+            .map_err(|_| Error::invalid("the in-memory store is corrupt"));
+        machine.commit(Vec::new(), &mut self.store);
         self.store.sync();
         done
     }

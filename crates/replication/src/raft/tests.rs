@@ -1,13 +1,15 @@
-//! A group of replicas in a world of one seed, and what must hold of it.
+//! Tests of a whole Raft group in a seeded simulation.
 
-mod copies;
+mod dedup;
+mod golden;
 mod histories;
 mod hostile;
+mod idle;
 mod leadership;
 mod leases;
 mod linear;
 mod replacement;
-mod rest;
 mod scripts;
-mod sessions;
+mod snapshots;
+mod transactions;
 mod world;

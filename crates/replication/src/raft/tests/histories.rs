@@ -77,19 +77,19 @@ fn number(value: &[u8]) -> u64 {
 impl Run {
     fn new(seed: u64, mutation: Option<Mutation>) -> Run {
         let mut world = World::without_rule(seed, NODES, mutation);
-        world.slowest_sync = [500, 5_000, 100_000][world.draw.between(0, 3)];
-        if world.draw.between(0, 2) == 0 {
-            // Whoever is behind needs a copy, and many pieces of it.
+        world.slowest_sync = [500, 5_000, 100_000][world.random.between(0, 3)];
+        if world.random.between(0, 2) == 0 {
+            // Whoever is behind needs a snapshot, and many chunks of it.
             world.limits.kept_log_bytes = 0;
             world.limits.lagging_log_bytes = 0;
             world.limits.least_dropped = 1;
             world.limits.piece.items = 1;
             // All that is set aside for that goes to the store.
-            world.limits.aside_bytes = 0;
+            world.limits.preimage_bytes = 0;
         }
-        world.loss = [0, 0, 2, 10][world.draw.between(0, 4)];
+        world.loss = [0, 0, 2, 10][world.random.between(0, 4)];
         for id in (1..=3).map(node) {
-            let skew_ms = [0, 0, 400, 10_000, -10_000][world.draw.between(0, 5)];
+            let skew_ms = [0, 0, 400, 10_000, -10_000][world.random.between(0, 5)];
             world.skew_ms.insert(id, skew_ms);
         }
         let clients =
@@ -113,7 +113,7 @@ impl Run {
         self.values += 1_000_000;
         let new = self.values;
         let text = || bytes::Bytes::from(new.to_string());
-        match self.world.draw.between(0, 10) {
+        match self.world.random.between(0, 10) {
             0..=3 => (Did::Read(None), Op::Get { key, want: Want::Value }),
             4..=5 => {
                 (Did::Wrote(new), Op::Put { key, value: text(), expiry: Expiry::Never, tag: 0 })
@@ -142,18 +142,18 @@ impl Run {
     }
 
     fn ask(&mut self, client: usize) {
-        let at = self.world.draw.between(0, KEYS);
+        let at = self.world.random.between(0, KEYS);
         let (act, op) = self.invent(at);
         let operation = Operation { began: self.world.now.0, ended: None, act };
-        let level = match self.world.draw.between(0, 8) {
+        let level = match self.world.random.between(0, 8) {
             _ if op.is_write() => None,
             0 | 1 => Some(Consistency::Safe),
             2 | 3 => Some(Consistency::Follower),
-            4 => Some(Consistency::Stale { max_ms: [0, 50, 400][self.world.draw.between(0, 3)] }),
+            4 => Some(Consistency::Stale { max_ms: [0, 50, 400][self.world.random.between(0, 3)] }),
             _ => Some(Consistency::Lease),
         };
         if level.is_some_and(Consistency::by_any_replica) {
-            self.clients[client].node = node(self.world.draw.between(1, 4));
+            self.clients[client].node = node(self.world.random.between(1, 4));
         }
         let asker = &mut self.clients[client];
         asker.named += 1;
@@ -166,7 +166,7 @@ impl Run {
     fn send(&mut self, client: usize, mut asked: Asked) {
         let target = self.clients[client].node;
         if !self.world.is_alive(target) {
-            self.clients[client].node = node(self.world.draw.between(1, 4));
+            self.clients[client].node = node(self.world.random.between(1, 4));
             if asked.name.since.is_some() {
                 self.unsure(client, asked);
             }
@@ -189,7 +189,7 @@ impl Run {
     /// What was asked may have been done: it is sent again, unless the client loses timeout.
     fn unsure(&mut self, client: usize, mut asked: Asked) {
         asked.tries += 1;
-        let patient = asked.tries < TRIES && self.world.draw.between(0, 20) > 0;
+        let patient = asked.tries < TRIES && self.world.random.between(0, 20) > 0;
         if matches!(asked.operation.act, Did::Read(_)) || !patient {
             return self.note(asked.at, asked.operation);
         }
@@ -200,9 +200,9 @@ impl Run {
     /// Now and then a client loses the connection to the node that it asked to write, and that may
     /// be at work.
     fn lose_connection(&mut self, client: usize) {
-        let lost = |asked: &mut Asked| asked.op.is_write() && self.world.draw.between(0, 8) == 0;
+        let lost = |asked: &mut Asked| asked.op.is_write() && self.world.random.between(0, 8) == 0;
         if let Some(asked) = self.clients[client].waiting.take_if(lost) {
-            self.clients[client].node = node(self.world.draw.between(1, 4));
+            self.clients[client].node = node(self.world.random.between(1, 4));
             self.unsure(client, asked);
         }
     }
@@ -237,7 +237,7 @@ impl Run {
         let unsure = asked.name.since.is_some();
         match (outcome, &mut asked.operation.act) {
             (Err(Error::NotLeader { leader }), _) => {
-                let other = node(self.world.draw.between(1, 4));
+                let other = node(self.world.random.between(1, 4));
                 self.clients[client].node = leader.unwrap_or(other);
                 if leader.is_some() {
                     // Nothing was executed now, so asking again is the same operation.
@@ -278,18 +278,18 @@ impl Run {
     fn disturb(&mut self) {
         // Clients are connected to all nodes, not only to the one that leads.
         for client in 0..CLIENTS {
-            if self.world.draw.between(0, 2) == 0 {
-                self.clients[client].node = node(self.world.draw.between(1, 4));
+            if self.world.random.between(0, 2) == 0 {
+                self.clients[client].node = node(self.world.random.between(1, 4));
             }
         }
-        let (mut one, other) = (self.world.draw.between(1, 4), self.world.draw.between(1, 4));
+        let (mut one, other) = (self.world.random.between(1, 4), self.world.random.between(1, 4));
         // What happens to the leader matters most.
         if let Some(leader) =
-            self.world.some_leader().filter(|_| self.world.draw.between(0, 2) == 0)
+            self.world.some_leader().filter(|_| self.world.random.between(0, 2) == 0)
         {
             one = leader.get() as usize;
         }
-        match self.world.draw.between(0, 17) {
+        match self.world.random.between(0, 17) {
             10 => self.world.pause(node(one)),
             // It hears nothing, and does not know.
             11 => {
@@ -299,9 +299,9 @@ impl Run {
                 }
             }
             12 => {
-                let jump_ms = [-5000, -600, 600, 5000][self.world.draw.between(0, 4)];
+                let jump_ms = [-5000, -600, 600, 5000][self.world.random.between(0, 4)];
                 *self.world.skew_ms.entry(node(one)).or_default() += jump_ms;
-                if self.world.draw.between(0, 2) == 0 {
+                if self.world.random.between(0, 2) == 0 {
                     self.deafen(one);
                     self.silence(one);
                     self.world.lose(node(one));
@@ -309,7 +309,7 @@ impl Run {
             }
             // It gives up its lead, and does not hear what comes of it.
             13 => {
-                self.world.hand_over(node(one), node(other));
+                self.world.transfer_leadership(node(one), node(other));
                 self.deafen(one);
             }
             // With two of three disks lost, nobody could say what was committed.
@@ -378,7 +378,7 @@ impl Run {
 
     fn run(&mut self, rounds: usize) {
         for round in 0..rounds {
-            if self.world.draw.between(0, 12) == 0 {
+            if self.world.random.between(0, 12) == 0 {
                 self.disturb();
             }
             for client in 0..CLIENTS {
@@ -386,7 +386,7 @@ impl Run {
                     self.lose_connection(client);
                     continue;
                 }
-                if self.world.draw.between(0, 3) > 0 {
+                if self.world.random.between(0, 3) > 0 {
                     continue;
                 }
                 match self.clients[client].again.take() {
@@ -394,7 +394,7 @@ impl Run {
                     None => self.ask(client),
                 }
             }
-            let span = Duration::from_micros(self.world.draw.between(200, 60_000) as u64);
+            let span = Duration::from_micros(self.world.random.between(200, 60_000) as u64);
             let until = self.world.now + span;
             while self.world.step(until) {
                 self.hear();
@@ -434,7 +434,7 @@ impl Run {
                 self.violation |= !is_linearizable(&with, &None);
                 assert!(!self.violation || self.expected, "key {at}: {with:#?}");
             }
-            // What has no answer may still happen, so the next stretch must allow for it.
+            // What has no answer may still happen, so the next range must allow for it.
             history.retain(|operation| operation.ended.is_none());
             let started = self.world.now.0;
             let known = value.map_or(Did::Deleted, Did::Wrote);

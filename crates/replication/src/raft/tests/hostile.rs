@@ -1,4 +1,4 @@
-//! Late messages, broken peers, bad disks and bad luck: what none of them can do.
+//! Safety under late messages, faulty peers and failing disks.
 
 use std::time::Duration;
 
@@ -9,9 +9,8 @@ use kvorum_core::{
 use raft::eraftpb::{Entry, Message as RawMessage, MessageType};
 
 use super::super::id::ReplicaId;
-use super::super::membership::Join;
-use super::super::message::RaftMessage;
-use super::super::payload::Payload;
+use super::super::log::Payload;
+use super::super::message::{Join, RaftMessage};
 use super::world::{PARTITION, WALL_MS, World, stored};
 use crate::raft::Mutation;
 use crate::{Event, Input, Message};
@@ -180,13 +179,13 @@ fn an_old_wish_to_join_does_not_replace_a_replica_that_answers() {
 fn a_request_that_meets_a_corrupted_log_is_answered() {
     let mut world = led();
     world.crash(node(2));
-    world.corruption_log(node(2));
+    world.corrupt_log(node(2));
     world.restart(node(2));
     let ticket = world.ask(node(2), put("k", "v"), Duration::from_secs(1));
     assert_eq!(world.answers_to(ticket), [&Err(Error::NotLeader { leader: None })]);
     world.run(Duration::from_secs(5));
     assert_eq!(world.counted(Event::Corrupt), 1);
-    assert_eq!(world.given_up, [(node(2), "what is remembered fails its checksum")]);
+    assert_eq!(world.given_up, [(node(2), "a dedup record fails its checksum")]);
     world.crash(node(3));
     world.insist(put("k", "w")).unwrap();
 }
@@ -194,13 +193,13 @@ fn a_request_that_meets_a_corrupted_log_is_answered() {
 #[test]
 fn what_was_durable_of_a_former_replica_is_not_taken_for_what_its_successor_wrote() {
     let mut world = led();
-    let before = world.life(node(3));
+    let before = world.incarnation(node(3));
     world.turn(node(3), vec![Input::Rebuild]);
     world.run(Duration::from_millis(10));
-    assert!(world.life(node(3)) > before);
+    assert!(world.incarnation(node(3)) > before);
 }
 
-/// How many pieces of a copy a follower gets that has not heard of 8 MiB of entries.
+/// How many chunks of a snapshot a follower gets that has not heard of 8 MiB of entries.
 fn pieces_for_one_that_lags(node_log_bytes: usize) -> usize {
     let mut world = World::new(25, 3);
     world.limits.node_log_bytes = node_log_bytes;
@@ -218,7 +217,7 @@ fn pieces_for_one_that_lags(node_log_bytes: usize) -> usize {
     world.cut.clear();
     world.run(Duration::from_secs(3));
     assert!(stored(&mut world, b"k127").iter().all(Option::is_some));
-    world.pieces
+    world.chunks
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Who leads, where some had better not.
+//! Leader placement and leadership transfer.
 
 use std::time::Duration;
 

@@ -1,11 +1,10 @@
-//! Who may answer a read, and when: leases, followers, and answers that may be old.
+//! Lease reads, follower reads and bounded-staleness reads.
 
 use std::time::Duration;
 
 use kvorum_core::{Consistency, Error, Executed, Expiry, Mono, NodeId, Op, Outcome, Reply, Want};
 
-use super::super::message::RaftMessage;
-use super::super::reading::{Front, Told};
+use super::super::message::{RaftMessage, ReadIndex, ReadIndexResponse};
 use super::world::World;
 use crate::raft::{Limits, Mutation};
 use crate::{Input, Ticket};
@@ -245,7 +244,7 @@ fn nobody_waits_for_a_leader_that_has_handed_over() {
     let mut world = written(9, "v", None);
     world.run(ms(20));
     let begun = world.now;
-    world.hand_over(node(1), node(2));
+    world.transfer_leadership(node(1), node(2));
     let over = write_elsewhere(&mut world, "w").since(begun);
     assert!(over < ms(100), "{over:?}");
 }
@@ -260,7 +259,7 @@ fn answers_after_handing_over(mutation: Option<Mutation>, arrives: bool) -> bool
             world.cut.insert((node(1), node(other)));
         }
     }
-    world.hand_over(node(1), node(2));
+    world.transfer_leadership(node(1), node(2));
     if arrives {
         write_elsewhere(&mut world, "new");
     }
@@ -340,8 +339,12 @@ fn shows_what_is_not_settled(mutation: Option<Mutation>) -> bool {
     let reading = world.ask_at(Some(Consistency::Follower), node(3), get(), Duration::from_secs(5));
     let (term, last) = world.last(node(1));
     let number = world.asked.last().copied().unwrap();
-    let front = Some(Front { index: last + 2, commit: last });
-    world.deliver(node(1), node(3), &RaftMessage::Told(Told { number, term, front }));
+    let read_index = Some(ReadIndex { index: last + 2, commit: last });
+    world.deliver(
+        node(1),
+        node(3),
+        &RaftMessage::ReadIndexResponse(ReadIndexResponse { number, term, read_index }),
+    );
     assert_eq!(answer(&world, reading), None);
     cut_off(&mut world, 1, true);
     world.run(ms(150));

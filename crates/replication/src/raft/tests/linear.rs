@@ -1,4 +1,4 @@
-//! What operations on one key do, and what their clients were told.
+//! The single-key model for the linearizability checker.
 
 use crate::linearizability::{self, Act};
 

@@ -19,14 +19,14 @@ fn the_next_disk_may_be_wiped_the_moment_a_replica_is_rebuilt() {
         world.insist(put(0)).unwrap();
         world.loss = if seed % 2 == 0 { 0 } else { 10 };
         for round in 0..6 {
-            let node = NodeId::new(world.draw.between(1, 4).try_into().unwrap()).unwrap();
+            let node = NodeId::new(world.random.between(1, 4).try_into().unwrap()).unwrap();
             world.crash(node);
             world.wipe(node);
             let deadline = world.now + TIMEOUT;
             while world.rebuilding.contains(&node) {
                 assert!(world.step(deadline), "seed {seed}, round {round}: {node} is stuck");
                 if let Some(leader) = world.some_leader()
-                    && world.draw.between(0, 20) == 0
+                    && world.random.between(0, 20) == 0
                 {
                     world.ask(leader, put(1), TIMEOUT);
                 }
@@ -47,7 +47,7 @@ fn a_replica_that_restarts_before_it_votes_again_is_still_rebuilding() {
     world.run(Duration::from_secs(1));
     world.crash(second);
     world.crash(third);
-    world.corruption_log(third);
+    world.corrupt_log(third);
     for _ in 0..2 {
         world.crash(third);
         world.restart(third);

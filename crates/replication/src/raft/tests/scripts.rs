@@ -1,4 +1,4 @@
-//! What a group does, told step by step.
+//! Step-by-step scenarios of a group.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Replicas, their stores, and everything that can happen between them, in virtual time.
+//! Simulated replicas, stores and network, in virtual time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,9 +11,11 @@ use kvorum_core::{
 use raft::eraftpb::EntryType;
 use raft::{GetEntriesContext, Storage};
 
-use super::super::election::Draw;
-use super::super::log::{Home, Log};
+use super::super::log::LogKeys;
 use super::super::message::RaftMessage;
+use super::super::random::SplitMix;
+use super::super::replica::recover;
+use super::super::snapshot::has_preimages;
 use super::super::{Limits, Mutation, Options, Replica};
 use crate::memory_store::MemoryStore;
 use crate::pace::Pace;
@@ -41,7 +43,7 @@ pub(super) struct Node {
 /// The world.
 pub(super) struct World {
     pub(super) now: Mono,
-    pub(super) draw: Draw,
+    pub(super) random: SplitMix,
     seed: u64,
     mutation: Option<Mutation>,
     pub(super) limits: Limits,
@@ -64,12 +66,12 @@ pub(super) struct World {
     pub(super) fastest_sync: usize,
     /// Connections stand while nothing gets through.
     pub(super) hide_cuts: bool,
-    /// Pieces of copies that have been sent.
-    pub(super) pieces: usize,
+    /// Chunks of snapshots that have been sent.
+    pub(super) chunks: usize,
     /// How many records they held.
     pub(super) records: usize,
     /// The most records that one of them held.
-    pub(super) largest_piece: usize,
+    pub(super) largest_chunk: usize,
     sent: u64,
     tickets: u64,
     pace: Pace,
@@ -128,7 +130,7 @@ impl World {
         let members: Vec<NodeId> = (1..=replicas).filter_map(NodeId::new).collect();
         let mut world = World {
             now: Mono(0),
-            draw: Draw::new(seed),
+            random: SplitMix::new(seed),
             seed,
             mutation,
             limits: Limits::SERVER,
@@ -144,9 +146,9 @@ impl World {
             slowest_sync: 3000,
             fastest_sync: 50,
             hide_cuts: false,
-            pieces: 0,
+            chunks: 0,
             records: 0,
-            largest_piece: 0,
+            largest_chunk: 0,
             sent: 0,
             tickets: 0,
             pace: Pace::default(),
@@ -264,9 +266,9 @@ impl World {
     }
 
     /// Lets a node that leads ask another one to lead instead.
-    pub(super) fn hand_over(&mut self, from: NodeId, to: NodeId) {
+    pub(super) fn transfer_leadership(&mut self, from: NodeId, to: NodeId) {
         if let Some(node) = self.nodes.get_mut(&from).filter(|node| node.alive) {
-            node.replica.hand_over(to);
+            node.replica.transfer_leadership(to);
             self.turn(from, Vec::new());
         }
     }
@@ -344,7 +346,7 @@ impl World {
         self.nodes[&node].alive
     }
 
-    /// Hands a node a letter, whoever wrote it.
+    /// Hands a node a message, whoever wrote it.
     pub(super) fn deliver(&mut self, from: NodeId, to: NodeId, body: &RaftMessage) {
         self.turn(to, vec![Input::Message { from, message: Message::Raft(body.encode()) }]);
     }
@@ -405,16 +407,16 @@ impl World {
                     (None, Effect::Send { to, message, .. }) => {
                         self.sent += 1;
                         match raft_message(&message) {
-                            Some(RaftMessage::Piece(piece)) => {
-                                self.pieces += 1;
-                                let records = piece.records().len();
+                            Some(RaftMessage::Chunk(chunk)) => {
+                                self.chunks += 1;
+                                let records = chunk.records().len();
                                 self.records += records;
-                                self.largest_piece = self.largest_piece.max(records);
+                                self.largest_chunk = self.largest_chunk.max(records);
                             }
-                            Some(RaftMessage::Ask(number)) => self.asked.push(number),
+                            Some(RaftMessage::ReadIndexRequest(number)) => self.asked.push(number),
                             _ => {}
                         }
-                        let lost = self.draw.between(0, 100) < self.loss;
+                        let lost = self.random.between(0, 100) < self.loss;
                         if self.hung.contains(&id) {
                             self.kept_back.push((id, to, message));
                             continue;
@@ -422,7 +424,7 @@ impl World {
                         if lost || self.cut.contains(&(id, to)) {
                             continue;
                         }
-                        let delay = Duration::from_micros(self.draw.between(100, 2000) as u64);
+                        let delay = Duration::from_micros(self.random.between(100, 2000) as u64);
                         self.in_flight.insert((self.now + delay, self.sent), (id, to, message));
                     }
                     (None, Effect::Rebuilt { .. }) => {
@@ -439,7 +441,7 @@ impl World {
         }
         if node.syncing.is_none() && node.store.last() > node.store.durable() {
             let delay = Duration::from_micros(
-                self.draw.between(self.fastest_sync, self.slowest_sync) as u64,
+                self.random.between(self.fastest_sync, self.slowest_sync) as u64,
             );
             node.syncing = Some((self.now + delay, node.store.last()));
         }
@@ -459,7 +461,7 @@ impl World {
                 Effect::Notify { number, .. } => inputs.push(Input::Durable(number)),
                 Effect::Send { to, message, .. } if !self.cut.contains(&(id, to)) => {
                     self.sent += 1;
-                    let delay = Duration::from_micros(self.draw.between(100, 2000) as u64);
+                    let delay = Duration::from_micros(self.random.between(100, 2000) as u64);
                     self.in_flight.insert((self.now + delay, self.sent), (id, to, message));
                 }
                 Effect::Reply { ticket, outcome, .. } => self.answers.push((id, ticket, outcome)),
@@ -499,11 +501,21 @@ impl World {
         true
     }
 
+    /// The message that is next to arrive, with its sequence number, sender and receiver.
+    pub(super) fn next_message(&self) -> Option<(u64, NodeId, NodeId, RaftMessage)> {
+        let ((_, number), (from, to, message)) = self.in_flight.first_key_value()?;
+        Some((*number, *from, *to, raft_message(message)?))
+    }
+
+    pub(super) fn is_in_flight(&self, number: u64) -> bool {
+        self.in_flight.keys().any(|(_, sent)| *sent == number)
+    }
+
     /// Term and index of the last entry that a node has stored.
     pub(super) fn last(&mut self, node: NodeId) -> (u64, u64) {
-        let home = Home { slot: Slot::new(0).unwrap(), partition: PARTITION };
+        let keys = LogKeys { slot: Slot::new(0).unwrap(), partition: PARTITION };
         let store = &mut self.nodes.get_mut(&node).unwrap().store;
-        let log = Log::load(home, &[], store).unwrap();
+        let (log, _) = recover(keys, &[], store).unwrap();
         (log.term(log.last()).unwrap(), log.last())
     }
 
@@ -514,28 +526,28 @@ impl World {
 
     /// How many entries of the log that a node has stored change the members.
     pub(super) fn changes_of_members(&mut self, node: NodeId) -> usize {
-        let home = Home { slot: Slot::new(0).unwrap(), partition: PARTITION };
+        let keys = LogKeys { slot: Slot::new(0).unwrap(), partition: PARTITION };
         let store = &mut self.nodes.get_mut(&node).unwrap().store;
-        let log = Log::load(home, &[], store).unwrap();
+        let (log, _) = recover(keys, &[], store).unwrap();
         let (first, end) = (log.first_index().unwrap(), log.last() + 1);
         let entries = log.entries(first, end, None, GetEntriesContext::empty(false)).unwrap();
         entries.iter().filter(|e| e.get_entry_type() != EntryType::EntryNormal).count()
     }
 
-    /// Whether a node's store holds what was set aside for a copy.
-    pub(super) fn has_aside(&mut self, node: NodeId) -> bool {
-        let home = Home { slot: Slot::new(0).unwrap(), partition: PARTITION };
-        home.has_aside(&mut self.nodes.get_mut(&node).unwrap().store)
+    /// Whether a node's store holds pre-images for a snapshot.
+    pub(super) fn has_preimages(&mut self, node: NodeId) -> bool {
+        let keys = LogKeys { slot: Slot::new(0).unwrap(), partition: PARTITION };
+        has_preimages(keys, &mut self.nodes.get_mut(&node).unwrap().store)
     }
 
-    /// Damages everything that a node holds of its log.
-    pub(super) fn corruption_log(&mut self, node: NodeId) {
+    /// Corrupts everything that a node holds of its log.
+    pub(super) fn corrupt_log(&mut self, node: NodeId) {
         self.nodes.get_mut(&node).unwrap().store.corruption_all(KeyspaceId::RAFT);
     }
 
     /// Tells a node's replicas apart.
-    pub(super) fn life(&self, node: NodeId) -> u64 {
-        self.nodes[&node].replica.life()
+    pub(super) fn incarnation(&self, node: NodeId) -> u64 {
+        self.nodes[&node].replica.incarnation()
     }
 
     /// A node had better not lead any more, and its replica looks at that.
@@ -601,7 +613,7 @@ impl World {
     }
 }
 
-/// The letter in a message.
+/// The message in a message.
 fn raft_message(message: &Message) -> Option<RaftMessage> {
     let Message::Raft(body) = message else { return None };
     let (one, other) = (NodeId::new(1).unwrap(), NodeId::new(2).unwrap());

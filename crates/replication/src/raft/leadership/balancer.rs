@@ -1,0 +1,160 @@
+//! Leader placement: moves leadership to the preferred replica, and away from nodes that are
+//! reluctant, out of space or leaving.
+
+use kvorum_core::{Error, Mono, NodeId};
+
+use super::transfer::transfer_leadership;
+use crate::raft::consensus::Consensus;
+use crate::raft::options::Options;
+use crate::{Context, Event, LeaderPreference};
+
+/// Ticks between campaigns of the preferred replica.
+const PREFERRED_TICKS: u64 = 2;
+
+/// Ticks between attempts to return leadership to the preferred replica.
+const TRANSFER_TICKS: u64 = 50;
+
+/// Backoff, in ticks, between transfers by a reluctant leader. The targets may be no better off
+/// without having said so, and no snapshot completes while leadership keeps rotating.
+const RELUCTANT_TICKS: [u64; 7] = [10, 20, 40, 80, 160, 320, 640];
+
+/// Ticks between resets of the backoff on a willing replica.
+const CALM_TICKS: u64 = 1280;
+
+/// Ticks between the campaigns of successive members after the leader is lost.
+const SUCCESSION_TICKS: u32 = 1;
+
+/// Decides when this replica campaigns early and when it transfers leadership.
+#[derive(Debug, Default)]
+pub(crate) struct Balancer {
+    /// The time to campaign, unless there is a leader by then.
+    campaign: Option<Mono>,
+    /// Writes were rejected for lack of space, which another replica may have.
+    disk_full: bool,
+    /// The node is reluctant to lead, or is leaving.
+    reluctant: bool,
+    /// Recent transfers for either reason, for the backoff.
+    transfers: usize,
+}
+
+impl Balancer {
+    pub(crate) const fn deadline(&self) -> Option<Mono> {
+        self.campaign
+    }
+
+    pub(crate) const fn is_reluctant(&self) -> bool {
+        self.reluctant
+    }
+
+    pub(crate) fn set_preference(&mut self, preference: LeaderPreference) {
+        self.reluctant = preference > LeaderPreference::Willing;
+    }
+
+    /// Notes why a write was not admitted.
+    pub(crate) const fn write_rejected(&mut self, error: &Error) {
+        self.disk_full |= matches!(error, Error::DiskFull { .. } | Error::IndexFull { .. });
+    }
+
+    pub(crate) fn campaign_if_due(&mut self, consensus: &mut Consensus, now: Mono) {
+        if self.campaign.take_if(|at| *at <= now).is_some() && consensus.leader().is_none() {
+            consensus.campaign();
+        }
+    }
+
+    /// Schedules a campaign. Members are staggered to avoid split votes, reluctant ones last.
+    pub(crate) fn leader_lost(&mut self, options: &Options, ctx: &Context<'_>) {
+        let reachable = options.members.iter().filter(|&&node| ctx.peers.is_up(node));
+        let mut order: Vec<NodeId> = reachable.copied().collect();
+        order.sort_by_key(|&node| leader_preference_of(node, ctx));
+        let rank = order.iter().position(|node| *node == ctx.me).unwrap_or(0);
+        let rank = u32::try_from(rank).unwrap_or(0);
+        let tick = options.limits.tick;
+        self.campaign = Some(ctx.now.mono + tick / 10 + SUCCESSION_TICKS * rank * tick);
+    }
+
+    /// Campaigns or transfers leadership, as the nodes' preferences require.
+    pub(crate) fn tick(
+        &mut self,
+        consensus: &mut Consensus,
+        ticks: u64,
+        options: &Options,
+        ctx: &mut Context<'_>,
+    ) {
+        let full = self.disk_full;
+        let least = if full { LeaderPreference::Reluctant } else { LeaderPreference::Willing };
+        match ctx.leader_preference.max(least) {
+            LeaderPreference::Willing => self.spread(consensus, ticks, options, ctx),
+            LeaderPreference::Reluctant => {
+                if consensus.leads() && ticks.is_multiple_of(self.backoff_ticks()) {
+                    self.disk_full = false;
+                    self.transfers += 1;
+                    step_aside(consensus, options, ctx, LeaderPreference::Reluctant);
+                }
+            }
+            LeaderPreference::Leaving => {
+                step_aside(consensus, options, ctx, LeaderPreference::Leaving);
+            }
+        }
+    }
+
+    /// The first member leads if it can: leaders are spread as the layout spreads first members.
+    fn spread(
+        &mut self,
+        consensus: &mut Consensus,
+        ticks: u64,
+        options: &Options,
+        ctx: &mut Context<'_>,
+    ) {
+        if ticks.is_multiple_of(CALM_TICKS) {
+            self.transfers = 0;
+        }
+        let Some(&preferred) = options.members.first() else { return };
+        if preferred == ctx.me {
+            let up = options.members.iter().filter(|&&node| ctx.peers.is_up(node)).count();
+            let due = ticks.is_multiple_of(PREFERRED_TICKS);
+            if due && consensus.leader().is_none() && up >= consensus.majority() {
+                consensus.campaign();
+            }
+        } else if ticks.is_multiple_of(TRANSFER_TICKS)
+            && ctx.peers.is_up(preferred)
+            && ctx.peers.leader_preference(preferred) == LeaderPreference::Willing
+        {
+            try_transfer(consensus, preferred, ctx);
+        }
+    }
+
+    /// The current backoff.
+    fn backoff_ticks(&self) -> u64 {
+        let [.., most] = RELUCTANT_TICKS;
+        RELUCTANT_TICKS.get(self.transfers).copied().unwrap_or(most)
+    }
+}
+
+/// Transfers leadership to the most willing caught-up member, if it is more willing than this one.
+fn step_aside(
+    consensus: &mut Consensus,
+    options: &Options,
+    ctx: &mut Context<'_>,
+    own: LeaderPreference,
+) {
+    let better = |node: NodeId| {
+        let theirs = ctx.peers.leader_preference(node);
+        (node != ctx.me && ctx.peers.is_up(node) && theirs < own).then_some((theirs, node))
+    };
+    let mut better: Vec<_> = options.members.iter().filter_map(|&node| better(node)).collect();
+    better.sort_by_key(|(theirs, _)| *theirs);
+    for (_, node) in better {
+        try_transfer(consensus, node, ctx);
+    }
+}
+
+fn try_transfer(consensus: &mut Consensus, to: NodeId, ctx: &mut Context<'_>) {
+    if transfer_leadership(consensus, to) {
+        ctx.out.count(Event::HandedOver);
+    }
+}
+
+/// Whether a member should lead, as far as is known here.
+fn leader_preference_of(node: NodeId, ctx: &Context<'_>) -> LeaderPreference {
+    if node == ctx.me { ctx.leader_preference } else { ctx.peers.leader_preference(node) }
+}

@@ -1,0 +1,45 @@
+//! Log positions, and the entry encoding used on disk and on the wire.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use kvorum_core::codec::{get_bytes, get_flag, get_varint, put_bytes, put_varint};
+use kvorum_core::format::{RAFT_ENTRY, UnknownFormat};
+use raft::eraftpb::{Entry, EntryType};
+
+use crate::wire::WireError;
+
+/// The term and index of an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Position {
+    pub(crate) term: u64,
+    pub(crate) index: u64,
+}
+
+/// Appends an entry.
+pub(crate) fn put_entry(out: &mut BytesMut, entry: &Entry) {
+    out.put_u8(u8::from(entry.get_entry_type() != EntryType::EntryNormal));
+    put_varint(out, entry.term);
+    put_varint(out, entry.index);
+    put_bytes(out, &entry.data);
+}
+
+/// Checks the format version of the commands in an entry.
+pub(crate) fn check_entry(entry: &Entry) -> Result<(), UnknownFormat> {
+    match entry.get_entry_type() {
+        EntryType::EntryNormal => RAFT_ENTRY.check_record(&entry.data),
+        EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => Ok(()),
+    }
+}
+
+/// Takes an entry.
+///
+/// # Errors
+/// [`WireError`] if there is none.
+pub(crate) fn get_entry(input: &mut Bytes) -> Result<Entry, WireError> {
+    let membership = get_flag(input)?;
+    let (term, index) = (get_varint(input)?, get_varint(input)?);
+    let mut entry = Entry { term, index, data: get_bytes(input)?, ..Entry::default() };
+    if membership {
+        entry.set_entry_type(EntryType::EntryConfChangeV2);
+    }
+    Ok(entry)
+}

@@ -1,0 +1,60 @@
+//! Store keys of a group's records.
+//!
+//! They are in [`KeyspaceId::RAFT`], in the partition's first slot. A key is `placement u16 |
+//! partition u16 | kind u8`, big endian, plus a suffix such as the entry index.
+//!
+//! | kind | record | version |
+//! |---|---|---|
+//! | `e` | log entry | its term, so that index and term identify its bytes, as in Raft |
+//! | `h` | hard state: term and vote | a counter |
+//! | `s` | start of the log, members, and the applied index at that time | applied index and commands |
+//! | `c` | cached replies of a client session, by session id | that of its last write |
+//! | `a` | pre-image for an outgoing snapshot | constant |
+//! | `r` | dedup ring: applied index and recent replies | applied index and commands |
+
+use bytes::{BufMut, Bytes, BytesMut};
+use kvorum_core::{Change, KeyspaceId, PartitionId, Record, ScanLimit, Slot, Version};
+
+use crate::raft::options::Options;
+
+/// How much of the log is read at a time when a replica starts.
+pub(crate) const PAGE: ScanLimit = ScanLimit { items: 1024, bytes: 4 << 20 };
+
+/// Builds the keys and records of one group.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LogKeys {
+    pub(crate) slot: Slot,
+    pub(crate) partition: PartitionId,
+}
+
+impl LogKeys {
+    /// Length of a key up to and including its kind.
+    pub(crate) const PREFIX: usize = 5;
+
+    pub(crate) fn of(options: &Options) -> LogKeys {
+        LogKeys { slot: *options.slots.start(), partition: options.partition }
+    }
+
+    pub(crate) fn key(self, kind: u8, index: Option<u64>) -> Bytes {
+        let mut key = BytesMut::with_capacity(13);
+        key.put_u16(self.partition.placement);
+        key.put_u16(self.partition.number);
+        key.put_u8(kind);
+        if let Some(index) = index {
+            key.put_u64(index);
+        }
+        key.freeze()
+    }
+
+    pub(crate) fn record(self, key: Bytes, version: Version, value: Bytes) -> Record {
+        let (keyspace, slot) = (KeyspaceId::RAFT, self.slot);
+        let value = Some(value);
+        Record { keyspace, slot, key, version, tag: 0, expire_ms: 0, value }
+    }
+
+    /// Removes the entries `from..to`.
+    pub(crate) fn remove(self, from: u64, to: u64) -> Change {
+        let (from, to) = (self.key(b'e', Some(from)), self.key(b'e', Some(to)));
+        Change::Remove { keyspace: KeyspaceId::RAFT, slot: self.slot, from, to }
+    }
+}

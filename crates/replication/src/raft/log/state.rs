@@ -1,0 +1,153 @@
+//! The state record: applied index, compaction point and membership.
+
+use std::collections::BTreeSet;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use kvorum_core::Hlc;
+use kvorum_core::codec::{get_flag, get_size, get_varint, put_flag, put_size, put_varint};
+use raft::eraftpb::ConfState;
+
+use crate::raft::id::ReplicaId;
+use crate::wire::WireError;
+
+const FORMAT: u8 = kvorum_core::format::RAFT_STATE.current;
+
+/// A replica's persistent state besides entries, term and vote.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct State {
+    /// All commands up to this index are applied.
+    pub(crate) applied: u64,
+    /// And so are this many commands of the entry after it.
+    pub(crate) ordinal: u32,
+    /// The timestamp of the last applied entry. It never goes back.
+    pub(crate) clock: Hlc,
+    /// The entries up to this index have been dropped.
+    pub(crate) compacted: u64,
+    /// The term of the last entry that has been dropped.
+    pub(crate) compacted_term: u64,
+    /// Voters and learners.
+    pub(crate) conf: ConfState,
+    /// The data is unusable until a snapshot is installed.
+    pub(crate) incomplete: bool,
+    /// Which of this node's replicas of the group this is.
+    pub(crate) generation: u32,
+}
+
+impl State {
+    /// The time of the log, in milliseconds since 1970.
+    pub(crate) const fn time_ms(&self) -> u64 {
+        self.clock.wall_ms()
+    }
+
+    /// Begins an entry that was proposed at this time: its stamp is above all before it, and not
+    /// below the time.
+    pub(crate) fn begin_entry(&mut self, time_ms: u64) {
+        self.clock = self.clock.next().max(Hlc::from_wall_ms(time_ms));
+    }
+
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut out = BytesMut::new();
+        out.put_u8(FORMAT);
+        put_varint(&mut out, self.applied);
+        put_varint(&mut out, self.ordinal.into());
+        put_varint(&mut out, self.clock.0);
+        put_varint(&mut out, self.compacted);
+        put_varint(&mut out, self.compacted_term);
+        put_flag(&mut out, self.incomplete);
+        put_varint(&mut out, self.generation.into());
+        put_members(&mut out, &self.conf);
+        out.freeze()
+    }
+
+    /// # Errors
+    /// [`WireError`] if the input is no state.
+    pub(crate) fn decode(input: &mut Bytes) -> Result<State, WireError> {
+        if input.try_get_u8()? != FORMAT {
+            return Err(WireError("unknown format of a replica's state"));
+        }
+        Ok(State {
+            applied: get_varint(input)?,
+            ordinal: get_ordinal(input)?,
+            clock: Hlc(get_varint(input)?),
+            compacted: get_varint(input)?,
+            compacted_term: get_varint(input)?,
+            incomplete: get_flag(input)?,
+            generation: u32::try_from(get_varint(input)?)
+                .map_err(|_| WireError("no such generation"))?,
+            conf: get_members(input)?,
+        })
+    }
+}
+
+/// Takes the number of a command in its entry.
+///
+/// # Errors
+/// [`WireError`] if there is none, or no entry has so many.
+pub(crate) fn get_ordinal(input: &mut Bytes) -> Result<u32, WireError> {
+    u32::try_from(get_varint(input)?).map_err(|_| WireError("too many commands"))
+}
+
+/// Encodes a configuration: four lists of Raft ids and the auto-leave flag.
+pub(crate) fn put_members(out: &mut BytesMut, conf: &ConfState) {
+    let lists = [&conf.voters, &conf.learners, &conf.voters_outgoing, &conf.learners_next];
+    for members in lists {
+        put_size(out, members.len());
+        for member in members {
+            put_varint(out, *member);
+        }
+    }
+    put_flag(out, conf.auto_leave);
+}
+
+/// Decodes a configuration.
+///
+/// # Errors
+/// [`WireError`] if the input does not say.
+pub(crate) fn get_members(input: &mut Bytes) -> Result<ConfState, WireError> {
+    let mut conf = ConfState::default();
+    let ConfState { voters, learners, voters_outgoing, learners_next, .. } = &mut conf;
+    for members in [voters, learners, voters_outgoing, learners_next] {
+        for _ in 0..get_size(input)? {
+            members.push(get_varint(input)?);
+        }
+    }
+    conf.auto_leave = get_flag(input)?;
+    Ok(conf)
+}
+
+/// Whether raft-rs accepts this configuration: it has a voter, no duplicates, no voter that is also
+/// a learner, and joint-consensus fields only during a change.
+pub(crate) fn is_valid_conf(conf: &ConfState) -> bool {
+    let ConfState { voters, learners, voters_outgoing, learners_next, .. } = conf;
+    let lists = [voters, learners, voters_outgoing, learners_next];
+    let distinct = |list: &&Vec<u64>| list.iter().collect::<BTreeSet<_>>().len() == list.len();
+    let named = |list: &&Vec<u64>| list.iter().all(|id| ReplicaId::from_raft(*id).is_some());
+    let joint = !voters_outgoing.is_empty();
+    let votes = |id: &u64| voters.contains(id) || voters_outgoing.contains(id);
+    let becomes = |id: &u64| voters_outgoing.contains(id) && !voters.contains(id);
+    !voters.is_empty()
+        && lists.iter().all(distinct)
+        && lists.iter().all(named)
+        && !learners.iter().any(votes)
+        && !learners_next.iter().any(|id| learners.contains(id))
+        && learners_next.iter().all(becomes)
+        && (joint || !conf.auto_leave)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_two_entries_share_a_stamp_whatever_the_time_and_none_is_before_its_time() {
+        const TIME_MS: u64 = 1_700_000_000_000;
+        let mut state = State::default();
+        let mut stamp = |time_ms| {
+            state.begin_entry(time_ms);
+            state.clock
+        };
+        let stamps = [TIME_MS, TIME_MS, TIME_MS - 5000, 0, TIME_MS + 1].map(&mut stamp);
+        assert!(stamps.is_sorted_by(|a, b| a < b), "{stamps:?}");
+        assert_eq!(stamps.map(Hlc::wall_ms), [TIME_MS, TIME_MS, TIME_MS, TIME_MS, TIME_MS + 1]);
+    }
+}

@@ -1,0 +1,328 @@
+//! The in-memory log, its recovery from the store, and raft-rs's `Storage` on top of it.
+
+use std::collections::VecDeque;
+
+use bytes::{Bytes, BytesMut};
+use kvorum_core::codec::{get_varint, put_varint};
+use kvorum_core::{Change, Cursor, Hlc, KeyspaceId, Store, Version, Want, Writer};
+use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
+use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
+
+use super::entry::{get_entry, put_entry};
+use super::keys::{LogKeys, PAGE};
+use super::state::State;
+use crate::Context;
+use crate::raft::error::Corrupted;
+
+/// The log of one group.
+#[derive(Clone, Debug)]
+pub(crate) struct Log {
+    keys: LogKeys,
+    hard: HardState,
+    /// How often the hard state has been written.
+    hard_writes: u64,
+    state: State,
+    /// The entries after `state.compacted`.
+    entries: VecDeque<Entry>,
+    /// Bytes of the entries.
+    bytes: usize,
+}
+
+impl Log {
+    /// Bytes of the entries in memory.
+    pub(crate) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) const fn state(&self) -> &State {
+        &self.state
+    }
+
+    /// The time for the next entry and for reads: the wall clock if it is trusted, and never before
+    /// log time. A wrong clock must not expire values early, because expiry is irreversible.
+    pub(crate) fn clock_ms(&self, ctx: &Context<'_>) -> u64 {
+        let log_ms = self.state.time_ms();
+        if ctx.clock_suspect { log_ms } else { log_ms.max(ctx.now.wall_ms) }
+    }
+
+    /// Advances log time for the next entry, unless that entry is partly applied already.
+    pub(crate) fn begin_entry(&mut self, time_ms: u64) {
+        if self.state.ordinal == 0 {
+            self.state.begin_entry(time_ms);
+        }
+    }
+
+    pub(crate) const fn command_applied(&mut self) {
+        self.state.ordinal += 1;
+    }
+
+    pub(crate) const fn entry_applied(&mut self, index: u64) {
+        self.state.applied = index;
+        self.state.ordinal = 0;
+    }
+
+    pub(crate) fn set_members(&mut self, conf: ConfState) {
+        self.state.conf = conf;
+    }
+
+    /// Records that a snapshot is about to overwrite the data. Returns the change to persist.
+    pub(crate) fn mark_incomplete(&mut self) -> Change {
+        self.state.incomplete = true;
+        self.state_record()
+    }
+
+    /// Reads the state record. A new group has none and starts with `voters`.
+    pub(crate) fn load_state(
+        keys: LogKeys,
+        voters: &[u64],
+        store: &mut dyn Store,
+    ) -> Result<State, Corrupted> {
+        if let Some((_, mut value)) = read(store, keys, b's')? {
+            return Ok(State::decode(&mut value)?);
+        }
+        let mut state = State::default();
+        state.conf.voters = voters.to_vec();
+        Ok(state)
+    }
+
+    /// Reads the log; a new one if there is none.
+    ///
+    /// # Errors
+    /// [`Corrupted`] if something is missing or unreadable.
+    pub(crate) fn load(
+        keys: LogKeys,
+        state: State,
+        store: &mut dyn Store,
+    ) -> Result<Log, Corrupted> {
+        let mut log = Log { state, ..Log::empty(keys) };
+        if let Some((version, mut value)) = read(store, keys, b'h')? {
+            log.hard.term = get_varint(&mut value)?;
+            log.hard.vote = get_varint(&mut value)?;
+            log.hard_writes = version.hlc.0;
+        }
+        log.load_entries(store)?;
+        if log.last() < log.state.applied || log.state.applied < log.state.compacted {
+            return Err(Corrupted("entries that were applied are missing"));
+        }
+        let in_order = log.entries.iter().map(|entry| entry.term);
+        let terms = std::iter::once(log.state.compacted_term).chain(in_order);
+        if !terms.chain([log.hard.term]).is_sorted() {
+            return Err(Corrupted("terms go back in the log"));
+        }
+        log.hard.commit = log.state.applied;
+        Ok(log)
+    }
+
+    /// The empty log of a replacement replica, which is not yet a member. The changes to persist go
+    /// to `out`.
+    pub(crate) fn replacement(keys: LogKeys, generation: u32, out: &mut Vec<Change>) -> Log {
+        let mut log = Log::empty(keys);
+        log.state.incomplete = true;
+        log.state.generation = generation;
+        let (from, to) = (keys.key(0, None), keys.key(u8::MAX, None));
+        out.push(Change::Remove { keyspace: KeyspaceId::RAFT, slot: keys.slot, from, to });
+        out.push(log.state_record());
+        log
+    }
+
+    fn empty(keys: LogKeys) -> Log {
+        Log {
+            keys,
+            hard: HardState::default(),
+            hard_writes: 0,
+            state: State::default(),
+
+            entries: VecDeque::new(),
+            bytes: 0,
+        }
+    }
+
+    fn load_entries(&mut self, store: &mut dyn Store) -> Result<(), Corrupted> {
+        let (slot, prefix) = (self.keys.slot, self.keys.key(b'e', None));
+        let mut next = Some(Cursor { slot, key: prefix.clone() });
+        while let Some(from) = next {
+            let page = store.page(KeyspaceId::RAFT, &from, slot, &prefix, PAGE, Want::Value);
+            for (record, stored) in page.items {
+                let mut value = record.value.filter(|_| !stored.corrupt);
+                let value = value.as_mut().ok_or(Corrupted("an entry fails its checksum"))?;
+                let entry = get_entry(value)?;
+                if entry.index != self.last() + 1 {
+                    return Err(Corrupted("entries are missing"));
+                }
+                self.bytes += weight(&entry);
+                self.entries.push_back(entry);
+            }
+            next = page.next;
+        }
+        Ok(())
+    }
+
+    /// The index of the last entry.
+    pub(crate) fn last(&self) -> u64 {
+        self.state.compacted + self.entries.len() as u64
+    }
+
+    /// The index up to which entries must be dropped so that at most `bytes` stay.
+    pub(crate) fn excess(&self, bytes: usize) -> u64 {
+        let mut left = self.bytes;
+        let surplus = self.entries.iter().take_while(|entry| {
+            let over = left > bytes;
+            left -= weight(entry);
+            over
+        });
+        self.state.compacted + surplus.count() as u64
+    }
+
+    /// Appends entries, truncating any suffix that they overlap.
+    pub(crate) fn append(&mut self, entries: &[Entry], out: &mut Vec<Change>) {
+        let Some(first) = entries.first() else { return };
+        if first.index <= self.last() {
+            out.push(self.keys.remove(first.index, self.last() + 1));
+            while self.last() >= first.index {
+                let Some(gone) = self.entries.pop_back() else { break };
+                self.bytes -= weight(&gone);
+            }
+        }
+        for entry in entries {
+            let mut value = BytesMut::with_capacity(entry.data.len() + 32);
+            put_entry(&mut value, entry);
+            let key = self.keys.key(b'e', Some(entry.index));
+            let version = Version { hlc: Hlc(entry.term), writer: Writer(0) };
+            out.push(Change::Put(self.keys.record(key, version, value.freeze())));
+            self.bytes += weight(entry);
+            self.entries.push_back(entry.clone());
+        }
+    }
+
+    /// Stores term and vote. The commit index is learned again after a restart.
+    pub(crate) fn set_hard(&mut self, hard: &HardState, out: &mut Vec<Change>) {
+        let changed = hard.term != self.hard.term || hard.vote != self.hard.vote;
+        self.hard = hard.clone();
+        if changed {
+            self.hard_writes += 1;
+            let mut value = BytesMut::new();
+            put_varint(&mut value, hard.term);
+            put_varint(&mut value, hard.vote);
+            let version = Version { hlc: Hlc(self.hard_writes), writer: Writer(0) };
+            let record = self.keys.record(self.keys.key(b'h', None), version, value.freeze());
+            out.push(Change::Put(record));
+        }
+    }
+
+    /// Forgets the entries up to `index`, which are applied.
+    pub(crate) fn compact_to(&mut self, index: u64, out: &mut Vec<Change>) {
+        let from = self.state.compacted + 1;
+        while self.state.compacted < index {
+            let Some(gone) = self.entries.pop_front() else { break };
+            self.bytes -= weight(&gone);
+            self.state.compacted = gone.index;
+            self.state.compacted_term = gone.term;
+        }
+        if self.state.compacted >= from {
+            out.push(self.keys.remove(from, self.state.compacted + 1));
+            out.push(self.state_record());
+        }
+    }
+
+    /// Resets the log to the position of an installed snapshot.
+    pub(crate) fn replace(&mut self, state: State, out: &mut Vec<Change>) {
+        out.push(self.keys.remove(self.state.compacted + 1, self.last() + 1));
+        self.entries.clear();
+        self.bytes = 0;
+        // Whatever was known to be committed lies before that.
+        self.hard.commit = state.applied;
+        self.state = state;
+        out.push(self.state_record());
+    }
+
+    /// The record of the current state.
+    pub(crate) fn state_record(&self) -> Change {
+        let State { applied, ordinal, compacted, incomplete, .. } = self.state;
+        // Each state has a version of its own: what it consists of only grows, and becoming
+        // incomplete is followed by growing.
+        let hlc = Hlc(2 * (applied + compacted) + u64::from(incomplete));
+        let version = Version { hlc, writer: Writer(ordinal) };
+        Change::Put(self.keys.record(self.keys.key(b's', None), version, self.state.encode()))
+    }
+
+    fn entry(&self, index: u64) -> Option<&Entry> {
+        let at = usize::try_from(index.checked_sub(self.state.compacted + 1)?).ok()?;
+        self.entries.get(at)
+    }
+}
+
+impl Storage for Log {
+    fn initial_state(&self) -> raft::Result<RaftState> {
+        Ok(RaftState::new(self.hard.clone(), self.state.conf.clone()))
+    }
+
+    fn entries(
+        &self,
+        low: u64,
+        high: u64,
+        max_size: impl Into<Option<u64>>,
+        _context: GetEntriesContext,
+    ) -> raft::Result<Vec<Entry>> {
+        if low <= self.state.compacted {
+            return Err(Error::Store(StorageError::Compacted));
+        }
+        let max = max_size.into().unwrap_or(u64::MAX);
+        let mut size = 0;
+        let wanted = (low..high).map_while(|index| self.entry(index));
+        // The first one is always given.
+        let fitting = wanted.take_while(|entry| {
+            let first = size == 0;
+            size += weight(entry) as u64;
+            first || size <= max
+        });
+        Ok(fitting.cloned().collect())
+    }
+
+    fn term(&self, index: u64) -> raft::Result<u64> {
+        if index == self.state.compacted {
+            return Ok(self.state.compacted_term);
+        }
+        match self.entry(index) {
+            Some(entry) => Ok(entry.term),
+            None if index < self.state.compacted => Err(Error::Store(StorageError::Compacted)),
+            None => Err(Error::Store(StorageError::Unavailable)),
+        }
+    }
+
+    fn first_index(&self) -> raft::Result<u64> {
+        Ok(self.state.compacted + 1)
+    }
+
+    fn last_index(&self) -> raft::Result<u64> {
+        Ok(self.last())
+    }
+
+    /// Returns only the metadata; the data is sent in chunks, outside raft-rs.
+    fn snapshot(&self, request_index: u64, _to: u64) -> raft::Result<Snapshot> {
+        let applied = self.state.applied;
+        let term = self.term(applied)?;
+        if applied < request_index || applied == 0 {
+            return Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable));
+        }
+        let mut snapshot = Snapshot::default();
+        let metadata = snapshot.mut_metadata();
+        metadata.index = applied;
+        metadata.term = term;
+        metadata.set_conf_state(self.state.conf.clone());
+        Ok(snapshot)
+    }
+}
+
+fn weight(entry: &Entry) -> usize {
+    entry.data.len() + 64
+}
+
+fn read(
+    store: &mut dyn Store,
+    keys: LogKeys,
+    kind: u8,
+) -> Result<Option<(Version, Bytes)>, Corrupted> {
+    let found = store.value(KeyspaceId::RAFT, keys.slot, &keys.key(kind, None));
+    let found = found.map_err(|_| Corrupted("a record fails its checksum"))?;
+    Ok(found.map(|(stored, value)| (stored.header.version, value)))
+}

@@ -1,0 +1,525 @@
+//! One turn of a running replica: routes inputs to the components and orders their work.
+//!
+//! Requests are only queued as they arrive. The end of the turn proposes the writes, starts one
+//! read round and handles Raft's `Ready`, so all groups of a node share one sync and one frame per
+//! peer.
+
+use bytes::Bytes;
+use kvorum_core::{Consistency, Error, Executed, Mono, NodeId, Request, RequestId, Store};
+
+use crate::pace::KeptLog;
+use crate::raft::admission::{admit_write, entry_bytes, has_room_for, write_overhead};
+use crate::raft::apply::Applier;
+use crate::raft::consensus::{Consensus, Ready};
+use crate::raft::dedup::Dedup;
+use crate::raft::error::Corrupted;
+use crate::raft::expiry::Sweep;
+use crate::raft::id::ReplicaId;
+use crate::raft::leadership::{Balancer, Ticker};
+use crate::raft::log::{Command, Log, LogKeys, LogWriter, compact};
+use crate::raft::membership::{Membership, handle_join};
+use crate::raft::message::RaftMessage;
+use crate::raft::options::Options;
+use crate::raft::proposals::{PendingWrite, Proposals};
+use crate::raft::random::SplitMix;
+use crate::raft::read::{PendingRead, Reads, serve_reads};
+use crate::raft::snapshot::{
+    Installed, SnapshotReceiver, SnapshotSender, has_preimages, preimage_removal,
+};
+use crate::{Context, Event, Input, Message, Ticket};
+
+/// Messages up to this many bytes are sent to a node whose queue is full all the same: heartbeats
+/// and votes must not wait for the followers of other groups.
+const SMALL: usize = 256;
+
+/// A replica with an intact log.
+pub(crate) struct Running {
+    consensus: Consensus,
+    writer: LogWriter,
+    proposals: Proposals,
+    applier: Applier,
+    reads: Reads,
+    sender: SnapshotSender,
+    receiver: SnapshotReceiver,
+    membership: Membership,
+    balancer: Balancer,
+    ticker: Ticker,
+    sweep: Sweep,
+    random: SplitMix,
+    /// Term and leader at the end of the last turn.
+    followed: (u64, Option<NodeId>),
+    /// The time to resume work that did not fit into this turn.
+    retry: Option<Mono>,
+    /// This group's share of the node's memory budget for log entries.
+    kept_log: KeptLog,
+}
+
+impl Running {
+    /// Recovers from the store.
+    ///
+    /// # Errors
+    /// [`Corrupted`] if something of it is lost.
+    pub(crate) fn start(options: &Options, ctx: &mut Context<'_>) -> Result<Running, Corrupted> {
+        let initial = |node: &NodeId| ReplicaId::new(*node, 0).raft();
+        let voters: Vec<u64> = options.members.iter().map(initial).collect();
+        let (log, mut dedup) = recover(LogKeys::of(options), &voters, ctx.store)?;
+        if options.forgets_sessions() {
+            dedup.forget_replies();
+        }
+        Running::new(log, dedup, LogWriter::default(), options, ctx)
+    }
+
+    /// Starts from a log; fails if raft-rs rejects it.
+    pub(crate) fn new(
+        log: Log,
+        dedup: Dedup,
+        mut writer: LogWriter,
+        options: &Options,
+        ctx: &mut Context<'_>,
+    ) -> Result<Running, Corrupted> {
+        let mut random = SplitMix::new(options.seed);
+        let membership = Membership::new(ctx.me, log.state());
+        let reads = Reads::new(&log, options, ctx.now.mono);
+        let consensus = Consensus::new(membership.id(), log, &options.limits, random.fork())?;
+        let keys = LogKeys::of(options);
+        if has_preimages(keys, ctx.store) {
+            writer.write_atomic(vec![preimage_removal(keys)]);
+        }
+        Ok(Running {
+            consensus,
+            writer,
+            proposals: Proposals::default(),
+            applier: Applier::new(dedup),
+            reads,
+            sender: SnapshotSender::default(),
+            receiver: SnapshotReceiver::default(),
+            membership,
+            balancer: Balancer::default(),
+            ticker: Ticker::new(&options.limits, ctx.now.mono),
+            sweep: Sweep::default(),
+            random,
+            followed: (0, None),
+            retry: None,
+            kept_log: ctx.pace.kept_logs.group(),
+        })
+    }
+
+    pub(crate) const fn consensus(&self) -> &Consensus {
+        &self.consensus
+    }
+
+    pub(crate) const fn incarnation(&self) -> u64 {
+        self.writer.incarnation()
+    }
+
+    pub(crate) const fn is_member(&self) -> bool {
+        self.membership.is_member()
+    }
+
+    /// The next deadline.
+    pub(crate) fn wake(&self) -> Mono {
+        let others = [self.retry, self.balancer.deadline(), self.reads.lease().silent_until()];
+        others.into_iter().flatten().fold(self.ticker.deadline(self.is_idle()), Mono::min)
+    }
+
+    /// Takes an input of the current turn.
+    ///
+    /// # Errors
+    /// [`Corrupted`] if it shows that this replica has lost state.
+    pub(crate) fn handle(
+        &mut self,
+        options: &Options,
+        ctx: &mut Context<'_>,
+        input: Input,
+    ) -> Result<(), Corrupted> {
+        // Run due ticks first: time that passed before a heartbeat must not count after it.
+        if self.ticker.is_due(ctx.now.mono) || matches!(input, Input::Deadline) {
+            self.run_timers(options, ctx)?;
+        }
+        match input {
+            Input::Request { ticket, request, attempt } => {
+                self.request(options, ctx, ticket, request, attempt);
+            }
+            Input::Message { from, message: Message::Raft(body) } => {
+                return self.message(options, ctx, from, body);
+            }
+            Input::Durable(token) => {
+                if let Some(number) = self.writer.synced(token) {
+                    self.consensus.persisted(number);
+                }
+            }
+            Input::PeerLost(node) => {
+                if self.consensus.lost(node) {
+                    self.balancer.leader_lost(options, ctx);
+                }
+            }
+            // Timers ran above, `Replica` handles rebuilds, and the rest is for leaderless groups.
+            Input::Deadline | Input::Message { .. } | Input::Compared { .. } | Input::Rebuild => {}
+        }
+        Ok(())
+    }
+
+    /// Queues a request for the end of the turn, or rejects it.
+    fn request(
+        &mut self,
+        options: &Options,
+        ctx: &mut Context<'_>,
+        ticket: Ticket,
+        request: Request,
+        request_id: Option<RequestId>,
+    ) {
+        let reads = !request.op.is_write();
+        let follows = reads
+            && !self.is_incomplete()
+            && request.consistency.is_some_and(Consistency::by_any_replica);
+        if !self.consensus.leads() && !follows {
+            let leader = self.consensus.leader();
+            ctx.out.reply(ticket, Err(Error::NotLeader { leader }));
+            return;
+        }
+        if reads {
+            let arrived_ms = self.consensus.log().clock_ms(ctx);
+            self.reads.push(PendingRead { ticket, request, arrived_ms });
+            return;
+        }
+        if ctx.clock_suspect && request.op.counts_from_now() {
+            // The log's time may be long ago, and from it the value would expire at once.
+            ctx.out.reply(ticket, Err(Error::ClockSkew { executed: Executed::No }));
+            return;
+        }
+        let weight = request.op.weight() + write_overhead(&request.op);
+        let (entries, bytes) = (self.proposals.entries(), self.proposals.bytes());
+        if let Err(error) = admit_write(entries, bytes, options, ctx.store, &request.op) {
+            self.balancer.write_rejected(&error);
+            ctx.out.reply(ticket, Err(error));
+            return;
+        }
+        let key = request.key.map(|key| *key);
+        if let Some(command) = Command::new(request.keyspace, request_id, key, request.op) {
+            let deadline = request.deadline;
+            self.proposals.push(PendingWrite { ticket, deadline, weight, command });
+        }
+    }
+
+    fn message(
+        &mut self,
+        options: &Options,
+        ctx: &mut Context<'_>,
+        from: NodeId,
+        body: Bytes,
+    ) -> Result<(), Corrupted> {
+        let to = ctx.me;
+        match RaftMessage::decode(body, from, to) {
+            // While a snapshot arrives, the log it replaces must not move.
+            Ok(RaftMessage::Raft(message)) if self.receiver.is_active() && is_append(&message) => {
+                Ok(())
+            }
+            Ok(RaftMessage::Raft(message))
+                if !has_room_for(self.applier.bytes(), &message, ctx.store) =>
+            {
+                ctx.out.count(Event::Shed);
+                Ok(())
+            }
+            Ok(RaftMessage::Raft(message)) => {
+                if RaftMessage::releases(&message) {
+                    self.reads.lease_mut().note_release(message.term);
+                }
+                if !message.entries.is_empty() {
+                    self.reads.lease_mut().received(ctx.now.mono);
+                }
+                self.consensus.step(message)
+            }
+            Ok(RaftMessage::ReadIndexRequest(number)) => {
+                self.reads.on_request(&self.consensus, ctx, from, number);
+                Ok(())
+            }
+            Ok(RaftMessage::ReadIndexResponse(response)) => {
+                self.reads.on_response(&mut self.consensus, ctx, from, response)
+            }
+            Ok(RaftMessage::Chunk(chunk)) => {
+                let Running { receiver, consensus, writer, .. } = self;
+                let installed = receiver.on_chunk(consensus, writer, options, ctx, from, chunk);
+                installed.map_or(Ok(()), |installed| self.restart(installed, options, ctx))
+            }
+            Ok(RaftMessage::ChunkAck(ack)) => {
+                self.sender.on_ack(&mut self.consensus, &mut self.writer, ctx, from, ack)
+            }
+            Ok(RaftMessage::Join(join)) => {
+                handle_join(&mut self.consensus, from, join);
+                Ok(())
+            }
+            Err(_) => {
+                ctx.out.count(Event::Malformed);
+                Ok(())
+            }
+        }
+    }
+
+    /// Proposes the queued writes and processes each `Ready`.
+    ///
+    /// # Errors
+    /// [`Corrupted`] if this replica has lost state.
+    pub(crate) fn end_of_turn(
+        &mut self,
+        options: &Options,
+        ctx: &mut Context<'_>,
+    ) -> Result<(), Corrupted> {
+        if options.commits_by_count() {
+            self.consensus.commit_by_count();
+        }
+        self.reads.grant_stale(options, ctx.now);
+        self.observe_leader(options, ctx);
+        let time_ms = self.consensus.log().clock_ms(ctx);
+        let entry_bytes = entry_bytes(&options.limits, ctx.store);
+        self.proposals.propose(&mut self.consensus, time_ms, entry_bytes, ctx.out);
+        self.reads.begin_reads(&mut self.consensus, options, ctx);
+        loop {
+            if self.writer.flush(options, ctx) {
+                self.apply(options, ctx)?;
+                self.reply(options, ctx)?;
+            }
+            let blocked = !self.applier.is_done() && !self.is_incomplete();
+            if !self.writer.is_empty() || blocked {
+                self.retry = Some(ctx.now.mono + std::time::Duration::from_millis(1));
+                break;
+            }
+            // To apply a change of members may append an entry, which leaves with what is next.
+            self.reads.note_created(&self.consensus, ctx);
+            let releases = !self.reads.lease().is_silent(ctx.now.mono);
+            let Some(ready) = self.consensus.ready(releases) else { break };
+            self.handle_ready(ready, options, ctx);
+        }
+        let (dedup, all_applied) = (self.applier.dedup(), self.applier.is_done());
+        self.sender.start(&self.consensus, dedup, all_applied, options, ctx)?;
+        self.membership.update(&self.consensus, self.writer.written(), ctx);
+        self.balancer.set_preference(ctx.leader_preference);
+        Ok(())
+    }
+
+    fn handle_ready(&mut self, ready: Ready, options: &Options, ctx: &mut Context<'_>) {
+        if ready.transfers_leadership {
+            self.reads.lease_mut().release(options);
+        }
+        for (to, body) in ready.messages {
+            if body.len() > SMALL && !ctx.peers.has_room(to) {
+                // Raft sends it again when the follower has answered what is in flight.
+                self.consensus.report_unreachable(to);
+            } else {
+                ctx.out.send(to, Message::Raft(body));
+            }
+        }
+        self.writer.write(ready.changes, ctx.store);
+        self.writer.send_when_durable(ready.durable_messages);
+        self.writer.notify_when_durable(ready.number);
+        self.applier.push(ready.committed);
+        self.sender.enqueue(ready.behind);
+        for (round, index) in ready.reads {
+            self.reads.confirmed(&self.consensus, ctx, round, index);
+        }
+    }
+
+    /// Fails the requests that depended on an earlier leader or term.
+    fn observe_leader(&mut self, options: &Options, ctx: &mut Context<'_>) {
+        let (leads, leader) = (self.consensus.leads(), self.consensus.leader());
+        let current = (self.consensus.term(), leader);
+        let changed = std::mem::replace(&mut self.followed, current) != current;
+        if leads && changed {
+            ctx.out.count(Event::Elected);
+        }
+        self.reads.observe_leader(&self.consensus, changed, options, ctx.now.mono);
+        let interrupted = changed || leader.is_none() || self.is_incomplete();
+        if interrupted && (leads || !options.keeps_reads_of_followers()) {
+            self.reads.redirect(&self.consensus, ctx);
+            for read in self.proposals.take_reads() {
+                ctx.out.reply(read.ticket, Err(Error::NotLeader { leader }));
+            }
+        }
+        if changed || !leads {
+            self.proposals.deposed(options, leader, ctx.out);
+        }
+    }
+
+    fn apply(&mut self, options: &Options, ctx: &mut Context<'_>) -> Result<(), Corrupted> {
+        if !self.is_incomplete() {
+            self.applier.run(&mut self.consensus, &mut self.sender, ctx.store, options)?;
+        }
+        self.sender.abort_if_disk_full(&mut self.consensus, &mut self.writer);
+        Ok(())
+    }
+
+    /// Answers applied writes and ready reads, unless an earlier leader may still hold a lease.
+    fn reply(&mut self, options: &Options, ctx: &mut Context<'_>) -> Result<(), Corrupted> {
+        if self.reads.lease().is_silent(ctx.now.mono) {
+            if self.proposals.entries() == 0 {
+                // No client waits for these results.
+                self.applier.take_results();
+            }
+            return Ok(());
+        }
+        let reads = self.proposals.settle(self.applier.take_results(), ctx.out);
+        self.serve(options, ctx, reads)?;
+        self.reads.send_withheld(&self.consensus, ctx);
+        if !self.applier.is_done() || self.is_incomplete() {
+            return Ok(());
+        }
+        let reads = self.reads.take_ready(self.consensus.log().state().applied);
+        self.serve(options, ctx, reads)
+    }
+
+    fn serve(
+        &mut self,
+        options: &Options,
+        ctx: &mut Context<'_>,
+        reads: Vec<PendingRead>,
+    ) -> Result<(), Corrupted> {
+        let now = ctx.now.mono;
+        serve_reads(&self.consensus, options, ctx, reads, |read| {
+            self.proposals.push_deferred_read(read);
+            self.retry = Some(now);
+        })
+    }
+
+    /// Restarts consensus from an installed snapshot.
+    fn restart(
+        &mut self,
+        Installed { log, dedup }: Installed,
+        options: &Options,
+        ctx: &mut Context<'_>,
+    ) -> Result<(), Corrupted> {
+        self.consensus =
+            Consensus::new(self.membership.id(), log, &options.limits, self.random.fork())?;
+        self.applier = Applier::new(dedup);
+        self.writer.next_incarnation();
+        ctx.out.count(Event::CopyTaken);
+        self.reads.lease_mut().received(ctx.now.mono);
+        for (ticket, executed) in self.proposals.take_all() {
+            ctx.out.reply(ticket, Err(Error::CoordinatorLost { executed }));
+        }
+        Ok(())
+    }
+
+    fn run_timers(&mut self, options: &Options, ctx: &mut Context<'_>) -> Result<(), Corrupted> {
+        let now = ctx.now.mono;
+        self.reads.lease_mut().end_silence_if_due(now);
+        self.retry.take_if(|at| *at <= now);
+        self.balancer.campaign_if_due(&mut self.consensus, now);
+        if !self.ticker.is_due(now) {
+            return Ok(());
+        }
+        let heartbeat = self.ticker.is_heartbeat_due(now);
+        for _ in 0..self.ticker.take_ticks(&options.limits, now) {
+            self.tick(options, ctx)?;
+        }
+        if heartbeat {
+            self.consensus.align_heartbeats();
+        }
+        Ok(())
+    }
+
+    fn tick(&mut self, options: &Options, ctx: &mut Context<'_>) -> Result<(), Corrupted> {
+        let now = ctx.now.mono;
+        let ticks = self.ticker.advance();
+        self.consensus.tick();
+        if self.reads.lease_mut().renews(options, now) && !ctx.clock_suspect {
+            self.proposals.renew();
+        }
+        self.receiver.tick(self.consensus.term(), now);
+        self.sender.tick(&mut self.consensus, &mut self.writer, ctx)?;
+        self.membership.join(&self.consensus, self.writer.written(), ticks, options, ctx);
+        self.compact_log(options, ctx);
+        if !self.in_snapshot() && self.applier.is_done() {
+            self.sweep.run(&self.consensus, &mut self.proposals, options, ctx);
+        }
+        self.balancer.tick(&mut self.consensus, ticks, options, ctx);
+        let need = self.consensus.majority();
+        for read in self.reads.take_overdue(now) {
+            let error = Error::Timeout { need, acked: 0, executed: Executed::No };
+            ctx.out.reply(read.ticket, Err(error));
+        }
+        for (ticket, executed) in self.proposals.take_overdue(now) {
+            ctx.out.reply(ticket, Err(Error::Timeout { need, acked: 0, executed }));
+        }
+        Ok(())
+    }
+
+    fn compact_log(&mut self, options: &Options, ctx: &Context<'_>) {
+        if self.applier.is_done() && !self.is_incomplete() {
+            let pinned = self.sender.pinned_index(&self.consensus, ctx);
+            let followers = self.consensus.leads().then(|| self.consensus.others());
+            let short = ctx.pace.kept_logs.bytes() > options.limits.node_log_bytes;
+            let is_up = |node| ctx.peers.is_up(node);
+            let (log, mut changes) = (self.consensus.log_mut(), Vec::new());
+            compact(log, followers, &options.limits, short, is_up, pinned, &mut changes);
+            if !changes.is_empty() {
+                // The new start of the log and the removal of earlier entries go together.
+                self.writer.write_atomic(changes);
+            }
+        }
+        self.kept_log.set(self.consensus.log().bytes());
+    }
+
+    /// Fails all pending requests, so that their clients try another replica.
+    pub(crate) fn abandon(&mut self, ctx: &mut Context<'_>) {
+        self.reads.abandon(&self.consensus, ctx);
+        for (ticket, executed) in self.proposals.take_all() {
+            let error = match executed {
+                Executed::No => Error::NotLeader { leader: None },
+                Executed::Unknown => Error::CoordinatorLost { executed },
+            };
+            ctx.out.reply(ticket, Err(error));
+        }
+    }
+
+    /// Whether the leader is healthy and no component needs a tick before the next heartbeat.
+    fn is_idle(&self) -> bool {
+        let (last, committed) = self.consensus.last_and_committed();
+        self.is_member()
+            && self.consensus.has_heard()
+            && last == committed
+            && self.writer.is_empty()
+            && self.applier.is_done()
+            && !self.sender.has_queued()
+            && !self.in_snapshot()
+            && !(self.balancer.is_reluctant() && self.consensus.leads())
+            && !self.sweep.is_busy()
+            && self.proposals.is_empty()
+            && self.reads.is_idle()
+    }
+
+    /// Whether this replica is sending a snapshot or waiting for one.
+    fn in_snapshot(&self) -> bool {
+        self.is_incomplete() || self.sender.is_active() || self.receiver.is_active()
+    }
+
+    fn is_incomplete(&self) -> bool {
+        self.consensus.log().state().incomplete
+    }
+
+    #[cfg(test)]
+    pub(crate) fn transfer_leadership(&mut self, to: NodeId) {
+        crate::raft::leadership::transfer_leadership(&mut self.consensus, to);
+    }
+
+    #[cfg(test)]
+    pub(crate) fn notes_all(&self) -> bool {
+        let (last, committed) = self.consensus.last_and_committed();
+        last == committed || self.reads.lease().last_noted() == Some(last)
+    }
+}
+
+/// Reads a replica's records. The dedup records come before the entries, because they carry the
+/// latest applied index, against which the log is checked.
+pub(crate) fn recover(
+    keys: LogKeys,
+    voters: &[u64],
+    store: &mut dyn Store,
+) -> Result<(Log, Dedup), Corrupted> {
+    let mut state = Log::load_state(keys, voters, store)?;
+    let dedup = Dedup::load(keys, &mut state, store)?;
+    Ok((Log::load(keys, state, store)?, dedup))
+}
+
+/// Whether a message could change the log.
+fn is_append(message: &raft::eraftpb::Message) -> bool {
+    message.get_msg_type() == raft::eraftpb::MessageType::MsgAppend
+}

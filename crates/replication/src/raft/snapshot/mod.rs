@@ -1,0 +1,23 @@
+//! Snapshot transfer and snapshot install, for a replica that needs compacted entries.
+//!
+//! The leader streams the partition as of one log position, one chunk at a time, resending a chunk
+//! until it is acknowledged. It keeps applying entries meanwhile, and saves the [`preimage`] of any
+//! unsent key before changing it.
+//!
+//! Each chunk replaces a key range on the receiver. Until the last one the receiver holds a
+//! mixture, so it marks itself incomplete and neither leads nor applies. Its log and vote are
+//! untouched, which keeps its earlier acknowledgements valid. The last chunk replaces log and state
+//! atomically.
+//!
+//! If the receiver has data where the next chunk belongs, it first gets a range digest, and the
+//! records only on a mismatch. After an interrupted snapshot, any leader thus sends only the ranges
+//! that differ.
+
+mod preimage;
+mod range;
+mod receiver;
+mod sender;
+
+pub(crate) use self::preimage::{has_preimages, preimage_removal};
+pub(crate) use self::receiver::{Installed, SnapshotReceiver};
+pub(crate) use self::sender::SnapshotSender;

@@ -1,0 +1,402 @@
+//! The leader's side of a snapshot: builds chunks, resends them and tracks acknowledgements.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use bytes::Bytes;
+use kvorum_commands::FullKey;
+use kvorum_core::{Change, Cursor, KeyspaceId, Mono, NodeId, Record, ScanLimit, Slot, Store, Want};
+
+use super::preimage::{Preimages, Spill};
+use crate::pace::Permit;
+use crate::raft::consensus::Consensus;
+use crate::raft::dedup::Dedup;
+use crate::raft::error::Corrupted;
+use crate::raft::log::{LogKeys, LogWriter};
+use crate::raft::message::{
+    Chunk, ChunkAck, ChunkStatus, Content, RaftMessage, SnapshotMeta, full_key, record_at,
+};
+use crate::raft::options::Options;
+use crate::{Context, Event, Message};
+
+/// Timeout for an acknowledgement on the sender, connected or not, and for the next chunk on the
+/// receiver.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Interval for resending an unacknowledged chunk.
+const RESEND_AFTER: Duration = Duration::from_secs(1);
+
+/// Sends snapshots to the followers that need one, one follower at a time.
+#[derive(Debug, Default)]
+pub(crate) struct SnapshotSender {
+    /// Followers that wait for a snapshot.
+    behind: BTreeSet<NodeId>,
+    stream: Option<Stream>,
+    /// A follower that installed a snapshot at this index and has not acknowledged an append since.
+    /// Compacting past the index would force another snapshot.
+    installed: Option<(NodeId, u64)>,
+    /// The number of snapshots started.
+    attempts: u64,
+}
+
+impl SnapshotSender {
+    pub(crate) fn enqueue(&mut self, followers: Vec<NodeId>) {
+        self.behind.extend(followers);
+    }
+
+    pub(crate) fn has_queued(&self) -> bool {
+        !self.behind.is_empty()
+    }
+
+    pub(crate) const fn is_active(&self) -> bool {
+        self.stream.is_some()
+    }
+
+    /// Saves the pre-images of keys that are about to change. Returns false if the change must wait
+    /// for the store's next frame.
+    pub(crate) fn save_preimages<'a>(
+        &mut self,
+        keys: impl Iterator<Item = &'a FullKey>,
+        store: &mut dyn Store,
+    ) -> Result<bool, Corrupted> {
+        self.stream.as_mut().map_or(Ok(true), |stream| stream.save_preimages(keys, store))
+    }
+
+    /// Aborts the snapshot if the disk has no space for its pre-images.
+    pub(crate) fn abort_if_disk_full(&mut self, consensus: &mut Consensus, writer: &mut LogWriter) {
+        if self.stream.as_ref().is_some_and(|stream| stream.disk_full) {
+            self.finish(consensus, writer, false);
+        }
+    }
+
+    /// The index after which a snapshot's receiver resumes from the log. Later entries should be
+    /// kept.
+    pub(crate) fn pinned_index(&mut self, consensus: &Consensus, ctx: &Context<'_>) -> Option<u64> {
+        let others = consensus.others();
+        self.installed.take_if(|(node, index)| {
+            let heard = others.iter().any(|(other, matched)| other == node && matched >= index);
+            heard || !consensus.leads() || !ctx.peers.is_up(*node)
+        });
+        let sent = self.stream.as_ref().map(|stream| stream.meta.position.index);
+        sent.into_iter().chain(self.installed.map(|(_, index)| index)).min()
+    }
+
+    /// Begins to send a snapshot to a replica that needs one, if none is being sent.
+    pub(crate) fn start(
+        &mut self,
+        consensus: &Consensus,
+        dedup: &Dedup,
+        all_applied: bool,
+        options: &Options,
+        ctx: &mut Context<'_>,
+    ) -> Result<(), Corrupted> {
+        // What the store holds must be the state at one position of the log.
+        let settled = all_applied && consensus.log().state().ordinal == 0;
+        if !consensus.leads() {
+            self.behind.clear();
+        }
+        if self.stream.is_some() || !settled || self.behind.is_empty() {
+            return Ok(());
+        }
+        let Some(position) = consensus.applied_position() else { return Ok(()) };
+        let Some(permit) = ctx.pace.copies.permit() else { return Ok(()) };
+        let Some(to) = self.behind.pop_first() else { return Ok(()) };
+        let state = consensus.log().state();
+        let (clock, conf) = (state.clock, state.conf.clone());
+        self.attempts += 1;
+        let (term, attempt) = (consensus.term(), self.attempts);
+        let meta = SnapshotMeta { position, term, attempt, clock, conf };
+        let dedup_records = dedup.snapshot_records(state, options.loses_sessions_in_snapshot());
+        let timeout = ctx.now.mono + TIMEOUT;
+        self.stream = Some(Stream::new(to, meta, permit, dedup_records, options, timeout));
+        self.send_chunk(ctx)
+    }
+
+    /// Handles an acknowledgement and sends the next chunk.
+    pub(crate) fn on_ack(
+        &mut self,
+        consensus: &mut Consensus,
+        writer: &mut LogWriter,
+        ctx: &mut Context<'_>,
+        from: NodeId,
+        ack: ChunkAck,
+    ) -> Result<(), Corrupted> {
+        let awaited = self.stream.as_mut().filter(|stream| stream.awaits(from, ack));
+        let Some(stream) = awaited else { return Ok(()) };
+        stream.timeout = ctx.now.mono + TIMEOUT;
+        match ack.status {
+            ChunkStatus::Stored => stream.advance(false),
+            ChunkStatus::StoredWithOverlap => stream.advance(true),
+            ChunkStatus::Differs => stream.differs(),
+            ChunkStatus::Complete => {
+                self.installed = Some((from, stream.meta.position.index));
+                self.finish(consensus, writer, true);
+                ctx.out.count(Event::CopySent);
+            }
+            // The receiver will ask for a new snapshot, which skips the ranges it has.
+            ChunkStatus::Unknown => self.finish(consensus, writer, false),
+        }
+        self.send_chunk(ctx)
+    }
+
+    /// Resends an unacknowledged chunk. Aborts on timeout or loss of leadership.
+    ///
+    /// # Errors
+    /// [`Corrupted`] if a value that is to be sent cannot be read.
+    pub(crate) fn tick(
+        &mut self,
+        consensus: &mut Consensus,
+        writer: &mut LogWriter,
+        ctx: &mut Context<'_>,
+    ) -> Result<(), Corrupted> {
+        let now = ctx.now.mono;
+        let Some(stream) = &mut self.stream else { return Ok(()) };
+        // The chunk or its acknowledgement may have been lost.
+        stream.due |= stream.sent + RESEND_AFTER <= now;
+        let leads = consensus.leads() && consensus.term() == stream.meta.term;
+        if !leads || stream.timeout <= now {
+            self.finish(consensus, writer, false);
+        }
+        self.send_chunk(ctx)
+    }
+
+    /// Ends the snapshot that is being sent.
+    fn finish(&mut self, consensus: &mut Consensus, writer: &mut LogWriter, complete: bool) {
+        if let Some(stream) = self.stream.take() {
+            if let Some(removal) = stream.removal() {
+                writer.write_atomic(vec![removal]);
+            }
+            consensus.report_snapshot(stream.to, complete);
+        }
+    }
+
+    /// Sends the next chunk, if it is due and there is room for it on the way.
+    fn send_chunk(&mut self, ctx: &mut Context<'_>) -> Result<(), Corrupted> {
+        let Some(stream) = self.stream.as_mut().filter(|stream| stream.due) else { return Ok(()) };
+        if !ctx.peers.is_up(stream.to) || !ctx.peers.has_room(stream.to) {
+            return Ok(());
+        }
+        let (to, chunk) = (stream.to, stream.chunk(ctx.store)?);
+        stream.due = false;
+        stream.sent = ctx.now.mono;
+        ctx.out.send(to, Message::Raft(RaftMessage::Chunk(chunk).encode()));
+        Ok(())
+    }
+}
+
+/// A snapshot that is being sent.
+#[derive(Debug)]
+struct Stream {
+    to: NodeId,
+    meta: SnapshotMeta,
+    /// Only so many snapshots leave a node at once.
+    #[allow(dead_code, reason = "it counts as long as it is held")]
+    permit: Permit,
+    /// A chunk has yet to be sent.
+    due: bool,
+    /// When the last one left.
+    sent: Mono,
+    /// The unacknowledged chunk, once built.
+    current: Option<Chunk>,
+    /// It goes out as a digest.
+    digest_only: bool,
+    /// The receiver may hold what comes next.
+    may_overlap: bool,
+    /// Sent before the data.
+    dedup_records: VecDeque<Record>,
+    keyspaces: Vec<KeyspaceId>,
+    first_slot: Slot,
+    last_slot: Slot,
+    /// The next key to send; `None` at the end.
+    cursor: Option<(KeyspaceId, Cursor)>,
+    /// Old values of the keys changed since the snapshot began.
+    preimages: Preimages,
+    /// The pre-images cannot spill, so the snapshot must be aborted.
+    disk_full: bool,
+    /// The number of the unacknowledged chunk.
+    number: u64,
+    limit: ScanLimit,
+    /// When the receiver is given up if it takes nothing.
+    timeout: Mono,
+}
+
+impl Stream {
+    /// A snapshot of what the store holds now.
+    fn new(
+        to: NodeId,
+        meta: SnapshotMeta,
+        permit: Permit,
+        dedup_records: Vec<Record>,
+        options: &Options,
+        timeout: Mono,
+    ) -> Stream {
+        let start = Cursor::start_of(*options.slots.start());
+        let mut keyspaces = options.keyspaces.clone();
+        // Pre-images are in this order too.
+        keyspaces.sort_unstable();
+        let preimages = Preimages::new(LogKeys::of(options), &meta, options.limits.preimage_bytes);
+        Stream {
+            to,
+            meta,
+            permit,
+            due: true,
+            sent: Mono(0),
+            current: None,
+            digest_only: false,
+            may_overlap: true,
+            dedup_records: dedup_records.into(),
+            cursor: keyspaces.first().map(|keyspace| (*keyspace, start)),
+            keyspaces,
+            first_slot: *options.slots.start(),
+            last_slot: *options.slots.end(),
+            preimages,
+            disk_full: false,
+            number: 0,
+            limit: options.limits.piece,
+            timeout,
+        }
+    }
+
+    /// Saves pre-images of the unsent keys among `keys`. False if the store's frame is full.
+    ///
+    /// # Errors
+    /// [`Corrupted`] if it cannot be read.
+    fn save_preimages<'a>(
+        &mut self,
+        keys: impl Iterator<Item = &'a FullKey>,
+        store: &mut dyn Store,
+    ) -> Result<bool, Corrupted> {
+        let Some((keyspace, cursor)) = &self.cursor else { return Ok(true) };
+        let next = (*keyspace, cursor.slot, cursor.key.clone());
+        for at in keys.filter(|at| **at >= next) {
+            if self.preimages.has(at, store) {
+                continue;
+            }
+            let (keyspace, slot, key) = at;
+            let found = store.value(*keyspace, *slot, key);
+            let found = found.map_err(|_| Corrupted("a value fails its checksum"))?;
+            let old = found.map(|(stored, value)| record_at(at, &stored.header, value));
+            self.preimages.insert(at.clone(), old);
+        }
+        let spill = self.preimages.spill(store);
+        self.disk_full |= spill == Spill::DiskFull;
+        Ok(spill != Spill::FrameFull)
+    }
+
+    /// The change that deletes the spilled pre-images, if there are any.
+    fn removal(&self) -> Option<Change> {
+        self.preimages.removal()
+    }
+
+    /// The unacknowledged chunk, or its digest.
+    ///
+    /// # Errors
+    /// [`Corrupted`] if a value cannot be read.
+    fn chunk(&mut self, store: &mut dyn Store) -> Result<Chunk, Corrupted> {
+        let chunk = match self.current.take() {
+            Some(chunk) => chunk,
+            None => self.next(store)?,
+        };
+        let sent = if self.digest_only { chunk.digest() } else { chunk.clone() };
+        self.current = Some(chunk);
+        Ok(sent)
+    }
+
+    /// Whether an acknowledgement is for the chunk in flight.
+    fn awaits(&self, from: NodeId, ack: ChunkAck) -> bool {
+        let same_snapshot = self.to == from && self.meta.attempt == ack.attempt;
+        same_snapshot && self.number == ack.number && self.current.is_some()
+    }
+
+    /// The chunk in flight must go out with all it holds.
+    fn differs(&mut self) {
+        self.digest_only = false;
+        self.due = true;
+    }
+
+    /// Moves on to the next chunk, whose digest goes first if `may_overlap`.
+    fn advance(&mut self, may_overlap: bool) {
+        self.current = None;
+        self.number += 1;
+        self.may_overlap = may_overlap;
+        self.due = true;
+    }
+
+    /// Makes the next chunk.
+    fn next(&mut self, store: &mut dyn Store) -> Result<Chunk, Corrupted> {
+        let mut items = self.next_dedup_records();
+        // Dedup records are small, so they are sent without comparing.
+        self.digest_only = items.is_empty() && self.may_overlap;
+        if items.is_empty()
+            && let Some((keyspace, from)) = self.cursor.take()
+        {
+            items = self.next_records(keyspace, from, store)?;
+        }
+        let to = self.cursor.as_ref().map(|(ks, at)| (*ks, at.slot, at.key.clone()));
+        let content = Content::Records(items);
+        Ok(Chunk { meta: self.meta.clone(), number: self.number, to, content })
+    }
+
+    fn next_records(
+        &mut self,
+        keyspace: KeyspaceId,
+        from: Cursor,
+        store: &mut dyn Store,
+    ) -> Result<Vec<Record>, Corrupted> {
+        let page = store.page(keyspace, &from, self.last_slot, &[], self.limit, Want::Value);
+        if page.items.iter().any(|(_, stored)| stored.corrupt) {
+            return Err(Corrupted("a value fails its checksum"));
+        }
+        let first = (keyspace, from.slot, from.key);
+        let next = match page.next {
+            Some(next) => Some((keyspace, next.slot, next.key)),
+            None => self.following(keyspace),
+        };
+        let (preimages, end) = self.preimages.page(&first, self.limit, store)?;
+        // Both are whole up to the nearer end.
+        let next = [next, end].into_iter().flatten().min();
+        let there = page.items.into_iter().map(|(record, _)| (full_key(&record), Some(record)));
+        let mut merged: BTreeMap<FullKey, Option<Record>> = there.collect();
+        merged.extend(preimages);
+        merged.retain(|at, _| next.as_ref().is_none_or(|next| at < next));
+        let (items, rest) = self.fitting(merged);
+        // Records that do not fit are read again for the next chunk.
+        let next = rest.or(next);
+        self.preimages.forget_before(next.as_ref());
+        self.cursor = next.map(|(keyspace, slot, key)| (keyspace, Cursor { slot, key }));
+        Ok(items)
+    }
+
+    /// The next chunk of dedup records.
+    fn next_dedup_records(&mut self) -> Vec<Record> {
+        let (mut items, mut bytes) = (Vec::new(), 0);
+        while let Some(record) = self.dedup_records.pop_front_if(|record| {
+            bytes += record.weight();
+            items.is_empty() || (bytes <= self.limit.bytes && items.len() < self.limit.items)
+        }) {
+            items.push(record);
+        }
+        items
+    }
+
+    /// The first of the records, as far as one chunk has room for them, and where the rest begins.
+    fn fitting(&self, all: BTreeMap<FullKey, Option<Record>>) -> (Vec<Record>, Option<FullKey>) {
+        let mut items: Vec<Record> = Vec::new();
+        let mut bytes = 0;
+        for (at, record) in all {
+            let Some(record) = record else { continue };
+            bytes += record.weight();
+            if !items.is_empty() && (bytes > self.limit.bytes || items.len() == self.limit.items) {
+                return (items, Some(at));
+            }
+            items.push(record);
+        }
+        (items, None)
+    }
+
+    fn following(&self, keyspace: KeyspaceId) -> Option<FullKey> {
+        let at = self.keyspaces.iter().position(|known| *known == keyspace)?;
+        let next = self.keyspaces.get(at + 1)?;
+        Some((*next, self.first_slot, Bytes::new()))
+    }
+}
