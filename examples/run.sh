@@ -29,5 +29,5 @@ export PATH PYTHONPATH="$PWD/clients/python/src"
 wait "$node_client"
 
 # The guide to operations comes first: it shows a cluster that is well.
-"$python" examples/pages.py docs/guides/operations.md README.md docs/quick-start.md \
+"$python" examples/pages.py docs/operations.md README.md docs/quick-start.md \
     docs/guides/{consistency,grpc,redis,rest}.md examples/README.md -- docs/guides/security.md
