@@ -27,7 +27,7 @@ PORTS = {"RESP": 6379, "GRPC": 50051, "HTTP": 8001, "GOSSIP": 8001, "PEER": 5105
 PRELUDE = """
 redis-cli() { FAKETTY=1 command redis-cli -p "$KVORUM_RESP_PORT" "$@"; }
 curl() { command curl --silent --show-error "$@"; }
-cargo() { while [ "$1" != --example ]; do shift; done; "$CARGO_TARGET_DIR/release/examples/$2" "${@:3}"; }
+cargo() { while [ "$1" != --example ]; do shift; done; "$CARGO_TARGET_DIR/debug/examples/$2" "${@:3}"; }
 """
 
 

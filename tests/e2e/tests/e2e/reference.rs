@@ -121,12 +121,10 @@ fn said(panic: &(dyn Any + Send)) -> String {
 }
 
 const HEAD: &str = "\
-# The reference systems, row by row
+# Reference systems
 
-Programs of four small systems find their interfaces here ([protocols.md](protocols.md#for-programs-of-other-systems)),
-and what these systems set out to do is done here as well. This page is made by the tests from their table: each
-row was tried against a cluster of real nodes, or names a test or a script that does so. Change the table, not the
-page:
+kvorum serves the [APIs of four small systems](protocols.md#compatibility-apis). Each row maps one of their
+features to kvorum and names its test. This page is generated from the table in those tests:
 
 ```sh
 cargo test --package kvorum-e2e reference                  # tries all rows; some seconds
@@ -138,7 +136,7 @@ KVORUM_BLESS=1 cargo test --package kvorum-e2e reference   # and writes this pag
 fn page(systems: &[System]) -> String {
     let mut page = HEAD.to_owned();
     for System { name, about, rows } in systems {
-        let head = "| it promises | here | proof |\n|---|---|---|";
+        let head = "| feature | in kvorum | test |\n|---|---|---|";
         writeln!(page, "\n## {name}\n\n{about}\n\n{head}").expect("a text takes more");
         for Row { promise, here, proof } in rows {
             let not_yet = if matches!(proof, Proof::None) { "not yet: " } else { "" };
