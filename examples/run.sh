@@ -25,9 +25,9 @@ PATH="$(dirname "$python"):$PATH"
 export PATH PYTHONPATH="$PWD/clients/python/src"
 
 # As a part of the workspace it needs nothing that its tests have not built.
-"${CARGO:-cargo}" build --release --quiet --workspace --example seats
+"${CARGO:-cargo}" build --profile test --quiet --workspace --example seats
 wait "$node_client"
 
-# The guide to operations comes first: it shows a cluster that is well.
+# The operations page comes first: it expects a healthy cluster.
 "$python" examples/pages.py docs/operations.md README.md docs/quick-start.md \
     docs/guides/{consistency,grpc,redis,rest}.md examples/README.md -- docs/guides/security.md

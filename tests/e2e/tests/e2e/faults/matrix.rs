@@ -29,12 +29,12 @@ const FAULTS: &[Fault] = &[
     },
     Fault {
         name: "all nodes are killed at once, three times",
-        seen: "all is there when they are back",
+        seen: "all data is intact after restart",
         run: |mode| Some(crashes::all_nodes_are_killed_at_once(mode)),
     },
     Fault {
         name: "the power of all nodes fails at once, three times",
-        seen: "all is there when they are back",
+        seen: "all data is intact after restart",
         run: super::power_fails,
     },
     Fault {
@@ -49,12 +49,12 @@ const FAULTS: &[Fault] = &[
     },
     Fault {
         name: "a disk fails to sync (`EIO`)",
-        seen: "the node ends rather than trust it; the others go on",
+        seen: "the node exits without retrying; the others go on",
         run: super::a_sync_fails,
     },
     Fault {
         name: "a disk turns read-only",
-        seen: "the node ends; the others go on",
+        seen: "the node exits; the others go on",
         run: super::a_disk_turns_read_only,
     },
     Fault {
@@ -109,16 +109,15 @@ const FAULTS: &[Fault] = &[
 ];
 
 const HEAD: &str = "\
-# Faults and what they do
+# Fault matrix
 
-Written by `just faults`, which lets each of these happen to three real nodes while clients write and read through
-all that answer. Afterwards every key is read through every node. It must hold the last write that was acknowledged
-or one of unknown outcome, and never one that was refused; reads never went back meanwhile. A run in which that does not
-hold writes no page. What follows from it for users is in [guarantees.md](guarantees.md).
+`just faults` injects each fault into three real nodes under load, then reads every key through every node. Each must hold
+the last acknowledged write or one of unknown outcome, never a refused one, and reads must have been monotonic. Only a
+passing run writes this page. See also the [guarantees](guarantees.md).
 
 The table counts the acknowledged writes. None of them was lost.
 
-| fault | what is seen | strong | eventual |
+| fault | effect | strong | eventual |
 |---|---|---|---|
 ";
 
