@@ -1,4 +1,4 @@
 //! The file of a configuration.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|input: &[u8]| kvorum_server::fuzzing::settings(input));
+libfuzzer_sys::fuzz_target!(|input: &[u8]| kvorum_config::fuzzing::settings(input));

@@ -5,7 +5,7 @@
 use {bytes as _, thiserror as _};
 
 /// The parser alone: the crate that it belongs to takes many minutes to build.
-#[path = "../../crates/server/src/resp"]
+#[path = "../../crates/resp/src"]
 #[allow(dead_code)]
 mod resp {
     mod arg;

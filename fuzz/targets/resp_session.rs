@@ -2,9 +2,10 @@
 #![no_main]
 
 use bytes::BytesMut;
+use kvorum_auth::Authenticator;
 use kvorum_core::Request;
 use kvorum_fuzz::world::World;
-use kvorum_node::{CallId, Flow, Port, Session};
+use kvorum_node::{CallId, Flow, Port, Protocol, Session};
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let at_once = converse(&[input]);
@@ -22,7 +23,8 @@ fn contains(input: &[u8], word: &str) -> bool {
 
 /// What a client is told that sends these pieces.
 fn converse(pieces: &[&[u8]]) -> Vec<u8> {
-    let (world, mut session) = (World::default(), kvorum_server::fuzzing::resp_session());
+    let mut protocol = kvorum_resp::protocol(6379, Authenticator::open());
+    let (world, mut session) = (World::default(), protocol.open(([127, 0, 0, 1], 1).into(), None));
     let (mut input, mut output) = (BytesMut::new(), Vec::new());
     let (mut next_call, mut calls) = (0, Vec::new());
     for piece in pieces {

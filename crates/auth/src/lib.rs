@@ -1,30 +1,45 @@
-//! Who may do what: users, roles, passwords, tokens, and the record of what was refused.
+//! Authentication, role-based access control (RBAC), rate limits and the audit log.
 //!
-//! - [`Policy`]: users and roles as their file says, compiled to [`kvorum_core::Permissions`].
-//! - [`Editor`]: changes that file and leaves it whole whatever happens meanwhile.
-//! - [`password`]: argon2id, and a short memory of passwords that were right.
-//! - [`Tokens`]: JSON Web Tokens, with one algorithm for each key.
-//! - [`RateLimit`]: how much a user may ask for per second.
-//! - [`audit`]: the log that shows whether somebody has changed it.
+//! - [`Authenticator`]: the entry point of the front ends; turns [`Credentials`] into a [`Login`].
+//! - [`Policy`]: the users file, compiled to [`kvorum_core::Permissions`].
+//! - [`Editor`]: atomic edits of the users file.
+//! - [`password`]: argon2id hashes, and a short-lived cache of verified passwords.
+//! - [`Tokens`]: JSON Web Tokens, with one algorithm per key.
+//! - [`RateLimit`]: quotas per user and per address.
+//! - [`audit`]: the tamper-evident audit log.
 //!
-//! What clients show is turned into credentials elsewhere, and nothing here waits for a network.
-//!
-//! **Invariant:** whatever no role allows is refused.
+//! **Invariant:** access is denied unless a role grants it.
 //!
 //! **Invariant:** no password, token or key appears in an error, a log or the output of `Debug`.
 
+mod addresses;
 pub mod audit;
+mod authenticator;
+mod credentials;
 mod editor;
+mod failures;
 #[cfg(any(test, feature = "fuzzing"))]
 #[allow(clippy::expect_used)]
 pub mod fuzzing;
+mod jwks;
+mod need;
+pub mod outgoing;
 pub mod password;
 mod policy;
+mod proxies;
 mod rate_limit;
 mod tokens;
 
+pub use addresses::Pace;
+#[cfg(any(test, feature = "testing"))]
+pub use authenticator::testing;
+pub use authenticator::{Authenticator, Author, LOGIN_TIMEOUT, Settings, UsersError};
+pub use credentials::{Credentials, client_of, on_behalf_of};
 pub use editor::{EditError, Editor, RoleGrant};
+pub use jwks::KeySource;
+pub use need::Need;
 pub use policy::{Denied, Fault, Login, Policy, User};
+pub use proxies::TrustedProxies;
 pub use rate_limit::{Place, RateLimit};
 pub use tokens::{
     Audience, ClaimNames, Claims, KeySet, LEAST_SECRET, TokenError, Tokens, issue, peek,

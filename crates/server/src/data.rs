@@ -19,14 +19,16 @@ mod txn;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_auth::Authenticator;
+use kvorum_config::DEFAULT_KEYSPACE;
 use kvorum_core::{
     Consistency, Error, Identity, KeyspaceId, Layout, NodeId, Op, Outcome, PartitionId, Reply,
     Request, Slot, Version, limits,
 };
 use kvorum_node::{KeyChange, NodeStatus, Status};
 
-use crate::auth::Authenticator;
 use crate::backend::Backend;
+
 use budget::Budget;
 use guard::Guard;
 
@@ -42,12 +44,6 @@ pub use quarantine::InQuarantine;
 pub use repair::{KeyspaceStatus, PeerStatus, RepairStatus};
 pub use scan::{Scan, ScanPage};
 pub use txn::{StepResult, Stored, Transacted, put};
-
-/// The name of the keyspace that serves requests which name none.
-pub const DEFAULT_KEYSPACE: &str = "default";
-
-/// The name of the keyspace that a cluster has beside it if it was born with `showcase`.
-pub const SHOWCASE_KEYSPACE: &str = "eventual";
 
 /// Why nobody can watch a strong keyspace.
 pub const NO_WATCH: &str = "nobody can watch a keyspace yet; nothing was executed";

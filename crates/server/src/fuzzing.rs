@@ -1,7 +1,6 @@
 //! What the fuzz targets check of this crate (`fuzz/README.md`), over a node that they bring along.
 
 use std::fmt;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -9,29 +8,20 @@ use axum::Router;
 use axum::body::Body;
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use kvorum_auth::Authenticator;
 use kvorum_core::{Error, Layout, NodeId, Now, Outcome, Reply, ScanLimit, Version};
-use kvorum_node::{KeyChange, NodeView, Protocol as _, QuarantinePage, Session, Status};
+use kvorum_node::{KeyChange, NodeView, QuarantinePage, Status};
 use tower::ServiceExt;
 
-use crate::auth::Authenticator;
 use crate::backend::{Backend, Pending};
 use crate::data::Data;
 use crate::http::Http;
 use crate::telemetry::Metrics;
 
-pub use crate::config::fuzzing::settings;
-
 /// A node that answers at once.
 pub trait Node: NodeView + Send + Sync {
     /// The answer to a request.
     fn run(&self, request: &kvorum_core::Request) -> Outcome<Reply>;
-}
-
-/// A client's connection to a new front end of the Redis protocol.
-#[must_use]
-pub fn resp_session() -> Box<dyn Session> {
-    let client = SocketAddr::new(Ipv4Addr::LOCALHOST.into(), 1);
-    crate::resp::protocol(6379, Authenticator::open()).open(client, None)
 }
 
 /// The HTTP front end of a node.

@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::middleware::{from_fn, from_fn_with_state, map_request, map_response};
+use kvorum_auth::Authenticator;
 use kvorum_node::{Connection, Tracer};
 use kvorum_proto::GrpcOnly;
 use kvorum_proto::kv::key_value_server::KeyValueServer;
@@ -33,7 +34,6 @@ use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic::{Response, Status};
 
-use crate::auth::Authenticator;
 use crate::data::Data;
 use crate::listen::hold_reservation;
 use crate::traces::follow;

@@ -37,10 +37,10 @@ use std::sync::Arc;
 use axum::Router;
 use axum::middleware::from_fn_with_state;
 use http::HeaderValue;
+use kvorum_auth::Authenticator;
 use kvorum_node::Tracer;
 use tower::ServiceExt;
 
-use crate::auth::Authenticator;
 use crate::data::Data;
 use crate::history::History;
 use crate::listen::hold_reservation;

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use kvorum_auth::Authenticator;
+use kvorum_config::TokenSecret;
 use kvorum_core::{Error, Expiry, Identity, Op, Outcome, Want};
 use kvorum_node::Incoming;
 use metrics::{counter, gauge};
@@ -19,8 +21,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::auth::Authenticator;
-use crate::config::TokenSecret;
 use crate::data::{Call, Data, JsonChunks, Lookup};
 
 /// How long a client may take to send a request.

@@ -8,10 +8,9 @@ mod linger;
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener as Probe};
 
+use kvorum_config::Config;
 use kvorum_node::{Refusal, Remedy};
 use tokio::net::{TcpListener, UdpSocket};
-
-use crate::config::Config;
 
 pub use body::hold_reservation;
 pub use http_port::serve_http;

@@ -8,6 +8,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_config::{Config, ConfigError, DEFAULT_KEYSPACE, TokenSecret};
 use kvorum_core::Error;
 use kvorum_node::{
     Incoming, ListenerKind, Node, Options, Protocol, Refusal, Remedy, Serving, StartError,
@@ -20,14 +21,14 @@ use tokio::task::JoinSet;
 use tonic::service::Routes;
 
 use crate::certificate;
-use crate::config::{Config, ConfigError, TokenSecret};
-use crate::data::{DEFAULT_KEYSPACE, Data};
+use crate::data::Data;
 use crate::files::{self, TooFewFiles};
 use crate::grpc::{Grpc, GrpcError};
 use crate::http::{self, Http};
 use crate::json::Json;
 use crate::listen::{self, ListenError};
 use crate::telemetry::{self, Metrics, TelemetryError};
+
 use preflight::Loaded;
 
 /// How long requests that are under way may take when the server stops.
@@ -163,7 +164,7 @@ impl Server {
         let bound = Bound::take(config).await.map_err(|error| busy(error, config))?;
         let Loaded { tls, authenticator, traces } = Loaded::read(config)?;
         let endpoints = Endpoints::of(config, tls.is_some());
-        let resp = crate::resp::protocol(config.resp_address().port(), authenticator.clone());
+        let resp = kvorum_resp::protocol(config.resp_address().port(), authenticator.clone());
         let resp: Box<dyn Protocol> = Box::new(resp);
         let tracer = traces.as_ref().map(|traces| traces.tracer().clone());
         let per_address = config.users().per_address(limit);

@@ -15,10 +15,9 @@ mod message;
 mod parent;
 mod retry;
 
+use kvorum_config::Config;
 use kvorum_node::{Spans, Tracer};
 use tonic::transport::Channel;
-
-use crate::config::Config;
 
 pub use calls::{Calls, Ending, follow};
 
@@ -40,7 +39,7 @@ impl Traces {
     pub fn wanted(config: &Config) -> Result<Option<Traces>, String> {
         let Some((collector, ratio)) = config.traces() else { return Ok(None) };
         let tls = config.tls_to(collector, "h2")?;
-        let (tracer, spans) = Tracer::new(ratio, crate::resp::NAME)?;
+        let (tracer, spans) = Tracer::new(ratio, kvorum_resp::NAME)?;
         let collector = export::channel(collector, tls);
         Ok(Some(Traces { tracer, spans, collector, origin: message::Origin::of(config) }))
     }

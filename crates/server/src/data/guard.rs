@@ -6,9 +6,9 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
+use kvorum_auth::Authenticator;
 use kvorum_core::{Error, Identity, NodeId, Op, Outcome, Reply, Request, Want};
 
-use crate::auth::Authenticator;
 use crate::backend::Backend;
 
 /// A node as clients may use it. Clones share it.

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use kvorum_auth::Need;
 use kvorum_core::{Error, Identity, NodeId, Op, Outcome, Reply, Want};
 use kvorum_node::{MemberState, NodeStatus, PartitionHealth, Serving};
 
 use super::{Call, Data};
-use crate::auth::Need;
 use crate::diagnosis::{self, Patient, Problem};
 
 /// How long a replica may take to tell what it holds.

@@ -4,6 +4,7 @@ mod keys;
 mod quarantine;
 mod repair;
 
+use kvorum_auth::Need;
 use kvorum_core::{Keyspace, Layout, Mono, NodeId, PartitionId};
 use kvorum_node::{HealthReport, Led, NodeStatus, PartitionHealth, Serving, Status, Waiting};
 use kvorum_proto::convert;
@@ -14,7 +15,6 @@ use tonic::{Request, Response};
 use super::Answered;
 use super::caller::{Caller, Gate};
 use super::status::refuse;
-use crate::auth::Need;
 
 /// The service.
 #[derive(Debug)]

@@ -3,11 +3,11 @@
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
+use kvorum_auth::{Authenticator, Need, client_of, on_behalf_of};
 use kvorum_core::Error;
 
 use super::status::refuse;
 use super::visit::Welcome;
-use crate::auth::{Authenticator, Need, client_of, on_behalf_of};
 
 /// Of which generation of the policy the identity of a request is.
 #[derive(Clone, Copy, Debug)]

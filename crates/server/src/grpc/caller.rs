@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use kvorum_auth::Authenticator;
 use kvorum_core::{Error, Identity, Outcome, limits};
 use tonic::Request;
 use tonic::metadata::MetadataMap;
 
 use super::admission::Generation;
-use crate::auth::Authenticator;
 use crate::data::{ClientKey, Data};
 
 /// What every service holds. Clones share it.
@@ -118,10 +118,10 @@ fn parse_timeout(text: &str) -> Outcome<Duration> {
 mod tests {
     use std::sync::Arc;
 
+    use kvorum_auth::testing::World;
     use tonic::metadata::MetadataValue;
 
     use super::*;
-    use crate::auth::tests::World;
     use crate::backend::memory::Memory;
 
     #[test]
@@ -146,7 +146,7 @@ mod tests {
         let caller = gate.caller(&request).unwrap();
         assert_eq!(gate.check_still(&caller), Ok(()));
         std::fs::write(world.file(), "").unwrap();
-        world.authenticator.read_again().unwrap();
+        world.authenticator.reload().unwrap();
         assert!(matches!(gate.check_still(&caller), Err(Error::NotServing(_))));
     }
 

@@ -3,11 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::*;
-use crate::auth::LOGIN_TIMEOUT;
-use crate::auth::tests::{World, basic};
-use crate::backend::memory::Memory;
 use bytes::Bytes;
+use kvorum_auth::LOGIN_TIMEOUT;
+use kvorum_auth::testing::{World, basic};
 use kvorum_core::{Error, Header, KeyspaceId, Slot, Version};
 use kvorum_node::{Cause, Incoming, Quarantined};
 use kvorum_proto::kvorum::peer::v1::Announcement;
@@ -22,6 +20,9 @@ use tonic::transport::Channel;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
+
+use super::*;
+use crate::backend::memory::Memory;
 
 /// A front end on a port of its own.
 pub struct Served {

@@ -10,12 +10,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
 use axum::extract::Request;
+use kvorum_auth::LOGIN_TIMEOUT;
 use kvorum_node::{Connection, Proof, Remote};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 use tonic::transport::server::Connected;
-
-use crate::auth::LOGIN_TIMEOUT;
 
 /// A connection that ends by an error unless somebody logs in on it in time.
 #[derive(Debug)]

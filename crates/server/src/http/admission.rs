@@ -6,10 +6,10 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use http::header::WWW_AUTHENTICATE;
 use http::{HeaderValue, Method, StatusCode};
+use kvorum_auth::{Need, client_of, on_behalf_of};
 
 use super::app::App;
 use super::problem::Problem;
-use crate::auth::{Need, client_of, on_behalf_of};
 
 /// What a page says of its requests that asks people for their credentials itself: a browser that were
 /// told of a password would ask first.

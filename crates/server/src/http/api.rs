@@ -4,11 +4,11 @@ use axum::Router;
 use axum::handler::Handler;
 use axum::routing::{MethodFilter, on};
 use http::Method;
+use kvorum_auth::Need;
 use serde_json::{Map, Value, json};
 
 use super::admission::need;
 use super::app::App;
-use crate::auth::Need;
 
 /// The schemas of bodies, by name.
 const SCHEMAS: &str = include_str!("schemas.json");

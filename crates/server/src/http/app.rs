@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
 use http::request::Parts;
+use kvorum_auth::Authenticator;
 use kvorum_core::Identity;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
 use super::payload;
-use crate::auth::Authenticator;
 use crate::data::Data;
 use crate::history::History;
 use crate::telemetry::Metrics;

@@ -4,12 +4,11 @@ use axum::Json;
 use axum::http::{HeaderValue, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use http::header::{CONTENT_TYPE, ETAG, RETRY_AFTER, WWW_AUTHENTICATE};
-use kvorum_auth::{Denied, EditError};
+use kvorum_auth::{Denied, EditError, UsersError};
 use kvorum_core::{Error, Executed, Version};
 use serde_json::{Value, json};
 
 use super::keys::etag;
-use crate::auth::UsersError;
 
 /// The status of an error.
 #[must_use]

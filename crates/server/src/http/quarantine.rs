@@ -137,12 +137,12 @@ fn record(one: &InQuarantine, with_value: bool) -> Value {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use kvorum_auth::testing::{World, basic};
     use kvorum_core::{Header, Hlc, KeyspaceId, Slot, Writer};
     use kvorum_node::{Cause, Quarantined};
 
     use super::super::tests::Page;
     use super::*;
-    use crate::auth::tests::{World, basic};
     use crate::backend::memory::WALL_MS;
 
     fn version(count: u64) -> Version {

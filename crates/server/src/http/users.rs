@@ -7,7 +7,7 @@ use axum::Json;
 use axum::extract::{FromRequestParts, State};
 use http::request::Parts;
 use kvorum_auth::password::Hash;
-use kvorum_auth::{Editor, User};
+use kvorum_auth::{Author, Editor, Need, User, client_of};
 use kvorum_core::{Error, Permissions};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -17,7 +17,6 @@ use super::app::{App, Caller};
 use super::payload::Payload;
 use super::problem::Problem;
 use super::uri::{Path, Query};
-use crate::auth::{Author, Need, client_of};
 
 /// The longest time that a token is valid, in seconds: a year.
 const LONGEST_TTL_S: u64 = 366 * 86_400;

@@ -4,12 +4,12 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
 
+use kvorum_auth::Authenticator;
+use kvorum_config::Config;
 use kvorum_node::NodeTls;
 use rustix::fs::{Access, access};
 
 use super::{Server, ServerError, refused};
-use crate::auth::Authenticator;
-use crate::config::Config;
 use crate::traces::Traces;
 
 /// The parts of a server that are made from files.

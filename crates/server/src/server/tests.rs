@@ -1,9 +1,9 @@
 //! Tests of a whole server: one node, real sockets, a real disk.
 
+mod jwks;
 mod traces;
 
-use super::*;
-use crate::config::Given;
+use kvorum_config::Given;
 use kvorum_core::Version;
 use kvorum_proto::kvorum::peer::v1::Announcement;
 use kvorum_proto::kvorum::peer::v1::introduction_client::IntroductionClient;
@@ -12,6 +12,8 @@ use kvorum_proto::kvorum::v1::kv_client::KvClient;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::Code;
+
+use super::*;
 
 /// A configuration of one small node on free ports.
 fn config(data_dir: &std::path::Path) -> Config {

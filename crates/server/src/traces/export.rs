@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use http::Uri;
 use hyper_util::rt::TokioIo;
+use kvorum_auth::outgoing::{connect, reasons};
 use kvorum_node::Span;
 use kvorum_tls::ClientTls;
 use metrics::{counter, describe_counter};
@@ -15,7 +16,6 @@ use tower::service_fn;
 
 use super::{Traces, retry};
 use crate::data::Data;
-use crate::outgoing::{connect, reasons};
 
 const RETRIES: &str = "kvorum_span_export_retries_total";
 

@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
-use super::*;
-use crate::auth::tests::{World, basic};
-use crate::backend::memory::Memory;
-use crate::data::Data;
-use crate::grpc::{DESCRIPTORS, Grpc};
 use axum::body::Body;
+use kvorum_auth::testing::{World, basic};
 use tonic::Code;
 use tonic::service::Routes;
 use tower::ServiceExt;
+
+use super::*;
+use crate::backend::memory::Memory;
+use crate::data::Data;
+use crate::grpc::{DESCRIPTORS, Grpc};
 
 async fn code(grpc: &Grpc, path: &str, authorization: Option<&str>) -> Code {
     let mut request = Request::builder().method("POST").uri(path);

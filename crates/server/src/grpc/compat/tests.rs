@@ -3,11 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::*;
-use crate::auth::Authenticator;
-use crate::backend::memory::{Memory, WALL_MS};
-use crate::data::{Call, Data};
 use bytes::Bytes;
+use kvorum_auth::Authenticator;
 use kvorum_core::{Chunk, Expiry, Identity, Op};
 use kvorum_proto::kv;
 use kvorum_proto::kv::key_value_server::KeyValue;
@@ -15,6 +12,10 @@ use kvorum_proto::kv::kv_store_server::KvStore;
 use kvorum_proto::kv::replicator_server::Replicator;
 use tokio_stream::StreamExt;
 use tonic::Code;
+
+use super::*;
+use crate::backend::memory::{Memory, WALL_MS};
+use crate::data::{Call, Data};
 
 fn gate() -> (Arc<Memory>, Gate) {
     let memory = Memory::new();

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::*;
-use crate::auth::Authenticator;
-use crate::backend::memory::{Memory, WALL_MS};
-use crate::data::Data;
+use kvorum_auth::Authenticator;
 use kvorum_core::{Consistency, Mono};
 use tokio_stream::StreamExt;
 use tonic::Code;
+
+use super::*;
+use crate::backend::memory::{Memory, WALL_MS};
+use crate::data::Data;
 
 fn service() -> (Arc<Memory>, KvService) {
     let memory = Memory::new();

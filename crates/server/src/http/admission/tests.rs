@@ -1,10 +1,10 @@
 //! Every route is refused to whoever may not use it, and every key to whom it does not belong.
 
 use axum::http::StatusCode;
+use kvorum_auth::testing::{World, basic};
 use serde_json::json;
 
 use super::*;
-use crate::auth::tests::{World, basic};
 use crate::http::tests::Page;
 
 #[tokio::test]

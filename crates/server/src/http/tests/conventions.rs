@@ -1,7 +1,8 @@
 //! What RFC 9110 and the habits of HTTP clients ask of the REST API.
 
+use kvorum_auth::testing::World;
+
 use super::*;
-use crate::auth::tests::World;
 
 const OTHER: &str = "\"0000000000000001-00000000\"";
 
@@ -110,7 +111,7 @@ async fn the_slashes_of_a_key_need_no_encoding() {
 #[tokio::test]
 async fn openapi_says_how_to_authenticate_and_where_that_is_needed() {
     let world = World::new();
-    let admin = crate::auth::tests::basic("admin", "password");
+    let admin = kvorum_auth::testing::basic("admin", "password");
     for (page, optional) in [(Page::new(), true), (Page::with_users(&world.authenticator), false)] {
         let document =
             page.send("GET", "/openapi.json", &[("authorization", &admin)], "").await.json();

@@ -1,10 +1,10 @@
 //! Whoever may do everything changes users; what they change is in force at once, and recorded.
 
 use axum::http::StatusCode;
+use kvorum_auth::testing::{World, basic};
 
 use super::super::tests::{Answer, Page};
 use super::*;
-use crate::auth::tests::{World, basic};
 
 /// Asks as a user whose password is "password" unless the name says otherwise.
 async fn ask(page: &Page, who: &str, method: &str, uri: &str, body: Value) -> Answer {

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use kvorum_auth::Authenticator;
 use kvorum_core::Op;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tonic::service::Routes;
 
 use super::*;
-use crate::auth::Authenticator;
 use crate::backend::memory::Memory;
 use crate::data::Data;
 use crate::grpc::Grpc;

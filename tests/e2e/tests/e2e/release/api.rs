@@ -206,8 +206,17 @@ fn redis_commands_are_still_served() {
 fn error_codes_and_feature_specific_names_are_still_in_the_source() {
     for line in released("error-codes.txt").union(&released("feature-names.txt")) {
         let (package, literal) = line.split_once(' ').unwrap();
-        let source = path(&format!("../../crates/{package}/src"));
-        assert!(product_code_contains(&source, literal), "crates/{package} lost {literal}");
+        // The release's `server` crate corresponds to four crates.
+        let crates = if package == "server" {
+            vec!["server", "resp", "config", "auth"]
+        } else {
+            vec![package]
+        };
+        let mut sources = crates.iter().map(|name| path(&format!("../../crates/{name}/src")));
+        assert!(
+            sources.any(|source| product_code_contains(&source, literal)),
+            "crates/{package} lost {literal}"
+        );
     }
 }
 

@@ -1,0 +1,734 @@
+//! Authentication and route-level authorization (RBAC), shared by all front ends.
+//!
+//! The [`Authenticator`] turns credentials into a [`Login`] under the current policy, throttles
+//! clients and writes the audit log. Access to individual keys is checked later, by
+//! [`kvorum_core::Identity`].
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::fs::File;
+use std::net::IpAddr;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use http::{Extensions, HeaderMap, Request};
+use kvorum_core::{Error, Executed, Identity, Mono, Outcome, text};
+use kvorum_tls::ClientTls;
+use sha2::{Digest, Sha256};
+use tokio::sync::{Notify, Semaphore, watch};
+
+use crate::addresses::{Addresses, Pace};
+use crate::audit::{Audit, Event};
+use crate::credentials::{self, Credentials, ForwardedFor, client_of};
+use crate::editor::{EditError, Editor};
+use crate::failures::{Failures, Origin};
+use crate::jwks::{KeySource, fetch};
+use crate::need::Need;
+use crate::password::{Hash, HashError, Memory};
+use crate::policy::{Denied, Login, Policy};
+use crate::proxies::TrustedProxies;
+use crate::rate_limit::RateLimit;
+use crate::tokens::{Claims, KeySet, TokenError, Tokens};
+
+/// How long a connection may take to log in, whatever it speaks.
+pub const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How many passwords are hashed at once: each takes a core and 19 MiB.
+const HASHES_AT_ONCE: usize = 2;
+/// How many logins may wait for that.
+const LOGINS_WAITING: usize = 256;
+/// How many token warnings are logged per second; anybody can cause them.
+const WARNINGS_PER_SECOND: u64 = 5;
+
+/// How many tokens are remembered that were right.
+const MOST_TOKENS: usize = 10_000;
+/// How long a client waits for a key that its token names and nobody knows yet.
+const NEW_KEY: Duration = Duration::from_secs(2);
+/// By how much the clocks of issuers may differ from ours, in seconds.
+const LEEWAY_S: u64 = 60;
+
+/// How often files are looked at.
+const LOOK: Duration = Duration::from_millis(500);
+/// How long keys from a server are used before they are fetched again.
+const FRESH: Duration = Duration::from_secs(600);
+/// How long keys from a server are used at most if it does not answer: one may have been withdrawn.
+const STALE: Duration = Duration::from_secs(24 * 3600);
+/// How often a server is asked at most, whatever keys tokens name.
+const PAUSE: Duration = Duration::from_secs(30);
+/// How long a server may take.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// What is configured about users.
+#[derive(Debug, Default)]
+pub struct Settings {
+    /// Whether everybody has to say who they are.
+    pub required: bool,
+    /// The file of users and roles.
+    pub users_file: Option<Arc<Path>>,
+    /// Where public keys for tokens come from.
+    pub keys: Option<KeySource>,
+    /// How the connection to the server that has them is encrypted, if it is.
+    pub tls: Option<ClientTls>,
+    /// The log of refusals and changes.
+    pub audit_log: Option<Arc<Path>>,
+    /// How many requests per second an address may make; nothing for no limit.
+    pub requests_per_address: Option<u64>,
+    /// The reverse proxies that may report client addresses.
+    pub trusted_proxies: TrustedProxies,
+}
+
+/// Knows who clients are. Clones share it.
+#[derive(Clone, Debug)]
+pub struct Authenticator(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    /// How the files were before they were read for the first time.
+    first: Marks,
+    settings: Settings,
+    policy: RwLock<Arc<Policy>>,
+    /// The digest of the file that says so, held while that is read: nothing older replaces it.
+    loaded: Mutex<Option<[u8; 32]>>,
+    /// Held by who changes that file.
+    changing: Arc<tokio::sync::Mutex<()>>,
+    /// Counts the changes of the policy.
+    generation: AtomicU64,
+    tokens: Tokens,
+    keys: watch::Sender<Arc<KeySet>>,
+    /// A token named a key that is not known.
+    key_wanted: Notify,
+    checked: Mutex<HashMap<[u8; 32], Checked>>,
+    passwords: Memory,
+    hashing: Arc<Semaphore>,
+    waiting: Semaphore,
+    failures: Failures,
+    /// The rate limit of token warnings, timed from `started`.
+    warnings: RateLimit,
+    started: Instant,
+    addresses: Option<Addresses>,
+    audit: Option<Audit>,
+}
+
+/// Why nobody is let in, as the record tells it.
+type Reason = String;
+
+/// A token that was right, and whose it is by the policy of a generation.
+#[derive(Clone, Debug)]
+struct Checked {
+    claims: Arc<Claims>,
+    generation: u64,
+    login: Login,
+}
+
+/// What tells one state of a file from another.
+type Mark = Option<(u64, i64, i64, u64)>;
+
+/// The states of the files of users and of keys.
+type Marks = (Mark, Mark);
+
+fn mark(path: &Path) -> Mark {
+    let data = std::fs::metadata(path).ok()?;
+    Some((data.ino(), data.mtime(), data.mtime_nsec(), data.len()))
+}
+
+impl Settings {
+    /// How the files are now.
+    fn marks(&self) -> Marks {
+        let keys = match &self.keys {
+            Some(KeySource::File(path)) => mark(path),
+            _ => None,
+        };
+        (self.users_file.as_deref().and_then(mark), keys)
+    }
+}
+
+/// Why users were not changed, or no token was issued.
+#[derive(Debug, thiserror::Error)]
+pub enum UsersError {
+    /// There is no file, or nobody has to say who they are.
+    #[error("this node has no users; they need the settings auth=required and users_file")]
+    NoUsers,
+    /// The file cannot be changed in this way, or not at all.
+    #[error(transparent)]
+    Edit(#[from] EditError),
+    /// The password cannot be one.
+    #[error(transparent)]
+    Password(#[from] HashError),
+    /// The user may not log in, or does not exist.
+    #[error(transparent)]
+    Denied(#[from] Denied),
+    /// Nobody could undo it.
+    #[error("this would take from you the right to change users; only somebody else can do that")]
+    Own,
+    /// No token can be made.
+    #[error("{0}")]
+    Token(String),
+    /// It was broken off, and may have been made.
+    #[error("the change was broken off; see in the list of users whether it was made")]
+    Lost,
+}
+
+/// Who changes something, and from where: for the record.
+#[derive(Clone, Debug)]
+pub struct Author {
+    /// Who.
+    pub identity: Identity,
+    /// From where.
+    pub from: Option<IpAddr>,
+}
+
+impl Authenticator {
+    /// Lets everybody in, as nobody in particular.
+    #[must_use]
+    pub fn open() -> Authenticator {
+        Authenticator::with(Settings::default(), Tokens::new(None, "", ""), None)
+    }
+
+    /// Reads users and keys and opens the record.
+    ///
+    /// # Errors
+    /// What is wrong, in a sentence with the name of the setting.
+    pub fn start(settings: Settings, tokens: Tokens) -> Result<Authenticator, String> {
+        let complain = |error: &std::io::Error| {
+            tracing::error!(%error, "the audit log cannot be written; events are lost until it can");
+        };
+        let audit = settings.audit_log.as_deref().map(|path| Audit::open(path, complain));
+        let audit = audit.transpose().map_err(|error| format!("audit_log: {error}"))?;
+        let authenticator = Authenticator::with(settings, tokens, audit);
+        authenticator.reload()?;
+        Ok(authenticator)
+    }
+
+    fn with(settings: Settings, tokens: Tokens, audit: Option<Audit>) -> Authenticator {
+        Authenticator(Arc::new(Inner {
+            first: settings.marks(),
+            addresses: settings.requests_per_address.map(Addresses::new),
+            settings,
+            policy: RwLock::default(),
+            loaded: Mutex::default(),
+            changing: Arc::default(),
+            generation: AtomicU64::new(0),
+            tokens,
+            keys: watch::Sender::default(),
+            key_wanted: Notify::new(),
+            checked: Mutex::default(),
+            passwords: Memory::new(),
+            hashing: Arc::new(Semaphore::new(HASHES_AT_ONCE)),
+            waiting: Semaphore::new(LOGINS_WAITING),
+            failures: Failures::default(),
+            warnings: RateLimit::new(Some(WARNINGS_PER_SECOND), None, None),
+            started: Instant::now(),
+            audit,
+        }))
+    }
+
+    /// Whether everybody has to say who they are.
+    #[must_use]
+    pub fn is_required(&self) -> bool {
+        self.0.settings.required
+    }
+
+    /// The policy in force.
+    #[must_use]
+    pub fn policy(&self) -> Arc<Policy> {
+        Arc::clone(&self.0.policy.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Rises with every change of the policy: whoever keeps a [`Login`] asks again then.
+    #[must_use]
+    pub fn generation(&self) -> u64 {
+        self.0.generation.load(Ordering::Acquire)
+    }
+
+    /// Who a client is that has shown nothing: nobody in particular, or a stranger without permissions.
+    #[must_use]
+    pub fn stranger(&self) -> Login {
+        let nobody = || Identity::named("");
+        let identity = if self.is_required() { nobody() } else { Identity::ANONYMOUS };
+        Login { identity, rate_limit: None }
+    }
+
+    /// Lets in whoever has shown the right credentials.
+    ///
+    /// # Errors
+    /// [`Error::Unauthenticated`], in words that do not tell what exactly was wrong.
+    pub async fn identify(&self, shown: Credentials, from: Option<IpAddr>) -> Outcome<Login> {
+        if !self.is_required() {
+            return Ok(self.stranger());
+        }
+        let (user, found) = match shown {
+            Credentials::None => {
+                let text = "this needs credentials: a token or a user with a password";
+                return Err(Error::Unauthenticated(text.into()));
+            }
+            Credentials::Bearer(token) => {
+                let found = self.by_token(&token, from).await;
+                (None, found.inspect_err(|reason| self.warn("token refused", from, reason)))
+            }
+            Credentials::Certified(user) => (Some(user.to_string()), self.by_name(&user)),
+            Credentials::Password { user, password } => {
+                let found = self.by_password(&user, password, from).await?;
+                (Some(user), found)
+            }
+        };
+        found.map_err(|reason| {
+            self.record("login_failed", user, from, reason);
+            Error::Unauthenticated("the credentials are wrong or not valid any more".into())
+        })
+    }
+
+    /// Lets in a user whose name is proven, by a certificate or an earlier login.
+    ///
+    /// # Errors
+    /// Why not, for the record.
+    pub fn by_name(&self, user: &str) -> Result<Login, Reason> {
+        self.policy().log_in(user).map_err(|denied| denied.to_string())
+    }
+
+    /// Lets in a user whose password was checked a short time ago; nothing if it must be checked.
+    #[must_use]
+    pub fn remembered(&self, user: &str, password: &[u8]) -> Option<Login> {
+        let policy = self.policy();
+        let hash = policy.user(user)?.hash.as_ref()?;
+        let known = self.0.passwords.knows(hash, password, Instant::now());
+        policy.log_in(user).ok().filter(|_| known)
+    }
+
+    /// The error is that of a client that may not even try; the inner one is for the record.
+    async fn by_password(
+        &self,
+        user: &str,
+        password: Vec<u8>,
+        from: Option<IpAddr>,
+    ) -> Outcome<Result<Login, Reason>> {
+        if let Some(login) = self.remembered(user, &password) {
+            return Ok(Ok(login));
+        }
+        let is_proxy = from.is_some_and(|from| self.0.settings.trusted_proxies.contains(from));
+        let origin = if is_proxy { Some(Origin::proxied(user)) } else { from.map(Origin::client) };
+        if !self.0.failures.may_try(origin, Instant::now()) {
+            self.record("login_failed", Some(user.to_owned()), from, "not tried".to_owned());
+            let text =
+                "too many logins have failed (the limit is 10 a minute); try again in a minute";
+            return Err(Error::Unauthenticated(text.into()));
+        }
+        let hash = self.policy().user(user).and_then(|user| user.hash.clone());
+        // Who does not exist is refused as slowly as who does.
+        let hash = hash.unwrap_or_else(Hash::of_nobody);
+        let what = "the queue of logins (limit: 256)";
+        let full = || Error::Overloaded { what, executed: Executed::No };
+        let _place = self.0.waiting.try_acquire().map_err(|_| full())?;
+        let permit = Arc::clone(&self.0.hashing).acquire_owned().await.map_err(|_| full())?;
+        let inner = Arc::clone(&self.0);
+        let checked = tokio::task::spawn_blocking(move || {
+            let right = hash.is_of(&password);
+            if right {
+                inner.passwords.remember(&hash, &password, Instant::now());
+            }
+            // Held until here, even if the client has gone.
+            drop(permit);
+            right
+        });
+        if checked.await.unwrap_or(false) {
+            return Ok(self.by_name(user));
+        }
+        self.0.failures.note(origin, Instant::now());
+        Ok(Err("no such user, or not its secret".to_owned()))
+    }
+
+    /// Uses up an operation with so many bytes of what a user may ask for, at a time of the node's
+    /// clock.
+    ///
+    /// # Errors
+    /// [`Error::Overloaded`] if nothing is left; nothing was executed.
+    pub fn charge(&self, user: &str, bytes: usize, now: Mono) -> Outcome<()> {
+        let login = self.policy().log_in(user).ok();
+        let Some(rate_limit) = login.and_then(|login| login.rate_limit) else { return Ok(()) };
+        if rate_limit.take(Duration::from_micros(now.0), 1, bytes as u64) {
+            return Ok(());
+        }
+        Err(rate_limit.exceeded("the allowance of this user"))
+    }
+
+    /// Uses up one of the requests that an address may make.
+    ///
+    /// # Errors
+    /// [`Error::Overloaded`] if it has none left; nothing was executed.
+    pub fn pace(&self, from: Option<IpAddr>) -> Outcome<()> {
+        from.and_then(|from| self.pace_of(from)).map_or(Ok(()), |pace| pace.take())
+    }
+
+    /// What an address has left of the requests that it may make; nothing if there is no limit.
+    #[must_use]
+    pub fn pace_of(&self, from: IpAddr) -> Option<Pace> {
+        self.0.addresses.as_ref().map(|addresses| addresses.of(from))
+    }
+
+    /// Records a refusal.
+    pub fn refused(&self, identity: &Identity, from: Option<IpAddr>, what: &str) {
+        self.record("refused", identity.user().map(str::to_owned), from, what.to_owned());
+    }
+
+    /// Records that somebody does something that only administrators may.
+    pub fn administered(&self, identity: &Identity, from: Option<IpAddr>, what: &str) {
+        self.record("admin", identity.user().map(str::to_owned), from, what.to_owned());
+    }
+
+    fn record(
+        &self,
+        event: &'static str,
+        user: Option<String>,
+        address: Option<IpAddr>,
+        detail: String,
+    ) {
+        metrics::counter!("kvorum_auth_events_total", "event" => event).increment(1);
+        if let Some(audit) = &self.0.audit {
+            let address = address.or_else(credentials::present_client);
+            audit.record(Event { event, user, address, detail });
+        }
+    }
+
+    /// Shows in the metrics whether events are being recorded.
+    fn tell_of_the_record(&self) {
+        if let Some(audit) = &self.0.audit {
+            let failing = f64::from(u8::from(audit.is_failing()));
+            metrics::gauge!("kvorum_audit_log_failing").set(failing);
+        }
+    }
+
+    /// Records a login that failed elsewhere than in [`Authenticator::identify`].
+    pub fn failed(&self, from: IpAddr, why: &str) {
+        self.record("login_failed", None, Some(from), why.to_owned());
+    }
+}
+
+/// Admission of HTTP and gRPC requests.
+impl Authenticator {
+    /// Makes [`client_of`] return the client behind a trusted proxy.
+    pub fn resolve_client<B>(&self, request: &mut Request<B>) {
+        let proxies = &self.0.settings.trusted_proxies;
+        if let Some(peer) = client_of(request.extensions()).filter(|peer| proxies.contains(*peer)) {
+            let client = proxies.client(peer, request.headers());
+            request.extensions_mut().insert(ForwardedFor(client));
+        }
+    }
+
+    /// Lets a request of HTTP or gRPC pass that wants to do `what`, and says on whose behalf it
+    /// runs.
+    ///
+    /// # Errors
+    /// [`Error::Unauthenticated`], [`Error::Forbidden`].
+    pub async fn admit(
+        &self,
+        need: Need,
+        what: &str,
+        headers: &HeaderMap,
+        extensions: &Extensions,
+    ) -> Outcome<Identity> {
+        if need == Need::Nothing || !self.is_required() {
+            return Ok(self.stranger().identity);
+        }
+        let from = client_of(extensions);
+        // The listener that has verified a certificate says whose it is.
+        let certified = extensions.get::<Option<Arc<str>>>().cloned().flatten();
+        let shown = match (Credentials::of_headers(headers), certified) {
+            (Credentials::None, Some(user)) => Credentials::Certified(user),
+            (shown, _) => shown,
+        };
+        let Login { identity, .. } = self.identify(shown, from).await?;
+        self.judge(need, what, &identity, from)?;
+        Ok(identity)
+    }
+
+    /// Checks what a known user needs, and records refusals and what administrators do.
+    ///
+    /// # Errors
+    /// [`Error::Forbidden`].
+    pub fn judge(
+        &self,
+        need: Need,
+        what: &str,
+        identity: &Identity,
+        from: Option<IpAddr>,
+    ) -> Outcome<()> {
+        let judged = need.check(identity, what);
+        match &judged {
+            Err(_) => self.refused(identity, from, what),
+            Ok(()) if need == Need::Admin && self.is_required() => {
+                self.administered(identity, from, what);
+            }
+            Ok(()) => {}
+        }
+        judged
+    }
+}
+
+/// Bearer tokens, and the cache of verified ones.
+impl Authenticator {
+    async fn by_token(&self, token: &str, from: Option<IpAddr>) -> Result<Login, Reason> {
+        let digest: [u8; 32] = Sha256::digest(token).into();
+        let known = self.checked().get(&digest).cloned();
+        let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        let known = known.filter(|known| known.claims.exp.saturating_add(LEEWAY_S) > now_s);
+        let generation = self.generation();
+        let claims = match known {
+            Some(known) if known.generation == generation => return Ok(known.login),
+            Some(known) => known.claims,
+            None => Arc::new(self.check(token).await.map_err(|error| error.to_string())?),
+        };
+        let user = &claims.sub;
+        let login = self.policy().log_in_with(&claims).map_err(|denied| match denied {
+            Denied::Unknown => {
+                format!("{user:?} is not in users_file, and it lacks jwt_roles_claim")
+            }
+            Denied::Disabled | Denied::Revoked => format!("{user:?}: {denied}"),
+        })?;
+        if let Some(roles) = &claims.roles
+            && Need::User.check(&login.identity, "").is_err()
+        {
+            let reason =
+                format!("none of the roles {roles:?} of {user:?} has a grant in users_file");
+            self.warn("token grants nothing", from, &reason);
+        }
+        let mut checked = self.checked();
+        if checked.len() >= MOST_TOKENS {
+            checked.clear();
+        }
+        checked.insert(digest, Checked { claims, generation, login: login.clone() });
+        Ok(login)
+    }
+
+    async fn check(&self, token: &str) -> Result<Claims, TokenError> {
+        let mut keys = self.0.keys.subscribe();
+        let present = Arc::clone(&keys.borrow_and_update());
+        let first = self.0.tokens.check(token, &present);
+        if first != Err(TokenError::UnknownKey) || self.0.settings.keys.is_none() {
+            return first;
+        }
+        // The issuer may have a new key.
+        self.0.key_wanted.notify_one();
+        match tokio::time::timeout(NEW_KEY, keys.changed()).await {
+            Ok(Ok(())) => self.0.tokens.check(token, &Arc::clone(&keys.borrow())),
+            _ => first,
+        }
+    }
+
+    /// Tells the operator what the client is not told.
+    fn warn(&self, what: &str, from: Option<IpAddr>, reason: &str) {
+        if self.0.warnings.take(self.0.started.elapsed(), 1, 0) {
+            tracing::warn!(client = from.map(tracing::field::display), "{what}: {reason}");
+        }
+    }
+
+    fn checked(&self) -> std::sync::MutexGuard<'_, HashMap<[u8; 32], Checked>> {
+        self.0.checked.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Hot reload of users and keys. An invalid file is logged, and its previous contents stay in effect.
+impl Authenticator {
+    /// Reads the users file and the JWKS file now.
+    ///
+    /// # Errors
+    /// A message that names the setting of each unusable file.
+    pub fn reload(&self) -> Result<(), String> {
+        let users =
+            self.0.settings.users_file.as_ref().map_or(Ok(()), |path| self.load_users(path));
+        // A mistake in one file does not keep a key in force that the other one has lost.
+        let keys = match &self.0.settings.keys {
+            Some(KeySource::File(path)) => self.load_keys(path),
+            _ => Ok(()),
+        };
+        match (users, keys) {
+            (Err(users), Err(keys)) => Err(format!("{users}; {keys}")),
+            (users, keys) => users.and(keys),
+        }
+    }
+
+    fn load_keys(&self, path: &Path) -> Result<(), String> {
+        let text = File::open(path).and_then(text::read).map_err(|error| error.to_string());
+        let keys = text.and_then(|text| KeySet::parse(text.as_bytes()));
+        self.put_keys(keys.map_err(|why| format!("jwt_keys, {}: {why}", path.display()))?);
+        Ok(())
+    }
+
+    fn load_users(&self, path: &Path) -> Result<(), String> {
+        let wrong = |why: String| format!("users_file, {}: {why}", path.display());
+        let mut loaded = self.0.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        let text =
+            File::open(path).and_then(text::read).map_err(|error| wrong(error.to_string()))?;
+        let digest: [u8; 32] = Sha256::digest(&text).into();
+        if *loaded == Some(digest) {
+            return Ok(());
+        }
+        let policy = Policy::parse(&text).map_err(|fault| wrong(fault.to_string()))?;
+        *self.0.policy.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(policy);
+        *loaded = Some(digest);
+        self.0.generation.fetch_add(1, Ordering::AcqRel);
+        self.record("users_changed", None, None, format!("{} was read", path.display()));
+        Ok(())
+    }
+
+    /// A short name for what the file of users says: nodes with equal ones have the same users.
+    #[must_use]
+    pub fn users_digest(&self) -> String {
+        let loaded = self.0.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        loaded.iter().flatten().take(4).map(|byte| format!("{byte:02x}")).collect()
+    }
+
+    fn put_keys(&self, keys: KeySet) {
+        self.record("keys_changed", None, None, format!("{keys:?}"));
+        // A token of a key that is gone is checked again.
+        self.checked().clear();
+        self.0.keys.send_replace(Arc::new(keys));
+    }
+
+    /// Follows the files and the server for ever.
+    pub async fn follow(self) -> Infallible {
+        tokio::join!(self.follow_files(self.0.first), self.follow_server()).0
+    }
+
+    async fn follow_files(&self, mut seen: Marks) -> Infallible {
+        let mut ticks = tokio::time::interval(LOOK);
+        loop {
+            ticks.tick().await;
+            self.tell_of_the_record();
+            let now = self.0.settings.marks();
+            if std::mem::replace(&mut seen, now) == now {
+                continue;
+            }
+            match self.reload() {
+                Ok(()) => tracing::info!("users and keys were read"),
+                Err(why) => tracing::error!("{why}; what was in force before stays in force"),
+            }
+        }
+    }
+
+    async fn follow_server(&self) -> Infallible {
+        let Some(KeySource::Server(uri)) = self.0.settings.keys.clone() else {
+            return std::future::pending().await;
+        };
+        if uri.scheme_str() == Some("http") {
+            tracing::warn!(
+                "jwt_keys, {uri}: whoever is between here and there can change the keys"
+            );
+        }
+        let mut fetched = Instant::now();
+        loop {
+            let asked = Instant::now();
+            match tokio::time::timeout(TIMEOUT, fetch(&uri, self.0.settings.tls.as_ref())).await {
+                Ok(Ok(keys)) => {
+                    fetched = asked;
+                    self.put_keys(keys);
+                }
+                Ok(Err(why)) => tracing::error!("jwt_keys, {uri}: {why}; the last keys stay"),
+                Err(_) => tracing::error!("jwt_keys, {uri}: no answer in time; the last keys stay"),
+            }
+            if fetched.elapsed() > STALE && !self.0.keys.borrow().is_empty() {
+                tracing::error!(
+                    "jwt_keys, {uri}: no answer for a day; tokens are refused until then"
+                );
+                self.put_keys(KeySet::default());
+            }
+            tokio::select! {
+                () = tokio::time::sleep(FRESH) => {}
+                () = self.0.key_wanted.notified() => {
+                    tokio::time::sleep_until((asked + PAUSE).into()).await;
+                }
+            }
+        }
+    }
+}
+
+/// User management. It needs every permission, since its callers could grant themselves any.
+///
+/// A change is written to this node's file, as by `kvorum user`, and is in effect before the reply is
+/// sent. Other nodes read their own files.
+impl Authenticator {
+    /// The file of users that can be changed here.
+    ///
+    /// # Errors
+    /// [`UsersError::NoUsers`].
+    pub fn users_file(&self) -> Result<&Arc<Path>, UsersError> {
+        let file = self.0.settings.users_file.as_ref();
+        file.filter(|_| self.is_required()).ok_or(UsersError::NoUsers)
+    }
+
+    /// Whether tokens are accepted at all.
+    #[must_use]
+    pub fn takes_tokens(&self) -> bool {
+        self.0.tokens.can_issue() || self.0.settings.keys.is_some()
+    }
+
+    /// Whether this node can issue tokens.
+    #[must_use]
+    pub fn issues_tokens(&self) -> bool {
+        self.0.tokens.can_issue()
+    }
+
+    /// Changes the file of users; `what` tells the record about it. Nobody can take the right to do
+    /// that from themselves: the last one who has it would be gone.
+    ///
+    /// # Errors
+    /// [`UsersError`]; unless the change was lost, the file is as it was.
+    pub async fn change_users(
+        &self,
+        author: Author,
+        what: String,
+        change: impl FnOnce(&mut Editor) -> Result<(), UsersError> + Send + 'static,
+    ) -> Result<(), UsersError> {
+        let path = Arc::clone(self.users_file()?);
+        let turn = Arc::clone(&self.0.changing).lock_owned().await;
+        let authenticator = self.clone();
+        let changed = tokio::task::spawn_blocking(move || {
+            let mut editor = Editor::open(&path)?;
+            let own = author.identity.user().unwrap_or_default();
+            let may_before = may_change_users(&editor.policy()?, own);
+            change(&mut editor)?;
+            if may_before && !may_change_users(&editor.policy()?, own) {
+                return Err(UsersError::Own);
+            }
+            editor.save()?;
+            let user = Some(own.to_owned());
+            authenticator.record("users_changed", user, author.from, what);
+            // If this fails it is told and tried again by who follows the file.
+            let _ = authenticator.load_users(&path);
+            // Held until here, even if the client has gone.
+            drop(turn);
+            Ok(())
+        });
+        changed.await.unwrap_or(Err(UsersError::Lost))
+    }
+
+    /// Makes a token for a user of the file, with the permissions that the user has there.
+    ///
+    /// # Errors
+    /// [`UsersError`].
+    pub fn issue_token(
+        &self,
+        author: &Author,
+        user: &str,
+        ttl: Duration,
+    ) -> Result<(String, Claims), UsersError> {
+        self.users_file()?;
+        self.policy().log_in(user)?;
+        let (token, claims) = self.0.tokens.issue(user, ttl).map_err(UsersError::Token)?;
+        let id = claims.jti.as_deref().unwrap_or_default();
+        let what = format!("token {id} was issued for user {user}");
+        let by = author.identity.user().map(str::to_owned);
+        self.record("users_changed", by, author.from, what);
+        Ok((token, claims))
+    }
+}
+
+fn may_change_users(policy: &Policy, name: &str) -> bool {
+    policy.log_in(name).is_ok_and(|login| Need::Everything.check(&login.identity, "").is_ok())
+}
+
+#[cfg(any(test, feature = "testing"))]
+#[allow(clippy::unwrap_used)]
+pub mod testing;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,151 @@
+//! Tests of authentication and hot reload.
+
+use http::header::AUTHORIZATION;
+
+use super::testing::{SECRET, World, basic, first_keys};
+use super::*;
+use crate::tokens::{Audience, issue};
+
+fn token(change: impl FnOnce(&mut Claims)) -> String {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
+    let mut claims = Claims {
+        sub: "ann".to_owned(),
+        iss: "kvorum".to_owned(),
+        aud: Audience::One("shop".to_owned()),
+        exp: now + 600,
+        nbf: now,
+        jti: Some("1".to_owned()),
+        roles: None,
+    };
+    change(&mut claims);
+    issue(SECRET, &claims).unwrap()
+}
+
+async fn admitted(world: &World, value: &str, need: Need) -> Outcome<Option<String>> {
+    let mut headers = HeaderMap::new();
+    if !value.is_empty() {
+        headers.insert(AUTHORIZATION, value.parse().unwrap());
+    }
+    let admitted = world.authenticator.admit(need, "GET /x", &headers, &Extensions::new()).await;
+    admitted.map(|identity| identity.user().map(str::to_owned))
+}
+
+#[tokio::test]
+async fn a_request_passes_with_the_right_credentials_and_permissions() {
+    let world = World::new();
+    for (value, need, expected) in [
+        (String::new(), Need::Nothing, Ok("")),
+        (String::new(), Need::User, Err("NOAUTH")),
+        (basic("ann", "password"), Need::User, Ok("ann")),
+        (basic("ann", "passwort"), Need::User, Err("NOAUTH")),
+        (basic("eve", "password"), Need::User, Err("NOAUTH")),
+        (basic("ann", "password"), Need::Metrics, Err("NOPERM")),
+        (basic("nobody", "password"), Need::User, Err("NOPERM")),
+        (basic("admin", "password"), Need::Admin, Ok("admin")),
+        (format!("Bearer {}", token(|_| {})), Need::User, Ok("ann")),
+        (format!("Bearer {}", token(|claims| claims.exp = 5)), Need::User, Err("NOAUTH")),
+        ("Bearer x.y.z".to_owned(), Need::User, Err("NOAUTH")),
+    ] {
+        let seen = admitted(&world, &value, need).await;
+        let seen = seen.as_ref().map(|user| user.as_deref().unwrap_or_default());
+        assert_eq!(seen.map_err(Error::code), expected, "{value} {need:?}");
+    }
+    let record = world.record();
+    for told in
+        ["\"login_failed\",\"user\":\"ann\"", "it has expired", "\"admin\",\"user\":\"admin\""]
+    {
+        assert!(record.contains(told), "{told}\n{record}");
+    }
+    for secret in ["passwor", "argon2id", "Bearer", "eyJ"] {
+        assert!(!record.contains(secret), "{secret}\n{record}");
+    }
+}
+
+#[tokio::test]
+async fn wrong_credentials_are_all_refused_in_the_same_words() {
+    let world = World::new();
+    let mut told = Vec::new();
+    for value in [basic("ann", "x"), basic("eve", "x"), "Bearer x".to_owned()] {
+        told.push(admitted(&world, &value, Need::User).await.unwrap_err().to_string());
+    }
+    assert!(told.iter().all(|text| *text == told[0]), "{told:?}");
+}
+
+#[tokio::test]
+async fn whoever_guesses_passwords_is_not_listened_to_any_more() {
+    let world = World::new();
+    let from = Some(IpAddr::from([10, 0, 0, 1]));
+    let guess = async |password: &str, from| {
+        let (user, password) = ("ann".to_owned(), password.as_bytes().to_vec());
+        world.authenticator.identify(Credentials::Password { user, password }, from).await
+    };
+    for _ in 0..10 {
+        guess("x", from).await.unwrap_err();
+    }
+    let told = guess("password", from).await.unwrap_err().to_string();
+    assert!(told.contains("too many logins"), "even the right one: {told}");
+    assert!(guess("password", Some(IpAddr::from([10, 0, 0, 2]))).await.is_ok());
+    assert!(guess("password", from).await.is_ok(), "it is known to be right by now");
+}
+
+#[tokio::test]
+async fn changes_of_the_file_are_in_force_at_once_and_mistakes_change_nothing() {
+    let world = World::new();
+    let bearer = format!("Bearer {}", token(|_| {}));
+    assert!(admitted(&world, &bearer, Need::User).await.is_ok());
+    tokio::spawn(world.authenticator.clone().follow());
+    let text = std::fs::read_to_string(world.file()).unwrap();
+    let changed = async |text: String| {
+        let before = world.authenticator.generation();
+        // As the commands do it: nobody sees half a file.
+        let new = world.file().with_extension("new");
+        std::fs::write(&new, text).unwrap();
+        std::fs::rename(new, world.file()).unwrap();
+        while world.authenticator.generation() == before {
+            tokio::task::yield_now().await;
+        }
+    };
+    changed(format!("{text}\n[revoked]\n\"1\" = 1900000000\n")).await;
+    assert!(admitted(&world, &bearer, Need::User).await.is_err(), "it was revoked");
+    std::fs::write(world.file(), "[users.ann\n").unwrap();
+    let generation = world.authenticator.generation();
+    assert!(world.authenticator.reload().unwrap_err().contains("line 1"));
+    assert_eq!(world.authenticator.generation(), generation);
+    assert!(admitted(&world, &basic("ann", "password"), Need::User).await.is_ok());
+}
+
+#[test]
+fn a_mistake_in_the_file_of_users_keeps_no_key_in_force() {
+    let world = World::new();
+    let keys = world.file().with_extension("keys");
+    let set = |id: &str| {
+        let set = format!(r#"{{"keys":[{{"kty":"RSA","kid":"{id}","n":"AQAB","e":"AQAB"}}]}}"#);
+        std::fs::write(&keys, set).unwrap();
+    };
+    set("stolen");
+    let settings = Settings {
+        users_file: Some(world.file().as_path().into()),
+        keys: Some(KeySource::File(keys.as_path().into())),
+        ..Settings::default()
+    };
+    let authenticator = Authenticator::start(settings, Tokens::new(None, "", "")).unwrap();
+    std::fs::write(world.file(), "[users.ann\n").unwrap();
+    set("new");
+    assert!(authenticator.reload().unwrap_err().contains("users_file"));
+    assert!(format!("{:?}", authenticator.0.keys.borrow()).contains("new"));
+}
+
+#[tokio::test]
+async fn keys_come_from_a_server_and_a_new_one_is_fetched_when_a_token_names_it() {
+    use axum::routing::get;
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let set = r#"{"keys":[{"kty":"RSA","kid":"new","n":"AQAB","e":"AQAB"}]}"#;
+    let server = axum::Router::new().route("/keys", get(move || async move { set }));
+    let served = tokio::spawn(async move { axum::serve(listener, server).await });
+    let uri = format!("http://{address}/keys").parse().unwrap();
+    let settings = Settings { keys: Some(KeySource::Server(uri)), ..Settings::default() };
+    let authenticator = Authenticator::start(settings, Tokens::new(None, "", "")).unwrap();
+    assert!(first_keys(authenticator).await.contains("new"));
+    served.abort();
+}

@@ -1,0 +1,378 @@
+//! The configuration of a node: flags win over the environment, the environment over the file,
+//! the file over the defaults.
+//!
+//! One table ([`settings`]) holds every setting; the command line, `kvorum config check`, the
+//! list in `docs/configuration.md` and the example file are made from it.
+
+mod check;
+mod command;
+mod document;
+mod encryption;
+mod error;
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod fuzzing;
+mod load;
+mod logging;
+mod outgoing;
+mod parse;
+mod ports;
+mod report;
+mod setting;
+mod table;
+mod transport;
+mod users;
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use kvorum_core::{Mode, NodeId, limits};
+use kvorum_node::{
+    Advertised, Convergence, Cuts, EngineKind, MasterKeySource, Options, PeerAddress, Secret,
+    WalSync,
+};
+
+pub use command::quoted;
+pub use document::{example, file_with, markdown};
+pub use error::ConfigError;
+pub use load::{Given, Source};
+pub use parse::duration;
+pub use setting::Setting;
+pub use users::{TokenSecret, Users};
+
+use outgoing::Outgoing;
+use parse::{LogFormat, LogLevel};
+use transport::Transport;
+
+/// The keyspace of requests that name none.
+pub const DEFAULT_KEYSPACE: &str = "default";
+
+/// The second keyspace of a cluster bootstrapped with `showcase`.
+const SHOWCASE_KEYSPACE: &str = "eventual";
+
+/// The name of a gateway that is told none. Several may have it.
+pub const GATEWAY: &str = "gateway";
+
+/// Every setting, in the order in which people read about them.
+#[must_use]
+pub fn settings() -> &'static [Setting] {
+    static ALL: LazyLock<Vec<Setting>> = LazyLock::new(|| {
+        let first: &[Setting] = &table::SETTINGS;
+        let others: [&[Setting]; 5] = [
+            &logging::SETTINGS,
+            &encryption::SETTINGS,
+            &transport::SETTINGS,
+            &users::SETTINGS,
+            &outgoing::SETTINGS,
+        ];
+        [first, &others.concat()].concat()
+    });
+    &ALL
+}
+
+/// The text of an optional value; empty when there is none.
+fn optional<T: ToString>(value: Option<&T>) -> String {
+    value.map(ToString::to_string).unwrap_or_default()
+}
+
+/// The configuration of a node.
+#[derive(Clone, Debug)]
+pub struct Config {
+    node_num: NodeId,
+    weight: u8,
+    name: Option<String>,
+    cluster: String,
+    data_dir: Option<PathBuf>,
+    bind: IpAddr,
+    advertise_host: Option<String>,
+    insecure: bool,
+    resp_port: u16,
+    grpc_port: u16,
+    http_port: u16,
+    peer_port: u16,
+    gossip_port: Option<u16>,
+    max_connections: usize,
+    client_buffer_limit: u64,
+    peers: Vec<PeerAddress>,
+    gossip_peers: Vec<PeerAddress>,
+    cluster_secret: Option<Secret>,
+    cluster_secret_file: Option<PathBuf>,
+    master_key: Option<MasterKeySource>,
+    transport: Transport,
+    total_nodes: Option<u32>,
+    replication_factor: Option<u8>,
+    default_mode: Option<Mode>,
+    showcase: bool,
+    compat_keyspace: String,
+    max_value: u64,
+    wal_sync: WalSync,
+    segment_size: u64,
+    engine: EngineKind,
+    index_limit: u64,
+    max_disk: u64,
+    hinted_handoff: bool,
+    gc_lag: Duration,
+    gc_interval: Duration,
+    scrub_rate: u64,
+    anti_entropy_interval: Duration,
+    gossip_interval: Duration,
+    log_level: Option<LogLevel>,
+    log_format: LogFormat,
+    debug_log: bool,
+    users: Users,
+    outgoing: Outgoing,
+    /// The host name of this machine, if the environment tells it.
+    host_name: Option<String>,
+    /// No setting: only who starts the process has the other end.
+    cuts: Option<Cuts>,
+    /// No setting: how this process was started.
+    start_command: String,
+    /// Where each setting came from, in the order of the table.
+    sources: Vec<Source>,
+    /// Names of the environment that look like settings and are none.
+    unknown: Vec<String>,
+}
+
+impl Config {
+    fn defaults() -> Config {
+        Config {
+            node_num: parse::FIRST_NODE,
+            weight: 1,
+            name: None,
+            cluster: "kvorum".to_owned(),
+            data_dir: None,
+            bind: IpAddr::V4(Ipv4Addr::LOCALHOST),
+            advertise_host: None,
+            insecure: false,
+            resp_port: 6379,
+            grpc_port: 50051,
+            http_port: 8001,
+            peer_port: 51051,
+            gossip_port: None,
+            max_connections: 10_000,
+            client_buffer_limit: 256 << 20,
+            peers: Vec::new(),
+            gossip_peers: Vec::new(),
+            cluster_secret: None,
+            cluster_secret_file: None,
+            master_key: None,
+            transport: Transport::default(),
+            total_nodes: None,
+            replication_factor: None,
+            default_mode: None,
+            showcase: false,
+            compat_keyspace: DEFAULT_KEYSPACE.to_owned(),
+            max_value: limits::DEFAULT_MAX_VALUE as u64,
+            wal_sync: WalSync::Auto,
+            segment_size: 64 << 20,
+            engine: EngineKind::Log,
+            index_limit: 1 << 30,
+            max_disk: 0,
+            hinted_handoff: true,
+            gc_lag: Duration::from_secs(3600),
+            gc_interval: Duration::from_secs(600),
+            scrub_rate: 4 << 20,
+            anti_entropy_interval: Duration::from_secs(30),
+            gossip_interval: Duration::from_millis(500),
+            log_level: None,
+            log_format: LogFormat::Text,
+            debug_log: false,
+            users: Users::default(),
+            outgoing: Outgoing::default(),
+            host_name: None,
+            cuts: None,
+            start_command: String::new(),
+            sources: vec![Source::Default; settings().len()],
+            unknown: Vec::new(),
+        }
+    }
+
+    /// The same for a node that can be cut off from others, to see what that does.
+    #[must_use]
+    pub fn with_cuts(self, cuts: Cuts) -> Config {
+        Config { cuts: Some(cuts), ..self }
+    }
+
+    /// The same for a node that others can tell people how to start, should it end.
+    #[must_use]
+    pub fn started_by(self, start_command: String) -> Config {
+        Config { start_command, ..self }
+    }
+
+    /// The name of the node.
+    #[must_use]
+    pub fn name(&self) -> String {
+        let default = || match self.is_gateway() {
+            true => GATEWAY.to_owned(),
+            false => format!("node-{}", self.node_num),
+        };
+        self.name.clone().unwrap_or_else(default)
+    }
+
+    /// Whether the node is a gateway, which keeps no data.
+    pub const fn is_gateway(&self) -> bool {
+        self.weight == 0
+    }
+
+    /// The name of the cluster.
+    pub fn cluster(&self) -> &str {
+        &self.cluster
+    }
+
+    /// Where the data lives.
+    #[must_use]
+    pub fn data_dir(&self) -> PathBuf {
+        let default = || PathBuf::from(format!("data/node{}", self.node_num));
+        self.data_dir.clone().unwrap_or_else(default)
+    }
+
+    /// The host under which others reach this node; empty if nothing tells.
+    #[must_use]
+    pub fn advertise_host(&self) -> String {
+        match &self.advertise_host {
+            Some(host) => host.clone(),
+            None if self.bind.is_unspecified() => self.host_name.clone().unwrap_or_default(),
+            None => self.bind.to_string(),
+        }
+    }
+
+    /// The address of the RESP listener.
+    #[must_use]
+    pub const fn resp_address(&self) -> SocketAddr {
+        SocketAddr::new(self.bind, self.resp_port)
+    }
+
+    /// The address of the gRPC listener.
+    #[must_use]
+    pub const fn grpc_address(&self) -> SocketAddr {
+        SocketAddr::new(self.bind, self.grpc_port)
+    }
+
+    /// The address of the HTTP listener.
+    #[must_use]
+    pub const fn http_address(&self) -> SocketAddr {
+        SocketAddr::new(self.bind, self.http_port)
+    }
+
+    /// The address of the listener for streams between nodes.
+    #[must_use]
+    pub const fn peer_address(&self) -> SocketAddr {
+        SocketAddr::new(self.bind, self.peer_port)
+    }
+
+    /// Where the datagrams of gossip arrive; the number of the HTTP port, unless told otherwise.
+    #[must_use]
+    pub fn gossip_address(&self) -> SocketAddr {
+        SocketAddr::new(self.bind, self.gossip_port.unwrap_or(self.http_port))
+    }
+
+    /// The keyspace that the interfaces of the reference systems use.
+    #[must_use]
+    pub fn compat_keyspace(&self) -> &str {
+        &self.compat_keyspace
+    }
+
+    /// How many connections each listener is meant to keep open.
+    pub const fn max_connections(&self) -> usize {
+        self.max_connections
+    }
+
+    /// The lowest level that is logged, and whether as JSON.
+    pub fn logging(&self) -> (tracing::Level, bool) {
+        let fallback = if self.debug_log { LogLevel::Debug } else { LogLevel::Info };
+        let level = self.log_level.unwrap_or(fallback);
+        (level.into(), self.log_format == LogFormat::Json)
+    }
+
+    /// The nodes of the cluster, with or without this one. The gRPC port and the HTTP port, whose
+    /// number gossip has, both answer introductions.
+    fn listed(&self) -> &[PeerAddress] {
+        if self.peers.is_empty() { &self.gossip_peers } else { &self.peers }
+    }
+
+    /// Whether an entry of the list of peers is this node itself.
+    fn is_named_by(&self, peer: &PeerAddress) -> bool {
+        let ports = [self.grpc_port, self.http_port];
+        let is_here = || peer.host == self.advertise_host() && ports.contains(&peer.port);
+        !self.is_gateway() && peer.id.map_or_else(is_here, |id| id == self.node_num)
+    }
+
+    /// Whether other nodes learn its number from who answers at its gRPC port.
+    pub fn is_found_by_port(&self) -> bool {
+        self.listed().iter().any(|peer| peer.id.is_none())
+    }
+
+    /// Every port that a node of this machine may have: those of this one, and those that the list of
+    /// peers names.
+    pub fn ports(&self) -> Vec<u16> {
+        let own = [self.resp_port, self.grpc_port, self.http_port, self.peer_port];
+        let listed = self.listed().iter().map(|peer| peer.port);
+        own.into_iter()
+            .chain([self.gossip_address().port()])
+            .chain(self.users.json_port)
+            .chain(listed)
+            .collect()
+    }
+
+    /// The options of the node itself, but for its certificate ([`Config::tls`]).
+    #[must_use]
+    pub fn node_options(&self) -> Options {
+        Options {
+            cluster: self.cluster.clone(),
+            id: self.node_num,
+            gateway: self.is_gateway(),
+            name: self.name(),
+            data_dir: self.data_dir(),
+            peers: self.listed().to_vec(),
+            peer_listen: self.peer_address(),
+            gossip_listen: self.gossip_address(),
+            gossip_interval: self.gossip_interval,
+            cluster_secret: self.cluster_secret.clone(),
+            former_secret: self.transport.former_secret.clone(),
+            tls: None,
+            max_connections: self.max_connections,
+            max_connections_per_address: self.users.per_address(self.max_connections),
+            client_buffer_bytes: usize::try_from(self.client_buffer_limit).unwrap_or(usize::MAX),
+            advertised: Advertised {
+                host: self.advertise_host(),
+                resp_port: self.resp_port,
+                grpc_port: self.grpc_port,
+                http_port: self.http_port,
+                peer_port: self.peer_port,
+                gossip_port: self.gossip_address().port(),
+                start_command: self.start_command.clone(),
+            },
+            replication_factor: self.replication_factor,
+            default_mode: self.default_mode,
+            showcase: self.showcase,
+            wal_sync: self.wal_sync,
+            max_value: usize::try_from(self.max_value).unwrap_or(limits::DEFAULT_MAX_VALUE),
+            segment_bytes: self.segment_size,
+            engine: self.engine,
+            index_limit_bytes: self.index_limit,
+            max_disk_bytes: self.max_disk,
+            convergence: Convergence {
+                hinted_handoff: self.hinted_handoff,
+                anti_entropy_interval: self.anti_entropy_interval,
+                gc_lag: self.gc_lag,
+                gc_interval: self.gc_interval,
+            },
+            scrub_bytes_per_second: self.scrub_rate,
+            master_key: self.master_key.clone(),
+            cuts: self.cuts.clone(),
+            tracer: None,
+        }
+    }
+
+    /// Takes where the master key comes from; there is one place.
+    fn set_master_key(&mut self, source: MasterKeySource) -> Result<(), String> {
+        match self.master_key.replace(source) {
+            Some(earlier) => Err(format!("{earlier} is set as well")),
+            None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

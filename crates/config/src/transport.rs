@@ -1,0 +1,165 @@
+//! The settings of TLS and of the secret by which nodes know each other without it.
+
+use std::path::PathBuf;
+
+use kvorum_node::{Files, NodeTls, PeerAddress, Secret};
+
+use crate::{Config, ConfigError, Setting, optional, parse};
+
+/// What is configured about connections.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Transport {
+    cert: Option<PathBuf>,
+    key: Option<PathBuf>,
+    ca: Option<PathBuf>,
+    /// Whether a peer was given with `https://`.
+    https_peers: bool,
+    pub(crate) former_secret: Option<Secret>,
+}
+
+/// The settings, in the order in which people read about them.
+pub(crate) static SETTINGS: [Setting; 4] = [
+    Setting {
+        name: "tls_cert",
+        compat: &[],
+        help: "The certificate of this node, a PEM file that `kvorum cert issue` makes. With it every \
+               port speaks TLS, and only who has a certificate of the cluster can act as a node. \
+               Read again when it changes, like the two below.",
+        default: "",
+        switch: false,
+        apply: |config, text| parse::path(text).map(|path| config.transport.cert = Some(path)),
+        show: |config| shown(config.transport.cert.as_ref()),
+    },
+    Setting {
+        name: "tls_key",
+        compat: &[],
+        help: "The key of that certificate, a PEM file that nobody else may read.",
+        default: "",
+        switch: false,
+        apply: |config, text| parse::path(text).map(|path| config.transport.key = Some(path)),
+        show: |config| shown(config.transport.key.as_ref()),
+    },
+    Setting {
+        name: "tls_ca",
+        compat: &[],
+        help: "The authorities whose certificates are accepted, a PEM file: one, and a second one \
+               while it takes over.",
+        default: "",
+        switch: false,
+        apply: |config, text| parse::path(text).map(|path| config.transport.ca = Some(path)),
+        show: |config| shown(config.transport.ca.as_ref()),
+    },
+    Setting {
+        name: "former_cluster_secret",
+        compat: &[],
+        help: "The secret before `cluster_secret`, accepted from nodes that do not know the new one \
+               yet. Not for a flag, which others can read.",
+        default: "",
+        switch: false,
+        apply: |config, text| {
+            parse::secret(text).map(|secret| config.transport.former_secret = Some(secret))
+        },
+        show: |config| optional(config.transport.former_secret.as_ref().map(|_| "(set)").as_ref()),
+    },
+];
+
+fn shown(path: Option<&PathBuf>) -> String {
+    optional(path.map(|path| path.display()).as_ref())
+}
+
+impl Config {
+    /// The certificate of the node, read from its files; nothing without TLS.
+    ///
+    /// # Errors
+    /// [`ConfigError::Together`] if the files are of no use to this node.
+    pub fn tls(&self) -> Result<Option<NodeTls>, ConfigError> {
+        let Some(files) = self.certificate_files()? else { return Ok(None) };
+        let open = if self.has_others() { NodeTls::open } else { NodeTls::open_standalone };
+        let tls = open(files, &self.cluster, &self.name());
+        tls.map(Some).map_err(|error| ConfigError::together(error.to_string()))
+    }
+
+    /// Where the certificate of the node lies; nothing without TLS.
+    ///
+    /// # Errors
+    /// [`ConfigError::Together`] if only some of the files are named.
+    pub fn certificate_files(&self) -> Result<Option<Files>, ConfigError> {
+        match self.transport.clone() {
+            Transport { cert: None, key: None, ca: None, .. } => Ok(None),
+            Transport { cert: Some(cert), key: Some(key), ca: Some(ca), .. } => {
+                Ok(Some(Files { cert, key, ca }))
+            }
+            _ => Err(ConfigError::together(
+                "tls_cert, tls_key and tls_ca belong together: set all of them or none".to_owned(),
+            )),
+        }
+    }
+
+    /// The names by which pages in browsers may ask a node that does not want to know who asks, beside
+    /// those of this machine; nothing if others are meant to reach it, by whatever name.
+    pub fn names_for_browsers(&self) -> Option<Vec<String>> {
+        let is_private = self.bind.is_loopback() && !self.insecure && !self.users.are_required();
+        let names = self.host_name.iter().cloned().chain([self.advertise_host()]);
+        is_private.then(|| names.filter(|name| !name.is_empty()).collect())
+    }
+
+    /// Parses a peer list, and notes whether it asks for TLS.
+    pub(crate) fn parse_peers(&mut self, text: &str) -> Result<Vec<PeerAddress>, String> {
+        self.transport.https_peers |= text.to_ascii_lowercase().contains("https://");
+        parse::peers(text)
+    }
+
+    /// Whether the list of nodes names another one than this.
+    fn has_others(&self) -> bool {
+        self.listed().iter().any(|peer| !self.is_named_by(peer))
+    }
+
+    /// Checks that who can reach this node has to say who they are, and is not overheard.
+    pub(crate) fn check_protection(&self) -> Result<(), ConfigError> {
+        let encrypted = self.certificate_files()?.is_some();
+        if self.transport.https_peers && !encrypted {
+            let why = "a peer has https://, but TLS is off: set tls_cert, tls_key and tls_ca";
+            return Err(ConfigError::together(why));
+        }
+        if self.insecure {
+            return Ok(());
+        }
+        let nodes_are_known = encrypted || self.cluster_secret.is_some();
+        if self.users.are_required() && self.has_others() && !nodes_are_known {
+            return Err(ConfigError::together(
+                "auth is required, but whoever reaches this node could act as another node, which may \
+                 do everything: set cluster_secret (openssl rand -hex 32 makes one) or TLS, or say \
+                 insecure"
+                    .to_owned(),
+            ));
+        }
+        if self.bind.is_loopback() {
+            return Ok(());
+        }
+        let mut missing = Vec::new();
+        if !encrypted {
+            missing.push(
+                "TLS (make certificates with `kvorum cert init` and `kvorum cert issue`, and set \
+                 tls_cert, tls_key and tls_ca)",
+            );
+        }
+        if !self.peers.is_empty() && self.cluster_secret.is_none() {
+            missing.push("cluster_secret, which seals the gossip between nodes");
+        }
+        if !self.users.are_required() {
+            missing.push("auth=required, and users (`kvorum user add`)");
+        }
+        if missing.is_empty() {
+            return Ok(());
+        }
+        let why = format!(
+            "bind is {}, which others can reach; that needs {}: bind 127.0.0.1, or say insecure",
+            self.bind,
+            missing.join("; and ")
+        );
+        if self.has_others() {
+            return Err(ConfigError::together(why));
+        }
+        Err(ConfigError::unless(why, "bind", &"127.0.0.1"))
+    }
+}

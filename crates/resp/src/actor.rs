@@ -1,0 +1,192 @@
+//! On whose behalf a connection acts, and what that lets it do.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kvorum_auth::{Authenticator, Login, Need, Pace, Place};
+use kvorum_core::{Identity, Item, KeyspaceId, Now, Op, Outcome, Verbs, Want};
+use kvorum_node::{NodeView, OffloadedTask};
+
+/// The user of a connection.
+pub(crate) struct Actor {
+    /// Who knows the users.
+    pub(crate) authenticator: Authenticator,
+    /// What the connection waits for beside the shard thread.
+    pub(crate) offloaded_task: Option<OffloadedTask>,
+    address: IpAddr,
+    /// How many requests its address may still make, if that is limited.
+    pace: Option<Pace>,
+    login: Login,
+    /// It has not said who it is although it must.
+    stranger: bool,
+    /// It has logged in at least once.
+    pub(crate) welcomed: bool,
+    /// The generation of the policy that the login is of.
+    generation: u64,
+    /// Its place among the connections of its user.
+    place: Option<Place>,
+    /// The keyspace it used last, by name: permissions are about names.
+    keyspace: (KeyspaceId, String),
+}
+
+impl Actor {
+    /// The user of a new connection: nobody, or whom its certificate names.
+    pub(crate) fn new(
+        authenticator: Authenticator,
+        address: IpAddr,
+        certified: Option<Arc<str>>,
+    ) -> Actor {
+        let login = authenticator.stranger();
+        let stranger = authenticator.is_required();
+        let generation = authenticator.generation();
+        let mut actor = Actor {
+            offloaded_task: None,
+            address,
+            pace: authenticator.pace_of(address),
+            login,
+            stranger,
+            welcomed: !stranger,
+            generation,
+            place: None,
+            keyspace: (KeyspaceId::LOCAL, String::new()),
+            authenticator,
+        };
+        if let Some(login) = certified.and_then(|user| actor.authenticator.by_name(&user).ok()) {
+            // A user with too many connections stays a stranger here, and is told when logging in.
+            let _ = actor.enter(login, generation);
+        }
+        actor
+    }
+
+    /// Whether it must log in before anything else.
+    pub(crate) const fn is_stranger(&self) -> bool {
+        self.stranger
+    }
+
+    /// Where it comes from.
+    pub(crate) const fn address(&self) -> IpAddr {
+        self.address
+    }
+
+    /// Who it is.
+    pub(crate) const fn identity(&self) -> &Identity {
+        &self.login.identity
+    }
+
+    /// Its name, as redis-server would tell it.
+    pub(crate) fn name(&self) -> &str {
+        self.identity().user().unwrap_or("default")
+    }
+
+    /// Goes on as another user, who was let in by the policy of a generation at the earliest.
+    ///
+    /// # Errors
+    /// [`kvorum_core::Error::Overloaded`] if the user has as many connections as it may have.
+    pub(crate) fn enter(&mut self, login: Login, generation: u64) -> Outcome<()> {
+        let own = login.rate_limit.as_ref();
+        // Who logs in again does not need a second place.
+        if !own.is_some_and(|own| self.place.as_ref().is_some_and(|place| place.is_of(own))) {
+            let what = "the quota for connections of this user";
+            self.place =
+                own.map(|own| own.connect().ok_or_else(|| own.exceeded(what))).transpose()?;
+        }
+        self.generation = generation;
+        (self.login, self.stranger, self.welcomed) = (login, false, true);
+        Ok(())
+    }
+
+    /// Goes back to what a new connection is.
+    pub(crate) fn leave(&mut self) {
+        (self.login, self.place) = (self.authenticator.stranger(), None);
+        self.stranger = self.authenticator.is_required();
+    }
+
+    /// Takes over what has changed about its user since the last turn.
+    pub(crate) fn renew(&mut self) {
+        let generation = self.authenticator.generation();
+        if self.generation == generation || self.stranger {
+            return;
+        }
+        let Some(user) = self.identity().user() else { return };
+        let login = self.authenticator.by_name(user).ok();
+        if login.is_none_or(|login| self.enter(login, generation).is_err()) {
+            self.leave();
+        }
+    }
+
+    /// Whether it may do what needs more than permissions on keys.
+    pub(crate) fn judge(&self, need: Need, command: &str) -> Outcome<()> {
+        self.authenticator.judge(need, command, self.identity(), Some(self.address))
+    }
+
+    /// Records that it does something that only administrators may.
+    pub(crate) fn note_administration(&self, command: &str) {
+        self.authenticator.administered(self.identity(), Some(self.address), command);
+    }
+
+    /// Lets an operation pass, or narrows it to what may be seen.
+    pub(crate) fn admit(
+        &mut self,
+        keyspace: KeyspaceId,
+        op: &mut Op,
+        now: Now,
+        node: &dyn NodeView,
+    ) -> Outcome<()> {
+        if let Some(pace) = &self.pace {
+            pace.take()?;
+        }
+        if let Some(rate_limit) = &self.login.rate_limit {
+            let bytes = op.weight() as u64;
+            if !rate_limit.take(Duration::from_micros(now.mono.0), 1, bytes) {
+                return Err(rate_limit.exceeded("the allowance of this user"));
+            }
+        }
+        if self.login.identity.permissions().is_none() {
+            return Ok(());
+        }
+        self.look_up(keyspace, node);
+        let admitted = self.login.identity.admit(&self.keyspace.1, op);
+        if let Err(error) = &admitted {
+            self.authenticator.refused(self.identity(), Some(self.address), &error.to_string());
+        }
+        admitted
+    }
+
+    /// Leaves in a page of keys what may be seen.
+    pub(crate) fn hide(
+        &mut self,
+        keyspace: KeyspaceId,
+        items: &mut Vec<Item>,
+        node: &dyn NodeView,
+    ) {
+        if self.login.identity.permissions().is_some() {
+            self.look_up(keyspace, node);
+        }
+        if let Some(permissions) = self.login.identity.permissions() {
+            permissions.hide(&self.keyspace.1, Want::Header, items);
+        }
+    }
+
+    /// Whether it may do this with all these keys of a keyspace.
+    pub(crate) fn allow<'k>(
+        &mut self,
+        keyspace: KeyspaceId,
+        verbs: Verbs,
+        mut keys: impl Iterator<Item = &'k [u8]>,
+        node: &dyn NodeView,
+    ) -> bool {
+        self.look_up(keyspace, node);
+        let Some(permissions) = self.login.identity.permissions() else { return true };
+        keys.all(|key| permissions.allow(&self.keyspace.1, key, verbs))
+    }
+
+    /// Finds out how a keyspace is called, unless it is the one it used last.
+    fn look_up(&mut self, keyspace: KeyspaceId, node: &dyn NodeView) {
+        if self.keyspace.0 != keyspace {
+            let layout = node.layout();
+            let known = layout.as_ref().and_then(|layout| layout.keyspace(keyspace));
+            self.keyspace = (keyspace, known.map(|own| own.name.clone()).unwrap_or_default());
+        }
+    }
+}

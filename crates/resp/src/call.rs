@@ -1,0 +1,103 @@
+//! The execution of one command: what a handler gets, and what it can come to.
+
+use bytes::Bytes;
+use kvorum_core::{Op, limits};
+
+use crate::arg::Arg;
+use crate::client::Client;
+use crate::encoder::Encoder;
+use crate::error::ErrorReply;
+use crate::queue::{Calls, Job, Late, Render};
+use crate::server::Server;
+use crate::table::Command;
+
+/// What a handler works with.
+pub(crate) struct Call<'a, 'p> {
+    /// The row of the table it was found in.
+    pub(crate) command: &'static Command,
+    /// The command as it was sent, its name first.
+    pub(crate) args: &'a mut [Arg],
+    /// The connection's settings.
+    pub(crate) client: &'a mut Client,
+    /// What all connections have in common.
+    pub(crate) server: &'a Server,
+    /// Where a reply goes that is known at once.
+    pub(crate) reply: &'a mut Encoder,
+    /// How it asks the node.
+    pub(crate) calls: Calls<'a, 'p>,
+    /// The longest value, in bytes.
+    pub(crate) max_value: usize,
+}
+
+/// What a command came to. A handler that returns an error has written no reply.
+pub(crate) enum Step {
+    /// The reply is written.
+    Replied,
+    /// There is no reply.
+    Silent,
+    /// The reply is written and the connection ends.
+    Quit,
+    /// One call was submitted.
+    One(Render),
+    /// All calls of the command were submitted.
+    Many(Box<dyn Job>),
+    /// Calls were submitted, and the commands behind this one wait until it is done. A job that
+    /// submits more calls later must be of this kind, or those commands would overtake them.
+    Alone(Box<dyn Job>),
+    /// The reply depends on the commands before.
+    Late(Late),
+}
+
+/// The result of a handler.
+pub(crate) type Handled = Result<Step, ErrorReply>;
+
+impl Call<'_, '_> {
+    /// The argument at `index`; the name is at 0. An absent one is empty.
+    pub(crate) fn arg(&self, index: usize) -> &[u8] {
+        self.args.get(index).map_or(&[], Arg::as_slice)
+    }
+
+    /// The arguments from `index` on.
+    pub(crate) fn args_from(&self, index: usize) -> &[Arg] {
+        self.args.get(index..).unwrap_or_default()
+    }
+
+    /// The integer at `index`.
+    ///
+    /// # Errors
+    /// redis-server's text.
+    pub(crate) fn integer(&self, index: usize) -> Result<i64, ErrorReply> {
+        let arg = self.args.get(index);
+        arg.and_then(Arg::integer).ok_or_else(ErrorReply::not_an_integer)
+    }
+
+    /// Takes the key at `index`.
+    ///
+    /// # Errors
+    /// It is empty or too long.
+    pub(crate) fn key(&mut self, index: usize) -> Result<Bytes, ErrorReply> {
+        limits::check_key(self.arg(index))?;
+        Ok(self.args.get_mut(index).map(Arg::take).unwrap_or_default())
+    }
+
+    /// Takes the value at `index`.
+    ///
+    /// # Errors
+    /// It is too long.
+    pub(crate) fn value(&mut self, index: usize) -> Result<Bytes, ErrorReply> {
+        limits::check_value(self.arg(index).len(), self.max_value)?;
+        Ok(self.args.get_mut(index).map(Arg::take).unwrap_or_default())
+    }
+
+    /// Submits the only operation of a command.
+    pub(crate) fn one(&mut self, op: Op, render: Render) -> Handled {
+        self.calls.submit(self.client.aim(self.calls.node()), op, 0);
+        Ok(Step::One(render))
+    }
+
+    /// Replies with a short text.
+    pub(crate) fn simple(&mut self, text: &str) -> Handled {
+        self.reply.simple(text);
+        Ok(Step::Replied)
+    }
+}

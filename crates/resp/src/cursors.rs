@@ -1,0 +1,125 @@
+//! The cursors of SCAN.
+//!
+//! A Redis cursor is an integer and cannot hold a key. It is `slot << 39 | id`: a slot (14 bits) and
+//! a hash of the last key examined in it, or 0 for the start of the slot. Every node computes the
+//! same hash, so any node can resume a scan by searching the slot for that key. A bounded cache
+//! saves the search on the node that issued the cursor. Cursors stay below 2^53 because some clients
+//! keep them in a floating-point number.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use kvorum_core::{Cursor, KeyspaceId, Slot};
+use sha2::{Digest, Sha256};
+
+/// Bits of an id.
+const ID_BITS: u32 = 39;
+/// The most resume points kept.
+const MAX_POINTS: usize = 4096;
+/// The most bytes their keys may take.
+const MAX_BYTES: usize = 4 << 20;
+
+/// The cursors that a node has issued recently.
+#[derive(Default)]
+pub(crate) struct Cursors {
+    points: BTreeMap<(KeyspaceId, u64), Cursor>,
+    /// Oldest first.
+    order: VecDeque<(KeyspaceId, u64)>,
+    bytes: usize,
+}
+
+/// Where a scan resumes.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Resume {
+    At(Cursor),
+    /// After the key of this slot that has this [`key_id`].
+    Search(Slot, u64),
+}
+
+/// The id of a key in a cursor; never zero.
+pub(crate) fn key_id(key: &[u8]) -> u64 {
+    let hash = Sha256::digest(key).first_chunk().copied().map_or(0, u64::from_be_bytes);
+    (hash >> (u64::BITS - ID_BITS)).max(1)
+}
+
+impl Cursors {
+    /// The cursor that resumes after a key of a slot, or at the start of the slot.
+    pub(crate) fn issue(&mut self, keyspace: KeyspaceId, slot: Slot, after: Option<&[u8]>) -> u64 {
+        let start = u64::from(slot.get()) << ID_BITS;
+        let Some(key) = after else { return start };
+        let (number, place) = (start | key_id(key), Cursor::after(slot, key));
+        self.bytes += place.key.len();
+        match self.points.insert((keyspace, number), place) {
+            Some(replaced) => self.bytes -= replaced.key.len(),
+            None => self.order.push_back((keyspace, number)),
+        }
+        while self.order.len() > MAX_POINTS || self.bytes > MAX_BYTES {
+            let Some(oldest) = self.order.pop_front() else { break };
+            if let Some(place) = self.points.remove(&oldest) {
+                self.bytes -= place.key.len();
+            }
+        }
+        number
+    }
+
+    /// Decodes a cursor; nothing if no node could have issued it.
+    pub(crate) fn resume(&self, keyspace: KeyspaceId, number: u64) -> Option<Resume> {
+        let slot = Slot::new(u16::try_from(number >> ID_BITS).ok()?)?;
+        Some(match (self.points.get(&(keyspace, number)), number & ((1 << ID_BITS) - 1)) {
+            (Some(place), _) => Resume::At(place.clone()),
+            (None, 0) => Resume::At(Cursor::start_of(slot)),
+            (None, id) => Resume::Search(slot, id),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KEYSPACE: KeyspaceId = KeyspaceId::DEFAULT;
+
+    fn slot(number: u16) -> Slot {
+        Slot::new(number).unwrap()
+    }
+
+    #[test]
+    fn a_cursor_resumes_after_its_key_or_at_the_start_of_its_slot() {
+        let mut cursors = Cursors::default();
+        for slot in [slot(0), slot(16383)] {
+            let number = cursors.issue(KEYSPACE, slot, Some(b"k"));
+            assert!((1..1 << 53).contains(&number));
+            assert_eq!(
+                cursors.resume(KEYSPACE, number),
+                Some(Resume::At(Cursor::after(slot, b"k")))
+            );
+            let number = cursors.issue(KEYSPACE, slot, None);
+            assert_eq!(cursors.resume(KEYSPACE, number), Some(Resume::At(Cursor::start_of(slot))));
+        }
+    }
+
+    #[test]
+    fn unknown_cursors_are_searched_for_and_impossible_ones_are_refused() {
+        let mut cursors = Cursors::default();
+        let number = cursors.issue(KEYSPACE, slot(7), Some(b"key"));
+        let search = Some(Resume::Search(slot(7), key_id(b"key")));
+        assert_eq!(cursors.resume(KeyspaceId(9), number), search);
+        assert_eq!(Cursors::default().resume(KEYSPACE, number), search);
+        assert_eq!(cursors.resume(KEYSPACE, 16384 << ID_BITS), None);
+        assert_eq!(cursors.resume(KEYSPACE, u64::MAX), None);
+    }
+
+    #[test]
+    fn the_cache_stays_bounded_and_evicts_the_oldest() {
+        let mut cursors = Cursors::default();
+        let first = cursors.issue(KEYSPACE, slot(1), Some(b"first"));
+        for n in 0..MAX_POINTS {
+            cursors.issue(KEYSPACE, slot(2), Some(format!("{n}").as_bytes()));
+        }
+        assert!(matches!(cursors.resume(KEYSPACE, first), Some(Resume::Search(..))));
+        assert!(cursors.order.len() <= MAX_POINTS && cursors.points.len() <= MAX_POINTS);
+        for n in 0..2 * MAX_BYTES / 4096 {
+            cursors.issue(KEYSPACE, slot(3), Some(format!("{n:4096}").as_bytes()));
+        }
+        assert!(cursors.bytes <= MAX_BYTES);
+    }
+}

@@ -1,0 +1,106 @@
+//! The Redis protocol (RESP2 and RESP3), for any Redis client: every node takes every key.
+//!
+//! A [`session`] turns bytes into calls to the node and answers into bytes; it does no I/O and
+//! knows no clock but the node's. What happens to a command, in order:
+//!
+//! 1. [`parser`] reads it, skipping what is too large, and [`dispatch`] finds its row in
+//!    the [`table`];
+//! 2. [`permission`] asks whether its user ([`actor`]) may run it;
+//! 3. its handler ([`strings`], [`many`], [`scan`], …) checks it and submits calls, or replies; or
+//!    it has a [`plan`], one transaction ([`counters`], [`rewrite`], [`lifetime`], [`bits`]), which
+//!    is submitted or, behind MULTI, kept for EXEC ([`transactions`]);
+//! 4. [`scheduler`] starts its calls when they cannot overtake earlier ones, and [`queue`] keeps it
+//!    until they are answered and all commands before it have replied;
+//! 5. [`encoder`] writes the reply.
+//!
+//! **Invariant:** replies leave in the order of the commands, whatever the order of the answers.
+//!
+//! **Invariant:** what a connection holds is bounded: the command being read by the largest value
+//! and a slack, waiting requests and unwritten replies by limits at which no more commands are
+//! executed, and the [`backlog`] by the node's budget for client buffers.
+//!
+//! **Invariant:** every error says whether anything was executed ([`error`] holds the table), or
+//! is redis-server's own text for a command that is wrong in itself.
+
+mod acl;
+mod actor;
+mod admin;
+mod arg;
+mod backlog;
+mod bits;
+mod call;
+mod client;
+mod clients;
+mod connection;
+mod counters;
+mod cursors;
+mod dbsize;
+mod debug;
+mod describe;
+mod dispatch;
+mod encoder;
+mod error;
+mod flush;
+#[cfg(test)]
+mod fuzzing;
+mod glob;
+mod info;
+mod inline;
+mod lcs;
+mod lifetime;
+mod login;
+mod many;
+mod parser;
+mod permission;
+mod plan;
+mod queue;
+mod refused;
+mod reply_budget;
+mod rewrite;
+mod scan;
+mod scheduler;
+mod server;
+mod session;
+mod slow_log;
+mod strings;
+mod table;
+mod transactions;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use kvorum_auth::Authenticator;
+use kvorum_node::{Protocol, Session};
+
+/// Its name in metrics, logs and traces.
+pub const NAME: &str = "resp";
+
+/// The Redis protocol for a listener on `port` (the number clients are told; it is not bound
+/// here).
+///
+/// A recorder of metrics must be installed before: the handles of the counters are made once.
+#[must_use]
+pub fn protocol(port: u16, authenticator: Authenticator) -> impl Protocol {
+    Resp { server: Arc::new(server::Server::new(port, authenticator)) }
+}
+
+struct Resp {
+    server: Arc<server::Server>,
+}
+
+impl Protocol for Resp {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn refusal(&self) -> &'static [u8] {
+        b"-ERR max number of clients reached\r\n"
+    }
+
+    fn open(&mut self, client: SocketAddr, user: Option<Arc<str>>) -> Box<dyn Session> {
+        Box::new(session::Session::new(Arc::clone(&self.server), client, user))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,223 @@
+//! AUTH and HELLO: who is at the other end, and in which version of the protocol it speaks.
+//!
+//! A password is checked beside the shard thread: the commands behind the login wait for it.
+
+use std::sync::{Arc, OnceLock};
+
+use kvorum_auth::{Credentials, Login};
+use kvorum_core::{Error, Outcome, Reply};
+
+use crate::arg::Arg;
+use crate::call::{Call, Handled, Step};
+use crate::client::Client;
+use crate::connection::{REDIS_VERSION, valid_name};
+use crate::encoder::{Encoder, Version};
+use crate::error::ErrorReply;
+use crate::queue::{Calls, Finish, Job};
+
+/// The user of logins that name none.
+const DEFAULT_USER: &str = "default";
+
+/// What a client showed: a user, the keyspace behind its `@`, a password.
+struct Shown {
+    user: String,
+    keyspace: Option<String>,
+    password: Vec<u8>,
+}
+
+/// What a login is answered with.
+enum Answer {
+    /// `AUTH`: OK.
+    Ok,
+    /// `HELLO`: a greeting, in this version.
+    Greeting { version: Option<Version>, name: Option<Arg> },
+}
+
+/// `AUTH [user[@keyspace]] password`
+pub(crate) fn auth(call: &mut Call<'_, '_>) -> Handled {
+    let required = call.calls.actor.authenticator.is_required();
+    let shown = match call.args_from(1) {
+        [_] if !required => {
+            return Err(ErrorReply::err(
+                "AUTH <password> called without any password configured for the default user. Are \
+                 you sure your configuration is correct?",
+            ));
+        }
+        [password] => shown(call, &Arg::copy(DEFAULT_USER.as_bytes()), password),
+        [login, password] => shown(call, login, password),
+        _ => return Err(ErrorReply::syntax()),
+    };
+    log_in(call, shown, Answer::Ok)
+}
+
+/// `HELLO [version [AUTH user password] [SETNAME name]]`
+pub(crate) fn hello(call: &mut Call<'_, '_>) -> Handled {
+    let version = match call.args.get(1).map(Arg::integer) {
+        None => None,
+        Some(Some(2)) => Some(Version::Resp2),
+        Some(Some(3)) => Some(Version::Resp3),
+        Some(Some(_)) => {
+            let text = "unsupported protocol version";
+            return Err(ErrorReply { code: "NOPROTO", text: text.into() });
+        }
+        Some(None) => {
+            return Err(ErrorReply::err("Protocol version is not an integer or out of range"));
+        }
+    };
+    let (mut name, mut login) = (None, None);
+    let mut at = 2;
+    while let Some(word) = call.args.get(at) {
+        match call.args_from(at + 1) {
+            [user, password, ..] if word.is("AUTH") => {
+                login = Some(shown(call, user, password));
+                at += 3;
+            }
+            [given, ..] if word.is("SETNAME") => {
+                name = Some(valid_name(given.clone())?);
+                at += 2;
+            }
+            _ => {
+                let word = word.text();
+                return Err(ErrorReply::err(format!("Syntax error in HELLO option '{word}'")));
+            }
+        }
+    }
+    let answer = Answer::Greeting { version, name };
+    match login {
+        Some(shown) => log_in(call, shown, answer),
+        None if call.calls.actor.is_stranger() => {
+            let text = "HELLO must be called with the client already authenticated, otherwise the \
+                        HELLO <proto> AUTH <user> <pass> option can be used to authenticate the \
+                        client and select the RESP protocol version at the same time";
+            Err(ErrorReply { code: "NOAUTH", text: text.into() })
+        }
+        None => {
+            answer.say(call.reply, call.client);
+            Ok(Step::Replied)
+        }
+    }
+}
+
+fn shown(call: &Call<'_, '_>, login: &Arg, password: &Arg) -> Shown {
+    let login = login.text();
+    // A user name may itself contain an `@`, as e-mail addresses do.
+    let is_user = call.calls.actor.authenticator.policy().user(&login).is_some();
+    let (user, keyspace) = match login.rsplit_once('@').filter(|_| !is_user) {
+        Some((user, keyspace)) => (user.to_owned(), Some(keyspace.to_owned())),
+        None => (login, None),
+    };
+    Shown { user, keyspace, password: password.as_slice().to_owned() }
+}
+
+fn log_in(call: &mut Call<'_, '_>, shown: Shown, answer: Answer) -> Handled {
+    let Shown { user, keyspace, password } = shown;
+    let actor = &mut *call.calls.actor;
+    // Before the password is checked: who is removed meanwhile does not stay.
+    let generation = actor.authenticator.generation();
+    let known = if actor.authenticator.is_required() {
+        actor.authenticator.remembered(&user, &password)
+    } else if user == DEFAULT_USER {
+        // Without users the default one may give any password.
+        Some(actor.authenticator.stranger())
+    } else {
+        return Err(wrong_password());
+    };
+    if let Some(login) = known {
+        select(keyspace.as_deref(), call.client, call.calls.node())?;
+        call.calls.actor.enter(login, generation).map_err(|full| ErrorReply::from(&full))?;
+        note_user(call.client, call.calls.actor.name());
+        answer.say(call.reply, call.client);
+        return Ok(Step::Replied);
+    }
+    let found = Arc::new(OnceLock::new());
+    let (authenticator, from) = (actor.authenticator.clone(), actor.address());
+    let place = Arc::clone(&found);
+    actor.offloaded_task = Some(Box::pin(async move {
+        let shown = Credentials::Password { user, password };
+        // Nobody else fills the place.
+        let _ = place.set(authenticator.identify(shown, Some(from)).await);
+    }));
+    Ok(Step::Alone(Box::new(Entering { found, generation, keyspace, answer })))
+}
+
+/// Selects the keyspace that a login names.
+fn select(
+    keyspace: Option<&str>,
+    client: &mut Client,
+    node: &dyn kvorum_node::NodeView,
+) -> Result<(), ErrorReply> {
+    keyspace.map_or(Ok(()), |name| client.select_named(name, node))
+}
+
+fn note_user(client: &Client, name: &str) {
+    client.entry.edit(|profile| profile.user = Arg::copy(name.as_bytes()));
+}
+
+fn wrong_password() -> ErrorReply {
+    let text = "invalid username-password pair or user is disabled.";
+    ErrorReply { code: "WRONGPASS", text: text.into() }
+}
+
+/// A login whose password is being checked.
+struct Entering {
+    found: Arc<OnceLock<Outcome<Login>>>,
+    /// That of the policy when the check began.
+    generation: u64,
+    keyspace: Option<String>,
+    answer: Answer,
+}
+
+impl Job for Entering {
+    /// It makes no calls.
+    fn answer(&mut self, _: u32, _: Outcome<Reply>, _: &mut Calls<'_, '_>) -> bool {
+        true
+    }
+
+    fn reply(self: Box<Self>, finish: &mut Finish<'_>) -> Result<(), ErrorReply> {
+        let login = match self.found.get() {
+            Some(Ok(login)) => login.clone(),
+            Some(Err(error @ Error::Overloaded { .. })) => return Err(ErrorReply::from(error)),
+            Some(Err(_)) | None => return Err(wrong_password()),
+        };
+        select(self.keyspace.as_deref(), finish.client, finish.node)?;
+        finish.actor.enter(login, self.generation).map_err(|full| ErrorReply::from(&full))?;
+        note_user(finish.client, finish.actor.name());
+        self.answer.say(finish.out, finish.client);
+        Ok(())
+    }
+}
+
+impl Answer {
+    fn say(self, out: &mut Encoder, client: &Client) {
+        let Answer::Greeting { version, name } = self else { return out.simple("OK") };
+        if let Some(version) = version {
+            out.version = version;
+        }
+        let number = out.version.number();
+        client.entry.edit(|profile| {
+            profile.protocol = number;
+            if let Some(name) = name {
+                profile.name = name;
+            }
+        });
+        greet(out, client.entry.id);
+    }
+}
+
+fn greet(reply: &mut Encoder, id: u64) {
+    reply.map(7);
+    reply.bulk(b"server");
+    reply.bulk(b"redis");
+    reply.bulk(b"version");
+    reply.bulk(REDIS_VERSION.as_bytes());
+    reply.bulk(b"proto");
+    reply.integer(reply.version.number());
+    reply.bulk(b"id");
+    reply.count(id);
+    reply.bulk(b"mode");
+    reply.bulk(b"standalone");
+    reply.bulk(b"role");
+    reply.bulk(b"master");
+    reply.bulk(b"modules");
+    reply.array(0);
+}

@@ -1,0 +1,96 @@
+//! Whether a user may run a command at all. What it does with keys is judged again where its
+//! requests are made, so that nothing is missed here that matters.
+
+use kvorum_auth::Need;
+use kvorum_core::Verbs;
+
+use crate::arg::Arg;
+use crate::call::Call;
+use crate::error::ErrorReply;
+use crate::table::{Command, Keys, Run};
+
+/// What a command needs. One that touches no keys and is not named here is for administrators.
+fn need(command: &Command) -> Need {
+    let touches_data = ["readonly", "write"].iter().any(|flag| command.flags.contains(flag));
+    match (command.name, command.group) {
+        ("auth" | "hello" | "quit" | "reset", _) => Need::Nothing,
+        ("info", _) => Need::Metrics,
+        ("client|list" | "config|get" | "slowlog|get" | "slowlog|len" | "acl|list", _) => {
+            Need::Insight
+        }
+        ("time" | "acl|whoami" | "acl|cat", _) => Need::User,
+        (name, _) if name.starts_with("command") => Need::User,
+        (_, "connection" | "transactions" | "cluster") => Need::User,
+        _ if touches_data || matches!(command.run, Run::Subcommands(_)) => Need::User,
+        _ => Need::Admin,
+    }
+}
+
+/// Lets a command pass, or says in redis-server's words why not.
+pub(crate) fn check(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
+    let actor = &*call.calls.actor;
+    // Without users this is all that a command pays for them.
+    if !actor.is_stranger() && actor.identity().permissions().is_none() {
+        return Ok(());
+    }
+    let command = call.command;
+    let need = need(command);
+    if need == Need::Nothing {
+        return Ok(());
+    }
+    if actor.is_stranger() {
+        return Err(no_login());
+    }
+    if actor.judge(need, command.name).is_err() || !may_flush(call) {
+        let text = format!(
+            "this user has no permissions to run the '{}' command; nothing was executed",
+            command.name
+        );
+        return Err(ErrorReply { code: "NOPERM", text: text.into() });
+    }
+    if is_flush(call.command.name) {
+        call.calls.actor.note_administration(call.command.name);
+    }
+    check_keys(call)
+}
+
+fn is_flush(command: &str) -> bool {
+    matches!(command, "flushall" | "flushdb")
+}
+
+/// Emptying a keyspace is more than deleting its keys one by one.
+fn may_flush(call: &mut Call<'_, '_>) -> bool {
+    let needed = Verbs::ADMIN | Verbs::DELETE | Verbs::SCAN;
+    match call.command.name {
+        "flushall" => {
+            let permissions = call.calls.actor.identity().permissions();
+            permissions.is_none_or(|permissions| permissions.all_of("*", needed))
+        }
+        "flushdb" => call.calls.allow(call.client.keyspace, needed, std::iter::once(&b""[..])),
+        _ => true,
+    }
+}
+
+/// A command on several keys is several requests: it begins only if all of them are allowed.
+fn check_keys(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
+    let Keys::Every(step) = call.command.keys else { return Ok(()) };
+    let verbs = match call.command.name {
+        "del" | "unlink" => Verbs::DELETE,
+        _ if call.command.writes() => Verbs::WRITE,
+        _ => Verbs::READ,
+    };
+    let keys = call.args.iter().skip(1).step_by(step).map(Arg::as_slice);
+    if call.calls.allow(call.client.keyspace, verbs, keys) { Ok(()) } else { Err(no_key()) }
+}
+
+/// redis-server's text for a client that has to log in first.
+pub(crate) fn no_login() -> ErrorReply {
+    ErrorReply { code: "NOAUTH", text: "Authentication required.".into() }
+}
+
+/// redis-server's text for a key that is not the user's.
+pub(crate) fn no_key() -> ErrorReply {
+    let text = "this user has no permissions to access one of the keys used as arguments; nothing \
+                was executed";
+    ErrorReply { code: "NOPERM", text: text.into() }
+}

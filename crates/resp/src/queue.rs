@@ -1,0 +1,305 @@
+//! The commands of a connection that wait for answers, in the order of their replies.
+//!
+//! Calls are answered in any order; replies are written in the order of the commands. The
+//! [`Scheduler`] decides when each call starts.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use kvorum_core::{Consistency, Error, KeyspaceId, Mono, Now, Op, Outcome, Reply, Request, Verbs};
+use kvorum_node::{CallId, NodeView, Port};
+
+use crate::actor::Actor;
+use crate::client::Client;
+use crate::encoder::{Encoder, Version};
+use crate::error::ErrorReply;
+use crate::scheduler::{Owner, Scheduler, value_bytes};
+use crate::server::Server;
+
+/// The most bytes of values or keys that one reply holds.
+pub(crate) const MAX_REPLY: usize = 32 << 20;
+
+/// Writes the reply to a command from the answer to its only call.
+pub(crate) type Render = fn(&Reply, &mut Finish<'_>) -> Result<(), ErrorReply>;
+
+/// Writes a reply that depends on the replies before it.
+pub(crate) type Late = fn(&mut Finish<'_>);
+
+/// What a command needs to write its reply when its turn has come.
+pub(crate) struct Finish<'a> {
+    /// Where the reply goes.
+    pub(crate) out: &'a mut Encoder,
+    /// The node, for the time.
+    pub(crate) node: &'a dyn NodeView,
+    /// What all connections have in common.
+    pub(crate) server: &'a Server,
+    /// The connection's settings.
+    pub(crate) client: &'a mut Client,
+    /// The connection's user.
+    pub(crate) actor: &'a mut Actor,
+}
+
+/// A command that makes several calls, at once or one after another.
+pub(crate) trait Job {
+    /// Takes the answer to a call; may submit more. Returns whether all calls are answered.
+    fn answer(&mut self, part: u32, outcome: Outcome<Reply>, calls: &mut Calls<'_, '_>) -> bool;
+
+    /// Bytes of the keys that it has collected for its reply.
+    fn key_bytes(&self) -> usize {
+        0
+    }
+
+    /// Writes the reply.
+    fn reply(self: Box<Self>, finish: &mut Finish<'_>) -> Result<(), ErrorReply>;
+}
+
+/// In which keyspace a command runs, and with which consistency if the client chose one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Aim {
+    /// The keyspace.
+    pub(crate) keyspace: KeyspaceId,
+    /// For reads.
+    pub(crate) read: Option<Consistency>,
+    /// For writes.
+    pub(crate) write: Option<Consistency>,
+}
+
+/// What a command that waits is waiting for.
+pub(crate) enum Work {
+    /// Nothing but the commands before it: the reply is encoded.
+    Ready(Bytes),
+    /// The commands before it.
+    Late(Late),
+    /// The answer to one call.
+    One(Render, Option<Outcome<Reply>>),
+    /// Several answers; the flag tells that all are there.
+    Many(Box<dyn Job>, bool),
+}
+
+/// A command that waits.
+pub(crate) struct Entry {
+    /// For what.
+    pub(crate) work: Work,
+    /// The memory its request takes, in bytes.
+    pub(crate) weight: usize,
+    /// Bytes of the values or keys that have arrived for its reply.
+    pub(crate) reply_bytes: usize,
+    /// The version of the protocol its reply is written in.
+    pub(crate) version: Version,
+    /// Whether the client does not want the reply.
+    pub(crate) mute: bool,
+    /// Whether the commands behind it must wait until it is done.
+    pub(crate) barrier: bool,
+    /// When it arrived, if it is the last of the commands that arrived together.
+    pub(crate) arrived: Option<Mono>,
+}
+
+impl Entry {
+    fn done(&self) -> bool {
+        match &self.work {
+            Work::Ready(_) | Work::Late(_) => true,
+            Work::One(_, outcome) => outcome.is_some(),
+            Work::Many(_, done) => *done,
+        }
+    }
+}
+
+/// How a command submits calls.
+pub(crate) struct Calls<'a, 'p> {
+    /// On whose behalf they are made.
+    pub(crate) actor: &'a mut Actor,
+    port: &'a mut Port<'p>,
+    scheduler: &'a mut Scheduler,
+    refused: &'a mut VecDeque<(Owner, Error)>,
+    entry: u64,
+    now: Now,
+}
+
+impl Calls<'_, '_> {
+    /// Submits an operation; the job gets the answer with `part`. What the user may not do is
+    /// answered as soon as the command waits.
+    pub(crate) fn submit(&mut self, aim: Aim, mut op: Op, part: u32) {
+        let node = self.port.node();
+        let owner = Owner { command: self.entry, part };
+        if let Err(error) = self.actor.admit(aim.keyspace, &mut op, self.now, node) {
+            self.refused.push_back((owner, error));
+            return;
+        }
+        let consistency = if op.is_write() { aim.write } else { aim.read };
+        let request = Request {
+            identity: self.actor.identity().clone(),
+            keyspace: aim.keyspace,
+            op,
+            consistency,
+            min_version: None,
+            key: None,
+            deadline: self.now.mono,
+        };
+        self.scheduler.push(owner, request, node);
+    }
+
+    /// Whether the user may do this with all these keys of a keyspace.
+    pub(crate) fn allow<'k>(
+        &mut self,
+        keyspace: KeyspaceId,
+        verbs: Verbs,
+        keys: impl Iterator<Item = &'k [u8]>,
+    ) -> bool {
+        self.actor.allow(keyspace, verbs, keys, self.port.node())
+    }
+
+    /// The time, the same for all commands that are executed together.
+    pub(crate) const fn now(&self) -> Now {
+        self.now
+    }
+
+    /// The node.
+    pub(crate) fn node(&self) -> &dyn NodeView {
+        self.port.node()
+    }
+}
+
+/// The commands that wait.
+#[derive(Default)]
+pub(crate) struct Queue {
+    entries: VecDeque<Entry>,
+    /// The number of the first entry; numbers count the commands that ever waited.
+    first: u64,
+    pub(crate) scheduler: Scheduler,
+    /// Calls that the user may not make.
+    refused: VecDeque<(Owner, Error)>,
+    weight: usize,
+    reply_bytes: usize,
+    barriers: usize,
+}
+
+impl Queue {
+    /// Whether nothing waits.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// The memory that waiting requests take, in bytes.
+    pub(crate) const fn weight(&self) -> usize {
+        self.weight
+    }
+
+    /// Bytes of values that have arrived and are not encoded yet.
+    pub(crate) const fn reply_bytes(&self) -> usize {
+        self.reply_bytes
+    }
+
+    /// Whether a command waits that lets no other run beside it.
+    pub(crate) const fn has_barrier(&self) -> bool {
+        self.barriers > 0
+    }
+
+    /// The number of the next entry.
+    pub(crate) fn next(&self) -> u64 {
+        self.first + self.entries.len() as u64
+    }
+
+    /// How the next entry submits its calls.
+    pub(crate) fn calls<'a, 'p>(
+        &'a mut self,
+        port: &'a mut Port<'p>,
+        now: Now,
+        actor: &'a mut Actor,
+    ) -> Calls<'a, 'p> {
+        let entry = self.next();
+        Calls {
+            actor,
+            port,
+            scheduler: &mut self.scheduler,
+            refused: &mut self.refused,
+            entry,
+            now,
+        }
+    }
+
+    /// Adds a command.
+    pub(crate) fn push(&mut self, entry: Entry) {
+        self.weight += entry.weight;
+        self.barriers += usize::from(entry.barrier);
+        self.entries.push_back(entry);
+    }
+
+    /// Notes when the last command arrived, together with all commands since `first`.
+    pub(crate) fn mark_arrival(&mut self, first: u64, arrived: Mono) {
+        if self.next() > first
+            && let Some(last) = self.entries.back_mut()
+        {
+            last.arrived = Some(arrived);
+        }
+    }
+
+    /// Hands an answer to its command.
+    pub(crate) fn answer(
+        &mut self,
+        call: CallId,
+        mut outcome: Outcome<Reply>,
+        port: &mut Port<'_>,
+        actor: &mut Actor,
+    ) {
+        let Some(task) = self.scheduler.complete(call, &outcome) else { return };
+        if let Ok(Reply::Page(items, _)) = &mut outcome {
+            actor.hide(task.keyspace, items, port.node());
+        }
+        for owner in task.coalesced {
+            self.hand(owner, outcome.clone(), port, actor);
+        }
+        self.hand(task.owner, outcome, port, actor);
+        self.hand_refusals(port, actor);
+    }
+
+    /// Hands the refusals of calls to their commands; says whether there were any.
+    pub(crate) fn hand_refusals(&mut self, port: &mut Port<'_>, actor: &mut Actor) -> bool {
+        let any = !self.refused.is_empty();
+        while let Some((owner, error)) = self.refused.pop_front() {
+            self.hand(owner, Err(error), port, actor);
+        }
+        any
+    }
+
+    fn hand(
+        &mut self,
+        Owner { command, part }: Owner,
+        outcome: Outcome<Reply>,
+        port: &mut Port<'_>,
+        actor: &mut Actor,
+    ) {
+        let position = usize::try_from(command.saturating_sub(self.first)).unwrap_or(usize::MAX);
+        let Some(entry) = self.entries.get_mut(position) else { return };
+        let mut bytes = entry.reply_bytes + value_bytes(&outcome);
+        match &mut entry.work {
+            Work::Ready(_) | Work::Late(_) => {}
+            Work::One(_, place) => *place = Some(outcome),
+            Work::Many(job, done) => {
+                let (scheduler, refused) = (&mut self.scheduler, &mut self.refused);
+                let now = port.node().now();
+                let mut calls = Calls { actor, port, scheduler, refused, entry: command, now };
+                *done = job.answer(part, outcome, &mut calls);
+                bytes = bytes.max(job.key_bytes());
+            }
+        }
+        let bytes = bytes.min(MAX_REPLY);
+        self.reply_bytes += bytes - std::mem::replace(&mut entry.reply_bytes, bytes);
+    }
+
+    /// Marks the last command as done: it waited for an offloaded task, and let no other run beside it.
+    pub(crate) fn offloaded_task_done(&mut self) {
+        if let Some(Work::Many(_, done)) = self.entries.back_mut().map(|entry| &mut entry.work) {
+            *done = true;
+        }
+    }
+
+    /// Takes the first command if its reply can be written.
+    pub(crate) fn pop_done(&mut self) -> Option<Entry> {
+        let entry = self.entries.pop_front_if(|entry| entry.done())?;
+        self.first += 1;
+        self.weight -= entry.weight;
+        self.reply_bytes -= entry.reply_bytes;
+        self.barriers -= usize::from(entry.barrier);
+        Some(entry)
+    }
+}

@@ -1,0 +1,379 @@
+//! SCAN, KEYS and RANDOMKEY: walk the partitions of a keyspace in slot order.
+
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kvorum_core::limits::MAX_KEY;
+use kvorum_core::{
+    Cursor, Error, Item, KeyspaceId, Layout, Mono, Op, Outcome, Reply, SLOTS, ScanLimit, Slot, Want,
+};
+
+use crate::arg::Arg;
+use crate::call::{Call, Handled, Step};
+use crate::cursors::{Resume, key_id};
+use crate::error::ErrorReply;
+use crate::glob;
+use crate::queue::{Aim, Calls, Finish, Job, MAX_REPLY};
+use crate::strings::unexpected;
+
+/// Keys that are examined when no COUNT is given, as in redis-server.
+const DEFAULT_COUNT: usize = 10;
+/// The largest COUNT; larger ones are taken as this.
+const MAX_COUNT: usize = 10_000;
+/// Bytes of keys in one page of a partition.
+const PAGE_BYTES: usize = 1 << 20;
+/// A reply of SCAN ends once it holds this many bytes of keys.
+const SCAN_BYTES: usize = 8 << 20;
+/// A search that skips more keys than this raises COUNT to their number, so that searching does not
+/// dominate the scan of a large slot.
+const CHEAP_SEARCH: usize = 256;
+/// The most partitions that are scanned at the same time.
+const MAX_WINDOW: usize = 64;
+/// After this time a scan answers with what it has; the client comes back with the cursor.
+const TIMEOUT: Duration = Duration::from_millis(500);
+
+/// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`
+pub(crate) fn scan(call: &mut Call<'_, '_>) -> Handled {
+    let resume = resume(call).ok_or_else(|| ErrorReply::err("invalid cursor"))?;
+    let options = Options::read(call.args_from(2))?;
+    if options.nothing_matches {
+        call.reply.array(2);
+        call.reply.bulk(b"0");
+        call.reply.array(0);
+        return Ok(Step::Replied);
+    }
+    begin(call, Purpose::Page, resume, options)
+}
+
+/// `KEYS pattern`
+pub(crate) fn keys(call: &mut Call<'_, '_>) -> Handled {
+    let pattern = Some(checked_pattern(call.args.get(1))?);
+    let options = Options { pattern, count: MAX_COUNT, nothing_matches: false };
+    begin(call, Purpose::All, Resume::At(Cursor::start_of(Slot::default())), options)
+}
+
+/// `RANDOMKEY`: a key from the first page behind a slot that nobody can guess, so that every key
+/// has its turn; keys that share a slot are not equally likely.
+pub(crate) fn randomkey(call: &mut Call<'_, '_>) -> Handled {
+    let random = RandomState::new().hash_one(call.calls.now().mono.0);
+    let slot = u16::try_from(random % u64::from(SLOTS)).ok().and_then(Slot::new);
+    let options = Options { pattern: None, count: DEFAULT_COUNT, nothing_matches: false };
+    let place = Cursor::start_of(slot.unwrap_or_default());
+    begin(call, Purpose::One { random, wrapped: false }, Resume::At(place), options)
+}
+
+fn begin(call: &mut Call<'_, '_>, purpose: Purpose, resume: Resume, options: Options) -> Handled {
+    let layout = call.calls.node().layout().ok_or_else(layout_unknown)?;
+    let (place, search) = match resume {
+        Resume::At(place) => (place, None),
+        Resume::Search(slot, id) => (Cursor::start_of(slot), Some(Search { id, skipped: 0 })),
+    };
+    let mut scan = Scan {
+        aim: call.client.aim(call.calls.node()),
+        purpose,
+        layout,
+        options,
+        began: call.calls.now().mono,
+        window: 1,
+        first_slot: place.slot,
+        place: Some(place),
+        search,
+        last: None,
+        bytes: 0,
+        round: Vec::new(),
+        open: 0,
+        keys: Vec::new(),
+        examined: 0,
+        failure: None,
+    };
+    scan.submit(&mut call.calls);
+    if scan.open == 0 {
+        return Err(layout_unknown());
+    }
+    Ok(Step::Alone(Box::new(scan)))
+}
+
+/// The place that the cursor at index 1 stands for.
+fn resume(call: &Call<'_, '_>) -> Option<Resume> {
+    let number = std::str::from_utf8(call.arg(1)).ok()?;
+    let digits = number.bytes().all(|byte| byte.is_ascii_digit());
+    let number = number.parse().ok().filter(|_| digits)?;
+    call.server.cursors().resume(call.client.keyspace, number)
+}
+
+/// The reply of a command that needs the layout before the node knows its cluster.
+pub(crate) fn layout_unknown() -> ErrorReply {
+    ErrorReply::from(Error::NotServing("it does not know the layout of its cluster yet".into()))
+}
+
+/// The place where the slots behind those of a partition begin.
+pub(crate) fn behind(layout: &Layout, keyspace: KeyspaceId, slot: Slot) -> Option<Cursor> {
+    let last = *layout.slots(layout.partition_of(keyspace, slot)?)?.end();
+    Slot::new(last.get() + 1).map(Cursor::start_of)
+}
+
+fn checked_pattern(pattern: Option<&Arg>) -> Result<Bytes, ErrorReply> {
+    let len = pattern.map_or(0, Arg::len);
+    if len > MAX_KEY {
+        let text = format!("pattern is {len} bytes long; the limit is {MAX_KEY}");
+        return Err(ErrorReply::from(Error::invalid(text)));
+    }
+    Ok(pattern.cloned().map(|mut pattern| pattern.take()).unwrap_or_default())
+}
+
+/// What a walk is for.
+enum Purpose {
+    /// Some of the keys, and a cursor for the others.
+    Page,
+    /// All keys, or an error.
+    All,
+    /// One key, chosen by a random number; whether the walk has begun again at the first slot.
+    One { random: u64, wrapped: bool },
+}
+
+struct Options {
+    pattern: Option<Bytes>,
+    count: usize,
+    /// The client asked for a type of value that does not exist here.
+    nothing_matches: bool,
+}
+
+impl Options {
+    fn read(words: &[Arg]) -> Result<Options, ErrorReply> {
+        let mut options = Options { pattern: None, count: DEFAULT_COUNT, nothing_matches: false };
+        for pair in words.chunks(2) {
+            let [word, value] = pair else { return Err(ErrorReply::syntax()) };
+            if word.is("COUNT") {
+                let count = value.integer().ok_or_else(ErrorReply::not_an_integer)?;
+                let count = usize::try_from(count).ok().filter(|&count| count > 0);
+                options.count = count.ok_or_else(ErrorReply::syntax)?.min(MAX_COUNT);
+            } else if word.is("MATCH") {
+                options.pattern = Some(checked_pattern(Some(value))?);
+            } else if word.is("TYPE") {
+                options.nothing_matches = !value.is("string");
+            } else {
+                return Err(ErrorReply::syntax());
+            }
+        }
+        Ok(options)
+    }
+
+    fn matches(&self, key: &[u8]) -> bool {
+        self.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern, key))
+    }
+
+    fn prefix(&self) -> Bytes {
+        let prefix = self.pattern.as_ref().map(|pattern| {
+            let len = glob::literal_prefix(pattern).len();
+            pattern.slice(..len)
+        });
+        prefix.unwrap_or_default()
+    }
+}
+
+/// The search for the key of a cursor that this node has not cached.
+struct Search {
+    id: u64,
+    skipped: usize,
+}
+
+/// A scan while it runs. It goes in rounds: each scans the next few partitions at once, twice as
+/// many as the round before, so that empty partitions cost little and full ones are not read in
+/// vain.
+struct Scan {
+    aim: Aim,
+    purpose: Purpose,
+    layout: Arc<Layout>,
+    options: Options,
+    began: Mono,
+    window: usize,
+    /// Where to go on; nothing at the end.
+    place: Option<Cursor>,
+    first_slot: Slot,
+    search: Option<Search>,
+    /// The last key examined.
+    last: Option<Bytes>,
+    /// The answers of this round, in the order of the partitions.
+    round: Vec<Option<Outcome<Reply>>>,
+    open: usize,
+    keys: Vec<Bytes>,
+    /// Bytes of the keys.
+    bytes: usize,
+    examined: usize,
+    failure: Option<ErrorReply>,
+}
+
+impl Scan {
+    /// Begins a round.
+    fn submit(&mut self, calls: &mut Calls<'_, '_>) {
+        let items = match (&self.search, &self.purpose) {
+            (Some(search), _) => search.skipped.max(DEFAULT_COUNT),
+            (None, Purpose::Page) => self.options.count.saturating_sub(self.examined).max(1),
+            (None, Purpose::All | Purpose::One { .. }) => self.options.count,
+        };
+        let prefix = self.options.prefix();
+        let mut next = self.place.clone();
+        let mut part = 0;
+        while let Some(from) = next.take().filter(|_| self.open < self.window) {
+            let slot = from.slot;
+            let Some(partition) = self.layout.partition_of(self.aim.keyspace, slot) else { break };
+            let limit = ScanLimit { items: items.min(MAX_COUNT), bytes: PAGE_BYTES };
+            let prefix = prefix.clone();
+            let op = Op::Scan { partition, from, prefix, limit, want: Want::Header };
+            calls.submit(self.aim, op, part);
+            part += 1;
+            self.open += 1;
+            next = behind(&self.layout, self.aim.keyspace, slot);
+        }
+        self.round.clear();
+        self.round.resize_with(self.open, || None);
+    }
+
+    /// Looks for the cursor's key in a page. If the key was deleted, the slot is scanned again from
+    /// its start: Redis allows a key to be returned twice, but not to be missed.
+    fn search(&mut self, items: &[Item], next: Option<Cursor>) {
+        let (Some(search), slot) = (&mut self.search, self.first_slot) else { return };
+        self.window = 1;
+        let keys = items.iter().map(|item| &item.key).take_while(|key| Slot::of(key) == slot);
+        let found = keys.inspect(|_| search.skipped += 1).find(|key| key_id(key) == search.id);
+        if found.is_none() && next.as_ref().is_some_and(|next| next.slot == slot) {
+            self.place = next;
+            return;
+        }
+        if found.is_none() || search.skipped > CHEAP_SEARCH {
+            self.options.count = self.options.count.max(search.skipped);
+        }
+        self.place = Some(found.map_or(Cursor::start_of(slot), |key| Cursor::after(slot, key)));
+        self.search = None;
+    }
+
+    /// Whether a cursor issued now would lie beyond the one that the client sent.
+    fn has_advanced(&self) -> bool {
+        self.last.is_some() || self.place.as_ref().is_none_or(|place| place.slot != self.first_slot)
+    }
+
+    fn page_is_full(&self) -> bool {
+        matches!(self.purpose, Purpose::Page) && self.bytes >= SCAN_BYTES
+    }
+
+    /// Takes over the pages of a round, up to the first partition that is not finished or failed.
+    fn gather(&mut self) {
+        for outcome in std::mem::take(&mut self.round) {
+            let Some(from) = &self.place else { return };
+            match outcome {
+                Some(Ok(Reply::Page(items, next))) if self.search.is_some() => {
+                    return self.search(&items, next);
+                }
+                Some(Ok(Reply::Page(items, next))) => {
+                    self.last = items.last().map(|item| item.key.clone()).or(self.last.take());
+                    self.examined += items.len();
+                    let finished = next.is_none();
+                    let behind = || behind(&self.layout, self.aim.keyspace, from.slot);
+                    self.place = next.or_else(behind);
+                    let keys = items.into_iter().map(|item| item.key);
+                    let before = self.keys.len();
+                    self.keys.extend(keys.filter(|key| self.options.matches(key)));
+                    let new = self.keys.iter().skip(before);
+                    self.bytes += new.map(|key| key.len() + size_of::<Bytes>()).sum::<usize>();
+                    if self.bytes > MAX_REPLY {
+                        let text = format!(
+                            "the keys exceed the limit of {MAX_REPLY} bytes for one reply; use \
+                             SCAN; nothing was executed"
+                        );
+                        self.failure = Some(ErrorReply::err(text));
+                        return;
+                    }
+                    if !finished || self.page_is_full() {
+                        return;
+                    }
+                }
+                Some(Ok(other)) => {
+                    self.failure = Some(unexpected(&other));
+                    return;
+                }
+                Some(Err(error)) => {
+                    // What was found is worth more than the error, which comes back with the
+                    // cursor if it lasts.
+                    if self.examined == 0 || !matches!(self.purpose, Purpose::Page) {
+                        self.failure = Some(ErrorReply::from(error));
+                    }
+                    self.window = 0;
+                    return;
+                }
+                None => return,
+            }
+        }
+    }
+}
+
+impl Job for Scan {
+    fn answer(&mut self, part: u32, outcome: Outcome<Reply>, calls: &mut Calls<'_, '_>) -> bool {
+        if let Some(place) = usize::try_from(part).ok().and_then(|at| self.round.get_mut(at)) {
+            *place = Some(outcome);
+            self.open -= 1;
+        }
+        if self.open > 0 {
+            return false;
+        }
+        self.window = (2 * self.window).min(MAX_WINDOW);
+        if self.search.is_some() {
+            self.began = calls.now().mono;
+        }
+        self.gather();
+        let timed_out = calls.now().mono.since(self.began) > TIMEOUT && self.has_advanced();
+        let full = self.page_is_full();
+        let enough = match &mut self.purpose {
+            Purpose::Page => self.examined >= self.options.count || timed_out || full,
+            Purpose::All => false,
+            Purpose::One { wrapped, .. } => {
+                if self.place.is_none() && !std::mem::replace(wrapped, true) {
+                    self.place = Some(Cursor::start_of(Slot::default()));
+                }
+                !self.keys.is_empty()
+            }
+        };
+        if enough || self.window == 0 || self.place.is_none() || self.failure.is_some() {
+            return true;
+        }
+        self.submit(calls);
+        self.open == 0
+    }
+
+    fn key_bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn reply(self: Box<Self>, finish: &mut Finish<'_>) -> Result<(), ErrorReply> {
+        if let Some(failure) = self.failure {
+            return Err(failure);
+        }
+        match self.purpose {
+            Purpose::Page => {
+                let mut cursors = finish.server.cursors();
+                let number = self.place.map_or(0, |Cursor { slot, .. }| {
+                    let after = self.last.as_deref().filter(|key| Slot::of(key) == slot);
+                    cursors.issue(self.aim.keyspace, slot, after)
+                });
+                finish.out.array(2);
+                finish.out.bulk(number.to_string().as_bytes());
+            }
+            Purpose::All => {}
+            Purpose::One { random, .. } => {
+                let at = random.checked_rem(self.keys.len() as u64);
+                let at = at.and_then(|at| usize::try_from(at).ok());
+                match at.and_then(|at| self.keys.get(at)) {
+                    Some(key) => finish.out.bulk(key),
+                    None => finish.out.null(),
+                }
+                return Ok(());
+            }
+        }
+        finish.out.array(self.keys.len());
+        for key in &self.keys {
+            finish.out.bulk(key);
+        }
+        Ok(())
+    }
+}

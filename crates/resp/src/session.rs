@@ -1,0 +1,402 @@
+//! One connection: bytes in, calls to the node, replies out in the order of the commands.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use kvorum_auth::LOGIN_TIMEOUT;
+use kvorum_core::{Now, Outcome, Reply};
+use kvorum_node::{CallId, Flow, NodeView, OffloadedTask, Port};
+
+use crate::actor::Actor;
+use crate::arg::Arg;
+use crate::backlog::Backlog;
+use crate::call::{Call, Handled, Step};
+use crate::client::{Client, Replies};
+use crate::dispatch::{handle, is_browser, lookup, rejected};
+use crate::encoder::{Encoder, Version};
+use crate::error::ErrorReply;
+use crate::parser::{self, Parser};
+use crate::permission::no_login;
+use crate::queue::{Entry, Finish, Queue, Work};
+use crate::reply_budget::ReplyBudget;
+use crate::server::Server;
+use crate::transactions;
+
+/// Calls of one connection that may be open; commands behind them wait.
+pub(crate) const MAX_OPEN_CALLS: usize = 1024;
+/// Bytes of requests that may wait for answers.
+const MAX_PENDING: usize = 1 << 20;
+/// Bytes of values that may wait behind an unanswered call before no more calls start.
+const MAX_UNENCODED: usize = 4 << 20;
+/// The longest argument of a client that has not logged in, in bytes.
+const STRANGER_ARGUMENT: usize = 1 << 10;
+/// Bytes that such a client can make a connection hold.
+const STRANGER_BYTES: usize = 16 << 10;
+/// What each waiting command counts on top of its bytes.
+const ENTRY_OVERHEAD: usize = 64;
+
+/// The state of one connection.
+pub(crate) struct Session {
+    server: Arc<Server>,
+    client: Client,
+    actor: Actor,
+    parser: Parser,
+    queue: Queue,
+    out: Encoder,
+    /// Where replies are written that must wait for others.
+    aside: Encoder,
+    /// The version of the protocol for commands from now on.
+    version: Version,
+    budget: ReplyBudget,
+    /// Complete commands that wait because too much is pending, and what follows them.
+    backlog: Backlog,
+    /// The offloaded task that the driver is running.
+    offloaded_task: Option<OffloadedTaskKind>,
+    /// No more commands are executed; the connection ends when the waiting ones are answered.
+    closing: bool,
+}
+
+enum OffloadedTaskKind {
+    Login,
+    Backoff,
+    MemoryPoll,
+}
+
+impl Session {
+    /// The state of a new connection, whose client has proven by a certificate to be the user
+    /// `certified`.
+    pub(crate) fn new(
+        server: Arc<Server>,
+        address: SocketAddr,
+        certified: Option<Arc<str>>,
+    ) -> Session {
+        let client = Client::new(server.clients.open(address));
+        let actor = Actor::new(server.authenticator.clone(), address.ip(), certified);
+        server.meters.connected();
+        Session {
+            server,
+            client,
+            actor,
+            parser: Parser::new(),
+            queue: Queue::default(),
+            out: Encoder::default(),
+            aside: Encoder::default(),
+            version: Version::default(),
+            budget: ReplyBudget::default(),
+            backlog: Backlog::default(),
+            offloaded_task: None,
+            closing: false,
+        }
+    }
+
+    /// Whether enough is pending, so that further commands wait.
+    fn is_full(&self) -> bool {
+        self.queue.has_barrier()
+            || self.queue.scheduler.unanswered() >= MAX_OPEN_CALLS
+            || self.queue.weight() >= MAX_PENDING
+            || self.output_is_full()
+    }
+
+    fn output_is_full(&self) -> bool {
+        self.out.len() >= self.budget.output_limit()
+    }
+
+    /// Executes the complete commands of `input` as far as there is room.
+    fn execute(&mut self, input: &mut BytesMut, port: &mut Port<'_>) {
+        self.actor.renew();
+        let first = self.queue.next();
+        let (now, max_value) = (port.node().now(), port.node().max_value());
+        while !self.closing && !self.is_full() {
+            let longest = if self.actor.is_stranger() { STRANGER_ARGUMENT } else { max_value };
+            match self.parser.next(input, longest) {
+                Ok(Some(command)) => self.run(command, max_value, now, port),
+                Ok(None) if self.actor.is_stranger() && self.holds_too_much(input) => {
+                    self.fail(&ErrorReply::err("Protocol error: unauthenticated multibulk length"));
+                    self.closing = true;
+                }
+                Ok(None) => break,
+                Err(error) => {
+                    self.fail(&ErrorReply::err(format!("Protocol error: {error}")));
+                    self.closing = true;
+                }
+            }
+        }
+        if self.closing {
+            input.clear();
+            self.backlog = Backlog::default();
+        }
+        self.client.entry.active(now.wall_ms);
+        self.queue.mark_arrival(first, now.mono);
+    }
+
+    /// Whether a client that has not logged in makes the connection hold more than it may.
+    fn holds_too_much(&self, input: &BytesMut) -> bool {
+        self.parser.held() + input.len() > STRANGER_BYTES
+    }
+
+    /// Encodes finished replies, executes the backlog and starts calls, as far as there is room.
+    fn advance(&mut self, port: &mut Port<'_>) -> Flow {
+        self.budget.update(port.node().client_buffers_are_full(), !self.actor.is_stranger());
+        self.write_replies(port.node());
+        let mut input = BytesMut::new();
+        while !self.is_full() && self.backlog.refill(&mut input) {
+            self.execute(&mut input, port);
+        }
+        self.backlog.put_back(input);
+        let unencoded = self.queue.reply_bytes();
+        let congested = unencoded >= MAX_UNENCODED && self.queue.scheduler.has_in_flight();
+        if self.budget.may_grow(unencoded, self.out.len(), &self.server.large_reply) && !congested {
+            self.queue.scheduler.dispatch(port);
+        }
+        if self.closing && self.queue.is_empty() { Flow::Close } else { Flow::Continue }
+    }
+
+    fn run(
+        &mut self,
+        mut parsed: parser::Command,
+        max_value: usize,
+        now: Now,
+        port: &mut Port<'_>,
+    ) {
+        if parsed.args.first().is_some_and(is_browser) {
+            self.closing = true;
+            return;
+        }
+        let weight = parsed.args.iter().map(|arg| arg.len() + size_of::<Arg>()).sum::<usize>();
+        let skipped = self.client.replies == Replies::SkipNext;
+        // A reply that is known at once is written at once if no other is waited for.
+        let direct = self.queue.is_empty() && self.client.replies == Replies::On;
+        if skipped {
+            self.client.replies = Replies::On;
+        }
+        let found = lookup(&parsed.args);
+        self.server.meters.command(found.index);
+        let reply = if direct { &mut self.out } else { &mut self.aside };
+        reply.version = self.version;
+        let handled = match (found.command, parsed.rejected) {
+            (Err(error), _) => Err(self.client.spoil(error)),
+            (Ok(_), Some(_)) if self.actor.is_stranger() => Err(no_login()),
+            (Ok(command), Some(rejection)) => {
+                Err(self.client.spoil(rejected(command, rejection, max_value)))
+            }
+            (Ok(command), None) => {
+                let calls = self.queue.calls(port, now, &mut self.actor);
+                let (args, client, server) = (&mut *parsed.args, &mut self.client, &*self.server);
+                handle(&mut Call { command, args, client, server, reply, calls, max_value })
+            }
+        };
+        // HELLO and RESET change the version for all replies behind them.
+        self.version = if direct { self.out.version } else { self.aside.version };
+        let mute = skipped || self.client.replies == Replies::Off;
+        self.step(handled, Reception { direct, mute, weight: weight + ENTRY_OVERHEAD }, port);
+        self.parser.recycle(parsed.args);
+        if self.queue.hand_refusals(port, &mut self.actor) {
+            self.write_replies(port.node());
+        }
+    }
+
+    fn step(&mut self, handled: Handled, reception: Reception, port: &Port<'_>) {
+        match handled {
+            Ok(Step::Silent) => {}
+            Ok(Step::One(render)) => self.push(Work::One(render, None), false, reception),
+            Ok(Step::Many(job)) => self.push(Work::Many(job, false), false, reception),
+            Ok(Step::Alone(job)) => self.push(Work::Many(job, false), true, reception),
+            Ok(Step::Late(late)) if self.queue.is_empty() => {
+                let entry = self.entry(Work::Late(late), false, reception);
+                self.write_reply(entry, port.node());
+            }
+            Ok(Step::Late(late)) => self.push(Work::Late(late), false, reception),
+            Ok(Step::Replied) => self.reply_written(reception),
+            Ok(Step::Quit) => {
+                self.reply_written(reception);
+                self.closing = true;
+            }
+            Err(error) if reception.mute => self.server.meters.error(error.code),
+            Err(error) => self.fail(&error),
+        }
+    }
+
+    fn entry(&self, work: Work, barrier: bool, reception: Reception) -> Entry {
+        let Reception { mute, weight, .. } = reception;
+        Entry { work, weight, reply_bytes: 0, version: self.version, mute, barrier, arrived: None }
+    }
+
+    fn push(&mut self, work: Work, barrier: bool, reception: Reception) {
+        let entry = self.entry(work, barrier, reception);
+        self.queue.push(entry);
+    }
+
+    /// Puts a reply that was written aside where it belongs.
+    fn reply_written(&mut self, reception: Reception) {
+        if reception.direct {
+            return;
+        }
+        let reply = self.aside.take();
+        if reception.mute {
+            return;
+        }
+        if self.queue.is_empty() {
+            self.out.encoded(&reply);
+        } else {
+            let weight = reception.weight + reply.len();
+            self.push(Work::Ready(reply), false, Reception { weight, ..reception });
+        }
+    }
+
+    /// Replies with an error, behind the commands that wait.
+    fn fail(&mut self, error: &ErrorReply) {
+        self.server.meters.error(error.code);
+        self.aside.error(error.code, &error.text);
+        self.reply_written(Reception { direct: false, mute: false, weight: ENTRY_OVERHEAD });
+    }
+
+    /// Writes the replies that are complete and in turn.
+    fn write_replies(&mut self, node: &dyn NodeView) {
+        while !self.output_is_full()
+            && let Some(entry) = self.queue.pop_done()
+        {
+            self.write_reply(entry, node);
+        }
+    }
+
+    fn write_reply(&mut self, entry: Entry, node: &dyn NodeView) {
+        let out = if entry.mute { &mut self.aside } else { &mut self.out };
+        out.buffer().reserve(entry.reply_bytes + entry.weight.min(entry.reply_bytes));
+        out.version = entry.version;
+        let (server, client, actor) = (&*self.server, &mut self.client, &mut self.actor);
+        let mut finish = Finish { out, node, server, client, actor };
+        let written = match entry.work {
+            Work::Ready(reply) => {
+                finish.out.encoded(&reply);
+                Ok(())
+            }
+            Work::Late(late) => {
+                late(&mut finish);
+                Ok(())
+            }
+            Work::One(render, Some(Ok(reply))) => render(&reply, &mut finish),
+            Work::One(_, Some(Err(error))) => Err(ErrorReply::from(&error)),
+            Work::One(_, None) => Ok(()),
+            Work::Many(job, _) => job.reply(&mut finish),
+        };
+        if let Err(error) = written {
+            server.meters.error(error.code);
+            out.error(error.code, &error.text);
+        }
+        if entry.barrier {
+            // HELLO may have waited for its login; nothing behind it has run yet.
+            self.version = out.version;
+        }
+        if entry.mute {
+            self.aside.buffer().clear();
+        }
+        if let Some(arrived) = entry.arrived {
+            self.server.meters.pipeline(node.now().mono.since(arrived));
+        }
+    }
+}
+
+/// How the reply to a command is treated.
+#[derive(Clone, Copy)]
+struct Reception {
+    /// It was written where it belongs.
+    direct: bool,
+    /// The client does not want it.
+    mute: bool,
+    /// The memory that the command takes while it waits, in bytes.
+    weight: usize,
+}
+
+impl kvorum_node::Session for Session {
+    fn receive(&mut self, input: &mut BytesMut, port: &mut Port<'_>) -> Flow {
+        if self.backlog.is_empty() {
+            self.execute(input, port);
+        }
+        if self.is_full() || !self.backlog.is_empty() {
+            self.backlog.append(input);
+        }
+        self.advance(port)
+    }
+
+    fn complete(&mut self, call: CallId, outcome: Outcome<Reply>, port: &mut Port<'_>) -> Flow {
+        transactions::notice(&mut self.client, &outcome);
+        self.queue.answer(call, outcome, port, &mut self.actor);
+        self.advance(port)
+    }
+
+    fn output(&mut self) -> &mut BytesMut {
+        self.out.buffer()
+    }
+
+    fn written(&mut self, port: &mut Port<'_>) -> Flow {
+        self.advance(port)
+    }
+
+    fn pending_bytes(&self) -> usize {
+        if self.actor.is_stranger() && self.backlog.len() > STRANGER_BYTES {
+            // Nothing more is read before the login that it waits for.
+            return usize::MAX;
+        }
+        self.queue.weight() + self.backlog.len()
+    }
+
+    fn buffered_bytes(&self) -> usize {
+        // Values count twice, because encoding copies them.
+        self.backlog.len() + self.queue.weight() + 2 * self.queue.reply_bytes()
+    }
+
+    fn buffers_input(&self) -> bool {
+        self.output_is_full() && !self.actor.is_stranger()
+    }
+
+    fn overflow(&mut self, limit: usize, port: &mut Port<'_>) -> Flow {
+        self.backlog = Backlog::default();
+        if !std::mem::replace(&mut self.closing, true) {
+            self.fail(&ErrorReply::err(format!(
+                "unread pipelines exceed client_buffer_limit ({limit} bytes); read replies while \
+                 sending, or send shorter pipelines; from this command on nothing was executed"
+            )));
+        }
+        self.advance(port)
+    }
+
+    fn offloaded_task(&mut self) -> Option<OffloadedTask> {
+        if self.offloaded_task.is_some() {
+            return None;
+        }
+        let sleep =
+            |pause| -> OffloadedTask { Box::pin(async move { tokio::time::sleep(pause).await }) };
+        let (kind, offloaded_task) =
+            match (self.budget.poll_after(), self.queue.scheduler.backoff()) {
+                (Some(pause), _) => (OffloadedTaskKind::MemoryPoll, sleep(pause)),
+                (_, Some(pause)) if !self.output_is_full() => {
+                    (OffloadedTaskKind::Backoff, sleep(pause))
+                }
+                _ => (OffloadedTaskKind::Login, self.actor.offloaded_task.take()?),
+            };
+        self.offloaded_task = Some(kind);
+        Some(offloaded_task)
+    }
+
+    fn offloaded_task_done(&mut self, port: &mut Port<'_>) -> Flow {
+        match self.offloaded_task.take() {
+            Some(OffloadedTaskKind::Login) => self.queue.offloaded_task_done(),
+            Some(OffloadedTaskKind::Backoff) => self.queue.scheduler.retry(port),
+            Some(OffloadedTaskKind::MemoryPoll) | None => {}
+        }
+        self.advance(port)
+    }
+
+    fn timeout(&self) -> Option<Duration> {
+        (!self.actor.welcomed).then_some(LOGIN_TIMEOUT)
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.server.clients.close(self.client.entry.id);
+        self.server.meters.disconnected();
+    }
+}

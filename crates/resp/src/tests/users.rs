@@ -1,0 +1,226 @@
+//! Connections of a cluster with users.
+
+use kvorum_auth::testing::World as Users;
+
+use super::*;
+use crate::table::{COMMANDS, Command, Run};
+
+/// A connection whose errands are carried out.
+struct Client<'a> {
+    connection: Connection,
+    world: &'a World,
+    runtime: tokio::runtime::Runtime,
+}
+
+impl<'a> Client<'a> {
+    fn new(users: &Users, world: &'a World) -> Client<'a> {
+        let connection = Connection::open(&mut protocol(6379, users.authenticator.clone()));
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        Client { connection, world, runtime }
+    }
+
+    fn logged_in(users: &Users, world: &'a World, user: &str) -> Client<'a> {
+        let mut client = Client::new(users, world);
+        assert_eq!(client.say(&format!("AUTH {user} password")), "+OK\r\n");
+        client
+    }
+
+    fn say(&mut self, line: &str) -> String {
+        self.connection.receive(format!("{line}\r\n").as_bytes(), self.world);
+        let mut told = self.connection.settle(self.world);
+        while let Some(offloaded_task) = self.connection.session.offloaded_task() {
+            self.runtime.block_on(offloaded_task);
+            let Connection { session, next_call, calls, closed, .. } = &mut self.connection;
+            *closed |= session.offloaded_task_done(&mut Port::new(self.world, next_call, calls))
+                == Flow::Close;
+            told.extend(self.connection.settle(self.world));
+        }
+        String::from_utf8(told).unwrap()
+    }
+}
+
+/// Every command and subcommand, with as many words as it needs.
+fn every_line() -> Vec<(&'static Command, String)> {
+    let subcommands = |command: &'static Command| match command.run {
+        Run::Subcommands(own) => own.iter().collect(),
+        _ => vec![command],
+    };
+    let line = |command: &'static Command| {
+        let named = command.name.split('|').count();
+        let words = vec!["1"; usize::from(command.arity.unsigned_abs()) - named];
+        (command, format!("{} {}", command.name.replace('|', " "), words.join(" ")))
+    };
+    COMMANDS.iter().flat_map(subcommands).map(line).collect()
+}
+
+#[test]
+fn a_stranger_can_log_in_and_nothing_else() {
+    let (users, world) = (Users::new(), World::new());
+    for (command, line) in every_line() {
+        let told = Client::new(&users, &world).say(&line);
+        match command.name {
+            "quit" => assert_eq!(told, "+OK\r\n"),
+            "reset" => assert_eq!(told, "+RESET\r\n"),
+            "auth" => assert!(told.starts_with("-WRONGPASS "), "{told}"),
+            "hello" => assert!(told.starts_with("-NOAUTH HELLO must be called"), "{told}"),
+            _ => assert_eq!(told, "-NOAUTH Authentication required.\r\n", "{line}"),
+        }
+    }
+    assert!(world.seen.borrow().is_empty());
+}
+
+#[test]
+fn who_may_do_nothing_is_refused_every_command() {
+    let (users, world) = (Users::new(), World::new());
+    for (command, line) in every_line() {
+        if !["quit", "reset", "auth", "hello"].contains(&command.name) {
+            let told = Client::logged_in(&users, &world, "nobody").say(&line);
+            assert!(told.starts_with("-NOPERM this user has no permissions to run"), "{line}");
+            assert!(told.ends_with("nothing was executed\r\n"), "{told}");
+        }
+    }
+    assert!(world.seen.borrow().is_empty());
+}
+
+#[test]
+fn no_command_reaches_keys_that_belong_to_others() {
+    let (users, world) = (Users::new(), World::new());
+    for (command, line) in every_line() {
+        let data = ["readonly", "write"].iter().any(|flag| command.flags.contains(flag));
+        if data {
+            let told = Client::logged_in(&users, &world, "elsewhere").say(&line);
+            // SCAN, KEYS and RANDOMKEY see nothing, or only what is allowed.
+            let scans = ["scan", "keys", "randomkey"].contains(&command.name);
+            assert!(scans || told.starts_with('-'), "{line}: {told}");
+        }
+    }
+    for request in world.seen.borrow().iter() {
+        assert!(matches!(&request.op, Op::Scan { prefix, .. } if prefix.starts_with(b"other:")));
+    }
+}
+
+#[test]
+fn a_user_works_with_its_own_keys_and_sees_no_others() {
+    let (users, world) = (Users::new(), World::new());
+    let mut admin = Client::logged_in(&users, &world, "admin");
+    assert_eq!(admin.say("MSET ann:1 a bob:1 b"), "+OK\r\n");
+    let mut ann = Client::logged_in(&users, &world, "ann@default");
+    assert_eq!(ann.say("GET ann:1"), "$1\r\na\r\n");
+    assert_eq!(ann.say("INCR ann:n"), ":1\r\n");
+    let refused = "-NOPERM this user has no permissions to access one of the keys used as \
+                   arguments; nothing was executed\r\n";
+    for line in ["GET bob:1", "MSET ann:2 x bob:1 y", "DEL ann:1 bob:1", "RENAME ann:1 bob:1"] {
+        assert_eq!(ann.say(line), refused, "{line}");
+    }
+    assert_eq!(ann.say("GET ann:2"), "$-1\r\n", "nothing of MSET was done");
+    assert_eq!(ann.say("KEYS *1"), "*1\r\n$5\r\nann:1\r\n");
+    assert_eq!(ann.say("MULTI"), "+OK\r\n");
+    assert_eq!(ann.say("SET bob:1 x"), "+QUEUED\r\n");
+    assert_eq!(ann.say("EXEC"), refused);
+    for line in ["FLUSHDB", "FLUSHALL", "CONFIG GET *", "ACL LIST", "CLIENT LIST", "INFO"] {
+        assert!(ann.say(line).starts_with("-NOPERM "), "{line}");
+    }
+    assert_eq!(admin.say("GET bob:1"), "$1\r\nb\r\n");
+}
+
+#[test]
+fn a_login_answers_late_and_what_follows_it_waits() {
+    let (users, world) = (Users::new(), World::new());
+    let mut client = Client::new(&users, &world);
+    let told = client.say("HELLO 3 AUTH ann password SETNAME me\r\nACL WHOAMI\r\nGET ann:x");
+    assert!(told.starts_with("%7\r\n$6\r\nserver\r\n"), "{told}");
+    assert!(told.ends_with("$3\r\nann\r\n_\r\n"), "in the version it asked for: {told}");
+    assert!(client.say("AUTH ann wrong").starts_with("-WRONGPASS invalid username-password pair"));
+    assert_eq!(client.say("ACL WHOAMI"), "$3\r\nann\r\n", "a failed login changes nothing");
+    assert!(client.say("AUTH ann@nowhere password").starts_with("-NOKEYSPACE "));
+    assert_eq!(client.say("RESET"), "+RESET\r\n");
+    assert!(client.say("PING").starts_with("-NOAUTH "));
+}
+
+#[test]
+fn an_open_connection_loses_its_permissions_as_soon_as_the_file_says_so() {
+    let (users, world) = (Users::new(), World::new());
+    let mut ann = Client::logged_in(&users, &world, "ann");
+    assert_eq!(ann.say("GET ann:1"), "$-1\r\n");
+    let text = std::fs::read_to_string(users.file()).unwrap();
+    std::fs::write(users.file(), text.replace("roles = [\"ann\"]", "roles = []")).unwrap();
+    users.authenticator.reload().unwrap();
+    assert!(ann.say("GET ann:1").starts_with("-NOPERM "));
+    std::fs::write(users.file(), "").unwrap();
+    users.authenticator.reload().unwrap();
+    assert!(ann.say("GET ann:1").starts_with("-NOAUTH "));
+}
+
+#[test]
+fn a_stranger_cannot_make_a_connection_hold_much() {
+    let (users, world) = (Users::new(), World::new());
+    let mut client = Client::new(&users, &world);
+    let many = format!("*1000\r\n{}", "$100\r\n".to_owned() + &"x".repeat(100) + "\r\n");
+    client.connection.receive(many.as_bytes(), &world);
+    for _ in 0..300 {
+        let argument = format!("$100\r\n{}\r\n", "x".repeat(100));
+        client.connection.receive(argument.as_bytes(), &world);
+    }
+    let told = String::from_utf8(client.connection.settle(&world)).unwrap();
+    assert!(told.contains("unauthenticated multibulk length"), "{told}");
+    assert!(client.connection.closed);
+    let mut pipelined = Client::new(&users, &world);
+    let behind = "PING ".to_owned() + &"x".repeat(40_000);
+    pipelined.connection.receive(format!("AUTH ann password\r\n{behind}").as_bytes(), &world);
+    assert_eq!(pipelined.connection.session.pending_bytes(), usize::MAX, "no more is read");
+    assert!(pipelined.connection.session.timeout().is_some());
+}
+
+#[test]
+fn users_are_described_to_administrators_without_their_secrets() {
+    let (users, world) = (Users::new(), World::new());
+    let mut admin = Client::logged_in(&users, &world, "admin");
+    let list = admin.say("ACL LIST");
+    assert!(list.contains("user ann on (* ~ann:* read write delete scan txn)"), "{list}");
+    assert!(admin.say("ACL USERS").contains("elsewhere"));
+    let ann = admin.say("ACL GETUSER ann");
+    assert!(ann.contains("roles") && !ann.contains("argon2") && !list.contains("argon2"));
+    assert_eq!(admin.say("ACL GETUSER eve"), "$-1\r\n");
+    assert!(admin.say("ACL CAT string").contains("strlen"));
+    assert!(admin.say("ACL CAT x").starts_with("-ERR Unknown category"));
+}
+
+#[test]
+fn a_user_has_as_many_connections_as_it_may_have() {
+    let (users, world) = (Users::new(), World::new());
+    let first = Client::logged_in(&users, &world, "both");
+    let mut second = Client::new(&users, &world);
+    let refused = second.say("AUTH both password");
+    assert!(refused.starts_with('-') && refused.contains("connections of this user"), "{refused}");
+    assert_eq!(second.say("PING"), "-NOAUTH Authentication required.\r\n");
+    drop(first);
+    assert_eq!(second.say("AUTH both password"), "+OK\r\n");
+    assert_eq!(second.say("AUTH both password"), "+OK\r\n", "its own place is its own");
+}
+
+#[test]
+fn a_login_that_began_before_its_user_was_removed_does_not_last() {
+    let (users, world) = (Users::new(), World::new());
+    let mut client = Client::new(&users, &world);
+    client.connection.receive(b"AUTH ann password\r\n", &world);
+    client.connection.settle(&world);
+    let offloaded_task = client.connection.session.offloaded_task().unwrap();
+    client.runtime.block_on(offloaded_task);
+    std::fs::write(users.file(), "").unwrap();
+    users.authenticator.reload().unwrap();
+    let Connection { session, next_call, calls, .. } = &mut client.connection;
+    session.offloaded_task_done(&mut Port::new(&world, next_call, calls));
+    client.connection.settle(&world);
+    assert_eq!(client.say("GET ann:1"), "-NOAUTH Authentication required.\r\n");
+}
+
+#[test]
+fn emptying_a_keyspace_is_recorded() {
+    let (users, world) = (Users::new(), World::new());
+    assert_eq!(Client::logged_in(&users, &world, "admin").say("FLUSHALL"), "+OK\r\n");
+    let record = users.record();
+    assert!(
+        record.contains("\"admin\",\"user\":\"admin\"") && record.contains("flushall"),
+        "{record}"
+    );
+}
