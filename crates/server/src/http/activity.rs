@@ -4,11 +4,11 @@ use axum::Json;
 use axum::extract::State;
 use kvorum_core::{Error, KeyspaceId, Outcome, Verbs};
 use kvorum_node::{HotKey, Load, SlowRequest};
-use serde_json::{Map, Value, json};
 use tracing::Level;
 
 use super::api::{Api, Doc, Verb};
 use super::app::{App, Caller};
+use super::body;
 use super::problem::Problem;
 use super::text;
 use super::uri::Query;
@@ -20,78 +20,79 @@ const MAX_LINES: u64 = 1000;
 
 pub fn routes(api: Api) -> Api {
     let json = "application/json";
-    let problems =
-        Doc::new("What is wrong with the cluster, as this node sees it.").answers(json, "Problems");
+    let problems = Doc::new("What is wrong with the cluster, as this node sees it.")
+        .answers::<body::Problems>(json);
     let history = Doc::new("The load of the nodes during the last ten minutes.")
         .query("after", "Only samples after this time, in milliseconds since 1970.")
-        .answers(json, "History");
+        .answers::<body::History>(json);
     let activity = Doc::new("The keys asked for most through this node, and its slow requests.")
-        .answers(json, "Activity");
+        .answers::<body::Activity>(json);
     let log = Doc::new("The last lines of this node's log.")
         .query("after", "Only lines behind this number.")
         .query("level", "error, warn, info, debug or trace: and what is more serious.")
         .query("text", "Only lines that contain this.")
         .query("limit", "How many lines at most, the newest: 1 to 1000, 200 when absent.")
-        .answers(json, "Log");
+        .answers::<body::Log>(json);
     api.route(Verb::Get, "/v1/problems", list_problems, &problems)
         .route(Verb::Get, "/v1/history", show_history, &history)
         .route(Verb::Get, "/v1/activity", show_activity, &activity)
         .route(Verb::Get, "/v1/log", read_log, &log)
 }
 
-async fn list_problems(State(app): State<App>, Caller(identity): Caller) -> Json<Value> {
+async fn list_problems(State(app): State<App>, Caller(identity): Caller) -> Json<body::Problems> {
     let status = app.data().status();
-    let problems: Vec<Value> = app
+    let problems = app
         .data()
         .problems(&identity)
         .into_iter()
-        .map(|problem| {
-            json!({
-                "node": problem.node,
-                "sentence": problem.sentence,
-                "advice": problem.advice,
-                "command": problem.command,
-            })
+        .map(|problem| body::Finding {
+            node: problem.node,
+            sentence: problem.sentence,
+            advice: problem.advice,
+            command: problem.command,
         })
         .collect();
-    Json(json!({
-        "node": status.id.get(),
-        "build": env!("CARGO_PKG_VERSION"),
-        "replication_factor": status.replication_factor,
-        "problems": problems,
-        "partitions": app.data().partition_health().map(|health| json!({
-            "total": health.total,
-            "unavailable": health.unavailable,
-            "under_replicated": health.under_replicated,
-            "quorum_lost": health.quorum_lost,
-        })),
-    }))
+    Json(body::Problems {
+        node: status.id.get(),
+        build: env!("CARGO_PKG_VERSION"),
+        replication_factor: status.replication_factor,
+        problems,
+        partitions: app.data().partition_health().map(|health| body::PartitionHealth {
+            total: health.total,
+            unavailable: health.unavailable,
+            under_replicated: health.under_replicated,
+            quorum_lost: health.quorum_lost,
+        }),
+    })
 }
 
-async fn show_history(State(app): State<App>, query: Query) -> Result<Json<Value>, Problem> {
+async fn show_history(
+    State(app): State<App>,
+    query: Query,
+) -> Result<Json<body::History>, Problem> {
     query.only(&["after"])?;
     let samples = app.history().after(query.number("after")?.unwrap_or_default());
     let sample = |sample: &crate::history::Sample| {
         let nodes = sample.nodes.iter().map(|(id, one)| (id.to_string(), load(one)));
-        json!({ "at_ms": sample.at_ms, "nodes": nodes.collect::<Map<String, Value>>() })
+        body::Sample { at_ms: sample.at_ms, nodes: nodes.collect() }
     };
-    let samples: Vec<Value> = samples.iter().map(|one| sample(one)).collect();
-    Ok(Json(json!({ "samples": samples })))
+    let samples = samples.iter().map(|one| sample(one)).collect();
+    Ok(Json(body::History { samples }))
 }
 
 /// The figures of a load that belong in a chart.
-fn load(load: &Load) -> Value {
-    json!({
-        "reads": load.reads,
-        "writes": load.writes,
-        "failures": load.failures,
-        "median_us": load.median_us,
-        "p99_us": load.p99_us,
-    })
+fn load(load: &Load) -> body::Load {
+    body::Load {
+        reads: load.reads,
+        writes: load.writes,
+        failures: load.failures,
+        median_us: load.median_us,
+        p99_us: load.p99_us,
+    }
 }
 
 /// The names of keys are told to those who may list them.
-async fn show_activity(State(app): State<App>, Caller(identity): Caller) -> Json<Value> {
+async fn show_activity(State(app): State<App>, Caller(identity): Caller) -> Json<body::Activity> {
     let status = app.data().status();
     let layout = app.data().layout().ok();
     let name = |id: KeyspaceId| {
@@ -102,36 +103,34 @@ async fn show_activity(State(app): State<App>, Caller(identity): Caller) -> Json
         identity.may(&name(keyspace).unwrap_or_default(), key, Verbs::SCAN)
     };
     let hot = |hot: &HotKey| {
-        let mut object = Map::new();
-        text::insert(&mut object, "key", &hot.key);
-        object.insert("keyspace".to_owned(), json!(name(hot.keyspace)));
-        object.insert("per_second".to_owned(), hot.per_second.into());
-        Value::Object(object)
+        let (key, key_base64) = text::fields(Some(&hot.key));
+        body::HotKey { key, key_base64, keyspace: name(hot.keyspace), per_second: hot.per_second }
     };
     let slow = |slow: &SlowRequest| {
-        let mut object = Map::new();
-        if may_list(slow.keyspace, &slow.key_start) {
-            text::insert(&mut object, "key_start", &slow.key_start);
+        let visible = Some(&slow.key_start).filter(|key| may_list(slow.keyspace, key));
+        let (key_start, key_start_base64) = text::fields(visible);
+        body::SlowRequest {
+            key_start,
+            key_start_base64,
+            number: slow.number,
+            at_ms: slow.at_ms,
+            keyspace: name(slow.keyspace),
+            kind: slow.kind,
+            key_length: slow.key_len,
+            took_us: slow.took.as_micros(),
+            waited_us: slow.waited.as_micros(),
+            error: slow.error,
         }
-        object.insert("number".to_owned(), slow.number.into());
-        object.insert("at_ms".to_owned(), slow.at_ms.into());
-        object.insert("keyspace".to_owned(), json!(name(slow.keyspace)));
-        object.insert("kind".to_owned(), slow.kind.into());
-        object.insert("key_length".to_owned(), slow.key_len.into());
-        object.insert("took_us".to_owned(), json!(slow.took.as_micros()));
-        object.insert("waited_us".to_owned(), json!(slow.waited.as_micros()));
-        object.insert("error".to_owned(), json!(slow.error));
-        Value::Object(object)
     };
     let hot_keys = status.activity.hot_keys.iter();
     let hot_keys = hot_keys.filter(|hot| may_list(hot.keyspace, &hot.key)).map(hot);
-    Json(json!({
-        "hot_keys": hot_keys.collect::<Vec<_>>(),
-        "slow": status.activity.slow.iter().map(slow).collect::<Vec<_>>(),
-    }))
+    Json(body::Activity {
+        hot_keys: hot_keys.collect(),
+        slow: status.activity.slow.iter().map(slow).collect(),
+    })
 }
 
-async fn read_log(query: Query) -> Result<Json<Value>, Problem> {
+async fn read_log(query: Query) -> Result<Json<body::Log>, Problem> {
     query.only(&["after", "level", "text", "limit"])?;
     let limit = query.number("limit")?.unwrap_or(DEFAULT_LINES);
     let known = usize::try_from(limit).ok().filter(|_| (1..=MAX_LINES).contains(&limit));
@@ -142,15 +141,13 @@ async fn read_log(query: Query) -> Result<Json<Value>, Problem> {
         text: query.text("text")?.unwrap_or_default(),
         limit: known.ok_or_else(wrong)?,
     });
-    let line = |line: &Line| {
-        json!({
-            "number": line.number,
-            "at_ms": line.at_ms,
-            "level": line.level.as_str().to_ascii_lowercase(),
-            "text": line.text,
-        })
+    let line = |line: &Line| body::LogLine {
+        number: line.number,
+        at_ms: line.at_ms,
+        level: line.level.as_str().to_ascii_lowercase(),
+        text: line.text.clone(),
     };
-    Ok(Json(json!({ "lines": lines.iter().map(line).collect::<Vec<_>>(), "newest": newest })))
+    Ok(Json(body::Log { lines: lines.iter().map(line).collect(), newest }))
 }
 
 fn level(name: Option<&str>) -> Outcome<Level> {
@@ -165,9 +162,9 @@ fn level(name: Option<&str>) -> Outcome<Level> {
 mod tests {
     use axum::http::StatusCode;
     use kvorum_node::MemberState;
+    use serde_json::json;
 
     use super::super::tests::Page;
-    use super::*;
     use crate::backend::memory::WALL_MS;
 
     #[tokio::test]

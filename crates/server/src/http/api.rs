@@ -5,13 +5,18 @@ use axum::handler::Handler;
 use axum::routing::{MethodFilter, on};
 use http::Method;
 use kvorum_auth::Need;
+use schemars::r#gen::SchemaSettings;
+use schemars::schema::Schema;
+use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
 use super::admission::need;
 use super::app::App;
+use super::body;
+use super::schema;
 
-/// The schemas of bodies, by name.
-const SCHEMAS: &str = include_str!("schemas.json");
+/// A media type, and the function that registers the body's schema and returns a reference to it.
+type Content = (&'static str, fn(&mut SchemaGenerator) -> Schema);
 
 /// A method of a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,14 +52,14 @@ impl Verb {
 pub struct Doc {
     summary: &'static str,
     parameters: Vec<(&'static str, &'static str, &'static str)>,
-    takes: Vec<(&'static str, &'static str)>,
-    answers: (&'static str, &'static str),
+    takes: Vec<Content>,
+    answers: Content,
 }
 
 impl Doc {
     /// A route that does what `summary` says and answers a JSON object.
     pub fn new(summary: &'static str) -> Doc {
-        let answers = ("application/json", "Object");
+        let answers = content_of::<schema::Object>("application/json");
         Doc { summary, parameters: Vec::new(), takes: Vec::new(), answers }
     }
 
@@ -70,41 +75,41 @@ impl Doc {
         self
     }
 
-    /// It takes a body of this schema.
-    pub fn takes(mut self, media: &'static str, schema: &'static str) -> Doc {
-        self.takes.push((media, schema));
+    /// Declares a request body of type `T`.
+    pub fn takes<T: JsonSchema>(mut self, media: &'static str) -> Doc {
+        self.takes.push(content_of::<T>(media));
         self
     }
 
-    /// It answers a body of this schema.
-    pub fn answers(mut self, media: &'static str, schema: &'static str) -> Doc {
-        self.answers = (media, schema);
+    /// Declares a response body of type `T`.
+    pub fn answers<T: JsonSchema>(mut self, media: &'static str) -> Doc {
+        self.answers = content_of::<T>(media);
         self
     }
 
-    fn operation(&self, path: &str) -> Value {
+    fn operation(&self, path: &str, schemas: &mut SchemaGenerator) -> Value {
         let mut parameters: Vec<Value> = path_parameters(path)
             .map(|name| parameter("path", name, "Percent-encoded.", true))
             .collect();
         let named = self.parameters.iter();
         parameters.extend(named.map(|(place, name, text)| parameter(place, name, text, false)));
-        let content = |(media, schema): &(&str, &str)| ((*media).to_owned(), schema_of(schema));
+        let problem = content_of::<body::Problem>("application/problem+json");
         let mut operation = json!({
             "summary": self.summary,
             "parameters": parameters,
             "responses": {
                 "200": {
                     "description": "Done.",
-                    "content": Value::Object([content(&self.answers)].into_iter().collect()),
+                    "content": content(&[self.answers], schemas),
                 },
                 "default": {
                     "description": "Not done, or not known to be done.",
-                    "content": { "application/problem+json": schema_of("Problem") },
+                    "content": content(&[problem], schemas),
                 },
             },
         });
         if let (Value::Object(fields), false) = (&mut operation, self.takes.is_empty()) {
-            let bodies: Map<String, Value> = self.takes.iter().map(content).collect();
+            let bodies = content(&self.takes, schemas);
             fields.insert("requestBody".to_owned(), json!({ "required": true, "content": bodies }));
         }
         operation
@@ -137,8 +142,12 @@ fn security_schemes() -> Value {
     })
 }
 
-fn schema_of(name: &str) -> Value {
-    json!({ "schema": { "$ref": format!("#/components/schemas/{name}") } })
+fn content(bodies: &[Content], schemas: &mut SchemaGenerator) -> Value {
+    bodies.iter().map(|(media, schema)| (*media, json!({ "schema": schema(schemas) }))).collect()
+}
+
+fn content_of<T: JsonSchema>(media: &'static str) -> Content {
+    (media, SchemaGenerator::subschema_for::<T>)
 }
 
 /// Collects the routes.
@@ -146,11 +155,14 @@ fn schema_of(name: &str) -> Value {
 pub struct Api {
     router: Router<App>,
     paths: Map<String, Value>,
+    schemas: SchemaGenerator,
 }
 
 impl Api {
     pub fn new() -> Api {
-        Api { router: Router::new(), paths: Map::new() }
+        let mut settings = SchemaSettings::draft2019_09();
+        settings.definitions_path = "#/components/schemas/".into();
+        Api { router: Router::new(), paths: Map::new(), schemas: settings.into_generator() }
     }
 
     /// Adds a route and its documentation.
@@ -162,7 +174,7 @@ impl Api {
         self.router = self.router.route(path, on(verb.filter(), handler));
         let methods = self.paths.entry(path).or_insert_with(|| Value::Object(Map::new()));
         if let Value::Object(methods) = methods {
-            let (method, mut operation) = (verb.method(), doc.operation(path));
+            let (method, mut operation) = (verb.method(), doc.operation(path, &mut self.schemas));
             if let (Value::Object(fields), Need::Nothing) =
                 (&mut operation, need(&method, Some(path)))
             {
@@ -180,7 +192,7 @@ impl Api {
         if !login_required {
             security.push(json!({}));
         }
-        let schemas: Value = serde_json::from_str(SCHEMAS).unwrap_or_default();
+        let schemas = self.schemas.definitions();
         let document = json!({
             "openapi": "3.1.0",
             "info": {

@@ -4,42 +4,48 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use kvorum_core::{Action, Compare, Condition, Error, Op, Outcome, Reply, Step, Txn, Want};
+use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::api::{Api, Doc, Verb};
 use super::app::{App, Caller};
+use super::body::{self, OperationResult};
 use super::keys::{How, IDEMPOTENCY_KEY_MEANS, expiry, run_headers};
 use super::payload::Payload;
 use super::problem::Problem;
+use super::schema;
 use super::streamed::StreamedJson;
 use super::text;
 use super::uri::{Path, Query};
-use crate::data::{NO_WATCH, Reservation, StepResult, Stored, put};
+use crate::data::{NO_WATCH, Reservation, StepResult, Written, put};
 
 pub fn routes(api: Api) -> Api {
     let batch = Doc::new("Run operations that are independent of each other.")
         .header("Idempotency-Key", IDEMPOTENCY_KEY_MEANS)
-        .takes("application/json", "Batch")
-        .answers("application/json", "BatchResults");
+        .takes::<Batch>("application/json")
+        .answers::<body::BatchResults>("application/json");
     let txn = Doc::new("Compare and write keys of one slot in one step; needs a strong keyspace.")
         .header("Idempotency-Key", IDEMPOTENCY_KEY_MEANS)
-        .takes("application/json", "Txn")
-        .answers("application/json", "TxnResults");
+        .takes::<Transaction>("application/json")
+        .answers::<body::TxnResults>("application/json");
     let watch = Doc::new("Changes as they happen: not there yet.");
     api.route(Verb::Post, "/v1/keyspaces/{ks}/batch", run, &run_headers(batch))
         .route(Verb::Post, "/v1/keyspaces/{ks}/txn", transact, &run_headers(txn))
         .route(Verb::Get, "/v1/keyspaces/{ks}/watch", watch_changes, &watch)
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Batch {
+    /// Only get, put and delete.
+    #[schemars(length(max = 4096))]
     operations: Vec<Operation>,
 }
 
-#[derive(Clone, Copy, Debug, Deserialize)]
+#[derive(Clone, Copy, Debug, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
+#[schemars(rename = "OperationKind")]
 enum Kind {
     Get,
     Put,
@@ -48,16 +54,20 @@ enum Kind {
     Expire,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "TxnOperation")]
 struct Operation {
     op: Kind,
     key: Option<String>,
+    #[schemars(with = "Option<schema::Base64>")]
     key_base64: Option<String>,
     value: Option<String>,
+    #[schemars(with = "Option<schema::Base64>")]
     value_base64: Option<String>,
+    /// For put and expire; no expiry by default.
     ttl_ms: Option<u64>,
-    /// What an increment adds.
+    /// The amount of an increment; 1 by default.
     by: Option<i64>,
 }
 
@@ -96,31 +106,31 @@ async fn run(
         Ok(how.call(keyspace.clone(), op))
     });
     let (replies, reservation) = app.data().run_all(&identity, calls.collect()).await?;
-    let results: Vec<Value> = replies.into_iter().map(result).collect();
-    // Unlike `json!`, this moves the values instead of copying them.
-    Ok((Extension(reservation), StreamedJson(Value::from_iter([("results", results)]))))
+    let results = replies.into_iter().map(result).collect();
+    Ok((Extension(reservation), StreamedJson(body::BatchResults { results }.into())))
 }
 
 fn result(reply: Outcome<Reply>) -> Value {
-    match reply {
-        Ok(Reply::Found(item)) => text::item(&item, true),
-        Ok(Reply::Missing(version)) => json!({
-            "found": false,
-            "version": version.map(|version| version.to_string()),
-        }),
-        Ok(Reply::Written { version, acked, was_live }) => json!({
-            "version": version.to_string(),
-            "acked": acked,
-            "was_live": was_live,
-        }),
-        Ok(Reply::Page(..) | Reply::Count(_) | Reply::Txn(_)) => json!({}),
-        Err(error) => json!({ "error": Problem::from(error).document() }),
-    }
+    let result = match reply {
+        Ok(Reply::Found(ref item)) => OperationResult::Found(text::item(item, true)),
+        Ok(Reply::Missing(version)) => OperationResult::Missing {
+            found: false,
+            version: version.map(|version| version.to_string()),
+        },
+        Ok(Reply::Written { version, acked, was_live }) => {
+            let acked = u32::try_from(acked).unwrap_or(u32::MAX);
+            OperationResult::Written(Written { version, acked, was_live }.into())
+        }
+        Ok(Reply::Page(..) | Reply::Count(_) | Reply::Txn(_)) => return json!({}),
+        Err(error) => OperationResult::Failed { error: Problem::from(error).body() },
+    };
+    json!(result)
 }
 
-/// A transaction as a document.
-#[derive(Debug, Deserialize)]
+/// Runs `then` if all comparisons hold, otherwise `else`.
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "Txn")]
 struct Transaction {
     #[serde(default)]
     compare: Vec<Comparison>,
@@ -128,19 +138,22 @@ struct Transaction {
     then: Vec<Operation>,
     #[serde(default, rename = "else")]
     otherwise: Vec<Operation>,
-    /// Whether a failed step rolls the transaction back.
+    /// If a step fails, roll back and answer 400. By default the step's result is an error and the
+    /// other steps take effect.
     #[serde(default)]
     atomic: bool,
 }
 
-/// What must hold of a key: exactly one of the conditions.
-#[derive(Debug, Deserialize)]
+/// A condition on a key: exactly one of `version`, `value` and `exists`.
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Comparison {
     key: Option<String>,
+    #[schemars(with = "Option<schema::Base64>")]
     key_base64: Option<String>,
     version: Option<String>,
     value: Option<String>,
+    #[schemars(with = "Option<schema::Base64>")]
     value_base64: Option<String>,
     exists: Option<bool>,
 }
@@ -224,36 +237,24 @@ async fn transact(
         atomic: asked.atomic,
     };
     let done = app.data().transact(&identity, how.call(keyspace, Op::Txn(txn))).await?;
-    let results: Vec<Value> = done.steps.into_iter().map(step).collect();
-    let fields = [("succeeded", Value::Bool(done.held)), ("results", Value::Array(results))];
-    Ok(StreamedJson(Value::from_iter(fields)))
+    let results = done.steps.into_iter().map(|result| json!(step(&result))).collect();
+    Ok(StreamedJson(body::TxnResults { results, succeeded: done.held }.into()))
 }
 
-/// What became of a step, as a document.
-fn step(result: StepResult) -> Value {
+fn step(result: &StepResult) -> OperationResult<'_> {
     match result {
-        StepResult::Read { item: Some(item), .. } => text::item(&item, true),
-        StepResult::Read { item: None, .. } => json!({ "found": false }),
+        StepResult::Read { item: Some(item), .. } => OperationResult::Found(text::item(item, true)),
+        StepResult::Read { item: None, .. } => OperationResult::Absent { found: false },
         StepResult::Stored(done) | StepResult::Deleted(done) | StepResult::Expires(_, done) => {
-            Value::Object(stored(done))
+            OperationResult::Written(done.into())
         }
         StepResult::Added(sum, done) => {
-            let mut document = stored(done);
-            document.insert("integer".to_owned(), sum.into());
-            Value::Object(document)
+            OperationResult::Incremented { integer: *sum, written: done.into() }
         }
-        StepResult::Refused(refusal) => {
-            let problem = Problem::from(Error::invalid(refusal.to_string()));
-            json!({ "error": problem.document() })
-        }
+        StepResult::Refused(refusal) => OperationResult::Failed {
+            error: Problem::from(Error::invalid(refusal.to_string())).body(),
+        },
     }
-}
-
-fn stored(Stored { version, acked, was_live }: Stored) -> Map<String, Value> {
-    let version = version.map(|version| version.to_string());
-    let fields: [(&str, Value); 3] =
-        [("version", version.into()), ("acked", acked.into()), ("was_live", was_live.into())];
-    fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
 async fn watch_changes(State(app): State<App>, path: Path) -> Problem {

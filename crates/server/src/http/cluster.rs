@@ -4,10 +4,11 @@ use axum::Json;
 use axum::extract::State;
 use kvorum_core::{Error, Keyspace, Layout, NodeId};
 use kvorum_node::{HealthReport, NodeStatus};
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 
 use super::api::{Api, Doc, Verb};
 use super::app::App;
+use super::body;
 use super::problem::Problem;
 use super::uri::Query;
 
@@ -15,15 +16,15 @@ pub fn routes(api: Api) -> Api {
     let json = "application/json";
     let nodes =
         Doc::new("The nodes of the cluster and the gateways before it, as this node sees them.")
-            .answers(json, "Nodes");
-    let keyspaces = Doc::new("The keyspaces and their defaults.").answers(json, "Keyspaces");
+            .answers::<body::Nodes>(json);
+    let keyspaces = Doc::new("The keyspaces and their defaults.").answers::<body::Keyspaces>(json);
     let layout = Doc::new("Which nodes hold which slots.")
         .query("keyspace", "default when absent.")
-        .answers(json, "Layout");
+        .answers::<body::Layout>(json);
     let route = Doc::new("Which nodes hold a key.")
         .query("keyspace", "default when absent.")
         .query("key", "The key.")
-        .answers(json, "Route");
+        .answers::<body::Route>(json);
     api.route(Verb::Get, "/v1/nodes", list_nodes, &nodes)
         .route(Verb::Get, "/v1/keyspaces", list_keyspaces, &keyspaces)
         .route(Verb::Get, "/v1/layout", show_layout, &layout)
@@ -31,21 +32,20 @@ pub fn routes(api: Api) -> Api {
         .route(Verb::Get, "/openapi.json", document, &Doc::new("This document."))
 }
 
-async fn list_nodes(State(app): State<App>) -> Json<Value> {
+async fn list_nodes(State(app): State<App>) -> Json<body::Nodes> {
     let status = app.data().status();
-    let nodes: Vec<Value> = status.nodes.iter().map(node).collect();
-    let gateways: Vec<Value> = status.gateways.iter().map(node).collect();
-    Json(json!({ "nodes": nodes, "gateways": gateways }))
+    let nodes = status.nodes.iter().map(node).collect();
+    let gateways = status.gateways.iter().map(node).collect();
+    Json(body::Nodes { nodes, gateways })
 }
 
-async fn list_keyspaces(State(app): State<App>) -> Result<Json<Value>, Problem> {
+async fn list_keyspaces(State(app): State<App>) -> Result<Json<body::Keyspaces>, Problem> {
     let layout = app.data().layout()?;
-    let keyspaces: Vec<Value> =
-        layout.keyspaces().iter().map(|one| keyspace(&layout, one)).collect();
-    Ok(Json(json!({ "keyspaces": keyspaces })))
+    let keyspaces = layout.keyspaces().iter().map(|one| keyspace(&layout, one)).collect();
+    Ok(Json(body::Keyspaces { keyspaces }))
 }
 
-async fn show_layout(State(app): State<App>, query: Query) -> Result<Json<Value>, Problem> {
+async fn show_layout(State(app): State<App>, query: Query) -> Result<Json<body::Layout>, Problem> {
     query.only(&["keyspace"])?;
     let name = query.text("keyspace")?.unwrap_or_default();
     let (layout, id) = app.data().keyspace(&name)?;
@@ -53,98 +53,99 @@ async fn show_layout(State(app): State<App>, query: Query) -> Result<Json<Value>
     let partitions = layout.partitions(id).filter_map(|partition| {
         let slots = layout.slots(partition)?;
         let replicas = layout.replicas(partition).iter().copied();
-        Some(json!({
-            "first_slot": slots.start().get(),
-            "last_slot": slots.end().get(),
-            "replicas": replicas.map(NodeId::get).collect::<Vec<_>>(),
-            "leader": status.leader_of(partition).map(NodeId::get),
-        }))
+        Some(body::Partition {
+            first_slot: slots.start().get(),
+            last_slot: slots.end().get(),
+            replicas: replicas.map(NodeId::get).collect(),
+            leader: status.leader_of(partition).map(NodeId::get),
+        })
     });
-    let partitions: Vec<Value> = partitions.collect();
-    Ok(Json(json!({ "version": layout.version(), "partitions": partitions })))
+    let partitions = partitions.collect();
+    Ok(Json(body::Layout { version: layout.version(), partitions }))
 }
 
-async fn find_route(State(app): State<App>, query: Query) -> Result<Json<Value>, Problem> {
+async fn find_route(State(app): State<App>, query: Query) -> Result<Json<body::Route>, Problem> {
     query.only(&["keyspace", "key"])?;
     let name = query.text("keyspace")?.unwrap_or_default();
     let key = query.bytes("key").ok_or_else(|| Error::invalid("the parameter key is needed"))?;
     let route = app.data().route(&name, &key)?;
-    Ok(Json(json!({
-        "slot": route.slot.get(),
-        "partition": route.partition.number,
-        "layout_version": route.layout_version,
-        "replicas": route.replicas.iter().map(node).collect::<Vec<_>>(),
-        "leader": route.leader.map(NodeId::get),
-    })))
+    Ok(Json(body::Route {
+        slot: route.slot.get(),
+        partition: route.partition.number,
+        layout_version: route.layout_version,
+        replicas: route.replicas.iter().map(node).collect(),
+        leader: route.leader.map(NodeId::get),
+    }))
 }
 
 async fn document(State(app): State<App>) -> Json<Value> {
     Json(app.document().clone())
 }
 
-fn node(node: &NodeStatus) -> Value {
-    let leads = node.leads.iter().map(|led| (led.keyspace.clone(), json!(led.partitions)));
-    let leads: Map<String, Value> = leads.collect();
-    json!({
-        "id": node.id.get(),
-        "name": node.name,
-        "host": node.advertised.host,
-        "resp_port": node.advertised.resp_port,
-        "grpc_port": node.advertised.grpc_port,
-        "http_port": node.advertised.http_port,
-        "peer_port": node.advertised.peer_port,
-        "gossip_port": node.advertised.gossip_port,
-        "up": node.up,
-        "state": node.standing.name(),
-        "pulse": node.pulse.as_ref().map(pulse),
-        "heartbeat": node.heartbeat,
-        "last_seen_s": node.last_seen_s,
-        "leads": leads,
-        "hint_keys": node.waiting.keys,
-        "hint_bytes": node.waiting.bytes,
-        "dirty_slots": node.waiting.dirty_slots,
-    })
+fn node(node: &NodeStatus) -> body::Node {
+    let leads = node.leads.iter().map(|led| (led.keyspace.clone(), led.partitions));
+    let leads = leads.collect();
+    body::Node {
+        id: node.id.get(),
+        name: node.name.clone(),
+        host: node.advertised.host.clone(),
+        resp_port: node.advertised.resp_port,
+        grpc_port: node.advertised.grpc_port,
+        http_port: node.advertised.http_port,
+        peer_port: node.advertised.peer_port,
+        gossip_port: node.advertised.gossip_port,
+        up: node.up,
+        state: node.standing.name(),
+        pulse: node.pulse.as_ref().map(pulse),
+        heartbeat: node.heartbeat,
+        last_seen_s: node.last_seen_s,
+        leads,
+        hint_keys: node.waiting.keys,
+        hint_bytes: node.waiting.bytes,
+        dirty_slots: node.waiting.dirty_slots,
+    }
 }
 
-fn pulse(pulse: &HealthReport) -> Value {
+fn pulse(pulse: &HealthReport) -> body::HealthReport {
     let load = &pulse.load;
-    json!({
-        "operations_per_second": load.reads + load.writes,
-        "reads_per_second": load.reads,
-        "writes_per_second": load.writes,
-        "failures_per_second": load.failures,
-        "median_us": load.median_us,
-        "p99_us": load.p99_us,
-        "keys": load.keys,
-        "memory_bytes": load.memory_bytes,
-        "cpu_percent": load.cpu_percent,
-        "disk_bytes": load.disk_bytes,
-        "started_s": load.started_s,
-        "rebuilding_partitions": load.rebuilding,
-        "disk_percent": pulse.disk_percent,
-        "queue_delay_us": pulse.queue_delay_us,
-        "layout_version": pulse.layout,
-        "clock_ahead_ms": pulse.clock_ahead_ms,
-        "serving": pulse.serving,
-        "rebuilding": pulse.rebuilding,
-        "disk_full": pulse.disk_full,
-        "disk_slow": pulse.disk_slow,
-        "disk_limit_bytes": load.disk_limit_bytes,
-        "index_full": pulse.index_full,
-        "index_limit_bytes": load.index_limit_bytes,
-    })
+    body::HealthReport {
+        operations_per_second: load.reads + load.writes,
+        reads_per_second: load.reads,
+        writes_per_second: load.writes,
+        failures_per_second: load.failures,
+        median_us: load.median_us,
+        p99_us: load.p99_us,
+        keys: load.keys,
+        memory_bytes: load.memory_bytes,
+        cpu_percent: load.cpu_percent,
+        disk_bytes: load.disk_bytes,
+        started_s: load.started_s,
+        rebuilding_partitions: load.rebuilding,
+        disk_percent: pulse.disk_percent,
+        queue_delay_us: pulse.queue_delay_us,
+        layout_version: pulse.layout,
+        clock_ahead_ms: pulse.clock_ahead_ms,
+        serving: pulse.serving,
+        rebuilding: pulse.rebuilding,
+        disk_full: pulse.disk_full,
+        disk_slow: pulse.disk_slow,
+        disk_limit_bytes: load.disk_limit_bytes,
+        index_full: pulse.index_full,
+        index_limit_bytes: load.index_limit_bytes,
+    }
 }
 
 /// A keyspace and its defaults.
-pub fn keyspace(layout: &Layout, keyspace: &Keyspace) -> Value {
+pub fn keyspace(layout: &Layout, keyspace: &Keyspace) -> body::Keyspace {
     let replicas = layout.partitions(keyspace.id).map(|one| layout.replicas(one).len()).max();
-    json!({
-        "id": keyspace.id.0,
-        "name": keyspace.name,
-        "mode": keyspace.mode.to_string(),
-        "read_consistency": keyspace.read.to_string(),
-        "write_consistency": keyspace.write.to_string(),
-        "partitions": layout.partitions(keyspace.id).count(),
-        "replicas": replicas,
-    })
+    body::Keyspace {
+        id: keyspace.id.0,
+        name: keyspace.name.clone(),
+        mode: keyspace.mode.to_string(),
+        read_consistency: keyspace.read.to_string(),
+        write_consistency: keyspace.write.to_string(),
+        partitions: layout.partitions(keyspace.id).count(),
+        replicas,
+        keys: None,
+    }
 }

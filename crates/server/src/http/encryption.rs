@@ -3,14 +3,14 @@
 use axum::Json;
 use axum::extract::State;
 use kvorum_node::{KeyChange, KeyStatus};
-use serde_json::{Value, json};
 
 use super::api::{Api, Doc, Verb};
 use super::app::App;
+use super::body;
 use super::problem::Problem;
 
 pub fn routes(api: Api) -> Api {
-    let answers = |text| Doc::new(text).answers("application/json", "Encryption");
+    let answers = |text| Doc::new(text).answers::<body::Encryption>("application/json");
     let show = answers("What the node's data is encrypted with, and how far a change of keys is.");
     let rotate = answers("Encrypt with a new data key, and by and by what is there already.");
     let rewrap =
@@ -20,28 +20,28 @@ pub fn routes(api: Api) -> Api {
         .route(Verb::Post, "/v1/encryption/rewrap", begin_rewrap, &rewrap)
 }
 
-async fn status(State(app): State<App>) -> Json<Value> {
+async fn status(State(app): State<App>) -> Json<body::Encryption> {
     let status = app.data().status();
     let keys = status.encryption.map(|keys| {
         let KeyStatus { master, data, pending, log_bytes, former_bytes, has_former } = keys;
-        json!({
-            "master_key": master.to_string(),
-            "data_key": data.to_string(),
-            "pending": pending,
-            "log_bytes": log_bytes,
-            "former_bytes": former_bytes,
-            "has_former": has_former,
-        })
+        body::EncryptionKeys {
+            master_key: master.to_string(),
+            data_key: data.to_string(),
+            pending,
+            log_bytes,
+            former_bytes,
+            has_former,
+        }
     });
-    Json(json!({ "node": status.id.get(), "keys": keys }))
+    Json(body::Encryption { node: status.id.get(), keys })
 }
 
-async fn begin_rotate(state: State<App>) -> Result<Json<Value>, Problem> {
+async fn begin_rotate(state: State<App>) -> Result<Json<body::Encryption>, Problem> {
     state.data().change_keys(KeyChange::Rotate).await?;
     Ok(status(state).await)
 }
 
-async fn begin_rewrap(state: State<App>) -> Result<Json<Value>, Problem> {
+async fn begin_rewrap(state: State<App>) -> Result<Json<body::Encryption>, Problem> {
     state.data().change_keys(KeyChange::Rewrap).await?;
     Ok(status(state).await)
 }

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::api::{Api, Doc, Verb};
 use super::app::App;
 use super::problem::Problem;
+use super::schema;
 
 /// The text format that Prometheus reads.
 const EXPOSITION: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -20,7 +21,7 @@ pub fn routes(api: Api) -> Api {
     let healthz = Doc::new("Whether the process answers at all.");
     let livez = Doc::new("Whether the node's loop turns; restart the node if it does not.");
     let readyz = Doc::new("Whether the node takes requests and all its replicas can vote.");
-    let metrics = Doc::new("Metrics for Prometheus.").answers("text/plain", "Text");
+    let metrics = Doc::new("Metrics for Prometheus.").answers::<schema::Text>("text/plain");
     api.route(Verb::Get, "/healthz", health, &healthz)
         .route(Verb::Get, "/livez", live, &livez)
         .route(Verb::Get, "/readyz", ready, &readyz)

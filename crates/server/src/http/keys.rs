@@ -12,19 +12,22 @@ use kvorum_core::{
     Action, Compare, Condition, Consistency, Error, Executed, Expiry, Identity, Item, Op, Outcome,
     Step, Txn, Version, Want, limits,
 };
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::Instant;
 
 use super::api::{Api, Doc, Verb};
 use super::app::{App, Caller};
+use super::body;
 use super::payload::Payload;
 use super::precondition::Preconditions;
 use super::problem::Problem;
+use super::schema;
 use super::streamed::StreamedJson;
 use super::text;
 use super::uri::{Path, Query};
-use crate::data::{Call, ClientKey, Lookup, StepResult, Stored, Written, put};
+use crate::data::{Call, ClientKey, Lookup, StepResult, Written, put};
 
 /// The route of a key.
 pub const KEY: &str = "/v1/keyspaces/{ks}/keys/{key}";
@@ -49,20 +52,20 @@ pub fn routes(api: Api) -> Api {
         .header("X-Kvorum-Min-Version", "An answer older than this version is not accepted.")
         .header("If-Match", "412 unless the value has one of these ETags.")
         .header("If-None-Match", "304 if the value has one of these ETags.")
-        .answers(JSON, "Item");
+        .answers::<body::Item<'_>>(JSON);
     let put = run_headers(Doc::new("Store a value: a JSON document, or raw bytes."))
         .query("ttl_ms", "After how many milliseconds the value stops being visible.")
         .header("If-Match", IF_MATCH_MEANS)
         .header("If-None-Match", IF_NONE_MATCH_MEANS)
         .header("Idempotency-Key", IDEMPOTENCY_KEY_MEANS)
-        .takes(JSON, "Value")
-        .takes(OCTETS, "Bytes")
-        .answers(JSON, "Written");
+        .takes::<Document>(JSON)
+        .takes::<schema::Bytes>(OCTETS)
+        .answers::<body::Written>(JSON);
     let delete = run_headers(Doc::new("Delete a key."))
         .header("If-Match", IF_MATCH_MEANS)
         .header("If-None-Match", IF_NONE_MATCH_MEANS)
         .header("Idempotency-Key", IDEMPOTENCY_KEY_MEANS)
-        .answers(JSON, "Written");
+        .answers::<body::Written>(JSON);
     api.route(Verb::Get, KEY, read, &get).route(Verb::Put, KEY, store, &put).route(
         Verb::Delete,
         KEY,
@@ -161,7 +164,7 @@ fn found(item: Item, headers: &HeaderMap) -> Response {
         let raw = HeaderValue::from_static(OCTETS);
         return ([(ETAG, etag), (CONTENT_TYPE, raw)], item.value).into_response();
     }
-    ([(ETAG, etag)], StreamedJson(text::item(&item, true))).into_response()
+    ([(ETAG, etag)], StreamedJson(json!(text::item(&item, true)))).into_response()
 }
 
 /// The weight that `Accept` gives a media type by name (RFC 9110, section 12.5.1); zero if none.
@@ -267,11 +270,8 @@ async fn write_if(
 fn conditional_response(result: Option<&StepResult>) -> Result<Response, Problem> {
     match result {
         Some(StepResult::Stored(stored) | StepResult::Deleted(stored)) => {
-            let Stored { version, acked, was_live } = stored;
-            let text = version.map(|version| version.to_string());
-            let body = json!({ "version": text, "acked": acked, "was_live": was_live });
-            let tag = version.map(|version| [(ETAG, etag(version))]);
-            Ok((tag, Json(body)).into_response())
+            let tag = stored.version.map(|version| [(ETAG, etag(version))]);
+            Ok((tag, Json(body::Written::from(stored))).into_response())
         }
         Some(StepResult::Refused(refusal)) => Err(Error::invalid(refusal.to_string()).into()),
         Some(StepResult::Read { version, .. }) => Err(Problem::precondition(*version)),
@@ -287,11 +287,13 @@ pub fn expiry(ttl_ms: Option<u64>) -> Outcome<Expiry> {
     ttl_ms.map_or(Ok(Expiry::Never), |ms| limits::check_ttl(ms).map(Expiry::After))
 }
 
-/// The document around a value.
-#[derive(Debug, Deserialize)]
+/// A value: exactly one of the two fields.
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct Document {
+#[schemars(rename = "Value")]
+pub struct Document {
     value: Option<String>,
+    #[schemars(with = "Option<schema::Base64>")]
     value_base64: Option<String>,
 }
 
@@ -312,9 +314,7 @@ async fn value_of(payload: Payload) -> Result<Bytes, Problem> {
 }
 
 fn done(written: Written) -> Response {
-    let Written { version, acked, was_live } = written;
-    let body = json!({ "version": version.to_string(), "acked": acked, "was_live": was_live });
-    ([(ETAG, etag(version))], Json(body)).into_response()
+    ([(ETAG, etag(written.version))], Json(body::Written::from(written))).into_response()
 }
 
 /// A version as an entity tag; hexadecimal digits and a dash are always a valid header.

@@ -3,10 +3,11 @@
 use axum::extract::State;
 use axum::http::HeaderMap;
 use kvorum_core::{Error, Outcome, Want};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::api::{Api, Doc, Verb};
 use super::app::{App, Caller};
+use super::body;
 use super::keys::{How, run_headers};
 use super::problem::Problem;
 use super::streamed::StreamedJson;
@@ -24,7 +25,7 @@ pub fn routes(api: Api) -> Api {
         .query("limit", "How many keys at most: 1 to 1000, 100 when absent.")
         .query("cursor", "Where to go on, from the page before.")
         .query("values", "true for the values as well.")
-        .answers("application/json", "Page");
+        .answers::<body::Page<'_>>("application/json");
     api.route(Verb::Get, "/v1/keyspaces/{ks}/keys", list, &run_headers(doc))
 }
 
@@ -48,9 +49,9 @@ async fn list(
         timeout,
     };
     let page = app.data().scan(&identity, &scan).await?;
-    let keys: Vec<Value> = page.items.iter().map(|item| text::item(item, with_values)).collect();
+    let keys = page.items.iter().map(|item| text::item(item, with_values)).collect();
     let cursor = page.next.as_ref().map(encode_cursor);
-    Ok(StreamedJson(json!({ "keys": keys, "cursor": cursor })))
+    Ok(StreamedJson(json!(body::Page { cursor, keys })))
 }
 
 fn limit(query: &Query) -> Outcome<usize> {

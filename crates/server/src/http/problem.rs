@@ -8,6 +8,7 @@ use kvorum_auth::{Denied, EditError, UsersError};
 use kvorum_core::{Error, Executed, Version};
 use serde_json::{Value, json};
 
+use super::body;
 use super::keys::etag;
 
 /// The status of an error.
@@ -74,20 +75,22 @@ impl Problem {
         &self.detail
     }
 
-    /// The document.
-    pub fn document(&self) -> Value {
-        let mut document = json!({
-            "type": "about:blank",
-            "title": self.status.canonical_reason().unwrap_or_default(),
-            "status": self.status.as_u16(),
-            "detail": self.detail,
-            "code": self.code,
-            "executed": self.executed.to_string(),
-        });
-        if let (Some(version), Value::Object(fields)) = (self.version, &mut document) {
-            fields.insert("version".to_owned(), Value::String(version.to_string()));
+    /// The response body.
+    pub fn body(&self) -> body::Problem {
+        body::Problem {
+            r#type: "about:blank",
+            title: self.status.canonical_reason().unwrap_or_default(),
+            status: self.status.as_u16(),
+            detail: self.detail.clone(),
+            code: self.code,
+            executed: self.executed.to_string(),
+            version: self.version.map(|version| version.to_string()),
         }
-        document
+    }
+
+    /// The response body as a JSON value, for callers that reshape it.
+    pub fn document(&self) -> Value {
+        json!(self.body())
     }
 }
 
@@ -133,7 +136,7 @@ impl From<UsersError> for Problem {
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let mut response = (self.status, Json(self.document())).into_response();
+        let mut response = (self.status, Json(self.body())).into_response();
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
         if let (StatusCode::PRECONDITION_FAILED, Some(version)) = (self.status, self.version) {

@@ -4,10 +4,11 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use kvorum_core::{Error, Outcome, Version};
-use serde_json::{Map, Value, json};
+use serde_json::json;
 
 use super::api::{Api, Doc, Verb};
 use super::app::{App, Caller};
+use super::body;
 use super::problem::Problem;
 use super::streamed::StreamedJson;
 use super::text;
@@ -23,20 +24,20 @@ pub fn routes(api: Api) -> Api {
     let list = Doc::new("The records in quarantine on the node, in the order of their versions.")
         .query("from", "The version from which to go on: `next` of the page before.")
         .query("limit", "How many records at most: 1 to 1000, 100 when absent.")
-        .answers("application/json", "Quarantine");
+        .answers::<body::Quarantine<'_>>("application/json");
     let clear = Doc::new("Drop all records from quarantine on the node.")
         .query("all", "Must be true.")
-        .answers("application/json", "Dropped");
+        .answers::<body::Dropped>("application/json");
     let show = Doc::new("One of the records in quarantine, with its value.")
-        .answers("application/json", "Quarantined");
+        .answers::<body::Quarantined<'_>>("application/json");
     let remove = Doc::new("Drop a record from quarantine on the node.")
-        .answers("application/json", "Dropped");
+        .answers::<body::Dropped>("application/json");
     let again = Doc::new(
         "Write a record in quarantine again, as a new write, and drop it there when that is \
          acknowledged.",
     )
     .query("replace", "true to do so even if the key has a value now.")
-    .answers("application/json", "Written");
+    .answers::<body::Written>("application/json");
     api.route(Verb::Get, ALL, page, &list)
         .route(Verb::Delete, ALL, discard_all, &clear)
         .route(Verb::Get, ONE, one, &show)
@@ -52,8 +53,9 @@ async fn page(
     query.only(&["from", "limit"])?;
     let from = query.text("from")?.map(|text| version(&text)).transpose()?;
     let (records, next) = app.data().quarantine(&identity, from, query.number("limit")?).await?;
-    let records: Vec<Value> = records.iter().map(|one| record(one, false)).collect();
-    Ok(StreamedJson(json!({ "records": records, "next": next.map(|next| next.to_string()) })))
+    let records = records.iter().map(|one| record(one, false)).collect();
+    let next = next.map(|next| next.to_string());
+    Ok(StreamedJson(json!(body::Quarantine { next, records })))
 }
 
 async fn one(
@@ -65,7 +67,7 @@ async fn one(
     query.only(&[])?;
     let version = version(&path.text("version")?)?;
     let found = app.data().quarantined(&identity, version).await?;
-    found.map(|found| StreamedJson(record(&found, true))).ok_or_else(|| not_there(version))
+    found.map(|found| StreamedJson(json!(record(&found, true)))).ok_or_else(|| not_there(version))
 }
 
 async fn restore(
@@ -73,33 +75,33 @@ async fn restore(
     Caller(identity): Caller,
     path: Path,
     query: Query,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<body::Written>, Problem> {
     query.only(&["replace"])?;
     let version = version(&path.text("version")?)?;
     let restored = app.data().restore(&identity, version, query.flag("replace")?, None).await?;
     let written = restored.ok_or_else(|| not_there(version))?;
-    Ok(Json(json!({
-        "version": written.version.to_string(),
-        "acked": written.acked,
-        "was_live": written.was_live,
-    })))
+    Ok(Json(written.into()))
 }
 
-async fn discard(State(app): State<App>, path: Path, query: Query) -> Result<Json<Value>, Problem> {
+async fn discard(
+    State(app): State<App>,
+    path: Path,
+    query: Query,
+) -> Result<Json<body::Dropped>, Problem> {
     query.only(&[])?;
     let version = version(&path.text("version")?)?;
     match app.data().discard(version).await? {
-        true => Ok(Json(json!({ "dropped": 1 }))),
+        true => Ok(Json(body::Dropped { dropped: 1 })),
         false => Err(not_there(version)),
     }
 }
 
-async fn discard_all(State(app): State<App>, query: Query) -> Result<Json<Value>, Problem> {
+async fn discard_all(State(app): State<App>, query: Query) -> Result<Json<body::Dropped>, Problem> {
     query.only(&["all"])?;
     if !query.flag("all")? {
         return Err(Error::invalid("say all=true to drop every record in quarantine").into());
     }
-    Ok(Json(json!({ "dropped": app.data().discard_all().await? })))
+    Ok(Json(body::Dropped { dropped: app.data().discard_all().await? }))
 }
 
 fn version(text: &str) -> Outcome<Version> {
@@ -111,27 +113,24 @@ fn not_there(version: Version) -> Problem {
     Problem::new(StatusCode::NOT_FOUND, "NOTFOUND", detail)
 }
 
-fn record(one: &InQuarantine, with_value: bool) -> Value {
+fn record(one: &InQuarantine, with_value: bool) -> body::Quarantined<'_> {
     let record = &one.record;
-    let mut object = Map::new();
-    // It is empty for somebody who may not know it.
-    if !record.key.is_empty() {
-        text::insert(&mut object, "key", &record.key);
+    // The key is empty if the caller may not see it.
+    let (key, key_base64) = text::fields(Some(&record.key).filter(|key| !key.is_empty()));
+    let (value, value_base64) = text::fields(record.value.as_ref().filter(|_| with_value));
+    body::Quarantined {
+        key,
+        key_base64,
+        value,
+        value_base64,
+        version: record.header.version.to_string(),
+        keyspace: one.keyspace.clone(),
+        cause: one.cause(),
+        since_ms: record.since_ms,
+        deletion: record.header.tombstone,
+        value_length: record.value.as_ref().map(|value| value.len()),
+        expires_at_ms: Some(record.header.expire_ms).filter(|ms| *ms > 0),
     }
-    if let Some(value) = record.value.as_ref().filter(|_| with_value) {
-        text::insert(&mut object, "value", value);
-    }
-    let mut insert = |name: &str, value: Value| object.insert(name.to_owned(), value);
-    insert("version", record.header.version.to_string().into());
-    insert("keyspace", one.keyspace.clone().into());
-    insert("cause", one.cause().into());
-    insert("since_ms", record.since_ms.into());
-    insert("deletion", record.header.tombstone.into());
-    insert("value_length", record.value.as_ref().map(|value| value.len()).into());
-    if record.header.expire_ms > 0 {
-        insert("expires_at_ms", record.header.expire_ms.into());
-    }
-    Value::Object(object)
 }
 
 #[cfg(test)]

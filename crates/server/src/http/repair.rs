@@ -6,10 +6,10 @@ use axum::Json;
 use axum::extract::State;
 use kvorum_core::{Chunk, Mono, NodeId};
 use kvorum_node::{RepairEvent, RepairStep};
-use serde_json::{Value, json};
 
 use super::api::{Api, Doc, Verb};
 use super::app::App;
+use super::body;
 use super::problem::Problem;
 use super::uri::Query;
 use crate::data::{KeyspaceStatus, PeerStatus};
@@ -18,69 +18,69 @@ pub fn routes(api: Api) -> Api {
     let show = Doc::new("How the node keeps its copies equal to those of other nodes.")
         .query("keyspace", "Of an eventual keyspace only; of all when absent.")
         .query("since", "Counts what was compared since this reading of the node's `clock`.")
-        .answers("application/json", "Repair");
+        .answers::<body::Repair>("application/json");
     let run = Doc::new(
         "Compare the node's copies with those of other nodes now, and repair what differs.",
     )
     .query("peer", "Only with the node of this id.")
-    .answers("application/json", "RepairBegun");
+    .answers::<body::RepairBegun>("application/json");
     api.route(Verb::Get, "/v1/repair", status, &show).route(Verb::Post, "/v1/repair", begin, &run)
 }
 
-async fn status(State(app): State<App>, query: Query) -> Result<Json<Value>, Problem> {
+async fn status(State(app): State<App>, query: Query) -> Result<Json<body::Repair>, Problem> {
     query.only(&["keyspace", "since"])?;
     let name = query.text("keyspace")?.unwrap_or_default();
     let since = Mono(query.number("since")?.unwrap_or_default());
     let status = app.data().repair_status(&name, since)?;
-    Ok(Json(json!({
-        "node": status.node.get(),
-        "clock": status.clock.0,
-        "peers": status.peers.iter().map(peer).collect::<Vec<_>>(),
-        "keyspaces": status.keyspaces.iter().map(keyspace).collect::<Vec<_>>(),
-        "scrub_bytes_per_second": status.scrub_bytes_per_second,
-        "last_scrub_s": status.scrubbed.map(seconds),
-        "quarantined": status.quarantined,
-        "events": app.data().repair_events().iter().map(event).collect::<Vec<_>>(),
-    })))
+    Ok(Json(body::Repair {
+        node: status.node.get(),
+        clock: status.clock.0,
+        peers: status.peers.iter().map(peer).collect(),
+        keyspaces: status.keyspaces.iter().map(keyspace).collect(),
+        scrub_bytes_per_second: status.scrub_bytes_per_second,
+        last_scrub_s: status.scrubbed.map(seconds),
+        quarantined: status.quarantined,
+        events: app.data().repair_events().iter().map(event).collect(),
+    }))
 }
 
-async fn begin(State(app): State<App>, query: Query) -> Result<Json<Value>, Problem> {
+async fn begin(State(app): State<App>, query: Query) -> Result<Json<body::RepairBegun>, Problem> {
     query.only(&["peer"])?;
     let peer = query.number("peer")?.map(|id| u32::try_from(id).unwrap_or(u32::MAX));
     let clock = app.data().repair(peer).await?;
-    Ok(Json(json!({ "clock": clock.0 })))
+    Ok(Json(body::RepairBegun { clock: clock.0 }))
 }
 
-fn keyspace(keyspace: &KeyspaceStatus) -> Value {
+fn keyspace(keyspace: &KeyspaceStatus) -> body::RepairKeyspace {
     let held_up_by = keyspace.held_up_by.iter().map(|node| node.get());
-    json!({
-        "name": keyspace.name,
-        "floor_age_s": keyspace.floor_age.map(seconds),
-        "digest": format!("{:016x}", keyspace.digest),
-        "tombstones": keyspace.tombstones,
-        "held_up_by": held_up_by.collect::<Vec<_>>(),
-    })
+    body::RepairKeyspace {
+        name: keyspace.name.clone(),
+        floor_age_s: keyspace.floor_age.map(seconds),
+        digest: format!("{:016x}", keyspace.digest),
+        tombstones: keyspace.tombstones,
+        held_up_by: held_up_by.collect(),
+    }
 }
 
-fn peer(peer: &PeerStatus) -> Value {
-    json!({
-        "node": peer.node.get(),
-        "up": peer.up,
-        "partitions": peer.partitions,
-        "compared": peer.compared,
-        "differing": peer.differing,
-        "last_compared_s": peer.last_compared.map(seconds),
-        "last_clean_s": peer.last_clean.map(seconds),
-        "sessions": peer.sessions,
-        "failures": peer.failures,
-        "last_failure": peer.last_failure,
-        "sent": peer.sent,
-        "received": peer.received,
-        "bytes": peer.bytes,
-    })
+fn peer(peer: &PeerStatus) -> body::RepairPeer {
+    body::RepairPeer {
+        node: peer.node.get(),
+        up: peer.up,
+        partitions: peer.partitions,
+        compared: peer.compared,
+        differing: peer.differing,
+        last_compared_s: peer.last_compared.map(seconds),
+        last_clean_s: peer.last_clean.map(seconds),
+        sessions: peer.sessions,
+        failures: peer.failures,
+        last_failure: peer.last_failure,
+        sent: peer.sent,
+        received: peer.received,
+        bytes: peer.bytes,
+    }
 }
 
-fn event(event: &RepairEvent) -> Value {
+fn event(event: &RepairEvent) -> body::RepairEvent {
     let name = match event.step {
         RepairStep::RoundBegan => "round_began",
         RepairStep::RoundEnded => "round_ended",
@@ -90,13 +90,13 @@ fn event(event: &RepairEvent) -> Value {
         RepairStep::RepairEnded => "repair_ended",
         RepairStep::Failed => "failed",
     };
-    json!({
-        "at_ms": event.at_ms,
-        "event": name,
-        "peer": event.peer.map(NodeId::get),
-        "chunk": event.chunk.map(Chunk::number),
-        "keys": event.keys,
-    })
+    body::RepairEvent {
+        at_ms: event.at_ms,
+        event: name,
+        peer: event.peer.map(NodeId::get),
+        chunk: event.chunk.map(Chunk::number),
+        keys: event.keys,
+    }
 }
 
 fn seconds(age: Duration) -> f64 {

@@ -3,10 +3,10 @@
 use axum::Json;
 use axum::extract::State;
 use kvorum_core::{Error, Reply};
-use serde_json::{Value, json};
 
 use super::api::{Api, Doc, Verb};
 use super::app::{App, Caller};
+use super::body;
 use super::cluster::keyspace;
 use super::problem::Problem;
 use super::uri::{Path, Query};
@@ -15,8 +15,8 @@ use crate::data::Held;
 pub fn routes(api: Api) -> Api {
     let json = "application/json";
     let replicas = Doc::new("What each replica of a key holds by itself, for comparing them.")
-        .answers(json, "Replicas");
-    let one = Doc::new("A keyspace, and how many keys it has.").answers(json, "Keyspace");
+        .answers::<body::Replicas>(json);
+    let one = Doc::new("A keyspace, and how many keys it has.").answers::<body::Keyspace>(json);
     api.route(Verb::Get, "/v1/keyspaces/{ks}/keys/{key}/replicas", list, &replicas).route(
         Verb::Get,
         "/v1/keyspaces/{ks}",
@@ -30,29 +30,32 @@ async fn list(
     Caller(identity): Caller,
     path: Path,
     query: Query,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<body::Replicas>, Problem> {
     query.only(&[])?;
     let held = app.data().held(&identity, &path.keyspace()?, &path.bytes("key")).await?;
-    Ok(Json(json!({ "replicas": held.iter().map(replica).collect::<Vec<_>>() })))
+    Ok(Json(body::Replicas { replicas: held.iter().map(replica).collect() }))
 }
 
-fn replica(held: &Held) -> Value {
+fn replica(held: &Held) -> body::Replica {
     let node = held.node.get();
     match &held.answer {
-        Ok(Reply::Found(item)) => json!({
-            "node": node,
-            "found": true,
-            "version": item.header.version.to_string(),
-            "value_length": item.header.value_len,
-        }),
+        Ok(Reply::Found(item)) => body::Replica::Found {
+            node,
+            found: true,
+            version: item.header.version.to_string(),
+            value_length: item.header.value_len,
+        },
         Ok(Reply::Missing(version)) => {
-            json!({ "node": node, "found": false, "version": version.map(|it| it.to_string()) })
+            body::Replica::Missing { node, found: false, version: version.map(|it| it.to_string()) }
         }
-        Ok(_) => json!({ "node": node, "error": "the replica answered another question" }),
+        Ok(_) => body::Replica::Failed {
+            node,
+            error: "the replica answered another question".to_owned(),
+        },
         Err(Error::Unavailable { .. }) => {
-            json!({ "node": node, "error": "the node does not answer" })
+            body::Replica::Failed { node, error: "the node does not answer".to_owned() }
         }
-        Err(error) => json!({ "node": node, "error": error.to_string() }),
+        Err(error) => body::Replica::Failed { node, error: error.to_string() },
     }
 }
 
@@ -61,25 +64,22 @@ async fn describe(
     Caller(identity): Caller,
     path: Path,
     query: Query,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<body::Keyspace>, Problem> {
     query.only(&[])?;
     let name = path.keyspace()?;
     let (layout, id) = app.data().keyspace(&name)?;
     let found = layout.keyspace(id).ok_or_else(|| Error::NoKeyspace(name.clone()))?;
-    let mut described = keyspace(&layout, found);
-    if let Value::Object(fields) = &mut described {
-        fields.insert("keys".to_owned(), app.data().count(&identity, &name).await?.into());
-    }
-    Ok(Json(described))
+    let keys = Some(app.data().count(&identity, &name).await?);
+    Ok(Json(body::Keyspace { keys, ..keyspace(&layout, found) }))
 }
 
 #[cfg(test)]
 mod tests {
     use axum::http::StatusCode;
     use kvorum_node::MemberState;
+    use serde_json::json;
 
     use super::super::tests::Page;
-    use super::*;
 
     #[tokio::test]
     async fn each_replica_tells_its_version_or_why_not() {

@@ -597,6 +597,31 @@ async fn the_document_describes_every_route_and_all_it_refers_to_exists() {
     }
 }
 
+#[tokio::test]
+async fn responses_have_the_fields_of_their_schemas_in_alphabetical_order() {
+    let page = Page::new();
+    page.send("PUT", KEY, &[], "v").await;
+    let document = page.get("/openapi.json").await.json();
+    let mut checked = 0;
+    for (path, methods) in document["paths"].as_object().unwrap() {
+        let content = &methods["get"]["responses"]["200"]["content"]["application/json"];
+        let Some(reference) = content["schema"]["$ref"].as_str() else { continue };
+        let schema = document.pointer(&reference[1..]).unwrap();
+        let Some(properties) = schema["properties"].as_object() else { continue };
+        let answer = page.get(&path.replace("{ks}", "default").replace("{key}", "k")).await;
+        let body = answer.json();
+        assert_eq!(answer.body, body.to_string(), "{path}");
+        if answer.status == 200 {
+            let fields = body.as_object().unwrap();
+            assert!(fields.keys().all(|name| properties.contains_key(name)), "{path}");
+            let mut required = schema["required"].as_array().unwrap().iter();
+            assert!(required.all(|name| fields.contains_key(name.as_str().unwrap())), "{path}");
+            checked += 1;
+        }
+    }
+    assert!(checked > 10);
+}
+
 fn collect_references(value: &Value, references: &mut Vec<String>) {
     match value {
         Value::Object(fields) => {

@@ -4,14 +4,16 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use kvorum_core::{Error, Item, Outcome};
-use serde_json::{Map, Value};
 
-/// Adds bytes to an object: under `name` if they are UTF-8, else in base64 under `name_base64`.
-pub fn insert(object: &mut Map<String, Value>, name: &str, bytes: &[u8]) {
+use super::body;
+
+/// The fields `name` and `name_base64` for some bytes: the first if they are UTF-8, else the second.
+pub fn fields<'a, T: From<&'a str>>(bytes: Option<&'a Bytes>) -> (Option<T>, Option<String>) {
+    let Some(bytes) = bytes else { return (None, None) };
     match std::str::from_utf8(bytes) {
-        Ok(text) => object.insert(name.to_owned(), text.into()),
-        Err(_) => object.insert(format!("{name}_base64"), STANDARD.encode(bytes).into()),
-    };
+        Ok(text) => (Some(text.into()), None),
+        Err(_) => (None, Some(STANDARD.encode(bytes))),
+    }
 }
 
 /// The bytes that one of a pair of fields stands for.
@@ -30,19 +32,17 @@ pub fn bytes(name: &str, text: Option<String>, base64: Option<String>) -> Outcom
 }
 
 /// An item as an object.
-pub fn item(item: &Item, with_value: bool) -> Value {
-    let mut object = Map::new();
-    insert(&mut object, "key", &item.key);
-    if with_value {
-        insert(&mut object, "value", &item.value);
+pub fn item(item: &Item, with_value: bool) -> body::Item<'_> {
+    let (key, key_base64) = fields(Some(&item.key));
+    let (value, value_base64) = fields(with_value.then_some(&item.value));
+    body::Item {
+        key,
+        key_base64,
+        value,
+        value_base64,
+        version: item.header.version.to_string(),
+        value_length: item.header.value_len,
+        expires_at_ms: Some(item.header.expire_ms).filter(|ms| *ms > 0),
+        tag: Some(item.header.tag).filter(|tag| *tag > 0),
     }
-    object.insert("version".to_owned(), item.header.version.to_string().into());
-    object.insert("value_length".to_owned(), item.header.value_len.into());
-    if item.header.expire_ms > 0 {
-        object.insert("expires_at_ms".to_owned(), item.header.expire_ms.into());
-    }
-    if item.header.tag > 0 {
-        object.insert("tag".to_owned(), item.header.tag.into());
-    }
-    Value::Object(object)
 }

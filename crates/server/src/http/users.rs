@@ -9,11 +9,12 @@ use http::request::Parts;
 use kvorum_auth::password::Hash;
 use kvorum_auth::{Author, Editor, Need, User, client_of};
 use kvorum_core::{Error, Permissions};
+use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::api::{Api, Doc, Verb};
 use super::app::{App, Caller};
+use super::body;
 use super::payload::Payload;
 use super::problem::Problem;
 use super::uri::{Path, Query};
@@ -23,19 +24,20 @@ const LONGEST_TTL_S: u64 = 366 * 86_400;
 
 pub fn routes(api: Api) -> Api {
     let json = "application/json";
-    let answers = |text| Doc::new(text).answers(json, "Users");
-    let who = Doc::new("Who asks, and whether they may change users.").answers(json, "Caller");
+    let answers = |text| Doc::new(text).answers::<body::Users>(json);
+    let who =
+        Doc::new("Who asks, and whether they may change users.").answers::<body::Caller>(json);
     let list = answers("The users and roles in the node's file. Other nodes have their own.");
-    let add = answers("Add a user to the node's file.").takes(json, "NewUser");
-    let password = answers("Give a user another password.").takes(json, "NewPassword");
-    let roles = answers("Give a user other roles.").takes(json, "NewRoles");
+    let add = answers("Add a user to the node's file.").takes::<NewUser>(json);
+    let password = answers("Give a user another password.").takes::<NewPassword>(json);
+    let roles = answers("Give a user other roles.").takes::<NewRoles>(json);
     let remove = answers("Remove a user from the node's file.");
     let issue = Doc::new("Make a token for a user; it is shown only now.")
-        .takes(json, "NewToken")
-        .answers(json, "Token");
+        .takes::<NewToken>(json)
+        .answers::<body::Token>(json);
     let revoke = answers("Make a token worthless, by its claim `jti`.")
         .query("until_s", "When it would have expired, its claim `exp`; then it is forgotten.");
-    api.route(Verb::Get, "/v1/whoami", tell, &who)
+    api.route(Verb::Get, "/v1/whoami", whoami, &who)
         .route(Verb::Get, "/v1/users", list_users, &list)
         .route(Verb::Put, "/v1/users/{user}", add_user, &add)
         .route(Verb::Delete, "/v1/users/{user}", remove_user, &remove)
@@ -54,38 +56,40 @@ impl FromRequestParts<App> for Author {
     }
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct NewUser {
     roles: Vec<String>,
+    /// Omit it for a user who logs in only with tokens or certificates.
     password: Option<String>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct NewPassword {
     password: String,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct NewRoles {
     roles: Vec<String>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct NewToken {
+    /// Lifetime in seconds.
     ttl_s: u64,
 }
 
-async fn tell(State(app): State<App>, Caller(identity): Caller) -> Json<Value> {
+async fn whoami(State(app): State<App>, Caller(identity): Caller) -> Json<body::Caller> {
     let may = Need::Everything.check(&identity, "").is_ok();
     let may = may && app.authenticator().users_file().is_ok();
-    Json(json!({ "user": identity.user(), "may_change_users": may }))
+    Json(body::Caller { user: identity.user().map(str::to_owned), may_change_users: may })
 }
 
-async fn list_users(State(app): State<App>) -> Result<Json<Value>, Problem> {
+async fn list_users(State(app): State<App>) -> Result<Json<body::Users>, Problem> {
     let authenticator = app.authenticator();
     let file = authenticator.users_file()?.display().to_string();
     let (policy, status) = (authenticator.policy(), app.data().status());
@@ -98,33 +102,33 @@ async fn list_users(State(app): State<App>) -> Result<Json<Value>, Problem> {
             ("certificate", with_certificate),
         ];
         let ways = ways.into_iter().filter(|(_, works)| *works).map(|(way, _)| way);
-        json!({
-            "name": name,
-            "roles": user.roles,
-            "disabled": user.disabled,
-            "logins": ways.collect::<Vec<_>>(),
-        })
+        body::User {
+            name: name.to_owned(),
+            roles: user.roles.clone(),
+            disabled: user.disabled,
+            logins: ways.collect(),
+        }
     };
-    Ok(Json(json!({
-        "node": status.id.get(),
-        "file": file,
-        "digest": authenticator.users_digest(),
-        "issues_tokens": authenticator.issues_tokens(),
-        "users": policy.users().map(user).collect::<Vec<_>>(),
-        "roles": policy.roles().map(role).collect::<Vec<_>>(),
-    })))
+    Ok(Json(body::Users {
+        node: status.id.get(),
+        file,
+        digest: authenticator.users_digest(),
+        issues_tokens: authenticator.issues_tokens(),
+        users: policy.users().map(user).collect(),
+        roles: policy.roles().map(role).collect(),
+    }))
 }
 
-fn role((name, permissions): (&str, &Permissions)) -> Value {
+fn role((name, permissions): (&str, &Permissions)) -> body::Role {
     let grants = permissions.grants().iter().map(|grant| {
         let verbs = grant.verbs.to_string();
-        json!({
-            "keyspaces": grant.keyspaces,
-            "prefix": String::from_utf8_lossy(&grant.prefix),
-            "verbs": verbs.split_whitespace().collect::<Vec<_>>(),
-        })
+        body::Grant {
+            keyspaces: grant.keyspaces.to_string(),
+            prefix: String::from_utf8_lossy(&grant.prefix).into_owned(),
+            verbs: verbs.split_whitespace().map(str::to_owned).collect(),
+        }
     });
-    json!({ "name": name, "grants": grants.collect::<Vec<_>>() })
+    body::Role { name: name.to_owned(), grants: grants.collect() }
 }
 
 async fn add_user(
@@ -132,7 +136,7 @@ async fn add_user(
     author: Author,
     path: Path,
     payload: Payload,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<body::Users>, Problem> {
     let (name, NewUser { roles, password }) = (path.text("user")?, payload.json().await?);
     let what = format!("user {name} was added with the roles {roles:?}");
     let change = move |editor: &mut Editor| {
@@ -148,7 +152,7 @@ async fn set_password(
     author: Author,
     path: Path,
     payload: Payload,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<body::Users>, Problem> {
     let (name, NewPassword { password }) = (path.text("user")?, payload.json().await?);
     let what = format!("user {name} has another password");
     let change =
@@ -162,7 +166,7 @@ async fn set_roles(
     author: Author,
     path: Path,
     payload: Payload,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<body::Users>, Problem> {
     let (name, NewRoles { roles }) = (path.text("user")?, payload.json().await?);
     let what = format!("user {name} has the roles {roles:?} now");
     let change = move |editor: &mut Editor| Ok(editor.set_roles(&name, &roles)?);
@@ -174,7 +178,7 @@ async fn remove_user(
     state: State<App>,
     author: Author,
     path: Path,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<body::Users>, Problem> {
     let name = path.text("user")?;
     let what = format!("user {name} was removed");
     let change = move |editor: &mut Editor| Ok(editor.remove_user(&name)?);
@@ -187,7 +191,7 @@ async fn issue_token(
     author: Author,
     path: Path,
     payload: Payload,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<body::Token>, Problem> {
     let (name, NewToken { ttl_s }) = (path.text("user")?, payload.json().await?);
     if !(1..=LONGEST_TTL_S).contains(&ttl_s) {
         let text = format!("ttl_s is {ttl_s}; a token is valid for 1 to {LONGEST_TTL_S} seconds");
@@ -195,7 +199,7 @@ async fn issue_token(
     }
     let ttl = Duration::from_secs(ttl_s);
     let (token, claims) = app.authenticator().issue_token(&author, &name, ttl)?;
-    Ok(Json(json!({ "token": token, "id": claims.jti, "until_s": claims.exp })))
+    Ok(Json(body::Token { token, id: claims.jti, until_s: claims.exp }))
 }
 
 async fn revoke_token(
@@ -203,7 +207,7 @@ async fn revoke_token(
     author: Author,
     path: Path,
     query: Query,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<body::Users>, Problem> {
     query.only(&["until_s"])?;
     let id = path.text("id")?;
     // Without its end nobody knows when it may be forgotten.

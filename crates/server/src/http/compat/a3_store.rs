@@ -9,25 +9,28 @@ use serde_json::{Value, json};
 
 use super::super::api::{Api, Doc, Verb};
 use super::super::app::{App, Caller};
+use super::super::body;
+use super::super::keys::Document;
 use super::super::payload::Payload;
+use super::super::schema;
 use super::super::streamed::StreamedJson;
 use super::super::uri::Path;
 use super::refusal::{Detailed, Failed};
 use super::{get_text, invalid};
 
 pub fn routes(api: Api) -> Api {
-    let put = Doc::new("Store a text (a3.store).").takes("application/json", "Value");
+    let put = Doc::new("Store a text (a3.store).").takes::<Document>("application/json");
     let get = Doc::new("Read a text; 200 also when there is none (a3.store).");
     let members = Doc::new("The nodes that are not down (a3.store).");
-    let gossip =
-        Doc::new("Accepted; changes nothing (a3.store).").takes("application/json", "Object");
+    let gossip = Doc::new("Accepted; changes nothing (a3.store).")
+        .takes::<schema::Object>("application/json");
     let nodes = Doc::new("The nodes, up or down (a3.store).");
     let health = Doc::new("The health of the cluster (a3.store).");
     let events = Doc::new(
         "What comparing and repairing this node's copies has come to in the last quarter of an \
          hour, the newest first, at most 50 (a3.store).",
     )
-    .answers("application/json", "AntiEntropyEvents");
+    .answers::<body::AntiEntropyEvents>("application/json");
     api.route(Verb::Put, "/api/kv/{key}", store, &put)
         .route(Verb::Post, "/api/kv/{key}", store, &put)
         .route(Verb::Get, "/api/kv/{key}", read, &get)
@@ -136,19 +139,17 @@ async fn cluster_health(State(app): State<App>) -> Json<Value> {
     }))
 }
 
-async fn anti_entropy_events(State(app): State<App>) -> Json<Value> {
+async fn anti_entropy_events(State(app): State<App>) -> Json<body::AntiEntropyEvents> {
     let node = app.data().this_node().map(|node| node.name).unwrap_or_default();
-    let event = |event: RepairEvent| {
-        json!({
-            "component": "anti-entropy",
-            "event": step_name(event.step),
-            "node": node,
-            "chunk": event.chunk.map(Chunk::number),
-            "keys": event.keys,
-            "timestamp": event.at_ms,
-        })
+    let event = |event: RepairEvent| body::AntiEntropyEvent {
+        component: "anti-entropy",
+        event: step_name(event.step),
+        node: node.clone(),
+        chunk: event.chunk.map(Chunk::number),
+        keys: event.keys,
+        timestamp: event.at_ms,
     };
-    Json(app.data().repair_events().into_iter().map(event).collect())
+    Json(body::AntiEntropyEvents(app.data().repair_events().into_iter().map(event).collect()))
 }
 
 const fn step_name(step: RepairStep) -> &'static str {

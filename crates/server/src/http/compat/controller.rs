@@ -11,6 +11,7 @@ use super::super::api::{Api, Doc, Verb};
 use super::super::app::App;
 use super::super::payload::Payload;
 use super::super::problem::Problem;
+use super::super::schema;
 use super::super::uri::Query;
 use super::refusal::Detailed;
 use crate::data::sixteenth;
@@ -20,9 +21,9 @@ pub fn routes(api: Api) -> Api {
         Doc::new("Primary and replicas of a key (Cloud-Distributed-DB).").query("key", "The key.");
     let nodes = Doc::new("The nodes, alive or dead (Cloud-Distributed-DB).");
     let heartbeat = Doc::new("Accepted from known nodes; changes nothing (Cloud-Distributed-DB).")
-        .takes("application/json", "Object");
-    let rebalancing =
-        Doc::new("Not there yet (Cloud-Distributed-DB).").takes("application/json", "Object");
+        .takes::<schema::Object>("application/json");
+    let rebalancing = Doc::new("Not there yet (Cloud-Distributed-DB).")
+        .takes::<schema::Object>("application/json");
     api.route(Verb::Get, "/mapping", map_key, &mapping)
         .route(Verb::Get, "/nodes", list_nodes, &nodes)
         .route(Verb::Post, "/heartbeat", beat, &heartbeat)

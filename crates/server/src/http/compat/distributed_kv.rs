@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::super::api::{Api, Doc, Verb};
 use super::super::app::{App, Caller};
 use super::super::payload::Payload;
+use super::super::schema;
 use super::super::streamed::StreamedJson;
 use super::super::uri::Query;
 use super::refusal::Failed;
@@ -17,7 +18,7 @@ use super::{get_text, invalid};
 
 pub fn routes(api: Api) -> Api {
     let put = Doc::new("Store a text, whatever the Content-Type (distributed-kv).")
-        .takes("application/json", "Object");
+        .takes::<schema::Object>("application/json");
     let get = Doc::new("Read a text (distributed-kv).").query("key", "The key.");
     api.route(Verb::Post, "/put", store, &put).route(Verb::Get, "/get", read, &get)
 }

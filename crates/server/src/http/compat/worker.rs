@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::super::api::{Api, Doc, Verb};
 use super::super::app::{App, Caller};
 use super::super::payload::Payload;
+use super::super::schema;
 use super::super::streamed::StreamedJson;
 use super::super::uri::Path;
 use super::get_text;
@@ -20,7 +21,7 @@ const FIRST_VERSION: u32 = 1;
 
 pub fn routes(api: Api) -> Api {
     let put = Doc::new("Store a text with a version of one's own (Cloud-Distributed-DB); in a strong keyspace not over a larger one.")
-        .takes("application/json", "Object");
+        .takes::<schema::Object>("application/json");
     let get = Doc::new("Read a text and its version (Cloud-Distributed-DB).");
     api.route(Verb::Put, "/kv/{key}", store, &put).route(Verb::Get, "/kv/{key}", read, &get)
 }

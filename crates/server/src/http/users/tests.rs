@@ -2,9 +2,9 @@
 
 use axum::http::StatusCode;
 use kvorum_auth::testing::{World, basic};
+use serde_json::{Value, json};
 
 use super::super::tests::{Answer, Page};
-use super::*;
 
 /// Asks as a user whose password is "password" unless the name says otherwise.
 async fn ask(page: &Page, who: &str, method: &str, uri: &str, body: Value) -> Answer {

@@ -1,0 +1,617 @@
+//! Response bodies of the REST API. Their doc comments become the descriptions in the OpenAPI document.
+//!
+//! Fields are in alphabetical order, so a body has the same text whether it is serialized directly or
+//! through a [`Value`].
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::schema;
+use crate::data::{self, Stored};
+
+/// An error (RFC 9457).
+#[derive(Serialize, JsonSchema)]
+pub struct Problem {
+    pub code: &'static str,
+    pub detail: String,
+    /// "no" if the request had no effect and never will, "unknown" if it may have.
+    #[schemars(with = "schema::Executed")]
+    pub executed: String,
+    pub status: u16,
+    pub title: &'static str,
+    pub r#type: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+}
+
+/// A key and its value. Bytes that are not UTF-8 are in the `_base64` field instead.
+#[derive(Serialize, JsonSchema)]
+pub struct Item<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires_at_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<schema::Base64>")]
+    pub key_base64: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tag: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<schema::Base64>")]
+    pub value_base64: Option<String>,
+    pub value_length: u32,
+    pub version: String,
+}
+
+/// An acknowledged write.
+#[derive(Serialize, JsonSchema)]
+pub struct Written {
+    /// Replicas that had the write on disk when it was acknowledged.
+    pub acked: u32,
+    pub version: Option<String>,
+    pub was_live: bool,
+}
+
+impl From<data::Written> for Written {
+    fn from(data::Written { version, acked, was_live }: data::Written) -> Written {
+        Written { acked, version: Some(version.to_string()), was_live }
+    }
+}
+
+impl From<&Stored> for Written {
+    fn from(&Stored { version, acked, was_live }: &Stored) -> Written {
+        Written { acked, version: version.map(|version| version.to_string()), was_live }
+    }
+}
+
+/// The result of one operation of a batch or transaction.
+#[derive(Serialize, JsonSchema)]
+#[serde(untagged)]
+pub enum OperationResult<'a> {
+    Found(Item<'a>),
+    /// A batch found no value; `version` is that of the deletion, if any.
+    Missing {
+        found: bool,
+        version: Option<String>,
+    },
+    /// A transaction found no value.
+    Absent {
+        found: bool,
+    },
+    Written(Written),
+    Incremented {
+        integer: i64,
+        #[serde(flatten)]
+        written: Written,
+    },
+    Failed {
+        error: Problem,
+    },
+}
+
+/// The results of a batch.
+#[derive(JsonSchema)]
+pub struct BatchResults {
+    /// One per operation, in order.
+    #[schemars(with = "Vec<OperationResult<'static>>")]
+    pub results: Vec<Value>,
+}
+
+/// The results of a transaction.
+#[derive(JsonSchema)]
+pub struct TxnResults {
+    /// One per operation of the branch that ran, in order.
+    #[schemars(with = "Vec<OperationResult<'static>>")]
+    pub results: Vec<Value>,
+    /// Whether all comparisons held.
+    pub succeeded: bool,
+}
+
+// Unlike `Serialize`, these two conversions move the stored values instead of copying them.
+impl From<BatchResults> for Value {
+    fn from(BatchResults { results }: BatchResults) -> Value {
+        Value::from_iter([("results", results)])
+    }
+}
+
+impl From<TxnResults> for Value {
+    fn from(TxnResults { results, succeeded }: TxnResults) -> Value {
+        Value::from_iter([("results", Value::Array(results)), ("succeeded", json!(succeeded))])
+    }
+}
+
+/// One page of a scan.
+#[derive(Serialize, JsonSchema)]
+pub struct Page<'a> {
+    /// Null on the last page.
+    pub cursor: Option<String>,
+    pub keys: Vec<Item<'a>>,
+}
+
+/// The members and gateways of the cluster.
+#[derive(Serialize, JsonSchema)]
+pub struct Nodes {
+    pub gateways: Vec<Node>,
+    pub nodes: Vec<Node>,
+}
+
+/// A node, as the answering node sees it.
+#[derive(Serialize, JsonSchema)]
+pub struct Node {
+    pub dirty_slots: usize,
+    pub gossip_port: u16,
+    pub grpc_port: u16,
+    pub heartbeat: u64,
+    pub hint_bytes: usize,
+    pub hint_keys: usize,
+    pub host: String,
+    pub http_port: u16,
+    pub id: u32,
+    pub last_seen_s: u64,
+    /// Number of partitions it leads, by strong keyspace.
+    pub leads: BTreeMap<String, usize>,
+    pub name: String,
+    pub peer_port: u16,
+    /// Null until the first health report arrives.
+    pub pulse: Option<HealthReport>,
+    pub resp_port: u16,
+    #[schemars(with = "schema::MemberState")]
+    pub state: &'static str,
+    /// Whether the answering node is connected to it.
+    pub up: bool,
+}
+
+/// The latest health report that a node gossiped.
+#[derive(Serialize, JsonSchema)]
+pub struct HealthReport {
+    pub clock_ahead_ms: Option<i32>,
+    /// Of one core, so it can exceed 100.
+    pub cpu_percent: u64,
+    pub disk_bytes: u64,
+    pub disk_full: bool,
+    /// Zero unless the limit leaves less space than the disk has.
+    pub disk_limit_bytes: u64,
+    pub disk_percent: u8,
+    pub disk_slow: bool,
+    /// Excludes client errors.
+    pub failures_per_second: u64,
+    pub index_full: bool,
+    pub index_limit_bytes: u64,
+    /// Live keys in all replicas on the node.
+    pub keys: u64,
+    pub layout_version: u64,
+    /// Median latency of the last seconds.
+    pub median_us: u64,
+    pub memory_bytes: u64,
+    pub operations_per_second: u64,
+    /// 99th percentile latency of the last seconds.
+    pub p99_us: u64,
+    pub queue_delay_us: u32,
+    pub reads_per_second: u64,
+    pub rebuilding: bool,
+    pub rebuilding_partitions: u64,
+    pub serving: bool,
+    /// Unix time.
+    pub started_s: u64,
+    pub writes_per_second: u64,
+}
+
+/// All keyspaces.
+#[derive(Serialize, JsonSchema)]
+pub struct Keyspaces {
+    pub keyspaces: Vec<Keyspace>,
+}
+
+/// A keyspace and its defaults.
+#[derive(Serialize, JsonSchema)]
+pub struct Keyspace {
+    pub id: u32,
+    /// Only when a single keyspace is requested.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keys: Option<u64>,
+    #[schemars(with = "schema::Mode")]
+    pub mode: String,
+    pub name: String,
+    pub partitions: usize,
+    pub read_consistency: String,
+    /// The replication factor.
+    pub replicas: Option<usize>,
+    pub write_consistency: String,
+}
+
+/// The partitions of a keyspace.
+#[derive(Serialize, JsonSchema)]
+pub struct Layout {
+    pub partitions: Vec<Partition>,
+    pub version: u64,
+}
+
+/// A slot range and its replicas.
+#[derive(Serialize, JsonSchema)]
+pub struct Partition {
+    pub first_slot: u16,
+    pub last_slot: u16,
+    /// Null if unknown, or if the keyspace is eventual.
+    pub leader: Option<u32>,
+    pub replicas: Vec<u32>,
+}
+
+/// The placement of a key.
+#[derive(Serialize, JsonSchema)]
+pub struct Route {
+    pub layout_version: u64,
+    /// Null if unknown, or if the keyspace is eventual.
+    pub leader: Option<u32>,
+    pub partition: u16,
+    pub replicas: Vec<Node>,
+    pub slot: u16,
+}
+
+/// The state of a key on each replica.
+#[derive(Serialize, JsonSchema)]
+pub struct Replicas {
+    pub replicas: Vec<Replica>,
+}
+
+/// The state of a key on one replica.
+#[derive(Serialize, JsonSchema)]
+#[serde(untagged)]
+pub enum Replica {
+    Found {
+        found: bool,
+        node: u32,
+        value_length: u32,
+        version: String,
+    },
+    /// No value; `version` is that of the deletion, if any.
+    Missing {
+        found: bool,
+        node: u32,
+        version: Option<String>,
+    },
+    Failed {
+        error: String,
+        node: u32,
+    },
+}
+
+/// The diagnosis of the cluster.
+#[derive(Serialize, JsonSchema)]
+pub struct Problems {
+    pub build: &'static str,
+    /// The answering node.
+    pub node: u32,
+    /// Null until the node has joined the cluster.
+    pub partitions: Option<PartitionHealth>,
+    pub problems: Vec<Finding>,
+    pub replication_factor: usize,
+}
+
+/// A problem and its remedy.
+#[derive(Serialize, JsonSchema)]
+pub struct Finding {
+    /// The remedy.
+    pub advice: &'static str,
+    /// A command that applies the remedy or shows details. May be empty.
+    pub command: String,
+    pub node: u32,
+    /// The problem.
+    pub sentence: String,
+}
+
+/// Partition counts of the whole cluster.
+#[derive(Serialize, JsonSchema)]
+pub struct PartitionHealth {
+    /// Too few replicas survive to rebuild the others.
+    pub quorum_lost: u32,
+    pub total: u32,
+    /// Too few voting replicas are reachable.
+    pub unavailable: u32,
+    /// A replica is unreachable or rebuilding.
+    pub under_replicated: u32,
+}
+
+/// Recent load samples.
+#[derive(Serialize, JsonSchema)]
+pub struct History {
+    pub samples: Vec<Sample>,
+}
+
+/// The load of the cluster at one time.
+#[derive(Serialize, JsonSchema)]
+pub struct Sample {
+    pub at_ms: u64,
+    /// The live nodes, by id.
+    pub nodes: BTreeMap<String, Load>,
+}
+
+/// Requests per second and latencies of one node.
+#[derive(Serialize, JsonSchema)]
+pub struct Load {
+    pub failures: u64,
+    pub median_us: u64,
+    pub p99_us: u64,
+    pub reads: u64,
+    pub writes: u64,
+}
+
+/// Hot keys and slow requests.
+#[derive(Serialize, JsonSchema)]
+pub struct Activity {
+    /// Hottest first, estimated from a sample.
+    pub hot_keys: Vec<HotKey>,
+    /// Each second's slowest requests of 10 ms or more, newest first.
+    pub slow: Vec<SlowRequest>,
+}
+
+/// A frequently requested key.
+#[derive(Serialize, JsonSchema)]
+pub struct HotKey {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<schema::Base64>")]
+    pub key_base64: Option<String>,
+    pub keyspace: Option<String>,
+    /// A lower bound on its request rate.
+    pub per_second: u64,
+}
+
+/// An entry of the slow log.
+#[derive(Serialize, JsonSchema)]
+pub struct SlowRequest {
+    pub at_ms: u64,
+    /// The error code, if it failed.
+    pub error: Option<&'static str>,
+    pub key_length: usize,
+    /// The first 32 bytes of the key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_start: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<schema::Base64>")]
+    pub key_start_base64: Option<String>,
+    pub keyspace: Option<String>,
+    #[schemars(with = "schema::RequestKind")]
+    pub kind: &'static str,
+    pub number: u64,
+    #[schemars(with = "u64")]
+    pub took_us: u128,
+    /// The part of `took_us` spent in queues.
+    #[schemars(with = "u64")]
+    pub waited_us: u128,
+}
+
+/// The tail of the node's log.
+#[derive(Serialize, JsonSchema)]
+pub struct Log {
+    pub lines: Vec<LogLine>,
+    /// The number of the newest line, to pass as `after`.
+    pub newest: u64,
+}
+
+/// A log line.
+#[derive(Serialize, JsonSchema)]
+pub struct LogLine {
+    pub at_ms: u64,
+    #[schemars(with = "schema::LogLevel")]
+    pub level: String,
+    pub number: u64,
+    pub text: String,
+}
+
+/// The state of encryption at rest.
+#[derive(Serialize, JsonSchema)]
+pub struct Encryption {
+    /// Null if the node's data is not encrypted.
+    pub keys: Option<EncryptionKeys>,
+    pub node: u32,
+}
+
+/// The keys in use, and the progress of a rotation.
+#[derive(Serialize, JsonSchema)]
+pub struct EncryptionKeys {
+    /// Id of the data key for new writes.
+    pub data_key: String,
+    /// Log bytes still under a previous data key, or unencrypted.
+    pub former_bytes: u64,
+    /// Whether a previous data key is still needed.
+    pub has_former: bool,
+    pub log_bytes: u64,
+    /// Id of the master key, which wraps the data keys.
+    pub master_key: String,
+    /// Whether a requested key is not in use yet.
+    pub pending: bool,
+}
+
+/// The authenticated user.
+#[derive(Serialize, JsonSchema)]
+pub struct Caller {
+    pub may_change_users: bool,
+    /// Null if authentication is off.
+    pub user: Option<String>,
+}
+
+/// The users file of the answering node.
+#[derive(Serialize, JsonSchema)]
+pub struct Users {
+    /// Equal on nodes with the same users.
+    pub digest: String,
+    pub file: String,
+    pub issues_tokens: bool,
+    pub node: u32,
+    pub roles: Vec<Role>,
+    pub users: Vec<User>,
+}
+
+/// A user.
+#[derive(Serialize, JsonSchema)]
+pub struct User {
+    pub disabled: bool,
+    #[schemars(with = "Vec<schema::LoginMethod>")]
+    pub logins: Vec<&'static str>,
+    pub name: String,
+    pub roles: Vec<String>,
+}
+
+/// A role.
+#[derive(Serialize, JsonSchema)]
+pub struct Role {
+    pub grants: Vec<Grant>,
+    pub name: String,
+}
+
+/// Permissions on a key prefix.
+#[derive(Serialize, JsonSchema)]
+pub struct Grant {
+    /// A pattern in which `*` matches any characters.
+    pub keyspaces: String,
+    pub prefix: String,
+    pub verbs: Vec<String>,
+}
+
+/// A newly issued token.
+#[derive(Serialize, JsonSchema)]
+pub struct Token {
+    /// The id to revoke it by.
+    pub id: Option<String>,
+    pub token: String,
+    pub until_s: u64,
+}
+
+/// A repair has been started.
+#[derive(Serialize, JsonSchema)]
+pub struct RepairBegun {
+    /// Pass it as `since` to the same node to follow the progress.
+    pub clock: u64,
+}
+
+/// The anti-entropy status of a node.
+#[derive(Serialize, JsonSchema)]
+pub struct Repair {
+    /// The node's monotonic clock in microseconds, to pass as `since`.
+    pub clock: u64,
+    /// The last 15 minutes, newest first.
+    pub events: Vec<RepairEvent>,
+    pub keyspaces: Vec<RepairKeyspace>,
+    /// Seconds since the last complete scrub.
+    pub last_scrub_s: Option<f64>,
+    pub node: u32,
+    pub peers: Vec<RepairPeer>,
+    /// Quarantined records on the node.
+    pub quarantined: u64,
+    pub scrub_bytes_per_second: u64,
+}
+
+/// Anti-entropy statistics for one peer.
+#[derive(Serialize, JsonSchema)]
+pub struct RepairPeer {
+    pub bytes: u64,
+    /// Partitions compared since `since`.
+    pub compared: usize,
+    /// Partitions that differed when last compared.
+    pub differing: usize,
+    pub failures: u64,
+    /// Seconds since all partitions were known to match.
+    pub last_clean_s: Option<f64>,
+    /// Seconds ago.
+    pub last_compared_s: Option<f64>,
+    pub last_failure: &'static str,
+    pub node: u32,
+    /// Partitions that both nodes hold.
+    pub partitions: usize,
+    /// Records accepted from the peer.
+    pub received: u64,
+    /// Records that the peer accepted.
+    pub sent: u64,
+    pub sessions: u64,
+    pub up: bool,
+}
+
+/// Tombstone collection in an eventual keyspace.
+#[derive(Serialize, JsonSchema)]
+pub struct RepairKeyspace {
+    /// Hexadecimal digest of the node's records, comparable between nodes with the same partitions.
+    pub digest: String,
+    /// Age of the GC horizon: older tombstones may be purged.
+    pub floor_age_s: Option<f64>,
+    /// Unreachable nodes that hold the GC horizon back.
+    pub held_up_by: Vec<u32>,
+    pub name: String,
+    pub tombstones: u64,
+}
+
+/// A step of anti-entropy.
+#[derive(Serialize, JsonSchema)]
+pub struct RepairEvent {
+    pub at_ms: u64,
+    pub chunk: Option<u8>,
+    #[schemars(with = "schema::RepairStep")]
+    pub event: &'static str,
+    pub keys: u64,
+    pub peer: Option<u32>,
+}
+
+/// One page of quarantined records.
+#[derive(Serialize, JsonSchema)]
+pub struct Quarantine<'a> {
+    /// Pass it as `from` for the next page.
+    pub next: Option<String>,
+    pub records: Vec<Quarantined<'a>>,
+}
+
+/// A quarantined record. Bytes that are not UTF-8 are in the `_base64` field instead.
+#[derive(Serialize, JsonSchema)]
+pub struct Quarantined<'a> {
+    #[schemars(with = "schema::QuarantineCause")]
+    pub cause: &'static str,
+    pub deletion: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires_at_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<schema::Base64>")]
+    pub key_base64: Option<String>,
+    pub keyspace: String,
+    /// Unix time at which it was quarantined.
+    pub since_ms: u64,
+    /// Only when a single record is requested.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<schema::Base64>")]
+    pub value_base64: Option<String>,
+    /// Null for a deletion, or a value that was corrupt or too long to keep.
+    pub value_length: Option<usize>,
+    /// Its original version, which identifies it.
+    pub version: String,
+}
+
+/// The number of records dropped from quarantine.
+#[derive(Serialize, JsonSchema)]
+pub struct Dropped {
+    pub dropped: u64,
+}
+
+/// A step of anti-entropy in the format of a3.store.
+#[derive(Serialize, JsonSchema)]
+pub struct AntiEntropyEvent {
+    /// CRC-32 of the keys modulo 16. Null if the event is not about particular keys.
+    pub chunk: Option<u8>,
+    pub component: &'static str,
+    #[schemars(with = "schema::AntiEntropyStep")]
+    pub event: &'static str,
+    pub keys: u64,
+    pub node: String,
+    /// Unix time in milliseconds.
+    pub timestamp: u64,
+}
+
+/// Recent anti-entropy events in the format of a3.store.
+#[derive(Serialize, JsonSchema)]
+pub struct AntiEntropyEvents(pub Vec<AntiEntropyEvent>);
