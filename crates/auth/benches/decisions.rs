@@ -1,8 +1,7 @@
-//! How long it takes to decide whether a user may do something with a key.
+//! Benchmark of RBAC decisions.
 //!
-//! The users come from the text of a file, as those of a node do. Prints one line per number of
-//! grants, separated by tabs: what they are, and the median nanoseconds of a decision that allows and
-//! of one that refuses. `cargo xtask bench security` shows them on the page of benchmarks.
+//! Prints one tab-separated line per number of grants: a label, and the median nanoseconds to allow
+//! and to deny. `cargo xtask bench security` puts them on the benchmarks page.
 
 use std::error::Error;
 use std::fmt::Write as _;

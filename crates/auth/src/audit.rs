@@ -1,8 +1,8 @@
-//! The record of logins that failed, requests that were refused, and changes: one JSON document
-//! per line, each with the hash of the line before it.
+//! The audit log of failed logins, denied requests and changes: one JSON document per line, each
+//! with the hash of the previous line.
 //!
-//! Who changes, removes or inserts a line breaks the chain. Who can write the whole file can make a
-//! new chain; its last hash, kept elsewhere, gives that away.
+//! Changing, removing or inserting a line breaks the chain. An attacker who can rewrite the whole
+//! file can forge a new chain; a copy of the last hash, kept elsewhere, reveals that.
 
 mod chain;
 
@@ -19,7 +19,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use serde::Serialize;
 
-pub use chain::{Broken, Verified, verify};
+pub use chain::{ChainError, Verified, verify};
 
 /// The size at which a file is put aside and a new one begun, in bytes.
 const FULL: u64 = 64 << 20;
@@ -37,7 +37,7 @@ const RETRY: Duration = Duration::from_secs(5);
 const LONGEST_USER: usize = crate::policy::LONGEST_NAME;
 const LONGEST_DETAIL: usize = 512;
 
-/// Something worth recording.
+/// An audit event.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Event {
     /// What kind: `login_failed`, `refused`, `admin`, `users_changed`, `keys_changed`, `suppressed`,
@@ -73,7 +73,7 @@ fn shortened(text: String, longest: usize) -> String {
     }
 }
 
-/// The open log. Events are written by a thread of its own.
+/// The open audit log. A dedicated thread writes the events.
 #[derive(Debug)]
 pub struct Audit {
     events: Option<SyncSender<Event>>,
@@ -81,7 +81,7 @@ pub struct Audit {
     counts: Arc<Counts>,
 }
 
-/// What the writer and those who record events tell each other.
+/// State shared between the writer thread and the producers of events.
 #[derive(Debug, Default)]
 struct Counts {
     /// Events that strangers can cause and that wait for the disk.

@@ -20,15 +20,15 @@ use kvorum_tls::ClientTls;
 use sha2::{Digest, Sha256};
 use tokio::sync::{Notify, Semaphore, watch};
 
-use crate::addresses::{Addresses, Pace};
+use crate::address_limit::{AddressLimit, AddressLimits};
 use crate::audit::{Audit, Event};
 use crate::credentials::{self, Credentials, ForwardedFor, client_of};
 use crate::editor::{EditError, Editor};
-use crate::failures::{Failures, Origin};
 use crate::jwks::{KeySource, fetch};
-use crate::need::Need;
-use crate::password::{Hash, HashError, Memory};
+use crate::login_throttle::{LoginThrottle, Origin};
+use crate::password::{Hash, HashError, PasswordCache};
 use crate::policy::{Denied, Login, Policy};
+use crate::privilege::Privilege;
 use crate::proxies::TrustedProxies;
 use crate::rate_limit::RateLimit;
 use crate::tokens::{Claims, KeySet, TokenError, Tokens};
@@ -44,26 +44,26 @@ const LOGINS_WAITING: usize = 256;
 const WARNINGS_PER_SECOND: u64 = 5;
 
 /// How many tokens are remembered that were right.
-const MOST_TOKENS: usize = 10_000;
+const MAX_CACHED_TOKENS: usize = 10_000;
 /// How long a client waits for a key that its token names and nobody knows yet.
-const NEW_KEY: Duration = Duration::from_secs(2);
+const NEW_KEY_TIMEOUT: Duration = Duration::from_secs(2);
 /// By how much the clocks of issuers may differ from ours, in seconds.
 const LEEWAY_S: u64 = 60;
 
 /// How often files are looked at.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long keys from a server are used before they are fetched again.
-const FRESH: Duration = Duration::from_secs(600);
+const JWKS_REFRESH: Duration = Duration::from_secs(600);
 /// How long keys from a server are used at most if it does not answer: one may have been withdrawn.
-const STALE: Duration = Duration::from_secs(24 * 3600);
+const JWKS_MAX_AGE: Duration = Duration::from_secs(24 * 3600);
 /// How often a server is asked at most, whatever keys tokens name.
-const PAUSE: Duration = Duration::from_secs(30);
+const JWKS_MIN_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a server may take.
-const TIMEOUT: Duration = Duration::from_secs(10);
-/// What is configured about users.
+const JWKS_TIMEOUT: Duration = Duration::from_secs(10);
+/// Settings of the [`Authenticator`].
 #[derive(Debug, Default)]
 pub struct Settings {
-    /// Whether everybody has to say who they are.
+    /// Whether authentication is required.
     pub required: bool,
     /// The file of users and roles.
     pub users_file: Option<Arc<Path>>,
@@ -73,20 +73,20 @@ pub struct Settings {
     pub tls: Option<ClientTls>,
     /// The log of refusals and changes.
     pub audit_log: Option<Arc<Path>>,
-    /// How many requests per second an address may make; nothing for no limit.
+    /// How many requests per second an address may make; `None` for no limit.
     pub requests_per_address: Option<u64>,
     /// The reverse proxies that may report client addresses.
     pub trusted_proxies: TrustedProxies,
 }
 
-/// Knows who clients are. Clones share it.
+/// Authenticates clients against the current policy. Clones share state.
 #[derive(Clone, Debug)]
 pub struct Authenticator(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
     /// How the files were before they were read for the first time.
-    first: Marks,
+    first: FileStamps,
     settings: Settings,
     policy: RwLock<Arc<Policy>>,
     /// The digest of the file that says so, held while that is read: nothing older replaces it.
@@ -99,55 +99,55 @@ struct Inner {
     keys: watch::Sender<Arc<KeySet>>,
     /// A token named a key that is not known.
     key_wanted: Notify,
-    checked: Mutex<HashMap<[u8; 32], Checked>>,
-    passwords: Memory,
+    checked: Mutex<HashMap<[u8; 32], VerifiedToken>>,
+    passwords: PasswordCache,
     hashing: Arc<Semaphore>,
     waiting: Semaphore,
-    failures: Failures,
+    failures: LoginThrottle,
     /// The rate limit of token warnings, timed from `started`.
     warnings: RateLimit,
     started: Instant,
-    addresses: Option<Addresses>,
+    addresses: Option<AddressLimits>,
     audit: Option<Audit>,
 }
 
-/// Why nobody is let in, as the record tells it.
+/// The reason for a failed login, for the audit log.
 type Reason = String;
 
-/// A token that was right, and whose it is by the policy of a generation.
+/// A verified token, with its login under one generation of the policy.
 #[derive(Clone, Debug)]
-struct Checked {
+struct VerifiedToken {
     claims: Arc<Claims>,
     generation: u64,
     login: Login,
 }
 
-/// What tells one state of a file from another.
-type Mark = Option<(u64, i64, i64, u64)>;
+/// Inode, modification time and length of a file, for change detection.
+type FileStamp = Option<(u64, i64, i64, u64)>;
 
-/// The states of the files of users and of keys.
-type Marks = (Mark, Mark);
+/// The stamps of the users file and the JWKS file.
+type FileStamps = (FileStamp, FileStamp);
 
-fn mark(path: &Path) -> Mark {
+fn file_stamp(path: &Path) -> FileStamp {
     let data = std::fs::metadata(path).ok()?;
     Some((data.ino(), data.mtime(), data.mtime_nsec(), data.len()))
 }
 
 impl Settings {
     /// How the files are now.
-    fn marks(&self) -> Marks {
+    fn file_stamps(&self) -> FileStamps {
         let keys = match &self.keys {
-            Some(KeySource::File(path)) => mark(path),
+            Some(KeySource::File(path)) => file_stamp(path),
             _ => None,
         };
-        (self.users_file.as_deref().and_then(mark), keys)
+        (self.users_file.as_deref().and_then(file_stamp), keys)
     }
 }
 
-/// Why users were not changed, or no token was issued.
+/// A failure to change users or issue a token.
 #[derive(Debug, thiserror::Error)]
 pub enum UsersError {
-    /// There is no file, or nobody has to say who they are.
+    /// There is no file, or authentication is off.
     #[error("this node has no users; they need the settings auth=required and users_file")]
     NoUsers,
     /// The file cannot be changed in this way, or not at all.
@@ -160,17 +160,20 @@ pub enum UsersError {
     #[error(transparent)]
     Denied(#[from] Denied),
     /// Nobody could undo it.
-    #[error("this would take from you the right to change users; only somebody else can do that")]
+    #[error(
+        "you cannot remove your own permission to change users; only somebody else can \
+             do that"
+    )]
     Own,
     /// No token can be made.
     #[error("{0}")]
     Token(String),
     /// It was broken off, and may have been made.
-    #[error("the change was broken off; see in the list of users whether it was made")]
+    #[error("the change was interrupted; check the list of users to see whether it was applied")]
     Lost,
 }
 
-/// Who changes something, and from where: for the record.
+/// The author of a change, for the audit log.
 #[derive(Clone, Debug)]
 pub struct Author {
     /// Who.
@@ -180,13 +183,13 @@ pub struct Author {
 }
 
 impl Authenticator {
-    /// Lets everybody in, as nobody in particular.
+    /// Lets everybody in, as anonymous.
     #[must_use]
     pub fn open() -> Authenticator {
         Authenticator::with(Settings::default(), Tokens::new(None, "", ""), None)
     }
 
-    /// Reads users and keys and opens the record.
+    /// Reads users and keys and opens the audit log.
     ///
     /// # Errors
     /// What is wrong, in a sentence with the name of the setting.
@@ -203,8 +206,8 @@ impl Authenticator {
 
     fn with(settings: Settings, tokens: Tokens, audit: Option<Audit>) -> Authenticator {
         Authenticator(Arc::new(Inner {
-            first: settings.marks(),
-            addresses: settings.requests_per_address.map(Addresses::new),
+            first: settings.file_stamps(),
+            addresses: settings.requests_per_address.map(AddressLimits::new),
             settings,
             policy: RwLock::default(),
             loaded: Mutex::default(),
@@ -214,17 +217,17 @@ impl Authenticator {
             keys: watch::Sender::default(),
             key_wanted: Notify::new(),
             checked: Mutex::default(),
-            passwords: Memory::new(),
+            passwords: PasswordCache::new(),
             hashing: Arc::new(Semaphore::new(HASHES_AT_ONCE)),
             waiting: Semaphore::new(LOGINS_WAITING),
-            failures: Failures::default(),
+            failures: LoginThrottle::default(),
             warnings: RateLimit::new(Some(WARNINGS_PER_SECOND), None, None),
             started: Instant::now(),
             audit,
         }))
     }
 
-    /// Whether everybody has to say who they are.
+    /// Whether authentication is required.
     #[must_use]
     pub fn is_required(&self) -> bool {
         self.0.settings.required
@@ -242,9 +245,9 @@ impl Authenticator {
         self.0.generation.load(Ordering::Acquire)
     }
 
-    /// Who a client is that has shown nothing: nobody in particular, or a stranger without permissions.
+    /// Who a client is that has shown nothing: anonymous, or an unauthenticated client without permissions.
     #[must_use]
-    pub fn stranger(&self) -> Login {
+    pub fn unauthenticated(&self) -> Login {
         let nobody = || Identity::named("");
         let identity = if self.is_required() { nobody() } else { Identity::ANONYMOUS };
         Login { identity, rate_limit: None }
@@ -254,11 +257,11 @@ impl Authenticator {
     ///
     /// # Errors
     /// [`Error::Unauthenticated`], in words that do not tell what exactly was wrong.
-    pub async fn identify(&self, shown: Credentials, from: Option<IpAddr>) -> Outcome<Login> {
+    pub async fn identify(&self, credentials: Credentials, from: Option<IpAddr>) -> Outcome<Login> {
         if !self.is_required() {
-            return Ok(self.stranger());
+            return Ok(self.unauthenticated());
         }
-        let (user, found) = match shown {
+        let (user, found) = match credentials {
             Credentials::None => {
                 let text = "this needs credentials: a token or a user with a password";
                 return Err(Error::Unauthenticated(text.into()));
@@ -275,19 +278,19 @@ impl Authenticator {
         };
         found.map_err(|reason| {
             self.record("login_failed", user, from, reason);
-            Error::Unauthenticated("the credentials are wrong or not valid any more".into())
+            Error::Unauthenticated("the credentials are invalid or expired".into())
         })
     }
 
     /// Lets in a user whose name is proven, by a certificate or an earlier login.
     ///
     /// # Errors
-    /// Why not, for the record.
+    /// Why not, for the audit log.
     pub fn by_name(&self, user: &str) -> Result<Login, Reason> {
         self.policy().log_in(user).map_err(|denied| denied.to_string())
     }
 
-    /// Lets in a user whose password was checked a short time ago; nothing if it must be checked.
+    /// Lets in a user whose password was checked a short time ago; `None` if it must be checked.
     #[must_use]
     pub fn remembered(&self, user: &str, password: &[u8]) -> Option<Login> {
         let policy = self.policy();
@@ -296,7 +299,7 @@ impl Authenticator {
         policy.log_in(user).ok().filter(|_| known)
     }
 
-    /// The error is that of a client that may not even try; the inner one is for the record.
+    /// The error is that of a client that may not even try; the inner one is for the audit log.
     async fn by_password(
         &self,
         user: &str,
@@ -317,7 +320,7 @@ impl Authenticator {
         let hash = self.policy().user(user).and_then(|user| user.hash.clone());
         // Who does not exist is refused as slowly as who does.
         let hash = hash.unwrap_or_else(Hash::of_nobody);
-        let what = "the queue of logins (limit: 256)";
+        let what = "the login queue (limit: 256)";
         let full = || Error::Overloaded { what, executed: Executed::No };
         let _place = self.0.waiting.try_acquire().map_err(|_| full())?;
         let permit = Arc::clone(&self.0.hashing).acquire_owned().await.map_err(|_| full())?;
@@ -349,20 +352,20 @@ impl Authenticator {
         if rate_limit.take(Duration::from_micros(now.0), 1, bytes as u64) {
             return Ok(());
         }
-        Err(rate_limit.exceeded("the allowance of this user"))
+        Err(rate_limit.exceeded("the rate limit of this user"))
     }
 
     /// Uses up one of the requests that an address may make.
     ///
     /// # Errors
     /// [`Error::Overloaded`] if it has none left; nothing was executed.
-    pub fn pace(&self, from: Option<IpAddr>) -> Outcome<()> {
-        from.and_then(|from| self.pace_of(from)).map_or(Ok(()), |pace| pace.take())
+    pub fn charge_address(&self, from: Option<IpAddr>) -> Outcome<()> {
+        from.and_then(|from| self.address_limit(from)).map_or(Ok(()), |pace| pace.take())
     }
 
-    /// What an address has left of the requests that it may make; nothing if there is no limit.
+    /// What an address has left of the requests that it may make; `None` if there is no limit.
     #[must_use]
-    pub fn pace_of(&self, from: IpAddr) -> Option<Pace> {
+    pub fn address_limit(&self, from: IpAddr) -> Option<AddressLimit> {
         self.0.addresses.as_ref().map(|addresses| addresses.of(from))
     }
 
@@ -391,7 +394,7 @@ impl Authenticator {
     }
 
     /// Shows in the metrics whether events are being recorded.
-    fn tell_of_the_record(&self) {
+    fn export_audit_health(&self) {
         if let Some(audit) = &self.0.audit {
             let failing = f64::from(u8::from(audit.is_failing()));
             metrics::gauge!("kvorum_audit_log_failing").set(failing);
@@ -422,23 +425,23 @@ impl Authenticator {
     /// [`Error::Unauthenticated`], [`Error::Forbidden`].
     pub async fn admit(
         &self,
-        need: Need,
+        privilege: Privilege,
         what: &str,
         headers: &HeaderMap,
         extensions: &Extensions,
     ) -> Outcome<Identity> {
-        if need == Need::Nothing || !self.is_required() {
-            return Ok(self.stranger().identity);
+        if privilege == Privilege::Nothing || !self.is_required() {
+            return Ok(self.unauthenticated().identity);
         }
         let from = client_of(extensions);
         // The listener that has verified a certificate says whose it is.
         let certified = extensions.get::<Option<Arc<str>>>().cloned().flatten();
-        let shown = match (Credentials::of_headers(headers), certified) {
+        let credentials = match (Credentials::of_headers(headers), certified) {
             (Credentials::None, Some(user)) => Credentials::Certified(user),
-            (shown, _) => shown,
+            (credentials, _) => credentials,
         };
-        let Login { identity, .. } = self.identify(shown, from).await?;
-        self.judge(need, what, &identity, from)?;
+        let Login { identity, .. } = self.identify(credentials, from).await?;
+        self.authorize(privilege, what, &identity, from)?;
         Ok(identity)
     }
 
@@ -446,17 +449,17 @@ impl Authenticator {
     ///
     /// # Errors
     /// [`Error::Forbidden`].
-    pub fn judge(
+    pub fn authorize(
         &self,
-        need: Need,
+        privilege: Privilege,
         what: &str,
         identity: &Identity,
         from: Option<IpAddr>,
     ) -> Outcome<()> {
-        let judged = need.check(identity, what);
+        let judged = privilege.check(identity, what);
         match &judged {
             Err(_) => self.refused(identity, from, what),
-            Ok(()) if need == Need::Admin && self.is_required() => {
+            Ok(()) if privilege == Privilege::Admin && self.is_required() => {
                 self.administered(identity, from, what);
             }
             Ok(()) => {}
@@ -486,17 +489,17 @@ impl Authenticator {
             Denied::Disabled | Denied::Revoked => format!("{user:?}: {denied}"),
         })?;
         if let Some(roles) = &claims.roles
-            && Need::User.check(&login.identity, "").is_err()
+            && Privilege::User.check(&login.identity, "").is_err()
         {
             let reason =
                 format!("none of the roles {roles:?} of {user:?} has a grant in users_file");
             self.warn("token grants nothing", from, &reason);
         }
         let mut checked = self.checked();
-        if checked.len() >= MOST_TOKENS {
+        if checked.len() >= MAX_CACHED_TOKENS {
             checked.clear();
         }
-        checked.insert(digest, Checked { claims, generation, login: login.clone() });
+        checked.insert(digest, VerifiedToken { claims, generation, login: login.clone() });
         Ok(login)
     }
 
@@ -509,7 +512,7 @@ impl Authenticator {
         }
         // The issuer may have a new key.
         self.0.key_wanted.notify_one();
-        match tokio::time::timeout(NEW_KEY, keys.changed()).await {
+        match tokio::time::timeout(NEW_KEY_TIMEOUT, keys.changed()).await {
             Ok(Ok(())) => self.0.tokens.check(token, &Arc::clone(&keys.borrow())),
             _ => first,
         }
@@ -522,7 +525,7 @@ impl Authenticator {
         }
     }
 
-    fn checked(&self) -> std::sync::MutexGuard<'_, HashMap<[u8; 32], Checked>> {
+    fn checked(&self) -> std::sync::MutexGuard<'_, HashMap<[u8; 32], VerifiedToken>> {
         self.0.checked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -571,7 +574,7 @@ impl Authenticator {
         Ok(())
     }
 
-    /// A short name for what the file of users says: nodes with equal ones have the same users.
+    /// A short name for what the users file says: nodes with equal ones have the same users.
     #[must_use]
     pub fn users_digest(&self) -> String {
         let loaded = self.0.loaded.lock().unwrap_or_else(PoisonError::into_inner);
@@ -585,23 +588,23 @@ impl Authenticator {
         self.0.keys.send_replace(Arc::new(keys));
     }
 
-    /// Follows the files and the server for ever.
+    /// Follows the files and the server forever.
     pub async fn follow(self) -> Infallible {
         tokio::join!(self.follow_files(self.0.first), self.follow_server()).0
     }
 
-    async fn follow_files(&self, mut seen: Marks) -> Infallible {
-        let mut ticks = tokio::time::interval(LOOK);
+    async fn follow_files(&self, mut seen: FileStamps) -> Infallible {
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
         loop {
             ticks.tick().await;
-            self.tell_of_the_record();
-            let now = self.0.settings.marks();
+            self.export_audit_health();
+            let now = self.0.settings.file_stamps();
             if std::mem::replace(&mut seen, now) == now {
                 continue;
             }
             match self.reload() {
-                Ok(()) => tracing::info!("users and keys were read"),
-                Err(why) => tracing::error!("{why}; what was in force before stays in force"),
+                Ok(()) => tracing::info!("reloaded users and keys"),
+                Err(why) => tracing::error!("{why}; keeping the previous contents"),
             }
         }
     }
@@ -611,31 +614,33 @@ impl Authenticator {
             return std::future::pending().await;
         };
         if uri.scheme_str() == Some("http") {
-            tracing::warn!(
-                "jwt_keys, {uri}: whoever is between here and there can change the keys"
-            );
+            tracing::warn!("jwt_keys, {uri}: keys fetched over plain HTTP can be tampered with");
         }
         let mut fetched = Instant::now();
         loop {
             let asked = Instant::now();
-            match tokio::time::timeout(TIMEOUT, fetch(&uri, self.0.settings.tls.as_ref())).await {
+            match tokio::time::timeout(JWKS_TIMEOUT, fetch(&uri, self.0.settings.tls.as_ref()))
+                .await
+            {
                 Ok(Ok(keys)) => {
                     fetched = asked;
                     self.put_keys(keys);
                 }
-                Ok(Err(why)) => tracing::error!("jwt_keys, {uri}: {why}; the last keys stay"),
-                Err(_) => tracing::error!("jwt_keys, {uri}: no answer in time; the last keys stay"),
+                Ok(Err(why)) => {
+                    tracing::error!("jwt_keys, {uri}: {why}; keeping the previous keys");
+                }
+                Err(_) => tracing::error!("jwt_keys, {uri}: timed out; keeping the previous keys"),
             }
-            if fetched.elapsed() > STALE && !self.0.keys.borrow().is_empty() {
+            if fetched.elapsed() > JWKS_MAX_AGE && !self.0.keys.borrow().is_empty() {
                 tracing::error!(
-                    "jwt_keys, {uri}: no answer for a day; tokens are refused until then"
+                    "jwt_keys, {uri}: unavailable for a day; refusing its tokens until it recovers"
                 );
                 self.put_keys(KeySet::default());
             }
             tokio::select! {
-                () = tokio::time::sleep(FRESH) => {}
+                () = tokio::time::sleep(JWKS_REFRESH) => {}
                 () = self.0.key_wanted.notified() => {
-                    tokio::time::sleep_until((asked + PAUSE).into()).await;
+                    tokio::time::sleep_until((asked + JWKS_MIN_INTERVAL).into()).await;
                 }
             }
         }
@@ -647,7 +652,7 @@ impl Authenticator {
 /// A change is written to this node's file, as by `kvorum user`, and is in effect before the reply is
 /// sent. Other nodes read their own files.
 impl Authenticator {
-    /// The file of users that can be changed here.
+    /// The users file that can be changed here.
     ///
     /// # Errors
     /// [`UsersError::NoUsers`].
@@ -668,7 +673,7 @@ impl Authenticator {
         self.0.tokens.can_issue()
     }
 
-    /// Changes the file of users; `what` tells the record about it. Nobody can take the right to do
+    /// Changes the users file; `what` tells the audit log about it. Nobody can take the right to do
     /// that from themselves: the last one who has it would be gone.
     ///
     /// # Errors
@@ -724,7 +729,7 @@ impl Authenticator {
 }
 
 fn may_change_users(policy: &Policy, name: &str) -> bool {
-    policy.log_in(name).is_ok_and(|login| Need::Everything.check(&login.identity, "").is_ok())
+    policy.log_in(name).is_ok_and(|login| Privilege::Everything.check(&login.identity, "").is_ok())
 }
 
 #[cfg(any(test, feature = "testing"))]

@@ -1,4 +1,4 @@
-//! What clients show of themselves.
+//! Client credentials and client addresses of requests.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -10,7 +10,7 @@ use http::header::AUTHORIZATION;
 use http::{Extensions, HeaderMap};
 use tonic::transport::server::TcpConnectInfo;
 
-/// What a client showed of itself.
+/// The credentials that a client presented.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Credentials {
     /// Nothing.

@@ -1,5 +1,5 @@
-//! Changes the file of users and roles: what people wrote in it stays, it is replaced as a whole,
-//! and what would not be understood is never written.
+//! Editing of the users file. Comments and formatting are preserved, the file is replaced
+//! atomically, and an invalid file is never written.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
@@ -10,19 +10,19 @@ use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, Value, value};
 use crate::password::Hash;
 use crate::{Fault, Policy};
 
-/// A file that is being changed. Nobody else changes it meanwhile.
+/// A users file, locked for editing.
 #[derive(Debug)]
 pub struct Editor {
     path: PathBuf,
     document: DocumentMut,
-    /// The folder, locked; the file itself is replaced, and a lock on it with it.
+    /// The directory, locked; the file itself is replaced, and a lock on it with it.
     folder: File,
 }
 
-/// Why a file was not changed.
+/// A failed edit.
 #[derive(Debug, thiserror::Error)]
 pub enum EditError {
-    /// The file or its folder.
+    /// The file or its directory.
     #[error("{}: {why}", path.display())]
     File {
         /// Which.
@@ -46,7 +46,7 @@ pub enum EditError {
     Exists(String),
 }
 
-/// What a role allows, as people write it.
+/// A role's grant, as written in the users file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RoleGrant {
     /// The keyspaces, with `*` for any characters.

@@ -1,5 +1,4 @@
-//! What the fuzz target of credentials checks of this crate (`fuzz/README.md`); a test repeats it with
-//! its corpus.
+//! Fuzz entry point for credentials (`fuzz/README.md`). A test replays its corpus.
 
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
 
@@ -8,7 +7,7 @@ use crate::{Audience, KeySet, Policy, Tokens, peek, unexpiring_user};
 const SECRET: &[u8] = b"a secret that is long enough for HS256";
 
 /// Reads the input as a token, as what a token with a right signature claims, as a set of public keys and
-/// as a file of users.
+/// as a users file.
 ///
 /// # Panics
 /// If a token is accepted that is not for this cluster, or that nobody has signed.

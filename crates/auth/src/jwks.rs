@@ -14,9 +14,9 @@ use crate::outgoing::{connect, reasons};
 use crate::tokens::KeySet;
 
 /// The longest set of keys, in bytes.
-const LONGEST: usize = 1 << 20;
+const MAX_BYTES: usize = 1 << 20;
 
-/// Where public keys come from.
+/// The location of a JWKS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeySource {
     /// A file.
@@ -41,6 +41,6 @@ pub async fn fetch(uri: &Uri, tls: Option<&ClientTls>) -> Result<KeySet, String>
     if answer.status() != StatusCode::OK {
         return Err(format!("the server answers {}", answer.status()));
     }
-    let body = to_bytes(Body::new(answer.into_body()), LONGEST).await;
+    let body = to_bytes(Body::new(answer.into_body()), MAX_BYTES).await;
     KeySet::parse(&body.map_err(|error| reasons(&error))?)
 }

@@ -12,36 +12,36 @@
 //!
 //! **Invariant:** no password, token or key appears in an error, a log or the output of `Debug`.
 
-mod addresses;
+mod address_limit;
 pub mod audit;
 mod authenticator;
 mod credentials;
 mod editor;
-mod failures;
 #[cfg(any(test, feature = "fuzzing"))]
 #[allow(clippy::expect_used)]
 pub mod fuzzing;
 mod jwks;
-mod need;
+mod login_throttle;
 pub mod outgoing;
 pub mod password;
 mod policy;
+mod privilege;
 mod proxies;
 mod rate_limit;
 mod tokens;
 
-pub use addresses::Pace;
+pub use address_limit::AddressLimit;
 #[cfg(any(test, feature = "testing"))]
 pub use authenticator::testing;
 pub use authenticator::{Authenticator, Author, LOGIN_TIMEOUT, Settings, UsersError};
 pub use credentials::{Credentials, client_of, on_behalf_of};
 pub use editor::{EditError, Editor, RoleGrant};
 pub use jwks::KeySource;
-pub use need::Need;
 pub use policy::{Denied, Fault, Login, Policy, User};
+pub use privilege::Privilege;
 pub use proxies::TrustedProxies;
-pub use rate_limit::{Place, RateLimit};
+pub use rate_limit::{ConnectionPermit, RateLimit};
 pub use tokens::{
-    Audience, ClaimNames, Claims, KeySet, LEAST_SECRET, TokenError, Tokens, issue, peek,
+    Audience, ClaimNames, Claims, KeySet, MIN_SECRET_BYTES, TokenError, Tokens, issue, peek,
     unexpiring_user,
 };

@@ -1,4 +1,4 @@
-//! Connections to servers that this node calls itself, such as one that has the keys of tokens.
+//! Outgoing TCP and TLS connections, to a JWKS server or an OTLP collector.
 
 use std::io;
 use std::time::Duration;
@@ -27,7 +27,7 @@ pub async fn connect(uri: &Uri, tls: Option<&ClientTls>) -> io::Result<Box<dyn S
     if let Some(tls) = tls {
         return Ok(Box::new(tls.connect(&address, TIMEOUT).await?));
     }
-    let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the server does not answer");
+    let late = |_| io::Error::new(io::ErrorKind::TimedOut, "connection timed out");
     let stream = tokio::time::timeout(TIMEOUT, TcpStream::connect(&address)).await;
     Ok(Box::new(stream.map_err(late)??))
 }

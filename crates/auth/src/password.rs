@@ -1,4 +1,4 @@
-//! Passwords: argon2id (RFC 9106), and a short memory of those that were right.
+//! Password hashing with argon2id (RFC 9106), and a cache of verified passwords.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -23,14 +23,14 @@ const SALT_BYTES: usize = 16;
 const HASH_BYTES: usize = 32;
 
 /// The longest password, in bytes.
-pub const LONGEST: usize = 512;
+pub const MAX_BYTES: usize = 512;
 
 /// How long a password is remembered that was right.
 const REMEMBERED: Duration = Duration::from_secs(60);
 /// How many passwords are remembered.
 const MOST_REMEMBERED: usize = 4096;
 
-/// The hash of a password, with what it was made with.
+/// A password hash with its parameters and salt.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Hash {
     memory_kib: u32,
@@ -40,17 +40,17 @@ pub struct Hash {
     output: Vec<u8>,
 }
 
-/// Why there is no hash.
+/// A failure to compute or parse a hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HashError {
     /// The text is none.
-    #[error("this is no argon2id hash; `kvorum user password` makes one")]
+    #[error("not an argon2id hash; create one with `kvorum user password`")]
     NotAHash,
     /// The password cannot be one.
-    #[error("a password has 1 to {LONGEST} bytes")]
+    #[error("a password has 1 to {MAX_BYTES} bytes")]
     Length,
     /// The system has no random numbers.
-    #[error("the system gives no random numbers")]
+    #[error("the system's random number generator failed")]
     Randomness,
 }
 
@@ -61,7 +61,7 @@ impl Hash {
     /// [`HashError`].
     pub fn of(password: &[u8]) -> Result<Hash, HashError> {
         let password = password.strip_prefix(BOM.as_bytes()).unwrap_or(password);
-        if password.is_empty() || password.len() > LONGEST {
+        if password.is_empty() || password.len() > MAX_BYTES {
             return Err(HashError::Length);
         }
         let mut salt = vec![0; SALT_BYTES];
@@ -88,12 +88,12 @@ impl Hash {
     }
 
     fn matches(&self, password: &[u8]) -> bool {
-        let bounded = password.get(..LONGEST).unwrap_or(password);
+        let bounded = password.get(..MAX_BYTES).unwrap_or(password);
         let Some(output) = self.compute(bounded) else { return false };
         // All bytes are looked at, so that the time tells nothing.
         let pairs = output.iter().zip(&self.output);
         let different = pairs.fold(0, |sum, (one, other)| sum | (one ^ other));
-        std::hint::black_box(different) == 0 && password.len() <= LONGEST
+        std::hint::black_box(different) == 0 && password.len() <= MAX_BYTES
     }
 
     fn compute(&self, password: &[u8]) -> Option<Vec<u8>> {
@@ -144,33 +144,33 @@ fn read(text: &str) -> Option<Hash> {
     (affordable && strong && possible).then_some(hash)
 }
 
-/// The passwords that were right a short time ago, as codes under a key that only this process
-/// has. Clients that send their password with every request pay for the hash once a minute.
-pub struct Memory {
+/// Recently verified passwords, stored as MACs under a per-process key. Clients that send their
+/// password with every request pay for the hash once a minute.
+pub struct PasswordCache {
     /// Without it nothing is remembered.
     key: Option<[u8; 32]>,
     until: Mutex<HashMap<[u8; 32], Instant>>,
 }
 
-impl Default for Memory {
-    fn default() -> Memory {
-        Memory::new()
+impl Default for PasswordCache {
+    fn default() -> PasswordCache {
+        PasswordCache::new()
     }
 }
 
-impl fmt::Debug for Memory {
+impl fmt::Debug for PasswordCache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Memory(hidden)")
     }
 }
 
-impl Memory {
+impl PasswordCache {
     /// An empty memory.
     #[must_use]
-    pub fn new() -> Memory {
+    pub fn new() -> PasswordCache {
         let mut key = [0; 32];
         let drawn = getrandom::fill(&mut key);
-        Memory { key: drawn.is_ok().then_some(key), until: Mutex::default() }
+        PasswordCache { key: drawn.is_ok().then_some(key), until: Mutex::default() }
     }
 
     /// Whether this was the password behind `hash` a short time ago.
@@ -243,12 +243,12 @@ mod tests {
         }
         assert_eq!("".parse::<Hash>(), Err(HashError::NotAHash));
         assert_eq!(Hash::of(b""), Err(HashError::Length));
-        assert_eq!(Hash::of(&[b'x'; LONGEST + 1]), Err(HashError::Length));
+        assert_eq!(Hash::of(&[b'x'; MAX_BYTES + 1]), Err(HashError::Length));
     }
 
     #[test]
     fn a_password_is_remembered_for_a_minute_and_for_one_hash_only() {
-        let (memory, now) = (Memory::new(), Instant::now());
+        let (memory, now) = (PasswordCache::new(), Instant::now());
         let hash = Hash::of_nobody();
         assert!(!memory.knows(&hash, b"x", now));
         memory.remember(&hash, b"x", now);

@@ -1,4 +1,4 @@
-//! Users and roles as their file says.
+//! The RBAC policy: users, roles and grants, parsed from the users file.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub struct Policy {
 /// A user of the file.
 #[derive(Debug)]
 pub struct User {
-    /// Its password; nothing for a user with tokens or certificates only.
+    /// Its password; `None` for a user with tokens or certificates only.
     pub hash: Option<Hash>,
     /// Its roles by name.
     pub roles: Vec<String>,
@@ -41,7 +41,7 @@ pub struct User {
     login: Login,
 }
 
-/// Somebody who is known.
+/// An authenticated identity and its rate limit.
 #[derive(Clone, Debug)]
 pub struct Login {
     /// Who, and what they may do.
@@ -50,7 +50,7 @@ pub struct Login {
     pub rate_limit: Option<Arc<RateLimit>>,
 }
 
-/// Why somebody is not let in: for the record, never for the client.
+/// The reason for a denied login. It goes to the audit log, never to the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
     /// There is no such user.
@@ -64,7 +64,7 @@ pub enum Denied {
     Revoked,
 }
 
-/// What is wrong with a file.
+/// An error in the users file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {why}")]
 pub struct Fault {
@@ -133,7 +133,7 @@ impl Policy {
             let at = name.span().start;
             check_name(name.get_ref()).map_err(|why| fault(text, at, why))?;
             if BUILT_IN.iter().any(|(own, _)| own == name.get_ref()) {
-                let why = format!("the role {} exists in every cluster", name.get_ref());
+                let why = format!("the role {} is built in", name.get_ref());
                 return Err(fault(text, at, &why));
             }
             let grants = row.grants.into_iter().map(|row| grant(text, row));

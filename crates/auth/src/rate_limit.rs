@@ -1,7 +1,7 @@
-//! How much a user may ask for per second, and how many connections it may have.
+//! Rate limits and connection limits.
 //!
-//! This is the generic cell rate algorithm (ITU-T I.371, annex A.1): one number says until when the
-//! past is paid for, so that there is nothing to fill up and no lock.
+//! This is the generic cell rate algorithm (ITU-T I.371, annex A.1). Its state is one theoretical
+//! arrival time, so it needs no refill and no lock.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,21 +13,21 @@ use kvorum_core::{Error, Executed};
 /// What may be used at once after a rest, as time.
 const BURST_NS: u64 = 1_000_000_000;
 
-/// Operations and bytes per second and connections, and what has been used of them.
+/// Limits on operations per second, bytes per second and connections, with their current usage.
 #[derive(Debug, Default)]
 pub struct RateLimit {
     operations: Option<Rate>,
     bytes: Option<Rate>,
-    /// The most connections; nothing for no limit.
+    /// The most connections; `None` for no limit.
     connections: Option<u64>,
     connected: AtomicU64,
 }
 
-/// A place among the connections of a user; free again when dropped.
+/// One of a user's permitted connections; released on drop.
 #[derive(Debug)]
-pub struct Place(Arc<RateLimit>);
+pub struct ConnectionPermit(Arc<RateLimit>);
 
-impl Place {
+impl ConnectionPermit {
     /// Whether it is one of these.
     #[must_use]
     pub fn is_of(&self, rate_limit: &Arc<RateLimit>) -> bool {
@@ -35,7 +35,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         self.0.connected.fetch_sub(1, Ordering::Relaxed);
     }
@@ -49,7 +49,7 @@ struct Rate {
 }
 
 impl RateLimit {
-    /// A rate limit with these limits; nothing for no limit.
+    /// A rate limit with these limits; `None` for no limit.
     #[must_use]
     pub fn new(operations: Option<u64>, bytes: Option<u64>, connections: Option<u64>) -> RateLimit {
         let rate = |per_second: u64| Rate { per_second, paid_ns: AtomicU64::new(0) };
@@ -72,11 +72,11 @@ impl RateLimit {
         Error::Overloaded { what, executed: Executed::No }
     }
 
-    /// Takes a place for a connection; nothing if there is none.
+    /// Takes a place for a connection; `None` if there is none.
     #[must_use]
-    pub fn connect(self: &Arc<Self>) -> Option<Place> {
+    pub fn connect(self: &Arc<Self>) -> Option<ConnectionPermit> {
         // It is counted first: two that come at once do not both take the last place.
-        let place = Place(Arc::clone(self));
+        let place = ConnectionPermit(Arc::clone(self));
         let before = self.connected.fetch_add(1, Ordering::Relaxed);
         self.connections.is_none_or(|most| before < most).then_some(place)
     }

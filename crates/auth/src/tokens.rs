@@ -19,13 +19,13 @@ use serde_json::Value;
 pub use mapping::ClaimNames;
 
 /// The shortest secret for HS256, in bytes (RFC 7518, section 3.2).
-pub const LEAST_SECRET: usize = 32;
+pub const MIN_SECRET_BYTES: usize = 32;
 /// By how much clocks may differ, in seconds.
 const LEEWAY_S: u64 = 60;
 /// The longest token, in bytes.
-const LONGEST: usize = 8 << 10;
+const MAX_BYTES: usize = 8 << 10;
 
-/// What a token says.
+/// The claims of a token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claims {
     /// The user.
@@ -72,7 +72,7 @@ impl Claims {
     }
 }
 
-/// For whom a token is.
+/// The `aud` claim.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Audience {
@@ -88,7 +88,7 @@ impl Default for Audience {
     }
 }
 
-/// Why a token is not accepted: for the record, never for the client.
+/// The reason for a rejected token. It is logged, never sent to the client.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// Its key is not known, or not yet.
@@ -122,7 +122,7 @@ pub enum TokenError {
     #[error("its claim \"email_verified\" is not true")]
     UnverifiedEmail,
     /// It is too long.
-    #[error("it exceeds the limit of {LONGEST} bytes")]
+    #[error("it exceeds the limit of {MAX_BYTES} bytes")]
     TooLong,
     /// It is not a signed JWT.
     #[error("it is not a well-formed signed JWT")]
@@ -146,7 +146,7 @@ impl fmt::Debug for KeySet {
     }
 }
 
-/// A key as a set tells it (RFC 7517).
+/// A JSON Web Key (RFC 7517).
 #[derive(Deserialize)]
 struct Jwk {
     kty: String,
@@ -180,7 +180,7 @@ impl KeySet {
     pub fn parse(text: &[u8]) -> Result<KeySet, String> {
         let set: Jwks =
             serde_json::from_slice(text.strip_prefix(text::BOM.as_bytes()).unwrap_or(text))
-                .map_err(|error| format!("this is no JSON Web Key Set: {error}"))?;
+                .map_err(|error| format!("invalid JSON Web Key Set: {error}"))?;
         let keys: Vec<PublicKey> = set.keys.into_iter().filter_map(public_key).collect();
         if keys.is_empty() {
             let why = "the set has no key for RS256 or ES256: one needs kty \"RSA\" with n and e, or \
@@ -217,7 +217,7 @@ fn public_key(jwk: Jwk) -> Option<PublicKey> {
     Some(PublicKey { id: jwk.kid, algorithm, key: key.ok().filter(|_| wanted)? })
 }
 
-/// What tokens are accepted.
+/// Verifies and issues tokens.
 pub struct Tokens {
     /// One key for each form of the secret.
     secrets: Vec<DecodingKey>,
@@ -238,10 +238,10 @@ impl fmt::Debug for Tokens {
 }
 
 impl Tokens {
-    /// Tokens of `issuer` for `audience`. A secret shorter than [`LEAST_SECRET`] is not used.
+    /// Tokens of `issuer` for `audience`. A secret shorter than [`MIN_SECRET_BYTES`] is not used.
     #[must_use]
     pub fn new(secret: Option<&[u8]>, issuer: &str, audience: &str) -> Tokens {
-        let forms = || secret_forms(secret.unwrap_or_default(), LEAST_SECRET);
+        let forms = || secret_forms(secret.unwrap_or_default(), MIN_SECRET_BYTES);
         Tokens {
             secrets: forms().filter_map(|secret| DecodingKey::from_secret(secret).ok()).collect(),
             signing: forms().find_map(|secret| EncodingKey::from_secret(secret).ok()),
@@ -278,7 +278,7 @@ impl Tokens {
     /// # Errors
     /// [`TokenError`].
     pub fn check(&self, token: &str, keys: &KeySet) -> Result<Claims, TokenError> {
-        if token.len() > LONGEST {
+        if token.len() > MAX_BYTES {
             return Err(TokenError::TooLong);
         }
         let header = decode_header(token).map_err(|_| TokenError::Malformed)?;
@@ -347,8 +347,8 @@ fn reason(kind: &ErrorKind) -> TokenError {
 /// # Errors
 /// What is wrong, in words.
 pub fn issue(secret: &[u8], claims: &Claims) -> Result<String, String> {
-    let Some(secret) = secret_forms(secret, LEAST_SECRET).next() else {
-        return Err(format!("a secret for tokens has at least {LEAST_SECRET} bytes"));
+    let Some(secret) = secret_forms(secret, MIN_SECRET_BYTES).next() else {
+        return Err(format!("a token secret must have at least {MIN_SECRET_BYTES} bytes"));
     };
     sign(&EncodingKey::from_secret(secret).map_err(|error| error.to_string())?, claims)
 }
@@ -376,13 +376,13 @@ struct Username {
 }
 
 /// The user of a token of distributed-key-value-store: signed by a secret of any length, with the
-/// claim `username`, for everybody and perhaps for ever.
+/// claim `username`, for everybody and perhaps forever.
 #[must_use]
 pub fn unexpiring_user(secret: &[u8], token: &str) -> Option<String> {
     let mut rules = Validation::new(Algorithm::HS256);
     rules.required_spec_claims.clear();
     rules.validate_aud = false;
-    let token = Some(token).filter(|token| token.len() <= LONGEST)?;
+    let token = Some(token).filter(|token| token.len() <= MAX_BYTES)?;
     secret_forms(secret, 1).find_map(|secret| {
         let key = DecodingKey::from_secret(secret).ok()?;
         Some(decode::<Username>(token, &key, &rules).ok()?.claims.username)

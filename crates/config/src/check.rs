@@ -1,4 +1,4 @@
-//! Whether the settings go together.
+//! Validation across settings.
 
 use kvorum_core::limits;
 
@@ -23,8 +23,7 @@ impl Config {
             return Ok(());
         }
         let why = format!(
-            "compat_keyspace is {name:?}, which is no keyspace: there are {DEFAULT_KEYSPACE} and \
-             {SHOWCASE_KEYSPACE}"
+            "compat_keyspace is {name:?}, but must be {DEFAULT_KEYSPACE} or {SHOWCASE_KEYSPACE}"
         );
         Err(ConfigError::unless(why, "compat_keyspace", &DEFAULT_KEYSPACE))
     }
@@ -34,7 +33,8 @@ impl Config {
         let segment_floor = 4 * (self.max_value + 2 * limits::MAX_KEY as u64);
         if self.segment_size < segment_floor {
             let why = format!(
-                "segment_size is {} and max_value {}: a quarter of a segment holds a value and its key",
+                "segment_size is {} and max_value {}: a value and its key must fit in a quarter \
+                 of a segment",
                 parse::in_units(self.segment_size),
                 parse::in_units(self.max_value)
             );
@@ -77,7 +77,7 @@ impl Config {
         self.check_protection()?;
         if self.advertise_host().is_empty() {
             return Err(ConfigError::together(format!(
-                "bind is {}, which is no address others can use: set advertise_host",
+                "bind is {}, which cannot be advertised: set advertise_host",
                 self.bind
             )));
         }

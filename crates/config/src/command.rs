@@ -1,4 +1,4 @@
-//! The command line that starts a node with the settings it was given, and with others.
+//! Reconstructs a node's command line, optionally with changed settings.
 
 use crate::{Given, settings};
 

@@ -1,4 +1,4 @@
-//! The documents that are made from the table of settings.
+//! Generates the configuration reference and example files from the table of settings.
 
 use toml::Value;
 

@@ -1,4 +1,4 @@
-//! The settings of the key that encrypts what a node stores.
+//! Settings of encryption at rest.
 
 use kvorum_node::MasterKeySource;
 
@@ -9,8 +9,8 @@ pub(crate) static SETTINGS: [Setting; 3] = [
     Setting {
         name: "master_key_file",
         compat: &[],
-        help: "A file that holds the master key, as `kvorum key new` prints it: the data of this node \
-               is encrypted. Former keys may follow it, one per line.",
+        help: "A file with the master key from `kvorum key new`. Enables encryption at rest. \
+               Previous keys may follow, one per line.",
         default: "",
         switch: false,
         apply: |config, text| {
@@ -24,8 +24,8 @@ pub(crate) static SETTINGS: [Setting; 3] = [
     Setting {
         name: "master_key",
         compat: &[],
-        help: "The master key itself, instead of a file. In the environment only: flags and files of \
-               settings are read by others.",
+        help: "The master key itself. Accepted only from the environment, since others can read \
+               flags and configuration files.",
         default: "",
         switch: false,
         apply: |config, text| {
@@ -40,8 +40,8 @@ pub(crate) static SETTINGS: [Setting; 3] = [
     Setting {
         name: "master_key_command",
         compat: &[],
-        help: "A command of the shell that prints the master key, instead of a file: the client of a \
-               key service, for instance. It has a minute, and is never shown: it may name a password.",
+        help: "A shell command that prints the master key, such as a KMS client. It times out \
+               after a minute, and is never displayed because it may contain a password.",
         default: "",
         switch: false,
         apply: |config, text| config.set_master_key(MasterKeySource::Command(text.to_owned())),

@@ -1,4 +1,4 @@
-//! What can be wrong with a configuration, in one sentence each.
+//! Configuration errors and their suggested remedies.
 
 use std::path::PathBuf;
 
@@ -99,7 +99,7 @@ impl ConfigError {
                 Some(Remedy::set("leave it at its default", name, &setting.default))
             }
             ConfigError::Together { instead: Some((setting, value)), .. } => {
-                Some(Remedy::set("let them go together", setting, value))
+                Some(Remedy::set("resolve the conflict", setting, value))
             }
             _ => None,
         }

@@ -1,5 +1,4 @@
-//! What the fuzz target of the configuration checks (`fuzz/README.md`); a test repeats it with its
-//! corpus.
+//! Fuzz entry point for configuration files (`fuzz/README.md`). A test replays its corpus.
 
 use std::path::Path;
 

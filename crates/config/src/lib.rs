@@ -1,5 +1,4 @@
-//! The configuration of a node: flags win over the environment, the environment over the file,
-//! the file over the defaults.
+//! Node configuration. In order of precedence: flags, environment, file, defaults.
 //!
 //! One table ([`settings`]) holds every setting; the command line, `kvorum config check`, the
 //! list in `docs/configuration.md` and the example file are made from it.
@@ -54,7 +53,7 @@ const SHOWCASE_KEYSPACE: &str = "eventual";
 /// The name of a gateway that is told none. Several may have it.
 pub const GATEWAY: &str = "gateway";
 
-/// Every setting, in the order in which people read about them.
+/// Every setting, in documentation order.
 #[must_use]
 pub fn settings() -> &'static [Setting] {
     static ALL: LazyLock<Vec<Setting>> = LazyLock::new(|| {

@@ -1,4 +1,4 @@
-//! Putting a configuration together from flags, environment and file.
+//! Loads a configuration from flags, environment and file.
 
 use std::fmt;
 use std::fs::File;
@@ -18,7 +18,7 @@ const FILE: &str = "KVORUM_CONFIG";
 const OF_COMMANDS: [&str; 5] =
     ["KVORUM_ENDPOINT", "KVORUM_USER", "KVORUM_PASSWORD_FILE", "KVORUM_TOKEN", "KVORUM_TOKEN_FILE"];
 
-/// Where a value came from.
+/// The origin of a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
     /// Nobody said anything.
@@ -42,7 +42,7 @@ impl fmt::Display for Source {
     }
 }
 
-/// What a user gave: the raw material of a [`Config`].
+/// The unparsed inputs of a [`Config`].
 #[derive(Clone, Debug, Default)]
 pub struct Given {
     /// Values of flags by the names of their settings.
@@ -239,7 +239,7 @@ fn setting_of(
             name: setting.name,
             text: showable(setting, value.to_string()),
             source_of_it,
-            why: "a text, a number, a truth value or a list of texts is needed".to_owned(),
+            why: "expected a string, a number, a boolean or a list of strings".to_owned(),
         }),
     }
 }

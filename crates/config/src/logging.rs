@@ -1,14 +1,14 @@
-//! The settings of the log that people read.
+//! Logging settings.
 
 use crate::Setting;
 use crate::parse::{self, LOG_FORMATS, LOG_LEVELS};
 
-/// The settings, in the order in which people read about them.
+/// The settings, in documentation order.
 pub(crate) static SETTINGS: [Setting; 3] = [
     Setting {
         name: "log_level",
         compat: &[],
-        help: "The least that is logged: `error`, `warn`, `info`, `debug` or `trace`.",
+        help: "The minimum log level: `error`, `warn`, `info`, `debug` or `trace`.",
         default: "info, or debug with `debug_log`",
         switch: false,
         apply: |config, text| {
@@ -19,7 +19,7 @@ pub(crate) static SETTINGS: [Setting; 3] = [
     Setting {
         name: "log_format",
         compat: &[],
-        help: "The form of a line of the log: `text` or `json`.",
+        help: "The log format: `text` or `json`.",
         default: "text",
         switch: false,
         apply: |config, text| {

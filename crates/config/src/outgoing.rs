@@ -1,4 +1,4 @@
-//! The settings of servers that a node calls itself: the collector of traces, and whom to trust.
+//! Settings of outgoing connections: the OTLP collector and the trusted CAs.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use kvorum_tls::ClientTls;
 
 use crate::{Config, Setting, optional, parse};
 
-/// What is configured about servers that a node calls.
+/// Settings of outgoing connections.
 #[derive(Clone, Debug)]
 pub(crate) struct Outgoing {
     collector: Option<Uri>,
@@ -28,10 +28,10 @@ impl Config {
         self.outgoing.collector.as_ref().map(|collector| (collector, self.outgoing.ratio))
     }
 
-    /// How connections to a server are encrypted on which `protocol` is spoken; nothing for `http://`.
+    /// How connections to a server are encrypted on which `protocol` is spoken; `None` for `http://`.
     ///
     /// # Errors
-    /// What is wrong with the authorities that are to be trusted, in a sentence.
+    /// What is wrong with the CAs that are to be trusted, in a sentence.
     pub fn tls_to(&self, server: &Uri, protocol: &str) -> Result<Option<ClientTls>, String> {
         if server.scheme_str() != Some("https") {
             return Ok(None);
@@ -41,13 +41,13 @@ impl Config {
     }
 }
 
-/// The settings, in the order in which people read about them.
+/// The settings, in documentation order.
 pub(crate) static SETTINGS: [Setting; 3] = [
     Setting {
         name: "otlp_endpoint",
         compat: &[],
-        help: "The collector that traces of requests are sent to, by OTLP over gRPC: \
-               `http://host:4317`, or https://. None are made without it.",
+        help: "The OTLP/gRPC collector for request traces: `http://host:4317`, or https://. \
+               Tracing is off without it.",
         default: "",
         switch: false,
         apply: |config, text| {
@@ -58,8 +58,8 @@ pub(crate) static SETTINGS: [Setting; 3] = [
     Setting {
         name: "otlp_ratio",
         compat: &[],
-        help: "Which share of the requests is traced, from 0 to 1. Calls of gRPC and HTTP that come \
-               with a `traceparent` are traced if that says so.",
+        help: "The trace sampling ratio, from 0 to 1. gRPC and HTTP requests with a `traceparent` \
+               follow its sampled flag.",
         default: "0.01",
         switch: false,
         apply: |config, text| parse::ratio(text).map(|ratio| config.outgoing.ratio = ratio),
@@ -68,8 +68,8 @@ pub(crate) static SETTINGS: [Setting; 3] = [
     Setting {
         name: "https_ca",
         compat: &[],
-        help: "The authorities that are trusted where this node calls a server by https:// \
-               (`jwt_keys`, `otlp_endpoint`), a PEM file; those of the operating system when absent.",
+        help: "A PEM file of CAs trusted for outgoing HTTPS (`jwt_keys`, `otlp_endpoint`). \
+               Defaults to the system's trust store.",
         default: "",
         switch: false,
         apply: |config, text| parse::path(text).map(|path| config.outgoing.ca = Some(path)),

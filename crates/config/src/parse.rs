@@ -1,4 +1,4 @@
-//! The values of settings as texts: what each kind accepts, and how it is written.
+//! Parsing and formatting of setting values.
 
 use std::fs::File;
 use std::net::{IpAddr, Ipv4Addr};
@@ -16,7 +16,7 @@ pub const FIRST_NODE: NodeId = match NodeId::new(1) {
     None => unreachable!(),
 };
 
-/// How chatty the log is.
+/// The log level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogLevel {
     Error,
@@ -47,7 +47,7 @@ pub const LOG_LEVELS: [(&str, LogLevel); 5] = [
     ("trace", LogLevel::Trace),
 ];
 
-/// The form of a line of the log.
+/// The log format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogFormat {
     Text,
@@ -73,7 +73,7 @@ pub const ENGINES: [(&str, EngineKind); 4] = [
     ("sqlite", EngineKind::Sqlite),
 ];
 
-/// What a text may be instead.
+/// A parsed value, or a description of the expected input.
 type Parsed<T> = Result<T, String>;
 
 pub fn node_num(text: &str) -> Parsed<NodeId> {
@@ -100,7 +100,7 @@ pub fn word(text: &str) -> Parsed<String> {
 }
 
 pub fn path(text: &str) -> Parsed<PathBuf> {
-    if text.is_empty() { Err("a path is not empty".to_owned()) } else { Ok(text.into()) }
+    if text.is_empty() { Err("the path must not be empty".to_owned()) } else { Ok(text.into()) }
 }
 
 pub fn address(text: &str) -> Parsed<IpAddr> {
@@ -135,7 +135,7 @@ pub fn flag(text: &str) -> Parsed<bool> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "1" | "yes" | "on" => Ok(true),
         "false" | "0" | "no" | "off" => Ok(false),
-        _ => Err("it is true or false".to_owned()),
+        _ => Err("expected true or false".to_owned()),
     }
 }
 
@@ -164,7 +164,7 @@ pub fn server(text: &str) -> Parsed<Uri> {
     let uri = uri.ok_or("an address that begins with http:// or https:// is needed")?;
     // It is shown and logged.
     if uri.authority().is_some_and(|authority| authority.as_str().contains('@')) {
-        return Err("an address holds no user and no password".to_owned());
+        return Err("the URL must not contain a user or password".to_owned());
     }
     Ok(uri)
 }
@@ -254,7 +254,7 @@ pub fn secret(text: &str) -> Parsed<Secret> {
     // A BOM is not part of the secret, unless the secret is long enough only with it.
     let mut forms = [text::trim(text), text].into_iter();
     let secret = forms.find_map(|form| Secret::new(form.as_bytes().to_vec().into()));
-    secret.ok_or_else(|| format!("a secret has at least {} bytes", Secret::LEAST_BYTES))
+    secret.ok_or_else(|| format!("the secret must have at least {} bytes", Secret::LEAST_BYTES))
 }
 
 /// The secret that a file holds.
@@ -270,7 +270,7 @@ pub fn choice<T: Copy>(text: &str, names: &[(&str, T)]) -> Parsed<T> {
     let found = names.iter().find(|(name, _)| name.eq_ignore_ascii_case(text));
     found.map(|(_, value)| *value).ok_or_else(|| {
         let names: Vec<&str> = names.iter().map(|(name, _)| *name).collect();
-        format!("it is one of {}", names.join(", "))
+        format!("expected one of {}", names.join(", "))
     })
 }
 

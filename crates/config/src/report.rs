@@ -1,4 +1,4 @@
-//! Telling people what is configured.
+//! The report of `kvorum config check`.
 
 use crate::{Config, Setting, Source, settings};
 
@@ -13,7 +13,7 @@ impl Config {
             report += &format!("{name} = {value}\n    from: {source}\n    {help}\n");
         }
         for name in self.unknown_variables() {
-            report += &format!("warning: {name} in the environment is no setting\n");
+            report += &format!("warning: {name} in the environment is not a setting\n");
         }
         report
     }

@@ -1,8 +1,8 @@
-//! What a setting is.
+//! The definition of a setting.
 
 use crate::Config;
 
-/// A setting: its names, its meaning, and its place in a [`Config`].
+/// A setting: its names, its help, and its accessors on a [`Config`].
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {
     /// Its name in the file; the flag has dashes for underscores, the environment `KVORUM_` and

@@ -1,4 +1,4 @@
-//! The settings that have no table of their own.
+//! Node, network, cluster and storage settings.
 
 use kvorum_core::{Mode, limits};
 
@@ -10,7 +10,7 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "node_num",
         compat: &["NODE_NUM"],
-        help: "The number of this node, unique in the cluster and the same for ever.",
+        help: "The id of this node. It must be unique in the cluster and never change.",
         default: "1",
         switch: false,
         apply: |config, text| parse::node_num(text).map(|id| config.node_num = id),
@@ -19,8 +19,8 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "weight",
         compat: &[],
-        help: "1 for a node that keeps data. 0 for a gateway, which keeps none and passes requests on: \
-               start as many as you like, without numbers. There are no other weights yet.",
+        help: "1 for a storage node. 0 for a gateway, which stores no data, forwards requests and \
+               needs no `node_num`. Other weights are not supported.",
         default: "1",
         switch: false,
         apply: |config, text| parse::weight(text).map(|weight| config.weight = weight),
@@ -38,7 +38,7 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "cluster",
         compat: &[],
-        help: "The name of the cluster. Nodes of another name are refused.",
+        help: "The name of the cluster. Nodes with a different cluster name are refused.",
         default: "kvorum",
         switch: false,
         apply: |config, text| parse::word(text).map(|name| config.cluster = name),
@@ -47,7 +47,7 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "data_dir",
         compat: &["DATA_DIR"],
-        help: "Where the data lives. One node uses a directory at a time.",
+        help: "The data directory. Only one node can use it at a time.",
         default: "data/node{node_num}",
         switch: false,
         apply: |config, text| parse::path(text).map(|path| config.data_dir = Some(path)),
@@ -56,8 +56,8 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "bind",
         compat: &[],
-        help: "The IP address of all listeners, or `localhost`. One that others can reach needs TLS and \
-               users, or `insecure`.",
+        help: "The IP address of all listeners, or `localhost`. A non-loopback address requires \
+               TLS and authentication, or `insecure`.",
         default: "127.0.0.1",
         switch: false,
         apply: |config, text| parse::address(text).map(|address| config.bind = address),
@@ -75,7 +75,7 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "insecure",
         compat: &[],
-        help: "Allows listeners that others can reach although nobody has to say who they are.",
+        help: "Allows non-loopback listeners without TLS or authentication.",
         default: "false",
         switch: true,
         apply: |config, text| parse::flag(text).map(|on| config.insecure = on),
@@ -93,7 +93,7 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "grpc_port",
         compat: &["GRPC_PORT"],
-        help: "The port of gRPC, for clients and for the introductions of other nodes.",
+        help: "The gRPC port, for clients and peer discovery.",
         default: "50051",
         switch: false,
         apply: |config, text| parse::port(text).map(|port| config.grpc_port = port),
@@ -102,7 +102,7 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "http_port",
         compat: &["GOSSIP_PORT"],
-        help: "The port of HTTP: REST, health, membership, metrics.",
+        help: "The HTTP port: REST, health, membership, metrics.",
         default: "8001",
         switch: false,
         apply: |config, text| parse::port(text).map(|port| config.http_port = port),
@@ -111,7 +111,7 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "peer_port",
         compat: &[],
-        help: "The port of the streams between nodes.",
+        help: "The port for replication between nodes.",
         default: "51051",
         switch: false,
         apply: |config, text| parse::port(text).map(|port| config.peer_port = port),
@@ -120,7 +120,7 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "gossip_port",
         compat: &[],
-        help: "The UDP port by which nodes watch over each other.",
+        help: "The UDP port for gossip and failure detection.",
         default: "{http_port}",
         switch: false,
         apply: |config, text| parse::port(text).map(|port| config.gossip_port = Some(port)),
@@ -129,8 +129,8 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "cluster_secret",
         compat: &[],
-        help: "What all nodes of the cluster know and nobody else, at least 16 bytes: gossip that \
-               was not sealed with it is dropped. Not for a flag, which others can read.",
+        help: "The shared secret that authenticates nodes and gossip, at least 16 bytes. Avoid the \
+               flag: other processes can read it.",
         default: "",
         switch: false,
         apply: |config, text| {
@@ -144,8 +144,7 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "cluster_secret_file",
         compat: &[],
-        help: "A file that holds the secret, instead of `cluster_secret`. White space around it \
-               does not count.",
+        help: "A file that contains `cluster_secret`. Surrounding whitespace is ignored.",
         default: "",
         switch: false,
         apply: |config, text| {
@@ -164,8 +163,8 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "max_connections",
         compat: &[],
-        help: "How many connections each port keeps open; fewer where the process may not open \
-               enough files. The next one is refused.",
+        help: "The connection limit of each port. It is lowered if the open file limit requires \
+               it.",
         default: "10000",
         switch: false,
         apply: |config, text| parse::number(text, 1, 1_000_000).map(|n| config.max_connections = n),
@@ -186,9 +185,9 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "peers",
         compat: &["PEERS"],
-        help: "The nodes of the cluster by their gRPC addresses, with or without this one: \
-               `host:port,host:port` or `1=host:port,2=host:port`. None for a cluster of one. \
-               The list is fixed when the cluster is born.",
+        help: "The gRPC addresses of the cluster's nodes, with or without this one: \
+               `host:port,host:port` or `1=host:port,2=host:port`. Empty for a single node. Fixed \
+               at bootstrap.",
         default: "",
         switch: false,
         apply: |config, text| config.parse_peers(text).map(|peers| config.peers = peers),
@@ -197,8 +196,7 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "gossip_peers",
         compat: &["GOSSIP_PEERS"],
-        help: "The nodes of the cluster by their gossip addresses, which are those of HTTP: used as \
-               `peers` is where that names nobody.",
+        help: "The gossip (HTTP) addresses of the cluster's nodes. Used if `peers` is empty.",
         default: "",
         switch: false,
         apply: |config, text| config.parse_peers(text).map(|peers| config.gossip_peers = peers),
@@ -207,7 +205,7 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "total_nodes",
         compat: &["TOTAL_NODES"],
-        help: "How many nodes the cluster has. A list of peers that does not fit is refused.",
+        help: "The expected number of nodes. A peer list that disagrees is refused.",
         default: "",
         switch: false,
         apply: |config, text| parse::number(text, 1, 1000).map(|n| config.total_nodes = Some(n)),
@@ -216,8 +214,8 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "replication_factor",
         compat: &["REPLICATION_FACTOR"],
-        help: "How many nodes hold each key; three, or as many as there are, when absent. \
-               Fixed when the cluster is born.",
+        help: "Replicas per key. Defaults to 3, or the number of nodes if lower. Fixed at \
+               bootstrap.",
         default: "",
         switch: false,
         apply: |config, text| {
@@ -228,8 +226,8 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "default_mode",
         compat: &[],
-        help: "How the copies of the keyspace `default` agree: `strong` (linearizable) or \
-               `eventual` (leaderless, last write wins). Fixed when the cluster is born.",
+        help: "The consistency mode of the keyspace `default`: `strong` (linearizable) or \
+               `eventual` (leaderless, last write wins). Fixed at bootstrap.",
         default: "strong",
         switch: false,
         apply: |config, text| {
@@ -240,7 +238,7 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "showcase",
         compat: &[],
-        help: "Gives a new cluster the keyspace `eventual` beside `default`, as `kvorum dev` does.",
+        help: "Also creates the keyspace `eventual` at bootstrap, as `kvorum dev` does.",
         default: "false",
         switch: true,
         apply: |config, text| parse::flag(text).map(|on| config.showcase = on),
@@ -249,8 +247,8 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "compat_keyspace",
         compat: &[],
-        help: "The keyspace of requests that cannot name one: the interfaces of the reference \
-               systems. It is `default`, or `eventual` where the cluster has that.",
+        help: "The keyspace of the compatibility APIs, whose requests cannot name one: `default`, \
+               or `eventual` if it exists.",
         default: "default",
         switch: false,
         apply: |config, text| parse::word(text).map(|name| config.compat_keyspace = name),
@@ -259,7 +257,8 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "max_value",
         compat: &[],
-        help: "The longest value, up to 16MiB. The same on every node.",
+        help: "The maximum value size, up to 16MiB; strong keyspaces take at most 8MiB. Must be \
+               the same on every node.",
         default: "1MiB",
         switch: false,
         apply: |config, text| {
@@ -271,7 +270,7 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "wal_sync",
         compat: &[],
-        help: "Where the log is synced: `inline` (best on few cores), `thread` (best on many \
+        help: "Where the WAL fsync runs: `inline` (best on few cores), `thread` (best on many \
                cores or slow disks) or `auto`.",
         default: "auto",
         switch: false,
@@ -281,9 +280,9 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "segment_size",
         compat: &[],
-        help: "The size of the files of the log, from 256KiB to 1GiB. With less than 44MiB, commands of \
-               strong keyspaces that build on a value, such as `APPEND` and `EXPIRE`, are refused: \
-               they may write 8MiB at once.",
+        help: "The size of a log segment, from 256KiB to 1GiB. Below 44MiB, read-modify-write \
+               commands of strong keyspaces, such as `APPEND` and `EXPIRE`, are refused: they may \
+               write 8MiB at once.",
         default: "64MiB",
         switch: false,
         apply: |config, text| {
@@ -294,10 +293,9 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "engine",
         compat: &[],
-        help: "What holds the index of all keys: `log`, which keeps it in memory and is fastest, or \
-               a table on the disk, for more keys than memory holds: `redb` (a B-tree), `fjall` (a \
-               log-structured merge tree) or `sqlite`. Values are in the log in any case. Fixed when \
-               the node is born.",
+        help: "The index engine: `log` (in memory, fastest), or on disk for more keys than fit in \
+               memory: `redb` (a B-tree), `fjall` (an LSM tree) or `sqlite`. Values are always in \
+               the log. Fixed when the data directory is created.",
         default: "log",
         switch: false,
         apply: |config, text| parse::choice(text, &ENGINES).map(|engine| config.engine = engine),
@@ -306,9 +304,8 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "index_limit",
         compat: &[],
-        help: "The memory of the index. With the engine `log` it holds every key of this node, and \
-               new keys are refused when it is full. With another one it holds what has changed \
-               lately and what is read often.",
+        help: "The memory limit of the index. With the `log` engine, new keys are refused at the \
+               limit. Other engines use it for recent changes and their cache.",
         default: "1GiB",
         switch: false,
         apply: |config, text| {
@@ -319,8 +316,7 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "max_disk",
         compat: &[],
-        help: "The disk space of this node; 0 for all there is. Writes are refused when it is \
-               used up.",
+        help: "The disk space limit of this node; 0 for none. Writes are refused at the limit.",
         default: "0",
         switch: false,
         apply: |config, text| parse::bytes(text, 0, 1 << 50).map(|size| config.max_disk = size),
@@ -329,8 +325,8 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "anti_entropy_interval",
         compat: &["ANTI_ENTROPY_INTERVAL", "SYNC_INTERVAL"],
-        help: "The seconds between two comparisons with another node, in which both find and \
-               repair what only one of them holds; 0 for never unless it is asked for.",
+        help: "Seconds between anti-entropy rounds, which compare and repair replicas; 0 to run \
+               them only on request.",
         default: "30",
         switch: false,
         apply: |config, text| {
@@ -341,8 +337,8 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "hinted_handoff",
         compat: &[],
-        help: "Remembers which keys of eventual keyspaces a node has missed while it was away, and \
-               sends it what they hold when it is back; without it anti-entropy alone does that.",
+        help: "Records the keys of eventual keyspaces that an unreachable replica missed, and \
+               sends their values when it returns. If off, this is left to anti-entropy.",
         default: "true",
         switch: false,
         apply: |config, text| parse::flag(text).map(|on| config.hinted_handoff = on),
@@ -351,8 +347,8 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "gc_lag",
         compat: &[],
-        help: "How many seconds deletions and expired values of eventual keyspaces are kept at \
-               least, from 31 to 2592000. After that all copies agree to forget them.",
+        help: "The minimum time in seconds, from 31 to 2592000, that eventual keyspaces keep \
+               tombstones and expired values. They are purged once all replicas agree.",
         default: "3600",
         switch: false,
         apply: |config, text| parse::gc_lag(text).map(|span| config.gc_lag = span),
@@ -361,8 +357,8 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "gc_interval",
         compat: &[],
-        help: "The seconds between two attempts of a partition to agree on which deletions are to \
-               be forgotten, from 1 to 86400.",
+        help: "Seconds between a partition's attempts to advance its tombstone GC horizon, from 1 \
+               to 86400.",
         default: "600",
         switch: false,
         apply: |config, text| parse::gc_interval(text).map(|span| config.gc_interval = span),
@@ -371,8 +367,8 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "scrub_rate",
         compat: &[],
-        help: "How many bytes of the log are read again per second, to find damage while other \
-               nodes still have what was lost; 0 for never.",
+        help: "Bytes of the log scrubbed per second, to find corruption while other replicas can \
+               still repair it; 0 disables scrubbing.",
         default: "4MiB",
         switch: false,
         apply: |config, text| parse::bytes(text, 0, 1 << 40).map(|rate| config.scrub_rate = rate),
@@ -381,9 +377,9 @@ pub(crate) static SETTINGS: [Setting; 36] = [
     Setting {
         name: "gossip_interval",
         compat: &["GOSSIP_INTERVAL"],
-        help: "The seconds between two probes of other nodes, from 0.1 to 10; more than 0.5 counts \
-               as 0.5. A node that does not answer is suspect after two to six of them, and down \
-               after at most twenty.",
+        help: "Seconds between failure detector probes, from 0.1 to 10; values above 0.5 count as \
+               0.5. A silent node is suspect after two to six intervals, and down after at most \
+               twenty.",
         default: "0.5",
         switch: false,
         apply: |config, text| {

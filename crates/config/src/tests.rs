@@ -132,7 +132,7 @@ fn impossible_values_are_named_with_their_place_and_what_is_possible() {
         ("KVORUM_HTTP_PORT", "0", "a port is a number from 1 to 65535"),
         ("NODE_NUM", "0", "a node's number lies between 1 and 1048575"),
         ("KVORUM_MAX_VALUE", "17MiB", "a size from 1 to 16MiB"),
-        ("KVORUM_WAL_SYNC", "never", "it is one of auto, inline, thread"),
+        ("KVORUM_WAL_SYNC", "never", "expected one of auto, inline, thread"),
         ("PEERS", "nonsense", "neither host:port nor id=host:port"),
         ("REPLICATION_FACTOR", "10", "a number from 1 to 9"),
         ("SYNC_INTERVAL", "-1", "a number of seconds"),
@@ -198,7 +198,7 @@ fn settings_that_do_not_go_together_are_refused() {
         (&[("TOTAL_NODES", "3")], "total_nodes is 3, but the list of peers names 0 nodes"),
         (&[("REPLICATION_FACTOR", "3"), ("PEERS", "a:1")], "at most 2 nodes"),
         (&[("KVORUM_MAX_VALUE", "16MiB"), ("KVORUM_SEGMENT_SIZE", "64MiB")], "a quarter"),
-        (&[("KVORUM_COMPAT_KEYSPACE", "elsewhere")], "there are default and eventual"),
+        (&[("KVORUM_COMPAT_KEYSPACE", "elsewhere")], "must be default or eventual"),
         (&[("KVORUM_MAX_DISK", "100MiB")], "eight segments, 512MiB"),
         (
             &[
@@ -208,7 +208,10 @@ fn settings_that_do_not_go_together_are_refused() {
             ],
             "could act as another node",
         ),
-        (&[("KVORUM_JWT_KEYS", "https://user:password@host/keys")], "no password"),
+        (
+            &[("KVORUM_JWT_KEYS", "https://user:password@host/keys")],
+            "not contain a user or password",
+        ),
     ] {
         let error = environment(variables).unwrap_err().to_string();
         assert!(error.contains(message), "{error}");
@@ -221,7 +224,7 @@ fn what_others_can_reach_needs_certificates_and_says_how_to_make_them() {
     let bind = ("KVORUM_BIND", "10.0.0.1");
     let text = refusal(&[bind]);
     assert!(text.contains("`kvorum cert init`") && text.contains("tls_cert"), "{text}");
-    assert!(refusal(&[bind, ("PEERS", "a:1")]).contains("cluster_secret, which seals"));
+    assert!(refusal(&[bind, ("PEERS", "a:1")]).contains("cluster_secret, which authenticates"));
     let cert = ("KVORUM_TLS_CERT", "/nowhere/a.crt");
     assert!(refusal(&[cert]).contains("belong together"));
     let others = [("KVORUM_TLS_KEY", "/nowhere/a.key"), ("KVORUM_TLS_CA", "/nowhere/ca.crt")];
@@ -252,7 +255,7 @@ fn files_with_mistakes_are_named_with_the_line_or_the_setting() {
         ("\ngrpc_port =\u{a0}1\n", "no-break space"),
         ("name = \u{201c}a\u{201d}\n", "typographic quotes"),
         ("grpc_prt = 1\n", "there is no setting \"grpc_prt\" (file /"),
-        ("[peers]\na = 1\n", "a text, a number, a truth value or a list of texts"),
+        ("[peers]\na = 1\n", "a string, a number, a boolean or a list of strings"),
         ("grpc_port = 70000\n", "a port is a number"),
     ] {
         let (_file, given) = file(text);
@@ -282,7 +285,7 @@ fn unknown_variables_with_our_prefix_are_told_and_do_no_harm() {
         Err(error) => panic!("{error}"),
     };
     assert_eq!(config.unknown_variables(), ["KVORUM_BINDS"]);
-    assert!(config.report().contains("KVORUM_BINDS in the environment is no setting"));
+    assert!(config.report().contains("KVORUM_BINDS in the environment is not a setting"));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The settings of TLS and of the secret by which nodes know each other without it.
+//! Settings of TLS and the cluster secret, and the check against insecure listeners.
 
 use std::path::PathBuf;
 
@@ -6,7 +6,7 @@ use kvorum_node::{Files, NodeTls, PeerAddress, Secret};
 
 use crate::{Config, ConfigError, Setting, optional, parse};
 
-/// What is configured about connections.
+/// Transport security settings.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Transport {
     cert: Option<PathBuf>,
@@ -17,14 +17,14 @@ pub(crate) struct Transport {
     pub(crate) former_secret: Option<Secret>,
 }
 
-/// The settings, in the order in which people read about them.
+/// The settings, in documentation order.
 pub(crate) static SETTINGS: [Setting; 4] = [
     Setting {
         name: "tls_cert",
         compat: &[],
-        help: "The certificate of this node, a PEM file that `kvorum cert issue` makes. With it every \
-               port speaks TLS, and only who has a certificate of the cluster can act as a node. \
-               Read again when it changes, like the two below.",
+        help: "This node's certificate, a PEM file from `kvorum cert issue`. Enables TLS on every \
+               port and mutual TLS between nodes. Reloaded on change, as are `tls_key` and \
+               `tls_ca`.",
         default: "",
         switch: false,
         apply: |config, text| parse::path(text).map(|path| config.transport.cert = Some(path)),
@@ -33,7 +33,7 @@ pub(crate) static SETTINGS: [Setting; 4] = [
     Setting {
         name: "tls_key",
         compat: &[],
-        help: "The key of that certificate, a PEM file that nobody else may read.",
+        help: "The private key of `tls_cert`, a PEM file. Keep it unreadable to other users.",
         default: "",
         switch: false,
         apply: |config, text| parse::path(text).map(|path| config.transport.key = Some(path)),
@@ -42,8 +42,7 @@ pub(crate) static SETTINGS: [Setting; 4] = [
     Setting {
         name: "tls_ca",
         compat: &[],
-        help: "The authorities whose certificates are accepted, a PEM file: one, and a second one \
-               while it takes over.",
+        help: "A PEM file with the trusted CA certificate, or two during a CA rotation.",
         default: "",
         switch: false,
         apply: |config, text| parse::path(text).map(|path| config.transport.ca = Some(path)),
@@ -52,8 +51,8 @@ pub(crate) static SETTINGS: [Setting; 4] = [
     Setting {
         name: "former_cluster_secret",
         compat: &[],
-        help: "The secret before `cluster_secret`, accepted from nodes that do not know the new one \
-               yet. Not for a flag, which others can read.",
+        help: "The previous `cluster_secret`, still accepted during a rotation. Avoid the flag: \
+               other processes can read it.",
         default: "",
         switch: false,
         apply: |config, text| {
@@ -68,7 +67,7 @@ fn shown(path: Option<&PathBuf>) -> String {
 }
 
 impl Config {
-    /// The certificate of the node, read from its files; nothing without TLS.
+    /// The certificate of the node, read from its files; `None` without TLS.
     ///
     /// # Errors
     /// [`ConfigError::Together`] if the files are of no use to this node.
@@ -79,7 +78,7 @@ impl Config {
         tls.map(Some).map_err(|error| ConfigError::together(error.to_string()))
     }
 
-    /// Where the certificate of the node lies; nothing without TLS.
+    /// Where the certificate of the node lies; `None` without TLS.
     ///
     /// # Errors
     /// [`ConfigError::Together`] if only some of the files are named.
@@ -96,8 +95,8 @@ impl Config {
     }
 
     /// The names by which pages in browsers may ask a node that does not want to know who asks, beside
-    /// those of this machine; nothing if others are meant to reach it, by whatever name.
-    pub fn names_for_browsers(&self) -> Option<Vec<String>> {
+    /// those of this machine; `None` if others are meant to reach it, by whatever name.
+    pub fn allowed_hosts(&self) -> Option<Vec<String>> {
         let is_private = self.bind.is_loopback() && !self.insecure && !self.users.are_required();
         let names = self.host_name.iter().cloned().chain([self.advertise_host()]);
         is_private.then(|| names.filter(|name| !name.is_empty()).collect())
@@ -127,8 +126,8 @@ impl Config {
         let nodes_are_known = encrypted || self.cluster_secret.is_some();
         if self.users.are_required() && self.has_others() && !nodes_are_known {
             return Err(ConfigError::together(
-                "auth is required, but whoever reaches this node could act as another node, which may \
-                 do everything: set cluster_secret (openssl rand -hex 32 makes one) or TLS, or say \
+                "auth is required, but peers are not authenticated, so any client could act as \
+                 another node: set cluster_secret (openssl rand -hex 32 makes one), TLS or \
                  insecure"
                     .to_owned(),
             ));
@@ -144,7 +143,7 @@ impl Config {
             );
         }
         if !self.peers.is_empty() && self.cluster_secret.is_none() {
-            missing.push("cluster_secret, which seals the gossip between nodes");
+            missing.push("cluster_secret, which authenticates gossip");
         }
         if !self.users.are_required() {
             missing.push("auth=required, and users (`kvorum user add`)");

@@ -1,4 +1,4 @@
-//! The settings about users: who has to say who they are, and how that is checked.
+//! Settings of authentication, the audit log and client limits.
 
 use std::fmt;
 use std::fs::File;
@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use http::HeaderValue;
-use kvorum_auth::{Authenticator, ClaimNames, KeySource, LEAST_SECRET, Tokens, TrustedProxies};
+use kvorum_auth::{Authenticator, ClaimNames, KeySource, MIN_SECRET_BYTES, Tokens, TrustedProxies};
 use kvorum_core::text;
 
 use crate::{Config, ConfigError, Setting, parse};
 
-/// What is configured about users.
+/// Authentication settings.
 #[derive(Clone, Debug)]
 pub struct Users {
     required: bool,
@@ -30,7 +30,7 @@ pub struct Users {
     cors_origin: Option<HeaderValue>,
 }
 
-/// The secret of tokens. It is never shown.
+/// The HS256 secret. `Debug` redacts it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct TokenSecret(Arc<[u8]>);
 
@@ -77,7 +77,7 @@ impl Default for Users {
 }
 
 impl Users {
-    /// Whether everybody has to say who they are.
+    /// Whether authentication is required.
     pub const fn are_required(&self) -> bool {
         self.required
     }
@@ -101,10 +101,10 @@ impl Users {
     /// Checks what no setting can tell alone.
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         let wrong = |text: String| Err(ConfigError::together(text));
-        let length = self.secret.as_ref().map_or(LEAST_SECRET, |secret| secret.0.len());
-        if length < LEAST_SECRET && self.json_port.is_none() {
+        let length = self.secret.as_ref().map_or(MIN_SECRET_BYTES, |secret| secret.0.len());
+        if length < MIN_SECRET_BYTES && self.json_port.is_none() {
             return wrong(format!(
-                "jwt_secret has {length} bytes; at least {LEAST_SECRET} are needed (openssl rand \
+                "jwt_secret has {length} bytes; at least {MIN_SECRET_BYTES} are needed (openssl rand \
                  -hex 32 makes one)"
             ));
         }
@@ -148,10 +148,10 @@ impl Config {
         let Users { required, file, secret, keys, issuer, audience, audit_log, .. } = &self.users;
         let requests = self.users.requests_per_address;
         let secret = secret.as_ref().map(TokenSecret::bytes);
-        if secret.is_some_and(|secret| secret.len() < LEAST_SECRET) {
+        if secret.is_some_and(|secret| secret.len() < MIN_SECRET_BYTES) {
             tracing::warn!(
-                "jwt_secret is shorter than {LEAST_SECRET} bytes: only the port of \
-                 legacy_json_port takes its tokens, and whoever guesses it can make them"
+                "jwt_secret is shorter than {MIN_SECRET_BYTES} bytes and may be guessed: its tokens \
+                 are accepted only on legacy_json_port"
             );
         }
         let tokens = Tokens::new(secret, issuer, audience.as_ref().unwrap_or(&self.cluster))
@@ -196,13 +196,12 @@ fn shown(path: Option<&Path>) -> String {
 /// The names of the modes of authentication.
 const MODES: [(&str, bool); 2] = [("off", false), ("required", true)];
 
-/// The settings, in the order in which people read about them.
+/// The settings, in documentation order.
 pub(crate) static SETTINGS: [Setting; 16] = [
     Setting {
         name: "auth",
         compat: &[],
-        help: "Whether clients have to say who they are: `off`, or `required` for everything but \
-               health.",
+        help: "Client authentication: `off`, or `required` for everything except health checks.",
         default: "off",
         switch: false,
         apply: |config, text| {
@@ -213,9 +212,8 @@ pub(crate) static SETTINGS: [Setting; 16] = [
     Setting {
         name: "users_file",
         compat: &[],
-        help: "The file of users and roles, which `kvorum user` and `kvorum role` change. What \
-               changes in it is in force within a second; a mistake is logged, and what was in \
-               force before stays.",
+        help: "The file of users and roles, edited by `kvorum user` and `kvorum role`. Changes \
+               apply within a second; an invalid file is logged and the previous policy is kept.",
         default: "",
         switch: false,
         apply: |config, text| parse::path(text).map(|path| config.users.file = Some(path)),
@@ -224,7 +222,8 @@ pub(crate) static SETTINGS: [Setting; 16] = [
     Setting {
         name: "jwt_secret",
         compat: &[],
-        help: "What signs tokens (HS256), at least 32 bytes. Not for a flag, which others can read.",
+        help: "The HS256 secret for tokens, at least 32 bytes. Avoid the flag: other processes can \
+               read it.",
         default: "",
         switch: false,
         apply: |config, text| {
@@ -238,8 +237,7 @@ pub(crate) static SETTINGS: [Setting; 16] = [
     Setting {
         name: "jwt_secret_file",
         compat: &[],
-        help: "A file that holds the secret, instead of `jwt_secret`. White space around it does \
-               not count.",
+        help: "A file that contains `jwt_secret`. Surrounding whitespace is ignored.",
         default: "",
         switch: false,
         apply: |config, text| {
@@ -258,9 +256,8 @@ pub(crate) static SETTINGS: [Setting; 16] = [
     Setting {
         name: "jwt_keys",
         compat: &[],
-        help: "The public keys of tokens (RS256, ES256) as a JSON Web Key Set: a file, or the \
-               http:// or https:// address of one. It is read again when it changes, or when a \
-               token names a new key.",
+        help: "A JSON Web Key Set for RS256 and ES256 tokens: a file, or an http:// or https:// \
+               URL. Reloaded on change, or when a token names an unknown key.",
         default: "",
         switch: false,
         apply: |config, text| key_source(text).map(|source| config.users.keys = Some(source)),
@@ -273,7 +270,7 @@ pub(crate) static SETTINGS: [Setting; 16] = [
     Setting {
         name: "jwt_issuer",
         compat: &[],
-        help: "Who issues tokens: their claim `iss`.",
+        help: "The required `iss` claim of tokens.",
         default: "kvorum",
         switch: false,
         apply: |config, text| parse::word_or_address(text).map(|name| config.users.issuer = name),
@@ -336,8 +333,8 @@ pub(crate) static SETTINGS: [Setting; 16] = [
     Setting {
         name: "audit_log",
         compat: &[],
-        help: "A file that records failed logins, refusals, what administrators do and changes of \
-               users and keys. `kvorum audit verify` finds out whether somebody changed it.",
+        help: "The audit log file: failed logins, denied requests, admin actions, and changes to \
+               users and keys. `kvorum audit verify` detects tampering.",
         default: "",
         switch: false,
         apply: |config, text| parse::path(text).map(|path| config.users.audit_log = Some(path)),
@@ -346,8 +343,8 @@ pub(crate) static SETTINGS: [Setting; 16] = [
     Setting {
         name: "legacy_json_port",
         compat: &[],
-        help: "The port of the JSON interface of distributed-key-value-store. Its tokens are signed \
-               with `jwt_secret`, which may be short there, and need no end.",
+        help: "The port of the JSON interface of distributed-key-value-store. Its tokens are \
+               signed with `jwt_secret`, which may be short for this port, and need no expiry.",
         default: "",
         switch: false,
         apply: |config, text| parse::port(text).map(|port| config.users.json_port = Some(port)),
@@ -356,8 +353,8 @@ pub(crate) static SETTINGS: [Setting; 16] = [
     Setting {
         name: "max_connections_per_address",
         compat: &[],
-        help: "How many connections each port for clients keeps open for one address, or for one \
-               network /64 of IPv6; 0 for no such limit. Clients behind a proxy share its address.",
+        help: "The connection limit per address (or IPv6 /64) on each client port; 0 for none. \
+               Clients behind a proxy share its address.",
         default: "half of max_connections",
         switch: false,
         apply: |config, text| {
@@ -368,9 +365,9 @@ pub(crate) static SETTINGS: [Setting; 16] = [
     Setting {
         name: "requests_per_address",
         compat: &[],
-        help: "How many requests each address, or network /64 of IPv6, may make per second at this node, \
-               beside questions for its health; 0 for no limit. A second's worth may come at once. Each \
-               command of the Redis protocol counts, and each request of HTTP and call of gRPC.",
+        help: "The rate limit per address (or IPv6 /64) on this node, in requests per second with \
+               a one-second burst; 0 for none. Counts Redis commands, HTTP requests and gRPC \
+               calls, except health checks.",
         default: "0",
         switch: false,
         apply: |config, text| {
@@ -382,8 +379,8 @@ pub(crate) static SETTINGS: [Setting; 16] = [
     Setting {
         name: "cors_origin",
         compat: &["CORS_ALLOWED_ORIGIN"],
-        help: "Whose pages may use the paths under `/api/` from a browser, beside the node's own: an \
-               origin such as `http://localhost:5173`, or `*` for all where nobody has to log in.",
+        help: "The CORS origin allowed on the paths under `/api/`, such as \
+               `http://localhost:5173`, or `*` if `auth` is off.",
         default: "",
         switch: false,
         apply: |config, text| origin(text).map(|origin| config.users.cors_origin = Some(origin)),

@@ -1,12 +1,11 @@
-//! ACL: who the client is, and for administrators who the others are. Users are changed in their
-//! file, not here.
+//! The read-only ACL subcommands. Users are changed in the users file.
 
 use kvorum_auth::User;
 use kvorum_core::{Grant, Permissions, Verbs};
 
 use crate::call::{Call, Handled, Step};
-use crate::describe::{categories, every_command};
 use crate::error::ErrorReply;
+use crate::introspection::{categories, every_command};
 
 /// redis-server's categories, as far as commands here have them.
 const CATEGORIES: [&str; 9] =
@@ -14,7 +13,7 @@ const CATEGORIES: [&str; 9] =
 
 /// `ACL WHOAMI`
 pub(crate) fn whoami(call: &mut Call<'_, '_>) -> Handled {
-    call.reply.bulk(call.calls.actor.name().as_bytes());
+    call.reply.bulk(call.calls.principal.name().as_bytes());
     Ok(Step::Replied)
 }
 
@@ -40,9 +39,9 @@ pub(crate) fn cat(call: &mut Call<'_, '_>) -> Handled {
 
 /// `ACL USERS`
 pub(crate) fn users(call: &mut Call<'_, '_>) -> Handled {
-    let policy = call.calls.actor.authenticator.policy();
+    let policy = call.calls.principal.authenticator.policy();
     let mut names: Vec<&str> = policy.users().map(|(name, _)| name).collect();
-    if !call.calls.actor.authenticator.is_required() {
+    if !call.calls.principal.authenticator.is_required() {
         names = vec!["default"];
     }
     call.reply.array(names.len());
@@ -52,7 +51,7 @@ pub(crate) fn users(call: &mut Call<'_, '_>) -> Handled {
 
 /// `ACL LIST`: a line for each user, in redis-server's form. Hashes of passwords are not told.
 pub(crate) fn list(call: &mut Call<'_, '_>) -> Handled {
-    let policy = call.calls.actor.authenticator.policy();
+    let policy = call.calls.principal.authenticator.policy();
     let line = |(name, user): (&str, &User)| {
         let login = policy.log_in(name);
         let permissions = login.as_ref().ok().and_then(|login| login.identity.permissions());
@@ -62,7 +61,7 @@ pub(crate) fn list(call: &mut Call<'_, '_>) -> Handled {
             .to_owned()
     };
     let mut lines: Vec<String> = policy.users().map(line).collect();
-    if !call.calls.actor.authenticator.is_required() {
+    if !call.calls.principal.authenticator.is_required() {
         lines = vec!["user default on nopass ~* &* +@all".to_owned()];
     }
     call.reply.array(lines.len());
@@ -72,7 +71,7 @@ pub(crate) fn list(call: &mut Call<'_, '_>) -> Handled {
 
 /// `ACL GETUSER name`
 pub(crate) fn getuser(call: &mut Call<'_, '_>) -> Handled {
-    let policy = call.calls.actor.authenticator.policy();
+    let policy = call.calls.principal.authenticator.policy();
     let name = String::from_utf8_lossy(call.arg(2)).into_owned();
     let Some(user) = policy.user(&name) else {
         call.reply.null();

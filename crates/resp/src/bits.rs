@@ -1,11 +1,11 @@
-//! Commands about the bits of values: SETBIT, GETBIT, BITCOUNT.
+//! Bitmap commands: SETBIT, GETBIT, BITCOUNT.
 
 use kvorum_core::{Action, Step};
 
 use crate::call::Call;
 use crate::error::ErrorReply;
 use crate::plan::{Plan, Planned, number};
-use crate::rewrite::range;
+use crate::read_modify_write::range;
 
 /// redis-server takes no bit of a value of more than 512 MiB.
 const MAX_OFFSET: u64 = 512 << 23;

@@ -1,4 +1,4 @@
-//! The execution of one command: what a handler gets, and what it can come to.
+//! The context and result of a command handler.
 
 use bytes::Bytes;
 use kvorum_core::{Op, limits};
@@ -11,7 +11,7 @@ use crate::queue::{Calls, Job, Late, Render};
 use crate::server::Server;
 use crate::table::Command;
 
-/// What a handler works with.
+/// The context of a handler.
 pub(crate) struct Call<'a, 'p> {
     /// The row of the table it was found in.
     pub(crate) command: &'static Command,
@@ -29,7 +29,7 @@ pub(crate) struct Call<'a, 'p> {
     pub(crate) max_value: usize,
 }
 
-/// What a command came to. A handler that returns an error has written no reply.
+/// The outcome of a command. A handler that returns an error has written no reply.
 pub(crate) enum Step {
     /// The reply is written.
     Replied,
@@ -40,10 +40,10 @@ pub(crate) enum Step {
     /// One call was submitted.
     One(Render),
     /// All calls of the command were submitted.
-    Many(Box<dyn Job>),
+    MultiKey(Box<dyn Job>),
     /// Calls were submitted, and the commands behind this one wait until it is done. A job that
     /// submits more calls later must be of this kind, or those commands would overtake them.
-    Alone(Box<dyn Job>),
+    Standalone(Box<dyn Job>),
     /// The reply depends on the commands before.
     Late(Late),
 }

@@ -1,4 +1,4 @@
-//! What a connection has chosen: keyspace, consistency, protocol version, name.
+//! Per-connection settings: keyspace, consistency, protocol version, name.
 
 use std::sync::Arc;
 
@@ -8,10 +8,10 @@ use kvorum_node::NodeView;
 use crate::arg::Arg;
 use crate::clients::Entry;
 use crate::error::ErrorReply;
-use crate::queue::Aim;
+use crate::queue::Target;
 use crate::transactions::{Transaction, Watched};
 
-/// Which replies a client wants (`CLIENT REPLY`).
+/// The `CLIENT REPLY` mode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Replies {
     /// All.
@@ -88,10 +88,10 @@ impl Client {
     }
 
     /// Where its commands run.
-    pub(crate) fn aim(&self, node: &dyn NodeView) -> Aim {
+    pub(crate) fn aim(&self, node: &dyn NodeView) -> Target {
         let follows = self.by_any_replica && self.is_strong(node);
         let read = self.read.or(follows.then_some(Consistency::Follower));
-        Aim { keyspace: self.keyspace, read, write: self.write }
+        Target { keyspace: self.keyspace, read, write: self.write }
     }
 
     /// Selects a keyspace by number: 0 is `default`, the others follow in the order of their ids.

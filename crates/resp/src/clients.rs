@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::arg::Arg;
 
-/// What a connection tells about itself; changes seldom.
+/// Rarely changing metadata of a connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Profile {
     /// `CLIENT SETNAME`.

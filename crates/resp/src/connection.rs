@@ -38,7 +38,7 @@ pub(crate) fn quit(call: &mut Call<'_, '_>) -> Handled {
 /// `RESET`
 pub(crate) fn reset(call: &mut Call<'_, '_>) -> Handled {
     call.client.reset();
-    call.calls.actor.leave();
+    call.calls.principal.leave();
     call.reply.version = Version::Resp2;
     call.simple("RESET")
 }
@@ -97,7 +97,7 @@ pub(crate) fn consistency(call: &mut Call<'_, '_>) -> Handled {
             let level = level.map_err(|error| ErrorReply::err(error.to_string()))?;
             if word.is("WRITE") && level.is_of_reads() {
                 let known = "the levels of writes are one, quorum and all";
-                return Err(ErrorReply::err(format!("{level} says how to read; {known}")));
+                return Err(ErrorReply::err(format!("{level} is a read level; {known}")));
             }
             Some(level)
         };

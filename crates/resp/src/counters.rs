@@ -1,4 +1,4 @@
-//! Commands that count: INCR and its kin.
+//! Counter commands: the INCR family.
 
 use kvorum_core::{Action, Output, Step};
 

@@ -61,7 +61,7 @@ impl Cursors {
         number
     }
 
-    /// Decodes a cursor; nothing if no node could have issued it.
+    /// Decodes a cursor; `None` if no node could have issued it.
     pub(crate) fn resume(&self, keyspace: KeyspaceId, number: u64) -> Option<Resume> {
         let slot = Slot::new(u16::try_from(number >> ID_BITS).ok()?)?;
         Some(match (self.points.get(&(keyspace, number)), number & ((1 << ID_BITS) - 1)) {

@@ -6,7 +6,7 @@ use kvorum_core::{Op, Outcome, PartitionId, Reply};
 
 use crate::call::{Call, Handled, Step};
 use crate::error::ErrorReply;
-use crate::queue::{Aim, Calls, Finish, Job};
+use crate::queue::{Calls, Finish, Job, Target};
 use crate::scan::layout_unknown;
 use crate::strings::unexpected;
 
@@ -24,11 +24,11 @@ pub(crate) fn dbsize(call: &mut Call<'_, '_>) -> Handled {
     if size.open == 0 {
         return Err(layout_unknown());
     }
-    Ok(Step::Alone(Box::new(size)))
+    Ok(Step::Standalone(Box::new(size)))
 }
 
 struct Size {
-    aim: Aim,
+    aim: Target,
     partitions: vec::IntoIter<PartitionId>,
     open: usize,
     keys: u64,

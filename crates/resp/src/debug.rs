@@ -1,4 +1,4 @@
-//! OBJECT, DEBUG and FUNCTION: what programs that test servers and clients ask for.
+//! OBJECT, DEBUG and FUNCTION, as far as Redis test suites need them.
 
 use kvorum_core::{Action, Item, Step as TxnStep};
 

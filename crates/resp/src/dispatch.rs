@@ -1,4 +1,4 @@
-//! From the words of a command to its row in the table, and to its handler.
+//! Command lookup and dispatch.
 
 use kvorum_core::{Error, limits};
 
@@ -7,7 +7,7 @@ use crate::call::{Call, Handled, Step};
 use crate::error::ErrorReply;
 use crate::parser::{self, Rejection};
 use crate::table::{COMMANDS, Command, Run, index_of};
-use crate::{describe, permission, plan, refused, transactions};
+use crate::{introspection, permission, plan, strong_only, transactions};
 
 /// Bytes of an unknown command that its error repeats.
 const EXCERPT: usize = 128;
@@ -18,7 +18,7 @@ pub(crate) fn is_browser(name: &Arg) -> bool {
     name.is("POST") || name.is("Host:")
 }
 
-/// What a command's name leads to.
+/// The result of a command lookup.
 pub(crate) struct Found {
     /// The index of its row, or of its parent's.
     pub(crate) index: Option<usize>,
@@ -116,16 +116,16 @@ pub(crate) fn execute(call: &mut Call<'_, '_>) -> Handled {
         }
         Run::Strong(plan, advice) => {
             if !call.is_strong() {
-                return Err(refused::command(call, advice));
+                return Err(strong_only::command(call, advice));
             }
             let plan = plan(call)?;
             plan::submit(call, plan)
         }
         Run::Subcommands(subcommands) if call.args.len() > 1 => {
-            describe::help(call.command, subcommands, call.reply);
+            introspection::help(call.command, subcommands, call.reply);
             Ok(Step::Replied)
         }
         // Only COMMAND may stand alone.
-        Run::Subcommands(_) => describe::all(call),
+        Run::Subcommands(_) => introspection::all(call),
     }
 }

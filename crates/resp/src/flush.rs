@@ -1,5 +1,5 @@
-//! FLUSHDB and FLUSHALL: every key is found by a quorum scan and deleted like any other, so that
-//! no replica that was away brings one back.
+//! FLUSHDB and FLUSHALL: a quorum scan and an ordinary delete per key, so that a replica that was
+//! down cannot resurrect keys.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use kvorum_core::{
 
 use crate::call::{Call, Handled, Step};
 use crate::error::ErrorReply;
-use crate::queue::{Aim, Calls, Finish, Job};
+use crate::queue::{Calls, Finish, Job, Target};
 use crate::scan::{behind, layout_unknown};
 use crate::strings::unexpected;
 
@@ -63,7 +63,7 @@ fn start(call: &mut Call<'_, '_>, layout: Arc<Layout>, keyspaces: Vec<KeyspaceId
     if flush.open == 0 {
         return Err(layout_unknown());
     }
-    Ok(Step::Alone(Box::new(flush)))
+    Ok(Step::Standalone(Box::new(flush)))
 }
 
 /// Empties one partition after the other.
@@ -124,7 +124,7 @@ impl Flush {
     fn submit(&mut self, lane: usize, keyspace: KeyspaceId, op: Op, calls: &mut Calls<'_, '_>) {
         // A scan at ONE could miss keys that only other replicas have.
         let read = Some(Consistency::Quorum);
-        let aim = Aim { keyspace, read, write: self.write };
+        let aim = Target { keyspace, read, write: self.write };
         calls.submit(aim, op, u32::try_from(lane).unwrap_or(u32::MAX));
         self.open += 1;
     }

@@ -1,5 +1,5 @@
-//! What the fuzz target of the parser of requests checks (`fuzz/README.md`); a test repeats it with its
-//! corpus. The target takes this file and the parser without the rest of the crate.
+//! Fuzz entry point for the request parser (`fuzz/README.md`). A test replays its corpus. The
+//! target compiles this file and the parser without the rest of the crate.
 
 use bytes::{BufMut, BytesMut};
 

@@ -1,4 +1,4 @@
-//! INFO: the figures of this node in the sections and under the names of redis-server.
+//! INFO: node statistics under redis-server's section and field names.
 
 use std::fmt::Write;
 
@@ -9,7 +9,7 @@ use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
 use crate::connection::REDIS_VERSION;
 
-/// A section: its title and what writes its lines.
+/// A section's title and writer.
 struct Section {
     name: &'static str,
     title: &'static str,
@@ -32,7 +32,7 @@ const SECTIONS: [Section; 11] = [
     Section { name: "kvorum", title: "Kvorum", default: true, write: kvorum },
 ];
 
-/// What the sections are written from.
+/// The inputs of the section writers.
 struct Facts<'a> {
     status: &'a Status,
     server: &'a super::server::Server,

@@ -12,7 +12,7 @@ use crate::queue::Finish;
 /// four bytes and a few nanoseconds per cell, and all other requests wait meanwhile.
 const MAX_CELLS: usize = 1 << 22;
 
-/// What is told of the subsequence.
+/// The options of LCS.
 #[derive(Clone, Copy)]
 struct Options {
     /// Its length instead of itself.
@@ -104,7 +104,7 @@ fn say(table: &Table<'_>, options: Options, finish: &mut Finish<'_>) {
     finish.out.count(length as u64);
 }
 
-/// Bytes that follow each other in both texts.
+/// A contiguous match in both strings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Part {
     /// Where they begin in the first text.
@@ -114,7 +114,7 @@ struct Part {
     len: usize,
 }
 
-/// The lengths of the longest common subsequences of all beginnings of two texts.
+/// The dynamic programming table: LCS lengths of all pairs of prefixes.
 struct Table<'a> {
     a: &'a [u8],
     b: &'a [u8],

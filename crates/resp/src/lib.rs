@@ -1,29 +1,28 @@
-//! The Redis protocol (RESP2 and RESP3), for any Redis client: every node takes every key.
+//! The Redis front end (RESP2 and RESP3). Every node accepts every key, so any Redis client works.
 //!
 //! A [`session`] turns bytes into calls to the node and answers into bytes; it does no I/O and
 //! knows no clock but the node's. What happens to a command, in order:
 //!
 //! 1. [`parser`] reads it, skipping what is too large, and [`dispatch`] finds its row in
 //!    the [`table`];
-//! 2. [`permission`] asks whether its user ([`actor`]) may run it;
-//! 3. its handler ([`strings`], [`many`], [`scan`], …) checks it and submits calls, or replies; or
-//!    it has a [`plan`], one transaction ([`counters`], [`rewrite`], [`lifetime`], [`bits`]), which
-//!    is submitted or, behind MULTI, kept for EXEC ([`transactions`]);
+//! 2. [`permission`] asks whether its user ([`principal`]) may run it;
+//! 3. its handler ([`strings`], [`multi_key`], [`scan`], …) checks it and submits calls, or replies; or
+//!    it has a [`plan`], one transaction ([`counters`], [`read_modify_write`], [`expiry`], [`bits`]), which
+//!    is submitted or, after MULTI, kept for EXEC ([`transactions`]);
 //! 4. [`scheduler`] starts its calls when they cannot overtake earlier ones, and [`queue`] keeps it
 //!    until they are answered and all commands before it have replied;
 //! 5. [`encoder`] writes the reply.
 //!
 //! **Invariant:** replies leave in the order of the commands, whatever the order of the answers.
 //!
-//! **Invariant:** what a connection holds is bounded: the command being read by the largest value
-//! and a slack, waiting requests and unwritten replies by limits at which no more commands are
-//! executed, and the [`backlog`] by the node's budget for client buffers.
+//! **Invariant:** a connection's memory is bounded: the command being parsed by the largest value
+//! plus slack, pending requests and unwritten replies by backpressure, and the [`backlog`] by the
+//! node's budget for client buffers.
 //!
 //! **Invariant:** every error says whether anything was executed ([`error`] holds the table), or
 //! is redis-server's own text for a command that is wrong in itself.
 
 mod acl;
-mod actor;
 mod admin;
 mod arg;
 mod backlog;
@@ -36,33 +35,34 @@ mod counters;
 mod cursors;
 mod dbsize;
 mod debug;
-mod describe;
 mod dispatch;
 mod encoder;
 mod error;
+mod expiry;
 mod flush;
 #[cfg(test)]
 mod fuzzing;
 mod glob;
 mod info;
 mod inline;
+mod introspection;
 mod lcs;
-mod lifetime;
 mod login;
-mod many;
+mod multi_key;
 mod parser;
 mod permission;
 mod plan;
+mod principal;
 mod queue;
-mod refused;
+mod read_modify_write;
 mod reply_budget;
-mod rewrite;
 mod scan;
 mod scheduler;
 mod server;
 mod session;
 mod slow_log;
 mod strings;
+mod strong_only;
 mod table;
 mod transactions;
 

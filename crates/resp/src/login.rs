@@ -1,6 +1,6 @@
-//! AUTH and HELLO: who is at the other end, and in which version of the protocol it speaks.
+//! AUTH and HELLO: authentication and protocol negotiation.
 //!
-//! A password is checked beside the shard thread: the commands behind the login wait for it.
+//! Passwords are verified off the shard thread; later commands wait for the result.
 
 use std::sync::{Arc, OnceLock};
 
@@ -18,14 +18,14 @@ use crate::queue::{Calls, Finish, Job};
 /// The user of logins that name none.
 const DEFAULT_USER: &str = "default";
 
-/// What a client showed: a user, the keyspace behind its `@`, a password.
-struct Shown {
+/// The presented user, keyspace (after `@`) and password.
+struct LoginArgs {
     user: String,
     keyspace: Option<String>,
     password: Vec<u8>,
 }
 
-/// What a login is answered with.
+/// The kind of reply to a login.
 enum Answer {
     /// `AUTH`: OK.
     Ok,
@@ -35,7 +35,7 @@ enum Answer {
 
 /// `AUTH [user[@keyspace]] password`
 pub(crate) fn auth(call: &mut Call<'_, '_>) -> Handled {
-    let required = call.calls.actor.authenticator.is_required();
+    let required = call.calls.principal.authenticator.is_required();
     let shown = match call.args_from(1) {
         [_] if !required => {
             return Err(ErrorReply::err(
@@ -85,7 +85,7 @@ pub(crate) fn hello(call: &mut Call<'_, '_>) -> Handled {
     let answer = Answer::Greeting { version, name };
     match login {
         Some(shown) => log_in(call, shown, answer),
-        None if call.calls.actor.is_stranger() => {
+        None if call.calls.principal.is_stranger() => {
             let text = "HELLO must be called with the client already authenticated, otherwise the \
                         HELLO <proto> AUTH <user> <pass> option can be used to authenticate the \
                         client and select the RESP protocol version at the same time";
@@ -98,46 +98,46 @@ pub(crate) fn hello(call: &mut Call<'_, '_>) -> Handled {
     }
 }
 
-fn shown(call: &Call<'_, '_>, login: &Arg, password: &Arg) -> Shown {
+fn shown(call: &Call<'_, '_>, login: &Arg, password: &Arg) -> LoginArgs {
     let login = login.text();
     // A user name may itself contain an `@`, as e-mail addresses do.
-    let is_user = call.calls.actor.authenticator.policy().user(&login).is_some();
+    let is_user = call.calls.principal.authenticator.policy().user(&login).is_some();
     let (user, keyspace) = match login.rsplit_once('@').filter(|_| !is_user) {
         Some((user, keyspace)) => (user.to_owned(), Some(keyspace.to_owned())),
         None => (login, None),
     };
-    Shown { user, keyspace, password: password.as_slice().to_owned() }
+    LoginArgs { user, keyspace, password: password.as_slice().to_owned() }
 }
 
-fn log_in(call: &mut Call<'_, '_>, shown: Shown, answer: Answer) -> Handled {
-    let Shown { user, keyspace, password } = shown;
-    let actor = &mut *call.calls.actor;
+fn log_in(call: &mut Call<'_, '_>, shown: LoginArgs, answer: Answer) -> Handled {
+    let LoginArgs { user, keyspace, password } = shown;
+    let principal = &mut *call.calls.principal;
     // Before the password is checked: who is removed meanwhile does not stay.
-    let generation = actor.authenticator.generation();
-    let known = if actor.authenticator.is_required() {
-        actor.authenticator.remembered(&user, &password)
+    let generation = principal.authenticator.generation();
+    let known = if principal.authenticator.is_required() {
+        principal.authenticator.remembered(&user, &password)
     } else if user == DEFAULT_USER {
         // Without users the default one may give any password.
-        Some(actor.authenticator.stranger())
+        Some(principal.authenticator.unauthenticated())
     } else {
         return Err(wrong_password());
     };
     if let Some(login) = known {
         select(keyspace.as_deref(), call.client, call.calls.node())?;
-        call.calls.actor.enter(login, generation).map_err(|full| ErrorReply::from(&full))?;
-        note_user(call.client, call.calls.actor.name());
+        call.calls.principal.enter(login, generation).map_err(|full| ErrorReply::from(&full))?;
+        note_user(call.client, call.calls.principal.name());
         answer.say(call.reply, call.client);
         return Ok(Step::Replied);
     }
     let found = Arc::new(OnceLock::new());
-    let (authenticator, from) = (actor.authenticator.clone(), actor.address());
+    let (authenticator, from) = (principal.authenticator.clone(), principal.address());
     let place = Arc::clone(&found);
-    actor.offloaded_task = Some(Box::pin(async move {
+    principal.offloaded_task = Some(Box::pin(async move {
         let shown = Credentials::Password { user, password };
         // Nobody else fills the place.
         let _ = place.set(authenticator.identify(shown, Some(from)).await);
     }));
-    Ok(Step::Alone(Box::new(Entering { found, generation, keyspace, answer })))
+    Ok(Step::Standalone(Box::new(PendingLogin { found, generation, keyspace, answer })))
 }
 
 /// Selects the keyspace that a login names.
@@ -159,7 +159,7 @@ fn wrong_password() -> ErrorReply {
 }
 
 /// A login whose password is being checked.
-struct Entering {
+struct PendingLogin {
     found: Arc<OnceLock<Outcome<Login>>>,
     /// That of the policy when the check began.
     generation: u64,
@@ -167,7 +167,7 @@ struct Entering {
     answer: Answer,
 }
 
-impl Job for Entering {
+impl Job for PendingLogin {
     /// It makes no calls.
     fn answer(&mut self, _: u32, _: Outcome<Reply>, _: &mut Calls<'_, '_>) -> bool {
         true
@@ -180,8 +180,8 @@ impl Job for Entering {
             Some(Err(_)) | None => return Err(wrong_password()),
         };
         select(self.keyspace.as_deref(), finish.client, finish.node)?;
-        finish.actor.enter(login, self.generation).map_err(|full| ErrorReply::from(&full))?;
-        note_user(finish.client, finish.actor.name());
+        finish.principal.enter(login, self.generation).map_err(|full| ErrorReply::from(&full))?;
+        note_user(finish.client, finish.principal.name());
         self.answer.say(finish.out, finish.client);
         Ok(())
     }

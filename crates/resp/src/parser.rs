@@ -40,7 +40,7 @@ pub(crate) struct Command {
     pub(crate) rejected: Option<Rejection>,
 }
 
-/// Why a command was skipped.
+/// The reason for skipping a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rejection {
     /// The argument with this index has this many bytes, more than any value may have.
@@ -84,7 +84,7 @@ fn printable(byte: u8) -> char {
     }
 }
 
-/// Where the parser is inside a command.
+/// The parser's position within a command.
 #[derive(Debug)]
 enum State {
     /// Before a command.
@@ -113,7 +113,7 @@ pub(crate) struct Parser {
     scanned: usize,
 }
 
-/// What reading one piece of a request came to.
+/// The result of one parsing step.
 enum Progress {
     /// More bytes are needed.
     Incomplete,
@@ -140,7 +140,7 @@ impl Parser {
         self.held
     }
 
-    /// Takes the next complete command from `input`; nothing if more bytes are needed.
+    /// Takes the next complete command from `input`; `None` if more bytes are needed.
     /// Arguments longer than `max_value` bytes are skipped.
     ///
     /// # Errors
@@ -324,7 +324,7 @@ impl Parser {
     }
 }
 
-/// Reads the number of a line like `*3` or `$5` and how many bytes the line takes; nothing if the
+/// Reads the number of a line like `*3` or `$5` and how many bytes the line takes; `None` if the
 /// line is not complete. What cannot become a number is refused before its end is seen.
 fn length(input: &[u8], error: ProtocolError) -> Result<Option<(i64, usize)>, ProtocolError> {
     let text = input.get(1..).unwrap_or_default();

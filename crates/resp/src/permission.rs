@@ -1,7 +1,7 @@
-//! Whether a user may run a command at all. What it does with keys is judged again where its
-//! requests are made, so that nothing is missed here that matters.
+//! The RBAC check for Redis commands. Keys are checked again when requests are submitted, so an
+//! omission here grants no access.
 
-use kvorum_auth::Need;
+use kvorum_auth::Privilege;
 use kvorum_core::Verbs;
 
 use crate::arg::Arg;
@@ -10,38 +10,38 @@ use crate::error::ErrorReply;
 use crate::table::{Command, Keys, Run};
 
 /// What a command needs. One that touches no keys and is not named here is for administrators.
-fn need(command: &Command) -> Need {
+fn need(command: &Command) -> Privilege {
     let touches_data = ["readonly", "write"].iter().any(|flag| command.flags.contains(flag));
     match (command.name, command.group) {
-        ("auth" | "hello" | "quit" | "reset", _) => Need::Nothing,
-        ("info", _) => Need::Metrics,
+        ("auth" | "hello" | "quit" | "reset", _) => Privilege::Nothing,
+        ("info", _) => Privilege::Metrics,
         ("client|list" | "config|get" | "slowlog|get" | "slowlog|len" | "acl|list", _) => {
-            Need::Insight
+            Privilege::Insight
         }
-        ("time" | "acl|whoami" | "acl|cat", _) => Need::User,
-        (name, _) if name.starts_with("command") => Need::User,
-        (_, "connection" | "transactions" | "cluster") => Need::User,
-        _ if touches_data || matches!(command.run, Run::Subcommands(_)) => Need::User,
-        _ => Need::Admin,
+        ("time" | "acl|whoami" | "acl|cat", _) => Privilege::User,
+        (name, _) if name.starts_with("command") => Privilege::User,
+        (_, "connection" | "transactions" | "cluster") => Privilege::User,
+        _ if touches_data || matches!(command.run, Run::Subcommands(_)) => Privilege::User,
+        _ => Privilege::Admin,
     }
 }
 
 /// Lets a command pass, or says in redis-server's words why not.
 pub(crate) fn check(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
-    let actor = &*call.calls.actor;
+    let principal = &*call.calls.principal;
     // Without users this is all that a command pays for them.
-    if !actor.is_stranger() && actor.identity().permissions().is_none() {
+    if !principal.is_stranger() && principal.identity().permissions().is_none() {
         return Ok(());
     }
     let command = call.command;
     let need = need(command);
-    if need == Need::Nothing {
+    if need == Privilege::Nothing {
         return Ok(());
     }
-    if actor.is_stranger() {
+    if principal.is_stranger() {
         return Err(no_login());
     }
-    if actor.judge(need, command.name).is_err() || !may_flush(call) {
+    if principal.authorize(need, command.name).is_err() || !may_flush(call) {
         let text = format!(
             "this user has no permissions to run the '{}' command; nothing was executed",
             command.name
@@ -49,7 +49,7 @@ pub(crate) fn check(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
         return Err(ErrorReply { code: "NOPERM", text: text.into() });
     }
     if is_flush(call.command.name) {
-        call.calls.actor.note_administration(call.command.name);
+        call.calls.principal.note_administration(call.command.name);
     }
     check_keys(call)
 }
@@ -63,7 +63,7 @@ fn may_flush(call: &mut Call<'_, '_>) -> bool {
     let needed = Verbs::ADMIN | Verbs::DELETE | Verbs::SCAN;
     match call.command.name {
         "flushall" => {
-            let permissions = call.calls.actor.identity().permissions();
+            let permissions = call.calls.principal.identity().permissions();
             permissions.is_none_or(|permissions| permissions.all_of("*", needed))
         }
         "flushdb" => call.calls.allow(call.client.keyspace, needed, std::iter::once(&b""[..])),

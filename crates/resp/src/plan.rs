@@ -1,4 +1,4 @@
-//! Commands that are one transaction: what the node is asked to do, and how its answer is said.
+//! Command plans: a transaction, and the function that renders its reply.
 //!
 //! Alone, the transaction of a command is one request. Between MULTI and EXEC the transactions of
 //! all commands become the steps of one, so every command has one meaning in both places.
@@ -14,16 +14,16 @@ use crate::error::ErrorReply;
 use crate::queue::{Calls, Finish, Job};
 use crate::strings::unexpected;
 
-/// Writes the reply of a command from the answer to its transaction.
-pub(crate) type Say = Box<dyn FnOnce(Answer, &mut Finish<'_>) -> Result<(), ErrorReply>>;
+/// Renders a command's reply from the result of its transaction.
+pub(crate) type RenderTxn = Box<dyn FnOnce(Answer, &mut Finish<'_>) -> Result<(), ErrorReply>>;
 
-/// What a command asks, and how it replies.
+/// A command's transaction and reply renderer.
 pub(crate) struct Plan {
     pub(crate) txn: Txn,
-    pub(crate) say: Say,
+    pub(crate) say: RenderTxn,
 }
 
-/// The result of a command that is understood or not.
+/// A plan, or the error reply to an invalid command.
 pub(crate) type Planned = Result<Plan, ErrorReply>;
 
 impl Plan {
@@ -81,18 +81,18 @@ pub(crate) fn submit(call: &mut Call<'_, '_>, plan: Plan) -> Handled {
         None => Op::Txn(plan.txn),
     };
     call.calls.submit(call.client.aim(call.calls.node()), op, 0);
-    Ok(Step::Many(Box::new(Alone { say: plan.say, written, outcome: None })))
+    Ok(Step::MultiKey(Box::new(Standalone { say: plan.say, written, outcome: None })))
 }
 
-/// A command on its own.
-struct Alone {
-    say: Say,
+/// A planned command outside MULTI.
+struct Standalone {
+    say: RenderTxn,
     /// The slot that it may change.
     written: Option<Slot>,
     outcome: Option<Outcome<Reply>>,
 }
 
-impl Job for Alone {
+impl Job for Standalone {
     fn answer(&mut self, _: u32, outcome: Outcome<Reply>, _: &mut Calls<'_, '_>) -> bool {
         self.outcome = Some(outcome);
         true

@@ -1,4 +1,4 @@
-//! The commands of a connection that wait for answers, in the order of their replies.
+//! The pending commands of a connection, in reply order.
 //!
 //! Calls are answered in any order; replies are written in the order of the commands. The
 //! [`Scheduler`] decides when each call starts.
@@ -9,10 +9,10 @@ use bytes::Bytes;
 use kvorum_core::{Consistency, Error, KeyspaceId, Mono, Now, Op, Outcome, Reply, Request, Verbs};
 use kvorum_node::{CallId, NodeView, Port};
 
-use crate::actor::Actor;
 use crate::client::Client;
 use crate::encoder::{Encoder, Version};
 use crate::error::ErrorReply;
+use crate::principal::Principal;
 use crate::scheduler::{Owner, Scheduler, value_bytes};
 use crate::server::Server;
 
@@ -25,7 +25,7 @@ pub(crate) type Render = fn(&Reply, &mut Finish<'_>) -> Result<(), ErrorReply>;
 /// Writes a reply that depends on the replies before it.
 pub(crate) type Late = fn(&mut Finish<'_>);
 
-/// What a command needs to write its reply when its turn has come.
+/// The context for writing a reply.
 pub(crate) struct Finish<'a> {
     /// Where the reply goes.
     pub(crate) out: &'a mut Encoder,
@@ -36,7 +36,7 @@ pub(crate) struct Finish<'a> {
     /// The connection's settings.
     pub(crate) client: &'a mut Client,
     /// The connection's user.
-    pub(crate) actor: &'a mut Actor,
+    pub(crate) principal: &'a mut Principal,
 }
 
 /// A command that makes several calls, at once or one after another.
@@ -53,9 +53,9 @@ pub(crate) trait Job {
     fn reply(self: Box<Self>, finish: &mut Finish<'_>) -> Result<(), ErrorReply>;
 }
 
-/// In which keyspace a command runs, and with which consistency if the client chose one.
+/// The keyspace and optional consistency level of a command.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Aim {
+pub(crate) struct Target {
     /// The keyspace.
     pub(crate) keyspace: KeyspaceId,
     /// For reads.
@@ -64,7 +64,7 @@ pub(crate) struct Aim {
     pub(crate) write: Option<Consistency>,
 }
 
-/// What a command that waits is waiting for.
+/// The outstanding work of a pending command.
 pub(crate) enum Work {
     /// Nothing but the commands before it: the reply is encoded.
     Ready(Bytes),
@@ -73,10 +73,10 @@ pub(crate) enum Work {
     /// The answer to one call.
     One(Render, Option<Outcome<Reply>>),
     /// Several answers; the flag tells that all are there.
-    Many(Box<dyn Job>, bool),
+    MultiKey(Box<dyn Job>, bool),
 }
 
-/// A command that waits.
+/// A pending command.
 pub(crate) struct Entry {
     /// For what.
     pub(crate) work: Work,
@@ -99,15 +99,15 @@ impl Entry {
         match &self.work {
             Work::Ready(_) | Work::Late(_) => true,
             Work::One(_, outcome) => outcome.is_some(),
-            Work::Many(_, done) => *done,
+            Work::MultiKey(_, done) => *done,
         }
     }
 }
 
-/// How a command submits calls.
+/// The handle through which a command submits calls.
 pub(crate) struct Calls<'a, 'p> {
     /// On whose behalf they are made.
-    pub(crate) actor: &'a mut Actor,
+    pub(crate) principal: &'a mut Principal,
     port: &'a mut Port<'p>,
     scheduler: &'a mut Scheduler,
     refused: &'a mut VecDeque<(Owner, Error)>,
@@ -118,16 +118,16 @@ pub(crate) struct Calls<'a, 'p> {
 impl Calls<'_, '_> {
     /// Submits an operation; the job gets the answer with `part`. What the user may not do is
     /// answered as soon as the command waits.
-    pub(crate) fn submit(&mut self, aim: Aim, mut op: Op, part: u32) {
+    pub(crate) fn submit(&mut self, aim: Target, mut op: Op, part: u32) {
         let node = self.port.node();
         let owner = Owner { command: self.entry, part };
-        if let Err(error) = self.actor.admit(aim.keyspace, &mut op, self.now, node) {
+        if let Err(error) = self.principal.admit(aim.keyspace, &mut op, self.now, node) {
             self.refused.push_back((owner, error));
             return;
         }
         let consistency = if op.is_write() { aim.write } else { aim.read };
         let request = Request {
-            identity: self.actor.identity().clone(),
+            identity: self.principal.identity().clone(),
             keyspace: aim.keyspace,
             op,
             consistency,
@@ -145,7 +145,7 @@ impl Calls<'_, '_> {
         verbs: Verbs,
         keys: impl Iterator<Item = &'k [u8]>,
     ) -> bool {
-        self.actor.allow(keyspace, verbs, keys, self.port.node())
+        self.principal.allow(keyspace, verbs, keys, self.port.node())
     }
 
     /// The time, the same for all commands that are executed together.
@@ -159,7 +159,7 @@ impl Calls<'_, '_> {
     }
 }
 
-/// The commands that wait.
+/// The pending commands.
 #[derive(Default)]
 pub(crate) struct Queue {
     entries: VecDeque<Entry>,
@@ -204,11 +204,11 @@ impl Queue {
         &'a mut self,
         port: &'a mut Port<'p>,
         now: Now,
-        actor: &'a mut Actor,
+        principal: &'a mut Principal,
     ) -> Calls<'a, 'p> {
         let entry = self.next();
         Calls {
-            actor,
+            principal,
             port,
             scheduler: &mut self.scheduler,
             refused: &mut self.refused,
@@ -239,24 +239,24 @@ impl Queue {
         call: CallId,
         mut outcome: Outcome<Reply>,
         port: &mut Port<'_>,
-        actor: &mut Actor,
+        principal: &mut Principal,
     ) {
         let Some(task) = self.scheduler.complete(call, &outcome) else { return };
         if let Ok(Reply::Page(items, _)) = &mut outcome {
-            actor.hide(task.keyspace, items, port.node());
+            principal.hide(task.keyspace, items, port.node());
         }
         for owner in task.coalesced {
-            self.hand(owner, outcome.clone(), port, actor);
+            self.hand(owner, outcome.clone(), port, principal);
         }
-        self.hand(task.owner, outcome, port, actor);
-        self.hand_refusals(port, actor);
+        self.hand(task.owner, outcome, port, principal);
+        self.hand_refusals(port, principal);
     }
 
     /// Hands the refusals of calls to their commands; says whether there were any.
-    pub(crate) fn hand_refusals(&mut self, port: &mut Port<'_>, actor: &mut Actor) -> bool {
+    pub(crate) fn hand_refusals(&mut self, port: &mut Port<'_>, principal: &mut Principal) -> bool {
         let any = !self.refused.is_empty();
         while let Some((owner, error)) = self.refused.pop_front() {
-            self.hand(owner, Err(error), port, actor);
+            self.hand(owner, Err(error), port, principal);
         }
         any
     }
@@ -266,7 +266,7 @@ impl Queue {
         Owner { command, part }: Owner,
         outcome: Outcome<Reply>,
         port: &mut Port<'_>,
-        actor: &mut Actor,
+        principal: &mut Principal,
     ) {
         let position = usize::try_from(command.saturating_sub(self.first)).unwrap_or(usize::MAX);
         let Some(entry) = self.entries.get_mut(position) else { return };
@@ -274,10 +274,10 @@ impl Queue {
         match &mut entry.work {
             Work::Ready(_) | Work::Late(_) => {}
             Work::One(_, place) => *place = Some(outcome),
-            Work::Many(job, done) => {
+            Work::MultiKey(job, done) => {
                 let (scheduler, refused) = (&mut self.scheduler, &mut self.refused);
                 let now = port.node().now();
-                let mut calls = Calls { actor, port, scheduler, refused, entry: command, now };
+                let mut calls = Calls { principal, port, scheduler, refused, entry: command, now };
                 *done = job.answer(part, outcome, &mut calls);
                 bytes = bytes.max(job.key_bytes());
             }
@@ -288,7 +288,8 @@ impl Queue {
 
     /// Marks the last command as done: it waited for an offloaded task, and let no other run beside it.
     pub(crate) fn offloaded_task_done(&mut self) {
-        if let Some(Work::Many(_, done)) = self.entries.back_mut().map(|entry| &mut entry.work) {
+        if let Some(Work::MultiKey(_, done)) = self.entries.back_mut().map(|entry| &mut entry.work)
+        {
             *done = true;
         }
     }

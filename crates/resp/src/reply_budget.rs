@@ -1,4 +1,4 @@
-//! How much memory the replies of one connection may take, given the node's client buffers.
+//! The reply memory limits of a connection, derived from the node's client buffer budget.
 
 use std::sync::Arc;
 use std::time::Duration;

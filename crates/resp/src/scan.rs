@@ -15,7 +15,7 @@ use crate::call::{Call, Handled, Step};
 use crate::cursors::{Resume, key_id};
 use crate::error::ErrorReply;
 use crate::glob;
-use crate::queue::{Aim, Calls, Finish, Job, MAX_REPLY};
+use crate::queue::{Calls, Finish, Job, MAX_REPLY, Target};
 use crate::strings::unexpected;
 
 /// Keys that are examined when no COUNT is given, as in redis-server.
@@ -92,7 +92,7 @@ fn begin(call: &mut Call<'_, '_>, purpose: Purpose, resume: Resume, options: Opt
     if scan.open == 0 {
         return Err(layout_unknown());
     }
-    Ok(Step::Alone(Box::new(scan)))
+    Ok(Step::Standalone(Box::new(scan)))
 }
 
 /// The place that the cursor at index 1 stands for.
@@ -123,7 +123,7 @@ fn checked_pattern(pattern: Option<&Arg>) -> Result<Bytes, ErrorReply> {
     Ok(pattern.cloned().map(|mut pattern| pattern.take()).unwrap_or_default())
 }
 
-/// What a walk is for.
+/// The command that a scan serves.
 enum Purpose {
     /// Some of the keys, and a cursor for the others.
     Page,
@@ -183,7 +183,7 @@ struct Search {
 /// many as the round before, so that empty partitions cost little and full ones are not read in
 /// vain.
 struct Scan {
-    aim: Aim,
+    aim: Target,
     purpose: Purpose,
     layout: Arc<Layout>,
     options: Options,

@@ -185,7 +185,7 @@ impl Scheduler {
         }
     }
 
-    /// Takes the outcome of a call and returns its task; nothing if it will be retried.
+    /// Takes the outcome of a call and returns its task; `None` if it will be retried.
     pub(crate) fn complete(&mut self, call: CallId, outcome: &Outcome<Reply>) -> Option<Task> {
         let at = self.in_flight.binary_search_by_key(&call, |(id, _)| *id).ok()?;
         let InFlight { task, retry } = self.in_flight.get_mut(at)?.1.take()?;

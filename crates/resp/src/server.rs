@@ -1,4 +1,4 @@
-//! What the connections of a node have in common: settings, counters, cursors.
+//! State shared by all connections: settings, counters, cursors.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,7 +24,7 @@ pub(crate) struct Server {
     /// Who knows the users.
     pub(crate) authenticator: Authenticator,
     /// While the client buffers are full, only the holder of this permit builds a large reply.
-    /// Without one such exception, half-built replies could wait for each other for ever.
+    /// Without one such exception, half-built replies could wait for each other forever.
     pub(crate) large_reply: Arc<Semaphore>,
     cursors: Mutex<Cursors>,
     /// The number of the newest slow request that SLOWLOG RESET has let go.
@@ -61,7 +61,7 @@ impl Server {
     }
 }
 
-/// How often a command or an error occurred: for `INFO`, and as a metric.
+/// A counter of one command or error, for `INFO` and metrics.
 struct Meter {
     name: &'static str,
     since_reset: AtomicU64,

@@ -9,7 +9,6 @@ use kvorum_auth::LOGIN_TIMEOUT;
 use kvorum_core::{Now, Outcome, Reply};
 use kvorum_node::{CallId, Flow, NodeView, OffloadedTask, Port};
 
-use crate::actor::Actor;
 use crate::arg::Arg;
 use crate::backlog::Backlog;
 use crate::call::{Call, Handled, Step};
@@ -19,6 +18,7 @@ use crate::encoder::{Encoder, Version};
 use crate::error::ErrorReply;
 use crate::parser::{self, Parser};
 use crate::permission::no_login;
+use crate::principal::Principal;
 use crate::queue::{Entry, Finish, Queue, Work};
 use crate::reply_budget::ReplyBudget;
 use crate::server::Server;
@@ -41,7 +41,7 @@ const ENTRY_OVERHEAD: usize = 64;
 pub(crate) struct Session {
     server: Arc<Server>,
     client: Client,
-    actor: Actor,
+    principal: Principal,
     parser: Parser,
     queue: Queue,
     out: Encoder,
@@ -73,12 +73,12 @@ impl Session {
         certified: Option<Arc<str>>,
     ) -> Session {
         let client = Client::new(server.clients.open(address));
-        let actor = Actor::new(server.authenticator.clone(), address.ip(), certified);
+        let principal = Principal::new(server.authenticator.clone(), address.ip(), certified);
         server.meters.connected();
         Session {
             server,
             client,
-            actor,
+            principal,
             parser: Parser::new(),
             queue: Queue::default(),
             out: Encoder::default(),
@@ -105,14 +105,14 @@ impl Session {
 
     /// Executes the complete commands of `input` as far as there is room.
     fn execute(&mut self, input: &mut BytesMut, port: &mut Port<'_>) {
-        self.actor.renew();
+        self.principal.renew();
         let first = self.queue.next();
         let (now, max_value) = (port.node().now(), port.node().max_value());
         while !self.closing && !self.is_full() {
-            let longest = if self.actor.is_stranger() { STRANGER_ARGUMENT } else { max_value };
+            let longest = if self.principal.is_stranger() { STRANGER_ARGUMENT } else { max_value };
             match self.parser.next(input, longest) {
                 Ok(Some(command)) => self.run(command, max_value, now, port),
-                Ok(None) if self.actor.is_stranger() && self.holds_too_much(input) => {
+                Ok(None) if self.principal.is_stranger() && self.holds_too_much(input) => {
                     self.fail(&ErrorReply::err("Protocol error: unauthenticated multibulk length"));
                     self.closing = true;
                 }
@@ -138,7 +138,7 @@ impl Session {
 
     /// Encodes finished replies, executes the backlog and starts calls, as far as there is room.
     fn advance(&mut self, port: &mut Port<'_>) -> Flow {
-        self.budget.update(port.node().client_buffers_are_full(), !self.actor.is_stranger());
+        self.budget.update(port.node().client_buffers_are_full(), !self.principal.is_stranger());
         self.write_replies(port.node());
         let mut input = BytesMut::new();
         while !self.is_full() && self.backlog.refill(&mut input) {
@@ -177,12 +177,12 @@ impl Session {
         reply.version = self.version;
         let handled = match (found.command, parsed.rejected) {
             (Err(error), _) => Err(self.client.spoil(error)),
-            (Ok(_), Some(_)) if self.actor.is_stranger() => Err(no_login()),
+            (Ok(_), Some(_)) if self.principal.is_stranger() => Err(no_login()),
             (Ok(command), Some(rejection)) => {
                 Err(self.client.spoil(rejected(command, rejection, max_value)))
             }
             (Ok(command), None) => {
-                let calls = self.queue.calls(port, now, &mut self.actor);
+                let calls = self.queue.calls(port, now, &mut self.principal);
                 let (args, client, server) = (&mut *parsed.args, &mut self.client, &*self.server);
                 handle(&mut Call { command, args, client, server, reply, calls, max_value })
             }
@@ -190,19 +190,19 @@ impl Session {
         // HELLO and RESET change the version for all replies behind them.
         self.version = if direct { self.out.version } else { self.aside.version };
         let mute = skipped || self.client.replies == Replies::Off;
-        self.step(handled, Reception { direct, mute, weight: weight + ENTRY_OVERHEAD }, port);
+        self.step(handled, ReplyHandling { direct, mute, weight: weight + ENTRY_OVERHEAD }, port);
         self.parser.recycle(parsed.args);
-        if self.queue.hand_refusals(port, &mut self.actor) {
+        if self.queue.hand_refusals(port, &mut self.principal) {
             self.write_replies(port.node());
         }
     }
 
-    fn step(&mut self, handled: Handled, reception: Reception, port: &Port<'_>) {
+    fn step(&mut self, handled: Handled, reception: ReplyHandling, port: &Port<'_>) {
         match handled {
             Ok(Step::Silent) => {}
             Ok(Step::One(render)) => self.push(Work::One(render, None), false, reception),
-            Ok(Step::Many(job)) => self.push(Work::Many(job, false), false, reception),
-            Ok(Step::Alone(job)) => self.push(Work::Many(job, false), true, reception),
+            Ok(Step::MultiKey(job)) => self.push(Work::MultiKey(job, false), false, reception),
+            Ok(Step::Standalone(job)) => self.push(Work::MultiKey(job, false), true, reception),
             Ok(Step::Late(late)) if self.queue.is_empty() => {
                 let entry = self.entry(Work::Late(late), false, reception);
                 self.write_reply(entry, port.node());
@@ -218,18 +218,18 @@ impl Session {
         }
     }
 
-    fn entry(&self, work: Work, barrier: bool, reception: Reception) -> Entry {
-        let Reception { mute, weight, .. } = reception;
+    fn entry(&self, work: Work, barrier: bool, reception: ReplyHandling) -> Entry {
+        let ReplyHandling { mute, weight, .. } = reception;
         Entry { work, weight, reply_bytes: 0, version: self.version, mute, barrier, arrived: None }
     }
 
-    fn push(&mut self, work: Work, barrier: bool, reception: Reception) {
+    fn push(&mut self, work: Work, barrier: bool, reception: ReplyHandling) {
         let entry = self.entry(work, barrier, reception);
         self.queue.push(entry);
     }
 
     /// Puts a reply that was written aside where it belongs.
-    fn reply_written(&mut self, reception: Reception) {
+    fn reply_written(&mut self, reception: ReplyHandling) {
         if reception.direct {
             return;
         }
@@ -241,7 +241,7 @@ impl Session {
             self.out.encoded(&reply);
         } else {
             let weight = reception.weight + reply.len();
-            self.push(Work::Ready(reply), false, Reception { weight, ..reception });
+            self.push(Work::Ready(reply), false, ReplyHandling { weight, ..reception });
         }
     }
 
@@ -249,7 +249,7 @@ impl Session {
     fn fail(&mut self, error: &ErrorReply) {
         self.server.meters.error(error.code);
         self.aside.error(error.code, &error.text);
-        self.reply_written(Reception { direct: false, mute: false, weight: ENTRY_OVERHEAD });
+        self.reply_written(ReplyHandling { direct: false, mute: false, weight: ENTRY_OVERHEAD });
     }
 
     /// Writes the replies that are complete and in turn.
@@ -265,8 +265,8 @@ impl Session {
         let out = if entry.mute { &mut self.aside } else { &mut self.out };
         out.buffer().reserve(entry.reply_bytes + entry.weight.min(entry.reply_bytes));
         out.version = entry.version;
-        let (server, client, actor) = (&*self.server, &mut self.client, &mut self.actor);
-        let mut finish = Finish { out, node, server, client, actor };
+        let (server, client, principal) = (&*self.server, &mut self.client, &mut self.principal);
+        let mut finish = Finish { out, node, server, client, principal };
         let written = match entry.work {
             Work::Ready(reply) => {
                 finish.out.encoded(&reply);
@@ -279,7 +279,7 @@ impl Session {
             Work::One(render, Some(Ok(reply))) => render(&reply, &mut finish),
             Work::One(_, Some(Err(error))) => Err(ErrorReply::from(&error)),
             Work::One(_, None) => Ok(()),
-            Work::Many(job, _) => job.reply(&mut finish),
+            Work::MultiKey(job, _) => job.reply(&mut finish),
         };
         if let Err(error) = written {
             server.meters.error(error.code);
@@ -298,9 +298,9 @@ impl Session {
     }
 }
 
-/// How the reply to a command is treated.
+/// The treatment of a command's reply.
 #[derive(Clone, Copy)]
-struct Reception {
+struct ReplyHandling {
     /// It was written where it belongs.
     direct: bool,
     /// The client does not want it.
@@ -322,7 +322,7 @@ impl kvorum_node::Session for Session {
 
     fn complete(&mut self, call: CallId, outcome: Outcome<Reply>, port: &mut Port<'_>) -> Flow {
         transactions::notice(&mut self.client, &outcome);
-        self.queue.answer(call, outcome, port, &mut self.actor);
+        self.queue.answer(call, outcome, port, &mut self.principal);
         self.advance(port)
     }
 
@@ -335,7 +335,7 @@ impl kvorum_node::Session for Session {
     }
 
     fn pending_bytes(&self) -> usize {
-        if self.actor.is_stranger() && self.backlog.len() > STRANGER_BYTES {
+        if self.principal.is_stranger() && self.backlog.len() > STRANGER_BYTES {
             // Nothing more is read before the login that it waits for.
             return usize::MAX;
         }
@@ -348,7 +348,7 @@ impl kvorum_node::Session for Session {
     }
 
     fn buffers_input(&self) -> bool {
-        self.output_is_full() && !self.actor.is_stranger()
+        self.output_is_full() && !self.principal.is_stranger()
     }
 
     fn overflow(&mut self, limit: usize, port: &mut Port<'_>) -> Flow {
@@ -374,7 +374,7 @@ impl kvorum_node::Session for Session {
                 (_, Some(pause)) if !self.output_is_full() => {
                     (OffloadedTaskKind::Backoff, sleep(pause))
                 }
-                _ => (OffloadedTaskKind::Login, self.actor.offloaded_task.take()?),
+                _ => (OffloadedTaskKind::Login, self.principal.offloaded_task.take()?),
             };
         self.offloaded_task = Some(kind);
         Some(offloaded_task)
@@ -390,7 +390,7 @@ impl kvorum_node::Session for Session {
     }
 
     fn timeout(&self) -> Option<Duration> {
-        (!self.actor.welcomed).then_some(LOGIN_TIMEOUT)
+        (!self.principal.welcomed).then_some(LOGIN_TIMEOUT)
     }
 }
 

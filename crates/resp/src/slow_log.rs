@@ -1,4 +1,4 @@
-//! SLOWLOG: the slow requests of this node, through whatever protocol they came.
+//! SLOWLOG: this node's slow requests, from all protocols.
 
 use kvorum_core::Verbs;
 use kvorum_node::SlowRequest;

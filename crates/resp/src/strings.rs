@@ -1,4 +1,4 @@
-//! Commands on one key: GET, SET and their kin.
+//! Single-key string commands: GET, SET and their variants.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::arg::Arg;
 use crate::call::{Call, Handled};
 use crate::error::ErrorReply;
 use crate::queue::Finish;
-use crate::{plan, refused, rewrite};
+use crate::{plan, read_modify_write, strong_only};
 
 /// `GET key`
 pub(crate) fn get(call: &mut Call<'_, '_>) -> Handled {
@@ -72,10 +72,10 @@ pub(crate) fn set(call: &mut Call<'_, '_>) -> Handled {
     };
     if let Some(option) = options.needs_strong() {
         if call.is_strong() {
-            let plan = rewrite::set(call)?;
+            let plan = read_modify_write::set(call)?;
             return plan::submit(call, plan);
         }
-        return Err(refused::option(call, option));
+        return Err(strong_only::option(call, option));
     }
     put(call, 1, 2, expiry)
 }
@@ -159,7 +159,7 @@ pub(crate) fn unexpected(reply: &Reply) -> ErrorReply {
     ErrorReply::err("internal error: the answer does not fit the command; the outcome is unknown")
 }
 
-/// How a time is given.
+/// The unit of an expiry argument.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TimeUnit {
     Seconds,
@@ -222,7 +222,7 @@ pub(crate) struct SetOptions {
     pub(crate) keep_ttl: bool,
 }
 
-/// What SET may want to be true.
+/// The condition of a SET.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Condition {
     /// `NX`

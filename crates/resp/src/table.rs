@@ -1,5 +1,5 @@
-//! The table of commands: everything that is known of a command stands in one row, from which
-//! dispatch, arity errors, COMMAND, HELP and the metrics are derived.
+//! The command table. Dispatch, arity errors, COMMAND, HELP and metrics all derive from one row per
+//! command.
 
 mod data;
 mod index;
@@ -32,7 +32,7 @@ pub(crate) struct Command {
     pub(crate) run: Run,
 }
 
-/// Which words of a command are keys.
+/// The positions of a command's keys.
 #[derive(Clone, Copy)]
 pub(crate) enum Keys {
     /// None.
@@ -47,7 +47,7 @@ pub(crate) enum Keys {
     Every(usize),
 }
 
-/// How a command is executed.
+/// The handler of a command.
 #[derive(Clone, Copy)]
 pub(crate) enum Run {
     /// By a function.

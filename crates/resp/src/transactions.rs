@@ -1,11 +1,10 @@
 //! MULTI, EXEC, DISCARD, WATCH, UNWATCH: commands that are executed together or not at all.
 //!
-//! In a strong keyspace the commands behind MULTI are understood at once and kept; EXEC makes their
-//! transactions the steps of one, with a comparison for every watched key. In an eventual keyspace
-//! none of them is executed: clients send MULTI, the commands and EXEC together, before they have
-//! read a reply. If MULTI were refused alone, the commands behind it would be executed one by one,
-//! although their client wanted all or none. So MULTI opens a transaction in which every command is
-//! refused; EXEC then says that it was discarded, as in redis-server after an error.
+//! In a strong keyspace, commands after MULTI are planned and queued; EXEC merges their
+//! transactions into one, with a comparison per watched key. An eventual keyspace executes none of
+//! them. Clients pipeline MULTI, the commands and EXEC, so refusing only MULTI would run the
+//! commands one by one. Instead MULTI opens a transaction in which every command is refused, and
+//! EXEC reports it as discarded, as redis-server does after an error.
 
 use bytes::Bytes;
 use kvorum_core::{
@@ -17,10 +16,10 @@ use crate::call::{Call, Handled, Step};
 use crate::client::Client;
 use crate::dispatch;
 use crate::error::ErrorReply;
-use crate::plan::{Plan, Say, incomplete, note_write, written};
+use crate::plan::{Plan, RenderTxn, incomplete, note_write, written};
 use crate::queue::{Calls, Finish, Job};
-use crate::refused;
 use crate::strings::unexpected;
+use crate::strong_only;
 use crate::table::{Command, Run};
 
 /// Bytes of keys and values that a transaction may hold before EXEC.
@@ -51,7 +50,7 @@ enum Queued {
     Wrong(ErrorReply),
 }
 
-/// A watched key and its version when it was watched; nothing if it had no value.
+/// A watched key and its version when it was watched; `None` if it had no value.
 pub(crate) struct Watched {
     keyspace: KeyspaceId,
     key: Bytes,
@@ -123,7 +122,7 @@ pub(crate) fn queue(call: &mut Call<'_, '_>) -> Handled {
 
 fn understood(call: &mut Call<'_, '_>) -> Result<Queued, ErrorReply> {
     if !call.is_strong() {
-        return Err(refused::in_transaction(call));
+        return Err(strong_only::in_transaction(call));
     }
     match call.command.run {
         Run::Data(_, plan) | Run::Read(plan) | Run::Strong(plan, _) => {
@@ -160,15 +159,15 @@ impl Transaction {
         let most = limits::MAX_TXN_OPS;
         if self.operations > most || self.queued.len() >= most {
             let text = format!(
-                "a transaction has at most {most} steps and comparisons; this command is beyond, \
-                 and EXEC will execute nothing"
+                "a transaction has at most {most} steps and comparisons; this command exceeds \
+                 that, and EXEC will execute nothing"
             );
             return Err(ErrorReply::err(text));
         }
         if self.bytes > MAX_QUEUED {
             let text = format!(
-                "a transaction holds at most {MAX_QUEUED} bytes; this command is beyond, and EXEC \
-                 will execute nothing"
+                "a transaction holds at most {MAX_QUEUED} bytes; this command exceeds that, and \
+                 EXEC will execute nothing"
             );
             return Err(ErrorReply::err(text));
         }
@@ -195,7 +194,7 @@ pub(crate) fn exec(call: &mut Call<'_, '_>) -> Handled {
             "Transaction discarded because of previous errors: a transaction needs a strong \
              keyspace; this keyspace is eventual: {}send the commands one by one; nothing was \
              executed",
-            refused::selection(call),
+            strong_only::selection(call),
         );
         return Err(ErrorReply { code: "EXECABORT", text: text.into() });
     }
@@ -236,7 +235,7 @@ pub(crate) fn exec(call: &mut Call<'_, '_>) -> Handled {
     }
     let written = written(&txn);
     call.calls.submit(call.client.aim(call.calls.node()), Op::Txn(txn), 0);
-    Ok(Step::Many(Box::new(Exec { parts, written, outcome: None })))
+    Ok(Step::MultiKey(Box::new(Exec { parts, written, outcome: None })))
 }
 
 /// Replies to a transaction that touches no data.
@@ -261,9 +260,9 @@ fn unchanged(watched: Watched) -> Compare {
 /// A command of a transaction that is executed.
 enum Part {
     /// It is the next step.
-    Step(Say),
+    Step(RenderTxn),
     /// It is a transaction, which is the next step.
-    Txn(Say),
+    Txn(RenderTxn),
     Said(Bytes),
     Wrong(ErrorReply),
 }
@@ -340,7 +339,7 @@ pub(crate) fn watch(call: &mut Call<'_, '_>) -> Handled {
     }
     if !call.is_strong() {
         let advice = "send the commands one by one (MSET writes several keys, each on its own)";
-        return Err(refused::command(call, advice));
+        return Err(strong_only::command(call, advice));
     }
     if call.client.watched.len() + call.args.len() > MAX_WATCHED {
         let text = format!("a connection watches at most {MAX_WATCHED} keys; none was added");
@@ -357,7 +356,7 @@ pub(crate) fn watch(call: &mut Call<'_, '_>) -> Handled {
         call.calls.submit(call.client.aim(call.calls.node()), op, part);
     }
     let open = watched.len();
-    Ok(Step::Alone(Box::new(Watch { watched, open, failure: None })))
+    Ok(Step::Standalone(Box::new(Watch { watched, open, failure: None })))
 }
 
 /// A WATCH while it asks for the versions of its keys.

@@ -1,4 +1,5 @@
-//! What the gRPC and HTTP front ends need of a node: a seam, so that they are tested without one.
+//! The interface from the gRPC and HTTP front ends to the node, so that they can be tested without
+//! one.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -10,7 +11,7 @@ use kvorum_node::{KeyChange, Node, NodeView, QuarantinePage};
 #[cfg(test)]
 pub mod memory;
 
-/// An answer that is on its way.
+/// A boxed future.
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// A node, as seen from the API threads.

@@ -1,4 +1,4 @@
-//! Follows the files of the node's certificate, and tells how long that is valid.
+//! Hot reload of the node's certificate, and expiry warnings.
 
 use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
@@ -12,16 +12,16 @@ const EVERY: Duration = Duration::from_secs(1);
 /// From this time before its end on, a certificate is worth a warning.
 const SOON: Duration = Duration::from_secs(14 * 86_400);
 
-/// Takes over the files when they change, for ever. Connections that are open stay.
+/// Takes over the files when they change, forever. Connections that are open stay.
 pub async fn follow(tls: &NodeTls) -> Infallible {
     describe_gauge!("kvorum_certificate_expiry_seconds", "Time until the certificate expires");
     describe_gauge!(
         "kvorum_certificate_files_unusable",
-        "1 while the files of the certificate are of no use and the former one is kept"
+        "1 while the certificate files are invalid and the previous certificate is in use"
     );
     let expiry = gauge!("kvorum_certificate_expiry_seconds");
     let unusable = gauge!("kvorum_certificate_files_unusable");
-    tell(tls);
+    warn_of_expiry(tls);
     let mut ticks = interval(EVERY);
     let mut failures = 0_u32;
     loop {
@@ -31,15 +31,15 @@ pub async fn follow(tls: &NodeTls) -> Infallible {
                 failures = 0;
                 unusable.set(0.0);
                 if changed {
-                    tracing::info!("the certificate of this node was read anew");
-                    tell(tls);
+                    tracing::info!("reloaded the node certificate");
+                    warn_of_expiry(tls);
                 }
             }
             Err(error) => {
                 failures = failures.saturating_add(1);
                 // Several files do not change in one instant: only what lasts is worth a complaint.
                 if failures == 2 {
-                    tracing::error!("the former certificate is kept: {error}");
+                    tracing::error!("keeping the previous certificate: {error}");
                     unusable.set(1.0);
                 }
             }
@@ -53,11 +53,11 @@ fn left(tls: &NodeTls) -> Duration {
 }
 
 /// Warns of a certificate that ends soon.
-fn tell(tls: &NodeTls) {
+fn warn_of_expiry(tls: &NodeTls) {
     let left = left(tls);
     let days = left.as_secs() / 86_400;
     if left.is_zero() {
-        tracing::error!("the certificate of this node has expired: nobody accepts it");
+        tracing::error!("the certificate of this node has expired; TLS connections will fail");
     } else if left < SOON {
         tracing::warn!("the certificate of this node expires in {days} days");
     }

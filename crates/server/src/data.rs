@@ -1,5 +1,5 @@
-//! The operations behind gRPC and HTTP: names are resolved, limits enforced and deadlines set
-//! here, once for both.
+//! The data layer shared by gRPC and HTTP: resolves keyspace names, enforces limits and sets
+//! deadlines.
 
 mod answer;
 mod batch;
@@ -37,16 +37,16 @@ pub use budget::Reservation;
 pub use compat::{Stale, Text};
 pub use cursor::{decode_cursor, encode_cursor};
 pub use idempotency::ClientKey;
-pub use inspect::Held;
+pub use inspect::ReplicaState;
 pub use json_chunks::JsonChunks;
 pub use parts::{Pair, Part, PartReader, sixteenth};
-pub use quarantine::InQuarantine;
+pub use quarantine::QuarantinedRecord;
 pub use repair::{KeyspaceStatus, PeerStatus, RepairStatus};
 pub use scan::{Scan, ScanPage};
-pub use txn::{StepResult, Stored, Transacted, put};
+pub use txn::{StepResult, Stored, TxnOutcome, put};
 
 /// Why nobody can watch a strong keyspace.
-pub const NO_WATCH: &str = "nobody can watch a keyspace yet; nothing was executed";
+pub const NO_WATCH: &str = "watch is not implemented; nothing was executed";
 
 /// How many counts of partitions are asked for at once.
 const COUNTS_AT_ONCE: usize = 256;
@@ -54,7 +54,7 @@ const COUNTS_AT_ONCE: usize = 256;
 /// After how long without an answer the node's loop counts as stuck.
 const STUCK: Duration = Duration::from_secs(5);
 
-/// An operation as a client words it: the keyspace by name, the deadline as a duration.
+/// An operation as a client specifies it: the keyspace by name, the deadline as a duration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Call {
     /// The name of the keyspace; [`DEFAULT_KEYSPACE`] when empty.
@@ -79,7 +79,7 @@ impl Call {
     }
 }
 
-/// Where a key lives.
+/// The placement of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {
     /// The slot of the key.
@@ -94,7 +94,7 @@ pub struct Route {
     pub leader: Option<NodeId>,
 }
 
-/// The data of a node. Clones share it.
+/// A handle to the data layer. Clones share state.
 #[derive(Clone, Debug)]
 pub struct Data {
     backend: Guard,

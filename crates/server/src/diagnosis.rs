@@ -1,7 +1,7 @@
-//! What is wrong with a cluster: one sentence per problem, and what to do about it. `kvorum status` and
-//! the admin UI say the same, because both ask here.
+//! Cluster diagnosis: a description and a remedy per problem. Shared by `kvorum status` and the
+//! admin UI, so that they agree.
 
-/// What is known of a node.
+/// The observed state of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Patient {
     /// Its id.
@@ -36,7 +36,7 @@ pub struct Patient {
     pub clock_ahead_ms: Option<i32>,
 }
 
-/// Something that is wrong.
+/// A problem and its remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
     /// The node it is about.
@@ -65,7 +65,7 @@ fn problem(node: &Patient, all: &[Patient]) -> Option<Problem> {
     let found =
         |sentence: String, advice, command| Some(Problem { node: *id, sentence, advice, command });
     if !node.answers && grpc.is_empty() {
-        let sentence = format!("node {id} has not been met by the node that was asked");
+        let sentence = format!("node {id} has never connected to the node that was asked");
         return found(sentence, "start it with the same list of peers", start(*id, all));
     }
     if !node.answers {
@@ -111,8 +111,7 @@ fn problem(node: &Patient, all: &[Patient]) -> Option<Problem> {
         let sentence = format!("node {id} cannot rebuild: it reaches too few intact replicas");
         return found(sentence, "start or reconnect the nodes that it does not reach", look());
     }
-    let sentence =
-        format!("node {id} still copies {} partitions from other nodes", node.rebuilding);
+    let sentence = format!("node {id} is still rebuilding {} partitions", node.rebuilding);
     found(sentence, "wait until it is ready before you stop another node", String::new())
 }
 
@@ -144,7 +143,7 @@ fn sickness(node: &Patient) -> Option<Problem> {
     }
     if node.disk_slow {
         let sentence = format!("the disk of node {id} is too slow for a leader: others lead");
-        return found(sentence, "see what else uses it", "iostat -x 1");
+        return found(sentence, "check for other load on the disk", "iostat -x 1");
     }
     None
 }
@@ -252,16 +251,13 @@ mod tests {
         for (node, expected) in [
             (
                 Patient { answers: false, grpc: String::new(), ..well(2) },
-                "node 2 has not been met by the node that was asked",
+                "node 2 has never connected to the node that was asked",
             ),
             (
                 Patient { idle: Some("waiting for node 3".to_owned()), ..well(2) },
                 "node 2 does not serve: waiting for node 3",
             ),
-            (
-                Patient { rebuilding: 7, ..well(2) },
-                "node 2 still copies 7 partitions from other nodes",
-            ),
+            (Patient { rebuilding: 7, ..well(2) }, "node 2 is still rebuilding 7 partitions"),
             (
                 Patient { connected: false, ..well(2) },
                 "node 2 answers, but is not connected to the node that was asked",

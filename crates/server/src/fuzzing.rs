@@ -1,4 +1,4 @@
-//! What the fuzz targets check of this crate (`fuzz/README.md`), over a node that they bring along.
+//! Fuzz entry points for the HTTP front end (`fuzz/README.md`). The targets supply the node.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -30,7 +30,7 @@ pub struct Rest {
     runtime: tokio::runtime::Runtime,
 }
 
-/// What came back.
+/// An HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
     /// The status.
@@ -56,7 +56,7 @@ impl Rest {
     pub fn new(node: Arc<dyn Node>) -> Rest {
         let authenticator = Authenticator::open();
         let metrics = Metrics::of_process().expect("nobody else records metrics");
-        let data = Data::new(Arc::new(Behind(node)), "default");
+        let data = Data::new(Arc::new(NodeBackend(node)), "default");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
         Rest {
             router: Http::new(data, authenticator, metrics).router(),
@@ -64,7 +64,7 @@ impl Rest {
         }
     }
 
-    /// Sends a request; nothing if it is none that HTTP could carry.
+    /// Sends a request; `None` if it is none that HTTP could carry.
     ///
     /// # Panics
     /// If the answer breaks off, or is no JSON although it says so.
@@ -98,10 +98,10 @@ impl Rest {
     }
 }
 
-/// A node as the front ends need it.
-struct Behind(Arc<dyn Node>);
+/// Adapts a [`Node`] to [`Backend`].
+struct NodeBackend(Arc<dyn Node>);
 
-impl NodeView for Behind {
+impl NodeView for NodeBackend {
     fn now(&self) -> Now {
         self.0.now()
     }
@@ -119,7 +119,7 @@ impl NodeView for Behind {
     }
 }
 
-impl Backend for Behind {
+impl Backend for NodeBackend {
     fn run(&self, request: kvorum_core::Request) -> Pending<'_, Outcome<Reply>> {
         Box::pin(async move { self.0.run(&request) })
     }

@@ -9,10 +9,10 @@ mod caller;
 mod compat;
 mod health;
 mod kv;
+mod login_timeout;
 mod measure;
 mod refusal;
 mod status;
-mod visit;
 
 use std::future::Future;
 use std::io;
@@ -39,7 +39,7 @@ use crate::listen::hold_reservation;
 use crate::traces::follow;
 
 pub use kvorum_proto::is_grpc;
-pub use visit::{Visit, Visitor};
+pub use login_timeout::{ConnectionInfo, TimedConnection};
 
 /// Room in a message beside the longest value.
 const MESSAGE_OVERHEAD: usize = 64 << 10;
@@ -73,8 +73,8 @@ const LISTED: [&str; 9] = [
     "grpc.reflection.v1alpha.ServerReflection",
 ];
 
-/// What a method answers.
-type Answered<T> = Result<Response<T>, Status>;
+/// The result of an RPC.
+type RpcResult<T> = Result<Response<T>, Status>;
 
 /// The front end could not be built or served.
 #[derive(Debug, thiserror::Error)]
@@ -99,9 +99,9 @@ pub struct Grpc {
 /// The gRPC services, for another listener to serve.
 #[derive(Clone, Debug)]
 pub struct Services {
-    /// Answers calls that carry a [`Visitor`].
+    /// Answers calls that carry a [`ConnectionInfo`].
     pub router: Router,
-    /// The argument of [`Visit::new`].
+    /// The argument of [`TimedConnection::new`].
     pub login_required: bool,
 }
 
@@ -121,11 +121,11 @@ impl Grpc {
         let (health, health_service) = health::Reporter::new();
         let kv = KvServer::new(kv::KvService::new(gate.clone()));
         // Both read whole parts of the data, and share the time that the node has for that.
-        let ration = compat::Ration::new();
-        let key_value = compat::KeyValueService::new(gate.clone(), ration.clone());
+        let scan_budget = compat::ScanBudget::new();
+        let key_value = compat::KeyValueService::new(gate.clone(), scan_budget.clone());
         let key_value = KeyValueServer::new(key_value);
         let kv_store = KvStoreServer::new(compat::KvStoreService::new(gate.clone()));
-        let replicator = compat::ReplicatorService::new(gate.clone(), ration);
+        let replicator = compat::ReplicatorService::new(gate.clone(), scan_budget);
         let replicator = ReplicatorServer::new(replicator);
         // The size limits apply after decompression too. Responses are not compressed: most clients
         // offer gzip unasked, and every read would pay for it.
@@ -140,7 +140,7 @@ impl Grpc {
             .add_service(health_service.accept_compressed(Gzip));
         let admission = from_fn_with_state(authenticator.clone(), admission::admit);
         let router = routes.into_axum_router().layer(admission).layer(from_fn(refusal::name));
-        let router = measure::measured(router)?.layer(map_request(visit::mark));
+        let router = measure::measured(router)?.layer(map_request(login_timeout::mark));
         let router = router.layer(map_response(hold_reservation));
         Ok(Grpc { router, health, login_required: authenticator.is_required() })
     }
@@ -159,7 +159,7 @@ impl Grpc {
         Services { router: self.router.clone(), login_required: self.login_required }
     }
 
-    /// Serves until `stop` resolves, then finishes the calls that are under way.
+    /// Serves until `stop` resolves, then finishes the calls that are in flight.
     ///
     /// # Errors
     /// [`GrpcError::Transport`] if the listener fails.
@@ -170,7 +170,7 @@ impl Grpc {
         stop: impl Future<Output = ()> + Send,
     ) -> Result<(), GrpcError> {
         self.health.report(&data).await;
-        let visit = move |connection| Visit::new(connection, self.login_required);
+        let visit = move |connection| TimedConnection::new(connection, self.login_required);
         let incoming = incoming.map(move |accepted| accepted.map(visit));
         let serving = Server::builder()
             .max_concurrent_streams(MAX_STREAMS)

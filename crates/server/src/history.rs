@@ -1,5 +1,4 @@
-//! How the nodes were during the last minutes, as they told it by gossip: so that a chart is not empty
-//! when somebody begins to look.
+//! Recent load samples from gossiped health reports, so that charts have data when they are opened.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -18,7 +17,7 @@ const SAMPLES: usize = 300;
 /// How many loads of single nodes are kept in all; a larger cluster has a shorter history.
 const LOADS: usize = 20_000;
 
-/// How the nodes were at a moment.
+/// The load of the nodes at one time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sample {
     /// When, in milliseconds since 1970.
@@ -32,7 +31,7 @@ pub struct Sample {
 pub struct History(Arc<Mutex<VecDeque<Arc<Sample>>>>);
 
 impl History {
-    /// Takes a sample every two seconds, for ever.
+    /// Takes a sample every two seconds, forever.
     pub async fn keep(self, data: Data) -> Infallible {
         let mut ticks = tokio::time::interval(PERIOD);
         loop {

@@ -1,7 +1,7 @@
 //! The HTTP front end: REST, health, metrics, and the interfaces of the reference systems.
 //!
-//! Handlers translate and nothing else. Routes and the OpenAPI document come from the same calls
-//! of [`api::Api`], so that neither can lack what the other has.
+//! Handlers only translate. [`api::Api`] registers each route together with its OpenAPI entry, and
+//! schemas are derived from the body types, so the document follows the code.
 
 mod activity;
 mod admission;
@@ -97,8 +97,8 @@ impl Http {
     #[must_use]
     pub fn open_to(self, origin: Option<&HeaderValue>) -> Http {
         let Some(origin) = origin else { return self };
-        let welcome = from_fn_with_state(origin.clone(), origin::welcome);
-        Http { router: self.router.layer(welcome), ..self }
+        let cors = from_fn_with_state(origin.clone(), origin::cors);
+        Http { router: self.router.layer(cors), ..self }
     }
 
     /// The same front end, whose requests are traced if somebody wants that.

@@ -143,7 +143,7 @@ impl Json {
             self.authenticator.failed(client, "a token of legacy_json_port");
             return JsonChunks::new(json!({ "error": "Invalid or missing auth token" }));
         };
-        if let Err(error) = self.authenticator.pace(Some(client)) {
+        if let Err(error) = self.authenticator.charge_address(Some(client)) {
             return JsonChunks::new(json!({ "success": false, "error": error.to_string() }));
         }
         let action = request.action.as_deref().unwrap_or_default();
@@ -162,7 +162,7 @@ impl Json {
     fn identify(&self, token: &str) -> Option<Identity> {
         let user = kvorum_auth::unexpiring_user(self.secret.bytes(), token)?;
         if !self.authenticator.is_required() {
-            return Some(self.authenticator.stranger().identity);
+            return Some(self.authenticator.unauthenticated().identity);
         }
         self.authenticator.by_name(&user).ok().map(|login| login.identity)
     }

@@ -21,7 +21,7 @@ mod certificate;
 mod data;
 pub mod diagnosis;
 pub mod escape;
-mod files;
+mod file_limit;
 #[cfg(feature = "fuzzing")]
 #[allow(clippy::expect_used)]
 pub mod fuzzing;

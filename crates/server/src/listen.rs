@@ -1,4 +1,4 @@
-//! Binding ports, and saying clearly which setting is at fault if that fails; serving the HTTP port.
+//! Binds ports, with errors that name the setting, and serves the HTTP port.
 
 mod body;
 mod http_port;

@@ -1,4 +1,4 @@
-//! The last lines of the log, in memory: for operators who look at a node through its HTTP port.
+//! An in-memory tail of the log, for `/v1/log`.
 
 use std::collections::VecDeque;
 use std::fmt::{self, Write as _};
@@ -42,9 +42,9 @@ pub struct Line {
     pub text: String,
 }
 
-/// Which lines somebody wants.
+/// A filter on log lines.
 #[derive(Clone, Debug)]
-pub struct Wanted {
+pub struct LogFilter {
     /// Those behind this number.
     pub after: u64,
     /// Of this level or a more serious one.
@@ -75,7 +75,7 @@ impl LogTail {
 
     /// Some lines, the oldest first, and the number of the newest line there is.
     #[must_use]
-    pub fn read(&self, wanted: &Wanted) -> (Vec<Line>, u64) {
+    pub fn read(&self, wanted: &LogFilter) -> (Vec<Line>, u64) {
         let text = wanted.text.to_lowercase();
         let tail = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let fits = |line: &&Line| {
@@ -90,15 +90,15 @@ impl LogTail {
     }
 }
 
-/// Brings what is logged into the tail.
+/// The tracing layer that feeds the tail.
 #[derive(Clone, Copy, Debug)]
-pub struct Tailing(pub &'static LogTail);
+pub struct TailLayer(pub &'static LogTail);
 
-impl<S: Subscriber> Layer<S> for Tailing {
+impl<S: Subscriber> Layer<S> for TailLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let mut words = Words::default();
+        let mut words = EventFields::default();
         event.record(&mut words);
-        let Words { mut message, fields } = words;
+        let EventFields { mut message, fields } = words;
         message.push_str(&fields);
         self.0.add(*event.metadata().level(), message);
     }
@@ -106,12 +106,12 @@ impl<S: Subscriber> Layer<S> for Tailing {
 
 /// The message of an event, and its other fields as `name=value`.
 #[derive(Default)]
-struct Words {
+struct EventFields {
     message: String,
     fields: String,
 }
 
-impl Visit for Words {
+impl Visit for EventFields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         let (out, name) = match field.name() {
             "message" => (&mut self.message, ""),
@@ -126,7 +126,7 @@ impl Visit for Words {
     }
 }
 
-/// A text that takes no more than a line may have.
+/// A string truncated at the maximum line length.
 struct Bounded<'a>(&'a mut String);
 
 impl fmt::Write for Bounded<'_> {
@@ -144,20 +144,20 @@ mod tests {
 
     use super::*;
 
-    fn wanted(after: u64, level: Level, text: &str) -> Wanted {
-        Wanted { after, level, text: text.to_owned(), limit: 100 }
+    fn wanted(after: u64, level: Level, text: &str) -> LogFilter {
+        LogFilter { after, level, text: text.to_owned(), limit: 100 }
     }
 
     #[test]
     fn lines_are_found_by_number_level_and_text() {
         static OWN: LogTail = LogTail::new();
-        let subscriber = tracing_subscriber::registry().with(Tailing(&OWN));
+        let subscriber = tracing_subscriber::registry().with(TailLayer(&OWN));
         tracing::subscriber::with_default(subscriber, || {
             tracing::info!("[GOSSIP] node 2 is alive");
             tracing::warn!(node = 3, "is {}", "Suspect");
             tracing::info!("{}", "é".repeat(LINE_BYTES));
         });
-        let texts = |wanted: &Wanted| {
+        let texts = |wanted: &LogFilter| {
             let (lines, _) = OWN.read(wanted);
             lines.into_iter().map(|line| line.text).collect::<Vec<String>>()
         };
@@ -165,7 +165,7 @@ mod tests {
         assert_eq!(texts(&wanted(0, Level::TRACE, "SUSPECT")), ["is Suspect node=3"]);
         let (lines, newest) = OWN.read(&wanted(2, Level::INFO, ""));
         assert_eq!((lines.len(), lines[0].text.len(), newest), (1, LINE_BYTES, 3));
-        let newest = Wanted { limit: 1, ..wanted(0, Level::INFO, "") };
+        let newest = LogFilter { limit: 1, ..wanted(0, Level::INFO, "") };
         assert_eq!(OWN.read(&newest).0[0].number, 3);
     }
 
@@ -173,7 +173,7 @@ mod tests {
     fn old_lines_make_room() {
         static OWN: LogTail = LogTail::new();
         (0..LINES + 5).for_each(|_| OWN.add(Level::INFO, "x".to_owned()));
-        let all = Wanted { limit: usize::MAX, ..wanted(0, Level::INFO, "") };
+        let all = LogFilter { limit: usize::MAX, ..wanted(0, Level::INFO, "") };
         let (lines, newest) = OWN.read(&all);
         assert_eq!((lines.len(), lines[0].number, newest), (LINES, 6, LINES as u64 + 5));
     }

@@ -1,4 +1,4 @@
-//! A running server: a node and its front ends, from the first log line to the last.
+//! Startup and shutdown of a node and its front ends.
 
 mod preflight;
 
@@ -22,7 +22,7 @@ use tonic::service::Routes;
 
 use crate::certificate;
 use crate::data::Data;
-use crate::files::{self, TooFewFiles};
+use crate::file_limit::{self, TooFewFiles};
 use crate::grpc::{Grpc, GrpcError};
 use crate::http::{self, Http};
 use crate::json::Json;
@@ -31,12 +31,12 @@ use crate::telemetry::{self, Metrics, TelemetryError};
 
 use preflight::Loaded;
 
-/// How long requests that are under way may take when the server stops.
+/// How long requests that are in flight may take when the server stops.
 const LAST_REQUESTS: Duration = Duration::from_secs(5);
 /// How often the node is asked whether it serves, until it does.
 const ASK: Duration = Duration::from_millis(20);
 
-/// Why a server did not start, or ended.
+/// A startup or runtime failure.
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
     /// Starting again will not help.
@@ -59,7 +59,7 @@ impl ServerError {
     }
 }
 
-/// Where a server can be reached.
+/// The listening addresses of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Endpoints {
     /// The Redis protocol.
@@ -95,8 +95,8 @@ pub struct Server {
     signals: Signals,
 }
 
-/// What tells the process to stop. Received before anybody can see that the node serves; a node that
-/// starts has nothing to put in order, and ends at once.
+/// Shutdown signals. Their handlers are installed before the node is seen to serve; until then
+/// there is nothing to clean up, and a signal ends the process at once.
 #[derive(Debug)]
 struct Signals {
     terminate: Signal,
@@ -158,7 +158,7 @@ impl Server {
         telemetry::start_logging(config);
         log_sources(config);
         let metrics = Metrics::of_process()?;
-        let limit = files::connections_per_listener(config.max_connections())?;
+        let limit = file_limit::connections_per_listener(config.max_connections())?;
         let config = &mut config.clone();
         let _port_locks = config.choose_ports();
         let bound = Bound::take(config).await.map_err(|error| busy(error, config))?;
@@ -322,8 +322,10 @@ async fn ready(data: &Data) -> Result<(), ServerError> {
     let name = data.compat_keyspace();
     match data.keyspace(name) {
         Err(Error::NoKeyspace(_)) => {
-            let why = format!("compat_keyspace is {name:?}, which is no keyspace of this cluster");
-            let other = Remedy::set("use one that it has", "compat_keyspace", &DEFAULT_KEYSPACE);
+            let why =
+                format!("compat_keyspace is {name:?}, which is not a keyspace of this cluster");
+            let other =
+                Remedy::set("use an existing keyspace", "compat_keyspace", &DEFAULT_KEYSPACE);
             Err(ServerError::Refused(Refusal::from(why).with(other)))
         }
         _ => Ok(()),
@@ -343,7 +345,7 @@ async fn until_told(
 
 /// What browsers may do: by which names they may call it, and from which other origin.
 fn opened(http: Http, config: &Config) -> Http {
-    http.called(config.names_for_browsers()).open_to(config.users().cors_origin())
+    http.called(config.allowed_hosts()).open_to(config.users().cors_origin())
 }
 
 /// Resolves when the server is told to stop, or is gone.
@@ -357,7 +359,7 @@ fn log_sources(config: &Config) {
         tracing::info!(setting, variable, value, "set by the environment");
     }
     for name in config.unknown_variables() {
-        tracing::warn!(name, "this variable of the environment is no setting");
+        tracing::warn!(name, "ignoring unknown environment variable");
     }
 }
 

@@ -1,4 +1,4 @@
-//! What the process tells about itself: logs on standard error, metrics for Prometheus.
+//! Telemetry: logs on standard error and Prometheus metrics.
 
 mod request_histogram;
 
@@ -14,7 +14,7 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use crate::log_tail::{TAIL, Tailing};
+use crate::log_tail::{TAIL, TailLayer};
 
 /// Latencies in seconds, from the cost of a turn to the longest deadline.
 const SECONDS: [f64; 17] = [
@@ -48,7 +48,7 @@ static RECORDER: OnceLock<PrometheusHandle> = OnceLock::new();
 #[derive(Clone, Debug)]
 pub struct Metrics(PrometheusHandle);
 
-/// Why there are no metrics.
+/// A failure to install the metrics recorder.
 #[derive(Debug, thiserror::Error)]
 #[error("metrics cannot be recorded: {0}")]
 pub struct TelemetryError(String);
@@ -88,7 +88,7 @@ impl Metrics {
         request_histogram::assemble(&self.0.render())
     }
 
-    /// Keeps the histograms small, for ever.
+    /// Keeps the histograms small, forever.
     pub async fn upkeep(self) -> Infallible {
         let mut ticks = tokio::time::interval(UPKEEP);
         loop {
@@ -106,19 +106,19 @@ fn describe() {
     describe_counter!("kv_grpc_errors_total", "gRPC calls that failed, by method");
     describe_histogram!("kv_grpc_latency_seconds", "Time to answer a gRPC call, by method");
     describe_histogram!("kvorum_http_seconds", "Time to answer an HTTP request, by route");
-    describe_gauge!("kv_node_up", "That this node is up");
+    describe_gauge!("kv_node_up", "1 while this node is up");
     describe_gauge!("kvorum_peer_up", "Whether this node is connected to that node");
     describe_counter!(
         "kv_replication_attempts_total",
-        "Writes and log entries for other replicas, one for each"
+        "Writes and log entries sent, counted per replica"
     );
     describe_counter!(
         "kv_replication_failures_total",
         "Writes not sent to a replica: down or full"
     );
-    describe_counter!("kv_anti_entropy_runs_total", "Rounds of comparing replicas");
-    describe_counter!("kv_anti_entropy_keys_repaired_total", "Keys such rounds repaired");
-    describe_counter!("kv_gossip_messages_total", "Messages that watch over other nodes");
+    describe_counter!("kv_anti_entropy_runs_total", "Anti-entropy rounds");
+    describe_counter!("kv_anti_entropy_keys_repaired_total", "Keys repaired by anti-entropy");
+    describe_counter!("kv_gossip_messages_total", "Gossip messages");
     describe_gauge!("kvorum_build_info", "Always 1; the label has the version");
     describe_counter!("kvorum_auth_events_total", "Authentication and authorization events");
     describe_gauge!("kvorum_audit_log_failing", "Whether the audit log cannot be written");
@@ -154,7 +154,7 @@ pub fn start_logging(config: &Config) {
         .with_env_filter(filter)
         .with_ansi(std::io::stderr().is_terminal())
         .with_writer(std::io::stderr);
-    let tail = Tailing(&TAIL);
+    let tail = TailLayer(&TAIL);
     let started = if json {
         lines.json().finish().with(tail).try_init()
     } else {

@@ -1,11 +1,11 @@
-//! Traces of requests, for a collector of OpenTelemetry.
+//! OpenTelemetry tracing of requests.
 //!
-//! - [`Traces`]: what is made from the configuration; nothing if no collector is configured.
-//! - [`calls`]: follows calls of gRPC and HTTP, which may belong to a trace of their client.
-//! - [`parent`]: reads which trace that is.
+//! - [`Traces`]: built from the configuration; absent if no collector is configured.
+//! - [`calls`]: spans for gRPC and HTTP calls, possibly within a client's trace.
+//! - [`parent`]: parses `traceparent`.
 //! - [`export`]: sends the spans of calls, and those the node makes of its operations.
-//! - [`retry`]: when a failed export is tried again.
-//! - [`message`]: a span as the collector reads it.
+//! - [`retry`]: the retry policy of exports.
+//! - [`message`]: the OTLP encoding.
 //!
 //! **Invariant:** no request waits for any of this, and without a collector none passes through it.
 
@@ -21,7 +21,7 @@ use tonic::transport::Channel;
 
 pub use calls::{Calls, Ending, follow};
 
-/// Makes traces and sends them on.
+/// The tracer and its exporter.
 #[derive(Debug)]
 pub struct Traces {
     tracer: Tracer,
@@ -32,7 +32,7 @@ pub struct Traces {
 }
 
 impl Traces {
-    /// Prepares to send traces; nothing if none are wanted.
+    /// Prepares to send traces; `None` if none are wanted.
     ///
     /// # Errors
     /// What is wrong with the configuration, in a sentence.

@@ -1,4 +1,4 @@
-//! The chain of hashes through the lines of a log.
+//! The hash chain of the audit log.
 
 use std::fmt::Write;
 use std::fs::File;
@@ -14,7 +14,7 @@ const BEGINNING: &str = "";
 /// Far longer than any line that a node writes.
 const MAX_LINE_BYTES: usize = 16 << 20;
 
-/// A log whose chain is whole.
+/// An audit log with an intact hash chain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verified {
     /// How many lines it has.
@@ -25,9 +25,9 @@ pub struct Verified {
     pub last: String,
 }
 
-/// Why a log cannot be trusted.
+/// A verification failure.
 #[derive(Debug, thiserror::Error)]
-pub enum Broken {
+pub enum ChainError {
     /// It cannot be read.
     #[error("it cannot be read: {0}")]
     Unreadable(#[from] io::Error),
@@ -45,21 +45,21 @@ pub enum Broken {
 /// Checks the chain of a file.
 ///
 /// # Errors
-/// [`Broken`] names the first line that is wrong.
-pub fn verify(path: &Path) -> Result<Verified, Broken> {
+/// [`ChainError`] names the first line that is wrong.
+pub fn verify(path: &Path) -> Result<Verified, ChainError> {
     let mut seen =
         Verified { lines: 0, previous: BEGINNING.to_owned(), last: BEGINNING.to_owned() };
     let mut reader = BufReader::new(File::open(path)?);
     while let Some(line) = reader.by_ref().take(MAX_LINE_BYTES as u64 + 1).lines().next() {
         let (line, number) = (line?, seen.lines + 1);
         if line.len() > MAX_LINE_BYTES {
-            return Err(Broken::TooLong(number));
+            return Err(ChainError::TooLong(number));
         }
-        let (previous, hash) = opened(&line).ok_or(Broken::Changed(number))?;
+        let (previous, hash) = opened(&line).ok_or(ChainError::Changed(number))?;
         if seen.lines == 0 {
             seen.previous = previous;
         } else if previous != seen.last {
-            return Err(Broken::Order(number));
+            return Err(ChainError::Order(number));
         }
         (seen.lines, seen.last) = (number, hash);
     }
@@ -73,7 +73,7 @@ pub(super) fn sealed(body: &str) -> (String, String) {
     (format!("{open}{SEAL}{hash}\"}}\n"), hash)
 }
 
-/// The hash that a line names for the line before it, and its own; nothing if that is wrong.
+/// The hash that a line names for the line before it, and its own; `None` if that is wrong.
 fn opened(line: &str) -> Option<(String, String)> {
     let (open, seal) = line.rsplit_once(SEAL)?;
     let told = seal.strip_suffix("\"}")?;

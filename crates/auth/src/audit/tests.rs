@@ -1,4 +1,4 @@
-//! Tests of the record and its chain.
+//! Tests of the audit log and its hash chain.
 
 use super::*;
 

@@ -21,7 +21,7 @@ fn token(change: impl FnOnce(&mut Claims)) -> String {
     issue(SECRET, &claims).unwrap()
 }
 
-async fn admitted(world: &World, value: &str, need: Need) -> Outcome<Option<String>> {
+async fn admitted(world: &World, value: &str, need: Privilege) -> Outcome<Option<String>> {
     let mut headers = HeaderMap::new();
     if !value.is_empty() {
         headers.insert(AUTHORIZATION, value.parse().unwrap());
@@ -34,17 +34,17 @@ async fn admitted(world: &World, value: &str, need: Need) -> Outcome<Option<Stri
 async fn a_request_passes_with_the_right_credentials_and_permissions() {
     let world = World::new();
     for (value, need, expected) in [
-        (String::new(), Need::Nothing, Ok("")),
-        (String::new(), Need::User, Err("NOAUTH")),
-        (basic("ann", "password"), Need::User, Ok("ann")),
-        (basic("ann", "passwort"), Need::User, Err("NOAUTH")),
-        (basic("eve", "password"), Need::User, Err("NOAUTH")),
-        (basic("ann", "password"), Need::Metrics, Err("NOPERM")),
-        (basic("nobody", "password"), Need::User, Err("NOPERM")),
-        (basic("admin", "password"), Need::Admin, Ok("admin")),
-        (format!("Bearer {}", token(|_| {})), Need::User, Ok("ann")),
-        (format!("Bearer {}", token(|claims| claims.exp = 5)), Need::User, Err("NOAUTH")),
-        ("Bearer x.y.z".to_owned(), Need::User, Err("NOAUTH")),
+        (String::new(), Privilege::Nothing, Ok("")),
+        (String::new(), Privilege::User, Err("NOAUTH")),
+        (basic("ann", "password"), Privilege::User, Ok("ann")),
+        (basic("ann", "passwort"), Privilege::User, Err("NOAUTH")),
+        (basic("eve", "password"), Privilege::User, Err("NOAUTH")),
+        (basic("ann", "password"), Privilege::Metrics, Err("NOPERM")),
+        (basic("nobody", "password"), Privilege::User, Err("NOPERM")),
+        (basic("admin", "password"), Privilege::Admin, Ok("admin")),
+        (format!("Bearer {}", token(|_| {})), Privilege::User, Ok("ann")),
+        (format!("Bearer {}", token(|claims| claims.exp = 5)), Privilege::User, Err("NOAUTH")),
+        ("Bearer x.y.z".to_owned(), Privilege::User, Err("NOAUTH")),
     ] {
         let seen = admitted(&world, &value, need).await;
         let seen = seen.as_ref().map(|user| user.as_deref().unwrap_or_default());
@@ -66,7 +66,7 @@ async fn wrong_credentials_are_all_refused_in_the_same_words() {
     let world = World::new();
     let mut told = Vec::new();
     for value in [basic("ann", "x"), basic("eve", "x"), "Bearer x".to_owned()] {
-        told.push(admitted(&world, &value, Need::User).await.unwrap_err().to_string());
+        told.push(admitted(&world, &value, Privilege::User).await.unwrap_err().to_string());
     }
     assert!(told.iter().all(|text| *text == told[0]), "{told:?}");
 }
@@ -92,7 +92,7 @@ async fn whoever_guesses_passwords_is_not_listened_to_any_more() {
 async fn changes_of_the_file_are_in_force_at_once_and_mistakes_change_nothing() {
     let world = World::new();
     let bearer = format!("Bearer {}", token(|_| {}));
-    assert!(admitted(&world, &bearer, Need::User).await.is_ok());
+    assert!(admitted(&world, &bearer, Privilege::User).await.is_ok());
     tokio::spawn(world.authenticator.clone().follow());
     let text = std::fs::read_to_string(world.file()).unwrap();
     let changed = async |text: String| {
@@ -106,12 +106,12 @@ async fn changes_of_the_file_are_in_force_at_once_and_mistakes_change_nothing() 
         }
     };
     changed(format!("{text}\n[revoked]\n\"1\" = 1900000000\n")).await;
-    assert!(admitted(&world, &bearer, Need::User).await.is_err(), "it was revoked");
+    assert!(admitted(&world, &bearer, Privilege::User).await.is_err(), "it was revoked");
     std::fs::write(world.file(), "[users.ann\n").unwrap();
     let generation = world.authenticator.generation();
     assert!(world.authenticator.reload().unwrap_err().contains("line 1"));
     assert_eq!(world.authenticator.generation(), generation);
-    assert!(admitted(&world, &basic("ann", "password"), Need::User).await.is_ok());
+    assert!(admitted(&world, &basic("ann", "password"), Privilege::User).await.is_ok());
 }
 
 #[test]

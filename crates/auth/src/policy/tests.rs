@@ -77,11 +77,11 @@ fn the_roles_of_a_token_count_instead_of_those_of_the_file() {
 fn a_mistake_is_named_with_its_line_and_without_secrets() {
     for (text, fault) in [
         ("\n[users.ann]\nroles = [\"nobody\"]\n", "line 3: there is no role \"nobody\""),
-        ("[users.ann]\npassword = \"hunter2\"\n", "line 2: this is no argon2id hash"),
+        ("[users.ann]\npassword = \"hunter2\"\n", "line 2: not an argon2id hash"),
         ("[users.\"a b\"]\n", "line 1: a name has 1 to 255"),
         ("[users.\"a:b\"]\npassword = \"hunter2\"\n", "line 2: a user name with a colon"),
         ("[users.ann]\nrole = []\n", "line 2: unknown field `role`"),
-        ("[roles.admin]\ngrants = []\n", "line 1: the role admin exists in every cluster"),
+        ("[roles.admin]\ngrants = []\n", "line 1: the role admin is built in"),
         (
             "[roles.x]\ngrants = [\n  { keyspaces = \"*\", verbs = [\"reed\"] },\n]\n",
             "line 3: there is no verb \"reed\"; there are read",

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::{Audience, Claims, TokenError};
 
-/// Which claims hold what. Dots lead into nested objects: `realm_access.roles`.
+/// Names of the user, roles and audience claims. Dots select nested objects: `realm_access.roles`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClaimNames {
     /// The claim with the user name.

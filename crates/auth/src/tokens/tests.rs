@@ -1,4 +1,4 @@
-//! Tests of tokens: what an attacker may try, and what must work.
+//! Tests of valid and forged tokens.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -84,7 +84,7 @@ fn every_wrong_token_is_refused_for_its_own_reason() {
         (signed_by(&none, &claims(), |_| Vec::new()), TokenError::Malformed),
         (hs256(b"the secret of another cluster: long", &header, &claims()), TokenError::Signature),
         (hs256(SECRET, &json!({ "alg": "HS512" }), &claims()), TokenError::UnknownKey),
-        ("x".repeat(LONGEST + 1), TokenError::TooLong),
+        ("x".repeat(MAX_BYTES + 1), TokenError::TooLong),
         (String::new(), TokenError::Malformed),
     ] {
         assert_eq!(check(&token), Err(error), "{token}");
@@ -268,8 +268,8 @@ fn a_secret_with_a_bom_verifies_tokens_signed_with_or_without_it() {
     }
     assert!(check(&tokens.issue("ann", Duration::from_secs(600)).unwrap().0).is_ok());
     // Long enough only with its BOM.
-    let tokens = Tokens::new(Some(&marked[..LEAST_SECRET]), "kvorum", "shop");
+    let tokens = Tokens::new(Some(&marked[..MIN_SECRET_BYTES]), "kvorum", "shop");
     let check = |secret| tokens.check(&hs256(secret, &header, &claims()), &KeySet::default());
-    assert!(check(&marked[..LEAST_SECRET]).is_ok());
-    assert_eq!(check(&marked[3..LEAST_SECRET]), Err(TokenError::Signature));
+    assert!(check(&marked[..MIN_SECRET_BYTES]).is_ok());
+    assert_eq!(check(&marked[3..MIN_SECRET_BYTES]), Err(TokenError::Signature));
 }

@@ -1,4 +1,4 @@
-//! Finds commands by name: a hash table that is built when the program is compiled.
+//! A compile-time hash table of command names.
 
 use super::{COMMANDS, Command};
 

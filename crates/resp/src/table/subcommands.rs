@@ -4,7 +4,7 @@ use super::other::{ADMIN, CLIENT, CLUSTER, SERVER};
 use super::{Command, Keys, Kind, Run};
 use crate::call::{Call, Handled};
 use crate::plan::Planned;
-use crate::{acl, admin, connection, debug, describe, slow_log};
+use crate::{acl, admin, connection, debug, introspection, slow_log};
 
 const fn sub(
     (name, arity): (&'static str, i8),
@@ -74,11 +74,11 @@ pub(super) const OF_CLIENT: &[Command] = &[
 
 /// Those of COMMAND.
 pub(super) const OF_COMMAND: &[Command] = &[
-    sub(("command|count", 2), SERVER, describe::count, "Counts the commands."),
-    sub(("command|docs", -2), SERVER, describe::docs, "Documents commands."),
-    sub(("command|getkeys", -4), SERVER, describe::get_keys, "Finds the keys in a command."),
-    sub(("command|info", -2), SERVER, describe::info, "Describes commands."),
-    sub(("command|list", -2), SERVER, describe::list, "Lists the names of commands."),
+    sub(("command|count", 2), SERVER, introspection::count, "Counts the commands."),
+    sub(("command|docs", -2), SERVER, introspection::docs, "Documents commands."),
+    sub(("command|getkeys", -4), SERVER, introspection::get_keys, "Finds the keys in a command."),
+    sub(("command|info", -2), SERVER, introspection::info, "Describes commands."),
+    sub(("command|list", -2), SERVER, introspection::list, "Lists the names of commands."),
 ];
 
 /// Those of CONFIG.

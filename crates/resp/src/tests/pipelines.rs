@@ -10,7 +10,7 @@ use proptest::sample::select;
 use proptest::test_runner::RngSeed;
 
 use super::{Connection, World};
-use crate::many::WINDOW;
+use crate::multi_key::WINDOW;
 use crate::protocol;
 use crate::scheduler::{MAX_VALUES, SMALL_WRITE};
 use crate::session::MAX_OPEN_CALLS;

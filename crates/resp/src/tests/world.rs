@@ -1,4 +1,4 @@
-//! A node in memory: what a session sees of one, and a store behind it that answers at once.
+//! An in-memory node for session tests, with a store that replies immediately.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! A backend in memory: a cluster of three as one node sees it, with one copy of the data.
+//! An in-memory backend for tests: one node's view of a three-node cluster, with unreplicated data.
 
 mod snapshot;
 
@@ -28,7 +28,7 @@ const PARTITIONS: usize = 64;
 
 type Rows = BTreeMap<(KeyspaceId, Slot, Bytes), (Header, Bytes)>;
 
-/// Keeps what it is given, and fails when it is told to.
+/// An in-memory store with fault injection.
 pub struct Memory {
     rows: Mutex<(Rows, HybridClock)>,
     /// The keys of `default`, which is strong, in the real state machine.
@@ -65,7 +65,7 @@ impl Memory {
         *lock(&self.failure) = Some(error);
     }
 
-    /// Makes every request wait for ever from now on.
+    /// Makes every request wait forever from now on.
     pub fn hang(&self) {
         self.hung.store(true, Ordering::Relaxed);
     }

@@ -1,8 +1,8 @@
-//! Answers by the question they belong to.
+//! Typed replies to reads and writes.
 
 use kvorum_core::{Error, Executed, Item, Outcome, Reply, Version};
 
-/// The answer to a read.
+/// The reply to a read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lookup {
     /// There is a live value.
@@ -23,7 +23,7 @@ impl TryFrom<Reply> for Lookup {
     }
 }
 
-/// The answer to a write.
+/// The reply to a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Written {
     /// The version under which it took effect.

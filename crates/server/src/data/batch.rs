@@ -1,4 +1,4 @@
-//! Batches: many operations at once, with bounds on what they ask and on what they read.
+//! Batches, with bounds on request and response size.
 //!
 //! The size of a response is unknown until its values are read, and then the memory is spent. So a
 //! batch that could be large reads the lengths first, reserves memory, and fetches only what fits.

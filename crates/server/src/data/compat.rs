@@ -1,5 +1,4 @@
-//! What the interfaces of the reference systems have in common: texts in the keyspace that was
-//! configured for them.
+//! Operations shared by the compatibility APIs: UTF-8 keys and values in `compat_keyspace`.
 
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use kvorum_core::{
 
 use super::{Call, Data, Lookup, StepResult, Written, put};
 
-/// The answer to a read of a text.
+/// The result of reading a UTF-8 value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Text {
     /// There is a text.
@@ -21,7 +20,7 @@ pub enum Text {
     Missing,
 }
 
-/// A larger tag is stored: this one.
+/// A rejected write, with the larger tag that is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stale(pub u32);
 

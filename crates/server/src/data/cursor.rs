@@ -1,4 +1,4 @@
-//! The text form of a place in a scan: opaque to clients, valid on every node.
+//! Encoding of scan cursors: opaque to clients, valid on every node.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

@@ -1,5 +1,4 @@
-//! Every request on its way to the node: what its user may not do is refused here, and what a scan
-//! may not show is left out.
+//! The per-key RBAC check of gRPC and HTTP: denies unauthorized requests and filters scan results.
 //!
 //! **Invariant:** [`Data`](super::Data) reaches the data of the node through this and nothing else.
 
@@ -11,7 +10,7 @@ use kvorum_core::{Error, Identity, NodeId, Op, Outcome, Reply, Request, Want};
 
 use crate::backend::Backend;
 
-/// A node as clients may use it. Clones share it.
+/// A backend with authorization and rate limits. Clones share state.
 #[derive(Clone, Debug)]
 pub struct Guard {
     backend: Arc<dyn Backend>,
@@ -35,8 +34,8 @@ impl Authorized {
     }
 }
 
-/// What a page is judged by.
-struct Sight {
+/// The context for filtering a scan page by permissions.
+struct ScanFilter {
     identity: Identity,
     keyspace: String,
     want: Want,
@@ -75,7 +74,7 @@ impl Guard {
             }
         }
         let mut replies = self.backend.run_all(admitted).await.into_iter();
-        let answer = |judged: Outcome<Option<Sight>>| {
+        let answer = |judged: Outcome<Option<ScanFilter>>| {
             let sight = judged?;
             let reply = replies.next().unwrap_or_else(|| Err(super::answer::lost(true)))?;
             Ok(visible(reply, sight.as_ref()))
@@ -97,7 +96,7 @@ impl Guard {
     }
 
     /// Lets a request pass; what it may see, if that is limited.
-    fn admit(&self, request: &mut Request) -> Outcome<Option<Sight>> {
+    fn admit(&self, request: &mut Request) -> Outcome<Option<ScanFilter>> {
         let Some(user) = request.identity.user() else { return Ok(None) };
         self.authenticator.charge(user, request.op.weight(), self.backend.now().mono)?;
         let layout = self.backend.layout();
@@ -110,15 +109,15 @@ impl Guard {
         }
         Ok(match &request.op {
             Op::Scan { want, .. } => {
-                Some(Sight { identity: request.identity.clone(), keyspace, want: *want })
+                Some(ScanFilter { identity: request.identity.clone(), keyspace, want: *want })
             }
             _ => None,
         })
     }
 }
 
-fn visible(mut reply: Reply, sight: Option<&Sight>) -> Reply {
-    if let (Reply::Page(items, next), Some(Sight { identity, keyspace, want })) =
+fn visible(mut reply: Reply, sight: Option<&ScanFilter>) -> Reply {
+    if let (Reply::Page(items, next), Some(ScanFilter { identity, keyspace, want })) =
         (&mut reply, sight)
         && let Some(permissions) = identity.permissions()
     {

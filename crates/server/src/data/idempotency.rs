@@ -1,9 +1,9 @@
-//! Names that clients give to writes of strong keyspaces, so that sent again they are not done twice.
+//! Idempotency keys: client-chosen request ids that deduplicate retried writes in strong keyspaces.
 //!
-//! The form is that of the header `Idempotency-Key` (draft-ietf-httpapi-idempotency-key-header): a
-//! structured string, `"8e03978e-40d5-43dd-bc93-6894a57f9324"`; without its quotes it is understood
-//! too. A client with many writes had better have few keys with numbers, `"worker-7"; seq=42`,
-//! each used by one request after the other: each key is a session that a partition remembers.
+//! The format is that of the `Idempotency-Key` header (draft-ietf-httpapi-idempotency-key-header):
+//! a structured string, `"8e03978e-40d5-43dd-bc93-6894a57f9324"`, with optional quotes. Each key is
+//! a session that a partition must remember, so a busy client should use a few keys with sequence
+//! numbers, `"worker-7"; seq=42`, with one request in flight per key.
 
 use kvorum_core::{Error, IdempotencyKey, Identity, Outcome};
 use sha2::{Digest, Sha256};
@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 /// The longest name, in bytes.
 const MAX_NAME: usize = 255;
 
-/// A name as a client words it.
+/// A parsed idempotency key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientKey {
     name: String,

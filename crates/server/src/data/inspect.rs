@@ -1,8 +1,8 @@
-//! What operators ask about the cluster and single keys: problems, and what each replica holds.
+//! Inspection for operators: cluster problems, and the state of a key on each replica.
 
 use std::time::Duration;
 
-use kvorum_auth::Need;
+use kvorum_auth::Privilege;
 use kvorum_core::{Error, Identity, NodeId, Op, Outcome, Reply, Want};
 use kvorum_node::{MemberState, NodeStatus, PartitionHealth, Serving};
 
@@ -12,9 +12,9 @@ use crate::diagnosis::{self, Patient, Problem};
 /// How long a replica may take to tell what it holds.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a replica holds of a key.
+/// The state of a key on one replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct ReplicaState {
     /// The node of the replica.
     pub node: NodeId,
     /// [`Reply::Found`] without the value, or [`Reply::Missing`]; or why it could not be told.
@@ -32,7 +32,7 @@ impl Data {
     /// may look into them.
     #[must_use]
     pub fn problems(&self, identity: &Identity) -> Vec<Problem> {
-        let may_know = Need::Insight.check(identity, "").is_ok();
+        let may_know = Privilege::Insight.check(identity, "").is_ok();
         let (status, now_s) = (self.status(), self.wall_ms() / 1000);
         // Gossip may reach a node that no stream does; it is heard of every second then.
         let heard = |node: &NodeStatus| now_s.saturating_sub(node.last_seen_s) < 2;
@@ -43,7 +43,7 @@ impl Data {
             let idle = match &status.serving {
                 Serving::No(why) if own => Some(why.clone()),
                 _ if own || node.pulse.is_none_or(|pulse| pulse.serving) => None,
-                _ => Some("it waits for its peers, or stops".to_owned()),
+                _ => Some("it is waiting for its peers or shutting down".to_owned()),
             };
             Patient {
                 id: node.id.get(),
@@ -79,7 +79,7 @@ impl Data {
         identity: &Identity,
         keyspace: &str,
         key: &[u8],
-    ) -> Outcome<Vec<Held>> {
+    ) -> Outcome<Vec<ReplicaState>> {
         let route = self.route(keyspace, key)?;
         let mut held = Vec::new();
         for node in route.replicas {
@@ -93,7 +93,7 @@ impl Data {
             if let Err(error @ Error::Forbidden(_)) = answer {
                 return Err(error);
             }
-            held.push(Held { node: node.id, answer });
+            held.push(ReplicaState { node: node.id, answer });
         }
         Ok(held)
     }

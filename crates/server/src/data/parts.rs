@@ -1,11 +1,10 @@
-//! The parts in which reference systems compare and copy their data: views of the texts of a
-//! keyspace, which say nothing about where kvorum keeps them.
+//! The chunks and buckets by which the reference systems compare and copy data. They are views of a
+//! keyspace, unrelated to kvorum's placement.
 //!
-//! A part is read in two steps, so that memory is bounded whatever the values: the keyspace is
-//! scanned without values, and the keys of the part are kept and sorted; then their values are
-//! read in that order, some at a time. Both go through the same coordinators as every read, so
-//! all nodes tell the same of a part to which nobody writes meanwhile. Keys and values that are
-//! not UTF-8 cannot be told in these messages and are left out.
+//! A part is read in two steps to bound memory: a keys-only scan collects and sorts its keys, then
+//! their values are read in batches. Both are ordinary coordinated reads, so without concurrent
+//! writes all nodes return the same. Keys and values that are not UTF-8 do not fit these messages
+//! and are omitted.
 
 use bytes::Bytes;
 use kvorum_core::{Chunk, Error, Identity, Item, Op, Outcome, Want};
@@ -24,7 +23,7 @@ const MAX_KEY_BYTES: usize = 64 << 20;
 /// Bytes that a key takes in memory beside its own.
 const KEY_OVERHEAD: usize = 64;
 
-/// A part of the texts of a keyspace.
+/// A chunk or bucket of a keyspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
     /// One of the sixteen chunks in which a3.store compares its nodes.
@@ -58,7 +57,7 @@ pub fn sixteenth(key: &[u8]) -> u8 {
     Sha256::digest(key).last().map_or(0, |byte| byte % 16)
 }
 
-/// A text with its key.
+/// A UTF-8 key and value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pair {
     /// The key.
@@ -76,12 +75,12 @@ pub struct Pair {
 pub struct PartReader {
     data: Data,
     identity: Identity,
-    keys: std::vec::IntoIter<Place>,
+    keys: std::vec::IntoIter<SizedKey>,
 }
 
 /// A key and the length of its value, as it was when the keys were gathered.
 #[derive(Debug)]
-struct Place {
+struct SizedKey {
     key: String,
     value_len: usize,
 }
@@ -130,7 +129,7 @@ impl PartReader {
     /// Leaves out the keys before the place `start`, and those after the first `limit` from there.
     #[must_use]
     pub fn between(self, start: usize, limit: usize) -> PartReader {
-        let keys: Vec<Place> = self.keys.skip(start).take(limit).collect();
+        let keys: Vec<SizedKey> = self.keys.skip(start).take(limit).collect();
         PartReader { keys: keys.into_iter(), ..self }
     }
 
@@ -143,7 +142,7 @@ impl PartReader {
         let mut keys = Vec::new();
         let mut bytes = 0;
         while keys.len() < READ_KEYS && bytes < READ_BYTES {
-            let Some(Place { key, value_len }) = self.keys.next() else { break };
+            let Some(SizedKey { key, value_len }) = self.keys.next() else { break };
             bytes += value_len;
             keys.push(key);
         }
@@ -168,14 +167,14 @@ impl PartReader {
 }
 
 /// The place of an item if its key is a text of this part.
-fn place_in(part: Part, item: &Item) -> Option<Place> {
+fn place_in(part: Part, item: &Item) -> Option<SizedKey> {
     if !part.holds(&item.key) {
         return None;
     }
     // A text of its own: the key of the item keeps a whole page in memory.
     let key = std::str::from_utf8(&item.key).ok()?.to_owned();
     let value_len = usize::try_from(item.header.value_len).unwrap_or(usize::MAX);
-    Some(Place { key, value_len })
+    Some(SizedKey { key, value_len })
 }
 
 fn pair(key: String, item: Item) -> Option<Pair> {

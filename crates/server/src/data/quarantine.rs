@@ -1,4 +1,4 @@
-//! The records in quarantine on this node: told, written again, dropped.
+//! Lists, restores and drops this node's quarantined records.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -24,14 +24,14 @@ const ALL: RangeInclusive<Version> = Version { hlc: Hlc(0), writer: Writer(0) }.
 
 /// A record in quarantine.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct InQuarantine {
+pub struct QuarantinedRecord {
     /// The name of its keyspace; its number if there is no such keyspace any more.
     pub keyspace: String,
     /// The record.
     pub record: Quarantined,
 }
 
-impl InQuarantine {
+impl QuarantinedRecord {
     /// Why it is there, in a word or two.
     #[must_use]
     pub const fn cause(&self) -> &'static str {
@@ -54,10 +54,10 @@ impl Data {
         identity: &Identity,
         from: Option<Version>,
         limit: Option<u64>,
-    ) -> Outcome<(Vec<InQuarantine>, Option<Version>)> {
+    ) -> Outcome<(Vec<QuarantinedRecord>, Option<Version>)> {
         let limit = limit.unwrap_or(DEFAULT_LIMIT);
         let wrong =
-            || Error::invalid(format!("limit is {limit}; it lies between 1 and {MAX_LIMIT}"));
+            || Error::invalid(format!("limit is {limit}; it must be between 1 and {MAX_LIMIT}"));
         let items = usize::try_from(limit).ok().filter(|_| (1..=MAX_LIMIT).contains(&limit));
         let limit = ScanLimit { items: items.ok_or_else(wrong)?, bytes: PAGE_BYTES };
         let page = self.backend.quarantined(from.unwrap_or_default(), limit).await?;
@@ -79,7 +79,7 @@ impl Data {
         &self,
         identity: &Identity,
         version: Version,
-    ) -> Outcome<Option<InQuarantine>> {
+    ) -> Outcome<Option<QuarantinedRecord>> {
         let found = self.in_quarantine(version).await?;
         match &found {
             Some(one) if !identity.may(&one.keyspace, &one.record.key, Verbs::READ) => {
@@ -92,7 +92,7 @@ impl Data {
         }
     }
 
-    async fn in_quarantine(&self, version: Version) -> Outcome<Option<InQuarantine>> {
+    async fn in_quarantine(&self, version: Version) -> Outcome<Option<QuarantinedRecord>> {
         let one = ScanLimit { items: 1, bytes: PAGE_BYTES };
         let found = self.backend.quarantined(version, one).await?.records.pop();
         let found = found.filter(|found| found.header.version == version);
@@ -113,7 +113,8 @@ impl Data {
         replace: bool,
         timeout: Option<Duration>,
     ) -> Outcome<Option<Written>> {
-        let Some(InQuarantine { keyspace, record }) = self.in_quarantine(version).await? else {
+        let Some(QuarantinedRecord { keyspace, record }) = self.in_quarantine(version).await?
+        else {
             return Ok(None);
         };
         let call = |op| Call { timeout, ..Call::new(keyspace.clone(), op) };
@@ -149,10 +150,13 @@ impl Data {
         self.backend.discard(ALL).await
     }
 
-    fn with_keyspace(&self, record: Quarantined) -> InQuarantine {
+    fn with_keyspace(&self, record: Quarantined) -> QuarantinedRecord {
         let layout = self.backend.layout();
         let name = layout.and_then(|it| Some(it.keyspace(record.keyspace)?.name.clone()));
-        InQuarantine { keyspace: name.unwrap_or_else(|| record.keyspace.0.to_string()), record }
+        QuarantinedRecord {
+            keyspace: name.unwrap_or_else(|| record.keyspace.0.to_string()),
+            record,
+        }
     }
 }
 
@@ -164,9 +168,9 @@ fn again(record: &Quarantined, now_ms: u64) -> Outcome<Op> {
         return Ok(Op::Delete { key });
     }
     if !record.header.live_at(now_ms) {
-        return Err(Error::invalid("its value has expired: all that is left to do is to drop it"));
+        return Err(Error::invalid("its value has expired: it can only be dropped"));
     }
-    let lost = || Error::invalid("its value was damaged, or too long to be kept: drop it");
+    let lost = || Error::invalid("its value was corrupt, or too long to be kept: drop it");
     let value = record.value.clone().ok_or_else(lost)?;
     let expiry = if expire_ms == 0 { Expiry::Never } else { Expiry::At(expire_ms) };
     Ok(Op::Put { key, value, expiry, tag })

@@ -1,4 +1,4 @@
-//! What the node tells of keeping its copies equal to those of other nodes, with times as ages.
+//! Anti-entropy status for the front ends, with times as ages.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use super::Data;
 /// How far back events are told.
 const RECENT: Duration = Duration::from_secs(15 * 60);
 
-/// How repair goes on this node.
+/// The anti-entropy status of this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RepairStatus {
     /// This node.
@@ -29,7 +29,7 @@ pub struct RepairStatus {
     pub quarantined: u64,
 }
 
-/// How far deletions of an eventual keyspace are settled on this node.
+/// The GC horizon and tombstones of an eventual keyspace on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyspaceStatus {
     /// Its name.
@@ -44,8 +44,7 @@ pub struct KeyspaceStatus {
     pub held_up_by: Vec<NodeId>,
 }
 
-/// How the copies of this node compare with those of another one. Figures count since the start of
-/// this node.
+/// Anti-entropy statistics for one peer, since this node started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerStatus {
     /// The other node.
@@ -125,7 +124,7 @@ impl Data {
         found.ok_or_else(|| Error::invalid(format!("node {} has no peer {id}", status.id)))
     }
 
-    /// The placement of the keyspace that is to be repaired; nothing for all of them.
+    /// The placement of the keyspace that is to be repaired; `None` for all of them.
     ///
     /// # Errors
     /// [`Error::NoKeyspace`], [`Error::NotServing`] before the layout is known, [`Error::Invalid`] if
@@ -136,7 +135,7 @@ impl Data {
         }
         let (layout, id) = self.keyspace(name)?;
         let keyspace = layout.keyspace(id).filter(|keyspace| keyspace.mode == Mode::Eventual);
-        let strong = || format!("keyspace {name:?} is strong: its copies agree without repair");
+        let strong = || format!("keyspace {name:?} is strong: its replicas need no repair");
         keyspace.map(|keyspace| Some(keyspace.placement)).ok_or_else(|| Error::invalid(strong()))
     }
 

@@ -56,7 +56,7 @@ impl Data {
     pub async fn scan(&self, identity: &Identity, scan: &Scan) -> Outcome<ScanPage> {
         let (layout, keyspace) = self.keyspace(&scan.keyspace)?;
         let deadline = self.backend.now().mono + checked_timeout(scan.timeout)?;
-        let mut page = Filling::new(scan.limit);
+        let mut page = PageBuilder::new(scan.limit);
         let mut from = scan.from.clone().or_else(|| Slot::new(0).map(Cursor::start_of));
         let max_window = match scan.want {
             Want::Header => MAX_WINDOW,
@@ -116,16 +116,16 @@ fn partitions_from(
     (parts, at)
 }
 
-/// A page while it is filled.
-struct Filling {
+/// A scan page under construction.
+struct PageBuilder {
     items: Vec<Item>,
     limit: usize,
     bytes: usize,
 }
 
-impl Filling {
-    fn new(limit: usize) -> Filling {
-        Filling { items: Vec::new(), limit: limit.max(1), bytes: 0 }
+impl PageBuilder {
+    fn new(limit: usize) -> PageBuilder {
+        PageBuilder { items: Vec::new(), limit: limit.max(1), bytes: 0 }
     }
 
     fn is_full(&self) -> bool {

@@ -1,4 +1,4 @@
-//! Transactions of strong keyspaces, and what became of their steps.
+//! Transactions of strong keyspaces, and their results.
 
 use bytes::Bytes;
 use kvorum_core::{
@@ -8,21 +8,21 @@ use kvorum_core::{
 
 use super::{Call, Data, answer};
 
-/// The answer to a transaction.
+/// The result of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Transacted {
+pub struct TxnOutcome {
     /// Whether all comparisons held.
     pub held: bool,
     /// What became of the steps that were done.
     pub steps: Vec<StepResult>,
 }
 
-/// What became of a step.
+/// The result of a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StepResult {
     /// What was read.
     Read {
-        /// The version of the value; nothing if there is none.
+        /// The version of the value; `None` if there is none.
         version: Option<Version>,
         /// The value, if it was asked for and there is one.
         item: Option<Item>,
@@ -42,7 +42,7 @@ pub enum StepResult {
 /// A step that wrote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stored {
-    /// The version of the key now; nothing if it has no value.
+    /// The version of the key now; `None` if it has no value.
     pub version: Option<Version>,
     /// How many replicas had it durable by then.
     pub acked: u32,
@@ -65,9 +65,9 @@ impl Data {
     /// # Errors
     /// Those of the operation, [`Error::NotStrong`], [`Error::CrossSlot`], and [`Error::Invalid`]
     /// if a step of an atomic transaction failed.
-    pub async fn transact(&self, identity: &Identity, call: Call) -> Outcome<Transacted> {
+    pub async fn transact(&self, identity: &Identity, call: Call) -> Outcome<TxnOutcome> {
         let Op::Txn(txn) = &call.op else {
-            return Err(Error::invalid("this is no transaction"));
+            return Err(Error::invalid("the operation is not a transaction"));
         };
         let (layout, id) = self.keyspace(&call.keyspace)?;
         if !is_strong(&layout, id) {
@@ -94,7 +94,7 @@ impl Data {
             return Err(lost);
         }
         let results = kinds.into_iter().zip(steps).map(|(kind, done)| result(kind, done, acked));
-        Ok(Transacted { held, steps: results.collect() })
+        Ok(TxnOutcome { held, steps: results.collect() })
     }
 
     /// Whether the keys and values of a transaction are within the limits.
@@ -121,7 +121,7 @@ fn is_strong(layout: &Layout, keyspace: KeyspaceId) -> bool {
     layout.keyspace(keyspace).is_some_and(|keyspace| keyspace.mode == Mode::Strong)
 }
 
-/// What a step asked for.
+/// The kind of a step.
 #[derive(Clone, Copy)]
 enum Kind {
     Read,

@@ -4,7 +4,7 @@ mod keys;
 mod quarantine;
 mod repair;
 
-use kvorum_auth::Need;
+use kvorum_auth::Privilege;
 use kvorum_core::{Keyspace, Layout, Mono, NodeId, PartitionId};
 use kvorum_node::{HealthReport, Led, NodeStatus, PartitionHealth, Serving, Status, Waiting};
 use kvorum_proto::convert;
@@ -12,7 +12,7 @@ use kvorum_proto::kvorum::v1;
 use kvorum_proto::kvorum::v1::admin_server::Admin;
 use tonic::{Request, Response};
 
-use super::Answered;
+use super::RpcResult;
 use super::caller::{Caller, Gate};
 use super::status::refuse;
 
@@ -30,7 +30,7 @@ impl AdminService {
 
 #[tonic::async_trait]
 impl Admin for AdminService {
-    async fn status(&self, _: Request<v1::StatusRequest>) -> Answered<v1::StatusResponse> {
+    async fn status(&self, _: Request<v1::StatusRequest>) -> RpcResult<v1::StatusResponse> {
         let status = self.gate.data.status();
         let (serving, rebuilding) = match status.serving {
             Serving::No(_) => (false, 0),
@@ -61,13 +61,13 @@ impl Admin for AdminService {
     async fn list_nodes(
         &self,
         request: Request<v1::ListNodesRequest>,
-    ) -> Answered<v1::ListNodesResponse> {
+    ) -> RpcResult<v1::ListNodesResponse> {
         let Caller { identity, .. } = self.gate.caller(&request).map_err(refuse)?;
         let status = self.gate.data.status();
         let mut nodes: Vec<v1::Node> = status.nodes.iter().map(node).collect();
         let gateways = status.gateways.iter().map(node).collect();
         // It names files of the machine, which is for those who may look into nodes.
-        if Need::Insight.check(&identity, "").is_err() {
+        if Privilege::Insight.check(&identity, "").is_err() {
             nodes.iter_mut().for_each(|node| node.start_command.clear());
         }
         Ok(Response::new(v1::ListNodesResponse { nodes, gateways }))
@@ -76,13 +76,13 @@ impl Admin for AdminService {
     async fn list_keyspaces(
         &self,
         _: Request<v1::ListKeyspacesRequest>,
-    ) -> Answered<v1::ListKeyspacesResponse> {
+    ) -> RpcResult<v1::ListKeyspacesResponse> {
         let layout = self.gate.data.layout().map_err(refuse)?;
         let keyspaces = layout.keyspaces().iter().map(|one| keyspace(&layout, one)).collect();
         Ok(Response::new(v1::ListKeyspacesResponse { keyspaces }))
     }
 
-    async fn layout(&self, request: Request<v1::LayoutRequest>) -> Answered<v1::LayoutResponse> {
+    async fn layout(&self, request: Request<v1::LayoutRequest>) -> RpcResult<v1::LayoutResponse> {
         let name = request.into_inner().keyspace;
         let (layout, id) = self.gate.data.keyspace(&name).map_err(refuse)?;
         let status = self.gate.data.status();
@@ -91,7 +91,7 @@ impl Admin for AdminService {
         Ok(Response::new(v1::LayoutResponse { version, partitions }))
     }
 
-    async fn route(&self, request: Request<v1::RouteRequest>) -> Answered<v1::RouteResponse> {
+    async fn route(&self, request: Request<v1::RouteRequest>) -> RpcResult<v1::RouteResponse> {
         let v1::RouteRequest { keyspace, key } = request.into_inner();
         let route = self.gate.data.route(&keyspace, &key).map_err(refuse)?;
         Ok(Response::new(v1::RouteResponse {
@@ -106,13 +106,13 @@ impl Admin for AdminService {
     async fn repair_status(
         &self,
         request: Request<v1::RepairStatusRequest>,
-    ) -> Answered<v1::RepairStatusResponse> {
+    ) -> RpcResult<v1::RepairStatusResponse> {
         let v1::RepairStatusRequest { since, keyspace } = request.into_inner();
         let status = self.gate.data.repair_status(&keyspace, Mono(since)).map_err(refuse)?;
         Ok(Response::new(repair::status(status)))
     }
 
-    async fn repair(&self, request: Request<v1::RepairRequest>) -> Answered<v1::RepairResponse> {
+    async fn repair(&self, request: Request<v1::RepairRequest>) -> RpcResult<v1::RepairResponse> {
         let v1::RepairRequest { peer } = request.into_inner();
         let peer = Some(peer).filter(|peer| *peer > 0);
         let clock = self.gate.data.repair(peer).await.map_err(refuse)?;
@@ -122,7 +122,7 @@ impl Admin for AdminService {
     async fn list_quarantined(
         &self,
         request: Request<v1::ListQuarantinedRequest>,
-    ) -> Answered<v1::ListQuarantinedResponse> {
+    ) -> RpcResult<v1::ListQuarantinedResponse> {
         let Caller { identity, .. } = self.gate.caller(&request).map_err(refuse)?;
         let v1::ListQuarantinedRequest { from_version, limit } = request.into_inner();
         let from = convert::version(&from_version).map_err(refuse)?;
@@ -138,7 +138,7 @@ impl Admin for AdminService {
     async fn get_quarantined(
         &self,
         request: Request<v1::GetQuarantinedRequest>,
-    ) -> Answered<v1::GetQuarantinedResponse> {
+    ) -> RpcResult<v1::GetQuarantinedResponse> {
         let Caller { identity, .. } = self.gate.caller(&request).map_err(refuse)?;
         let version = quarantine::named(&request.into_inner().version).map_err(refuse)?;
         let found = self.gate.data.quarantined(&identity, version).await.map_err(refuse)?;
@@ -149,7 +149,7 @@ impl Admin for AdminService {
     async fn restore_quarantined(
         &self,
         request: Request<v1::RestoreQuarantinedRequest>,
-    ) -> Answered<v1::RestoreQuarantinedResponse> {
+    ) -> RpcResult<v1::RestoreQuarantinedResponse> {
         let caller = self.gate.caller(&request).map_err(refuse)?;
         let v1::RestoreQuarantinedRequest { version, replace, timeout_ms } = request.into_inner();
         let version = quarantine::named(&version).map_err(refuse)?;
@@ -165,7 +165,7 @@ impl Admin for AdminService {
     async fn drop_quarantined(
         &self,
         request: Request<v1::DropQuarantinedRequest>,
-    ) -> Answered<v1::DropQuarantinedResponse> {
+    ) -> RpcResult<v1::DropQuarantinedResponse> {
         let dropped = match quarantine::dropped(request.get_ref()).map_err(refuse)? {
             Some(version) => self.gate.data.discard(version).await.map(u64::from),
             None => self.gate.data.discard_all().await,
@@ -176,14 +176,14 @@ impl Admin for AdminService {
     async fn key_status(
         &self,
         _: Request<v1::KeyStatusRequest>,
-    ) -> Answered<v1::KeyStatusResponse> {
+    ) -> RpcResult<v1::KeyStatusResponse> {
         Ok(Response::new(keys::status(&self.gate.data.status())))
     }
 
     async fn change_key(
         &self,
         request: Request<v1::ChangeKeyRequest>,
-    ) -> Answered<v1::ChangeKeyResponse> {
+    ) -> RpcResult<v1::ChangeKeyResponse> {
         let change = keys::change(request.into_inner()).map_err(refuse)?;
         self.gate.data.change_keys(change).await.map_err(refuse)?;
         Ok(Response::new(v1::ChangeKeyResponse {}))

@@ -1,15 +1,15 @@
-//! Finds out who calls, before the message is read, and whether they may use the method at all.
+//! Middleware that authenticates a call and authorizes its method before the message is read.
 
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
-use kvorum_auth::{Authenticator, Need, client_of, on_behalf_of};
+use kvorum_auth::{Authenticator, Privilege, client_of, on_behalf_of};
 use kvorum_core::Error;
 
+use super::login_timeout::LoggedIn;
 use super::status::refuse;
-use super::visit::Welcome;
 
-/// Of which generation of the policy the identity of a request is.
+/// The policy generation under which a request was authenticated.
 #[derive(Clone, Copy, Debug)]
 pub struct Generation(pub u64);
 
@@ -21,8 +21,8 @@ pub async fn admit(
 ) -> Response {
     authenticator.resolve_client(&mut request);
     let need = need(request.uri().path());
-    if need != Need::Nothing
-        && let Err(error) = authenticator.pace(client_of(request.extensions()))
+    if need != Privilege::Nothing
+        && let Err(error) = authenticator.charge_address(client_of(request.extensions()))
     {
         return refuse(error).into_http();
     }
@@ -36,9 +36,10 @@ pub async fn admit(
     let admitted = authenticator.admit(need, path, headers, extensions).await;
     // Who is refused what they ask for has logged in nevertheless.
     let is_known = matches!(admitted, Ok(_) | Err(Error::Forbidden(_)));
-    if let Some(welcome) = extensions.get::<Welcome>().filter(|_| is_known && need != Need::Nothing)
+    if let Some(logged_in) =
+        extensions.get::<LoggedIn>().filter(|_| is_known && need != Privilege::Nothing)
     {
-        welcome.give();
+        logged_in.set();
     }
     match admitted {
         Ok(identity) => {
@@ -51,19 +52,21 @@ pub async fn admit(
 }
 
 /// What a method needs. One that is not named here is for administrators.
-fn need(path: &str) -> Need {
+fn need(path: &str) -> Privilege {
     let (service, method) = path.trim_start_matches('/').split_once('/').unwrap_or((path, ""));
     match (service, method) {
         // Nodes prove themselves by their certificates.
-        ("grpc.health.v1.Health" | "kvorum.peer.v1.Introduction", _) => Need::Nothing,
-        ("kvorum.v1.Kv" | "kv.KeyValue" | "kv.KVStore" | "kv.Replicator", _) => Need::User,
+        ("grpc.health.v1.Health" | "kvorum.peer.v1.Introduction", _) => Privilege::Nothing,
+        ("kvorum.v1.Kv" | "kv.KeyValue" | "kv.KVStore" | "kv.Replicator", _) => Privilege::User,
         ("kvorum.v1.Admin", "Status" | "ListNodes" | "ListKeyspaces" | "Layout" | "Route") => {
-            Need::User
+            Privilege::User
         }
-        ("kvorum.v1.Admin", "RepairStatus") => Need::Metrics,
-        ("kvorum.v1.Admin", "ListQuarantined" | "GetQuarantined" | "KeyStatus") => Need::Insight,
-        (service, _) if service.starts_with("grpc.reflection.") => Need::User,
-        _ => Need::Admin,
+        ("kvorum.v1.Admin", "RepairStatus") => Privilege::Metrics,
+        ("kvorum.v1.Admin", "ListQuarantined" | "GetQuarantined" | "KeyStatus") => {
+            Privilege::Insight
+        }
+        (service, _) if service.starts_with("grpc.reflection.") => Privilege::User,
+        _ => Privilege::Admin,
     }
 }
 

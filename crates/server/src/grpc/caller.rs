@@ -1,4 +1,4 @@
-//! The way into every service: who calls, how long they wait, and the data they ask for.
+//! Extracts the caller's identity and timeout from a gRPC request.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use tonic::metadata::MetadataMap;
 use super::admission::Generation;
 use crate::data::{ClientKey, Data};
 
-/// What every service holds. Clones share it.
+/// The state shared by all services.
 #[derive(Clone, Debug)]
 pub struct Gate {
     /// The data.
@@ -18,7 +18,7 @@ pub struct Gate {
     authenticator: Authenticator,
 }
 
-/// Who calls, and how long they wait.
+/// The identity and timeout of a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Caller {
     /// On whose behalf the call runs.
@@ -45,7 +45,7 @@ impl Gate {
         let text = |name| metadata.get(name).and_then(|value| value.to_str().ok());
         // Who it is was found out before the message was read.
         let known = request.extensions().get::<Identity>().cloned();
-        let identity = known.unwrap_or_else(|| self.authenticator.stranger().identity);
+        let identity = known.unwrap_or_else(|| self.authenticator.unauthenticated().identity);
         let generation = request.extensions().get().map_or(0, |Generation(number)| *number);
         let deadline = text("grpc-timeout").map(parse_timeout).transpose()?;
         let key = idempotency_key(metadata)?;
@@ -63,7 +63,7 @@ impl Gate {
         {
             return Ok(());
         }
-        Err(Error::NotServing("users have changed meanwhile: go on in a new call".into()))
+        Err(Error::NotServing("users have changed: continue in a new call".into()))
     }
 }
 

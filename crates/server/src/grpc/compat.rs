@@ -3,9 +3,9 @@
 
 mod key_value;
 mod kv_store;
-mod ration;
-mod reading;
 mod replicator;
+mod scan_budget;
+mod stream;
 
 use kvorum_core::{Error, Header};
 use tonic::{Request, Status};
@@ -16,8 +16,8 @@ use crate::data::Text;
 
 pub use key_value::KeyValueService;
 pub use kv_store::KvStoreService;
-pub use ration::Ration;
 pub use replicator::ReplicatorService;
+pub use scan_budget::ScanBudget;
 
 impl Gate {
     async fn get_text(

@@ -1,4 +1,4 @@
-//! `grpc.health.v1`: follows what the node says of itself.
+//! `grpc.health.v1`, driven by the node's serving state.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -38,7 +38,7 @@ impl Reporter {
         }
     }
 
-    /// Follows the node for ever.
+    /// Follows the node forever.
     pub async fn follow(&self, data: &Data) -> Infallible {
         let mut ticks = tokio::time::interval(EVERY);
         let mut last = None;

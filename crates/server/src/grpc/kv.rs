@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use super::Answered;
+use super::RpcResult;
 use super::caller::{Caller, Gate};
 use super::status::{refuse, unimplemented};
 use crate::data::{Lookup, NO_WATCH, Scan, ScanPage, Written, decode_cursor, encode_cursor};
@@ -44,22 +44,22 @@ impl Kv for KvService {
     type ScanStream = ReceiverStream<Result<v1::ScanResponse, Status>>;
     type WatchStream = ReceiverStream<Result<v1::WatchResponse, Status>>;
 
-    async fn get(&self, request: Request<v1::GetRequest>) -> Answered<v1::GetResponse> {
+    async fn get(&self, request: Request<v1::GetRequest>) -> RpcResult<v1::GetResponse> {
         let reply = self.run(request).await?;
         Ok(Response::new(Lookup::try_from(reply).map_err(refuse)?.into()))
     }
 
-    async fn put(&self, request: Request<v1::PutRequest>) -> Answered<v1::PutResponse> {
+    async fn put(&self, request: Request<v1::PutRequest>) -> RpcResult<v1::PutResponse> {
         let reply = self.run(request).await?;
         Ok(Response::new(Written::try_from(reply).map_err(refuse)?.into()))
     }
 
-    async fn delete(&self, request: Request<v1::DeleteRequest>) -> Answered<v1::DeleteResponse> {
+    async fn delete(&self, request: Request<v1::DeleteRequest>) -> RpcResult<v1::DeleteResponse> {
         let reply = self.run(request).await?;
         Ok(Response::new(Written::try_from(reply).map_err(refuse)?.into()))
     }
 
-    async fn batch(&self, request: Request<v1::BatchRequest>) -> Answered<v1::BatchResponse> {
+    async fn batch(&self, request: Request<v1::BatchRequest>) -> RpcResult<v1::BatchResponse> {
         let caller = self.gate.caller(&request).map_err(refuse)?;
         let operations = request.into_inner().operations;
         let answers: Vec<Answer> = operations.iter().map(Answer::to).collect();
@@ -73,7 +73,7 @@ impl Kv for KvService {
         Ok(response)
     }
 
-    async fn scan(&self, request: Request<v1::ScanRequest>) -> Answered<Self::ScanStream> {
+    async fn scan(&self, request: Request<v1::ScanRequest>) -> RpcResult<Self::ScanStream> {
         let caller = self.gate.caller(&request).map_err(refuse)?;
         let request = request.into_inner();
         let left =
@@ -86,14 +86,14 @@ impl Kv for KvService {
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 
-    async fn txn(&self, request: Request<v1::TxnRequest>) -> Answered<v1::TxnResponse> {
+    async fn txn(&self, request: Request<v1::TxnRequest>) -> RpcResult<v1::TxnResponse> {
         let caller = self.gate.caller(&request).map_err(refuse)?;
         let call = request.into_inner().into_call(&caller).map_err(refuse)?;
         let done = self.gate.data.transact(&caller.identity, call).await.map_err(refuse)?;
         Ok(Response::new(done.into()))
     }
 
-    async fn watch(&self, request: Request<v1::WatchRequest>) -> Answered<Self::WatchStream> {
+    async fn watch(&self, request: Request<v1::WatchRequest>) -> RpcResult<Self::WatchStream> {
         self.gate.data.require_strong(&request.get_ref().keyspace, "Watch").map_err(refuse)?;
         Err(unimplemented(NO_WATCH))
     }

@@ -1,5 +1,5 @@
-//! Counts and times every call, under the names that the dashboards of a3.store query, and tells what
-//! traces say of it.
+//! Metrics and trace attributes of gRPC calls. The metric names are those that a3.store's
+//! dashboards query.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ fn every_method() -> Result<Methods, GrpcError> {
     Ok(Arc::new(methods))
 }
 
-/// What traces say of calls.
+/// Trace attributes of gRPC calls.
 pub struct Traced(Methods);
 
 impl Traced {

@@ -1,4 +1,4 @@
-//! What goes on: `/v1/problems`, `/v1/history`, `/v1/activity`, `/v1/log`.
+//! Observability routes: `/v1/problems`, `/v1/history`, `/v1/activity`, `/v1/log`.
 
 use axum::Json;
 use axum::extract::State;
@@ -12,7 +12,7 @@ use super::body;
 use super::problem::Problem;
 use super::text;
 use super::uri::Query;
-use crate::log_tail::{Line, TAIL, Wanted};
+use crate::log_tail::{Line, LogFilter, TAIL};
 
 /// How many lines of the log are answered unless the client says otherwise, and at most.
 const DEFAULT_LINES: u64 = 200;
@@ -20,16 +20,16 @@ const MAX_LINES: u64 = 1000;
 
 pub fn routes(api: Api) -> Api {
     let json = "application/json";
-    let problems = Doc::new("What is wrong with the cluster, as this node sees it.")
-        .answers::<body::Problems>(json);
+    let problems =
+        Doc::new("Cluster problems, as this node sees them.").answers::<body::Problems>(json);
     let history = Doc::new("The load of the nodes during the last ten minutes.")
         .query("after", "Only samples after this time, in milliseconds since 1970.")
         .answers::<body::History>(json);
-    let activity = Doc::new("The keys asked for most through this node, and its slow requests.")
-        .answers::<body::Activity>(json);
+    let activity =
+        Doc::new("Hot keys and slow requests of this node.").answers::<body::Activity>(json);
     let log = Doc::new("The last lines of this node's log.")
-        .query("after", "Only lines behind this number.")
-        .query("level", "error, warn, info, debug or trace: and what is more serious.")
+        .query("after", "Only lines after this number.")
+        .query("level", "The minimum level: error, warn, info, debug or trace.")
         .query("text", "Only lines that contain this.")
         .query("limit", "How many lines at most, the newest: 1 to 1000, 200 when absent.")
         .answers::<body::Log>(json);
@@ -80,7 +80,7 @@ async fn show_history(
     Ok(Json(body::History { samples }))
 }
 
-/// The figures of a load that belong in a chart.
+/// The statistics of a load that belong in a chart.
 fn load(load: &Load) -> body::Load {
     body::Load {
         reads: load.reads,
@@ -134,8 +134,9 @@ async fn read_log(query: Query) -> Result<Json<body::Log>, Problem> {
     query.only(&["after", "level", "text", "limit"])?;
     let limit = query.number("limit")?.unwrap_or(DEFAULT_LINES);
     let known = usize::try_from(limit).ok().filter(|_| (1..=MAX_LINES).contains(&limit));
-    let wrong = || Error::invalid(format!("limit is {limit}; it lies between 1 and {MAX_LINES}"));
-    let (lines, newest) = TAIL.read(&Wanted {
+    let wrong =
+        || Error::invalid(format!("limit is {limit}; it must be between 1 and {MAX_LINES}"));
+    let (lines, newest) = TAIL.read(&LogFilter {
         after: query.number("after")?.unwrap_or_default(),
         level: level(query.text("level")?.as_deref())?,
         text: query.text("text")?.unwrap_or_default(),

@@ -1,12 +1,11 @@
-//! Finds out who sends a request, before its body is read, and whether they may use the path at
-//! all.
+//! Middleware that authenticates a request and authorizes its route before the body is read.
 
 use axum::extract::{MatchedPath, Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use http::header::WWW_AUTHENTICATE;
 use http::{HeaderValue, Method, StatusCode};
-use kvorum_auth::{Need, client_of, on_behalf_of};
+use kvorum_auth::{Privilege, client_of, on_behalf_of};
 
 use super::app::App;
 use super::problem::Problem;
@@ -20,8 +19,8 @@ pub async fn admit(State(app): State<App>, mut request: Request, next: Next) -> 
     app.authenticator().resolve_client(&mut request);
     let path = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
     let need = need(request.method(), path);
-    if need != Need::Nothing
-        && let Err(error) = app.authenticator().pace(client_of(request.extensions()))
+    if need != Privilege::Nothing
+        && let Err(error) = app.authenticator().charge_address(client_of(request.extensions()))
     {
         return Problem::from(error).into_response();
     }
@@ -48,33 +47,35 @@ pub async fn admit(State(app): State<App>, mut request: Request, next: Next) -> 
 }
 
 /// What a route needs. One that is not named here is for administrators.
-pub(super) fn need(method: &Method, path: Option<&str>) -> Need {
-    let Some(path) = path else { return Need::User };
+pub(super) fn need(method: &Method, path: Option<&str>) -> Privilege {
+    let Some(path) = path else { return Privilege::User };
     match path {
-        "/healthz" | "/livez" | "/readyz" => Need::Nothing,
+        "/healthz" | "/livez" | "/readyz" => Privilege::Nothing,
         // The page by which people log in holds no data.
-        "/" | "/ui" | "/ui/" | "/ui/{file}" => Need::Nothing,
+        "/" | "/ui" | "/ui/" | "/ui/{file}" => Privilege::Nothing,
         "/metrics"
         | "/api/anti-entropy/events"
         | "/api/metrics/summary"
         | "/api/nodes/resources"
-        | "/api/cluster/pod-lifecycle" => Need::Metrics,
-        "/v1/repair" if method == Method::GET => Need::Metrics,
+        | "/api/cluster/pod-lifecycle" => Privilege::Metrics,
+        "/v1/repair" if method == Method::GET => Privilege::Metrics,
         "/v1/keyspaces/{ks}/keys/{key}"
         | "/v1/keyspaces/{ks}/keys"
         | "/v1/keyspaces/{ks}/batch"
         | "/v1/keyspaces/{ks}/txn"
         | "/v1/keyspaces/{ks}/keys/{key}/replicas"
-        | "/v1/keyspaces/{ks}/watch" => Need::User,
-        "/v1/keyspaces" | "/v1/keyspaces/{ks}" if method == Method::GET => Need::User,
-        "/v1/nodes" | "/v1/layout" | "/v1/route" | "/v1/problems" | "/v1/history" => Need::User,
-        "/openapi.json" | "/v1/whoami" => Need::User,
+        | "/v1/keyspaces/{ks}/watch" => Privilege::User,
+        "/v1/keyspaces" | "/v1/keyspaces/{ks}" if method == Method::GET => Privilege::User,
+        "/v1/nodes" | "/v1/layout" | "/v1/route" | "/v1/problems" | "/v1/history" => {
+            Privilege::User
+        }
+        "/openapi.json" | "/v1/whoami" => Privilege::User,
         "/v1/users"
         | "/v1/users/{user}"
         | "/v1/users/{user}/password"
         | "/v1/users/{user}/roles"
         | "/v1/users/{user}/tokens"
-        | "/v1/tokens/{id}" => Need::Everything,
+        | "/v1/tokens/{id}" => Privilege::Everything,
         // The interfaces of the reference systems. What is posted there about nodes changes nothing.
         "/api/kv/{key}"
         | "/kv/{key}"
@@ -86,9 +87,9 @@ pub(super) fn need(method: &Method, path: Option<&str>) -> Need {
         | "/mapping"
         | "/heartbeat"
         | "/api/cluster/nodes"
-        | "/api/cluster/health" => Need::User,
-        _ if method == Method::GET => Need::Insight,
-        _ => Need::Admin,
+        | "/api/cluster/health" => Privilege::User,
+        _ if method == Method::GET => Privilege::Insight,
+        _ => Privilege::Admin,
     }
 }
 

@@ -1,10 +1,10 @@
-//! Routes and their documentation, declared together.
+//! Route registration and the OpenAPI document.
 
 use axum::Router;
 use axum::handler::Handler;
 use axum::routing::{MethodFilter, on};
 use http::Method;
-use kvorum_auth::Need;
+use kvorum_auth::Privilege;
 use schemars::r#gen::SchemaSettings;
 use schemars::schema::Schema;
 use schemars::{JsonSchema, SchemaGenerator};
@@ -47,7 +47,7 @@ impl Verb {
     }
 }
 
-/// What the document says about a route.
+/// The OpenAPI description of a route.
 #[derive(Clone, Debug)]
 pub struct Doc {
     summary: &'static str,
@@ -103,7 +103,7 @@ impl Doc {
                     "content": content(&[self.answers], schemas),
                 },
                 "default": {
-                    "description": "Not done, or not known to be done.",
+                    "description": "The request failed, or its outcome is unknown.",
                     "content": content(&[problem], schemas),
                 },
             },
@@ -175,7 +175,7 @@ impl Api {
         let methods = self.paths.entry(path).or_insert_with(|| Value::Object(Map::new()));
         if let Value::Object(methods) = methods {
             let (method, mut operation) = (verb.method(), doc.operation(path, &mut self.schemas));
-            if let (Value::Object(fields), Need::Nothing) =
+            if let (Value::Object(fields), Privilege::Nothing) =
                 (&mut operation, need(&method, Some(path)))
             {
                 fields.insert("security".to_owned(), json!([]));

@@ -1,4 +1,4 @@
-//! What every handler can reach.
+//! State shared by all handlers.
 
 use std::sync::Arc;
 
@@ -71,7 +71,7 @@ impl App {
     }
 }
 
-/// On whose behalf a request runs.
+/// The authenticated identity of a request.
 #[derive(Clone, Debug)]
 pub struct Caller(pub Identity);
 
@@ -80,6 +80,6 @@ impl FromRequestParts<App> for Caller {
 
     async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Caller, Self::Rejection> {
         let known = parts.extensions.get::<Identity>().cloned();
-        Ok(Caller(known.unwrap_or_else(|| app.authenticator().stranger().identity)))
+        Ok(Caller(known.unwrap_or_else(|| app.authenticator().unauthenticated().identity)))
     }
 }

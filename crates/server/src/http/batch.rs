@@ -1,4 +1,4 @@
-//! Many operations at once: independent of each other, or as one transaction.
+//! Batch and transaction routes.
 
 use axum::Extension;
 use axum::extract::State;
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::api::{Api, Doc, Verb};
 use super::app::{App, Caller};
 use super::body::{self, OperationResult};
-use super::keys::{How, IDEMPOTENCY_KEY_MEANS, expiry, run_headers};
+use super::keys::{IDEMPOTENCY_KEY_MEANS, RequestOptions, expiry, run_headers};
 use super::payload::Payload;
 use super::problem::Problem;
 use super::schema;
@@ -29,7 +29,7 @@ pub fn routes(api: Api) -> Api {
         .header("Idempotency-Key", IDEMPOTENCY_KEY_MEANS)
         .takes::<Transaction>("application/json")
         .answers::<body::TxnResults>("application/json");
-    let watch = Doc::new("Changes as they happen: not there yet.");
+    let watch = Doc::new("Watch for changes (not implemented).");
     api.route(Verb::Post, "/v1/keyspaces/{ks}/batch", run, &run_headers(batch))
         .route(Verb::Post, "/v1/keyspaces/{ks}/txn", transact, &run_headers(txn))
         .route(Verb::Get, "/v1/keyspaces/{ks}/watch", watch_changes, &watch)
@@ -99,11 +99,11 @@ async fn run(
     payload: Payload,
 ) -> Result<(Extension<Reservation>, StreamedJson), Problem> {
     let keyspace = path.keyspace()?;
-    let how = How::of(&headers)?;
+    let options = RequestOptions::of(&headers)?;
     let batch: Batch = payload.json_batch().await?;
     let calls = batch.operations.into_iter().map(|operation| {
         let op = operation.into_op()?;
-        Ok(how.call(keyspace.clone(), op))
+        Ok(options.call(keyspace.clone(), op))
     });
     let (replies, reservation) = app.data().run_all(&identity, calls.collect()).await?;
     let results = replies.into_iter().map(result).collect();
@@ -224,7 +224,7 @@ async fn transact(
     }
     let keyspace = path.keyspace()?;
     app.data().require_strong(&keyspace, "a transaction")?;
-    let how = How::of(&headers)?;
+    let options = RequestOptions::of(&headers)?;
     let asked: Transaction = payload.json_batch().await?;
     let steps = |operations: Vec<Operation>| {
         operations.into_iter().map(Operation::into_step).collect::<Outcome<Vec<Step>>>()
@@ -236,7 +236,7 @@ async fn transact(
         otherwise: steps(asked.otherwise)?,
         atomic: asked.atomic,
     };
-    let done = app.data().transact(&identity, how.call(keyspace, Op::Txn(txn))).await?;
+    let done = app.data().transact(&identity, options.call(keyspace, Op::Txn(txn))).await?;
     let results = done.steps.into_iter().map(|result| json!(step(&result))).collect();
     Ok(StreamedJson(body::TxnResults { results, succeeded: done.held }.into()))
 }

@@ -1,4 +1,4 @@
-//! What the node knows of its cluster: `/v1/nodes`, `/v1/keyspaces`, `/v1/layout`, `/v1/route`.
+//! Cluster topology: `/v1/nodes`, `/v1/keyspaces`, `/v1/layout`, `/v1/route`.
 
 use axum::Json;
 use axum::extract::State;
@@ -14,9 +14,8 @@ use super::uri::Query;
 
 pub fn routes(api: Api) -> Api {
     let json = "application/json";
-    let nodes =
-        Doc::new("The nodes of the cluster and the gateways before it, as this node sees them.")
-            .answers::<body::Nodes>(json);
+    let nodes = Doc::new("The nodes and gateways of the cluster, as this node sees them.")
+        .answers::<body::Nodes>(json);
     let keyspaces = Doc::new("The keyspaces and their defaults.").answers::<body::Keyspaces>(json);
     let layout = Doc::new("Which nodes hold which slots.")
         .query("keyspace", "default when absent.")

@@ -1,5 +1,5 @@
-//! The HTTP interfaces of the reference systems: text keys and values in the keyspace that was
-//! configured for them, and errors in the shapes their programs know.
+//! The HTTP APIs of the reference systems: UTF-8 keys and values in `compat_keyspace`, and errors
+//! in the formats that their clients expect.
 
 mod a3_dashboard;
 mod a3_store;

@@ -11,10 +11,9 @@ use super::problem::Problem;
 
 pub fn routes(api: Api) -> Api {
     let answers = |text| Doc::new(text).answers::<body::Encryption>("application/json");
-    let show = answers("What the node's data is encrypted with, and how far a change of keys is.");
-    let rotate = answers("Encrypt with a new data key, and by and by what is there already.");
-    let rewrap =
-        answers("Wrap the data keys with the master key that the configuration gives now.");
+    let show = answers("The node's encryption keys and the progress of a rotation.");
+    let rotate = answers("Rotate the data key and re-encrypt existing data in the background.");
+    let rewrap = answers("Rewrap the data keys with the currently configured master key.");
     api.route(Verb::Get, "/v1/encryption", status, &show)
         .route(Verb::Post, "/v1/encryption/rotate", begin_rotate, &rotate)
         .route(Verb::Post, "/v1/encryption/rewrap", begin_rewrap, &rewrap)

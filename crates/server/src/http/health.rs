@@ -19,7 +19,8 @@ const EXPOSITION: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 pub fn routes(api: Api) -> Api {
     let healthz = Doc::new("Whether the process answers at all.");
-    let livez = Doc::new("Whether the node's loop turns; restart the node if it does not.");
+    let livez =
+        Doc::new("Whether the node's event loop responds; restart the node if it does not.");
     let readyz = Doc::new("Whether the node takes requests and all its replicas can vote.");
     let metrics = Doc::new("Metrics for Prometheus.").answers::<schema::Text>("text/plain");
     api.route(Verb::Get, "/healthz", health, &healthz)
@@ -37,7 +38,11 @@ async fn live(State(app): State<App>) -> Result<Json<Value>, Problem> {
         return Ok(Json(json!({ "status": "ok" })));
     }
     let status = StatusCode::SERVICE_UNAVAILABLE;
-    Err(Problem::new(status, "STUCK", "the node has not answered its own question in time"))
+    Err(Problem::new(
+        status,
+        "STUCK",
+        "the node's event loop did not answer the liveness probe in time",
+    ))
 }
 
 async fn ready(State(app): State<App>) -> Response {

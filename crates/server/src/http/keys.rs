@@ -42,8 +42,8 @@ const MAX_ATTEMPTS: usize = 32;
 const IF_MATCH_MEANS: &str =
     "Only over a value with one of these ETags, or over any with *; needs a strong keyspace.";
 /// What `Idempotency-Key` does.
-pub const IDEMPOTENCY_KEY_MEANS: &str = "A name: sent again under it, the write is not done twice \
-     but answered as before; needs a strong keyspace.";
+pub const IDEMPOTENCY_KEY_MEANS: &str = "A request id: a retry with the same id gets the first reply and is not \
+                    executed again; needs a strong keyspace.";
 const IF_NONE_MATCH_MEANS: &str =
     "Not over a value with one of these ETags, or over none with *; needs a strong keyspace.";
 
@@ -54,7 +54,7 @@ pub fn routes(api: Api) -> Api {
         .header("If-None-Match", "304 if the value has one of these ETags.")
         .answers::<body::Item<'_>>(JSON);
     let put = run_headers(Doc::new("Store a value: a JSON document, or raw bytes."))
-        .query("ttl_ms", "After how many milliseconds the value stops being visible.")
+        .query("ttl_ms", "The time to live in milliseconds.")
         .header("If-Match", IF_MATCH_MEANS)
         .header("If-None-Match", IF_NONE_MATCH_MEANS)
         .header("Idempotency-Key", IDEMPOTENCY_KEY_MEANS)
@@ -74,7 +74,7 @@ pub fn routes(api: Api) -> Api {
     )
 }
 
-/// Documents the headers of [`How`].
+/// Documents the headers of [`RequestOptions`].
 pub fn run_headers(doc: Doc) -> Doc {
     let levels = "For reads of strong keyspaces lease, safe, follower or stale:MILLISECONDS; in \
                   eventual ones one, quorum or all. The keyspace's default when absent.";
@@ -82,9 +82,9 @@ pub fn run_headers(doc: Doc) -> Doc {
         .header("X-Kvorum-Timeout-Ms", "How long to wait, up to 30000; 2000 when absent.")
 }
 
-/// How a request wants to be run, by its headers.
+/// Request options from the headers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct How {
+pub struct RequestOptions {
     /// What the answer must promise.
     pub consistency: Option<Consistency>,
     /// The oldest version that is good enough.
@@ -95,14 +95,14 @@ pub struct How {
     pub key: Option<ClientKey>,
 }
 
-impl How {
+impl RequestOptions {
     /// Reads the headers.
     ///
     /// # Errors
     /// [`Error::Invalid`] that names the header.
-    pub fn of(headers: &HeaderMap) -> Outcome<How> {
+    pub fn of(headers: &HeaderMap) -> Outcome<RequestOptions> {
         let milliseconds = |text: &str| text.parse().map(Duration::from_millis);
-        Ok(How {
+        Ok(RequestOptions {
             consistency: header(headers, "X-Kvorum-Consistency", str::parse)?,
             min_version: header(headers, "X-Kvorum-Min-Version", str::parse)?,
             timeout: header(headers, "X-Kvorum-Timeout-Ms", milliseconds)?,
@@ -113,7 +113,7 @@ impl How {
     /// The call that runs `op` this way.
     pub fn call(&self, keyspace: String, op: Op) -> Call {
         let min_version = self.min_version.filter(|_| !op.is_write());
-        let How { consistency, timeout, .. } = *self;
+        let RequestOptions { consistency, timeout, .. } = *self;
         let key = self.key.clone();
         Call { keyspace, op, consistency, min_version, timeout, key }
     }
@@ -143,7 +143,7 @@ async fn read(
 ) -> Result<Response, Problem> {
     query.only(&[])?;
     let op = Op::Get { key: path.bytes("key"), want: Want::Value };
-    let call = How::of(&headers)?.call(path.keyspace()?, op);
+    let call = RequestOptions::of(&headers)?.call(path.keyspace()?, op);
     match app.data().run(&identity, call).await?.try_into()? {
         Lookup::Missing(version) => Err(Problem::no_value(version)),
         Lookup::Found(item) => Ok(([(VARY, "Accept")], found(item, &headers)).into_response()),
@@ -190,15 +190,15 @@ async fn store(
     let keyspace = path.keyspace()?;
     let key = path.bytes("key");
     let preconditions = preconditions(&app, &keyspace, &headers)?;
-    let how = How::of(&headers)?;
+    let options = RequestOptions::of(&headers)?;
     let expiry = expiry(query.number("ttl_ms")?)?;
     let value = value_of(payload).await?;
     if let Some(preconditions) = preconditions {
         let step = put(key, value, expiry, 0);
-        return write_if(&app, &identity, how, keyspace, &preconditions, step).await;
+        return write_if(&app, &identity, options, keyspace, &preconditions, step).await;
     }
     let op = Op::Put { key, value, expiry, tag: 0 };
-    let written = app.data().run(&identity, how.call(keyspace, op)).await?.try_into()?;
+    let written = app.data().run(&identity, options.call(keyspace, op)).await?.try_into()?;
     Ok(done(written))
 }
 
@@ -214,11 +214,11 @@ async fn remove(
     let key = path.bytes("key");
     let preconditions = preconditions(&app, &keyspace, &headers)?;
     if let Some(preconditions) = preconditions {
-        let (how, step) = (How::of(&headers)?, Step::new(key, Action::Delete));
-        return write_if(&app, &identity, how, keyspace, &preconditions, step).await;
+        let (options, step) = (RequestOptions::of(&headers)?, Step::new(key, Action::Delete));
+        return write_if(&app, &identity, options, keyspace, &preconditions, step).await;
     }
     let op = Op::Delete { key };
-    let call = How::of(&headers)?.call(keyspace, op);
+    let call = RequestOptions::of(&headers)?.call(keyspace, op);
     let written = app.data().run(&identity, call).await?.try_into()?;
     Ok(done(written))
 }
@@ -238,12 +238,12 @@ fn preconditions(app: &App, keyspace: &str, headers: &HeaderMap) -> Outcome<Opti
 async fn write_if(
     app: &App,
     identity: &Identity,
-    mut how: How,
+    mut options: RequestOptions,
     keyspace: String,
     preconditions: &Preconditions,
     step: Step,
 ) -> Result<Response, Problem> {
-    let (begun, timeout) = (Instant::now(), how.timeout.unwrap_or(limits::DEFAULT_DEADLINE));
+    let (begun, timeout) = (Instant::now(), options.timeout.unwrap_or(limits::DEFAULT_DEADLINE));
     let mut conditions = preconditions.sufficient();
     for attempt in 0..MAX_ATTEMPTS {
         let compare = |condition| Compare { key: step.key.clone(), condition };
@@ -253,15 +253,16 @@ async fn write_if(
             otherwise: vec![Step::new(step.key.clone(), Action::Read)],
             atomic: false,
         };
-        let done = app.data().transact(identity, how.call(keyspace.clone(), Op::Txn(txn))).await?;
+        let done =
+            app.data().transact(identity, options.call(keyspace.clone(), Op::Txn(txn))).await?;
         match done.steps.first() {
             Some(StepResult::Read { version, .. }) if preconditions.hold(*version) => {
                 conditions = vec![version.map_or(Condition::Absent, Condition::Version)];
             }
             result => return conditional_response(result),
         }
-        how.key = how.key.map(|key| key.of_part(attempt));
-        how.timeout = Some(timeout.saturating_sub(begun.elapsed()));
+        options.key = options.key.map(|key| key.of_part(attempt));
+        options.timeout = Some(timeout.saturating_sub(begun.elapsed()));
     }
     let detail = format!("the key changed during each of {MAX_ATTEMPTS} attempts to write it");
     Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "OVERLOAD", detail))
@@ -307,7 +308,7 @@ async fn value_of(payload: Payload) -> Result<Bytes, Problem> {
         Some(FORM | MULTIPART_FORM) => Err(Problem::new(
             StatusCode::UNSUPPORTED_MEDIA_TYPE,
             "INVALID",
-            format!("the body is said to be a form; name {OCTETS} or {JSON} as Content-Type"),
+            format!("form bodies are not supported; set Content-Type to {OCTETS} or {JSON}"),
         )),
         _ => payload.value().await,
     }

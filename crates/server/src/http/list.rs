@@ -8,7 +8,7 @@ use serde_json::json;
 use super::api::{Api, Doc, Verb};
 use super::app::{App, Caller};
 use super::body;
-use super::keys::{How, run_headers};
+use super::keys::{RequestOptions, run_headers};
 use super::problem::Problem;
 use super::streamed::StreamedJson;
 use super::text;
@@ -21,9 +21,9 @@ const MAX_LIMIT: u64 = 1000;
 
 pub fn routes(api: Api) -> Api {
     let doc = Doc::new("Keys that begin with a prefix, in the order of their slots, page by page.")
-        .query("prefix", "What the keys begin with.")
+        .query("prefix", "The key prefix.")
         .query("limit", "How many keys at most: 1 to 1000, 100 when absent.")
-        .query("cursor", "Where to go on, from the page before.")
+        .query("cursor", "The cursor of the previous page.")
         .query("values", "true for the values as well.")
         .answers::<body::Page<'_>>("application/json");
     api.route(Verb::Get, "/v1/keyspaces/{ks}/keys", list, &run_headers(doc))
@@ -38,7 +38,7 @@ async fn list(
 ) -> Result<StreamedJson, Problem> {
     query.only(&["prefix", "limit", "cursor", "values"])?;
     let with_values = query.flag("values")?;
-    let How { consistency, timeout, .. } = How::of(&headers)?;
+    let RequestOptions { consistency, timeout, .. } = RequestOptions::of(&headers)?;
     let scan = Scan {
         keyspace: path.keyspace()?,
         prefix: query.bytes("prefix").unwrap_or_default(),
@@ -57,6 +57,7 @@ async fn list(
 fn limit(query: &Query) -> Outcome<usize> {
     let limit = query.number("limit")?.unwrap_or(DEFAULT_LIMIT);
     let known = usize::try_from(limit).ok().filter(|_| (1..=MAX_LIMIT).contains(&limit));
-    let wrong = || Error::invalid(format!("limit is {limit}; it lies between 1 and {MAX_LIMIT}"));
+    let wrong =
+        || Error::invalid(format!("limit is {limit}; it must be between 1 and {MAX_LIMIT}"));
     known.ok_or_else(wrong)
 }

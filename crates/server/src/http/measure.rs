@@ -1,4 +1,4 @@
-//! Counts and times every request, and tells what traces say of it.
+//! Metrics and trace attributes of HTTP requests.
 
 use std::time::Instant;
 
@@ -25,7 +25,7 @@ fn route(request: &Request) -> &str {
     request.extensions().get::<MatchedPath>().map_or("unmatched", MatchedPath::as_str)
 }
 
-/// What traces say of requests.
+/// Trace attributes of HTTP requests.
 pub struct Traced;
 
 impl Calls for Traced {

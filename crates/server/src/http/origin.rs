@@ -1,8 +1,8 @@
-//! Refuses what a browser sends on behalf of another site, unless the operator has named it.
+//! CSRF protection, CORS, and the `Host` check against DNS rebinding.
 //!
-//! Browsers add passwords that somebody has typed once, and certificates, to whatever any page sends
-//! here. Such a page never sees an answer, but it could change something. Browsers say whose page it is
-//! (Fetch Metadata, `Sec-Fetch-Site`; RFC 6454, `Origin`), and no page can make them say otherwise.
+//! Browsers attach cached passwords and client certificates to cross-site requests. The sending
+//! page cannot read the response, but it could write. `Sec-Fetch-Site` (Fetch Metadata) and
+//! `Origin` (RFC 6454) identify that page, which cannot forge them.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -22,30 +22,26 @@ use super::problem::Problem;
 /// What pages of another site may use: the gateway of a3.store, whose dashboard is such a site.
 const OPEN_PATHS: &str = "/api/";
 
-/// A request of a page that may see the answer.
+/// Marks a request from the allowed CORS origin.
 #[derive(Clone, Copy, Debug)]
-struct Welcome;
+struct CorsAllowed;
 
 /// Lets pages of `origin` use the gateway of a3.store, and answers for it when browsers ask before
 /// they send anything (Fetch, "CORS protocol").
-pub async fn welcome(
-    State(origin): State<HeaderValue>,
-    mut request: Request,
-    next: Next,
-) -> Response {
+pub async fn cors(State(origin): State<HeaderValue>, mut request: Request, next: Next) -> Response {
     let from = request.headers().get(ORIGIN);
-    let is_welcome = from.is_some_and(|from| origin == "*" || *from == origin);
+    let is_allowed = from.is_some_and(|from| origin == "*" || *from == origin);
     if !request.uri().path().starts_with(OPEN_PATHS) {
         return next.run(request).await;
     }
-    if !is_welcome {
+    if !is_allowed {
         // A cache must not serve this response, which lacks the CORS headers, to the allowed origin.
         return (AppendHeaders([(VARY, "Origin")]), next.run(request).await).into_response();
     }
     let mut response = if request.method() == Method::OPTIONS {
         StatusCode::NO_CONTENT.into_response()
     } else {
-        request.extensions_mut().insert(Welcome);
+        request.extensions_mut().insert(CorsAllowed);
         next.run(request).await
     };
     let headers = response.headers_mut();
@@ -61,11 +57,11 @@ pub async fn welcome(
 /// Lets a request pass unless a page of another site wants to change something.
 pub async fn refuse_others(request: Request, next: Next) -> Response {
     let reads = matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS);
-    let is_welcome = request.extensions().get::<Welcome>().is_some();
-    if reads || is_welcome || is_own(&request) {
+    let is_allowed = request.extensions().get::<CorsAllowed>().is_some();
+    if reads || is_allowed || is_own(&request) {
         return next.run(request).await;
     }
-    let detail = "this comes from a page of another site, which may not change anything here";
+    let detail = "cross-site requests may not make changes";
     Problem::new(StatusCode::FORBIDDEN, "OTHERSITE", detail).into_response()
 }
 
@@ -99,8 +95,9 @@ pub async fn refuse_other_names(
         return next.run(request).await;
     };
     let detail = format!(
-        "this node is not called {host:?}: while everybody may use it, it answers to its addresses and \
-         to the names of this machine only; with auth=required, or insecure, to any"
+        "unknown host {host:?}: without authentication this node accepts only its \
+         addresses and this machine's names; set auth=required or insecure to accept \
+         any"
     );
     Problem::new(StatusCode::MISDIRECTED_REQUEST, "OTHERNAME", detail).into_response()
 }
@@ -171,10 +168,10 @@ mod tests {
             (answer.status, answer.header("access-control-allow-origin").to_owned())
         };
         let (known, other) = ("http://dashboard:5173", "http://elsewhere");
-        let welcome = |status| (status, known.to_owned());
-        assert_eq!(send("OPTIONS", "/api/kv/k", known).await, welcome(StatusCode::NO_CONTENT));
-        assert_eq!(send("PUT", "/api/kv/k", known).await, welcome(StatusCode::OK));
-        assert_eq!(send("GET", "/api/kv/k", known).await, welcome(StatusCode::OK));
+        let cors = |status| (status, known.to_owned());
+        assert_eq!(send("OPTIONS", "/api/kv/k", known).await, cors(StatusCode::NO_CONTENT));
+        assert_eq!(send("PUT", "/api/kv/k", known).await, cors(StatusCode::OK));
+        assert_eq!(send("GET", "/api/kv/k", known).await, cors(StatusCode::OK));
         let refused = (StatusCode::FORBIDDEN, String::new());
         assert_eq!(send("PUT", "/api/kv/k", other).await, refused);
         assert_eq!(send("PUT", "/v1/keyspaces/default/keys/k", known).await, refused);

@@ -1,5 +1,5 @@
-//! Bodies of requests: their length is checked before and while they are read, and what all
-//! connections together may hold while reading is bounded.
+//! Request bodies: length limits before and during reading, and a memory budget for all
+//! connections.
 
 use std::sync::Arc;
 use std::time::Duration;

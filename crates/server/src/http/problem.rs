@@ -162,7 +162,7 @@ pub async fn unknown_path(uri: Uri) -> Problem {
 
 /// The answer to a method that the path does not have.
 pub async fn wrong_method(method: Method, uri: Uri) -> Problem {
-    let detail = format!("{} does not understand {method}", uri.path());
+    let detail = format!("{} does not support {method}", uri.path());
     Problem::new(StatusCode::METHOD_NOT_ALLOWED, "NOMETHOD", detail)
 }
 

@@ -13,7 +13,7 @@ use super::problem::Problem;
 use super::streamed::StreamedJson;
 use super::text;
 use super::uri::{Path, Query};
-use crate::data::InQuarantine;
+use crate::data::QuarantinedRecord;
 
 /// Where all of them are.
 const ALL: &str = "/v1/repair/quarantine";
@@ -99,7 +99,7 @@ async fn discard(
 async fn discard_all(State(app): State<App>, query: Query) -> Result<Json<body::Dropped>, Problem> {
     query.only(&["all"])?;
     if !query.flag("all")? {
-        return Err(Error::invalid("say all=true to drop every record in quarantine").into());
+        return Err(Error::invalid("pass all=true to drop every record in quarantine").into());
     }
     Ok(Json(body::Dropped { dropped: app.data().discard_all().await? }))
 }
@@ -113,7 +113,7 @@ fn not_there(version: Version) -> Problem {
     Problem::new(StatusCode::NOT_FOUND, "NOTFOUND", detail)
 }
 
-fn record(one: &InQuarantine, with_value: bool) -> body::Quarantined<'_> {
+fn record(one: &QuarantinedRecord, with_value: bool) -> body::Quarantined<'_> {
     let record = &one.record;
     // The key is empty if the caller may not see it.
     let (key, key_base64) = text::fields(Some(&record.key).filter(|key| !key.is_empty()));
@@ -233,7 +233,7 @@ mod tests {
         for record in [expired, lost, kept(3, b"b", None)] {
             page.memory.set_aside(record);
         }
-        for (count, why) in [(1, "expired"), (2, "damaged"), (3, "replace")] {
+        for (count, why) in [(1, "expired"), (2, "corrupt"), (3, "replace")] {
             let refused = page.json("POST", &path(count, "/restore"), &json!(null)).await;
             assert_eq!(refused.status, StatusCode::BAD_REQUEST, "{count}");
             assert!(refused.json()["detail"].as_str().unwrap().contains(why), "{count}");

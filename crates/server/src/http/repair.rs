@@ -15,15 +15,13 @@ use super::uri::Query;
 use crate::data::{KeyspaceStatus, PeerStatus};
 
 pub fn routes(api: Api) -> Api {
-    let show = Doc::new("How the node keeps its copies equal to those of other nodes.")
+    let show = Doc::new("The anti-entropy status of the node.")
         .query("keyspace", "Of an eventual keyspace only; of all when absent.")
         .query("since", "Counts what was compared since this reading of the node's `clock`.")
         .answers::<body::Repair>("application/json");
-    let run = Doc::new(
-        "Compare the node's copies with those of other nodes now, and repair what differs.",
-    )
-    .query("peer", "Only with the node of this id.")
-    .answers::<body::RepairBegun>("application/json");
+    let run = Doc::new("Run anti-entropy now.")
+        .query("peer", "Only with the node of this id.")
+        .answers::<body::RepairBegun>("application/json");
     api.route(Verb::Get, "/v1/repair", status, &show).route(Verb::Post, "/v1/repair", begin, &run)
 }
 

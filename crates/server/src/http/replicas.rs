@@ -10,12 +10,12 @@ use super::body;
 use super::cluster::keyspace;
 use super::problem::Problem;
 use super::uri::{Path, Query};
-use crate::data::Held;
+use crate::data::ReplicaState;
 
 pub fn routes(api: Api) -> Api {
     let json = "application/json";
-    let replicas = Doc::new("What each replica of a key holds by itself, for comparing them.")
-        .answers::<body::Replicas>(json);
+    let replicas =
+        Doc::new("The state of a key on each of its replicas.").answers::<body::Replicas>(json);
     let one = Doc::new("A keyspace, and how many keys it has.").answers::<body::Keyspace>(json);
     api.route(Verb::Get, "/v1/keyspaces/{ks}/keys/{key}/replicas", list, &replicas).route(
         Verb::Get,
@@ -36,7 +36,7 @@ async fn list(
     Ok(Json(body::Replicas { replicas: held.iter().map(replica).collect() }))
 }
 
-fn replica(held: &Held) -> body::Replica {
+fn replica(held: &ReplicaState) -> body::Replica {
     let node = held.node.get();
     match &held.answer {
         Ok(Reply::Found(item)) => body::Replica::Found {
@@ -48,10 +48,9 @@ fn replica(held: &Held) -> body::Replica {
         Ok(Reply::Missing(version)) => {
             body::Replica::Missing { node, found: false, version: version.map(|it| it.to_string()) }
         }
-        Ok(_) => body::Replica::Failed {
-            node,
-            error: "the replica answered another question".to_owned(),
-        },
+        Ok(_) => {
+            body::Replica::Failed { node, error: "unexpected reply from the replica".to_owned() }
+        }
         Err(Error::Unavailable { .. }) => {
             body::Replica::Failed { node, error: "the node does not answer".to_owned() }
         }

@@ -61,7 +61,7 @@ impl Page {
     }
 
     pub fn open_to(self, origin: &'static str) -> Page {
-        let (origin, layer) = (HeaderValue::from_static(origin), origin::welcome);
+        let (origin, layer) = (HeaderValue::from_static(origin), origin::cors);
         Page { router: self.router.layer(from_fn_with_state(origin, layer)), ..self }
     }
 

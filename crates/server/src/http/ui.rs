@@ -1,8 +1,8 @@
 //! The admin UI: a page, its script and its style, as `ui/` builds them into `crates/server/assets`.
 //!
-//! The page names script and style by what is in them, so that a browser may keep them for ever and
-//! never has an old one. It talks to this same port and nobody else, and runs nothing that is written in
-//! a page: stored keys and values are shown there.
+//! Script and style URLs contain a content hash, so browsers may cache them forever. The page
+//! displays stored keys and values, so its content security policy allows only this origin and no
+//! inline scripts.
 
 use std::sync::LazyLock;
 

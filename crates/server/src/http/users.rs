@@ -7,7 +7,7 @@ use axum::Json;
 use axum::extract::{FromRequestParts, State};
 use http::request::Parts;
 use kvorum_auth::password::Hash;
-use kvorum_auth::{Author, Editor, Need, User, client_of};
+use kvorum_auth::{Author, Editor, Privilege, User, client_of};
 use kvorum_core::{Error, Permissions};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -25,18 +25,18 @@ const LONGEST_TTL_S: u64 = 366 * 86_400;
 pub fn routes(api: Api) -> Api {
     let json = "application/json";
     let answers = |text| Doc::new(text).answers::<body::Users>(json);
-    let who =
-        Doc::new("Who asks, and whether they may change users.").answers::<body::Caller>(json);
+    let who = Doc::new("The authenticated user, and whether they may change users.")
+        .answers::<body::Caller>(json);
     let list = answers("The users and roles in the node's file. Other nodes have their own.");
     let add = answers("Add a user to the node's file.").takes::<NewUser>(json);
-    let password = answers("Give a user another password.").takes::<NewPassword>(json);
-    let roles = answers("Give a user other roles.").takes::<NewRoles>(json);
+    let password = answers("Set a user's password.").takes::<NewPassword>(json);
+    let roles = answers("Set a user's roles.").takes::<NewRoles>(json);
     let remove = answers("Remove a user from the node's file.");
-    let issue = Doc::new("Make a token for a user; it is shown only now.")
+    let issue = Doc::new("Issue a token for a user; it is shown only once.")
         .takes::<NewToken>(json)
         .answers::<body::Token>(json);
-    let revoke = answers("Make a token worthless, by its claim `jti`.")
-        .query("until_s", "When it would have expired, its claim `exp`; then it is forgotten.");
+    let revoke = answers("Revoke a token by its `jti` claim.")
+        .query("until_s", "The token's `exp` claim, after which the revocation is dropped.");
     api.route(Verb::Get, "/v1/whoami", whoami, &who)
         .route(Verb::Get, "/v1/users", list_users, &list)
         .route(Verb::Put, "/v1/users/{user}", add_user, &add)
@@ -84,7 +84,7 @@ struct NewToken {
 }
 
 async fn whoami(State(app): State<App>, Caller(identity): Caller) -> Json<body::Caller> {
-    let may = Need::Everything.check(&identity, "").is_ok();
+    let may = Privilege::Everything.check(&identity, "").is_ok();
     let may = may && app.authenticator().users_file().is_ok();
     Json(body::Caller { user: identity.user().map(str::to_owned), may_change_users: may })
 }

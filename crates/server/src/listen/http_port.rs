@@ -24,7 +24,7 @@ use tower::{BoxError, ServiceExt};
 use super::body::{CHUNK_BYTES, observed};
 use super::idle::Activity;
 use super::linger::Lingering;
-use crate::grpc::{KEEPALIVE, MAX_STREAMS, Services, Visit, Visitor, is_grpc};
+use crate::grpc::{ConnectionInfo, KEEPALIVE, MAX_STREAMS, Services, TimedConnection, is_grpc};
 use crate::http::Http;
 
 /// How long a client may take to send the headers of its next request, or stop reading a response.
@@ -79,13 +79,13 @@ impl Port {
             http2 = timeout(IDLE_TIMEOUT, connection.speaks_http2()) => http2??,
             _ = stopping.changed() => return Ok(()),
         };
-        let visit = Visit::new(connection, http2 && self.grpc.login_required);
-        let (visitor, activity) = (visit.connect_info(), Activity::new());
+        let timed = TimedConnection::new(connection, http2 && self.grpc.login_required);
+        let (info, activity) = (timed.connect_info(), Activity::new());
         let shared = activity.clone();
         let service =
-            service_fn(move |request| self.clone().route(request, visitor.clone(), shared.clone()));
+            service_fn(move |request| self.clone().route(request, info.clone(), shared.clone()));
         let builder = builder(http2);
-        let mut serving = pin!(builder.serve_connection(TokioIo::new(visit), service));
+        let mut serving = pin!(builder.serve_connection(TokioIo::new(timed), service));
         tokio::select! {
             ended = &mut serving => return ended,
             () = activity.idle_for(IDLE_TIMEOUT) => {}
@@ -101,19 +101,19 @@ impl Port {
     async fn route(
         self,
         mut request: Request<hyper::body::Incoming>,
-        visitor: Visitor,
+        info: ConnectionInfo,
         activity: Activity,
     ) -> Result<Response, Infallible> {
         let response = if is_grpc(&request) {
             activity.grpc_call();
-            request.extensions_mut().insert(visitor);
+            request.extensions_mut().insert(info);
             self.grpc.router.oneshot(request).await?
         } else {
             // The idle timeout replaces the login timeout, as in HTTP/1.1: a browser shows the login
             // page on this connection.
-            visitor.welcome.give();
+            info.logged_in.set();
             let _running = activity.rest_request();
-            visitor.remote.mark(request.extensions_mut());
+            info.remote.mark(request.extensions_mut());
             if request.version() == Version::HTTP_2 {
                 self.rest.oneshot(request.map(|body| Lingering(Body::new(body)))).await?
             } else {

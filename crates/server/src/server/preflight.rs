@@ -1,4 +1,4 @@
-//! Loads what the settings refer to, for a starting server and for `kvorum config check` alike.
+//! Loads the files that settings refer to, at startup and for `kvorum config check`.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Follows the calls of a front end.
+//! Middleware that creates a span per call.
 
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
@@ -11,7 +11,7 @@ use kvorum_node::{Span, Tracer, Work};
 
 use super::parent::Parent;
 
-/// How a front end tells of its calls.
+/// The span attributes that a front end supplies.
 pub trait Calls: Send + Sync + 'static {
     /// Its name.
     fn front_end(&self) -> &'static str;
@@ -23,7 +23,7 @@ pub trait Calls: Send + Sync + 'static {
     fn ending(&self, response: &Response) -> Ending;
 }
 
-/// How a call ended.
+/// The final status of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ending {
     /// The status, by the numbers of the protocol.

@@ -44,7 +44,7 @@ impl Traces {
     /// Sends spans until `stop` resolves, which can be asked again, and what is left then. While an export
     /// is retried, new spans wait in the tracer's bounded queue. `data` knows the names of keyspaces.
     pub async fn export<F: Future<Output = ()>>(mut self, data: Data, stop: impl Fn() -> F) {
-        describe_counter!(RETRIES, "Exports of spans that failed and are tried again");
+        describe_counter!(RETRIES, "Span exports that failed and are retried");
         let (mut spans, mut complained) = (Vec::new(), None);
         loop {
             let stopping = tokio::select! {

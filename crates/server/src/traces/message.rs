@@ -1,5 +1,5 @@
-//! Spans as a collector reads them (OpenTelemetry protocol 1.x), with the names of attributes that its
-//! semantic conventions have; those of our own begin with `kvorum`.
+//! OTLP 1.x encoding of spans. Attributes follow the semantic conventions; custom ones begin with
+//! `kvorum`.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -14,7 +14,7 @@ use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
 use opentelemetry_proto::tonic::trace::v1::{self as wire, ResourceSpans, ScopeSpans};
 
-/// Who makes the spans.
+/// The OTLP resource: the node that emits the spans.
 #[derive(Clone, Debug)]
 pub struct Origin(Vec<KeyValue>);
 

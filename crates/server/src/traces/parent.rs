@@ -1,5 +1,4 @@
-//! The header `traceparent`, by which a client says to which trace its call belongs (W3C Trace Context,
-//! section 3.2).
+//! The `traceparent` header (W3C Trace Context, section 3.2).
 
 use http::HeaderMap;
 

@@ -240,7 +240,7 @@ fn a_node_of_another_authority_or_with_an_expired_certificate_is_refused() {
         let log = cluster.node(1).log();
         (log.contains("Expired") || log.contains("certificate expired")).then_some(())
     });
-    await_log(&cluster, 3, "has expired: nobody accepts it");
+    await_log(&cluster, 3, "has expired; TLS connections will fail");
     // Renewed, it is taken over by the running node; and so is the right authority.
     certs.run("issue", &["--node", "node-3"]);
     cluster.node_mut(2).kill();
@@ -323,7 +323,7 @@ fn a_certificate_that_changes_is_served_at_once_and_no_connection_is_lost() {
     let good = fs::read(&cert).unwrap();
     fs::write(&cert, "no certificate").unwrap();
     until("the file is found to be broken", || metric("kvorum_certificate_files_unusable 1"));
-    await_log(&cluster, 1, "the former certificate is kept");
+    await_log(&cluster, 1, "keeping the previous certificate");
     assert_eq!(shown_end(&certs, ports.http).as_ref(), Some(&before));
     fs::write(&cert, good).unwrap();
     until("the file is whole again", || metric("kvorum_certificate_files_unusable 0"));
@@ -346,7 +346,7 @@ fn a_second_authority_takes_over_while_the_nodes_run() {
     let both = [certs.file("ca.crt"), next.file("ca.crt")].map(|path| fs::read(path).unwrap());
     fs::write(certs.file("ca.crt"), both.concat()).unwrap();
     for id in 1..=3 {
-        await_log(&cluster, id, "was read anew");
+        await_log(&cluster, id, "reloaded the node certificate");
     }
     cluster.node_mut(3).stop();
     next.give(&mut cluster, 3, "365d");

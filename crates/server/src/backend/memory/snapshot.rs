@@ -1,4 +1,4 @@
-//! What the node in memory tells of itself and its cluster.
+//! The node and cluster status of the in-memory backend.
 
 use std::time::Duration;
 

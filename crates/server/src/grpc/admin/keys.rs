@@ -1,4 +1,4 @@
-//! The keys of a node's data as messages.
+//! Protobuf conversions for encryption keys.
 
 use kvorum_core::{Error, Outcome};
 use kvorum_node::{KeyChange, Status};

@@ -1,13 +1,13 @@
-//! Records in quarantine as messages.
+//! Protobuf conversions for quarantined records.
 
 use kvorum_core::{Error, Outcome, Version};
 use kvorum_proto::convert;
 use kvorum_proto::kvorum::v1;
 
-use crate::data::InQuarantine;
+use crate::data::QuarantinedRecord;
 
 /// A record without its value.
-pub(super) fn listed(one: &InQuarantine) -> v1::Quarantined {
+pub(super) fn listed(one: &QuarantinedRecord) -> v1::Quarantined {
     let record = &one.record;
     v1::Quarantined {
         version: record.header.version.to_string(),
@@ -23,7 +23,7 @@ pub(super) fn listed(one: &InQuarantine) -> v1::Quarantined {
 }
 
 /// A record with its value.
-pub(super) fn whole(one: &InQuarantine) -> v1::Quarantined {
+pub(super) fn whole(one: &QuarantinedRecord) -> v1::Quarantined {
     v1::Quarantined { value: one.record.value.clone().unwrap_or_default(), ..listed(one) }
 }
 
@@ -32,7 +32,7 @@ pub(super) fn named(version: &str) -> Outcome<Version> {
     convert::version(version)?.ok_or_else(|| Error::invalid("the version of the record is missing"))
 }
 
-/// The record that is to be dropped; nothing for all.
+/// The record that is to be dropped; `None` for all.
 pub(super) fn dropped(request: &v1::DropQuarantinedRequest) -> Outcome<Option<Version>> {
     match convert::version(&request.version)? {
         Some(_) if request.all => {

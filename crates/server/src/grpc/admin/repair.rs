@@ -1,4 +1,4 @@
-//! Repair as messages.
+//! Protobuf conversions for the repair status.
 
 use std::time::Duration;
 

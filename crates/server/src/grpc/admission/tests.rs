@@ -1,4 +1,4 @@
-//! Every method is refused to whoever may not use it.
+//! Tests that every method denies unauthorized callers.
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ async fn no_method_but_health_and_introductions_is_open_to_strangers_or_to_who_m
     let mut refused = 0;
     for descriptors in DESCRIPTORS {
         for path in kvorum_proto::methods(descriptors).unwrap().into_iter().map(|(path, _)| path) {
-            if need(&path) == Need::Nothing {
+            if need(&path) == Privilege::Nothing {
                 let open = ["/grpc.health.v1.Health/", "/kvorum.peer.v1.Introduction/"];
                 assert!(open.iter().any(|service| path.starts_with(service)), "{path}");
                 continue;

@@ -8,23 +8,23 @@ use sha2::{Digest, Sha256};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use super::super::Answered;
+use super::super::RpcResult;
 use super::super::caller::{Caller, Gate};
 use super::super::status::refuse;
-use super::ration::Ration;
-use super::{open, reading};
+use super::scan_budget::ScanBudget;
+use super::{open, stream};
 use crate::data::{Pair, Part, PartReader};
 
 /// The service.
 #[derive(Debug)]
 pub struct KeyValueService {
     gate: Gate,
-    ration: Ration,
+    scan_budget: ScanBudget,
 }
 
 impl KeyValueService {
-    pub fn new(gate: Gate, ration: Ration) -> KeyValueService {
-        KeyValueService { gate, ration }
+    pub fn new(gate: Gate, scan_budget: ScanBudget) -> KeyValueService {
+        KeyValueService { gate, scan_budget }
     }
 
     async fn chunk(&self, caller: &Caller, id: i32) -> Result<PartReader, Status> {
@@ -57,7 +57,7 @@ impl KeyValueService {
         &self,
         request: Request<kv::PutRequest>,
         done: &str,
-    ) -> Answered<kv::PutResponse> {
+    ) -> RpcResult<kv::PutResponse> {
         let (caller, kv::PutRequest { key, value, .. }) = open(&self.gate, request)?;
         self.gate.put_text(&caller, key, value).await?;
         Ok(Response::new(kv::PutResponse { ok: true, message: done.to_owned() }))
@@ -68,11 +68,11 @@ impl KeyValueService {
 impl KeyValue for KeyValueService {
     type FetchRangeStream = ReceiverStream<Result<kv::KeyValuePair, Status>>;
 
-    async fn put(&self, request: Request<kv::PutRequest>) -> Answered<kv::PutResponse> {
+    async fn put(&self, request: Request<kv::PutRequest>) -> RpcResult<kv::PutResponse> {
         self.store(request, "stored").await
     }
 
-    async fn get(&self, request: Request<kv::GetRequest>) -> Answered<kv::GetResponse> {
+    async fn get(&self, request: Request<kv::GetRequest>) -> RpcResult<kv::GetResponse> {
         let (caller, kv::GetRequest { key }) = open(&self.gate, request)?;
         let own_id = self.own_id();
         let found = self.gate.get_text(&caller, key).await?;
@@ -86,28 +86,28 @@ impl KeyValue for KeyValueService {
         }))
     }
 
-    async fn replicate(&self, request: Request<kv::PutRequest>) -> Answered<kv::PutResponse> {
+    async fn replicate(&self, request: Request<kv::PutRequest>) -> RpcResult<kv::PutResponse> {
         self.store(request, "replicated").await
     }
 
     async fn get_chunk_hash(
         &self,
         request: Request<kv::ChunkRequest>,
-    ) -> Answered<kv::ChunkHashResponse> {
+    ) -> RpcResult<kv::ChunkHashResponse> {
         let (caller, kv::ChunkRequest { chunk_id }) = open(&self.gate, request)?;
-        let _portion = reading::begin(&self.ration)?;
-        let hash = reading::in_time(self.hash(&caller, chunk_id)).await?;
+        let _portion = stream::begin(&self.scan_budget)?;
+        let hash = stream::in_time(self.hash(&caller, chunk_id)).await?;
         Ok(Response::new(kv::ChunkHashResponse { hash }))
     }
 
     async fn fetch_range(
         &self,
         request: Request<kv::RangeRequest>,
-    ) -> Answered<Self::FetchRangeStream> {
+    ) -> RpcResult<Self::FetchRangeStream> {
         let (caller, kv::RangeRequest { chunk_id }) = open(&self.gate, request)?;
-        let portion = reading::begin(&self.ration)?;
-        let reader = reading::in_time(self.chunk(&caller, chunk_id)).await?;
-        Ok(Response::new(reading::stream(reader, portion, told)))
+        let permit = stream::begin(&self.scan_budget)?;
+        let reader = stream::in_time(self.chunk(&caller, chunk_id)).await?;
+        Ok(Response::new(stream::stream(reader, permit, told)))
     }
 }
 

@@ -5,7 +5,7 @@ use kvorum_proto::kv;
 use kvorum_proto::kv::kv_store_server::KvStore;
 use tonic::{Request, Response};
 
-use super::super::Answered;
+use super::super::RpcResult;
 use super::super::caller::Gate;
 use super::super::status::refuse;
 use super::open;
@@ -24,7 +24,7 @@ impl KvStoreService {
 
 #[tonic::async_trait]
 impl KvStore for KvStoreService {
-    async fn get(&self, request: Request<kv::GetRequest>) -> Answered<kv::GetResponse> {
+    async fn get(&self, request: Request<kv::GetRequest>) -> RpcResult<kv::GetResponse> {
         let (caller, kv::GetRequest { key }) = open(&self.gate, request)?;
         let found = self.gate.get_text(&caller, key).await?;
         let found =
@@ -32,13 +32,13 @@ impl KvStore for KvStoreService {
         Ok(Response::new(found.unwrap_or_default()))
     }
 
-    async fn put(&self, request: Request<kv::PutRequest>) -> Answered<kv::PutResponse> {
+    async fn put(&self, request: Request<kv::PutRequest>) -> RpcResult<kv::PutResponse> {
         let (caller, kv::PutRequest { key, value, .. }) = open(&self.gate, request)?;
         self.gate.put_text(&caller, key, value).await?;
         Ok(Response::new(kv::PutResponse::default()))
     }
 
-    async fn delete(&self, request: Request<kv::DeleteRequest>) -> Answered<kv::DeleteResponse> {
+    async fn delete(&self, request: Request<kv::DeleteRequest>) -> RpcResult<kv::DeleteResponse> {
         let (caller, kv::DeleteRequest { key }) = open(&self.gate, request)?;
         let timeout = caller.timeout(0);
         let done = self.gate.data.delete_text(&caller.identity, key.into(), timeout).await;
@@ -46,7 +46,7 @@ impl KvStore for KvStoreService {
         Ok(Response::new(kv::DeleteResponse {}))
     }
 
-    async fn get_n(&self, request: Request<kv::GetNRequest>) -> Answered<kv::GetNResponse> {
+    async fn get_n(&self, request: Request<kv::GetNRequest>) -> RpcResult<kv::GetNResponse> {
         let (_, kv::GetNRequest { key, n }) = open(&self.gate, request)?;
         let data = &self.gate.data;
         let route = data.route(data.compat_keyspace(), key.as_bytes()).map_err(refuse)?;
@@ -56,7 +56,7 @@ impl KvStore for KvStoreService {
         Ok(Response::new(kv::GetNResponse { nodes }))
     }
 
-    async fn health(&self, request: Request<kv::HealthRequest>) -> Answered<kv::HealthResponse> {
+    async fn health(&self, request: Request<kv::HealthRequest>) -> RpcResult<kv::HealthResponse> {
         let (caller, _) = open(&self.gate, request)?;
         let data = &self.gate.data;
         if let Some(why) = data.status().serving.unready_reason() {

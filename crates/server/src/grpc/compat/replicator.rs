@@ -1,5 +1,5 @@
-//! `kv.Replicator`, the service between the workers of Cloud-Distributed-DB: a copy that comes in is
-//! stored as any other write, and whoever copies a part of the data can read it.
+//! `kv.Replicator`, the service between the workers of Cloud-Distributed-DB. Replicated values are
+//! stored as ordinary writes, and buckets can be streamed.
 
 use kvorum_core::Error;
 use kvorum_proto::kv;
@@ -7,23 +7,23 @@ use kvorum_proto::kv::replicator_server::Replicator;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use super::super::Answered;
+use super::super::RpcResult;
 use super::super::caller::Gate;
 use super::super::status::refuse;
-use super::ration::Ration;
-use super::{open, reading};
+use super::scan_budget::ScanBudget;
+use super::{open, stream};
 use crate::data::{Pair, Part};
 
 /// The service.
 #[derive(Debug)]
 pub struct ReplicatorService {
     gate: Gate,
-    ration: Ration,
+    scan_budget: ScanBudget,
 }
 
 impl ReplicatorService {
-    pub fn new(gate: Gate, ration: Ration) -> ReplicatorService {
-        ReplicatorService { gate, ration }
+    pub fn new(gate: Gate, scan_budget: ScanBudget) -> ReplicatorService {
+        ReplicatorService { gate, scan_budget }
     }
 }
 
@@ -34,7 +34,7 @@ impl Replicator for ReplicatorService {
     async fn replicate(
         &self,
         request: Request<kv::ReplicateRequest>,
-    ) -> Answered<kv::ReplicateResponse> {
+    ) -> RpcResult<kv::ReplicateResponse> {
         let (caller, kv::ReplicateRequest { kv, .. }) = open(&self.gate, request)?;
         let kv::VersionedPair { key, value, version } = kv.unwrap_or_default();
         let version = u32::try_from(version);
@@ -55,17 +55,17 @@ impl Replicator for ReplicatorService {
     async fn stream_bucket(
         &self,
         request: Request<kv::StreamBucketRequest>,
-    ) -> Answered<Self::StreamBucketStream> {
+    ) -> RpcResult<Self::StreamBucketStream> {
         let (caller, message) = open(&self.gate, request)?;
         let kv::StreamBucketRequest { bucket_id, start, limit } = message;
         let part = Part::sixteenth(bucket_id).map_err(refuse)?;
-        let portion = reading::begin(&self.ration)?;
+        let permit = stream::begin(&self.scan_budget)?;
         let reader = async { self.gate.data.part(&caller.identity, part).await.map_err(refuse) };
         let start = usize::try_from(start).unwrap_or(0);
         // Who names no limit wants all.
         let limit = usize::try_from(limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
-        let reader = reading::in_time(reader).await?.between(start, limit);
-        Ok(Response::new(reading::stream(reader, portion, told)))
+        let reader = stream::in_time(reader).await?.between(start, limit);
+        Ok(Response::new(stream::stream(reader, permit, told)))
     }
 }
 

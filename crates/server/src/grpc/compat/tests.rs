@@ -34,7 +34,7 @@ fn get(key: &str) -> Request<kv::GetRequest> {
 
 #[tokio::test]
 async fn key_value_stores_and_tells_when_and_who_answers() {
-    let service = KeyValueService::new(gate().1, Ration::new());
+    let service = KeyValueService::new(gate().1, ScanBudget::new());
     let stored = service.put(put("k", "v")).await.unwrap().into_inner();
     assert_eq!((stored.ok, &stored.message[..]), (true, "stored"));
     let found = service.get(get("k")).await.unwrap().into_inner();
@@ -78,7 +78,7 @@ async fn chunks_have_the_hashes_and_pairs_of_the_reference_system_in_both_modes(
         let memory = Memory::new();
         let data = Data::new(Arc::clone(&memory) as Arc<_>, keyspace);
         let gate = Gate::new(data, Authenticator::open());
-        let service = KeyValueService::new(gate.clone(), Ration::new());
+        let service = KeyValueService::new(gate.clone(), ScanBudget::new());
         assert_eq!(chunk_hash(&service, 3).await.unwrap(), EMPTY);
         for n in 0..200 {
             let key = format!("key-{n}");
@@ -116,7 +116,7 @@ fn no_text() -> Bytes {
 
 #[tokio::test]
 async fn chunks_that_do_not_exist_are_refused() {
-    let service = KeyValueService::new(gate().1, Ration::new());
+    let service = KeyValueService::new(gate().1, ScanBudget::new());
     for id in [-1, 16] {
         let status = chunk_hash(&service, id).await.unwrap_err();
         assert_eq!(status.code(), Code::InvalidArgument);
@@ -127,7 +127,7 @@ async fn chunks_that_do_not_exist_are_refused() {
 
 #[tokio::test]
 async fn one_chunk_is_read_at_a_time() {
-    let service = KeyValueService::new(gate().1, Ration::new());
+    let service = KeyValueService::new(gate().1, ScanBudget::new());
     for n in 0..200 {
         service.put(put(&format!("key-{n}"), "v")).await.unwrap();
     }
@@ -143,7 +143,7 @@ async fn one_chunk_is_read_at_a_time() {
 
 #[tokio::test(start_paused = true)]
 async fn who_reads_too_slowly_learns_that_pairs_are_missing_and_holds_nobody_up() {
-    let service = KeyValueService::new(gate().1, Ration::new());
+    let service = KeyValueService::new(gate().1, ScanBudget::new());
     for n in 0..200 {
         service.put(put(&format!("key-{n}"), "v")).await.unwrap();
     }
@@ -165,7 +165,7 @@ async fn who_reads_too_slowly_learns_that_pairs_are_missing_and_holds_nobody_up(
 #[tokio::test]
 async fn an_error_while_a_chunk_is_read_ends_the_call_with_its_code() {
     let (memory, gate) = gate();
-    let service = KeyValueService::new(gate, Ration::new());
+    let service = KeyValueService::new(gate, ScanBudget::new());
     memory.fail_with(kvorum_core::Error::Unavailable { need: 2, live: 1 });
     assert_eq!(chunk_hash(&service, 3).await.unwrap_err().code(), Code::Unavailable);
 }
@@ -220,7 +220,7 @@ fn replicate(key: &str, value: &str, version: i32) -> Request<kv::ReplicateReque
 #[tokio::test]
 async fn the_replicator_stores_copies_unless_a_newer_one_is_there() {
     let (_, gate) = gate();
-    let service = ReplicatorService::new(gate.clone(), Ration::new());
+    let service = ReplicatorService::new(gate.clone(), ScanBudget::new());
     for (value, version, told, stored) in [
         ("first", 0, "replicated", "first"),
         ("second", 3, "replicated", "second"),
@@ -240,7 +240,7 @@ async fn the_replicator_stores_copies_unless_a_newer_one_is_there() {
 
 #[tokio::test]
 async fn buckets_are_streamed_whole_or_some_pairs_of_them() {
-    let service = ReplicatorService::new(gate().1, Ration::new());
+    let service = ReplicatorService::new(gate().1, ScanBudget::new());
     for n in 0..50 {
         service.replicate(replicate(&format!("key-{n}"), "v", n + 1)).await.unwrap();
     }

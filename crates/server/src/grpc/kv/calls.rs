@@ -1,10 +1,10 @@
-//! What the requests of `kvorum.v1.Kv` ask for, and the shape of their answers in a batch.
+//! Converts `kvorum.v1.Kv` requests to calls, and replies to batch results.
 
 use kvorum_core::{Error, Op, Outcome, Reply};
 use kvorum_proto::convert;
 use kvorum_proto::kvorum::v1;
 use v1::operation::Kind as Asked;
-use v1::operation_result::Kind as Answered;
+use v1::operation_result::Kind as RpcResult;
 
 use super::super::caller::Caller;
 use crate::data::{Call, Lookup, Written};
@@ -68,7 +68,7 @@ impl IntoCall for v1::Operation {
     }
 }
 
-/// The shape of an answer, which follows the question.
+/// The response type that an operation expects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// To a get, and to an operation that is none.
@@ -93,14 +93,16 @@ impl Answer {
     pub fn result(self, reply: Outcome<Reply>) -> v1::OperationResult {
         let kind = match self {
             Answer::Get => {
-                reply.and_then(Lookup::try_from).map(|found| Answered::Get(found.into()))
+                reply.and_then(Lookup::try_from).map(|found| RpcResult::Get(found.into()))
             }
-            Answer::Put => reply.and_then(Written::try_from).map(|done| Answered::Put(done.into())),
+            Answer::Put => {
+                reply.and_then(Written::try_from).map(|done| RpcResult::Put(done.into()))
+            }
             Answer::Delete => {
-                reply.and_then(Written::try_from).map(|done| Answered::Delete(done.into()))
+                reply.and_then(Written::try_from).map(|done| RpcResult::Delete(done.into()))
             }
         };
-        let kind = kind.unwrap_or_else(|error| Answered::Failure(error.into()));
+        let kind = kind.unwrap_or_else(|error| RpcResult::Failure(error.into()));
         v1::OperationResult { kind: Some(kind) }
     }
 }

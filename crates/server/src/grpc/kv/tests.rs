@@ -129,7 +129,7 @@ fn step(kind: v1::operation::Kind) -> v1::Operation {
 async fn a_transaction_compares_and_then_writes() {
     use v1::compare::Condition;
     use v1::operation::Kind;
-    use v1::operation_result::Kind as Answered;
+    use v1::operation_result::Kind as RpcResult;
     let (_, kv) = service();
     let increment = |by| step(Kind::Increment(v1::IncrementRequest { key: "{t}n".into(), by }));
     let expiry = Some(v1::expire_request::Expiry::TtlMs(9000));
@@ -152,11 +152,11 @@ async fn a_transaction_compares_and_then_writes() {
     assert!(first.succeeded);
     let kinds: Vec<_> = first.results.into_iter().map(|result| result.kind.unwrap()).collect();
     let [
-        Answered::Put(stored),
-        Answered::Increment(sum),
-        Answered::Failure(failure),
-        Answered::Expire(expires),
-        Answered::Delete(deleted),
+        RpcResult::Put(stored),
+        RpcResult::Increment(sum),
+        RpcResult::Failure(failure),
+        RpcResult::Expire(expires),
+        RpcResult::Delete(deleted),
     ] = &kinds[..]
     else {
         panic!("{kinds:?}")
@@ -174,7 +174,7 @@ async fn a_transaction_compares_and_then_writes() {
         let answer = run(asked).await;
         assert_eq!(answer.succeeded, holds, "{condition:?}");
         if !holds {
-            let Some(Answered::Get(found)) = &answer.results[0].kind else { panic!("{answer:?}") };
+            let Some(RpcResult::Get(found)) = &answer.results[0].kind else { panic!("{answer:?}") };
             assert_eq!((&found.value[..], found.expires_at_ms), (&b"1"[..], WALL_MS + 9000));
         }
     }

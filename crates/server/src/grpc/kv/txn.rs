@@ -1,4 +1,4 @@
-//! `kvorum.v1.Kv/Txn`: messages to transactions, and their answers back.
+//! Protobuf conversions for `kvorum.v1.Kv/Txn`.
 
 use bytes::Bytes;
 use kvorum_core::{Action, Compare, Condition, Error, Expiry, Op, Outcome, Step, Txn, limits};
@@ -7,11 +7,11 @@ use kvorum_proto::kvorum::v1;
 use v1::compare::Condition as Asked;
 use v1::expire_request::Expiry as WireExpiry;
 use v1::operation::Kind;
-use v1::operation_result::Kind as Answered;
+use v1::operation_result::Kind as RpcResult;
 
 use super::super::caller::Caller;
 use super::calls::IntoCall;
-use crate::data::{Call, StepResult, Stored, Transacted, put};
+use crate::data::{Call, StepResult, Stored, TxnOutcome, put};
 
 impl IntoCall for v1::TxnRequest {
     fn into_call(self, caller: &Caller) -> Outcome<Call> {
@@ -56,7 +56,7 @@ fn step_of(operation: v1::Operation) -> Outcome<Step> {
             alone(&request.keyspace, request.consistency, request.timeout_ms)?;
             match Op::try_from(&mut request)? {
                 Op::Put { key, value, expiry, tag } => Ok(put(key, value, expiry, tag)),
-                _ => Err(Error::invalid("the operation is no put")),
+                _ => Err(Error::invalid("the operation is not a put")),
             }
         }
         Some(Kind::Delete(delete)) => {
@@ -91,38 +91,42 @@ fn alone(keyspace: &str, consistency: i32, timeout_ms: u32) -> Outcome<()> {
     Err(Error::invalid(text))
 }
 
-impl From<Transacted> for v1::TxnResponse {
-    fn from(done: Transacted) -> v1::TxnResponse {
+impl From<TxnOutcome> for v1::TxnResponse {
+    fn from(done: TxnOutcome) -> v1::TxnResponse {
         let results =
             done.steps.into_iter().map(|step| v1::OperationResult { kind: Some(answer(step)) });
         v1::TxnResponse { succeeded: done.held, results: results.collect() }
     }
 }
 
-fn answer(step: StepResult) -> Answered {
+fn answer(step: StepResult) -> RpcResult {
     match step {
-        StepResult::Read { item: Some(item), .. } => Answered::Get(item.into()),
-        StepResult::Read { version, item: None } => Answered::Get(v1::GetResponse {
+        StepResult::Read { item: Some(item), .. } => RpcResult::Get(item.into()),
+        StepResult::Read { version, item: None } => RpcResult::Get(v1::GetResponse {
             found: version.is_some(),
             version: wire_version(version),
             ..Default::default()
         }),
         StepResult::Stored(Stored { version, acked, was_live }) => {
-            Answered::Put(v1::PutResponse { version: wire_version(version), acked, was_live })
+            RpcResult::Put(v1::PutResponse { version: wire_version(version), acked, was_live })
         }
         StepResult::Deleted(Stored { version, acked, was_live }) => {
-            Answered::Delete(v1::DeleteResponse { version: wire_version(version), acked, was_live })
+            RpcResult::Delete(v1::DeleteResponse {
+                version: wire_version(version),
+                acked,
+                was_live,
+            })
         }
         StepResult::Added(value, Stored { version, acked, .. }) => {
             let version = wire_version(version);
-            Answered::Increment(v1::IncrementResponse { value, version, acked })
+            RpcResult::Increment(v1::IncrementResponse { value, version, acked })
         }
         StepResult::Expires(_, Stored { version, acked, was_live }) => {
             let version = wire_version(version);
-            Answered::Expire(v1::ExpireResponse { found: was_live, version, acked })
+            RpcResult::Expire(v1::ExpireResponse { found: was_live, version, acked })
         }
         StepResult::Refused(refusal) => {
-            Answered::Failure(Error::invalid(refusal.to_string()).into())
+            RpcResult::Failure(Error::invalid(refusal.to_string()).into())
         }
     }
 }

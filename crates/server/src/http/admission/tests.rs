@@ -1,4 +1,4 @@
-//! Every route is refused to whoever may not use it, and every key to whom it does not belong.
+//! Tests that every route and key denies unauthorized callers.
 
 use axum::http::StatusCode;
 use kvorum_auth::testing::{World, basic};
@@ -18,7 +18,7 @@ async fn no_route_but_health_is_open_to_strangers_or_to_who_may_do_nothing() {
         for method in methods.as_object().unwrap().keys().map(|name| name.to_uppercase()) {
             let uri = path.replace("{ks}", "default").replace("{key}", "k");
             let stranger = page.send(&method, &uri, &[], "").await;
-            if need(&method.parse().unwrap(), Some(path.as_str())) == Need::Nothing {
+            if need(&method.parse().unwrap(), Some(path.as_str())) == Privilege::Nothing {
                 assert!(["/healthz", "/livez", "/readyz"].contains(&path.as_str()), "{path}");
                 assert_eq!(stranger.status, StatusCode::OK, "{path}");
                 continue;
@@ -84,7 +84,7 @@ async fn a_user_with_an_rate_limit_is_refused_what_is_beyond_it() {
     assert_eq!(get().await.status, StatusCode::NOT_FOUND);
     let refused = get().await;
     assert_eq!(refused.status, StatusCode::SERVICE_UNAVAILABLE);
-    assert!(refused.json()["detail"].as_str().unwrap().contains("allowance"));
+    assert!(refused.json()["detail"].as_str().unwrap().contains("rate limit"));
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
-//! a3.store: what its dashboard asks beside the members: a summary of metrics, resources, processes.
+//! The dashboard routes of a3.store: metrics summary, resources and pod lifecycle.
 //!
-//! Its gateway asked Prometheus and Kubernetes. Here the counters are those of the node that is asked,
-//! and what is about other nodes is what these say of themselves by gossip.
+//! Its gateway queried Prometheus and Kubernetes. Here counters come from the answering node, and
+//! data about other nodes from their health reports.
 
 use axum::Json;
 use axum::extract::State;

@@ -27,8 +27,8 @@ pub fn routes(api: Api) -> Api {
     let nodes = Doc::new("The nodes, up or down (a3.store).");
     let health = Doc::new("The health of the cluster (a3.store).");
     let events = Doc::new(
-        "What comparing and repairing this node's copies has come to in the last quarter of an \
-         hour, the newest first, at most 50 (a3.store).",
+        "This node's anti-entropy events of the last 15 minutes, newest first, at most \
+         50 (a3.store).",
     )
     .answers::<body::AntiEntropyEvents>("application/json");
     api.route(Verb::Put, "/api/kv/{key}", store, &put)
@@ -95,7 +95,7 @@ async fn membership(State(app): State<App>) -> Json<Value> {
     Json(Value::Object(members.chain(gateways).collect()))
 }
 
-/// What a node of a3.store tells another. Only its shape matters here.
+/// A gossip message of a3.store. It is only validated.
 #[derive(Debug, Deserialize)]
 #[expect(dead_code, reason = "liveness never depends on what a client says")]
 struct Gossip {

@@ -22,7 +22,7 @@ pub fn routes(api: Api) -> Api {
     let nodes = Doc::new("The nodes, alive or dead (Cloud-Distributed-DB).");
     let heartbeat = Doc::new("Accepted from known nodes; changes nothing (Cloud-Distributed-DB).")
         .takes::<schema::Object>("application/json");
-    let rebalancing = Doc::new("Not there yet (Cloud-Distributed-DB).")
+    let rebalancing = Doc::new("Not implemented (Cloud-Distributed-DB).")
         .takes::<schema::Object>("application/json");
     api.route(Verb::Get, "/mapping", map_key, &mapping)
         .route(Verb::Get, "/nodes", list_nodes, &nodes)
@@ -94,8 +94,8 @@ async fn beat(State(app): State<App>, payload: Payload) -> Result<Json<Value>, D
 }
 
 /// Why nobody can move data away from a node.
-const NO_REBALANCING: &str = "which node holds what was decided when the cluster was born, and cannot \
-                              be changed yet; nothing was executed";
+const NO_REBALANCING: &str =
+    "placement is fixed at bootstrap and cannot be changed yet; nothing was executed";
 
 async fn rebalance(payload: Payload) -> Detailed {
     let body: Value = match payload.json().await {

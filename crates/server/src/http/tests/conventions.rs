@@ -1,4 +1,4 @@
-//! What RFC 9110 and the habits of HTTP clients ask of the REST API.
+//! Tests of RFC 9110 semantics and common client behaviour.
 
 use kvorum_auth::testing::World;
 

@@ -1,4 +1,4 @@
-//! Whoever may do everything changes users; what they change is in force at once, and recorded.
+//! Tests of user management: authorization, immediate effect and auditing.
 
 use axum::http::StatusCode;
 use kvorum_auth::testing::{World, basic};

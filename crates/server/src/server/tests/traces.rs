@@ -1,4 +1,4 @@
-//! A server that sends traces to a collector, and one whose collector is no help.
+//! Tests of trace export, with working and failing collectors.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -1,4 +1,4 @@
-//! COMMAND: what the table of commands says about itself.
+//! COMMAND: introspection of the command table.
 
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};

@@ -1,22 +1,22 @@
-//! On whose behalf a connection acts, and what that lets it do.
+//! The authenticated user of a connection, with its permissions and rate limits.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_auth::{Authenticator, Login, Need, Pace, Place};
+use kvorum_auth::{AddressLimit, Authenticator, ConnectionPermit, Login, Privilege};
 use kvorum_core::{Identity, Item, KeyspaceId, Now, Op, Outcome, Verbs, Want};
 use kvorum_node::{NodeView, OffloadedTask};
 
 /// The user of a connection.
-pub(crate) struct Actor {
+pub(crate) struct Principal {
     /// Who knows the users.
     pub(crate) authenticator: Authenticator,
     /// What the connection waits for beside the shard thread.
     pub(crate) offloaded_task: Option<OffloadedTask>,
     address: IpAddr,
     /// How many requests its address may still make, if that is limited.
-    pace: Option<Pace>,
+    pace: Option<AddressLimit>,
     login: Login,
     /// It has not said who it is although it must.
     stranger: bool,
@@ -25,25 +25,25 @@ pub(crate) struct Actor {
     /// The generation of the policy that the login is of.
     generation: u64,
     /// Its place among the connections of its user.
-    place: Option<Place>,
+    place: Option<ConnectionPermit>,
     /// The keyspace it used last, by name: permissions are about names.
     keyspace: (KeyspaceId, String),
 }
 
-impl Actor {
+impl Principal {
     /// The user of a new connection: nobody, or whom its certificate names.
     pub(crate) fn new(
         authenticator: Authenticator,
         address: IpAddr,
         certified: Option<Arc<str>>,
-    ) -> Actor {
-        let login = authenticator.stranger();
+    ) -> Principal {
+        let login = authenticator.unauthenticated();
         let stranger = authenticator.is_required();
         let generation = authenticator.generation();
-        let mut actor = Actor {
+        let mut principal = Principal {
             offloaded_task: None,
             address,
-            pace: authenticator.pace_of(address),
+            pace: authenticator.address_limit(address),
             login,
             stranger,
             welcomed: !stranger,
@@ -52,11 +52,12 @@ impl Actor {
             keyspace: (KeyspaceId::LOCAL, String::new()),
             authenticator,
         };
-        if let Some(login) = certified.and_then(|user| actor.authenticator.by_name(&user).ok()) {
-            // A user with too many connections stays a stranger here, and is told when logging in.
-            let _ = actor.enter(login, generation);
+        if let Some(login) = certified.and_then(|user| principal.authenticator.by_name(&user).ok())
+        {
+            // A user with too many connections stays an unauthenticated client here, and is told when logging in.
+            let _ = principal.enter(login, generation);
         }
-        actor
+        principal
     }
 
     /// Whether it must log in before anything else.
@@ -98,7 +99,7 @@ impl Actor {
 
     /// Goes back to what a new connection is.
     pub(crate) fn leave(&mut self) {
-        (self.login, self.place) = (self.authenticator.stranger(), None);
+        (self.login, self.place) = (self.authenticator.unauthenticated(), None);
         self.stranger = self.authenticator.is_required();
     }
 
@@ -116,8 +117,8 @@ impl Actor {
     }
 
     /// Whether it may do what needs more than permissions on keys.
-    pub(crate) fn judge(&self, need: Need, command: &str) -> Outcome<()> {
-        self.authenticator.judge(need, command, self.identity(), Some(self.address))
+    pub(crate) fn authorize(&self, need: Privilege, command: &str) -> Outcome<()> {
+        self.authenticator.authorize(need, command, self.identity(), Some(self.address))
     }
 
     /// Records that it does something that only administrators may.
@@ -139,7 +140,7 @@ impl Actor {
         if let Some(rate_limit) = &self.login.rate_limit {
             let bytes = op.weight() as u64;
             if !rate_limit.take(Duration::from_micros(now.mono.0), 1, bytes) {
-                return Err(rate_limit.exceeded("the allowance of this user"));
+                return Err(rate_limit.exceeded("the rate limit of this user"));
             }
         }
         if self.login.identity.permissions().is_none() {

@@ -1,5 +1,4 @@
-//! How many requests an address may make, whoever makes them: one that floods a node leaves room for
-//! the others.
+//! Rate limits per client address, regardless of user, so that one client cannot starve the others.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -15,29 +14,29 @@ use crate::rate_limit::RateLimit;
 /// within a second in any case.
 const MOST: usize = 100_000;
 
-/// What each address has used.
+/// The rate limits of all addresses.
 #[derive(Debug)]
-pub struct Addresses {
+pub struct AddressLimits {
     per_second: u64,
     begun: Instant,
     known: Mutex<HashMap<IpAddr, Arc<RateLimit>>>,
 }
 
-/// What one address has left. A connection keeps it, so that no request needs a lock.
+/// The rate limit of one address. A connection keeps it, so requests take no lock.
 #[derive(Clone, Debug)]
-pub struct Pace {
+pub struct AddressLimit {
     rate_limit: Arc<RateLimit>,
     begun: Instant,
 }
 
-impl Addresses {
+impl AddressLimits {
     /// Lets each address make so many requests per second.
-    pub fn new(per_second: u64) -> Addresses {
-        Addresses { per_second, begun: Instant::now(), known: Mutex::default() }
+    pub fn new(per_second: u64) -> AddressLimits {
+        AddressLimits { per_second, begun: Instant::now(), known: Mutex::default() }
     }
 
     /// What an address has left, which it shares with its network where that is of IPv6.
-    pub fn of(&self, from: IpAddr) -> Pace {
+    pub fn of(&self, from: IpAddr) -> AddressLimit {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let from = network_of(from);
         if known.len() >= MOST && !known.contains_key(&from) {
@@ -45,11 +44,11 @@ impl Addresses {
         }
         let fresh = || Arc::new(RateLimit::new(Some(self.per_second), None, None));
         let rate_limit = Arc::clone(known.entry(from).or_insert_with(fresh));
-        Pace { rate_limit, begun: self.begun }
+        AddressLimit { rate_limit, begun: self.begun }
     }
 }
 
-impl Pace {
+impl AddressLimit {
     /// Uses up a request.
     ///
     /// # Errors
@@ -72,7 +71,7 @@ mod tests {
 
     #[test]
     fn each_address_has_its_own_requests() {
-        let addresses = Addresses::new(4);
+        let addresses = AddressLimits::new(4);
         let taken = |from: &str, second| {
             let from = from.parse().unwrap();
             (0..9).filter(|_| addresses.of(from).take_at(Duration::from_secs(second))).count()

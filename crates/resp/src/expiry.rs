@@ -1,5 +1,5 @@
-//! Commands about how long values live, in strong keyspaces: EXPIRE, PERSIST and their kin; TTL and
-//! its kin as steps of a transaction.
+//! Expiry commands of strong keyspaces: the EXPIRE family and PERSIST, and the TTL family as
+//! transaction steps.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The files that the process may open, shared out between connections and the store.
+//! The file descriptor limit, divided between connections and the store.
 
 use kvorum_node::{Refusal, Remedy};
 use rustix::process::{Resource, Rlimit, geteuid, getrlimit, setrlimit};
@@ -12,7 +12,7 @@ const OPEN_MAX: u64 = 10_240;
 /// Redis protocol, gRPC, HTTP, streams between nodes.
 const LISTENERS: u64 = 4;
 
-/// The process may open too few files.
+/// The file descriptor limit is too low.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the process may open {0} files, and a node needs {FEWEST}: raise the limit (ulimit -n)")]
 pub struct TooFewFiles(u64);
@@ -24,7 +24,7 @@ impl From<TooFewFiles> for Refusal {
         if !geteuid().is_root() {
             return refusal;
         }
-        refusal.with(Remedy::first("let it open more", format!("ulimit -n {PLENTY}")))
+        refusal.with(Remedy::first("raise the open file limit", format!("ulimit -n {PLENTY}")))
     }
 }
 

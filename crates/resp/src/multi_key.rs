@@ -10,16 +10,16 @@ use kvorum_core::{Error, Executed, Expiry, Op, Outcome, Reply, Slot, Want, limit
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
 use crate::error::ErrorReply;
-use crate::queue::{Aim, Calls, Finish, Job, MAX_REPLY};
+use crate::queue::{Calls, Finish, Job, MAX_REPLY, Target};
 use crate::strings::unexpected;
-use crate::{plan, rewrite};
+use crate::{plan, read_modify_write};
 
 /// Operations of one command that run at the same time.
 pub(crate) const WINDOW: usize = 512;
 
 /// `MGET key [key …]`
 pub(crate) fn mget(call: &mut Call<'_, '_>) -> Handled {
-    if let Some(plan) = together(call, 1, rewrite::mget)? {
+    if let Some(plan) = together(call, 1, read_modify_write::mget)? {
         return plan::submit(call, plan);
     }
     start(call, Kind::Get, 1)
@@ -33,7 +33,7 @@ pub(crate) fn mset(call: &mut Call<'_, '_>) -> Handled {
     for value in call.args_from(1).iter().skip(1).step_by(2) {
         kvorum_core::limits::check_value(value.len(), call.max_value)?;
     }
-    if let Some(plan) = together(call, 2, rewrite::mset)? {
+    if let Some(plan) = together(call, 2, read_modify_write::mset)? {
         return plan::submit(call, plan);
     }
     start(call, Kind::Set, 2)
@@ -69,7 +69,7 @@ fn start(call: &mut Call<'_, '_>, kind: Kind, step: usize) -> Handled {
     let args: Vec<Arg> =
         call.args.iter_mut().skip(1).map(|arg| std::mem::replace(arg, Arg::copy(b""))).collect();
     let keys = args.len() / step;
-    let mut many = Many {
+    let mut many = MultiKey {
         kind,
         aim: call.client.aim(call.calls.node()),
         keys,
@@ -84,7 +84,11 @@ fn start(call: &mut Call<'_, '_>, kind: Kind, step: usize) -> Handled {
         failure: None,
     };
     many.submit(&mut call.calls);
-    Ok(if keys > WINDOW { Step::Alone(Box::new(many)) } else { Step::Many(Box::new(many)) })
+    Ok(if keys > WINDOW {
+        Step::Standalone(Box::new(many))
+    } else {
+        Step::MultiKey(Box::new(many))
+    })
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -96,9 +100,9 @@ enum Kind {
 }
 
 /// A command on several keys while it runs.
-struct Many {
+struct MultiKey {
     kind: Kind,
-    aim: Aim,
+    aim: Target,
     keys: usize,
     args: vec::IntoIter<Arg>,
     submitted: u32,
@@ -122,7 +126,7 @@ enum Failure {
     Unexpected(ErrorReply),
 }
 
-impl Many {
+impl MultiKey {
     fn next(&mut self) -> Option<Op> {
         let key = self.args.next()?.take();
         Some(match self.kind {
@@ -210,7 +214,7 @@ impl Many {
     }
 }
 
-impl Job for Many {
+impl Job for MultiKey {
     fn answer(&mut self, part: u32, outcome: Outcome<Reply>, calls: &mut Calls<'_, '_>) -> bool {
         self.open -= 1;
         match outcome {

@@ -1,5 +1,5 @@
-//! Commands that read a value and write it in one step: SET with conditions, GETSET, APPEND and
-//! their kin. GET and MGET are here as steps of a transaction.
+//! Atomic read-modify-write commands: conditional SET, GETSET, APPEND and others. Also GET and MGET
+//! as transaction steps.
 
 use bytes::Bytes;
 use kvorum_core::{Action, Expiry, ExpiryIs, Step, Txn};

@@ -1,7 +1,7 @@
-//! Connections on which somebody has to log in, within the time that all protocols give.
+//! The login timeout of gRPC connections.
 //!
-//! A connection of HTTP/2 needs to say nothing to stay open. Health checks are answered to everybody
-//! and do not count: who asks for nothing else is closed, and connects again for the next one.
+//! An idle HTTP/2 connection could otherwise stay open forever. Health checks need no login and do
+//! not cancel the timeout: a client that sends nothing else is disconnected, and reconnects.
 
 use std::io::{self, ErrorKind};
 use std::pin::Pin;
@@ -16,52 +16,53 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 use tonic::transport::server::Connected;
 
-/// A connection that ends by an error unless somebody logs in on it in time.
+/// A connection that fails unless a client logs in before the timeout.
 #[derive(Debug)]
-pub struct Visit {
+pub struct TimedConnection {
     connection: Connection,
-    welcome: Welcome,
+    logged_in: LoggedIn,
     /// Runs until somebody has logged in.
     timeout: Option<Pin<Box<Sleep>>>,
 }
 
-/// Whether somebody has logged in on a connection. Clones share it.
+/// Set once a client has logged in on the connection. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct Welcome(Arc<AtomicBool>);
+pub struct LoggedIn(Arc<AtomicBool>);
 
-/// What every request of a connection knows of it.
+/// Connection data attached to every request.
 #[derive(Clone, Debug)]
-pub struct Visitor {
+pub struct ConnectionInfo {
     /// The client.
     pub remote: Remote,
     /// Cancels the login timeout.
-    pub welcome: Welcome,
+    pub logged_in: LoggedIn,
 }
 
-impl Welcome {
+impl LoggedIn {
     /// Lets the connection stay open.
-    pub fn give(&self) {
+    pub fn set(&self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
-impl Visit {
+impl TimedConnection {
     /// A new connection. Whoever has shown a certificate or the secret of the cluster has logged in
     /// by that.
-    pub fn new(connection: Connection, login_required: bool) -> Visit {
-        let is_stranger = login_required && connection.connect_info().proof == Proof::Nothing;
-        let timeout = is_stranger.then(|| Box::pin(tokio::time::sleep(LOGIN_TIMEOUT)));
-        Visit { connection, welcome: Welcome::default(), timeout }
+    pub fn new(connection: Connection, login_required: bool) -> TimedConnection {
+        let is_unauthenticated =
+            login_required && connection.connect_info().proof == Proof::Nothing;
+        let timeout = is_unauthenticated.then(|| Box::pin(tokio::time::sleep(LOGIN_TIMEOUT)));
+        TimedConnection { connection, logged_in: LoggedIn::default(), timeout }
     }
 
     /// Fails when the time is over. Reads and writes both ask: a client that reads nothing could else
     /// keep the connection busy with one of them.
     fn check(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         let Some(timeout) = &mut self.timeout else { return Ok(()) };
-        if self.welcome.0.load(Ordering::Relaxed) {
+        if self.logged_in.0.load(Ordering::Relaxed) {
             self.timeout = None;
         } else if timeout.as_mut().poll(context).is_ready() {
-            return Err(io::Error::new(ErrorKind::TimedOut, "nobody has logged in in time"));
+            return Err(io::Error::new(ErrorKind::TimedOut, "login timed out"));
         }
         Ok(())
     }
@@ -69,23 +70,25 @@ impl Visit {
 
 /// Notes with a request who sends it, as HTTP does.
 pub async fn mark(mut request: Request) -> Request {
-    if let Some(Visitor { remote, welcome }) = request.extensions_mut().remove::<Visitor>() {
+    if let Some(ConnectionInfo { remote, logged_in }) =
+        request.extensions_mut().remove::<ConnectionInfo>()
+    {
         remote.mark(request.extensions_mut());
         request.extensions_mut().insert(remote);
-        request.extensions_mut().insert(welcome);
+        request.extensions_mut().insert(logged_in);
     }
     request
 }
 
-impl Connected for Visit {
-    type ConnectInfo = Visitor;
+impl Connected for TimedConnection {
+    type ConnectInfo = ConnectionInfo;
 
-    fn connect_info(&self) -> Visitor {
-        Visitor { remote: self.connection.connect_info(), welcome: self.welcome.clone() }
+    fn connect_info(&self) -> ConnectionInfo {
+        ConnectionInfo { remote: self.connection.connect_info(), logged_in: self.logged_in.clone() }
     }
 }
 
-impl AsyncRead for Visit {
+impl AsyncRead for TimedConnection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -96,7 +99,7 @@ impl AsyncRead for Visit {
     }
 }
 
-impl AsyncWrite for Visit {
+impl AsyncWrite for TimedConnection {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

@@ -1,5 +1,5 @@
-//! Slows down whoever guesses passwords: an address may fail ten times at once, then once in six
-//! seconds. Where a proxy hides the address, the same limit applies to each user name.
+//! Login throttling against password guessing: an address gets a burst of ten failures, then one
+//! every six seconds. Where a proxy hides the address, the limit applies per user name.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -17,11 +17,11 @@ const CREDIT: Duration = Duration::from_secs(60);
 /// remembered longer than the others.
 const MOST: usize = 100_000;
 
-/// Until when the failures of each address are paid for.
+/// The time at which each origin's failures will have drained.
 #[derive(Debug, Default)]
-pub struct Failures(Mutex<HashMap<Origin, Instant>>);
+pub struct LoginThrottle(Mutex<HashMap<Origin, Instant>>);
 
-/// Whose failed logins are counted together.
+/// The key under which failed logins are counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Origin {
     /// One client address, or one IPv6 network.
@@ -42,7 +42,7 @@ impl Origin {
     }
 }
 
-impl Failures {
+impl LoginThrottle {
     /// Whether a client may try at all. Without an address there is nobody to slow down.
     pub fn may_try(&self, from: Option<Origin>, now: Instant) -> bool {
         let Some(from) = from else { return true };
@@ -71,7 +71,7 @@ mod tests {
 
     #[test]
     fn ten_failures_are_free_and_time_pays_for_more() {
-        let (failures, now) = (Failures::default(), Instant::now());
+        let (failures, now) = (LoginThrottle::default(), Instant::now());
         let eve = Some(Origin::client(IpAddr::from([10, 0, 0, 1])));
         let tries = |now| {
             let tried = (0..50).take_while(|_| failures.may_try(eve, now));

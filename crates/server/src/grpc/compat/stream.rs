@@ -1,5 +1,4 @@
-//! Calls that read a part of a whole keyspace: within the time that the node has for them, and one
-//! pair after another.
+//! Streams one part of a keyspace pair by pair, within the node's scan budget.
 
 use std::future::Future;
 use std::time::Duration;
@@ -11,15 +10,15 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::super::status::{busy, refuse};
-use super::ration::{Portion, Ration};
+use super::scan_budget::{ScanBudget, ScanPermit};
 use crate::data::{Pair, PartReader};
 
 /// How long a call may read.
 const LONGEST: Duration = Duration::from_secs(60);
 
 /// Begins to read, if the node has time for it.
-pub fn begin(ration: &Ration) -> Result<Portion, Status> {
-    ration.begin().map_err(|wait| busy(&wait.to_string()))
+pub fn begin(scan_budget: &ScanBudget) -> Result<ScanPermit, Status> {
+    scan_budget.begin().map_err(|wait| busy(&wait.to_string()))
 }
 
 /// Reads, but not for too long.
@@ -30,14 +29,14 @@ pub async fn in_time<T>(read: impl Future<Output = Result<T, Status>>) -> Result
 /// Sends each pair that is read as a message.
 pub fn stream<T: Send + 'static>(
     reader: PartReader,
-    portion: Portion,
+    permit: ScanPermit,
     message: fn(Pair) -> T,
 ) -> ReceiverStream<Result<T, Status>> {
     // One pair waits while the client reads the one before.
     let (messages, stream) = mpsc::channel(1);
     tokio::spawn(SpanContext::carry(async move {
         let sent = timeout(LONGEST, send(reader, message, &messages)).await;
-        drop(portion);
+        drop(permit);
         if sent.is_err() {
             // Whoever reads on learns that this is not all; a client that has gone need not.
             let _ = messages.send(Err(too_long())).await;

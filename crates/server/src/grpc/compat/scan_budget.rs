@@ -1,5 +1,5 @@
-//! How much of a node's time calls may take that read a whole keyspace: one at a time, and in the
-//! long run a quarter of the time.
+//! Rate limit for calls that scan a whole keyspace: one at a time, and on average at most a quarter
+//! of the time.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,13 +12,13 @@ const BURST: Duration = Duration::from_secs(10);
 /// One second in so many may be taken.
 const SHARE: u32 = 4;
 
-/// The account of one node. Clones share it.
+/// The scan time budget of one node. Clones share it.
 #[derive(Clone, Debug)]
-pub struct Ration(Arc<Mutex<Account>>);
+pub struct ScanBudget(Arc<Mutex<Account>>);
 
 #[derive(Debug)]
 struct Account {
-    /// A call is under way.
+    /// A call is in flight.
     busy: bool,
     /// The time that was taken and is not paid back yet.
     owed: Duration,
@@ -26,14 +26,14 @@ struct Account {
     at: Instant,
 }
 
-/// The right to read, for one call; what it took is owed when it is dropped.
+/// Permission for one scan. Its duration is charged on drop.
 #[derive(Debug)]
-pub struct Portion {
-    ration: Ration,
+pub struct ScanPermit {
+    scan_budget: ScanBudget,
     begun: Instant,
 }
 
-/// Why a call may not read now: try again after so many seconds.
+/// A refusal, with the seconds to wait before retrying.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TryAgain {
     seconds: u64,
@@ -42,21 +42,21 @@ pub struct TryAgain {
 impl fmt::Display for TryAgain {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let TryAgain { seconds } = self;
-        write!(f, "this node reads one chunk at a time, and not always; try again in {seconds} s")
+        write!(f, "full-keyspace reads are rate limited; try again in {seconds} s")
     }
 }
 
-impl Ration {
-    pub fn new() -> Ration {
+impl ScanBudget {
+    pub fn new() -> ScanBudget {
         let account = Account { busy: false, owed: Duration::ZERO, at: Instant::now() };
-        Ration(Arc::new(Mutex::new(account)))
+        ScanBudget(Arc::new(Mutex::new(account)))
     }
 
     /// Begins a call.
     ///
     /// # Errors
-    /// [`TryAgain`] if another is under way, or if the calls before have taken too much.
-    pub fn begin(&self) -> Result<Portion, TryAgain> {
+    /// [`TryAgain`] if another is in flight, or if the calls before have taken too much.
+    pub fn begin(&self) -> Result<ScanPermit, TryAgain> {
         let mut account = self.account();
         let now = Instant::now();
         account.pay_back(now);
@@ -68,7 +68,7 @@ impl Ration {
             return Err(TryAgain { seconds: wait.as_secs() + 1 });
         }
         account.busy = true;
-        Ok(Portion { ration: self.clone(), begun: now })
+        Ok(ScanPermit { scan_budget: self.clone(), begun: now })
     }
 
     fn account(&self) -> MutexGuard<'_, Account> {
@@ -83,9 +83,9 @@ impl Account {
     }
 }
 
-impl Drop for Portion {
+impl Drop for ScanPermit {
     fn drop(&mut self) {
-        let mut account = self.ration.account();
+        let mut account = self.scan_budget.account();
         let now = Instant::now();
         account.pay_back(now);
         account.owed += now - self.begun;
@@ -100,33 +100,33 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn one_call_reads_at_a_time() {
-        let ration = Ration::new();
-        let portion = ration.begin().unwrap();
-        assert_eq!(ration.begin().unwrap_err(), TryAgain { seconds: 1 });
-        drop(portion);
-        ration.begin().unwrap();
+        let scan_budget = ScanBudget::new();
+        let permit = scan_budget.begin().unwrap();
+        assert_eq!(scan_budget.begin().unwrap_err(), TryAgain { seconds: 1 });
+        drop(permit);
+        scan_budget.begin().unwrap();
     }
 
     #[tokio::test(start_paused = true)]
     async fn who_has_taken_much_waits_until_a_quarter_of_the_time_has_paid_for_it() {
-        let ration = Ration::new();
-        let portion = ration.begin().unwrap();
+        let scan_budget = ScanBudget::new();
+        let permit = scan_budget.begin().unwrap();
         advance(Duration::from_secs(20)).await;
-        drop(portion);
-        let refused = ration.begin().unwrap_err();
+        drop(permit);
+        let refused = scan_budget.begin().unwrap_err();
         assert_eq!(refused, TryAgain { seconds: 41 });
         assert!(refused.to_string().ends_with("try again in 41 s"));
         advance(Duration::from_secs(41)).await;
-        ration.begin().unwrap();
+        scan_budget.begin().unwrap();
     }
 
     #[tokio::test(start_paused = true)]
     async fn short_calls_are_never_refused() {
-        let ration = Ration::new();
+        let scan_budget = ScanBudget::new();
         for _ in 0..1000 {
-            let portion = ration.begin().unwrap();
+            let permit = scan_budget.begin().unwrap();
             advance(Duration::from_millis(5)).await;
-            drop(portion);
+            drop(permit);
             advance(Duration::from_millis(15)).await;
         }
     }

@@ -1,5 +1,5 @@
-//! Commands that read, modify and write in one step. An eventual keyspace cannot run them: a quorum
-//! read and a write are not one step, and what looks like a lock would not be one.
+//! Errors for read-modify-write commands in eventual keyspaces. A quorum read followed by a write
+//! is not atomic, so a lock built on them would be unsafe.
 
 use kvorum_core::Mode;
 
@@ -43,7 +43,7 @@ pub(crate) fn selection(call: &Call<'_, '_>) -> String {
     let mut keyspaces = layout.iter().flat_map(|layout| layout.keyspaces()).enumerate();
     let strong = keyspaces.find(|(_, keyspace)| keyspace.mode == Mode::Strong);
     strong.map_or_else(
-        || "this cluster has none, one that is born with default_mode=strong has; ".to_owned(),
+        || "this cluster has none (bootstrap one with default_mode=strong); ".to_owned(),
         |(number, strong)| {
             format!("SELECT {number} selects the strong keyspace {}; otherwise ", strong.name)
         },
