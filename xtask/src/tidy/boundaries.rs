@@ -45,7 +45,7 @@ fn is_below(path: &str, place: &str) -> bool {
     path.strip_prefix(place).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// Metrics are emitted in node and server only: what is below returns numbers.
+/// Metrics are emitted by the node and the front ends only: what is below returns numbers.
 #[derive(Debug)]
 pub struct MetricsEmission;
 
@@ -55,7 +55,7 @@ impl Rule for MetricsEmission {
     }
 
     fn check(&self, tree: &Tree, report: &mut Report) {
-        let emitters = ["kvorum-node", "kvorum-server"];
+        let emitters = ["kvorum-node", "kvorum-auth", "kvorum-resp", "kvorum-server"];
         for package in tree.packages() {
             if emitters.contains(&package.name.as_str()) {
                 continue;
@@ -121,9 +121,9 @@ fn continued(import: &str, code: &str) -> String {
     String::new()
 }
 
-/// Whether `code` goes from the crate's root into the module `other`.
+/// Whether `code` names the front end `other`, as a module or as a crate.
 fn enters(code: &str, other: &str) -> bool {
-    names_path(code, &format!("crate::{other}"))
+    names_path(code, &format!("crate::{other}")) || names_path(code, &format!("kvorum_{other}"))
 }
 
 /// Whether `code` is the line of `import` that takes `other` out of a group at the crate's root.
@@ -172,7 +172,7 @@ mod tests {
     #[test]
     fn one_front_end_that_uses_another_is_reported_however_it_is_imported() {
         let path = "crates/server/src/http/keys.rs";
-        let direct = "use crate::resp::Reply;\n";
+        let direct = "use kvorum_resp::Reply;\n";
         let grouped = "use crate::{\n    config::Config,\n    resp::{Reply, http},\n};\n";
         let absolute = "fn f() { crate::grpc::start(); }\n";
         assert_eq!(violations_of(&FrontEnds, &[(path, direct)]), [format!("{path}:1")]);
