@@ -13,7 +13,8 @@ const ALLOWED: &[Row] = &[
     ("kvorum-core", &[]),
     ("kvorum-storage", &["kvorum-core"]),
     ("kvorum-engines", &["kvorum-storage"]),
-    ("kvorum-replication", &["kvorum-core"]),
+    ("kvorum-commands", &["kvorum-core"]),
+    ("kvorum-replication", &["kvorum-core", "kvorum-commands"]),
     ("kvorum-cluster", &["kvorum-core"]),
     ("kvorum-proto", &["kvorum-core"]),
     ("kvorum-shard", &["kvorum-core", "kvorum-replication"]),
@@ -84,8 +85,14 @@ const ALLOWED: &[Row] = &[
 
 /// Packages without I/O: the tests of any package below or beside them may use them as well,
 /// because a test may put a neighbour on the other end without the product knowing it.
-const PURE: [&str; 5] =
-    ["kvorum-core", "kvorum-storage", "kvorum-replication", "kvorum-cluster", "kvorum-shard"];
+const PURE: [&str; 6] = [
+    "kvorum-core",
+    "kvorum-storage",
+    "kvorum-commands",
+    "kvorum-replication",
+    "kvorum-cluster",
+    "kvorum-shard",
+];
 
 /// Every edge between packages of the workspace is in the table.
 ///

@@ -33,6 +33,11 @@ const PURE_CRATES: &[PureCrate] = &[
         ],
     },
     PureCrate {
+        package: "kvorum-commands",
+        folder: "crates/commands",
+        libraries: &["bytes", "thiserror"],
+    },
+    PureCrate {
         package: "kvorum-replication",
         folder: "crates/replication",
         // The library `raft` draws its election timeouts itself; the module that contains it
