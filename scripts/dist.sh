@@ -19,12 +19,6 @@ times are SOURCE_DATE_EPOCH, or that of the commit.
 HELP
 }
 
-# KVORUM_XTASK names the tools of the repository where they have been built before.
-xtask=(cargo xtask)
-if [[ -n "${KVORUM_XTASK:-}" ]]; then
-    xtask=("$KVORUM_XTASK")
-fi
-
 declare -A machines=([amd64]=x86_64 [arm64]=aarch64)
 
 version() {
@@ -65,8 +59,7 @@ pack() {
     fi
     cp -r "$scratch/pages/." README.md CHANGELOG.md LICENSE-MIT LICENSE-APACHE \
         docs/kvorum.example.toml deploy/package/kvorum.{service,sysusers} "$folder"
-    "${xtask[@]}" inventory "$machine-unknown-linux-gnu" \
-        "$(date --utc --date "@$SOURCE_DATE_EPOCH" +%FT%TZ)" "$folder"
+    scripts/inventory.py "$machine-unknown-linux-gnu" "$folder"
     mv "$folder/kvorum.cdx.json" "dist/$name.cdx.json"
     tar --create --directory "$scratch" --sort name --format gnu --mtime "@$SOURCE_DATE_EPOCH" \
         --owner 0 --group 0 --numeric-owner --mode u=rwX,go=rX "$name" |

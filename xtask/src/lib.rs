@@ -8,8 +8,6 @@
 //!
 //! [`coverage`] tells how much of the product the tests reach.
 //!
-//! [`inventory`] says what is in the program, for a release.
-//!
 //! [`monitoring`] writes the dashboard of Grafana, and asks a real Prometheus whether it shows anything.
 //!
 //! [`redis_suite`] runs the test suite of redis-server against a cluster.
@@ -17,7 +15,6 @@
 pub mod bench;
 pub mod coverage;
 mod http;
-pub mod inventory;
 pub mod monitoring;
 pub mod redis_suite;
 mod server;

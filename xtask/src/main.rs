@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use xtask::tidy::{self, Tree};
-use xtask::{bench, coverage, inventory, monitoring, redis_suite};
+use xtask::{bench, coverage, monitoring, redis_suite};
 
 const USAGE: &str = "\
 cargo xtask COMMAND
@@ -34,9 +34,6 @@ cargo xtask COMMAND
                   30 GB of disk
   coverage FILE   write into docs/coverage.md how much of the product the tests reach: FILE has the
                   figures of scripts/coverage.sh
-  inventory TARGET TIME FOLDER
-                  write what is in the program built for a target, and its licences; the time
-                  (RFC 3339) is what the list says it was made at
   monitoring      write the dashboard of Grafana into deploy/
   monitoring check
                   start a cluster and Prometheus (Debian: prometheus), and fail if a query of the
@@ -70,9 +67,6 @@ fn main() -> Result<ExitCode> {
         ["bench", "store", keys @ ..] => done(bench::store::run(root()?, keys)),
         ["bench", rest @ ..] => done(bench::run(root()?, &bench::Options::parse(rest)?)),
         ["coverage", figures] => done(coverage::run(root()?, Path::new(figures))),
-        ["inventory", target, time, folder] => {
-            done(inventory::write(root()?, target, time, Path::new(folder)))
-        }
         ["monitoring"] => done(monitoring::write(root()?)),
         ["monitoring", "check"] => done(monitoring::check(root()?)),
         ["redis-suite", units @ ..] => match redis_suite::run(root()?, units)? {
