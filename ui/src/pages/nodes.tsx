@@ -134,5 +134,5 @@ function Ring({ nodes, layout, keyspace }: { nodes: Node[]; layout: Layout; keys
 
 function role(partition: Partition, node: Node, strong: boolean): string {
   if (!partition.replicas.includes(node.id)) return "none";
-  return (strong ? partition.leader : partition.replicas[0]) === node.id ? "leader" : "holds";
+  return (strong ? partition.leader : partition.replicas[0]) === node.id ? "leads" : "holds";
 }
