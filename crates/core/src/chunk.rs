@@ -1,5 +1,5 @@
-//! The sixteen chunks in which a3.store compares its nodes: a view of the keys of a keyspace, which
-//! says nothing about where they are kept.
+//! The sixteen chunks by which a3.store compares nodes: a logical grouping of keys, unrelated to
+//! placement.
 
 use crate::{Error, Outcome};
 
@@ -33,7 +33,7 @@ impl Chunk {
     }
 }
 
-/// How many keys of each chunk something was about.
+/// Key counts per chunk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ChunkCounts([u32; Chunk::COUNT as usize]);
 

@@ -2,7 +2,7 @@
 
 use crate::{Hlc, Version, Writer};
 
-/// A node's hybrid logical clock: never goes back, stays ahead of all it has observed.
+/// A node's hybrid logical clock (HLC): monotonic and ahead of every timestamp it has observed.
 #[derive(Clone, Debug)]
 pub struct HybridClock {
     last: Hlc,

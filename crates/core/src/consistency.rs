@@ -1,13 +1,12 @@
-//! What an answer promises.
+//! Consistency levels.
 
 use std::fmt;
 use std::str::FromStr;
 
 use crate::{Error, Mode, Op};
 
-/// What an answer promises: in an eventual keyspace how many replicas have taken part in it, in a
-/// strong one how a read is made. What has no meaning for a keyspace is refused there
-/// ([`Consistency::check`]).
+/// A consistency level: the number of replicas involved in an eventual keyspace, or the read
+/// protocol in a strong one. [`Consistency::check`] rejects levels that do not apply to a keyspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Consistency {
     /// Eventual keyspaces: one replica.

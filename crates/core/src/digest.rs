@@ -1,10 +1,10 @@
-//! Digests: what replicas compare to find where they differ.
+//! Additive digests for anti-entropy, used where other stores use a Merkle tree.
 //!
-//! Every record of a replicated keyspace has an *item hash* of its key and version; the value needs
-//! none, because a version names one value. What replicas compare are wrapping **sums** of item
-//! hashes. A sum does not depend on order, changes by one subtraction and one addition when a record
-//! is replaced, and adds up: *buckets* (keys of a slot whose hashes begin with the same bits) to
-//! slots, slots to partitions. A sum instead of an exclusive or: what was added twice shows.
+//! Every replicated record has an *item hash* of its key and version. The value is left out because
+//! a version identifies one value. A digest is the wrapping **sum** of item hashes. It is
+//! order-independent, is updated with one subtraction and one addition per overwrite, and
+//! aggregates: *buckets* (keys of a slot that share a hash prefix) into slots, slots into
+//! partitions. Unlike XOR, a sum reveals an item that was added twice.
 //!
 //! The hashes are keyed with a [`Seed`] that clients do not learn, so nobody can choose keys whose
 //! hashes cancel or which all fall into one bucket. Two sets that differ have the same sum with
@@ -22,7 +22,7 @@ pub const BUCKET_ITEMS: usize = 32;
 /// The finest division of a slot: 2⁹ buckets.
 pub const MAX_BITS: u8 = 9;
 
-/// What the hashes of a cluster are keyed with: the same on all nodes, unknown to clients.
+/// The digest hash key: identical on all nodes and hidden from clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Seed(pub u64);
 
@@ -55,7 +55,7 @@ pub const fn bucket(key_hash: u64, bits: u8) -> usize {
 }
 
 /// From one division of a slot to the next finer one the number of buckets grows eightfold, so that
-/// the items of a slot that grows are seldom hashed anew.
+/// the items of a slot that grows are seldom hashed again.
 const STEP: u8 = 3;
 
 /// How finely a slot with so many items is divided: 0, 3, 6 or 9 bits, the least at which a bucket

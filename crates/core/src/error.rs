@@ -1,4 +1,4 @@
-//! What can go wrong with a request, and whether it may have happened.
+//! Request errors, and whether the failed request may have been executed.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -23,7 +23,7 @@ impl fmt::Display for Executed {
     }
 }
 
-/// Why a request failed. Every variant says what the caller can do.
+/// A request error. Every variant says what the caller can do.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The request itself is wrong; sending it again will not help.
@@ -85,7 +85,7 @@ pub enum Error {
         /// Whether a minority of replicas may hold the write.
         executed: Executed,
     },
-    /// Too many copies of the record fail their checksum; repair is under way.
+    /// Too many copies of the record fail their checksum; repair is in flight.
     #[error("the stored copies of this record are damaged; {}", outcome_text(*executed))]
     Corrupt {
         /// Whether anything may have been executed.

@@ -1,4 +1,4 @@
-//! On whose behalf a request runs, and what it may do.
+//! The authenticated identity of a request and its permissions.
 
 use std::sync::Arc;
 

@@ -31,7 +31,7 @@ impl KeyspaceId {
     }
 }
 
-/// How the copies of a keyspace agree.
+/// The replication mode of a keyspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Mode {
     /// Leaderless quorums, last write wins by server-side versions.

@@ -1,4 +1,5 @@
-//! The layout: who holds what. An immutable value; the data path only reads it.
+//! The cluster layout: the assignment of partitions to nodes. Immutable; the data path only reads
+//! it.
 
 use std::ops::RangeInclusive;
 
@@ -13,7 +14,7 @@ pub struct PartitionId {
     pub number: u16,
 }
 
-/// Where the partitions of a group of keyspaces live.
+/// The replica sets of the partitions that a group of keyspaces shares.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Placement {
     /// The replicas of each partition, preferred (primary) first. The length is a power of two.
@@ -177,7 +178,7 @@ impl Layout {
     }
 }
 
-/// Parts that do not make a layout.
+/// A layout validation error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid layout: {0}")]
 pub struct InvalidLayout(&'static str);

@@ -1,8 +1,9 @@
-//! The vocabulary of kvorum: keys and slots, versions, records, layouts, operations, errors.
+//! The base types of kvorum: keys and slots, versions, records, layouts, operations, errors and the
+//! [`codec`] primitives.
 //!
-//! Every other crate speaks in these types, so this one stays small: a type lives here only if
-//! two crates use it. Nothing here performs I/O, reads a clock or draws a random number; time is
-//! an argument ([`Now`]).
+//! Every other crate uses these types, so this one stays small: a type lives here only if two
+//! crates use it. Nothing here performs I/O, reads a clock or draws a random number; time is an
+//! argument ([`Now`]).
 //!
 //! **Invariant:** a type of this crate is meaningful on every node: no pointer, no process-local
 //! handle, no iteration order that differs between two runs.

@@ -1,4 +1,4 @@
-//! The limits of what a client may send; every front end enforces the same ones.
+//! Request size limits, enforced identically by every front end.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Operations: what a front end asks of a shard, and what it gets back.
+//! Requests and replies between a front end and a shard.
 
 use std::time::Duration;
 
@@ -42,7 +42,7 @@ pub enum Op {
     Scan {
         /// The partition.
         partition: PartitionId,
-        /// Where the page begins.
+        /// The start of the page.
         from: Cursor,
         /// Only keys that begin with this are returned.
         prefix: Bytes,
@@ -101,7 +101,7 @@ pub enum Want {
     Header,
 }
 
-/// When a value stops being visible.
+/// The expiry of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expiry {
     /// Never.
@@ -112,16 +112,16 @@ pub enum Expiry {
     At(u64),
 }
 
-/// An operation and how to run it.
+/// An operation with its execution options.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
     /// On whose behalf.
     pub identity: Identity,
     /// In which keyspace.
     pub keyspace: KeyspaceId,
-    /// What.
+    /// The operation.
     pub op: Op,
-    /// What the answer must promise; the keyspace's default when absent.
+    /// The consistency level; the keyspace's default when absent.
     pub consistency: Option<Consistency>,
     /// For reads: an answer older than this version is not accepted.
     pub min_version: Option<Version>,
@@ -143,7 +143,7 @@ pub struct Item {
     pub value: Bytes,
 }
 
-/// What a successful operation answers.
+/// The result of a successful operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
     /// To [`Op::Get`].

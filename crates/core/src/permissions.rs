@@ -1,7 +1,7 @@
-//! What a user may do: which operations on which keys of which keyspaces.
+//! Role-based access control (RBAC): permissions by operation, keyspace and key prefix.
 //!
-//! Everything that is not allowed is refused. Rules only add: a key may be used for what all rules
-//! that cover it allow together.
+//! Access is denied by default. Grants are additive: the permissions on a key are the union of all
+//! grants that cover it.
 
 use std::fmt;
 use std::iter::successors;
@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use crate::{Action, Cursor, Error, Item, Op, Outcome, Slot, Step, Txn, Want};
 
-/// Kinds of operations, as a set.
+/// A set of operation kinds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Verbs(u8);
 
@@ -30,7 +30,7 @@ impl Verbs {
     pub const TXN: Verbs = Verbs(1 << 4);
     /// To change how a cluster or a keyspace works, and to empty a keyspace.
     pub const ADMIN: Verbs = Verbs(1 << 5);
-    /// To see figures and the state of the cluster.
+    /// Read metrics and cluster status.
     pub const METRICS: Verbs = Verbs(1 << 6);
     /// All of them.
     pub const ALL: Verbs = Verbs((1 << 7) - 1);
@@ -86,7 +86,7 @@ impl fmt::Display for Verbs {
     }
 }
 
-/// Some operations on the keys of some keyspaces that begin with a prefix.
+/// Permits a set of operations on a key prefix in matching keyspaces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Grant {
     /// The keyspaces by name, with `*` for any characters.
@@ -111,7 +111,7 @@ fn matches(pattern: &str, name: &str) -> bool {
         || (0..=rest.len()).filter_map(|at| rest.get(at..)).any(|rest| matches(tail, rest))
 }
 
-/// All that a user may do.
+/// The effective permissions of a user.
 ///
 /// Every request asks, and a user may have many grants, so those that cover a key are found without
 /// looking at the others: they are sorted by prefix, and each knows the one around it.

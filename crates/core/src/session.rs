@@ -1,9 +1,9 @@
-//! Names for writes, by which a strong keyspace knows one that it has done already.
+//! Request ids for request deduplication: a strong keyspace applies a retried write only once.
 
 use crate::{Hlc, Writer};
 
-/// A name that a client gives to a write of a strong keyspace: sent again under the same name it is
-/// not done twice, whichever node it is sent to.
+/// A client-chosen id of a write to a strong keyspace. Retries with the same key are applied once,
+/// whichever node receives them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IdempotencyKey {
     /// The session: a number of its own for each user and key.
@@ -12,11 +12,11 @@ pub struct IdempotencyKey {
     pub seq: u64,
 }
 
-/// A write of a strong keyspace, as the node that took it from its client names it. Sent again
-/// under the same name it is not done twice.
+/// The id that the receiving node assigns to a write to a strong keyspace. Retries with the same id
+/// are applied once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestId {
-    /// The node that took it, in one of its lives.
+    /// The receiving node and its incarnation.
     pub session: Writer,
     /// The number the node gave it; never used twice in one life.
     pub seq: u64,
@@ -25,11 +25,11 @@ pub struct RequestId {
     pub since: Option<Hlc>,
 }
 
-/// Names for writes, which a node lends to a gateway: it goes on counting from the first one. Neither
-/// the lender nor another gateway uses them.
+/// A range of request ids that a node reserves for one gateway, which counts up from the first.
+/// Neither that node nor another gateway uses them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequestIdRange {
-    /// The lender, in one of its lives.
+    /// The reserving node and its incarnation.
     pub session: Writer,
     /// The first number.
     pub first: u64,

@@ -1,4 +1,4 @@
-//! Slots: the only hash of a key.
+//! Hash slots: the only key hash used for partitioning.
 
 /// How many slots there are, as in Redis Cluster.
 pub const SLOTS: u16 = 16384;

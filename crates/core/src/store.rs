@@ -1,4 +1,4 @@
-//! The store as a shard sees it: an ordered index over one durable log.
+//! The storage interface of a shard: an ordered index over one durable log.
 
 use bytes::Bytes;
 
@@ -9,7 +9,7 @@ use crate::{Header, KeyspaceId, Record, Slot, Want};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Lsn(pub u64);
 
-/// What the store holds for a key.
+/// The stored metadata of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stored {
     /// Version, flags and sizes.
@@ -21,7 +21,7 @@ pub struct Stored {
     pub corrupt: bool,
 }
 
-/// A place in (slot, key) order: the first item at or behind it.
+/// A position in (slot, key) order. A scan resumes at the first item at or after it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Cursor {
     /// The slot.
@@ -47,7 +47,7 @@ impl Cursor {
     }
 }
 
-/// How much one page of a scan may hold; the first item always fits.
+/// Size limits of a scan page; the first item always fits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScanLimit {
     /// Items.
@@ -62,11 +62,11 @@ pub struct Page {
     /// The records with what is known of them, in (slot, key) order. A record whose value was
     /// not wanted or is corrupt has an empty value; its [`Stored`] tells.
     pub items: Vec<(Record, Stored)>,
-    /// Where to go on; nothing at the end.
+    /// The start of the next page; `None` at the end.
     pub next: Option<Cursor>,
 }
 
-/// Why a record could not be read.
+/// A failure to read a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// The record failed its checksum and is marked corrupt from now on.
@@ -93,7 +93,7 @@ pub enum Change {
 }
 
 impl Change {
-    /// What a change takes in the log beside its keys and its value, in bytes, at most.
+    /// The maximum log overhead of a change beyond its keys and value, in bytes.
     pub const OVERHEAD: usize = 64;
 
     /// The removal of one key.
@@ -115,8 +115,8 @@ impl Change {
     }
 }
 
-/// What is to be written, when [`Store::room_for`] is asked. As disk and memory run out, the ones
-/// named first are refused first.
+/// The kind of write that [`Store::room_for`] checks capacity for. As disk or memory runs out,
+/// earlier variants are rejected first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Intent {
     /// A client wants to store a value under a key that is not there.
@@ -129,7 +129,7 @@ pub enum Intent {
     Append,
 }
 
-/// Why a record was not taken. Nothing was changed.
+/// The reason the store rejected a write. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
     /// No disk space for this kind of record.
@@ -152,10 +152,10 @@ pub enum Refused {
 /// which the log is durable, and nothing that depends on a record may leave the node before.
 /// Reads never touch the disk except for values ([`Store::value`], [`Store::page`] with values).
 pub trait Store {
-    /// What is stored for a key, without its value.
+    /// Looks up a key without reading its value.
     fn header(&self, keyspace: KeyspaceId, slot: Slot, key: &[u8]) -> Option<Stored>;
 
-    /// What is stored for a key, with its value (empty for a tombstone).
+    /// Looks up a key and reads its value (empty for a tombstone).
     ///
     /// # Errors
     /// [`ReadError::Corrupt`] if the stored bytes fail their checksum: never "absent".
@@ -188,7 +188,7 @@ pub trait Store {
     /// something that may be purged some day. The slots in between take one look each.
     fn next_purgeable(&self, keyspace: KeyspaceId, from: Slot, last: Slot) -> Option<Slot>;
 
-    /// What the hashes of [`Store::sum`] and [`Store::bucket_sums`] are keyed with.
+    /// The hash key of [`Store::sum`] and [`Store::bucket_sums`].
     fn digest_seed(&self) -> Seed;
 
     /// The wrapping sum of the item hashes ([`crate::digest`]) of all records of the slots
@@ -241,10 +241,9 @@ pub trait Store {
     /// How much the changes of one commit may weigh together ([`Change::weight`]).
     fn max_commit_bytes(&self) -> usize;
 
-    /// Whether there is room for something to be written later, in at most so many `commits` that
-    /// weigh `bytes` together ([`Change::weight`]). Nothing is set aside: both figures include all
-    /// that was promised earlier and is not written yet. An entry of a Raft log counts twice, as
-    /// the entry and as what applying it will write.
+    /// Checks capacity for up to `commits` future commits of `bytes` in total ([`Change::weight`]).
+    /// Nothing is reserved, so both numbers must include earlier accepted writes that are still
+    /// outstanding. A Raft log entry counts twice: once appended and once applied.
     ///
     /// # Errors
     /// [`Refused::DiskFull`] and [`Refused::IndexFull`].

@@ -34,7 +34,7 @@ impl Add<Duration> for Mono {
     }
 }
 
-/// The present, as the driver of a pure state machine sees it.
+/// The current time, supplied by the driver of a pure state machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
     /// Monotonic time: deadlines and durations.

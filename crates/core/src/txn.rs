@@ -1,8 +1,8 @@
-//! Transactions: what a strong keyspace does to the keys of one slot in one indivisible step.
+//! Transactions: atomic operations on the keys of one slot in a strong keyspace.
 //!
-//! Everything that reads, decides and writes is one of these: `INCR` is a transaction of one step,
-//! compare-and-set one with a comparison, MULTI/EXEC one with many steps. The form is etcd's:
-//! if all comparisons hold, the steps of `then` are done, else those of `otherwise`.
+//! Every read-modify-write is a transaction: `INCR` is a transaction of one step, compare-and-set
+//! one with a comparison, MULTI/EXEC one with many steps. The form is etcd's: if all comparisons
+//! hold, the steps of `then` run, else those of `otherwise`.
 
 use bytes::Bytes;
 
@@ -14,9 +14,9 @@ use crate::{Expiry, Item, Version};
 pub struct Txn {
     /// All of these must hold.
     pub compare: Vec<Compare>,
-    /// What is done if they do.
+    /// The steps to run if all comparisons hold.
     pub then: Vec<Step>,
-    /// What is done if one does not.
+    /// The steps to run otherwise.
     pub otherwise: Vec<Step>,
     /// Whether a failed step rolls back the steps before it. The answer then ends with that step;
     /// see [`Answer::first_refusal`]. Otherwise the other steps take effect, as in Redis.
@@ -106,16 +106,16 @@ impl Txn {
     }
 }
 
-/// A comparison with what is stored for a key.
+/// A precondition on one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Compare {
     /// The key.
     pub key: Bytes,
-    /// What must hold.
+    /// The predicate.
     pub condition: Condition,
 }
 
-/// What must hold of a key. An expired value counts as absent.
+/// The predicate of a comparison. An expired value counts as absent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Condition {
     /// It has no value.
@@ -135,7 +135,7 @@ pub enum Condition {
 pub struct Step {
     /// The key.
     pub key: Bytes,
-    /// What is done to it.
+    /// The operation on the key.
     pub action: Action,
     /// Whether the answer shall contain what was stored before.
     pub previous: bool,
@@ -155,7 +155,7 @@ impl Step {
     }
 }
 
-/// What a step does to its key. Times are decided by the log, never by a replica's own clock.
+/// The operation of a step. Time comes from the log, never from a replica's own clock.
 ///
 /// What builds on the present value keeps its expiry and its tag.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -186,12 +186,12 @@ pub enum Action {
     SetRange {
         /// The first byte that is written.
         offset: u64,
-        /// What is written.
+        /// The bytes to write.
         bytes: Bytes,
     },
     /// Sets or clears a bit of the value, which grows by zeros if it is too short.
     SetBit {
-        /// Which bit; the first one is the highest of the first byte.
+        /// The bit offset; 0 is the most significant bit of the first byte.
         offset: u64,
         /// Whether it is set.
         on: bool,
@@ -200,7 +200,7 @@ pub enum Action {
     Expire {
         /// When.
         expiry: Expiry,
-        /// What must hold of the present expiry; nothing is changed if one does not.
+        /// Preconditions on the current expiry; nothing changes unless all hold.
         only: Vec<ExpiryIs>,
     },
     /// Takes over the value, the expiry and the tag of another key. Refused if it has none.
@@ -212,7 +212,7 @@ pub enum Action {
     Txn(Box<Txn>),
 }
 
-/// What [`Action::Expire`] wants to be true of the expiry a value has.
+/// A precondition of [`Action::Expire`] on the current expiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExpiryIs {
     /// There is none.
@@ -245,12 +245,12 @@ impl Action {
     }
 }
 
-/// What a transaction answers.
+/// The result of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
     /// Whether all comparisons held.
     pub held: bool,
-    /// What became of each step, in order.
+    /// The result of each step, in order.
     pub steps: Vec<Done>,
 }
 
@@ -275,20 +275,20 @@ impl Done {
     }
 }
 
-/// What became of a step.
+/// The result of a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Done {
     /// Whether the key had a value before.
     pub existed: bool,
-    /// What was stored before, if that was wanted and there was something.
+    /// The previous item, if it was requested and existed.
     pub previous: Option<Item>,
     /// The version of the key now; nothing if it has no value.
     pub version: Option<Version>,
-    /// What the step says beyond that.
+    /// The return value.
     pub output: Output,
 }
 
-/// What a step says.
+/// The return value of a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Nothing beyond having been done.
@@ -305,7 +305,7 @@ pub enum Output {
     Refused(Refusal),
 }
 
-/// Why a step was not done.
+/// The reason a step failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The value is not a decimal integer of 64 bits.
@@ -326,7 +326,7 @@ pub enum Refusal {
     /// The key whose value is wanted has none.
     #[error("no such key")]
     NoSuchKey,
-    /// What the transaction answers would be too large with what was stored before.
+    /// Returning the previous value would exceed the reply size limit.
     #[error(
         "the values that one transaction answers are larger than {MAX_TXN_ANSWER} bytes together; \
          this one is not told and nothing was done to it"

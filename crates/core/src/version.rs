@@ -38,7 +38,7 @@ impl Hlc {
     }
 }
 
-/// Who stamped a version: a node's short id (20 bits) and its start number (12 bits).
+/// The origin of a version: a node's short id (20 bits) and its start number (12 bits).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Writer(pub u32);
 
@@ -95,7 +95,7 @@ impl FromStr for Version {
     }
 }
 
-/// A text that is not a version.
+/// A version parse error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a version is 16 hexadecimal digits, a dash and 8 hexadecimal digits")]
 pub struct InvalidVersion;

@@ -1,5 +1,5 @@
-//! What it costs that the index is on the disk, with each engine and with the index in memory: once
-//! with memory for all keys, and once with a quarter of that.
+//! Benchmark of each on-disk index engine against the in-memory index, with memory for all keys and
+//! with a quarter of that.
 //!
 //! Prints one line per case, separated by tabs: its name; puts and gets per second, background work
 //! included; megabytes of memory of the process, and on the disk; milliseconds of a start.
@@ -73,10 +73,10 @@ fn resident() -> u64 {
     pages.unwrap_or(0_u64) * 4096
 }
 
-/// What the files below a folder take on the disk.
-fn taken(folder: &Path) -> Outcome<u64> {
+/// What the files below a directory take on the disk.
+fn taken(directory: &Path) -> Outcome<u64> {
     let mut bytes = 0;
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let below = entry.file_type()?.is_dir();
         bytes += if below { taken(&entry.path())? } else { entry.metadata()?.len() };
@@ -85,8 +85,8 @@ fn taken(folder: &Path) -> Outcome<u64> {
 }
 
 fn measure(kind: EngineKind, limit: u64) -> Outcome<()> {
-    let folder = tempfile::tempdir()?;
-    let path = folder.path().join("index");
+    let directory = tempfile::tempdir()?;
+    let path = directory.path().join("index");
     let half = limit << 19;
     let cache_bytes = usize::try_from(half)?;
     let engine: Option<Arc<dyn OpenEngine>> = match kind {
@@ -105,7 +105,7 @@ fn measure(kind: EngineKind, limit: u64) -> Outcome<()> {
         ..Options::default()
     };
     let open = |n| -> Outcome<Store> {
-        let disk = Arc::new(RealDisk::open(&folder.path().join("store"))?);
+        let disk = Arc::new(RealDisk::open(&directory.path().join("store"))?);
         Ok(Store::open(disk, options.clone(), Seed { bytes: [n; 32] })?.0)
     };
     let mut store = open(1)?;
@@ -116,7 +116,7 @@ fn measure(kind: EngineKind, limit: u64) -> Outcome<()> {
     let begun = Instant::now();
     get(&mut store)?;
     let gets = GETS as f64 / begun.elapsed().as_secs_f64();
-    let (memory, disk) = (resident() >> 20, taken(folder.path())? >> 20);
+    let (memory, disk) = (resident() >> 20, taken(directory.path())? >> 20);
     drop(store);
     let begun = Instant::now();
     drop(open(2)?);

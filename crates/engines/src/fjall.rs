@@ -1,4 +1,4 @@
-//! fjall: a log-structured merge tree in a folder of its own.
+//! The fjall engine: an LSM tree in its own directory.
 
 use std::io;
 use std::ops::{Bound, ControlFlow};
@@ -8,13 +8,13 @@ use std::sync::Arc;
 use fjall::{Database, Keyspace, KeyspaceCreateOptions, LsmError, PersistMode, Readable};
 use kvorum_storage::{Batch, Disk, Engine, EngineKind, Fill, OpenEngine, Visit};
 
-use crate::folder;
+use crate::directory;
 use crate::reopened::Reopened;
 
-/// The engine fjall.
+/// The fjall engine.
 #[derive(Clone, Debug)]
 pub struct Fjall {
-    /// A folder for its files alone.
+    /// A directory for its files alone.
     pub path: PathBuf,
     /// How much memory may hold blocks of the table, in bytes.
     pub cache_bytes: u64,
@@ -26,13 +26,13 @@ impl OpenEngine for Fjall {
     }
 
     fn open(&self, disk: &Arc<dyn Disk>, anew: bool) -> io::Result<Arc<dyn Engine>> {
-        folder::prepare(&self.path, anew)?;
+        directory::prepare(&self.path, anew)?;
         let (path, cache_bytes) = (self.path.clone(), self.cache_bytes);
         Ok(Arc::new(Rows(Reopened::new(disk, move || Opened::new(&path, cache_bytes))?)))
     }
 }
 
-/// The table of a store.
+/// The index table.
 struct Rows(Reopened<Opened>);
 
 struct Opened {
@@ -88,7 +88,7 @@ impl Engine for Rows {
     }
 }
 
-/// Writes row after row, or that there is none: the library has no name for what does it.
+/// A callback that writes or deletes rows in order; fjall does not export the type of its writer.
 struct Rowwise<W>(W);
 
 impl<W: FnMut(&[u8], Option<&[u8]>) -> io::Result<()>> Batch for Rowwise<W> {

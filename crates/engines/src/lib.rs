@@ -1,9 +1,9 @@
-//! Engines that hold the index of a store on the disk, where memory cannot: redb, fjall and
-//! `SQLite`, each behind a feature of its own.
+//! On-disk index engines for stores whose index exceeds memory: redb, fjall and `SQLite`, each
+//! behind a feature.
 //!
-//! What an engine must do is said by [`kvorum_storage::Engine`]; everything else about the index is
-//! in `kvorum-storage`, which knows none of these libraries. So a file here says how one of them is
-//! opened, read and written, and what its errors mean.
+//! [`kvorum_storage::Engine`] defines the contract. All other index logic is in `kvorum-storage`,
+//! which depends on none of these libraries. Each adapter only opens, reads and writes its database
+//! and maps its errors.
 //!
 //! ```
 //! use std::sync::Arc;
@@ -22,14 +22,14 @@
 //! ```
 //!
 //! **Invariants**
-//! - A library that panics has found corruption: it does not take the thread with it.
-//! - After an error of a transaction the library is opened anew, because all of them refuse
-//!   everything from then on.
+//! - A library panic is caught and treated as corruption.
+//! - The database is reopened after a failed transaction, because all three libraries reject every
+//!   later call.
 
+#[cfg(any(feature = "fjall", feature = "sqlite"))]
+mod directory;
 #[cfg(feature = "fjall")]
 mod fjall;
-#[cfg(any(feature = "fjall", feature = "sqlite"))]
-mod folder;
 #[cfg(feature = "redb")]
 mod redb;
 #[cfg(feature = "redb")]

@@ -1,4 +1,4 @@
-//! redb: a B-tree whose pages are copied when they change, in a file of the store's own disk.
+//! The redb engine: a copy-on-write B-tree in a file on the store's disk.
 
 use std::io;
 use std::ops::{Bound, ControlFlow};
@@ -13,7 +13,7 @@ use crate::reopened::Reopened;
 const FILE: &str = "engine.redb";
 const ROWS: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("rows");
 
-/// The engine redb.
+/// The redb engine.
 #[derive(Clone, Copy, Debug)]
 pub struct Redb {
     /// How much memory may hold pages of the table, in bytes.
@@ -37,7 +37,7 @@ impl OpenEngine for Redb {
     }
 }
 
-/// The table of a store.
+/// The index table.
 struct Rows(Reopened<Opened>);
 
 struct Opened {

@@ -1,9 +1,9 @@
-//! The file of redb: one that may fail while it is written, though never for those who read.
+//! A redb storage backend that keeps serving reads after a write error.
 //!
-//! After a write that has failed, redb refuses everything, reads included, until it is opened anew;
-//! and what cannot be read ends the process. So it is not told. From that moment on nothing more
-//! reaches the disk, as if the power had gone, which redb is prepared for; what it writes is kept in
-//! memory for as long as the transaction takes to hear of it.
+//! After a failed write redb rejects all calls, including reads, until it is reopened, and a failed
+//! index read is fatal. So the error is hidden from redb. No further write reaches the disk, as
+//! after a power failure, which redb tolerates. Writes are buffered in memory until the transaction
+//! sees the error.
 
 use std::fmt;
 use std::io;
@@ -12,14 +12,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use kvorum_storage::DiskFile;
 use redb::{BackendError, StorageBackend};
 
-/// The file, as redb wants it.
+/// The storage backend given to redb.
 #[derive(Clone)]
 pub(crate) struct RedbFile {
     file: Arc<dyn DiskFile>,
     failed: Arc<Mutex<Option<Failed>>>,
 }
 
-/// What has not reached the disk.
+/// Writes buffered since a write error.
 struct Failed {
     error: io::Error,
     /// How long the file should be.

@@ -1,4 +1,4 @@
-//! A library that is opened anew after a failure.
+//! Reopens a database after a failure.
 
 use std::any::Any;
 use std::io;
@@ -14,7 +14,7 @@ const ROOM_BYTES: u64 = 1 << 20;
 
 type Open<D> = Box<dyn Fn() -> io::Result<D> + Send + Sync>;
 
-/// The open database of a library; nothing if it could not be opened again.
+/// A database handle; empty if reopening failed.
 pub(crate) struct Reopened<D> {
     disk: Arc<dyn Disk>,
     open: Open<D>,
@@ -68,7 +68,7 @@ impl<D> Reopened<D> {
     ///
     /// # Errors
     /// Those of `change` and `renew`, and corruption if one of them panics. Then the database was opened
-    /// anew.
+    /// again.
     pub(crate) fn write(
         &self,
         change: impl FnOnce(&D) -> io::Result<()>,
@@ -102,7 +102,7 @@ fn guarded<T>(act: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no reason").to_owned()
     };
     catch_unwind(AssertUnwindSafe(act)).unwrap_or_else(|panic| {
-        let text = format!("the library has given up: {}", text(&panic));
+        let text = format!("the database library panicked: {}", text(&panic));
         Err(io::Error::new(io::ErrorKind::InvalidData, text))
     })
 }

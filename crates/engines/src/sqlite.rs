@@ -1,4 +1,4 @@
-//! `SQLite`: a B-tree in a file of its own, with a write-ahead log beside it.
+//! The `SQLite` engine: a B-tree file with a write-ahead log.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use kvorum_storage::{Batch, Disk, Engine, EngineKind, Fill, OpenEngine, Visit};
 use rusqlite::{CachedStatement, Connection, ErrorCode, TransactionBehavior};
 
-use crate::folder;
+use crate::directory;
 use crate::reopened::Reopened;
 
 const FILE: &str = "index.sqlite";
@@ -16,10 +16,10 @@ const READ: &str = "SELECT key, value FROM rows WHERE key > ?1 ORDER BY key";
 const PUT: &str = "INSERT OR REPLACE INTO rows (key, value) VALUES (?1, ?2)";
 const REMOVE: &str = "DELETE FROM rows WHERE key = ?1";
 
-/// The engine `SQLite`.
+/// The `SQLite` engine.
 #[derive(Clone, Debug)]
 pub struct Sqlite {
-    /// A folder for its files alone.
+    /// A directory for its files alone.
     pub path: PathBuf,
     /// How much memory may hold pages of the table, in bytes.
     pub cache_bytes: usize,
@@ -31,20 +31,20 @@ impl OpenEngine for Sqlite {
     }
 
     fn open(&self, disk: &Arc<dyn Disk>, anew: bool) -> io::Result<Arc<dyn Engine>> {
-        folder::prepare(&self.path, anew)?;
+        directory::prepare(&self.path, anew)?;
         let (path, cache_bytes) = (self.path.clone(), self.cache_bytes);
         let opened = Reopened::new(disk, move || Opened::new(&path, cache_bytes))?;
         Ok(Arc::new(Rows { path: self.path.clone(), opened }))
     }
 }
 
-/// The table of a store.
+/// The index table.
 struct Rows {
     path: PathBuf,
     opened: Reopened<Opened>,
 }
 
-/// A reader sees what was committed, and waits for no writer.
+/// Open connections. Readers see committed data and never wait for the writer.
 struct Opened {
     /// Two threads read: that of the turns and that of the background, whose look at the whole table
     /// takes long. Whoever finds the first one taken uses the other.
@@ -129,7 +129,7 @@ impl Engine for Rows {
     }
 
     fn bytes(&self) -> u64 {
-        folder::bytes(&self.path).unwrap_or(0)
+        directory::bytes(&self.path).unwrap_or(0)
     }
 }
 

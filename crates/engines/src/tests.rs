@@ -1,4 +1,4 @@
-//! What every engine must do, asked of each; and a store on top of it.
+//! Conformance tests for every engine, alone and under a store.
 
 use std::cell::Cell;
 use std::fs;
@@ -50,9 +50,9 @@ fn put(n: u8, batch: &mut dyn Batch) -> io::Result<()> {
 
 #[test]
 fn transactions_are_whole_ordered_and_there_after_a_restart() {
-    let folder = tempfile::tempdir().unwrap();
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&folder.path().join("store")).unwrap());
-    for opener in all(folder.path()) {
+    let directory = tempfile::tempdir().unwrap();
+    let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&directory.path().join("store")).unwrap());
+    for opener in all(directory.path()) {
         let kind = opener.kind();
         let engine = opener.open(&disk, false).unwrap();
         assert!(rows(&*engine, &[], 9).is_empty(), "{kind}");
@@ -150,9 +150,9 @@ fn compare(store: &mut Store, keys: u64, version: u64) {
 
 #[test]
 fn a_store_finds_everything_after_a_restart() {
-    let folder = tempfile::tempdir().unwrap();
-    for engine in all(folder.path()) {
-        let path = folder.path().join(format!("store-{}", engine.kind()));
+    let directory = tempfile::tempdir().unwrap();
+    for engine in all(directory.path()) {
+        let path = directory.path().join(format!("store-{}", engine.kind()));
         let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&path).unwrap());
         for version in 1..4 {
             let mut store = open(&disk, &engine, version as u8);
@@ -181,9 +181,9 @@ fn redb_survives_power_cuts_on_a_simulated_disk() {
 
 #[test]
 fn a_long_read_keeps_nobody_from_reading() {
-    let folder = tempfile::tempdir().unwrap();
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&folder.path().join("store")).unwrap());
-    for opener in all(folder.path()) {
+    let directory = tempfile::tempdir().unwrap();
+    let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&directory.path().join("store")).unwrap());
+    for opener in all(directory.path()) {
         let engine = opener.open(&disk, false).unwrap();
         engine.write(&mut |batch| (0..9).try_for_each(|n| put(n, batch))).unwrap();
         let mut read = None;
@@ -232,9 +232,9 @@ fn resident() -> usize {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_transaction_of_fjall_is_not_held_in_memory() {
-    let folder = tempfile::tempdir().unwrap();
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&folder.path().join("store")).unwrap());
-    let opener = Fjall { path: folder.path().join("fjall"), cache_bytes: CACHE as u64 };
+    let directory = tempfile::tempdir().unwrap();
+    let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&directory.path().join("store")).unwrap());
+    let opener = Fjall { path: directory.path().join("fjall"), cache_bytes: CACHE as u64 };
     let engine = opener.open(&disk, false).unwrap();
     let (before, mut held) = (resident(), 0);
     engine
@@ -250,9 +250,9 @@ fn a_transaction_of_fjall_is_not_held_in_memory() {
 
 #[test]
 fn a_corrupted_file_is_an_error_and_no_panic() {
-    let folder = tempfile::tempdir().unwrap();
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&folder.path().join("store")).unwrap());
-    let opener = Sqlite { path: folder.path().join("sqlite"), cache_bytes: CACHE };
+    let directory = tempfile::tempdir().unwrap();
+    let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&directory.path().join("store")).unwrap());
+    let opener = Sqlite { path: directory.path().join("sqlite"), cache_bytes: CACHE };
     drop(opener.open(&disk, false).unwrap());
     fs::write(opener.path.join("index.sqlite"), vec![7; 100_000]).unwrap();
     let error = opener.open(&disk, false).map(|_| ()).unwrap_err();

@@ -1,4 +1,4 @@
-//! The one interface of all replication modes.
+//! The interface that every replication mode implements.
 
 use std::collections::VecDeque;
 
@@ -23,8 +23,8 @@ pub trait Group {
         false
     }
 
-    /// What the clock of a strong group's log shows here: whatever has not been sent yet is stamped
-    /// with a later reading. The first reading for a group without a log.
+    /// The log clock of a strong group on this replica; requests not yet sent get a later
+    /// timestamp. The minimum for a group without a log.
     fn reached(&self) -> Hlc {
         Hlc::default()
     }
@@ -32,8 +32,8 @@ pub trait Group {
     /// When [`Input::Deadline`] is wanted next; nothing while the group waits for no time.
     fn next_deadline(&self) -> Option<Mono>;
 
-    /// What is compared with the other replicas to see whether they hold the same. Nothing for a
-    /// group that has other ways to agree, and while this replica is being rebuilt.
+    /// The root digest for anti-entropy. `None` during a rebuild and for groups without
+    /// anti-entropy.
     fn root(&self, _store: &dyn Store) -> Option<Root> {
         None
     }
@@ -44,33 +44,30 @@ pub trait Group {
         false
     }
 
-    /// Up to where deletions may be forgotten; nothing in a group that has other ways to agree. For
-    /// status and metrics.
-    fn floor(&self) -> Option<Hlc> {
+    /// The GC horizon, if the group has one. For status and metrics.
+    fn horizon(&self) -> Option<Hlc> {
         None
     }
 
-    /// Who leads, and what that takes; nothing in a group without a leader by design. For status
-    /// and metrics.
+    /// The leadership state; `None` for a leaderless group. For status and metrics.
     fn leadership(&self) -> Option<Leadership> {
         None
     }
 }
 
-/// What a replica holds, in one number. Two replicas with the same hash hold the same records, and have
-/// the same floor and promise.
+/// The root digest of a replica. Equal hashes imply equal records, GC horizon and write fence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Root {
-    /// Of the sums of all keyspaces, the floor and the promise.
+    /// Of the sums of all keyspaces, the GC horizon and the write fence.
     pub hash: u64,
-    /// The promise.
-    pub promise: Hlc,
+    /// The write fence.
+    pub fence: Hlc,
 }
 
-/// What a replica of a group with a leader tells of it.
+/// A replica's view of its group's leadership.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
-    /// Who leads, as far as the replica knows.
+    /// The leader, if known.
     pub leader: Option<NodeId>,
     /// The term that the replica is in. Each election begins one.
     pub term: u64,
@@ -80,8 +77,7 @@ pub struct Leadership {
     pub log_bytes: usize,
 }
 
-/// Whether a node is one that should lead. A leader hands over to whoever comes before itself in
-/// this order.
+/// A node's suitability as leader. A leader transfers leadership to a node that sorts before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LeaderPreference {
     /// It should.
@@ -94,7 +90,7 @@ pub enum LeaderPreference {
     Leaving,
 }
 
-/// What a group may use of its node while it handles an input.
+/// The node resources that a group borrows while it handles an input.
 pub struct Context<'a> {
     /// The present.
     pub now: Now,
@@ -108,15 +104,15 @@ pub struct Context<'a> {
     pub clock: &'a mut HybridClock,
     /// The node's store.
     pub store: &'a mut dyn Store,
-    /// What is known of the other nodes.
+    /// The state of the peers.
     pub peers: &'a dyn Peers,
     /// How fast they answer, and how much more than it must this node may ask of them.
     pub pace: &'a mut Pace,
-    /// Where effects go.
+    /// The sink for effects.
     pub out: &'a mut Outbox,
 }
 
-/// What a group needs to know of the other nodes. This node itself is always up, with room.
+/// Liveness and send capacity of peers. The local node is always up and has capacity.
 pub trait Peers {
     /// Whether a node is connected, as far as is known. Never a matter of safety: a wrong answer
     /// costs latency.
@@ -139,7 +135,7 @@ pub trait Peers {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// What happens to a group.
+/// An input to a group.
 #[derive(Clone, Debug)]
 pub enum Input {
     /// A client's request that this replica shall coordinate.
@@ -148,7 +144,7 @@ pub enum Input {
         ticket: Ticket,
         /// The request; its key or partition belongs to this group.
         request: Request,
-        /// What a write of a strong keyspace is called, so that it is not done twice.
+        /// The request id that deduplicates a write to a strong keyspace.
         attempt: Option<RequestId>,
     },
     /// A message of the same group on a node (perhaps this one).
@@ -161,7 +157,7 @@ pub enum Input {
     /// The connection to a node was lost: what was sent to it may or may not have arrived, and
     /// no answer to it will come.
     PeerLost(NodeId),
-    /// What [`Outbox::notify`] waited for is durable.
+    /// The LSN passed to [`Outbox::notify`] is durable.
     Durable(u64),
     /// The roots of this replica and of the one on another node were compared.
     Compared {
@@ -169,7 +165,7 @@ pub enum Input {
         with: NodeId,
         /// When this replica had the root that was compared.
         taken: Mono,
-        /// The promise under which both were equal, if they were; what both hold is durable.
+        /// The write fence under which both were equal, if they were; what both hold is durable.
         /// Nothing if they were not.
         equal: Option<Hlc>,
     },
@@ -197,7 +193,7 @@ impl Input {
     }
 }
 
-/// Everything a group can want done: one closed set.
+/// An effect that a group asks its driver to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Answer a client.
@@ -230,8 +226,8 @@ pub enum Effect {
         /// The last record it copied.
         after: Option<Lsn>,
     },
-    /// The group has given up what it holds, because it lost something it may have promised: what
-    /// was found, for the operator. [`Effect::Rebuilt`] follows when it has all of it again.
+    /// The group discarded its data because it lost state that it may have acknowledged; carries
+    /// the reason for the operator. [`Effect::Rebuilt`] follows once it is restored.
     GaveUp(&'static str),
     /// Something happened that the operator wants to read.
     Report(Report),

@@ -1,4 +1,4 @@
-//! What makes copies agree, without I/O.
+//! Sans-IO replication protocols: [`leaderless`] quorums and [`raft`].
 //!
 //! A [`Group`] is one replica of one partition. It is a state machine: inputs come in through
 //! [`Group::handle`] together with the present time and the node's [`Context`]; everything it

@@ -1,14 +1,14 @@
-//! Whether a history of operations on one object could have happened one after the other. For
-//! tests and the simulation; no product build contains it.
+//! A linearizability checker for single-object histories. Used by tests and the simulator; no
+//! product build contains it.
 //!
-//! The search of Wing and Gong ("Testing and Verifying Concurrent Objects", 1993) with the memory
-//! of Lowe ("Testing for Linearizability", 2017): operations are taken in every order that real
-//! time allows, and a set of taken operations is not looked at twice with the same state.
+//! The search of Wing and Gong ("Testing and Verifying Concurrent Objects", 1993) with the
+//! memoization of Lowe ("Testing for Linearizability", 2017): operations are taken in every order
+//! that real time allows, and a set of taken operations is not looked at twice with the same state.
 
 use std::collections::HashSet;
 use std::hash::Hash;
 
-/// What an operation does to an object, and what its client was told.
+/// An operation's effect on an object and its observed result.
 pub trait Act {
     /// What the object can be.
     type State: Clone + Eq + Hash;
@@ -46,7 +46,7 @@ pub fn is_linearizable<A: Act>(operations: &[Operation<A>], first: &A::State) ->
     Search { operations: ordered, seen: HashSet::new() }.goes_on(&taken, first)
 }
 
-/// The operations that have been taken, a bit each.
+/// A bitset of the operations linearized so far.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Taken(Vec<u64>);
 

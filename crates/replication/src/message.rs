@@ -7,9 +7,9 @@ use kvorum_core::{Cursor, Header, Hlc, KeyspaceId, Record, ScanLimit, Slot, Vers
 
 use crate::leaderless::{HorizonMessage, SyncMessage};
 
-/// Identifies a pending operation of a coordinator within its group. Never reused, not even by
-/// the next life of the process, whom answers to the former one may still reach; a new version of
-/// a write gets a new id, so answers to the old one are ignored.
+/// Identifies a coordinator's pending operation within its group. Never reused, even after a
+/// restart, when old responses may still arrive. A re-stamped write gets a new id, so responses to
+/// the earlier attempt are ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OpId(pub u64);
 
@@ -27,7 +27,7 @@ pub enum Message {
         op: OpId,
         /// The record.
         record: Record,
-        /// Whose write it is.
+        /// The origin of the write.
         kind: WriteKind,
         /// How long the coordinator still waits; expired work is dropped.
         timeout: Duration,
@@ -36,10 +36,10 @@ pub enum Message {
     Written {
         /// The operation answered.
         op: OpId,
-        /// What became of it.
+        /// The result.
         status: Status,
     },
-    /// What do you hold for this key?
+    /// Reads one key.
     Read {
         /// The operation to answer.
         op: OpId,
@@ -58,7 +58,7 @@ pub enum Message {
     Held {
         /// The operation answered.
         op: OpId,
-        /// What the replica holds.
+        /// The result.
         found: Found,
     },
     /// One page of everything you hold, tombstones included.
@@ -67,7 +67,7 @@ pub enum Message {
         op: OpId,
         /// The keyspace.
         keyspace: KeyspaceId,
-        /// Where the page begins.
+        /// The start of the page.
         from: Cursor,
         /// Only keys that begin with this.
         prefix: Bytes,
@@ -85,18 +85,18 @@ pub enum Message {
         /// The page, or nothing if the replica cannot answer (it is rebuilding).
         page: Option<ScannedPage>,
     },
-    /// A letter of a session in which two replicas find and repair what they hold differently.
+    /// A message of a session in which two replicas find and repair what they hold differently.
     Sync {
         /// The name of the session, given by the replica that has begun it.
         session: OpId,
         /// The number of the question, or of the one that is answered.
         step: u32,
-        /// The letter.
+        /// The message.
         body: SyncMessage,
     },
-    /// A question about floors, or the answer to one.
-    Floor {
-        /// What is asked or answered under this id.
+    /// A question about GC horizons, or the answer to one.
+    Horizon {
+        /// The id that pairs request and response.
         op: OpId,
         /// The question or the answer.
         body: HorizonMessage,
@@ -112,7 +112,7 @@ impl Message {
         match self {
             Message::Write { .. } | Message::Read { .. } | Message::Scan { .. } => true,
             Message::Sync { body, .. } => body.asks(),
-            Message::Floor { body, .. } => body.asks(),
+            Message::Horizon { body, .. } => body.asks(),
             Message::Written { .. }
             | Message::Held { .. }
             | Message::Scanned { .. }
@@ -131,13 +131,13 @@ impl Message {
             | Message::Held { .. }
             | Message::Scanned { .. }
             | Message::Sync { .. }
-            | Message::Floor { .. }
+            | Message::Horizon { .. }
             | Message::Raft(_) => {}
         }
     }
 }
 
-/// Whose write it is.
+/// The origin of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteKind {
     /// A client's, stamped just now: refused if its version is too far in the future.
@@ -146,7 +146,7 @@ pub enum WriteKind {
     Repair,
 }
 
-/// What became of a write on one replica.
+/// The result of a write on one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
     /// The replica holds exactly this version, durably.
@@ -159,7 +159,7 @@ pub enum Status {
     /// The replica is rebuilding: the write is stored but does not count.
     Rebuilding,
     /// Refused: the version lies at or below this reading, up to which the replica takes nothing new:
-    /// its promise for a client's write, its floor for a repair.
+    /// its write fence for a client's write, its GC horizon for a repair.
     Late(Hlc),
     /// Refused: the version lies too far in the future of the replica's clock.
     ClockSkew,
@@ -173,14 +173,14 @@ pub enum Status {
     NotReplica,
 }
 
-/// What a replica holds for a key.
+/// The result of a read on one replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Found {
     /// Nothing, not even a tombstone.
     Absent {
-        /// The floor of the replica: whatever there was for the key up to here is deleted, and that
-        /// is settled.
-        floor: Hlc,
+        /// The GC horizon of the replica: whatever there was for the key up to here is deleted, and
+        /// that is settled.
+        horizon: Hlc,
     },
     /// A record; only its header was asked for.
     Header(Header),
@@ -194,17 +194,17 @@ pub enum Found {
     NotReplica,
 }
 
-/// What a replica holds of a range of keys.
+/// The result of a scan on one replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScannedPage {
     /// The items, tombstones included, in the order of slots and keys.
     pub items: Vec<PageItem>,
-    /// Where the next page begins; nothing at the end.
+    /// The start of the next page; `None` at the end.
     pub next: Option<Cursor>,
-    /// The replica's floor when it made the page: whatever it has removed lies at or below.
-    pub floor: Hlc,
-    /// Its promise.
-    pub promise: Hlc,
+    /// The replica's GC horizon when it made the page: whatever it has removed lies at or below.
+    pub horizon: Hlc,
+    /// Its write fence.
+    pub fence: Hlc,
 }
 
 /// An item of a [`ScannedPage`].

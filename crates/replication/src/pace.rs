@@ -1,42 +1,41 @@
-//! How fast the members answer, and how much more than it must a node may ask of them.
+//! Node-wide pacing: peer latency estimates for hedged reads, the retry budget, the background rate
+//! limit and memory budgets.
 //!
-//! Both, and what the groups share of its memory, are known to the node as a whole, not to one group: a group borrows them through its
-//! [`Context`](crate::Context). Nothing here is a matter of safety; a wrong estimate costs
-//! latency.
+//! All groups of a node share this state through their [`Context`](crate::Context). Safety does not
+//! depend on it; a wrong estimate only costs latency.
 
-mod allowance;
 mod background;
 mod hint_accounts;
 mod kept_log;
 mod latency;
 mod permits;
+mod retry_budget;
 
 use std::cmp::Ordering;
 use std::time::Duration;
 
 use kvorum_core::{Mono, NodeId};
 
-pub use allowance::Allowance;
 pub use background::{Background, BackgroundLimits, Grant};
 pub use hint_accounts::{HintAccounts, HintShare, Lingering, PendingHints};
 pub use kept_log::{KeptLog, KeptLogs};
 pub use latency::Latency;
 pub use permits::{Permit, Permits};
+pub use retry_budget::RetryBudget;
 
 use crate::leaderless::quarantine;
 
-/// A read never hurries earlier than this, however fast its members are: below, a second question
-/// costs more than it gains.
-pub const HURRY_FLOOR: Duration = Duration::from_millis(2);
+/// The minimum delay before a hedged read. Below it, a second request costs more than it gains.
+pub const MIN_HEDGE_DELAY: Duration = Duration::from_millis(2);
 
-/// What a node knows of the pace of the others.
+/// The latency estimates and budgets of a node.
 #[derive(Debug, Default)]
 pub struct Pace {
     /// How much may be asked beyond what operations need.
-    pub allowance: Allowance,
-    /// What it does without being asked by a client.
+    pub retry_budget: RetryBudget,
+    /// The background rate limiter.
     pub background: Background,
-    /// What its partitions remember for members that missed writes.
+    /// Hint accounting across partitions.
     pub hints: HintAccounts,
     /// Copies of whole partitions that leave this node.
     pub copies: Permits<2>,
@@ -74,14 +73,14 @@ impl Pace {
     }
 
     /// How long a read waits for a node before it asks one more: as long as all but one in a
-    /// hundred of its answers take, and at least [`HURRY_FLOOR`].
+    /// hundred of its answers take, and at least [`MIN_HEDGE_DELAY`].
     #[must_use]
-    pub fn hurry_after(&self, node: NodeId) -> Duration {
-        self.known(node).unwrap_or_default().tail().max(HURRY_FLOOR)
+    pub fn hedge_after(&self, node: NodeId) -> Duration {
+        self.known(node).unwrap_or_default().tail().max(MIN_HEDGE_DELAY)
     }
 
-    /// Which of two nodes is to be asked first: the one with the smaller product of latency and
-    /// queue. A node of which nothing is known comes first, so that something becomes known.
+    /// Orders two nodes for a read by latency times queue length. A node without samples comes
+    /// first, so that it gets some.
     #[must_use]
     pub fn compare(&self, one: (NodeId, usize), other: (NodeId, usize), now: Mono) -> Ordering {
         self.cost(one, now).cmp(&self.cost(other, now))
@@ -170,8 +169,8 @@ mod tests {
         for _ in 0..5000 {
             pace.answered(node(2), Mono(0), Mono(300));
         }
-        assert_eq!(pace.hurry_after(node(2)), HURRY_FLOOR);
+        assert_eq!(pace.hedge_after(node(2)), MIN_HEDGE_DELAY);
         pace.forget(node(2));
-        assert_eq!(pace.hurry_after(node(2)), Latency::default().tail());
+        assert_eq!(pace.hedge_after(node(2)), Latency::default().tail());
     }
 }

@@ -1,10 +1,9 @@
-//! Counting answers of a replica set.
+//! Quorum counting over a replica set.
 
 use kvorum_core::NodeId;
 use kvorum_core::layout::Placement;
 
-/// Which members of a set have given an answer that counts, which one that does not, and which
-/// will give none.
+/// Tracks each member's response: counted, not counted, or never coming.
 #[derive(Clone, Debug)]
 pub struct Quorum {
     size: usize,

@@ -1,11 +1,11 @@
-//! What the operator of a partition wants to read.
+//! Replica events for the operator.
 
 use bytes::Bytes;
 use kvorum_core::{Chunk, ChunkCounts, Hlc, KeyspaceId, NodeId, Slot, Version};
 
 use crate::WriteKind;
 
-/// Something that happened to a replica, with all that is known of it: for the node's log.
+/// A replica event with its details, for the node's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Report {
     /// A write came when everything up to its version was settled, and would have brought back
@@ -19,8 +19,8 @@ pub enum Report {
         key: Bytes,
         /// The version of the write.
         version: Version,
-        /// Whose write it was. A client's is stamped again by its coordinator; a copy came from a
-        /// replica that should not have had it any more.
+        /// The origin of the write. A client write is re-stamped by its coordinator; a repair came
+        /// from a replica that should no longer have had the record.
         kind: WriteKind,
     },
     /// A record was found here that the other replicas have deleted or overwritten for good. It was
@@ -57,22 +57,22 @@ pub enum Report {
     },
     /// All members have seen everything up to this reading.
     HorizonRaised {
-        /// The new floor.
+        /// The new GC horizon.
         floor: Hlc,
     },
-    /// Tombstones and values that had expired were removed below the floor.
+    /// Tombstones and values that had expired were removed below the GC horizon.
     Purged {
         /// How many.
         items: usize,
     },
-    /// Another replica's floor lies above what this one has promised, so this one has lost its
-    /// promise, and perhaps more: it copies everything from the others.
+    /// A peer's GC horizon is above this replica's write fence. So this replica has lost its fence
+    /// and perhaps data, and is rebuilt.
     LostFence {
         /// The other replica.
         peer: NodeId,
-        /// Its floor.
+        /// Its GC horizon.
         floor: Hlc,
-        /// What this replica remembers to have promised.
+        /// This replica's write fence.
         promise: Hlc,
     },
     /// This replica has begun to compare what it holds with what another one does.
@@ -100,7 +100,7 @@ pub enum Report {
     SessionFailed {
         /// The other replica.
         with: NodeId,
-        /// Why.
+        /// The reason.
         reason: &'static str,
     },
     /// The comparison is over.

@@ -1,21 +1,21 @@
-//! The compact encoding of messages inside a frame; little endian throughout.
+//! Wire format of replication messages; little endian throughout.
 //!
-//! A message is `kind u8 | operation u64 | fields`; one of a Raft group has no operation. *Varint* is LEB128 of a u64; *bytes* are a
-//! varint length and that many bytes; a floor, a promise and any other reading of the hybrid clock is a
-//! u64, a version is `hlc u64 | writer u32`; a timeout is a varint
-//! of microseconds; *place* is `keyspace u32 | slot u16`.
+//! A message is `kind u8 | operation u64 | fields`; one of a Raft group has no operation. *Varint*
+//! is LEB128 of a u64; *bytes* are a varint length and that many bytes; a GC horizon, a write fence
+//! and any other reading of the hybrid clock is a u64, a version is `hlc u64 | writer u32`; a
+//! timeout is a varint of microseconds; *place* is `keyspace u32 | slot u16`.
 //!
 //! | kind | message | fields |
 //! |---|---|---|
 //! | 1 | Write | write kind u8 (0 client, 1 repair), timeout, place, head, key bytes, value bytes unless a tombstone |
 //! | 2 | Written | status u8, for Superseded the version, for Late a reading |
 //! | 3 | Read | want u8, timeout, place, key bytes |
-//! | 4 | Held | found u8, for Absent the floor, header as it applies, for Record as many bytes of value as the header says |
+//! | 4 | Held | found u8, for Absent the GC horizon, header as it applies, for Record as many bytes of value as the header says |
 //! | 5 | Scan | want u8, timeout, place, from bytes, prefix bytes, items varint, bytes varint |
-//! | 6 | Scanned | 0; or 1, next (0; or 1, slot u16, key bytes), floor, promise, count varint, items |
+//! | 6 | Scanned | 0; or 1, next (0; or 1, slot u16, key bytes), GC horizon, write fence, count varint, items |
 //! | 7 | Raft | bytes |
-//! | 8 | Sync | step varint, letter (`sync`) |
-//! | 9 | Floor | letter (`floor`) |
+//! | 8 | Sync | step varint, message (`sync`) |
+//! | 9 | Horizon | message (`horizon`) |
 //!
 //! A head is `flags u8 | version | [tag u32] | [expiry u64]` with the flags 1 tombstone, 2 tag
 //! present, 4 expiry present. A header is a head and the varint length of the value. An item is
@@ -25,7 +25,7 @@
 
 mod decode;
 mod encode;
-mod floor;
+mod horizon;
 mod sync;
 #[cfg(test)]
 mod tests;
@@ -45,7 +45,7 @@ mod kind {
     pub(super) const SCANNED: u8 = 6;
     pub(super) const RAFT: u8 = 7;
     pub(super) const SYNC: u8 = 8;
-    pub(super) const FLOOR: u8 = 9;
+    pub(super) const HORIZON: u8 = 9;
 }
 
 /// What became of a write.

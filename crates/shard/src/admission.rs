@@ -1,4 +1,4 @@
-//! What a request must satisfy before anything is done for it.
+//! Request validation and routing.
 
 use std::borrow::Cow;
 
@@ -8,14 +8,14 @@ use kvorum_core::{
 };
 use kvorum_replication::leaderless::PAGE;
 
-/// Where a request goes and what it needs.
+/// The destination and requirements of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Route {
     /// The partition of its key, or the one it names.
     pub(crate) partition: PartitionId,
     /// How many replicas it needs.
     pub(crate) need: usize,
-    /// What its answer must promise.
+    /// The consistency level.
     pub(crate) level: Consistency,
     /// A strong partition: its leader must do it, unless the level says otherwise.
     pub(crate) strong: bool,

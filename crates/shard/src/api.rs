@@ -1,4 +1,4 @@
-//! What goes into a shard and what comes out of it.
+//! The inputs, outputs, options and statistics of a shard.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ pub struct Options {
     pub max_pending_requests: usize,
     /// Bytes that may be in flight to one peer without its acknowledgement.
     pub max_peer_bytes: usize,
-    /// Where a frame is closed and the next one begun, in bytes.
+    /// The size at which a frame is closed, in bytes.
     pub frame_bytes: usize,
     /// Messages of more bytes than this travel in the bulk class.
     pub bulk_bytes: usize,
@@ -80,7 +80,7 @@ impl Options {
     }
 }
 
-/// What happens to a shard.
+/// An input to a shard.
 #[derive(Clone, Debug)]
 pub enum In {
     /// A client's request. The answer is an [`Out::Reply`] with the same ticket, exactly once.
@@ -114,7 +114,7 @@ pub enum In {
     Waited(Duration),
     /// The log is durable up to this LSN.
     Durable(Lsn),
-    /// A connection to a peer is complete, handshake included; counting of frames starts anew.
+    /// A connection to a peer is complete, handshake included; counting of frames starts again.
     PeerUp(NodeId),
     /// The connection to a peer is lost.
     PeerDown(NodeId),
@@ -139,7 +139,7 @@ pub enum In {
     Rebuild(Vec<PartitionId>),
 }
 
-/// What a shard wants done.
+/// An effect that a shard asks its driver to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Out {
     /// Answer a client. What it reveals is durable.
@@ -160,19 +160,19 @@ pub enum Out {
     },
     /// A partition has been rebuilt, durably.
     Rebuilt(PartitionId),
-    /// The replica here has lost something it may have promised: it gives up what it holds and
-    /// begins anew, with a copy from the others.
+    /// The local replica lost state that it may have acknowledged. It discards its data and is
+    /// rebuilt from the others.
     GaveUp {
         /// The partition.
         partition: PartitionId,
-        /// What was found.
+        /// The reason.
         reason: &'static str,
     },
     /// Something happened to the replica here that the operator wants to read.
     Report {
         /// The partition.
         partition: PartitionId,
-        /// What happened.
+        /// The event.
         report: Report,
     },
     /// Something worth counting happened.
@@ -181,12 +181,12 @@ pub enum Out {
     BadFrame {
         /// The peer.
         from: NodeId,
-        /// What was wrong.
+        /// The reason.
         reason: &'static str,
     },
 }
 
-/// The streams between two nodes: a large value must not hold up small messages.
+/// A traffic class. Each has its own stream, so large values do not block small messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Class {
     /// Small messages.
@@ -195,10 +195,10 @@ pub enum Class {
     Bulk,
 }
 
-/// Figures about the Raft groups of a node.
+/// Statistics of a node's Raft groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupStats {
-    /// Who leads each, as far as this node knows.
+    /// The leader of each group, if known.
     pub leaders: Vec<(PartitionId, Option<NodeId>)>,
     /// The sum of their terms. It rises with each election.
     pub terms: u64,
@@ -208,7 +208,7 @@ pub struct GroupStats {
     pub log_bytes: usize,
 }
 
-/// Figures for metrics and status.
+/// Statistics for metrics and status.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
     /// Client requests pending.
@@ -219,16 +219,16 @@ pub struct Stats {
     pub waiting_for_log: usize,
     /// Bytes in flight to each peer, by id.
     pub peer_bytes: Vec<(NodeId, usize)>,
-    /// What has come of comparing this node with each connected one, by id.
+    /// Anti-entropy statistics per connected node, by id.
     pub comparisons: Vec<Comparison>,
     /// Records that were sent to other leaderless replicas since the start.
     pub sent_records: u64,
     /// Partitions being rebuilt.
     pub rebuilding: usize,
-    /// The floors of the eventual partitions that this node holds.
+    /// The GC horizons of the eventual partitions that this node holds.
     pub floors: BTreeMap<PartitionId, Hlc>,
     /// The strong partitions that this node holds.
     pub groups: GroupStats,
-    /// What waits here for replicas on other nodes that have missed writes, by node id.
+    /// The hint backlog per target node, by id.
     pub hints: Vec<PendingHints>,
 }

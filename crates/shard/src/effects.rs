@@ -1,4 +1,4 @@
-//! What groups want done: at once, or when the log is durable that far.
+//! Executes group effects, immediately or once their LSN is durable.
 
 use kvorum_core::Lsn;
 use kvorum_replication::{Context, Effect as Wanted, Group, Input, Message};
@@ -53,10 +53,10 @@ impl Shard {
                     (after, Effect::Local { group, input })
                 }
                 Wanted::Send { to, message, after } => {
-                    let Some(life) = self.links.life(to) else { continue };
+                    let Some(incarnation) = self.links.incarnation(to) else { continue };
                     self.sent_records += u64::from(matches!(message, Message::Write { .. }));
                     let envelope = Envelope::Group { partition, message };
-                    (after, Effect::Peer { to, life, envelope })
+                    (after, Effect::Peer { to, incarnation, envelope })
                 }
                 Wanted::Notify { number, after } => {
                     (after, Effect::Local { group, input: Input::Durable(number) })
@@ -106,14 +106,14 @@ impl Shard {
         match effect {
             Effect::Reply { ticket, outcome } => self.settle(ticket, outcome, turn),
             Effect::Local { group, input } => self.local.push_back((group, input)),
-            Effect::Peer { to, life, envelope } => {
-                if self.links.life(to) == Some(life) {
+            Effect::Peer { to, incarnation, envelope } => {
+                if self.links.incarnation(to) == Some(incarnation) {
                     self.links.push(to, &envelope, turn.out);
                 }
             }
-            Effect::Compared { with, life, verdict } => {
-                if self.links.life(with) == Some(life) {
-                    self.tell_compared(with, verdict, turn);
+            Effect::Compared { with, incarnation, result } => {
+                if self.links.incarnation(with) == Some(incarnation) {
+                    self.tell_compared(with, result, turn);
                 }
             }
             Effect::Rebuilt { partition, number } => {

@@ -1,8 +1,7 @@
-//! Requests of eventual keyspaces on their way to a replica that coordinates them.
+//! Forwarding of eventual-keyspace requests to a coordinating replica.
 //!
-//! What a replica did not do another one may: the node that took a request from its client goes on
-//! asking until each has had its turn. A write that may have been executed is not sent again, because
-//! the replicas of eventual keyspaces know no names for writes.
+//! The receiving node retries a request that was not executed on each replica in turn. It does not
+//! retry a write with an unknown outcome, because eventual keyspaces do not deduplicate requests.
 
 use kvorum_core::{Error, Executed, NodeId, PartitionId, Request};
 use kvorum_replication::Peers;

@@ -1,6 +1,6 @@
-//! Frames: what one node sends to another in one piece.
+//! Wire format of frames: batches of envelopes between two nodes.
 //!
-//! Little endian. A frame is a header of [`HEADER`] bytes and the envelopes behind it:
+//! Little endian. A frame is a header of [`HEADER`] bytes followed by the envelopes:
 //!
 //! | offset | size | field |
 //! |---|---|---|
@@ -65,9 +65,9 @@ pub(crate) fn seal(header: &Header, frame: &mut BytesMut) -> Bytes {
         rest.put_u64_le(ack);
     }
     rest.put_u64_le(header.durable.0);
-    let (fields, mut checksum_place) = bytes.split_at_mut(CHECKSUM_AT);
+    let (fields, mut checksum_field) = bytes.split_at_mut(CHECKSUM_AT);
     let envelopes = frame.get(HEADER..).unwrap_or_default();
-    checksum_place.put_u32_le(crc32c::crc32c_append(crc32c::crc32c(fields), envelopes));
+    checksum_field.put_u32_le(crc32c::crc32c_append(crc32c::crc32c(fields), envelopes));
     if let Some(place) = frame.get_mut(..HEADER) {
         place.copy_from_slice(&bytes);
     }
@@ -102,7 +102,7 @@ pub(crate) fn open(mut frame: Bytes) -> Result<(Header, Bytes), &'static str> {
         return Err("the frame is shorter than its header");
     };
     if fields.first() != Some(&FORMAT) {
-        return Err("the frame has a format version this node does not know");
+        return Err("the frame has an unknown format version");
     }
     let checksum = crc32c::crc32c_append(crc32c::crc32c(fields), envelopes);
     let mut head = frame.split_to(HEADER);
@@ -121,7 +121,7 @@ pub(crate) fn open(mut frame: Bytes) -> Result<(Header, Bytes), &'static str> {
         0 => LeaderPreference::Willing,
         RELUCTANT => LeaderPreference::Reluctant,
         LEAVING => LeaderPreference::Leaving,
-        _ => return Err("the frame has flags this node does not know"),
+        _ => return Err("the frame has unknown flags"),
     };
     if (seq == 0) != (count == 0) || (count == 0 && !frame.is_empty()) {
         return Err(
@@ -154,7 +154,7 @@ pub(crate) fn decode(
         Ok(())
     } else {
         out.truncate(before);
-        Err("the frame has bytes behind its last envelope")
+        Err("the frame has bytes after its last envelope")
     }
 }
 

@@ -1,4 +1,4 @@
-//! The replica groups of this node and when each wants to be woken.
+//! The replica groups of this node and their timers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -27,7 +27,7 @@ pub(crate) struct Groups {
     gathering: Vec<usize>,
 }
 
-/// A group and what the shard keeps beside it.
+/// A group with the shard's bookkeeping for it.
 pub(crate) struct Entry {
     /// The partition.
     pub(crate) partition: PartitionId,
@@ -168,15 +168,15 @@ impl Groups {
         rebuilding.map(|entry| entry.partition).collect()
     }
 
-    /// The floor of a group that has one.
-    pub(crate) fn floor(&self, partition: PartitionId) -> Option<Hlc> {
-        self.entries.get(self.index(partition)?)?.as_ref()?.group.floor()
+    /// The GC horizon of a group that has one.
+    pub(crate) fn horizon(&self, partition: PartitionId) -> Option<Hlc> {
+        self.entries.get(self.index(partition)?)?.as_ref()?.group.horizon()
     }
 
-    /// The floors of the groups that have one.
-    pub(crate) fn floors(&self) -> BTreeMap<PartitionId, Hlc> {
+    /// The GC horizons of the groups that have one.
+    pub(crate) fn horizons(&self) -> BTreeMap<PartitionId, Hlc> {
         let entries = self.entries.iter().flatten();
-        entries.filter_map(|entry| Some((entry.partition, entry.group.floor()?))).collect()
+        entries.filter_map(|entry| Some((entry.partition, entry.group.horizon()?))).collect()
     }
 
     /// What the groups with a leader tell of it, in the order of their indices.

@@ -1,18 +1,18 @@
 //! Effects that wait until the log is durable.
 //!
-//! The log becomes durable turn by turn, so effects are kept per turn, in the order they were
-//! wanted: releasing a turn is taking its list, and nothing is sorted or searched per effect.
+//! The log becomes durable turn by turn, so effects are queued in order per turn. Releasing a turn
+//! takes its whole list, with no sorting or searching per effect.
 
 use std::collections::VecDeque;
 
 use kvorum_core::{Lsn, NodeId, Outcome, PartitionId, Reply};
 use kvorum_replication::{Input, Ticket};
 
-use crate::links::Life;
-use crate::rounds::Verdict;
+use crate::links::Incarnation;
+use crate::rounds::PendingResult;
 use crate::wire::Envelope;
 
-/// An effect that is held.
+/// A deferred effect.
 #[derive(Debug)]
 pub(crate) enum Effect {
     /// Answer a request.
@@ -33,8 +33,8 @@ pub(crate) enum Effect {
     Peer {
         /// The receiver.
         to: NodeId,
-        /// The life of the connection to which the envelope belongs.
-        life: Life,
+        /// The incarnation of the connection to which the envelope belongs.
+        incarnation: Incarnation,
         /// The envelope.
         envelope: Envelope,
     },
@@ -42,10 +42,10 @@ pub(crate) enum Effect {
     Compared {
         /// The node they were compared with.
         with: NodeId,
-        /// The life of the connection.
-        life: Life,
+        /// The incarnation of the connection.
+        incarnation: Incarnation,
         /// What was shown.
-        verdict: Verdict,
+        result: PendingResult,
     },
     /// Report a partition as rebuilt, unless that was ordered again meanwhile.
     Rebuilt {
@@ -56,7 +56,7 @@ pub(crate) enum Effect {
     },
 }
 
-/// The effects that wait, and how much they make this node hold.
+/// The deferred effects and their memory use.
 #[derive(Debug, Default)]
 pub(crate) struct Held {
     durable: Lsn,

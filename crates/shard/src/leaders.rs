@@ -1,14 +1,13 @@
-//! Requests of strong keyspaces on their way to the replica that leads.
+//! Routing of strong-keyspace requests to the Raft leader.
 //!
-//! Any replica says who leads, as far as it knows, and that nothing was executed; so the node that
-//! took the request from its client asks until a leader answers or the client waits no longer.
+//! A non-leader rejects a request as not executed and names the leader it knows. The receiving node
+//! retries until a leader answers or the request times out.
 //!
-//! It names each write. One that may have been executed, because the node it was sent to is lost, is
-//! sent again under its name, and the replicas do not do it twice. It is unknown to the client only
-//! if nobody could say in time.
+//! That node assigns each write a request id. If the target is lost, the write is retried under the
+//! same id and the replicas deduplicate it. The client sees an unknown outcome only on timeout.
 //!
-//! What was sent on a connection is taken before the connection ends, or never, so a first attempt comes
-//! before one that is sent again; should it be overtaken all the same, the replicas know.
+//! A message is delivered before its connection closes or never, so the first attempt precedes its
+//! retry. The replicas also detect a reordering.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +33,7 @@ const HOPS: u8 = 3;
 /// least 2^44 request ids, and 2^48 until there have been 65,536 starts.
 const MAX_LOANS: u64 = 1 << 20;
 
-/// What replicas have told of the strong partitions.
+/// The cache of known leaders of strong partitions.
 #[derive(Debug, Default)]
 pub(crate) struct Leaders {
     /// Who leads.
@@ -69,8 +68,8 @@ impl Leaders {
 }
 
 impl Shard {
-    /// Names for the writes of a gateway; nothing once all are lent. A node that asks for them anew
-    /// gets others.
+    /// Names for the writes of a gateway; nothing once all are lent. A node that asks for them
+    /// again gets others.
     pub fn lend_request_ids(&mut self) -> Option<RequestIdRange> {
         let loans = self.leaders.loans + 1;
         // Bit reversal halves the largest range, so ranges are as wide as their number allows.

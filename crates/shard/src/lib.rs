@@ -1,4 +1,4 @@
-//! The heart of a node, without I/O.
+//! The sans-IO data path of a node.
 //!
 //! A [`Shard`] owns the replica groups of a node and everything that is pending. Its driver (the
 //! `node` crate, or the simulator) feeds it inputs with [`Shard::step`], ends the turn with

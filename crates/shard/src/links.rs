@@ -1,12 +1,12 @@
-//! The links to the other nodes: batching into frames, and flow control.
+//! Peer links: batching into frames, and backpressure through a send window.
 //!
-//! Every frame with envelopes carries a sequence number in its class, and every frame tells which
-//! numbers its sender has received. What was sent and is not yet acknowledged, and what waits in
-//! an open frame, is *in flight*; beyond `max_peer_bytes` a node has no room, and groups send it
-//! no more requests. Answers are still sent, up to twice that; then the link is choked and the
-//! peer's requests are dropped before they can cause any.
+//! Every frame with envelopes has a sequence number in its class, and every frame acknowledges
+//! those received. Unacknowledged bytes and those in an open frame are *in flight*. Above
+//! `max_peer_bytes` the window is full and groups send the peer no more requests. Responses are
+//! sent up to twice that; then the link is choked and the peer's requests are dropped before they
+//! produce more.
 //!
-//! All counting belongs to one life of the connection and starts anew with the next.
+//! All counters reset with each incarnation of the connection.
 
 use std::collections::VecDeque;
 
@@ -34,34 +34,33 @@ pub(crate) struct Links {
     bulk_bytes: usize,
     /// How many envelopes a frame holds at most: as many as its header can count.
     envelopes: u16,
-    stamp: Stamp,
-    lives: u64,
+    stamp: SenderState,
+    incarnations: u64,
     /// By node id.
     links: Vec<Link>,
 }
 
-/// What every frame tells of its sender.
+/// The sender state that every frame carries.
 #[derive(Clone, Copy, Debug)]
-struct Stamp {
+struct SenderState {
     layout: u64,
     durable: Lsn,
     leader_preference: LeaderPreference,
 }
 
-/// One connection of many to the same node, in the order of time. Whatever belongs to an earlier
-/// life must not be sent in a later one: the peer may have restarted and count its operations
-/// from the beginning.
+/// Numbers successive connections to one peer. A message for an earlier incarnation must not be
+/// sent in a later one: the peer may have restarted and reset its operation ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Life(u64);
+pub(crate) struct Incarnation(u64);
 
-/// Where an envelope was put.
+/// The position at which an envelope was queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct FramePosition {
     class: Class,
     seq: u64,
 }
 
-/// What became of a received frame.
+/// The result of receiving a frame.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Received {
     /// Its envelopes are to be handled.
@@ -75,8 +74,8 @@ pub(crate) enum Received {
 #[derive(Debug)]
 struct Link {
     node: NodeId,
-    /// The present life, while the connection is usable.
-    life: Option<Life>,
+    /// The present incarnation, while the connection is usable.
+    incarnation: Option<Incarnation>,
     /// Of the data class and of the bulk class.
     lanes: [Lane; 2],
     owed_bytes: usize,
@@ -108,33 +107,38 @@ impl Links {
             frame_bytes: options.frame_bytes,
             bulk_bytes: options.bulk_bytes,
             envelopes: if options.overfills_frames() { 0 } else { u16::MAX },
-            stamp: Stamp { layout, durable: Lsn(0), leader_preference: LeaderPreference::Willing },
-            lives: 0,
+            stamp: SenderState {
+                layout,
+                durable: Lsn(0),
+                leader_preference: LeaderPreference::Willing,
+            },
+            incarnations: 0,
             links: Vec::new(),
         }
     }
 
-    /// Begins a new life of the connection to a node.
+    /// Begins a new incarnation of the connection to a node.
     pub(crate) fn up(&mut self, node: NodeId) {
-        self.lives += 1;
+        self.incarnations += 1;
         self.down(node);
         let at = self.links.partition_point(|link| link.node < node);
-        self.links.insert(at, Link::new(node, Life(self.lives)));
+        self.links.insert(at, Link::new(node, Incarnation(self.incarnations)));
     }
 
-    /// Ends the life of the connection to a node, if it has one; what was not sent will not be.
+    /// Ends the incarnation of the connection to a node, if it has one; what was not sent will not
+    /// be.
     pub(crate) fn down(&mut self, node: NodeId) -> bool {
         let at = self.links.binary_search_by_key(&node, |link| link.node);
         at.map(|at| self.links.remove(at)).is_ok()
     }
 
-    /// The present life of the connection to a node, if it is usable.
-    pub(crate) fn life(&self, node: NodeId) -> Option<Life> {
-        self.link(node)?.life
+    /// The present incarnation of the connection to a node, if it is usable.
+    pub(crate) fn incarnation(&self, node: NodeId) -> Option<Incarnation> {
+        self.link(node)?.incarnation
     }
 
     /// Whether what was put at `place` has left this node.
-    pub(crate) fn has_left(&self, node: NodeId, place: Place) -> bool {
+    pub(crate) fn has_left(&self, node: NodeId, place: FramePosition) -> bool {
         self.link(node).is_none_or(|link| link.lane(place.class).next_seq > place.seq)
     }
 
@@ -163,10 +167,10 @@ impl Links {
         to: NodeId,
         envelope: &Envelope,
         out: &mut Vec<Out>,
-    ) -> Option<Place> {
+    ) -> Option<FramePosition> {
         let (frame_bytes, bulk_bytes, stamp) = (self.frame_bytes, self.bulk_bytes, self.stamp);
         let envelopes = self.envelopes;
-        let link = self.link_mut(to).filter(|link| link.life.is_some())?;
+        let link = self.link_mut(to).filter(|link| link.incarnation.is_some())?;
         let weight = envelope.weight();
         let class = if weight > bulk_bytes { Class::Bulk } else { Class::Data };
         if link.lane(class).open.len() + weight > frame_bytes {
@@ -178,7 +182,7 @@ impl Links {
         }
         envelope.encode(&mut lane.open);
         lane.count = lane.count.saturating_add(1);
-        let place = Place { class, seq: lane.next_seq };
+        let place = FramePosition { class, seq: lane.next_seq };
         if lane.open.len() >= frame_bytes || lane.count == envelopes {
             link.close(class, stamp, out);
         }
@@ -193,12 +197,12 @@ impl Links {
         frame: Bytes,
         envelopes: &mut Vec<Envelope>,
     ) -> Received {
-        let Some(link) = self.link_mut(from).filter(|link| link.life.is_some()) else {
+        let Some(link) = self.link_mut(from).filter(|link| link.incarnation.is_some()) else {
             return Received::Nothing;
         };
         let received = link.receive(frame, envelopes).unwrap_or_else(Received::Bad);
         if matches!(received, Received::Bad(_)) {
-            link.life = None;
+            link.incarnation = None;
         }
         received
     }
@@ -206,7 +210,7 @@ impl Links {
     /// Closes the open frames, and acknowledges where much is owed and nothing else is sent.
     pub(crate) fn flush(&mut self, out: &mut Vec<Out>) {
         let (stamp, share) = (self.stamp, self.max_peer_bytes / ACK_SHARE);
-        for link in self.links.iter_mut().filter(|link| link.life.is_some()) {
+        for link in self.links.iter_mut().filter(|link| link.incarnation.is_some()) {
             link.close(Class::Data, stamp, out);
             link.close(Class::Bulk, stamp, out);
             if link.owed_frames >= ACK_FRAMES || link.owed_bytes > share {
@@ -217,7 +221,7 @@ impl Links {
 
     /// Sends a frame to every node, so that all know what frames tell of this one.
     pub(crate) fn acknowledge_all(&mut self, out: &mut Vec<Out>) {
-        for link in self.links.iter_mut().filter(|link| link.life.is_some()) {
+        for link in self.links.iter_mut().filter(|link| link.incarnation.is_some()) {
             link.acknowledge(self.stamp, out);
         }
     }
@@ -257,14 +261,14 @@ impl Links {
 
 impl Peers for Links {
     fn is_up(&self, node: NodeId) -> bool {
-        node == self.me || self.life(node).is_some()
+        node == self.me || self.incarnation(node).is_some()
     }
 
     fn has_room(&self, node: NodeId) -> bool {
         node == self.me
-            || self
-                .link(node)
-                .is_some_and(|link| link.life.is_some() && link.in_flight() < self.max_peer_bytes)
+            || self.link(node).is_some_and(|link| {
+                link.incarnation.is_some() && link.in_flight() < self.max_peer_bytes
+            })
     }
 
     fn queue(&self, node: NodeId) -> usize {
@@ -281,11 +285,11 @@ impl Peers for Links {
 }
 
 impl Link {
-    fn new(node: NodeId, life: Life) -> Link {
+    fn new(node: NodeId, incarnation: Incarnation) -> Link {
         let lanes = [Lane::new(), Lane::new()];
         Link {
             node,
-            life: Some(life),
+            incarnation: Some(incarnation),
             lanes,
             owed_bytes: 0,
             owed_frames: 0,
@@ -321,14 +325,14 @@ impl Link {
     }
 
     /// Closes the open frame of a class, if there is one.
-    fn close(&mut self, class: Class, stamp: Stamp, out: &mut Vec<Out>) {
+    fn close(&mut self, class: Class, stamp: SenderState, out: &mut Vec<Out>) {
         if self.lane(class).count == 0 {
             return;
         }
         let acks = self.acks();
         let to = self.node;
         let lane = self.lane_mut(class);
-        let Stamp { layout, durable, leader_preference } = stamp;
+        let SenderState { layout, durable, leader_preference } = stamp;
         let (count, seq) = (lane.count, lane.next_seq);
         let header = Header { class, count, layout, seq, acks, durable, leader_preference };
         let frame = frame::seal(&header, &mut lane.open);
@@ -340,8 +344,8 @@ impl Link {
     }
 
     /// Sends a frame that only acknowledges.
-    fn acknowledge(&mut self, stamp: Stamp, out: &mut Vec<Out>) {
-        let Stamp { layout, durable, leader_preference } = stamp;
+    fn acknowledge(&mut self, stamp: SenderState, out: &mut Vec<Out>) {
+        let SenderState { layout, durable, leader_preference } = stamp;
         let (class, count, seq, acks) = (Class::Data, 0, 0, self.acks());
         let header = Header { class, count, layout, seq, acks, durable, leader_preference };
         let frame = frame::seal(&header, &mut BytesMut::zeroed(HEADER));
@@ -356,7 +360,7 @@ impl Link {
         let len = frame.len();
         let (header, body) = frame::open(frame)?;
         if self.lanes.iter().zip(header.acks).any(|(lane, ack)| ack >= lane.next_seq) {
-            return Err("the frame acknowledges what was never sent");
+            return Err("the frame acknowledges an unsent sequence number");
         }
         let fresh = header.seq > self.lane(header.class).received;
         if fresh {

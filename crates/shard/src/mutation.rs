@@ -1,8 +1,8 @@
-//! Deliberate faults of the shard: each breaks one rule, and a test proves that it is noticed.
-//! (Those of the groups are [`leaderless::Mutation`](kvorum_replication::leaderless::Mutation).)
+//! Mutation testing of the shard: each mutation breaks one rule, and a test proves that it is
+//! noticed. (Those of the groups are
+//! [`leaderless::Mutation`](kvorum_replication::leaderless::Mutation).)
 //!
-//! Without the feature `mutations` the type has no values, every question here answers no, and
-//! the compiler removes both.
+//! Without the `mutations` feature the enum is empty and every check compiles to `false`.
 
 use crate::Options;
 

@@ -1,4 +1,4 @@
-//! What comes from the other nodes, and what becomes of it when one is lost.
+//! Handling of incoming frames and peer disconnects.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::pending::{Origin, Stage};
 use crate::shard::{Shard, Turn};
 use crate::wire::{Envelope, queue};
 
-/// Whether this node takes on work for a peer.
+/// Whether this node accepts a peer's requests.
 enum Capacity {
     Enough,
     /// Too much of the peers' work waits for the log: refuse.
@@ -52,9 +52,11 @@ impl Shard {
                     self.take_message(from, partition, message, weight, turn);
                 }
                 Envelope::Roots { round, layout, runs } => {
-                    let Some(life) = self.links.life(from) else { continue };
+                    let Some(incarnation) = self.links.incarnation(from) else { continue };
                     match self.capacity(from) {
-                        Capacity::Enough => self.on_roots(from, life, (round, layout), &runs, turn),
+                        Capacity::Enough => {
+                            self.on_roots(from, incarnation, (round, layout), &runs, turn);
+                        }
                         // There will be other rounds.
                         Capacity::Full | Capacity::Choked => {
                             turn.out.push(Out::Count(Event::Shed));
@@ -71,8 +73,8 @@ impl Shard {
                     }
                 }
                 Envelope::Forward { id, timeout, attempt, mut request } => {
-                    let Some(life) = self.links.life(from) else { continue };
-                    let origin = Origin::Peer { node: from, id, life };
+                    let Some(incarnation) = self.links.incarnation(from) else { continue };
+                    let origin = Origin::Peer { node: from, id, incarnation };
                     request.deadline = arrived + timeout.min(limits::MAX_DEADLINE);
                     match self.capacity(from) {
                         Capacity::Enough => self.submit(origin, request, attempt, turn),
@@ -150,7 +152,7 @@ impl Shard {
         }
     }
 
-    /// The connection to a node is lost, or begins anew: nothing sent or received on it so far
+    /// The connection to a node is lost, or begins again: nothing sent or received on it so far
     /// will be answered.
     pub(crate) fn disconnect(&mut self, node: NodeId, turn: &mut Turn<'_>) {
         let mut failed = Vec::new();

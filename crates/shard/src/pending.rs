@@ -1,16 +1,16 @@
-//! Requests that have no answer yet: clients' and those that peers have forwarded here.
+//! Pending requests, from clients or forwarded by peers.
 //!
-//! A slab whose tickets carry a generation: a ticket is taken once, and whatever comes for it
-//! later finds nothing. That is what "every request is answered exactly once" rests on.
+//! A generational slab: a ticket can be taken once, and later lookups find nothing. This guarantees
+//! that every request is answered exactly once.
 
 use std::collections::BTreeSet;
 
 use kvorum_core::{Error, Executed, Hlc, Mono, NodeId, PartitionId, Request, RequestId};
 use kvorum_replication::Ticket;
 
-use crate::links::{Life, Place};
+use crate::links::{FramePosition, Incarnation};
 
-/// A request that has no answer yet.
+/// A pending request.
 #[derive(Clone, Debug)]
 pub(crate) struct Pending {
     /// Who wants the answer.
@@ -80,23 +80,23 @@ impl Pending {
     }
 }
 
-/// Who wants the answer.
+/// The recipient of the reply.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Origin {
     /// A client of this node, by the driver's ticket.
     Client(Ticket),
-    /// A node that has forwarded it, in one life of the connection to it.
+    /// A node that has forwarded it, in one incarnation of the connection to it.
     Peer {
         /// The node.
         node: NodeId,
         /// Its name for the request.
         id: Ticket,
-        /// The life of the connection.
-        life: Life,
+        /// The incarnation of the connection.
+        incarnation: Incarnation,
     },
 }
 
-/// Who works on it.
+/// The processing stage of a request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Stage {
     /// A group of this node, by its index.
@@ -106,7 +106,7 @@ pub(crate) enum Stage {
         /// The node.
         to: NodeId,
         /// Where in the stream to it.
-        place: Place,
+        place: FramePosition,
         /// When this node stops waiting.
         deadline: Mono,
     },
@@ -127,7 +127,7 @@ impl Stage {
     }
 }
 
-/// All requests that have no answer yet.
+/// All pending requests.
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
     slots: Vec<Slot>,

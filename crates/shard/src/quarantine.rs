@@ -1,4 +1,4 @@
-//! What lies in quarantine on this node, for its operator.
+//! Operator access to this node's quarantined records.
 
 use std::ops::RangeInclusive;
 

@@ -1,13 +1,12 @@
-//! Rounds: two nodes compare one number per partition that both hold.
+//! Anti-entropy rounds: two nodes compare the root digest of each partition they share.
 //!
-//! From time to time a node sends another one the roots of its replicas, once everything in its store
-//! is durable. The receiver computes its own at that moment, waits until they are durable as well,
-//! tells its replicas whether they are equal, and answers with one bit for each. Of two nodes the one
-//! with the lower id sends. A number per partition costs eight bytes, so a round of equal replicas of
-//! 256 partitions takes two kibibytes.
+//! The node with the lower id periodically sends its roots, once its store is durable. The receiver
+//! computes its own, waits until they are durable too, notifies its replicas and responds with one
+//! equality bit per partition. A root takes eight bytes, so a round over 256 equal partitions costs
+//! 2 KiB.
 //!
-//! **Invariant:** a verdict belongs to one life of a connection, one layout, and replicas that have
-//! held what they held all the time: whatever ends one of these drops it.
+//! **Invariant:** a result is discarded if the connection or layout changes or a replica loses
+//! data.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +15,7 @@ use kvorum_core::{Hlc, Mode, Mono, NodeId, PartitionId};
 use kvorum_replication::{Input, Peers, Root};
 
 use crate::held::Effect;
-use crate::links::Life;
+use crate::links::Incarnation;
 use crate::shard::{Shard, Turn};
 use crate::wire::Envelope;
 
@@ -37,7 +36,7 @@ pub(crate) struct Rounds {
     interval: Duration,
     seed: u64,
     peers: BTreeMap<NodeId, Peer>,
-    /// Changes whenever a verdict in flight must be dropped.
+    /// Changes whenever a result in flight must be dropped.
     epoch: u64,
     begun: u64,
 }
@@ -54,7 +53,7 @@ struct Peer {
     unequal: usize,
 }
 
-/// What has come of the rounds with one node, for metrics and status.
+/// Statistics of the rounds with one peer, for metrics and status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Comparison {
     /// The node.
@@ -76,13 +75,13 @@ pub(crate) struct Run {
     pub(crate) hashes: Vec<u64>,
 }
 
-/// A verdict that waits for the log.
+/// A comparison result that waits for the log to be durable.
 #[derive(Debug)]
-pub(crate) struct Verdict {
+pub(crate) struct PendingResult {
     epoch: u64,
     /// When the roots here were taken.
     taken: Mono,
-    /// For each partition the promise under which the roots were equal, if they were.
+    /// For each partition the write fence under which the roots were equal, if they were.
     equal: Vec<(PartitionId, Option<Hlc>)>,
 }
 
@@ -135,9 +134,9 @@ impl Rounds {
     /// A time about `span` from now; none if there are no rounds, or the other node begins them. Not
     /// all should meet at the same time for ever, so it is up to an eighth more or less.
     fn after(&self, now: Mono, node: NodeId, span: Duration) -> Option<Mono> {
-        let dice = (self.seed ^ now.0).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 56;
+        let rng = (self.seed ^ now.0).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 56;
         let eighth = span / 8;
-        let jitter = eighth * u32::try_from(dice).unwrap_or(0) / 128;
+        let jitter = eighth * u32::try_from(rng).unwrap_or(0) / 128;
         (!span.is_zero() && self.me < node).then(|| now + (span - eighth + jitter))
     }
 }
@@ -162,7 +161,8 @@ impl Shard {
 
     /// Sends the roots of all partitions held here and there. False if that cannot be done now.
     fn begin_round(&mut self, node: NodeId, turn: &mut Turn<'_>) -> bool {
-        let Some(life) = self.links.life(node).filter(|_| self.links.has_room(node)) else {
+        let Some(incarnation) = self.links.incarnation(node).filter(|_| self.links.has_room(node))
+        else {
             return false;
         };
         let Ok(after) = turn.store.commit(&[]) else { return false };
@@ -182,7 +182,12 @@ impl Shard {
             if let Some(peer) = self.rounds.peers.get_mut(&node) {
                 peer.asked.insert(round, asked);
             }
-            self.when_durable(Some(after), 0, Effect::Peer { to: node, life, envelope }, turn);
+            self.when_durable(
+                Some(after),
+                0,
+                Effect::Peer { to: node, incarnation, envelope },
+                turn,
+            );
         }
         true
     }
@@ -206,7 +211,7 @@ impl Shard {
     pub(crate) fn on_roots(
         &mut self,
         from: NodeId,
-        life: Life,
+        incarnation: Incarnation,
         (round, layout): (u64, u64),
         runs: &[Run],
         turn: &mut Turn<'_>,
@@ -225,14 +230,19 @@ impl Shard {
                     return;
                 }
                 let root = self.root(partition, turn).filter(|root| hash_of(Some(*root)) == *hash);
-                equal.push((partition, root.map(|root| root.promise)));
+                equal.push((partition, root.map(|root| root.fence)));
             }
         }
-        let bits = equal.iter().map(|(_, promise)| promise.is_some()).collect();
-        let verdict = Verdict { epoch: self.rounds.epoch, taken: turn.now.mono, equal };
-        self.when_durable(Some(after), 0, Effect::Compared { with: from, life, verdict }, turn);
+        let bits = equal.iter().map(|(_, fence)| fence.is_some()).collect();
+        let result = PendingResult { epoch: self.rounds.epoch, taken: turn.now.mono, equal };
+        self.when_durable(
+            Some(after),
+            0,
+            Effect::Compared { with: from, incarnation, result },
+            turn,
+        );
         let envelope = Envelope::RootsCompared { round, equal: bits };
-        self.when_durable(Some(after), 0, Effect::Peer { to: from, life, envelope }, turn);
+        self.when_durable(Some(after), 0, Effect::Peer { to: from, incarnation, envelope }, turn);
     }
 
     /// Takes the answer to roots that were sent.
@@ -249,21 +259,26 @@ impl Shard {
         peer.unequal += equal.iter().filter(|equal| !**equal).count();
         let equal = asked.into_iter().zip(equal).filter_map(|(asked, equal)| {
             let (partition, root) = asked?;
-            Some((partition, equal.then_some(root.promise)))
+            Some((partition, equal.then_some(root.fence)))
         });
         let (epoch, taken) = (self.rounds.epoch, peer.began);
-        let verdict = Verdict { epoch, taken, equal: equal.collect() };
-        self.tell_compared(from, verdict, turn);
+        let result = PendingResult { epoch, taken, equal: equal.collect() };
+        self.tell_compared(from, result, turn);
     }
 
     /// Tells the replicas here what a round has shown.
-    pub(crate) fn tell_compared(&mut self, with: NodeId, verdict: Verdict, turn: &mut Turn<'_>) {
-        if verdict.epoch != self.rounds.epoch {
+    pub(crate) fn tell_compared(
+        &mut self,
+        with: NodeId,
+        result: PendingResult,
+        turn: &mut Turn<'_>,
+    ) {
+        if result.epoch != self.rounds.epoch {
             return;
         }
-        for (partition, equal) in verdict.equal {
+        for (partition, equal) in result.equal {
             if let Some(group) = self.groups.index(partition) {
-                let compared = Input::Compared { with, taken: verdict.taken, equal };
+                let compared = Input::Compared { with, taken: result.taken, equal };
                 self.handle(group, compared, 0, turn);
             }
         }

@@ -1,4 +1,4 @@
-//! The turn: requests, frames and durable LSNs in; replies and frames out.
+//! The shard state machine: requests, frames and durable LSNs in; replies and frames out.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -49,7 +49,7 @@ pub struct Shard {
     pub(crate) sent_records: u64,
 }
 
-/// What one step works with.
+/// The context of one step.
 pub(crate) struct Turn<'a> {
     pub(crate) now: Now,
     pub(crate) store: &'a mut dyn Store,
@@ -226,10 +226,10 @@ impl Shard {
         self.links.durable(peer)
     }
 
-    /// The floor of an eventual partition that this node holds.
+    /// The GC horizon of an eventual partition that this node holds.
     #[must_use]
-    pub fn floor(&self, partition: PartitionId) -> Option<Hlc> {
-        self.groups.floor(partition)
+    pub fn horizon(&self, partition: PartitionId) -> Option<Hlc> {
+        self.groups.horizon(partition)
     }
 
     /// Whether a peer is connected.
@@ -244,7 +244,7 @@ impl Shard {
         self.pace.background.rate(now)
     }
 
-    /// Figures for metrics and status.
+    /// Statistics for metrics and status.
     #[must_use]
     pub fn stats(&self) -> Stats {
         let mut groups = GroupStats::default();
@@ -262,7 +262,7 @@ impl Shard {
             comparisons: self.rounds.comparisons(),
             sent_records: self.sent_records,
             rebuilding: self.groups.rebuilding().len(),
-            floors: self.groups.floors(),
+            floors: self.groups.horizons(),
             groups,
             hints: self.pace.hints.pending().collect(),
         }
@@ -350,9 +350,9 @@ impl Shard {
         }
         match origin {
             Origin::Client(ticket) => turn.out.push(Out::Reply { ticket, outcome }),
-            Origin::Peer { node: to, id, life } => {
+            Origin::Peer { node: to, id, incarnation } => {
                 let envelope = Envelope::Forwarded { id, outcome };
-                self.carry_out(Effect::Peer { to, life, envelope }, turn);
+                self.carry_out(Effect::Peer { to, incarnation, envelope }, turn);
             }
         }
     }

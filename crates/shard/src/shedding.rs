@@ -1,11 +1,10 @@
-//! Refusing requests while they wait too long for their turn.
+//! Load shedding: backpressure on clients, based on queueing delay.
 //!
-//! Limits in bytes keep a node alive; long before they are reached its clients wait longer than
-//! they gain from. The measure is not how much waits but for how long, and not the longest wait
-//! but the shortest of a while: a burst makes a queue that drains, overload one that stands
-//! (Nichols and Jacobson, *Controlling Queue Delay*, ACM Queue 2012). As long as every turn of an
-//! interval leaves its requests waiting beyond the target, a growing share of new requests is
-//! refused, at once and not executed; the rest is served in a time worth waiting for.
+//! Byte limits protect memory, but latency is unacceptable long before they are reached. As in
+//! CoDel, the signal is the minimum queueing delay over an interval: a burst builds a queue that
+//! drains, overload a standing one (Nichols and Jacobson, *Controlling Queue Delay*, ACM Queue
+//! 2012). While the delay of every turn in an interval exceeds the target, a growing share of new
+//! requests is rejected immediately as not executed, so the rest are served promptly.
 
 use std::time::Duration;
 
@@ -26,7 +25,7 @@ pub(crate) struct Shedding {
     share: u8,
     /// The interval in flight; none while there are no requests.
     interval_in_flight: Option<Watch>,
-    dice: Dice,
+    rng: Rng,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +39,7 @@ struct Watch {
 impl Shedding {
     /// Nothing is refused yet. `seed` decides which requests will be.
     pub(crate) const fn new(target: Duration, interval: Duration, seed: u64) -> Shedding {
-        Shedding { target, interval, share: 0, interval_in_flight: None, dice: Dice(seed) }
+        Shedding { target, interval, share: 0, interval_in_flight: None, rng: Rng(seed) }
     }
 
     /// The requests of a turn have waited for up to `waited`.
@@ -71,16 +70,16 @@ impl Shedding {
 
     /// Whether the next request is refused.
     pub(crate) fn sheds(&mut self) -> bool {
-        self.share > 0 && self.dice.roll() % 64 < u64::from(self.share)
+        self.share > 0 && self.rng.roll() % 64 < u64::from(self.share)
     }
 }
 
-/// A deterministic source of chance (`SplitMix64`; Steele, Lea and Flood, *Fast Splittable
+/// A deterministic random number generator (`SplitMix64`; Steele, Lea and Flood, *Fast Splittable
 /// Pseudorandom Number Generators*, 2014).
 #[derive(Debug)]
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     const fn roll(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;

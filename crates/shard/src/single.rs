@@ -1,5 +1,4 @@
-//! Reads of a single replica: what one node holds, whatever the others do. For operators who compare
-//! replicas; clients are answered by what the replicas agree on.
+//! Single-replica reads that bypass the quorum, for operators who compare replicas.
 
 use kvorum_core::{Consistency, Error, Executed, NodeId, Request};
 use kvorum_replication::{Input, Peers, Ticket};

@@ -1,7 +1,6 @@
 //! Whole shards with real groups, over a store and a network in memory.
 
 mod corpora;
-mod figures;
 mod gateways;
 mod leaders;
 mod overload;
@@ -10,5 +9,6 @@ mod rules;
 mod runs;
 mod scripts;
 mod single;
+mod stats;
 mod store;
 mod world;

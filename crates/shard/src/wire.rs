@@ -1,4 +1,5 @@
-//! What a frame carries: envelopes, each one group message or one step of a forwarded request.
+//! Wire format of envelopes. Each holds a group message or one step of a forwarded request or
+//! anti-entropy round.
 //!
 //! Little endian throughout. An envelope is `kind u8` and then:
 //!
@@ -37,7 +38,7 @@ mod tests;
 /// Bytes assumed for everything in an envelope that is neither key nor value.
 const ENVELOPE_OVERHEAD: usize = 64;
 
-/// What travels between two shards.
+/// A message between two shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Envelope {
     /// A message between two replicas of a partition.
@@ -211,7 +212,7 @@ fn reply_weight(reply: &Reply) -> usize {
     }
 }
 
-/// The counts are only promises; the lists grow as elements really appear.
+/// The counts are untrusted, so nothing is preallocated.
 fn get_runs(input: &mut Bytes) -> Result<Vec<Run>, WireError> {
     let mut runs = Vec::new();
     for _ in 0..get_varint(input)? {

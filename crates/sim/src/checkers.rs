@@ -1,13 +1,12 @@
-//! What must hold for every history: of an eventual keyspace here and in [`written`], of a strong
-//! one in [`strong`].
+//! History checkers: for eventual keyspaces here and in [`written`], for strong ones in [`strong`].
 //!
 //! In an eventual keyspace versions are returned to clients, so each property is a comparison of versions in real-time
 //! order: O(n log n) instead of a search. Two operations are ordered in real time when one was
 //! answered before the other began. An operation without an answer, or with one that says nothing
 //! of its outcome, promises nothing: no other operation must see it, and any may.
 //!
-//! The properties are listed at [`Property`]. A run is checked for all of them, whichever fails
-//! first, so that a rule that is left out shows everything it was good for.
+//! [`Property`] lists the properties. All are checked even after one fails, so a mutation shows
+//! every property it violates.
 
 mod removed;
 mod strong;
@@ -18,7 +17,7 @@ use std::fmt;
 
 use kvorum_core::{Consistency, Mono, Version};
 
-use crate::history::{Ending, History, Kind, Operation};
+use crate::history::{Completion, History, Kind, Operation};
 use removed::Removals;
 
 /// A property that did not hold.
@@ -60,9 +59,9 @@ pub enum Property {
     /// E7: a quorum write that began after another one, or a quorum read, was answered has the
     /// larger version.
     LaterWritesWin,
-    /// E8: the floor and the promise of a replica never go back while its disk is kept, and nothing
-    /// that a replica did not hold appears at or below its floor.
-    FloorsHold,
+    /// E8: the GC horizon and the promise of a replica never go back while its disk is kept, and
+    /// nothing that a replica did not hold appears at or below its GC horizon.
+    HorizonsHold,
     /// E9: what a node remembers for members that have missed writes stays within its limits.
     HintsAreBounded,
     /// E10: after healing, operations succeed.
@@ -92,7 +91,7 @@ impl Property {
         Property::DeletesStayDeleted,
         Property::ReadsReturnWhatWasWritten,
         Property::LaterWritesWin,
-        Property::FloorsHold,
+        Property::HorizonsHold,
         Property::HintsAreBounded,
         Property::RecoversAfterHealing,
         Property::StrongIsLinearizable,
@@ -114,7 +113,7 @@ impl Property {
             Property::DeletesStayDeleted => "E5",
             Property::ReadsReturnWhatWasWritten => "E6",
             Property::LaterWritesWin => "E7",
-            Property::FloorsHold => "E8",
+            Property::HorizonsHold => "E8",
             Property::HintsAreBounded => "E9",
             Property::RecoversAfterHealing => "E10",
             Property::StrongIsLinearizable => "S1",
@@ -137,7 +136,7 @@ impl fmt::Display for Property {
             Property::DeletesStayDeleted => "deletes stay deleted",
             Property::ReadsReturnWhatWasWritten => "reads return what was written",
             Property::LaterWritesWin => "later quorum writes win",
-            Property::FloorsHold => "floors hold",
+            Property::HorizonsHold => "GC horizons hold",
             Property::HintsAreBounded => "hints stay within their limits",
             Property::RecoversAfterHealing => "operations succeed after healing",
             Property::StrongIsLinearizable => "strong operations happen one after the other",
@@ -150,9 +149,9 @@ impl fmt::Display for Property {
     }
 }
 
-/// What the world did that the checkers must know.
+/// Facts about a run that the checkers need besides its history.
 #[derive(Clone, Copy, Debug)]
-pub struct Circumstances {
+pub struct RunFacts {
     /// When everything had settled after the last fault: reads that began later must succeed and
     /// prove that nothing was lost.
     pub healed: Mono,
@@ -167,7 +166,7 @@ pub struct Circumstances {
     pub gc_lag_ms: u64,
 }
 
-impl Circumstances {
+impl RunFacts {
     /// What the slowest clock may have shown at a time.
     fn earliest_ms(&self, at: Mono) -> u64 {
         (self.epoch_ms + at.0 / 1000).saturating_sub(self.clock_error_ms + ROUNDING_MS)
@@ -186,14 +185,14 @@ const ROUNDING_MS: u64 = 2;
 /// Checks the history of a strong keyspace. Returns the first violation of each property.
 pub(crate) fn check_strong(
     history: &[crate::strong::Operation],
-    circumstances: Circumstances,
+    circumstances: RunFacts,
 ) -> Vec<Violation> {
     strong::check(history, circumstances)
 }
 
 /// Checks the history of an eventual keyspace. Returns the first violation of each property.
 #[must_use]
-pub fn check(history: &History, circumstances: Circumstances) -> Vec<Violation> {
+pub fn check(history: &History, circumstances: RunFacts) -> Vec<Violation> {
     let mut found: BTreeMap<Property, Violation> = BTreeMap::new();
     let mut note = |result: Result<(), Violation>| {
         if let Err(violation) = result {
@@ -224,13 +223,13 @@ pub fn check(history: &History, circumstances: Circumstances) -> Vec<Violation> 
     found.into_values().collect()
 }
 
-/// What an operation says of the version of its key, and when: nothing if it says nothing.
+/// Extracts the version that an operation observed, and the time, if any.
 type Select = fn(&Operation) -> Option<(Mono, Option<Version>)>;
 
 /// Quorum writes.
 fn acknowledged(operation: &Operation) -> Option<(Mono, Option<Version>)> {
     match operation.completed {
-        Some((at, Ending::Written(version))) if operation.consistency != Consistency::One => {
+        Some((at, Completion::Written(version))) if operation.consistency != Consistency::One => {
             Some((at, Some(version)))
         }
         _ => None,
@@ -244,7 +243,7 @@ fn deleted(operation: &Operation) -> Option<(Mono, Option<Version>)> {
 
 /// Values that a quorum of replicas showed.
 fn shown(operation: &Operation) -> Option<(Mono, Option<Version>)> {
-    let is_value = matches!(operation.completed, Some((_, Ending::Found(_))));
+    let is_value = matches!(operation.completed, Some((_, Completion::Found(_))));
     told(operation).filter(|_| is_value)
 }
 
@@ -254,8 +253,8 @@ fn told(operation: &Operation) -> Option<(Mono, Option<Version>)> {
         return None;
     }
     match operation.completed {
-        Some((at, Ending::Found(seen))) => Some((at, Some(seen.version))),
-        Some((at, Ending::Missing(version))) => Some((at, version)),
+        Some((at, Completion::Found(seen))) => Some((at, Some(seen.version))),
+        Some((at, Completion::Missing(version))) => Some((at, version)),
         _ => None,
     }
 }
@@ -267,20 +266,20 @@ fn repaired(operation: &Operation) -> Option<(Mono, Option<Version>)> {
 
 /// Each operation selected as `later`, with the largest version of all operations selected as
 /// `earlier` that were answered before it began.
-fn floors<'a>(
+fn lower_bounds<'a>(
     operations: &'a [&'a Operation],
     earlier: impl Fn(&Operation) -> Option<(Mono, Option<Version>)>,
 ) -> impl Iterator<Item = (&'a Operation, Option<Version>)> {
     let mut answered: Vec<(Mono, Option<Version>)> =
         operations.iter().filter_map(|operation| earlier(operation)).collect();
     answered.sort_unstable();
-    let mut floor = None;
+    let mut bound = None;
     let mut answered = answered.into_iter().peekable();
     operations.iter().map(move |operation| {
         while let Some((_, version)) = answered.next_if(|(at, _)| *at < operation.invoked) {
-            floor = floor.max(version);
+            bound = bound.max(version);
         }
-        (*operation, floor)
+        (*operation, bound)
     })
 }
 
@@ -290,10 +289,10 @@ fn ordered(
     property: Property,
     removals: &Removals,
 ) -> Result<(), Violation> {
-    for (operation, floor) in floors(operations, earlier) {
-        let below_it = |(at, version)| version < floor && !removals.explain(version, floor, at);
+    for (operation, bound) in lower_bounds(operations, earlier) {
+        let below_it = |(at, version)| version < bound && !removals.explain(version, bound, at);
         if later(operation).is_some_and(below_it) {
-            return Err(below(property, operation, floor));
+            return Err(below(property, operation, bound));
         }
     }
     Ok(())
@@ -303,8 +302,8 @@ fn ordered(
 fn tokens_are_honoured(operations: &[&Operation], removals: &Removals) -> Result<(), Violation> {
     for operation in operations {
         let (at, shown) = match operation.completed {
-            Some((at, Ending::Found(seen))) => (at, Some(seen.version)),
-            Some((at, Ending::Missing(version))) => (at, version),
+            Some((at, Completion::Found(seen))) => (at, Some(seen.version)),
+            Some((at, Completion::Missing(version))) => (at, version),
             _ => continue,
         };
         let wanted = operation.min_version;
@@ -318,9 +317,9 @@ fn tokens_are_honoured(operations: &[&Operation], removals: &Removals) -> Result
 /// A quorum read left its version on a majority, so a later write must get above it as well.
 fn later_writes_win(operations: &[&Operation]) -> Result<(), Violation> {
     let earlier = |operation: &Operation| acknowledged(operation).or_else(|| repaired(operation));
-    for (operation, floor) in floors(operations, earlier) {
-        if acknowledged(operation).is_some_and(|(_, version)| version <= floor) {
-            return Err(below(Property::LaterWritesWin, operation, floor));
+    for (operation, bound) in lower_bounds(operations, earlier) {
+        if acknowledged(operation).is_some_and(|(_, version)| version <= bound) {
+            return Err(below(Property::LaterWritesWin, operation, bound));
         }
     }
     Ok(())
@@ -328,12 +327,12 @@ fn later_writes_win(operations: &[&Operation]) -> Result<(), Violation> {
 
 fn nothing_is_lost(
     operations: &[&Operation],
-    world: Circumstances,
+    world: RunFacts,
     removals: &Removals,
     may_fail: bool,
 ) -> Result<(), Violation> {
     let must_survive = |operation: &&Operation| match operation.completed {
-        Some((at, Ending::Written(version)))
+        Some((at, Completion::Written(version)))
             if at < world.healed
                 && (world.disks_kept || operation.consistency != Consistency::One) =>
         {
@@ -341,12 +340,12 @@ fn nothing_is_lost(
         }
         _ => None,
     };
-    let floor = operations.iter().filter_map(must_survive).max();
+    let bound = operations.iter().filter_map(must_survive).max();
     for operation in operations {
-        let last_look = operation.invoked >= world.healed
+        let final_check = operation.invoked >= world.healed
             && operation.kind == Kind::Get
             && operation.consistency == Consistency::All;
-        if !last_look {
+        if !final_check {
             continue;
         }
         let Some((at, seen)) = repaired(operation) else {
@@ -358,16 +357,16 @@ fn nothing_is_lost(
                 details: format!("the read of key {} failed: {operation:?}", operation.key),
             });
         };
-        if seen < floor && !removals.explain(seen, floor, at) {
-            return Err(below(Property::NoAcknowledgedWriteLost, operation, floor));
+        if seen < bound && !removals.explain(seen, bound, at) {
+            return Err(below(Property::NoAcknowledgedWriteLost, operation, bound));
         }
     }
     Ok(())
 }
 
-fn below(property: Property, operation: &Operation, floor: Option<Version>) -> Violation {
-    let floor = floor.map_or_else(|| "nothing".to_owned(), |version| version.to_string());
-    let details = format!("key {}: {operation:?} is below {floor}", operation.key);
+fn below(property: Property, operation: &Operation, bound: Option<Version>) -> Violation {
+    let bound = bound.map_or_else(|| "nothing".to_owned(), |version| version.to_string());
+    let details = format!("key {}: {operation:?} is below {bound}", operation.key);
     Violation { property, details }
 }
 

@@ -14,24 +14,24 @@ use kvorum_core::{
 use kvorum_replication::Ticket;
 use scans::Page;
 
-use crate::chance::Chance;
-use crate::history::{Ending, History, Kind, Operation, Written};
+use crate::history::{Completion, History, Kind, Operation, Written};
+use crate::rng::Rng;
 use crate::settings::Settings;
 use crate::values;
 
 /// How long a client waits for an answer.
 pub const DEADLINE: Duration = Duration::from_millis(800);
-/// The client that asks only what it is told to: the last look, and what scenarios are made of.
+/// The client that asks only what it is told to: the final check, and what scenarios are made of.
 const OBEDIENT: usize = usize::MAX;
 
-/// All clients, and what they have seen.
+/// All clients and their history.
 #[derive(Debug)]
 pub struct Clients {
     /// What they asked and were told.
     pub history: History,
     /// Answers that no history of versions explains.
     pub nonsense: Vec<String>,
-    chance: Chance,
+    rng: Rng,
     layout: Arc<Layout>,
     keys: Vec<Bytes>,
     /// When each key was written for the last time: what is lost of it later stays lost, and what
@@ -47,7 +47,7 @@ pub struct Clients {
     cursors: BTreeMap<usize, Cursor>,
 }
 
-/// An operation under way.
+/// An operation in flight.
 #[derive(Debug)]
 struct Pending {
     client: usize,
@@ -66,9 +66,9 @@ enum Question {
     Count(PartitionId),
 }
 
-/// What a client asks of one key.
+/// A client request on one key.
 #[derive(Clone, Copy, Debug)]
-struct KeyQuestion {
+struct KeyRequest {
     key: usize,
     kind: Kind,
     /// Of a read.
@@ -81,16 +81,16 @@ impl Clients {
     /// Clients that have asked nothing yet. They write until `end`, and to half of the keys not
     /// even so long.
     #[must_use]
-    pub fn new(settings: &Settings, end: Mono, layout: Arc<Layout>, mut chance: Chance) -> Clients {
-        let quiet_from = |_| match chance.permille(500) {
-            true => Mono(chance.between(0, end.0)),
+    pub fn new(settings: &Settings, end: Mono, layout: Arc<Layout>, mut rng: Rng) -> Clients {
+        let quiet_from = |_| match rng.permille(500) {
+            true => Mono(rng.between(0, end.0)),
             false => end,
         };
         Clients {
             history: History::default(),
             nonsense: Vec::new(),
             quiet_from: (0..settings.keys).map(quiet_from).collect(),
-            chance,
+            rng,
             layout,
             keys: (0..settings.keys).map(|key| Bytes::from(format!("key-{key}"))).collect(),
             max_value: settings.storage.max_value,
@@ -115,10 +115,10 @@ impl Clients {
     }
 
     /// The beginning of the value that was written to some key last, if one was.
-    pub fn a_written_value(&self, chance: &mut Chance) -> Option<Vec<u8>> {
-        let key = chance.index(self.keys.len());
+    pub fn a_written_value(&self, rng: &mut Rng) -> Option<Vec<u8>> {
+        let key = rng.index(self.keys.len());
         let acknowledged = |operation: &&Operation| {
-            let written = matches!(operation.completed, Some((_, Ending::Written(_))));
+            let written = matches!(operation.completed, Some((_, Completion::Written(_))));
             written && operation.key == key
         };
         let newest = self.history.operations().iter().rfind(acknowledged)?;
@@ -133,15 +133,15 @@ impl Clients {
 
     /// The next operation of a client, sent to the host with the given index.
     pub fn ask(&mut self, client: usize, host: usize, now: Mono) -> (Ticket, Request) {
-        let consistency = match self.chance.between(0, 99) {
+        let consistency = match self.rng.between(0, 99) {
             0..15 => Some(Consistency::One),
             15..23 => Some(Consistency::All),
             23..33 => None,
             _ => Some(Consistency::Quorum),
         };
-        let key = self.chance.index(self.keys.len());
+        let key = self.rng.index(self.keys.len());
         let quiet = self.quiet_from.get(key).is_some_and(|from| now >= *from);
-        let (kind, want) = match self.chance.between(if quiet { 50 } else { 0 }, 99) {
+        let (kind, want) = match self.rng.between(if quiet { 50 } else { 0 }, 99) {
             0..38 => (Kind::Put(self.value()), Want::Value),
             38..50 => (Kind::Delete, Want::Value),
             50..58 => (Kind::Get, Want::Header),
@@ -149,13 +149,13 @@ impl Clients {
             67..69 => return self.count(client, host, now, consistency, key),
             _ => (Kind::Get, Want::Value),
         };
-        let token = kind == Kind::Get && self.chance.permille(300);
+        let token = kind == Kind::Get && self.rng.permille(300);
         let min_version = if token { self.tokens.get(&(client, key)).copied() } else { None };
-        let question = KeyQuestion { key, kind, want, consistency, min_version };
+        let question = KeyRequest { key, kind, want, consistency, min_version };
         self.submit(client, host, now, question)
     }
 
-    /// A last look at a key: a read of all replicas.
+    /// A final check at a key: a read of all replicas.
     pub fn look(&mut self, key: usize, host: usize, now: Mono) -> (Ticket, Request) {
         self.obey((key, Kind::Get, Consistency::All), host, now)
     }
@@ -177,7 +177,7 @@ impl Clients {
         now: Mono,
     ) -> (Ticket, Request) {
         let (want, consistency) = (Want::Value, Some(consistency));
-        let question = KeyQuestion { key, kind, want, consistency, min_version: None };
+        let question = KeyRequest { key, kind, want, consistency, min_version: None };
         self.submit(OBEDIENT, host, now, question)
     }
 
@@ -186,9 +186,9 @@ impl Clients {
         client: usize,
         host: usize,
         now: Mono,
-        question: KeyQuestion,
+        question: KeyRequest,
     ) -> (Ticket, Request) {
-        let KeyQuestion { key, kind, want, consistency, min_version } = question;
+        let KeyRequest { key, kind, want, consistency, min_version } = question;
         let number = self.history.invoke(Operation {
             client,
             key,
@@ -254,14 +254,14 @@ impl Clients {
             }
         };
         let ending = match outcome {
-            Ok(Reply::Written { version, .. }) => Ending::Written(*version),
-            Ok(Reply::Found(item)) => Ending::Found(values::seen(item, want)),
-            Ok(Reply::Missing(version)) => Ending::Missing(*version),
+            Ok(Reply::Written { version, .. }) => Completion::Written(*version),
+            Ok(Reply::Found(item)) => Completion::Found(values::seen(item, want)),
+            Ok(Reply::Missing(version)) => Completion::Missing(*version),
             Ok(Reply::Page(..) | Reply::Count(_) | Reply::Txn(_)) => {
                 self.nonsense.push(format!("operation {number} was answered {outcome:?}"));
-                Ending::Failed(Executed::Unknown)
+                Completion::Failed(Executed::Unknown)
             }
-            Err(error) => Ending::Failed(error.executed()),
+            Err(error) => Completion::Failed(error.executed()),
         };
         self.finish(number, now, ending)
     }
@@ -277,7 +277,7 @@ impl Clients {
             let Some(pending) = self.pending.remove(&ticket) else { continue };
             match pending.question {
                 Question::Key(number, _) => {
-                    free.extend(self.finish(number, now, Ending::Failed(Executed::Unknown)));
+                    free.extend(self.finish(number, now, Completion::Failed(Executed::Unknown)));
                 }
                 Question::Page(_) | Question::Count(_) => free.push(pending.client),
             }
@@ -285,14 +285,14 @@ impl Clients {
         free
     }
 
-    fn finish(&mut self, number: usize, now: Mono, ending: Ending) -> Option<usize> {
+    fn finish(&mut self, number: usize, now: Mono, ending: Completion) -> Option<usize> {
         self.history.complete(number, now, ending);
         let Operation { client, key, .. } = *self.history.operations().get(number)?;
         let known = match ending {
-            Ending::Written(version) => Some(version),
-            Ending::Found(seen) => Some(seen.version),
-            Ending::Missing(version) => version,
-            Ending::Unlisted | Ending::Failed(_) => None,
+            Completion::Written(version) => Some(version),
+            Completion::Found(seen) => Some(seen.version),
+            Completion::Missing(version) => version,
+            Completion::Unlisted | Completion::Failed(_) => None,
         };
         if let Some(version) = known {
             let token = self.tokens.entry((client, key)).or_insert(version);
@@ -305,13 +305,13 @@ impl Clients {
     fn value(&mut self) -> Written {
         self.next_value += 1;
         let most = self.max_value as u64;
-        let padding = match self.chance.between(0, 99) {
-            0..88 => self.chance.between(0, 120),
-            88..97 => self.chance.between(1_000, 5_000),
-            _ => self.chance.between(most / 5, most - values::SHORTEST),
+        let padding = match self.rng.between(0, 99) {
+            0..88 => self.rng.between(0, 120),
+            88..97 => self.rng.between(1_000, 5_000),
+            _ => self.rng.between(most / 5, most - values::SHORTEST),
         };
-        let expires = self.chance.permille(100);
-        let ttl_ms = if expires { self.chance.between(50, 5_000) } else { 0 };
+        let expires = self.rng.permille(100);
+        let ttl_ms = if expires { self.rng.between(50, 5_000) } else { 0 };
         let len = u32::try_from(values::SHORTEST + padding).unwrap_or(u32::MAX);
         Written { number: self.next_value, len, ttl_ms }
     }

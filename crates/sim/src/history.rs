@@ -1,4 +1,4 @@
-//! What the clients of a run asked and what they were told.
+//! The client history of a run: requests and responses.
 
 use std::collections::BTreeSet;
 
@@ -20,10 +20,10 @@ pub struct Operation {
     /// When it began.
     pub invoked: Mono,
     /// When and how it ended; nothing if it never did.
-    pub completed: Option<(Mono, Ending)>,
+    pub completed: Option<(Mono, Completion)>,
 }
 
-/// What an operation was.
+/// The kind of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A write of a value that no other write of the run has.
@@ -47,9 +47,9 @@ pub struct Written {
     pub ttl_ms: u64,
 }
 
-/// How an operation ended.
+/// The outcome of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ending {
+pub enum Completion {
     /// A write took effect under this version.
     Written(Version),
     /// A read found this.
@@ -81,8 +81,7 @@ impl Seen {
     pub const GARBLED: u64 = 0;
 }
 
-/// All operations of a run, in the order in which they began, except that what scans told comes
-/// when they end.
+/// All operations of a run by start time, except that scan results are recorded on completion.
 #[derive(Debug, Default)]
 pub struct History {
     operations: Vec<Operation>,
@@ -98,7 +97,7 @@ impl History {
     }
 
     /// Notes the end of an operation.
-    pub fn complete(&mut self, number: usize, at: Mono, ending: Ending) {
+    pub fn complete(&mut self, number: usize, at: Mono, ending: Completion) {
         if let Some(operation) = self.operations.get_mut(number) {
             operation.completed = Some((at, ending));
         }
@@ -124,7 +123,7 @@ impl History {
     /// How many operations succeeded.
     #[must_use]
     pub fn succeeded(&self) -> usize {
-        let good = |operation: &&Operation| matches!(operation.completed, Some((_, ending)) if !matches!(ending, Ending::Failed(_)));
+        let good = |operation: &&Operation| matches!(operation.completed, Some((_, ending)) if !matches!(ending, Completion::Failed(_)));
         self.operations.iter().filter(good).count()
     }
 }

@@ -7,27 +7,27 @@ use kvorum_cluster::bootstrap::Refusal;
 use kvorum_core::{Hlc, Layout, Lsn, Mono, NodeId, Now};
 use kvorum_storage::{OpenError, Recovery, Seed, SimDisk, Store, Survival};
 
-use crate::chance::Chance;
 use crate::node::{Maintenance, Node};
+use crate::rng::Rng;
 use crate::settings::{Cache, Settings};
 
 /// Wall-clock time at the beginning of every run: 2026-01-01 UTC.
 pub const EPOCH_MS: u64 = 1_767_225_600_000;
 
-/// Something on its way to the disk.
-type Piece = Box<dyn FnOnce()>;
+/// A disk job in flight.
+type DiskJob = Box<dyn FnOnce()>;
 
 /// A machine that may run a node.
 #[derive(Debug)]
 pub struct Host {
     /// The node's id.
     pub id: NodeId,
-    /// The disk; it outlives the node's lives.
+    /// The disk; it outlives the node's incarnations.
     pub disk: SimDisk,
     /// The running node.
     pub node: Option<Node>,
-    /// Counts the lives of the node; events of an earlier life are void.
-    pub life: u64,
+    /// Counts the incarnations of the node; events of an earlier incarnation are void.
+    pub incarnation: u64,
     /// Stopped as by SIGSTOP: nothing is processed.
     pub paused: bool,
     /// How far the wall clock is off, in milliseconds.
@@ -38,22 +38,22 @@ pub struct Host {
     pub sync_micros: (u64, u64),
     /// The log was called durable up to here.
     pub durable: Lsn,
-    /// With whom this life of the node has found its replicas clean, and up to which promise.
+    /// With whom this incarnation of the node has found its replicas clean, and up to which
+    /// promise.
     pub clean: BTreeMap<NodeId, Hlc>,
     /// The disk was wiped, corrupted or replaced by an older image: what was durable may be gone.
     pub harmed: bool,
     /// The node cannot serve any more, which is a violation.
     pub unfit: bool,
     cache: Cache,
-    chance: Chance,
+    rng: Rng,
 }
 
-/// A log that recovered less than it had called durable, or found itself corrupted, on a disk that
-/// was not harmed.
+/// Recovery lost durable records or reported corruption, although no disk fault was injected.
 #[derive(Debug)]
 pub struct NotRecovered;
 
-/// Why a node did not start.
+/// A node startup error.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// Its store could not be opened.
@@ -70,26 +70,26 @@ pub enum StartError {
 impl Host {
     /// A machine with an empty disk and a clock that is off, as the settings say.
     #[must_use]
-    pub fn new(id: NodeId, settings: &Settings, mut chance: Chance) -> Host {
+    pub fn new(id: NodeId, settings: &Settings, mut rng: Rng) -> Host {
         let skew_ms = settings.skew_ms;
-        let low = chance.between(20, settings.sync_micros);
+        let low = rng.between(20, settings.sync_micros);
         let skew = i64::try_from(skew_ms).unwrap_or(0);
-        let offset = i64::try_from(chance.between(0, skew_ms * 2)).unwrap_or(0) - skew;
+        let offset = i64::try_from(rng.between(0, skew_ms * 2)).unwrap_or(0) - skew;
         Host {
             id,
             disk: SimDisk::new(),
             node: None,
-            life: 0,
+            incarnation: 0,
             paused: false,
             offset_ms: offset,
             drift_ppm: 0,
-            sync_micros: (low, low + chance.between(50, 5_000)),
+            sync_micros: (low, low + rng.between(50, 5_000)),
             durable: Lsn::default(),
             clean: BTreeMap::new(),
             harmed: false,
             unfit: false,
             cache: settings.cache,
-            chance,
+            rng,
         }
     }
 
@@ -113,9 +113,9 @@ impl Host {
         mono: Mono,
         interrupted: Option<u64>,
     ) -> Result<Recovery, StartError> {
-        self.life += 1;
+        self.incarnation += 1;
         self.clean.clear();
-        let seed = Seed { bytes: self.chance.bytes() };
+        let seed = Seed { bytes: self.rng.bytes() };
         let disk = Arc::new(self.disk.clone());
         let never = u64::MAX;
         let end = interrupted.map_or(never, |calls| self.disk.calls().saturating_add(calls));
@@ -128,8 +128,8 @@ impl Host {
         let (store, recovery) = opened?;
         let mut options = settings.shard.clone();
         options.me = self.id;
-        options.seed = self.chance.any();
-        let (now, nonce) = (self.now(mono), self.chance.any());
+        options.seed = self.rng.any();
+        let (now, nonce) = (self.now(mono), self.rng.any());
         let room = settings.storage.segment_bytes as usize / 6;
         self.node = Some(Node::new(store, recovery, options, layout, room, now, nonce)?);
         Ok(recovery)
@@ -151,30 +151,30 @@ impl Host {
     /// happened, nothing, or the first few calls.
     pub fn crash(&mut self, power: bool) {
         if let Some(mut node) = self.node.take() {
-            let job = node.job.take().map(|job| -> Piece { Box::new(|| drop(job.run())) });
+            let job = node.job.take().map(|job| -> DiskJob { Box::new(|| drop(job.run())) });
             let work = match node.maintenance.take() {
                 Some(Maintenance::Begun(work)) => Some(work),
                 Some(Maintenance::Ended(_)) | None => None,
             };
-            let work = work.map(|work| -> Piece { Box::new(|| drop(work.run())) });
-            let mut pieces: Vec<Piece> = job.into_iter().chain(work).collect();
-            if self.chance.permille(500) {
-                pieces.reverse();
+            let work = work.map(|work| -> DiskJob { Box::new(|| drop(work.run())) });
+            let mut disk_jobs: Vec<DiskJob> = job.into_iter().chain(work).collect();
+            if self.rng.permille(500) {
+                disk_jobs.reverse();
             }
-            for piece in pieces {
-                match self.chance.between(0, 3) {
+            for disk_job in disk_jobs {
+                match self.rng.between(0, 3) {
                     0 => {}
-                    1 => piece(),
+                    1 => disk_job(),
                     long => {
-                        let calls = self.chance.between(1, if long == 2 { 12 } else { 2 });
-                        self.cut_short(piece, calls);
+                        let calls = self.rng.between(1, if long == 2 { 12 } else { 2 });
+                        self.cut_short(disk_job, calls);
                     }
                 }
             }
         }
         if power {
             let survival = match self.cache {
-                Cache::Whimsical => Survival::Random(self.chance.any()),
+                Cache::Whimsical => Survival::Random(self.rng.any()),
                 Cache::Volatile => Survival::Nothing,
                 Cache::Protected => Survival::Everything,
             };
@@ -185,11 +185,11 @@ impl Host {
         self.paused = false;
     }
 
-    /// Lets the first few calls of a piece reach the disk: a frame takes two (write and sync), the
-    /// birth of a segment or the end of a checkpoint more.
-    fn cut_short(&self, piece: Piece, calls: u64) {
+    /// Lets the first few calls of a job reach the disk: a frame takes two (write and sync),
+    /// initializing a segment or finishing a checkpoint more.
+    fn cut_short(&self, disk_job: DiskJob, calls: u64) {
         self.disk.cut_power_at(self.disk.calls() + calls);
-        piece();
+        disk_job();
         if !self.disk.is_off() {
             self.disk.cut_power_at(u64::MAX);
         }
@@ -197,19 +197,19 @@ impl Host {
 
     /// How long the next sync takes, in microseconds.
     pub fn sync_time(&mut self) -> u64 {
-        let slow = if self.chance.permille(3) { self.chance.between(10_000, 400_000) } else { 0 };
-        self.chance.between(self.sync_micros.0, self.sync_micros.1) + slow
+        let slow = if self.rng.permille(3) { self.rng.between(10_000, 400_000) } else { 0 };
+        self.rng.between(self.sync_micros.0, self.sync_micros.1) + slow
     }
 
     /// How long a piece of background work takes, in microseconds.
     pub fn work_time(&mut self) -> u64 {
-        let slow = if self.chance.permille(100) { self.chance.between(0, 500_000) } else { 0 };
-        self.chance.between(100, 20_000) + slow
+        let slow = if self.rng.permille(100) { self.rng.between(0, 500_000) } else { 0 };
+        self.rng.between(100, 20_000) + slow
     }
 
     /// Whether background work reaches the disk as soon as it begins, and not as it ends.
     pub fn works_at_once(&mut self) -> bool {
-        self.chance.permille(500)
+        self.rng.permille(500)
     }
 
     /// How far the wall clock is off, in milliseconds, drift included.
@@ -221,6 +221,6 @@ impl Host {
 
     /// How long the next turn waits for more work, in microseconds.
     pub fn turn_delay(&mut self) -> u64 {
-        self.chance.between(1, 200)
+        self.rng.between(1, 200)
     }
 }

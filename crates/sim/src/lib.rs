@@ -1,4 +1,4 @@
-//! A seeded world that drives the real shards, groups and stores.
+//! Deterministic simulation of the real shards, groups and stores.
 //!
 //! Everything a node does between two disk calls or two messages is the code that runs in
 //! production; what surrounds it is simulated: time, the network, the disks, crashes, pauses and
@@ -6,7 +6,6 @@
 //!
 //! This crate is a second driver beside `node`; nothing depends on it.
 
-pub mod chance;
 pub mod checkers;
 mod clients;
 pub mod history;
@@ -15,6 +14,7 @@ pub mod mutations;
 mod nemesis;
 mod network;
 mod node;
+pub mod rng;
 pub mod scenarios;
 pub mod settings;
 mod strong;

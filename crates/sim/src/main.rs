@@ -1,4 +1,4 @@
-//! Runs many seeds and says what was found, with the command that replays each failure.
+//! Runs many seeds and reports each failure with the command that replays it.
 
 #![allow(clippy::print_stdout)] // Printing is what this program is for.
 
@@ -51,7 +51,7 @@ struct Arguments {
     trace: bool,
 }
 
-/// What all seeds came to.
+/// Totals over all seeds.
 #[derive(Debug, Default)]
 struct Totals {
     seeds: u64,

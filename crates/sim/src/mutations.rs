@@ -1,4 +1,4 @@
-//! The rules that can be left out, and which property each of them is good for.
+//! Mutations, and the properties that each must violate.
 
 use crate::checkers::Property;
 use crate::settings::Settings;
@@ -29,7 +29,7 @@ impl Mutation {
     pub fn noticed_by_simulation() -> impl Iterator<Item = (Mutation, &'static [Property])> {
         use Property::{
             AnswersAreNotTooOld as S5, DeletesStayDeleted as E5, DurableIsRecovered as D1,
-            FloorsHold as E8, HintsAreBounded as E9, IncrementsCountOnce as S3,
+            HintsAreBounded as E9, HorizonsHold as E8, IncrementsCountOnce as S3,
             LaterWritesWin as E7, NoAcknowledgedWriteLost as E1, NotExecutedNeverShows as S2,
             ReadsNeverGoBack as E4, ReadsReturnWhatWasWritten as E6,
             ReadsSeeAcknowledgedWrites as E3, RecoversAfterHealing as E10, ReplicasConverge as E2,
@@ -58,7 +58,7 @@ impl Mutation {
             (Group::UnboundedHints, &[E9]),
             (Group::IgnoreDownInRound, &[E2, E5, E8]),
             (Group::OneSessionEnough, &[E2]),
-            (Group::PurgeAboveFloor, &[E3, E4]),
+            (Group::PurgeAboveHorizon, &[E3, E4]),
         ];
         let raft: [(Raft, &[Property]); 10] = [
             (Raft::PromiseBeforeDurable, &[S1, S3]),

@@ -1,18 +1,18 @@
-//! The faults of a run, drawn from its seed.
+//! Seeded fault injection.
 
 mod disks;
 mod leaders;
 
 use kvorum_storage::SimDisk;
 
-use crate::chance::Chance;
+use crate::rng::Rng;
 use crate::settings::Settings;
 use crate::world::{Event, World};
 
-/// What has been done to the world.
+/// The state of the injected faults.
 #[derive(Debug)]
 pub struct Nemesis {
-    chance: Chance,
+    rng: Rng,
     injected: usize,
     touched_disks: bool,
     stopped: bool,
@@ -70,9 +70,9 @@ enum Fault {
 impl Nemesis {
     /// A nemesis that has done nothing yet.
     #[must_use]
-    pub fn new(chance: Chance) -> Nemesis {
+    pub fn new(rng: Rng) -> Nemesis {
         Nemesis {
-            chance,
+            rng,
             injected: 0,
             touched_disks: false,
             stopped: false,
@@ -104,11 +104,11 @@ impl Nemesis {
     /// whether by a loss of power.
     pub fn interruption(&mut self, settings: &Settings) -> Option<(u64, bool)> {
         let (kills, power) = (settings.faults.kills, settings.faults.power);
-        if self.stopped || !(kills || power) || !self.chance.permille(150) {
+        if self.stopped || !(kills || power) || !self.rng.permille(150) {
             return None;
         }
-        let by_power = power && (!kills || self.chance.permille(500));
-        Some((self.chance.between(1, 15), by_power))
+        let by_power = power && (!kills || self.rng.permille(500));
+        Some((self.rng.between(1, 15), by_power))
     }
 }
 
@@ -119,13 +119,13 @@ impl World {
             return;
         }
         let faults = self.possible_faults();
-        if let Some(&fault) = self.nemesis.chance.pick(&faults) {
+        if let Some(&fault) = self.nemesis.rng.pick(&faults) {
             self.nemesis.injected += 1;
-            let host = self.nemesis.chance.index(self.hosts.len());
+            let host = self.nemesis.rng.index(self.hosts.len());
             self.trace.note(self.now, || format!("fault {fault:?} on host {host}"));
             self.inject(fault, host);
         }
-        let next = self.nemesis.chance.between(100_000, self.settings.calm_micros);
+        let next = self.nemesis.rng.between(100_000, self.settings.calm_micros);
         self.after(next, Event::Fault);
     }
 
@@ -170,7 +170,7 @@ impl World {
             Fault::PowerCutAtAck => self.nemesis.armed = Some(Some(host)),
             Fault::PowerCutAllAtAck => self.nemesis.armed = Some(None),
             Fault::PowerCutAtWork => {
-                self.nemesis.awaited_work = Some(self.nemesis.chance.between(0, 20));
+                self.nemesis.awaited_work = Some(self.nemesis.rng.between(0, 20));
             }
             Fault::Pause => self.pause(host),
             Fault::CutOneWay => self.cut_one_way(host),
@@ -182,14 +182,14 @@ impl World {
                 self.release();
             }
             Fault::ClockJump => {
-                let jump = self.nemesis.chance.between(0, 20_000);
+                let jump = self.nemesis.rng.between(0, 20_000);
                 self.watch_clocks();
                 if let Some(host) = self.host(host) {
                     host.offset_ms = i64::try_from(jump).unwrap_or(0) - 10_000;
                 }
             }
             Fault::ClockDrift => {
-                let drift = self.nemesis.chance.between(0, 2_000);
+                let drift = self.nemesis.rng.between(0, 2_000);
                 self.watch_clocks();
                 if let Some(host) = self.host(host) {
                     host.drift_ppm = i64::try_from(drift).unwrap_or(0) - 1_000;
@@ -204,14 +204,14 @@ impl World {
             Fault::FillDisk => self.fill(host),
             Fault::FreeDisk => self.free(host),
             Fault::SlowDisk => {
-                let low = self.nemesis.chance.between(20, 50_000);
+                let low = self.nemesis.rng.between(20, 50_000);
                 if let Some(host) = self.host(host) {
                     host.sync_micros = (low, low * 2);
                 }
             }
             Fault::JudgeDisk => self.judge_disk(host),
             Fault::SyncError => {
-                let ahead = self.nemesis.chance.between(1, 10);
+                let ahead = self.nemesis.rng.between(1, 10);
                 if let Some(host) = self.host(host) {
                     host.disk.fail_at(host.disk.calls() + ahead, std::io::ErrorKind::Other);
                 }
@@ -221,16 +221,16 @@ impl World {
 
     fn kill(&mut self, host: usize, power: bool) {
         self.crash(host, power);
-        let quick = self.nemesis.chance.permille(300);
+        let quick = self.nemesis.rng.permille(300);
         let most = if quick { 50_000 } else { 5_000_000 };
-        let wait = self.nemesis.chance.between(1_000, most);
+        let wait = self.nemesis.rng.between(1_000, most);
         self.after(wait, Event::Start { host });
     }
 
-    /// Kills a node for longer than hints are kept and floors lag.
+    /// Kills a node for longer than hints are kept and GC horizons lag.
     fn send_away(&mut self, host: usize) {
         self.crash(host, false);
-        let wait = self.nemesis.chance.between(5_000_000, 25_000_000);
+        let wait = self.nemesis.rng.between(5_000_000, 25_000_000);
         self.after(wait, Event::Start { host });
     }
 
@@ -258,8 +258,8 @@ impl World {
         match self.nemesis.awaited_work {
             Some(0) => {
                 self.nemesis.awaited_work = None;
-                let all = self.nemesis.chance.permille(300);
-                let wait = self.nemesis.chance.between(0, micros.min(3_000));
+                let all = self.nemesis.rng.permille(300);
+                let wait = self.nemesis.rng.between(0, micros.min(3_000));
                 self.after(wait, Event::PowerCut { host: (!all).then_some(by) });
             }
             Some(more) => self.nemesis.awaited_work = Some(more - 1),
@@ -268,23 +268,23 @@ impl World {
     }
 
     fn power_cut_soon(&mut self, host: Option<usize>) {
-        let wait = self.nemesis.chance.between(1_000, 200_000);
+        let wait = self.nemesis.rng.between(1_000, 200_000);
         self.after(wait, Event::PowerCut { host });
     }
 
     fn pause(&mut self, host: usize) {
-        let wait = self.nemesis.chance.between(1_000, 20_000_000);
+        let wait = self.nemesis.rng.between(1_000, 20_000_000);
         let Some(target) = self.host(host) else { return };
         if target.node.is_none() || target.paused {
             return;
         }
         target.paused = true;
-        let life = target.life;
-        self.after(wait, Event::Resume { host, life });
+        let incarnation = target.incarnation;
+        self.after(wait, Event::Resume { host, incarnation });
     }
 
     fn cut_one_way(&mut self, host: usize) {
-        let other = self.nemesis.chance.index(self.hosts.len());
+        let other = self.nemesis.rng.index(self.hosts.len());
         let ids = (self.hosts.get(host).map(|h| h.id), self.hosts.get(other).map(|h| h.id));
         if let (Some(from), Some(to)) = ids
             && from != to
@@ -293,9 +293,9 @@ impl World {
         }
     }
 
-    /// Ends a node's connection to another one; what was under way is lost.
+    /// Ends a node's connection to another one; what was in flight is lost.
     fn reset(&mut self, host: usize) {
-        let other = self.nemesis.chance.index(self.hosts.len());
+        let other = self.nemesis.rng.index(self.hosts.len());
         let ids = (self.hosts.get(host).map(|h| h.id), self.hosts.get(other).map(|h| h.id));
         if let (Some(a), Some(b)) = ids
             && a != b

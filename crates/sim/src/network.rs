@@ -10,9 +10,9 @@ use bytes::Bytes;
 use kvorum_core::{Mono, NodeId};
 use kvorum_shard::Class;
 
-use crate::chance::Chance;
+use crate::rng::Rng;
 
-/// A frame under way.
+/// A frame in flight.
 #[derive(Clone, Debug)]
 pub struct Packet {
     /// The sender.
@@ -48,11 +48,11 @@ pub struct Link {
     pub held: Vec<Packet>,
 }
 
-/// All links, and how slow they are.
+/// All links and their latencies.
 #[derive(Debug)]
 pub struct Network {
     links: BTreeMap<(NodeId, NodeId), Link>,
-    chance: Chance,
+    rng: Rng,
     /// The usual delay of a packet, in microseconds: lowest and highest.
     delay: (u64, u64),
     /// How many of a thousand packets take up to 200 ms more.
@@ -62,17 +62,17 @@ pub struct Network {
 impl Network {
     /// A network between all pairs of `nodes`, not yet connected.
     #[must_use]
-    pub fn new(nodes: &[NodeId], mut chance: Chance) -> Network {
+    pub fn new(nodes: &[NodeId], mut rng: Rng) -> Network {
         let mut links = BTreeMap::new();
         for &a in nodes {
             for &b in nodes.iter().filter(|&&b| a < b) {
                 links.insert((a, b), Link::default());
             }
         }
-        let low = chance.between(20, 500);
-        let high = low + chance.between(100, 20_000);
-        let stragglers = if chance.permille(300) { chance.between(5, 150) } else { 5 };
-        Network { links, chance, delay: (low, high), stragglers }
+        let low = rng.between(20, 500);
+        let high = low + rng.between(100, 20_000);
+        let stragglers = if rng.permille(300) { rng.between(5, 150) } else { 5 };
+        Network { links, rng, delay: (low, high), stragglers }
     }
 
     /// The pairs of nodes, in order.
@@ -88,10 +88,10 @@ impl Network {
 
     /// When a packet sent now arrives, and a second time when a copy of it does.
     pub fn arrivals(&mut self, now: Mono, packet: &Packet) -> (Mono, Option<Mono>) {
-        let straggles = self.chance.permille(self.stragglers);
-        let slow = if straggles { self.chance.between(0, 200_000) } else { 0 };
-        let delay = self.chance.between(self.delay.0, self.delay.1) + slow;
-        let copy = self.chance.permille(10).then(|| self.chance.between(0, 50_000));
+        let straggles = self.rng.permille(self.stragglers);
+        let slow = if straggles { self.rng.between(0, 200_000) } else { 0 };
+        let delay = self.rng.between(self.delay.0, self.delay.1) + slow;
+        let copy = self.rng.permille(10).then(|| self.rng.between(0, 50_000));
         let key = (packet.from < packet.to, packet.class);
         let Some(link) = self.link(packet.from, packet.to) else { return (now, None) };
         let earliest = link.arrival.get(&key).copied().unwrap_or_default();
@@ -104,7 +104,7 @@ impl Network {
     /// How long a message and the answer to it take, in microseconds, when nothing holds them up.
     pub fn round_trip(&mut self) -> (u64, u64) {
         let (low, high) = self.delay;
-        (self.chance.between(low, high), self.chance.between(low, high))
+        (self.rng.between(low, high), self.rng.between(low, high))
     }
 
     /// Cuts or heals the direction from one node to another.

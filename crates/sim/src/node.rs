@@ -1,4 +1,4 @@
-//! A running node: what the driver in the `node` crate holds as well, without its sockets.
+//! A simulated node: the state of the `node` crate's driver, without sockets.
 
 mod hints;
 mod inputs;
@@ -21,7 +21,7 @@ use kvorum_storage::{Fatal, Recovery, Store, SyncJob, Work, WorkDone};
 
 use self::inputs::{cost, not_serving};
 
-/// A piece of background work under way.
+/// A maintenance task in flight.
 pub enum Maintenance {
     /// Nothing of it has reached the disk.
     Begun(Work),
@@ -29,7 +29,7 @@ pub enum Maintenance {
     Ended(WorkDone),
 }
 
-/// A node between its start and its end.
+/// A running node.
 pub struct Node {
     /// The store.
     pub store: Store,
@@ -41,9 +41,9 @@ pub struct Node {
     pub turn_due: bool,
     /// When the next deadline is scheduled.
     pub deadline: Option<kvorum_core::Mono>,
-    /// The log write under way.
+    /// The log write in flight.
     pub job: Option<SyncJob>,
-    /// The background work under way.
+    /// The background work in flight.
     pub maintenance: Option<Maintenance>,
     /// Counts what this node has to say that it has not said before.
     pub news: u64,
@@ -130,7 +130,7 @@ impl Node {
         })
     }
 
-    /// Identifies this life of its log.
+    /// Identifies this incarnation of its log.
     #[must_use]
     pub const fn log_id(&self) -> u128 {
         self.recovery.log_id
@@ -208,7 +208,7 @@ impl Node {
         self.change(In::PeerDown(peer));
     }
 
-    /// The process `nonce` of a connected node gave a sign of life.
+    /// The process `nonce` of a connected node gave a sign of incarnation.
     pub fn heard(&mut self, peer: NodeId, nonce: u64, now: Now) {
         let told = self.shard.as_ref().and_then(|shard| shard.durable_of(peer));
         if let Some(durable) = told {
@@ -318,7 +318,7 @@ impl Node {
         self.inbox.front().is_some_and(fits)
     }
 
-    /// The next log write, if there is something to write and none is under way. The log is idle
+    /// The next log write, if there is something to write and none is in flight. The log is idle
     /// if nothing was written for a while: then what was written last is proved durable.
     pub fn seal(&mut self, idle: bool) -> bool {
         if self.job.is_some() {
@@ -374,7 +374,7 @@ impl Node {
         }
     }
 
-    /// Finishes the log write under way. Returns the LSN that is durable now.
+    /// Finishes the log write in flight. Returns the LSN that is durable now.
     ///
     /// # Errors
     /// The disk failed: the node must end.

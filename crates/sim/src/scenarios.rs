@@ -1,4 +1,4 @@
-//! Scenarios: runs in which a script decides what happens, and not chance.
+//! Scenarios: runs with scripted instead of random faults.
 //!
 //! Some rules are needed only in circumstances that random schedules hardly ever meet. A scenario
 //! builds them in the same world. It is clean, and violates what [`Scenario::proves`] says if the
@@ -16,7 +16,7 @@ use kvorum_shard::{Class, In};
 use kvorum_storage::SimDisk;
 
 use crate::checkers::Property;
-use crate::history::{Ending, Kind, Written};
+use crate::history::{Completion, Kind, Written};
 use crate::mutations::Mutation;
 use crate::settings::{Cache, Faults, Settings};
 use crate::trace::Trace;
@@ -29,7 +29,7 @@ const QUESTION: Duration = Duration::from_secs(16);
 /// The lengths of values: one goes with the small messages, one makes a large one.
 const SMALL: u32 = 100;
 const LARGE: u32 = 8 << 10;
-/// A value that will expire some day: as long as there is one, floors keep rising.
+/// A value that will expire some day: as long as there is one, GC horizons keep rising.
 const PURGEABLE: Kind = Kind::Put(Written { number: 1, len: SMALL, ttl_ms: 3_600_000 });
 /// The only partition of the eventual keyspace.
 const PARTITION: PartitionId = PartitionId { placement: 0, number: 0 };
@@ -39,11 +39,11 @@ const PARTITION: PartitionId = PartitionId { placement: 0, number: 0 };
 pub enum Scenario {
     /// A disk comes back with a value whose deletion nobody remembers any more.
     OldImage,
-    /// A write is so long under way that a floor is agreed on above it, and arrives just before the
-    /// floor does, at all members but one.
+    /// A write is so long in flight that a GC horizon is agreed on above it, and arrives just
+    /// before the GC horizon does, at all members but one.
     LateWrite,
-    /// While a floor is being agreed on, a member loses its disk, and is rebuilt from replicas that get
-    /// what it held only afterwards.
+    /// While a GC horizon is being agreed on, a member loses its disk, and is rebuilt from replicas
+    /// that get what it held only afterwards.
     LostInRound,
 }
 
@@ -59,11 +59,12 @@ impl Scenario {
                 &[Property::ReplicasConverge, Property::RecoversAfterHealing],
             ),
             Scenario::LateWrite => {
-                (Mutation::Leaderless(Group::NoPromiseRefusal), &[Property::ReplicasConverge])
+                (Mutation::Leaderless(Group::NoFenceRefusal), &[Property::ReplicasConverge])
             }
-            Scenario::LostInRound => {
-                (Mutation::Leaderless(Group::CommitIgnoresLife), &[Property::ReplicasConverge])
-            }
+            Scenario::LostInRound => (
+                Mutation::Leaderless(Group::CommitIgnoresIncarnation),
+                &[Property::ReplicasConverge],
+            ),
         }
     }
 
@@ -131,7 +132,7 @@ fn old_image(world: &mut World) -> anyhow::Result<()> {
     let deletion = world.write(0, key, Kind::Delete)?;
     world.wait("the deletion is forgotten everywhere", |world| {
         let forgotten =
-            |host| world.floor(host) >= deletion.hlc && world.stored(host, key).is_none();
+            |host| world.horizon(host) >= deletion.hlc && world.stored(host, key).is_none();
         (0..3).all(forgotten)
     })?;
     world.put_back(2, &image);
@@ -140,11 +141,11 @@ fn old_image(world: &mut World) -> anyhow::Result<()> {
 }
 
 /// The write is coordinated by a replica that does not store it itself, because it has just begun to
-/// rebuild. Large messages are slow, so all members agree on a floor meanwhile.
+/// rebuild. Large messages are slow, so all members agree on a GC horizon meanwhile.
 fn late_write(world: &mut World) -> anyhow::Result<()> {
     let (coordinator, others, key) = (0, [1, 2], 0);
     world.write(coordinator, 1, PURGEABLE)?;
-    // It proposes the floor as well. So it tells us when it has, before its message arrives.
+    // It proposes the GC horizon as well. So it tells us when it has, before its message arrives.
     if let Some(host) = world.host(coordinator) {
         host.sync_micros = (1, 1);
     }
@@ -152,7 +153,7 @@ fn late_write(world: &mut World) -> anyhow::Result<()> {
     world.push(coordinator, In::Rebuild(vec![PARTITION]));
     let write = world.begin_write(coordinator, key, value(2, LARGE));
     let stamped_ms = world.wall_ms(coordinator);
-    let above = |world: &World, host| world.floor(host).wall_ms() > stamped_ms;
+    let above = |world: &World, host| world.horizon(host).wall_ms() > stamped_ms;
     world.wait("the floor rises above the write", |world| above(world, coordinator))?;
     // The others have not been told yet. The write reaches them first.
     ensure!(!others.iter().any(|host| above(world, *host)), "the floor was there before the write");
@@ -164,8 +165,8 @@ fn late_write(world: &mut World) -> anyhow::Result<()> {
     world.wait("the write is answered", |world| world.ending(write).is_some())
 }
 
-/// Of five members only the last two hold a write, since large messages are slow. A round begins, and
-/// hears that these two are clean. Then one of them loses its disk, and copies the other three.
+/// Of five members only the last two hold a write, since large messages are slow. A round begins,
+/// and hears that these two are clean. Then one of them loses its disk, and copies the other three.
 fn lost_in_round(world: &mut World) -> anyhow::Result<()> {
     let (others, lost, holder, key) = ([0, 1, 2], 3, 4, 0);
     world.write(0, 1, PURGEABLE)?;
@@ -220,7 +221,7 @@ impl World {
         let number = self.begin_write(host, key, kind);
         self.wait("a write is answered", |world| world.ending(number).is_some())?;
         match self.ending(number) {
-            Some(Ending::Written(version)) => Ok(version),
+            Some(Completion::Written(version)) => Ok(version),
             other => anyhow::bail!("a write ended as {other:?}"),
         }
     }
@@ -264,7 +265,7 @@ impl World {
     }
 
     /// How an operation ended, if it has.
-    fn ending(&self, number: usize) -> Option<Ending> {
+    fn ending(&self, number: usize) -> Option<Completion> {
         self.clients.history.operations().get(number)?.completed.map(|(_, ending)| ending)
     }
 
@@ -292,10 +293,10 @@ impl World {
     }
 
     /// Up to where a host takes everything as settled.
-    fn floor(&self, host: usize) -> Hlc {
+    fn horizon(&self, host: usize) -> Hlc {
         let node = self.hosts.get(host).and_then(|host| host.node.as_ref());
         let shard = node.and_then(|node| node.shard.as_ref());
-        shard.and_then(|shard| shard.floor(PARTITION)).unwrap_or_default()
+        shard.and_then(|shard| shard.horizon(PARTITION)).unwrap_or_default()
     }
 
     fn disk(&self, host: usize) -> anyhow::Result<&SimDisk> {

@@ -1,8 +1,7 @@
 //! The clients of the strong keyspace: closed loops over a few objects at a time.
 //!
-//! An object is one counter, or two keys of one slot. Whether a history could have happened one
-//! operation after the other is a search, so an object is only used for so many operations; then
-//! another takes its place, and it is left alone until the last look.
+//! An object is one counter, or two keys of one slot. Checking linearizability is a search, so each
+//! object is replaced after a bounded number of operations and left alone until the final check.
 
 pub mod object;
 
@@ -13,11 +12,11 @@ use kvorum_core::{
     Consistency, Executed, Identity, KeyspaceId, Mono, Op, Outcome, Reply, Request, Want,
 };
 use kvorum_replication::Ticket;
-use object::{Asked, Doing, Told, Untold};
+use object::{Invocation, NoResponse, Response, TxnStep};
 
-use crate::chance::Chance;
 use crate::clients::DEADLINE;
 use crate::history::Written;
+use crate::rng::Rng;
 use crate::settings::Settings;
 use crate::values;
 
@@ -36,34 +35,34 @@ pub struct Operation {
     /// The object, by number.
     pub object: usize,
     /// What was asked.
-    pub asked: Asked,
+    pub asked: Invocation,
     /// At which consistency; the keyspace's own if none was named.
     pub level: Option<Consistency>,
     /// When.
     pub invoked: Mono,
     /// When and how it ended; nothing if it never did.
-    pub completed: Option<(Mono, Ending)>,
-    /// It belongs to the last look.
-    pub last_look: bool,
+    pub completed: Option<(Mono, Completion)>,
+    /// It belongs to the final check.
+    pub final_check: bool,
 }
 
 impl Operation {
     /// It was not done, as far as its client knows.
     pub const fn failed(&self) -> bool {
-        !matches!(self.completed, Some((_, Ending::Told(_))))
+        !matches!(self.completed, Some((_, Completion::Response(_))))
     }
 }
 
-/// How an operation ended.
+/// The outcome of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ending {
+pub enum Completion {
     /// It was done.
-    Told(Told),
+    Response(Response),
     /// It failed.
     Failed(Executed),
 }
 
-/// A thing that clients use.
+/// An object under test.
 #[derive(Clone, Copy, Debug, Default)]
 struct Object {
     /// It is one number that only grows.
@@ -72,24 +71,24 @@ struct Object {
     unsure: usize,
 }
 
-/// An operation under way.
+/// An operation in flight.
 #[derive(Debug)]
 struct Pending {
-    /// The client; nothing for the last look.
+    /// The client; nothing for the final check.
     client: Option<usize>,
     host: usize,
     /// The operation of this number in the history.
     number: usize,
 }
 
-/// All clients of the strong keyspace, and what they have seen.
+/// All clients of the strong keyspace and their history.
 #[derive(Debug)]
 pub struct Strong {
     /// What they asked and were told, in the order in which they began.
     pub history: Vec<Operation>,
     /// Answers to other questions than were asked.
     pub nonsense: Vec<String>,
-    chance: Chance,
+    rng: Rng,
     objects: Vec<Object>,
     /// The ones in use.
     used: Vec<usize>,
@@ -106,11 +105,11 @@ pub struct Strong {
 impl Strong {
     /// Clients that have asked nothing yet.
     #[must_use]
-    pub fn new(settings: &Settings, chance: Chance) -> Strong {
+    pub fn new(settings: &Settings, rng: Rng) -> Strong {
         let mut strong = Strong {
             history: Vec::new(),
             nonsense: Vec::new(),
-            chance,
+            rng,
             objects: Vec::new(),
             used: Vec::new(),
             known: BTreeMap::new(),
@@ -134,26 +133,26 @@ impl Strong {
 
     /// How many operations were done.
     pub fn succeeded(&self) -> usize {
-        let done = |o: &&Operation| matches!(o.completed, Some((_, Ending::Told(_))));
+        let done = |o: &&Operation| matches!(o.completed, Some((_, Completion::Response(_))));
         self.history.iter().filter(done).count()
     }
 
     /// The beginning of some value that was written, if one was.
-    pub fn a_written_value(&self, chance: &mut Chance) -> Option<Vec<u8>> {
-        let object = chance.index(self.objects.len());
+    pub fn a_written_value(&self, rng: &mut Rng) -> Option<Vec<u8>> {
+        let object = rng.index(self.objects.len());
         let held = self.known.range((object, 0)..).next()?.1.as_ref()?;
         Some(values::whole(*held).iter().take(64).copied().collect())
     }
 
     fn invent(&mut self) -> usize {
-        let counts = self.chance.permille(250);
+        let counts = self.rng.permille(250);
         self.objects.push(Object { counts, ..Object::default() });
         self.objects.len() - 1
     }
 
     /// The next operation of a client, sent to the host with the given index.
     pub fn ask(&mut self, client: usize, host: usize, now: Mono) -> (Ticket, Request) {
-        let place = self.chance.index(self.used.len());
+        let place = self.rng.index(self.used.len());
         let object = self.used.get(place).copied().unwrap_or(0);
         let state = self.objects.get(object).copied().unwrap_or_default();
         let object = if state.uses >= USES || state.unsure >= UNSURE {
@@ -170,7 +169,7 @@ impl Strong {
         self.submit(Some(client), object, asked, level, host, now)
     }
 
-    /// A last look at an object: a last write first, so that it is seen that nodes take them, and
+    /// A final check at an object: a last write first, so that it is seen that nodes take them, and
     /// then a read of all its keys.
     pub fn look(
         &mut self,
@@ -181,11 +180,11 @@ impl Strong {
     ) -> (Ticket, Request) {
         let counts = self.objects.get(object).is_some_and(|object| object.counts);
         let asked = match (write, counts) {
-            (true, true) => Asked::transaction(Vec::new(), vec![Doing::Add(0)], Vec::new()),
-            (true, false) => Asked::plain(Doing::Put(1, self.value(false)), Want::Value),
+            (true, true) => Invocation::transaction(Vec::new(), vec![TxnStep::Add(0)], Vec::new()),
+            (true, false) => Invocation::plain(TxnStep::Put(1, self.value(false)), Want::Value),
             (false, _) => {
-                let all = (0..object::KEYS).map(Doing::Read).collect();
-                Asked::transaction(Vec::new(), all, Vec::new())
+                let all = (0..object::KEYS).map(TxnStep::Read).collect();
+                Invocation::transaction(Vec::new(), all, Vec::new())
             }
         };
         self.submit(None, object, asked, None, host, now)
@@ -194,7 +193,7 @@ impl Strong {
     /// The last of the last looks at an object, of those that write or of the others, failed.
     pub fn look_failed(&self, object: usize, write: bool) -> bool {
         let look =
-            |o: &&Operation| o.last_look && o.object == object && o.asked.is_write() == write;
+            |o: &&Operation| o.final_check && o.object == object && o.asked.is_write() == write;
         self.history.iter().rfind(look).is_some_and(Operation::failed)
     }
 
@@ -202,7 +201,7 @@ impl Strong {
         &mut self,
         client: Option<usize>,
         object: usize,
-        asked: Asked,
+        asked: Invocation,
         level: Option<Consistency>,
         host: usize,
         now: Mono,
@@ -211,8 +210,15 @@ impl Strong {
             object.uses += 1;
         }
         let op = asked.op(|at| key(object, at));
-        let (invoked, last_look) = (now, client.is_none());
-        self.history.push(Operation { object, asked, level, invoked, completed: None, last_look });
+        let (invoked, final_check) = (now, client.is_none());
+        self.history.push(Operation {
+            object,
+            asked,
+            level,
+            invoked,
+            completed: None,
+            final_check,
+        });
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
         let number = self.history.len() - 1;
@@ -222,48 +228,50 @@ impl Strong {
 
     /// How a read is made: in all ways there are.
     fn level(&mut self) -> Consistency {
-        match self.chance.between(0, 9) {
+        match self.rng.between(0, 9) {
             0..5 => Consistency::Lease,
             5..7 => Consistency::Safe,
             7..9 => Consistency::Follower,
-            _ => Consistency::Stale { max_ms: *self.chance.pick(&[0, 100, 1_000]).unwrap_or(&0) },
+            _ => Consistency::Stale { max_ms: *self.rng.pick(&[0, 100, 1_000]).unwrap_or(&0) },
         }
     }
 
     /// What a client asks of an object.
-    fn question(&mut self, object: usize) -> Asked {
+    fn question(&mut self, object: usize) -> Invocation {
         let counts = self.objects.get(object).is_some_and(|object| object.counts);
         if counts {
-            return match self.chance.between(0, 9) {
-                0..3 => Asked::plain(Doing::Read(0), Want::Value),
-                _ => Asked::transaction(Vec::new(), vec![Doing::Add(0)], Vec::new()),
+            return match self.rng.between(0, 9) {
+                0..3 => Invocation::plain(TxnStep::Read(0), Want::Value),
+                _ => Invocation::transaction(Vec::new(), vec![TxnStep::Add(0)], Vec::new()),
             };
         }
-        let at = self.chance.index(object::KEYS);
+        let at = self.rng.index(object::KEYS);
         let other = 1 - at;
-        match self.chance.between(0, 99) {
-            0..25 => Asked::plain(Doing::Read(at), Want::Value),
-            25..30 => Asked::plain(Doing::Read(at), Want::Header),
+        match self.rng.between(0, 99) {
+            0..25 => Invocation::plain(TxnStep::Read(at), Want::Value),
+            25..30 => Invocation::plain(TxnStep::Read(at), Want::Header),
             30..36 => {
-                let both = vec![Doing::Read(at), Doing::Read(other)];
-                Asked::transaction(Vec::new(), both, Vec::new())
+                let both = vec![TxnStep::Read(at), TxnStep::Read(other)];
+                Invocation::transaction(Vec::new(), both, Vec::new())
             }
-            36..58 => Asked::plain(Doing::Put(at, self.value(true)), Want::Value),
-            58..65 => Asked::plain(Doing::Delete(at), Want::Value),
+            36..58 => Invocation::plain(TxnStep::Put(at, self.value(true)), Want::Value),
+            58..65 => Invocation::plain(TxnStep::Delete(at), Want::Value),
             65..83 => {
                 let compare = vec![(at, self.held(object, at))];
-                let then = vec![Doing::Put(at, self.value(true))];
-                Asked::transaction(compare, then, vec![Doing::Read(at)])
+                let then = vec![TxnStep::Put(at, self.value(true))];
+                Invocation::transaction(compare, then, vec![TxnStep::Read(at)])
             }
             83..92 => {
                 let compare = vec![(at, self.held(object, at)), (other, self.held(object, other))];
-                let then = vec![Doing::Put(other, self.value(false)), Doing::Delete(at)];
-                Asked::transaction(compare, then, vec![Doing::Put(at, self.value(false))])
+                let then = vec![TxnStep::Put(other, self.value(false)), TxnStep::Delete(at)];
+                Invocation::transaction(compare, then, vec![TxnStep::Put(at, self.value(false))])
             }
             _ => {
-                let both =
-                    vec![Doing::Put(at, self.value(true)), Doing::Put(other, self.value(false))];
-                Asked::transaction(Vec::new(), both, Vec::new())
+                let both = vec![
+                    TxnStep::Put(at, self.value(true)),
+                    TxnStep::Put(other, self.value(false)),
+                ];
+                Invocation::transaction(Vec::new(), both, Vec::new())
             }
         }
     }
@@ -275,13 +283,13 @@ impl Strong {
     /// Mostly small values, sometimes large ones; some expire.
     fn value(&mut self, may_expire: bool) -> Written {
         let most = self.max_value as u64;
-        let padding = match self.chance.between(0, 99) {
-            0..90 => self.chance.between(0, 120),
-            90..98 => self.chance.between(0, most / 4),
-            _ => self.chance.between(most / 4, most - values::SHORTEST),
+        let padding = match self.rng.between(0, 99) {
+            0..90 => self.rng.between(0, 120),
+            90..98 => self.rng.between(0, most / 4),
+            _ => self.rng.between(most / 4, most - values::SHORTEST),
         };
-        let expires = may_expire && self.chance.permille(self.expiring);
-        let ttl_ms = if expires { self.chance.between(50, 5_000) } else { 0 };
+        let expires = may_expire && self.rng.permille(self.expiring);
+        let ttl_ms = if expires { self.rng.between(50, 5_000) } else { 0 };
         let len = u32::try_from(values::SHORTEST + padding).unwrap_or(u32::MAX);
         let number = NUMBERS + self.written.len() as u64;
         let written = Written { number, len, ttl_ms };
@@ -293,12 +301,12 @@ impl Strong {
     pub fn answer(&mut self, ticket: Ticket, now: Mono, outcome: &Outcome<Reply>) -> Option<usize> {
         let pending = self.pending.remove(&ticket)?;
         let asked = &self.history.get(pending.number)?.asked;
-        let ending = match Told::of(asked, outcome) {
-            Ok(told) => Ending::Told(told),
-            Err(Untold::Failed(executed)) => Ending::Failed(executed),
-            Err(Untold::Nonsense(details)) => {
+        let ending = match Response::of(asked, outcome) {
+            Ok(told) => Completion::Response(told),
+            Err(NoResponse::Failed(executed)) => Completion::Failed(executed),
+            Err(NoResponse::Nonsense(details)) => {
                 self.nonsense.push(details);
-                Ending::Failed(Executed::Unknown)
+                Completion::Failed(Executed::Unknown)
             }
         };
         self.finish(pending.number, now, ending);
@@ -311,36 +319,36 @@ impl Strong {
         let mut free = Vec::new();
         let lost = self.pending.extract_if(.., |_, pending| pending.host == host);
         for pending in lost.map(|(_, pending)| pending).collect::<Vec<_>>() {
-            self.finish(pending.number, now, Ending::Failed(Executed::Unknown));
+            self.finish(pending.number, now, Completion::Failed(Executed::Unknown));
             free.extend(pending.client);
         }
         free
     }
 
-    fn finish(&mut self, number: usize, now: Mono, ending: Ending) {
+    fn finish(&mut self, number: usize, now: Mono, ending: Completion) {
         let Some(operation) = self.history.get_mut(number) else { return };
         let object = operation.object;
         if let Some(object) = self.objects.get_mut(object) {
             match ending {
-                Ending::Failed(Executed::No) => object.uses = object.uses.saturating_sub(1),
-                Ending::Failed(Executed::Unknown) if operation.asked.is_write() => {
+                Completion::Failed(Executed::No) => object.uses = object.uses.saturating_sub(1),
+                Completion::Failed(Executed::Unknown) if operation.asked.is_write() => {
                     object.unsure += 1;
                 }
                 _ => {}
             }
         }
-        if let Ending::Told(told) = &ending {
+        if let Completion::Response(told) = &ending {
             let steps = if told.held { &operation.asked.then } else { &operation.asked.otherwise };
             for (doing, saw) in steps.iter().zip(&told.steps) {
                 match doing {
-                    Doing::Put(at, written) => self.known.insert((object, *at), Some(*written)),
-                    Doing::Delete(at) => self.known.insert((object, *at), None),
-                    Doing::Read(at) => {
+                    TxnStep::Put(at, written) => self.known.insert((object, *at), Some(*written)),
+                    TxnStep::Delete(at) => self.known.insert((object, *at), None),
+                    TxnStep::Read(at) => {
                         let Some(before) = saw.before else { continue };
                         let held = before.and_then(|number| self.written.get(&number)).copied();
                         self.known.insert((object, *at), held)
                     }
-                    Doing::Add(_) => None,
+                    TxnStep::Add(_) => None,
                 };
             }
         }

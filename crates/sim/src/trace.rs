@@ -1,4 +1,4 @@
-//! The course of a run: a digest of everything that happened, and its text when wanted.
+//! The trace of a run: a digest of all events, and optionally their text.
 
 use std::fmt::Write as _;
 use std::io::Write;
@@ -6,7 +6,7 @@ use std::io::Write;
 use bytes::Bytes;
 use kvorum_core::{Action, Condition, Item, Mono, Op, Outcome, Reply, Request, Step};
 
-/// Digests what happens, so that two runs of a seed can be compared.
+/// Hashes events so that two runs of a seed can be compared.
 pub struct Trace {
     digest: u64,
     line: String,

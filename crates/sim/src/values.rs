@@ -1,4 +1,4 @@
-//! Values that tell who wrote them, in each of their bytes.
+//! Self-verifying values: every byte derives from the write that produced it.
 
 use std::time::Duration;
 

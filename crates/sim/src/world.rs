@@ -1,9 +1,9 @@
 //! The world of one run: machines, network, clients and faults on one virtual clock.
 
-mod floors;
-mod last_look;
+mod final_check;
+mod horizons;
+mod lifecycle;
 mod links;
-mod lives;
 mod replicas;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,13 +13,13 @@ use std::time::Duration;
 use kvorum_core::{Consistency, Keyspace, KeyspaceId, Layout, Mode, Mono, NodeId, layout};
 use kvorum_shard::In;
 
-use self::floors::Floors;
-use crate::chance::Chance;
-use crate::checkers::{self, Circumstances, Property, Violation};
+use self::horizons::Horizons;
+use crate::checkers::{self, Property, RunFacts, Violation};
 use crate::clients::Clients;
 use crate::host::{EPOCH_MS, Host};
 use crate::nemesis::Nemesis;
 use crate::network::{Network, Packet};
+use crate::rng::Rng;
 use crate::settings::Settings;
 use crate::strong::{self, Strong};
 use crate::trace::{self, Trace};
@@ -28,20 +28,20 @@ use crate::trace::{self, Trace};
 const TICK: u64 = 100_000;
 /// How long a node is silent before its connections are given up.
 const SILENCE: Duration = Duration::from_millis(1500);
-/// How long the world is left alone before the last look.
+/// How long the world is left alone before the final check.
 const SETTLE: Duration = Duration::from_secs(20);
 
-/// Something that happens at a time.
+/// A scheduled event.
 #[derive(Debug)]
 pub(crate) enum Event {
     /// A node's next turn.
-    Turn { host: usize, life: u64 },
+    Turn { host: usize, incarnation: u64 },
     /// A node's log write is finished.
-    Synced { host: usize, life: u64 },
+    Synced { host: usize, incarnation: u64 },
     /// A piece of a node's background work is finished.
-    Worked { host: usize, life: u64 },
+    Worked { host: usize, incarnation: u64 },
     /// A node's deadline.
-    Deadline { host: usize, life: u64 },
+    Deadline { host: usize, incarnation: u64 },
     /// A packet arrives.
     Arrive(Packet),
     /// A client asks.
@@ -51,7 +51,7 @@ pub(crate) enum Event {
     /// A crashed node starts again.
     Start { host: usize },
     /// A stopped node goes on.
-    Resume { host: usize, life: u64 },
+    Resume { host: usize, incarnation: u64 },
     /// Links are looked after, maintenance runs.
     Tick,
     /// The next fault.
@@ -59,21 +59,21 @@ pub(crate) enum Event {
     /// The second half of a fault: a machine loses power, or all do.
     PowerCut { host: Option<usize> },
     /// The second half of a fault: a node that was to leave ends.
-    Stop { host: usize, life: u64 },
+    Stop { host: usize, incarnation: u64 },
     /// All faults end.
     Heal,
-    /// The last look at everything.
+    /// The final check at everything.
     Look,
-    /// The last look at a key.
+    /// The final check at a key.
     LookAt { key: usize },
-    /// The last write to an object of the strong keyspace, or the last look at it; again, if the
+    /// The last write to an object of the strong keyspace, or the final check at it; again, if the
     /// one before it failed.
     LookAtStrong { object: usize, write: bool, earlier: usize },
     /// The run ends.
     End,
 }
 
-/// What a run came to.
+/// The result of a run.
 #[derive(Debug)]
 pub struct Outcome {
     /// The violations found, at most one of each property.
@@ -97,10 +97,10 @@ pub struct World {
     pub(crate) network: Network,
     pub(crate) clients: Clients,
     pub(crate) strong: Strong,
-    pub(crate) chance: Chance,
+    pub(crate) rng: Rng,
     pub(crate) nemesis: Nemesis,
     pub(crate) trace: Trace,
-    floors: Floors,
+    horizons: Horizons,
     events: BTreeMap<(Mono, u64), Event>,
     scheduled: u64,
     healed: Option<Mono>,
@@ -119,16 +119,16 @@ impl World {
     /// # Errors
     /// The settings do not make a layout.
     pub fn new(seed: u64, settings: Settings, trace: Trace) -> anyhow::Result<World> {
-        let mut chance = Chance::new(seed);
+        let mut rng = Rng::new(seed);
         let ids: Vec<NodeId> = (1..=settings.nodes).filter_map(NodeId::new).collect();
-        let hosts = ids.iter().map(|&id| Host::new(id, &settings, chance.fork())).collect();
-        let network = Network::new(&ids, chance.fork());
+        let hosts = ids.iter().map(|&id| Host::new(id, &settings, rng.fork())).collect();
+        let network = Network::new(&ids, rng.fork());
         let layout = Arc::new(layout(&settings, &ids)?);
         let begin = Mono(1_000_000);
         let end = begin + settings.duration;
-        let clients = Clients::new(&settings, end, Arc::clone(&layout), chance.fork());
-        let nemesis = Nemesis::new(chance.fork());
-        let strong = Strong::new(&settings, chance.fork());
+        let clients = Clients::new(&settings, end, Arc::clone(&layout), rng.fork());
+        let nemesis = Nemesis::new(rng.fork());
+        let strong = Strong::new(&settings, rng.fork());
         Ok(World {
             settings,
             layout,
@@ -137,10 +137,10 @@ impl World {
             network,
             clients,
             strong,
-            chance,
+            rng,
             nemesis,
             trace,
-            floors: Floors::default(),
+            horizons: Horizons::default(),
             events: BTreeMap::new(),
             scheduled: 0,
             healed: None,
@@ -182,7 +182,7 @@ impl World {
         !self.ended
     }
 
-    /// Ends all faults after some microseconds, takes the last look, and checks what the clients saw.
+    /// Ends all faults after some microseconds, takes the final check, and checks what the clients saw.
     pub(crate) fn finish(mut self, after: u64) -> Outcome {
         self.after(after, Event::Heal);
         while self.step() {}
@@ -192,7 +192,7 @@ impl World {
     fn judge(mut self) -> Outcome {
         self.watch_clocks();
         let gc_lag = self.settings.shard.leaderless.gc_lag;
-        let circumstances = Circumstances {
+        let circumstances = RunFacts {
             healed: self.healed.unwrap_or(self.now),
             disks_kept: !self.nemesis.touched_disks(),
             epoch_ms: EPOCH_MS,
@@ -230,19 +230,19 @@ impl World {
 
     fn happen(&mut self, event: Event) {
         match event {
-            Event::Turn { host, life } => self.turn(host, life),
-            Event::Synced { host, life } => self.synced(host, life),
-            Event::Worked { host, life } => self.worked(host, life),
-            Event::Deadline { host, life } => self.deadline(host, life),
+            Event::Turn { host, incarnation } => self.turn(host, incarnation),
+            Event::Synced { host, incarnation } => self.synced(host, incarnation),
+            Event::Worked { host, incarnation } => self.worked(host, incarnation),
+            Event::Deadline { host, incarnation } => self.deadline(host, incarnation),
             Event::Arrive(packet) => self.arrive(packet),
             Event::Ask { client } => self.ask(client),
             Event::AskStrong { client } => self.ask_strong(client),
             Event::Start { host } => self.start(host),
-            Event::Resume { host, life } => self.resume(host, life),
+            Event::Resume { host, incarnation } => self.resume(host, incarnation),
             Event::Tick => self.tick(),
             Event::Fault => self.next_fault(),
             Event::PowerCut { host } => self.cut_power(host),
-            Event::Stop { host, life } => self.stop(host, life),
+            Event::Stop { host, incarnation } => self.stop(host, incarnation),
             Event::Heal => self.heal(),
             Event::Look => self.look(),
             Event::LookAt { key } => self.look_at(key),
@@ -261,9 +261,9 @@ impl World {
         self.hosts.iter().position(|host| host.id == id).unwrap_or(usize::MAX)
     }
 
-    /// The host, if it runs that life.
-    fn alive(&mut self, host: usize, life: u64) -> Option<&mut Host> {
-        self.host(host).filter(|host| host.life == life && host.node.is_some())
+    /// The host, if it runs that incarnation.
+    fn alive(&mut self, host: usize, incarnation: u64) -> Option<&mut Host> {
+        self.host(host).filter(|host| host.incarnation == incarnation && host.node.is_some())
     }
 
     /// The host that a client asks next; nothing if its node is down, or the run is over.
@@ -271,10 +271,10 @@ impl World {
         if self.healed.is_some() {
             return None;
         }
-        let host = self.chance.index(self.hosts.len());
+        let host = self.rng.index(self.hosts.len());
         let up = self.hosts.get(host).is_some_and(|host| host.node.is_some());
         if !up {
-            let wait = self.chance.between(1_000, 50_000);
+            let wait = self.rng.between(1_000, 50_000);
             self.after(wait, again);
         }
         up.then_some(host)
@@ -313,7 +313,7 @@ impl World {
             self.tick_node(host);
         }
         self.look_at_nodes();
-        self.watch_floors();
+        self.watch_horizons();
         self.after(TICK, Event::Tick);
     }
 
@@ -323,7 +323,7 @@ impl World {
         self.clock_error_ms = errors.fold(self.clock_error_ms, u64::max);
     }
 
-    /// Ends all faults; the last look comes when everything has settled.
+    /// Ends all faults; the final check comes when everything has settled.
     fn heal(&mut self) {
         self.network.heal();
         for host in 0..self.hosts.len() {

@@ -1,4 +1,4 @@
-//! Every scenario is clean, and is not without the rule that it is about.
+//! Every scenario passes, and fails under its mutation.
 
 use clap::ValueEnum as _;
 use kvorum_sim::scenarios::Scenario;

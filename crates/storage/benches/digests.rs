@@ -1,5 +1,4 @@
-//! What it costs to maintain the sums that replicas compare: the CPU time of a put, with and
-//! without.
+//! Benchmark of the CPU time of a put with and without digest maintenance.
 //!
 //! Two stores on disks in memory take the same records in turns, a small portion each, so that
 //! whatever else the machine does falls on both. One of them hashes. Prints one line per kind of

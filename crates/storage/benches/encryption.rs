@@ -1,5 +1,5 @@
-//! What encryption costs: the CPU time of puts with all that follows from them, and of reads, with
-//! and without.
+//! Benchmark of the CPU time of puts, including follow-up work, and reads, with and without
+//! encryption.
 //!
 //! Two stores on disks in memory take the same work in turns, a small portion each, so that whatever
 //! else the machine does falls on both. Prints one line per kind of work, separated by tabs: its

@@ -1,8 +1,8 @@
 //! A store under load: small keys are put at full speed, then replaced at full speed for a while.
 //! Checkpoints, compaction and new segments go on meanwhile, on a thread of their own as in a node.
-//! In the end the store is opened anew, as after a crash.
+//! In the end the store is opened again, as after a crash.
 //!
-//! Its arguments are numbers of keys. Prints one line per number, separated by tabs; [`Figures`]
+//! Its arguments are numbers of keys. Prints one line per number, separated by tabs; [`Measurements`]
 //! has their order. `cargo xtask bench store` makes a section of the page of benchmarks of it.
 
 use std::error::Error;
@@ -32,7 +32,7 @@ const CASE: &str = "LOAD_KEYS";
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
 /// What is measured of one number of keys.
-struct Figures {
+struct Measurements {
     /// New keys per second.
     put: f64,
     /// Keys per second whose value was replaced.
@@ -143,10 +143,10 @@ fn memory() -> Outcome<f64> {
     Ok(kib * 1024.0)
 }
 
-/// How many bytes were written to the disk that a folder is on, by whomever. What the system says of this
+/// How many bytes were written to the disk that a directory is on, by whomever. What the system says of this
 /// process alone counts whole runs of pages of which a few were written.
-fn written(folder: &Path) -> Outcome<f64> {
-    let device = rustix::fs::stat(folder)?.st_dev;
+fn written(directory: &Path) -> Outcome<f64> {
+    let device = rustix::fs::stat(directory)?.st_dev;
     let numbers = [major(device), minor(device)].map(|number| number.to_string());
     let disks = fs::read_to_string("/proc/diskstats")?;
     let mut disks = disks.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
@@ -157,11 +157,11 @@ fn written(folder: &Path) -> Outcome<f64> {
     Ok(sectors * 512.0)
 }
 
-fn measure(keys: u64) -> Outcome<Figures> {
-    let folder = tempfile::tempdir()?;
+fn measure(keys: u64) -> Outcome<Measurements> {
+    let directory = tempfile::tempdir()?;
     let options = Options { index_limit_bytes: keys * 200, ..Options::default() };
     let open = |n| -> Outcome<Store> {
-        let disk = Arc::new(RealDisk::open(folder.path())?);
+        let disk = Arc::new(RealDisk::open(directory.path())?);
         Ok(Store::open(disk, options.clone(), Seed { bytes: [n; 32] })?.0)
     };
     let mut rig = Rig::new(open(1)?, keys);
@@ -169,11 +169,11 @@ fn measure(keys: u64) -> Outcome<Figures> {
     let memory = memory()? / keys as f64;
 
     (rig.turns, rig.most_disk) = (Vec::new(), 0);
-    let before = written(folder.path())?;
-    // Enough that a store of one million keys is written anew many times.
+    let before = written(directory.path())?;
+    // Enough that a store of one million keys is written again many times.
     let count = (keys / 2).max(20_000_000);
     let replaced = rig.put(keys, count)?;
-    let bytes = written(folder.path())? - before;
+    let bytes = written(directory.path())? - before;
     let live = rig.store.stats().live_bytes as f64;
     let record = live / keys as f64;
     let Rig { store, mut turns, most_disk, most_replay, .. } = rig;
@@ -189,7 +189,7 @@ fn measure(keys: u64) -> Outcome<Figures> {
     if store.stats().keys != keys {
         return Err("keys are missing".into());
     }
-    Ok(Figures {
+    Ok(Measurements {
         put,
         replaced,
         memory,

@@ -1,7 +1,7 @@
-//! Checkpoints: what they say, and their bytes.
+//! Index checkpoints.
 //!
-//! A checkpoint is a list of blocks, each an exact copy of the index for a range of slots at an
-//! LSN of its own, and a footer that tells how many there must be.
+//! A checkpoint is a list of blocks, each an exact copy of the index for a range of slots at an LSN
+//! of its own, and a footer with the block count.
 
 mod format;
 
@@ -13,16 +13,16 @@ use kvorum_core::{Hlc, KeyspaceId, Lsn, Slot};
 
 use crate::disk::DiskFile;
 use crate::encryption::{KeyId, Keyring};
-use crate::index::{Index, MemoryIndex, Unit};
+use crate::index::{Index, MemoryIndex, SlotId};
 use format::CheckpointReader;
 pub(crate) use format::{BLOCK_TARGET, BlockWriter, FileHeader, Footer, put_entry, take_entry};
 
-/// Where recovery begins: the newest checkpoint, the table of an engine, or nothing.
+/// The starting point of recovery: the newest checkpoint, an engine's table, or an empty index.
 #[derive(Debug, Default)]
 pub(crate) struct Base {
     pub(crate) index: Index,
     /// The first unit of each block, and the LSN up to which it is in the index. Sorted.
-    pub(crate) ranges: Vec<(Unit, Lsn)>,
+    pub(crate) ranges: Vec<(SlotId, Lsn)>,
     pub(crate) highest: Hlc,
     pub(crate) store_id: Option<u128>,
     /// The start number of the process that wrote it.
@@ -35,7 +35,7 @@ pub(crate) struct Base {
     pub(crate) key: KeyId,
 }
 
-/// Where a segment ended.
+/// The end position of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentEnd {
     pub(crate) end: u32,
@@ -99,7 +99,7 @@ fn read(
     file: Arc<dyn DiskFile>,
     number: u64,
     keyring: &Keyring,
-    mut block: impl FnMut(Unit, Lsn, format::Entries<'_>) -> Option<()>,
+    mut block: impl FnMut(SlotId, Lsn, format::Entries<'_>) -> Option<()>,
 ) -> io::Result<Option<(FileHeader, Footer)>> {
     let Some(mut reader) = CheckpointReader::open(file, number, keyring)? else { return Ok(None) };
     let mut blocks = 0;

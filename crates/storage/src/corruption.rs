@@ -1,8 +1,8 @@
-//! The verdict that something durable is missing from a store.
+//! The corruption marker: a persistent record that the store has lost durable data.
 
 use kvorum_core::Lsn;
 
-/// What was found corrupted.
+/// The kind of corruption found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
     /// Frames that were durable do not verify.
@@ -44,9 +44,9 @@ impl Cause {
     }
 }
 
-/// The store has lost durable records: keys may be absent or older than they should be until
-/// everything was copied from other nodes. The verdict stands across restarts until
-/// [`Store::rebuilt`](crate::Store::rebuilt) is durable.
+/// The store has lost durable records: keys may be missing or stale until it is rebuilt from other
+/// nodes. The marker persists across restarts until [`Store::rebuilt`](crate::Store::rebuilt) is
+/// durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Corruption {
     /// What was found first.
@@ -60,7 +60,7 @@ pub struct Corruption {
 }
 
 impl Corruption {
-    /// Both verdicts in one: the first cause, the range that covers both.
+    /// Both corruption markers in one: the first cause, the range that covers both.
     pub(crate) fn merge(earlier: Option<Corruption>, later: Corruption) -> Corruption {
         match earlier {
             None => later,

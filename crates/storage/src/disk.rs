@@ -1,4 +1,4 @@
-//! The few things a store asks of a disk, so that it runs on a real, a memory and a simulated one.
+//! The disk abstraction, with real, in-memory and simulated implementations.
 
 mod memory;
 mod real;
@@ -105,7 +105,7 @@ pub trait DiskFile: Send + Sync {
     fn drop_cache(&self);
 }
 
-/// The directory belongs to this process until this is dropped.
+/// An exclusive lock on the directory; released on drop.
 pub struct DirectoryLock(#[allow(dead_code)] Box<dyn Any + Send + Sync>);
 
 impl DirectoryLock {
@@ -123,7 +123,7 @@ impl fmt::Debug for DirectoryLock {
 
 /// The file ended before the bytes that were asked for.
 fn end_of_file() -> io::Error {
-    io::Error::new(io::ErrorKind::UnexpectedEof, "the file ends before the bytes asked for")
+    io::Error::new(io::ErrorKind::UnexpectedEof, "unexpected end of file")
 }
 
 /// A file that does not exist.

@@ -1,16 +1,16 @@
 //! Encryption at rest: every block of the log and of a checkpoint is encrypted by itself.
 //!
-//! A *master key* of the operator wraps the *data keys* in the file `keyring`. From a data key and
-//! the header of a file, which names the file's epoch, comes a key that encrypts this one life of
-//! this one file; the nonce of a block is its place. No block is written twice in one life, so no
-//! nonce is used twice with a key.
+//! The operator's *master key* wraps the *data keys* in the file `keyring`. Each incarnation of a
+//! file has its own key, derived from a data key and the file header, which contains the epoch. A
+//! block's nonce is its position. No block is written twice in one incarnation, so no nonce is
+//! reused with a key.
 //!
-//! A block of 4096 bytes on the disk holds 4080 of the log and a tag. The rest of the store counts
-//! in bytes of the log and knows of all this only how long a block is ([`Life::block`]).
+//! A 4096-byte disk block holds 4080 bytes of log and an authentication tag. The rest of the store
+//! uses logical offsets and only needs the payload size ([`Incarnation::block`]).
 
 mod blocks;
+mod incarnation;
 mod keyring;
-mod life;
 mod master;
 
 use std::fmt;
@@ -19,11 +19,11 @@ use aws_lc_rs::hkdf::{HKDF_SHA256, KeyType, Salt};
 use zeroize::Zeroizing;
 
 pub(crate) use blocks::{BlockFile, Blocks};
-pub(crate) use keyring::{KEYRING, Keyring, UNFINISHED_KEYRING, Unusable};
-pub(crate) use life::Life;
+pub(crate) use incarnation::Incarnation;
+pub(crate) use keyring::{KEYRING, Keyring, KeyringError, UNFINISHED_KEYRING};
 pub use master::MasterKey;
 
-/// Names a key: a number that follows from the key and tells nothing of it.
+/// A key id, derived from the key without revealing it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeyId(pub(crate) u64);
 
@@ -45,7 +45,7 @@ impl fmt::Display for KeyId {
     }
 }
 
-/// A key; overwritten when it is dropped.
+/// Key material; zeroed on drop.
 pub(crate) type Secret = Zeroizing<[u8; 32]>;
 
 /// Derives `N` bytes from a secret, others for each purpose (HKDF-SHA256, RFC 5869).

@@ -1,7 +1,7 @@
-//! Engines: ordered tables on the disk that can hold the index when memory cannot.
+//! The engine interface: an ordered on-disk table for an index that exceeds memory.
 //!
-//! The log remains the only place of values, and of what is durable: an engine is a checkpoint that
-//! can be asked for one key. So little is wanted of it that any transactional store will do.
+//! Values and durability remain the log's job: an engine is a checkpoint that supports point
+//! lookups. Any transactional store can implement it.
 
 use std::fmt;
 use std::io;
@@ -10,14 +10,14 @@ use std::sync::Arc;
 
 use crate::disk::Disk;
 
-/// What a row is shown to: its key and its value. It must not call the engine.
+/// A callback that receives a row's key and value. It must not call the engine.
 pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
 /// One ordered table of byte strings. Reads on one thread may overlap a transaction on another;
 /// there is one transaction at a time.
 ///
 /// An error of the kind [`io::ErrorKind::InvalidData`] says that the table is corrupted: it is made
-/// anew from the log, or from other nodes. After any other error of a transaction it is tried
+/// again from the log, or from other nodes. After any other error of a transaction it is tried
 /// again.
 pub trait Engine: Send + Sync {
     /// Shows all rows whose keys are greater than `after`, in their order, until told to break: all
@@ -40,7 +40,8 @@ pub trait Engine: Send + Sync {
     fn bytes(&self) -> u64;
 }
 
-/// What asks for the changes of a transaction. It may read the engine, which is as it was before.
+/// A callback that supplies a transaction's changes. It may read the engine and sees the state
+/// before the transaction.
 pub type Fill<'a> = dyn FnMut(&mut dyn Batch) -> io::Result<()> + 'a;
 
 /// The changes of one transaction, in the order of their keys, each of which comes once.
@@ -58,9 +59,9 @@ pub trait Batch {
     fn remove(&mut self, key: &[u8]) -> io::Result<()>;
 }
 
-/// How an engine is opened: what [`Options::engine`](crate::Options::engine) holds.
+/// An engine factory, set in [`Options::engine`](crate::Options::engine).
 pub trait OpenEngine: fmt::Debug + Send + Sync {
-    /// Which engine it is.
+    /// The kind of engine.
     fn kind(&self) -> EngineKind;
 
     /// Opens the table of a store; `anew` forgets what it holds, and whatever is wrong with it. The
@@ -72,7 +73,7 @@ pub trait OpenEngine: fmt::Debug + Send + Sync {
     fn open(&self, disk: &Arc<dyn Disk>, anew: bool) -> io::Result<Arc<dyn Engine>>;
 }
 
-/// Where the index of a store is. It is chosen at the store's birth.
+/// The kind of index, fixed when the store is created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum EngineKind {
     /// In memory; the log is all there is on the disk.
@@ -125,7 +126,7 @@ impl fmt::Display for EngineKind {
 
 /// What is read of a table is not what was written.
 pub(crate) fn corrupted(what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("{what} does not verify"))
+    io::Error::new(io::ErrorKind::InvalidData, format!("{what} is corrupt"))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What can go wrong when a store is opened or written; every text is one sentence for a person.
+//! Errors from opening or writing a store.
 
 use std::io;
 
@@ -7,7 +7,7 @@ use kvorum_core::format::UnknownFormat;
 use crate::EngineKind;
 use crate::encryption::KeyId;
 
-/// Why a store could not be opened. Nothing was changed that a later attempt would miss.
+/// A failure to open a store. It is safe to try again.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// Another process has the directory.
@@ -20,7 +20,7 @@ pub enum OpenError {
     #[error("{0}; the data is unchanged: run the release that wrote it, or a later one")]
     Format(#[from] UnknownFormat),
     /// Not even the segment that every start needs fits on the disk.
-    #[error("the disk has no room for a segment of {needed} bytes, which every start needs")]
+    #[error("not enough disk space for a segment of {needed} bytes, which every start needs")]
     NoSpace {
         /// How many bytes must be free.
         needed: u64,
@@ -33,14 +33,14 @@ pub enum OpenError {
     },
     /// The keyring is not whole or does not belong to the other files.
     #[error(
-        "{0}; restore the file from a copy, or start the node with an empty folder and let it be \
+        "{0}; restore the file from a backup, or start the node with an empty directory and let it be \
          rebuilt from the others"
     )]
     Keyring(String),
-    /// The store was born with another engine.
+    /// The store was created with another engine.
     #[error(
         "the data directory was made with the engine {found} and cannot be opened with {wanted}; set \
-         the engine to {found}, or start with an empty directory and let the node be copied from the \
+         the engine to {found}, or start with an empty directory and let the node be rebuilt from the \
          others"
     )]
     OtherEngine {
@@ -78,10 +78,10 @@ impl OpenError {
     }
 }
 
-/// The log could not be written or synced. What is on the disk is unknown, so the process must
-/// end; a later start finds out. Syncing again would prove nothing.
+/// A log write or fsync failed. The disk state is unknown and retrying the fsync would prove
+/// nothing, so the process must exit and recover at the next start.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot {doing} the log: {source}; the process must end")]
+#[error("cannot {doing} the log: {source}; the process must exit")]
 pub struct Fatal {
     /// What was attempted.
     pub doing: &'static str,

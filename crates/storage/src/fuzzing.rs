@@ -1,4 +1,4 @@
-//! What the fuzz targets check of this crate (`fuzz/README.md`); tests repeat it with their corpora.
+//! Fuzz target bodies (`fuzz/README.md`); tests replay the corpora through them.
 
 mod disk;
 mod formats;

@@ -1,6 +1,6 @@
-//! The ordered index: where each key's newest record lies, and all of it but the value.
+//! The ordered index: maps each key to the log address and header of its newest record.
 //!
-//! All of it is in memory, or it is in the table of an engine but for what has changed.
+//! It is either fully in memory, or in an engine's table with recent changes in memory.
 
 mod check;
 mod digests;
@@ -29,7 +29,7 @@ pub(crate) use slot::SlotIndex;
 pub(crate) use table::{Frozen, Head, Search, TABLE_FORMAT, Table, UNFINISHED};
 
 /// A slot of a keyspace.
-pub(crate) type Unit = (KeyspaceId, Slot);
+pub(crate) type SlotId = (KeyspaceId, Slot);
 
 /// All keys of a store.
 #[derive(Debug)]
@@ -132,7 +132,7 @@ impl Index {
         }
     }
 
-    /// While a table is made anew: writes what has gathered, if it takes as much memory as this.
+    /// While a table is made again: writes what has gathered, if it takes as much memory as this.
     pub(crate) fn relieve(&mut self, most: u64) {
         if let Index::Table(table) = self
             && table.bytes() >= most
@@ -223,7 +223,7 @@ impl Index {
     /// Hashes the next piece. Returns how many keys that were, and the slot if its sums were found
     /// wrong; they are right now. A slot of several pieces that changes meanwhile is left to the
     /// next pass.
-    pub(crate) fn check(&mut self, check: &mut Check) -> (usize, Option<Unit>) {
+    pub(crate) fn check(&mut self, check: &mut Check) -> (usize, Option<SlotId>) {
         match self {
             Index::Memory(index) => check::step(index, check),
             Index::Table(table) => check::step(&mut **table, check),

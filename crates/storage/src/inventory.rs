@@ -1,13 +1,13 @@
-//! What files a data directory holds, and whether they are one store.
+//! Lists the files of a data directory and checks that they belong to one store.
 
 use std::collections::BTreeMap;
 
 use crate::checkpoint::FileHeader;
 use crate::disk::Disk;
-use crate::encryption::{BlockFile, KEYRING, Keyring, Life, UNFINISHED_KEYRING};
+use crate::encryption::{BlockFile, Incarnation, KEYRING, Keyring, UNFINISHED_KEYRING};
 use crate::engine::EngineKind;
 use crate::error::OpenError;
-use crate::log::segment::{self, NotAHeader, Segment, SegmentHeader};
+use crate::log::segment::{self, HeaderError, Segment, SegmentHeader};
 
 const CHECKPOINT: &str = "checkpoint-";
 /// The file that a checkpoint is written to before it is complete.
@@ -33,13 +33,13 @@ pub(crate) fn checkpoint_number(file: &str) -> Option<u64> {
 pub(crate) struct Found {
     pub(crate) file: BlockFile,
     pub(crate) header: SegmentHeader,
-    pub(crate) life: Life,
+    pub(crate) incarnation: Incarnation,
 }
 
 impl Found {
     /// The segment, without an account of what it holds.
     pub(crate) fn segment(&self) -> Segment {
-        Segment::new(self.header, self.life.clone(), Some(self.file.clone()))
+        Segment::new(self.header, self.incarnation.clone(), Some(self.file.clone()))
     }
 }
 
@@ -112,18 +112,19 @@ impl Inventory {
         let file = disk.open(name).map_err(OpenError::io(format!("open {name}")))?;
         let header = SegmentHeader::read(&*file).map_err(OpenError::io(format!("read {name}")))?;
         match header {
-            Err(NotAHeader::Format(unknown)) => return Err(unknown.into()),
+            Err(HeaderError::Format(unknown)) => return Err(unknown.into()),
             Ok(header) if header.number == number => {
                 if *self.store_id.get_or_insert(header.store_id) != header.store_id {
                     let text = format!("{name} belongs to another store than the segments before");
                     return Err(OpenError::Foreign(text));
                 }
-                let Some(life) = header.life(keyring) else {
+                let Some(incarnation) = header.incarnation(keyring) else {
                     return Err(OpenError::missing_key(name, header.key));
                 };
-                let file = life.of(file).map_err(OpenError::io(format!("decrypt {name}")))?;
+                let file =
+                    incarnation.of(file).map_err(OpenError::io(format!("decrypt {name}")))?;
                 self.engine.get_or_insert(header.engine);
-                self.segments.insert(number, Found { file, header, life });
+                self.segments.insert(number, Found { file, header, incarnation });
             }
             _ => self.broken.push(number),
         }
@@ -134,7 +135,7 @@ impl Inventory {
         let no_log = self.segments.is_empty() && self.checkpoints.is_empty();
         if let Some(number) = self.broken.first().filter(|_| no_log) {
             let name = segment::name(*number);
-            return Err(OpenError::Foreign(format!("no segment can be read, {name} for one")));
+            return Err(OpenError::Foreign(format!("no segment can be read, including {name}")));
         }
         match stranger.filter(|_| no_log && self.next_spare == 0) {
             Some(name) => Err(OpenError::Foreign(format!("it contains {name}"))),

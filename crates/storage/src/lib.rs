@@ -1,5 +1,5 @@
-//! The log is the store: one log per node carries durability, data and everything else a node
-//! must remember; memory holds an ordered index of where each key's newest record lies.
+//! A log-structured store. One log per node is both the write-ahead log (WAL) and the home of all
+//! data and metadata. An ordered index maps each key to its newest record.
 //!
 //! A turn of the node: the shard puts records ([`kvorum_core::Store`]), the driver seals them into
 //! one frame ([`Store::seal`]), runs the [`SyncJob`] (inline, on a thread, or with a simulated
@@ -43,26 +43,24 @@
 //! # }
 //! ```
 //!
-//! Where memory does not hold the index, the table of an [`Engine`] does ([`Options::engine`]); the
-//! log is the same.
+//! An index that exceeds memory goes into an [`Engine`] ([`Options::engine`]); the log is the same.
 //!
-//! What it is not: it knows no version rules (the caller compares), no replication, no clock, no
-//! random numbers, no threads. Everything the disk does goes through [`Disk`], so the same code
-//! runs on a real disk and on [`SimDisk`].
+//! This crate has no version rules (the caller compares), no replication, no clock, no random
+//! numbers, no threads. All I/O goes through [`Disk`], so the same code runs on a real disk and on
+//! [`SimDisk`].
 //!
 //! **Invariants**
-//! - No block of a segment is written twice in one life of the segment; every life has a new epoch
-//!   that seeds all checksums, so nothing of an earlier life verifies.
-//! - Recovery trusts only what a later frame proves synced; the rest is written again first.
-//! - A segment is free only when the copies of its live records are durable and its newest record
-//!   lies below the newest checkpoint.
-//! - Whether blocks are encrypted changes their length and nothing else; a nonce is a block's place
-//!   in one life of a file, which has a key of its own.
-//! - Bytes that fail their checksum are an error or a repair, never an absent key.
-//! - With an engine, nothing that a turn has read may leave the node before [`Store::check_reads`]
-//!   has said that the index could be read.
-//! - From [`Store::seed_digests`] on, the sums that replicas compare are what hashing the index
-//!   anew would come to; scrub hashes it anew to make sure.
+//! - No block is written twice in one incarnation of a segment. Each incarnation has a new epoch
+//!   that seeds all checksums, so stale data never verifies.
+//! - Recovery trusts only frames that a later frame proves synced; it rewrites the rest first.
+//! - A segment is freed only when its relocated records are durable and its newest record is
+//!   covered by the newest checkpoint.
+//! - Encryption changes only the payload size of a block. The nonce is the block's position in a
+//!   file incarnation, which has its own key.
+//! - A checksum failure causes an error or a repair, never an absent key.
+//! - With an engine, no read result may leave the node before [`Store::check_reads`] succeeds.
+//! - After [`Store::seed_digests`], the digests equal a full rehash of the index; scrub verifies
+//!   this.
 //!
 //! The layout of every file is in `docs/formats.md`, the reasons in
 //! `docs/design/0001-the-log-is-the-store.md` and `docs/design/0013-the-index-on-disk.md`.

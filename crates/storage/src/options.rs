@@ -1,4 +1,4 @@
-//! What can be configured, and which configurations make sense.
+//! Storage options and their validation.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::log::{BLOCK, RECORD_HEADER};
 /// See [`Options::check_format`].
 pub(crate) type CheckFormat = fn(KeyspaceId, &[u8], &[u8]) -> Result<(), UnknownFormat>;
 
-/// How a store is laid out and limited.
+/// The layout settings and limits of a store.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Length of a segment file in bytes, a multiple of 4096, 64 KiB to 1 GiB. A turn's frame
@@ -25,7 +25,7 @@ pub struct Options {
     /// How much memory the index may take before new keys are refused, in bytes; with an engine,
     /// what has changed in it since the last transaction.
     pub index_limit_bytes: u64,
-    /// The engine that holds the index; nothing for memory. A store keeps the one it was born with.
+    /// The index engine; `None` for memory. It is fixed when the store is created.
     pub engine: Option<Arc<dyn OpenEngine>>,
     /// How much disk space all files together may take, in bytes; zero for what the disk has.
     pub max_disk_bytes: u64,
@@ -110,7 +110,7 @@ impl Options {
         Ok(())
     }
 
-    /// Where the index is.
+    /// The kind of index.
     #[must_use]
     pub fn engine_kind(&self) -> EngineKind {
         self.engine.as_ref().map_or(EngineKind::Log, |engine| engine.kind())
@@ -157,14 +157,15 @@ pub enum Mutation {
     SkipSync,
     /// A new segment's name is not synced before its first frame.
     SkipDirectorySync,
-    /// Every life of every segment has the same epoch, so frames of former lives verify.
+    /// Every incarnation of every segment has the same epoch, so frames of former incarnations
+    /// verify.
     ConstantEpoch,
     /// Recovery counts the last frame as durable because it could be read.
     TrustUnproved,
     /// Recovery takes every hole of the last segment for a torn tail.
     HolesAreTails,
-    /// Recovery forgets an earlier verdict.
-    ForgetVerdict,
+    /// Recovery forgets an earlier corruption marker.
+    ForgetMarker,
     /// Every start uses the same start number.
     RepeatStart,
     /// A segment is freed before the copies of its records are durable.
@@ -193,8 +194,8 @@ pub enum Mutation {
     ReadBackCache,
     /// A checkpoint that scrub finds corrupted is left as it is.
     KeepBadCheckpoint,
-    /// The verdict is voided while the log that a start replays is still corrupted.
-    VoidVerdictEarly,
+    /// The corruption marker is voided while the log that a start replays is still corrupted.
+    VoidMarkerEarly,
     /// A commit begins in a frame that has no room for all of it.
     CommitInPart,
     /// Replay does not remove what was removed.
@@ -220,7 +221,7 @@ impl Mutation {
         Mutation::ConstantEpoch,
         Mutation::TrustUnproved,
         Mutation::HolesAreTails,
-        Mutation::ForgetVerdict,
+        Mutation::ForgetMarker,
         Mutation::RepeatStart,
         Mutation::FreeBeforeCopies,
         Mutation::FreeAboveCheckpoint,
@@ -235,7 +236,7 @@ impl Mutation {
         Mutation::NoRoomForDeletes,
         Mutation::ReadBackCache,
         Mutation::KeepBadCheckpoint,
-        Mutation::VoidVerdictEarly,
+        Mutation::VoidMarkerEarly,
         Mutation::CommitInPart,
         Mutation::ForgetRemovals,
         Mutation::FreeBeforeRemovals,

@@ -1,10 +1,10 @@
-//! Finding the end of the log and replaying it: what is trusted, what is corruption, what is a tail.
+//! Crash recovery: finds the end of the log, replays it and distinguishes a torn tail from
+//! corruption.
 //!
-//! The log is a chain: the first frame of every segment names the proved end of the segment
-//! before. The chain is traced from the newest segment back to what the checkpoint covers, and
-//! replayed forward. LSNs are consecutive along it, so whatever is missing shows as a jump. Only
-//! behind the last proved frame of the newest segment may something be missing without being
-//! corruption: a frame whose sync never returned.
+//! The first frame of each segment records the proven end of the previous one. Recovery follows
+//! this chain back from the newest segment to the checkpoint, then replays forward. LSNs are
+//! consecutive, so missing data shows as a gap. A gap is corruption except after the last proven
+//! frame of the newest segment, where an fsync may not have completed.
 
 mod chain;
 mod versions;
@@ -25,13 +25,13 @@ use crate::log::segment::{self, Segment};
 use crate::options::{Options, lacks};
 use chain::Link;
 
-/// What recovery makes of a data directory.
+/// The state recovered from a data directory.
 pub(crate) struct Recovered {
     pub(crate) index: Index,
     /// The segments that hold a part of the log, with live records counted.
     pub(crate) segments: BTreeMap<u32, Segment>,
-    /// Segments that were never born: they hold nothing.
-    pub(crate) unborn: Vec<u32>,
+    /// Segments that were never initialized and hold nothing.
+    pub(crate) uninitialized: Vec<u32>,
     /// Segments that hold nothing once the new one is durable: they were carried into one.
     pub(crate) carried_over: Vec<u32>,
     /// Where the new segment goes on from.
@@ -42,8 +42,8 @@ pub(crate) struct Recovered {
     pub(crate) carried_count: u32,
     /// The LSN of the next new record.
     pub(crate) next: Lsn,
-    /// The verdict in the log, from an earlier start.
-    pub(crate) verdict: Option<Corruption>,
+    /// The corruption marker in the log, from an earlier start.
+    pub(crate) marker: Option<Corruption>,
     /// What this start found corrupted.
     pub(crate) corruption: Option<Corruption>,
     pub(crate) log_id: Option<u128>,
@@ -80,14 +80,14 @@ pub(crate) fn recover(
     Ok(replay.out)
 }
 
-/// Recovery under way.
+/// The state of log replay.
 struct Replay<'a> {
     inventory: &'a Inventory,
     base: Base,
     options: &'a Options,
     out: Recovered,
-    /// The start that last wrote the verdict down.
-    verdict_start: u32,
+    /// The start that last wrote the corruption marker down.
+    marker_start: u32,
     /// The LSN that the next frame should begin with.
     expected: Option<Lsn>,
     /// The highest LSN of any frame.
@@ -102,14 +102,14 @@ impl<'a> Replay<'a> {
         let out = Recovered {
             index: std::mem::take(&mut base.index),
             segments: BTreeMap::new(),
-            unborn: Vec::new(),
+            uninitialized: Vec::new(),
             carried_over: Vec::new(),
             prev: None,
             carried: Vec::new(),
             carried_first: Lsn(0),
             carried_count: 0,
             next: Lsn(base.max().0 + 1),
-            verdict: None,
+            marker: None,
             corruption: None,
             log_id: None,
             highest: base.highest,
@@ -119,7 +119,7 @@ impl<'a> Replay<'a> {
             base,
             options,
             out,
-            verdict_start: 0,
+            marker_start: 0,
             expected: None,
             seen: Lsn(0),
             last_end: None,
@@ -134,7 +134,7 @@ impl<'a> Replay<'a> {
 
     /// Reads the part of a segment that frames may lie in.
     fn load(&mut self, found: &Found, limit: Option<u32>) -> Result<Blocks, OpenError> {
-        let end = found.header.data_end(&found.life);
+        let end = found.header.data_end(&found.incarnation);
         let end = limit.map_or(end, |limit| end.min(limit as usize));
         let mut blocks = std::mem::take(&mut self.buffer);
         let read =
@@ -148,7 +148,7 @@ impl<'a> Replay<'a> {
     fn segment(&mut self, link: Link) -> Result<(), OpenError> {
         let Some(found) = self.inventory.segments.get(&link.number) else { return Ok(()) };
         let bytes = self.load(found, link.limit)?;
-        let frames = frame::scan(&bytes, &found.life);
+        let frames = frame::scan(&bytes, &found.incarnation);
         self.begin(link.number, frames.first());
         for frame in &frames {
             self.expect(link.number, frame);
@@ -164,7 +164,7 @@ impl<'a> Replay<'a> {
     fn newest(&mut self, link: Link, new: &Segment) -> Result<(), OpenError> {
         let Some(found) = self.inventory.segments.get(&link.number) else { return Ok(()) };
         let bytes = self.load(found, None)?;
-        let mut frames = frame::scan(&bytes, &found.life);
+        let mut frames = frame::scan(&bytes, &found.incarnation);
         let corruption_before = self.out.corruption;
         self.begin(link.number, frames.first());
         self.cut_tail(link.number, &mut frames);
@@ -212,9 +212,9 @@ impl<'a> Replay<'a> {
         }
         // Behind corruption LSNs go on above every one that was seen; such a jump is said here.
         self.expected = Some(frame.summary.first);
-        if !lacks!(self.options, ForgetVerdict) {
-            self.out.verdict = opening.verdict;
-            self.verdict_start = opening.start;
+        if !lacks!(self.options, ForgetMarker) {
+            self.out.marker = opening.marker;
+            self.marker_start = opening.start;
         }
         self.out.log_id = Some(opening.log_id);
     }
@@ -230,8 +230,8 @@ impl<'a> Replay<'a> {
         self.seen = self.seen.max(last);
     }
 
-    /// Records are missing. It is no corruption if the checkpoint has all of them: what the index says
-    /// is right then, and a value that is gone is found corrupt when it is read.
+    /// Records are missing. It is no corruption if the checkpoint has all of them: what the index
+    /// says is right then, and a value that is gone is found corrupt when it is read.
     fn missing(&mut self, number: u32, first: Lsn, last: Lsn) {
         if last > self.base.min() || last < first {
             self.note(Cause::Frames, number, first, last);
@@ -292,7 +292,7 @@ impl<'a> Replay<'a> {
         for (lsn, _, record) in frame.records() {
             let offset = segment::DATA + self.out.carried.len();
             let offset = u32::try_from(offset).unwrap_or(u32::MAX);
-            record.encode(new.life.seed, &mut self.out.carried);
+            record.encode(new.incarnation.seed, &mut self.out.carried);
             self.out.carried_count += 1;
             self.record(lsn, &record, Address { segment: new.header.number, offset });
         }
@@ -305,8 +305,8 @@ impl<'a> Replay<'a> {
         if record.kind == Kind::Removed && lacks!(self.options, ForgetRemovals) {
             return;
         }
-        if record.kind == Kind::Rebuilt && record.tag >= self.verdict_start {
-            self.out.verdict = None;
+        if record.kind == Kind::Rebuilt && record.tag >= self.marker_start {
+            self.out.marker = None;
         }
         if lsn > self.base.covers(record.keyspace, record.slot) {
             let creates = lacks!(self.options, MovedCreates);
@@ -332,7 +332,7 @@ impl<'a> Replay<'a> {
         for (number, found) in &self.inventory.segments {
             let held_nothing = |segments: &[u32]| segments.contains(number);
             if self.out.segments.contains_key(number)
-                || held_nothing(&self.out.unborn)
+                || held_nothing(&self.out.uninitialized)
                 || held_nothing(&self.out.carried_over)
             {
                 continue;

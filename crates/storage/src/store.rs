@@ -1,10 +1,10 @@
-//! The store: one log, one index, and what the driver of a node does with them.
+//! The store: the log, the index and their interface to the node's driver.
 
-mod beginning;
 mod checkpoint;
 mod commit;
 mod compaction;
 mod keys;
+mod load;
 mod maintain;
 mod open;
 mod read;
@@ -41,10 +41,10 @@ pub struct Seed {
     pub bytes: [u8; 32],
 }
 
-/// What was found when a store was opened.
+/// The recovery report from opening a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Recovery {
-    /// Identifies this life of the log: new whenever the store was blank or lost something.
+    /// Identifies this incarnation of the log: new whenever the store was blank or lost something.
     pub log_id: u128,
     /// Counts the starts of this store, from one; durable before anybody sees it.
     pub start: u32,
@@ -67,7 +67,7 @@ pub struct Store {
     store_id: u128,
     log_id: u128,
     start: u32,
-    verdict: Option<Corruption>,
+    marker: Option<Corruption>,
     highest: Hlc,
     index: Index,
     segments: BTreeMap<u32, Segment>,
@@ -80,7 +80,7 @@ pub struct Store {
     lock: Arc<DirectoryLock>,
 }
 
-/// What a store is doing, for operators and metrics.
+/// Store statistics for operators and metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
     /// Bytes of all files: segments, spares, checkpoints.
@@ -124,13 +124,13 @@ pub struct Stats {
 }
 
 impl Store {
-    /// The verdict that stands, if any; see [`Store::rebuilt`].
+    /// The corruption marker that stands, if any; see [`Store::rebuilt`].
     #[must_use]
     pub const fn corruption(&self) -> Option<Corruption> {
-        self.verdict
+        self.marker
     }
 
-    /// What the store is doing now. Asks the disk for its free space.
+    /// Current statistics. Queries the disk for its free space.
     #[must_use]
     pub fn stats(&self) -> Stats {
         let live_bytes = self.segments.values().map(|segment| segment.live_bytes).sum();

@@ -1,4 +1,4 @@
-//! Tests of what a user may do.
+//! Tests of permission checks.
 
 use super::*;
 use crate::{Compare, Condition, Cursor, Executed, Expiry, Identity, PartitionId, ScanLimit, Slot};

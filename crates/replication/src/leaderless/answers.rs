@@ -1,4 +1,4 @@
-//! What the members have answered to a read.
+//! Replica responses to a quorum read.
 
 use bytes::Bytes;
 use kvorum_core::{Header, Hlc, Mono, NodeId, Version};
@@ -6,15 +6,15 @@ use kvorum_core::{Header, Hlc, Mono, NodeId, Version};
 use super::Options;
 use crate::Found;
 
-/// The answers to one read, one seat per member.
+/// The responses to one read, per member.
 #[derive(Debug)]
 pub(super) struct Answers {
-    seats: Vec<(NodeId, Seat)>,
+    seats: Vec<(NodeId, MemberState)>,
 }
 
-/// Where a member stands.
+/// The state of one member in a read.
 #[derive(Debug)]
-pub(super) enum Seat {
+pub(super) enum MemberState {
     /// Not asked yet.
     Free,
     /// Asked at this time; no answer yet.
@@ -25,10 +25,10 @@ pub(super) enum Seat {
     Out,
 }
 
-/// What a member holds.
+/// A member's version of the key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Held {
-    /// Nothing; and whatever there was up to this floor is deleted for good.
+    /// Nothing; and whatever there was up to this GC horizon is deleted for good.
     Nothing(Hlc),
     Header(Header),
     Record(Header, Bytes),
@@ -38,7 +38,7 @@ pub(super) enum Held {
 impl Held {
     fn of(found: Found) -> Option<Held> {
         match found {
-            Found::Absent { floor } => Some(Held::Nothing(floor)),
+            Found::Absent { horizon } => Some(Held::Nothing(horizon)),
             Found::Record(header, value) => Some(Held::Record(header, value)),
             // The header of a tombstone is all there is to it.
             Found::Header(header) if header.tombstone => Some(Held::Record(header, Bytes::new())),
@@ -61,7 +61,7 @@ impl Held {
     /// seen the record and removed it.
     pub(super) fn shows(&self, header: &Header) -> bool {
         match self {
-            Held::Nothing(floor) => header.may_be_purged(*floor),
+            Held::Nothing(horizon) => header.may_be_purged(*horizon),
             Held::Corrupted(_) => false,
             Held::Header(held) | Held::Record(held, _) => held.version >= header.version,
         }
@@ -70,13 +70,16 @@ impl Held {
 
 impl Answers {
     /// The members with their seats, in the order in which they are asked.
-    pub(super) const fn new(seats: Vec<(NodeId, Seat)>) -> Answers {
+    pub(super) const fn new(seats: Vec<(NodeId, MemberState)>) -> Answers {
         Answers { seats }
     }
 
     /// The members not asked yet, in order.
     pub(super) fn free(&self) -> impl Iterator<Item = NodeId> {
-        self.seats.iter().filter(|(_, seat)| matches!(seat, Seat::Free)).map(|&(node, _)| node)
+        self.seats
+            .iter()
+            .filter(|(_, seat)| matches!(seat, MemberState::Free))
+            .map(|&(node, _)| node)
     }
 
     /// How many members have been asked and not answered.
@@ -87,7 +90,7 @@ impl Answers {
     /// The members that have been asked and not answered, and when they were asked.
     pub(super) fn awaited(&self) -> impl Iterator<Item = (NodeId, Mono)> {
         self.seats.iter().filter_map(|(node, seat)| match seat {
-            Seat::Asked(at) => Some((*node, *at)),
+            MemberState::Asked(at) => Some((*node, *at)),
             _ => None,
         })
     }
@@ -95,7 +98,7 @@ impl Answers {
     /// What every member that has answered holds.
     pub(super) fn told(&self) -> impl Iterator<Item = (NodeId, &Held)> {
         self.seats.iter().filter_map(|(node, seat)| match seat {
-            Seat::Told { held, .. } => Some((*node, held)),
+            MemberState::Told { held, .. } => Some((*node, held)),
             _ => None,
         })
     }
@@ -108,7 +111,8 @@ impl Answers {
     /// Whether a member has nothing, and whatever there was for the key up to `version` is deleted
     /// there for good.
     pub(super) fn settled(&self, version: Version) -> bool {
-        let settled = |held: &Held| matches!(held, Held::Nothing(floor) if *floor >= version.hlc);
+        let settled =
+            |held: &Held| matches!(held, Held::Nothing(horizon) if *horizon >= version.hlc);
         self.told().any(|(_, held)| settled(held))
     }
 
@@ -131,7 +135,7 @@ impl Answers {
         let mut fetch = Fetch::Nowhere;
         for (node, seat) in &self.seats {
             match seat {
-                Seat::Told { held: Held::Header(header), fetching }
+                MemberState::Told { held: Held::Header(header), fetching }
                     if header.version == version =>
                 {
                     if *fetching {
@@ -151,8 +155,8 @@ impl Answers {
     pub(super) fn ask(&mut self, node: NodeId, now: Mono) {
         if let Some(seat) = self.seat(node) {
             match seat {
-                Seat::Told { fetching, .. } => *fetching = true,
-                seat => *seat = Seat::Asked(now),
+                MemberState::Told { fetching, .. } => *fetching = true,
+                seat => *seat = MemberState::Asked(now),
             }
         }
     }
@@ -163,11 +167,16 @@ impl Answers {
     pub(super) fn take(&mut self, node: NodeId, found: Found) -> Option<Mono> {
         let seat = self.seat(node)?;
         let asked = match seat {
-            Seat::Asked(at) => Some(*at),
-            Seat::Told { fetching, .. } if *fetching && !matches!(found, Found::Header(_)) => None,
-            Seat::Told { .. } | Seat::Free | Seat::Out => return None,
+            MemberState::Asked(at) => Some(*at),
+            MemberState::Told { fetching, .. }
+                if *fetching && !matches!(found, Found::Header(_)) =>
+            {
+                None
+            }
+            MemberState::Told { .. } | MemberState::Free | MemberState::Out => return None,
         };
-        *seat = Held::of(found).map_or(Seat::Out, |held| Seat::Told { held, fetching: false });
+        *seat = Held::of(found)
+            .map_or(MemberState::Out, |held| MemberState::Told { held, fetching: false });
         asked
     }
 
@@ -176,25 +185,27 @@ impl Answers {
     pub(super) fn lose(&mut self, options: &Options, node: NodeId) {
         let Some(seat) = self.seat(node) else { return };
         match seat {
-            Seat::Free => {}
-            Seat::Told { .. } if options.counts_the_lost() => {}
-            Seat::Asked(_) | Seat::Told { .. } | Seat::Out => *seat = Seat::Out,
+            MemberState::Free => {}
+            MemberState::Told { .. } if options.counts_the_lost() => {}
+            MemberState::Asked(_) | MemberState::Told { .. } | MemberState::Out => {
+                *seat = MemberState::Out;
+            }
         }
     }
 
     /// Forgets what a member told: its value is needed and cannot be had.
     pub(super) fn discard(&mut self, node: NodeId) {
         if let Some(seat) = self.seat(node) {
-            *seat = Seat::Out;
+            *seat = MemberState::Out;
         }
     }
 
-    fn seat(&mut self, node: NodeId) -> Option<&mut Seat> {
+    fn seat(&mut self, node: NodeId) -> Option<&mut MemberState> {
         self.seats.iter_mut().find(|(member, _)| *member == node).map(|(_, seat)| seat)
     }
 }
 
-/// Where the value of a version can be had.
+/// The source of a version's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fetch {
     From(NodeId),

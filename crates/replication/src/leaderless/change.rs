@@ -1,4 +1,4 @@
-//! What a client wants stored, before it is stamped.
+//! A client write before it is assigned a version.
 
 use bytes::Bytes;
 use kvorum_core::{Consistency, Expiry, Hlc, KeyspaceId, Outcome, Record, Slot, Version};
@@ -6,7 +6,7 @@ use kvorum_core::{Consistency, Expiry, Hlc, KeyspaceId, Outcome, Record, Slot, V
 use super::coordinator::{Client, Coordinator};
 use super::write::Write;
 
-/// What a client wants stored.
+/// An unversioned client write.
 pub(super) struct Change {
     pub(super) keyspace: KeyspaceId,
     pub(super) key: Bytes,

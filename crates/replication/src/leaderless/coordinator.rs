@@ -1,11 +1,11 @@
-//! What the coordinators of reads, writes and scans have in common.
+//! State and operations common to the read, write and scan coordinators.
 
 use kvorum_core::{Error, Executed, Mono, NodeId, Outcome, Reply};
 
 use super::Options;
 use crate::{Context, Message, OpId, Ticket};
 
-/// The client an operation works for.
+/// The client request behind an operation.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Client {
     pub(super) ticket: Ticket,
@@ -13,7 +13,7 @@ pub(super) struct Client {
     pub(super) deadline: Mono,
 }
 
-/// Whether an operation goes on.
+/// Whether an operation is still pending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Progress {
     /// More answers are needed.
@@ -24,7 +24,7 @@ pub(super) enum Progress {
     SendAgain,
 }
 
-/// A coordinator while it handles one input of one operation.
+/// The coordinator's context for one input of one operation.
 pub(super) struct Coordinator<'a, 'c> {
     pub(super) options: &'a Options,
     /// The local replica answers nothing now.

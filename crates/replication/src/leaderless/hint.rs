@@ -1,23 +1,23 @@
-//! Hints: which keys a member has missed, and the replay of what is stored under them now.
+//! Hinted handoff: tracks the keys that a member missed and replays their current records.
 //!
-//! The coordinator of a write remembers for every member that has not stored it, or not said so,
-//! *that* the key changed, never to what. So many writes of one key are one hint, a hint weighs
-//! little more than its key, and a replay sends nothing that has been overwritten. When the member
-//! is back, it is sent the record that is stored here then, value or tombstone, as a repair.
+//! For each member that did not acknowledge a write, the coordinator records the key but not the
+//! value. Repeated writes of a key thus share one small hint, and replay never sends an overwritten
+//! value. When the member returns, it receives the current local record, value or tombstone, as a
+//! repair.
 //!
-//! That record is at least as new as the write only if this node's own replica has taken the write.
-//! If it has not, or its copy is corrupted, or the keys of the target are more than may be
-//! remembered, or it is away for too long, then only the slot is remembered, durably (`dirty`):
-//! anti-entropy looks there first. Keys are not durable; what a restart forgets, anti-entropy finds.
+//! That record is at least as new as the write only if the local replica accepted the write. If it
+//! did not, or its record is corrupt, or the target exceeds the hint limits or is down too long,
+//! the slot is durably marked instead (`dirty`) and anti-entropy checks it first. Hinted keys are
+//! volatile; anti-entropy repairs those lost in a restart.
 //!
-//! A member that rebuilds is a target as well. It copies everything, but it may have copied this
-//! key from the others before the write arrived there.
+//! A rebuilding member also gets hints: it may have copied the key before the write reached its
+//! sources.
 //!
-//! **Invariant:** a hint is forgotten when the target has said that it holds what was sent, or
-//! something newer, and not before; or when its slot is dirty.
+//! **Invariant:** a hint is dropped only when the target acknowledges that version or a newer one,
+//! or when its slot is dirty.
 //!
-//! **Invariant:** what is remembered for a target in all partitions of the node stays within
-//! `hint_keys` and `hint_bytes`, and what is in flight to it within `hints_in_flight`.
+//! **Invariant:** a target's hints across all partitions of the node stay within `hint_keys` and
+//! `hint_bytes`, and those in flight within `hints_in_flight`.
 
 mod dirty;
 mod target;
@@ -46,7 +46,7 @@ pub(super) struct Missed {
     pub(super) held: bool,
 }
 
-/// What one replica remembers for the other members.
+/// One replica's hints for the other members.
 #[derive(Debug)]
 pub(super) struct Hints {
     /// One per other member, once [`Hints::open`] was called.
@@ -62,7 +62,8 @@ impl Hints {
         Hints { targets: Vec::new(), open: !options.limits.hints, wake: None }
     }
 
-    /// Reads what a former life has left. Must be called before anything else; again does nothing.
+    /// Reads what a former incarnation has left. Must be called before anything else; again does
+    /// nothing.
     pub(super) fn open(&mut self, options: &Options, ctx: &mut Context<'_>) {
         if std::mem::replace(&mut self.open, true) {
             return;

@@ -1,9 +1,9 @@
-//! Leftovers: records that a replica holds although the others have deleted or overwritten them for
-//! good.
+//! Detection of leftovers: stale records that the other replicas have overwritten, or deleted and
+//! purged.
 //!
-//! A replica whose floor lies at T holds, of everything up to T that was ever acknowledged or seen,
-//! the same as the others. So what a replica that lost something still holds up to there, and such a
-//! source does not, would come back from the dead. It goes into quarantine.
+//! A source with GC horizon T agrees with its peers on every record up to T that was ever
+//! acknowledged or read. A record at or below T that a rebuilding replica has and such a source
+//! lacks would resurrect deleted data, so it is quarantined.
 
 use std::collections::BTreeSet;
 
@@ -17,9 +17,9 @@ use crate::{Context, Report};
 /// How much is looked at in one step.
 const LOOK: ScanLimit = ScanLimit { items: 256, bytes: 64 << 10 };
 
-/// A stretch of keys of which a source has told everything it holds.
+/// A key range that a source has listed completely.
 #[derive(Debug)]
-pub(super) struct Stretch {
+pub(super) struct KeyRange {
     pub(super) keyspace: KeyspaceId,
     /// Where to go on.
     pub(super) from: Cursor,
@@ -29,14 +29,14 @@ pub(super) struct Stretch {
     pub(super) held: BTreeSet<(Slot, Bytes)>,
 }
 
-impl Stretch {
-    /// Takes out what lies at or below the floor and is not held by the source, a few records at a
-    /// time. Tells whether the end is reached; what must be durable is noted in `last`.
+impl KeyRange {
+    /// Takes out what lies at or below the GC horizon and is not held by the source, a few records
+    /// at a time. Tells whether the end is reached; what must be durable is noted in `last`.
     pub(super) fn step(
         &mut self,
         options: &Options,
         ctx: &mut Context<'_>,
-        floor: Hlc,
+        horizon: Hlc,
         last: &mut Option<Lsn>,
     ) -> bool {
         let end = *options.slots.end();
@@ -48,10 +48,10 @@ impl Stretch {
                 return true;
             }
             let held = self.held.contains(&(place.slot, place.key.clone()));
-            if held || stored.header.version.hlc > floor || options.keeps_leftovers() {
+            if held || stored.header.version.hlc > horizon || options.keeps_leftovers() {
                 continue;
             }
-            match take_out(options, ctx, self.keyspace, &place, stored, floor) {
+            match take_out(options, ctx, self.keyspace, &place, stored, horizon) {
                 Ok(lsn) => *last = (*last).max(Some(lsn)),
                 // The next turn has another frame.
                 Err(_) => {
@@ -84,12 +84,12 @@ pub(super) fn take_out(
     keyspace: KeyspaceId,
     place: &Cursor,
     stored: Stored,
-    floor: Hlc,
+    horizon: Hlc,
 ) -> Result<Lsn, Refused> {
     let Cursor { slot, key } = place.clone();
     let removal = Change::remove(keyspace, slot, key.clone());
     let header = stored.header;
-    if header.may_be_purged(floor) {
+    if header.may_be_purged(horizon) {
         return ctx.store.commit(&[removal]);
     }
     let value = match ctx.store.value(keyspace, slot, &key) {

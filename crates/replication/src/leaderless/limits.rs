@@ -1,8 +1,8 @@
-//! How long replicas of leaderless partitions wait, and how much they keep.
+//! Timeouts and size limits of leaderless replicas.
 
 use std::time::Duration;
 
-/// Times and sizes; the same for all leaderless partitions of a node.
+/// Timeouts and size limits, common to all leaderless partitions of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Whether hints are kept for members that miss a write. Without them anti-entropy alone
@@ -14,8 +14,8 @@ pub struct Limits {
     pub hint_bytes: usize,
     /// How long a member may be away before its hints are given up for dirty slots.
     pub hint_window: Duration,
-    /// Hinted records in flight to one member at a time, over all partitions. So many that the
-    /// allowance limits a replay, and not the time that the member takes for an answer.
+    /// Hinted records in flight to one member, over all partitions. High enough that the background
+    /// rate limit bounds replay, not the round-trip time.
     pub hints_in_flight: usize,
     /// Records younger than this are writes in flight: comparing replicas do not repair them.
     pub settle: Duration,
@@ -24,10 +24,10 @@ pub struct Limits {
     pub session_records: usize,
     /// How long a session waits for an answer before it is given up.
     pub session_timeout: Duration,
-    /// How far the floor stays behind the present. More than the longest deadline of a request and
-    /// the largest error of a clock.
+    /// How far the GC horizon stays behind the present. More than the longest deadline of a request
+    /// and the largest error of a clock.
     pub gc_lag: Duration,
-    /// How often a partition that has something to remove tries to raise its floor.
+    /// How often a partition that has something to remove tries to raise its GC horizon.
     pub gc_interval: Duration,
     /// Bytes of refused mutations that a node keeps for its operator.
     pub quarantine_bytes: usize,

@@ -1,7 +1,6 @@
-//! Deliberate faults: each breaks one rule, and a test proves that somebody notices.
+//! Mutation testing: each mutation breaks one protocol rule, and a test must detect it.
 //!
-//! Without the feature `mutations` the type has no values, every question here answers no, and
-//! the compiler removes both.
+//! Without the `mutations` feature the enum is empty and every check compiles to `false`.
 
 use super::Options;
 use crate::OpId;
@@ -61,33 +60,33 @@ pub enum Mutation {
     /// Compare records that cannot be read as if they could.
     #[cfg(any(test, feature = "mutations"))]
     IgnoreCorrupt,
-    /// Take clients' writes below the promise.
+    /// Take clients' writes below the write fence.
     #[cfg(any(test, feature = "mutations"))]
-    NoPromiseRefusal,
-    /// Take repair writes below the floor.
+    NoFenceRefusal,
+    /// Take repair writes below the GC horizon.
     #[cfg(any(test, feature = "mutations"))]
-    NoFloorRefusal,
-    /// Raise the floor without the members that are down.
+    NoHorizonRefusal,
+    /// Raise the GC horizon without the members that are down.
     #[cfg(any(test, feature = "mutations"))]
     IgnoreDownInRound,
-    /// Raise the floor when one pair of members is clean.
+    /// Raise the GC horizon when one pair of members is clean.
     #[cfg(any(test, feature = "mutations"))]
     OneSessionEnough,
-    /// Count comparisons whose snapshots were taken before the promises.
+    /// Count comparisons whose snapshots were taken before the write fences.
     #[cfg(any(test, feature = "mutations"))]
-    CleanBeforePromise,
-    /// Raise the floor of a replica that has lost what it held when it promised.
+    CleanBeforeFence,
+    /// Raise the GC horizon of a replica that lost data after raising its fence.
     #[cfg(any(test, feature = "mutations"))]
-    CommitIgnoresLife,
+    CommitIgnoresIncarnation,
     /// Rebuild without asking what is settled.
     #[cfg(any(test, feature = "mutations"))]
-    RebuildWithoutFloor,
+    RebuildWithoutHorizon,
     /// Keep what only a replica that is rebuilt still holds.
     #[cfg(any(test, feature = "mutations"))]
     KeepLeftovers,
     /// Remove tombstones as soon as they are there.
     #[cfg(any(test, feature = "mutations"))]
-    PurgeAboveFloor,
+    PurgeAboveHorizon,
 }
 
 #[cfg(any(test, feature = "mutations"))]
@@ -111,15 +110,15 @@ impl Mutation {
         Mutation::SkipSettle,
         Mutation::CleanBeforeDurable,
         Mutation::IgnoreCorrupt,
-        Mutation::NoPromiseRefusal,
-        Mutation::NoFloorRefusal,
+        Mutation::NoFenceRefusal,
+        Mutation::NoHorizonRefusal,
         Mutation::IgnoreDownInRound,
         Mutation::OneSessionEnough,
-        Mutation::CleanBeforePromise,
-        Mutation::CommitIgnoresLife,
-        Mutation::RebuildWithoutFloor,
+        Mutation::CleanBeforeFence,
+        Mutation::CommitIgnoresIncarnation,
+        Mutation::RebuildWithoutHorizon,
         Mutation::KeepLeftovers,
-        Mutation::PurgeAboveFloor,
+        Mutation::PurgeAboveHorizon,
     ];
 }
 
@@ -140,19 +139,18 @@ questions! {
     repairs_the_young asks SkipSettle;
     cleans_before_durable asks CleanBeforeDurable;
     shows_corrupt asks IgnoreCorrupt;
-    takes_late_writes asks NoPromiseRefusal;
-    takes_what_is_settled asks NoFloorRefusal;
+    takes_late_writes asks NoFenceRefusal;
+    takes_what_is_settled asks NoHorizonRefusal;
     ignores_the_down asks IgnoreDownInRound;
     commits_after_one_session asks OneSessionEnough;
-    counts_early_clean asks CleanBeforePromise;
-    ignores_lives asks CommitIgnoresLife;
-    rebuilds_without_floor asks RebuildWithoutFloor;
+    counts_early_clean asks CleanBeforeFence;
+    ignores_incarnations asks CommitIgnoresIncarnation;
+    rebuilds_without_horizon asks RebuildWithoutHorizon;
     keeps_leftovers asks KeepLeftovers;
-    purges_too_early asks PurgeAboveFloor;
+    purges_too_early asks PurgeAboveHorizon;
 }
 
-/// The ids a write had before it was sent again; known only to count the answers to them by
-/// mistake.
+/// Ids of a write's earlier attempts, kept only for the mutation that counts stale responses.
 #[derive(Debug, Default)]
 pub(super) struct DeadIds {
     #[cfg(any(test, feature = "mutations"))]

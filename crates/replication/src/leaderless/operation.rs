@@ -1,4 +1,4 @@
-//! What a coordinator does for a client, whichever kind it is.
+//! Dispatch over the kinds of coordinated operation.
 
 use kvorum_core::{Mono, NodeId};
 
@@ -16,7 +16,7 @@ pub(super) enum Operation {
     Scan(Scan),
 }
 
-/// What happens to a pending operation.
+/// An input to a pending operation.
 pub(super) enum Step {
     Written(NodeId, Status),
     Held(NodeId, Found),

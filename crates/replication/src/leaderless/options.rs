@@ -1,4 +1,4 @@
-//! What a replica is told about itself.
+//! Configuration of a leaderless replica.
 
 use std::ops::RangeInclusive;
 
@@ -6,7 +6,7 @@ use kvorum_core::{Consistency, Error, Hlc, KeyspaceId, NodeId, Outcome, Partitio
 
 use super::{Limits, Mutation};
 
-/// What a replica is and how it behaves.
+/// The identity and settings of a replica.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The partition.

@@ -1,4 +1,4 @@
-//! The operations a coordinator waits for, and when each wants to be woken.
+//! A coordinator's pending operations and their timers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,10 +6,10 @@ use kvorum_core::{Mono, Writer};
 
 use crate::OpId;
 
-/// Hands out operation ids.
+/// Allocates operation ids.
 ///
-/// An answer to a former life of this process may still arrive, so an id begins with the start
-/// number of the writer: 12 bits, then 52 bits that count from one.
+/// An answer to a former incarnation of this process may still arrive, so an id begins with the
+/// start number of the writer: 12 bits, then 52 bits that count from one.
 #[derive(Debug, Default)]
 pub(super) struct OpIds {
     count: u64,
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_of_two_lives_differ() {
+    fn ids_of_two_incarnations_differ() {
         let node = NodeId::new(1).unwrap();
         let first = OpIds::default().next(Writer::new(node, 1));
         let second = OpIds::default().next(Writer::new(node, 2));

@@ -1,9 +1,11 @@
-//! Removes what deletions and expiry have left behind, once the floor allows it.
+//! Tombstone GC: purges tombstones and expired records at or below the GC horizon.
 //!
-//! The replica walks through the slots that hold anything purgeable, once for every floor, a few records
-//! at a time. Nobody waits until a removal is durable: what comes back with a crash is removed again.
+//! After each advance of the horizon, the replica scans the slots with purgeable records in small
+//! batches. It does not wait for removals to be durable: records that reappear after a crash are
+//! purged again.
 //!
-//! **Invariant:** nothing is removed above the durable floor, and nothing while the replica is rebuilt.
+//! **Invariant:** nothing is removed above the durable GC horizon, and nothing while the replica is
+//! rebuilt.
 
 use std::time::Duration;
 
@@ -17,7 +19,7 @@ const LOOK: ScanLimit = ScanLimit { items: 256, bytes: 64 << 10 };
 /// How long to wait between two steps.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Where the walk through the partition stands.
+/// The progress of a purge pass.
 #[derive(Debug, Default)]
 pub(super) struct Purge {
     /// Which of the partition's keyspaces, and where in it; nothing when the walk is over.
@@ -29,7 +31,7 @@ pub(super) struct Purge {
 }
 
 impl Purge {
-    /// The floor has risen, or what is stored here has become complete: begins anew.
+    /// The GC horizon has risen, or what is stored here has become complete: begins again.
     pub(super) fn begin(&mut self, options: &Options, now: Mono) {
         self.at = Some((0, Cursor::start_of(*options.slots.start())));
         self.next = now;
@@ -46,7 +48,7 @@ impl Purge {
     }
 
     /// Looks at the next records if it is time.
-    pub(super) fn advance(&mut self, options: &Options, ctx: &mut Context<'_>, floor: Hlc) {
+    pub(super) fn advance(&mut self, options: &Options, ctx: &mut Context<'_>, horizon: Hlc) {
         if self.wake().is_none_or(|next| next > ctx.now.mono) {
             return;
         }
@@ -64,7 +66,7 @@ impl Purge {
         let page = ctx.store.page(keyspace, &from, slot, b"", limit, Want::Header);
         let over = page.items.iter().filter(|(_, stored)| {
             let early = options.purges_too_early() && stored.header.tombstone;
-            stored.header.may_be_purged(floor) || early
+            stored.header.may_be_purged(horizon) || early
         });
         let over: Vec<Change> = over
             .map(|(record, _)| Change::remove(keyspace, record.slot, record.key.clone()))

@@ -1,5 +1,5 @@
-//! Records that were not taken, or taken out, because everything up to them is settled: kept for the
-//! operator, who alone can tell whether something of them is still wanted.
+//! Quarantine: records rejected or removed for being at or below the GC horizon. They are kept
+//! because only the operator can decide whether they are still needed.
 //!
 //! An entry is a record of [`KeyspaceId::QUARANTINE`] in slot 0. Its key is the version of the record
 //! it keeps, 12 bytes, big endian: a version names one record, so nothing is kept twice, and the
@@ -15,7 +15,7 @@
 //! | bytes | key |
 //! | u8, bytes | 1 and the value; or 0 for a tombstone, or a value that could not be read or is too long |
 //!
-//! All entries of a node together are bounded in bytes; the oldest records give way.
+//! The quarantine of a node has a byte limit; the oldest records are evicted first.
 
 use std::ops::RangeInclusive;
 
@@ -35,7 +35,7 @@ const FORMAT: u8 = kvorum_core::format::QUARANTINE.current;
 /// How many entries are counted, or given up, at a time.
 const LOOK: ScanLimit = ScanLimit { items: 1024, bytes: usize::MAX };
 
-/// Why a record lies in quarantine.
+/// The reason a record was quarantined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
     /// A client's write that came when everything up to it was settled.
@@ -65,13 +65,13 @@ pub struct Entry {
     pub value: Option<Bytes>,
 }
 
-/// What the entries of a node take together, as far as it is known.
+/// The total size of a node's quarantine, if known.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Size {
     bytes: Option<usize>,
 }
 
-/// What [`discard`] has done.
+/// The result of [`discard`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Discarded {
     /// How many entries were dropped.
@@ -110,13 +110,13 @@ impl Entry {
     fn decode(mut input: Bytes) -> Result<Entry, WireError> {
         let input = &mut input;
         if input.try_get_u8()? != FORMAT {
-            return Err(WireError("an entry of another format"));
+            return Err(WireError("unknown quarantine entry format"));
         }
         let cause = match input.try_get_u8()? {
             0 => Cause::Client,
             1 => Cause::Repair,
             2 => Cause::Leftover,
-            _ => return Err(WireError("an unknown cause")),
+            _ => return Err(WireError("unknown quarantine cause")),
         };
         Ok(Entry {
             cause,

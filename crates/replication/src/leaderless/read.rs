@@ -1,14 +1,15 @@
 //! The coordinator of one read: ask R members, compare versions, repair, answer.
 //!
-//! One member is asked for the value, the others for the header: equal versions mean equal
-//! values. A member that is lost, refuses, holds a corrupted copy or is slow is replaced by another.
+//! One member is asked for the value, the others for the header: equal versions mean equal values.
+//! Another member is asked when one is unreachable, rejects the read, has a corrupt record or is
+//! slow (a hedged read).
 //!
-//! **Invariant:** a read at QUORUM or ALL shows a version only when a majority holds it or
-//! something newer, so no later such read shows an older one. Deletions and expired values are
-//! repaired like values: whoever misses them would bring back what they replaced.
+//! **Invariant:** a read at QUORUM or ALL returns a version only when a majority holds it or a
+//! newer one, so such reads are monotonic. Tombstones and expired values are repaired too: a
+//! replica that missed them would resurrect the previous value.
 //!
-//! **Invariant:** a corrupted copy proves that its version exists. An older version is never shown
-//! in its place.
+//! **Invariant:** a corrupt record proves that its version exists. An older version is never
+//! returned instead.
 
 use bytes::Bytes;
 use kvorum_core::{
@@ -16,14 +17,14 @@ use kvorum_core::{
     Version, Want,
 };
 
-use super::answers::{Answers, Fetch, Seat};
+use super::answers::{Answers, Fetch, MemberState};
 use super::coordinator::{Client, Coordinator, Progress};
 use super::repair::{self, Repair};
 use crate::{Event, Found, Message, Status};
 
-/// What a read is about.
+/// The parameters of a read.
 #[derive(Debug)]
-pub(super) struct Question {
+pub(super) struct Query {
     pub(super) keyspace: KeyspaceId,
     pub(super) slot: Slot,
     pub(super) key: Bytes,
@@ -37,12 +38,12 @@ pub(super) struct Question {
 #[derive(Debug)]
 pub(super) struct Read {
     client: Client,
-    question: Question,
+    question: Query,
     /// How many members must tell what they hold.
     need: usize,
     answers: Answers,
     /// When one more member may be asked, if the budget allows it.
-    hurry: Option<Mono>,
+    hedge: Option<Mono>,
     /// In flight once the answer is known, until a majority holds it.
     repair: Option<Repair>,
 }
@@ -55,26 +56,26 @@ impl Read {
     pub(super) fn start(
         at: &mut Coordinator<'_, '_>,
         client: Client,
-        question: Question,
+        question: Query,
     ) -> Outcome<Read> {
         let need = question.consistency.required(at.options.members.len());
         at.require(need)?;
-        let answers = Answers::new(at.seats(|| Seat::Free));
-        let mut read = Read { client, question, need, answers, hurry: None, repair: None };
+        let answers = Answers::new(at.seats(|| MemberState::Free));
+        let mut read = Read { client, question, need, answers, hedge: None, repair: None };
         let mut want = read.question.want;
         for _ in 0..need {
             read.ask_next(at, want);
             want = Want::Header;
         }
         // The slowest of those asked has time for all but its slowest answers.
-        let spans = read.answers.awaited().map(|(node, _)| at.ctx.pace.hurry_after(node));
-        read.hurry = spans.max().map(|span| at.ctx.now.mono + span);
+        let spans = read.answers.awaited().map(|(node, _)| at.ctx.pace.hedge_after(node));
+        read.hedge = spans.max().map(|span| at.ctx.now.mono + span);
         Ok(read)
     }
 
     /// When the read wants to be woken.
     pub(super) fn wake(&self) -> Mono {
-        self.hurry.map_or(self.client.deadline, |hurry| hurry.min(self.client.deadline))
+        self.hedge.map_or(self.client.deadline, |hedge| hedge.min(self.client.deadline))
     }
 
     /// Takes what a member holds.
@@ -119,21 +120,21 @@ impl Read {
             let error = Error::Timeout { need: self.need, acked, executed: Executed::No };
             return at.reply(self.client, Err(error));
         }
-        if self.hurry.take().is_some() {
-            self.hurry(at);
+        if self.hedge.take().is_some() {
+            self.hedge(at);
         }
         Progress::Wait
     }
 
     /// The members asked are slower than usual: later reads avoid them, and this one asks one
     /// more if that is allowed.
-    fn hurry(&mut self, at: &mut Coordinator<'_, '_>) {
+    fn hedge(&mut self, at: &mut Coordinator<'_, '_>) {
         let now = at.ctx.now.mono;
         for (node, asked) in self.answers.awaited() {
             at.ctx.pace.silent(node, asked, now);
         }
         let another = self.answers.free().any(|node| at.can_ask(node));
-        if another && at.ctx.pace.allowance.hurry() {
+        if another && at.ctx.pace.retry_budget.hedge() {
             at.ctx.out.count(Event::Hurried);
             self.ask_next(at, self.question.want);
         }
@@ -182,7 +183,7 @@ impl Read {
                 let live = told + self.answers.outstanding();
                 return at.reply(self.client, Err(Error::Unavailable { need: self.need, live }));
             }
-            at.ctx.pace.allowance.owe();
+            at.ctx.pace.retry_budget.owe();
         }
         Progress::Wait
     }
@@ -271,7 +272,7 @@ impl Read {
 
     fn ask(&mut self, at: &mut Coordinator<'_, '_>, node: NodeId, want: Want) {
         self.answers.ask(node, at.ctx.now.mono);
-        let Question { keyspace, slot, key, .. } = &self.question;
+        let Query { keyspace, slot, key, .. } = &self.question;
         let (op, key) = (at.op, key.clone());
         let timeout = self.client.deadline.since(at.ctx.now.mono);
         let message = Message::Read { op, keyspace: *keyspace, slot: *slot, key, want, timeout };

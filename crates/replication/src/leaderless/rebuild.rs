@@ -7,21 +7,21 @@
 //! itself rebuilding is no source. With one replica only, or with too few complete ones, the
 //! replica stays as it is: it cannot know what it lost.
 //!
-//! First it asks for the floors and promises of `cover` members, and stores nothing before it knows
-//! the highest of them: what lies at or below may have been deleted for good. A source of another
-//! floor is no source: one whose floor is lower may still show what was deleted, and is told the
-//! floor; if one has a higher floor, everything begins anew below that. What is held here at or below
-//! the floor and not by a source is a leftover.
+//! It first fetches the GC horizons and write fences of `cover` members, and stores nothing until
+//! it knows the highest: records at or below the horizon may have been purged. Sources must have
+//! that same horizon. One with a lower horizon may still return deleted data and is sent the new
+//! horizon; a higher one restarts the rebuild. A local record at or below the horizon that a source
+//! lacks is a leftover.
 //!
 //! **Invariant:** a source's next page is asked for when the former one is stored durably here,
 //! so the rebuild holds one page per source and goes at the pace of the log.
 //!
-//! Pages are asked for within the node's background allowance, each for about as many bytes as the
-//! page before it had; leftovers are looked for within it too. The sources take nothing from theirs.
+//! Page requests, estimated at the size of the previous page, and the search for leftovers count
+//! against this node's background rate limit. The sources do not charge theirs.
 //!
 //! **Invariant:** the rebuild does not end while an item is known only as corrupted.
 
-mod copying;
+mod ingest;
 
 use std::cmp::Ordering;
 use std::time::Duration;
@@ -29,9 +29,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_core::{Cursor, Hlc, Lsn, Mono, NodeId, Want};
 
-use self::copying::{RecordId, Stop, copy, stored};
-use super::floor::Floor;
-use super::leftovers::Stretch;
+use self::ingest::{RecordId, Stop, copy, stored};
+use super::horizon::Horizon;
+use super::leftovers::KeyRange;
 use super::pending::OpIds;
 use super::serve::PAGE;
 use super::{HorizonMessage, Options};
@@ -67,10 +67,10 @@ struct Source {
     keyspace: usize,
     /// Where its next page begins.
     from: Cursor,
-    telling: Telling,
+    telling: HorizonQuery,
     state: State,
     /// The keys it has told of last, while leftovers are looked for between them.
-    stretch: Option<Stretch>,
+    range: Option<KeyRange>,
     /// A record this source holds corrupted, which was not stored here when last looked at.
     corrupted: Option<RecordId>,
     /// How many bytes its next page is taken to have.
@@ -85,15 +85,15 @@ enum State {
     Done,
 }
 
-/// Whether a source has told its floor.
+/// The state of the request for a source's GC horizon.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Telling {
+enum HorizonQuery {
     Unasked,
     Asked { op: OpId, until: Mono },
     Told,
 }
 
-/// Whether a rebuild goes on.
+/// Whether a rebuild is still running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Rebuilding {
     Still,
@@ -107,7 +107,7 @@ impl Rebuild {
         Rebuild {
             sources: others.map(|node| Source::new(options, node)).collect(),
             cover: options.members.len() - options.majority() + 1,
-            knows: options.rebuilds_without_floor(),
+            knows: options.rebuilds_without_horizon(),
             last: None,
             wake: None,
         }
@@ -128,27 +128,30 @@ impl Rebuild {
         self.knows
     }
 
-    /// Takes what a member tells of its floor, or its refusal. False if this was not asked for.
-    pub(super) fn on_floor(
+    /// Takes what a member tells of its GC horizon, or its refusal. False if this was not asked
+    /// for.
+    pub(super) fn on_horizon(
         &mut self,
         now: Mono,
-        floor: &mut Floor,
+        horizon: &mut Horizon,
         (from, op): (NodeId, OpId),
         body: &HorizonMessage,
     ) -> bool {
-        let asked = |telling| matches!(telling, Telling::Asked { op: asked, .. } if asked == op);
+        let asked =
+            |telling| matches!(telling, HorizonQuery::Asked { op: asked, .. } if asked == op);
         let mut sources = self.sources.iter_mut();
         let Some(source) = sources.find(|s| s.node == from && asked(s.telling)) else {
             return false;
         };
         source.telling = match *body {
-            HorizonMessage::Told { floor: reading, promise } => {
-                floor.learn(reading, promise);
-                Telling::Told
+            HorizonMessage::Told { horizon: reading, fence } => {
+                horizon.learn(reading, fence);
+                HorizonQuery::Told
             }
-            _ => Telling::Asked { op: OpId::NONE, until: now + PAUSE },
+            _ => HorizonQuery::Asked { op: OpId::NONE, until: now + PAUSE },
         };
-        let told = self.sources.iter().filter(|source| source.telling == Telling::Told).count();
+        let told =
+            self.sources.iter().filter(|source| source.telling == HorizonQuery::Told).count();
         self.knows |= told >= self.cover;
         true
     }
@@ -158,7 +161,7 @@ impl Rebuild {
         &mut self,
         options: &Options,
         ctx: &mut Context<'_>,
-        floor: &mut Floor,
+        horizon: &mut Horizon,
         (from, op): (NodeId, OpId),
         page: Option<ScannedPage>,
     ) {
@@ -174,17 +177,17 @@ impl Rebuild {
             return;
         };
         let Some(&(keyspace, ..)) = options.keyspaces.get(source.keyspace) else { return };
-        let settled = floor.refused();
-        match page.floor.cmp(&settled) {
-            _ if options.rebuilds_without_floor() => {}
-            Ordering::Equal => floor.learn(page.floor, page.promise),
+        let settled = horizon.refused();
+        match page.horizon.cmp(&settled) {
+            _ if options.rebuilds_without_horizon() => {}
+            Ordering::Equal => horizon.learn(page.horizon, page.fence),
             Ordering::Less => {
                 source.state = pause;
                 let body = HorizonMessage::Compare(settled);
-                return ctx.out.send(from, Message::Floor { op: OpId::NONE, body });
+                return ctx.out.send(from, Message::Horizon { op: OpId::NONE, body });
             }
             Ordering::Greater => {
-                floor.learn(page.floor, page.promise);
+                horizon.learn(page.horizon, page.fence);
                 self.sources.iter_mut().for_each(|source| source.restart(options));
                 return;
             }
@@ -194,7 +197,7 @@ impl Rebuild {
         let begun = source.from.clone();
         let copied = copy(options, ctx, keyspace, items, settled, &mut self.last);
         let to = copied.as_ref().map_or_else(|stop| Some(stop.place().clone()), |()| next.clone());
-        source.stretch = Some(Stretch { keyspace, from: begun, to, held });
+        source.range = Some(KeyRange { keyspace, from: begun, to, held });
         match copied {
             Ok(()) => source.go_on(options, next),
             // The same place again: the request waits until what is stored is durable.
@@ -223,8 +226,8 @@ impl Rebuild {
             if matches!(source.state, State::Asked { .. }) {
                 source.state = State::Idle;
             }
-            if matches!(source.telling, Telling::Asked { .. }) {
-                source.telling = Telling::Unasked;
+            if matches!(source.telling, HorizonQuery::Asked { .. }) {
+                source.telling = HorizonQuery::Unasked;
             }
         }
     }
@@ -239,7 +242,7 @@ impl Rebuild {
     ) -> Rebuilding {
         let now = ctx.now.mono;
         if !self.knows {
-            self.ask_floors(ctx, settled, ids);
+            self.ask_horizons(ctx, settled, ids);
             return Rebuilding::Still;
         }
         let looking = self.look_for_leftovers(options, ctx, settled);
@@ -266,7 +269,7 @@ impl Rebuild {
         let mut allowed = None;
         let mut engaged = self.sources.iter().filter(|source| source.state.is_engaged()).count();
         for source in &mut self.sources {
-            let idle = source.state == State::Idle && source.stretch.is_none();
+            let idle = source.state == State::Idle && source.range.is_none();
             if idle && engaged < wanted && ctx.peers.is_up(source.node) {
                 if let Grant::NotBefore(later) = ctx.pace.background.take(now, 0, source.expected) {
                     allowed = Some(later);
@@ -281,19 +284,19 @@ impl Rebuild {
         Rebuilding::Still
     }
 
-    /// Asks those members for their floors that have not told them.
-    fn ask_floors(&mut self, ctx: &mut Context<'_>, settled: Hlc, ids: &mut OpIds) {
+    /// Asks those members for their GC horizons that have not told them.
+    fn ask_horizons(&mut self, ctx: &mut Context<'_>, settled: Hlc, ids: &mut OpIds) {
         self.wake = (self.cover <= self.sources.len()).then(|| ctx.now.mono + PAUSE);
         for source in &mut self.sources {
             let silent = match source.telling {
-                Telling::Unasked => true,
-                Telling::Asked { until, .. } => until <= ctx.now.mono,
-                Telling::Told => false,
+                HorizonQuery::Unasked => true,
+                HorizonQuery::Asked { until, .. } => until <= ctx.now.mono,
+                HorizonQuery::Told => false,
             };
             if silent && ctx.peers.is_up(source.node) {
                 let (op, body) = (ids.next(ctx.clock.writer()), HorizonMessage::Compare(settled));
-                source.telling = Telling::Asked { op, until: ctx.now.mono + PAGE_TIMEOUT };
-                ctx.out.send(source.node, Message::Floor { op, body });
+                source.telling = HorizonQuery::Asked { op, until: ctx.now.mono + PAGE_TIMEOUT };
+                ctx.out.send(source.node, Message::Horizon { op, body });
             }
         }
     }
@@ -306,14 +309,14 @@ impl Rebuild {
         settled: Hlc,
     ) -> Option<Mono> {
         let now = ctx.now.mono;
-        for source in self.sources.iter_mut().filter(|source| source.stretch.is_some()) {
+        for source in self.sources.iter_mut().filter(|source| source.range.is_some()) {
             if let Grant::NotBefore(later) = ctx.pace.background.take(now, 0, 0) {
                 return Some(later);
             }
             let last = &mut self.last;
-            source.stretch.take_if(|stretch| stretch.step(options, ctx, settled, last));
+            source.range.take_if(|range| range.step(options, ctx, settled, last));
         }
-        self.sources.iter().any(|source| source.stretch.is_some()).then_some(now)
+        self.sources.iter().any(|source| source.range.is_some()).then_some(now)
     }
 
     fn next_wake(&self, now: Mono, sources_missing: bool) -> Option<Mono> {
@@ -332,8 +335,8 @@ impl Source {
     fn new(options: &Options, node: NodeId) -> Source {
         let from = Cursor::start_of(*options.slots.start());
         let state = if options.keyspaces.is_empty() { State::Done } else { State::Idle };
-        let (telling, expected) = (Telling::Unasked, FIRST_PAGE);
-        Source { node, keyspace: 0, from, telling, state, stretch: None, corrupted: None, expected }
+        let (telling, expected) = (HorizonQuery::Unasked, FIRST_PAGE);
+        Source { node, keyspace: 0, from, telling, state, range: None, corrupted: None, expected }
     }
 
     fn restart(&mut self, options: &Options) {
@@ -341,7 +344,7 @@ impl Source {
         *self = Source { telling, expected, ..Source::new(options, node) };
     }
 
-    /// A page has come: what was taken from the allowance for it is put right.
+    /// A page has come: what was taken from the rate limit for it is put right.
     fn got(&mut self, ctx: &mut Context<'_>, items: &[PageItem]) {
         let value = |item: &PageItem| item.value.as_ref().map_or(0, Bytes::len);
         let bytes = items.iter().map(|item| item.key.len() + value(item)).sum();

@@ -1,4 +1,4 @@
-//! Read repair: pushing what a read has found to the members that do not hold it.
+//! Read repair: writes the newest record that a read found to the stale replicas.
 
 use std::time::Duration;
 
@@ -8,11 +8,11 @@ use kvorum_core::{Header, NodeId, Record};
 use super::Options;
 use super::answers::Answers;
 use super::coordinator::Coordinator;
-use super::read::Question;
+use super::read::Query;
 use crate::quorum::MemberSet;
 use crate::{Message, OpId, Status, WriteKind};
 
-/// A record on its way to a majority.
+/// A read repair that waits for a majority.
 #[derive(Debug)]
 pub(super) struct Repair {
     pub(super) record: Record,
@@ -55,7 +55,7 @@ impl Repair {
         let held = match status {
             Status::Applied { .. } | Status::Superseded(_) => true,
             // It has removed this very record, or would do so at once.
-            Status::Late(floor) => self.record.header().may_be_purged(floor),
+            Status::Late(horizon) => self.record.header().may_be_purged(horizon),
             Status::Rebuilding
             | Status::ClockSkew
             | Status::DiskFull
@@ -106,7 +106,7 @@ fn push(op: OpId, record: Record, timeout: Duration) -> Message {
 }
 
 /// The record that a header and a value make.
-pub(super) fn record(question: &Question, header: Header, value: Bytes) -> Record {
+pub(super) fn record(question: &Query, header: Header, value: Bytes) -> Record {
     Record {
         keyspace: question.keyspace,
         slot: question.slot,

@@ -4,20 +4,20 @@ use kvorum_core::{
     Error, Executed, Expiry, Hlc, KeyspaceId, Mono, NodeId, Op, Outcome, Reply, Request, Store,
 };
 
+use super::anti_entropy::{self, AntiEntropy, SyncContext, SyncMessage};
 use super::change::Change;
 use super::coordinator::{Client, Coordinator, Progress};
-use super::floor::Floor;
 use super::hint::{Hints, Replay};
+use super::horizon::Horizon;
 use super::mutation::DeadIds;
 use super::operation::{Operation, Step};
 use super::options::not_here;
 use super::pending::{OpIds, Pending};
 use super::purge::Purge;
-use super::read::{Question, Read};
+use super::read::{Query, Read};
 use super::rebuild::{Rebuild, Rebuilding};
 use super::scan::{Range, Scan};
 use super::serve::{PageRequest, Server};
-use super::sync::{self, At, Sync, SyncMessage};
 use super::{HorizonMessage, Options};
 use crate::{Context, Event, Group, Input, Message, OpId, Root, ScannedPage, Ticket};
 
@@ -28,9 +28,9 @@ pub struct Replica {
     ids: OpIds,
     pending: Pending<Operation>,
     rebuild: Option<Rebuild>,
-    floor: Floor,
+    horizon: Horizon,
     hints: Hints,
-    sync: Sync,
+    sync: AntiEntropy,
     purge: Purge,
     dead: DeadIds,
     /// When anything but an operation wants to be woken, or earlier; nothing until what is stored of it has
@@ -44,29 +44,29 @@ impl Replica {
     pub fn new(options: Options) -> Replica {
         Replica {
             hints: Hints::new(&options),
-            sync: Sync::new(&options),
+            sync: AntiEntropy::new(&options),
             options,
             ids: OpIds::default(),
             pending: Pending::default(),
             rebuild: None,
-            floor: Floor::default(),
+            horizon: Horizon::default(),
             purge: Purge::default(),
             dead: DeadIds::default(),
             upkeep: None,
         }
     }
 
-    /// The floor and the promise, as far as they are durable.
+    /// The GC horizon and the write fence, as far as they are durable.
     #[cfg(test)]
     pub(super) const fn marks(&self) -> (Hlc, Hlc) {
-        (self.floor.floor(), self.floor.promise())
+        (self.horizon.horizon(), self.horizon.fence())
     }
 
-    /// The floor, for a test that compares replicas by itself: it is looked at soon.
+    /// The GC horizon, for a test that compares replicas by itself: it is looked at soon.
     #[cfg(test)]
-    pub(super) fn floor_mut(&mut self) -> &mut Floor {
+    pub(super) fn horizon_mut(&mut self) -> &mut Horizon {
         self.upkeep = self.upkeep.map(|_| Mono(0));
-        &mut self.floor
+        &mut self.horizon
     }
 
     fn begin(&mut self, ctx: &mut Context<'_>, ticket: Ticket, request: Request) -> Outcome<()> {
@@ -81,14 +81,14 @@ impl Replica {
             return Err(Error::Timeout { need, acked: 0, executed: Executed::No });
         }
         let client = Client { ticket, deadline };
-        ctx.pace.allowance.begin(!op.is_write());
+        ctx.pace.retry_budget.begin(!op.is_write());
         let id = self.ids.next(ctx.clock.writer());
         let rebuilding = self.rebuild.is_some();
         let mut at = Coordinator { options: &self.options, rebuilding, op: id, ctx };
         let operation = match op {
             Op::Get { key, want } => {
                 let slot = self.options.slot_of(keyspace, &key)?;
-                let question = Question { keyspace, slot, key, want, consistency, min_version };
+                let question = Query { keyspace, slot, key, want, consistency, min_version };
                 Operation::Read(Read::start(&mut at, client, question)?)
             }
             Op::Put { key, value, expiry, tag } => {
@@ -139,8 +139,8 @@ impl Replica {
     fn message(&mut self, ctx: &mut Context<'_>, from: NodeId, message: Message) {
         let rebuilding = self.rebuild.is_some();
         let blind = self.rebuild.as_ref().is_some_and(|rebuild| !rebuild.knows());
-        let (options, floor) = (&self.options, &self.floor);
-        let mut server = Server { options, rebuilding, blind, floor, ctx };
+        let (options, horizon) = (&self.options, &self.horizon);
+        let mut server = Server { options, rebuilding, blind, horizon, ctx };
         match message {
             Message::Write { timeout, .. }
             | Message::Read { timeout, .. }
@@ -172,7 +172,7 @@ impl Replica {
             Message::Sync { session, step, body } => {
                 self.sync_message(ctx, from, (session, step), body);
             }
-            Message::Floor { op, body } => self.floor_letter(ctx, (from, op), body),
+            Message::Horizon { op, body } => self.horizon_message(ctx, (from, op), body),
             // The sender takes this partition for one of a strong keyspace.
             Message::Raft(_) => {}
         }
@@ -187,25 +187,25 @@ impl Replica {
     ) {
         match &mut self.rebuild {
             Some(rebuild) if rebuild.asked(op) => {
-                rebuild.on_page(&self.options, ctx, &mut self.floor, (from, op), page);
+                rebuild.on_page(&self.options, ctx, &mut self.horizon, (from, op), page);
                 self.advance_rebuild(ctx);
             }
             _ => self.step(ctx, op, Step::Scanned(from, page)),
         }
     }
 
-    fn floor_letter(
+    fn horizon_message(
         &mut self,
         ctx: &mut Context<'_>,
         (from, op): (NodeId, OpId),
         body: HorizonMessage,
     ) {
         if let Some(rebuild) = &mut self.rebuild
-            && rebuild.on_floor(ctx.now.mono, &mut self.floor, (from, op), &body)
+            && rebuild.on_horizon(ctx.now.mono, &mut self.horizon, (from, op), &body)
         {
             return self.advance_rebuild(ctx);
         }
-        self.floor.take(&self.options, ctx, &mut self.ids, (from, op), body);
+        self.horizon.take(&self.options, ctx, &mut self.ids, (from, op), body);
     }
 
     /// Lets a pending operation take a step, and sees to what follows.
@@ -252,7 +252,7 @@ impl Replica {
         self.pending.insert(id, operation.wake(), operation);
     }
 
-    /// Takes a letter of a session with another replica.
+    /// Takes a message of a session with another replica.
     fn sync_message(
         &mut self,
         ctx: &mut Context<'_>,
@@ -261,19 +261,23 @@ impl Replica {
         body: SyncMessage,
     ) {
         if self.rebuild.is_none() {
-            self.synced(ctx, |sync, at| sync.on_letter(at, from, place, body));
+            self.synced(ctx, |sync, at| sync.on_message(at, from, place, body));
         } else if body.asks() {
-            sync::decline(ctx, from, place);
+            anti_entropy::decline(ctx, from, place);
         }
     }
 
-    fn synced(&mut self, ctx: &mut Context<'_>, act: impl FnOnce(&mut Sync, &mut At<'_, '_>)) {
-        let Replica { options, floor, hints, ids, .. } = self;
-        act(&mut self.sync, &mut At { options, floor, hints, ids, ctx });
+    fn synced(
+        &mut self,
+        ctx: &mut Context<'_>,
+        act: impl FnOnce(&mut AntiEntropy, &mut SyncContext<'_, '_>),
+    ) {
+        let Replica { options, horizon, hints, ids, .. } = self;
+        act(&mut self.sync, &mut SyncContext { options, horizon, hints, ids, ctx });
     }
 
     fn peer_lost(&mut self, ctx: &mut Context<'_>, node: NodeId) {
-        self.floor.peer_lost(node);
+        self.horizon.peer_lost(node);
         for id in self.pending.ids() {
             self.step(ctx, id, Step::Lost(node));
         }
@@ -291,10 +295,10 @@ impl Replica {
         }
         let (hints, mut replay) = self.replay(ctx);
         hints.advance(&mut replay);
-        self.synced(ctx, Sync::on_wake);
+        self.synced(ctx, AntiEntropy::on_wake);
         self.advance_rebuild(ctx);
-        self.floor.advance(&self.options, ctx, &mut self.ids);
-        self.purge.advance(&self.options, ctx, self.floor.floor());
+        self.horizon.advance(&self.options, ctx, &mut self.ids);
+        self.purge.advance(&self.options, ctx, self.horizon.horizon());
     }
 
     /// Whether an answer is one that an operation waits for.
@@ -315,32 +319,32 @@ impl Replica {
         }
     }
 
-    /// Writes down what has changed of the floor, and notes when to look at the time.
+    /// Writes down what has changed of the GC horizon, and notes when to look at the time.
     fn tend(&mut self, ctx: &mut Context<'_>) {
-        if self.floor.is_lost() {
+        if self.horizon.is_lost() {
             self.begin_rebuild(ctx);
         }
-        self.floor.keep(&self.options, ctx);
+        self.horizon.keep(&self.options, ctx);
         let rebuild = self.rebuild.as_ref().and_then(Rebuild::wake);
         let wakes = [self.hints.wake(), self.sync.wake(), self.purge.wake(), rebuild];
-        self.upkeep = Some(wakes.into_iter().flatten().fold(self.floor.wake(), Mono::min));
+        self.upkeep = Some(wakes.into_iter().flatten().fold(self.horizon.wake(), Mono::min));
     }
 
     /// Something stored here was lost: everything is copied from the others.
     fn begin_rebuild(&mut self, ctx: &mut Context<'_>) {
-        self.floor.begin_rebuild(ctx);
+        self.horizon.begin_rebuild(ctx);
         self.purge.stop();
-        self.synced(ctx, Sync::abandon);
+        self.synced(ctx, AntiEntropy::abandon);
         self.rebuild = Some(Rebuild::new(&self.options, ctx.me));
         self.advance_rebuild(ctx);
     }
 
     fn advance_rebuild(&mut self, ctx: &mut Context<'_>) {
         let Some(rebuild) = &mut self.rebuild else { return };
-        let settled = self.floor.refused();
+        let settled = self.horizon.refused();
         let rebuilding = rebuild.advance(&self.options, ctx, settled, &mut self.ids);
         if let Rebuilding::Over(after) = rebuilding
-            && let Some(said) = self.floor.end_rebuild(&self.options, ctx)
+            && let Some(said) = self.horizon.end_rebuild(&self.options, ctx)
         {
             self.rebuild = None;
             self.purge.begin(&self.options, ctx.now.mono);
@@ -354,7 +358,7 @@ impl Group for Replica {
         let opens = self.upkeep.is_none();
         if opens {
             self.hints.open(&self.options, ctx);
-            if self.floor.load(&self.options, ctx) {
+            if self.horizon.load(&self.options, ctx) {
                 self.begin_rebuild(ctx);
             }
         }
@@ -369,7 +373,7 @@ impl Group for Replica {
             Input::PeerLost(node) => self.peer_lost(ctx, node),
             Input::Deadline => self.wake(ctx),
             Input::Durable(number) => {
-                if self.floor.became_durable(ctx, number) && self.rebuild.is_none() {
+                if self.horizon.became_durable(ctx, number) && self.rebuild.is_none() {
                     self.purge.begin(&self.options, ctx.now.mono);
                 }
             }
@@ -390,8 +394,8 @@ impl Group for Replica {
         Some(self.pending.next_wake().map_or(upkeep, |wake| wake.min(upkeep)))
     }
 
-    fn floor(&self) -> Option<Hlc> {
-        self.floor.known()
+    fn horizon(&self) -> Option<Hlc> {
+        self.horizon.known()
     }
 
     fn is_rebuilding(&self) -> bool {
@@ -400,6 +404,6 @@ impl Group for Replica {
 
     fn root(&self, store: &dyn Store) -> Option<Root> {
         let whole = self.rebuild.is_none();
-        whole.then(|| sync::root(&self.options, &self.floor, store))
+        whole.then(|| anti_entropy::root(&self.options, &self.horizon, store))
     }
 }

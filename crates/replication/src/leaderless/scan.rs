@@ -1,8 +1,7 @@
 //! The coordinator of one page of a scan: ask R members for a page each, and merge.
 //!
-//! The members' pages end at different keys. Up to the first of these ends, the horizon, every
-//! page has told all its member holds; there the newest version of each key wins. What lies
-//! behind the horizon belongs to the next page.
+//! The members' pages end at different keys. All are complete up to the earliest end, the boundary,
+//! and there the newest version of each key wins. Keys after the boundary belong to the next page.
 //!
 //! A scan repairs nothing: two scans may see a write that is in flight in either order.
 
@@ -19,7 +18,7 @@ use super::coordinator::{Client, Coordinator, Progress};
 use super::serve::PAGE;
 use crate::{Message, PageItem, ScannedPage};
 
-/// What a scan is about.
+/// The parameters of a scan.
 #[derive(Debug)]
 pub(super) struct Range {
     pub(super) keyspace: KeyspaceId,
@@ -36,24 +35,24 @@ pub(super) struct Scan {
     client: Client,
     range: Range,
     need: usize,
-    seats: Vec<(NodeId, Seat)>,
+    seats: Vec<(NodeId, MemberState)>,
 }
 
 #[derive(Debug)]
-enum Seat {
+enum MemberState {
     Free,
     Asked,
     Told(ScannedPage),
     Out,
 }
 
-/// The newest record of a key, as far as the pages tell.
+/// The newest record of a key across the pages.
 struct Newest {
     header: Header,
     value: Option<Bytes>,
 }
 
-/// A live value that no page could give.
+/// A live value that no member could read.
 struct Corrupted;
 
 impl Scan {
@@ -70,7 +69,7 @@ impl Scan {
         at.require(need)?;
         range.limit.items = range.limit.items.clamp(1, PAGE.items);
         range.limit.bytes = range.limit.bytes.min(PAGE.bytes);
-        let seats = at.seats(|| Seat::Free);
+        let seats = at.seats(|| MemberState::Free);
         let mut scan = Scan { client, range, need, seats };
         for _ in 0..need {
             scan.ask_next(at);
@@ -91,9 +90,9 @@ impl Scan {
         page: Option<ScannedPage>,
     ) -> Progress {
         if let Some(seat) = self.seat(from)
-            && matches!(seat, Seat::Asked)
+            && matches!(seat, MemberState::Asked)
         {
-            *seat = page.map_or(Seat::Out, Seat::Told);
+            *seat = page.map_or(MemberState::Out, MemberState::Told);
         }
         self.advance(at)
     }
@@ -101,9 +100,9 @@ impl Scan {
     /// No answer of a member is to be expected any more.
     pub(super) fn on_lost(&mut self, at: &mut Coordinator<'_, '_>, node: NodeId) -> Progress {
         if let Some(seat) = self.seat(node)
-            && matches!(seat, Seat::Asked)
+            && matches!(seat, MemberState::Asked)
         {
-            *seat = Seat::Out;
+            *seat = MemberState::Out;
         }
         self.advance(at)
     }
@@ -116,7 +115,7 @@ impl Scan {
 
     fn advance(&mut self, at: &mut Coordinator<'_, '_>) -> Progress {
         let told = self.pages().count();
-        let asked = |(_, seat): &&(NodeId, Seat)| matches!(seat, Seat::Asked);
+        let asked = |(_, seat): &&(NodeId, MemberState)| matches!(seat, MemberState::Asked);
         let mut expected = told + self.seats.iter().filter(asked).count();
         while expected < self.need {
             if !self.ask_next(at) {
@@ -135,12 +134,12 @@ impl Scan {
         }
     }
 
-    /// The live items up to the horizon or the limit, and where the next page begins.
+    /// The live items up to the boundary or the limit, and where the next page begins.
     fn merge(&self, wall_ms: u64) -> Result<(Vec<Item>, Option<Cursor>), Corrupted> {
-        let horizon = self.pages().filter_map(|page| page.next.as_ref()).min();
+        let boundary = self.pages().filter_map(|page| page.next.as_ref()).min();
         let mut left = self.range.limit;
         let mut items: Vec<Item> = Vec::new();
-        for ((slot, key), Newest { header, value }) in self.newest(horizon) {
+        for ((slot, key), Newest { header, value }) in self.newest(boundary) {
             if !header.live_at(wall_ms) {
                 continue;
             }
@@ -157,14 +156,14 @@ impl Scan {
             left.bytes = left.bytes.saturating_sub(size);
             items.push(Item { key, header, value });
         }
-        Ok((items, horizon.cloned()))
+        Ok((items, boundary.cloned()))
     }
 
-    /// The newest record of every key before the horizon, in order.
-    fn newest(&self, horizon: Option<&Cursor>) -> BTreeMap<(Slot, Bytes), Newest> {
+    /// The newest record of every key before the boundary, in order.
+    fn newest(&self, boundary: Option<&Cursor>) -> BTreeMap<(Slot, Bytes), Newest> {
         let mut newest: BTreeMap<(Slot, Bytes), Newest> = BTreeMap::new();
         for PageItem { slot, key, header, value } in self.pages().flat_map(|page| &page.items) {
-            if horizon.is_some_and(|end| (*slot, key) >= (end.slot, &end.key)) {
+            if boundary.is_some_and(|end| (*slot, key) >= (end.slot, &end.key)) {
                 continue;
             }
             let found = || Newest { header: *header, value: value.clone() };
@@ -187,21 +186,22 @@ impl Scan {
 
     fn pages(&self) -> impl Iterator<Item = &ScannedPage> {
         self.seats.iter().filter_map(|(_, seat)| match seat {
-            Seat::Told(page) => Some(page),
+            MemberState::Told(page) => Some(page),
             _ => None,
         })
     }
 
-    fn seat(&mut self, node: NodeId) -> Option<&mut Seat> {
+    fn seat(&mut self, node: NodeId) -> Option<&mut MemberState> {
         self.seats.iter_mut().find(|(member, _)| *member == node).map(|(_, seat)| seat)
     }
 
     /// Asks the next member that can be asked; tells whether there was one.
     fn ask_next(&mut self, at: &mut Coordinator<'_, '_>) -> bool {
         let mut seats = self.seats.iter_mut();
-        let free = seats.find(|(node, seat)| matches!(seat, Seat::Free) && at.can_ask(*node));
+        let free =
+            seats.find(|(node, seat)| matches!(seat, MemberState::Free) && at.can_ask(*node));
         let Some((node, seat)) = free else { return false };
-        *seat = Seat::Asked;
+        *seat = MemberState::Asked;
         let Range { keyspace, ref from, ref prefix, limit, want, .. } = self.range;
         let message = Message::Scan {
             op: at.op,

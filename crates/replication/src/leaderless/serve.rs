@@ -1,4 +1,4 @@
-//! The replica's side: storing records, and telling what is stored.
+//! Replica-side handlers for writes, reads and scans.
 
 use bytes::Bytes;
 use kvorum_core::{
@@ -7,7 +7,7 @@ use kvorum_core::{
 };
 
 use super::Options;
-use super::floor::Floor;
+use super::horizon::Horizon;
 use super::quarantine::{self, Cause, Entry};
 use crate::{
     Context, Event, Found, Message, OpId, PageItem, Report, ScannedPage, Status, WriteKind,
@@ -25,14 +25,14 @@ pub(super) struct PageRequest {
     pub(super) want: Want,
 }
 
-/// The local replica while it handles one message of a coordinator.
+/// The replica's context for one coordinator message.
 pub(super) struct Server<'a, 'c> {
     pub(super) options: &'a Options,
     /// The local data is incomplete: nothing may be concluded from it.
     pub(super) rebuilding: bool,
     /// It is not known yet what is settled: nothing may be stored.
     pub(super) blind: bool,
-    pub(super) floor: &'a Floor,
+    pub(super) horizon: &'a Horizon,
     pub(super) ctx: &'a mut Context<'c>,
 }
 
@@ -71,15 +71,15 @@ impl Server<'_, '_> {
                 return (Status::Superseded(header.version), pending);
             }
             if header.version == record.version {
-                let promise = self.floor.refused_to_clients();
+                let fence = self.horizon.refused_to_clients();
                 if kind == WriteKind::Client
-                    && header.version.hlc <= promise
+                    && header.version.hlc <= fence
                     && !self.options.takes_late_writes()
                 {
-                    // A repair may have brought it after the promise: acknowledged now, it would lie
-                    // below the floor without any comparison having seen it. A whole copy of one that
-                    // is corrupted comes as a repair.
-                    return (Status::Late(promise), pending);
+                    // A repair may have brought it after the write fence: acknowledged now, it
+                    // would lie below the GC horizon without any comparison having seen it. A whole
+                    // copy of one that is corrupted comes as a repair.
+                    return (Status::Late(fence), pending);
                 }
                 if !corrupt {
                     return (Status::Applied { was_live }, pending);
@@ -105,8 +105,8 @@ impl Server<'_, '_> {
         }
     }
 
-    /// A write that would change something although everything up to it is settled, or promised to
-    /// be, changes nothing. A whole copy of a corrupted record is no change.
+    /// Rejects a write that would change data at or below the GC horizon or write fence. An intact
+    /// copy of a corrupt record is not a change.
     fn refuse_late(
         &mut self,
         record: &Record,
@@ -114,21 +114,21 @@ impl Server<'_, '_> {
         stored: Option<Stored>,
     ) -> Option<Status> {
         let hlc = record.version.hlc;
-        let floor = match self.options.takes_what_is_settled() {
+        let horizon = match self.options.takes_what_is_settled() {
             true => Hlc::default(),
-            false => self.floor.refused(),
+            false => self.horizon.refused(),
         };
         let limit = match kind {
             WriteKind::Client if !self.options.takes_late_writes() => {
-                floor.max(self.floor.refused_to_clients())
+                horizon.max(self.horizon.refused_to_clients())
             }
-            _ => floor,
+            _ => horizon,
         };
         if hlc > limit || stored.is_some_and(|stored| stored.header.version == record.version) {
             return None;
         }
         // What deletes nothing here would be removed at once.
-        if hlc <= floor && (stored.is_some() || !record.header().may_be_purged(floor)) {
+        if hlc <= horizon && (stored.is_some() || !record.header().may_be_purged(horizon)) {
             self.set_aside(record, kind);
         }
         Some(Status::Late(limit))
@@ -200,9 +200,9 @@ impl Server<'_, '_> {
         }
     }
 
-    /// Nothing is stored, and the floor tells since when that is settled.
+    /// Nothing is stored, and the GC horizon tells since when that is settled.
     const fn absent(&self) -> Found {
-        Found::Absent { floor: self.floor.floor() }
+        Found::Absent { horizon: self.horizon.horizon() }
     }
 
     /// Sends a coordinator one page of what is stored.
@@ -225,8 +225,8 @@ impl Server<'_, '_> {
             self.ctx.out.count(Event::Corrupt);
         }
         let items = page.items.into_iter().map(|(record, stored)| page_item(record, stored, *want));
-        let (floor, promise) = (self.floor.floor(), self.floor.promise());
-        let page = Some(ScannedPage { items: items.collect(), next: page.next, floor, promise });
+        let (horizon, fence) = (self.horizon.horizon(), self.horizon.fence());
+        let page = Some(ScannedPage { items: items.collect(), next: page.next, horizon, fence });
         self.answer(from, Message::Scanned { op, page }, after);
     }
 

@@ -1,4 +1,5 @@
-//! The coordinator of one write: stamp, send to all, count, and stamp once more if it must be.
+//! The coordinator of a quorum write: assign a version, send to all replicas, count
+//! acknowledgements and re-stamp if needed.
 //!
 //! **Invariant:** a write acknowledged by a majority has a larger version than every write
 //! acknowledged by a majority before it began. In the first attempt only "applied" counts: a
@@ -6,14 +7,14 @@
 //! stamped again above the newest that a majority reports; then a replica that holds a still
 //! newer one holds the write of a concurrent client, and its answer counts too.
 //!
-//! A write at consistency ONE is not stamped again for that. Its guarantee is that one replica holds
-//! it or something newer, as if it had been overwritten at once, so "superseded" counts.
+//! A write at consistency ONE is not stamped again for that. Its guarantee is that one replica
+//! holds it or something newer, as if it had been overwritten at once, so "superseded" counts.
 //!
-//! A write that is refused as late, because it lies at or below what a replica has promised to take
-//! nothing new up to, is stamped again as well, above that promise: at ONE too, since nothing holds it.
+//! A write rejected as late, at or below a replica's write fence, is re-stamped above that fence.
+//! This applies at ONE too, since no replica holds it.
 //!
-//! A write outlives the answer to its client: until the last member has answered, or the deadline
-//! comes, it is not known who has missed it. What it holds meanwhile is its key.
+//! After the client is answered, the write keeps its key until the last member responds or the
+//! deadline passes, to learn which members need a hint.
 
 use bytes::Bytes;
 use kvorum_core::{Consistency, Error, Executed, Hlc, Mono, NodeId, Outcome, Record, Reply};
@@ -39,7 +40,7 @@ pub(super) struct Write {
     may_hold: MemberSet,
     /// The first attempt may be stored somewhere.
     former_may_be_held: bool,
-    /// The clock reading of the newest version, or promise, that stood in the way.
+    /// The clock reading of the newest version, or write fence, that stood in the way.
     overtaken: Option<Hlc>,
     /// A replica whose answer counts held a live value before.
     was_live: bool,
@@ -134,8 +135,8 @@ impl Write {
                     self.votes.refuse(members, from);
                 }
             }
-            Status::Late(promise) => {
-                self.overtaken = self.overtaken.max(Some(promise));
+            Status::Late(fence) => {
+                self.overtaken = self.overtaken.max(Some(fence));
                 // A repair may have brought it there before.
                 self.votes.refuse(members, from);
             }
@@ -231,8 +232,8 @@ impl Write {
             return Progress::Wait;
         }
         if let (Attempt::First, Some(above)) = (self.attempt, self.overtaken) {
-            // Only the answers of a majority contain the newest version a majority acknowledged.
-            // At consistency ONE nothing newer is in the way, only promises.
+            // Only the answers of a majority contain the newest version a majority acknowledged. At
+            // consistency ONE only write fences can be in the way.
             let enough = at.options.majority().min(self.votes.need());
             if self.compared.len() >= enough {
                 self.stamp_again(at, above);
@@ -250,7 +251,7 @@ impl Write {
         let Coordinator { options, ctx, .. } = at;
         ctx.clock.observe(above);
         ctx.out.count(Event::Restamp);
-        ctx.pace.allowance.owe();
+        ctx.pace.retry_budget.owe();
         self.record.version = ctx.clock.tick(ctx.now.wall_ms);
         self.attempt = Attempt::Second;
         self.votes = Quorum::new(options.members.len(), self.votes.need());

@@ -1,16 +1,14 @@
-//! What a node does without being asked by a client, and how much of it.
+//! The adaptive rate limit for background repair.
 //!
-//! Hints, sessions of anti-entropy and the pages of a rebuild send through one allowance. It is a
-//! token bucket over bytes; an item costs a fixed number of bytes more, for the time that the
-//! shard takes over it. The bucket holds no more than a *slice*, about a millisecond of such work,
-//! so no turn that clients wait for is longer by more than that.
+//! Hint replay, anti-entropy and rebuilds share one token bucket of bytes. Each item has a fixed
+//! surcharge for its CPU time. The burst size is one *slice*, about a millisecond of work, which
+//! bounds the delay added to a turn.
 //!
-//! How fast it fills follows the requests of clients. What they ask for is paid from the same
-//! allowance, though they never wait for it: a busy node repairs at a trickle, an idle one as fast
-//! as it can. And as the rate of a sender follows the loss of packets (Chiu and Jain, *Analysis of
-//! the Increase and Decrease Algorithms*, 1989), it is halved by every interval in which all
-//! requests had to wait, and grows by the same amount in every second. It never falls below a
-//! floor, so that whatever was begun ends.
+//! The refill rate adapts to client load. Client requests are charged to the same limit but never
+//! wait for it, so a busy node repairs slowly and an idle one at full speed. The rate also follows
+//! AIMD (Chiu and Jain, *Analysis of the Increase and Decrease Algorithms*, 1989): it halves after
+//! an interval in which all requests queued and grows by a constant each second. A minimum rate
+//! guarantees progress.
 
 use std::time::Duration;
 
@@ -34,7 +32,7 @@ const GROWTH_SECONDS: u64 = 5;
 /// How long a bucket may have been left alone before it is certainly full.
 const FULL_AFTER: Duration = Duration::from_secs(60);
 
-/// How much a node does in the background.
+/// Bounds of the background rate limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BackgroundLimits {
     /// Bytes per second while there are no requests.
@@ -63,7 +61,7 @@ impl Default for BackgroundLimits {
     }
 }
 
-/// Whether something may be done in the background now.
+/// The rate limiter's decision.
 #[must_use]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Grant {
@@ -81,7 +79,7 @@ impl Grant {
     }
 }
 
-/// The allowance of one node.
+/// The background rate limiter of a node.
 #[derive(Debug)]
 pub struct Background {
     limits: BackgroundLimits,
@@ -112,7 +110,7 @@ impl Default for Background {
 }
 
 impl Background {
-    /// An allowance that has a slice, at the highest rate.
+    /// Starts with a full bucket, at the maximum rate.
     #[must_use]
     pub fn new(limits: BackgroundLimits) -> Background {
         Background {
@@ -228,7 +226,7 @@ impl Background {
     }
 }
 
-/// How many requests there are.
+/// A measure of client load.
 #[derive(Debug, Default)]
 struct Requests {
     /// When the interval in flight began.
@@ -258,7 +256,7 @@ impl Requests {
     }
 }
 
-/// What may be spent. Whoever finds anything in it may take more than there is.
+/// A token bucket. Any positive balance may be overdrawn.
 #[derive(Debug)]
 struct Bucket {
     /// Millionths of a byte, so that no microsecond is too short to count; negative is debt.

@@ -1,7 +1,7 @@
-//! What a node remembers for members that missed writes, over all its partitions.
+//! Node-wide accounting of hints per target.
 //!
-//! The limits are those of a node and a target, while the keys lie with the partitions. So each
-//! partition holds a share of the account of a target, and what it kept is free when it is gone.
+//! Limits apply per node and target, but partitions own the keys. Each partition holds a share of
+//! the target's account, which is released on drop.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -20,11 +20,11 @@ pub struct HintAccounts {
     lingering: Arc<()>,
 }
 
-/// A write that lingers after its client was answered. It counts as long as this is held.
+/// A guard that counts a write still pending after its client was answered.
 #[derive(Debug)]
 pub struct Lingering(#[allow(dead_code, reason = "only counted")] Arc<()>);
 
-/// What waits for one target.
+/// The hint backlog of one target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PendingHints {
     /// The target.

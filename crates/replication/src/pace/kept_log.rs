@@ -1,17 +1,17 @@
-//! How many bytes of log entries the groups of a node keep in memory together.
+//! The node-wide memory budget for retained Raft log entries.
 //!
-//! One group keeps many for a follower that lags; when a node is slow or was away, it lags in all
-//! groups at once. So they share a budget. Whoever looks when it is used up keeps no more than
-//! every group may, and a follower that lacks what is dropped gets a copy.
+//! A group retains entries for a lagging follower, and a slow or restarted node lags in all groups
+//! at once, so the groups share a budget. When it is exhausted, a group trims to its guaranteed
+//! share, and a follower that needs the dropped entries gets a snapshot.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// What the groups of a node keep together, in bytes.
+/// The bytes retained by all groups of a node.
 #[derive(Debug, Default)]
 pub struct KeptLogs(Arc<AtomicUsize>);
 
-/// What one group keeps. It counts until this is dropped.
+/// The bytes retained by one group; released on drop.
 #[derive(Debug)]
 pub struct KeptLog {
     all: Arc<AtomicUsize>,

@@ -1,4 +1,4 @@
-//! An estimate of how long one node takes to answer reads: the usual case and the bad one.
+//! Estimates of a peer's typical and tail read latency.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ const CEILING: Duration = Duration::from_secs(1);
 /// Without news, the mean is halved as often as this passes.
 const HALF_LIFE_MICROS: u64 = 1_000_000;
 
-/// How long a node takes to answer.
+/// The latency estimate for one peer.
 ///
 /// The *mean* is an exponentially weighted moving average with weight 1/8 (as TCP's smoothed
 /// round-trip time, RFC 6298 §2). It is halved for every second without news, so that a node that

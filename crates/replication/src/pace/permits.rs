@@ -1,16 +1,15 @@
-//! How many things of a kind a node does at once.
+//! Node-wide concurrency limits.
 //!
-//! A copy of a partition holds a piece of it and what changes meanwhile in memory, a session of
-//! anti-entropy what it has listed, and both take disk and network from everything else. So they go one
-//! behind the other, up to a few at a time.
+//! A snapshot transfer buffers a chunk and concurrent changes, an anti-entropy session buffers its
+//! listings, and both compete for disk and network. So only a few run at a time.
 
 use std::sync::Arc;
 
-/// Up to `MOST` at once.
+/// A non-blocking semaphore with `MOST` permits.
 #[derive(Debug, Default)]
 pub struct Permits<const MOST: usize>(Arc<()>);
 
-/// Leave to do one of them. It counts as long as this is held.
+/// A permit; released on drop.
 #[derive(Debug)]
 pub struct Permit(#[allow(dead_code, reason = "only counted")] Arc<()>);
 

@@ -1,4 +1,4 @@
-//! Bytes to messages.
+//! Decoding of replication messages.
 
 use bytes::{Buf, Bytes};
 use kvorum_core::codec::{
@@ -7,7 +7,7 @@ use kvorum_core::codec::{
 };
 use kvorum_core::{Cursor, Header, KeyspaceId, Record, ScanLimit, Slot};
 
-use super::floor::get_letter;
+use super::horizon::get_message;
 use super::{WireError, found, kind, status, sync};
 use crate::{Found, Message, OpId, PageItem, ScannedPage, Status, WriteKind};
 
@@ -42,13 +42,13 @@ pub fn decode(input: &mut Bytes) -> Result<Message, WireError> {
         kind::SYNC => {
             let step = u32::try_from(get_varint(input)?);
             let step = step.map_err(|_| WireError("a number is too large"))?;
-            Ok(Message::Sync { session: op, step, body: sync::get_letter(input)? })
+            Ok(Message::Sync { session: op, step, body: sync::get_message(input)? })
         }
         kind::SCANNED => {
             let page = get_optional(input, page)?;
             Ok(Message::Scanned { op, page })
         }
-        kind::FLOOR => Ok(Message::Floor { op, body: get_letter(input)? }),
+        kind::HORIZON => Ok(Message::Horizon { op, body: get_message(input)? }),
         _ => Err(WireError("unknown kind of message")),
     }
 }
@@ -87,7 +87,7 @@ fn status(input: &mut Bytes) -> Result<Status, WireError> {
 
 fn found(input: &mut Bytes) -> Result<Found, WireError> {
     Ok(match input.try_get_u8()? {
-        found::ABSENT => Found::Absent { floor: get_hlc(input)? },
+        found::ABSENT => Found::Absent { horizon: get_hlc(input)? },
         found::HEADER => Found::Header(get_header(input)?),
         found::RECORD => {
             let header = get_header(input)?;
@@ -96,20 +96,20 @@ fn found(input: &mut Bytes) -> Result<Found, WireError> {
         found::CORRUPT => Found::Corrupt(get_header(input)?),
         found::REBUILDING => Found::Rebuilding,
         found::NOT_REPLICA => Found::NotReplica,
-        _ => return Err(WireError("unknown answer to a read")),
+        _ => return Err(WireError("unknown read response")),
     })
 }
 
 fn page(input: &mut Bytes) -> Result<ScannedPage, WireError> {
     let next = get_optional(input, get_cursor)?;
-    let (floor, promise) = (get_hlc(input)?, get_hlc(input)?);
-    // The count is only a promise; the list grows as items really appear.
+    let (horizon, fence) = (get_hlc(input)?, get_hlc(input)?);
+    // The count is untrusted, so nothing is preallocated.
     let count = get_varint(input)?;
     let mut items = Vec::new();
     for _ in 0..count {
         items.push(item(input)?);
     }
-    Ok(ScannedPage { items, next, floor, promise })
+    Ok(ScannedPage { items, next, horizon, fence })
 }
 
 fn item(input: &mut Bytes) -> Result<PageItem, WireError> {

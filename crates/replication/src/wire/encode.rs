@@ -1,4 +1,4 @@
-//! Messages to bytes.
+//! Encoding of replication messages.
 
 use bytes::{BufMut, BytesMut};
 use kvorum_core::codec::{
@@ -7,7 +7,7 @@ use kvorum_core::codec::{
 };
 use kvorum_core::{Header, KeyspaceId, Record, Slot};
 
-use super::floor::put_letter;
+use super::horizon::put_message;
 use super::{found, kind, status, sync};
 use crate::{Found, Message, OpId, PageItem, Status, WriteKind};
 
@@ -18,9 +18,9 @@ pub fn encode(message: &Message, out: &mut BytesMut) {
             out.put_u8(kind::RAFT);
             put_bytes(out, body);
         }
-        Message::Floor { op, body } => {
-            begin(out, kind::FLOOR, *op);
-            put_letter(out, body);
+        Message::Horizon { op, body } => {
+            begin(out, kind::HORIZON, *op);
+            put_message(out, body);
         }
         Message::Write { op, record, kind, timeout } => {
             begin(out, kind::WRITE, *op);
@@ -59,15 +59,15 @@ pub fn encode(message: &Message, out: &mut BytesMut) {
         Message::Sync { session, step, body } => {
             begin(out, kind::SYNC, *session);
             put_varint(out, u64::from(*step));
-            sync::put_letter(out, body);
+            sync::put_message(out, body);
         }
         Message::Scanned { op, page } => {
             begin(out, kind::SCANNED, *op);
             let Some(page) = page else { return put_flag(out, false) };
             put_flag(out, true);
             put_optional(out, page.next.as_ref(), put_cursor);
-            put_hlc(out, page.floor);
-            put_hlc(out, page.promise);
+            put_hlc(out, page.horizon);
+            put_hlc(out, page.fence);
             put_size(out, page.items.len());
             for item in &page.items {
                 put_item(out, item);
@@ -103,9 +103,9 @@ fn put_status(out: &mut BytesMut, status: Status) {
 
 fn put_found(out: &mut BytesMut, found: &Found) {
     match found {
-        Found::Absent { floor } => {
+        Found::Absent { horizon } => {
             out.put_u8(found::ABSENT);
-            put_hlc(out, *floor);
+            put_hlc(out, *horizon);
         }
         Found::Header(header) => {
             out.put_u8(found::HEADER);

@@ -1,20 +1,20 @@
-//! Letters of anti-entropy sessions to bytes and back.
+//! Wire format of anti-entropy messages.
 //!
-//! | letter | is | fields |
+//! | message | is | fields |
 //! |---|---|---|
-//! | 0 | Open | floor, promise, count varint, keyspace u32 and sum u64 of each |
+//! | 0 | Open | GC horizon, write fence, count varint, keyspace u32 and sum u64 of each |
 //! | 1 | Opened | the same |
 //! | 2 | Declined | reason u8 |
 //! | 3 | Compare | keyspace u32, first slot u16, last slot u16, width u16, count varint, sums u64 |
 //! | 4 | Unequal | compared u8, count varint, of each: range u8, count varint, sums u64 |
-//! | 5 | List | keyspace u32, half u8, count varint, buckets (slot u16, bits u8, number u16), from, to (0; or 1, place), count varint, prints u32 |
-//! | 6 | Unmatched | until (0; or 1, place), sum u64, count varint, distances between missing prints as varints, count varint, items (place, version) |
-//! | 7 | Fetch | keyspace u32, count varint, places |
+//! | 5 | List | keyspace u32, half u8, count varint, buckets (slot u16, bits u8, number u16), from, to (0; or 1, position), count varint, fingerprints u32 |
+//! | 6 | Unmatched | until (0; or 1, position), sum u64, count varint, distances between missing fingerprints as varints, count varint, items (position, version) |
+//! | 7 | Fetch | keyspace u32, count varint, positions |
 //! | 8 | Fetched | count varint, records as in Write |
 //! | 9 | Close | 0; or 1, reading; complete u8 |
 //! | 10 | Later | time span |
 //!
-//! A place is `slot u16 | key bytes` here.
+//! A position is `slot u16 | key bytes` here.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kvorum_core::codec::{
@@ -25,12 +25,12 @@ use kvorum_core::codec::{
 use kvorum_core::{KeyspaceId, digest};
 
 use super::{WireError, decode, encode};
-use crate::leaderless::sync::{
-    Bucket, Decline, Item, Listing, Opening, Ranges, SyncMessage, Unequal, Unmatched, Verdict,
+use crate::leaderless::anti_entropy::{
+    Bucket, Decline, Item, Listing, Opening, Ranges, SyncMessage, SyncResult, Unequal, Unmatched,
 };
 
-/// Appends a letter.
-pub(super) fn put_letter(out: &mut BytesMut, body: &SyncMessage) {
+/// Appends a message.
+pub(super) fn put_message(out: &mut BytesMut, body: &SyncMessage) {
     match body {
         SyncMessage::Open(opening) => {
             out.put_u8(0);
@@ -81,7 +81,7 @@ pub(super) fn put_letter(out: &mut BytesMut, body: &SyncMessage) {
             out.put_u8(8);
             put_list(out, records, encode::put_record);
         }
-        SyncMessage::Close(Verdict { through, complete }) => {
+        SyncMessage::Close(SyncResult { through, complete }) => {
             out.put_u8(9);
             put_optional(out, *through, put_hlc);
             put_flag(out, *complete);
@@ -93,11 +93,11 @@ pub(super) fn put_letter(out: &mut BytesMut, body: &SyncMessage) {
     }
 }
 
-/// Takes a letter.
+/// Takes a message.
 ///
 /// # Errors
 /// [`WireError`] if there is none.
-pub(super) fn get_letter(input: &mut Bytes) -> Result<SyncMessage, WireError> {
+pub(super) fn get_message(input: &mut Bytes) -> Result<SyncMessage, WireError> {
     Ok(match input.try_get_u8()? {
         0 => SyncMessage::Open(get_opening(input)?),
         1 => SyncMessage::Opened(get_opening(input)?),
@@ -127,16 +127,16 @@ pub(super) fn get_letter(input: &mut Bytes) -> Result<SyncMessage, WireError> {
         8 => SyncMessage::Fetched(get_list(input, decode::record)?),
         9 => {
             let through = get_optional(input, get_hlc)?;
-            SyncMessage::Close(Verdict { through, complete: get_flag(input)? })
+            SyncMessage::Close(SyncResult { through, complete: get_flag(input)? })
         }
         10 => SyncMessage::Later(get_duration(input)?),
-        _ => return Err(WireError("unknown letter of a session")),
+        _ => return Err(WireError("unknown anti-entropy message")),
     })
 }
 
 fn put_opening(out: &mut BytesMut, opening: &Opening) {
-    put_hlc(out, opening.floor);
-    put_hlc(out, opening.promise);
+    put_hlc(out, opening.horizon);
+    put_hlc(out, opening.fence);
     put_list(out, &opening.sums, |out, (keyspace, sum)| {
         out.put_u32_le(keyspace.0);
         out.put_u64_le(*sum);
@@ -144,9 +144,9 @@ fn put_opening(out: &mut BytesMut, opening: &Opening) {
 }
 
 fn get_opening(input: &mut Bytes) -> Result<Opening, WireError> {
-    let (floor, promise) = (get_hlc(input)?, get_hlc(input)?);
+    let (horizon, fence) = (get_hlc(input)?, get_hlc(input)?);
     let sums = get_list(input, |input| Ok((KeyspaceId(input.try_get_u32_le()?), get_u64(input)?)))?;
-    Ok(Opening { floor, promise, sums })
+    Ok(Opening { horizon, fence, sums })
 }
 
 fn put_listing(out: &mut BytesMut, listing: &Listing) {
@@ -224,7 +224,7 @@ fn put_list<T>(out: &mut BytesMut, list: &[T], mut put: impl FnMut(&mut BytesMut
     }
 }
 
-/// The count is only a promise; the list grows as elements really appear.
+/// The count is untrusted, so nothing is preallocated.
 fn get_list<T>(
     input: &mut Bytes,
     mut get: impl FnMut(&mut Bytes) -> Result<T, WireError>,

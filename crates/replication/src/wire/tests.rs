@@ -1,4 +1,4 @@
-//! Every message survives the trip; arbitrary bytes never cause a panic.
+//! Every message round-trips; arbitrary bytes never cause a panic.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::leaderless::HorizonMessage;
-use crate::leaderless::sync::{
-    Bucket, Decline, Item, Listing, Opening, Ranges, SyncMessage, Unequal, Unmatched, Verdict,
+use crate::leaderless::anti_entropy::{
+    Bucket, Decline, Item, Listing, Opening, Ranges, SyncMessage, SyncResult, Unequal, Unmatched,
 };
 use crate::{Found, Message, OpId, PageItem, ScannedPage, Status, WriteKind};
 
@@ -90,10 +90,10 @@ prop_compose! {
     fn page()(
         items in prop::collection::vec(item(), 0..5),
         next in prop::option::of(cursor()),
-        floor in reading(),
-        promise in reading(),
+        horizon in reading(),
+        fence in reading(),
     ) -> ScannedPage {
-        ScannedPage { items, next, floor, promise }
+        ScannedPage { items, next, horizon, fence }
     }
 }
 
@@ -113,7 +113,7 @@ fn status() -> impl Strategy<Value = Status> {
 
 fn found() -> impl Strategy<Value = Found> {
     prop_oneof![
-        reading().prop_map(|floor| Found::Absent { floor }),
+        reading().prop_map(|horizon| Found::Absent { horizon }),
         header().prop_map(Found::Header),
         with_value().prop_map(|(header, value)| Found::Record(header, value)),
         header().prop_map(Found::Corrupt),
@@ -124,10 +124,10 @@ fn found() -> impl Strategy<Value = Found> {
 
 fn opening() -> impl Strategy<Value = Opening> {
     let sums = prop::collection::vec(any::<(u32, u64)>(), 0..4);
-    any::<(u64, u64)>().prop_flat_map(move |(floor, promise)| {
+    any::<(u64, u64)>().prop_flat_map(move |(horizon, fence)| {
         sums.clone().prop_map(move |sums| Opening {
-            floor: Hlc(floor),
-            promise: Hlc(promise),
+            horizon: Hlc(horizon),
+            fence: Hlc(fence),
             sums: sums.into_iter().map(|(keyspace, sum)| (KeyspaceId(keyspace), sum)).collect(),
         })
     })
@@ -187,27 +187,28 @@ fn sync_message() -> impl Strategy<Value = SyncMessage> {
         prop::collection::vec(record(), 0..4).prop_map(SyncMessage::Fetched),
         any::<u64>().prop_map(|pause| SyncMessage::Later(Duration::from_micros(pause))),
         (prop::option::of(any::<u64>()), any::<bool>()).prop_map(|(through, complete)| {
-            SyncMessage::Close(Verdict { through: through.map(Hlc), complete })
+            SyncMessage::Close(SyncResult { through: through.map(Hlc), complete })
         }),
     ]
 }
 
-fn floor_letter() -> impl Strategy<Value = HorizonMessage> {
+fn horizon_message() -> impl Strategy<Value = HorizonMessage> {
     let node = || (1..100_u32).prop_map(|id| kvorum_core::NodeId::new(id).unwrap());
     let with = prop::collection::vec((node(), reading()), 0..4);
-    let lives = prop::collection::vec((node(), version()), 0..4);
+    let incarnations = prop::collection::vec((node(), version()), 0..4);
     prop_oneof![
         reading().prop_map(HorizonMessage::Propose),
-        version().prop_map(|life| HorizonMessage::Promised { life }),
+        version().prop_map(|incarnation| HorizonMessage::Fenced { incarnation }),
         Just(HorizonMessage::Ask),
-        (version(), reading(), with).prop_map(|(life, promise, with)| HorizonMessage::Clean {
-            life,
-            promise,
+        (version(), reading(), with).prop_map(|(incarnation, fence, with)| HorizonMessage::Clean {
+            incarnation,
+            fence,
             with
         }),
-        (reading(), lives).prop_map(|(floor, lives)| HorizonMessage::Commit { floor, lives }),
+        (reading(), incarnations)
+            .prop_map(|(horizon, incarnations)| HorizonMessage::Commit { horizon, incarnations }),
         reading().prop_map(HorizonMessage::Compare),
-        (reading(), reading()).prop_map(|(floor, promise)| HorizonMessage::Told { floor, promise }),
+        (reading(), reading()).prop_map(|(horizon, fence)| HorizonMessage::Told { horizon, fence }),
         Just(HorizonMessage::Declined),
     ]
 }
@@ -256,7 +257,7 @@ fn message() -> impl Strategy<Value = Message> {
             step,
             body
         }),
-        (op(), floor_letter()).prop_map(|(op, body)| Message::Floor { op, body }),
+        (op(), horizon_message()).prop_map(|(op, body)| Message::Horizon { op, body }),
     ]
 }
 

@@ -1,20 +1,22 @@
 //! Models of the protocols of eventual keyspaces, explored state by state.
 //!
-//! A model is a small world in which a protocol is its rules and nothing else: one key, three members
-//! or four, two writes. The checker (stateright) tries every order of everything that can happen, so what it does not
-//! find does not exist within these bounds. `floor` is how deletes end (`docs/design/0008-convergence.md`),
-//! `restamp` why the later write wins and reads never go back (`docs/design/0003-quorums-and-restamping.md`).
+//! A model is a small world in which a protocol is its rules and nothing else: one key, three
+//! members or four, two writes. The checker (stateright) tries every order of everything that can
+//! happen, so what it does not find does not exist within these bounds. `horizon` covers tombstone
+//! GC (`docs/design/0008-convergence.md`), `restamp` why the later write wins and reads never go
+//! back (`docs/design/0003-quorums-and-restamping.md`).
 //!
-//! How to read one: `state.rs` says what there is, `rules.rs` what may happen, a function per step, and the
-//! file above both what must be true. Messages are kept nowhere: what may arrive late may arrive at any time
-//! or never, and a step that the rules forbid changes nothing. A rule is left out by a `Mutation`, and for
-//! each of them a test names the property that must then be violated: a rule whose absence nobody notices
-//! is not needed, or the model is blind.
+//! How to read one: `state.rs` defines the state, `rules.rs` the transitions, a function per step,
+//! and their parent module the properties. Messages are kept nowhere: what may arrive late may
+//! arrive at any time or never, and a step that the rules forbid changes nothing. A rule is left
+//! out by a `Mutation`, and for each of them a test names the property that must then be violated:
+//! a rule whose absence nobody notices is not needed, or the model is blind.
 //!
-//! The bounds are those that two cores explore in less than a minute. These variables replace them in all
-//! tests: `MODEL_WRITES` (at most 3); for `restamp` also `MODEL_READS` (at most 3); for `floor` also
-//! `MODEL_LOSSES` (of disks) and `MODEL_CRASHES` (at most 3 each), and `MODEL_SNAPSHOTS` (0 or 1: whether a
-//! comparison may use what a member held a while ago). Larger bounds take gigabytes.
+//! The bounds are those that two cores explore in less than a minute. These variables replace them
+//! in all tests: `MODEL_WRITES` (at most 3); for `restamp` also `MODEL_READS` (at most 3); for
+//! `horizon` also `MODEL_LOSSES` (of disks) and `MODEL_CRASHES` (at most 3 each), and
+//! `MODEL_SNAPSHOTS` (0 or 1: whether a comparison may use what a member held a while ago). Larger
+//! bounds take gigabytes.
 //!
 //! ```sh
 //! MODEL_WRITES=3 cargo test -p kvorum-replication --test models -- --nocapture
@@ -26,7 +28,7 @@
 // A test may panic and print: that is how it fails, and how it tells what it did.
 #![allow(clippy::expect_used, clippy::indexing_slicing, clippy::panic, clippy::print_stdout)]
 
-mod floor;
+mod horizon;
 mod restamp;
 
 use std::collections::BTreeSet;

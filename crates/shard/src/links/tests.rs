@@ -1,4 +1,4 @@
-//! Batching, acknowledging and running out of room, seen from two ends of one link.
+//! Tests of batching, acknowledgement and flow control on both ends of a link.
 
 use kvorum_core::{Error, Outcome, Reply};
 use kvorum_replication::Ticket;
@@ -147,13 +147,13 @@ fn duplicates_are_ignored_and_later_frames_are_not() {
 }
 
 #[test]
-fn counting_starts_anew_with_every_life() {
+fn counting_starts_anew_with_every_incarnation() {
     let (mut a, mut b) = pair();
     let mut out = Vec::new();
     a.push(node(2), &envelope(1, 10), &mut out);
     a.flush(&mut out);
     deliver(1, &mut out, &mut b);
-    let life = a.life(node(2));
+    let incarnation = a.incarnation(node(2));
     a.push(node(2), &envelope(2, 10), &mut out);
     assert!(a.down(node(2)));
     assert!(
@@ -165,7 +165,7 @@ fn counting_starts_anew_with_every_life() {
     assert_eq!(out, [], "what was not sent is gone");
     a.up(node(2));
     b.up(node(1));
-    assert_ne!(a.life(node(2)), life);
+    assert_ne!(a.incarnation(node(2)), incarnation);
     a.push(node(2), &envelope(4, 10), &mut out);
     a.flush(&mut out);
     assert_eq!(deliver(1, &mut out, &mut b), [4]);

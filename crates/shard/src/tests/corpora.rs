@@ -1,5 +1,5 @@
-//! The corpora of the fuzz targets, and where their first inputs come from: what shards say to each
-//! other. `KVORUM_BLESS=1 cargo test -p kvorum-shard corpora` writes them anew.
+//! Fuzz corpora, seeded from traffic between shards. `KVORUM_BLESS=1 cargo test -p kvorum-shard
+//! corpora` writes them again.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -91,20 +91,20 @@ fn kind(frame: &Bytes) -> String {
 
 #[test]
 fn the_corpus_of_frames_holds() {
-    let folder = corpus("peer_frames");
+    let directory = corpus("peer_frames");
     if std::env::var_os("KVORUM_BLESS").is_some() {
-        fs::create_dir_all(&folder).unwrap();
+        fs::create_dir_all(&directory).unwrap();
         fs::create_dir_all(corpus("peers")).unwrap();
         let worlds = [World::new(3, |_| {}), World::strong(3, |_| {})];
         for (number, (mode, world)) in (0..).zip(["eventual", "strong"].into_iter().zip(worlds)) {
             let Conversation { frames, script } = conversation(world);
             for (name, frame) in frames {
-                fs::write(folder.join(format!("{mode}-{name}")), frame).unwrap();
+                fs::write(directory.join(format!("{mode}-{name}")), frame).unwrap();
             }
             fs::write(corpus("peers").join(mode), [&[number][..], &script].concat()).unwrap();
         }
     }
-    let files = fs::read_dir(folder).unwrap();
+    let files = fs::read_dir(directory).unwrap();
     let inputs = files.map(|file| fs::read(file.unwrap().path()).unwrap());
     assert!(inputs.map(|input| fuzzing::frame(&input)).count() > 10);
 }

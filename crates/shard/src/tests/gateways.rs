@@ -1,4 +1,4 @@
-//! Shards that hold nothing, before a cluster that does not count them.
+//! Tests of gateways: shards that hold no data and are not cluster members.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

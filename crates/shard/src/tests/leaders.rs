@@ -1,4 +1,4 @@
-//! Requests of a strong keyspace on their way to whoever leads.
+//! Tests of routing to the Raft leader.
 
 use std::time::Duration;
 

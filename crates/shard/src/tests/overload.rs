@@ -1,4 +1,4 @@
-//! What is refused when requests wait too long, and what is not.
+//! Tests of load shedding.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Rounds of anti-entropy: what they cost, and what they lead to.
+//! Cost and results of anti-entropy rounds.
 
 use std::time::Duration;
 
@@ -122,7 +122,7 @@ fn a_round_that_is_asked_for_begins_at_once_whoever_is_asked() {
 }
 
 #[test]
-fn an_eventual_partition_that_has_lost_its_promise_counts_as_rebuilding_until_it_is_whole() {
+fn an_eventual_partition_that_has_lost_its_fence_counts_as_rebuilding_until_it_is_whole() {
     let mut world = World::new(3, |options| {
         options.leaderless.gc_lag = Duration::from_secs(1);
         options.leaderless.gc_interval = Duration::from_secs(5);
@@ -135,7 +135,7 @@ fn an_eventual_partition_that_has_lost_its_promise_counts_as_rebuilding_until_it
     }
     world.live(Duration::from_secs(120));
     let partition = PartitionId { placement: 0, number: 0 };
-    assert!(world.node(id(1)).shard.floor(partition) > Some(Hlc::default()), "it has risen");
+    assert!(world.node(id(1)).shard.horizon(partition) > Some(Hlc::default()), "it has risen");
     world.restart_blank(id(3));
     // One other node is enough to find out, and too few to copy from.
     world.disconnect(id(2), id(3));

@@ -8,12 +8,12 @@ use kvorum_core::{
     Slot, Store, Stored, Want, digest,
 };
 
-type Place = (KeyspaceId, Slot, Bytes);
+type FramePosition = (KeyspaceId, Slot, Bytes);
 
 /// Records by place, each with its position in a log that is durable up to some point.
 #[derive(Debug, Default)]
 pub(super) struct MemoryStore {
-    records: BTreeMap<Place, (Lsn, Record)>,
+    records: BTreeMap<FramePosition, (Lsn, Record)>,
     written: Lsn,
     durable: Lsn,
 }
@@ -41,7 +41,7 @@ impl MemoryStore {
         keyspace: KeyspaceId,
         first: Slot,
         last: Slot,
-    ) -> impl Iterator<Item = (&Place, Header)> {
+    ) -> impl Iterator<Item = (&FramePosition, Header)> {
         let here = self.records.range((keyspace, first, Bytes::new())..);
         here.take_while(move |((ks, slot, _), _)| *ks == keyspace && *slot <= last)
             .map(|(place, (_, record))| (place, record.header()))
@@ -104,7 +104,8 @@ impl Store for MemoryStore {
     }
 
     fn live(&self, keyspace: KeyspaceId, first: Slot, last: Slot) -> u64 {
-        let here = |(ks, slot, _): &&Place| *ks == keyspace && (first..=last).contains(slot);
+        let here =
+            |(ks, slot, _): &&FramePosition| *ks == keyspace && (first..=last).contains(slot);
         self.records.keys().filter(here).count() as u64
     }
 

@@ -1,4 +1,4 @@
-//! Shards, their stores, and the streams between them, all under control.
+//! A deterministic test cluster: shards, stores and streams.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

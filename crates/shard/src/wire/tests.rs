@@ -1,4 +1,4 @@
-//! Everything that can be forwarded survives the journey; nothing that arrives can do harm.
+//! Every envelope round-trips; malformed input is harmless.
 
 use kvorum_core::codec::TRUNCATED;
 use kvorum_core::{

@@ -1,14 +1,13 @@
-//! What must hold for every history of a strong keyspace: each object behaves as if there were one
-//! copy of it and one operation at a time.
+//! Checks that every object of a strong keyspace is linearizable.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_core::{Consistency, Executed, Mono, limits};
 use kvorum_replication::linearizability::{self, is_linearizable};
 
-use super::{Circumstances, Property, Violation};
-use crate::strong::object::{Doing, Happening, Saw, State, Told};
-use crate::strong::{Ending, Operation};
+use super::{Property, RunFacts, Violation};
+use crate::strong::object::{ObjectEvent, Response, State, StepResult, TxnStep};
+use crate::strong::{Completion, Operation};
 
 /// How much longer and shorter a value may live than its expiry says, in microseconds, besides
 /// what the clocks are off: they are read in whole milliseconds.
@@ -21,7 +20,7 @@ const TRUSTED_MS: u64 = limits::MAX_SKEW_MS / 5;
 const NEAR: usize = 12;
 
 /// Checks the history of all objects. Returns the first violation of each property.
-pub(super) fn check(history: &[Operation], world: Circumstances) -> Vec<Violation> {
+pub(super) fn check(history: &[Operation], world: RunFacts) -> Vec<Violation> {
     let mut found: BTreeMap<Property, Violation> = BTreeMap::new();
     let mut note = |property, result: Result<(), String>| {
         if let Err(details) = result {
@@ -39,15 +38,15 @@ pub(super) fn check(history: &[Operation], world: Circumstances) -> Vec<Violatio
         note(Property::AnswersAreNotTooOld, none_is_too_old(&old, &new, world));
         note(Property::NotExecutedNeverShows, refused_never_shows(operations));
         note(Property::IncrementsCountOnce, increments_count_once(operations));
-        note(Property::StrongRecoversAfterHealing, last_look_succeeds(operations));
+        note(Property::StrongRecoversAfterHealing, final_check_succeeds(operations));
     }
     found.into_values().collect()
 }
 
 /// The steps that were done, with what they told.
-fn steps(operation: &Operation) -> impl Iterator<Item = (&Doing, &Saw)> {
+fn steps(operation: &Operation) -> impl Iterator<Item = (&TxnStep, &StepResult)> {
     let told = match &operation.completed {
-        Some((_, Ending::Told(told))) => Some(told),
+        Some((_, Completion::Response(told))) => Some(told),
         _ => None,
     };
     told.into_iter().flat_map(|told| {
@@ -58,7 +57,7 @@ fn steps(operation: &Operation) -> impl Iterator<Item = (&Doing, &Saw)> {
 }
 
 /// S1.
-fn one_after_the_other(operations: &[&Operation], world: Circumstances) -> Result<(), String> {
+fn one_after_the_other(operations: &[&Operation], world: RunFacts) -> Result<(), String> {
     let whole: Vec<_> = operations.iter().flat_map(|o| happenings(o, world)).collect();
     if is_linearizable(&whole, &State::default()) {
         return Ok(());
@@ -82,11 +81,11 @@ fn one_after_the_other(operations: &[&Operation], world: Circumstances) -> Resul
 
 /// An operation of which it is not known what came of it.
 fn forgotten(
-    operation: linearizability::Operation<Happening>,
-) -> linearizability::Operation<Happening> {
+    operation: linearizability::Operation<ObjectEvent>,
+) -> linearizability::Operation<ObjectEvent> {
     let act = match operation.act {
-        Happening::Asked(asked, _) => Happening::Asked(asked, None),
-        expiry @ Happening::Expires(..) => expiry,
+        ObjectEvent::Invocation(asked, _) => ObjectEvent::Invocation(asked, None),
+        expiry @ ObjectEvent::Expires(..) => expiry,
     };
     linearizability::Operation { act, ..operation }
 }
@@ -100,13 +99,13 @@ fn line(operation: &Operation) -> String {
 /// What an operation may do to its object: itself, and later the end of what it stores.
 fn happenings(
     operation: &Operation,
-    world: Circumstances,
-) -> Vec<linearizability::Operation<Happening>> {
+    world: RunFacts,
+) -> Vec<linearizability::Operation<ObjectEvent>> {
     let asked = operation.asked.clone();
     let (ended, told) = match &operation.completed {
-        Some((at, Ending::Told(told))) => (Some(*at), Some(told.clone())),
-        Some((_, Ending::Failed(Executed::No))) => return Vec::new(),
-        Some((_, Ending::Failed(Executed::Unknown))) | None => (None, None),
+        Some((at, Completion::Response(told))) => (Some(*at), Some(told.clone())),
+        Some((_, Completion::Failed(Executed::No))) => return Vec::new(),
+        Some((_, Completion::Failed(Executed::Unknown))) | None => (None, None),
     };
     if ended.is_none() && !asked.is_write() {
         return Vec::new();
@@ -117,7 +116,7 @@ fn happenings(
     let began = operation.invoked.0;
     let stored: BTreeSet<u64> = steps(operation)
         .filter_map(|(doing, _)| match doing {
-            Doing::Put(_, written) => Some(written.number),
+            TxnStep::Put(_, written) => Some(written.number),
             _ => None,
         })
         .collect();
@@ -130,10 +129,10 @@ fn happenings(
         ended: ended
             .filter(|_| time_passes && stored.contains(&written.number))
             .map(|Mono(at)| at + written.ttl_ms * 1_000 + off),
-        act: Happening::Expires(at, written.number),
+        act: ObjectEvent::Expires(at, written.number),
     });
     let mut all: Vec<_> = expiring.collect();
-    let act = Happening::Asked(asked, told);
+    let act = ObjectEvent::Invocation(asked, told);
     all.push(linearizability::Operation { began, ended: ended.map(|at| at.0), act });
     all
 }
@@ -148,11 +147,7 @@ fn may_be_old(operation: &Operation) -> Option<u64> {
 
 /// S5: each answer that may be old shows what was there at some moment, no longer before the
 /// question than it allows. It may also be ahead of what others are told for now.
-fn none_is_too_old(
-    old: &[&Operation],
-    new: &[&Operation],
-    world: Circumstances,
-) -> Result<(), String> {
+fn none_is_too_old(old: &[&Operation], new: &[&Operation], world: RunFacts) -> Result<(), String> {
     let others: Vec<_> = new.iter().flat_map(|o| happenings(o, world)).collect();
     for operation in old {
         let Some(max) = may_be_old(operation) else { continue };
@@ -171,9 +166,9 @@ fn none_is_too_old(
 
 /// S2.
 fn refused_never_shows(operations: &[&Operation]) -> Result<(), String> {
-    let refused = operations
-        .iter()
-        .filter(|operation| matches!(operation.completed, Some((_, Ending::Failed(Executed::No)))));
+    let refused = operations.iter().filter(|operation| {
+        matches!(operation.completed, Some((_, Completion::Failed(Executed::No))))
+    });
     let refused: BTreeSet<u64> =
         refused.flat_map(|o| o.asked.values()).map(|(_, written)| written.number).collect();
     for operation in operations {
@@ -188,12 +183,12 @@ fn refused_never_shows(operations: &[&Operation]) -> Result<(), String> {
 /// S3: a counter stands at least at what was acknowledged and at most at what was asked for, and no
 /// two were told the same sum.
 fn increments_count_once(operations: &[&Operation]) -> Result<(), String> {
-    let adds = |operation: &&&Operation| operation.asked.then == [Doing::Add(0)];
+    let adds = |operation: &&&Operation| operation.asked.then == [TxnStep::Add(0)];
     let mut sums = BTreeSet::new();
     let (mut acknowledged, mut possible) = (0, 0);
     for operation in operations.iter().filter(adds) {
         match &operation.completed {
-            Some((_, Ending::Told(Told { steps, .. }))) => {
+            Some((_, Completion::Response(Response { steps, .. }))) => {
                 acknowledged += 1;
                 possible += 1;
                 let sum = steps.first().and_then(|saw| saw.sum);
@@ -201,16 +196,17 @@ fn increments_count_once(operations: &[&Operation]) -> Result<(), String> {
                     return Err(format!("two increments were told one sum: {operation:?}"));
                 }
             }
-            Some((_, Ending::Failed(Executed::No))) => {}
-            Some((_, Ending::Failed(Executed::Unknown))) | None => possible += 1,
+            Some((_, Completion::Failed(Executed::No))) => {}
+            Some((_, Completion::Failed(Executed::Unknown))) | None => possible += 1,
         }
     }
     if possible == 0 {
         return Ok(());
     }
-    let last_look = operations.iter().filter(|operation| operation.last_look);
-    for operation in last_look {
-        let Some((Doing::Read(0), Saw { before: Some(count), .. })) = steps(operation).next()
+    let final_check = operations.iter().filter(|operation| operation.final_check);
+    for operation in final_check {
+        let Some((TxnStep::Read(0), StepResult { before: Some(count), .. })) =
+            steps(operation).next()
         else {
             continue;
         };
@@ -226,11 +222,11 @@ fn increments_count_once(operations: &[&Operation]) -> Result<(), String> {
     Ok(())
 }
 
-/// S4, as far as clients can tell: the last write and the last read of the last look, each tried a
+/// S4, as far as clients can tell: the last write and the last read of the final check, each tried a
 /// few times, succeeded.
-fn last_look_succeeds(operations: &[&Operation]) -> Result<(), String> {
+fn final_check_succeeds(operations: &[&Operation]) -> Result<(), String> {
     for write in [true, false] {
-        let of_kind = |o: &&&Operation| o.last_look && o.asked.is_write() == write;
+        let of_kind = |o: &&&Operation| o.final_check && o.asked.is_write() == write;
         let last = operations.iter().rfind(of_kind);
         if let Some(operation) = last.filter(|operation| operation.failed()) {
             return Err(format!("the last look failed: {operation:?}"));

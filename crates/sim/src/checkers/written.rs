@@ -1,12 +1,11 @@
-//! Whether what was read is what was written: the right bytes under the right version, and for as
-//! long as the write wanted.
+//! Checks that reads return the written bytes, under the right version and until the right expiry.
 
 use std::collections::BTreeMap;
 
 use kvorum_core::{Executed, Mono, Version};
 
-use super::{Circumstances, Property, Select, Violation, floors};
-use crate::history::{Ending, Kind, Operation, Seen, Written};
+use super::{Property, RunFacts, Select, Violation, lower_bounds};
+use crate::history::{Completion, Kind, Operation, Seen, Written};
 
 fn wrong(details: String) -> Violation {
     Violation { property: Property::ReadsReturnWhatWasWritten, details }
@@ -16,7 +15,7 @@ fn wrong(details: String) -> Violation {
 pub(super) fn versions_are_unique(operations: &[Operation]) -> Result<(), Violation> {
     let mut writes: BTreeMap<Version, &Operation> = BTreeMap::new();
     for operation in operations {
-        let Some((_, Ending::Written(version))) = operation.completed else { continue };
+        let Some((_, Completion::Written(version))) = operation.completed else { continue };
         if let Some(other) = writes.insert(version, operation) {
             return Err(wrong(format!("one version names two writes: {other:?}, {operation:?}")));
         }
@@ -24,29 +23,29 @@ pub(super) fn versions_are_unique(operations: &[Operation]) -> Result<(), Violat
     Ok(())
 }
 
-/// What the history of one key tells of its writes.
+/// The writes in the history of one key.
 struct Writes<'a> {
     operations: &'a [&'a Operation],
     /// The writes of values, by the number of the value.
     values: BTreeMap<u64, (&'a Operation, Written)>,
     /// The acknowledged writes, by version.
     acknowledged: BTreeMap<Version, &'a Operation>,
-    world: Circumstances,
+    world: RunFacts,
 }
 
 /// Every read shows what one write wrote.
 pub(super) fn reads_return_what_was_written(
     operations: &[&Operation],
-    world: Circumstances,
+    world: RunFacts,
 ) -> Result<(), Violation> {
     let writes = Writes::of(operations, world);
     let mut seen_as: BTreeMap<Version, Seen> = BTreeMap::new();
     for operation in operations {
         let result = match operation.completed {
-            Some((at, Ending::Found(seen))) => {
+            Some((at, Completion::Found(seen))) => {
                 writes.check_found(operation.invoked, at, seen, &mut seen_as)
             }
-            Some((at, Ending::Missing(Some(version)))) => {
+            Some((at, Completion::Missing(Some(version)))) => {
                 writes.check_missing(at, version, seen_as.get(&version))
             }
             _ => Ok(()),
@@ -57,13 +56,13 @@ pub(super) fn reads_return_what_was_written(
 }
 
 impl<'a> Writes<'a> {
-    fn of(operations: &'a [&'a Operation], world: Circumstances) -> Writes<'a> {
+    fn of(operations: &'a [&'a Operation], world: RunFacts) -> Writes<'a> {
         let (mut values, mut acknowledged) = (BTreeMap::new(), BTreeMap::new());
         for operation in operations {
             if let Kind::Put(written) = operation.kind {
                 values.insert(written.number, (*operation, written));
             }
-            if let Some((_, Ending::Written(version))) = operation.completed {
+            if let Some((_, Completion::Written(version))) = operation.completed {
                 acknowledged.insert(version, *operation);
             }
         }
@@ -107,12 +106,14 @@ impl<'a> Writes<'a> {
             return Err("it expires too early");
         }
         match write.completed {
-            Some((_, Ending::Failed(Executed::No))) => Err("its write was reported not executed"),
+            Some((_, Completion::Failed(Executed::No))) => {
+                Err("its write was reported not executed")
+            }
             // A write that was stamped twice may be seen under its first version too.
-            Some((_, Ending::Written(last))) if version > last => {
+            Some((_, Completion::Written(last))) if version > last => {
                 Err("its write was acknowledged under an older version")
             }
-            Some((done, Ending::Written(_)))
+            Some((done, Completion::Written(_)))
                 if expire_ms != 0 && expire_ms > self.world.latest_ms(done) + written.ttl_ms =>
             {
                 Err("it expires too late")
@@ -165,8 +166,8 @@ fn may_be_gone(write: &Operation, expired: impl Fn(u64) -> bool) -> bool {
 /// under, if it was at all.
 fn unacknowledged_under(write: &Operation, version: Version) -> bool {
     match write.completed {
-        Some((_, Ending::Failed(Executed::No))) => false,
-        Some((_, Ending::Written(last))) => version < last,
+        Some((_, Completion::Failed(Executed::No))) => false,
+        Some((_, Completion::Written(last))) => version < last,
         _ => true,
     }
 }
@@ -182,14 +183,14 @@ pub(super) fn unlisted_keys_are_gone(
         consistent
             .then_some(operation.completed)
             .flatten()
-            .and_then(|(at, ending)| matches!(ending, Ending::Unlisted).then_some(at))
+            .and_then(|(at, ending)| matches!(ending, Completion::Unlisted).then_some(at))
     };
-    for (operation, floor) in floors(operations, acknowledged) {
-        let (Some(at), Some(floor)) = (unlisted(operation), floor) else { continue };
+    for (operation, bound) in lower_bounds(operations, acknowledged) {
+        let (Some(at), Some(bound)) = (unlisted(operation), bound) else { continue };
         let mut reasons = operations.iter().filter(|write| {
             let newer = match write.completed {
-                Some((_, Ending::Written(version))) => version >= floor,
-                Some((_, Ending::Failed(Executed::No))) => false,
+                Some((_, Completion::Written(version))) => version >= bound,
+                Some((_, Completion::Failed(Executed::No))) => false,
                 _ => true,
             };
             newer && write.invoked <= at && may_be_gone(write, |_| true)
@@ -198,7 +199,7 @@ pub(super) fn unlisted_keys_are_gone(
             return Err(Violation {
                 property: Property::ReadsSeeAcknowledgedWrites,
                 details: format!(
-                    "key {}: a scan passes by the value of {floor}: {operation:?}",
+                    "key {}: a scan passes by the value of {bound}: {operation:?}",
                     operation.key
                 ),
             });

@@ -7,7 +7,7 @@ use kvorum_core::{
 use kvorum_replication::Ticket;
 
 use super::{Clients, Pending, Question, request};
-use crate::history::{Ending, Kind, Operation};
+use crate::history::{Completion, Kind, Operation};
 use crate::values;
 
 /// A page of a scan.
@@ -35,14 +35,14 @@ impl Clients {
         let from = self.cursors.remove(&client).or(begin);
         let from = from.unwrap_or_else(|| Cursor::start_of(Slot::default()));
         let partition = self.layout.partition_of(KeyspaceId::DEFAULT, from.slot).unwrap_or(first);
-        let prefix = match self.chance.between(0, 3) {
+        let prefix = match self.rng.between(0, 3) {
             0 => Bytes::from_static(b"key-1"),
             _ => Bytes::from_static(b"key-"),
         };
-        let bytes = if self.chance.permille(200) { 100 } else { 1 << 20 };
-        let items = usize::try_from(self.chance.between(1, 12)).unwrap_or(1);
+        let bytes = if self.rng.permille(200) { 100 } else { 1 << 20 };
+        let items = usize::try_from(self.rng.between(1, 12)).unwrap_or(1);
         let limit = ScanLimit { items, bytes };
-        let want = if self.chance.permille(200) { Want::Header } else { Want::Value };
+        let want = if self.rng.permille(200) { Want::Header } else { Want::Value };
         let op = Op::Scan { partition, from: from.clone(), prefix: prefix.clone(), limit, want };
         let page = Page { partition, from, prefix, want };
         let ticket = self.enter(client, host, now, consistency, Question::Page(page));
@@ -90,8 +90,8 @@ impl Clients {
             let at = Cursor { slot: Slot::of(name), key: name.clone() };
             let listed = items.iter().find(|item| item.key == *name);
             within(&at).then(|| {
-                let found = |item| Ending::Found(values::seen(item, page.want));
-                let ending = listed.map_or(Ending::Unlisted, found);
+                let found = |item| Completion::Found(values::seen(item, page.want));
+                let ending = listed.map_or(Completion::Unlisted, found);
                 Operation {
                     client: pending.client,
                     key,
@@ -108,7 +108,7 @@ impl Clients {
             self.history.invoke(operation);
         }
         if let Some(next) = next
-            && self.chance.permille(800)
+            && self.rng.permille(800)
         {
             self.cursors.insert(pending.client, next.clone());
         }

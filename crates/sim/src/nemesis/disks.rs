@@ -1,9 +1,9 @@
-//! What happens to disks: they fill up, rot, are wiped, or go back to an older image.
+//! Disk faults: full disks, bit rot, wipes and rollbacks to an older image.
 
 use kvorum_storage::{Disk, SimDisk};
 
-use crate::chance::Chance;
 use crate::node::Node;
+use crate::rng::Rng;
 use crate::world::{Event, World};
 
 impl World {
@@ -54,16 +54,16 @@ impl World {
         }
         self.harm(host);
         self.crash(host, false);
-        let draw = (self.nemesis.chance.between(0, 3), self.nemesis.chance.any());
+        let draw = (self.nemesis.rng.between(0, 3), self.nemesis.rng.any());
         let image = self.nemesis.image.take();
         let Some(target) = self.hosts.get_mut(host) else { return };
         match (draw, image) {
             ((0, _), _) => target.disk.restore(&SimDisk::new()),
             ((1, _), Some((of, image))) if of == host => target.disk.restore(&image),
             ((_, bits), _) => {
-                let mut chance = Chance::new(bits);
-                if let Some((name, place)) = somewhere(&target.disk, &mut chance) {
-                    flip(&target.disk, &name, place, &mut chance);
+                let mut rng = Rng::new(bits);
+                if let Some((name, place)) = somewhere(&target.disk, &mut rng) {
+                    flip(&target.disk, &name, place, &mut rng);
                 }
                 self.nemesis.rotten = Some(host);
             }
@@ -71,31 +71,30 @@ impl World {
         self.after(500_000, Event::Start { host });
     }
 
-    /// A stretch of a file rots under a running node, often one that holds a value: a bit here and
-    /// there is flipped.
+    /// Flips scattered bits in a file range under a running node, often within a value.
     pub(super) fn rot(&mut self, host: usize) {
         if !self.may_harm(host) {
             return;
         }
         self.harm(host);
         self.nemesis.rotten = Some(host);
-        let mut chance = self.nemesis.chance.fork();
-        let value = match chance.permille(500) {
-            true => self.clients.a_written_value(&mut chance),
-            false => self.strong.a_written_value(&mut chance),
+        let mut rng = self.nemesis.rng.fork();
+        let value = match rng.permille(500) {
+            true => self.clients.a_written_value(&mut rng),
+            false => self.strong.a_written_value(&mut rng),
         };
         let Some(disk) = self.hosts.get(host).map(|host| &host.disk) else { return };
-        let value = value.filter(|_| chance.permille(700));
+        let value = value.filter(|_| rng.permille(700));
         let (spot, length) = match value.and_then(|value| find(disk, &value)) {
             Some((name, place, length)) => (Some((name, place)), length),
-            None => (somewhere(disk, &mut chance), chance.between(1, 64 << 10)),
+            None => (somewhere(disk, &mut rng), rng.between(1, 64 << 10)),
         };
         let Some((name, start)) = spot else { return };
         self.trace.note(self.now, || format!("{name} of host {host} rots from {start} on"));
-        let step = chance.between(1, length.min(1_000));
-        let mut place = start + chance.between(0, step - 1);
-        while place < start + length && flip(disk, &name, place, &mut chance) {
-            place += chance.between(1, step);
+        let step = rng.between(1, length.min(1_000));
+        let mut place = start + rng.between(0, step - 1);
+        while place < start + length && flip(disk, &name, place, &mut rng) {
+            place += rng.between(1, step);
         }
     }
 }
@@ -113,13 +112,13 @@ fn find(disk: &SimDisk, bytes: &[u8]) -> Option<(String, u64, u64)> {
 }
 
 /// A byte of a file, rather where something was written.
-fn somewhere(disk: &SimDisk, chance: &mut Chance) -> Option<(String, u64)> {
+fn somewhere(disk: &SimDisk, rng: &mut Rng) -> Option<(String, u64)> {
     let files = disk.list().unwrap_or_default();
     let mut found = None;
     for _ in 0..20 {
-        let name = chance.pick(&files)?;
+        let name = rng.pick(&files)?;
         let contents = disk.contents(name).unwrap_or_default();
-        let place = chance.index(contents.len());
+        let place = rng.index(contents.len());
         found = Some((name.clone(), place as u64));
         if contents.get(place).is_some_and(|byte| *byte != 0) {
             break;
@@ -128,8 +127,8 @@ fn somewhere(disk: &SimDisk, chance: &mut Chance) -> Option<(String, u64)> {
     found
 }
 
-fn flip(disk: &SimDisk, name: &str, place: u64, chance: &mut Chance) -> bool {
-    disk.flip(name, place, u8::try_from(chance.between(0, 7)).unwrap_or(0))
+fn flip(disk: &SimDisk, name: &str, place: u64, rng: &mut Rng) -> bool {
+    disk.flip(name, place, u8::try_from(rng.between(0, 7)).unwrap_or(0))
 }
 
 fn used_bytes(disk: &SimDisk) -> u64 {

@@ -1,4 +1,4 @@
-//! What a node remembers for others, held against its limits.
+//! Checks a node's hints against their limits.
 
 use kvorum_core::SLOTS;
 

@@ -1,4 +1,4 @@
-//! What an input of a turn costs, and what becomes of it before the node serves.
+//! The cost of a turn's inputs, and their handling before the node serves.
 
 use kvorum_core::Error;
 use kvorum_shard::{In, Out};

@@ -1,4 +1,4 @@
-//! What clients of a strong keyspace ask of an object: one or two keys of one slot.
+//! The sequential specification of an object: one or two keys of one slot.
 
 use bytes::Bytes;
 use kvorum_core::{
@@ -13,21 +13,21 @@ use crate::values;
 /// How many keys an object has.
 pub const KEYS: usize = 2;
 
-/// What an object holds: of each key the number of its value.
+/// The state of an object: the value number of each key.
 pub type State = [Option<u64>; KEYS];
 
-/// What a client asks of an object: if all keys that are compared hold what is said, one list of
-/// steps, else the other. A read, a put or a deletion is a transaction of one step.
+/// A transaction on an object: comparisons select one of two lists of steps. A read, put or delete
+/// is a transaction of one step.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Asked {
+pub struct Invocation {
     /// How it is asked.
     pub form: Form,
     /// The keys that are compared, each with what it must hold.
     pub compare: Vec<(usize, Option<Written>)>,
     /// What is done if they hold it.
-    pub then: Vec<Doing>,
+    pub then: Vec<TxnStep>,
     /// What is done if one does not.
-    pub otherwise: Vec<Doing>,
+    pub otherwise: Vec<TxnStep>,
 }
 
 /// The form of a request.
@@ -39,9 +39,9 @@ pub enum Form {
     Transaction,
 }
 
-/// A step of a transaction, and the key it is about.
+/// A transaction step and its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Doing {
+pub enum TxnStep {
     /// Reads the value.
     Read(usize),
     /// Stores a value that no other step of the run stores.
@@ -52,18 +52,18 @@ pub enum Doing {
     Add(usize),
 }
 
-/// What a client was told.
+/// The response that a client received.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Told {
+pub struct Response {
     /// Whether the comparisons held.
     pub held: bool,
     /// What each step found and did.
-    pub steps: Vec<Saw>,
+    pub steps: Vec<StepResult>,
 }
 
-/// What a step says.
+/// The result of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Saw {
+pub struct StepResult {
     /// There was a value before.
     pub existed: bool,
     /// The number of that, if it was asked for.
@@ -72,60 +72,60 @@ pub struct Saw {
     pub sum: Option<u64>,
 }
 
-/// What happens to an object.
+/// An event in the history of an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Happening {
+pub enum ObjectEvent {
     /// A client asks, and is told something or not.
-    Asked(Asked, Option<Told>),
+    Invocation(Invocation, Option<Response>),
     /// A value has lived as long as it was to.
     Expires(usize, u64),
 }
 
-impl Asked {
+impl Invocation {
     /// An operation of its own.
-    pub fn plain(doing: Doing, want: Want) -> Asked {
-        Asked::transaction(Vec::new(), vec![doing], Vec::new()).asked_as(Form::Plain(want))
+    pub fn plain(doing: TxnStep, want: Want) -> Invocation {
+        Invocation::transaction(Vec::new(), vec![doing], Vec::new()).asked_as(Form::Plain(want))
     }
 
     /// A transaction.
     pub const fn transaction(
         compare: Vec<(usize, Option<Written>)>,
-        then: Vec<Doing>,
-        otherwise: Vec<Doing>,
-    ) -> Asked {
-        Asked { form: Form::Transaction, compare, then, otherwise }
+        then: Vec<TxnStep>,
+        otherwise: Vec<TxnStep>,
+    ) -> Invocation {
+        Invocation { form: Form::Transaction, compare, then, otherwise }
     }
 
-    fn asked_as(self, form: Form) -> Asked {
-        Asked { form, ..self }
+    fn asked_as(self, form: Form) -> Invocation {
+        Invocation { form, ..self }
     }
 
     /// All its steps.
-    pub fn steps(&self) -> impl Iterator<Item = &Doing> {
+    pub fn steps(&self) -> impl Iterator<Item = &TxnStep> {
         self.then.iter().chain(&self.otherwise)
     }
 
     /// The values it may store.
     pub fn values(&self) -> impl Iterator<Item = (usize, Written)> {
         self.steps().filter_map(|doing| match doing {
-            Doing::Put(at, written) => Some((*at, *written)),
+            TxnStep::Put(at, written) => Some((*at, *written)),
             _ => None,
         })
     }
 
     /// Whether it may change anything.
     pub fn is_write(&self) -> bool {
-        self.steps().any(|doing| !matches!(doing, Doing::Read(_)))
+        self.steps().any(|doing| !matches!(doing, TxnStep::Read(_)))
     }
 
     /// The request, of an object with these keys.
     pub fn op(&self, key: impl Fn(usize) -> Bytes) -> Op {
         if let (Form::Plain(want), [doing]) = (self.form, self.then.as_slice()) {
             match *doing {
-                Doing::Read(at) => return Op::Get { key: key(at), want },
-                Doing::Put(at, written) => return values::put(key(at), written),
-                Doing::Delete(at) => return Op::Delete { key: key(at) },
-                Doing::Add(_) => {}
+                TxnStep::Read(at) => return Op::Get { key: key(at), want },
+                TxnStep::Put(at, written) => return values::put(key(at), written),
+                TxnStep::Delete(at) => return Op::Delete { key: key(at) },
+                TxnStep::Add(_) => {}
             }
         }
         let condition = |held: &Option<Written>| match held {
@@ -135,7 +135,7 @@ impl Asked {
         let compare = self.compare.iter();
         let compare =
             compare.map(|(at, held)| Compare { key: key(*at), condition: condition(held) });
-        let steps = |doings: &[Doing]| doings.iter().map(|doing| step(*doing, &key)).collect();
+        let steps = |doings: &[TxnStep]| doings.iter().map(|doing| step(*doing, &key)).collect();
         Op::Txn(Txn {
             compare: compare.collect(),
             then: steps(&self.then),
@@ -145,39 +145,39 @@ impl Asked {
     }
 
     /// What an answer tells; nothing if it makes no sense.
-    pub fn told(&self, reply: &Reply) -> Option<Told> {
-        let one = |saw| Some(Told { held: true, steps: vec![saw] });
+    pub fn told(&self, reply: &Reply) -> Option<Response> {
+        let one = |saw| Some(Response { held: true, steps: vec![saw] });
         match (self.form, self.then.as_slice(), reply) {
-            (Form::Plain(want), [Doing::Read(_)], Reply::Found(item)) => {
-                one(Saw { existed: true, before: number(item, want).map(Some), sum: None })
+            (Form::Plain(want), [TxnStep::Read(_)], Reply::Found(item)) => {
+                one(StepResult { existed: true, before: number(item, want).map(Some), sum: None })
             }
-            (Form::Plain(_), [Doing::Read(_)], Reply::Missing(_)) => {
-                one(Saw { existed: false, before: Some(None), sum: None })
+            (Form::Plain(_), [TxnStep::Read(_)], Reply::Missing(_)) => {
+                one(StepResult { existed: false, before: Some(None), sum: None })
             }
             (
                 Form::Plain(_),
-                [Doing::Put(..) | Doing::Delete(_)],
+                [TxnStep::Put(..) | TxnStep::Delete(_)],
                 Reply::Written { was_live, .. },
-            ) => one(Saw { existed: *was_live, before: None, sum: None }),
+            ) => one(StepResult { existed: *was_live, before: None, sum: None }),
             (Form::Transaction, _, Reply::Txn(Answer { held, steps })) => {
                 let asked = if *held { &self.then } else { &self.otherwise };
                 if asked.len() != steps.len() {
                     return None;
                 }
                 let told = asked.iter().zip(steps).map(|(doing, done)| saw(*doing, done));
-                Some(Told { held: *held, steps: told.collect::<Option<_>>()? })
+                Some(Response { held: *held, steps: told.collect::<Option<_>>()? })
             }
             _ => None,
         }
     }
 }
 
-fn step(doing: Doing, key: impl Fn(usize) -> Bytes) -> Step {
+fn step(doing: TxnStep, key: impl Fn(usize) -> Bytes) -> Step {
     let (at, previous, action) = match doing {
-        Doing::Read(at) => (at, true, Action::Read),
-        Doing::Delete(at) => (at, true, Action::Delete),
-        Doing::Add(at) => (at, false, Action::Add(1)),
-        Doing::Put(at, written) => {
+        TxnStep::Read(at) => (at, true, Action::Read),
+        TxnStep::Delete(at) => (at, true, Action::Delete),
+        TxnStep::Add(at) => (at, false, Action::Add(1)),
+        TxnStep::Put(at, written) => {
             let Written { number, .. } = written;
             let (value, tag) = (values::whole(written), values::tag(number));
             let expiry: Option<Expiry> = Some(values::expiry(written));
@@ -196,58 +196,58 @@ fn number(item: &Item, want: Want) -> Option<u64> {
 }
 
 /// What a step's answer says; nothing if it makes no sense.
-fn saw(doing: Doing, done: &Done) -> Option<Saw> {
+fn saw(doing: TxnStep, done: &Done) -> Option<StepResult> {
     let shown = done.previous.as_ref().map(|item| number(item, Want::Value));
-    let saw = Saw { existed: done.existed, before: None, sum: None };
+    let saw = StepResult { existed: done.existed, before: None, sum: None };
     match (doing, &done.output) {
-        (Doing::Read(_) | Doing::Delete(_), Output::Done) => {
-            Some(Saw { before: Some(shown.flatten()), ..saw })
+        (TxnStep::Read(_) | TxnStep::Delete(_), Output::Done) => {
+            Some(StepResult { before: Some(shown.flatten()), ..saw })
         }
-        (Doing::Put(..), Output::Done) => Some(saw),
-        (Doing::Add(_), Output::Integer(sum)) => {
-            Some(Saw { sum: Some(u64::try_from(*sum).unwrap_or(Seen::GARBLED)), ..saw })
+        (TxnStep::Put(..), Output::Done) => Some(saw),
+        (TxnStep::Add(_), Output::Integer(sum)) => {
+            Some(StepResult { sum: Some(u64::try_from(*sum).unwrap_or(Seen::GARBLED)), ..saw })
         }
         _ => None,
     }
 }
 
-impl Told {
+impl Response {
     /// What an outcome tells of what was asked.
     ///
     /// # Errors
     /// Whether it may have been executed, if the outcome tells nothing; and the answer, if it makes
     /// no sense.
-    pub fn of(asked: &Asked, outcome: &Outcome<Reply>) -> Result<Told, Untold> {
+    pub fn of(asked: &Invocation, outcome: &Outcome<Reply>) -> Result<Response, NoResponse> {
         match outcome {
-            Ok(reply) => {
-                asked.told(reply).ok_or_else(|| Untold::Nonsense(format!("{asked:?}: {reply:?}")))
-            }
-            Err(error) => Err(Untold::Failed(error.executed())),
+            Ok(reply) => asked
+                .told(reply)
+                .ok_or_else(|| NoResponse::Nonsense(format!("{asked:?}: {reply:?}"))),
+            Err(error) => Err(NoResponse::Failed(error.executed())),
         }
     }
 }
 
-/// Why an outcome tells nothing.
+/// The reason an outcome yields no response to check.
 #[derive(Debug)]
-pub enum Untold {
+pub enum NoResponse {
     /// The request failed.
     Failed(kvorum_core::Executed),
     /// The answer is one to another question.
     Nonsense(String),
 }
 
-impl Act for Happening {
+impl Act for ObjectEvent {
     type State = State;
 
     fn act(&self, before: &State) -> Option<State> {
         let mut state = *before;
         match self {
-            Happening::Expires(at, number) => {
+            ObjectEvent::Expires(at, number) => {
                 if let Some(value) = state.get_mut(*at) {
                     value.take_if(|value| value == number);
                 }
             }
-            Happening::Asked(asked, told) => {
+            ObjectEvent::Invocation(asked, told) => {
                 let holds = |(at, held): &(usize, Option<Written>)| {
                     value(&state, *at) == held.map(|written| written.number)
                 };
@@ -269,7 +269,7 @@ impl Act for Happening {
     }
 
     fn only_reads(&self) -> bool {
-        matches!(self, Happening::Asked(asked, _) if !asked.is_write())
+        matches!(self, ObjectEvent::Invocation(asked, _) if !asked.is_write())
     }
 }
 
@@ -278,25 +278,25 @@ fn value(state: &State, at: usize) -> Option<u64> {
 }
 
 /// Does a step. Tells everything that it could have been asked to tell.
-fn done(state: &mut State, doing: Doing) -> Saw {
-    let (Doing::Read(at) | Doing::Put(at, _) | Doing::Delete(at) | Doing::Add(at)) = doing;
+fn done(state: &mut State, doing: TxnStep) -> StepResult {
+    let (TxnStep::Read(at) | TxnStep::Put(at, _) | TxnStep::Delete(at) | TxnStep::Add(at)) = doing;
     let before = value(state, at);
     let sum = before.unwrap_or(0).saturating_add(1);
     let after = match doing {
-        Doing::Read(_) => before,
-        Doing::Put(_, written) => Some(written.number),
-        Doing::Delete(_) => None,
-        Doing::Add(_) => Some(sum),
+        TxnStep::Read(_) => before,
+        TxnStep::Put(_, written) => Some(written.number),
+        TxnStep::Delete(_) => None,
+        TxnStep::Add(_) => Some(sum),
     };
     if let Some(value) = state.get_mut(at) {
         *value = after;
     }
-    Saw { existed: before.is_some(), before: Some(before), sum: Some(sum) }
+    StepResult { existed: before.is_some(), before: Some(before), sum: Some(sum) }
 }
 
-impl Saw {
+impl StepResult {
     /// Whether what was told is a part of this.
-    fn explains(&self, told: &Saw) -> bool {
+    fn explains(&self, told: &StepResult) -> bool {
         let same = |told: Option<u64>| told.is_none() || told == self.sum;
         told.existed == self.existed
             && (told.before.is_none() || told.before == self.before)
@@ -314,18 +314,18 @@ mod tests {
 
     #[test]
     fn a_transaction_does_what_it_was_asked_or_was_told_otherwise() {
-        let swap = Asked::transaction(
+        let swap = Invocation::transaction(
             vec![(0, Some(written(7)))],
-            vec![Doing::Put(0, written(8)), Doing::Delete(1)],
-            vec![Doing::Read(1)],
+            vec![TxnStep::Put(0, written(8)), TxnStep::Delete(1)],
+            vec![TxnStep::Read(1)],
         );
-        let swapped = Happening::Asked(swap.clone(), None);
+        let swapped = ObjectEvent::Invocation(swap.clone(), None);
         assert_eq!(swapped.act(&[Some(7), Some(1)]), Some([Some(8), None]));
         assert_eq!(swapped.act(&[None, Some(1)]), Some([None, Some(1)]));
         let told = |held, existed| {
-            let saw = Saw { existed, before: None, sum: None };
+            let saw = StepResult { existed, before: None, sum: None };
             let steps = vec![saw; if held { 2 } else { 1 }];
-            Happening::Asked(swap.clone(), Some(Told { held, steps }))
+            ObjectEvent::Invocation(swap.clone(), Some(Response { held, steps }))
         };
         assert_eq!(told(true, true).act(&[Some(7), Some(1)]), Some([Some(8), None]));
         assert_eq!(told(true, true).act(&[Some(7), None]), None);
@@ -334,7 +334,7 @@ mod tests {
 
     #[test]
     fn only_the_value_that_is_over_expires() {
-        assert_eq!(Happening::Expires(1, 7).act(&[Some(7), Some(7)]), Some([Some(7), None]));
-        assert_eq!(Happening::Expires(1, 7).act(&[Some(7), Some(8)]), Some([Some(7), Some(8)]));
+        assert_eq!(ObjectEvent::Expires(1, 7).act(&[Some(7), Some(7)]), Some([Some(7), None]));
+        assert_eq!(ObjectEvent::Expires(1, 7).act(&[Some(7), Some(8)]), Some([Some(7), Some(8)]));
     }
 }

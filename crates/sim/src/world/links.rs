@@ -1,4 +1,4 @@
-//! Connections between the nodes of a world: packets, cuts, introductions, echoes.
+//! Simulated connections: packets, network partitions, handshakes and echoes.
 
 use std::time::Duration;
 
@@ -65,7 +65,7 @@ impl World {
         let Some(link) = self.network.link(a, b) else { return };
         let healthy = link.is_whole() && a_runs && b_runs && a_acts && b_acts;
         if link.is_closed() {
-            if healthy && self.chance.permille(300) {
+            if healthy && self.rng.permille(300) {
                 self.connect(a, b);
             }
             return;

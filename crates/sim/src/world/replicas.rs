@@ -1,4 +1,4 @@
-//! What the replicas of partitions hold when everything has come to rest.
+//! Checks that replicas have converged once the cluster is quiescent.
 
 use std::collections::{BTreeMap, BTreeSet};
 

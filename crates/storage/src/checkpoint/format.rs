@@ -1,4 +1,4 @@
-//! The bytes of a checkpoint file: header, blocks, footer.
+//! The checkpoint file format: header, blocks, footer.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,8 +11,8 @@ use kvorum_core::{Header, Hlc, KeyspaceId, Lsn, Slot, Version, Writer};
 
 use super::SegmentEnd;
 use crate::disk::DiskFile;
-use crate::encryption::{BlockFile, KeyId, Keyring, Life};
-use crate::index::{Address, Entry, IndexKey, MemoryIndex, SlotIndex, Unit};
+use crate::encryption::{BlockFile, Incarnation, KeyId, Keyring};
+use crate::index::{Address, Entry, IndexKey, MemoryIndex, SlotId, SlotIndex};
 use crate::log::{self, MAX_LSN};
 
 const FORMAT: u32 = 1;
@@ -29,7 +29,7 @@ const FRONT: usize = 32;
 /// A block ends with the slot that makes it longer than this.
 pub(crate) const BLOCK_TARGET: usize = 256 << 10;
 
-/// What the beginning of the file says.
+/// The header of a checkpoint file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FileHeader {
     /// The number of the checkpoint, as in its name.
@@ -72,8 +72,8 @@ impl FileHeader {
         if file.size()? >= bytes.len() as u64 {
             file.read_at(&mut bytes, 0)?;
         }
-        let mut take = Reader::new(&bytes);
-        let (Ok(MAGIC), Ok(version), sum) = (take.u64(), take.u32(), take.u32().ok()) else {
+        let mut reader = Reader::new(&bytes);
+        let (Ok(MAGIC), Ok(version), sum) = (reader.u64(), reader.u32(), reader.u32().ok()) else {
             return Ok(Ok(()));
         };
         let intact =
@@ -82,13 +82,13 @@ impl FileHeader {
     }
 
     fn decode(bytes: &[u8], number: u64) -> Option<FileHeader> {
-        let mut take = Reader::new(bytes);
-        let (magic, format, sum) = (take.u64().ok()?, take.u32().ok()?, take.u32().ok()?);
-        let (store_id, at) = (take.u128().ok()?, take.u64().ok()?);
-        let (start, reserved) = (take.u32().ok()?, take.u32().ok()?);
+        let mut reader = Reader::new(bytes);
+        let (magic, format, sum) = (reader.u64().ok()?, reader.u32().ok()?, reader.u32().ok()?);
+        let (store_id, at) = (reader.u128().ok()?, reader.u64().ok()?);
+        let (start, reserved) = (reader.u32().ok()?, reader.u32().ok()?);
         let (len, epoch, key) = match format {
             FORMAT => (HEADER, 0, KeyId::NONE),
-            ENCRYPTED_FORMAT => (ENCRYPTED_HEADER, take.u128().ok()?, KeyId(take.u64().ok()?)),
+            ENCRYPTED_FORMAT => (ENCRYPTED_HEADER, reader.u128().ok()?, KeyId(reader.u64().ok()?)),
             _ => return None,
         };
         let valid = magic == MAGIC && at == number && reserved == 0 && start != u32::MAX;
@@ -97,13 +97,13 @@ impl FileHeader {
     }
 
     /// What the file is written with; nothing if its key is not in the keyring.
-    pub(crate) fn life(&self, keyring: &Keyring) -> Option<Life> {
-        keyring.life(self.key, FileHeader::body(&self.encode()), self.seed())
+    pub(crate) fn incarnation(&self, keyring: &Keyring) -> Option<Incarnation> {
+        keyring.incarnation(self.key, FileHeader::body(&self.encode()), self.seed())
     }
 
     /// What a new file is written with, whose key is the active one.
-    pub(crate) fn new_life(&self, keyring: &Keyring) -> Life {
-        keyring.new_life(FileHeader::body(&self.encode()), self.seed())
+    pub(crate) fn new_incarnation(&self, keyring: &Keyring) -> Incarnation {
+        keyring.new_incarnation(FileHeader::body(&self.encode()), self.seed())
     }
 
     /// What makes the key of an encrypted file another one than that of any other.
@@ -142,7 +142,7 @@ impl BlockWriter {
     }
 
     /// Adds all keys of a slot.
-    pub(crate) fn add(&mut self, (keyspace, slot): Unit, keys: &SlotIndex) {
+    pub(crate) fn add(&mut self, (keyspace, slot): SlotId, keys: &SlotIndex) {
         let out = &mut self.bytes;
         self.slots += 1;
         out.put_u32_le(keyspace.0);
@@ -155,7 +155,7 @@ impl BlockWriter {
     }
 
     /// The finished block: the state of the slots from `first` on at `lsn`.
-    pub(crate) fn finish(mut self, first: Unit, lsn: Lsn, life: &Life) -> Vec<u8> {
+    pub(crate) fn finish(mut self, first: SlotId, lsn: Lsn, incarnation: &Incarnation) -> Vec<u8> {
         let mut front = Vec::with_capacity(FRONT);
         front.put_u32_le(BLOCK);
         front.put_u32_le(0);
@@ -165,23 +165,23 @@ impl BlockWriter {
         front.put_u32_le(first.0.0);
         front.put_u16_le(first.1.get());
         front.put_u16_le(0);
-        finish(&mut self.bytes, &front, life);
+        finish(&mut self.bytes, &front, incarnation);
         self.bytes
     }
 }
 
 /// Puts the front, with its checksum, before a payload, and fills up the last block if it has to be
 /// whole.
-fn finish(bytes: &mut Vec<u8>, front: &[u8], life: &Life) {
+fn finish(bytes: &mut Vec<u8>, front: &[u8], incarnation: &Incarnation) {
     if let Some(to) = bytes.get_mut(..FRONT) {
         to.copy_from_slice(front);
     }
-    let sum = crc32c::crc32c_append(life.seed, bytes.get(8..).unwrap_or_default());
+    let sum = crc32c::crc32c_append(incarnation.seed, bytes.get(8..).unwrap_or_default());
     set_u32(bytes, 4, sum);
-    bytes.resize(life.padded(bytes.len()), 0);
+    bytes.resize(incarnation.padded(bytes.len()), 0);
 }
 
-/// What the end of the file says.
+/// The footer of a checkpoint file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Footer {
     pub(crate) blocks: u32,
@@ -190,7 +190,7 @@ pub(crate) struct Footer {
 }
 
 impl Footer {
-    pub(crate) fn encode(&self, life: &Life) -> Vec<u8> {
+    pub(crate) fn encode(&self, incarnation: &Incarnation) -> Vec<u8> {
         let mut bytes = vec![0; FRONT];
         for (segment, end) in &self.segments {
             bytes.put_u32_le(*segment);
@@ -204,52 +204,52 @@ impl Footer {
         front.put_u32_le(self.blocks);
         front.put_u64_le(self.highest.0);
         front.put_u64_le(0);
-        finish(&mut bytes, &front, life);
+        finish(&mut bytes, &front, incarnation);
         bytes
     }
 
-    fn decode(front: &Front, payload: &[u8]) -> Option<Footer> {
-        let mut take = Reader::new(payload);
+    fn decode(front: &Prefix, payload: &[u8]) -> Option<Footer> {
+        let mut reader = Reader::new(payload);
         let mut segments = BTreeMap::new();
-        while !take.0.is_empty() {
-            let segment = take.u32().ok()?;
-            let end = SegmentEnd { end: take.u32().ok()?, last: Lsn(take.u64().ok()?) };
+        while !reader.0.is_empty() {
+            let segment = reader.u32().ok()?;
+            let end = SegmentEnd { end: reader.u32().ok()?, last: Lsn(reader.u64().ok()?) };
             segments.insert(segment, Some(end).filter(|end| end.last <= MAX_LSN)?);
         }
         Some(Footer { blocks: front.count, highest: Hlc(front.number), segments })
     }
 }
 
-/// What stands before a payload.
-struct Front {
+/// The prefix of a payload.
+struct Prefix {
     magic: u32,
     sum: u32,
     len: usize,
     count: u32,
     /// The LSN of a block, the highest clock reading of the footer.
     number: u64,
-    unit: Unit,
+    unit: SlotId,
 }
 
-impl Front {
-    fn decode(bytes: &[u8]) -> Option<Front> {
-        let mut take = Reader::new(bytes);
-        let front = Front {
-            magic: take.u32().ok()?,
-            sum: take.u32().ok()?,
-            len: usize::try_from(take.u32().ok()?).ok()?,
-            count: take.u32().ok()?,
-            number: take.u64().ok()?,
-            unit: (KeyspaceId(take.u32().ok()?), Slot::new(take.u16().ok()?)?),
+impl Prefix {
+    fn decode(bytes: &[u8]) -> Option<Prefix> {
+        let mut reader = Reader::new(bytes);
+        let front = Prefix {
+            magic: reader.u32().ok()?,
+            sum: reader.u32().ok()?,
+            len: usize::try_from(reader.u32().ok()?).ok()?,
+            count: reader.u32().ok()?,
+            number: reader.u64().ok()?,
+            unit: (KeyspaceId(reader.u32().ok()?), Slot::new(reader.u16().ok()?)?),
         };
-        (take.u16().ok()? == 0).then_some(front)
+        (reader.u16().ok()? == 0).then_some(front)
     }
 }
 
 /// A part of the file, verified.
 pub(super) enum Part<'a> {
     /// The slots from the unit on, and the LSN at which they were copied.
-    Block(Unit, Lsn, Entries<'a>),
+    Block(SlotId, Lsn, Entries<'a>),
     Footer(Footer),
 }
 
@@ -262,18 +262,18 @@ pub(super) struct Entries<'a> {
 impl Entries<'_> {
     /// Adds them to an index; nothing if they make no sense.
     pub(super) fn add_to(&self, index: &mut MemoryIndex) -> Option<()> {
-        let mut take = Reader::new(self.payload);
+        let mut reader = Reader::new(self.payload);
         for _ in 0..self.slots {
-            let (keyspace, slot) = (KeyspaceId(take.u32().ok()?), Slot::new(take.u16().ok()?)?);
-            let (reserved, count) = (take.u16().ok()?, take.u32().ok()?);
+            let (keyspace, slot) = (KeyspaceId(reader.u32().ok()?), Slot::new(reader.u16().ok()?)?);
+            let (reserved, count) = (reader.u16().ok()?, reader.u32().ok()?);
             if reserved != 0 {
                 return None;
             }
-            let entry = |_| take_entry(&mut take).map(|(key, entry)| (IndexKey::new(key), entry));
+            let entry = |_| take_entry(&mut reader).map(|(key, entry)| (IndexKey::new(key), entry));
             let entries = (0..count).map(entry).collect::<Option<Vec<_>>>()?;
             index.add_sorted(keyspace, slot, entries);
         }
-        take.0.is_empty().then_some(())
+        reader.0.is_empty().then_some(())
     }
 }
 
@@ -294,14 +294,14 @@ pub(crate) fn put_entry(out: &mut Vec<u8>, key: &[u8], entry: &Entry) {
 }
 
 /// Takes a key and its entry; nothing if they make no sense.
-pub(crate) fn take_entry<'a>(take: &mut Reader<&'a [u8]>) -> Option<(&'a [u8], Entry)> {
-    let (hlc, expire_ms) = (Hlc(take.u64().ok()?), take.u64().ok()?);
-    let (writer, tag) = (Writer(take.u32().ok()?), take.u32().ok()?);
-    let value_len = take.u32().ok()?;
-    let address = Address { segment: take.u32().ok()?, offset: take.u32().ok()? };
-    let key_len = usize::from(take.u16().ok()?);
-    let (flags, _reserved) = (take.u8().ok()?, take.u8().ok()?);
-    let key = take.bytes(key_len).ok()?;
+pub(crate) fn take_entry<'a>(reader: &mut Reader<&'a [u8]>) -> Option<(&'a [u8], Entry)> {
+    let (hlc, expire_ms) = (Hlc(reader.u64().ok()?), reader.u64().ok()?);
+    let (writer, tag) = (Writer(reader.u32().ok()?), reader.u32().ok()?);
+    let value_len = reader.u32().ok()?;
+    let address = Address { segment: reader.u32().ok()?, offset: reader.u32().ok()? };
+    let key_len = usize::from(reader.u16().ok()?);
+    let (flags, _reserved) = (reader.u8().ok()?, reader.u8().ok()?);
+    let key = reader.bytes(key_len).ok()?;
     let version = Version { hlc, writer };
     let header = Header { version, tombstone: false, tag, expire_ms, value_len };
     Some((key, Entry::new(&header, address).with_flags(flags)?))
@@ -311,7 +311,7 @@ pub(crate) fn take_entry<'a>(take: &mut Reader<&'a [u8]>) -> Option<(&'a [u8], E
 pub(super) struct CheckpointReader {
     file: BlockFile,
     pub(super) header: FileHeader,
-    life: Life,
+    incarnation: Incarnation,
     offset: u64,
     size: u64,
     buffer: Vec<u8>,
@@ -331,12 +331,14 @@ impl CheckpointReader {
         let mut bytes = vec![0; usize::try_from(size).map_or(log::BLOCK, |it| it.min(log::BLOCK))];
         file.read_at(&mut bytes, 0)?;
         let header = FileHeader::decode(&bytes, number);
-        let Some((header, life)) = header.and_then(|it| Some((it, it.life(keyring)?))) else {
+        let Some((header, incarnation)) =
+            header.and_then(|it| Some((it, it.incarnation(keyring)?)))
+        else {
             return Ok(None);
         };
-        let file = life.of(file)?;
+        let file = incarnation.of(file)?;
         let (offset, size) = (header.encode().len() as u64, file.size()?);
-        Ok(Some(CheckpointReader { file, header, life, offset, size, buffer: Vec::new() }))
+        Ok(Some(CheckpointReader { file, header, incarnation, offset, size, buffer: Vec::new() }))
     }
 
     /// Reads the next `len` bytes; nothing if they are not what was written there.
@@ -354,14 +356,15 @@ impl CheckpointReader {
         if left < FRONT as u64 || self.read(FRONT)?.is_none() {
             return Ok(None);
         }
-        let Some(front) = Front::decode(&self.buffer) else { return Ok(None) };
-        let len = self.life.padded(FRONT + front.len);
+        let Some(front) = Prefix::decode(&self.buffer) else { return Ok(None) };
+        let len = self.incarnation.padded(FRONT + front.len);
         if len as u64 > left || self.read(len)?.is_none() {
             return Ok(None);
         }
         self.offset += len as u64;
         self.buffer.truncate(FRONT + front.len);
-        let sum = crc32c::crc32c_append(self.life.seed, self.buffer.get(8..).unwrap_or_default());
+        let sum =
+            crc32c::crc32c_append(self.incarnation.seed, self.buffer.get(8..).unwrap_or_default());
         if sum != front.sum {
             return Ok(None);
         }

@@ -1,4 +1,4 @@
-//! A disk in memory: nothing is lost as long as the value lives, nothing survives it.
+//! An in-memory disk whose contents last until it is dropped.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -65,7 +65,7 @@ impl Disk for MemDisk {
     }
 }
 
-/// Gives the directory back when the lock is dropped.
+/// Releases the directory lock on drop.
 struct Unlock(Arc<AtomicBool>);
 
 impl Drop for Unlock {

@@ -1,4 +1,4 @@
-//! The disk of the operating system: one directory.
+//! A disk backed by one file system directory.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;

@@ -1,6 +1,6 @@
-//! A simulated disk that forgets, tears, flips and refuses, the same way for the same seeds.
+//! A simulated disk with seeded faults: lost and torn writes, bit flips and I/O errors.
 
-mod chance;
+mod rng;
 mod state;
 
 use std::io;
@@ -19,7 +19,7 @@ pub struct SimDisk {
     state: Arc<Mutex<State>>,
 }
 
-/// What survives a power cut of that which was never synced.
+/// The policy for which unsynced writes survive a power failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Survival {
     /// Nothing.
@@ -122,10 +122,10 @@ impl SimDisk {
     pub fn restore(&self, image: &SimDisk) {
         let image = image.state().clone();
         let mut state = self.state();
-        let (calls, life) = (state.calls, state.life);
+        let (calls, incarnation) = (state.calls, state.incarnation);
         *state = image;
         state.calls = calls;
-        state.life = life;
+        state.incarnation = incarnation;
         state.end_process();
     }
 }
@@ -138,8 +138,8 @@ impl Disk for SimDisk {
             return Ok(None);
         }
         state.locked = true;
-        let life = state.life;
-        Ok(Some(DirectoryLock::new(Unlock { disk: self.clone(), life })))
+        let incarnation = state.incarnation;
+        Ok(Some(DirectoryLock::new(Unlock { disk: self.clone(), incarnation })))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
@@ -194,20 +194,20 @@ impl Disk for SimDisk {
 
 impl SimDisk {
     fn handle(&self, id: u64, state: &State) -> Arc<dyn DiskFile> {
-        Arc::new(SimFile { disk: self.clone(), id, life: state.life })
+        Arc::new(SimFile { disk: self.clone(), id, incarnation: state.incarnation })
     }
 }
 
-/// Gives the directory back, unless the process that had it has ended anyway.
+/// Releases the directory lock, unless its process has already crashed.
 struct Unlock {
     disk: SimDisk,
-    life: u64,
+    incarnation: u64,
 }
 
 impl Drop for Unlock {
     fn drop(&mut self) {
         let mut state = self.disk.state();
-        if state.life == self.life {
+        if state.incarnation == self.incarnation {
             state.locked = false;
         }
     }
@@ -217,28 +217,28 @@ struct SimFile {
     disk: SimDisk,
     id: u64,
     /// The process that opened the file.
-    life: u64,
+    incarnation: u64,
 }
 
 impl DiskFile for SimFile {
     fn size(&self) -> io::Result<u64> {
-        self.disk.state().size(self.id, self.life)
+        self.disk.state().size(self.id, self.incarnation)
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        self.disk.state().read(self.id, self.life, buffer, offset)
+        self.disk.state().read(self.id, self.incarnation, buffer, offset)
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.disk.state().write(self.id, self.life, bytes, offset)
+        self.disk.state().write(self.id, self.incarnation, bytes, offset)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.disk.state().set_len(self.id, self.life, len)
+        self.disk.state().set_len(self.id, self.incarnation, len)
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.disk.state().sync(self.id, self.life)
+        self.disk.state().sync(self.id, self.incarnation)
     }
 
     fn drop_cache(&self) {

@@ -1,4 +1,4 @@
-//! Reading and writing the blocks of a file, encrypted or as they are.
+//! Block I/O on encrypted and plaintext files.
 
 use std::fmt;
 use std::io;
@@ -19,8 +19,8 @@ const CLEAR: u64 = BLOCK as u64;
 /// How many blocks are read at once.
 const WINDOW: usize = 64;
 
-/// A file in one of its lives. Offsets are those of the log: behind the header, those of an
-/// encrypted file leave out the tags.
+/// One incarnation of a file. Offsets are logical: after the header, they exclude authentication
+/// tags.
 #[derive(Clone)]
 pub(crate) struct BlockFile {
     file: Arc<dyn DiskFile>,
@@ -127,7 +127,7 @@ impl BlockFile {
         Ok(())
     }
 
-    /// Writes whole blocks at the place of a block that this life has not written yet.
+    /// Writes whole blocks at the place of a block that this incarnation has not written yet.
     ///
     /// # Errors
     /// Those of the operating system.
@@ -204,7 +204,7 @@ fn copy(to: &mut [u8], into: Range<usize>, from: &[u8], range: Range<usize>) {
 }
 
 fn unreadable() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "a block is not what was written there")
+    io::Error::new(io::ErrorKind::InvalidData, "block authentication failed")
 }
 
 #[cfg(test)]
@@ -218,8 +218,8 @@ mod tests {
         let disk = SimDisk::new();
         let keyring = Keyring::plain().with_new_key(&Secret::new([1; 32]));
         assert_ne!(keyring.active(), KeyId::NONE);
-        let life = keyring.new_life(b"header", 0);
-        let file = life.of(disk.create("a", 0).unwrap()).unwrap();
+        let incarnation = keyring.new_incarnation(b"header", 0);
+        let file = incarnation.of(disk.create("a", 0).unwrap()).unwrap();
         let clear: Vec<u8> = (0..3 * PAYLOAD).map(|at| (at / 7) as u8).collect();
         file.begin(&[0; BLOCK], &clear).unwrap();
         let mut part = vec![0; PAYLOAD + 50];

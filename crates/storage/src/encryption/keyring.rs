@@ -9,7 +9,7 @@ use kvorum_core::codec::{Reader, set_u32};
 use zeroize::Zeroize;
 
 use super::blocks::PAYLOAD;
-use super::{KeyId, Life, MasterKey, Secret, derive};
+use super::{Incarnation, KeyId, MasterKey, Secret, derive};
 use crate::log::BLOCK;
 
 /// The file of the keyring.
@@ -35,16 +35,16 @@ pub(crate) struct Keyring {
     former: BTreeMap<KeyId, DataKey>,
 }
 
-/// A key that files are encrypted with; without a secret they are not.
+/// A data encryption key; one without a secret stands for plaintext.
 #[derive(Clone)]
 struct DataKey {
     id: KeyId,
     secret: Option<Secret>,
 }
 
-/// Why the file of a keyring cannot be used.
+/// A failure to open the keyring file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Unusable {
+pub(crate) enum KeyringError {
     /// Neither copy of it verifies.
     Corrupted,
     /// It is of another format.
@@ -105,16 +105,16 @@ impl Keyring {
         if self.encrypts() { PAYLOAD } else { BLOCK }
     }
 
-    /// The life of a file that begins with `header`; nothing if its key is not here. `seed` is
-    /// that of its checksums if it is not encrypted.
-    pub(crate) fn life(&self, key: KeyId, header: &[u8], seed: u32) -> Option<Life> {
+    /// The incarnation of a file that begins with `header`; nothing if its key is not here. `seed`
+    /// is that of its checksums if it is not encrypted.
+    pub(crate) fn incarnation(&self, key: KeyId, header: &[u8], seed: u32) -> Option<Incarnation> {
         let key = if key == self.active.id { &self.active } else { self.former.get(&key)? };
-        Some(key.life(header, seed))
+        Some(key.incarnation(header, seed))
     }
 
-    /// The life of a new file, which the active key encrypts.
-    pub(crate) fn new_life(&self, header: &[u8], seed: u32) -> Life {
-        self.active.life(header, seed)
+    /// The incarnation of a new file, which the active key encrypts.
+    pub(crate) fn new_incarnation(&self, header: &[u8], seed: u32) -> Incarnation {
+        self.active.incarnation(header, seed)
     }
 
     /// The bytes of the file: twice the same, each padded to a block. A salt is used once.
@@ -161,29 +161,29 @@ impl Keyring {
     /// both copies are whole.
     ///
     /// # Errors
-    /// [`Unusable`].
+    /// [`KeyringError`].
     pub(crate) fn decode(
         file: &[u8],
         masters: &[MasterKey],
-    ) -> Result<(Keyring, KeyId, bool), Unusable> {
+    ) -> Result<(Keyring, KeyId, bool), KeyringError> {
         let copies = file.chunks(BLOCK).take(2);
         let whole = copies.clone().filter(|copy| wrapped(copy).is_ok()).count() == 2;
         let Wrapped { master, salt, clear, secret } =
-            copies.map(wrapped).reduce(Result::or).unwrap_or(Err(Unusable::Corrupted))?;
+            copies.map(wrapped).reduce(Result::or).unwrap_or(Err(KeyringError::Corrupted))?;
         let Some(key) = masters.iter().find(|key| key.id() == master) else {
-            return Err(Unusable::Wrapped(master));
+            return Err(KeyringError::Wrapped(master));
         };
         let mut secret = secret.to_vec();
         let keyring = key.unwrap(&salt, clear, &mut secret).ok().and_then(Keyring::of);
         secret.zeroize();
-        Ok((keyring.ok_or(Unusable::Corrupted)?, master, whole))
+        Ok((keyring.ok_or(KeyringError::Corrupted)?, master, whole))
     }
 
     fn of(entries: &[u8]) -> Option<Keyring> {
-        let mut take = Reader::new(entries);
+        let mut reader = Reader::new(entries);
         let mut next = || {
-            let id = KeyId(take.u64().ok()?);
-            let secret = Secret::new(take.bytes(32).ok()?.try_into().ok()?);
+            let id = KeyId(reader.u64().ok()?);
+            let secret = Secret::new(reader.bytes(32).ok()?.try_into().ok()?);
             Some(DataKey { id, secret: (id != KeyId::NONE).then_some(secret) })
         };
         let active = next()?;
@@ -193,12 +193,14 @@ impl Keyring {
 }
 
 impl DataKey {
-    fn life(&self, header: &[u8], seed: u32) -> Life {
-        self.secret.as_ref().map_or(Life::plain(seed), |secret| Life::encrypted(secret, header))
+    fn incarnation(&self, header: &[u8], seed: u32) -> Incarnation {
+        self.secret
+            .as_ref()
+            .map_or(Incarnation::plain(seed), |secret| Incarnation::encrypted(secret, header))
     }
 }
 
-/// The parts of a copy that verifies.
+/// The fields of a keyring copy with a valid checksum.
 struct Wrapped<'a> {
     master: KeyId,
     salt: [u8; 16],
@@ -206,23 +208,23 @@ struct Wrapped<'a> {
     secret: &'a [u8],
 }
 
-fn wrapped(copy: &[u8]) -> Result<Wrapped<'_>, Unusable> {
+fn wrapped(copy: &[u8]) -> Result<Wrapped<'_>, KeyringError> {
     let read = || {
-        let mut take = Reader::new(copy);
-        let (magic, format, sum) = (take.u64().ok()?, take.u32().ok()?, take.u32().ok()?);
-        let (master, salt) = (KeyId(take.u64().ok()?), take.bytes(16).ok()?.try_into().ok()?);
-        let count = usize::try_from(take.u32().ok()?).ok().filter(|count| *count <= MOST_KEYS)?;
+        let mut reader = Reader::new(copy);
+        let (magic, format, sum) = (reader.u64().ok()?, reader.u32().ok()?, reader.u32().ok()?);
+        let (master, salt) = (KeyId(reader.u64().ok()?), reader.bytes(16).ok()?.try_into().ok()?);
+        let count = usize::try_from(reader.u32().ok()?).ok().filter(|count| *count <= MOST_KEYS)?;
         let end = HEADER + count * ENTRY + 16;
         if magic != MAGIC || checksum(copy.get(..end)?) != sum {
             return None;
         }
         if format != FORMAT {
-            return Some(Err(Unusable::Format(format)));
+            return Some(Err(KeyringError::Format(format)));
         }
         let (clear, secret) = (copy.get(16..HEADER)?, copy.get(HEADER..end)?);
         Some(Ok(Wrapped { master, salt, clear, secret }))
     };
-    read().unwrap_or(Err(Unusable::Corrupted))
+    read().unwrap_or(Err(KeyringError::Corrupted))
 }
 
 /// Of everything but itself.

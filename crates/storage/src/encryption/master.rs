@@ -1,4 +1,4 @@
-//! The operator's key, which wraps all others.
+//! The master key, which wraps the data keys.
 
 use std::fmt;
 

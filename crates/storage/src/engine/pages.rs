@@ -1,5 +1,5 @@
-//! An engine for tests: the whole table in one file, which each transaction writes anew. It looks
-//! at nothing that it reads, as libraries do.
+//! A test engine that rewrites one file per transaction. Like the real libraries, it does not
+//! verify reads.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,7 +23,7 @@ type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 #[derive(Debug, Default)]
 pub(crate) struct Pages(pub(crate) Arc<Watch>);
 
-/// What tests see of the tables and do to them.
+/// Observation and fault injection hooks for tests.
 #[derive(Debug, Default)]
 pub(crate) struct Watch {
     /// They cannot be read.
@@ -132,13 +132,13 @@ fn encode(rows: &Rows) -> Vec<u8> {
 }
 
 fn decode(bytes: &[u8]) -> Option<Rows> {
-    let mut take = Reader::new(bytes.strip_prefix(MAGIC)?);
+    let mut reader = Reader::new(bytes.strip_prefix(MAGIC)?);
     let mut rows = Rows::new();
-    while !take.0.is_empty() {
-        let len = take.u32().ok()? as usize;
-        let key = take.bytes(len).ok()?.to_vec();
-        let len = take.u32().ok()? as usize;
-        rows.insert(key, take.bytes(len).ok()?.to_vec());
+    while !reader.0.is_empty() {
+        let len = reader.u32().ok()? as usize;
+        let key = reader.bytes(len).ok()?.to_vec();
+        let len = reader.u32().ok()? as usize;
+        rows.insert(key, reader.bytes(len).ok()?.to_vec());
     }
     Some(rows)
 }

@@ -1,7 +1,7 @@
-//! Recovery of a disk to which anything has happened.
+//! Fuzzing of recovery from arbitrary disk corruption.
 //!
-//! An input is a list of mishaps that befall the files of a small store. What comes of it is an error
-//! that says so, or a store that serves: it takes records, and after another start it has the same.
+//! An input is a list of faults applied to the files of a small store. Opening it must return an
+//! error or a working store, which accepts records and keeps them across a restart.
 
 use std::sync::{Arc, LazyLock};
 
@@ -47,7 +47,7 @@ static IMAGES: LazyLock<[(Options, Files); 2]> = LazyLock::new(|| {
         ..Options::default()
     };
     let encrypted = Options { master_keys: vec![MasterKey::new(&[7; 32])], ..plain.clone() };
-    [plain, encrypted].map(|options| (options.clone(), files_of_a_life(&options)))
+    [plain, encrypted].map(|options| (options.clone(), files_of_an_incarnation(&options)))
 });
 
 /// The files of the store that is not encrypted.
@@ -152,7 +152,7 @@ fn maintain(store: &mut Store, steps: u64) {
 
 /// The files that a store leaves behind which has been started twice, has replaced, deleted and
 /// removed keys, and has written checkpoints.
-fn files_of_a_life(options: &Options) -> Files {
+fn files_of_an_incarnation(options: &Options) -> Files {
     let disk = MemDisk::default();
     for start in 1..=2 {
         let (mut store, _) = open(&disk, options, start).expect("the files are whole");
@@ -234,7 +234,7 @@ fn seal(name: &str, bytes: &mut [u8], at: usize) {
         return seal_segment_header(front);
     }
     let header = SegmentHeader::decode(front).ok().filter(|_| at < bytes.len());
-    if let Some(life) = header.and_then(|header| header.life(&Keyring::plain())) {
-        seal_frame(&mut bytes[at..], at, &life);
+    if let Some(incarnation) = header.and_then(|header| header.incarnation(&Keyring::plain())) {
+        seal_frame(&mut bytes[at..], at, &incarnation);
     }
 }

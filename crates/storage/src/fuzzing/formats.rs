@@ -1,6 +1,6 @@
-//! Records, frames, headers and checkpoints: whatever verifies is written back as it was read.
+//! Fuzzing of records, frames, headers and checkpoints: valid input must round-trip.
 //!
-//! No fuzzer guesses a checksum, so those of an input are put right first.
+//! Checksums in the input are fixed up first, since a fuzzer cannot guess them.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use kvorum_core::codec::{Reader, set_u32};
 
 use crate::checkpoint::{self, Base};
 use crate::disk::{Disk, MemDisk};
-use crate::encryption::{Keyring, Life};
+use crate::encryption::{Incarnation, Keyring};
 use crate::log::BLOCK;
 use crate::log::frame::{self, Frame};
 use crate::log::record::RecordRef;
@@ -44,9 +44,9 @@ fn record(bytes: &[u8]) {
 fn frame(bytes: &[u8]) {
     let mut bytes = bytes.to_vec();
     bytes.resize(bytes.len().next_multiple_of(BLOCK), 0);
-    let life = Life::plain(SEED);
-    seal_frame(&mut bytes, DATA, &life);
-    let Some(frame) = Frame::at(&bytes, DATA, &life) else { return };
+    let incarnation = Incarnation::plain(SEED);
+    seal_frame(&mut bytes, DATA, &incarnation);
+    let Some(frame) = Frame::at(&bytes, DATA, &incarnation) else { return };
     let mut written = Vec::new();
     frame::begin(&mut written, frame.opening.is_some());
     let mut last = None;
@@ -56,15 +56,15 @@ fn frame(bytes: &[u8]) {
         last = Some(lsn);
     }
     assert!(last.is_none_or(|last| last == frame.summary.last()));
-    frame::finish(&mut written, frame.summary, frame.opening.as_ref(), DATA as u32, &life);
+    frame::finish(&mut written, frame.summary, frame.opening.as_ref(), DATA as u32, &incarnation);
     assert_eq!(written.len(), frame.end - frame.offset);
-    let again = Frame::at(&written, DATA, &life).map(|again| (again.summary, again.opening));
+    let again = Frame::at(&written, DATA, &incarnation).map(|again| (again.summary, again.opening));
     assert_eq!(again, Some((frame.summary, frame.opening)));
-    assert_eq!(frame::length(&written, DATA, &life), Some(written.len()));
+    assert_eq!(frame::length(&written, DATA, &incarnation), Some(written.len()));
 }
 
 /// Puts the checksums of a frame and of its records right.
-pub(super) fn seal_frame(bytes: &mut [u8], offset: usize, life: &Life) {
+pub(super) fn seal_frame(bytes: &mut [u8], offset: usize, incarnation: &Incarnation) {
     let opens = bytes.get(8).is_some_and(|flags| flags & 1 == 1);
     let front = frame::HEADER + if opens { frame::OPENING } else { 0 };
     let len = read_u32(bytes, 12);
@@ -74,11 +74,12 @@ pub(super) fn seal_frame(bytes: &mut [u8], offset: usize, life: &Life) {
         if end > front.saturating_add(len) {
             break;
         }
-        let sum = crc32c::crc32c_append(life.seed, bytes.get(at + 4..end).unwrap_or_default());
+        let sum =
+            crc32c::crc32c_append(incarnation.seed, bytes.get(at + 4..end).unwrap_or_default());
         set_u32(bytes, at, sum);
         at = end;
     }
-    let placed = crc32c::crc32c_append(life.seed, &(offset as u32).to_le_bytes());
+    let placed = crc32c::crc32c_append(incarnation.seed, &(offset as u32).to_le_bytes());
     let sum = crc32c::crc32c_append(placed, bytes.get(8..front).unwrap_or_default());
     set_u32(bytes, 4, sum);
 }

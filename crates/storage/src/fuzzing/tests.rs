@@ -1,5 +1,5 @@
-//! The corpora of the fuzz targets, and where their first inputs come from: the files of a real store.
-//! `KVORUM_BLESS=1 cargo test -p kvorum-storage fuzzing` writes them anew.
+//! Fuzz corpora, seeded from the files of a real store. `KVORUM_BLESS=1 cargo test -p
+//! kvorum-storage fuzzing` writes them again.
 
 use std::fs;
 use std::path::{Path, PathBuf};

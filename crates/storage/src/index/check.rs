@@ -1,10 +1,10 @@
-//! Hashing everything anew, step by step, to find out whether the sums are right.
+//! Incremental verification of digests by rehashing the index.
 
 use kvorum_core::digest::{BUCKET_ITEMS, MAX_BITS};
 use kvorum_core::{KeyspaceId, Slot};
 
 use super::sums::{Hashing, Sums};
-use super::{Entry, IndexKey, MemoryIndex, Unit};
+use super::{Entry, IndexKey, MemoryIndex, SlotId};
 
 /// A slot is hashed in pieces of at most so many keys. One piece takes a millisecond or two, and
 /// few slots have more than one.
@@ -14,9 +14,9 @@ pub(super) const PIECE: usize = BUCKET_ITEMS << MAX_BITS;
 #[derive(Clone, Debug)]
 pub(crate) struct Check {
     /// The next slot, in (keyspace, slot) order; nothing at the end.
-    next: Option<Unit>,
+    next: Option<SlotId>,
     /// What of it has been hashed.
-    begun: Option<Begun>,
+    begun: Option<PartialSlot>,
 }
 
 impl Default for Check {
@@ -25,9 +25,9 @@ impl Default for Check {
     }
 }
 
-/// The first pieces of a slot.
+/// A partly rehashed slot.
 #[derive(Clone, Debug)]
-pub(super) struct Begun {
+pub(super) struct PartialSlot {
     pub(super) last: Option<IndexKey>,
     sums: Sums,
     /// The slot's sum when it was begun: with another one it has changed since.
@@ -41,38 +41,39 @@ impl Check {
     }
 }
 
-impl Begun {
+impl PartialSlot {
     pub(super) fn add(&mut self, hashing: Hashing, key: &[u8], entry: &Entry) {
         self.sums.replace(hashing, key, None, Some(entry));
     }
 }
 
-/// An index that can be hashed anew, slot by slot.
+/// An index that can be hashed again, slot by slot.
 pub(super) trait Hashed {
     /// The first slot from `from` on that has sums of anything.
-    fn next_hashed(&self, from: Unit) -> Option<Unit>;
+    fn next_hashed(&self, from: SlotId) -> Option<SlotId>;
 
     /// The sum of a slot.
-    fn total(&self, unit: Unit) -> u64;
+    fn total(&self, unit: SlotId) -> u64;
 
     /// Sums as a slot has them, of no records.
-    fn cleared(&self, unit: Unit) -> Sums;
+    fn cleared(&self, unit: SlotId) -> Sums;
 
     /// Hashes the next [`PIECE`] of a slot and returns how many keys it had.
-    fn hash(&self, unit: Unit, begun: &mut Begun) -> usize;
+    fn hash(&self, unit: SlotId, begun: &mut PartialSlot) -> usize;
 
     /// Puts the sums of a slot right, and tells whether they were wrong.
-    fn correct(&mut self, unit: Unit, sums: Sums) -> bool;
+    fn correct(&mut self, unit: SlotId, sums: Sums) -> bool;
 }
 
 /// Hashes the next piece; see [`Index::check`](super::Index::check).
-pub(super) fn step(index: &mut impl Hashed, check: &mut Check) -> (usize, Option<Unit>) {
+pub(super) fn step(index: &mut impl Hashed, check: &mut Check) -> (usize, Option<SlotId>) {
     let place = check.next.and_then(|from| index.next_hashed(from));
     let begun = check.begun.take().filter(|_| place == check.next);
     check.next = place;
     let Some(unit) = place else { return (0, None) };
     let total = index.total(unit);
-    let mut begun = begun.unwrap_or_else(|| Begun { last: None, sums: index.cleared(unit), total });
+    let mut begun =
+        begun.unwrap_or_else(|| PartialSlot { last: None, sums: index.cleared(unit), total });
     let unchanged = begun.total == total;
     let hashed = if unchanged { index.hash(unit, &mut begun) } else { 0 };
     if hashed == PIECE {
@@ -85,22 +86,22 @@ pub(super) fn step(index: &mut impl Hashed, check: &mut Check) -> (usize, Option
 }
 
 impl Hashed for MemoryIndex {
-    fn next_hashed(&self, from: Unit) -> Option<Unit> {
+    fn next_hashed(&self, from: SlotId) -> Option<SlotId> {
         let mut slots = self.slots(from);
         let found = slots
             .find(|(keyspace, _, slot)| self.hashing(*keyspace).is_some() && !slot.is_blank())?;
         Some((found.0, found.1))
     }
 
-    fn total(&self, (keyspace, slot): Unit) -> u64 {
+    fn total(&self, (keyspace, slot): SlotId) -> u64 {
         self.slot(keyspace, slot).map_or(0, |slot| slot.sums().total())
     }
 
-    fn cleared(&self, (keyspace, slot): Unit) -> Sums {
+    fn cleared(&self, (keyspace, slot): SlotId) -> Sums {
         self.slot(keyspace, slot).map_or_else(Sums::default, |slot| slot.sums().cleared())
     }
 
-    fn hash(&self, (keyspace, slot): Unit, begun: &mut Begun) -> usize {
+    fn hash(&self, (keyspace, slot): SlotId, begun: &mut PartialSlot) -> usize {
         let (Some(hashing), Some(slot)) = (self.hashing(keyspace), self.slot(keyspace, slot))
         else {
             return 0;
@@ -116,7 +117,7 @@ impl Hashed for MemoryIndex {
         hashed
     }
 
-    fn correct(&mut self, (keyspace, slot): Unit, sums: Sums) -> bool {
+    fn correct(&mut self, (keyspace, slot): SlotId, sums: Sums) -> bool {
         let Some(slot) = self.present_mut(keyspace, slot) else { return false };
         let wrong = sums != *slot.sums();
         if wrong {
@@ -127,7 +128,7 @@ impl Hashed for MemoryIndex {
 }
 
 /// The place behind a slot.
-fn behind((keyspace, slot): Unit) -> Option<Unit> {
+fn behind((keyspace, slot): SlotId) -> Option<SlotId> {
     match Slot::new(slot.get() + 1) {
         Some(next) => Some((keyspace, next)),
         None => Some((KeyspaceId(keyspace.0.checked_add(1)?), Slot::default())),

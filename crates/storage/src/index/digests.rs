@@ -1,5 +1,4 @@
-//! Digests of the index: what replicas compare to find where they differ, and what purge looks
-//! for.
+//! Index queries for anti-entropy digests and purgeable records.
 
 use kvorum_core::digest::Seed;
 use kvorum_core::{KeyspaceId, Slot};

@@ -1,10 +1,10 @@
-//! What the index knows of a key: where its newest record lies, and all of it but key and value.
+//! Index entries: the log address and header of a key's newest record.
 
 use kvorum_core::{Header, Hlc, Version, Writer};
 
 use crate::log::RECORD_HEADER;
 
-/// Where a record lies.
+/// The address of a record in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Address {
     /// Zero for nowhere: the record is lost.
@@ -16,7 +16,7 @@ impl Address {
     pub(crate) const NOWHERE: Address = Address { segment: 0, offset: 0 };
 }
 
-/// What the index knows of a key.
+/// The index entry of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     hlc: u64,

@@ -1,4 +1,4 @@
-//! Keys as the index holds them: short ones in place, long ones on the heap.
+//! Index keys: short ones inline, long ones on the heap.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -8,7 +8,7 @@ const INLINE: usize = 22;
 /// What the allocator takes beside the bytes of a long key.
 const HEAP_OVERHEAD: usize = 16;
 
-/// A key of 24 bytes in place; it compares as its bytes do.
+/// A key with a 24-byte inline representation, ordered bytewise.
 #[derive(Clone, Debug)]
 pub(crate) enum IndexKey {
     Inline { len: u8, bytes: [u8; INLINE] },

@@ -1,4 +1,4 @@
-//! The whole index in memory.
+//! The in-memory index.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

@@ -1,4 +1,4 @@
-//! The keys of one slot, and what is counted and summed of them as they change.
+//! The index of one slot, with incrementally maintained counts and digests.
 
 use std::collections::{BTreeMap, btree_map};
 use std::ops::Bound;
@@ -8,8 +8,8 @@ use kvorum_core::digest::{self, MAX_BITS};
 use super::sums::{Hashing, MANY, Sums};
 use super::{Entry, IndexKey};
 
-/// The keys of one slot of one keyspace. Most slots of a small store are empty: they take no memory
-/// besides their place.
+/// The keys of one slot of one keyspace. Most slots of a small store are empty: they allocate
+/// nothing.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SlotIndex {
     entries: BTreeMap<IndexKey, Entry>,
@@ -157,7 +157,7 @@ impl SlotIndex {
         }
     }
 
-    /// Sums everything anew.
+    /// Sums everything again.
     pub(super) fn hash(&mut self, hashing: Hashing) {
         self.sums = Sums::new(self.entries.len());
         for (key, entry) in &self.entries {

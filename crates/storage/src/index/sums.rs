@@ -1,10 +1,10 @@
-//! The sums of one slot, maintained as its records change.
+//! The incrementally maintained digests of one slot.
 //!
-//! Every write pays for them, so of most slots only the sum is kept, beside what a write touches
-//! anyway. The sums of buckets are another place in memory, which costs ten times what the hashes
-//! do: they are hashed when somebody asks, which is when two replicas differ in the slot, and takes
-//! no longer than listing the items that comes next. Only a slot with very many keys keeps them,
-//! because nobody can wait for it.
+//! Every write updates them, so most slots keep only their total, next to data that a write touches
+//! anyway. Updating a bucket sum is another memory access, at ten times the cost of hashing. Bucket
+//! sums are therefore computed on demand, when replicas differ in the slot, which is no slower than
+//! the listing that follows. Only very large slots store them, because computing them would take
+//! too long.
 
 use kvorum_core::KeyspaceId;
 use kvorum_core::digest::{self, MAX_BITS, Seed};
@@ -18,7 +18,7 @@ pub(super) const MANY: usize = 4096;
 /// How many sums of buckets are kept, if any: the finest division, which folds to all others.
 const BUCKETS: usize = 1 << MAX_BITS;
 
-/// How the records of one keyspace are hashed.
+/// The hash parameters of one keyspace.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Hashing {
     pub(super) seed: Seed,
@@ -103,7 +103,7 @@ impl Sums {
     }
 
     /// Forgets the sums of the buckets if few keys are left: not as soon as they are no longer
-    /// many, so that a slot whose keys come and go is not hashed anew all the time.
+    /// many, so that a slot whose keys come and go is not hashed again all the time.
     pub(super) fn shrink(&mut self, keys: usize) {
         self.buckets.take_if(|_| keys <= MANY / 2);
     }

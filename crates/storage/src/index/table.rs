@@ -1,12 +1,12 @@
-//! The index in the table of an engine, but for what has changed since the last transaction.
+//! The on-disk index: an engine's table with in-memory layers of recent changes.
 //!
-//! Three layers lie one above the other, and the uppermost that names a key is right: what has
-//! changed lately, in memory; what is being written, frozen; and the table. While a transaction is
-//! under way the table may be as before or after it: what differs is in the frozen layer. What is
-//! counted and summed is in memory, and written with each transaction.
+//! A lookup takes the first match in three layers: the active delta, the frozen delta being
+//! flushed, and the table. During a transaction the table may show the old or new state; the frozen
+//! layer covers the difference. Counts and digests are kept in memory and written with each
+//! transaction.
 //!
-//! **Invariant:** what cannot be read of the table never passes for an absent key: from then on
-//! [`Table::failure`] says so, and nothing of the store may be believed.
+//! **Invariant:** a failed table read is never mistaken for an absent key: [`Table::failure`]
+//! reports it from then on, and no result of the store may be trusted.
 
 mod delta;
 mod digests;
@@ -24,19 +24,18 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use kvorum_core::{Cursor, KeyspaceId, Lsn, Slot, digest};
 
-use super::{Address, Entry, IndexKey, Unit};
+use super::{Address, Entry, IndexKey, SlotId};
 use crate::checkpoint::SegmentEnd;
 use crate::engine::{Engine, corrupted};
 use crate::log::segment::Segment;
 use delta::{Delta, over};
-use frozen::{Figures, Totals};
 pub(crate) use frozen::{Frozen, Head, TABLE_FORMAT, UNFINISHED};
-use row::Place;
+use frozen::{SlotStats, Totals};
+use row::RowKey;
 pub(crate) use search::Search;
 
-/// The last key that was looked for in the engine's table, and what was found: whoever writes a
-/// record has asked for its key before.
-type Recent = Option<(Unit, Vec<u8>, Option<Entry>)>;
+/// A cache of the last table lookup, since writers read a key before writing it.
+type Recent = Option<(SlotId, Vec<u8>, Option<Entry>)>;
 
 /// All keys of a store with an engine.
 pub(crate) struct Table {
@@ -45,10 +44,10 @@ pub(crate) struct Table {
     blank: bool,
     delta: Delta,
     frozen: Option<Arc<Frozen>>,
-    keyspaces: BTreeMap<KeyspaceId, Vec<Figures>>,
+    keyspaces: BTreeMap<KeyspaceId, Vec<SlotStats>>,
     totals: Totals,
-    /// Slots whose figures have changed though their keys have not.
-    recounted: BTreeSet<Unit>,
+    /// Slots whose statistics have changed though their keys have not.
+    recounted: BTreeSet<SlotId>,
     keeps_replaced: bool,
     recent: Mutex<Recent>,
     failure: OnceLock<io::Error>,
@@ -58,7 +57,7 @@ impl Table {
     /// The table of an engine, and its head if there ever was a transaction.
     ///
     /// # Errors
-    /// Those of the engine, and corruption.
+    /// An engine error, or corruption.
     pub(crate) fn load(engine: Arc<dyn Engine>) -> io::Result<(Table, Option<Head>)> {
         let head = Head::read(&*engine)?;
         let mut table = Table {
@@ -76,12 +75,12 @@ impl Table {
         if head.as_ref().is_some_and(|head| head.format == TABLE_FORMAT) {
             let engine = Arc::clone(&table.engine);
             let mut keys = 0;
-            Figures::read_all(&*engine, |unit, figures| {
-                keys += u64::from(figures.keys);
-                table.change_figures(unit, |it| *it = figures);
+            SlotStats::read_all(&*engine, |unit, stats| {
+                keys += u64::from(stats.keys);
+                table.change_stats(unit, |it| *it = stats);
             })?;
             if keys != table.totals.keys {
-                return Err(corrupted("what the index counts"));
+                return Err(corrupted("the statistics record of the index"));
             }
         }
         Ok((table, head))
@@ -98,12 +97,12 @@ impl Table {
         let _ = self.failure.set(error);
     }
 
-    pub(crate) fn get(&self, unit: Unit, key: &[u8]) -> Option<Entry> {
+    pub(crate) fn get(&self, unit: SlotId, key: &[u8]) -> Option<Entry> {
         let frozen = || self.frozen.as_ref().and_then(|frozen| frozen.delta.get(unit, key));
         if let Some(changed) = self.delta.get(unit, key).or_else(frozen) {
             return changed;
         }
-        if self.blank || self.figures(unit).keys == 0 {
+        if self.blank || self.stats(unit).keys == 0 {
             return None;
         }
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
@@ -124,36 +123,36 @@ impl Table {
     }
 
     /// Whether a key has changed since the last transaction began.
-    pub(crate) fn has_changed(&self, unit: Unit, key: &[u8]) -> bool {
+    pub(crate) fn has_changed(&self, unit: SlotId, key: &[u8]) -> bool {
         self.delta.get(unit, key).is_some()
     }
 
     /// Sets the entry of a key, or takes it out, and returns the one it had.
-    pub(crate) fn set(&mut self, unit: Unit, key: &[u8], entry: Option<Entry>) -> Option<Entry> {
+    pub(crate) fn set(&mut self, unit: SlotId, key: &[u8], entry: Option<Entry>) -> Option<Entry> {
         let old = self.get(unit, key);
         self.replace(unit, key, old, entry);
         old
     }
 
     /// A key has the entry `new` instead of `old`.
-    fn replace(&mut self, unit: Unit, key: &[u8], old: Option<Entry>, new: Option<Entry>) {
+    fn replace(&mut self, unit: SlotId, key: &[u8], old: Option<Entry>, new: Option<Entry>) {
         self.delta.set(unit, key, new, old.is_some());
         self.count(unit, key, old.as_ref(), new.as_ref());
     }
 
-    fn count(&mut self, unit: Unit, key: &[u8], old: Option<&Entry>, new: Option<&Entry>) {
+    fn count(&mut self, unit: SlotId, key: &[u8], old: Option<&Entry>, new: Option<&Entry>) {
         let difference = self
             .hashing(unit.0)
             .map_or(0, |hashing| hashing.difference(digest::key_hash(hashing.seed, key), old, new));
-        self.change_figures(unit, |figures| {
+        self.change_stats(unit, |stats| {
             let change = |figure: &mut u32, counts: fn(&Entry) -> bool| {
                 let count = |entry: Option<&Entry>| u32::from(entry.is_some_and(counts));
                 *figure = (*figure + count(new)).saturating_sub(count(old));
             };
-            change(&mut figures.keys, |_| true);
-            change(&mut figures.tombstones, Entry::tombstone);
-            change(&mut figures.purgeable, Entry::purgeable);
-            figures.sum = figures.sum.wrapping_add(difference);
+            change(&mut stats.keys, |_| true);
+            change(&mut stats.tombstones, Entry::tombstone);
+            change(&mut stats.purgeable, Entry::purgeable);
+            stats.sum = stats.sum.wrapping_add(difference);
         });
         let Totals { keys, key_bytes, segments, .. } = &mut self.totals;
         if let Some(entry) = new {
@@ -175,7 +174,7 @@ impl Table {
         }
     }
 
-    pub(crate) fn update(&mut self, unit: Unit, key: &[u8], change: impl FnOnce(&mut Entry)) {
+    pub(crate) fn update(&mut self, unit: SlotId, key: &[u8], change: impl FnOnce(&mut Entry)) {
         let old = self.get(unit, key);
         let new = old.map(|mut entry| {
             change(&mut entry);
@@ -237,7 +236,7 @@ impl Table {
     ) {
         for slot in (from.slot.get()..=last.get()).filter_map(Slot::new) {
             let unit = (keyspace, slot);
-            if self.figures(unit).keys == 0 {
+            if self.stats(unit).keys == 0 {
                 continue;
             }
             let from_key = if slot == from.slot { from.key.as_ref() } else { &[] };
@@ -259,12 +258,12 @@ impl Table {
     /// Shows all keys from a place on, in order, until told to break.
     pub(super) fn scan(
         &self,
-        from: Place<'_>,
-        mut visit: impl FnMut(Place<'_>, &Entry) -> ControlFlow<()>,
+        from: RowKey<'_>,
+        mut visit: impl FnMut(RowKey<'_>, &Entry) -> ControlFlow<()>,
     ) {
         let frozen = self.frozen.iter().flat_map(|frozen| frozen.delta.from(from));
         let mut changes = over(self.delta.from(from), frozen).peekable();
-        let mut show = |place: Place<'_>, entry: Option<Entry>| match entry {
+        let mut show = |place: RowKey<'_>, entry: Option<Entry>| match entry {
             Some(entry) => visit(place, &entry),
             None => ControlFlow::Continue(()),
         };
@@ -275,7 +274,7 @@ impl Table {
         }
         let scanned = leaf::each(&*self.engine, &row::of_place(from), |to, leaf| {
             let end = row::place_of(to);
-            let is_before = |place: Place<'_>| end.is_none_or(|end| place < end);
+            let is_before = |place: RowKey<'_>| end.is_none_or(|end| place < end);
             let changed = std::iter::from_fn(|| changes.next_if(|(place, _)| is_before(*place)));
             let there = leaf.entries().filter(|(place, _)| *place >= from);
             let there = there.map(|(place, entry)| (place, Some(entry)));
@@ -291,7 +290,7 @@ impl Table {
         Search::new(Arc::clone(&self.engine), segment)
     }
 
-    /// Writes what has changed so far, while all of the table is made anew: it need not fit into
+    /// Writes what has changed so far, while all of the table is made again: it need not fit into
     /// memory. Until a transaction follows, the table says that it is unfinished.
     pub(crate) fn write_part(&mut self) {
         self.freeze(UNFINISHED);
@@ -321,7 +320,7 @@ impl Table {
         let delta = std::mem::take(&mut self.delta);
         let mut units = std::mem::take(&mut self.recounted);
         units.extend(delta.units());
-        let slots = units.into_iter().map(|unit| (unit, self.figures(unit))).collect();
+        let slots = units.into_iter().map(|unit| (unit, self.stats(unit))).collect();
         let totals = self.totals.clone();
         self.frozen = Some(Arc::new(Frozen { delta, slots, totals, lsn }));
     }

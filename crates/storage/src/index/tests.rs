@@ -1,5 +1,4 @@
-//! The index beside a model, with slots large enough that their sums are divided as finely as it
-//! gets.
+//! Model-based tests of the index, with slots large enough for the finest buckets.
 
 use std::collections::BTreeMap;
 
@@ -92,7 +91,7 @@ impl World {
         most
     }
 
-    /// Hashes everything anew and returns what was wrong, and in how many steps.
+    /// Hashes everything again and returns what was wrong, and in how many steps.
     fn check(&mut self) -> (Vec<(KeyspaceId, Slot)>, usize) {
         let (mut check, mut wrong, mut steps) = (Check::default(), Vec::new(), 0);
         while !check.is_complete() {

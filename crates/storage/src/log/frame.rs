@@ -1,4 +1,4 @@
-//! One frame: everything that one turn adds to the log, written and synced together.
+//! Log frames: the records of one turn, written and synced together.
 
 use bytes::BufMut;
 use kvorum_core::Lsn;
@@ -7,7 +7,7 @@ use kvorum_core::codec::{Reader, set_u32};
 use super::MAX_LSN;
 use super::record::RecordRef;
 use crate::corruption::{Cause, Corruption};
-use crate::encryption::{Blocks, Life};
+use crate::encryption::{Blocks, Incarnation};
 
 /// The first bytes of every frame.
 const MAGIC: u32 = u32::from_le_bytes(*b"KFRM");
@@ -18,7 +18,7 @@ pub(crate) const OPENING: usize = 64;
 /// The flag of a segment's first frame.
 const OPENS: u16 = 1;
 
-/// Where the log goes on from: the proved end of the segment before.
+/// The proven end of the previous segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PrevEnd {
     pub(crate) segment: u32,
@@ -28,16 +28,16 @@ pub(crate) struct PrevEnd {
     pub(crate) last: Lsn,
 }
 
-/// What the first frame of a segment says about the log as a whole.
+/// Log-wide metadata in the first frame of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Opening {
+pub(crate) struct Preamble {
     pub(crate) log_id: u128,
     pub(crate) start: u32,
     pub(crate) prev: Option<PrevEnd>,
-    pub(crate) verdict: Option<Corruption>,
+    pub(crate) marker: Option<Corruption>,
 }
 
-/// What a frame says about itself.
+/// The metadata of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Summary {
     /// The LSN of the first record, or of the next one to come if there is none.
@@ -52,7 +52,7 @@ pub(crate) struct Summary {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Frame<'a> {
     pub(crate) summary: Summary,
-    pub(crate) opening: Option<Opening>,
+    pub(crate) opening: Option<Preamble>,
     /// Offset of the frame in its segment.
     pub(crate) offset: usize,
     /// The offset behind the frame and its padding.
@@ -68,13 +68,13 @@ pub(crate) fn begin(buffer: &mut Vec<u8>, opening: bool) {
 }
 
 /// Fills in the front of a frame whose records are complete, and pads it to whole blocks.
-/// `begin` was told the same about the opening; `offset` and `life` are the segment's.
+/// `begin` was told the same about the opening; `offset` and `incarnation` are the segment's.
 pub(crate) fn finish(
     buffer: &mut Vec<u8>,
     summary: Summary,
-    opening: Option<&Opening>,
+    opening: Option<&Preamble>,
     offset: u32,
-    life: &Life,
+    incarnation: &Incarnation,
 ) {
     let mut front = Vec::with_capacity(HEADER + OPENING);
     let front_len = HEADER + if opening.is_some() { OPENING } else { 0 };
@@ -90,21 +90,21 @@ pub(crate) fn finish(
     if let Some(opening) = opening {
         opening.encode(&mut front);
     }
-    let sum = checksum(&front, offset, life.seed);
+    let sum = checksum(&front, offset, incarnation.seed);
     set_u32(&mut front, 4, sum);
     if let Some(to) = buffer.get_mut(..front.len()) {
         to.copy_from_slice(&front);
     }
-    buffer.resize(buffer.len().next_multiple_of(life.block()), 0);
+    buffer.resize(buffer.len().next_multiple_of(incarnation.block()), 0);
 }
 
-/// The checksum of a frame's front: bound to the life of the segment and to the place in it.
+/// The checksum of a frame's front: bound to the incarnation of the segment and to the place in it.
 fn checksum(front: &[u8], offset: u32, seed: u32) -> u32 {
     let placed = crc32c::crc32c_append(seed, &offset.to_le_bytes());
     crc32c::crc32c_append(placed, front.get(8..).unwrap_or_default())
 }
 
-impl Opening {
+impl Preamble {
     fn encode(&self, out: &mut Vec<u8>) {
         let prev = self.prev.unwrap_or(PrevEnd { segment: 0, end: 0, last: Lsn(0) });
         out.put_u128_le(self.log_id);
@@ -112,32 +112,32 @@ impl Opening {
         out.put_u32_le(prev.segment);
         out.put_u32_le(prev.end);
         out.put_u64_le(prev.last.0);
-        out.put_u32_le(u32::from(self.verdict.map_or(0, |corruption| corruption.cause.code())));
-        out.put_u32_le(self.verdict.map_or(0, |corruption| corruption.segment));
-        out.put_u64_le(self.verdict.map_or(0, |corruption| corruption.first.0));
-        out.put_u64_le(self.verdict.map_or(0, |corruption| corruption.last.0));
+        out.put_u32_le(u32::from(self.marker.map_or(0, |corruption| corruption.cause.code())));
+        out.put_u32_le(self.marker.map_or(0, |corruption| corruption.segment));
+        out.put_u64_le(self.marker.map_or(0, |corruption| corruption.first.0));
+        out.put_u64_le(self.marker.map_or(0, |corruption| corruption.last.0));
         out.put_u32_le(0);
     }
 
-    fn decode(take: &mut Reader<&[u8]>) -> Option<Opening> {
-        let log_id = take.u128().ok()?;
-        let start = take.u32().ok()?;
+    fn decode(reader: &mut Reader<&[u8]>) -> Option<Preamble> {
+        let log_id = reader.u128().ok()?;
+        let start = reader.u32().ok()?;
         let prev = PrevEnd {
-            segment: take.u32().ok()?,
-            end: take.u32().ok()?,
-            last: Lsn(take.u64().ok()?),
+            segment: reader.u32().ok()?,
+            end: reader.u32().ok()?,
+            last: Lsn(reader.u64().ok()?),
         };
-        let code = take.u32().ok()?;
-        let segment = take.u32().ok()?;
-        let (first, last) = (Lsn(take.u64().ok()?), Lsn(take.u64().ok()?));
-        let reserved = take.u32().ok()?;
-        let verdict = match u8::try_from(code).ok()? {
+        let code = reader.u32().ok()?;
+        let segment = reader.u32().ok()?;
+        let (first, last) = (Lsn(reader.u64().ok()?), Lsn(reader.u64().ok()?));
+        let reserved = reader.u32().ok()?;
+        let marker = match u8::try_from(code).ok()? {
             0 => None,
             code => Some(Corruption { cause: Cause::from_code(code)?, segment, first, last }),
         };
         let possible = reserved == 0 && prev.last.max(first).max(last) <= MAX_LSN;
         let prev = (prev.segment != 0).then_some(prev);
-        possible.then_some(Opening { log_id, start, prev, verdict })
+        possible.then_some(Preamble { log_id, start, prev, marker })
     }
 }
 
@@ -150,17 +150,21 @@ impl Summary {
 
 impl<'a> Frame<'a> {
     /// Reads and verifies the frame that `bytes` begin with, which lies at `offset`.
-    pub(crate) fn at(bytes: &'a [u8], offset: usize, life: &Life) -> Option<Frame<'a>> {
-        let Front { summary, opening, len } = Front::read(bytes, offset, life.seed)?;
+    pub(crate) fn at(
+        bytes: &'a [u8],
+        offset: usize,
+        incarnation: &Incarnation,
+    ) -> Option<Frame<'a>> {
+        let Prefix { summary, opening, len } = Prefix::read(bytes, offset, incarnation.seed)?;
         let front = HEADER + if opening.is_some() { OPENING } else { 0 };
         let whole = front.checked_add(len)?;
         let records = bytes.get(front..whole)?;
         // The padding is written with the rest: where it cannot be read, something is corrupted.
-        let end = whole.next_multiple_of(life.block());
+        let end = whole.next_multiple_of(incarnation.block());
         bytes.get(..end)?;
         let (records_at, end) = (offset + front, offset + end);
         let frame = Frame { summary, opening, offset, end, records_at, records };
-        frame.verify(life.seed).then_some(frame)
+        frame.verify(incarnation.seed).then_some(frame)
     }
 
     /// Whether all records verify and fill the frame exactly.
@@ -194,28 +198,28 @@ impl<'a> Frame<'a> {
     }
 }
 
-/// What stands before the records of a frame.
-struct Front {
+/// The prefix before a frame's records.
+struct Prefix {
     summary: Summary,
-    opening: Option<Opening>,
+    opening: Option<Preamble>,
     /// Bytes of records.
     len: usize,
 }
 
-impl Front {
+impl Prefix {
     /// Reads and verifies the front of the frame that begins with `bytes`.
-    fn read(bytes: &[u8], offset: usize, seed: u32) -> Option<Front> {
-        let mut take = Reader::new(bytes);
-        if take.u32().ok()? != MAGIC {
+    fn read(bytes: &[u8], offset: usize, seed: u32) -> Option<Prefix> {
+        let mut reader = Reader::new(bytes);
+        if reader.u32().ok()? != MAGIC {
             return None;
         }
-        let sum = take.u32().ok()?;
-        let flags = take.u16().ok()?;
-        let reserved = take.u16().ok()?;
-        let len = usize::try_from(take.u32().ok()?).ok()?;
-        let (first, synced) = (Lsn(take.u64().ok()?), Lsn(take.u64().ok()?));
-        let summary = Summary { first, synced, count: take.u32().ok()? };
-        if flags & !OPENS != 0 || reserved != 0 || take.u32().ok()? != 0 {
+        let sum = reader.u32().ok()?;
+        let flags = reader.u16().ok()?;
+        let reserved = reader.u16().ok()?;
+        let len = usize::try_from(reader.u32().ok()?).ok()?;
+        let (first, synced) = (Lsn(reader.u64().ok()?), Lsn(reader.u64().ok()?));
+        let summary = Summary { first, synced, count: reader.u32().ok()? };
+        if flags & !OPENS != 0 || reserved != 0 || reader.u32().ok()? != 0 {
             return None;
         }
         if first.max(synced) > MAX_LSN {
@@ -226,29 +230,33 @@ impl Front {
         if checksum(bytes.get(..front)?, u32::try_from(offset).ok()?, seed) != sum {
             return None;
         }
-        let opening = if opens { Some(Opening::decode(&mut take)?) } else { None };
-        Some(Front { summary, opening, len })
+        let opening = if opens { Some(Preamble::decode(&mut reader)?) } else { None };
+        Some(Prefix { summary, opening, len })
     }
 }
 
 /// What the first frame of a segment says, from its first block alone: its records are not
 /// verified.
-pub(crate) fn peek_opening(block: &[u8], offset: usize, life: &Life) -> Option<Opening> {
-    Front::read(block, offset, life.seed)?.opening
+pub(crate) fn peek_opening(
+    block: &[u8],
+    offset: usize,
+    incarnation: &Incarnation,
+) -> Option<Preamble> {
+    Prefix::read(block, offset, incarnation.seed)?.opening
 }
 
 /// How long the frame that begins with `bytes` is, as far as its front can be trusted.
-pub(crate) fn length(bytes: &[u8], offset: usize, life: &Life) -> Option<usize> {
-    let front = Front::read(bytes, offset, life.seed)?;
+pub(crate) fn length(bytes: &[u8], offset: usize, incarnation: &Incarnation) -> Option<usize> {
+    let front = Prefix::read(bytes, offset, incarnation.seed)?;
     let opening = if front.opening.is_some() { OPENING } else { 0 };
-    (HEADER + opening).checked_add(front.len)?.checked_next_multiple_of(life.block())
+    (HEADER + opening).checked_add(front.len)?.checked_next_multiple_of(incarnation.block())
 }
 
 /// All valid frames of a segment in order, whatever lies between them.
-pub(crate) fn scan<'a>(segment: &'a Blocks, life: &Life) -> Vec<Frame<'a>> {
+pub(crate) fn scan<'a>(segment: &'a Blocks, incarnation: &Incarnation) -> Vec<Frame<'a>> {
     let mut frames = Vec::new();
     let mut offset = segment.from;
-    while let Some(frame) = find(segment, offset, life) {
+    while let Some(frame) = find(segment, offset, incarnation) {
         offset = frame.end;
         frames.push(frame);
     }
@@ -256,9 +264,13 @@ pub(crate) fn scan<'a>(segment: &'a Blocks, life: &Life) -> Vec<Frame<'a>> {
 }
 
 /// The next valid frame at or behind `offset`, block by block.
-pub(crate) fn find<'a>(segment: &'a Blocks, offset: usize, life: &Life) -> Option<Frame<'a>> {
-    let mut places = (offset..segment.end()).step_by(life.block());
-    places.find_map(|at| Frame::at(segment.at(at), at, life))
+pub(crate) fn find<'a>(
+    segment: &'a Blocks,
+    offset: usize,
+    incarnation: &Incarnation,
+) -> Option<Frame<'a>> {
+    let mut places = (offset..segment.end()).step_by(incarnation.block());
+    places.find_map(|at| Frame::at(segment.at(at), at, incarnation))
 }
 
 #[cfg(test)]
@@ -269,21 +281,21 @@ mod tests {
 
     /// The frame that `blocks` begin with, behind a header, as it is read back.
     fn read(blocks: &[u8], seed: u32) -> Option<usize> {
-        let life = Life::plain(seed);
+        let incarnation = Incarnation::plain(seed);
         let mut segment = Blocks::default();
         let disk = crate::MemDisk::default();
-        let file: BlockFile = life.of(crate::Disk::create(&disk, "a", 0).unwrap()).unwrap();
+        let file: BlockFile = incarnation.of(crate::Disk::create(&disk, "a", 0).unwrap()).unwrap();
         file.write_at(blocks, BLOCK as u64).unwrap();
         file.read_blocks(&mut segment, BLOCK, blocks.len()).unwrap();
-        find(&segment, BLOCK, &life).map(|frame| frame.offset)
+        find(&segment, BLOCK, &incarnation).map(|frame| frame.offset)
     }
 
-    fn opening() -> Opening {
-        Opening {
+    fn opening() -> Preamble {
+        Preamble {
             log_id: 7,
             start: 3,
             prev: Some(PrevEnd { segment: 1, end: 8192, last: Lsn(9) }),
-            verdict: Some(Corruption {
+            marker: Some(Corruption {
                 cause: Cause::Frames,
                 segment: 1,
                 first: Lsn(4),
@@ -299,10 +311,10 @@ mod tests {
         RecordRef::rebuilt(1).encode(5, &mut buffer);
         RecordRef::rebuilt(1).encode(5, &mut buffer);
         let summary = Summary { first: Lsn(10), count: 2, synced: Lsn(9) };
-        let (place, life) = (2 * BLOCK, Life::plain(5));
-        finish(&mut buffer, summary, Some(&opening()), 2 * BLOCK as u32, &life);
+        let (place, incarnation) = (2 * BLOCK, Incarnation::plain(5));
+        finish(&mut buffer, summary, Some(&opening()), 2 * BLOCK as u32, &incarnation);
         assert_eq!(buffer.len(), BLOCK);
-        let frame = Frame::at(&buffer, place, &life).unwrap();
+        let frame = Frame::at(&buffer, place, &incarnation).unwrap();
         assert_eq!((frame.summary, frame.opening), (summary, Some(opening())));
         assert_eq!((frame.end, frame.summary.last()), (3 * BLOCK, Lsn(11)));
         assert_eq!(frame.records().map(|(lsn, ..)| lsn).collect::<Vec<_>>(), [Lsn(10), Lsn(11)]);
@@ -324,8 +336,8 @@ mod tests {
             begin(&mut buffer, true);
             let prev = Some(PrevEnd { segment: 1, end: 8192, last: Lsn(last) });
             let summary = Summary { first: Lsn(first), count: 0, synced: Lsn(synced) };
-            let opening = Opening { prev, ..opening() };
-            finish(&mut buffer, summary, Some(&opening), BLOCK as u32, &Life::plain(5));
+            let opening = Preamble { prev, ..opening() };
+            finish(&mut buffer, summary, Some(&opening), BLOCK as u32, &Incarnation::plain(5));
             assert_eq!(read(&buffer, 5).is_some(), whole, "{summary:?}");
         }
     }
@@ -342,7 +354,7 @@ mod tests {
             Summary { first: Lsn(1), count: 1, synced: Lsn(0) },
             None,
             4096,
-            &Life::plain(5),
+            &Incarnation::plain(5),
         );
         assert_eq!(read(&buffer, 5), Some(BLOCK));
         buffer[BLOCK..].fill(0);

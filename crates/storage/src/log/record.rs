@@ -1,4 +1,4 @@
-//! One record of the log: its bytes and its checksum.
+//! The format and checksum of log records.
 
 use bytes::BufMut;
 use kvorum_core::codec::{Reader, set_u32};
@@ -9,7 +9,7 @@ pub(crate) const HEADER: usize = 44;
 /// The flag of a copy made by compaction.
 const MOVED: u8 = 1;
 
-/// What a record does to the index when it is replayed.
+/// The record type, which determines its effect on the index during replay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// The key has this value; a moved one changes only where an entry of this version lies.
@@ -18,7 +18,7 @@ pub(crate) enum Kind {
     Tombstone,
     /// The value of this version is lost: an entry of this version is corrupt, nothing else.
     Lost,
-    /// The node has copied what corruption had taken; the verdict is void.
+    /// The node has copied what corruption had taken; the corruption marker is void.
     Rebuilt,
     /// All keys from this one up to the value, which is another key and not among them, are gone.
     Removed,
@@ -47,7 +47,7 @@ impl Kind {
     }
 }
 
-/// A record as it stands in a buffer.
+/// A record borrowed from a buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RecordRef<'a> {
     pub(crate) kind: Kind,
@@ -97,8 +97,8 @@ impl<'a> RecordRef<'a> {
         }
     }
 
-    /// The record that voids a corruption verdict, written in the start of this number: a verdict of
-    /// a later start stands.
+    /// The record that voids a corruption corruption marker, written in the start of this number: a
+    /// corruption marker of a later start stands.
     pub(crate) fn rebuilt(start: u32) -> RecordRef<'static> {
         RecordRef {
             kind: Kind::Rebuilt,
@@ -159,23 +159,23 @@ impl<'a> RecordRef<'a> {
 
     /// Reads the record at the front of `bytes` without looking at its checksum.
     pub(crate) fn parse(bytes: &'a [u8]) -> Option<(RecordRef<'a>, u32)> {
-        let mut take = Reader::new(bytes);
-        let sum = take.u32().ok()?;
-        let kind = Kind::from_code(take.u8().ok()?)?;
-        let flags = take.u8().ok()?;
-        let slot = Slot::new(take.u16().ok()?)?;
-        let keyspace = KeyspaceId(take.u32().ok()?);
-        let version = Version { hlc: Hlc(take.u64().ok()?), writer: Writer(take.u32().ok()?) };
-        let tag = take.u32().ok()?;
-        let expire_ms = take.u64().ok()?;
-        let key_len = usize::from(take.u16().ok()?);
-        let reserved = take.u16().ok()?;
-        let value_len = usize::try_from(take.u32().ok()?).ok()?;
+        let mut reader = Reader::new(bytes);
+        let sum = reader.u32().ok()?;
+        let kind = Kind::from_code(reader.u8().ok()?)?;
+        let flags = reader.u8().ok()?;
+        let slot = Slot::new(reader.u16().ok()?)?;
+        let keyspace = KeyspaceId(reader.u32().ok()?);
+        let version = Version { hlc: Hlc(reader.u64().ok()?), writer: Writer(reader.u32().ok()?) };
+        let tag = reader.u32().ok()?;
+        let expire_ms = reader.u64().ok()?;
+        let key_len = usize::from(reader.u16().ok()?);
+        let reserved = reader.u16().ok()?;
+        let value_len = usize::try_from(reader.u32().ok()?).ok()?;
         if flags & !MOVED != 0 || reserved != 0 {
             return None;
         }
-        let key = take.bytes(key_len).ok()?;
-        let value = take.bytes(value_len).ok()?;
+        let key = reader.bytes(key_len).ok()?;
+        let value = reader.bytes(value_len).ok()?;
         let moved = flags & MOVED != 0;
         let record = RecordRef { kind, moved, keyspace, slot, version, tag, expire_ms, key, value };
         Some((record, sum))

@@ -1,4 +1,4 @@
-//! Segment files: their names, headers and lives.
+//! Segment files: names, headers and incarnations.
 
 use bytes::BufMut;
 use kvorum_core::Lsn;
@@ -9,7 +9,7 @@ use std::io;
 
 use super::BLOCK;
 use crate::disk::DiskFile;
-use crate::encryption::{BlockFile, KeyId, Keyring, Life};
+use crate::encryption::{BlockFile, Incarnation, KeyId, Keyring};
 use crate::engine::EngineKind;
 
 const MAGIC: u64 = u64::from_le_bytes(*b"kvorumlg");
@@ -48,15 +48,15 @@ pub(crate) fn spare_number(file: &str) -> Option<u64> {
     (number != u64::MAX && spare_name(number) == file).then_some(number)
 }
 
-/// What the first and the last block of a segment say.
+/// The header stored in the first and last block of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
     pub(crate) number: u32,
-    /// Random, new in every life of the file.
+    /// Random, new in every incarnation of the file.
     pub(crate) epoch: u128,
     /// The same in all files of a store.
     pub(crate) store_id: u128,
-    /// The start number of the process that began this life.
+    /// The start number of the process that began this incarnation.
     pub(crate) start: u32,
     /// Length of the file.
     pub(crate) bytes: u32,
@@ -66,9 +66,9 @@ pub(crate) struct SegmentHeader {
     pub(crate) key: KeyId,
 }
 
-/// Why a block is no header.
+/// A failure to decode a segment header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NotAHeader {
+pub(crate) enum HeaderError {
     /// It does not verify.
     Invalid,
     /// It verifies and is of this other format.
@@ -76,15 +76,15 @@ pub(crate) enum NotAHeader {
 }
 
 impl SegmentHeader {
-    /// What this life is written with; nothing if its key is not in the keyring.
-    pub(crate) fn life(&self, keyring: &Keyring) -> Option<Life> {
+    /// What this incarnation is written with; nothing if its key is not in the keyring.
+    pub(crate) fn incarnation(&self, keyring: &Keyring) -> Option<Incarnation> {
         let block = self.encode();
-        keyring.life(self.key, SegmentHeader::body(&block), self.seed())
+        keyring.incarnation(self.key, SegmentHeader::body(&block), self.seed())
     }
 
     /// What a new segment is written with, whose key is the active one.
-    pub(crate) fn new_life(&self, keyring: &Keyring) -> Life {
-        keyring.new_life(SegmentHeader::body(&self.encode()), self.seed())
+    pub(crate) fn new_incarnation(&self, keyring: &Keyring) -> Incarnation {
+        keyring.new_incarnation(SegmentHeader::body(&self.encode()), self.seed())
     }
 
     /// What makes the key of an encrypted segment another one than that of any other.
@@ -92,15 +92,15 @@ impl SegmentHeader {
         block.get(16..ENCRYPTED_HEADER).unwrap_or_default()
     }
 
-    /// The seed of all checksums of this life, unless it is encrypted.
+    /// The seed of all checksums of this incarnation, unless it is encrypted.
     fn seed(&self) -> u32 {
         crc32c::crc32c(&self.epoch.to_le_bytes())
     }
 
     /// Where the last block begins, which no frame reaches. Like all offsets but those of headers
-    /// it counts what blocks of this life hold.
-    pub(crate) fn data_end(&self, life: &Life) -> usize {
-        DATA + (self.bytes as usize / BLOCK - 2) * life.block()
+    /// it counts what blocks of this incarnation hold.
+    pub(crate) fn data_end(&self, incarnation: &Incarnation) -> usize {
+        DATA + (self.bytes as usize / BLOCK - 2) * incarnation.block()
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -123,41 +123,41 @@ impl SegmentHeader {
         block
     }
 
-    pub(crate) fn decode(block: &[u8]) -> Result<SegmentHeader, NotAHeader> {
+    pub(crate) fn decode(block: &[u8]) -> Result<SegmentHeader, HeaderError> {
         let read = || {
-            let mut take = Reader::new(block);
-            if take.u64().ok()? != MAGIC {
+            let mut reader = Reader::new(block);
+            if reader.u64().ok()? != MAGIC {
                 return None;
             }
-            let (format, sum) = (take.u32().ok()?, take.u32().ok()?);
+            let (format, sum) = (reader.u32().ok()?, reader.u32().ok()?);
             let len = if format == ENCRYPTED_V2 { ENCRYPTED_HEADER } else { HEADER };
             let body = crc32c::crc32c(block.get(16..len)?);
             if crc32c::crc32c_append(body, &format.to_le_bytes()) != sum {
                 return None;
             }
             if let Err(unknown) = SEGMENT.check(format) {
-                return Some(Err(NotAHeader::Format(unknown)));
+                return Some(Err(HeaderError::Format(unknown)));
             }
-            let (number, start) = (take.u32().ok()?, take.u32().ok()?);
-            let (epoch, store_id) = (take.u128().ok()?, take.u128().ok()?);
+            let (number, start) = (reader.u32().ok()?, reader.u32().ok()?);
+            let (epoch, store_id) = (reader.u128().ok()?, reader.u128().ok()?);
             let (bytes, engine, key) =
-                (take.u32().ok()?, take.u32().ok()?, KeyId(take.u64().ok()?));
+                (reader.u32().ok()?, reader.u32().ok()?, KeyId(reader.u64().ok()?));
             if format > ENCRYPTED_V2
-                && take.u32().ok()? != crc32c::crc32c(block.get(..ENCRYPTED_HEADER)?)
+                && reader.u32().ok()? != crc32c::crc32c(block.get(..ENCRYPTED_HEADER)?)
             {
                 return None;
             }
             // An engine that this kvorum does not know is a later format, and no corruption.
             let Some(engine) = EngineKind::from_code(engine) else {
                 let format = Format { name: "index engine", oldest: 0, current: 3 };
-                return Some(Err(NotAHeader::Format(UnknownFormat { format, found: engine })));
+                return Some(Err(HeaderError::Format(UnknownFormat { format, found: engine })));
             };
             // There is room for both headers, and there will be another start.
             let possible = (bytes as usize).is_multiple_of(BLOCK) && bytes as usize >= 2 * BLOCK;
             let header = SegmentHeader { number, epoch, store_id, start, bytes, engine, key };
             (possible && start != u32::MAX).then_some(Ok(header))
         };
-        read().unwrap_or(Err(NotAHeader::Invalid))
+        read().unwrap_or(Err(HeaderError::Invalid))
     }
 
     /// Writes both copies.
@@ -168,9 +168,9 @@ impl SegmentHeader {
     }
 
     /// Reads whichever copy verifies.
-    pub(crate) fn read(file: &dyn DiskFile) -> io::Result<Result<SegmentHeader, NotAHeader>> {
+    pub(crate) fn read(file: &dyn DiskFile) -> io::Result<Result<SegmentHeader, HeaderError>> {
         let size = file.size()?;
-        let mut verdict = Err(NotAHeader::Invalid);
+        let mut marker = Err(HeaderError::Invalid);
         let mut block = vec![0; BLOCK];
         let mut versions = Vec::new();
         for offset in [0, size.saturating_sub(BLOCK as u64)] {
@@ -180,14 +180,15 @@ impl SegmentHeader {
             file.read_at(&mut block, offset)?;
             match SegmentHeader::decode(&block) {
                 Ok(header) if u64::from(header.bytes) == size => return Ok(Ok(header)),
-                Err(NotAHeader::Format(format)) => verdict = Err(NotAHeader::Format(format)),
+                Err(HeaderError::Format(format)) => marker = Err(HeaderError::Format(format)),
                 _ => {
-                    let mut take = Reader::new(&block);
+                    let mut reader = Reader::new(&block);
                     versions.push(
-                        take.u64()
+                        reader
+                            .u64()
                             .ok()
                             .filter(|magic| *magic == MAGIC)
-                            .and_then(|_| take.u32().ok()),
+                            .and_then(|_| reader.u32().ok()),
                     );
                 }
             }
@@ -198,19 +199,19 @@ impl SegmentHeader {
             && size > BLOCK as u64
             && let Err(unknown) = SEGMENT.check(first)
         {
-            verdict = Err(NotAHeader::Format(unknown));
+            marker = Err(HeaderError::Format(unknown));
         }
-        Ok(verdict)
+        Ok(marker)
     }
 }
 
 /// A segment that holds, or is about to hold, a part of the log.
 #[derive(Clone)]
 pub(crate) struct Segment {
-    /// Open for reading; absent until the segment is born.
+    /// Open for reading; absent until the segment is initialized.
     pub(crate) file: Option<BlockFile>,
     pub(crate) header: SegmentHeader,
-    pub(crate) life: Life,
+    pub(crate) incarnation: Incarnation,
     /// The offset behind the last frame.
     pub(crate) end: u32,
     /// The LSN of the newest record.
@@ -224,11 +225,15 @@ pub(crate) struct Segment {
 }
 
 impl Segment {
-    pub(crate) const fn new(header: SegmentHeader, life: Life, file: Option<BlockFile>) -> Segment {
+    pub(crate) const fn new(
+        header: SegmentHeader,
+        incarnation: Incarnation,
+        file: Option<BlockFile>,
+    ) -> Segment {
         Segment {
             file,
             header,
-            life,
+            incarnation,
             end: DATA as u32,
             last: Lsn(0),
             live_bytes: 0,
@@ -252,7 +257,7 @@ impl Segment {
 
     /// Where the last block begins, which no frame reaches.
     pub(crate) fn data_end(&self) -> usize {
-        self.header.data_end(&self.life)
+        self.header.data_end(&self.incarnation)
     }
 
     /// Bytes of frames, padding included.
@@ -279,7 +284,7 @@ mod tests {
             disk.flip("a", 20, 3);
             assert_eq!(SegmentHeader::read(&*file).unwrap(), Ok(header));
             disk.flip("a", u64::from(bytes) - 4096 + 40, 3);
-            assert_eq!(SegmentHeader::read(&*file).unwrap(), Err(NotAHeader::Invalid));
+            assert_eq!(SegmentHeader::read(&*file).unwrap(), Err(HeaderError::Invalid));
         }
     }
 
@@ -297,7 +302,7 @@ mod tests {
             for byte in 0..ENCRYPTED_HEADER {
                 let mut flipped = block.clone();
                 flipped[byte] ^= 4;
-                assert_eq!(SegmentHeader::decode(&flipped), Err(NotAHeader::Invalid), "{byte}");
+                assert_eq!(SegmentHeader::decode(&flipped), Err(HeaderError::Invalid), "{byte}");
             }
         }
     }
@@ -323,7 +328,7 @@ mod tests {
             SegmentHeader { bytes: 4096, ..whole },
             SegmentHeader { bytes: 8193, ..whole },
         ] {
-            assert_eq!(SegmentHeader::decode(&header.encode()), Err(NotAHeader::Invalid));
+            assert_eq!(SegmentHeader::decode(&header.encode()), Err(HeaderError::Invalid));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Tracing the log backward: which segments make it up, and where each of them ends.
+//! Traces the segment chain backward to find the log's segments and their ends.
 
 use kvorum_core::Lsn;
 
@@ -7,7 +7,7 @@ use crate::corruption::Cause;
 use crate::encryption::Blocks;
 use crate::error::OpenError;
 use crate::inventory::Found;
-use crate::log::frame::{self, Opening};
+use crate::log::frame::{self, Preamble};
 use crate::log::segment;
 
 /// A segment of the chain.
@@ -23,7 +23,7 @@ impl Replay<'_> {
     /// The segments to be replayed, oldest first.
     pub(super) fn trace(&mut self) -> Result<Vec<Link>, OpenError> {
         let mut links = Vec::new();
-        let mut next = self.newest_born()?.map(|number| Link { number, limit: None });
+        let mut next = self.newest_initialized()?.map(|number| Link { number, limit: None });
         while let Some(link) = next {
             links.push(link);
             next = self.before(link)?;
@@ -32,18 +32,18 @@ impl Replay<'_> {
         Ok(links)
     }
 
-    /// The newest segment that was ever written to. Those behind it were never born: the process
-    /// ended before their first frame was durable, and nothing else can be in them.
-    fn newest_born(&mut self) -> Result<Option<u32>, OpenError> {
+    /// The newest segment that was written to. Later ones were never initialized: the process ended
+    /// before their first frame was durable, so they are empty.
+    fn newest_initialized(&mut self) -> Result<Option<u32>, OpenError> {
         let inventory = self.inventory;
         for (number, found) in inventory.segments.iter().rev() {
             let bytes = self.load(found, None)?;
-            let born = frame::find(&bytes, segment::DATA, &found.life).is_some();
+            let initialized = frame::find(&bytes, segment::DATA, &found.incarnation).is_some();
             self.buffer = bytes;
-            if born {
+            if initialized {
                 return Ok(Some(*number));
             }
-            self.out.unborn.push(*number);
+            self.out.uninitialized.push(*number);
         }
         Ok(None)
     }
@@ -54,7 +54,7 @@ impl Replay<'_> {
         let Some(found) = self.inventory.segments.get(&link.number) else { return Ok(None) };
         // The log never goes back, so this ends.
         let goes_on =
-            |opening: &Opening| opening.prev.is_none_or(|prev| prev.segment < link.number);
+            |opening: &Preamble| opening.prev.is_none_or(|prev| prev.segment < link.number);
         let Some(opening) = peek(found)?.filter(goes_on) else {
             // The gap is noted when the segment is replayed.
             return Ok(self.older_than(link.number));
@@ -84,10 +84,10 @@ impl Replay<'_> {
 }
 
 /// What the first frame of a segment says, if its front verifies.
-fn peek(found: &Found) -> Result<Option<Opening>, OpenError> {
+fn peek(found: &Found) -> Result<Option<Preamble>, OpenError> {
     let mut block = Blocks::default();
     let name = segment::name(found.header.number);
-    let read = found.file.read_blocks(&mut block, segment::DATA, found.life.block());
+    let read = found.file.read_blocks(&mut block, segment::DATA, found.incarnation.block());
     read.map_err(OpenError::io(format!("read {name}")))?;
-    Ok(frame::peek_opening(block.at(segment::DATA), segment::DATA, &found.life))
+    Ok(frame::peek_opening(block.at(segment::DATA), segment::DATA, &found.incarnation))
 }

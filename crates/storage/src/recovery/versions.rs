@@ -42,7 +42,7 @@ impl Recovered {
             // The new segment is not written yet.
             None => self.carried.get((address.offset as usize).checked_sub(segment::DATA)?..)?,
         };
-        let record = RecordRef::decode(bytes.get(..len)?, segment.life.seed)?;
+        let record = RecordRef::decode(bytes.get(..len)?, segment.incarnation.seed)?;
         (record.key == key).then_some(record.value)
     }
 }

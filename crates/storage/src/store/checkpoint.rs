@@ -12,8 +12,8 @@ use super::Store;
 use super::maintain::RETRY;
 use super::work::{CheckpointEnd, CheckpointPart, Task};
 use crate::checkpoint::{BLOCK_TARGET, Base, BlockWriter, FileHeader, Footer, SegmentEnd};
-use crate::encryption::{KeyId, Life};
-use crate::index::Unit;
+use crate::encryption::{Incarnation, KeyId};
+use crate::index::SlotId;
 use crate::log::segment::Segment;
 use crate::options::lacks;
 
@@ -49,9 +49,9 @@ struct Newest {
 #[derive(Debug)]
 struct Run {
     header: FileHeader,
-    life: Life,
+    incarnation: Incarnation,
     /// The first unit of the next block; nothing when all are written.
-    next: Option<Unit>,
+    next: Option<SlotId>,
     offset: u64,
     blocks: u32,
     /// The LSNs of the first and of the last block.
@@ -146,7 +146,7 @@ impl Checkpoints {
 }
 
 impl Store {
-    /// The next step of the checkpoint under way, or the first of a new one that is due.
+    /// The next step of the checkpoint in flight, or the first of a new one that is due.
     pub(super) fn checkpoint_task(&mut self, now: Mono) -> Option<Task> {
         if self.index.table().is_some() {
             return self.transaction_task(now);
@@ -171,7 +171,7 @@ impl Store {
         task
     }
 
-    fn checkpoint_block(&self, run: &mut Run, first: Unit) -> Task {
+    fn checkpoint_block(&self, run: &mut Run, first: SlotId) -> Task {
         let mut block = BlockWriter::new();
         let slots = self.index.memory().into_iter().flat_map(|index| index.slots(first));
         let mut slots = slots.filter(|(_, _, keys)| !keys.is_empty());
@@ -190,12 +190,12 @@ impl Store {
         run.blocks += 1;
         let header = (run.offset == 0).then(|| run.header.encode());
         let offset = run.offset + header.as_ref().map_or(0, Vec::len) as u64;
-        let bytes = block.finish(first, lsn, &run.life);
+        let bytes = block.finish(first, lsn, &run.incarnation);
         run.offset = offset + bytes.len() as u64;
         let removes = lacks!(self.options, DropCheckpointFirst) && header.is_some();
         let remove_first = self.maintenance.checkpoints.newest().filter(|_| removes);
-        let life = run.life.clone();
-        Task::CheckpointPart(CheckpointPart { header, bytes, offset, life, remove_first })
+        let incarnation = run.incarnation.clone();
+        Task::CheckpointPart(CheckpointPart { header, bytes, offset, incarnation, remove_first })
     }
 
     /// The end of the checkpoint, as soon as the log is durable up to it: a checkpoint never
@@ -206,7 +206,7 @@ impl Store {
         }
         let footer =
             Footer { blocks: run.blocks, highest: self.highest, segments: ends(&self.segments) };
-        let bytes = footer.encode(&run.life);
+        let bytes = footer.encode(&run.incarnation);
         let offset = run.offset;
         run.offset += bytes.len() as u64;
         let removed_already = lacks!(self.options, DropCheckpointFirst);
@@ -216,7 +216,7 @@ impl Store {
             bytes,
             offset,
             number: run.header.number,
-            life: run.life.clone(),
+            incarnation: run.incarnation.clone(),
             old,
             keep_cache,
         }))
@@ -231,15 +231,15 @@ impl Store {
             epoch: self.seed.derive(EPOCH + number),
             key: self.keys.ring().active(),
         };
-        let life = header.new_life(self.keys.ring());
+        let incarnation = header.new_incarnation(self.keys.ring());
         let next = Some((KeyspaceId(0), Slot::default()));
-        Run { header, life, next, offset: 0, blocks: 0, min: Lsn(0), max: Lsn(0) }
+        Run { header, incarnation, next, offset: 0, blocks: 0, min: Lsn(0), max: Lsn(0) }
     }
 }
 
-/// Where the segments end that were born.
+/// The ends of the initialized segments.
 pub(super) fn ends(segments: &BTreeMap<u32, Segment>) -> BTreeMap<u32, SegmentEnd> {
-    let born = segments.iter().filter(|(_, segment)| segment.file.is_some());
+    let initialized = segments.iter().filter(|(_, segment)| segment.file.is_some());
     let end = |segment: &Segment| SegmentEnd { end: segment.end, last: segment.last };
-    born.map(|(number, segment)| (*number, end(segment))).collect()
+    initialized.map(|(number, segment)| (*number, end(segment))).collect()
 }

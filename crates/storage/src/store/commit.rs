@@ -1,4 +1,4 @@
-//! Commits: several changes that are made together or not at all.
+//! Atomic commits of several changes.
 //!
 //! All records of a commit lie in one frame, which recovery takes as a whole or not at all; and a
 //! block of a checkpoint lies between two commits, never inside one.

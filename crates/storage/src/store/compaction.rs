@@ -1,8 +1,8 @@
-//! Compaction: copying what is live out of mostly dead segments, so that they can be freed.
+//! Compaction: relocates live records out of mostly dead segments so that these can be freed.
 //!
-//! Copies are records of the log like all others, marked as moved. A segment is free when nothing
-//! points to it, the records that took the last pointers away are durable, and its newest record
-//! lies below the newest checkpoint (replay needs none of it then).
+//! Relocated records are ordinary log records marked as moved. A segment is freed when the index no
+//! longer points into it, the records that replaced its last ones are durable, and the newest
+//! checkpoint covers it, so replay does not need it.
 
 use std::io;
 
@@ -51,7 +51,7 @@ impl Compaction {
     }
 }
 
-/// Whether more copies fit into this turn.
+/// Whether more relocated records fit into this turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Progress {
     Copied(usize),
@@ -356,7 +356,7 @@ pub(super) fn extent(number: u32, segment: &Segment, offset: u32) -> Option<Exte
     Some(Extent {
         file: segment.file.clone()?,
         segment: number,
-        life: segment.life.clone(),
+        incarnation: segment.incarnation.clone(),
         offset,
         end: segment.end,
     })

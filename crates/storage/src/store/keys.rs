@@ -1,8 +1,7 @@
-//! The keys of an encrypted store: kept in the keyring, replaced while the store is in use.
+//! Online rotation of encryption keys.
 //!
-//! A new data key encrypts what is written from then on. The rest follows as compaction copies it;
-//! a former key is forgotten when no file needs it any more. A store that was not encrypted becomes
-//! so in the same way: its former key is none.
+//! A new data key encrypts all later writes, and compaction re-encrypts older data. A retired key
+//! is dropped when no file uses it. Encrypting a plaintext store is a rotation from the null key.
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +13,7 @@ use super::maintain::RETRY;
 use super::work::Task;
 use super::{Seed, Store};
 use crate::disk::Disk;
-use crate::encryption::{KEYRING, KeyId, Keyring, MasterKey, UNFINISHED_KEYRING, Unusable};
+use crate::encryption::{KEYRING, KeyId, Keyring, KeyringError, MasterKey, UNFINISHED_KEYRING};
 use crate::error::OpenError;
 use crate::log::BLOCK;
 use crate::log::segment::Segment;
@@ -24,7 +23,7 @@ use crate::options::{Options, lacks};
 const SALT: u64 = 2 << 48;
 const DATA_KEY: u64 = 3 << 48;
 
-/// What a store is encrypted with.
+/// The encryption status of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyStatus {
     /// The master key that wraps the keyring.
@@ -41,7 +40,7 @@ pub struct KeyStatus {
     pub has_former: bool,
 }
 
-/// The keyring, and what is to become of it.
+/// The keyring and its pending changes.
 #[derive(Debug)]
 pub(super) struct Keys {
     ring: Arc<Keyring>,
@@ -280,10 +279,10 @@ pub(super) fn write(disk: &dyn Disk, bytes: &[u8]) -> io::Result<()> {
     disk.sync_dir()
 }
 
-fn refused(unusable: Unusable) -> OpenError {
+fn refused(unusable: KeyringError) -> OpenError {
     match unusable {
-        Unusable::Corrupted => OpenError::Keyring(format!("{KEYRING} is damaged")),
-        Unusable::Format(found) => UnknownFormat { format: format::KEYRING, found }.into(),
-        Unusable::Wrapped(wanted) => OpenError::MasterKey { wanted },
+        KeyringError::Corrupted => OpenError::Keyring(format!("{KEYRING} is corrupt")),
+        KeyringError::Format(found) => UnknownFormat { format: format::KEYRING, found }.into(),
+        KeyringError::Wrapped(wanted) => OpenError::MasterKey { wanted },
     }
 }

@@ -1,4 +1,4 @@
-//! Background duties: which one is next, and what follows from what it did.
+//! Scheduling and completion of background maintenance.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -18,13 +18,13 @@ use crate::options::lacks;
 
 /// After a failure, how long to wait before another attempt; and the pause between two spares.
 pub(super) const RETRY: Duration = Duration::from_secs(1);
-/// How often to look for duties that are not under way already.
+/// How often to look for duties that are not in flight already.
 const LOOK: Duration = Duration::from_millis(10);
 
-/// The state of the background duties.
+/// The state of background maintenance.
 #[derive(Default)]
 pub(super) struct Maintenance {
-    /// A [`Work`] is under way.
+    /// A [`Work`] is in flight.
     busy: bool,
     /// When to look again for a segment to free, a spare to make, a victim to compact.
     look_at: Mono,
@@ -42,7 +42,7 @@ pub(super) struct Maintenance {
     pub(super) crowded_since: Option<Mono>,
     /// Segments with a corrupted part: what is live there is to be copied out or known to be lost.
     pub(super) corrupted: BTreeSet<u32>,
-    /// The verdict is to be voided.
+    /// The corruption marker is to be voided.
     rebuilt: bool,
     /// The log as this start found it ends here.
     opened_at: Lsn,
@@ -81,7 +81,7 @@ impl Maintenance {
 
 impl Store {
     /// Between two turns: adds what compaction has to copy to the open frame (so seal afterwards),
-    /// and hands out the next piece of background work, if any and if none is under way. `now`
+    /// and hands out the next piece of background work, if any and if none is in flight. `now`
     /// paces what need not be done at once.
     pub fn maintain(&mut self, now: Mono) -> Option<Work> {
         if self.tail.failed || self.index.failure().is_some() {
@@ -215,25 +215,25 @@ impl Store {
         self.space.checkpoint_bytes = self.maintenance.checkpoints.bytes();
     }
 
-    /// The caller has copied from other nodes what corruption may have taken: the verdict is to be
-    /// voided. It is as soon as a checkpoint makes the corrupted part of the log needless;
+    /// The caller has copied from other nodes what corruption may have taken: the corruption marker
+    /// is to be voided. It is as soon as a checkpoint makes the corrupted part of the log needless;
     /// [`Store::corruption`] tells. Until then it stands across restarts.
     pub fn rebuilt(&mut self) {
-        self.maintenance.rebuilt = self.verdict.is_some();
+        self.maintenance.rebuilt = self.marker.is_some();
     }
 
-    /// Appends the record that voids the verdict, behind a checkpoint that no longer needs what
-    /// is corrupted: otherwise the next start would find the same corruption again.
+    /// Appends the record that voids the corruption marker, behind a checkpoint that no longer
+    /// needs what is corrupted: otherwise the next start would find the same corruption again.
     fn append_rebuilt(&mut self) {
         if !self.maintenance.rebuilt {
             return;
         }
         let needed = self.maintenance.checkpoints.covered() < self.maintenance.opened_at;
-        if needed && !lacks!(self.options, VoidVerdictEarly) {
+        if needed && !lacks!(self.options, VoidMarkerEarly) {
             self.maintenance.checkpoints.want();
         } else if self.append(&RecordRef::rebuilt(self.start)).is_ok() {
             self.maintenance.rebuilt = false;
-            self.verdict = None;
+            self.marker = None;
         }
     }
 

@@ -1,5 +1,4 @@
-//! Opening a store: recover what is there, begin a new segment with what was not proved, and only
-//! then let anybody see it.
+//! Opening a store: recover, rewrite the unproven tail into a new segment, and only then serve.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -7,20 +6,20 @@ use std::sync::Arc;
 
 use kvorum_core::Lsn;
 
-use super::beginning::Beginning;
 use super::keys::Keys;
+use super::load::Loaded;
 use super::maintain::Maintenance;
 use super::space::Space;
-use super::sync::{Birth, Born};
+use super::sync::{Initialized, SegmentInit};
 use super::turn::Tail;
 use super::{Recovery, Seed, Store};
 use crate::corruption::Corruption;
 use crate::disk::Disk;
-use crate::encryption::{BlockFile, Life};
+use crate::encryption::{BlockFile, Incarnation};
 use crate::error::OpenError;
 use crate::index::{Address, Table};
 use crate::inventory::{Inventory, checkpoint_name};
-use crate::log::frame::{self, Opening, Summary};
+use crate::log::frame::{self, Preamble, Summary};
 use crate::log::segment::{self, Segment, SegmentHeader};
 use crate::options::{Options, lacks};
 use crate::recovery::Recovered;
@@ -33,7 +32,7 @@ impl Store {
     /// new start number. When this returns, everything up to [`Recovery::recovered`] is durable.
     ///
     /// # Errors
-    /// [`OpenError`]; corruption is none of them but a verdict in [`Recovery::corruption`].
+    /// [`OpenError`]; corruption is none of them but a corruption marker in [`Recovery::corruption`].
     pub fn open(
         disk: Arc<dyn Disk>,
         options: Options,
@@ -44,17 +43,17 @@ impl Store {
         let lock = lock.ok_or(OpenError::Locked)?;
         let mut keys = Keys::load(&*disk, &options, &seed)?;
         let mut inventory = Inventory::read(&*disk, options.segment_bytes, keys.ring())?;
-        let found = Beginning::find(&disk, &options, &seed, &mut keys, &mut inventory)?;
-        let Beginning { header, life, used, checkpoints, blank, recovered } = found;
-        let mut start = Start { disk, options, seed, keys, inventory, header, life, used };
-        let (log_id, verdict) = start.identity(&recovered);
-        let (tail, space, segments) = start.begin(&recovered, log_id, verdict)?;
+        let found = Loaded::find(&disk, &options, &seed, &mut keys, &mut inventory)?;
+        let Loaded { header, incarnation, used, checkpoints, blank, recovered } = found;
+        let mut start = Start { disk, options, seed, keys, inventory, header, incarnation, used };
+        let (log_id, marker) = start.identity(&recovered);
+        let (tail, space, segments) = start.begin(&recovered, log_id, marker)?;
         let recovery = Recovery {
             log_id,
             start: header.start,
             recovered: tail.durable,
             blank,
-            corruption: verdict,
+            corruption: marker,
             highest: recovered.highest,
         };
         let mut store = Store {
@@ -66,7 +65,7 @@ impl Store {
             store_id: header.store_id,
             log_id,
             start: header.start,
-            verdict,
+            marker,
             highest: recovered.highest,
             index: recovered.index,
             segments,
@@ -82,14 +81,14 @@ impl Store {
         if store.maintenance.checkpoints.newest().is_none()
             && store.index.table().is_some_and(is_unfinished)
         {
-            // Until then every start makes the table anew.
+            // Until then every start makes the table again.
             store.maintenance.checkpoints.want();
         }
         Ok((store, recovery))
     }
 }
 
-/// A start under way, after recovery.
+/// Startup state after recovery.
 struct Start {
     disk: Arc<dyn Disk>,
     options: Options,
@@ -98,22 +97,23 @@ struct Start {
     inventory: Inventory,
     /// Of the segment that this start begins.
     header: SegmentHeader,
-    life: Life,
+    incarnation: Incarnation,
     /// The number of the checkpoint that recovery began with.
     used: Option<u64>,
 }
 
 impl Start {
-    /// The identity of this life of the log, and the verdict on it: the earlier one stands, and
-    /// new corruption makes a new life, because LSNs mean something else from here on.
+    /// The identity of this incarnation of the log, and the corruption marker on it: the earlier
+    /// one stands, and new corruption makes a new incarnation, because LSNs mean something else
+    /// from here on.
     fn identity(&self, recovered: &Recovered) -> (u128, Option<Corruption>) {
         let fresh = self.seed.derive(LOG_ID);
-        let verdict = match recovered.corruption {
-            Some(found) => Some(Corruption::merge(recovered.verdict, found)),
-            None => recovered.verdict,
+        let marker = match recovered.corruption {
+            Some(found) => Some(Corruption::merge(recovered.marker, found)),
+            None => recovered.marker,
         };
-        let unchanged = verdict == recovered.verdict || lacks!(self.options, ForgetVerdict);
-        (recovered.log_id.filter(|_| unchanged).unwrap_or(fresh), verdict)
+        let unchanged = marker == recovered.marker || lacks!(self.options, ForgetMarker);
+        (recovered.log_id.filter(|_| unchanged).unwrap_or(fresh), marker)
     }
 
     /// Begins the new segment, makes it durable, and only then clears away what it replaces.
@@ -121,7 +121,7 @@ impl Start {
         &mut self,
         recovered: &Recovered,
         log_id: u128,
-        verdict: Option<Corruption>,
+        marker: Option<Corruption>,
     ) -> Result<(Tail, Space, BTreeMap<u32, Segment>), OpenError> {
         let mut space = Space { next_spare: self.inventory.next_spare, ..Space::default() };
         // A process that was killed may have left names that a power cut would take back. Then a
@@ -129,9 +129,9 @@ impl Start {
         self.sync_names()?;
         self.keys.save(&*self.disk, &self.seed)?;
         space.spares = self.spares()?;
-        self.recycle(&recovered.unborn, &mut space)?;
-        let born = self.birth(&mut space)?;
-        let opening = Opening { log_id, start: self.header.start, prev: recovered.prev, verdict };
+        self.recycle(&recovered.uninitialized, &mut space)?;
+        let initialized = self.init(&mut space)?;
+        let opening = Preamble { log_id, start: self.header.start, prev: recovered.prev, marker };
         let mut buffer = recovered.carried.clone();
         let summary = Summary {
             first: recovered.carried_first,
@@ -139,20 +139,20 @@ impl Start {
             synced: Lsn(recovered.carried_first.0.saturating_sub(1)),
         };
         let offset = segment::DATA as u32;
-        frame::finish(&mut buffer, summary, Some(&opening), offset, &self.life);
-        let written = born.file.write_at(&buffer, u64::from(offset));
+        frame::finish(&mut buffer, summary, Some(&opening), offset, &self.incarnation);
+        let written = initialized.file.write_at(&buffer, u64::from(offset));
         written.map_err(OpenError::io("write the first frame of a segment"))?;
         if !lacks!(self.options, SkipSync) {
-            born.file.sync().map_err(OpenError::io("sync the first frame of a segment"))?;
+            initialized.file.sync().map_err(OpenError::io("sync the first frame of a segment"))?;
         }
         let end = offset + u32::try_from(buffer.len()).unwrap_or(u32::MAX);
         let durable = Lsn(recovered.next.0 - 1);
-        let end = self.prove(&born.file, end, durable)?;
+        let end = self.prove(&initialized.file, end, durable)?;
         self.recycle(&recovered.carried_over, &mut space)?;
         self.clear()?;
         let mut segments = recovered.segments.clone();
         if let Some(segment) = segments.get_mut(&self.header.number) {
-            segment.file = Some(born.file);
+            segment.file = Some(initialized.file);
             segment.end = end;
             segment.last = durable;
         }
@@ -172,13 +172,13 @@ impl Start {
         Ok((tail, space, segments))
     }
 
-    /// Writes an empty frame behind the first one, so that no later corruption to that one can pass
-    /// for a segment that was never born. It need not be durable: losing it loses nothing.
+    /// Writes an empty frame after the first, so that later corruption of the first is not mistaken
+    /// for an uninitialized segment. It holds no data and need not be durable.
     fn prove(&self, file: &BlockFile, offset: u32, durable: Lsn) -> Result<u32, OpenError> {
         let mut buffer = Vec::new();
         frame::begin(&mut buffer, false);
         let summary = Summary { first: Lsn(durable.0 + 1), count: 0, synced: durable };
-        frame::finish(&mut buffer, summary, None, offset, &self.life);
+        frame::finish(&mut buffer, summary, None, offset, &self.incarnation);
         let written = file.write_at(&buffer, u64::from(offset));
         written.map_err(OpenError::io("write the second frame of a segment"))?;
         Ok(offset + u32::try_from(buffer.len()).unwrap_or(u32::MAX))
@@ -198,17 +198,17 @@ impl Start {
         Ok(Vec::new())
     }
 
-    fn birth(&self, space: &mut Space) -> Result<Born, OpenError> {
+    fn init(&self, space: &mut Space) -> Result<Initialized, OpenError> {
         let spare = space.spares.pop();
-        let birth = Birth {
+        let init = SegmentInit {
             disk: Arc::clone(&self.disk),
             header: self.header,
-            life: self.life.clone(),
+            incarnation: self.incarnation.clone(),
             create: spare.is_none().then(|| space.spare_name()),
             spare,
             skip_directory_sync: lacks!(self.options, SkipDirectorySync),
         };
-        birth.run().map_err(|source| match source.kind() {
+        init.run().map_err(|source| match source.kind() {
             io::ErrorKind::StorageFull => {
                 OpenError::NoSpace { needed: u64::from(self.options.segment_bytes) }
             }
@@ -243,7 +243,7 @@ impl Start {
     }
 
     /// Removes files of no use; a segment without a header and a checkpoint that does not verify
-    /// are among them as soon as the verdict on them is durable.
+    /// are among them as soon as the corruption marker on them is durable.
     fn clear(&self) -> Result<(), OpenError> {
         let Inventory { broken, checkpoints, scraps, .. } = &self.inventory;
         let broken = broken.iter().map(|number| segment::name(*number));

@@ -1,4 +1,4 @@
-//! The store as the shard sees it.
+//! The implementation of [`kvorum_core::Store`].
 
 use std::io;
 use std::ops::ControlFlow;
@@ -145,7 +145,7 @@ impl Store {
     ///
     /// # Errors
     /// [`Fatal`]: the process must end. If the table of the engine is corrupted, the next start makes
-    /// it anew from the log, and what the log does not hold any more is corruption as any other.
+    /// it again from the log, and what the log does not hold any more is corruption as any other.
     pub fn check_reads(&self) -> Result<(), Fatal> {
         let Some(failure) = self.index.failure() else { return Ok(()) };
         if failure.kind() == io::ErrorKind::InvalidData {
@@ -224,7 +224,7 @@ impl Store {
         if lacks!(self.options, TrustValues) {
             return bytes.get(RECORD_HEADER + key.len()..).map(|value| bytes.slice_ref(value));
         }
-        let record = RecordRef::decode(&bytes, segment.life.seed)?;
+        let record = RecordRef::decode(&bytes, segment.incarnation.seed)?;
         let same = record.key == key && record.header() == entry.header();
         same.then(|| bytes.slice_ref(record.value))
     }

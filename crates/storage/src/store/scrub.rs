@@ -1,5 +1,5 @@
-//! Scrub: reading old segments again at a bounded rate, so that corruption is found while other nodes
-//! still have what was lost; and hashing the index again, so that wrong sums do not stay.
+//! Scrub: rereads old segments at a bounded rate to find corruption while other replicas still have
+//! the data, and rehashes the index to correct wrong digests.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::work::{Chunk, Purpose, Task};
 use crate::index::Check;
 use crate::log::segment;
 
-/// Where scrub is.
+/// The progress of a scrub.
 #[derive(Debug, Default)]
 pub(super) struct Scrub {
     segment: u32,

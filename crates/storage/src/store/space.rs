@@ -1,20 +1,19 @@
-//! Disk space and index memory: which records are still taken when they run out.
+//! Admission control for disk space and index memory.
 //!
-//! Segments are allocated ahead, so that a frame never meets a full disk. When no more can be
-//! allocated, what is left is divided up: values are refused first, tombstones when only the room
-//! of compaction and of the next start is left.
+//! Segments are preallocated, so a frame write never hits a full disk. When allocation fails,
+//! values are rejected first, and tombstones once only the reserves for compaction and the next
+//! start remain.
 //!
-//! Deletes must get through, because nothing else gives space back. Each one takes a block of the
-//! log and frees nothing by itself: only compaction does, once enough of some segment is dead. So
-//! the room for deletes grows with the log ([`Store::reserved`]): by the time it is used up, that
-//! share of the log is dead, and there is a segment that is worth compacting.
+//! Deletes must succeed because nothing else reclaims space. Each uses a log block and frees
+//! nothing until compaction finds a sufficiently dead segment. So their reserve grows with the log
+//! ([`Store::reserved`]): when it is used up, that share of the log is dead and some segment is
+//! worth compacting.
 //!
-//! Records of local keyspaces and commits are never refused. Some were promised room: whoever is
-//! to promise something asks first, for all that is promised and not written yet, and that comes
-//! on top of what values or deletes leave alone. The others (votes, hard states, notes of the
-//! node) are few and small, and each of them makes the one before it dead, so that compaction
-//! keeps up with them; they may use the room of compaction, and that of the next start rather than
-//! fail.
+//! Records of local keyspaces and commits are never rejected. Some have reserved space: the caller
+//! first checks capacity for all its outstanding writes, on top of the reserves that values or
+//! deletes must leave. The others (votes, hard states, node metadata) are few and small and each
+//! supersedes its predecessor, so compaction keeps up. They may use the compaction and startup
+//! reserves rather than fail.
 
 use kvorum_core::{Intent, Record, Refused};
 
@@ -24,7 +23,7 @@ use super::work::Task;
 use crate::log::segment::{self, Segment};
 use crate::log::{BLOCK, RECORD_HEADER, frame};
 use crate::options::lacks;
-use crate::store::sync::Birth;
+use crate::store::sync::SegmentInit;
 
 /// Segments that only the next start uses.
 const FOR_START: u64 = 1;
@@ -35,7 +34,7 @@ const FOR_DELETES: u64 = 2;
 /// ... or one for this many of the log, if that is more.
 pub(super) const LOG_PER_DELETES: u64 = 32;
 
-/// Spare segments, and whether there may be more.
+/// Spare segments, and whether more can be allocated.
 #[derive(Debug, Default)]
 pub(super) struct Space {
     /// File names of zero-filled or recycled segments.
@@ -46,8 +45,8 @@ pub(super) struct Space {
     pub(super) full: bool,
     /// Bytes of all checkpoint files.
     pub(super) checkpoint_bytes: u64,
-    /// Files that the birth under way may use.
-    pub(super) in_birth: u64,
+    /// Files that the segment initialization in flight may use.
+    pub(super) initializing: u64,
     /// Files that background work is making or freeing.
     pub(super) in_work: u64,
     /// Bytes that compaction has won and that are not free yet.
@@ -64,15 +63,15 @@ impl Space {
         name
     }
 
-    /// Notes what a birth left over.
-    pub(super) fn born(&mut self, unused: Option<String>, no_space: bool) {
+    /// Takes back what a segment initialization did not use.
+    pub(super) fn initialized(&mut self, unused: Option<String>, no_space: bool) {
         self.spares.extend(unused);
         self.full |= no_space;
-        self.in_birth = 0;
+        self.initializing = 0;
     }
 }
 
-/// What a record is for, as far as space goes; the later, the longer it is taken.
+/// The space priority of a record; later tiers are rejected last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Tier {
     Value,
@@ -237,10 +236,10 @@ impl Store {
         }
     }
 
-    /// How the next segment is born: from a spare if there are more than the reserve, else from
-    /// a new file as long as the disk has room.
-    pub(super) fn birth(&mut self, number: u32) -> Option<Birth> {
-        let Segment { header, life, .. } = self.segments.get(&number)?.clone();
+    /// Plans the next segment: from a spare if there are more than the reserve, else from a new
+    /// file as long as the disk has space.
+    pub(super) fn init(&mut self, number: u32) -> Option<SegmentInit> {
+        let Segment { header, incarnation, .. } = self.segments.get(&number)?.clone();
         let plenty = self.space.spares.len() as u64 > self.reserved();
         if !plenty && !self.may_allocate(self.segment_bytes()) {
             // From here on the reserve is used. The background would notice too, but perhaps only
@@ -254,11 +253,11 @@ impl Store {
             (None, None) => Some(self.space.spare_name()),
             _ => create,
         };
-        self.space.in_birth = u64::from(create.is_some()) + u64::from(spare.is_some());
-        Some(Birth {
+        self.space.initializing = u64::from(create.is_some()) + u64::from(spare.is_some());
+        Some(SegmentInit {
             disk: self.disk.clone(),
             header,
-            life,
+            incarnation,
             create,
             spare,
             skip_directory_sync: lacks!(self.options, SkipDirectorySync),
@@ -271,9 +270,9 @@ impl Store {
 
     /// Bytes of all files of the store.
     pub(super) fn used_bytes(&self) -> u64 {
-        let born = self.segments.values().filter(|segment| segment.file.is_some());
-        let segments: u64 = born.map(|segment| u64::from(segment.header.bytes)).sum();
-        let others = self.space.spares.len() as u64 + self.space.in_birth + self.space.in_work;
+        let initialized = self.segments.values().filter(|segment| segment.file.is_some());
+        let segments: u64 = initialized.map(|segment| u64::from(segment.header.bytes)).sum();
+        let others = self.space.spares.len() as u64 + self.space.initializing + self.space.in_work;
         segments + others * self.segment_bytes() + self.space.checkpoint_bytes
     }
 
@@ -287,7 +286,7 @@ impl Store {
     }
 
     /// Room to be left for the next checkpoint: a quarter more than it would take now. A transaction
-    /// may write the whole table anew, but not more than some ten times what its changes take in
+    /// may write the whole table again, but not more than some ten times what its changes take in
     /// memory.
     fn checkpoint_reserve(&self) -> u64 {
         let size = self.index.keys() * 48 + self.index.key_bytes();

@@ -1,4 +1,5 @@
-//! Sealing a turn's frame, writing it, and learning that it is durable.
+//! WAL fsync and group commit: seals a turn's frame, writes and syncs it, and advances the durable
+//! LSN.
 
 use std::io;
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use kvorum_core::Lsn;
 use super::turn::InFlight;
 use super::{Seed, Store};
 use crate::disk::{DirectoryLock, Disk};
-use crate::encryption::{BlockFile, Life, Secret, derive};
+use crate::encryption::{BlockFile, Incarnation, Secret, derive};
 use crate::error::Fatal;
 use crate::index::Address;
 use crate::log::frame;
@@ -18,8 +19,7 @@ use crate::options::{Options, lacks};
 /// A frame's buffer up to this length is used again.
 const KEPT_BUFFER: usize = 1 << 20;
 
-/// One frame to be written and synced. It may run on any thread; nothing of the store waits for it
-/// but durability.
+/// The write and fsync of one frame. It may run on any thread; only durability waits for it.
 #[must_use = "the records of the frame become durable only when the job runs"]
 pub struct SyncJob {
     target: Target,
@@ -30,19 +30,19 @@ pub struct SyncJob {
     lock: Arc<DirectoryLock>,
 }
 
-/// Where the frame goes.
+/// The destination of a frame.
 enum Target {
     /// Behind the last frame of a segment.
     Segment(BlockFile),
-    /// Into a segment that is to be born first.
-    Birth(Birth),
+    /// Into a segment that must be initialized first.
+    SegmentInit(SegmentInit),
 }
 
-/// How a file becomes a segment.
-pub(super) struct Birth {
+/// The parameters for initializing a file as a segment.
+pub(super) struct SegmentInit {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) header: SegmentHeader,
-    pub(super) life: Life,
+    pub(super) incarnation: Incarnation,
     /// The name of a new file to create, if one should be.
     pub(super) create: Option<String>,
     /// The spare to use if none was to be created or there was no space for it.
@@ -50,8 +50,8 @@ pub(super) struct Birth {
     pub(super) skip_directory_sync: bool,
 }
 
-/// What came of a birth.
-pub(super) struct Born {
+/// The result of initializing a segment.
+pub(super) struct Initialized {
     pub(super) file: BlockFile,
     /// The spare, if it was not needed.
     pub(super) unused: Option<String>,
@@ -59,9 +59,9 @@ pub(super) struct Born {
     pub(super) no_space: bool,
 }
 
-/// What came of a [`SyncJob`]; to be handed to [`Store::complete`].
-#[must_use = "the store must learn what came of the job"]
-pub struct SyncDone(Result<Option<Born>, Fatal>);
+/// The result of a [`SyncJob`]; pass it to [`Store::complete`].
+#[must_use = "pass the result to Store::complete"]
+pub struct SyncDone(Result<Option<Initialized>, Fatal>);
 
 impl SyncJob {
     /// Writes and syncs the frame.
@@ -69,13 +69,13 @@ impl SyncJob {
         SyncDone(self.attempt())
     }
 
-    fn attempt(self) -> Result<Option<Born>, Fatal> {
+    fn attempt(self) -> Result<Option<Initialized>, Fatal> {
         let failed = |doing| move |source| Fatal { doing, source };
-        let (file, born) = match self.target {
+        let (file, initialized) = match self.target {
             Target::Segment(file) => (file, None),
-            Target::Birth(birth) => {
-                let born = birth.run().map_err(failed("begin a segment of"))?;
-                (born.file.clone(), Some(born))
+            Target::SegmentInit(init) => {
+                let initialized = init.run().map_err(failed("begin a segment of"))?;
+                (initialized.file.clone(), Some(initialized))
             }
         };
         file.write_at(&self.buffer, u64::from(self.offset)).map_err(failed("write"))?;
@@ -83,14 +83,14 @@ impl SyncJob {
             file.sync().map_err(failed("sync"))?;
         }
         drop(self.lock);
-        Ok(born)
+        Ok(initialized)
     }
 }
 
-impl Birth {
+impl SegmentInit {
     /// The order matters: when the name is durable, so is the header; when the first frame is
     /// written, so is the name.
-    pub(super) fn run(self) -> io::Result<Born> {
+    pub(super) fn run(self) -> io::Result<Initialized> {
         let mut created = None;
         let mut no_space = false;
         if let Some(name) = self.create {
@@ -115,7 +115,7 @@ impl Birth {
         if !self.skip_directory_sync {
             self.disk.sync_dir()?;
         }
-        Ok(Born { file: self.life.of(file)?, unused, no_space })
+        Ok(Initialized { file: self.incarnation.of(file)?, unused, no_space })
     }
 }
 
@@ -131,7 +131,7 @@ impl Store {
         }
         let (number, opens) = self.tail.open.as_ref().map(|open| (open.at.segment, open.opens))?;
         let target = if opens {
-            Target::Birth(self.birth(number)?)
+            Target::SegmentInit(self.init(number)?)
         } else {
             Target::Segment(self.segments.get(&number)?.file.clone()?)
         };
@@ -139,8 +139,8 @@ impl Store {
         let opening = opens.then(|| self.opening());
         let summary = open.summary(self.tail.durable);
         let offset = open.at.offset;
-        let life = &self.segments.get(&number)?.life;
-        frame::finish(&mut open.buffer, summary, opening.as_ref(), offset, life);
+        let incarnation = &self.segments.get(&number)?.incarnation;
+        frame::finish(&mut open.buffer, summary, opening.as_ref(), offset, incarnation);
         let buffer = Arc::new(open.buffer);
         self.tail.segment = open.at.segment;
         self.tail.offset = offset + u32::try_from(buffer.len()).unwrap_or(u32::MAX);
@@ -158,7 +158,7 @@ impl Store {
 
     /// When the log was idle for a while, and at a clean stop: closes an empty frame that proves
     /// the last one durable, so that no later corruption to it can pass for a torn tail. Nothing if
-    /// that is proved already or other work is under way.
+    /// that is proved already or other work is in flight.
     pub fn settle(&mut self) -> Option<SyncJob> {
         if !self.tail.unproved || self.tail.open.is_some() || self.tail.in_flight.is_some() {
             return None;
@@ -179,8 +179,8 @@ impl Store {
     /// [`Fatal`] if the frame could not be written or synced; the store takes nothing more.
     pub fn complete(&mut self, done: SyncDone) -> Result<Lsn, Fatal> {
         let Some(in_flight) = self.tail.in_flight.take() else { return Ok(self.tail.durable) };
-        let born = match done.0 {
-            Ok(born) => born,
+        let initialized = match done.0 {
+            Ok(initialized) => initialized,
             Err(fatal) => {
                 self.tail.failed = true;
                 self.tail.in_flight = Some(in_flight);
@@ -193,12 +193,12 @@ impl Store {
         if let Some(segment) = self.segments.get_mut(&in_flight.at.segment) {
             segment.end = end;
             segment.last = in_flight.last;
-            if let Some(born) = &born {
-                segment.file = Some(born.file.clone());
+            if let Some(initialized) = &initialized {
+                segment.file = Some(initialized.file.clone());
             }
         }
-        if let Some(born) = born {
-            self.space.born(born.unused, born.no_space);
+        if let Some(initialized) = initialized {
+            self.space.initialized(initialized.unused, initialized.no_space);
         }
         self.tail.durable = in_flight.last;
         self.tail.durable_end = Address { segment: in_flight.at.segment, offset: end };

@@ -1,4 +1,4 @@
-//! The store from outside: what is put can be read, now and after a restart.
+//! Black-box tests of the store, including restarts.
 
 mod basics;
 mod commits;
@@ -6,9 +6,9 @@ mod corruption;
 mod crashes;
 mod encryption;
 mod mutations;
-mod promises;
 #[path = "../../../engines/src/redb.rs"]
 mod redb;
+mod reservations;
 mod rig;
 mod space;
 mod sums;

@@ -1,8 +1,8 @@
-//! Transactions: with an engine, each of them is a checkpoint.
+//! Index transactions, which serve as checkpoints when an engine is used.
 //!
-//! What has changed up to a moment between two turns is set aside, and written as one transaction
-//! by the background as soon as the log is durable that far: the table is never ahead of the log.
-//! The turns go on meanwhile, with an empty layer above.
+//! The delta is frozen between two turns and flushed in the background as one transaction once the
+//! log is durable that far, so the table is never ahead of the log. Turns continue with a new,
+//! empty delta.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The open frame: what the records of one turn gather in, and where it will lie.
+//! The open frame: buffers one turn's records and assigns their log addresses.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use kvorum_core::{Lsn, Refused};
 use super::Store;
 use crate::index::Address;
 use crate::log::BLOCK;
-use crate::log::frame::{self, Opening, PrevEnd, Summary};
+use crate::log::frame::{self, Preamble, PrevEnd, Summary};
 use crate::log::record::RecordRef;
 use crate::log::segment::{self, Segment, SegmentHeader};
 
@@ -192,18 +192,18 @@ impl Store {
         let left = current
             .map_or(0, |current| current.data_end().saturating_sub(self.tail.offset as usize));
         let least = (self.options.segment_bytes / LEAST_FRACTION) as usize;
-        let block = current.map_or(BLOCK, |current| current.life.block());
+        let block = current.map_or(BLOCK, |current| current.incarnation.block());
         let fits = left >= (frame::HEADER + need).next_multiple_of(block).max(least)
             && !current.is_some_and(|current| self.is_retired(current));
         let (at, seed, room) = match current {
             Some(current) if fits => {
                 let at = Address { segment: self.tail.segment, offset: self.tail.offset };
-                (at, current.life.seed, left.min(frame::HEADER + limit))
+                (at, current.incarnation.seed, left.min(frame::HEADER + limit))
             }
             _ => {
                 let header = self.next_segment_header();
-                let segment = Segment::new(header, header.new_life(self.keys.ring()), None);
-                let (at, seed) = (segment::DATA as u32, segment.life.seed);
+                let segment = Segment::new(header, header.new_incarnation(self.keys.ring()), None);
+                let (at, seed) = (segment::DATA as u32, segment.incarnation.seed);
                 self.segments.insert(header.number, segment);
                 let at = Address { segment: header.number, offset: at };
                 (at, seed, frame::HEADER + frame::OPENING + limit)
@@ -219,12 +219,12 @@ impl Store {
     pub(super) fn empty_frame(&mut self) -> Option<OpenFrame> {
         let current = self.segments.get(&self.tail.segment)?;
         let at = Address { segment: self.tail.segment, offset: self.tail.offset };
-        if current.data_end() < at.offset as usize + current.life.block() {
+        if current.data_end() < at.offset as usize + current.incarnation.block() {
             return None;
         }
         let mut buffer = std::mem::take(&mut self.tail.buffer);
         frame::begin(&mut buffer, false);
-        let (seed, first) = (current.life.seed, self.tail.next);
+        let (seed, first) = (current.incarnation.seed, self.tail.next);
         let (opens, awaited, count, copied, room) = (false, true, 0, 0, 0);
         Some(OpenFrame { buffer, at, seed, opens, first, count, awaited, copied, room })
     }
@@ -244,13 +244,13 @@ impl Store {
     }
 
     /// What the first frame of the next segment says.
-    pub(super) fn opening(&self) -> Opening {
+    pub(super) fn opening(&self) -> Preamble {
         let Tail { segment, offset, .. } = self.tail;
-        Opening {
+        Preamble {
             log_id: self.log_id,
             start: self.start,
             prev: Some(PrevEnd { segment, end: offset, last: self.tail.durable }),
-            verdict: self.verdict,
+            marker: self.marker,
         }
     }
 }

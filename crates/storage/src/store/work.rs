@@ -1,11 +1,11 @@
-//! Background work that needs no part of the store while it runs.
+//! Background tasks that run without access to the store.
 
 use std::io;
 use std::sync::Arc;
 
 use crate::checkpoint;
 use crate::disk::{DirectoryLock, Disk};
-use crate::encryption::{BlockFile, Blocks, Keyring, Life};
+use crate::encryption::{BlockFile, Blocks, Incarnation, Keyring};
 use crate::index::{Frozen, Search};
 use crate::inventory::{UNFINISHED, checkpoint_name};
 use crate::log::frame::{self, Frame};
@@ -15,8 +15,7 @@ use crate::store::transaction::Transaction;
 /// How much of a segment is read at once, unless a frame is longer.
 const CHUNK: usize = 256 << 10;
 
-/// A piece of background work. It may run on any thread; a driver that waits for its disk should
-/// run it on another one.
+/// A background task. It may run on any thread; a driver with blocking disk I/O should offload it.
 #[must_use = "the store waits for this work before it hands out more"]
 pub struct Work {
     pub(super) disk: Arc<dyn Disk>,
@@ -26,11 +25,11 @@ pub struct Work {
     pub(super) lock: Arc<DirectoryLock>,
 }
 
-/// What came of a [`Work`]; to be handed to [`Store::work_done`](super::Store::work_done).
-#[must_use = "the store must learn what came of the work"]
+/// The result of a [`Work`]; pass it to [`Store::work_done`](super::Store::work_done).
+#[must_use = "pass the result to Store::work_done"]
 pub struct WorkDone(pub(super) Outcome);
 
-/// What is to be done.
+/// The kind and parameters of a task.
 pub(super) enum Task {
     /// Create and sync a zero-filled spare segment.
     Spare { name: String, bytes: u64 },
@@ -60,7 +59,7 @@ pub(super) struct CheckpointPart {
     pub(super) header: Option<Vec<u8>>,
     pub(super) bytes: Vec<u8>,
     pub(super) offset: u64,
-    pub(super) life: Life,
+    pub(super) incarnation: Incarnation,
     pub(super) remove_first: Option<u64>,
 }
 
@@ -69,14 +68,14 @@ pub(super) struct CheckpointEnd {
     pub(super) bytes: Vec<u8>,
     pub(super) offset: u64,
     pub(super) number: u64,
-    pub(super) life: Life,
+    pub(super) incarnation: Incarnation,
     /// The checkpoint before.
     pub(super) old: Option<u64>,
     /// Leaves out that it is read back from the device.
     pub(super) keep_cache: bool,
 }
 
-/// What was done.
+/// The result of a task.
 pub(super) enum Outcome {
     Spare(io::Result<String>),
     Free(io::Result<Option<String>>),
@@ -92,7 +91,7 @@ pub(super) enum Outcome {
     Keyring(io::Result<()>),
 }
 
-/// Who reads.
+/// The purpose of a segment read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
     Compaction,
@@ -103,7 +102,7 @@ pub(super) enum Purpose {
 pub(super) struct Extent {
     pub(super) file: BlockFile,
     pub(super) segment: u32,
-    pub(super) life: Life,
+    pub(super) incarnation: Incarnation,
     pub(super) offset: u32,
     /// The end of the segment's frames.
     pub(super) end: u32,
@@ -179,13 +178,13 @@ impl CheckpointPart {
         }
         let begins = self.header.is_some();
         let file = if begins { disk.create(UNFINISHED, 0)? } else { disk.open(UNFINISHED)? };
-        let file = self.life.of(file)?;
+        let file = self.incarnation.of(file)?;
         let written = match &self.header {
             Some(header) => file.begin(header, &self.bytes),
             None => file.write_at(&self.bytes, self.offset),
         };
         if written.is_err() {
-            // The next attempt begins anew, and until then the log may need the space.
+            // The next attempt begins again, and until then the log may need the space.
             let _ = disk.remove(UNFINISHED);
         }
         written
@@ -207,7 +206,7 @@ impl CheckpointEnd {
     /// device.
     fn make_valid(self, disk: &dyn Disk, keyring: &Keyring) -> io::Result<()> {
         let file = disk.open(UNFINISHED)?;
-        self.life.of(Arc::clone(&file))?.write_at(&self.bytes, self.offset)?;
+        self.incarnation.of(Arc::clone(&file))?.write_at(&self.bytes, self.offset)?;
         file.sync()?;
         if !self.keep_cache {
             file.drop_cache();
@@ -229,12 +228,12 @@ impl CheckpointEnd {
 impl Extent {
     fn read(&self) -> io::Result<Chunk> {
         let (from, left) = (self.offset as usize, (self.end - self.offset) as usize);
-        let most = CHUNK / self.life.block() * self.life.block();
+        let most = CHUNK / self.incarnation.block() * self.incarnation.block();
         let mut blocks = Blocks::default();
         self.file.read_blocks(&mut blocks, from, left.min(most))?;
         // Only the first frame may be longer than what was read; a later one is left for the next
         // chunk.
-        let first = frame::length(blocks.at(from), from, &self.life).unwrap_or(0);
+        let first = frame::length(blocks.at(from), from, &self.incarnation).unwrap_or(0);
         if first > blocks.bytes.len() && first <= left {
             self.file.read_blocks(&mut blocks, from, first)?;
         }
@@ -245,18 +244,18 @@ impl Extent {
         let (start, end) = (blocks.from, blocks.end());
         let (mut at, mut records, mut holes) = (start, Vec::new(), Vec::new());
         while at < end {
-            if let Some(frame) = Frame::at(blocks.at(at), at, &self.life) {
+            if let Some(frame) = Frame::at(blocks.at(at), at, &self.incarnation) {
                 let within = |(_, record_at, _): (_, usize, _)| offset_u32(record_at - start);
                 records.extend(frame.records().map(within));
                 at = frame.end;
                 continue;
             }
-            let cut = frame::length(blocks.at(at), at, &self.life)
+            let cut = frame::length(blocks.at(at), at, &self.incarnation)
                 .is_some_and(|len| at + len > end && at + len <= self.end as usize);
             if cut {
                 break;
             }
-            let behind = at + self.life.block();
+            let behind = at + self.incarnation.block();
             holes.push((offset_u32(at), offset_u32(behind)));
             at = behind;
         }

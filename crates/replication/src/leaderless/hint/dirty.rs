@@ -1,4 +1,4 @@
-//! The slots in which a member may lack more than is remembered by key.
+//! Dirty slots: slots in which a member may have missed writes that have no hint.
 //!
 //! They are durable, as one record of [`KeyspaceId::LOCAL`] per partition and member: a restart
 //! forgets keys, and a member with very many of them needs to be compared anyway. The record has
@@ -25,14 +25,15 @@ pub(super) struct DirtySlots {
     key: Bytes,
     /// Each with the time when it was marked last.
     slots: BTreeMap<Slot, Mono>,
-    /// When the record must be written anew.
+    /// When the record must be written again.
     save_at: Option<Mono>,
     /// When it was written last.
     saved: Option<Mono>,
 }
 
 impl DirtySlots {
-    /// Those of a former life, if there are any. If the record cannot be read, all slots are.
+    /// Those of a former incarnation, if there are any. If the record cannot be read, all slots
+    /// are.
     pub(super) fn load(
         store: &mut dyn Store,
         partition: PartitionId,
@@ -82,7 +83,7 @@ impl DirtySlots {
         self.save_at
     }
 
-    /// Writes the record anew if it is time to.
+    /// Writes the record again if it is time to.
     pub(super) fn save(&mut self, store: &mut dyn Store, now: Mono) {
         if self.save_at.is_none_or(|at| at > now) {
             return;

@@ -1,4 +1,4 @@
-//! What one replica remembers for one other member, and how it is sent.
+//! The hint queue and replay for one target member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -40,7 +40,7 @@ pub(in super::super) struct Replay<'a, 'c> {
     pub(in super::super) ctx: &'a mut Context<'c>,
 }
 
-/// A key that was missed. In order, so that a replay goes through the slots.
+/// A hinted key, ordered so that replay proceeds slot by slot.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
     keyspace: KeyspaceId,
@@ -89,14 +89,14 @@ struct Flight {
     until: Mono,
 }
 
-/// What became of one hint.
+/// The result of replaying one hint.
 enum Sent {
     Yes,
     NotBefore(Mono),
 }
 
 impl Target {
-    /// What a former life has left for a member.
+    /// What a former incarnation has left for a member.
     pub(super) fn open(options: &Options, ctx: &mut Context<'_>, node: NodeId) -> Target {
         let dirty = DirtySlots::load(ctx.store, options.partition, &options.slots, node);
         let mut share = ctx.pace.hints.share(node);
@@ -319,7 +319,7 @@ impl Target {
         Some(now + TURN * u32::try_from(self.share.holders()).unwrap_or(u32::MAX))
     }
 
-    /// Sends what is stored under a key, if the allowance permits.
+    /// Sends what is stored under a key, if the rate limit permits.
     fn send(&mut self, replay: &mut Replay<'_, '_>, key: &Key) -> Sent {
         let ctx = &mut *replay.ctx;
         let now = ctx.now.mono;
@@ -334,7 +334,7 @@ impl Target {
         match ctx.store.value(key.keyspace, key.slot, &key.key) {
             Ok(Some((stored, value))) => self.send_record(replay, key.clone(), stored, value),
             Ok(None) => {
-                // Removed below the floor, so the target has it, or removed it as well.
+                // Removed below the GC horizon, so the target has it, or removed it as well.
                 ctx.out.count(Event::HintDropped);
                 self.forget(key, ctx);
             }

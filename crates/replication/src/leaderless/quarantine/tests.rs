@@ -1,4 +1,4 @@
-//! What the operator does with the entries, on a store in memory.
+//! Tests of operator actions on the quarantine.
 
 use super::*;
 use crate::memory_store::MemoryStore;

@@ -10,15 +10,15 @@
 //! - every request is answered once, and after all faults are healed reads succeed, and all replicas
 //!   hold the same (E2).
 //!
-//! That a key is not there at all counts as the version known of it if that one was a deletion, or of
-//! a value that expires, and some floor has passed it. Of every replica: its floor and its promise do
-//! not go back while it keeps its disk, and nothing at or below its floor is stored (E8). Rounds are
-//! so frequent, and floors so close behind the present, that late messages are common; calm moments let
-//! rounds come to their end.
+//! That a key is not there at all counts as the version known of it if that one was a deletion, or
+//! of a value that expires, and some GC horizon has passed it. Of every replica: its GC horizon and
+//! its write fence do not go back while it keeps its disk, and nothing at or below its GC horizon
+//! is stored (E8). Rounds are so frequent, and GC horizons so close behind the present, that late
+//! messages are common; calm moments let rounds come to their end.
 //!
-//! Faults: messages lost, delayed, reordered and repeated; connections cut; crashes that lose
-//! what was not synced; one disk at a time blanked, or replaced by an older image, and rebuilt; copies corrupted; disks full;
-//! clocks wrong by up to ten seconds. The names E3 to E7 appear in failures.
+//! Faults: messages lost, delayed, reordered and repeated; connections cut; crashes that lose what
+//! was not synced; one disk at a time blanked, or replaced by an older image, and rebuilt; copies
+//! corrupted; disks full; clocks wrong by up to ten seconds. The names E3 to E7 appear in failures.
 //!
 //! Half of the histories keep hints, some of them few: what is remembered stays within its limits
 //! (E9). Histories of writes alone, without faults that lose what was stored or refuse it, must end
@@ -42,7 +42,7 @@ const KEYS: [&str; 2] = ["a", "b"];
 const STEPS: usize = 250;
 
 #[test]
-fn no_random_history_breaks_a_promise() {
+fn no_random_history_breaks_a_fence() {
     for seed in 0..3000 {
         let mut history = History::new(seed, None);
         if let Err(violation) = history.run() {
@@ -66,8 +66,8 @@ fn hints_alone_make_replicas_equal_once_all_links_are_healed() {
 #[test]
 fn every_mutation_is_noticed() {
     // Every rule has a script that its absence spoils. To store versions of the far future or what
-    // comes too late breaks none of the promises above; others need more coincidences than come about
-    // by chance in so many histories. Dirty slots only tell where to look first.
+    // comes too late breaks none of the write fences above; others need more coincidences than come
+    // about by chance in so many histories. Dirty slots only tell where to look first.
     let silent = [
         Mutation::AcceptTheFuture,
         Mutation::ServeTooLate,
@@ -79,8 +79,8 @@ fn every_mutation_is_noticed() {
         Mutation::CleanBeforeDurable,
         Mutation::IgnoreCorrupt,
         Mutation::CountLateAcks,
-        Mutation::NoPromiseRefusal,
-        Mutation::CommitIgnoresLife,
+        Mutation::NoFenceRefusal,
+        Mutation::CommitIgnoresIncarnation,
         Mutation::KeepLeftovers,
     ];
     for mutation in Mutation::ALL.into_iter().filter(|mutation| !silent.contains(mutation)) {
@@ -205,7 +205,7 @@ impl History {
         // So short that writes settle while the history goes on.
         let settle = Duration::from_millis(20);
         let hints = seed.is_multiple_of(2);
-        // Rounds in every pause, and floors that follow closely.
+        // Rounds in every pause, and GC horizons that follow closely.
         let (gc_lag, gc_interval) = (settle, Duration::from_millis(64));
         let limits = Limits { hints, hint_keys, settle, gc_lag, gc_interval, ..Limits::SERVER };
         History {
@@ -454,7 +454,8 @@ impl History {
             let mut held = whole.clone().map(|node| {
                 let slot = Slot::of(key.as_bytes());
                 let stored = node.store.header(KeyspaceId::DEFAULT, slot, key.as_bytes());
-                let stored = stored.filter(|stored| !stored.header.may_be_purged(self.world.floor));
+                let stored =
+                    stored.filter(|stored| !stored.header.may_be_purged(self.world.horizon));
                 stored.map(|stored| stored.header.version)
             });
             let first = held.next().flatten();
@@ -503,12 +504,12 @@ impl History {
     /// Whether a key may be gone although a version of it is known: that one, or a newer one, was a
     /// deletion, or of a value that expires, and may have been purged.
     fn is_purged(&self, key: &str, known: Option<Version>) -> bool {
-        let World { floor, purgeable, stamped, .. } = &self.world;
+        let World { horizon, purgeable, stamped, .. } = &self.world;
         let newer = purgeable.iter().filter(|version| Some(**version) >= known);
         known.is_none()
             || newer.into_iter().any(|version| {
                 let of_key = stamped.get(version).is_some_and(|(to, _)| to == key);
-                of_key && version.hlc <= *floor
+                of_key && version.hlc <= *horizon
             })
     }
 

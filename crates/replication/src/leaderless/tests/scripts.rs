@@ -2,7 +2,7 @@
 //!
 //! A line that begins with `>` is a command; the lines below it are what it must lead to: each
 //! message as it arrives (`->`) or is lost (`-x`), each answer to a client (`=>`), each event.
-//! With `KVORUM_UPDATE_GOLDEN=1` in the environment the expected lines are written anew.
+//! With `KVORUM_UPDATE_GOLDEN=1` in the environment the expected lines are written again.
 //!
 //! | command | meaning |
 //! |---|---|
@@ -22,7 +22,7 @@
 //! | `cut A B`, `join A B` | disconnect and connect |
 //! | `congest NODE`, `relieve NODE` | its queue has no room, or again |
 //! | `fill NODE`, `free NODE` | its disk is full, or no more |
-//! | `corruption NODE KEY` | its stored copy fails its checksum from now on |
+//! | `damage NODE KEY` | its stored copy fails its checksum from now on |
 //! | `skew NODE MS` | its wall clock is wrong by this much |
 //! | `align A B` | the two replicas compare what they hold at once, and send each other what is missing |
 //! | `keep NODE`, `restore NODE` | remember its disk; put the remembered one into it while it is dead |
@@ -70,9 +70,9 @@ fn leaving_out_a_rule_spoils_a_script() {
 }
 
 fn scripts() -> Vec<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
     let mut paths: Vec<PathBuf> =
-        fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+        fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.sort();
     assert!(!paths.is_empty(), "there are no scripts");
     paths

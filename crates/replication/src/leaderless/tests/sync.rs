@@ -1,4 +1,4 @@
-//! What sessions come to over random contents, and what they cost.
+//! Results and cost of anti-entropy sessions over random data.
 
 use std::time::Duration;
 
@@ -35,8 +35,8 @@ fn version(world: &mut World, node: NodeId, key: &str) -> Option<Version> {
     held.map(|held| held.header.version)
 }
 
-/// Compares two nodes until they are equal, at most `sessions` times. Returns what the messages took
-/// that went from one to the other.
+/// Compares two nodes until they are equal, at most `sessions` times. Returns what the messages
+/// took that went from one to the other.
 fn equalise(world: &mut World, one: NodeId, other: NodeId, sessions: usize) -> usize {
     let mut bytes = 0;
     for _ in 0..sessions {

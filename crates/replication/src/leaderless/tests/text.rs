@@ -1,10 +1,10 @@
-//! How messages and answers look in scripts.
+//! Formatting of messages and replies in golden scripts.
 
 use kvorum_core::{Cursor, Header, Hlc, Item, Outcome, Record, Reply, Version, Want};
 
 use super::world::BEGINNING;
 use crate::leaderless::HorizonMessage;
-use crate::leaderless::sync::{Bucket, SyncMessage, Unmatched};
+use crate::leaderless::anti_entropy::{Bucket, SyncMessage, Unmatched};
 use crate::{Found, Message, OpId, PageItem, Report, Status, WriteKind};
 
 pub(super) fn message(message: &Message) -> String {
@@ -35,7 +35,7 @@ pub(super) fn message(message: &Message) -> String {
         Message::Sync { session, step, body } => {
             format!("session {}.{step} {}", operation(*session), sync_message(body))
         }
-        Message::Floor { op, body } => format!("{} {}", operation(*op), floor(body)),
+        Message::Horizon { op, body } => format!("{} {}", operation(*op), horizon(body)),
         Message::Raft(body) => format!("{} bytes of Raft", body.len()),
     }
 }
@@ -72,7 +72,7 @@ fn sync_message(body: &SyncMessage) -> String {
             let records: Vec<String> = records.iter().map(record).collect();
             format!("fetched [{}]", records.join(", "))
         }
-        SyncMessage::Close(verdict) => match (verdict.through, verdict.complete) {
+        SyncMessage::Close(result) => match (result.through, result.complete) {
             (None, _) => "close: not clean".to_owned(),
             (Some(_), false) => "close: clean as far as it matters".to_owned(),
             (Some(_), true) => "close: clean".to_owned(),
@@ -84,21 +84,27 @@ fn bucket(Bucket { slot, bits, number }: &Bucket) -> String {
     format!("slot {} bucket {number} of {}", slot.get(), 1 << bits)
 }
 
-fn floor(body: &HorizonMessage) -> String {
+fn horizon(body: &HorizonMessage) -> String {
     let members = |with: String| format!("[{with}]");
     match body {
         HorizonMessage::Propose(at) => format!("promise {}?", reading(*at)),
-        HorizonMessage::Promised { life } => format!("promised in life {}", version(*life)),
+        HorizonMessage::Fenced { incarnation } => {
+            format!("promised in life {}", version(*incarnation))
+        }
         HorizonMessage::Ask => "clean with whom?".to_owned(),
-        HorizonMessage::Clean { life, promise, with } => {
+        HorizonMessage::Clean { incarnation, fence, with } => {
             let with = with.iter().map(|(node, through)| format!("n{node} {}", reading(*through)));
             let with = members(with.collect::<Vec<_>>().join(", "));
-            format!("clean with {with}, promised {}, life {}", reading(*promise), version(*life))
+            format!(
+                "clean with {with}, promised {}, life {}",
+                reading(*fence),
+                version(*incarnation)
+            )
         }
-        HorizonMessage::Commit { floor, .. } => format!("commit {}", reading(*floor)),
-        HorizonMessage::Compare(floor) => format!("floor here {}, and there?", reading(*floor)),
-        HorizonMessage::Told { floor, promise } => {
-            format!("floor {}, promised {}", reading(*floor), reading(*promise))
+        HorizonMessage::Commit { horizon, .. } => format!("commit {}", reading(*horizon)),
+        HorizonMessage::Compare(horizon) => format!("floor here {}, and there?", reading(*horizon)),
+        HorizonMessage::Told { horizon, fence } => {
+            format!("floor {}, promised {}", reading(*horizon), reading(*fence))
         }
         HorizonMessage::Declined => "declined".to_owned(),
     }
@@ -140,12 +146,12 @@ pub(super) fn report(report: &Report) -> String {
         Report::ReplayBegan { to, keys } => format!("replays {keys} keys to n{to}"),
         Report::HintsReplayed { to, keys } => format!("has replayed {keys} keys to n{to}"),
         Report::HintsOverflowed { to } => format!("remembers only slots for n{to}"),
-        Report::HorizonRaised { floor } => format!("floor {}", reading(*floor)),
+        Report::HorizonRaised { floor: horizon } => format!("floor {}", reading(*horizon)),
         Report::Purged { items } => format!("purges {items}"),
-        Report::LostFence { peer, floor, promise } => format!(
+        Report::LostFence { peer, floor: horizon, promise: fence } => format!(
             "has lost its promise: n{peer} has the floor {}, it promised {}",
-            reading(*floor),
-            reading(*promise)
+            reading(*horizon),
+            reading(*fence)
         ),
         Report::SessionBegun { with } => format!("compares itself with n{with}"),
         Report::Mismatch { with, slot, .. } => {
@@ -156,8 +162,8 @@ pub(super) fn report(report: &Report) -> String {
         }
         Report::SessionFailed { with, reason } => format!("gives n{with} up: {reason}"),
         Report::SessionEnded { with, clean, sent, received, .. } => {
-            let verdict = if *clean { "clean" } else { "not clean" };
-            format!("is done with n{with}, {verdict}: {sent} sent, {received} received")
+            let result = if *clean { "clean" } else { "not clean" };
+            format!("is done with n{with}, {result}: {sent} sent, {received} received")
         }
         Report::Clean { with, .. } => format!("is clean with n{with}"),
     }
@@ -203,8 +209,8 @@ fn status(status: Status) -> String {
 
 fn found(found: &Found) -> String {
     match found {
-        Found::Absent { floor: Hlc(0) } => "Absent".to_owned(),
-        Found::Absent { floor } => format!("Absent, settled up to {}", reading(*floor)),
+        Found::Absent { horizon: Hlc(0) } => "Absent".to_owned(),
+        Found::Absent { horizon } => format!("Absent, settled up to {}", reading(*horizon)),
         Found::Header(header) => format!("header {}", self::header(header)),
         Found::Record(header, value) => {
             format!("record {} {}", string(value), self::header(header))

@@ -1,4 +1,4 @@
-//! Replicas, their stores and clocks, and the network between them, all under control.
+//! A deterministic test cluster: replicas, stores, clocks and network.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -36,7 +36,7 @@ pub(super) struct Node {
     pub(super) rebuilding: bool,
     /// The corruption will be noticed at the next start.
     pub(super) wiped: bool,
-    /// Copies of it were corrupted, and may be repaired below the floor.
+    /// Copies of it were corrupted, and may be repaired below the GC horizon.
     pub(super) corrupted: bool,
     replica: Replica,
     pace: Pace,
@@ -68,8 +68,8 @@ pub(super) struct World {
     pub(super) congested: BTreeSet<NodeId>,
     /// What no replica may do, and one did.
     pub(super) violations: Vec<String>,
-    /// The highest floor there ever was.
-    pub(super) floor: Hlc,
+    /// The highest GC horizon there ever was.
+    pub(super) horizon: Hlc,
     /// Versions of deletions, and of values that expire.
     pub(super) purgeable: BTreeSet<Version>,
     /// A disk that a script has put aside.
@@ -126,7 +126,7 @@ impl World {
             cut: BTreeSet::new(),
             congested: BTreeSet::new(),
             violations: Vec::new(),
-            floor: Hlc::default(),
+            horizon: Hlc::default(),
             purgeable: BTreeSet::new(),
             kept: None,
             stamped: BTreeMap::new(),
@@ -288,25 +288,25 @@ impl World {
         None
     }
 
-    /// A replica's floor and promise, as far as they are durable.
+    /// A replica's GC horizon and write fence, as far as they are durable.
     fn marks(&mut self, node: NodeId) -> (Hlc, Hlc) {
         self.node(node).replica.marks()
     }
 
     /// Notes what a replica has done that none may do.
-    fn watch(&mut self, node: NodeId, (last, (floor, promise)): (Lsn, (Hlc, Hlc))) {
-        let (new_floor, new_promise) = self.marks(node);
-        self.floor = self.floor.max(new_floor);
+    fn watch(&mut self, node: NodeId, (last, (horizon, fence)): (Lsn, (Hlc, Hlc))) {
+        let (new_horizon, new_fence) = self.marks(node);
+        self.horizon = self.horizon.max(new_horizon);
         let mut violations = Vec::new();
         // Before the first input nothing is known.
-        if new_floor < floor || new_promise < promise || new_floor > new_promise {
+        if new_horizon < horizon || new_fence < fence || new_horizon > new_fence {
             violations.push("E8: a floor or a promise has gone back");
         }
         let at = self.node(node);
         for change in at.store.since(last) {
             let Change::Put(record) = change else { continue };
             let replicated = record.keyspace == KeyspaceId::DEFAULT;
-            if replicated && record.version.hlc <= floor && !at.rebuilding && !at.corrupted {
+            if replicated && record.version.hlc <= horizon && !at.rebuilding && !at.corrupted {
                 violations.push("E8: something at or below the floor was stored");
             }
         }
@@ -320,15 +320,15 @@ impl World {
         if !self.connected(one, other) || !whole(self.node(one)) || !whole(self.node(other)) {
             return;
         }
-        let ((floor, promise), (other_floor, other_promise)) = (self.marks(one), self.marks(other));
-        if floor != other_floor {
-            let (from, to) = if floor > other_floor { (one, other) } else { (other, one) };
-            let body = HorizonMessage::Compare(floor.max(other_floor));
-            let message = Message::Floor { op: crate::OpId::NONE, body };
+        let ((horizon, fence), (other_horizon, other_fence)) = (self.marks(one), self.marks(other));
+        if horizon != other_horizon {
+            let (from, to) = if horizon > other_horizon { (one, other) } else { (other, one) };
+            let body = HorizonMessage::Compare(horizon.max(other_horizon));
+            let message = Message::Horizon { op: crate::OpId::NONE, body };
             return self.flights.push(Flight { from, to, message });
         }
-        let through = promise.min(other_promise);
-        let (here, there) = (self.shown(one, floor), self.shown(other, floor));
+        let through = fence.min(other_fence);
+        let (here, there) = (self.shown(one, horizon), self.shown(other, horizon));
         let lacks = |shown: &Shown, held: &Shown| -> Vec<(Bytes, Header)> {
             let newer = |(key, header): &(&Bytes, &Header)| {
                 held.get(*key).is_none_or(|known| known.version < header.version)
@@ -338,8 +338,8 @@ impl World {
         let (to_send, to_get) = (lacks(&here, &there), lacks(&there, &here));
         let settled = |(_, header): &(Bytes, Header)| header.version.hlc > through;
         if to_send.iter().chain(&to_get).all(settled) {
-            self.node(one).replica.floor_mut().clean_with(other, through);
-            self.node(other).replica.floor_mut().clean_with(one, through);
+            self.node(one).replica.horizon_mut().clean_with(other, through);
+            self.node(other).replica.horizon_mut().clean_with(one, through);
             self.trace.push(format!("n{one} and n{other} are clean"));
         }
         for (from, to, items) in [(one, other, to_send), (other, one, to_get)] {
@@ -365,13 +365,13 @@ impl World {
     }
 
     /// What a node holds, but for what may be purged.
-    pub(super) fn shown(&mut self, node: NodeId, floor: Hlc) -> Shown {
+    pub(super) fn shown(&mut self, node: NodeId, horizon: Hlc) -> Shown {
         let limit = ScanLimit { items: usize::MAX, bytes: usize::MAX };
         let (first, last) = (Cursor::start_of(Slot::default()), Slot::new(SLOTS - 1).unwrap());
         let store = &mut self.node(node).store;
         let page = store.page(KeyspaceId::DEFAULT, &first, last, b"", limit, Want::Header);
         let items = page.items.into_iter().map(|(record, stored)| (record.key, stored.header));
-        items.filter(|(_, header)| !header.may_be_purged(floor)).collect()
+        items.filter(|(_, header)| !header.may_be_purged(horizon)).collect()
     }
 
     pub(super) fn connected(&self, one: NodeId, other: NodeId) -> bool {
@@ -389,7 +389,7 @@ impl World {
             replica.root(store)
         };
         let (of_one, of_other) = (root(one), root(other));
-        let equal = of_one.filter(|root| Some(*root) == of_other).map(|root| root.promise);
+        let equal = of_one.filter(|root| Some(*root) == of_other).map(|root| root.fence);
         if equal.is_some() {
             self.sync(one);
             self.sync(other);

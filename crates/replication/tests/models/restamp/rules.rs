@@ -1,10 +1,10 @@
-//! The steps of the model of re-stamping: what each rule lets coordinators and replicas do.
+//! Transitions of the re-stamping model.
 
 use super::Mutation;
 use super::state::{Answer, Fault, MAJORITY, MEMBERS, Part, Read, Stage, State, Version, Write};
 
-/// One thing that happens. Writes, reads and replicas are told by their numbers. A message that is never
-/// delivered is lost.
+/// One thing that happens. Writes, reads and replicas are told by their numbers. A message that is
+/// never delivered is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// A write begins at the replica of the same number: those of one coordinator are in order anyway.

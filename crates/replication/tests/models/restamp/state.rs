@@ -1,5 +1,4 @@
-//! What the model of re-stamping remembers: three replicas with clocks that are apart, and the operations
-//! of clients.
+//! State of the re-stamping model: three replicas with skewed clocks, and client operations.
 
 /// How many replicas the partition has. Each of them coordinates too.
 pub(super) const MEMBERS: usize = 3;

@@ -4,47 +4,42 @@ use kvorum_core::Want;
 
 use super::*;
 use crate::history::Written;
-use crate::strong::object::Asked;
+use crate::strong::object::Invocation;
 
-const WORLD: Circumstances = Circumstances {
-    healed: Mono(0),
-    disks_kept: true,
-    epoch_ms: 0,
-    clock_error_ms: 10,
-    gc_lag_ms: 0,
-};
+const WORLD: RunFacts =
+    RunFacts { healed: Mono(0), disks_kept: true, epoch_ms: 0, clock_error_ms: 10, gc_lag_ms: 0 };
 
 const fn written(number: u64, ttl_ms: u64) -> Written {
     Written { number, len: 20, ttl_ms }
 }
 
-fn operation(asked: Asked, invoked: u64, completed: u64, ending: Ending) -> Operation {
+fn operation(asked: Invocation, invoked: u64, completed: u64, ending: Completion) -> Operation {
     let completed = Some((Mono(completed), ending));
     let level = None;
-    Operation { object: 0, asked, level, invoked: Mono(invoked), completed, last_look: false }
+    Operation { object: 0, asked, level, invoked: Mono(invoked), completed, final_check: false }
 }
 
-fn told(saw: Saw) -> Ending {
-    Ending::Told(Told { held: true, steps: vec![saw] })
+fn told(saw: StepResult) -> Completion {
+    Completion::Response(Response { held: true, steps: vec![saw] })
 }
 
-fn put(number: u64, ttl_ms: u64, invoked: u64, ending: Ending) -> Operation {
-    let asked = Asked::plain(Doing::Put(0, written(number, ttl_ms)), Want::Value);
+fn put(number: u64, ttl_ms: u64, invoked: u64, ending: Completion) -> Operation {
+    let asked = Invocation::plain(TxnStep::Put(0, written(number, ttl_ms)), Want::Value);
     operation(asked, invoked, invoked + 10, ending)
 }
 
-fn done(existed: bool) -> Ending {
-    told(Saw { existed, before: None, sum: None })
+fn done(existed: bool) -> Completion {
+    told(StepResult { existed, before: None, sum: None })
 }
 
 fn read(seen: Option<u64>, invoked: u64) -> Operation {
-    let saw = Saw { existed: seen.is_some(), before: Some(seen), sum: None };
-    operation(Asked::plain(Doing::Read(0), Want::Value), invoked, invoked + 10, told(saw))
+    let saw = StepResult { existed: seen.is_some(), before: Some(seen), sum: None };
+    operation(Invocation::plain(TxnStep::Read(0), Want::Value), invoked, invoked + 10, told(saw))
 }
 
 fn add(sum: u64, invoked: u64) -> Operation {
-    let saw = Saw { existed: sum > 1, before: None, sum: Some(sum) };
-    let asked = Asked::transaction(Vec::new(), vec![Doing::Add(0)], Vec::new());
+    let saw = StepResult { existed: sum > 1, before: None, sum: Some(sum) };
+    let asked = Invocation::transaction(Vec::new(), vec![TxnStep::Add(0)], Vec::new());
     operation(asked, invoked, invoked + 10, told(saw))
 }
 
@@ -63,9 +58,9 @@ fn a_stale_read_is_noticed_and_one_that_overlaps_is_not() {
 
 #[test]
 fn what_was_refused_is_never_seen_and_what_is_unknown_may_be() {
-    let refused = put(7, 0, 100, Ending::Failed(Executed::No));
+    let refused = put(7, 0, 100, Completion::Failed(Executed::No));
     assert_eq!(violated(&[refused, read(Some(7), 200)]), [S1, Property::NotExecutedNeverShows]);
-    let unknown = || put(7, 0, 100, Ending::Failed(Executed::Unknown));
+    let unknown = || put(7, 0, 100, Completion::Failed(Executed::Unknown));
     assert_eq!(violated(&[unknown(), read(Some(7), 200)]), []);
     assert_eq!(violated(&[unknown(), read(None, 200), read(Some(7), 300)]), []);
 }
@@ -81,7 +76,7 @@ fn a_value_lives_as_long_as_it_was_to_and_does_not_come_back() {
 
 #[test]
 fn increments_that_were_lost_or_doubled_are_noticed() {
-    let look = |count| Operation { last_look: true, ..read(Some(count), 1_000) };
+    let look = |count| Operation { final_check: true, ..read(Some(count), 1_000) };
     let s3 = Property::IncrementsCountOnce;
     assert_eq!(violated(&[add(1, 0), add(2, 100), look(2)]), []);
     assert_eq!(violated(&[add(1, 0), add(2, 100), look(1)]), [S1, s3]);
@@ -90,12 +85,12 @@ fn increments_that_were_lost_or_doubled_are_noticed() {
 }
 
 #[test]
-fn a_last_look_that_fails_is_noticed() {
-    let failed = put(7, 0, 100, Ending::Failed(Executed::No));
-    let look = Operation { last_look: true, ..failed };
+fn a_final_check_that_fails_is_noticed() {
+    let failed = put(7, 0, 100, Completion::Failed(Executed::No));
+    let look = Operation { final_check: true, ..failed };
     assert_eq!(violated(std::slice::from_ref(&look)), [Property::StrongRecoversAfterHealing]);
     let again = put(8, 0, 200, done(false));
-    let again = Operation { last_look: true, ..again };
+    let again = Operation { final_check: true, ..again };
     assert_eq!(violated(&[look.clone(), again.clone()]), []);
     assert_eq!(violated(&[again, look]), [Property::StrongRecoversAfterHealing]);
 }

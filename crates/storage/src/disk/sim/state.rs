@@ -1,4 +1,4 @@
-//! What the simulated device holds, what only its cache holds, and what a power cut makes of both.
+//! Durable and cached state of the simulated disk, and the effect of a power failure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use super::super::{end_of_file, in_memory, not_found};
 use super::Survival;
-use super::chance::Chance;
+use super::rng::Rng;
 
 /// The unit that is written whole or not at all, in bytes.
 pub(super) const SECTOR: usize = 512;
@@ -23,7 +23,7 @@ pub(super) struct State {
     next_id: u64,
     pub(super) locked: bool,
     /// Counts the processes that used the disk.
-    pub(super) life: u64,
+    pub(super) incarnation: u64,
     pub(super) calls: u64,
     pub(super) cut_at: Option<u64>,
     pub(super) off: bool,
@@ -79,21 +79,21 @@ impl State {
     }
 
     pub(super) fn end_process(&mut self) {
-        self.life += 1;
+        self.incarnation += 1;
         self.locked = false;
     }
 
     pub(super) fn power_cycle(&mut self, survival: Survival) {
-        let mut chance = Chance::new(survival);
+        let mut rng = Rng::new(survival);
         let mut names = std::mem::take(&mut self.durable_names);
         let mut pending = std::mem::take(&mut self.pending);
-        chance.reorder(&mut pending);
-        for change in pending.into_iter().filter(|_| chance.survives()) {
+        rng.reorder(&mut pending);
+        for change in pending.into_iter().filter(|_| rng.survives()) {
             apply(&mut names, change);
         }
         self.files.retain(|id, _| names.values().any(|named| named == id));
         for content in self.files.values_mut() {
-            content.power_cycle(&mut chance);
+            content.power_cycle(&mut rng);
         }
         self.names.clone_from(&names);
         self.durable_names = names;
@@ -195,20 +195,26 @@ impl State {
         self.names.get(name).and_then(|id| self.files.get(id)).map(|content| content.bytes.clone())
     }
 
-    fn file(&self, id: u64, life: u64) -> io::Result<&Content> {
+    fn file(&self, id: u64, incarnation: u64) -> io::Result<&Content> {
         self.powered()?;
-        if life != self.life {
+        if incarnation != self.incarnation {
             return Err(io::Error::other("the process that opened the file has ended"));
         }
         self.files.get(&id).ok_or_else(|| io::Error::other("the file was deleted"))
     }
 
-    pub(super) fn size(&self, id: u64, life: u64) -> io::Result<u64> {
-        Ok(self.file(id, life)?.bytes.len() as u64)
+    pub(super) fn size(&self, id: u64, incarnation: u64) -> io::Result<u64> {
+        Ok(self.file(id, incarnation)?.bytes.len() as u64)
     }
 
-    pub(super) fn read(&self, id: u64, life: u64, to: &mut [u8], offset: u64) -> io::Result<()> {
-        let content = self.file(id, life)?;
+    pub(super) fn read(
+        &self,
+        id: u64,
+        incarnation: u64,
+        to: &mut [u8],
+        offset: u64,
+    ) -> io::Result<()> {
+        let content = self.file(id, incarnation)?;
         if let Some(kind) = self.fail_reads {
             return Err(io::Error::new(kind, "injected"));
         }
@@ -218,8 +224,14 @@ impl State {
         Ok(())
     }
 
-    pub(super) fn write(&mut self, id: u64, life: u64, new: &[u8], offset: u64) -> io::Result<()> {
-        self.file(id, life)?;
+    pub(super) fn write(
+        &mut self,
+        id: u64,
+        incarnation: u64,
+        new: &[u8],
+        offset: u64,
+    ) -> io::Result<()> {
+        self.file(id, incarnation)?;
         self.count_call()?;
         let start = in_memory(offset)?;
         let range = start..start.saturating_add(new.len());
@@ -233,8 +245,8 @@ impl State {
         self.powered()
     }
 
-    pub(super) fn set_len(&mut self, id: u64, life: u64, len: u64) -> io::Result<()> {
-        let size = self.size(id, life)?;
+    pub(super) fn set_len(&mut self, id: u64, incarnation: u64, len: u64) -> io::Result<()> {
+        let size = self.size(id, incarnation)?;
         self.count_call()?;
         self.reserve(len.saturating_sub(size))?;
         if let Some(content) = self.files.get_mut(&id) {
@@ -249,8 +261,8 @@ impl State {
         }
     }
 
-    pub(super) fn sync(&mut self, id: u64, life: u64) -> io::Result<()> {
-        self.file(id, life)?;
+    pub(super) fn sync(&mut self, id: u64, incarnation: u64) -> io::Result<()> {
+        self.file(id, incarnation)?;
         let counted = self.count_call();
         let off = self.off;
         let Some(content) = self.files.get_mut(&id) else { return counted };
@@ -308,17 +320,17 @@ impl Content {
         self.garbled.retain(|at| *at < len);
     }
 
-    fn power_cycle(&mut self, chance: &mut Chance) {
+    fn power_cycle(&mut self, rng: &mut Rng) {
         self.drop_cache();
-        let mut kept = self.durable_len.max(chance.below(self.bytes.len()));
+        let mut kept = self.durable_len.max(rng.below(self.bytes.len()));
         if kept < self.set_len {
-            kept = if chance.survives() { self.set_len } else { self.durable_len };
+            kept = if rng.survives() { self.set_len } else { self.durable_len };
         }
         for (sector, old) in std::mem::take(&mut self.failed) {
             restore(&mut self.bytes, sector, &old);
         }
         for (sector, old) in std::mem::take(&mut self.dirty) {
-            if !chance.survives() {
+            if !rng.survives() {
                 restore(&mut self.bytes, sector, &old);
             }
         }

@@ -1,4 +1,4 @@
-//! The simulated disk is as bad as promised, and no worse.
+//! The simulated disk injects the documented faults and no others.
 
 use std::io::ErrorKind;
 

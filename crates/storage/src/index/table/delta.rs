@@ -1,15 +1,15 @@
-//! What has changed since a transaction: the layers above the engine's table.
+//! Deltas: in-memory layers of changes not yet in the engine's table.
 
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 
-use super::row::Place;
-use crate::index::{Entry, IndexKey, Unit};
+use super::row::RowKey;
+use crate::index::{Entry, IndexKey, SlotId};
 
 /// What a changed key takes in memory beside a long key's own bytes: 80 bytes in a B-tree, in the
 /// proportion that was measured of the index in memory.
 const KEY_BYTES: u64 = 150;
 
-/// What has become of a key.
+/// The change to one key.
 #[derive(Clone, Copy, Debug)]
 enum Change {
     /// It is not there any more.
@@ -32,21 +32,21 @@ impl Change {
 /// A layer: the keys that have changed.
 #[derive(Debug, Default)]
 pub(super) struct Delta {
-    changes: BTreeMap<(Unit, IndexKey), Change>,
+    changes: BTreeMap<(SlotId, IndexKey), Change>,
     /// The slots in which something has changed.
-    units: BTreeSet<Unit>,
+    units: BTreeSet<SlotId>,
     heap_bytes: u64,
 }
 
 impl Delta {
     /// What has become of a key, if it has changed.
-    pub(super) fn get(&self, unit: Unit, key: &[u8]) -> Option<Option<Entry>> {
+    pub(super) fn get(&self, unit: SlotId, key: &[u8]) -> Option<Option<Entry>> {
         self.changes.get(&(unit, IndexKey::new(key))).map(Change::entry)
     }
 
     /// Notes what has become of a key. `was` tells whether it was there before: what never was
     /// below leaves no trace when it goes.
-    pub(super) fn set(&mut self, unit: Unit, key: &[u8], entry: Option<Entry>, was: bool) {
+    pub(super) fn set(&mut self, unit: SlotId, key: &[u8], entry: Option<Entry>, was: bool) {
         self.units.insert(unit);
         let heap_bytes = IndexKey::heap_bytes(key.len()) as u64;
         let (place, is_below) = match self.changes.entry((unit, IndexKey::new(key))) {
@@ -74,15 +74,15 @@ impl Delta {
     }
 
     /// The slots in which something has changed.
-    pub(super) fn units(&self) -> impl Iterator<Item = Unit> {
+    pub(super) fn units(&self) -> impl Iterator<Item = SlotId> {
         self.units.iter().copied()
     }
 
     /// The changes from a place on, in order.
     pub(super) fn from(
         &self,
-        (unit, first): Place<'_>,
-    ) -> impl Iterator<Item = (Place<'_>, Option<Entry>)> + Clone + use<'_> {
+        (unit, first): RowKey<'_>,
+    ) -> impl Iterator<Item = (RowKey<'_>, Option<Entry>)> + Clone + use<'_> {
         let changes = self.changes.range((unit, IndexKey::new(first))..);
         changes.map(|((unit, key), change)| ((*unit, key.as_slice()), change.entry()))
     }
@@ -95,9 +95,9 @@ impl Delta {
 
 /// What two layers say together: where both name a key, the upper one is right.
 pub(super) fn over<'a>(
-    upper: impl Iterator<Item = (Place<'a>, Option<Entry>)>,
-    lower: impl Iterator<Item = (Place<'a>, Option<Entry>)>,
-) -> impl Iterator<Item = (Place<'a>, Option<Entry>)> {
+    upper: impl Iterator<Item = (RowKey<'a>, Option<Entry>)>,
+    lower: impl Iterator<Item = (RowKey<'a>, Option<Entry>)>,
+) -> impl Iterator<Item = (RowKey<'a>, Option<Entry>)> {
     let (mut upper, mut lower) = (upper.peekable(), lower.peekable());
     std::iter::from_fn(move || {
         let (Some((above, _)), Some((below, _))) = (upper.peek(), lower.peek()) else {

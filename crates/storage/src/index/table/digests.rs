@@ -1,5 +1,5 @@
-//! What is counted and summed of the slots of a table: in memory, and never a look at their keys
-//! but when replicas differ.
+//! Per-slot counts and digests of the on-disk index. They are kept in memory; keys are read only
+//! when replicas differ.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -7,42 +7,43 @@ use std::ops::ControlFlow;
 use kvorum_core::digest::{self, Seed};
 use kvorum_core::{KeyspaceId, Slot};
 
-use super::{Figures, Table, row};
-use crate::index::check::{Begun, Hashed, PIECE};
+use super::{SlotStats, Table, row};
+use crate::index::check::{Hashed, PIECE, PartialSlot};
 use crate::index::sums::{Hashing, Sums};
-use crate::index::{Entry, IndexKey, Unit};
+use crate::index::{Entry, IndexKey, SlotId};
 
 impl Table {
-    pub(super) fn figures(&self, (keyspace, slot): Unit) -> Figures {
+    pub(super) fn stats(&self, (keyspace, slot): SlotId) -> SlotStats {
         let slots = self.keyspaces.get(&keyspace);
-        let figures = slots.and_then(|slots| slots.get(usize::from(slot.get())));
-        figures.copied().unwrap_or_default()
+        let stats = slots.and_then(|slots| slots.get(usize::from(slot.get())));
+        stats.copied().unwrap_or_default()
     }
 
-    pub(super) fn change_figures(
+    pub(super) fn change_stats(
         &mut self,
-        (keyspace, slot): Unit,
-        change: impl FnOnce(&mut Figures),
+        (keyspace, slot): SlotId,
+        change: impl FnOnce(&mut SlotStats),
     ) {
         let place = usize::from(slot.get());
         let slots = self.keyspaces.entry(keyspace).or_default();
         if slots.len() <= place {
-            slots.resize(place + 1, Figures::default());
+            slots.resize(place + 1, SlotStats::default());
         }
-        if let Some(figures) = slots.get_mut(place) {
-            change(figures);
+        if let Some(stats) = slots.get_mut(place) {
+            change(stats);
         }
     }
 
-    /// The figures of the slots `first..=last`, without those at the end that never held anything.
-    fn range(&self, keyspace: KeyspaceId, first: Slot, last: Slot) -> &[Figures] {
+    /// The statistics of the slots `first..=last`, without those at the end that never held
+    /// anything.
+    fn range(&self, keyspace: KeyspaceId, first: Slot, last: Slot) -> &[SlotStats] {
         let slots = self.keyspaces.get(&keyspace).map(Vec::as_slice).unwrap_or_default();
         let behind = slots.len().min(usize::from(last.get()) + 1);
         slots.get(usize::from(first.get())..behind).unwrap_or_default()
     }
 
     pub(crate) fn live(&self, keyspace: KeyspaceId, first: Slot, last: Slot) -> u64 {
-        let live = |it: &Figures| u64::from(it.keys.saturating_sub(it.tombstones));
+        let live = |it: &SlotStats| u64::from(it.keys.saturating_sub(it.tombstones));
         self.range(keyspace, first, last).iter().map(live).sum()
     }
 
@@ -62,7 +63,7 @@ impl Table {
         last: Slot,
     ) -> Option<Slot> {
         let mut slots = (from.get()..).zip(self.range(keyspace, from, last));
-        let (number, _) = slots.find(|(_, figures)| figures.purgeable > 0)?;
+        let (number, _) = slots.find(|(_, stats)| stats.purgeable > 0)?;
         Slot::new(number)
     }
 
@@ -78,17 +79,17 @@ impl Table {
     }
 
     /// Hashes everything. That is much only if a large store gets another seed: a node learns its
-    /// cluster's before it holds anything of it, but a table that is made anew has lost it.
+    /// cluster's before it holds anything of it, but a table that is made again has lost it.
     pub(crate) fn seed_digests(&mut self, seed: Seed, keeps_replaced: bool) {
         self.totals.seed = Some(seed);
         self.keeps_replaced = keeps_replaced;
         for (keyspace, slots) in &mut self.keyspaces {
-            for (slot, figures) in (0..).map_while(Slot::new).zip(slots) {
-                figures.sum = 0;
+            for (slot, stats) in (0..).map_while(Slot::new).zip(slots) {
+                stats.sum = 0;
                 self.recounted.insert((*keyspace, slot));
             }
         }
-        let mut sums = BTreeMap::<Unit, u64>::new();
+        let mut sums = BTreeMap::<SlotId, u64>::new();
         self.scan(row::first(), |(unit, key), entry| {
             if let Some(hashing) = self.hashing(unit.0) {
                 let sum = sums.entry(unit).or_default();
@@ -97,18 +98,18 @@ impl Table {
             ControlFlow::Continue(())
         });
         for (unit, sum) in sums {
-            self.change_figures(unit, |figures| figures.sum = sum);
+            self.change_stats(unit, |stats| stats.sum = sum);
         }
     }
 
     pub(crate) fn sum(&self, keyspace: KeyspaceId, first: Slot, last: Slot) -> u64 {
-        let sums = self.range(keyspace, first, last).iter().map(|figures| figures.sum);
+        let sums = self.range(keyspace, first, last).iter().map(|stats| stats.sum);
         sums.fold(0, u64::wrapping_add)
     }
 
     pub(crate) fn bucket_bits(&self, keyspace: KeyspaceId, slot: Slot) -> u8 {
         match self.hashing(keyspace) {
-            Some(_) => digest::bits_for(self.figures((keyspace, slot)).keys as usize),
+            Some(_) => digest::bits_for(self.stats((keyspace, slot)).keys as usize),
             None => 0,
         }
     }
@@ -117,7 +118,7 @@ impl Table {
         let unit = (keyspace, slot);
         let bits = bits.min(self.bucket_bits(keyspace, slot));
         let Some(hashing) = self.hashing(keyspace).filter(|_| bits > 0) else {
-            return vec![self.figures(unit).sum];
+            return vec![self.stats(unit).sum];
         };
         let mut sums = vec![0_u64; 1 << bits];
         self.scan((unit, &[]), |(at, key), entry| {
@@ -135,26 +136,26 @@ impl Table {
 }
 
 impl Hashed for Table {
-    fn next_hashed(&self, (keyspace, slot): Unit) -> Option<Unit> {
+    fn next_hashed(&self, (keyspace, slot): SlotId) -> Option<SlotId> {
         self.keyspaces.range(keyspace..).find_map(|(at, slots)| {
             self.hashing(*at)?;
             let from = if *at == keyspace { slot.get() } else { 0 };
             let rest = slots.get(usize::from(from)..).unwrap_or_default();
             let mut rest = (from..).zip(rest);
-            let (number, _) = rest.find(|(_, figures)| **figures != Figures::default())?;
+            let (number, _) = rest.find(|(_, stats)| **stats != SlotStats::default())?;
             Some((*at, Slot::new(number)?))
         })
     }
 
-    fn total(&self, unit: Unit) -> u64 {
-        self.figures(unit).sum
+    fn total(&self, unit: SlotId) -> u64 {
+        self.stats(unit).sum
     }
 
-    fn cleared(&self, _: Unit) -> Sums {
+    fn cleared(&self, _: SlotId) -> Sums {
         Sums::default()
     }
 
-    fn hash(&self, unit: Unit, begun: &mut Begun) -> usize {
+    fn hash(&self, unit: SlotId, begun: &mut PartialSlot) -> usize {
         let Some(hashing) = self.hashing(unit.0) else { return 0 };
         let from = begun.last.take();
         let from = from.as_ref().map(IndexKey::as_slice);
@@ -173,11 +174,11 @@ impl Hashed for Table {
         hashed
     }
 
-    fn correct(&mut self, unit: Unit, sums: Sums) -> bool {
+    fn correct(&mut self, unit: SlotId, sums: Sums) -> bool {
         // What could not be read says nothing of the sums.
-        let wrong = self.failure().is_none() && sums.total() != self.figures(unit).sum;
+        let wrong = self.failure().is_none() && sums.total() != self.stats(unit).sum;
         if wrong {
-            self.change_figures(unit, |figures| figures.sum = sums.total());
+            self.change_stats(unit, |stats| stats.sum = sums.total());
             self.recounted.insert(unit);
         }
         wrong

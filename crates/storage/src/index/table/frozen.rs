@@ -1,5 +1,5 @@
-//! What a transaction writes: the changes up to an LSN, and all that a start would have to count
-//! otherwise.
+//! The contents of an index transaction: the changes up to an LSN, and the statistics that startup
+//! would otherwise recompute.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,17 +15,17 @@ use super::leaf;
 use super::row::{self, HEAD, SLOTS};
 use crate::checkpoint::SegmentEnd;
 use crate::engine::{Engine, corrupted};
-use crate::index::Unit;
+use crate::index::SlotId;
 
 /// The format of the table.
 pub(crate) const TABLE_FORMAT: u32 = kvorum_core::format::INDEX_TABLE.current as u32;
 
-/// The LSN in the head of a table that is being made anew from the log.
+/// The LSN in the head of a table that is being made again from the log.
 pub(crate) const UNFINISHED: Lsn = Lsn(0);
 
-/// What is known of a slot without a look at its keys.
+/// The statistics of one slot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Figures {
+pub(super) struct SlotStats {
     pub(super) keys: u32,
     pub(super) tombstones: u32,
     /// How many are tombstones or expire.
@@ -34,7 +34,7 @@ pub(super) struct Figures {
     pub(super) sum: u64,
 }
 
-/// What is known of all keys.
+/// Statistics over all keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Totals {
     pub(super) keys: u64,
@@ -53,7 +53,7 @@ pub(super) struct Live {
     pub(super) bytes: u64,
 }
 
-/// What the table says of itself and of the log.
+/// Metadata of the table and the log it covers.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Head {
     pub(crate) format: u32,
@@ -108,28 +108,28 @@ impl Head {
         out
     }
 
-    fn decode(mut take: Reader<&[u8]>) -> Option<Head> {
-        let format = take.u32().ok()?;
+    fn decode(mut reader: Reader<&[u8]>) -> Option<Head> {
+        let format = reader.u32().ok()?;
         if format != TABLE_FORMAT {
             return Some(Head { format, ..Head::default() });
         }
-        let (store_id, start) = (take.u128().ok()?, take.u32().ok()?);
-        let (lsn, highest) = (Lsn(take.u64().ok()?), Hlc(take.u64().ok()?));
-        let (keys, key_bytes) = (take.u64().ok()?, take.u64().ok()?);
-        let (is_seeded, seed) = (take.u8().ok()? == 1, Seed(take.u64().ok()?));
-        let end = |take: &mut Reader<&[u8]>| {
+        let (store_id, start) = (reader.u128().ok()?, reader.u32().ok()?);
+        let (lsn, highest) = (Lsn(reader.u64().ok()?), Hlc(reader.u64().ok()?));
+        let (keys, key_bytes) = (reader.u64().ok()?, reader.u64().ok()?);
+        let (is_seeded, seed) = (reader.u8().ok()? == 1, Seed(reader.u64().ok()?));
+        let end = |reader: &mut Reader<&[u8]>| {
             Some((
-                take.u32().ok()?,
-                SegmentEnd { end: take.u32().ok()?, last: Lsn(take.u64().ok()?) },
+                reader.u32().ok()?,
+                SegmentEnd { end: reader.u32().ok()?, last: Lsn(reader.u64().ok()?) },
             ))
         };
-        let count = take.u32().ok()?;
-        let segments = (0..count).map(|_| end(&mut take)).collect::<Option<_>>()?;
+        let count = reader.u32().ok()?;
+        let segments = (0..count).map(|_| end(&mut reader)).collect::<Option<_>>()?;
         let mut live = BTreeMap::new();
-        while !take.0.is_empty() {
+        while !reader.0.is_empty() {
             live.insert(
-                take.u32().ok()?,
-                Live { records: take.u64().ok()?, bytes: take.u64().ok()? },
+                reader.u32().ok()?,
+                Live { records: reader.u64().ok()?, bytes: reader.u64().ok()? },
             );
         }
         let seed = is_seeded.then_some(seed);
@@ -140,7 +140,7 @@ impl Head {
     /// The head of a table; nothing if there never was a transaction.
     ///
     /// # Errors
-    /// Those of the engine, and corruption.
+    /// An engine error, or corruption.
     pub(super) fn read(engine: &dyn Engine) -> io::Result<Option<Head>> {
         let mut head = Ok(None);
         engine.range(&[], &mut |key, value| {
@@ -154,8 +154,8 @@ impl Head {
     }
 }
 
-impl Figures {
-    fn encode(&self, unit: Unit) -> (Vec<u8>, Vec<u8>) {
+impl SlotStats {
+    fn encode(&self, unit: SlotId) -> (Vec<u8>, Vec<u8>) {
         let (key, mut out) = (row::of_slot(unit), Vec::new());
         row::begin(&mut out);
         out.put_u32_le(self.keys);
@@ -166,42 +166,43 @@ impl Figures {
         (key, out)
     }
 
-    fn decode(mut take: Reader<&[u8]>) -> Option<Figures> {
-        let (keys, tombstones, purgeable) = (take.u32().ok()?, take.u32().ok()?, take.u32().ok()?);
-        Some(Figures { keys, tombstones, purgeable, sum: take.u64().ok()? })
+    fn decode(mut reader: Reader<&[u8]>) -> Option<SlotStats> {
+        let (keys, tombstones, purgeable) =
+            (reader.u32().ok()?, reader.u32().ok()?, reader.u32().ok()?);
+        Some(SlotStats { keys, tombstones, purgeable, sum: reader.u64().ok()? })
     }
 
-    /// Shows the figures of all slots.
+    /// Shows the statistics of all slots.
     ///
     /// # Errors
-    /// Those of the engine, and corruption.
+    /// An engine error, or corruption.
     pub(super) fn read_all(
         engine: &dyn Engine,
-        mut visit: impl FnMut(Unit, Figures),
+        mut visit: impl FnMut(SlotId, SlotStats),
     ) -> io::Result<()> {
         let mut whole = true;
         engine.range(SLOTS, &mut |key, value| {
             if !key.starts_with(SLOTS) {
                 return ControlFlow::Break(());
             }
-            let figures = row::open(key, value).and_then(Figures::decode);
-            match (row::slot_of(key), figures) {
-                (Some(unit), Some(figures)) => visit(unit, figures),
+            let stats = row::open(key, value).and_then(SlotStats::decode);
+            match (row::slot_of(key), stats) {
+                (Some(unit), Some(stats)) => visit(unit, stats),
                 _ => whole = false,
             }
             ControlFlow::Continue(())
         })?;
-        if whole { Ok(()) } else { Err(corrupted("what the index counts of a slot")) }
+        if whole { Ok(()) } else { Err(corrupted("a slot statistics row of the index")) }
     }
 }
 
-/// The changes that a transaction writes. Nobody changes them any more, so one thread writes them
-/// while another one reads.
+/// The changes that a transaction writes. They are immutable, so one thread can flush them while
+/// another reads.
 #[derive(Debug)]
 pub(crate) struct Frozen {
     pub(super) delta: Delta,
-    /// The slots whose figures have changed.
-    pub(super) slots: Vec<(Unit, Figures)>,
+    /// The slots whose statistics have changed.
+    pub(super) slots: Vec<(SlotId, SlotStats)>,
     pub(super) totals: Totals,
     /// The newest record among the changes.
     pub(super) lsn: Lsn,
@@ -217,14 +218,14 @@ impl Frozen {
     /// does no harm.
     ///
     /// # Errors
-    /// Those of the engine, and corruption.
+    /// An engine error, or corruption.
     pub(crate) fn write(&self, engine: &dyn Engine, head: Head) -> io::Result<()> {
         let blank = Head::read(engine)?.is_none();
         let head = Head { lsn: self.lsn, totals: self.totals.clone(), ..head };
         engine.write(&mut |batch| {
             batch.put(HEAD, &head.encode())?;
-            for (unit, figures) in &self.slots {
-                let (key, value) = figures.encode(*unit);
+            for (unit, stats) in &self.slots {
+                let (key, value) = stats.encode(*unit);
                 batch.put(&key, &value)?;
             }
             leaf::merge(engine, batch, blank, self.delta.from(row::first()))

@@ -1,9 +1,8 @@
-//! The leaves of the table: each holds the entries of a range of places, and says which range.
+//! Table leaves: each row holds the entries of a key range and that range's bounds.
 //!
-//! Libraries do not look at their own checksums when they read, and with a row per key a flipped
-//! bit in a key, or in a page above it, would make the key look absent. The ranges of leaves lie
-//! one behind the other without a gap: a key is absent if the leaf that covers its place says so,
-//! and if there is no such leaf, the table is corrupted.
+//! The libraries do not verify checksums on reads. With one row per key, a bit flip in a key or an
+//! inner page would make the key look absent. Leaf ranges are contiguous, so the covering leaf
+//! proves a key absent, and a missing leaf means corruption.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -12,10 +11,10 @@ use bytes::BufMut;
 use kvorum_core::codec::Reader;
 
 use super::delta::over;
-use super::row::{self, BEGIN, END, Place};
+use super::row::{self, BEGIN, END, RowKey};
 use crate::checkpoint::{put_entry, take_entry};
 use crate::engine::{Batch, Engine, corrupted};
-use crate::index::{Entry, Unit};
+use crate::index::{Entry, SlotId};
 
 /// A leaf that would be longer is divided, into parts of about [`GOOD`] bytes. Two of them fit into
 /// a page of 4096 bytes, and one into the cell of a `SQLite` page of 8192.
@@ -24,7 +23,7 @@ const GOOD: usize = 1300;
 /// A leaf that is shorter goes on into the next one.
 const LEAST: usize = 400;
 
-/// What a leaf holds, as it lies in the row with its end as the key.
+/// A leaf, stored in the row keyed by its upper bound.
 #[derive(Clone, Copy)]
 pub(super) struct Leaf<'a> {
     /// The row key of the place that it begins at.
@@ -35,18 +34,18 @@ pub(super) struct Leaf<'a> {
 impl<'a> Leaf<'a> {
     /// Nothing if the row does not verify as a leaf that holds the row key `at`.
     pub(super) fn covering(at: &[u8], to: &[u8], row: &'a [u8]) -> Option<Leaf<'a>> {
-        let mut take = row::open(to, row)?;
-        let from_len = usize::try_from(take.u32().ok()?).ok()?;
-        let leaf = Leaf { from: take.bytes(from_len).ok()?, entries: take.0 };
+        let mut reader = row::open(to, row)?;
+        let from_len = usize::try_from(reader.u32().ok()?).ok()?;
+        let leaf = Leaf { from: reader.bytes(from_len).ok()?, entries: reader.0 };
         (leaf.from <= at && at < to).then_some(leaf)
     }
 
     /// The entries, in order.
-    pub(super) fn entries(self) -> impl Iterator<Item = (Place<'a>, Entry)> {
-        let mut take = Reader::new(self.entries);
+    pub(super) fn entries(self) -> impl Iterator<Item = (RowKey<'a>, Entry)> {
+        let mut reader = Reader::new(self.entries);
         std::iter::from_fn(move || {
-            let unit = row::take_unit(&mut take)?;
-            let (key, entry) = take_entry(&mut take)?;
+            let unit = row::take_unit(&mut reader)?;
+            let (key, entry) = take_entry(&mut reader)?;
             Some(((unit, key), entry))
         })
     }
@@ -55,8 +54,8 @@ impl<'a> Leaf<'a> {
 /// The entry of a key; nothing if the leaf that covers its place has none.
 ///
 /// # Errors
-/// Those of the engine, and corruption.
-pub(super) fn find(engine: &dyn Engine, place: Place<'_>) -> io::Result<Option<Entry>> {
+/// An engine error, or corruption.
+pub(super) fn find(engine: &dyn Engine, place: RowKey<'_>) -> io::Result<Option<Entry>> {
     let at = row::of_place(place);
     let mut found = None;
     engine.range(&at, &mut |to, row| {
@@ -71,7 +70,7 @@ pub(super) fn find(engine: &dyn Engine, place: Place<'_>) -> io::Result<Option<E
 /// Shows all leaves from the one that covers the row key `at` on, until told to break.
 ///
 /// # Errors
-/// Those of the engine, and corruption: a gap, or an end that is not the end.
+/// An engine error, or corruption: a gap, or an end that is not the end.
 pub(super) fn each(
     engine: &dyn Engine,
     at: &[u8],
@@ -97,12 +96,12 @@ pub(super) fn each(
 /// leaves yet.
 ///
 /// # Errors
-/// Those of the engine, and corruption.
+/// An engine error, or corruption.
 pub(super) fn merge<'a>(
     engine: &dyn Engine,
     batch: &mut dyn Batch,
     blank: bool,
-    changes: impl Iterator<Item = (Place<'a>, Option<Entry>)> + Clone,
+    changes: impl Iterator<Item = (RowKey<'a>, Option<Entry>)> + Clone,
 ) -> io::Result<()> {
     let mut changes = changes.peekable();
     let mut writer = Writer { batch, value: Vec::new(), filled: 0, part: MOST };
@@ -115,7 +114,7 @@ pub(super) fn merge<'a>(
         let leaf =
             Leaf::covering(&at, &to, &row).ok_or_else(|| corrupted("a leaf of the index"))?;
         let end = row::place_of(&to);
-        let is_mine = |place: Place<'_>| end.is_none_or(|end| place < end);
+        let is_mine = |place: RowKey<'_>| end.is_none_or(|end| place < end);
         let there = || leaf.entries().map(|(place, entry)| (place, Some(entry)));
         let mut ahead = changes.clone();
         let mine = std::iter::from_fn(|| ahead.next_if(|(place, _)| is_mine(*place)));
@@ -163,7 +162,7 @@ fn begin(row: &mut Vec<u8>, from: &[u8]) {
     row.extend_from_slice(from);
 }
 
-/// Writes leaves one behind the other.
+/// Writes consecutive leaves.
 struct Writer<'a> {
     batch: &'a mut dyn Batch,
     /// The row that is being filled; empty between two.
@@ -185,7 +184,7 @@ impl Writer<'_> {
         self.part = if len <= MOST { usize::MAX } else { len / len.div_ceil(GOOD) };
     }
 
-    fn add(&mut self, (unit, key): (Unit, &[u8]), entry: &Entry) -> io::Result<()> {
+    fn add(&mut self, (unit, key): (SlotId, &[u8]), entry: &Entry) -> io::Result<()> {
         if self.filled >= self.part {
             let at = row::of_place((unit, key));
             self.end(&at)?;

@@ -1,11 +1,11 @@
-//! Removing ranges of keys, each of which has to be read.
+//! Range deletion, which must read every key in the range.
 
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
 use super::Table;
-use crate::index::{Entry, IndexKey, Unit};
+use crate::index::{Entry, IndexKey, SlotId};
 use crate::log::record::RecordRef;
 
 impl Table {
@@ -17,7 +17,7 @@ impl Table {
     ) {
         let RecordRef { keyspace, slot, key: from, value: to, .. } = *removal;
         let unit = (keyspace, slot);
-        if from >= to || self.figures(unit).keys == 0 {
+        if from >= to || self.stats(unit).keys == 0 {
             return;
         }
         let mut gone = Vec::new();
@@ -37,13 +37,13 @@ impl Table {
     /// How many keys lie in a range of a slot, `most` at most, and the first one behind those.
     pub(crate) fn count_in(
         &self,
-        unit: Unit,
+        unit: SlotId,
         from: &[u8],
         to: &[u8],
         most: usize,
     ) -> (usize, Option<Bytes>) {
         let (mut count, mut next) = (0, None);
-        if from >= to || self.figures(unit).keys == 0 {
+        if from >= to || self.stats(unit).keys == 0 {
             return (count, next);
         }
         self.scan((unit, from), |place, _| {

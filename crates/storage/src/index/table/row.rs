@@ -1,13 +1,13 @@
-//! The rows of the table: their keys, and the checksum that each of them carries.
+//! Row keys and checksums of the index table.
 //!
-//! The first byte of a key says what the row is. A checksum covers key and value, so no row can
-//! pass for another one.
+//! A key's first byte is the row type. The checksum covers key and value, so one row cannot be
+//! mistaken for another.
 
 use bytes::BufMut;
 use kvorum_core::codec::{Reader, set_u32};
 use kvorum_core::{KeyspaceId, Slot};
 
-use crate::index::Unit;
+use crate::index::SlotId;
 
 /// The key of the row that says what the table is.
 pub(super) const HEAD: &[u8] = &[0];
@@ -18,44 +18,44 @@ pub(super) const BEGIN: &[u8] = &[2];
 /// What lies behind all places: the key of the last leaf.
 pub(super) const END: &[u8] = &[3];
 
-/// A key with its slot: compares as the rows do.
-pub(super) type Place<'a> = (Unit, &'a [u8]);
+/// A slot and key, in row order.
+pub(super) type RowKey<'a> = (SlotId, &'a [u8]);
 
 /// The place before all others.
-pub(super) fn first() -> Place<'static> {
+pub(super) fn first() -> RowKey<'static> {
     ((KeyspaceId(0), Slot::default()), &[])
 }
 
-/// The row key of a slot's figures.
-pub(super) fn of_slot(unit: Unit) -> Vec<u8> {
+/// The row key of a slot's statistics.
+pub(super) fn of_slot(unit: SlotId) -> Vec<u8> {
     key(SLOTS, (unit, &[]))
 }
 
 /// The slot of such a key; nothing if it is none.
-pub(super) fn slot_of(key: &[u8]) -> Option<Unit> {
+pub(super) fn slot_of(key: &[u8]) -> Option<SlotId> {
     parse(SLOTS, key).map(|(unit, _)| unit)
 }
 
 /// The row key of a place: that of the leaf which ends there.
-pub(super) fn of_place(place: Place<'_>) -> Vec<u8> {
+pub(super) fn of_place(place: RowKey<'_>) -> Vec<u8> {
     key(BEGIN, place)
 }
 
 /// The place that a leaf ends at; nothing if it is the last one.
-pub(super) fn place_of(key: &[u8]) -> Option<Place<'_>> {
+pub(super) fn place_of(key: &[u8]) -> Option<RowKey<'_>> {
     parse(BEGIN, key)
 }
 
 /// Big-endian, because rows are ordered by their bytes.
-fn key(kind: &[u8], ((keyspace, slot), key): Place<'_>) -> Vec<u8> {
+fn key(kind: &[u8], ((keyspace, slot), key): RowKey<'_>) -> Vec<u8> {
     let (keyspace, slot) = (keyspace.0.to_be_bytes(), slot.get().to_be_bytes());
     [kind, &keyspace, &slot, key].concat()
 }
 
-fn parse<'a>(kind: &[u8], key: &'a [u8]) -> Option<Place<'a>> {
-    let mut take = Reader::new(key.strip_prefix(kind)?);
-    let (keyspace, slot) = (take.u32().ok()?.swap_bytes(), take.u16().ok()?.swap_bytes());
-    Some(((KeyspaceId(keyspace), Slot::new(slot)?), take.0))
+fn parse<'a>(kind: &[u8], key: &'a [u8]) -> Option<RowKey<'a>> {
+    let mut reader = Reader::new(key.strip_prefix(kind)?);
+    let (keyspace, slot) = (reader.u32().ok()?.swap_bytes(), reader.u16().ok()?.swap_bytes());
+    Some(((KeyspaceId(keyspace), Slot::new(slot)?), reader.0))
 }
 
 /// The beginning of a value, which leaves room for its checksum.
@@ -72,8 +72,8 @@ pub(super) fn seal(key: &[u8], value: &mut [u8]) {
 
 /// What stands behind the checksum of a value; nothing if that is wrong.
 pub(super) fn open<'a>(key: &[u8], value: &'a [u8]) -> Option<Reader<&'a [u8]>> {
-    let mut take = Reader::new(value);
-    (take.u32().ok()? == sum(key, value)).then_some(take)
+    let mut reader = Reader::new(value);
+    (reader.u32().ok()? == sum(key, value)).then_some(reader)
 }
 
 fn sum(key: &[u8], value: &[u8]) -> u32 {
@@ -82,12 +82,12 @@ fn sum(key: &[u8], value: &[u8]) -> u32 {
 }
 
 /// Puts a slot into a value.
-pub(super) fn put_unit(value: &mut Vec<u8>, (keyspace, slot): Unit) {
+pub(super) fn put_unit(value: &mut Vec<u8>, (keyspace, slot): SlotId) {
     value.put_u32_le(keyspace.0);
     value.put_u16_le(slot.get());
 }
 
 /// Takes a slot out of a value.
-pub(super) fn take_unit(take: &mut Reader<&[u8]>) -> Option<Unit> {
-    Some((KeyspaceId(take.u32().ok()?), Slot::new(take.u16().ok()?)?))
+pub(super) fn take_unit(reader: &mut Reader<&[u8]>) -> Option<SlotId> {
+    Some((KeyspaceId(reader.u32().ok()?), Slot::new(reader.u16().ok()?)?))
 }

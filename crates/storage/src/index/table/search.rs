@@ -1,5 +1,4 @@
-//! Looking for the keys whose records lie in a segment: a pass over the whole table, in pieces and
-//! on the thread for background work.
+//! Finds the keys that point into a segment, by an incremental table scan on the background thread.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -15,7 +14,7 @@ use crate::engine::Engine;
 /// How many leaves are read in one piece: about a hundred thousand keys.
 const PIECE: usize = 4096;
 
-/// A search under way.
+/// A search in flight.
 pub(crate) struct Search {
     engine: Arc<dyn Engine>,
     segment: u32,
@@ -32,7 +31,7 @@ impl Search {
     /// Reads the next piece.
     ///
     /// # Errors
-    /// Those of the engine, and corruption.
+    /// An engine error, or corruption.
     pub(crate) fn run(&mut self) -> io::Result<()> {
         let Some(from) = self.next.take() else { return Ok(()) };
         let mut left = PIECE;

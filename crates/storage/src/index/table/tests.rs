@@ -1,4 +1,4 @@
-//! The table beside a model, with changes in all three layers.
+//! Model-based tests of the on-disk index, with changes in all three layers.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -15,7 +15,7 @@ use crate::log::record::RecordRef;
 struct World {
     disk: Arc<dyn Disk>,
     table: Table,
-    model: BTreeMap<(Unit, Vec<u8>), Entry>,
+    model: BTreeMap<(SlotId, Vec<u8>), Entry>,
     random: u64,
     lsn: u64,
 }
@@ -37,7 +37,7 @@ impl World {
         (self.random >> 33) % bound
     }
 
-    fn key(&mut self, reach: u64) -> (Unit, Vec<u8>) {
+    fn key(&mut self, reach: u64) -> (SlotId, Vec<u8>) {
         let n = self.below(reach);
         let slot = Slot::new((n % 3) as u16).unwrap();
         // One key in a hundred is longer than a leaf should be.
@@ -74,7 +74,7 @@ impl World {
         let mut removed = 0;
         self.table.remove(&RecordRef::of_change(&removal), |_, _| removed += 1);
         let before = self.model.len();
-        let is_gone = |at: &(Unit, Vec<u8>)| at.0 == unit && at.1 >= from && at.1[..] < to[..];
+        let is_gone = |at: &(SlotId, Vec<u8>)| at.0 == unit && at.1 >= from && at.1[..] < to[..];
         self.model.retain(|at, _| !is_gone(at));
         assert_eq!(before - self.model.len(), removed);
     }
@@ -131,7 +131,7 @@ fn all_layers_together_are_what_was_changed() {
         world.compare();
         match round % 4 {
             0 => world.freeze(),
-            // Written and not known to be: a transaction under way.
+            // Written and not known to be: a transaction in flight.
             1 => world.write(),
             // An attempt after one whose outcome is unknown.
             2 => {
@@ -199,7 +199,7 @@ fn a_row_that_is_missing_or_changed_is_never_an_absent_key() {
         let noticed = match load(&world.disk) {
             Err(error) => error.kind() == io::ErrorKind::InvalidData,
             Ok((table, _)) => {
-                let absent = |((unit, key), _): &(&(Unit, Vec<u8>), &Entry)| {
+                let absent = |((unit, key), _): &(&(SlotId, Vec<u8>), &Entry)| {
                     table.get(*unit, key).is_none() && table.failure().is_none()
                 };
                 assert_eq!(world.model.iter().find(absent), None, "row {key:?}");

@@ -1,4 +1,4 @@
-//! Commits: together or not at all; and what they remove stays away.
+//! Commits are atomic and their removals are permanent.
 
 use bytes::Bytes;
 use kvorum_core::{
@@ -242,8 +242,8 @@ pub(super) fn removed_for_good(options: &Options) -> Checked {
         }
     };
     turn_over(&mut store, 120);
-    let born = store.segments.keys().next().copied();
-    check!(born != Some(1), "nothing was compacted");
+    let initialized = store.segments.keys().next().copied();
+    check!(initialized != Some(1), "nothing was compacted");
     // From here on nothing is copied any more; segments that are empty are still freed.
     store.options.compaction_dead_percent = 99;
     let kept_in = |store: &Store| {

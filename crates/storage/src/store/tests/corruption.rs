@@ -1,4 +1,5 @@
-//! Flipped bits, missing files and old images: an error, a repair or a verdict, never silence.
+//! Flipped bits, missing files and old images: an error, a repair or a corruption marker, never
+//! silence.
 
 use kvorum_core::{KeyspaceId, Lsn, Mono, Slot, Store as _};
 
@@ -44,8 +45,8 @@ pub(super) fn flipped_bit_of(
         world.kill()?;
     }
     let again = world.tolerate().map_err(|text| format!("{name} at {byte}, later: {text}"))?;
-    check!(at_open != Tolerated::Verdict || again == at_open, "the verdict is forgotten");
-    check!(at_open == Tolerated::Verdict || again != Tolerated::Verdict, "a late verdict");
+    check!(at_open != Tolerated::Marker || again == at_open, "the verdict is forgotten");
+    check!(at_open == Tolerated::Marker || again != Tolerated::Marker, "a late verdict");
     Ok(if at_open == Tolerated::Nothing { at_rest } else { at_open })
 }
 
@@ -65,18 +66,18 @@ fn used_byte(world: &mut World, is_wanted: fn(&str) -> bool) -> (String, u64) {
 }
 
 #[test]
-fn any_flipped_bit_is_an_error_or_a_verdict_and_never_silence() {
-    let (mut corrupt, mut verdicts) = (0, 0);
+fn any_flipped_bit_is_an_error_or_a_marker_and_never_silence() {
+    let (mut corrupt, mut markers) = (0, 0);
     for number in seeds(150) {
         let options = Options { scrub_bytes_per_second: u64::MAX, ..any(number / 2) };
         match flipped_bit(&options, number) {
             Ok(Tolerated::Corrupt) => corrupt += 1,
-            Ok(Tolerated::Verdict) => verdicts += 1,
+            Ok(Tolerated::Marker) => markers += 1,
             Ok(Tolerated::Nothing) => {}
             Err(violation) => panic!("seed {number}: {violation}"),
         }
     }
-    assert!(corrupt > 5 && verdicts > 10, "{corrupt} corrupt, {verdicts} verdicts");
+    assert!(corrupt > 5 && markers > 10, "{corrupt} corrupt, {markers} verdicts");
 }
 
 /// A store of one segment with three synced frames, the middle one corrupted.
@@ -92,8 +93,8 @@ fn corrupted_middle(options: &Options) -> SimDisk {
     disk
 }
 
-/// A store of several segments without a checkpoint, a frame of the first one corrupted: every start
-/// has to replay it.
+/// A store of several segments without a checkpoint, a frame of the first one corrupted: every
+/// start has to replay it.
 fn corrupted_beginning(options: &Options) -> SimDisk {
     let disk = SimDisk::new();
     let (mut store, _) = open(&disk, options, 1);
@@ -107,13 +108,13 @@ fn corrupted_beginning(options: &Options) -> SimDisk {
     disk
 }
 
-/// The verdict on corruption, through power cuts, until the caller has rebuilt.
-pub(super) fn verdict_stands(options: &Options) -> Checked {
-    verdict_stands_on(&corrupted_middle(options), options)?;
-    verdict_stands_on(&corrupted_beginning(options), options)
+/// The corruption marker on corruption, through power cuts, until the caller has rebuilt.
+pub(super) fn marker_stands(options: &Options) -> Checked {
+    marker_stands_on(&corrupted_middle(options), options)?;
+    marker_stands_on(&corrupted_beginning(options), options)
 }
 
-fn verdict_stands_on(disk: &SimDisk, options: &Options) -> Checked {
+fn marker_stands_on(disk: &SimDisk, options: &Options) -> Checked {
     let (mut store, first) = open(disk, options, 2);
     check!(first.corruption.is_some(), "a hole of durable frames is no tail");
     check!(header(&store, &[3]).is_some(), "what lies behind the hole is replayed");
@@ -148,9 +149,9 @@ fn verdict_stands_on(disk: &SimDisk, options: &Options) -> Checked {
 }
 
 #[test]
-fn a_verdict_stands_until_the_store_is_rebuilt() {
+fn a_marker_stands_until_the_store_is_rebuilt() {
     for options in &all() {
-        verdict_stands(options).unwrap();
+        marker_stands(options).unwrap();
     }
 }
 

@@ -17,7 +17,7 @@ const WRITING: [&str; 6] =
     ["checkpoint end", "checkpoint part", "free", "keyring", "spare", "transaction"];
 
 /// A long life with kills and power cuts at random calls, some of them inside recovery.
-pub(super) fn eventful_life(options: &Options, number: u64, steps: u64) -> Checked<World> {
+pub(super) fn eventful_run(options: &Options, number: u64, steps: u64) -> Checked<World> {
     let mut world = World::new(options.clone(), number)?;
     for _ in 0..steps {
         world.step()?;
@@ -121,7 +121,7 @@ fn every_failure(
 fn nothing_durable_is_lost_in_eventful_lives() {
     let (mut crashes, mut checkpoints) = (0, 0);
     for number in seeds(LIVES) {
-        match eventful_life(&any(number), number, 800) {
+        match eventful_run(&any(number), number, 800) {
             Ok(mut world) => {
                 crashes += world.crashes;
                 checkpoints += u64::from(world.store().stats().checkpoint.0 > 0);

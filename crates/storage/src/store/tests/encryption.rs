@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use kvorum_core::Mono;
 
-use super::crashes::eventful_life;
+use super::crashes::eventful_run;
 use super::rig::{encrypted, get, open, put, seed, seeds, small, sync};
 use super::world::{Checked, Rng, World, check};
 use super::write_once::{WriteOnce, Written};
@@ -64,15 +64,16 @@ pub(super) fn nonces_are_used_once(options: &Options, number: u64) -> Checked {
     let (disk, written) = (SimDisk::new(), Arc::<Mutex<Written>>::default());
     let mut rng = Rng(number);
     let mut image = disk.snapshot();
-    for life in 0..12 {
+    for incarnation in 0..12 {
         let watched = WriteOnce { disk: disk.clone(), written: Arc::clone(&written) };
-        let opened = Store::open(Arc::new(watched), options.clone(), seed(number << 8 | life));
+        let opened =
+            Store::open(Arc::new(watched), options.clone(), seed(number << 8 | incarnation));
         let (mut store, _) = opened.map_err(|error| error.to_string())?;
         for n in 0..rng.below(80) {
             let value = vec![n as u8; rng.below(6000) as usize];
             put(&mut store, &[rng.below(9) as u8], n, Some(&value)).map_err(|it| it.to_string())?;
             sync(&mut store);
-            if let Some(work) = store.maintain(Mono((life << 40) + (n << 20))) {
+            if let Some(work) = store.maintain(Mono((incarnation << 40) + (n << 20))) {
                 let done = work.run();
                 store.work_done(done);
             }
@@ -100,7 +101,7 @@ fn no_nonce_is_used_twice_with_a_key() {
 
 /// A store is eventful while its data keys are replaced over and over; in the end one is left.
 pub(super) fn keys_change(options: &Options, number: u64) -> Checked {
-    let mut world = eventful_life(options, number, 600)?;
+    let mut world = eventful_run(options, number, 600)?;
     world.disk.cut_power_at(u64::MAX);
     world.faulty = false;
     let before = world.store().key_status().ok_or("nothing is encrypted")?;
@@ -216,7 +217,7 @@ fn a_corrupted_copy_of_the_keyring_is_replaced_and_without_any_the_store_is_not_
     disk.flip("keyring", 60, 1);
     disk.flip("keyring", 4096 + 60, 1);
     let refused = Store::open(Arc::new(disk.clone()), encrypted(), seed(3));
-    assert!(matches!(&refused, Err(OpenError::Keyring(text)) if text.contains("damaged")));
+    assert!(matches!(&refused, Err(OpenError::Keyring(text)) if text.contains("corrupt")));
     disk.remove("keyring").unwrap();
     let refused = Store::open(Arc::new(disk), encrypted(), seed(3));
     assert!(matches!(refused, Err(OpenError::Keyring(text)) if text.contains(".log")));

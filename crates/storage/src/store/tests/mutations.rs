@@ -2,12 +2,12 @@
 
 use super::commits::removed_for_good;
 use super::corruption::{
-    bad_checkpoint_is_replaced, checkpoint_is_read_back, flipped_bit, moved_never_creates,
-    verdict_stands,
+    bad_checkpoint_is_replaced, checkpoint_is_read_back, flipped_bit, marker_stands,
+    moved_never_creates,
 };
-use super::crashes::{eventful_life, every_call};
+use super::crashes::{eventful_run, every_call};
 use super::encryption::{becomes_encrypted, keys_change, nonces_are_used_once};
-use super::promises::promises_are_kept;
+use super::reservations::promises_are_kept;
 use super::rig::{encrypted, small};
 use super::space::{deletes_go_on, fills_and_empties};
 use super::world::Checked;
@@ -21,7 +21,7 @@ fn without(rule: Mutation) -> Options {
 fn noticed(rule: Mutation) -> String {
     let options = without(rule);
     for number in 0..200 {
-        if let Err(violation) = eventful_life(&options, number, 800) {
+        if let Err(violation) = eventful_run(&options, number, 800) {
             return violation;
         }
         if let Err(violation) = flipped_bit(&options, number) {
@@ -67,19 +67,19 @@ missed! {
 
 #[test]
 fn holes_taken_for_tails_are_noticed() {
-    assert!(verdict_stands(&without(Mutation::HolesAreTails)).is_err());
+    assert!(marker_stands(&without(Mutation::HolesAreTails)).is_err());
 }
 
 #[test]
-fn a_forgotten_verdict_is_noticed() {
-    assert!(verdict_stands(&without(Mutation::ForgetVerdict)).is_err());
+fn a_forgotten_marker_is_noticed() {
+    assert!(marker_stands(&without(Mutation::ForgetMarker)).is_err());
 }
 
 #[test]
-fn a_verdict_voided_early_is_noticed() {
+fn a_marker_voided_early_is_noticed() {
     // Scrub would find the corruption too, and ask for the checkpoint that is missed here.
-    let options = Options { scrub_bytes_per_second: 0, ..without(Mutation::VoidVerdictEarly) };
-    assert!(verdict_stands(&options).is_err());
+    let options = Options { scrub_bytes_per_second: 0, ..without(Mutation::VoidMarkerEarly) };
+    assert!(marker_stands(&options).is_err());
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! A store with its disk, and short words to drive it.
+//! A test harness around a store and its disk.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Full disks and full indexes: who is refused, and how it ends.
+//! Rejection and recovery when the disk or index is full.
 
 use kvorum_core::{KeyspaceId, Lsn, Mono, Refused, Store as _};
 

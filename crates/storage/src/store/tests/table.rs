@@ -1,5 +1,4 @@
-//! What is special about a store whose index is in the table of an engine. Everything else is in
-//! the other tests, which such a store passes as well.
+//! Tests specific to the on-disk index. The other store tests run against it too.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,7 +7,7 @@ use std::sync::atomic::Ordering;
 use kvorum_core::{Change, Cursor, Lsn, Mono, Refused, ScanLimit, Slot, Store as _, Want};
 
 use super::corruption::flipped_bit_of;
-use super::crashes::{eventful_life, every_call};
+use super::crashes::{eventful_run, every_call};
 use super::redb::Redb;
 use super::rig::{KEYSPACE, get, header, materialised, open, put, seed, seeds, small, sync};
 use super::world::Tolerated;
@@ -313,7 +312,7 @@ fn an_index_that_cannot_be_read_ends_the_store_and_says_nothing_is_absent() {
     let fatal = store.check_reads().unwrap_err();
     assert_eq!(
         fatal.to_string(),
-        "cannot read the index of the log: injected; the process must end"
+        "cannot read the index of the log: injected; the process must exit"
     );
     assert!(store.seal().is_none() && store.maintain(Mono(1 << 40)).is_none());
     drop(store);
@@ -377,13 +376,13 @@ fn a_corrupted_part_of_a_segment_is_searched_for_in_the_table_and_its_keys_are_c
 
 #[test]
 fn a_store_keeps_the_engine_that_it_was_born_with() {
-    for [born, other] in [[small(), materialised()], [materialised(), small()]] {
+    for [initialized, other] in [[small(), materialised()], [materialised(), small()]] {
         let disk = Arc::new(SimDisk::new());
-        drop(Store::open(disk.clone(), born.clone(), seed(1)).unwrap());
+        drop(Store::open(disk.clone(), initialized.clone(), seed(1)).unwrap());
         let refused = Store::open(disk.clone(), other.clone(), seed(2)).map(|_| ());
         let Err(OpenError::OtherEngine { found, wanted }) = refused else { panic!("{refused:?}") };
-        assert_eq!((found, wanted), (born.engine_kind(), other.engine_kind()));
-        assert!(Store::open(disk, born, seed(3)).is_ok());
+        assert_eq!((found, wanted), (initialized.engine_kind(), other.engine_kind()));
+        assert!(Store::open(disk, initialized, seed(3)).is_ok());
     }
 }
 
@@ -399,7 +398,7 @@ fn a_table_ahead_of_the_log_and_a_segment_freed_too_early_are_noticed() {
     for rule in [Mutation::CheckpointAheadOfLog, Mutation::FreeAboveCheckpoint] {
         let options = Options { mutation: Some(rule), ..materialised() };
         let is_noticed = |number| {
-            eventful_life(&options, number, 800).is_err()
+            eventful_run(&options, number, 800).is_err()
                 || (number < 2 && every_call(&options, number, 200).is_err())
         };
         assert!((0..200).any(is_noticed), "nobody misses {rule:?}");
@@ -414,7 +413,7 @@ fn over_redb() -> Options {
 fn nothing_is_lost_whatever_happens_to_the_disk_beneath_redb() {
     let (mut cut_in, mut failed_in) = (BTreeSet::new(), BTreeSet::new());
     for number in seeds(6) {
-        match eventful_life(&over_redb(), number, 800) {
+        match eventful_run(&over_redb(), number, 800) {
             Ok(world) => {
                 cut_in.extend(world.cut_in);
                 failed_in.extend(world.failed_in);
@@ -426,14 +425,14 @@ fn nothing_is_lost_whatever_happens_to_the_disk_beneath_redb() {
 }
 
 #[test]
-fn a_flipped_bit_beneath_redb_is_an_error_or_a_verdict_and_never_silence() {
-    let mut verdicts = 0;
+fn a_flipped_bit_beneath_redb_is_an_error_or_a_marker_and_never_silence() {
+    let mut markers = 0;
     for number in seeds(40) {
         match flipped_bit_of(&over_redb(), number, |name| name == "engine.redb") {
-            Ok(tolerated) => verdicts += u64::from(tolerated == Tolerated::Verdict),
+            Ok(tolerated) => markers += u64::from(tolerated == Tolerated::Marker),
             Err(violation) => panic!("seed {number}: {violation}"),
         }
     }
     // Most of the file are pages that nothing needs any more.
-    assert!(verdicts > 2, "{verdicts} verdicts");
+    assert!(markers > 2, "{markers} verdicts");
 }

@@ -1,4 +1,4 @@
-//! A store driven at random over a disk that fails, beside a model of what it must remember.
+//! Randomized model-based tests of a store on a faulty disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -481,7 +481,7 @@ impl World {
     }
 
     /// What the history says the store holds.
-    fn expected(&self) -> BTreeMap<Place, Record> {
+    fn expected(&self) -> BTreeMap<RowKey, Record> {
         let mut expected = BTreeMap::new();
         for (_, change) in &self.history {
             match change {
@@ -530,12 +530,12 @@ impl World {
     }
 
     /// The sums and counts are those of what the store should hold.
-    fn compare_digests(&mut self, expected: &BTreeMap<Place, Record>) -> Checked {
+    fn compare_digests(&mut self, expected: &BTreeMap<RowKey, Record>) -> Checked {
         let store = self.store.as_ref().ok_or("no store")?;
         for keyspace in SPACES {
             let mut purgeable = Vec::new();
             for slot in (0..5).filter_map(Slot::new) {
-                let here = |(place, _): &(&Place, &Record)| (place.0, place.1) == (keyspace, slot);
+                let here = |(place, _): &(&RowKey, &Record)| (place.0, place.1) == (keyspace, slot);
                 let records: Vec<&Record> =
                     expected.iter().filter(here).map(|(_, record)| record).collect();
                 let items = || records.iter().map(|record| (&*record.key, record.header()));
@@ -570,15 +570,15 @@ impl World {
         Ok(())
     }
 
-    /// After a flipped bit: a verdict, or every key is right or known to be corrupt.
+    /// After a flipped bit: a corruption marker, or every key is right or known to be corrupt.
     pub(super) fn tolerate(&mut self) -> Checked<Tolerated> {
         if self.recovery.is_some_and(|recovery| recovery.corruption.is_some()) {
-            return Ok(Tolerated::Verdict);
+            return Ok(Tolerated::Marker);
         }
         let expected = self.expected();
         let found = self.everything();
         if self.store().check_reads().is_err() {
-            // The next start makes the table anew.
+            // The next start makes the table again.
             self.kill()?;
             return self.tolerate();
         }
@@ -612,14 +612,14 @@ const SPACES: [KeyspaceId; 3] = [KeyspaceId::LOCAL, KEYSPACE, KeyspaceId::RAFT];
 const SEED: digest::Seed = digest::Seed(42);
 
 /// Where a record belongs.
-type Place = (KeyspaceId, Slot, Bytes);
+type RowKey = (KeyspaceId, Slot, Bytes);
 
 fn entry_key(group: u64, index: u64) -> Bytes {
     [&[group as u8][..], &index.to_be_bytes()].concat().into()
 }
 
 impl Store {
-    /// What is counted as things change is what counting anew comes to.
+    /// What is counted as things change is what counting again comes to.
     fn accounts(&self) -> Checked {
         let mut fresh = MemoryIndex::default();
         let mut segments = BTreeMap::new();
@@ -656,5 +656,5 @@ impl Store {
 pub(super) enum Tolerated {
     Nothing,
     Corrupt,
-    Verdict,
+    Marker,
 }

@@ -1,5 +1,5 @@
-//! A disk that watches that no block of a segment is written twice in one life of it, and that no
-//! nonce is used twice with a key.
+//! A disk that watches that no block of a segment is written twice in one incarnation of it, and
+//! that no nonce is used twice with a key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -22,7 +22,7 @@ pub(super) struct Written {
 /// which are the nonces.
 type Nonces = BTreeSet<(Vec<u8>, u64)>;
 
-/// The blocks of one file that its present life has written.
+/// The blocks of one file that its present incarnation has written.
 #[derive(Debug, Default)]
 struct Blocks {
     written: BTreeSet<u64>,
@@ -52,7 +52,8 @@ impl Written {
 }
 
 impl Blocks {
-    /// Notes which blocks are written. The first thing that a life of a file writes is its header.
+    /// Notes which blocks are written. The first thing that an incarnation of a file writes is its
+    /// header.
     fn note(&mut self, bytes: &[u8], offset: u64, nonces: &mut Nonces) {
         let encrypted = |header: &[u8]| match &header[..8] {
             b"kvorumlg" => header[64..72] != [0; 8],
@@ -174,7 +175,7 @@ impl DiskFile for Watched {
 }
 
 #[test]
-fn a_block_written_twice_is_noticed_unless_a_new_life_of_the_file_began() {
+fn a_block_written_twice_is_noticed_unless_a_new_incarnation_of_the_file_began() {
     let written: Arc<Mutex<Written>> = Arc::default();
     let disk = WriteOnce { disk: SimDisk::new(), written: Arc::clone(&written) };
     let file = disk.create("free-0000000001", 16 << 10).unwrap();

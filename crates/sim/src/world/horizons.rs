@@ -1,0 +1,135 @@
+//! Checks that GC horizons are monotonic and that no record appears at or below them.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use kvorum_core::{
+    Cursor, Hlc, KeyspaceId, Lsn, Mono, PartitionId, Record, ScanLimit, Slot, Store as _, Version,
+    Want,
+};
+
+use super::World;
+use crate::checkers::Property;
+
+/// How often the nodes are looked at, in microseconds.
+const EVERY: u64 = 500_000;
+const EVERYTHING: ScanLimit = ScanLimit { items: usize::MAX, bytes: usize::MAX };
+
+/// The last observation of each replica of an eventual partition.
+#[derive(Debug, Default)]
+pub(super) struct Horizons {
+    next: Mono,
+    seen: BTreeMap<(usize, PartitionId), Seen>,
+}
+
+/// An observation of one replica.
+#[derive(Debug)]
+struct Seen {
+    /// The incarnation of the log it was seen in.
+    log_id: u128,
+    horizon: Hlc,
+    /// What it held at or below its GC horizon, but for what may be removed.
+    settled: BTreeMap<SlotKey, Version>,
+    /// What it held there before, until what took its place is durable: a crash brings it back.
+    fading: Vec<PendingPurge>,
+}
+
+/// A key and its slot.
+type SlotKey = (Slot, Bytes);
+
+/// A version that is gone once the log is durable up to a record.
+#[derive(Clone, Debug)]
+struct PendingPurge {
+    until: Lsn,
+    place: SlotKey,
+    version: Version,
+}
+
+impl World {
+    /// Looks at the GC horizons of all nodes, if it is time.
+    pub(super) fn watch_horizons(&mut self) {
+        if self.now < self.horizons.next {
+            return;
+        }
+        self.horizons.next = Mono(self.now.0 + EVERY);
+        let partitions: Vec<PartitionId> = self.layout.partitions(KeyspaceId::DEFAULT).collect();
+        for host in 0..self.hosts.len() {
+            for partition in &partitions {
+                if let Err(details) = self.watch_horizon(host, *partition) {
+                    self.violated(Property::HorizonsHold, details);
+                }
+            }
+        }
+    }
+
+    fn watch_horizon(&mut self, host: usize, partition: PartitionId) -> Result<(), String> {
+        let Some(slots) = self.layout.slots(partition) else { return Ok(()) };
+        let Some(node) = self.hosts.get_mut(host).and_then(|host| host.node.as_mut()) else {
+            return Ok(());
+        };
+        // What is rebuilt gets what is settled from the others.
+        let whole = node.is_whole();
+        let horizon = node.shard.as_ref().and_then(|shard| shard.horizon(partition));
+        let Some(horizon) = horizon.filter(|_| whole) else {
+            self.horizons.seen.remove(&(host, partition));
+            return Ok(());
+        };
+        let (from, keyspace) = (Cursor::start_of(*slots.start()), KeyspaceId::DEFAULT);
+        let page = node.store.page(keyspace, &from, *slots.end(), b"", EVERYTHING, Want::Header);
+        // What may be removed is gone for good when that is durable; until then a crash brings it
+        // back.
+        let settled = page.items.into_iter().filter(|(_, stored)| {
+            let header = stored.header;
+            header.version.hlc <= horizon && !header.may_be_purged(horizon)
+        });
+        let place = |record: Record| (record.slot, record.key);
+        let settled =
+            settled.map(|(record, stored)| (place(record), stored.header.version)).collect();
+        let mut now = Seen { log_id: node.log_id(), horizon, settled, fading: Vec::new() };
+        let before = self.horizons.seen.get(&(host, partition));
+        let before = before.filter(|before| before.log_id == now.log_id);
+        let result = before.map_or(Ok(()), |before| {
+            now.remember(before, node.store.newest(), node.store.durable());
+            now.follows(before)
+        });
+        self.horizons.seen.insert((host, partition), now);
+        result.map_err(|why| format!("{partition:?} of host {host}: {why}"))
+    }
+}
+
+impl Seen {
+    /// Takes over from an earlier look what may come back.
+    fn remember(&mut self, before: &Seen, newest: Lsn, durable: Lsn) {
+        let old = before.fading.iter().filter(|fading| fading.until > durable).cloned();
+        let gone = before
+            .settled
+            .iter()
+            .filter(|(place, version)| self.settled.get(place) != Some(version));
+        let gone = gone.map(|(place, version)| PendingPurge {
+            until: newest,
+            place: place.clone(),
+            version: *version,
+        });
+        self.fading = old.chain(gone).collect();
+    }
+
+    /// # Errors
+    /// What must not have happened since.
+    fn follows(&self, before: &Seen) -> Result<(), String> {
+        if self.horizon < before.horizon {
+            return Err(format!(
+                "the GC horizon went back from {:?} to {:?}",
+                before.horizon, self.horizon
+            ));
+        }
+        let below = self.settled.iter().filter(|(_, version)| version.hlc <= before.horizon);
+        for (place, version) in below {
+            let came_back =
+                |fading: &PendingPurge| fading.place == *place && fading.version == *version;
+            if before.settled.get(place) != Some(version) && !before.fading.iter().any(came_back) {
+                return Err(format!("{version} of {place:?} appears below {:?}", before.horizon));
+            }
+        }
+        Ok(())
+    }
+}
