@@ -14,7 +14,7 @@ const SKIPPED_FOLDERS: [&str; 5] = ["target", "dist", "kvorum-data", "node_modul
 /// Folders beginning with a dot that belong to the project all the same.
 const DOT_FOLDERS: [&str; 3] = [".ci", ".cargo", ".github"];
 
-/// A text file, or a symbolic link.
+/// A file, or a symbolic link.
 #[derive(Clone, Debug)]
 pub struct File {
     /// Its path relative to the root, with `/` between the parts.
@@ -89,7 +89,7 @@ impl Tree {
     /// Reads the repository at `root`.
     ///
     /// # Errors
-    /// If a folder cannot be read or a manifest is not TOML. Files that are not UTF-8 are left out.
+    /// If a folder cannot be read or a manifest is not TOML. Files that are not UTF-8 have no text.
     pub fn read(root: &Path) -> Result<Tree> {
         let mut texts = Vec::new();
         read_folder(root, "", &mut texts)?;
@@ -118,7 +118,7 @@ impl Tree {
         Ok(tree)
     }
 
-    /// All text files, by path.
+    /// All files, by path.
     pub fn files(&self) -> impl Iterator<Item = &File> {
         self.files.values()
     }
@@ -170,9 +170,9 @@ fn read_folder(root: &Path, folder: &str, texts: &mut Vec<(String, String)>) -> 
         } else if kind.is_file()
             // In a worktree of its own this is a file that names a folder of the machine.
             && name != ".git"
-            && let Ok(text) = fs::read_to_string(entry.path())
         {
-            texts.push((child, text));
+            // A binary file has no text to check, but documents may link to it.
+            texts.push((child, fs::read_to_string(entry.path()).unwrap_or_default()));
         }
     }
     Ok(())
