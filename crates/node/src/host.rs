@@ -59,7 +59,9 @@ impl Host {
     }
 
     /// Returns the drained output buffer for reuse.
-    pub(crate) fn recycle(&mut self, drained: Vec<Out>) {
+    pub(crate) fn recycle(&mut self, mut drained: Vec<Out>) {
+        // Handling an output may have stepped the shard again.
+        drained.append(&mut self.outputs);
         self.outputs = drained;
     }
 
