@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use kvorum_core::Outcome;
-use kvorum_node::network_of;
+use kvorum_core::network_of;
 
 use crate::rate_limit::RateLimit;
 

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use kvorum_node::network_of;
+use kvorum_core::network_of;
 use sha2::{Digest, Sha256};
 
 /// What a failed login costs an address.

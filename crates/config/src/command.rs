@@ -1,11 +1,11 @@
 //! Reconstructs a node's command line, optionally with changed settings.
 
-use crate::{Given, settings};
+use crate::{Inputs, settings};
 
-impl Given {
+impl Inputs {
     /// The arguments of `kvorum server` that say the same as flags, environment and file together, but
     /// for these settings, which have other values. What is secret must come from the environment again
-    /// ([`Given::secrets`]).
+    /// ([`Inputs::secrets`]).
     #[must_use]
     pub fn command_line(&self, program: &str, instead: &[(&'static str, String)]) -> String {
         let mut line = vec![quoted(program), "server".to_owned()];
@@ -44,7 +44,7 @@ mod tests {
     #[test]
     fn what_was_given_anywhere_is_given_again_but_for_what_changes() {
         let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
-        let given = Given {
+        let given = Inputs {
             flags: vec![pair("resp_port", "7001"), pair("insecure", "true")],
             environment: vec![
                 pair("KVORUM_DATA_DIR", "/srv/my data"),

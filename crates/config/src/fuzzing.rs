@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::load::settings_in;
-use crate::{Config, Given, settings as all};
+use crate::{Config, Inputs, settings as all};
 
 /// Settings that read the file they name, which may be any device.
 const READING: [&str; 2] = ["cluster_secret_file", "jwt_secret_file"];
@@ -20,7 +20,7 @@ pub fn settings(input: &[u8]) {
         Err(error) => return assert!(!error.to_string().is_empty()),
     };
     flags.retain(|(name, _)| !READING.contains(&name.as_str()));
-    let config = match Config::load(&Given { flags, ..Given::default() }) {
+    let config = match Config::load(&Inputs { flags, ..Inputs::default() }) {
         Ok(config) => config,
         Err(error) => return assert!(!error.to_string().is_empty()),
     };

@@ -35,7 +35,7 @@ use kvorum_node::{
 pub use command::quoted;
 pub use document::{example, file_with, markdown};
 pub use error::ConfigError;
-pub use load::{Given, Source};
+pub use load::{Inputs, Source};
 pub use parse::duration;
 pub use setting::Setting;
 pub use users::{TokenSecret, Users};

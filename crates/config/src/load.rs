@@ -44,7 +44,7 @@ impl fmt::Display for Source {
 
 /// The unparsed inputs of a [`Config`].
 #[derive(Clone, Debug, Default)]
-pub struct Given {
+pub struct Inputs {
     /// Values of flags by the names of their settings.
     pub flags: Vec<(String, String)>,
     /// The environment.
@@ -53,13 +53,13 @@ pub struct Given {
     pub file: Option<PathBuf>,
 }
 
-impl Given {
+impl Inputs {
     /// Flags and file of a command line, together with the environment of this process.
     #[must_use]
-    pub fn from_process(flags: Vec<(String, String)>, file: Option<PathBuf>) -> Given {
+    pub fn from_process(flags: Vec<(String, String)>, file: Option<PathBuf>) -> Inputs {
         let text = |os: std::ffi::OsString| os.to_string_lossy().into_owned();
         let environment = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
-        Given { flags, environment: environment.collect(), file }
+        Inputs { flags, environment: environment.collect(), file }
     }
 
     /// The file of settings, whoever named it.
@@ -138,7 +138,7 @@ impl Config {
     ///
     /// # Errors
     /// [`ConfigError`] in one sentence.
-    pub fn load(given: &Given) -> Result<Config, ConfigError> {
+    pub fn load(given: &Inputs) -> Result<Config, ConfigError> {
         for (name, _) in &given.flags {
             if !settings().iter().any(|setting| setting.name == name) {
                 let source_of_it = Source::Flag(name.replace('_', "-"));

@@ -9,14 +9,14 @@ fn pairs(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
 }
 
 fn environment(variables: &[(&str, &str)]) -> Result<Config, ConfigError> {
-    Config::load(&Given { environment: pairs(variables), ..Given::default() })
+    Config::load(&Inputs { environment: pairs(variables), ..Inputs::default() })
 }
 
-fn file(text: &str) -> (tempfile::NamedTempFile, Given) {
+fn file(text: &str) -> (tempfile::NamedTempFile, Inputs) {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     file.write_all(text.as_bytes()).unwrap();
     let path = file.path().to_owned();
-    (file, Given { file: Some(path), ..Given::default() })
+    (file, Inputs { file: Some(path), ..Inputs::default() })
 }
 
 fn shown(config: &Config, name: &str) -> String {
@@ -262,7 +262,7 @@ fn files_with_mistakes_are_named_with_the_line_or_the_setting() {
         let error = Config::load(&given).unwrap_err().to_string();
         assert!(error.contains(message), "{error}");
     }
-    let given = Given { file: Some("/nowhere/k.toml".into()), ..Given::default() };
+    let given = Inputs { file: Some("/nowhere/k.toml".into()), ..Inputs::default() };
     let error = Config::load(&given).unwrap_err().to_string();
     assert!(error.contains("/nowhere/k.toml cannot be read"), "{error}");
 }
@@ -341,7 +341,7 @@ fn values_are_read_as_people_write_them() {
         ("peers", &["http://a:1, b:2,", "a:1 b:2"], "a:1,b:2"),
     ] {
         for text in spellings {
-            let given = Given { flags: pairs(&[(name, text)]), ..Given::default() };
+            let given = Inputs { flags: pairs(&[(name, text)]), ..Inputs::default() };
             assert_eq!(shown(&Config::load(&given).unwrap(), name), value, "{text}");
         }
     }

@@ -8,6 +8,7 @@
 //! **Invariant:** a type of this crate is meaningful on every node: no pointer, no process-local
 //! handle, no iteration order that differs between two runs.
 
+mod address;
 mod chunk;
 mod clock;
 pub mod codec;
@@ -31,6 +32,7 @@ mod time;
 mod txn;
 mod version;
 
+pub use address::network_of;
 pub use chunk::{Chunk, ChunkCounts};
 pub use clock::HybridClock;
 pub use consistency::Consistency;

@@ -5,7 +5,7 @@ use std::fs;
 use std::process;
 
 use kvorum_node::Refusal;
-use kvorum_server::config::{Given, quoted};
+use kvorum_server::config::{Inputs, quoted};
 
 /// A problem, and below it what to do about it and the command that does it.
 #[must_use]
@@ -16,7 +16,7 @@ pub fn advised(sentence: &str, advice: &str, command: &str) -> String {
 
 /// Why a node refused to start with these settings, and the command with which it does.
 #[must_use]
-pub fn refusal(refusal: &Refusal, given: &Given) -> String {
+pub fn refusal(refusal: &Refusal, given: &Inputs) -> String {
     let Some(remedy) = &refusal.remedy else { return refusal.reason.clone() };
     // What somebody else starts, as another user perhaps, must not be started by hand.
     if process::id() == 1 || systemd_unit().is_some() {
@@ -32,7 +32,7 @@ pub fn refusal(refusal: &Refusal, given: &Given) -> String {
 /// The command that starts this node again, typed anywhere on its machine. Empty in a container, which
 /// only those can start who are outside.
 #[must_use]
-pub fn start_again(given: &Given) -> String {
+pub fn start_again(given: &Inputs) -> String {
     if process::id() == 1 {
         return String::new();
     }

@@ -64,7 +64,7 @@ fn trusting(files: &Files) -> anyhow::Result<ClientTls> {
 
 #[cfg(test)]
 mod tests {
-    use kvorum_server::config::Given;
+    use kvorum_server::config::Inputs;
 
     use super::*;
 
@@ -76,7 +76,7 @@ mod tests {
             set("insecure", "true"),
             set("advertise_host", "db1"),
         ];
-        http_of(&Config::load(&Given { flags, ..Given::default() }).unwrap()).unwrap().address
+        http_of(&Config::load(&Inputs { flags, ..Inputs::default() }).unwrap()).unwrap().address
     }
 
     #[test]

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::Args;
-use kvorum_server::config::{Config, Given, file_with};
+use kvorum_server::config::{Config, Inputs, file_with};
 
 use crate::exit::{Exit, WrongUsage};
 use crate::{output, server};
@@ -87,7 +87,7 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
     std::fs::write(&file, file_with(&answers.settings(&options.secrets)?))
         .with_context(|| format!("cannot write {}", file.display()))?;
     // A mistake shows now, and not when the node is started.
-    Config::load(&Given { file: Some(file.clone()), ..Given::default() })?;
+    Config::load(&Inputs { file: Some(file.clone()), ..Inputs::default() })?;
     output::line(&format!("{}: the settings of node {}", file.display(), answers.node))?;
     if options.run {
         return server::run(server::Options::of_file(file));

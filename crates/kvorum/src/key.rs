@@ -67,7 +67,7 @@ pub fn new() -> anyhow::Result<String> {
 
 #[cfg(test)]
 mod tests {
-    use kvorum_server::config::{Config, Given};
+    use kvorum_server::config::{Config, Inputs};
 
     use super::*;
 
@@ -76,7 +76,7 @@ mod tests {
         let (one, other) = (new().unwrap(), new().unwrap());
         assert_ne!(one, other);
         let environment = vec![("KVORUM_MASTER_KEY".to_owned(), one)];
-        let given = Given { environment, ..Given::default() };
+        let given = Inputs { environment, ..Inputs::default() };
         assert!(Config::load(&given).unwrap().node_options().master_key.is_some());
     }
 }

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Arg, ArgMatches, Args, Command, Error, FromArgMatches, value_parser};
-use kvorum_server::config::{Given, Setting, settings};
+use kvorum_server::config::{Inputs, Setting, settings};
 
 const FILE: &str = "config";
 const HEADING: &str = "Settings";
@@ -32,8 +32,8 @@ impl SettingFlags {
 
     /// The flags together with the environment of this process.
     #[must_use]
-    pub fn given(self) -> Given {
-        Given::from_process(self.flags, self.file)
+    pub fn given(self) -> Inputs {
+        Inputs::from_process(self.flags, self.file)
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use clap::Args;
 use kvorum_client::{Client, Error, NodeInfo, NodeStatus, PartitionHealth, Waiting};
-use kvorum_server::diagnosis::{self, Patient, Problem};
+use kvorum_server::diagnosis::{self, NodeObservation, Problem};
 use serde_json::json;
 
 use crate::advice::advised;
@@ -112,7 +112,7 @@ pub fn problems(rows: &[Row]) -> Vec<Problem> {
         let health = partitions.clone().unwrap_or_default();
         let pulse = node.pulse.unwrap_or_default();
         let idle = status.as_ref().filter(|status| !status.serving);
-        Patient {
+        NodeObservation {
             id: node.id,
             grpc: node.grpc.clone(),
             start_command: node.start_command.clone(),

@@ -230,9 +230,12 @@ impl Controller {
             return;
         };
         let LocalNode { me, process, gateway, .. } = *self.links.node();
-        let first_name = self.bootstrap.borrow().first_name();
-        let mut options =
-            kvorum_shard::Options { seed: process, first_name, ..kvorum_shard::Options::new(me) };
+        let first_request_id = self.bootstrap.borrow().first_request_id();
+        let mut options = kvorum_shard::Options {
+            seed: process,
+            first_request_id,
+            ..kvorum_shard::Options::new(me)
+        };
         let Convergence { hinted_handoff, anti_entropy_interval, gc_lag, gc_interval } =
             self.convergence;
         let leaderless = &mut options.leaderless;

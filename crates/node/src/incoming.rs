@@ -10,12 +10,13 @@
 use std::collections::HashMap;
 use std::future::poll_fn;
 use std::io;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use kvorum_core::network_of;
 use kvorum_tls::{ListenerKind, ServerConnection};
 use metrics::{Counter, Gauge};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -82,18 +83,6 @@ pub struct Permit {
 struct Addresses {
     limit: usize,
     open: Mutex<HashMap<IpAddr, usize>>,
-}
-
-/// The key under which a client is counted: its IPv4 address, or its IPv6 /64, within which a
-/// client has any number of addresses.
-#[must_use]
-pub fn network_of(client: IpAddr) -> IpAddr {
-    match client.to_canonical() {
-        IpAddr::V6(address) => {
-            Ipv6Addr::from_bits(address.to_bits() & !u128::from(u64::MAX)).into()
-        }
-        address => address,
-    }
 }
 
 impl Addresses {

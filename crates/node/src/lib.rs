@@ -56,7 +56,7 @@ pub use kvorum_cluster::membership::{HealthReport, Load, MemberState, Secret};
 pub use kvorum_replication::leaderless::quarantine::{Cause, Entry as Quarantined};
 
 pub use guard::{Guard, Proof, Remote};
-pub use incoming::{Connection, Incoming, Permit, network_of};
+pub use incoming::{Connection, Incoming, Permit};
 pub use keys::{KeyChange, MasterKeySource};
 pub use kvorum_storage::{EngineKind, KeyId, KeyStatus, MasterKey};
 pub use kvorum_tls::{Files, ListenerKind, NodeTls};
@@ -66,5 +66,5 @@ pub use protocol::{CallId, Flow, NodeView, OffloadedTask, Port, Protocol, Sessio
 pub use quarantine::QuarantinePage;
 pub use repair::{KeyspaceRepair, Pair, PeerRepair, Repair, RepairEvent, RepairStep};
 pub use start_error::{Refusal, Remedy, StartError};
-pub use status::{KeyCount, Led, NodeStatus, Serving, Status, Waiting};
+pub use status::{KeyCount, Led, NodeStatus, PendingHints, Serving, Status};
 pub use traces::{Operation, Span, SpanContext, Spans, Tracer, Work};

@@ -51,7 +51,7 @@ pub struct KeyspaceRepair {
     pub placement: u16,
     /// The GC horizon, in milliseconds since 1970: older tombstones may be purged. The lowest among
     /// the local partitions that have any; `None` if none has, or before it has advanced.
-    pub floor_ms: Option<u64>,
+    pub gc_horizon_ms: Option<u64>,
     /// A sum over all records of the keyspace on this node: two nodes that hold the same partitions
     /// tell the same if they hold the same records.
     pub digest: u64,

@@ -55,12 +55,12 @@ pub struct NodeStatus {
     /// those that it holds itself.
     pub leads: Vec<Led>,
     /// The hints pending for it on this node.
-    pub waiting: Waiting,
+    pub waiting: PendingHints,
 }
 
 /// The hints pending for a node that has missed writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Waiting {
+pub struct PendingHints {
     /// Keys of eventual keyspaces that are remembered for it, and will be sent to it.
     pub keys: usize,
     /// Bytes of memory that these take.

@@ -259,7 +259,7 @@ impl EventMetrics {
             Event::Restamp => self.restamps.increment(1),
             Event::Superseded => self.superseded.increment(1),
             Event::ReadRepair => self.read_repairs.increment(1),
-            Event::Hurried => self.hedged.increment(1),
+            Event::HedgedRead => self.hedged.increment(1),
             Event::UnderReplicated => self.under_replicated.increment(1),
             Event::Hinted => self.hinted.increment(1),
             Event::HintReplayed => self.hints_replayed.increment(1),
@@ -273,11 +273,11 @@ impl EventMetrics {
             Event::Expired => self.expired.increment(1),
             Event::Refused => self.refused.increment(1),
             Event::Elected => self.elected.increment(1),
-            Event::HandedOver => self.transfers.increment(1),
+            Event::LeadershipTransferred => self.transfers.increment(1),
             Event::Proposed => self.proposed.increment(1),
             Event::ReadRound => self.read_rounds.increment(1),
-            Event::CopySent => self.snapshots_sent.increment(1),
-            Event::CopyTaken => self.snapshots_received.increment(1),
+            Event::SnapshotSent => self.snapshots_sent.increment(1),
+            Event::SnapshotReceived => self.snapshots_received.increment(1),
         }
     }
 }

@@ -245,7 +245,7 @@ pub enum Event {
     /// A read found replicas that disagree and pushed the newest record to the stale ones.
     ReadRepair,
     /// A read asked one replica more because another was slow.
-    Hurried,
+    HedgedRead,
     /// A write was not sent to a replica because it is down or has no room.
     UnderReplicated,
     /// A member that may lack a write will be sent what is stored under its key.
@@ -274,15 +274,15 @@ pub enum Event {
     /// This node has become the leader of a group.
     Elected,
     /// A leader has begun to hand over to another replica.
-    HandedOver,
+    LeadershipTransferred,
     /// A leader has appended an entry.
     Proposed,
     /// A leader has begun a round that confirms its lead for the reads of a turn.
     ReadRound,
     /// A leader has sent a copy of a partition, and it was taken to the last piece.
-    CopySent,
+    SnapshotSent,
     /// A replica has taken a copy of its partition.
-    CopyTaken,
+    SnapshotReceived,
 }
 
 /// The effects of handling inputs, in order. Groups append; drivers drain.

@@ -3,7 +3,7 @@
 
 /// The observed state of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Patient {
+pub struct NodeObservation {
     /// Its id.
     pub id: u32,
     /// Its gRPC address; empty while nobody knows it.
@@ -54,13 +54,13 @@ const MOST_CLOCK_MS: u32 = 250;
 
 /// One sentence per problem, by node.
 #[must_use]
-pub fn problems(nodes: &[Patient]) -> Vec<Problem> {
+pub fn problems(nodes: &[NodeObservation]) -> Vec<Problem> {
     nodes.iter().filter_map(|node| problem(node, nodes)).collect()
 }
 
 /// The worst of what is wrong with a node.
-fn problem(node: &Patient, all: &[Patient]) -> Option<Problem> {
-    let Patient { id, grpc, state, .. } = node;
+fn problem(node: &NodeObservation, all: &[NodeObservation]) -> Option<Problem> {
+    let NodeObservation { id, grpc, state, .. } = node;
     let look = || format!("kvorum status --endpoint {grpc}");
     let found =
         |sentence: String, advice, command| Some(Problem { node: *id, sentence, advice, command });
@@ -116,7 +116,7 @@ fn problem(node: &Patient, all: &[Patient]) -> Option<Problem> {
 }
 
 /// What keeps a node that is there from doing its part.
-fn sickness(node: &Patient) -> Option<Problem> {
+fn sickness(node: &NodeObservation) -> Option<Problem> {
     let id = node.id;
     let found = |sentence, advice, command: &str| {
         Some(Problem { node: id, sentence, advice, command: command.to_owned() })
@@ -150,7 +150,11 @@ fn sickness(node: &Patient) -> Option<Problem> {
 
 /// The command that starts a node again with twice the limit that it had, or the setting alone where
 /// somebody else starts it. Of a flag that is there twice the last one counts.
-fn with_twice(Patient { start_command, .. }: &Patient, setting: &str, limit: u64) -> String {
+fn with_twice(
+    NodeObservation { start_command, .. }: &NodeObservation,
+    setting: &str,
+    limit: u64,
+) -> String {
     let mebibytes = limit.saturating_mul(2) >> 20;
     match start_command.split(' ').any(|word| word == "server") {
         true => format!("{start_command} --{} {mebibytes}MiB", setting.replace('_', "-")),
@@ -159,7 +163,7 @@ fn with_twice(Patient { start_command, .. }: &Patient, setting: &str, limit: u64
 }
 
 /// The command that starts a node for the first time.
-fn start(id: u32, all: &[Patient]) -> String {
+fn start(id: u32, all: &[NodeObservation]) -> String {
     let known = all.iter().filter(|node| !node.grpc.is_empty());
     let peers: Vec<String> = known.map(|node| format!("{}={}", node.id, node.grpc)).collect();
     format!("kvorum server --node-num {id} --peers {}", peers.join(","))
@@ -169,8 +173,8 @@ fn start(id: u32, all: &[Patient]) -> String {
 mod tests {
     use super::*;
 
-    fn well(id: u32) -> Patient {
-        Patient {
+    fn well(id: u32) -> NodeObservation {
+        NodeObservation {
             id,
             grpc: format!("10.0.0.{id}:50051"),
             start_command: format!("cd /srv && kvorum server --node-num {id}"),
@@ -178,11 +182,11 @@ mod tests {
             connected: true,
             answers: true,
             clock_ahead_ms: Some(-3),
-            ..Patient::default()
+            ..NodeObservation::default()
         }
     }
 
-    fn sentence(node: Patient) -> String {
+    fn sentence(node: NodeObservation) -> String {
         let found = problems(&[well(1), node]);
         assert_eq!(found.len(), 1, "{found:?}");
         assert!(found[0].command.is_empty() || found[0].command.contains(' '));
@@ -192,13 +196,13 @@ mod tests {
     #[test]
     fn a_node_has_one_problem_the_worst() {
         assert_eq!(problems(&[well(1), well(2)]), []);
-        let full = Patient { disk_full: true, clock_ahead_ms: Some(900), ..well(2) };
+        let full = NodeObservation { disk_full: true, clock_ahead_ms: Some(900), ..well(2) };
         assert_eq!(sentence(full.clone()), "the disk of node 2 is full: it takes no writes");
-        let gone = Patient { answers: false, state: "down".to_owned(), ..full };
+        let gone = NodeObservation { answers: false, state: "down".to_owned(), ..full };
         assert_eq!(sentence(gone.clone()), "node 2 does not answer at 10.0.0.2:50051 (down)");
         let command = problems(&[well(1), gone]).remove(0).command;
         assert_eq!(command, "cd /srv && kvorum server --node-num 2");
-        let unmet = Patient { id: 2, ..Patient::default() };
+        let unmet = NodeObservation { id: 2, ..NodeObservation::default() };
         let command = problems(&[well(1), unmet]).remove(0).command;
         assert_eq!(command, "kvorum server --node-num 2 --peers 1=10.0.0.1:50051");
     }
@@ -206,20 +210,23 @@ mod tests {
     #[test]
     fn peers_of_another_release_call_for_an_upgrade() {
         let why = "the other node speaks version 1 of the protocol, this one version 3";
-        let found = problems(&[Patient { idle: Some(why.to_owned()), ..well(2) }]);
+        let found = problems(&[NodeObservation { idle: Some(why.to_owned()), ..well(2) }]);
         assert!(found[0].advice.starts_with("stop all nodes and upgrade"), "{found:?}");
     }
 
     #[test]
     fn waiting_is_advised_only_for_a_rebuild_that_can_finish() {
-        let rebuilding = || Patient { rebuilding: 7, ..well(2) };
+        let rebuilding = || NodeObservation { rebuilding: 7, ..well(2) };
         assert!(problems(&[rebuilding()])[0].advice.starts_with("wait"));
         for (node, cause) in [
-            (Patient { unrecoverable: true, stalled: true, ..rebuilding() }, "replicas survive"),
-            (Patient { stalled: true, ..rebuilding() }, "reaches too few"),
-            (Patient { connected: false, ..rebuilding() }, "not connected"),
-            (Patient { disk_full: true, ..rebuilding() }, "the disk"),
-            (Patient { index_limit_bytes: Some(1), ..rebuilding() }, "the index"),
+            (
+                NodeObservation { unrecoverable: true, stalled: true, ..rebuilding() },
+                "replicas survive",
+            ),
+            (NodeObservation { stalled: true, ..rebuilding() }, "reaches too few"),
+            (NodeObservation { connected: false, ..rebuilding() }, "not connected"),
+            (NodeObservation { disk_full: true, ..rebuilding() }, "the disk"),
+            (NodeObservation { index_limit_bytes: Some(1), ..rebuilding() }, "the index"),
         ] {
             let found = problems(&[node]).remove(0);
             assert!(found.sentence.contains(cause) && !found.advice.contains("wait"), "{found:?}");
@@ -229,9 +236,9 @@ mod tests {
     #[test]
     fn a_limit_that_is_reached_is_doubled() {
         let command = |node| problems(&[node]).remove(0).command;
-        let full = Patient { disk_full: true, ..well(2) };
+        let full = NodeObservation { disk_full: true, ..well(2) };
         assert_eq!(command(full.clone()), "df -h");
-        let limited = Patient { disk_limit_bytes: 1 << 30, ..full };
+        let limited = NodeObservation { disk_limit_bytes: 1 << 30, ..full };
         let start = "cd /srv && kvorum server --node-num 2";
         assert_eq!(command(limited.clone()), format!("{start} --max-disk 2048MiB"));
         for (start, advised) in [
@@ -239,10 +246,10 @@ mod tests {
             ("", "max_disk = 2048MiB"),
             ("kvorum server", "kvorum server --max-disk 2048MiB"),
         ] {
-            let node = Patient { start_command: start.to_owned(), ..limited.clone() };
+            let node = NodeObservation { start_command: start.to_owned(), ..limited.clone() };
             assert_eq!(command(node), advised);
         }
-        let crowded = Patient { index_limit_bytes: Some(64 << 20), ..well(2) };
+        let crowded = NodeObservation { index_limit_bytes: Some(64 << 20), ..well(2) };
         assert_eq!(command(crowded), format!("{start} --index-limit 128MiB"));
     }
 
@@ -250,32 +257,35 @@ mod tests {
     fn what_keeps_a_node_from_its_part_is_told() {
         for (node, expected) in [
             (
-                Patient { answers: false, grpc: String::new(), ..well(2) },
+                NodeObservation { answers: false, grpc: String::new(), ..well(2) },
                 "node 2 has never connected to the node that was asked",
             ),
             (
-                Patient { idle: Some("waiting for node 3".to_owned()), ..well(2) },
+                NodeObservation { idle: Some("waiting for node 3".to_owned()), ..well(2) },
                 "node 2 does not serve: waiting for node 3",
             ),
-            (Patient { rebuilding: 7, ..well(2) }, "node 2 is still rebuilding 7 partitions"),
             (
-                Patient { connected: false, ..well(2) },
+                NodeObservation { rebuilding: 7, ..well(2) },
+                "node 2 is still rebuilding 7 partitions",
+            ),
+            (
+                NodeObservation { connected: false, ..well(2) },
                 "node 2 answers, but is not connected to the node that was asked",
             ),
             (
-                Patient { state: "suspect".to_owned(), ..well(2) },
+                NodeObservation { state: "suspect".to_owned(), ..well(2) },
                 "node 2 answers, but is suspect in the eyes of the node that was asked",
             ),
             (
-                Patient { clock_ahead_ms: Some(900), ..well(2) },
+                NodeObservation { clock_ahead_ms: Some(900), ..well(2) },
                 "the clock of node 2 is 900 ms behind the others",
             ),
             (
-                Patient { index_limit_bytes: Some(1 << 30), ..well(2) },
+                NodeObservation { index_limit_bytes: Some(1 << 30), ..well(2) },
                 "the index of node 2 is full: it takes no new keys",
             ),
             (
-                Patient { disk_slow: true, ..well(2) },
+                NodeObservation { disk_slow: true, ..well(2) },
                 "the disk of node 2 is too slow for a leader: others lead",
             ),
         ] {

@@ -39,7 +39,7 @@ pub struct Options {
     pub anti_entropy_interval: Duration,
     /// The writes of strong keyspaces are numbered from here on. Zero but for a gateway, which has
     /// borrowed its names ([`Shard::lend_request_ids`](crate::Shard::lend_names)).
-    pub first_name: u64,
+    pub first_request_id: u64,
     /// A deliberate fault of the groups, to prove that tests notice it; nothing in a server.
     pub mutation: Option<leaderless::Mutation>,
     /// A deliberate fault of the shard itself; nothing in a server.
@@ -69,7 +69,7 @@ impl Options {
             overload_interval: Duration::from_secs(1),
             seed: 0,
             anti_entropy_interval: Duration::from_secs(30),
-            first_name: 0,
+            first_request_id: 0,
             mutation: None,
             shard_mutation: None,
             background: BackgroundLimits::SERVER,

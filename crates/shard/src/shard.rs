@@ -73,7 +73,8 @@ impl Shard {
         let mut groups = Groups::new(factory);
         groups.adopt(&options, &layout);
         let links = Links::new(&options, layout.version());
-        let Options { max_wait, overload_interval, seed, background, first_name, .. } = options;
+        let Options { max_wait, overload_interval, seed, background, first_request_id, .. } =
+            options;
         let rounds = Rounds::new(options.me, options.anti_entropy_interval, seed);
         Shard {
             options,
@@ -89,7 +90,7 @@ impl Shard {
             pace: Pace::new(background),
             shedding: Shedding::new(max_wait, overload_interval, seed),
             local: VecDeque::new(),
-            leaders: Leaders::naming_from(first_name),
+            leaders: Leaders::naming_from(first_request_id),
             rounds,
             outbox: Outbox::default(),
             decoded: Vec::new(),

@@ -32,7 +32,7 @@ const ALLOWED: &[Row] = &[
             "kvorum-tls",
         ],
     ),
-    ("kvorum-auth", &["kvorum-core", "kvorum-node", "kvorum-tls"]),
+    ("kvorum-auth", &["kvorum-core", "kvorum-tls"]),
     ("kvorum-config", &["kvorum-core", "kvorum-node", "kvorum-auth", "kvorum-tls"]),
     ("kvorum-resp", &["kvorum-core", "kvorum-node", "kvorum-auth"]),
     (

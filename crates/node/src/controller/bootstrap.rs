@@ -504,7 +504,7 @@ impl Bootstrap {
     }
 
     /// Where a gateway begins to number its writes; every other node begins at zero.
-    pub(crate) fn first_name(&self) -> u64 {
+    pub(crate) fn first_request_id(&self) -> u64 {
         let Stage::Gateway(gateway) = &self.stage else { return 0 };
         gateway.admitted().map_or(0, |(_, request_ids)| request_ids.first)
     }

@@ -203,8 +203,8 @@ pub(super) fn show_repair(repair: &Repair, now: Now) {
     for keyspace in &repair.keyspaces {
         let name = || keyspace.name.clone();
         gauge!("kvorum_tombstones", "keyspace" => name()).set(keyspace.tombstones as f64);
-        if let Some(floor_ms) = keyspace.floor_ms {
-            let age = now.wall_ms.saturating_sub(floor_ms) as f64 / 1000.0;
+        if let Some(gc_horizon_ms) = keyspace.gc_horizon_ms {
+            let age = now.wall_ms.saturating_sub(gc_horizon_ms) as f64 / 1000.0;
             gauge!("kvorum_gc_horizon_age_seconds", "keyspace" => name()).set(age);
             gauge!("kvorum_floor_age_seconds", "keyspace" => name()).set(age);
         }

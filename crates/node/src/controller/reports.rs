@@ -6,7 +6,7 @@ use kvorum_core::{KeyspaceId, Mono, PartitionId, Slot};
 use kvorum_replication::Report;
 use metrics::{Counter, counter, describe_counter};
 
-use crate::status::{Status, Waiting};
+use crate::status::{PendingHints, Status};
 use crate::telemetry::AliasedCounter;
 
 /// The interval between warnings about a recurring problem.
@@ -285,7 +285,7 @@ impl Reports {
 /// Logs the hints pending for each node.
 fn log_hints(status: &Status) {
     for node in &status.nodes {
-        let Waiting { keys, dirty_slots, .. } = node.waiting;
+        let PendingHints { keys, dirty_slots, .. } = node.waiting;
         if keys + dirty_slots > 0 {
             tracing::debug!(
                 "[REPLICATE] {keys} hints and {dirty_slots} dirty slots are pending for node {}",

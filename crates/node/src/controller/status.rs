@@ -27,7 +27,7 @@ use crate::handle::Shared;
 use crate::host::Host;
 use crate::peer::{Links, LocalNode};
 use crate::repair::KeyspaceRepair;
-use crate::status::{KeyCount, Led, NodeStatus, Serving, Status, Waiting};
+use crate::status::{KeyCount, Led, NodeStatus, PendingHints, Serving, Status};
 use crate::telemetry::node_up;
 
 /// The interval between load measurements.
@@ -259,7 +259,7 @@ impl StatusPublisher {
             KeyspaceRepair {
                 name: keyspace.name.clone(),
                 placement: keyspace.placement,
-                floor_ms: floor.map(|floor| floor.wall_ms()),
+                gc_horizon_ms: floor.map(|floor| floor.wall_ms()),
                 digest: host.store().sum(keyspace.id, Slot::default(), last),
                 tombstones: host.store().tombstones(keyspace.id, Slot::default(), last),
                 held_up_by: away.copied().collect::<BTreeSet<NodeId>>().into_iter().collect(),
@@ -310,7 +310,7 @@ impl StatusPublisher {
                 heartbeat: gateway.view.heartbeat,
                 last_seen_s: gateway.view.seen_ms / 1000,
                 leads: Vec::new(),
-                waiting: Waiting::default(),
+                waiting: PendingHints::default(),
             })
             .collect();
         if self.links.node().gateway {
@@ -331,7 +331,7 @@ impl StatusPublisher {
             heartbeat: self.ticks,
             last_seen_s: now.wall_ms / 1000,
             leads,
-            waiting: Waiting::default(),
+            waiting: PendingHints::default(),
         }
     }
 }
@@ -372,9 +372,9 @@ fn leads(host: &Host, shard: &Stats, node: NodeId) -> Vec<Led> {
 }
 
 /// The hints pending for a node.
-fn waiting(shard: &Stats, node: NodeId) -> Waiting {
+fn waiting(shard: &Stats, node: NodeId) -> PendingHints {
     let hints = shard.hints.iter().find(|hints| hints.node == node);
-    hints.map_or_else(Waiting::default, |hints| Waiting {
+    hints.map_or_else(PendingHints::default, |hints| PendingHints {
         keys: hints.keys,
         bytes: hints.bytes,
         dirty_slots: hints.dirty_slots,

@@ -50,7 +50,7 @@ pub(crate) async fn listen(incoming: Incoming, links: Rc<Links>) {
             tracing::error!(%error, "the peer listener ended");
         }
     });
-    let waiting = Rc::new(RefCell::new(Waiting::default()));
+    let waiting = Rc::new(RefCell::new(PendingHints::default()));
     while let Some(half) = opened.recv().await {
         let (links, waiting) = (Rc::clone(&links), Rc::clone(&waiting));
         tokio::task::spawn_local(async move {
@@ -89,7 +89,7 @@ impl Peer for Service {
 async fn welcome(
     mut half: Stream,
     links: &Rc<Links>,
-    waiting: &RefCell<Waiting>,
+    waiting: &RefCell<PendingHints>,
 ) -> Result<(), String> {
     let first = tokio::time::timeout(HANDSHAKE_TIMEOUT, half.incoming.message()).await;
     let first = first.map_err(|_| "no handshake came".to_owned())?;
@@ -121,11 +121,11 @@ async fn welcome(
 
 /// Streams that have completed their handshake and wait for the other one of their pair.
 #[derive(Default)]
-struct Waiting {
+struct PendingHints {
     halves: BTreeMap<(NodeId, u64), (Class, Stream, Mono)>,
 }
 
-impl Waiting {
+impl PendingHints {
     fn join(&mut self, heard: Handshake, half: Stream, now: Mono) -> Option<Streams> {
         self.halves.retain(|_, (_, _, since)| now.since(*since) < PAIR_TIMEOUT);
         let key = (heard.from, heard.connection);

@@ -135,7 +135,7 @@ impl Read {
         }
         let another = self.answers.free().any(|node| at.can_ask(node));
         if another && at.ctx.pace.retry_budget.hedge() {
-            at.ctx.out.count(Event::Hurried);
+            at.ctx.out.count(Event::HedgedRead);
             self.ask_next(at, self.question.want);
         }
     }

@@ -7,7 +7,7 @@ use kvorum_core::{Error, Identity, NodeId, Op, Outcome, Reply, Want};
 use kvorum_node::{MemberState, NodeStatus, PartitionHealth, Serving};
 
 use super::{Call, Data};
-use crate::diagnosis::{self, Patient, Problem};
+use crate::diagnosis::{self, NodeObservation, Problem};
 
 /// How long a replica may take to tell what it holds.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -45,7 +45,7 @@ impl Data {
                 _ if own || node.pulse.is_none_or(|pulse| pulse.serving) => None,
                 _ => Some("it is waiting for its peers or shutting down".to_owned()),
             };
-            Patient {
+            NodeObservation {
                 id: node.id.get(),
                 grpc: node.advertised.grpc(),
                 start_command: match may_know {

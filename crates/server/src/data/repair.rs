@@ -151,10 +151,10 @@ impl Data {
 }
 
 fn keyspace_status(keyspace: &KeyspaceRepair, wall_ms: u64) -> KeyspaceStatus {
-    let age = |floor_ms: u64| Duration::from_millis(wall_ms.saturating_sub(floor_ms));
+    let age = |gc_horizon_ms: u64| Duration::from_millis(wall_ms.saturating_sub(gc_horizon_ms));
     KeyspaceStatus {
         name: keyspace.name.clone(),
-        floor_age: keyspace.floor_ms.map(age),
+        floor_age: keyspace.gc_horizon_ms.map(age),
         digest: keyspace.digest,
         tombstones: keyspace.tombstones,
         held_up_by: keyspace.held_up_by.clone(),

@@ -6,7 +6,7 @@ mod repair;
 
 use kvorum_auth::Privilege;
 use kvorum_core::{Keyspace, Layout, Mono, NodeId, PartitionId};
-use kvorum_node::{HealthReport, Led, NodeStatus, PartitionHealth, Serving, Status, Waiting};
+use kvorum_node::{HealthReport, Led, NodeStatus, PartitionHealth, PendingHints, Serving, Status};
 use kvorum_proto::convert;
 use kvorum_proto::kvorum::v1;
 use kvorum_proto::kvorum::v1::admin_server::Admin;
@@ -240,8 +240,8 @@ fn pulse(pulse: &HealthReport) -> v1::Pulse {
 
 /// What waits for a node, if anything does.
 fn waiting(node: &NodeStatus) -> Option<v1::Waiting> {
-    let Waiting { keys, bytes, dirty_slots } = node.waiting;
-    (node.waiting != Waiting::default()).then_some(v1::Waiting {
+    let PendingHints { keys, bytes, dirty_slots } = node.waiting;
+    (node.waiting != PendingHints::default()).then_some(v1::Waiting {
         node_id: node.id.get(),
         keys: keys as u64,
         bytes: bytes as u64,

@@ -3,7 +3,7 @@
 mod jwks;
 mod traces;
 
-use kvorum_config::Given;
+use kvorum_config::Inputs;
 use kvorum_core::Version;
 use kvorum_proto::kvorum::peer::v1::Announcement;
 use kvorum_proto::kvorum::peer::v1::introduction_client::IntroductionClient;
@@ -38,7 +38,7 @@ fn config_with(data_dir: &std::path::Path, more: &[(&str, &str)]) -> Config {
     let more = more.iter().map(|(name, text)| (*name, (*text).to_owned()));
     let flags = flags.into_iter().chain(more);
     let flags = flags.map(|(name, text)| (name.to_owned(), text)).collect();
-    Config::load(&Given { flags, ..Given::default() }).unwrap()
+    Config::load(&Inputs { flags, ..Inputs::default() }).unwrap()
 }
 
 /// Starts a server; another process may take a port before the server does, so a few times.

@@ -112,7 +112,7 @@ impl World {
         let layout = Arc::clone(self.node(id(1)).shard.layout());
         let names = self.node(lender).shard.lend_request_ids().unwrap();
         let gateway = id(members + 1);
-        let options = Options { first_name: names.first, ..Options::new(gateway) };
+        let options = Options { first_request_id: names.first, ..Options::new(gateway) };
         let clock = HybridClock::new(names.session, Hlc::default());
         let shard = Shard::new(options, layout, clock);
         self.nodes.push(Node { shard, store: MemoryStore::default() });

@@ -1,6 +1,6 @@
 //! The settings that follow from answers, as a server reads them.
 
-use kvorum_server::config::{Config, Given, file_with};
+use kvorum_server::config::{Config, Inputs, file_with};
 
 use super::*;
 
@@ -20,7 +20,7 @@ fn loaded(answers: &Answers) -> Config {
         assert!(answers.are_secrets_in(&secrets));
     }
     std::fs::write(&file, file_with(&answers.settings(&secrets).unwrap())).unwrap();
-    Config::load(&Given { file: Some(file), ..Given::default() }).unwrap()
+    Config::load(&Inputs { file: Some(file), ..Inputs::default() }).unwrap()
 }
 
 #[test]

@@ -99,7 +99,7 @@ fn random_histories_meet_everything_that_can_happen() {
         "counts Restamp",
         "counts Superseded",
         "counts ReadRepair",
-        "counts Hurried",
+        "counts HedgedRead",
         "counts UnderReplicated",
         "counts Corrupt",
         "too late",

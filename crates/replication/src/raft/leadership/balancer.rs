@@ -150,7 +150,7 @@ fn step_aside(
 
 fn try_transfer(consensus: &mut Consensus, to: NodeId, ctx: &mut Context<'_>) {
     if transfer_leadership(consensus, to) {
-        ctx.out.count(Event::HandedOver);
+        ctx.out.count(Event::LeadershipTransferred);
     }
 }
 

@@ -390,7 +390,7 @@ impl Running {
             Consensus::new(self.membership.id(), log, &options.limits, self.random.fork())?;
         self.applier = Applier::new(dedup);
         self.writer.next_incarnation();
-        ctx.out.count(Event::CopyTaken);
+        ctx.out.count(Event::SnapshotReceived);
         self.reads.lease_mut().received(ctx.now.mono);
         for (ticket, executed) in self.proposals.take_all() {
             ctx.out.reply(ticket, Err(Error::CoordinatorLost { executed }));

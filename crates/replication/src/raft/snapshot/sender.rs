@@ -131,7 +131,7 @@ impl SnapshotSender {
             ChunkStatus::Complete => {
                 self.installed = Some((from, stream.meta.position.index));
                 self.finish(consensus, writer, true);
-                ctx.out.count(Event::CopySent);
+                ctx.out.count(Event::SnapshotSent);
             }
             // The receiver will ask for a new snapshot, which skips the ranges it has.
             ChunkStatus::Unknown => self.finish(consensus, writer, false),

@@ -52,7 +52,7 @@ fn a_leader_that_leaves_hands_over_under_load_and_every_write_is_answered() {
         assert!(done >= 50, "seed {seed}: {done}");
         world.run(Duration::from_secs(20));
         assert_ne!(world.leader(node(1)), Some(node(1)), "seed {seed}: it is not handed back");
-        assert_eq!(world.counted(Event::HandedOver), 1, "seed {seed}");
+        assert_eq!(world.counted(Event::LeadershipTransferred), 1, "seed {seed}");
     }
 }
 
@@ -63,7 +63,7 @@ fn members_that_all_leave_do_not_hand_over_to_each_other() {
     let tickets = load(&mut world, node(1), 500);
     world.run(Duration::from_millis(50));
     assert!(tickets.iter().all(|ticket| world.answers_to(*ticket)[0].is_ok()));
-    assert_eq!(world.counted(Event::HandedOver), 0);
+    assert_eq!(world.counted(Event::LeadershipTransferred), 0);
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn a_member_that_is_reluctant_leads_again_only_when_it_is_willing() {
     world.unwilling.insert(node(1), LeaderPreference::Reluctant);
     world.run(Duration::from_secs(30));
     assert_eq!(world.leader(node(1)), Some(node(2)));
-    assert_eq!(world.counted(Event::HandedOver), 1);
+    assert_eq!(world.counted(Event::LeadershipTransferred), 1);
     world.unwilling.clear();
     world.run(Duration::from_secs(6));
     assert_eq!(world.leader(node(3)), Some(node(1)));
@@ -101,7 +101,7 @@ fn a_hand_over_to_a_member_that_is_lost_holds_writes_up_only_until_that_is_known
     world.cut.insert((node(1), node(2)));
     world.becomes(node(1), LeaderPreference::Leaving);
     world.run(Duration::from_millis(110));
-    assert_eq!(world.counted(Event::HandedOver), 1);
+    assert_eq!(world.counted(Event::LeadershipTransferred), 1);
     let refused = world.ask(node(1), put("k"), Duration::from_secs(2));
     world.run(Duration::from_millis(20));
     assert!(matches!(world.answers_to(refused)[0], Err(Error::NotLeader { .. })));

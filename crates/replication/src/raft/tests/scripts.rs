@@ -244,7 +244,7 @@ fn a_replica_that_does_not_vote_yet_does_not_lead_and_soon_votes() {
         world.run(Duration::from_secs(2));
         let leader = world.some_leader().unwrap();
         world.wipe(node(1));
-        while world.counted(Event::CopyTaken) == 0 {
+        while world.counted(Event::SnapshotReceived) == 0 {
             world.run(Duration::from_millis(1));
         }
         assert!(world.rebuilding.contains(&node(1)), "seed {seed}: it votes already");

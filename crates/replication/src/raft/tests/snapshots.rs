@@ -129,7 +129,7 @@ fn a_snapshot_goes_on_when_the_connection_is_back() {
     world.cut.clear();
     world.run(Duration::from_secs(5));
     assert!(all_hold(&mut world, 200));
-    assert_eq!(world.counted(Event::CopySent), 1);
+    assert_eq!(world.counted(Event::SnapshotSent), 1);
     assert!(world.records < 240, "{} records were sent for 200", world.records);
 }
 
@@ -176,7 +176,7 @@ fn a_replica_that_lags_gets_only_what_has_changed() {
     world.run(Duration::from_secs(3));
     assert_eq!(stored(&mut world, b"k5"), vec![Some(b"new".to_vec()); 3]);
     assert_eq!(stored(&mut world, b"k6"), vec![None; 3]);
-    assert_eq!(world.counted(Event::CopySent), 2);
+    assert_eq!(world.counted(Event::SnapshotSent), 2);
     assert!(world.records < 40, "{} records were sent for two", world.records);
 }
 
@@ -231,7 +231,7 @@ fn change_meanwhile(world: &mut World) {
     }
     while !world.has_preimages(node(1)) {
         world.run(Duration::from_millis(1));
-        assert_eq!(world.counted(Event::CopySent), 0, "nothing was set aside in the store");
+        assert_eq!(world.counted(Event::SnapshotSent), 0, "nothing was set aside in the store");
     }
 }
 
@@ -244,7 +244,7 @@ fn preimages_spill_to_the_store() {
     leave_behind(&mut world, 300);
     change_meanwhile(&mut world);
     world.run(Duration::from_secs(5));
-    assert_eq!(world.counted(Event::CopySent), 1);
+    assert_eq!(world.counted(Event::SnapshotSent), 1);
     assert!(!world.has_preimages(node(1)));
     assert_eq!(world.largest_chunk, 10);
     for n in 0..300 {

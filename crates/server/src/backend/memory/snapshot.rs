@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kvorum_core::{KeyspaceId, Mono, NodeId, PartitionId};
 use kvorum_node::{
     Activity, Advertised, EngineKind, HealthReport, HotKey, KeyspaceRepair, Led, Load, MemberState,
-    NodeStatus, Pair, PeerRepair, Repair, Serving, SlowRequest, Status, Waiting,
+    NodeStatus, Pair, PeerRepair, PendingHints, Repair, Serving, SlowRequest, Status,
 };
 
 use super::WALL_MS;
@@ -31,7 +31,7 @@ pub(super) fn status(ids: &[NodeId]) -> Status {
         heartbeat: 10 + u64::from(id.get()),
         last_seen_s: WALL_MS / 1000,
         leads: vec![Led { keyspace: "strong".to_owned(), partitions: 21 }],
-        waiting: Waiting::default(),
+        waiting: PendingHints::default(),
     };
     Status {
         id: ids[0],
@@ -93,7 +93,7 @@ fn repair(node: NodeId) -> Repair {
     let keyspace = KeyspaceRepair {
         name: "eventual".to_owned(),
         placement: 0,
-        floor_ms: Some(WALL_MS - 3_600_000),
+        gc_horizon_ms: Some(WALL_MS - 3_600_000),
         digest: 0xab,
         tombstones: 8,
         held_up_by: vec![node],

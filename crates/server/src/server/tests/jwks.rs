@@ -8,7 +8,7 @@ use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use kvorum_auth::testing::{fetch_error, first_keys};
-use kvorum_config::{Config, Given};
+use kvorum_config::{Config, Inputs};
 use kvorum_tls::{CertificateAuthority, Files, ListenerKind, NodeTls, Role, TlsAcceptor};
 use tokio::task::JoinHandle;
 
@@ -33,7 +33,7 @@ async fn keys_come_by_tls_from_a_server_that_is_trusted_and_from_no_other() {
     let config = |ca: &Path| {
         let ca = ca.to_str().unwrap().to_owned();
         let flags = vec![("jwt_keys".to_owned(), uri.clone()), ("https_ca".to_owned(), ca)];
-        Config::load(&Given { flags, ..Given::default() }).unwrap()
+        Config::load(&Inputs { flags, ..Inputs::default() }).unwrap()
     };
     let authenticator = config(&files.ca).authenticator().unwrap();
     assert!(first_keys(authenticator).await.contains("new"));
