@@ -1,4 +1,4 @@
-//! How client addresses are grouped for connection and rate limits.
+//! Grouping of client addresses for connection and rate limits.
 
 use core::net::{IpAddr, Ipv6Addr};
 

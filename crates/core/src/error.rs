@@ -86,7 +86,7 @@ pub enum Error {
         executed: Executed,
     },
     /// Too many copies of the record fail their checksum; repair is in flight.
-    #[error("the stored copies of this record are damaged; {}", outcome_text(*executed))]
+    #[error("the stored replicas of this record are corrupt; {}", outcome_text(*executed))]
     Corrupt {
         /// Whether anything may have been executed.
         executed: Executed,

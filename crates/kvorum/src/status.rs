@@ -333,7 +333,7 @@ mod tests {
         rows[2].node.state = "suspect".to_owned();
         let expected = [
             "node 2 does not answer at 127.0.0.1:50051 (down)",
-            "node 4 answers, but is suspect in the eyes of the node that was asked",
+            "node 4 answers, but is suspect according to the node that was asked",
             "node 3 does not serve: waiting for node 2",
         ];
         let found = problems(&rows);

@@ -364,7 +364,7 @@ impl Controller {
         let me = self.links.node().me;
         let held: Vec<PartitionId> = shard.layout().partitions_on(me).collect();
         tracing::warn!(
-            "[REPLICATE] {} partitions are copied from other nodes: {reason}",
+            "[REPLICATE] {} partitions are being rebuilt from other nodes: {reason}",
             held.len()
         );
         self.bootstrap.borrow_mut().rebuild(&held);
@@ -421,7 +421,7 @@ impl Controller {
         }
         let done = self.bootstrap.borrow_mut().rebuilt(partition, host.store_mut());
         if done {
-            tracing::info!("[REPLICATE] all partitions have been copied from other nodes");
+            tracing::info!("[REPLICATE] all partitions have been rebuilt from other nodes");
             self.advance_bootstrap(host, self.clock.now());
             self.publish_status(host);
         }

@@ -33,7 +33,7 @@ pub mod txn;
 
 pub use decode::decode;
 pub use encode::encode;
-pub use kvorum_core::codec::{self as primitive, DecodeError as WireError};
+pub use kvorum_core::codec::DecodeError as WireError;
 
 /// The first byte of each message.
 mod kind {

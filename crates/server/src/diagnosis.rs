@@ -74,7 +74,7 @@ fn problem(node: &NodeObservation, all: &[NodeObservation]) -> Option<Problem> {
         let state = if told { format!(" ({state})") } else { String::new() };
         let sentence = format!("node {id} does not answer at {grpc}{state}");
         let advice =
-            "start it again on its machine, or see why nobody reaches it (in kvorum dev: heal)";
+            "start it again on its machine, or check why it is unreachable (in kvorum dev: heal)";
         return found(sentence, advice, node.start_command.clone());
     }
     if let Some(why) = &node.idle {
@@ -100,7 +100,7 @@ fn problem(node: &NodeObservation, all: &[NodeObservation]) -> Option<Problem> {
     }
     if state == "suspect" || state == "down" {
         let sentence =
-            format!("node {id} answers, but is {state} in the eyes of the node that was asked");
+            format!("node {id} answers, but is {state} according to the node that was asked");
         return found(sentence, "let UDP through to its gossip port", look());
     }
     let full = node.disk_full || node.index_limit_bytes.is_some();
@@ -124,7 +124,7 @@ fn sickness(node: &NodeObservation) -> Option<Problem> {
     if node.disk_full {
         let sentence = format!("the disk of node {id} is full: it takes no writes");
         if node.disk_limit_bytes == 0 {
-            return found(sentence, "make room on it, or delete keys", "df -h");
+            return found(sentence, "free disk space, or delete keys", "df -h");
         }
         let advice = "delete keys, or stop it and start it with a higher limit";
         return found(sentence, advice, &with_twice(node, "max_disk", node.disk_limit_bytes));
@@ -274,7 +274,7 @@ mod tests {
             ),
             (
                 NodeObservation { state: "suspect".to_owned(), ..well(2) },
-                "node 2 answers, but is suspect in the eyes of the node that was asked",
+                "node 2 answers, but is suspect according to the node that was asked",
             ),
             (
                 NodeObservation { clock_ahead_ms: Some(900), ..well(2) },

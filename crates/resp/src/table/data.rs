@@ -354,7 +354,7 @@ pub(super) const DATA: &[Command] = &[
         ("generic", &["readonly"]),
         Keys::None,
         Run::Subcommands(subcommands::OF_OBJECT),
-        "Tells how a value is kept.",
+        "Inspects the encoding of a value.",
     ),
     row(
         ("keys", 2),

@@ -33,7 +33,7 @@ pub(super) const OF_OBJECT: &[Command] = &[
         "Returns how redis-server would keep the value.",
     ),
     about_a_key(("object|refcount", 3), debug::refcount, "Returns 1: values are not shared."),
-    about_a_key(("object|freq", 3), debug::freq, "Refuses: nobody counts accesses."),
+    about_a_key(("object|freq", 3), debug::freq, "Fails: accesses are not counted."),
 ];
 
 /// Those of DEBUG.
@@ -85,7 +85,7 @@ pub(super) const OF_COMMAND: &[Command] = &[
 pub(super) const OF_CONFIG: &[Command] = &[
     sub(("config|get", -3), ADMIN, admin::config_get, "Shows settings."),
     sub(("config|set", -4), ADMIN, admin::config_set, "Refuses to change settings."),
-    sub(("config|resetstat", 2), ADMIN, admin::config_resetstat, "Begins to count from zero."),
+    sub(("config|resetstat", 2), ADMIN, admin::config_resetstat, "Resets the statistics."),
     sub(("config|rewrite", 2), ADMIN, admin::config_rewrite, "Refuses: there is no such file."),
 ];
 

@@ -24,7 +24,7 @@ fn middle_of(file: &Path) -> u64 {
 /// Node 2 has found that something is missing, says so, and has got it back.
 fn assert_rebuilt(cluster: &mut Cluster, ledger: &Ledger, rebuilds: usize) {
     cluster.start_all();
-    let told = cluster.node(2).log().matches("are copied from other nodes").count();
+    let told = cluster.node(2).log().matches("are being rebuilt from other nodes").count();
     assert_eq!(told, rebuilds, "the damage was not noticed");
     let ports = cluster.resp_ports();
     ledger.verify(&ports);

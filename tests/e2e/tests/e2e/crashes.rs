@@ -104,7 +104,7 @@ pub fn a_disk_is_wiped(mode: &str) -> (Cluster, Ledger) {
     cluster.await_whole();
     load.await_progress(100);
     let ledger = load.stop();
-    assert!(cluster.node(3).log().contains("copied from other nodes"));
+    assert!(cluster.node(3).log().contains("rebuilt from other nodes"));
     cluster.node_mut(1).kill();
     ledger.verify(&cluster.resp_ports()[1..]);
     (cluster, ledger)

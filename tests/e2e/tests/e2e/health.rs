@@ -149,7 +149,7 @@ fn assert_serves_every_key(node: &Node) {
 }
 
 fn rebuilds(node: &Node) -> usize {
-    node.log().matches("are copied from other nodes").count()
+    node.log().matches("are being rebuilt from other nodes").count()
 }
 
 fn databases(node: &Node) -> [Resp; 2] {

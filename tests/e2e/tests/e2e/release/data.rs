@@ -54,7 +54,10 @@ fn assert_whole(cluster: &Cluster, manifest: &Value) {
     // Replication would hide a node that dropped its own data.
     for node in cluster.nodes() {
         let log = node.log();
-        assert!(!log.contains("damage") && !log.contains("are copied from other nodes"), "{log}");
+        assert!(
+            !log.contains("corrupt") && !log.contains("are being rebuilt from other nodes"),
+            "{log}"
+        );
         assert!(!log.contains("corrupt"), "{log}");
     }
 }
