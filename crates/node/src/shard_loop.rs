@@ -347,38 +347,39 @@ impl ShardLoop {
 
     /// Executes the shard's outputs.
     fn execute_outputs(&mut self) -> Result<(), Fatal> {
-        let Some(mut outs) = self.host.take_outputs()? else { return Ok(()) };
-        let now = self.clock.now();
-        for out in outs.drain(..) {
-            match out {
-                Out::Reply { ticket, outcome } => {
-                    if let Some((caller, asked)) = self.callers.leave(ticket) {
-                        self.host.recorder().answered(&asked, &outcome, now);
-                        self.answer(caller, outcome);
+        while let Some(mut outs) = self.host.take_outputs()? {
+            let now = self.clock.now();
+            for out in outs.drain(..) {
+                match out {
+                    Out::Reply { ticket, outcome } => {
+                        if let Some((caller, asked)) = self.callers.leave(ticket) {
+                            self.host.recorder().answered(&asked, &outcome, now);
+                            self.answer(caller, outcome);
+                        }
                     }
+                    Out::Send { to, class, frame } => {
+                        self.sent = true;
+                        let messages = kvorum_shard::messages(&frame);
+                        self.metrics.frame_messages.record(f64::from(messages));
+                        self.metrics.frame_bytes.record(frame.len() as f64);
+                        self.links.send(to, class, frame);
+                    }
+                    Out::Rebuilt(partition) => self.controller.rebuilt(&mut self.host, partition),
+                    Out::GaveUp { partition, reason } => {
+                        self.controller.replica_failed(partition, reason);
+                    }
+                    Out::Report { partition, report } => {
+                        self.controller.report(now, partition, &report);
+                    }
+                    Out::Count(event) => {
+                        self.events.count(event);
+                        self.controller.count(event);
+                    }
+                    Out::BadFrame { from, reason } => self.links.lose(from, None, reason),
                 }
-                Out::Send { to, class, frame } => {
-                    self.sent = true;
-                    let messages = kvorum_shard::messages(&frame);
-                    self.metrics.frame_messages.record(f64::from(messages));
-                    self.metrics.frame_bytes.record(frame.len() as f64);
-                    self.links.send(to, class, frame);
-                }
-                Out::Rebuilt(partition) => self.controller.rebuilt(&mut self.host, partition),
-                Out::GaveUp { partition, reason } => {
-                    self.controller.replica_failed(partition, reason);
-                }
-                Out::Report { partition, report } => {
-                    self.controller.report(now, partition, &report);
-                }
-                Out::Count(event) => {
-                    self.events.count(event);
-                    self.controller.count(event);
-                }
-                Out::BadFrame { from, reason } => self.links.lose(from, None, reason),
             }
+            self.host.recycle(outs);
         }
-        self.host.recycle(outs);
         Ok(())
     }
 
