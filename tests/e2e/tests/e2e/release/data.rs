@@ -55,7 +55,7 @@ fn assert_whole(cluster: &Cluster, manifest: &Value) {
     for node in cluster.nodes() {
         let log = node.log();
         assert!(
-            !log.contains("corrupt") && !log.contains("are being rebuilt from other nodes"),
+            !log.contains("damage") && !log.contains("are being rebuilt from other nodes"),
             "{log}"
         );
         assert!(!log.contains("corrupt"), "{log}");
