@@ -2,7 +2,7 @@
 //! the command's version and time.
 
 use bytes::Bytes;
-use kvorum_core::{Action, Expiry, ExpiryIs, Header, Output, Refusal, Version};
+use kvorum_core::{Action, Expiry, ExpiryIs, Header, Output, Refusal, ValueType, Version};
 
 use crate::decimal;
 
@@ -48,7 +48,9 @@ impl ActionContext {
     pub(crate) fn outcome(self, action: &Action, old: Option<&Value>) -> Result<Effect, Refusal> {
         let bytes = old.map(|old| &old.bytes[..]);
         let (write, output) = match action {
-            Action::Read | Action::Copy { .. } | Action::Txn(_) => (Write::Nothing, Output::Done),
+            Action::Read | Action::Watch | Action::Copy { .. } | Action::Txn(_) => {
+                (Write::Nothing, Output::Done)
+            }
             Action::Delete => (Write::Remove, Output::Done),
             Action::Put { value, expiry, tag } => {
                 let kept = old.map_or(0, |old| old.header.expire_ms);
@@ -169,7 +171,17 @@ impl ActionContext {
     fn value(self, bytes: Bytes, tag: u32, expire_ms: u64) -> Value {
         let value_len = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         let version = self.version;
-        Value { header: Header { version, tombstone: false, tag, expire_ms, value_len }, bytes }
+        Value {
+            header: Header {
+                version,
+                tombstone: false,
+                value_type: ValueType::STRING,
+                tag,
+                expire_ms,
+                value_len,
+            },
+            bytes,
+        }
     }
 
     fn expire_ms(self, expiry: Expiry) -> u64 {
@@ -194,6 +206,7 @@ pub(crate) const fn builds_on_value(action: &Action) -> bool {
         | Action::SetBit { .. }
         | Action::Expire { .. } => true,
         Action::Read
+        | Action::Watch
         | Action::Delete
         | Action::Put { .. }
         | Action::Copy { .. }

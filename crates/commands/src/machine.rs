@@ -146,6 +146,7 @@ fn change((keyspace, slot, key): &FullKey, value: Option<&Value>) -> Change {
             slot,
             key: key.clone(),
             version: header.version,
+            value_type: header.value_type,
             tag: header.tag,
             expire_ms: header.expire_ms,
             value: Some(bytes.clone()),
@@ -244,7 +245,7 @@ impl Execution<'_> {
         let found = self.get(keyspace, &compare.key, value)?;
         let header = found.as_ref().map(|value| value.header);
         Ok(match &compare.condition {
-            Condition::Absent => found.is_none(),
+            Condition::Absent | Condition::AbsentSince(_) => found.is_none(),
             Condition::Present => found.is_some(),
             Condition::Version(version) => header.is_some_and(|h| h.version == *version),
             Condition::Value(value) => found.is_some_and(|f| f.bytes == *value),

@@ -59,7 +59,9 @@ impl Reader<'_> {
                     .map(|done| Ok(Reply::Txn(done)))
                     .map_err(ReadError::Corrupted)
             }
-            Op::Put { .. } | Op::Delete { .. } => Ok(Err(Error::invalid("this is not a read"))),
+            Op::Put { .. } | Op::Delete { .. } | Op::Flush { .. } | Op::Batch(_) => {
+                Ok(Err(Error::invalid("this is not a read")))
+            }
         }
     }
 

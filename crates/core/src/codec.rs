@@ -14,7 +14,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use crate::layout::Placement;
 use crate::{
     Consistency, Cursor, Header, Hlc, IdempotencyKey, Keyspace, KeyspaceId, Layout, Mode, NodeId,
-    PartitionId, Slot, Version, Want, Writer,
+    PartitionId, Slot, ValueType, Version, Want, Writer,
 };
 
 /// Truncated or invalid input.
@@ -38,6 +38,7 @@ mod flag {
     pub(super) const TOMBSTONE: u8 = 1;
     pub(super) const TAG: u8 = 2;
     pub(super) const EXPIRY: u8 = 4;
+    pub(super) const TYPE: u8 = 8;
 }
 
 /// A decoding cursor that holds the unread input, as [`Bytes`] or as a borrowed slice.
@@ -442,7 +443,7 @@ pub fn get_header(input: &mut Bytes) -> Result<Header, DecodeError> {
 }
 
 /// Appends a head, which is a header without the length of the value:
-/// `flags u8 | version | [tag u32] | [expiry u64]`.
+/// `flags u8 | version | [tag u32] | [expiry u64] | [type u8]`.
 #[inline]
 pub fn put_head(out: &mut BytesMut, header: &Header) {
     let mut flags = 0;
@@ -455,6 +456,9 @@ pub fn put_head(out: &mut BytesMut, header: &Header) {
     if header.expire_ms != 0 {
         flags |= flag::EXPIRY;
     }
+    if header.value_type != ValueType::STRING {
+        flags |= flag::TYPE;
+    }
     out.put_u8(flags);
     put_version(out, header.version);
     if header.tag != 0 {
@@ -462,6 +466,9 @@ pub fn put_head(out: &mut BytesMut, header: &Header) {
     }
     if header.expire_ms != 0 {
         out.put_u64_le(header.expire_ms);
+    }
+    if header.value_type != ValueType::STRING {
+        out.put_u8(header.value_type.0);
     }
 }
 
@@ -472,14 +479,21 @@ pub fn put_head(out: &mut BytesMut, header: &Header) {
 #[inline]
 pub fn get_head(input: &mut Bytes) -> Result<Header, DecodeError> {
     let flags = input.try_get_u8()?;
-    if flags & !(flag::TOMBSTONE | flag::TAG | flag::EXPIRY) != 0 {
+    if flags & !(flag::TOMBSTONE | flag::TAG | flag::EXPIRY | flag::TYPE) != 0 {
         return Err(DecodeError("unknown record flags"));
     }
     let version = get_version(input)?;
     let tag = if flags & flag::TAG != 0 { input.try_get_u32_le()? } else { 0 };
     let expire_ms = if flags & flag::EXPIRY != 0 { input.try_get_u64_le()? } else { 0 };
     let tombstone = flags & flag::TOMBSTONE != 0;
-    Ok(Header { version, tombstone, tag, expire_ms, value_len: 0 })
+    Ok(Header {
+        version,
+        tombstone,
+        tag,
+        expire_ms,
+        value_type: ValueType(if flags & flag::TYPE == 0 { 0 } else { input.try_get_u8()? }),
+        value_len: 0,
+    })
 }
 
 /// Appends a string: `length u16 | UTF-8`, truncated to 65535 bytes.

@@ -36,7 +36,7 @@ pub fn key_hash(seed: Seed, key: &[u8]) -> u64 {
 /// tombstone, its tag and its expiry.
 #[must_use]
 pub fn item_hash(seed: Seed, keyspace: KeyspaceId, key_hash: u64, header: &Header) -> u64 {
-    let Header { version, tombstone, tag, expire_ms, value_len: _ } = *header;
+    let Header { version, tombstone, tag, expire_ms, .. } = *header;
     let words = [
         key_hash,
         version.hlc.0,
@@ -106,7 +106,14 @@ mod tests {
     fn header() -> Header {
         let writer = Writer::new(NodeId::new(3).unwrap(), 4);
         let version = Version { hlc: Hlc(5), writer };
-        Header { version, tombstone: false, tag: 6, expire_ms: 7, value_len: 8 }
+        Header {
+            version,
+            tombstone: false,
+            value_type: crate::ValueType::STRING,
+            tag: 6,
+            expire_ms: 7,
+            value_len: 8,
+        }
     }
 
     fn hash(seed: Seed, keyspace: KeyspaceId, key: &[u8], header: &Header) -> u64 {

@@ -9,6 +9,7 @@
 //! handle, no iteration order that differs between two runs.
 
 mod address;
+mod batch;
 mod chunk;
 mod clock;
 pub mod codec;
@@ -33,6 +34,7 @@ mod txn;
 mod version;
 
 pub use address::network_of;
+pub use batch::{BatchOp, BatchOpKind, WriteBatch};
 pub use chunk::{Chunk, ChunkCounts};
 pub use clock::HybridClock;
 pub use consistency::Consistency;
@@ -43,7 +45,7 @@ pub use layout::{Layout, PartitionId};
 pub use node::NodeId;
 pub use op::{Expiry, Item, Op, Reply, Request, Want};
 pub use permissions::{Grant, Permissions, Verbs};
-pub use record::{Header, Record};
+pub use record::{Header, Record, ValueType};
 pub use session::{IdempotencyKey, RequestId, RequestIdRange};
 pub use slot::{SLOTS, Slot};
 pub use store::{Change, Cursor, Intent, Lsn, Page, ReadError, Refused, ScanLimit, Store, Stored};

@@ -17,6 +17,10 @@ pub const MAX_TXN_OPS: usize = 1024;
 pub const MAX_TXN_ANSWER: usize = 8 << 20;
 /// The most bytes of values that one command of a strong keyspace writes.
 pub const MAX_STRONG_WRITE: usize = 8 << 20;
+/// The most operations in a batch.
+pub const MAX_BATCH_OPS: usize = 4096;
+/// A batch ends once its replies hold this many bytes of keys and values.
+pub const MAX_BATCH_REPLY: usize = 512 << 10;
 /// The deadline of a request that names none.
 pub const DEFAULT_DEADLINE: Duration = Duration::from_secs(2);
 /// The longest deadline a request may name.

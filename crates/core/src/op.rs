@@ -56,6 +56,15 @@ pub enum Op {
         /// The partition.
         partition: PartitionId,
     },
+    /// Delete all keys of a partition with one range delete; strong keyspaces only.
+    Flush {
+        /// The partition.
+        partition: PartitionId,
+    },
+    /// Gets, puts, deletes and transactions for one partition, executed in order; strong keyspaces
+    /// only. Execution stops before an operation that fails or exceeds a size limit. An error means
+    /// that the first one failed or, with an unknown outcome, that any prefix may have been executed.
+    Batch(Vec<Op>),
 }
 
 impl Op {
@@ -63,7 +72,8 @@ impl Op {
     #[must_use]
     pub fn is_write(&self) -> bool {
         match self {
-            Op::Put { .. } | Op::Delete { .. } => true,
+            Op::Put { .. } | Op::Delete { .. } | Op::Flush { .. } => true,
+            Op::Batch(ops) => ops.iter().any(Op::is_write),
             Op::Txn(txn) => txn.is_write(),
             Op::Get { .. } | Op::Scan { .. } | Op::Count { .. } => false,
         }
@@ -75,7 +85,12 @@ impl Op {
         match self {
             Op::Put { expiry, .. } => matches!(expiry, Expiry::After(_)),
             Op::Txn(txn) => txn.counts_from_now(),
-            Op::Get { .. } | Op::Delete { .. } | Op::Scan { .. } | Op::Count { .. } => false,
+            Op::Batch(ops) => ops.iter().any(Op::counts_from_now),
+            Op::Get { .. }
+            | Op::Delete { .. }
+            | Op::Flush { .. }
+            | Op::Scan { .. }
+            | Op::Count { .. } => false,
         }
     }
 
@@ -87,7 +102,8 @@ impl Op {
             Op::Put { key, value, .. } => key.len() + value.len(),
             Op::Scan { from, prefix, .. } => from.key.len() + prefix.len(),
             Op::Txn(txn) => txn.weight(),
-            Op::Count { .. } => 0,
+            Op::Batch(ops) => ops.iter().map(Op::weight).sum(),
+            Op::Count { .. } | Op::Flush { .. } => 0,
         }
     }
 }
@@ -143,6 +159,14 @@ pub struct Item {
     pub value: Bytes,
 }
 
+impl Item {
+    /// Bytes of key and value.
+    #[must_use]
+    pub fn weight(&self) -> usize {
+        self.key.len() + self.value.len()
+    }
+}
+
 /// The result of a successful operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
@@ -150,7 +174,7 @@ pub enum Reply {
     Found(Item),
     /// To [`Op::Get`]: no live value; the version of the tombstone or expired value, if any.
     Missing(Option<Version>),
-    /// To [`Op::Put`] and [`Op::Delete`].
+    /// To [`Op::Put`], [`Op::Delete`] and [`Op::Flush`].
     Written {
         /// The version under which the write took effect.
         version: Version,
@@ -165,4 +189,21 @@ pub enum Reply {
     Txn(Answer),
     /// To [`Op::Count`].
     Count(u64),
+    /// To [`Op::Batch`]: the replies to a prefix, possibly empty. The other operations were not
+    /// executed and never will be.
+    Batch(Vec<Reply>),
+}
+
+impl Reply {
+    /// Bytes of keys and values.
+    #[must_use]
+    pub fn weight(&self) -> usize {
+        match self {
+            Reply::Found(item) => item.weight(),
+            Reply::Page(items, _) => items.iter().map(Item::weight).sum(),
+            Reply::Txn(answer) => answer.weight(),
+            Reply::Batch(replies) => replies.iter().map(Reply::weight).sum(),
+            Reply::Missing(_) | Reply::Written { .. } | Reply::Count(_) => 0,
+        }
+    }
 }

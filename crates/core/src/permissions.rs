@@ -201,6 +201,10 @@ impl Permissions {
             Op::Put { key, .. } => self.allow(keyspace, key, Verbs::WRITE),
             Op::Delete { key } => self.allow(keyspace, key, Verbs::DELETE),
             Op::Txn(txn) => self.allow_txn(keyspace, txn),
+            Op::Flush { .. } => self.all_of(keyspace, Verbs::SCAN | Verbs::DELETE),
+            Op::Batch(ops) => {
+                return ops.iter_mut().try_for_each(|op| self.admit(user, keyspace, op));
+            }
             Op::Count { .. } => self.all_of(keyspace, Verbs::SCAN),
             Op::Scan { prefix, want, .. } => match self.narrowed(keyspace, prefix, *want) {
                 Some(narrowed) => {
@@ -262,7 +266,7 @@ const BUILDS: Verbs = Verbs::READ.and(Verbs::WRITE);
 /// What a step needs on its own key.
 fn needed(step: &Step) -> (&Bytes, Verbs) {
     let verbs = match &step.action {
-        Action::Read => Verbs::READ,
+        Action::Read | Action::Watch => Verbs::READ,
         Action::Put { expiry: Some(_), .. } => Verbs::WRITE,
         Action::Delete => Verbs::DELETE,
         // The transaction says itself what it needs.
@@ -280,6 +284,8 @@ fn forbidden(user: &str, keyspace: &str, op: &Op) -> Error {
         Op::Txn(_) => "do all steps of this transaction",
         Op::Scan { .. } => "list these keys",
         Op::Count { .. } => "count the keys",
+        Op::Flush { .. } => "delete all keys",
+        Op::Batch(_) => "run this batch",
     };
     Error::Forbidden(format!("user {user} may not {what} in keyspace {keyspace}"))
 }

@@ -4,6 +4,15 @@ use bytes::Bytes;
 
 use crate::{Hlc, KeyspaceId, Slot, Version};
 
+/// The data type of a value. Storage and replication carry it without interpreting it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ValueType(pub u8);
+
+impl ValueType {
+    /// A byte string; also the type of tombstones and of records in formats without a type.
+    pub const STRING: ValueType = ValueType(0);
+}
+
 /// One mutation of one key: a value or a tombstone. The unit of the log and of replication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
@@ -15,6 +24,8 @@ pub struct Record {
     pub key: Bytes,
     /// The version; of two records for a key the one with the larger version wins.
     pub version: Version,
+    /// The data type of the value.
+    pub value_type: ValueType,
     /// A client's own integer (`version` of the `/kv` interface); zero when unused.
     pub tag: u32,
     /// When the record stops being visible, in milliseconds since 1970; zero means never.
@@ -24,12 +35,27 @@ pub struct Record {
 }
 
 impl Record {
+    /// The record of a value with this header.
+    #[must_use]
+    pub fn with_header(
+        keyspace: KeyspaceId,
+        slot: Slot,
+        key: Bytes,
+        header: &Header,
+        value: Bytes,
+    ) -> Record {
+        let Header { version, value_type, tag, expire_ms, .. } = *header;
+        let value = (!header.tombstone).then_some(value);
+        Record { keyspace, slot, key, version, value_type, tag, expire_ms, value }
+    }
+
     /// What the index knows of the record without its value.
     #[must_use]
     pub fn header(&self) -> Header {
         Header {
             version: self.version,
             tombstone: self.value.is_none(),
+            value_type: self.value_type,
             tag: self.tag,
             expire_ms: self.expire_ms,
             value_len: u32::try_from(self.value.as_ref().map_or(0, Bytes::len)).unwrap_or(u32::MAX),
@@ -50,6 +76,8 @@ pub struct Header {
     pub version: Version,
     /// Whether the record is a deletion.
     pub tombstone: bool,
+    /// The data type of the value.
+    pub value_type: ValueType,
     /// The client's own integer.
     pub tag: u32,
     /// When the record stops being visible, in milliseconds since 1970; zero means never.
@@ -89,6 +117,7 @@ mod tests {
         let tombstone = Header {
             version: version(horizon),
             tombstone: true,
+            value_type: ValueType::STRING,
             tag: 0,
             expire_ms: 0,
             value_len: 0,

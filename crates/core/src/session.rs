@@ -14,7 +14,7 @@ pub struct IdempotencyKey {
 
 /// The id that the receiving node assigns to a write to a strong keyspace. Retries with the same id
 /// are applied once.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequestId {
     /// The receiving node and its incarnation.
     pub session: Writer,
@@ -23,6 +23,13 @@ pub struct RequestId {
     /// Nothing unless it is sent again although an earlier attempt may have been executed: then a
     /// reading that the clock of the partition's log had before the first attempt was sent.
     pub since: Option<Hlc>,
+    /// The session waits for no reply from this partition to a write with a lower number. Their
+    /// cached replies are dropped, and late attempts of them are refused.
+    pub first_incomplete: u64,
+    /// How many writes the session had abandoned with an unknown outcome when it sent this attempt.
+    /// A partition refuses an epoch below the highest it has executed, so an abandoned write cannot
+    /// take effect after a later one.
+    pub epoch: u64,
 }
 
 /// A range of request ids that a node reserves for one gateway, which counts up from the first.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::digest::Seed;
-use crate::{Header, KeyspaceId, Record, Slot, Want};
+use crate::{BatchOp, BatchOpKind, Header, KeyspaceId, Record, Slot, Want, WriteBatch};
 
 /// A log sequence number: the position of a record in a node's log, counted from one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -90,11 +90,37 @@ pub enum Change {
         /// The key behind the last; nothing disappears if it is not above `from`.
         to: Bytes,
     },
+    /// Every key of the slots `first..=last` disappears, without a tombstone.
+    Clear {
+        /// The keyspace of the keys.
+        keyspace: KeyspaceId,
+        /// The first slot.
+        first: Slot,
+        /// The last slot.
+        last: Slot,
+    },
+    /// Logs a batch without applying it: a put of `record` whose value continues with the bytes of
+    /// the batch.
+    Stage {
+        /// A record of [`KeyspaceId::RAFT`].
+        record: Record,
+        /// The staged operations.
+        batch: WriteBatch,
+    },
+    /// Applies a batch. If it is staged under this key, its values are not written again.
+    Apply {
+        /// The slot of the staged record.
+        slot: Slot,
+        /// Its key in [`KeyspaceId::RAFT`]. If there is a staged record, it holds exactly this batch.
+        key: Bytes,
+        /// The operations.
+        batch: WriteBatch,
+    },
 }
 
 impl Change {
     /// The maximum log overhead of a change beyond its keys and value, in bytes.
-    pub const OVERHEAD: usize = 64;
+    pub const OVERHEAD: usize = crate::batch::OVERHEAD;
 
     /// The removal of one key.
     #[must_use]
@@ -111,7 +137,41 @@ impl Change {
             + match self {
                 Change::Put(record) => record.weight(),
                 Change::Remove { from, to, .. } => from.len() + to.len(),
+                Change::Clear { .. } => 0,
+                Change::Stage { record, batch } => record.weight() + batch.weight(),
+                Change::Apply { key, batch, .. } => key.len() + batch.weight(),
             }
+    }
+
+    /// The equivalent puts, removals and clears.
+    #[must_use]
+    pub fn flatten(&self) -> Vec<Change> {
+        match self {
+            Change::Stage { record, batch } => {
+                let value = [record.value.as_deref().unwrap_or_default(), batch.bytes()].concat();
+                vec![Change::Put(Record { value: Some(value.into()), ..record.clone() })]
+            }
+            Change::Apply { batch, .. } => batch.ops().map(|op| Change::of(op, batch)).collect(),
+            Change::Put(_) | Change::Remove { .. } | Change::Clear { .. } => vec![self.clone()],
+        }
+    }
+
+    fn of(BatchOp { keyspace, slot, kind }: BatchOp<'_>, batch: &WriteBatch) -> Change {
+        let shared = |bytes| batch.bytes().slice_ref(bytes);
+        match kind {
+            BatchOpKind::Put { key, header, value } => Change::Put(Record::with_header(
+                keyspace,
+                slot,
+                shared(key),
+                &header,
+                shared(value),
+            )),
+            BatchOpKind::Delete { key, .. } => Change::remove(keyspace, slot, shared(key)),
+            BatchOpKind::DeleteRange { from, to } => {
+                Change::Remove { keyspace, slot, from: shared(from), to: shared(to) }
+            }
+            BatchOpKind::Clear { last } => Change::Clear { keyspace, first: slot, last },
+        }
     }
 }
 

@@ -52,7 +52,7 @@ impl Txn {
     #[must_use]
     pub fn is_write(&self) -> bool {
         self.steps().any(|step| match &step.action {
-            Action::Read => false,
+            Action::Read | Action::Watch => false,
             Action::Txn(inner) => inner.is_write(),
             _ => true,
         })
@@ -128,6 +128,9 @@ pub enum Condition {
     Value(Bytes),
     /// Its tag is below this one, or it is absent.
     TagBelow(u32),
+    /// It has had no value since [`Action::Watch`] returned this version. Also fails if the replica's
+    /// history of deletions does not reach back that far.
+    AbsentSince(Version),
 }
 
 /// One step of a transaction.
@@ -162,6 +165,8 @@ impl Step {
 pub enum Action {
     /// Nothing.
     Read,
+    /// As `Read`, but for an absent key [`Done::version`] is the current position of the log.
+    Watch,
     /// Stores a value.
     Put {
         /// The value.
@@ -237,6 +242,7 @@ impl Action {
             Action::Copy { from } => from.len(),
             Action::Txn(inner) => inner.weight(),
             Action::Read
+            | Action::Watch
             | Action::Delete
             | Action::Add(_)
             | Action::SetBit { .. }
@@ -255,6 +261,18 @@ pub struct Answer {
 }
 
 impl Answer {
+    /// Bytes of keys and values.
+    #[must_use]
+    pub fn weight(&self) -> usize {
+        let weights = self.steps.iter().map(|done| match &done.output {
+            Output::Txn(inner) => inner.weight(),
+            Output::Value(value) => value.len(),
+            Output::Done | Output::Integer(_) | Output::Refused(_) => 0,
+        });
+        let previous = self.steps.iter().filter_map(|done| done.previous.as_ref());
+        weights.chain(previous.map(Item::weight)).sum()
+    }
+
     /// The index of the first step that failed, and why. An atomic transaction with such a step
     /// was rolled back: the results of its earlier steps describe nothing that is stored.
     #[must_use]

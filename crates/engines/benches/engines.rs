@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Instant;
 use std::{env, fs};
 
-use kvorum_core::{Hlc, KeyspaceId, Mono, Record, Slot, Store as _, Version, Writer};
+use kvorum_core::{Hlc, KeyspaceId, Mono, Record, Slot, Store as _, ValueType, Version, Writer};
 use kvorum_engines::{Fjall, Redb, Sqlite};
 use kvorum_storage::{EngineKind, OpenEngine, Options, RealDisk, Seed, Store};
 
@@ -33,6 +33,7 @@ fn record(n: u64, version: u64) -> Record {
         slot: Slot::of(key.as_bytes()),
         key: key.into(),
         version: Version { hlc: Hlc(version), writer: Writer(1) },
+        value_type: ValueType::STRING,
         tag: 0,
         expire_ms: 0,
         value: Some(vec![b'v'; 100].into()),

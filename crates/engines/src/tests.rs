@@ -10,7 +10,8 @@ use std::thread;
 use std::time::Duration;
 
 use kvorum_core::{
-    Cursor, Hlc, KeyspaceId, Mono, Record, ScanLimit, Slot, Store as _, Version, Want, Writer,
+    Cursor, Hlc, KeyspaceId, Mono, Record, ScanLimit, Slot, Store as _, ValueType, Version, Want,
+    Writer,
 };
 use kvorum_storage::{
     Batch, Disk, Engine, OpenEngine, Options, RealDisk, Seed, SimDisk, Store, Survival,
@@ -108,6 +109,7 @@ fn record(n: u64, version: u64) -> Record {
         slot: Slot::of(key.as_bytes()),
         key: key.into(),
         version: Version { hlc: Hlc(version), writer: Writer(1) },
+        value_type: ValueType::STRING,
         tag: 0,
         expire_ms: 0,
         value: Some(version.to_string().into()),

@@ -9,7 +9,9 @@
 use bytes::Bytes;
 use kvorum_cluster::bootstrap::{MEMBERSHIP_KEY, WATERMARKS_KEY};
 use kvorum_core::format::{self, UnknownFormat};
-use kvorum_core::{Hlc, KeyspaceId, Lsn, ReadError, Record, Refused, Slot, Store, Version, Writer};
+use kvorum_core::{
+    Hlc, KeyspaceId, Lsn, ReadError, Record, Refused, Slot, Store, ValueType, Version, Writer,
+};
 use kvorum_replication::raft;
 
 /// Checks the format version of a record in one of the node's own keyspaces.
@@ -53,6 +55,7 @@ pub(crate) fn put(store: &mut dyn Store, key: &[u8], value: Bytes) -> Result<Lsn
         slot,
         key: Bytes::copy_from_slice(key),
         version: Version { hlc, writer: Writer::default() },
+        value_type: ValueType::STRING,
         tag: 0,
         expire_ms: 0,
         value: Some(value),

@@ -87,7 +87,7 @@ impl MemoryStore {
     pub(crate) fn highest(&self) -> Hlc {
         let version = |change: &Change| match change {
             Change::Put(record) => Some(record.version.hlc),
-            Change::Remove { .. } => None,
+            _ => None,
         };
         self.log.iter().filter_map(version).max().unwrap_or_default()
     }
@@ -95,7 +95,7 @@ impl MemoryStore {
     fn record(&self, lsn: Lsn) -> &Record {
         match &self.log[lsn.0 as usize - 1] {
             Change::Put(record) => record,
-            Change::Remove { .. } => panic!("the index points to a removal"),
+            _ => panic!("the index points to a removal"),
         }
     }
 
@@ -139,6 +139,10 @@ fn index(index: &mut BTreeMap<Place, Lsn>, lsn: Lsn, change: &Change) {
     match change {
         Change::Put(record) => {
             index.insert((record.keyspace, record.slot, record.key.clone()), lsn);
+        }
+        Change::Stage { .. } | Change::Apply { .. } => panic!("changes are flattened first"),
+        Change::Clear { keyspace, first, last } => {
+            index.retain(|(ks, slot, _), _| ks != keyspace || slot < first || slot > last);
         }
         Change::Remove { keyspace, slot, from, to } => index.retain(|(ks, at, key), _| {
             (*ks, *at) != (*keyspace, *slot) || *key < *from || *key >= *to
@@ -251,8 +255,8 @@ impl Store for MemoryStore {
         if changes.iter().map(Change::weight).sum::<usize>() > self.max_commit {
             return Err(Refused::TooLarge);
         }
-        for change in changes {
-            self.append(change.clone());
+        for change in changes.iter().flat_map(Change::flatten) {
+            self.append(change);
         }
         Ok(Lsn(self.log.len() as u64))
     }

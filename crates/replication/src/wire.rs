@@ -26,6 +26,7 @@
 mod decode;
 mod encode;
 mod horizon;
+pub mod reply;
 mod sync;
 #[cfg(test)]
 mod tests;

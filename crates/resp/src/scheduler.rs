@@ -131,7 +131,7 @@ impl Scheduler {
         let key = match op {
             Op::Get { key, .. } | Op::Put { key, .. } | Op::Delete { key } => Some(key),
             Op::Txn(txn) => txn.then.iter().chain(&txn.otherwise).next().map(|step| &step.key),
-            Op::Scan { .. } | Op::Count { .. } => None,
+            Op::Scan { .. } | Op::Count { .. } | Op::Flush { .. } | Op::Batch(_) => None,
         };
         let access = match op.is_write() {
             true if strong && op.weight() <= SMALL_WRITE => Access::SmallStrongWrite,

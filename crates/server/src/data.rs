@@ -261,7 +261,7 @@ impl Data {
                 limits::check_value(value.len(), self.max_value())?;
             }
             Op::Txn(txn) => self.check_txn(txn)?,
-            Op::Scan { .. } | Op::Count { .. } => {}
+            Op::Scan { .. } | Op::Count { .. } | Op::Flush { .. } | Op::Batch(_) => {}
         }
         let (layout, keyspace) = self.keyspace(&call.keyspace)?;
         let own = layout.keyspace(keyspace).filter(|_| !call.op.is_write()).map(|own| own.read);

@@ -29,19 +29,7 @@ pub(crate) fn route(request: &Request, layout: &Layout, now: Mono) -> Result<Rou
     let Some(keyspace) = layout.keyspace(request.keyspace) else {
         return Err(Error::NoKeyspace(format!("#{}", request.keyspace.0)));
     };
-    let partition = match &request.op {
-        Op::Get { key, .. } | Op::Delete { key } => of_key(layout, keyspace, key)?,
-        Op::Put { key, value, .. } => {
-            limits::check_value(value.len(), limits::HARD_MAX_VALUE)?;
-            of_key(layout, keyspace, key)?
-        }
-        Op::Scan { partition, from, prefix, limit, .. } => {
-            check_page(layout, *partition, from, prefix, *limit)?;
-            named(layout, keyspace, *partition)?
-        }
-        Op::Count { partition } => named(layout, keyspace, *partition)?,
-        Op::Txn(txn) => of_txn(layout, keyspace, txn)?,
-    };
+    let partition = of_op(layout, keyspace, &request.op)?;
     if request.key.is_some() && request.op.is_write() && keyspace.mode != Mode::Strong {
         return Err(Error::NotStrong("an idempotency key"));
     }
@@ -77,7 +65,9 @@ pub(crate) fn weight(request: &Request, route: Route, layout: &Layout, store: &d
         | Op::Put { .. }
         | Op::Delete { .. }
         | Op::Txn(_)
-        | Op::Count { .. } => 0,
+        | Op::Count { .. }
+        | Op::Flush { .. }
+        | Op::Batch(_) => 0,
     };
     REQUEST_OVERHEAD + request.op.weight() + answers
 }
@@ -106,6 +96,41 @@ fn level(request: &Request, keyspace: &Keyspace) -> Result<Consistency, Error> {
         (None, op) if op.is_write() => keyspace.write,
         (None, _) => keyspace.read,
     })
+}
+
+fn of_op(layout: &Layout, keyspace: &Keyspace, op: &Op) -> Result<PartitionId, Error> {
+    match op {
+        Op::Get { key, .. } | Op::Delete { key } => of_key(layout, keyspace, key),
+        Op::Put { key, value, .. } => {
+            limits::check_value(value.len(), limits::HARD_MAX_VALUE)?;
+            of_key(layout, keyspace, key)
+        }
+        Op::Scan { partition, from, prefix, limit, .. } => {
+            check_page(layout, *partition, from, prefix, *limit)?;
+            named(layout, keyspace, *partition)
+        }
+        Op::Count { partition } | Op::Flush { partition } => named(layout, keyspace, *partition),
+        Op::Txn(txn) => of_txn(layout, keyspace, txn),
+        Op::Batch(ops) => of_batch(layout, keyspace, ops),
+    }
+}
+
+fn of_batch(layout: &Layout, keyspace: &Keyspace, ops: &[Op]) -> Result<PartitionId, Error> {
+    let invalid = || {
+        Error::invalid(format!(
+            "a batch has 1 to {} operations on keys of one partition",
+            limits::MAX_BATCH_OPS
+        ))
+    };
+    let mut common = None;
+    for op in ops {
+        let keyed = matches!(op, Op::Get { .. } | Op::Put { .. } | Op::Delete { .. } | Op::Txn(_));
+        let partition = of_op(layout, keyspace, op)?;
+        if !keyed || *common.get_or_insert(partition) != partition {
+            return Err(invalid());
+        }
+    }
+    common.filter(|_| ops.len() <= limits::MAX_BATCH_OPS).ok_or_else(invalid)
 }
 
 fn of_key(layout: &Layout, keyspace: &Keyspace, key: &[u8]) -> Result<PartitionId, Error> {

@@ -130,7 +130,7 @@ impl Shard {
         if pending.attempt.is_none() {
             self.leaders.named += 1;
             let (session, seq) = (self.clock.writer(), self.leaders.named);
-            pending.attempt = Some(RequestId { session, seq, since: None });
+            pending.attempt = Some(RequestId { session, seq, since: None, ..RequestId::default() });
         }
         let reached = || self.leaders.reached.get(&partition).copied().unwrap_or_default();
         pending.known = here.map_or_else(reached, |group| self.groups.reached(group));

@@ -254,7 +254,7 @@ mod tests {
     /// A write of which an earlier attempt may have been executed.
     fn unsure() -> Pending {
         let since = Some(Hlc(7));
-        let attempt = Some(RequestId { session: Writer(1), seq: 1, since });
+        let attempt = Some(RequestId { session: Writer(1), seq: 1, since, ..RequestId::default() });
         let request = Request {
             identity: Identity::ANONYMOUS,
             keyspace: KeyspaceId::DEFAULT,

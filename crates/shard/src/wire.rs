@@ -208,6 +208,9 @@ fn reply_weight(reply: &Reply) -> usize {
             let previous = |done: &Done| done.previous.as_ref().map_or(0, |p| p.value.len());
             answer.steps.iter().map(|done| ENVELOPE_OVERHEAD + previous(done)).sum()
         }
+        Reply::Batch(replies) => {
+            replies.iter().map(|reply| ENVELOPE_OVERHEAD + reply_weight(reply)).sum()
+        }
         Reply::Missing(_) | Reply::Written { .. } | Reply::Count(_) => 0,
     }
 }
@@ -248,13 +251,16 @@ fn put_attempt(out: &mut BytesMut, attempt: &RequestId) {
     out.put_u32_le(attempt.session.0);
     put_varint(out, attempt.seq);
     put_optional(out, attempt.since, |out, since| put_varint(out, since.0));
+    put_varint(out, attempt.seq.wrapping_sub(attempt.first_incomplete));
+    put_varint(out, attempt.epoch);
 }
 
 fn get_attempt(input: &mut Bytes) -> Result<RequestId, WireError> {
     let session = Writer(input.try_get_u32_le()?);
     let seq = get_varint(input)?;
     let since = get_optional(input, |input| get_varint(input).map(Hlc))?;
-    Ok(RequestId { session, seq, since })
+    let first_incomplete = seq.wrapping_sub(get_varint(input)?);
+    Ok(RequestId { session, seq, since, first_incomplete, epoch: get_varint(input)? })
 }
 
 fn put_partition(out: &mut BytesMut, partition: PartitionId) {

@@ -13,8 +13,8 @@ use kvorum_cluster::bootstrap::{
 };
 use kvorum_cluster::clocks::Clocks;
 use kvorum_core::{
-    Hlc, KeyspaceId, Layout, Lsn, NodeId, Now, PartitionId, Record, Slot, Store as _, Version,
-    Writer,
+    Hlc, KeyspaceId, Layout, Lsn, NodeId, Now, PartitionId, Record, Slot, Store as _, ValueType,
+    Version, Writer,
 };
 use kvorum_shard::{In, Options, Out, Shard};
 use kvorum_storage::{Fatal, Recovery, Store, SyncJob, Work, WorkDone};
@@ -259,6 +259,7 @@ impl Node {
             slot,
             key: Bytes::from_static(key),
             version: Version { hlc, writer: Writer::default() },
+            value_type: ValueType::STRING,
             tag: 0,
             expire_ms: 0,
             value: Some(value),

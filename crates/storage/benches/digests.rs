@@ -12,7 +12,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_core::{
-    Hlc, KeyspaceId, NodeId, Record, Refused, SLOTS, Slot, Store as _, Version, Writer, digest,
+    Hlc, KeyspaceId, NodeId, Record, Refused, SLOTS, Slot, Store as _, ValueType, Version, Writer,
+    digest,
 };
 use kvorum_storage::{MemDisk, Options, Seed, Store};
 use rustix::time::{ClockId, clock_gettime};
@@ -98,6 +99,7 @@ fn records(portion: u64, first_version: u64) -> Outcome<Vec<Record>> {
             slot: Slot::of(&key),
             key,
             version: Version { hlc: Hlc(first_version + n), writer },
+            value_type: ValueType::STRING,
             tag: 0,
             expire_ms: 0,
             value: Some(value.clone()),

@@ -11,7 +11,7 @@ use std::io::Write as _;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_core::{Hlc, KeyspaceId, NodeId, Record, Slot, Store as _, Version, Writer};
+use kvorum_core::{Hlc, KeyspaceId, NodeId, Record, Slot, Store as _, ValueType, Version, Writer};
 use kvorum_storage::{MasterKey, MemDisk, Options, Seed, Store};
 use rustix::time::{ClockId, clock_gettime};
 
@@ -45,6 +45,7 @@ fn record(n: u64) -> Outcome<Record> {
         slot: Slot::of(&key),
         key,
         version: Version { hlc: Hlc(n), writer: Writer::new(NodeId::new(1).ok_or("an id")?, 1) },
+        value_type: ValueType::STRING,
         tag: 0,
         expire_ms: 0,
         value: Some(Bytes::from(vec![n as u8; VALUE])),

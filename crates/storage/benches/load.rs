@@ -14,7 +14,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
-use kvorum_core::{Hlc, KeyspaceId, Mono, Record, Slot, Store as _, Version, Writer};
+use kvorum_core::{Hlc, KeyspaceId, Mono, Record, Slot, Store as _, ValueType, Version, Writer};
 use kvorum_storage::{Options, RealDisk, Seed, Store, Work, WorkDone};
 use rustix::fs::{major, minor};
 
@@ -85,6 +85,7 @@ impl Rig {
             slot: Slot::of(key.as_bytes()),
             key: key.into(),
             version: Version { hlc: Hlc(n + 1), writer: Writer(1) },
+            value_type: ValueType::STRING,
             tag: 0,
             expire_ms: 0,
             value: Some(vec![b'v'; VALUE].into()),

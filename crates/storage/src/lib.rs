@@ -10,7 +10,7 @@
 //! ```
 //! use std::sync::Arc;
 //!
-//! use kvorum_core::{KeyspaceId, Mono, Record, Slot, Store as _, Version};
+//! use kvorum_core::{ValueType, KeyspaceId, Mono, Record, Slot, Store as _, Version};
 //! use kvorum_storage::{MemDisk, Options, Seed, Store};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -25,7 +25,7 @@
 //!     slot,
 //!     key: "key".into(),
 //!     version: Version::default(),
-//!     tag: 0,
+//!     value_type: ValueType::STRING, tag: 0,
 //!     expire_ms: 0,
 //!     value: Some("value".into()),
 //! })?;

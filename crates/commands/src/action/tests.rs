@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kvorum_core::{Hlc, Writer};
+use kvorum_core::{Hlc, ValueType, Writer};
 
 use super::*;
 
@@ -22,6 +22,7 @@ fn value(bytes: &str, expire_ms: u64) -> Value {
     let header = Header {
         version: Version { hlc: Hlc(3), writer: Writer(0) },
         tombstone: false,
+        value_type: ValueType::STRING,
         tag: 9,
         expire_ms,
         value_len: bytes.len() as u32,

@@ -51,7 +51,7 @@ pub(super) fn key_of(op: &Op) -> &[u8] {
     match op {
         Op::Get { key, .. } | Op::Put { key, .. } | Op::Delete { key } => key,
         Op::Txn(txn) => txn.then.first().map_or(&[], |step| &step.key),
-        Op::Scan { .. } | Op::Count { .. } => &[],
+        Op::Scan { .. } | Op::Count { .. } | Op::Flush { .. } | Op::Batch(_) => &[],
     }
 }
 
@@ -74,8 +74,8 @@ impl Kind {
         match op {
             Op::Get { .. } => Kind::Get,
             Op::Put { .. } => Kind::Put,
-            Op::Delete { .. } => Kind::Delete,
-            Op::Txn(_) => Kind::Txn,
+            Op::Delete { .. } | Op::Flush { .. } => Kind::Delete,
+            Op::Txn(_) | Op::Batch(_) => Kind::Txn,
             Op::Scan { .. } => Kind::Scan,
             Op::Count { .. } => Kind::Count,
         }

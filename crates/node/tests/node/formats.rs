@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_core::format::{self, Format};
-use kvorum_core::{Change, KeyspaceId, Mode, Record, Slot, Store as _, Version};
+use kvorum_core::{Change, KeyspaceId, Mode, Record, Slot, Store as _, ValueType, Version};
 use kvorum_node::{Options, StartError};
 use kvorum_storage::{RealDisk, Seed, Store};
 
@@ -36,7 +36,16 @@ fn plant(directory: &Path, keyspace: KeyspaceId, key: &'static [u8], value: &'st
     let (mut store, _) = Store::open(disk, options, Seed { bytes: [1; 32] }).unwrap();
     let (key, value) = (Bytes::from_static(key), Some(Bytes::from_static(value)));
     let (slot, version) = (Slot::default(), Version::default());
-    let record = Record { keyspace, slot, key, version, tag: 0, expire_ms: 0, value };
+    let record = Record {
+        keyspace,
+        slot,
+        key,
+        version,
+        value_type: ValueType::STRING,
+        tag: 0,
+        expire_ms: 0,
+        value,
+    };
     store.commit(&[Change::Put(record)]).unwrap();
     let synced = store.seal().unwrap().run();
     store.complete(synced).unwrap();

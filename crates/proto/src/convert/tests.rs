@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::*;
-use kvorum_core::{Header, Hlc, Writer};
+use kvorum_core::{Header, Hlc, ValueType, Writer};
 
 #[test]
 fn every_consistency_survives_the_wire() {
@@ -45,6 +45,7 @@ fn an_item_keeps_everything_it_knows() {
     let header = Header {
         version: Version { hlc: Hlc(1), writer: Writer(2) },
         tombstone: false,
+        value_type: ValueType::STRING,
         tag: 3,
         expire_ms: 4,
         value_len: 1,

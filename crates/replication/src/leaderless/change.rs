@@ -1,7 +1,9 @@
 //! A client write before it is assigned a version.
 
 use bytes::Bytes;
-use kvorum_core::{Consistency, Expiry, Hlc, KeyspaceId, Outcome, Record, Slot, Version};
+use kvorum_core::{
+    Consistency, Expiry, Hlc, KeyspaceId, Outcome, Record, Slot, ValueType, Version,
+};
 
 use super::coordinator::{Client, Coordinator};
 use super::write::Write;
@@ -45,6 +47,15 @@ impl Change {
                 version.hlc.wall_ms().saturating_add(span)
             }
         };
-        Record { keyspace, slot, key, version, tag, expire_ms, value }
+        Record {
+            keyspace,
+            slot,
+            key,
+            version,
+            value_type: ValueType::STRING,
+            tag,
+            expire_ms,
+            value,
+        }
     }
 }

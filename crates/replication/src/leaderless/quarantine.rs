@@ -25,7 +25,7 @@ use kvorum_core::codec::{
 };
 use kvorum_core::{
     Change, Cursor, Header, Hlc, Intent, KeyspaceId, Lsn, Record, Refused, ScanLimit, Slot, Store,
-    Stored, Version, Want, Writer,
+    Stored, ValueType, Version, Want, Writer,
 };
 
 use crate::wire::WireError;
@@ -202,6 +202,7 @@ pub(super) fn keep(
         keyspace,
         slot,
         version: entry.header.version,
+        value_type: ValueType::STRING,
         tag: 0,
         expire_ms: 0,
         value: Some(entry.encode()),

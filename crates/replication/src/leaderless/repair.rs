@@ -112,6 +112,7 @@ pub(super) fn record(question: &Query, header: Header, value: Bytes) -> Record {
         slot: question.slot,
         key: question.key.clone(),
         version: header.version,
+        value_type: header.value_type,
         tag: header.tag,
         expire_ms: header.expire_ms,
         value: (!header.tombstone).then_some(value),

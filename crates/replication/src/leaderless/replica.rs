@@ -109,6 +109,8 @@ impl Replica {
             }
             Op::Count { .. } => return self.count(ctx, ticket, keyspace),
             Op::Txn(_) => return Err(Error::NotStrong("a transaction")),
+            Op::Flush { .. } => return Err(Error::NotStrong("a range delete")),
+            Op::Batch(_) => return Err(Error::NotStrong("an ordered batch")),
         };
         self.pending.insert(id, operation.wake(), operation);
         Ok(())

@@ -81,7 +81,7 @@ pub(crate) fn write_overhead(op: &Op) -> usize {
     match op {
         Op::Put { key, .. } | Op::Delete { key } => key_overhead(std::iter::once(key)),
         Op::Txn(txn) => key_overhead(txn.keys()),
-        Op::Get { .. } | Op::Scan { .. } | Op::Count { .. } => 0,
+        Op::Get { .. } | Op::Scan { .. } | Op::Count { .. } | Op::Flush { .. } | Op::Batch(_) => 0,
     }
 }
 
@@ -95,7 +95,9 @@ fn largest(op: &Op, limit: usize) -> usize {
 fn grows(txn: &Txn) -> bool {
     txn.then.iter().chain(&txn.otherwise).any(|step| match &step.action {
         // A number is shorter than what is counted for its key.
-        Action::Read | Action::Put { .. } | Action::Delete | Action::Add(_) => false,
+        Action::Read | Action::Watch | Action::Put { .. } | Action::Delete | Action::Add(_) => {
+            false
+        }
         Action::AddDecimal(_)
         | Action::Append(_)
         | Action::SetRange { .. }

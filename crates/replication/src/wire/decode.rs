@@ -63,10 +63,10 @@ fn write(input: &mut Bytes, op: OpId) -> Result<Message, WireError> {
 /// Takes what [`encode::put_record`](super::encode::put_record) has appended.
 pub(super) fn record(input: &mut Bytes) -> Result<Record, WireError> {
     let (keyspace, slot) = place(input)?;
-    let Header { version, tombstone, tag, expire_ms, .. } = get_head(input)?;
+    let Header { version, tombstone, value_type, tag, expire_ms, .. } = get_head(input)?;
     let key = get_bytes(input)?;
     let value = if tombstone { None } else { Some(get_bytes(input)?) };
-    Ok(Record { keyspace, slot, key, version, tag, expire_ms, value })
+    Ok(Record { keyspace, slot, key, version, value_type, tag, expire_ms, value })
 }
 
 fn status(input: &mut Bytes) -> Result<Status, WireError> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use kvorum_core::{
     Action, Answer, Compare, Condition, Cursor, Done, Expiry, ExpiryIs, Header, Hlc, KeyspaceId,
-    Output, Record, Refusal, ScanLimit, Slot, Step, Txn, Version, Want, Writer, digest,
+    Output, Record, Refusal, ScanLimit, Slot, Step, Txn, ValueType, Version, Want, Writer, digest,
 };
 use proptest::prelude::*;
 
@@ -42,7 +42,7 @@ prop_compose! {
         expire_ms in rarely(any::<u64>()),
         value_len in any::<u32>(),
     ) -> Header {
-        Header { version, tombstone, tag, expire_ms, value_len }
+        Header { version, tombstone, value_type: ValueType::STRING, tag, expire_ms, value_len }
     }
 }
 
@@ -56,7 +56,7 @@ prop_compose! {
     ) -> Record {
         let Header { version, tombstone, tag, expire_ms, .. } = header;
         let value = (!tombstone).then_some(value);
-        Record { keyspace: KeyspaceId(keyspace), slot, key, version, tag, expire_ms, value }
+        Record { keyspace: KeyspaceId(keyspace), slot, key, version, value_type: ValueType::STRING, tag, expire_ms, value }
     }
 }
 
@@ -314,6 +314,7 @@ fn a_write_of_a_small_record_costs_little_more_than_its_bytes() {
         slot: Slot::of(b"key"),
         key: Bytes::from_static(b"key"),
         version: Version::default(),
+        value_type: ValueType::STRING,
         tag: 0,
         expire_ms: 0,
         value: Some(Bytes::from_static(b"value")),
@@ -333,6 +334,7 @@ fn values_are_slices_of_the_frame() {
     let header = Header {
         version: Version::default(),
         tombstone: false,
+        value_type: ValueType::STRING,
         tag: 0,
         expire_ms: 0,
         value_len: 100,

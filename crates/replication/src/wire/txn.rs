@@ -101,6 +101,10 @@ fn put_condition(out: &mut BytesMut, condition: &Condition) {
             out.put_u8(4);
             put_bytes(out, value);
         }
+        Condition::AbsentSince(version) => {
+            out.put_u8(6);
+            put_version(out, *version);
+        }
         Condition::TagBelow(tag) => {
             out.put_u8(5);
             out.put_u32_le(*tag);
@@ -115,6 +119,7 @@ fn get_condition(input: &mut Bytes) -> Result<Condition, WireError> {
         3 => Ok(Condition::Version(get_version(input)?)),
         4 => Ok(Condition::Value(get_bytes(input)?)),
         5 => Ok(Condition::TagBelow(input.try_get_u32_le()?)),
+        6 => Ok(Condition::AbsentSince(get_version(input)?)),
         _ => Err(WireError("unknown comparison")),
     }
 }
@@ -122,6 +127,7 @@ fn get_condition(input: &mut Bytes) -> Result<Condition, WireError> {
 fn put_action(out: &mut BytesMut, action: &Action) {
     match action {
         Action::Read => out.put_u8(1),
+        Action::Watch => out.put_u8(13),
         Action::Put { value, expiry, tag } => {
             out.put_u8(2);
             put_bytes(out, value);
@@ -195,6 +201,7 @@ fn get_action(input: &mut Bytes, depth: usize) -> Result<Action, WireError> {
         10 => Ok(Action::Copy { from: get_bytes(input)? }),
         11 => Ok(Action::Txn(Box::new(txn_within(input, depth)?))),
         12 => Ok(Action::Txn(Box::new(Txn { atomic: true, ..txn_within(input, depth)? }))),
+        13 => Ok(Action::Watch),
         _ => Err(WireError("unknown step")),
     }
 }

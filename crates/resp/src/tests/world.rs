@@ -9,7 +9,7 @@ use bytes::Bytes;
 use kvorum_core::layout::Placement;
 use kvorum_core::{
     Consistency, Cursor, Error, Executed, Expiry, Header, Hlc, Item, Keyspace, KeyspaceId, Layout,
-    Mode, Mono, NodeId, Now, Op, Outcome, Reply, Request, Slot, Version, Writer,
+    Mode, Mono, NodeId, Now, Op, Outcome, Reply, Request, Slot, ValueType, Version, Writer,
 };
 use kvorum_node::{Activity, EngineKind, NodeView, Serving, SlowRequest, Status};
 use kvorum_replication::raft::Solo;
@@ -108,7 +108,7 @@ impl World {
                 });
                 Ok(Reply::Count(inside.count() as u64))
             }
-            Op::Txn(_) => Err(Error::NotStrong("a transaction")),
+            Op::Txn(_) | Op::Flush { .. } | Op::Batch(_) => Err(Error::NotStrong("a transaction")),
         }
     }
 
@@ -226,6 +226,8 @@ fn name(op: &Op) -> &'static str {
         Op::Delete { .. } => "delete",
         Op::Scan { .. } => "scan",
         Op::Count { .. } => "count",
+        Op::Flush { .. } => "flush",
+        Op::Batch(_) => "batch",
         Op::Txn(_) => "txn",
     }
 }
@@ -252,6 +254,7 @@ fn item(key: &Bytes, (value, expire_ms): &Stored) -> Item {
     let header = Header {
         version: Version { hlc: Hlc::from_wall_ms(BEGINNING_MS), writer: Writer(1) },
         tombstone: false,
+        value_type: ValueType::STRING,
         tag: 0,
         expire_ms: *expire_ms,
         value_len: u32::try_from(value.len()).unwrap(),

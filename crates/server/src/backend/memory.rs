@@ -11,8 +11,8 @@ use bytes::Bytes;
 use kvorum_core::layout::Placement;
 use kvorum_core::{
     Consistency, Cursor, Error, Executed, Expiry, Header, HybridClock, Item, Keyspace, KeyspaceId,
-    Layout, Mode, Mono, NodeId, Now, Op, Outcome, Reply, Request, ScanLimit, Slot, Version, Want,
-    Writer,
+    Layout, Mode, Mono, NodeId, Now, Op, Outcome, Reply, Request, ScanLimit, Slot, ValueType,
+    Version, Want, Writer,
 };
 use kvorum_node::{KeyChange, NodeView, QuarantinePage, Quarantined, Status};
 use kvorum_replication::raft::Solo;
@@ -122,6 +122,7 @@ impl Memory {
                 let header = Header {
                     version: clock.tick(WALL_MS),
                     tombstone: false,
+                    value_type: ValueType::STRING,
                     tag,
                     expire_ms: expire_ms(expiry),
                     value_len: u32::try_from(value.len()).unwrap_or(u32::MAX),
@@ -133,6 +134,7 @@ impl Memory {
                 let header = Header {
                     version: clock.tick(WALL_MS),
                     tombstone: true,
+                    value_type: ValueType::STRING,
                     tag: 0,
                     expire_ms: 0,
                     value_len: 0,
@@ -166,7 +168,7 @@ impl Memory {
                 });
                 Ok(Reply::Count(live.count() as u64))
             }
-            Op::Txn(_) => Err(Error::NotStrong("a transaction")),
+            Op::Txn(_) | Op::Flush { .. } | Op::Batch(_) => Err(Error::NotStrong("a transaction")),
         }
     }
 }

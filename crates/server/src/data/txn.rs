@@ -133,7 +133,7 @@ enum Kind {
 
 const fn kind_of(step: &Step) -> Kind {
     match step.action {
-        Action::Read => Kind::Read,
+        Action::Read | Action::Watch => Kind::Read,
         Action::Delete => Kind::Delete,
         Action::Add(_) => Kind::Add,
         Action::Expire { .. } => Kind::Expire,

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use kvorum_auth::LOGIN_TIMEOUT;
 use kvorum_auth::testing::{World, basic};
-use kvorum_core::{Error, Header, KeyspaceId, Slot, Version};
+use kvorum_core::{Error, Header, KeyspaceId, Slot, ValueType, Version};
 use kvorum_node::{Cause, Incoming, Quarantined};
 use kvorum_proto::kvorum::peer::v1::Announcement;
 use kvorum_proto::kvorum::peer::v1::introduction_client::IntroductionClient;
@@ -275,7 +275,14 @@ async fn admin_lists_shows_restores_and_drops_what_is_in_quarantine() {
 
 /// A record of the eventual keyspace that had this version.
 fn kept(version: Version) -> Quarantined {
-    let header = Header { version, tombstone: false, tag: 0, expire_ms: 0, value_len: 0 };
+    let header = Header {
+        version,
+        tombstone: false,
+        value_type: ValueType::STRING,
+        tag: 0,
+        expire_ms: 0,
+        value_len: 0,
+    };
     let (cause, since_ms, keyspace) = (Cause::Repair, 7, KeyspaceId(2));
     let (key, value) = (Bytes::from_static(b"k"), Some(Bytes::from_static(b"old")));
     Quarantined { cause, since_ms, keyspace, slot: Slot::of(&key), key, header, value }

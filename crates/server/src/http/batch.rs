@@ -121,7 +121,7 @@ fn result(reply: Outcome<Reply>) -> Value {
             let acked = u32::try_from(acked).unwrap_or(u32::MAX);
             OperationResult::Written(Written { version, acked, was_live }.into())
         }
-        Ok(Reply::Page(..) | Reply::Count(_) | Reply::Txn(_)) => return json!({}),
+        Ok(Reply::Page(..) | Reply::Count(_) | Reply::Batch(_) | Reply::Txn(_)) => return json!({}),
         Err(error) => OperationResult::Failed { error: Problem::from(error).body() },
     };
     json!(result)

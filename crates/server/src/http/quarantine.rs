@@ -137,7 +137,7 @@ fn record(one: &QuarantinedRecord, with_value: bool) -> body::Quarantined<'_> {
 mod tests {
     use bytes::Bytes;
     use kvorum_auth::testing::{World, basic};
-    use kvorum_core::{Header, Hlc, KeyspaceId, Slot, Writer};
+    use kvorum_core::{Header, Hlc, KeyspaceId, Slot, ValueType, Writer};
     use kvorum_node::{Cause, Quarantined};
 
     use super::super::tests::Page;
@@ -158,7 +158,14 @@ mod tests {
             keyspace: KeyspaceId(2),
             slot: Slot::of(key),
             key: Bytes::from_static(key),
-            header: Header { version, tombstone, tag: 0, expire_ms: 0, value_len: 0 },
+            header: Header {
+                version,
+                tombstone,
+                value_type: ValueType::STRING,
+                tag: 0,
+                expire_ms: 0,
+                value_len: 0,
+            },
             value: value.map(Bytes::from),
         }
     }

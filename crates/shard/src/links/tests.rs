@@ -1,6 +1,6 @@
 //! Tests of batching, acknowledgement and flow control on both ends of a link.
 
-use kvorum_core::{Error, Outcome, Reply};
+use kvorum_core::{Error, Outcome, Reply, ValueType};
 use kvorum_replication::Ticket;
 
 use super::*;
@@ -25,6 +25,7 @@ fn envelope(id: u64, bytes: usize) -> Envelope {
     let header = kvorum_core::Header {
         version: kvorum_core::Version::default(),
         tombstone: false,
+        value_type: ValueType::STRING,
         tag: 0,
         expire_ms: 0,
         value_len: 0,

@@ -144,8 +144,16 @@ impl Store for MemoryStore {
     }
 
     fn commit(&mut self, changes: &[Change]) -> Result<Lsn, Refused> {
-        for change in changes {
-            match change {
+        for change in changes.iter().flat_map(Change::flatten) {
+            match &change {
+                Change::Stage { .. } | Change::Apply { .. } => {
+                    panic!("changes are flattened first")
+                }
+                Change::Clear { keyspace, first, last } => {
+                    self.written.0 += 1;
+                    self.records
+                        .retain(|(ks, slot, _), _| ks != keyspace || slot < first || slot > last);
+                }
                 Change::Put(record) => {
                     self.put(record.clone())?;
                 }

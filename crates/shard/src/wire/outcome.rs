@@ -1,13 +1,10 @@
 //! The encoding of a forwarded request's answer.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kvorum_core::codec::{
-    get_cursor, get_flag, get_optional, get_size, get_version, put_cursor, put_flag, put_optional,
-    put_size, put_version,
-};
+use kvorum_core::codec::{get_flag, get_size, put_flag, put_size};
 use kvorum_core::{Error, Executed, NodeId, Outcome, Reply};
 use kvorum_replication::wire::WireError;
-use kvorum_replication::wire::txn::{get_answer, get_item, put_answer, put_item};
+use kvorum_replication::wire::reply::{get_reply, put_reply};
 
 use super::{get_text, put_text};
 
@@ -44,7 +41,7 @@ pub(super) fn encode(outcome: &Outcome<Reply>, out: &mut BytesMut) {
     match outcome {
         Ok(reply) => {
             put_flag(out, false);
-            encode_reply(reply, out);
+            put_reply(out, reply);
         }
         Err(error) => {
             put_flag(out, true);
@@ -55,64 +52,7 @@ pub(super) fn encode(outcome: &Outcome<Reply>, out: &mut BytesMut) {
 
 /// Takes an answer off the front of `input`.
 pub(super) fn decode(input: &mut Bytes) -> Result<Outcome<Reply>, WireError> {
-    Ok(if get_flag(input)? { Err(decode_error(input)?) } else { Ok(decode_reply(input)?) })
-}
-
-fn encode_reply(reply: &Reply, out: &mut BytesMut) {
-    match reply {
-        Reply::Found(item) => {
-            out.put_u8(1);
-            put_item(out, item);
-        }
-        Reply::Missing(version) => {
-            out.put_u8(2);
-            put_optional(out, *version, put_version);
-        }
-        Reply::Written { version, acked, was_live } => {
-            out.put_u8(3);
-            put_version(out, *version);
-            put_size(out, *acked);
-            put_flag(out, *was_live);
-        }
-        Reply::Page(items, next) => {
-            out.put_u8(4);
-            put_size(out, items.len());
-            for item in items {
-                put_item(out, item);
-            }
-            put_optional(out, next.as_ref(), put_cursor);
-        }
-        Reply::Count(count) => {
-            out.put_u8(5);
-            out.put_u64_le(*count);
-        }
-        Reply::Txn(answer) => {
-            out.put_u8(6);
-            put_answer(out, answer);
-        }
-    }
-}
-
-fn decode_reply(input: &mut Bytes) -> Result<Reply, WireError> {
-    match input.try_get_u8()? {
-        1 => Ok(Reply::Found(get_item(input)?)),
-        2 => Ok(Reply::Missing(get_optional(input, get_version)?)),
-        3 => Ok(Reply::Written {
-            version: get_version(input)?,
-            acked: get_size(input)?,
-            was_live: get_flag(input)?,
-        }),
-        4 => {
-            let mut items = Vec::new();
-            for _ in 0..get_size(input)? {
-                items.push(get_item(input)?);
-            }
-            Ok(Reply::Page(items, get_optional(input, get_cursor)?))
-        }
-        5 => Ok(Reply::Count(input.try_get_u64_le()?)),
-        6 => Ok(Reply::Txn(get_answer(input)?)),
-        _ => Err(WireError("unknown reply")),
-    }
+    Ok(if get_flag(input)? { Err(decode_error(input)?) } else { Ok(get_reply(input)?) })
 }
 
 fn encode_error(error: &Error, out: &mut BytesMut) {

@@ -95,6 +95,17 @@ fn encode_op(op: &Op, out: &mut BytesMut) {
             out.put_u8(5);
             put_partition(out, *partition);
         }
+        Op::Flush { partition } => {
+            out.put_u8(8);
+            put_partition(out, *partition);
+        }
+        Op::Batch(ops) => {
+            out.put_u8(BATCH);
+            put_size(out, ops.len());
+            for op in ops {
+                encode_op(op, out);
+            }
+        }
         Op::Txn(txn) => {
             out.put_u8(if txn.atomic { 7 } else { 6 });
             put_txn(out, txn);
@@ -102,7 +113,18 @@ fn encode_op(op: &Op, out: &mut BytesMut) {
     }
 }
 
+/// Batches do not nest.
+const BATCH: u8 = 9;
+
 fn decode_op(input: &mut Bytes) -> Result<Op, WireError> {
+    if input.first() != Some(&BATCH) {
+        return decode_single(input);
+    }
+    input.advance(1);
+    (0..get_size(input)?).map(|_| decode_single(input)).collect::<Result<_, _>>().map(Op::Batch)
+}
+
+fn decode_single(input: &mut Bytes) -> Result<Op, WireError> {
     match input.try_get_u8()? {
         1 => Ok(Op::Get { key: get_bytes(input)?, want: get_want(input)? }),
         2 => Ok(Op::Put {
@@ -122,6 +144,7 @@ fn decode_op(input: &mut Bytes) -> Result<Op, WireError> {
         5 => Ok(Op::Count { partition: get_partition(input)? }),
         6 => Ok(Op::Txn(get_txn(input)?)),
         7 => Ok(Op::Txn(Txn { atomic: true, ..get_txn(input)? })),
+        8 => Ok(Op::Flush { partition: get_partition(input)? }),
         _ => Err(WireError("unknown operation")),
     }
 }

@@ -3,7 +3,7 @@
 use kvorum_core::codec::TRUNCATED;
 use kvorum_core::{
     Consistency, Cursor, Error, Executed, Expiry, Header, Hlc, IdempotencyKey, Identity, Item,
-    KeyspaceId, Mono, Op, ScanLimit, Slot, Version, Want, Writer,
+    KeyspaceId, Mono, Op, ScanLimit, Slot, ValueType, Version, Want, Writer,
 };
 use proptest::prelude::{Just, Strategy, any, prop_assert_eq, proptest};
 use proptest::{collection, option, prop_oneof};
@@ -103,7 +103,14 @@ fn item() -> impl Strategy<Value = Item> {
     (bytes(), version(), rest, bytes()).prop_map(
         |(key, version, (tombstone, tag, expire_ms, value_len), value)| Item {
             key,
-            header: Header { version, tombstone, tag, expire_ms, value_len },
+            header: Header {
+                version,
+                tombstone,
+                value_type: ValueType::STRING,
+                tag,
+                expire_ms,
+                value_len,
+            },
             value,
         },
     )
@@ -154,6 +161,7 @@ fn attempt() -> impl Strategy<Value = RequestId> {
         session: Writer(session),
         seq,
         since: since.map(Hlc),
+        ..RequestId::default()
     })
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::BufMut;
 use kvorum_core::codec::{Reader, set_u32};
 use kvorum_core::format::{CHECKPOINT, UnknownFormat};
-use kvorum_core::{Header, Hlc, KeyspaceId, Lsn, Slot, Version, Writer};
+use kvorum_core::{Header, Hlc, KeyspaceId, Lsn, Slot, ValueType, Version, Writer};
 
 use super::SegmentEnd;
 use crate::disk::DiskFile;
@@ -303,7 +303,14 @@ pub(crate) fn take_entry<'a>(reader: &mut Reader<&'a [u8]>) -> Option<(&'a [u8],
     let (flags, _reserved) = (reader.u8().ok()?, reader.u8().ok()?);
     let key = reader.bytes(key_len).ok()?;
     let version = Version { hlc, writer };
-    let header = Header { version, tombstone: false, tag, expire_ms, value_len };
+    let header = Header {
+        version,
+        tombstone: false,
+        value_type: ValueType::STRING,
+        tag,
+        expire_ms,
+        value_len,
+    };
     Some((key, Entry::new(&header, address).with_flags(flags)?))
 }
 

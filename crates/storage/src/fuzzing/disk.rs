@@ -8,8 +8,8 @@ use std::sync::{Arc, LazyLock};
 use bytes::Bytes;
 use kvorum_core::codec::Reader;
 use kvorum_core::{
-    Change, Cursor, Hlc, KeyspaceId, Mono, Record, SLOTS, ScanLimit, Slot, Store as _, Version,
-    Want, Writer,
+    Change, Cursor, Hlc, KeyspaceId, Mono, Record, SLOTS, ScanLimit, Slot, Store as _, ValueType,
+    Version, Want, Writer,
 };
 
 use super::formats::{seal_checkpoint, seal_frame, seal_segment_header};
@@ -115,6 +115,7 @@ fn record(keyspace: KeyspaceId, key: &[u8], version: u64, len: usize) -> Record 
         slot: slot_of(key),
         key: Bytes::copy_from_slice(key),
         version: Version { hlc: Hlc(version), writer: Writer(1) },
+        value_type: ValueType::STRING,
         tag: 0,
         expire_ms: version % 3 * 1000,
         value: (!version.is_multiple_of(7)).then(|| vec![version as u8; len].into()),

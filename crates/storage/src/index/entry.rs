@@ -1,6 +1,6 @@
 //! Index entries: the log address and header of a key's newest record.
 
-use kvorum_core::{Header, Hlc, Version, Writer};
+use kvorum_core::{Header, Hlc, ValueType, Version, Writer};
 
 use crate::log::RECORD_HEADER;
 
@@ -52,6 +52,7 @@ impl Entry {
         Header {
             version: self.version(),
             tombstone: self.tombstone(),
+            value_type: ValueType::STRING,
             tag: self.tag,
             expire_ms: self.expire_ms,
             value_len: self.value_len,

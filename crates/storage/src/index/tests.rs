@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kvorum_core::digest::{self, MAX_BITS};
-use kvorum_core::{Header, Hlc, Version, Writer};
+use kvorum_core::{Header, Hlc, ValueType, Version, Writer};
 
 use super::*;
 use crate::log::record::RecordRef;
@@ -42,6 +42,7 @@ impl World {
         let header = Header {
             version: Version { hlc: Hlc(self.version), writer: Writer(1) },
             tombstone: self.below(4) == 0,
+            value_type: ValueType::STRING,
             tag: 0,
             expire_ms: if self.below(9) == 0 { self.version } else { 0 },
             value_len: 7,
@@ -171,6 +172,7 @@ fn records_of_local_keyspaces_are_not_hashed() {
             let header = Header {
                 version: Version::default(),
                 tombstone: true,
+                value_type: ValueType::STRING,
                 tag: 0,
                 expire_ms: 0,
                 value_len: 0,

@@ -2,7 +2,7 @@
 
 use bytes::BufMut;
 use kvorum_core::codec::{Reader, set_u32};
-use kvorum_core::{Change, Header, Hlc, KeyspaceId, Record, Slot, Version, Writer};
+use kvorum_core::{Change, Header, Hlc, KeyspaceId, Record, Slot, ValueType, Version, Writer};
 
 /// Length of a record without its key and value.
 pub(crate) const HEADER: usize = 44;
@@ -83,6 +83,10 @@ impl<'a> RecordRef<'a> {
     pub(crate) fn of_change(change: &'a Change) -> RecordRef<'a> {
         match change {
             Change::Put(record) => RecordRef::of(record),
+            // `make_all` has flattened these.
+            Change::Clear { .. } | Change::Stage { .. } | Change::Apply { .. } => {
+                RecordRef::rebuilt(0)
+            }
             Change::Remove { keyspace, slot, from, to } => RecordRef {
                 kind: Kind::Removed,
                 moved: false,
@@ -117,6 +121,7 @@ impl<'a> RecordRef<'a> {
         Header {
             version: self.version,
             tombstone: self.kind == Kind::Tombstone,
+            value_type: ValueType::STRING,
             tag: self.tag,
             expire_ms: self.expire_ms,
             value_len: u32::try_from(self.value.len()).unwrap_or(u32::MAX),

@@ -22,6 +22,27 @@ impl Store {
     /// # Errors
     /// [`Refused::FrameFull`] and [`Refused::TooLarge`], before anything is changed.
     pub(super) fn make_all(&mut self, changes: &[Change]) -> Result<Lsn, Refused> {
+        let mut flat = Vec::new();
+        for change in changes.iter().flat_map(Change::flatten) {
+            let Change::Clear { keyspace, first, last } = change else {
+                flat.push(change);
+                continue;
+            };
+            for slot in (first.get()..=last.get()).filter_map(kvorum_core::Slot::new) {
+                let is_put = |c: &Change| matches!(c, Change::Put(record) if record.slot == slot);
+                if kvorum_core::Store::live(self, keyspace, slot, slot) > 0
+                    || flat.iter().any(is_put)
+                {
+                    flat.push(Change::Remove {
+                        keyspace,
+                        slot,
+                        from: bytes::Bytes::new(),
+                        to: vec![0xff; 16].into(),
+                    });
+                }
+            }
+        }
+        let changes = &flat[..];
         let records = || changes.iter().map(RecordRef::of_change);
         let bytes: usize = records().map(|record| record.len()).sum();
         let nameable = records().all(|record| u16::try_from(record.key.len()).is_ok());
@@ -36,7 +57,7 @@ impl Store {
             // There is room for all of them in the frame that is open now.
             match change {
                 Change::Put(record) => self.write(record)?,
-                Change::Remove { .. } => self.remove(&RecordRef::of_change(change))?,
+                _ => self.remove(&RecordRef::of_change(change))?,
             };
         }
         Ok(self.tail.last())

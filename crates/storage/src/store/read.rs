@@ -195,6 +195,7 @@ impl Store {
             slot,
             key: Bytes::copy_from_slice(key),
             version: header.version,
+            value_type: header.value_type,
             tag: header.tag,
             expire_ms: header.expire_ms,
             value: if header.tombstone { None } else { Some(value.unwrap_or_default()) },

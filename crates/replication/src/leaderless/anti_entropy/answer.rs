@@ -132,9 +132,13 @@ pub(super) fn read(
     match ctx.store.value(keyspace, slot, &key) {
         Ok(Some((stored, value))) => {
             let header = stored.header;
-            let (version, tag, expire_ms) = (header.version, header.tag, header.expire_ms);
+            let (version, value_type, tag, expire_ms) =
+                (header.version, header.value_type, header.tag, header.expire_ms);
             let value = (!header.tombstone).then_some(value);
-            Some((Record { keyspace, slot, key, version, tag, expire_ms, value }, stored))
+            Some((
+                Record { keyspace, slot, key, version, value_type, tag, expire_ms, value },
+                stored,
+            ))
         }
         Ok(None) => None,
         Err(_) => {

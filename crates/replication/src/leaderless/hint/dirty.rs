@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kvorum_core::{
-    Change, Hlc, KeyspaceId, Mono, NodeId, PartitionId, Record, Slot, Store, Version, Writer,
+    Change, Hlc, KeyspaceId, Mono, NodeId, PartitionId, Record, Slot, Store, ValueType, Version,
+    Writer,
 };
 
 /// The record is not written more often than this.
@@ -100,6 +101,7 @@ impl DirtySlots {
                 slot,
                 key: self.key.clone(),
                 version: Version { hlc, writer: Writer::default() },
+                value_type: ValueType::STRING,
                 tag: 0,
                 expire_ms: 0,
                 value: Some(self.encode()),

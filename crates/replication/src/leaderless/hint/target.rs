@@ -363,6 +363,7 @@ impl Target {
             slot: key.slot,
             key: Bytes::copy_from_slice(&key.key),
             version: header.version,
+            value_type: header.value_type,
             tag: header.tag,
             expire_ms: header.expire_ms,
             value: (!header.tombstone).then_some(value),

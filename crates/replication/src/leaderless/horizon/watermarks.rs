@@ -13,7 +13,8 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kvorum_core::codec::{get_hlc, get_version, put_hlc, put_version};
 use kvorum_core::{
-    Hlc, KeyspaceId, Lsn, PartitionId, ReadError, Record, Refused, Slot, Store, Version, Writer,
+    Hlc, KeyspaceId, Lsn, PartitionId, ReadError, Record, Refused, Slot, Store, ValueType, Version,
+    Writer,
 };
 
 const FORMAT: u8 = kvorum_core::format::GC_HORIZON.current;
@@ -67,7 +68,16 @@ impl Watermarks {
         let hlc = stored.map_or(Hlc(1), |stored| stored.header.version.hlc.next());
         let version = Version { hlc, writer: Writer::default() };
         let value = Some(self.encode());
-        store.put(Record { keyspace, slot, key, version, tag: 0, expire_ms: 0, value })
+        store.put(Record {
+            keyspace,
+            slot,
+            key,
+            version,
+            value_type: ValueType::STRING,
+            tag: 0,
+            expire_ms: 0,
+            value,
+        })
     }
 
     fn encode(&self) -> Bytes {

@@ -14,6 +14,7 @@ fn store(count: u64) -> MemoryStore {
         let header = Header {
             version: version(count),
             tombstone: false,
+            value_type: kvorum_core::ValueType::STRING,
             tag: 0,
             expire_ms: 0,
             value_len: 0,
@@ -32,6 +33,7 @@ fn store(count: u64) -> MemoryStore {
             slot: Slot::default(),
             key: name(version(count)),
             version: version(count),
+            value_type: kvorum_core::ValueType::STRING,
             tag: 0,
             expire_ms: 0,
             value: Some(entry.encode()),

@@ -67,6 +67,7 @@ pub(super) fn copy(
             slot,
             key: id.key,
             version: header.version,
+            value_type: header.value_type,
             tag: header.tag,
             expire_ms: header.expire_ms,
             value: (!header.tombstone).then_some(value),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use kvorum_core::{KeyspaceId, NodeId, Record, Slot, Store, Version, Writer};
+use kvorum_core::{KeyspaceId, NodeId, Record, Slot, Store, ValueType, Version, Writer};
 use proptest::prelude::*;
 
 use super::world::{BEGINNING, World, id};
@@ -17,7 +17,16 @@ fn record(key: &str, at: u64, node: u32, value: Option<Bytes>) -> Record {
     };
     let key = Bytes::copy_from_slice(key.as_bytes());
     let (keyspace, slot) = (KeyspaceId::DEFAULT, Slot::of(&key));
-    Record { keyspace, slot, key, version, tag: 0, expire_ms: 0, value }
+    Record {
+        keyspace,
+        slot,
+        key,
+        version,
+        value_type: ValueType::STRING,
+        tag: 0,
+        expire_ms: 0,
+        value,
+    }
 }
 
 /// Stores a record unless a newer one is there.

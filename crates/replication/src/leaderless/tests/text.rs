@@ -125,6 +125,7 @@ pub(super) fn outcome(outcome: &Outcome<Reply>) -> String {
             format!("page [{}] then {next}", items.join(", "))
         }
         Ok(Reply::Count(count)) => format!("count {count}"),
+        Ok(Reply::Batch(replies)) => format!("{replies:?}"),
         Ok(Reply::Txn(answer)) => format!("{answer:?}"),
         Err(error) => format!("{}: {error}", error.code()),
     }

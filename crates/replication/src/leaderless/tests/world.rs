@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_core::{
     Change, Consistency, Cursor, Header, Hlc, HybridClock, Identity, KeyspaceId, Lsn, Mono, NodeId,
-    Now, Op, Outcome, PartitionId, Record, Reply, Request, SLOTS, ScanLimit, Slot, Store, Version,
-    Want, Writer,
+    Now, Op, Outcome, PartitionId, Record, Reply, Request, SLOTS, ScanLimit, Slot, Store,
+    ValueType, Version, Want, Writer,
 };
 
 use super::text;
@@ -358,7 +358,16 @@ impl World {
         let Header { version, tombstone, tag, expire_ms, .. } = stored.header;
         let (keyspace, slot, key) = (KeyspaceId::DEFAULT, Slot::of(key), key.clone());
         let value = (!tombstone).then_some(value);
-        let record = Record { keyspace, slot, key, version, tag, expire_ms, value };
+        let record = Record {
+            keyspace,
+            slot,
+            key,
+            version,
+            value_type: ValueType::STRING,
+            tag,
+            expire_ms,
+            value,
+        };
         let (op, kind, timeout) = (crate::OpId::NONE, WriteKind::Repair, TIMEOUT);
         let message = Message::Write { op, record, kind, timeout };
         self.flights.push(Flight { from, to, message });

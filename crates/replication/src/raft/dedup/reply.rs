@@ -39,7 +39,11 @@ impl CachedReply {
                 put_answer(&mut answer, told);
                 kind = kind::ANSWERED;
             }
-            Reply::Found(_) | Reply::Missing(_) | Reply::Page(..) | Reply::Count(_) => {}
+            Reply::Found(_)
+            | Reply::Missing(_)
+            | Reply::Page(..)
+            | Reply::Count(_)
+            | Reply::Batch(_) => {}
         }
         if answer.len() > most.min(LONGEST) {
             return CachedReply { kind: kind::LOST, answer: Bytes::new() };

@@ -13,7 +13,7 @@
 //! | `r` | dedup ring: applied index and recent replies | applied index and commands |
 
 use bytes::{BufMut, Bytes, BytesMut};
-use kvorum_core::{Change, KeyspaceId, PartitionId, Record, ScanLimit, Slot, Version};
+use kvorum_core::{Change, KeyspaceId, PartitionId, Record, ScanLimit, Slot, ValueType, Version};
 
 use crate::raft::options::Options;
 
@@ -49,7 +49,16 @@ impl LogKeys {
     pub(crate) fn record(self, key: Bytes, version: Version, value: Bytes) -> Record {
         let (keyspace, slot) = (KeyspaceId::RAFT, self.slot);
         let value = Some(value);
-        Record { keyspace, slot, key, version, tag: 0, expire_ms: 0, value }
+        Record {
+            keyspace,
+            slot,
+            key,
+            version,
+            value_type: ValueType::STRING,
+            tag: 0,
+            expire_ms: 0,
+            value,
+        }
     }
 
     /// Removes the entries `from..to`.

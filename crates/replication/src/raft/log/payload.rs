@@ -69,7 +69,11 @@ impl Command {
             Op::Put { key, value, expiry, tag } => Operation::Put { key, value, expiry, tag },
             Op::Delete { key } => Operation::Delete { key },
             Op::Txn(txn) => Operation::Txn(txn),
-            Op::Get { .. } | Op::Scan { .. } | Op::Count { .. } => return None,
+            Op::Get { .. }
+            | Op::Scan { .. }
+            | Op::Count { .. }
+            | Op::Flush { .. }
+            | Op::Batch(_) => return None,
         };
         Some(Command { keyspace, request_id, key: named, operation })
     }
@@ -166,7 +170,7 @@ fn put_operation(out: &mut BytesMut, command: &Command) {
 }
 
 fn put_request_id(out: &mut BytesMut, kind: u8, request_id: Option<&RequestId>, last: &mut Last) {
-    let Some(RequestId { session, seq, since }) = request_id else { return out.put_u8(kind) };
+    let Some(RequestId { session, seq, since, .. }) = request_id else { return out.put_u8(kind) };
     let again = if since.is_some() { named::AGAIN } else { 0 };
     let (known, before) = *last;
     *last = (*session, *seq);
@@ -195,7 +199,7 @@ fn get_request_id(
         _ => return Err(WireError("unknown kind of request id")),
     };
     let since = if kind & named::AGAIN == 0 { None } else { Some(Hlc(get_varint(input)?)) };
-    Ok(Some(RequestId { session: last.0, seq: last.1, since }))
+    Ok(Some(RequestId { session: last.0, seq: last.1, since, ..RequestId::default() }))
 }
 
 fn get_command(input: &mut Bytes, last: &mut Last) -> Result<Command, WireError> {

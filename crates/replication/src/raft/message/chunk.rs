@@ -192,6 +192,7 @@ pub(crate) fn record_at((keyspace, slot, key): &FullKey, header: &Header, value:
         slot: *slot,
         key: key.clone(),
         version: header.version,
+        value_type: header.value_type,
         tag: header.tag,
         expire_ms: header.expire_ms,
         value: Some(value),

@@ -22,7 +22,7 @@ fn add_one() -> Op {
 }
 
 fn name(seq: u64, since: Option<Hlc>) -> RequestId {
-    RequestId { session: Writer(77), seq, since }
+    RequestId { session: Writer(77), seq, since, ..RequestId::default() }
 }
 
 fn insist(world: &mut World, name: RequestId) -> Outcome<i64> {

@@ -158,7 +158,7 @@ impl Run {
         let asker = &mut self.clients[client];
         asker.named += 1;
         let session = Writer(u32::try_from(client).unwrap());
-        let name = RequestId { session, seq: asker.named, since: None };
+        let name = RequestId { session, seq: asker.named, since: None, ..RequestId::default() };
         let (ticket, node, known, tries) = (Ticket(0), asker.node, Hlc::default(), 0);
         self.send(client, Asked { ticket, node, at, operation, op, level, name, known, tries });
     }

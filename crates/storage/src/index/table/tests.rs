@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use kvorum_core::{Header, Hlc, KeyspaceId, Lsn, Slot, Version, Writer};
+use kvorum_core::{Header, Hlc, KeyspaceId, Lsn, Slot, ValueType, Version, Writer};
 
 use super::*;
 use crate::disk::{Disk, SimDisk};
@@ -52,6 +52,7 @@ impl World {
         let header = Header {
             version: Version { hlc: Hlc(self.lsn), writer: Writer(1) },
             tombstone: self.below(4) == 0,
+            value_type: ValueType::STRING,
             tag: 0,
             expire_ms: 0,
             value_len: 7,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_core::{
-    Hlc, KeyspaceId, Lsn, Record, Refused, Slot, Store as _, Stored, Version, Writer,
+    Hlc, KeyspaceId, Lsn, Record, Refused, Slot, Store as _, Stored, ValueType, Version, Writer,
 };
 
 use crate::engine::pages::Pages;
@@ -81,6 +81,7 @@ pub(super) fn record(key: &[u8], version: u64, value: Option<&[u8]>) -> Record {
         slot: Slot::of(key),
         key: Bytes::copy_from_slice(key),
         version: Version { hlc: Hlc(version), writer: Writer(1) },
+        value_type: ValueType::STRING,
         tag: 0,
         expire_ms: 0,
         value: value.map(Bytes::copy_from_slice),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_core::{
     Change, Cursor, Hlc, KeyspaceId, Lsn, Mono, Record, Refused, ScanLimit, Slot, Store as _,
-    Stored, Version, Want, Writer, digest,
+    Stored, ValueType, Version, Want, Writer, digest,
 };
 
 use super::rig::{KEYSPACE, seed};
@@ -239,6 +239,7 @@ impl World {
             slot: Slot::new(group as u16).unwrap(),
             key: entry_key(group, index),
             version,
+            value_type: ValueType::STRING,
             tag: 0,
             expire_ms: 0,
             value: Some(value),
@@ -276,6 +277,7 @@ impl World {
             slot: Slot::new(u16::from(key.as_bytes()[1] % 4)).unwrap(),
             key: key.into(),
             version,
+            value_type: ValueType::STRING,
             tag: self.version as u32,
             // Slots without anything that expires or is deleted are there, too.
             expire_ms: if self.rng.one_in(30) { self.version * 3 } else { 0 },
@@ -360,7 +362,10 @@ impl World {
     /// Reads a key; what is shown as durable must stay.
     fn read(&mut self) -> Checked {
         let (keyspace, slot, key) = match self.history.last() {
-            None => return Ok(()),
+            None
+            | Some((_, Change::Clear { .. } | Change::Stage { .. } | Change::Apply { .. })) => {
+                return Ok(());
+            }
             Some((_, Change::Put(record))) => (record.keyspace, record.slot, record.key.clone()),
             Some((_, Change::Remove { keyspace, slot, from, to })) => {
                 let (keyspace, slot, from, gone) = (*keyspace, *slot, from.clone(), from < to);
@@ -488,6 +493,9 @@ impl World {
                 Change::Put(record) => {
                     let place = (record.keyspace, record.slot, record.key.clone());
                     expected.insert(place, record.clone());
+                }
+                Change::Clear { .. } | Change::Stage { .. } | Change::Apply { .. } => {
+                    panic!("not generated")
                 }
                 Change::Remove { keyspace, slot, from, to } => expected.retain(|place, _| {
                     (place.0, place.1) != (*keyspace, *slot) || place.2 < *from || place.2 >= *to

@@ -11,7 +11,7 @@ use crate::raft::dedup::reply::LONGEST;
 const MOST: usize = 64 << 10;
 
 fn attempt(session: u32, seq: u64, since: Option<Hlc>) -> RequestId {
-    RequestId { session: Writer(session), seq, since }
+    RequestId { session: Writer(session), seq, since, ..RequestId::default() }
 }
 
 fn sum(number: i64, previous: usize) -> Reply {

@@ -1,0 +1,244 @@
+//! Write batches: the effects of a Raft entry, encoded once by the leader and read without copying.
+//!
+//! ```text
+//! operation: kind u8 | keyspace u32 | slot u16 | fields
+//! 1 put:          version | type u8 | tag u32 | expiry u64 | key | value length u32 | value
+//! 2 delete:       version | key
+//! 3 expire:       version | key
+//! 4 delete range: key | key
+//! 5 clear:        last slot u16
+//! key:            length u16 | bytes
+//! ```
+//!
+//! Integers are little endian. The encoding is canonical: equal operations give equal bytes.
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use crate::codec::{DecodeError, Reader, put_slot, put_version};
+use crate::{Header, Hlc, KeyspaceId, Slot, ValueType, Version, Writer};
+
+/// The maximum log overhead of an operation beyond its keys and value, in bytes.
+pub(crate) const OVERHEAD: usize = 64;
+
+/// One operation of a [`WriteBatch`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BatchOp<'a> {
+    /// The keyspace it changes.
+    pub keyspace: KeyspaceId,
+    /// The slot of its keys; the first slot of a [`BatchOpKind::Clear`].
+    pub slot: Slot,
+    /// The change.
+    pub kind: BatchOpKind<'a>,
+}
+
+/// What a [`BatchOp`] does. Keys have at most 65,534 bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BatchOpKind<'a> {
+    /// Sets a key.
+    Put {
+        /// The key.
+        key: &'a [u8],
+        /// The header of the value; never a tombstone.
+        header: Header,
+        /// The value.
+        value: &'a [u8],
+    },
+    /// Removes a key, without a tombstone.
+    Delete {
+        /// The key.
+        key: &'a [u8],
+        /// The version of the removed value. It is not a condition.
+        version: Version,
+        /// The value had expired.
+        expired: bool,
+    },
+    /// Removes the slot's keys in `from..to`.
+    DeleteRange {
+        /// The inclusive start.
+        from: &'a [u8],
+        /// The exclusive end.
+        to: &'a [u8],
+    },
+    /// Removes all keys of the slots up to `last`.
+    Clear {
+        /// The last slot, inclusive.
+        last: Slot,
+    },
+}
+
+impl<'a> BatchOp<'a> {
+    /// Upper bound on its bytes in the log.
+    #[must_use]
+    pub const fn weight(&self) -> usize {
+        OVERHEAD
+            + match self.kind {
+                BatchOpKind::Put { key, value, .. } => key.len() + value.len(),
+                BatchOpKind::Delete { key, .. } => 2 * key.len() + 1,
+                BatchOpKind::DeleteRange { from, to } => from.len() + to.len(),
+                BatchOpKind::Clear { .. } => 0,
+            }
+    }
+
+    #[inline]
+    fn decode(input: &mut Reader<&'a [u8]>) -> Result<BatchOp<'a>, DecodeError> {
+        let (kind, keyspace, slot) = (input.u8()?, KeyspaceId(input.u32()?), get_slot(input)?);
+        let kind = match kind {
+            1 => {
+                let (version, value_type) = (get_version(input)?, ValueType(input.u8()?));
+                let (tag, expire_ms) = (input.u32()?, input.u64()?);
+                let (key, value_len) = (get_key(input)?, input.u32()?);
+                let header =
+                    Header { version, tombstone: false, value_type, tag, expire_ms, value_len };
+                BatchOpKind::Put { key, header, value: input.bytes(value_len as usize)? }
+            }
+            2 | 3 => BatchOpKind::Delete {
+                version: get_version(input)?,
+                key: get_key(input)?,
+                expired: kind == 3,
+            },
+            4 => BatchOpKind::DeleteRange { from: get_key(input)?, to: get_key(input)? },
+            5 => BatchOpKind::Clear { last: get_slot(input)? },
+            _ => return Err(DecodeError("unknown operation in a write batch")),
+        };
+        Ok(BatchOp { keyspace, slot, kind })
+    }
+
+    /// Appends its encoding. A sequence of these is a [`WriteBatch`].
+    #[inline]
+    pub fn encode(&self, out: &mut BytesMut) {
+        out.reserve(self.weight());
+        out.put_u8(match self.kind {
+            BatchOpKind::Put { .. } => 1,
+            BatchOpKind::Delete { expired, .. } => 2 + u8::from(expired),
+            BatchOpKind::DeleteRange { .. } => 4,
+            BatchOpKind::Clear { .. } => 5,
+        });
+        out.put_u32_le(self.keyspace.0);
+        put_slot(out, self.slot);
+        match self.kind {
+            BatchOpKind::Put { key, header, value } => {
+                put_version(out, header.version);
+                out.put_u8(header.value_type.0);
+                out.put_u32_le(header.tag);
+                out.put_u64_le(header.expire_ms);
+                put_key(out, key);
+                out.put_u32_le(u32::try_from(value.len()).unwrap_or(u32::MAX));
+                out.put_slice(value);
+            }
+            BatchOpKind::Delete { key, version, .. } => {
+                put_version(out, version);
+                put_key(out, key);
+            }
+            BatchOpKind::DeleteRange { from, to } => {
+                put_key(out, from);
+                put_key(out, to);
+            }
+            BatchOpKind::Clear { last } => put_slot(out, last),
+        }
+    }
+}
+
+/// A validated sequence of operations that take effect in order, atomically.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WriteBatch {
+    bytes: Bytes,
+    weight: usize,
+}
+
+impl WriteBatch {
+    /// Validates an encoded batch.
+    ///
+    /// # Errors
+    /// [`DecodeError`] if an operation is truncated or invalid.
+    pub fn decode(bytes: Bytes) -> Result<WriteBatch, DecodeError> {
+        let (mut input, mut weight) = (Reader::new(&bytes), 0);
+        while !input.0.is_empty() {
+            weight += BatchOp::decode(&mut input)?.weight();
+        }
+        Ok(WriteBatch { bytes, weight })
+    }
+
+    /// The encoding.
+    #[must_use]
+    pub const fn bytes(&self) -> &Bytes {
+        &self.bytes
+    }
+
+    /// The sum of [`BatchOp::weight`].
+    #[must_use]
+    pub const fn weight(&self) -> usize {
+        self.weight
+    }
+
+    /// The operations in order.
+    pub fn ops(&self) -> impl Iterator<Item = BatchOp<'_>> {
+        let mut input = Reader::new(&self.bytes);
+        std::iter::from_fn(move || BatchOp::decode(&mut input).ok())
+    }
+}
+
+impl<'a> FromIterator<BatchOp<'a>> for WriteBatch {
+    fn from_iter<I: IntoIterator<Item = BatchOp<'a>>>(ops: I) -> WriteBatch {
+        let (mut out, mut weight) = (BytesMut::new(), 0);
+        for op in ops {
+            op.encode(&mut out);
+            weight += op.weight();
+        }
+        WriteBatch { bytes: out.freeze(), weight }
+    }
+}
+
+#[inline]
+fn put_key(out: &mut BytesMut, key: &[u8]) {
+    out.put_u16_le(u16::try_from(key.len()).unwrap_or(u16::MAX));
+    out.put_slice(key);
+}
+
+#[inline]
+fn get_key<'a>(input: &mut Reader<&'a [u8]>) -> Result<&'a [u8], DecodeError> {
+    match input.u16()? {
+        u16::MAX => Err(DecodeError("a key is too long")),
+        len => input.bytes(len.into()),
+    }
+}
+
+#[inline]
+fn get_slot(input: &mut Reader<&[u8]>) -> Result<Slot, DecodeError> {
+    Slot::new(input.u16()?).ok_or(DecodeError("slot out of range"))
+}
+
+#[inline]
+fn get_version(input: &mut Reader<&[u8]>) -> Result<Version, DecodeError> {
+    Ok(Version { hlc: Hlc(input.u64()?), writer: Writer(input.u32()?) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn operations_round_trip_and_a_partial_one_is_refused() {
+        let version = Version { hlc: Hlc(7), writer: Writer(8) };
+        let header = Header {
+            version,
+            tombstone: false,
+            value_type: ValueType(3),
+            tag: 4,
+            expire_ms: 5,
+            value_len: 2,
+        };
+        let ops = [
+            BatchOpKind::Put { key: b"k", header, value: b"vv" },
+            BatchOpKind::Delete { key: b"k", version, expired: false },
+            BatchOpKind::Delete { key: b"k", version, expired: true },
+            BatchOpKind::DeleteRange { from: b"a", to: b"b" },
+            BatchOpKind::Clear { last: Slot::of(b"a") },
+        ]
+        .map(|kind| BatchOp { keyspace: KeyspaceId(2), slot: Slot::of(b"k"), kind });
+        let batch = WriteBatch::from_iter(ops);
+        assert_eq!(batch.ops().collect::<Vec<_>>(), ops);
+        assert_eq!(WriteBatch::decode(batch.bytes.clone()).as_ref(), Ok(&batch));
+        let prefixes = (0..batch.bytes.len()).map(|len| batch.bytes.slice(..len));
+        assert_eq!(prefixes.flat_map(WriteBatch::decode).count(), ops.len());
+    }
+}
