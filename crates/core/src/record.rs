@@ -11,6 +11,27 @@ pub struct ValueType(pub u8);
 impl ValueType {
     /// A byte string; also the type of tombstones and of records in formats without a type.
     pub const STRING: ValueType = ValueType(0);
+
+    const LOST: u8 = 0x80;
+
+    /// Marks a placeholder for a value that could not be read: zeros of the same length. A store
+    /// indexes it as corrupt, under the unmarked type.
+    #[must_use]
+    pub const fn lost(self) -> ValueType {
+        ValueType(self.0 | Self::LOST)
+    }
+
+    /// Whether it has the mark of [`ValueType::lost`].
+    #[must_use]
+    pub const fn is_lost(self) -> bool {
+        self.0 & Self::LOST != 0
+    }
+
+    /// The type without that mark.
+    #[must_use]
+    pub const fn intact(self) -> ValueType {
+        ValueType(self.0 & !Self::LOST)
+    }
 }
 
 /// One mutation of one key: a value or a tombstone. The unit of the log and of replication.
@@ -47,6 +68,13 @@ impl Record {
         let Header { version, value_type, tag, expire_ms, .. } = *header;
         let value = (!header.tombstone).then_some(value);
         Record { keyspace, slot, key, version, value_type, tag, expire_ms, value }
+    }
+
+    /// The placeholder for an unreadable value with this header; see [`ValueType::lost`].
+    #[must_use]
+    pub fn lost(keyspace: KeyspaceId, slot: Slot, key: Bytes, header: &Header) -> Record {
+        let marked = Header { value_type: header.value_type.lost(), ..*header };
+        Record::with_header(keyspace, slot, key, &marked, vec![0; header.value_len as usize].into())
     }
 
     /// What the index knows of the record without its value.

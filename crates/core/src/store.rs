@@ -226,6 +226,12 @@ pub trait Store {
         key: &[u8],
     ) -> Result<Option<(Stored, Bytes)>, ReadError>;
 
+    /// The value of a corrupt [`Change::Stage`], with a [lost](crate::ValueType::lost) placeholder
+    /// for each damaged value of its batch. `None` if any other part is damaged.
+    fn salvage(&mut self, _slot: Slot, _key: &[u8]) -> Option<Bytes> {
+        None
+    }
+
     /// Records of the slots `from.slot..=last` that begin with `prefix`, in order, from `from` on.
     /// A record that fails its checksum is in the page, marked corrupt.
     fn page(
