@@ -214,6 +214,7 @@ impl Bootstrap {
             clock,
             peers: peers::fingerprint(&self.nodes),
             replication: membership::replication(self.layout()),
+            partitions: membership::partitions(self.layout()),
             layout: membership::fingerprint(self.layout()),
             bootstrapped: membership
                 .filter(|_| self.announced)
@@ -445,15 +446,35 @@ impl Bootstrap {
             let reason = format!("the nodes {mine} and {other} bootstrapped different clusters");
             (RefusalKind::OtherCluster, reason)
         } else {
-            let ours = membership::replication(&self.proposal);
-            let reason = format!(
-                "node {mine} would bootstrap the cluster with {ours} replicas of each key and \
-                 node {other} with {}, or with other keyspaces or another release",
-                hello.replication
-            );
-            (RefusalKind::OtherSettings, reason)
+            (RefusalKind::OtherSettings, self.disagreement(hello))
         };
         Err(Refusal { kind, reason })
+    }
+
+    /// Names the settings in which two blank nodes differ.
+    fn disagreement(&self, hello: &Hello) -> String {
+        let replicas = membership::replication(&self.proposal);
+        let partitions = membership::partitions(&self.proposal);
+        let (ours, theirs, settings) = if replicas != hello.replication {
+            (
+                format!("{replicas} replicas of each key"),
+                hello.replication.to_string(),
+                "replication_factor",
+            )
+        } else if partitions != hello.partitions {
+            (
+                format!("a partition count of {partitions}"),
+                hello.partitions.to_string(),
+                "default_partitions and default_mode",
+            )
+        } else {
+            ("one set of keyspaces".to_owned(), "another".to_owned(), "default_mode and showcase")
+        };
+        format!(
+            "node {} would bootstrap the cluster with {ours} and node {} with {theirs}; give all \
+             nodes the same {settings}",
+            self.me.node, hello.node
+        )
     }
 
     /// Admits a gateway, lending it request ids if it has none. It does not become a member. There

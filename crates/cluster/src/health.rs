@@ -101,8 +101,12 @@ mod tests {
 
     fn layout(nodes: usize, replication: usize) -> Layout {
         let nodes: Vec<NodeId> = (1..).filter_map(NodeId::new).take(nodes).collect();
-        let bootstrap_options =
-            BootstrapOptions { replication: Some(replication), showcase: true, default_mode: None };
+        let bootstrap_options = BootstrapOptions {
+            replication: Some(replication),
+            showcase: true,
+            default_mode: None,
+            default_partitions: Some(if nodes.len() < 5 { 16 } else { 32 }),
+        };
         initial_layout(&nodes, &bootstrap_options).unwrap()
     }
 

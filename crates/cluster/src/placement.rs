@@ -17,6 +17,10 @@ pub const MAX_REPLICATION: usize = 7;
 /// The replication factor of a cluster that does not choose one, if it has that many nodes.
 pub const DEFAULT_REPLICATION: usize = 3;
 
+/// The largest [`BootstrapOptions::default_partitions`]: a gossip datagram describes all replicas of
+/// a node.
+pub const MAX_DEFAULT_PARTITIONS: u16 = 256;
+
 /// The most partitions of a placement.
 const MAX_PARTITIONS: usize = 4096;
 
@@ -30,11 +34,14 @@ pub struct BootstrapOptions {
     pub replication: Option<usize>,
     /// The replication mode of the keyspace `default`; strong when absent.
     pub default_mode: Option<Mode>,
+    /// The number of partitions of `default` if it is strong. When absent: one (unsharded) if every
+    /// node holds every key anyway, otherwise [`partitions`].
+    pub default_partitions: Option<u16>,
     /// Whether there is a keyspace `eventual` beside `default`.
     pub showcase: bool,
 }
 
-/// The nodes and the replication factor allow no layout.
+/// The nodes and the options allow no layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementError {
     /// There are no nodes.
@@ -48,6 +55,11 @@ pub enum PlacementError {
         /// The number of nodes, or the most a partition can have.
         max: usize,
     },
+    /// The number of partitions is impossible.
+    #[error(
+        "default_partitions must be a power of two from 1 to {MAX_DEFAULT_PARTITIONS}, not {0}"
+    )]
+    Partitions(u16),
     /// The parts contradict each other.
     #[error(transparent)]
     Layout(#[from] InvalidLayout),
@@ -58,7 +70,7 @@ pub enum PlacementError {
 /// an eventual keyspace is ONE there and QUORUM otherwise.
 ///
 /// # Errors
-/// [`PlacementError`] if there are no nodes or the replication factor is impossible.
+/// [`PlacementError`] if there are no nodes or an option is impossible.
 pub fn initial_layout(
     nodes: &[NodeId],
     bootstrap_options: &BootstrapOptions,
@@ -72,6 +84,13 @@ pub fn initial_layout(
     if asked == 0 || asked > max {
         return Err(PlacementError::Replication { asked, max });
     }
+    let strong = match bootstrap_options.default_partitions {
+        Some(count) if count.is_power_of_two() && count <= MAX_DEFAULT_PARTITIONS => count.into(),
+        Some(count) => return Err(PlacementError::Partitions(count)),
+        None if nodes.len() <= asked => 1,
+        None => partitions(Mode::Strong, nodes.len()),
+    };
+    let count = |mode| if mode == Mode::Strong { strong } else { partitions(mode, nodes.len()) };
     let mut modes = Vec::new();
     let mut keyspace = |id, name: &str, mode| {
         let known = modes.iter().position(|placed| *placed == mode);
@@ -92,14 +111,13 @@ pub fn initial_layout(
     if bootstrap_options.showcase {
         keyspaces.push(keyspace(EVENTUAL, "eventual", Mode::Eventual));
     }
-    let placements = modes
-        .into_iter()
-        .map(|mode| Placement::new(place(&nodes, partitions(mode, nodes.len()), asked)));
+    let placements =
+        modes.into_iter().map(|mode| Placement::new(place(&nodes, count(mode), asked)));
     let placements = placements.collect::<Result<_, _>>()?;
     Ok(Layout::new(1, nodes, keyspaces, placements)?)
 }
 
-/// How many partitions a placement over `nodes` nodes has: a power of two.
+/// How many partitions a sharded placement over `nodes` nodes has: a power of two.
 ///
 /// Eventual ones have about 32 per node, and 256 at least, so that one replica more or less is a
 /// small part of what a node holds. Strong ones have about 4 per node, and 16 at least: each is a

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use http::Uri;
 use kvorum_core::{Mode, NodeId, text};
-use kvorum_node::{EngineKind, PeerAddress, Secret, WalSync};
+use kvorum_node::{EngineKind, MAX_DEFAULT_PARTITIONS, PeerAddress, Secret, WalSync};
 
 /// The number of a node that is told none.
 pub const FIRST_NODE: NodeId = match NodeId::new(1) {
@@ -148,6 +148,12 @@ pub fn number<T: TryFrom<u64>>(text: &str, least: u64, most: u64) -> Parsed<T> {
     let number = text.parse().ok().filter(|number| (least..=most).contains(number));
     let number = number.and_then(|number| T::try_from(number).ok());
     number.ok_or_else(|| format!("a number from {least} to {most} is needed"))
+}
+
+pub fn partitions(text: &str) -> Parsed<u16> {
+    let valid = |count: &u16| count.is_power_of_two() && *count <= MAX_DEFAULT_PARTITIONS;
+    let count = text.parse().ok().filter(valid);
+    count.ok_or_else(|| format!("a power of two from 1 to {MAX_DEFAULT_PARTITIONS} is needed"))
 }
 
 /// A share of a whole.

@@ -6,7 +6,7 @@ use crate::parse::{self, ENGINES, MODES, WAL_SYNCS};
 use crate::setting::Setting;
 use crate::{Config, optional};
 
-pub(crate) static SETTINGS: [Setting; 36] = [
+pub(crate) static SETTINGS: [Setting; 37] = [
     Setting {
         name: "node_num",
         compat: &["NODE_NUM"],
@@ -234,6 +234,20 @@ pub(crate) static SETTINGS: [Setting; 36] = [
             parse::choice(text, &MODES).map(|mode| config.default_mode = Some(mode))
         },
         show: |config| config.default_mode.unwrap_or(Mode::Strong).to_string(),
+    },
+    Setting {
+        name: "default_partitions",
+        compat: &[],
+        help: "The number of partitions of a strong keyspace `default`: a power of two up to 256. \
+               With 1 (unsharded), transactions may span any keys. Defaults to 1 if there are no \
+               more nodes than replicas, otherwise to about 4 per node and at least 16. Fixed at \
+               bootstrap.",
+        default: "",
+        switch: false,
+        apply: |config, text| {
+            parse::partitions(text).map(|count| config.default_partitions = Some(count))
+        },
+        show: |config| optional(config.default_partitions.as_ref()),
     },
     Setting {
         name: "showcase",

@@ -53,6 +53,7 @@ pub use cuts::Cuts;
 pub use handle::Node;
 pub use kvorum_cluster::health::PartitionHealth;
 pub use kvorum_cluster::membership::{HealthReport, Load, MemberState, Secret};
+pub use kvorum_cluster::placement::MAX_DEFAULT_PARTITIONS;
 pub use kvorum_replication::leaderless::quarantine::{Cause, Entry as Quarantined};
 
 pub use guard::{Guard, Proof, Remote};

@@ -102,6 +102,8 @@ pub struct Options {
     pub replication_factor: Option<u8>,
     /// The replication mode of the keyspace `default`; strong when absent. Fixed at bootstrap.
     pub default_mode: Option<Mode>,
+    /// The partitions of a strong `default`; by the number of nodes when absent. Fixed at bootstrap.
+    pub default_partitions: Option<u16>,
     /// Whether a new cluster also gets the keyspace `eventual`. Fixed at bootstrap.
     pub showcase: bool,
     /// Where the log is synced.

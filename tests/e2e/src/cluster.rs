@@ -8,6 +8,7 @@ use tempfile::TempDir;
 
 use crate::binary;
 use crate::http;
+use crate::layout::Layout;
 use crate::node::Node;
 use crate::poll::until;
 use crate::ports::PortBlock;
@@ -32,6 +33,12 @@ impl Plan {
     pub fn with(mut self, name: &str, value: &str) -> Plan {
         self.settings.push((name.to_owned(), value.to_owned()));
         self
+    }
+
+    /// Chooses the layout of the keyspace `default`.
+    #[must_use]
+    pub fn layout(self, layout: Layout) -> Plan {
+        self.with("default_partitions", &layout.partitions().to_string())
     }
 
     /// Puts the data of one node elsewhere.
@@ -202,17 +209,39 @@ impl Cluster {
         });
     }
 
+    /// Waits until a running node leads a key of `default`, and returns its id. No node may be
+    /// frozen. After a start, leadership may still move until [`Cluster::await_spread`] returns.
+    ///
+    /// # Panics
+    /// It takes too long.
+    #[must_use]
+    pub fn leader_of(&self, key: &str) -> u32 {
+        until(&format!("{key} has one leader"), || {
+            let leads = |node: &&Node| node.is_up() && node.leader_of(key) == Some(node.id());
+            let leaders: Vec<u32> = self.nodes.iter().filter(leads).map(Node::id).collect();
+            (leaders.len() == 1).then(|| leaders[0])
+        })
+    }
+
+    /// The leader of a key and then the two followers, in a whole cluster of three nodes, once
+    /// leadership has stopped moving.
+    ///
+    /// # Panics
+    /// It takes too long.
+    #[must_use]
+    pub fn roles(&self, key: &str) -> [u32; 3] {
+        self.await_spread();
+        let leader = self.leader_of(key);
+        [leader, leader % 3 + 1, (leader + 1) % 3 + 1]
+    }
+
     /// A key of the keyspace `default` that begins like this and whose partition a node leads.
     ///
     /// # Panics
     /// It leads none.
     #[must_use]
     pub fn key_led_by(&self, id: u32, beginning: &str) -> String {
-        let led = |key: &String| {
-            let path = format!("/v1/route?key={key}");
-            let route = http::get(self.nodes[0].ports().http, &path).expect("a route").json();
-            route["leader"] == id
-        };
+        let led = |key: &String| self.nodes[0].leader_of(key) == Some(id);
         (0..1000).map(|n| format!("{beginning}:{id}:{n}")).find(led).expect("a key of every node")
     }
 

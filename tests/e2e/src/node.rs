@@ -316,6 +316,15 @@ impl Node {
         self.says_of(id)["state"].as_str().expect("a state").to_owned()
     }
 
+    /// The leader of a key of `default`, if this node answers and knows one.
+    #[must_use]
+    pub fn leader_of(&self, key: &str) -> Option<u32> {
+        let key = key.bytes().map(|byte| format!("%{byte:02X}")).collect::<Vec<_>>().concat();
+        let route = http::get(self.ports.http, &format!("/v1/route?key={key}")).ok()?;
+        let route = (route.status == 200).then(|| route.json())?;
+        route["leader"].as_u64()?.try_into().ok()
+    }
+
     /// The sum of a metric over all its labels; zero if there is none of this name.
     ///
     /// # Panics

@@ -50,6 +50,8 @@ pub struct Hello {
     pub peers: u64,
     /// The replication factor it has, or would found a cluster with.
     pub replication: u8,
+    /// The number of partitions of `default` in that cluster.
+    pub partitions: u16,
     /// The fingerprint of the layout it has, or would found a cluster with.
     pub layout: u64,
     /// The cluster it belongs to, durably.
@@ -179,6 +181,7 @@ impl Hello {
         out.put_u64_le(self.clock.0);
         out.put_u64_le(self.peers);
         out.put_u8(self.replication);
+        out.put_u16_le(self.partitions);
         out.put_u64_le(self.layout);
         put_optional(out, self.bootstrapped.as_ref(), |out, bootstrapped| bootstrapped.put(out));
         out.put_u8(u8::from(self.rebuilding));
@@ -195,6 +198,7 @@ impl Hello {
             clock: Hlc(reader.u64()?),
             peers: reader.u64()?,
             replication: reader.u8()?,
+            partitions: reader.u16()?,
             layout: reader.u64()?,
             bootstrapped: reader.optional(BootstrapRecord::take)?,
             rebuilding: reader.flag()?,

@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kvorum_core::codec::{DecodeError, Reader, put_layout, put_list, put_node, put_text};
-use kvorum_core::{Layout, NodeId, PartitionId, digest};
+use kvorum_core::{KeyspaceId, Layout, NodeId, PartitionId, digest};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Candidate;
@@ -169,6 +169,11 @@ pub(super) fn fingerprint(layout: &Layout) -> u64 {
     let mut bytes = BytesMut::new();
     put_layout(&mut bytes, layout);
     xxh3_64(&bytes)
+}
+
+/// The number of partitions of the keyspace `default`.
+pub(super) fn partitions(layout: &Layout) -> u16 {
+    u16::try_from(layout.partitions(KeyspaceId::DEFAULT).count()).unwrap_or(u16::MAX)
 }
 
 /// The replication factor of a layout.

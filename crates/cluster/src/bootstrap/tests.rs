@@ -374,6 +374,9 @@ fn strangers_are_refused_with_one_sentence() {
     assert_eq!(kind(refused), RefusalKind::OtherPeers);
     let refused = a.receive(&with(&|hello| hello.layout += 1), now);
     assert_eq!(kind(refused), RefusalKind::OtherSettings);
+    let refused = a.receive(&with(&|hello| (hello.layout, hello.partitions) = (0, 1)), now);
+    let sentence = "count of 4 and node 2 with 1; give all nodes the same default_partitions";
+    assert!(refused.unwrap_err().reason.contains(sentence));
     let refused = a.receive(&with(&|hello| hello.node = id(1)), now);
     assert_eq!(kind(refused), RefusalKind::Duplicate);
     let refused = a.receive(&hello(&a.clone(), 1), now);

@@ -53,7 +53,9 @@ mod tests {
     use kvorum_core::NodeId;
 
     use super::*;
-    use crate::placement::{BootstrapOptions, MAX_REPLICATION, initial_layout};
+    use crate::placement::{
+        BootstrapOptions, MAX_DEFAULT_PARTITIONS, MAX_REPLICATION, initial_layout,
+    };
 
     #[test]
     fn the_fullest_layouts_fit() {
@@ -63,8 +65,11 @@ mod tests {
         // The number of partitions doubles just above each power of two.
         for count in [7, 9, 17, 33, 65] {
             let nodes: Vec<NodeId> = (1..=count).filter_map(NodeId::new).collect();
-            let layout = initial_layout(&nodes, &bootstrap_options).unwrap();
-            assert!(nodes.iter().all(|node| layout.partitions_on(*node).count() <= WORDS * 64));
+            for default_partitions in [None, Some(MAX_DEFAULT_PARTITIONS)] {
+                let options = BootstrapOptions { default_partitions, ..bootstrap_options };
+                let layout = initial_layout(&nodes, &options).unwrap();
+                assert!(nodes.iter().all(|node| layout.partitions_on(*node).count() <= WORDS * 64));
+            }
         }
     }
 

@@ -80,7 +80,8 @@ fn a_new_cluster_has_sensible_defaults() {
     };
     let layout = |count, replication| {
         let default_mode = Some(Mode::Eventual);
-        let bootstrap_options = BootstrapOptions { replication, default_mode, showcase: false };
+        let bootstrap_options =
+            BootstrapOptions { replication, default_mode, ..BootstrapOptions::default() };
         initial_layout(&nodes(1..=count), &bootstrap_options)
     };
     assert_eq!(factor(&layout(1, None).unwrap()), (1, Consistency::Quorum));
@@ -98,7 +99,8 @@ fn a_new_cluster_has_sensible_defaults() {
 #[test]
 fn the_default_keyspace_is_strong_unless_wished_otherwise_and_a_showcase_adds_an_eventual_one() {
     let keyspaces = |default_mode, showcase| {
-        let bootstrap_options = BootstrapOptions { replication: None, default_mode, showcase };
+        let bootstrap_options =
+            BootstrapOptions { default_mode, showcase, ..BootstrapOptions::default() };
         let layout = initial_layout(&nodes(1..=3), &bootstrap_options).unwrap();
         let keyspaces = layout.keyspaces().iter().map(|keyspace| {
             let partitions = layout.partitions(keyspace.id).count();
@@ -108,7 +110,7 @@ fn the_default_keyspace_is_strong_unless_wished_otherwise_and_a_showcase_adds_an
     };
     let named =
         |name: &str, mode, placement, partitions| (name.to_owned(), mode, placement, partitions);
-    let strong = named("default", Mode::Strong, 0, 16);
+    let strong = named("default", Mode::Strong, 0, 1);
     assert_eq!(keyspaces(None, false), std::slice::from_ref(&strong));
     let eventual = named("eventual", Mode::Eventual, 1, 256);
     assert_eq!(keyspaces(Some(Mode::Strong), true), [strong, eventual]);
@@ -116,6 +118,36 @@ fn the_default_keyspace_is_strong_unless_wished_otherwise_and_a_showcase_adds_an
         (named("default", Mode::Eventual, 0, 256), named("eventual", Mode::Eventual, 0, 256));
     assert_eq!(keyspaces(Some(Mode::Eventual), false), std::slice::from_ref(&default));
     assert_eq!(keyspaces(Some(Mode::Eventual), true), [default, other]);
+}
+
+#[test]
+fn default_is_unsharded_where_every_node_holds_every_key_unless_overridden() {
+    let counts = |count, replication, default_partitions| {
+        let options = BootstrapOptions {
+            replication,
+            default_partitions,
+            default_mode: None,
+            showcase: true,
+        };
+        let layout = initial_layout(&nodes(1..=count), &options)?;
+        Ok([KeyspaceId::DEFAULT, EVENTUAL].map(|id| layout.partitions(id).count()))
+    };
+    for (nodes, replication, asked, expected) in [
+        (1, None, None, 1),
+        (2, None, None, 1),
+        (3, None, None, 1),
+        (5, Some(5), None, 1),
+        (3, Some(2), None, 16),
+        (4, None, None, 16),
+        (5, None, None, 32),
+        (5, None, Some(1), 1),
+        (1, None, Some(256), 256),
+    ] {
+        assert_eq!(counts(nodes, replication, asked), Ok([expected, 256]), "{nodes} nodes");
+    }
+    for asked in [0, 3, 512] {
+        assert_eq!(counts(3, None, Some(asked)), Err(PlacementError::Partitions(asked)));
+    }
 }
 
 #[test]

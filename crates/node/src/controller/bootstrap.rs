@@ -135,6 +135,7 @@ impl Bootstrap {
             bootstrap_options: BootstrapOptions {
                 replication: options.replication_factor.map(usize::from),
                 default_mode: options.default_mode,
+                default_partitions: options.default_partitions,
                 showcase: options.showcase,
             },
             peers: options.peers.clone(),
@@ -601,6 +602,12 @@ impl Bootstrap {
             self.bootstrap_options.default_mode.filter(|asked| Some(*asked) != mode)
         {
             texts.push(format!("a keyspace `default` that is {asked}; the cluster's is not"));
+        }
+        let partitions =
+            self.known_layout().map_or(0, |layout| layout.partitions(KeyspaceId::DEFAULT).count());
+        let asked = self.bootstrap_options.default_partitions.map(usize::from);
+        if let Some(asked) = asked.filter(|asked| *asked != partitions) {
+            texts.push(format!("default_partitions is {asked}; `default` has {partitions}"));
         }
         texts
     }

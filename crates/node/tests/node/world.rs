@@ -89,6 +89,7 @@ impl World {
                 ..Advertised::default()
             },
             replication_factor: None,
+            default_partitions: None,
             default_mode: Some(Mode::Eventual),
             showcase: false,
             wal_sync: self.wal_sync,
