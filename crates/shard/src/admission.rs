@@ -44,16 +44,24 @@ pub(crate) fn route(request: &Request, layout: &Layout, now: Mono) -> Result<Rou
 /// Bytes assumed for everything of a pending request that is neither key nor value: its place
 /// here and in its group, its timer, and what its front end keeps.
 const REQUEST_OVERHEAD: usize = 512;
-/// Bytes assumed for everything of an item of a page that is neither key nor value.
+/// Bytes assumed for everything of an item of a page or batch that is neither key nor value.
 const ITEM_OVERHEAD: usize = 128;
 
 /// About how many bytes a request makes this node hold until it is answered. What it will read
 /// counts as far as is known before, so that many reads together stay within the limit.
 pub(crate) fn weight(request: &Request, route: Route, layout: &Layout, store: &dyn Store) -> usize {
-    let answers = match &request.op {
+    let value_len = |op: &Op| match op {
         Op::Get { key, want: Want::Value } => {
             let stored = store.header(request.keyspace, Slot::of(key), key);
             stored.map_or(0, |stored| stored.header.value_len as usize)
+        }
+        _ => 0,
+    };
+    let answers = match &request.op {
+        Op::Batch(ops) => {
+            let add =
+                |sum, op| if sum < limits::MAX_BATCH_REPLY { sum + value_len(op) } else { sum };
+            ops.len() * ITEM_OVERHEAD + ops.iter().fold(0, add)
         }
         Op::Scan { partition, limit, want, .. } => {
             let slots = layout.slots(*partition);
@@ -61,13 +69,7 @@ pub(crate) fn weight(request: &Request, route: Route, layout: &Layout, store: &d
             // Every replica that is asked sends a page.
             page(*limit, *want, usize::try_from(live).unwrap_or(usize::MAX)) * route.need
         }
-        Op::Get { want: Want::Header, .. }
-        | Op::Put { .. }
-        | Op::Delete { .. }
-        | Op::Txn(_)
-        | Op::Count { .. }
-        | Op::Flush { .. }
-        | Op::Batch(_) => 0,
+        op => value_len(op),
     };
     REQUEST_OVERHEAD + request.op.weight() + answers
 }
@@ -88,6 +90,10 @@ fn page(limit: ScanLimit, want: Want, live: usize) -> usize {
 /// It has no meaning for the request.
 fn level(request: &Request, keyspace: &Keyspace) -> Result<Consistency, Error> {
     if let Some(level) = request.consistency {
+        // The reads of a batch that writes are committed with it, which satisfies every read level.
+        if level.is_of_reads() && matches!(request.op, Op::Batch(_)) && request.op.is_write() {
+            return Ok(keyspace.write);
+        }
         level.check(keyspace.mode, &request.op)?;
     }
     Ok(match (request.consistency, &request.op) {
@@ -140,7 +146,7 @@ fn of_key(layout: &Layout, keyspace: &Keyspace, key: &[u8]) -> Result<PartitionI
         .ok_or(Error::Invalid(Cow::Borrowed("the keyspace has no placement")))
 }
 
-/// All keys of a transaction lie in one slot, so that no division of partitions can part them.
+/// In a sharded keyspace all keys of a transaction lie in one slot, so that no split can part them.
 fn of_txn(layout: &Layout, keyspace: &Keyspace, txn: &Txn) -> Result<PartitionId, Error> {
     if txn.operations() > limits::MAX_TXN_OPS {
         let text = format!("a transaction has at most {} operations", limits::MAX_TXN_OPS);
@@ -151,10 +157,10 @@ fn of_txn(layout: &Layout, keyspace: &Keyspace, txn: &Txn) -> Result<PartitionId
     }
     let mut keys = txn.keys();
     let first = keys.next().ok_or(Error::Invalid(Cow::Borrowed("the transaction is empty")))?;
-    let slot = Slot::of(first);
+    let slot = layout.partitions(keyspace.id).nth(1).map(|_| Slot::of(first));
     for key in keys {
         limits::check_key(key)?;
-        if Slot::of(key) != slot {
+        if slot.is_some_and(|slot| Slot::of(key) != slot) {
             return Err(Error::CrossSlot);
         }
     }

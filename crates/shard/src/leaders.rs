@@ -9,16 +9,19 @@
 //! A message is delivered before its connection closes or never, so the first attempt precedes its
 //! retry. The replicas also detect a reordering.
 
+mod session;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_core::{
     Error, Executed, Hlc, Mono, NodeId, Outcome, PartitionId, Reply, Request, RequestId,
-    RequestIdRange,
+    RequestIdRange, Version,
 };
 use kvorum_replication::{Input, LeaderPreference, Peers};
 
+use self::session::Session;
 use crate::pending::{Origin, Pending, Stage};
 use crate::shard::{Shard, Turn};
 use crate::wire::{Envelope, queue};
@@ -42,8 +45,7 @@ pub(crate) struct Leaders {
     reached: BTreeMap<PartitionId, Hlc>,
     /// Since when requests miss a connection to these nodes, whether there ever was one or not.
     missed: BTreeMap<NodeId, Mono>,
-    /// The number of the write that was named last.
-    named: u64,
+    session: Session,
     /// How often names were lent. The node's own are what lies below the lowest loan.
     loans: u64,
 }
@@ -51,7 +53,7 @@ pub(crate) struct Leaders {
 impl Leaders {
     /// Nothing is known yet; the first write gets the number behind this one.
     pub(crate) fn naming_from(named: u64) -> Leaders {
-        Leaders { named, ..Leaders::default() }
+        Leaders { session: Session::after(named), ..Leaders::default() }
     }
 
     /// There is a connection to a node.
@@ -82,7 +84,7 @@ impl Shard {
     pub(crate) fn seek(&mut self, mut pending: Pending, request: Request, turn: &mut Turn<'_>) {
         let Some(partition) = pending.seeks else { return };
         let here = self.groups.index(partition);
-        self.name(&mut pending, partition, here);
+        self.prepare_attempt(&mut pending, partition, here);
         let leader = self.leaders.leaders.get(&partition).copied();
         // A read that any replica may answer goes to one of them first; if that one cannot, to the
         // leader like the others.
@@ -121,31 +123,52 @@ impl Shard {
         }
     }
 
-    /// Names a write of a client, and notes what the clock of the log has shown before.
-    fn name(&mut self, pending: &mut Pending, partition: PartitionId, here: Option<usize>) {
-        if !pending.is_write || pending.is_unsure() || matches!(pending.origin, Origin::Peer { .. })
-        {
-            return;
+    /// Gives a client's write its request id, up to date for the attempt that is about to be sent.
+    fn prepare_attempt(
+        &mut self,
+        pending: &mut Pending,
+        partition: PartitionId,
+        here: Option<usize>,
+    ) {
+        let session = &mut self.leaders.session;
+        let seq = match pending.origin {
+            Origin::Client(ticket) if pending.is_write => {
+                let seq = session.begin(partition);
+                pending.origin = Origin::Session { ticket, partition, seq };
+                seq
+            }
+            Origin::Session { seq, .. } => seq,
+            Origin::Client(_) | Origin::Peer { .. } => return,
+        };
+        let first = session.first_incomplete(partition);
+        let first_incomplete =
+            first.filter(|_| !self.options.acknowledges_incomplete()).unwrap_or(seq);
+        let (epoch, since) = (session.epoch(), pending.attempt.and_then(|attempt| attempt.since));
+        pending.attempt =
+            Some(RequestId { session: self.clock.writer(), seq, since, first_incomplete, epoch });
+        if since.is_none() {
+            let reached = || self.leaders.reached.get(&partition).copied().unwrap_or_default();
+            pending.known = here.map_or_else(reached, |group| self.groups.reached(group));
         }
-        if pending.attempt.is_none() {
-            self.leaders.named += 1;
-            let (session, seq) = (self.clock.writer(), self.leaders.named);
-            pending.attempt = Some(RequestId { session, seq, since: None, ..RequestId::default() });
-        }
-        let reached = || self.leaders.reached.get(&partition).copied().unwrap_or_default();
-        pending.known = here.map_or_else(reached, |group| self.groups.reached(group));
+    }
+
+    /// Records the final outcome of a write of this node's session.
+    pub(crate) fn complete_write(
+        &mut self,
+        partition: PartitionId,
+        seq: u64,
+        outcome: &Outcome<Reply>,
+    ) {
+        let unknown = outcome.as_ref().is_err_and(|error| error.executed() == Executed::Unknown);
+        self.leaders.session.complete(partition, seq, unknown && !self.options.keeps_epoch());
     }
 
     /// Learns from an answer what the clock of a log shows that is not here.
     pub(crate) fn learn_place(&mut self, pending: &Pending, outcome: &Outcome<Reply>) {
         let Some(partition) = pending.seeks else { return };
-        let version = match outcome {
-            Ok(Reply::Written { version, .. }) => Some(*version),
-            Ok(Reply::Found(item)) => Some(item.header.version),
-            Ok(Reply::Txn(answer)) => answer.steps.iter().filter_map(|done| done.version).max(),
-            _ => None,
-        };
-        if let Some(version) = version.filter(|_| self.groups.index(partition).is_none()) {
+        if self.groups.index(partition).is_none()
+            && let Some(version) = outcome.as_ref().ok().and_then(newest_version)
+        {
             let reached = self.leaders.reached.entry(partition).or_default();
             *reached = version.hlc.max(*reached);
         }
@@ -167,8 +190,9 @@ impl Shard {
             return;
         };
         pending.hop();
-        let follow =
-            leader.is_some_and(|leader| leader != self.me()) && !pending.hops.is_multiple_of(HOPS);
+        let stale = pending.attempt.is_some_and(|id| id.epoch < self.leaders.session.epoch());
+        let follow = leader.is_some_and(|leader| leader != self.me() || stale)
+            && !pending.hops.is_multiple_of(HOPS);
         if follow {
             self.seek(pending, *request, turn);
         } else {
@@ -250,24 +274,36 @@ impl Shard {
     fn send_to(&mut self, to: NodeId, mut pending: Pending, request: Request, turn: &mut Turn<'_>) {
         let deadline = request.deadline;
         let timeout = deadline.since(turn.now.mono);
-        pending.request = Shard::kept(&pending, &request);
         let id = self.requests.next_ticket();
         let attempt = pending.attempt;
         let envelope = Envelope::Forward { id, timeout, attempt, request };
-        if let Some(place) = self.links.push(to, &envelope, turn.out) {
+        let place = self.links.push(to, &envelope, turn.out);
+        let Envelope::Forward { request, .. } = envelope else { return };
+        if let Some(place) = place {
+            pending.request = Some(Box::new(request));
             pending.stage = Stage::Forwarded { to, place, deadline };
             self.requests.insert(pending);
-        } else if let Envelope::Forward { request, .. } = envelope {
+        } else {
             self.rest(pending, request, turn);
         }
     }
 
     /// What is kept of a request, to ask again: nothing of a peer's.
     pub(crate) fn kept(pending: &Pending, request: &Request) -> Option<Box<Request>> {
-        matches!(pending.origin, Origin::Client(_)).then(|| Box::new(request.clone()))
+        (!matches!(pending.origin, Origin::Peer { .. })).then(|| Box::new(request.clone()))
     }
 
     const fn me(&self) -> NodeId {
         self.options.me
+    }
+}
+
+fn newest_version(reply: &Reply) -> Option<Version> {
+    match reply {
+        Reply::Written { version, .. } => Some(*version),
+        Reply::Found(item) => Some(item.header.version),
+        Reply::Txn(answer) => answer.steps.iter().filter_map(|done| done.version).max(),
+        Reply::Batch(replies) => replies.iter().filter_map(newest_version).max(),
+        Reply::Missing(_) | Reply::Page(..) | Reply::Count(_) => None,
     }
 }

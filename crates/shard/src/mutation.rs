@@ -21,16 +21,24 @@ pub enum Mutation {
     /// Send a write of a strong keyspace again that may have been executed, as if it were new.
     #[cfg(any(test, feature = "mutations"))]
     ResendAsNew,
+    /// Acknowledge earlier strong writes that are still unanswered.
+    #[cfg(any(test, feature = "mutations"))]
+    AcknowledgeIncomplete,
+    /// Keep the session's epoch after abandoning a write.
+    #[cfg(any(test, feature = "mutations"))]
+    KeepEpoch,
 }
 
 #[cfg(any(test, feature = "mutations"))]
 impl Mutation {
     /// Every mutation.
-    pub const ALL: [Mutation; 4] = [
+    pub const ALL: [Mutation; 6] = [
         Mutation::TrustSuspectClock,
         Mutation::OverfillFrames,
         Mutation::IgnoreWaiting,
         Mutation::ResendAsNew,
+        Mutation::AcknowledgeIncomplete,
+        Mutation::KeepEpoch,
     ];
 }
 
@@ -52,4 +60,6 @@ questions! {
     overfills_frames asks OverfillFrames;
     ignores_waiting asks IgnoreWaiting;
     resends_as_new asks ResendAsNew;
+    acknowledges_incomplete asks AcknowledgeIncomplete;
+    keeps_epoch asks KeepEpoch;
 }

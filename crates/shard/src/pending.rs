@@ -85,6 +85,15 @@ impl Pending {
 pub(crate) enum Origin {
     /// A client of this node, by the driver's ticket.
     Client(Ticket),
+    /// The same for a strong write with a request id, which is incomplete until it is answered.
+    Session {
+        /// The driver's ticket.
+        ticket: Ticket,
+        /// The partition of the write.
+        partition: PartitionId,
+        /// Its sequence number.
+        seq: u64,
+    },
     /// A node that has forwarded it, in one incarnation of the connection to it.
     Peer {
         /// The node.

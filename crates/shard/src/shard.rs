@@ -346,11 +346,15 @@ impl Shard {
     }
 
     pub(crate) fn answer(&mut self, origin: Origin, outcome: Outcome<Reply>, turn: &mut Turn<'_>) {
-        if let Ok(Reply::Found(item)) = &outcome {
-            self.requests.replied_bytes += item.value.len();
+        if let Ok(reply @ (Reply::Found(_) | Reply::Batch(_))) = &outcome {
+            self.requests.replied_bytes += reply.weight();
         }
         match origin {
             Origin::Client(ticket) => turn.out.push(Out::Reply { ticket, outcome }),
+            Origin::Session { ticket, partition, seq } => {
+                self.complete_write(partition, seq, &outcome);
+                turn.out.push(Out::Reply { ticket, outcome });
+            }
             Origin::Peer { node: to, id, incarnation } => {
                 let envelope = Envelope::Forwarded { id, outcome };
                 self.carry_out(Effect::Peer { to, incarnation, envelope }, turn);

@@ -8,6 +8,7 @@ mod rounds;
 mod rules;
 mod runs;
 mod scripts;
+mod sessions;
 mod single;
 mod stats;
 mod store;

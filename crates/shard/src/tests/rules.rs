@@ -6,6 +6,7 @@ use bytes::Bytes;
 use kvorum_core::{Action, Error, Executed, Op, Reply, Step, Txn, Writer};
 use kvorum_replication::Ticket;
 
+use super::sessions;
 use super::world::{TIMEOUT, World, get, id, key_in, put};
 use crate::links::{Links, Received};
 use crate::wire::Envelope;
@@ -18,6 +19,8 @@ fn keeps(rule: Mutation, broken: Option<Mutation>) -> bool {
         Mutation::OverfillFrames => seals_frames_its_header_can_count(broken),
         Mutation::IgnoreWaiting => does_nothing_that_waited_too_long(broken),
         Mutation::ResendAsNew => executes_nothing_twice(broken),
+        Mutation::AcknowledgeIncomplete => sessions::acknowledges_only_answered_writes(broken),
+        Mutation::KeepEpoch => sessions::fences_abandoned_writes(broken),
     }
 }
 
