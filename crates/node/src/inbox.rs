@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kvorum_core::{Lsn, NodeId, Outcome, Reply, Request};
+use kvorum_shard::Class;
 use kvorum_storage::{MasterKey, WorkDone};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::yield_now;
@@ -28,6 +29,8 @@ const MAX_YIELDS: usize = 3;
 
 /// Above this many bytes those who bring more wait until a turn has worked off what is there.
 const CAPACITY_BYTES: usize = 64 << 20;
+/// The limit for peer streams is higher, so that a flood of requests cannot shut out heartbeats.
+const PEER_CAPACITY_BYTES: usize = 2 * CAPACITY_BYTES;
 
 /// Bytes assumed for everything of a request that is neither key nor value: its place in the
 /// inbox, and what its front end keeps until it is answered.
@@ -52,7 +55,7 @@ pub(crate) enum Arrival {
     /// A read of what one node holds.
     ReadAt { node: NodeId, request: Request, answer: oneshot::Sender<Vec<Outcome<Reply>>> },
     /// A frame of a peer.
-    Frame { from: NodeId, epoch: u64, body: Bytes },
+    Frame { from: NodeId, epoch: u64, class: Class, body: Bytes },
     /// The streams with a process of a peer are complete.
     PeerUp { peer: NodeId, epoch: u64, process: u64 },
     /// The streams with a peer are lost.
@@ -167,6 +170,13 @@ impl Inbox {
         }
     }
 
+    /// Waits until a peer's frame may be added.
+    pub(crate) async fn peer_capacity(&self) {
+        while self.bytes.get() > PEER_CAPACITY_BYTES {
+            self.released.notified().await;
+        }
+    }
+
     /// Whether nothing has arrived.
     pub(crate) fn is_empty(&self) -> bool {
         self.arrivals.borrow().is_empty()
@@ -203,7 +213,8 @@ impl Inbox {
     /// So many bytes have been worked off.
     pub(crate) fn release(&self, bytes: usize) {
         let left = self.bytes.get().saturating_sub(bytes);
-        if self.bytes.replace(left) > CAPACITY_BYTES && left <= CAPACITY_BYTES {
+        let freed = left..self.bytes.replace(left);
+        if freed.contains(&CAPACITY_BYTES) || freed.contains(&PEER_CAPACITY_BYTES) {
             self.released.notify_waiters();
         }
     }
@@ -215,7 +226,7 @@ mod tests {
 
     fn frame(bytes: usize) -> Arrival {
         let from = NodeId::new(2).unwrap();
-        Arrival::Frame { from, epoch: 1, body: Bytes::from(vec![0; bytes]) }
+        Arrival::Frame { from, epoch: 1, class: Class::Data, body: Bytes::from(vec![0; bytes]) }
     }
 
     #[test]
@@ -241,6 +252,7 @@ mod tests {
         inbox.push(frame(1));
         let mut waiting = polled(inbox.capacity());
         assert!(!waiting.is_done());
+        assert!(polled(inbox.peer_capacity()).is_done());
         let mut taken = Vec::new();
         assert!(inbox.take(&mut taken).is_some());
         assert!(inbox.is_empty() && taken.len() == 2);

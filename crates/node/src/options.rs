@@ -57,7 +57,7 @@ pub enum WalSync {
     Inline,
     /// On a thread of its own: best on many cores or slow disks.
     Thread,
-    /// Inline below four cores, else on a thread.
+    /// On a thread, except for small frames on a fast disk with fewer than four cores.
     #[default]
     Auto,
 }

@@ -182,8 +182,8 @@ impl ShardLoop {
             Arrival::ReadAt { node, request, answer } => {
                 self.read_at(now, arrived, node, request, answer);
             }
-            Arrival::Frame { from, epoch, body } => {
-                self.backlog.push_frame(ReceivedFrame { from, epoch, body, arrived });
+            Arrival::Frame { from, epoch, class, body } => {
+                self.backlog.push_frame(class, ReceivedFrame { from, epoch, body, arrived });
             }
             Arrival::PeerUp { peer, epoch, process } => {
                 if self.links.is_current(peer, epoch) {
@@ -196,7 +196,7 @@ impl ShardLoop {
                 self.link_changed(now, In::PeerDown(peer))?;
             }
             Arrival::Synced(done) => {
-                self.wal.finished();
+                self.wal.finished(done.took);
                 self.synced(done)?;
             }
             Arrival::Durable(lsn) => self.host.step(now, In::Durable(lsn)),
@@ -389,8 +389,8 @@ impl ShardLoop {
         if unawaited || !self.wal.should_sync(!self.inbox.is_empty()) {
             return Ok(());
         }
-        self.backlog.sealed();
-        self.host.store_mut().seal().map_or(Ok(()), |job| self.start_sync(job))
+        let bytes = self.backlog.sealed();
+        self.host.store_mut().seal().map_or(Ok(()), |job| self.start_sync(job, bytes))
     }
 
     /// Bounds how long a record stays in memory only to one tick. After an idle tick, also writes
@@ -400,13 +400,13 @@ impl ShardLoop {
         if self.wal.idle_since_last_tick(self.host.durable())
             && let Some(job) = self.host.store_mut().settle()
         {
-            self.start_sync(job)?;
+            self.start_sync(job, 0)?;
         }
         Ok(())
     }
 
-    fn start_sync(&mut self, job: SyncJob) -> Result<(), Fatal> {
-        if let Some(done) = self.wal.start(job) {
+    fn start_sync(&mut self, job: SyncJob, bytes: usize) -> Result<(), Fatal> {
+        if let Some(done) = self.wal.start(job, bytes) {
             return self.synced(done);
         }
         let now = self.clock.mono();

@@ -274,17 +274,19 @@ impl Links {
         let epoch = self.epochs.get() + 1;
         self.epochs.set(epoch);
         let Streams { data, bulk } = streams;
-        let readers = [(data.incoming, data.channel), (bulk.incoming, bulk.channel)].map(
-            |(incoming, channel)| {
-                let links = Rc::clone(self);
-                let read = async move {
-                    let reason = links.read(id, epoch, incoming).await;
-                    links.lose(id, Some(epoch), &reason);
-                    drop(channel);
-                };
-                tokio::task::spawn_local(read).abort_handle()
-            },
-        );
+        let streams = [
+            (Class::Data, data.incoming, data.channel),
+            (Class::Bulk, bulk.incoming, bulk.channel),
+        ];
+        let readers = streams.map(|(class, incoming, channel)| {
+            let links = Rc::clone(self);
+            let read = async move {
+                let reason = links.read(id, epoch, class, incoming).await;
+                links.lose(id, Some(epoch), &reason);
+                drop(channel);
+            };
+            tokio::task::spawn_local(read).abort_handle()
+        });
         let mut peers = self.peers.borrow_mut();
         let Some(peer) = peers.get_mut(&id) else { return };
         peer.link = Some(Link { epoch, data: data.outgoing, bulk: bulk.outgoing, readers });
@@ -387,9 +389,15 @@ impl Links {
     }
 
     /// Reads a stream until it ends; says why it did.
-    async fn read(&self, id: NodeId, epoch: u64, mut incoming: Streaming<Frame>) -> String {
+    async fn read(
+        &self,
+        id: NodeId,
+        epoch: u64,
+        class: Class,
+        mut incoming: Streaming<Frame>,
+    ) -> String {
         loop {
-            self.inbox.capacity().await;
+            self.inbox.peer_capacity().await;
             let content = match incoming.message().await {
                 Ok(Some(Frame { content: Some(content) })) => content,
                 Ok(Some(Frame { content: None })) => return "it sent an empty frame".to_owned(),
@@ -405,7 +413,7 @@ impl Links {
             match content {
                 Content::Body(body) => {
                     peer.metrics.received.increment(body.len() as u64);
-                    self.inbox.push(Arrival::Frame { from: id, epoch, body });
+                    self.inbox.push(Arrival::Frame { from: id, epoch, class, body });
                 }
                 Content::Datagram(cluster_report)
                     if peer.gateway.is_some() || self.node.gateway =>

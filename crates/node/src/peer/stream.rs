@@ -18,10 +18,9 @@ pub(super) const CONNECTION_WINDOW: u32 = 32 << 20;
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// HTTP/2 pings notice a dead connection even while a long message is on its way.
 pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(1);
-/// Where another one asks that often, seldom is enough: whoever has dialled asks those who have not, and what
-/// cuts off the stream of large messages cuts off the one beside it. Only a gateway that vanishes looks
-/// connected for some seconds more.
-pub(super) const SECOND_KEEP_ALIVE: Duration = Duration::from_secs(5);
+/// The interval on the bulk stream and at the accepting end. When only one link is cut, gossip
+/// suspects neither node, so this bounds the time until requests are relayed around the cut.
+pub(super) const SECOND_KEEP_ALIVE: Duration = Duration::from_secs(2);
 pub(super) const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One open stream.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_core::{Mono, NodeId, Request};
+use kvorum_shard::Class;
 
 use super::callers::Caller;
 use crate::inbox;
@@ -15,6 +16,10 @@ const RECORD_OVERHEAD: usize = 96;
 /// How long a frame of a peer waits for an index that does not keep up: it may bring what tells that the
 /// peer is there, and the answers that others wait for.
 const FRAME_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// Data frames may exceed the capacity by one part in this many, so that heartbeats are still
+/// handled while bulk data waits for a sync.
+const RESERVE_SHARE: usize = 16;
 
 /// A frame of a peer.
 pub(super) struct ReceivedFrame {
@@ -41,21 +46,45 @@ pub(super) struct Cost {
 
 /// FIFO queues of frames and requests. Frames go first, because requests in flight wait for them.
 pub(super) struct Backlog {
-    frames: VecDeque<ReceivedFrame>,
+    data: VecDeque<ReceivedFrame>,
+    bulk: VecDeque<ReceivedFrame>,
     requests: VecDeque<(Caller, Request, Mono)>,
     /// About how many bytes of the open frame of the log are filled.
     filled: usize,
     /// How many may be.
     capacity: usize,
+    /// Bytes of data frames among `filled`.
+    data_filled: usize,
 }
 
 impl Backlog {
     pub(super) const fn new(capacity: usize) -> Backlog {
-        Backlog { frames: VecDeque::new(), requests: VecDeque::new(), filled: 0, capacity }
+        Backlog {
+            data: VecDeque::new(),
+            bulk: VecDeque::new(),
+            requests: VecDeque::new(),
+            filled: 0,
+            capacity,
+            data_filled: 0,
+        }
     }
 
-    pub(super) fn push_frame(&mut self, frame: ReceivedFrame) {
-        self.frames.push_back(frame);
+    pub(super) fn push_frame(&mut self, class: Class, frame: ReceivedFrame) {
+        match class {
+            Class::Data => self.data.push_back(frame),
+            Class::Bulk => self.bulk.push_back(frame),
+        }
+    }
+
+    /// Data frames overtake bulk frames, but each log frame starts with the oldest: neither starves.
+    fn next_frame(&self) -> Option<(Class, &ReceivedFrame)> {
+        match (self.data.front(), self.bulk.front()) {
+            (Some(data), Some(bulk)) if self.filled == 0 && bulk.arrived < data.arrived => {
+                Some((Class::Bulk, bulk))
+            }
+            (Some(data), _) => Some((Class::Data, data)),
+            (None, bulk) => Some((Class::Bulk, bulk?)),
+        }
     }
 
     pub(super) fn push_request(&mut self, caller: Caller, request: Request, arrived: Mono) {
@@ -69,18 +98,22 @@ impl Backlog {
 
     /// Whether something waits for the open frame of the log to be sealed.
     pub(super) fn waits(&self) -> bool {
-        !self.frames.is_empty() || !self.requests.is_empty()
+        self.next_frame().is_some() || !self.requests.is_empty()
     }
 
     /// About how many bytes of records the open frame of the log has to hold with what is next, and how
     /// many of them what is next writes; nothing if nothing waits or that is too much. What writes none
     /// never waits for room.
     pub(super) fn next_cost(&self) -> Option<Cost> {
-        let frame = self.frames.front().map(|frame| frame_cost(&frame.body));
+        let (class, frame) =
+            self.next_frame().map(|(class, frame)| (class, frame_cost(&frame.body))).unzip();
+        let reserved = |next| {
+            class == Some(Class::Data) && self.data_filled + next <= self.capacity / RESERVE_SHARE
+        };
         let request = self.requests.front().map(|(_, request, _)| request_cost(request));
         match frame.or(request)? {
             0 => Some(Cost { total: 0, next: 0 }),
-            next if self.filled == 0 || self.filled + next <= self.capacity => {
+            next if self.filled == 0 || self.filled + next <= self.capacity || reserved(next) => {
                 Some(Cost { total: self.filled + next, next })
             }
             _ => None,
@@ -90,7 +123,7 @@ impl Backlog {
     /// Until when what is next waits if an index does not keep up until then. What writes nothing does
     /// not wait.
     pub(super) fn hold(&self, crowded_until: Mono) -> Option<Mono> {
-        if let Some(frame) = self.frames.front() {
+        if let Some((_, frame)) = self.next_frame() {
             return Some(crowded_until.min(frame.arrived + FRAME_TIMEOUT));
         }
         let (_, request, _) = self.requests.front()?;
@@ -100,7 +133,14 @@ impl Backlog {
     /// Takes what is next, if it fits, and how much the inbox counts for it.
     pub(super) fn next(&mut self) -> Option<(Next, usize)> {
         self.next_cost()?;
-        if let Some(frame) = self.frames.pop_front() {
+        if let Some((class, _)) = self.next_frame() {
+            let frame = match class {
+                Class::Data => self.data.pop_front()?,
+                Class::Bulk => self.bulk.pop_front()?,
+            };
+            if class == Class::Data {
+                self.data_filled += frame_cost(&frame.body);
+            }
             self.filled += frame_cost(&frame.body);
             let weight = frame.body.len();
             return Some((Next::Frame(frame), weight));
@@ -111,9 +151,10 @@ impl Backlog {
         Some((Next::Request(caller, request, arrived), weight))
     }
 
-    /// The open frame of the log is empty again.
-    pub(super) const fn sealed(&mut self) {
-        self.filled = 0;
+    /// The open frame of the log is empty again. Returns about how many bytes it held.
+    pub(super) fn sealed(&mut self) -> usize {
+        self.data_filled = 0;
+        std::mem::take(&mut self.filled)
     }
 }
 
@@ -162,12 +203,24 @@ mod tests {
     }
 
     #[test]
+    fn small_frames_overtake_bulk_frames_without_starving_them() {
+        let mut backlog = Backlog::new(1000);
+        (0..3).for_each(|_| backlog.push_frame(Class::Bulk, frame(2000)));
+        for _ in 0..3 {
+            backlog.push_frame(Class::Data, ReceivedFrame { arrived: Mono(1), ..frame(20) });
+            let taken = std::iter::from_fn(|| backlog.next()).map(|(_, bytes)| bytes);
+            assert_eq!(taken.collect::<Vec<_>>(), [2000, 20]);
+            backlog.sealed();
+        }
+    }
+
+    #[test]
     fn an_index_that_does_not_keep_up_holds_writes_and_frames_for_a_moment() {
         let (crowded, mut backlog) = (Mono(0) + Duration::from_secs(9), Backlog::new(1000));
         assert_eq!(backlog.hold(crowded), None);
         backlog.push_request(caller(), put(10), Mono(0));
         assert_eq!(backlog.hold(crowded), Some(crowded));
-        backlog.push_frame(frame(10));
+        backlog.push_frame(Class::Data, frame(10));
         assert_eq!(backlog.hold(crowded), Some(Mono(0) + FRAME_TIMEOUT));
         let mut reads = Backlog::new(1000);
         let get = Op::Get { key: Bytes::from_static(b"k"), want: kvorum_core::Want::Header };
@@ -196,8 +249,8 @@ mod tests {
     fn frames_of_peers_come_before_requests() {
         let mut backlog = Backlog::new(1000);
         backlog.push_request(caller(), put(10), Mono(0));
-        backlog.push_frame(frame(400));
-        backlog.push_frame(frame(400));
+        backlog.push_frame(Class::Data, frame(400));
+        backlog.push_frame(Class::Data, frame(400));
         assert!(matches!(backlog.next(), Some((Next::Frame(_), 400))));
         assert!(backlog.next().is_none(), "a request does not overtake a frame");
         backlog.sealed();

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use kvorum_core::Lsn;
 use kvorum_storage::SyncJob;
@@ -15,10 +15,20 @@ use crate::options::WalSync;
 /// How many consecutive turns may defer their sync because more input has arrived.
 const MAX_DEFERRALS: u32 = 2;
 
+/// An inline sync blocks heartbeats, so [`WalSync::Auto`] hands larger frames to the thread.
+const INLINE_BYTES: usize = 1 << 20;
+/// It does the same with the [`PROBATION_SYNCS`] syncs that follow one slower than this.
+const SLOW_SYNC: Duration = Duration::from_millis(100);
+const PROBATION_SYNCS: u32 = 64;
+
 /// Schedules and runs WAL syncs, one at a time.
 #[derive(Debug)]
 pub(super) struct Wal {
     runner: Runner,
+    /// Short syncs run inline: on few cores the hand-over costs more than they do.
+    prefers_inline: bool,
+    /// The fast syncs still needed before the disk counts as fast again.
+    probation: u32,
     /// A job is in flight on the WAL thread.
     syncing: bool,
     deferrals: u32,
@@ -32,7 +42,15 @@ impl Wal {
         completions: UnboundedSender<Arrival>,
     ) -> io::Result<Wal> {
         let runner = Runner::new(choice, completions)?;
-        Ok(Wal { runner, syncing: false, deferrals: 0, durable_at_last_tick: durable })
+        let cores = thread::available_parallelism().map_or(1, usize::from);
+        Ok(Wal {
+            runner,
+            prefers_inline: choice == WalSync::Auto && cores < 4,
+            probation: 0,
+            syncing: false,
+            deferrals: 0,
+            durable_at_last_tick: durable,
+        })
     }
 
     /// Whether to sync in this turn. Input that has already arrived is likely to need a sync too,
@@ -51,16 +69,23 @@ impl Wal {
         std::mem::replace(&mut self.durable_at_last_tick, durable) == durable && !self.syncing
     }
 
-    /// Runs a job inline and returns its result, or starts it on the WAL thread.
-    pub(super) fn start(&mut self, job: SyncJob) -> Option<SyncDone> {
-        let done = self.runner.start(job);
-        self.syncing = done.is_none();
-        done
+    /// Runs a job of about `bytes` inline and returns its result, or starts it on the WAL thread.
+    pub(super) fn start(&mut self, job: SyncJob, bytes: usize) -> Option<SyncDone> {
+        self.syncing = true;
+        let done = if self.runs_inline(bytes) { run(job) } else { self.runner.start(job)? };
+        self.finished(done.took);
+        Some(done)
     }
 
-    /// The job on the WAL thread has completed.
-    pub(super) const fn finished(&mut self) {
+    const fn runs_inline(&self, bytes: usize) -> bool {
+        self.prefers_inline && bytes < INLINE_BYTES && self.probation == 0
+    }
+
+    /// The job has completed.
+    pub(super) fn finished(&mut self, took: Duration) {
         self.syncing = false;
+        self.probation =
+            if took > SLOW_SYNC { PROBATION_SYNCS } else { self.probation.saturating_sub(1) };
     }
 
     pub(super) const fn is_syncing(&self) -> bool {
@@ -82,19 +107,12 @@ enum Runner {
 }
 
 impl Runner {
-    /// Starts the thread if there shall be one. On few cores the hand-over costs more than the
-    /// sync, and requests gather meanwhile anyway.
+    /// Starts the thread if there shall be one.
     ///
     /// # Errors
     /// The operating system gives no thread.
     fn new(choice: WalSync, completions: UnboundedSender<Arrival>) -> io::Result<Runner> {
-        let cores = thread::available_parallelism().map_or(1, usize::from);
-        let inline = match choice {
-            WalSync::Inline => true,
-            WalSync::Thread => false,
-            WalSync::Auto => cores < 4,
-        };
-        if inline {
+        if choice == WalSync::Inline {
             return Ok(Runner::Inline);
         }
         let (jobs, queue) = mpsc::channel::<SyncJob>();
@@ -142,6 +160,20 @@ fn run(job: SyncJob) -> SyncDone {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn large_frames_and_slow_disks_are_synced_off_the_shard_thread() {
+        let (completions, _) = tokio::sync::mpsc::unbounded_channel();
+        let mut wal = Wal::new(WalSync::Auto, Lsn(0), completions).unwrap();
+        wal.prefers_inline = true;
+        assert!(wal.runs_inline(100) && !wal.runs_inline(INLINE_BYTES));
+        wal.finished(2 * SLOW_SYNC);
+        for _ in 0..PROBATION_SYNCS {
+            assert!(!wal.runs_inline(100));
+            wal.finished(Duration::ZERO);
+        }
+        assert!(wal.runs_inline(100));
+    }
 
     #[test]
     fn steady_input_defers_a_sync_by_at_most_two_turns() {
