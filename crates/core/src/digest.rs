@@ -33,7 +33,8 @@ pub fn key_hash(seed: Seed, key: &[u8]) -> u64 {
 }
 
 /// The hash of a record: of its keyspace, its key (as [`key_hash`]), its version, whether it is a
-/// tombstone, its tag and its expiry.
+/// tombstone, its tag and its expiry. An expired value keeps its hash when a replica reduces it to a
+/// tombstone with the same version and expiry.
 #[must_use]
 pub fn item_hash(seed: Seed, keyspace: KeyspaceId, key_hash: u64, header: &Header) -> u64 {
     let Header { version, tombstone, tag, expire_ms, .. } = *header;
@@ -42,7 +43,7 @@ pub fn item_hash(seed: Seed, keyspace: KeyspaceId, key_hash: u64, header: &Heade
         version.hlc.0,
         expire_ms,
         u64::from(version.writer.0) << 32 | u64::from(tag),
-        u64::from(keyspace.0) << 1 | u64::from(tombstone),
+        u64::from(keyspace.0) << 1 | u64::from(tombstone && expire_ms == 0),
     ];
     xxh3_64_with_seed(words.map(u64::to_le_bytes).as_flattened(), seed.0)
 }
@@ -133,14 +134,15 @@ mod tests {
             hash(SEED, here, b"kez", &h),
             hash(SEED, here, b"key", &Header { version: later, ..h }),
             hash(SEED, here, b"key", &Header { version: other, ..h }),
-            hash(SEED, here, b"key", &Header { tombstone: true, ..h }),
+            hash(SEED, here, b"key", &Header { expire_ms: 0, ..h }),
+            hash(SEED, here, b"key", &Header { tombstone: true, expire_ms: 0, ..h }),
             hash(SEED, here, b"key", &Header { tag: 5, ..h }),
             hash(SEED, here, b"key", &Header { expire_ms: 8, ..h }),
         ];
         all.sort_unstable();
         all.dedup();
-        assert_eq!(all.len(), 9);
-        let unhashed = Header { value_len: 9, ..h };
+        assert_eq!(all.len(), 10);
+        let unhashed = Header { value_len: 9, tombstone: true, ..h };
         assert_eq!(hash(SEED, here, b"key", &unhashed), hash(SEED, here, b"key", &h));
     }
 

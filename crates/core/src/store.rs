@@ -183,10 +183,10 @@ pub enum Intent {
     NewKey,
     /// A client wants to replace a value.
     Value,
-    /// A client wants to delete a key.
-    Delete,
-    /// A Raft leader wants this replica to log entries, whatever is in them.
+    /// A Raft leader wants this replica to log entries that hold values.
     Append,
+    /// Keys are removed without tombstones, which a full index never prevents.
+    Delete,
 }
 
 /// The reason the store rejected a write. Nothing was changed.
@@ -314,4 +314,10 @@ pub trait Store {
     /// # Errors
     /// [`Refused::DiskFull`] and [`Refused::IndexFull`].
     fn room_for(&self, intent: Intent, commits: usize, bytes: usize) -> Result<(), Refused>;
+
+    /// Whether disk space or index memory is running out, so that deleted and expired data and
+    /// retained log entries should be released now. It turns true before writes are rejected.
+    fn is_under_pressure(&self) -> bool {
+        self.room_for(Intent::NewKey, 0, 0).is_err()
+    }
 }

@@ -8,6 +8,7 @@ use crate::encryption::{BlockFile, Incarnation, KEYRING, Keyring, UNFINISHED_KEY
 use crate::engine::EngineKind;
 use crate::error::OpenError;
 use crate::log::segment::{self, HeaderError, Segment, SegmentHeader};
+use crate::options::Options;
 
 const CHECKPOINT: &str = "checkpoint-";
 /// The file that a checkpoint is written to before it is complete.
@@ -49,7 +50,9 @@ pub(crate) struct Inventory {
     pub(crate) segments: BTreeMap<u32, Found>,
     /// Segments without a valid header: corruption, never free.
     pub(crate) broken: Vec<u32>,
-    /// Spare segments of the configured length.
+    /// The length of new segments: the initial one, unless the store has outgrown it.
+    pub(crate) segment_bytes: u32,
+    /// Spare segments of that length.
     pub(crate) spares: Vec<String>,
     /// The number of the next spare file.
     pub(crate) next_spare: u64,
@@ -73,11 +76,11 @@ impl Inventory {
     /// [`OpenError::Io`].
     pub(crate) fn read(
         disk: &dyn Disk,
-        segment_bytes: u32,
+        options: &Options,
         keyring: &Keyring,
     ) -> Result<Inventory, OpenError> {
         let mut inventory = Inventory::default();
-        let mut stranger = None;
+        let (mut stranger, mut spares) = (None, Vec::new());
         for name in disk.list().map_err(OpenError::io("list the data directory"))? {
             if let Some(number) = segment::number(&name) {
                 inventory.add_segment(disk, number, &name, keyring)?;
@@ -85,8 +88,7 @@ impl Inventory {
                 inventory.next_spare = inventory.next_spare.max(number + 1);
                 let size = disk.open(&name).and_then(|file| file.size());
                 let size = size.map_err(OpenError::io(format!("open {name}")))?;
-                let fits = size == u64::from(segment_bytes);
-                if fits { &mut inventory.spares } else { &mut inventory.scraps }.push(name);
+                spares.push((name, size));
             } else if let Some(number) = checkpoint_number(&name) {
                 let version = disk.open(&name).and_then(|file| FileHeader::check_version(&*file));
                 version.map_err(OpenError::io(format!("read {name}")))??;
@@ -99,6 +101,14 @@ impl Inventory {
             }
         }
         inventory.check(stranger)?;
+        let initial = options.initial_segment_bytes();
+        let grown = inventory.segments.values().any(|found| found.header.bytes > initial)
+            || spares.iter().any(|(_, size)| *size == u64::from(options.segment_bytes));
+        inventory.segment_bytes = if grown { options.segment_bytes } else { initial };
+        for (name, size) in spares {
+            let fits = size == u64::from(inventory.segment_bytes);
+            if fits { &mut inventory.spares } else { &mut inventory.scraps }.push(name);
+        }
         Ok(inventory)
     }
 

@@ -20,6 +20,9 @@ pub struct Options {
     /// Length of a segment file in bytes, a multiple of 4096, 64 KiB to 1 GiB. A turn's frame
     /// holds at most a quarter of it.
     pub segment_bytes: u32,
+    /// Until the store is large, segments are just long enough for one frame, but not shorter than
+    /// this many bytes. With `segment_bytes` or more, all segments have the full length.
+    pub min_segment_bytes: u32,
     /// The longest value in bytes, at most [`limits::HARD_MAX_VALUE`].
     pub max_value: usize,
     /// How much memory the index may take before new keys are refused, in bytes; with an engine,
@@ -53,6 +56,7 @@ impl Default for Options {
     fn default() -> Options {
         Options {
             segment_bytes: 64 << 20,
+            min_segment_bytes: 4 << 20,
             max_value: limits::DEFAULT_MAX_VALUE,
             index_limit_bytes: 4 << 30,
             engine: None,
@@ -125,6 +129,13 @@ impl Options {
     /// How many bytes of records a frame may hold.
     pub(crate) const fn frame_bytes(&self) -> usize {
         self.segment_bytes as usize / 4
+    }
+
+    /// The length of a new store's segments: the largest frame, encryption overhead and headers.
+    pub(crate) fn initial_segment_bytes(&self) -> u32 {
+        let (frame, block) = (self.segment_bytes / 4, BLOCK as u32);
+        let bytes = (frame + frame / 16 + 5 * block).max(self.min_segment_bytes);
+        bytes.min(self.segment_bytes).next_multiple_of(block)
     }
 
     /// Whether a rule is left out; always false in the product.

@@ -21,9 +21,6 @@ use crate::options::lacks;
 /// deletes have no room.
 const LEAST_GAIN: u64 = 10;
 
-/// A segment that is freed becomes a spare unless there are this many more than are kept ready.
-const KEPT_SPARES: usize = 4;
-
 /// A segment that is being emptied.
 pub(super) struct Compaction {
     victim: u32,
@@ -300,12 +297,15 @@ impl Store {
         let live: u64 = self.segments.values().map(|segment| segment.live_bytes).sum();
         let percent = u64::from(self.options.compaction_dead_percent);
         let mostly_dead = used.saturating_sub(live) * 100 > used * percent;
-        if !mostly_dead && !self.space.full {
+        let urgent = self.must_reclaim(mostly_dead);
+        if !mostly_dead && !urgent {
             return;
         }
         let least = if self.has_room(Tier::Tombstone) { LEAST_GAIN } else { LOG_PER_DELETES };
         let worth = |segment: &&Segment| {
-            segment.used().saturating_sub(segment.live_bytes) * least >= segment.used()
+            // A restart closes a segment however little of it is used.
+            segment.live_bytes * 8 < u64::from(segment.header.bytes)
+                || segment.used().saturating_sub(segment.live_bytes) * least >= segment.used()
         };
         let covered = self.maintenance.checkpoints.covered();
         let closed = self.segments.range(..self.tail.segment).map(|(_, segment)| segment);
@@ -321,7 +321,7 @@ impl Store {
         // What no checkpoint covers cannot be freed. The next one comes with the log's growth,
         // unless there is no space to wait for it and nothing as good to be done meanwhile.
         let better = blocked.is_some_and(|blocked| victim.is_none_or(|victim| blocked < victim));
-        if better && self.space.full {
+        if better && urgent {
             self.maintenance.checkpoints.want();
         }
     }
@@ -343,9 +343,9 @@ impl Store {
         let free = self.emptied().find(|segment| segment.left_at <= durable || !copies_first);
         let SegmentHeader { number, bytes, key, .. } = free?.header;
         self.segments.remove(&number);
-        let keep = bytes == self.options.segment_bytes
+        let keep = bytes == self.space.segment_bytes()
             && self.keys.may_recycle(key, &self.options)
-            && self.space.spares.len() < self.wanted_spares() + KEPT_SPARES;
+            && self.space.spares.len() < self.max_spares();
         let spare = keep.then(|| self.space.spare_name());
         Some(Task::Free { name: segment::name(number), spare })
     }

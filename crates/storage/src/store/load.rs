@@ -93,7 +93,7 @@ impl Loaded {
             epoch: seed.epoch(number, options),
             store_id: known.unwrap_or_else(|| seed.derive(STORE_ID)),
             start,
-            bytes: options.segment_bytes,
+            bytes: inventory.segment_bytes,
             engine: options.engine_kind(),
             key: keys.ring().active(),
         };

@@ -110,9 +110,12 @@ impl Store {
             return Some(Task::Forget(spent));
         }
         let look = now >= self.maintenance.look_at;
+        if look {
+            self.survey_space(now);
+        }
         // While the disk is full, what compaction has won is used in the very next turn.
         if look || self.space.full {
-            let task = self.free_task();
+            let task = self.free_task().or_else(|| self.surplus_task());
             let task = task.or_else(|| if look { self.spare_task(now) } else { None });
             if task.is_some() {
                 return task;
@@ -136,7 +139,7 @@ impl Store {
         }
         // A spare is a burst of writing. As long as the next one is not needed soon, there is a
         // pause between two.
-        let soon = self.space.full || self.tail.offset > self.options.segment_bytes / 2;
+        let soon = self.space.full || self.tail.offset > self.space.segment_bytes() / 2;
         if !soon && now < self.maintenance.spare_not_before {
             return None;
         }

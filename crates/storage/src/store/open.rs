@@ -42,7 +42,7 @@ impl Store {
         let lock = disk.lock().map_err(OpenError::io("lock the data directory"))?;
         let lock = lock.ok_or(OpenError::Locked)?;
         let mut keys = Keys::load(&*disk, &options, &seed)?;
-        let mut inventory = Inventory::read(&*disk, options.segment_bytes, keys.ring())?;
+        let mut inventory = Inventory::read(&*disk, &options, keys.ring())?;
         let found = Loaded::find(&disk, &options, &seed, &mut keys, &mut inventory)?;
         let Loaded { header, incarnation, used, checkpoints, blank, recovered } = found;
         let mut start = Start { disk, options, seed, keys, inventory, header, incarnation, used };
@@ -123,7 +123,7 @@ impl Start {
         log_id: u128,
         marker: Option<Corruption>,
     ) -> Result<(Tail, Space, BTreeMap<u32, Segment>), OpenError> {
-        let mut space = Space { next_spare: self.inventory.next_spare, ..Space::default() };
+        let mut space = Space::new(self.header.bytes, self.inventory.next_spare);
         // A process that was killed may have left names that a power cut would take back. Then a
         // file that is a spare now would be a segment again, with what was written into it since.
         self.sync_names()?;
@@ -210,7 +210,7 @@ impl Start {
         };
         init.run().map_err(|source| match source.kind() {
             io::ErrorKind::StorageFull => {
-                OpenError::NoSpace { needed: u64::from(self.options.segment_bytes) }
+                OpenError::NoSpace { needed: u64::from(self.header.bytes) }
             }
             _ => OpenError::Io { doing: "begin a segment".to_owned(), source },
         })
@@ -223,7 +223,7 @@ impl Start {
             let name = segment::name(*number);
             let header = self.inventory.segments.get(number).map(|found| found.header);
             let may_recycle = |header: &SegmentHeader| {
-                header.bytes == self.options.segment_bytes
+                header.bytes == self.header.bytes
                     && self.keys.may_recycle(header.key, &self.options)
             };
             if header.as_ref().is_some_and(may_recycle) {

@@ -14,8 +14,14 @@
 //! deletes must leave. The others (votes, hard states, node metadata) are few and small and each
 //! supersedes its predecessor, so compaction keeps up. They may use the compaction and startup
 //! reserves rather than fail.
+//!
+//! Reserves are counted in segments, and segments start small ([`Store::survey_space`]). A *dormant*
+//! store, nearly empty and hardly written to, has little to delete or compact and keeps only
+//! [`DORMANT_FILES`] files.
 
-use kvorum_core::{Intent, Record, Refused};
+use std::time::Duration;
+
+use kvorum_core::{Intent, Mono, Record, Refused};
 
 use super::Store;
 use super::compaction::Compaction;
@@ -33,6 +39,16 @@ const FOR_COMPACTION: u64 = 2;
 const FOR_DELETES: u64 = 2;
 /// ... or one for this many of the log, if that is more.
 pub(super) const LOG_PER_DELETES: u64 = 32;
+/// A freed segment is recycled unless there are this many spares more than are wanted.
+const EXTRA_SPARES: usize = 4;
+/// Segments get their full length once live data would fill this many of them.
+const GROW_AT: u64 = 16;
+/// The active segment, the next one, and one for the next start.
+const DORMANT_FILES: usize = 3;
+/// A store is dormant if its live data, and its writes in this period, ...
+const QUIET_PERIOD: Duration = Duration::from_secs(15);
+/// ... are each less than this fraction of a segment.
+const DORMANT_FRACTION: u64 = 8;
 
 /// Spare segments, and whether more can be allocated.
 #[derive(Debug, Default)]
@@ -53,9 +69,43 @@ pub(super) struct Space {
     pub(super) returning: u64,
     /// The last checkpoint found no room on the disk.
     pub(super) checkpoint_needs_room: bool,
+    /// The length of the spares and of new segments.
+    segment_bytes: u32,
+    /// Spares of the initial length, to be deleted.
+    outgrown: Vec<String>,
+    pressure: Pressure,
+    dormant: bool,
+    /// Bytes logged in the previous and the current [`QUIET_PERIOD`].
+    logged: (u64, u64),
+    period_end: Mono,
+}
+
+/// How much disk space is left for values.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Pressure {
+    #[default]
+    None,
+    /// Less than a third of what the store occupies.
+    Low,
+    /// So little that a large write may be rejected.
+    High,
 }
 
 impl Space {
+    pub(super) fn new(segment_bytes: u32, next_spare: u64) -> Space {
+        Space { segment_bytes, next_spare, ..Space::default() }
+    }
+
+    /// The length of the spares and of new segments.
+    pub(super) const fn segment_bytes(&self) -> u32 {
+        self.segment_bytes
+    }
+
+    /// Counts a frame that was written.
+    pub(super) const fn logged(&mut self, bytes: u64) {
+        self.logged.1 += bytes;
+    }
+
     /// A new name for a spare segment.
     pub(super) fn spare_name(&mut self) -> String {
         let name = segment::spare_name(self.next_spare);
@@ -75,6 +125,8 @@ impl Space {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Tier {
     Value,
+    /// Values that a Raft leader has admitted already.
+    Replicated,
     Tombstone,
     Copy,
 }
@@ -123,14 +175,17 @@ impl Store {
         let (tier, limit) = match intent {
             Intent::NewKey => (Tier::Value, limit),
             Intent::Value => (Tier::Value, limit + limit / 8),
-            Intent::Delete => (Tier::Tombstone, limit + limit / 8),
             // What is in the entries was admitted by the leader, and they do not stay.
-            Intent::Append => (Tier::Tombstone, limit + limit / 4),
+            Intent::Append => (Tier::Replicated, limit + limit / 4),
+            // An engine holds removals in memory until it has written them.
+            Intent::Delete if self.index.table().is_some() => (Tier::Tombstone, limit + limit / 2),
+            Intent::Delete => (Tier::Tombstone, u64::MAX),
         };
         // Each commit may be alone in a frame, and the end of a segment stays empty when the next
-        // frame does not fit: of the segment, less than a third.
+        // frame does not fit: less than a third of a full-length segment, or half of a short one.
         let padding = commits.saturating_mul(BLOCK + frame::HEADER + frame::OPENING);
-        let need = bytes.saturating_add(bytes / 2).saturating_add(padding) as u64;
+        let unused = if self.has_short_segments() { bytes } else { bytes / 2 };
+        let need = bytes.saturating_add(unused).saturating_add(padding) as u64;
         if !self.has_room_beside(tier, need) {
             return Err(Refused::DiskFull);
         }
@@ -163,7 +218,7 @@ impl Store {
             Tier::Tombstone if self.space.full => {
                 self.room() + self.space.returning.min(FOR_COMPACTION * self.usable_bytes())
             }
-            Tier::Value | Tier::Tombstone | Tier::Copy => self.room(),
+            Tier::Value | Tier::Replicated | Tier::Tombstone | Tier::Copy => self.room(),
         }
     }
 
@@ -172,7 +227,10 @@ impl Store {
         let segment = self.usable_bytes();
         match tier {
             Tier::Value => self.reserved() * segment,
+            Tier::Replicated => (self.reserved() - 1) * segment,
+            Tier::Tombstone if self.space.dormant => (FOR_START + 1) * segment,
             Tier::Tombstone => (FOR_START + FOR_COMPACTION) * segment,
+            Tier::Copy if self.has_short_segments() => FOR_START * segment + segment / 2,
             Tier::Copy => FOR_START * segment + segment / 4,
         }
     }
@@ -197,7 +255,80 @@ impl Store {
 
     /// How many spare segments are kept ready.
     pub(super) fn wanted_spares(&self) -> usize {
+        if self.space.dormant {
+            return DORMANT_FILES.saturating_sub(self.segments.len()).max(1);
+        }
         usize::try_from(self.reserved() + 1).unwrap_or(usize::MAX)
+    }
+
+    /// How many spare segments are kept at most.
+    pub(super) fn max_spares(&self) -> usize {
+        // Under pressure, something else might take the space that is given back.
+        let shrinks = self.space.dormant && self.space.pressure == Pressure::None;
+        let reserve = usize::try_from(self.reserved() + 1).unwrap_or(usize::MAX);
+        if shrinks { DORMANT_FILES - 1 } else { reserve + EXTRA_SPARES }
+    }
+
+    /// A spare that is no longer needed, to be deleted.
+    pub(super) fn surplus_task(&mut self) -> Option<Task> {
+        let surplus = self.space.spares.len() > self.max_spares();
+        let name = if surplus { self.space.spares.pop() } else { self.space.outgrown.pop() }?;
+        Some(Task::Free { name, spare: None })
+    }
+
+    /// Updates pressure, dormancy and the segment length. No background work may be in flight.
+    pub(super) fn survey_space(&mut self, now: Mono) {
+        let live: u64 = self.segments.values().map(|segment| segment.live_bytes).sum();
+        let (allocatable, full_length) =
+            (self.allocatable(), u64::from(self.options.segment_bytes));
+        let left =
+            allocatable.saturating_add(self.room()).saturating_sub(self.left_alone(Tier::Value));
+        self.space.pressure = if left < full_length {
+            Pressure::High
+        } else if left < self.used_bytes() / 3 {
+            Pressure::Low
+        } else {
+            Pressure::None
+        };
+
+        if now >= self.space.period_end {
+            self.space.period_end = now + QUIET_PERIOD;
+            self.space.logged = (self.space.logged.1, 0);
+        }
+        let activity = live.max(self.space.logged.0).max(self.space.logged.1);
+        self.space.dormant = self.options.initial_segment_bytes() < self.options.segment_bytes
+            && activity < self.segment_bytes() / DORMANT_FRACTION;
+
+        // A segment that is being opened has its length already, and may need a spare of it.
+        let opening = self.segments.last_key_value().is_some_and(|(_, last)| last.file.is_none());
+        if self.has_short_segments()
+            && live.min(allocatable / 2) >= GROW_AT * full_length
+            && !opening
+        {
+            self.space.segment_bytes = self.options.segment_bytes;
+            self.space.outgrown = std::mem::take(&mut self.space.spares);
+        }
+    }
+
+    fn has_short_segments(&self) -> bool {
+        self.space.segment_bytes < self.options.segment_bytes
+    }
+
+    /// See [`kvorum_core::Store::is_under_pressure`]. An engine's memory is only a write buffer.
+    pub(super) fn is_short_of_space(&self) -> bool {
+        let index = self.index.table().is_none()
+            && self.index.bytes() >= self.options.index_limit_bytes / 4 * 3;
+        index || self.space.full || self.space.pressure != Pressure::None
+    }
+
+    /// Whether dead records are worth a checkpoint and compaction ahead of schedule.
+    pub(super) const fn must_reclaim(&self, mostly_dead: bool) -> bool {
+        let pressed = match self.space.pressure {
+            Pressure::None => false,
+            Pressure::Low => mostly_dead,
+            Pressure::High => true,
+        };
+        pressed || self.space.full || self.space.dormant
     }
 
     /// Bytes of a segment that frames can lie in.
@@ -240,7 +371,8 @@ impl Store {
     /// file as long as the disk has space.
     pub(super) fn init(&mut self, number: u32) -> Option<SegmentInit> {
         let Segment { header, incarnation, .. } = self.segments.get(&number)?.clone();
-        let plenty = self.space.spares.len() as u64 > self.reserved();
+        let reserved = if self.space.dormant { FOR_START } else { self.reserved() };
+        let plenty = self.space.spares.len() as u64 > reserved;
         if !plenty && !self.may_allocate(self.segment_bytes()) {
             // From here on the reserve is used. The background would notice too, but perhaps only
             // when it is used up and even deletes have no room.
@@ -265,7 +397,7 @@ impl Store {
     }
 
     pub(super) fn segment_bytes(&self) -> u64 {
-        u64::from(self.options.segment_bytes)
+        u64::from(self.space.segment_bytes)
     }
 
     /// Bytes of all files of the store.
@@ -273,16 +405,25 @@ impl Store {
         let initialized = self.segments.values().filter(|segment| segment.file.is_some());
         let segments: u64 = initialized.map(|segment| u64::from(segment.header.bytes)).sum();
         let others = self.space.spares.len() as u64 + self.space.initializing + self.space.in_work;
-        segments + others * self.segment_bytes() + self.space.checkpoint_bytes
+        let outgrown =
+            self.space.outgrown.len() as u64 * u64::from(self.options.initial_segment_bytes());
+        segments + outgrown + others * self.segment_bytes() + self.space.checkpoint_bytes
     }
 
     /// Whether the limit and the disk have room for `bytes` more, and for a checkpoint.
     pub(super) fn may_allocate(&self, bytes: u64) -> bool {
-        let needed = bytes.saturating_add(self.checkpoint_reserve());
-        let limit = self.options.max_disk_bytes;
-        let allowed = limit == 0 || self.used_bytes().saturating_add(needed) <= limit;
+        bytes <= self.allocatable()
+    }
+
+    /// Bytes that the limit and the disk leave beside the next checkpoint.
+    fn allocatable(&self) -> u64 {
+        let allowed = match self.options.max_disk_bytes {
+            0 => u64::MAX,
+            limit => limit.saturating_sub(self.used_bytes()),
+        };
         // A disk that cannot say how much is free may still have it.
-        allowed && self.disk.free_bytes().map_or(true, |free| needed <= free)
+        let free = self.disk.free_bytes().unwrap_or(u64::MAX);
+        allowed.min(free).saturating_sub(self.checkpoint_reserve())
     }
 
     /// Room to be left for the next checkpoint: a quarter more than it would take now. A transaction

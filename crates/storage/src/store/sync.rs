@@ -188,6 +188,7 @@ impl Store {
             }
         };
         self.syncs += 1;
+        self.space.logged(in_flight.buffer.len() as u64);
         self.maintenance.logged(in_flight.buffer.len() as u64);
         let end = in_flight.at.offset + u32::try_from(in_flight.buffer.len()).unwrap_or(u32::MAX);
         if let Some(segment) = self.segments.get_mut(&in_flight.at.segment) {

@@ -191,7 +191,7 @@ impl Store {
         let current = self.segments.get(&self.tail.segment);
         let left = current
             .map_or(0, |current| current.data_end().saturating_sub(self.tail.offset as usize));
-        let least = (self.options.segment_bytes / LEAST_FRACTION) as usize;
+        let least = (self.space.segment_bytes() / LEAST_FRACTION) as usize;
         let block = current.map_or(BLOCK, |current| current.incarnation.block());
         let fits = left >= (frame::HEADER + need).next_multiple_of(block).max(least)
             && !current.is_some_and(|current| self.is_retired(current));
@@ -237,7 +237,7 @@ impl Store {
             epoch: self.seed.epoch(number, &self.options),
             store_id: self.store_id,
             start: self.start,
-            bytes: self.options.segment_bytes,
+            bytes: self.space.segment_bytes(),
             engine: self.options.engine_kind(),
             key: self.keys.ring().active(),
         }

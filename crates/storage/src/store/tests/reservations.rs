@@ -189,7 +189,7 @@ fn who_asks_is_refused_in_the_order_of_intents_when_the_index_is_full() {
     }
     assert_eq!(store.stats().keys, 60);
     let [new_key, value, delete, append] = admitted;
-    assert!(0 < new_key && new_key < value && value == delete && delete < append && append < 60);
+    assert!(0 < new_key && new_key < value && value < append && append < 60 && delete == 60);
     assert_eq!(store.room_for(Intent::Append, 1, 1), Err(Refused::IndexFull));
 }
 

@@ -1,8 +1,8 @@
 //! Rejection and recovery when the disk or index is full.
 
-use kvorum_core::{KeyspaceId, Lsn, Mono, Refused, Store as _};
+use kvorum_core::{Intent, KeyspaceId, Lsn, Mono, Refused, Store as _};
 
-use super::rig::{open, put, record, small};
+use super::rig::{all, get, open, put, record, small};
 use super::world::{Checked, check};
 use crate::{Disk as _, Options, SimDisk, Store, Work};
 
@@ -28,6 +28,10 @@ pub(super) fn fills_and_empties(options: &Options) -> Checked {
     let (mut store, _) = open(&disk, options, 1);
     let (mut now, mut version, mut refused, mut keys) = (0, 0, 0, 0u64);
     for n in 0..800u64 {
+        // As the driver does: compaction may have begun a short frame at the end of a segment.
+        while !store.takes(VALUE.len() + 100, VALUE.len() + 100) {
+            turn(&mut store, &mut now)?;
+        }
         version += 1;
         match put(&mut store, &n.to_le_bytes(), version, Some(VALUE)) {
             Ok(_) => keys = n,
@@ -406,4 +410,94 @@ fn a_disk_full_of_short_records_has_room_for_a_checkpoint_of_them() {
         turn(&mut store, &mut now).unwrap();
     }
     assert!(store.stats().checkpoint >= last, "{:?}", store.stats());
+}
+
+/// Segments start at 88 KiB and grow to 256 KiB.
+fn growing(options: Options) -> Options {
+    Options { segment_bytes: 256 << 10, min_segment_bytes: 0, ..options }
+}
+
+/// The lengths of all segment and spare files.
+fn lengths(disk: &SimDisk) -> Vec<u64> {
+    let names = disk.list().unwrap().into_iter();
+    let names = names.filter(|name| name.contains(".log") || name.starts_with("free-"));
+    names.map(|name| disk.open(&name).unwrap().size().unwrap()).collect()
+}
+
+#[test]
+fn a_nearly_empty_store_keeps_three_short_files_across_restarts_and_after_deletes() {
+    for options in all().map(growing) {
+        let disk = SimDisk::new();
+        for start in 1..12u64 {
+            let (mut store, _) = open(&disk, &options, start);
+            let mut now = 0;
+            put(&mut store, &start.to_be_bytes(), 1, Some(b"kept")).unwrap();
+            if start == 5 {
+                for version in 1..200 {
+                    put(&mut store, b"big", version, Some(VALUE).filter(|_| version < 199))
+                        .unwrap();
+                    turn(&mut store, &mut now).unwrap();
+                }
+                assert!(lengths(&disk).len() >= 7, "a busy store has its reserves");
+            }
+            for _ in 0..4000 {
+                turn(&mut store, &mut now).unwrap();
+            }
+            assert_eq!(lengths(&disk), [88 << 10; 3], "start {start}");
+            assert!((1..=start).all(|key| get(&mut store, &key.to_be_bytes()).is_some()));
+        }
+    }
+}
+
+#[test]
+fn the_largest_write_is_stored_and_recovered_before_and_after_segments_grow() {
+    for options in all().map(growing) {
+        let disk = SimDisk::new();
+        let value = vec![9; options.frame_bytes() - crate::log::RECORD_HEADER - 8];
+        let (mut keys, mut now) = (0u64, 0);
+        for start in 1..=9 {
+            let (mut store, recovery) = open(&disk, &options, start);
+            assert!(recovery.corruption.is_none());
+            assert!((0..keys).all(|key| get(&mut store, &key.to_le_bytes()).unwrap().1 == value));
+            assert_eq!(lengths(&disk).contains(&(256 << 10)), keys > 64);
+            for _ in 0..10 {
+                while put(&mut store, &keys.to_le_bytes(), 1, Some(&value)).is_err() {
+                    turn(&mut store, &mut now).unwrap();
+                }
+                keys += 1;
+                turn(&mut store, &mut now).unwrap();
+            }
+        }
+    }
+}
+
+#[test]
+fn short_segments_keep_the_reserves_of_a_full_disk() {
+    let options = Options { segment_bytes: 1 << 20, max_disk_bytes: 8 << 20, ..growing(small()) };
+    deletes_go_on(&options).unwrap();
+}
+
+#[test]
+fn a_dormant_store_takes_deletes_on_a_file_system_that_something_else_has_filled() {
+    let mut slow = Slow::new(&growing(small()), 1);
+    assert!(slow.put(0, Some(VALUE)));
+    (0..5000).for_each(|_| slow.turn());
+    slow.disk.set_capacity(Some(slow.store.stats().disk_bytes));
+    assert_eq!(slow.store.room_for(Intent::NewKey, 2, 100), Err(Refused::DiskFull));
+    assert_eq!(slow.store.room_for(Intent::Delete, 2, 100), Ok(()));
+    assert!(slow.put(0, None));
+}
+
+#[test]
+fn pressure_begins_before_writes_are_rejected() {
+    let disk = Options { max_disk_bytes: 32 * (64 << 10), ..small() };
+    for options in [disk, Options { index_limit_bytes: 20_000, ..small() }] {
+        let (mut store, _) = open(&SimDisk::new(), &options, 1);
+        let (mut now, mut calm, mut pressed) = (0u64, 0, 0);
+        while put(&mut store, &now.to_le_bytes(), 1, Some(&VALUE[..3900])).is_ok() {
+            turn(&mut store, &mut now).unwrap();
+            *if store.is_under_pressure() { &mut pressed } else { &mut calm } += 1;
+        }
+        assert!(pressed > 20 && calm > pressed, "{calm} writes without pressure, {pressed} with");
+    }
 }
