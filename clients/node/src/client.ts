@@ -34,7 +34,7 @@ export interface PutOptions {
 /** What became of a compare-and-swap. */
 export type Swap = { swapped: true; version: string } | { swapped: false; current: Item | undefined };
 
-/** Comparisons, and what is done if all of them hold, or else. All keys lie in one slot. */
+/** Comparisons, and what is done if all of them hold, or else. */
 export interface Txn<Then extends readonly Step[], Else extends readonly Step[]> {
   compare?: readonly Compare[];
   then?: Then;
@@ -152,7 +152,7 @@ export class Kvorum {
   }
 
   /**
-   * Compares and then reads and writes, in one step. All keys lie in one slot, as hash tags such as `{user}:1` see to.
+   * Compares and then reads and writes, in one step. In a sharded keyspace all keys must share a slot: `{user}:1`.
    * Unless `atomic` is set, a step fails alone: its result is a `KvorumError`, and the other steps are applied.
    */
   async txn<const Then extends readonly Step[] = [], const Else extends readonly Step[] = []>(

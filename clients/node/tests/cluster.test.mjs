@@ -125,7 +125,8 @@ test("a swap tells what is there instead, and steps that fail do so alone", asyn
   assert.deepEqual([results[0].code, results[0].executed], ["INVALID", "no"]);
   assert.deepEqual(results.slice(1, 4), [9223372036854775807n, true, false]);
   assert.equal(results[4].wasLive, true);
-  await assert.rejects(db.txn({ then: [{ op: "get", key: "a" }, { op: "get", key: "b" }] }), { code: "CROSSSLOT" });
+  const acrossSlots = await db.txn({ then: [{ op: "increment", key: "left", by: 1 }, { op: "increment", key: "right", by: 2 }] });
+  assert.deepEqual(acrossSlots.results, [1n, 2n]);
   await assert.rejects(connect(t, { keyspace: "eventual" }).incr("n"), { code: "NOTSTRONG", executed: "no" });
 });
 

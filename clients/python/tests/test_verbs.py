@@ -147,9 +147,8 @@ def test_a_transaction_happens_as_a_whole_or_not_at_all(client: Client) -> None:
     assert done.results[:2] + done.results[3:5] == [0, 5, True, False]
     again = client.txn(compare=[HasVersion(b, got.version), Present(a)], then=[Delete(b)], otherwise=[Get(a)])
     assert (again.held, again.results, client.get(b)) == (False, [None], b"5")
-    with pytest.raises(InvalidRequest) as refused:
-        client.txn(then=[Put("one", "1"), Put("two", "2")])
-    assert refused.value.code == "CROSSSLOT"
+    assert client.txn(then=[Put("left", "1"), Put("right", "2")]).held
+    assert (client.get("left"), client.get("right")) == (b"1", b"2")
 
 
 def test_a_failed_step_rolls_back_only_an_atomic_transaction(client: Client) -> None:

@@ -1,4 +1,4 @@
-//! Transactions: compare, read and write keys of one slot in one step. Only strong keyspaces have
+//! Transactions: compare, read and write keys in one step. Only strong keyspaces have
 //! them.
 
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::error::Effect;
 use crate::types::{found, version};
 use crate::{Client, Error, Found, PutOptions};
 
-/// A transaction over keys of one slot.
+/// A transaction. In a sharded keyspace its keys must share a slot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Txn {
     /// All of these must hold.
@@ -136,7 +136,7 @@ impl Client {
     ///
     /// # Errors
     /// [`Error`]; one with the code `NOTSTRONG` in an eventual keyspace, `CROSSSLOT` if the keys
-    /// lie in several slots (hash tags such as `{user}:1` put keys into one).
+    /// span slots of a sharded one (hash tags such as `{user}:1` put keys into one).
     pub async fn transact(&self, txn: &Txn) -> Result<TxnOutcome, Error> {
         self.send_txn(txn, false).await
     }

@@ -166,6 +166,12 @@ impl Layout {
         (0..count).map(move |number| PartitionId { placement: placement.unwrap_or(0), number })
     }
 
+    /// Whether a keyspace has several partitions. Its transactions are then limited to one slot.
+    #[must_use]
+    pub fn is_sharded(&self, keyspace: KeyspaceId) -> bool {
+        self.partitions(keyspace).nth(1).is_some()
+    }
+
     /// The partitions of all placements that a node holds, in order.
     pub fn partitions_on(&self, node: NodeId) -> impl Iterator<Item = PartitionId> {
         self.placements.iter().enumerate().flat_map(move |(index, placement)| {
@@ -215,6 +221,7 @@ mod tests {
                 assert!(layout.slots(partition).unwrap().contains(&slot));
             }
             assert_eq!(layout.partitions(KeyspaceId::DEFAULT).count(), partitions);
+            assert_eq!(layout.is_sharded(KeyspaceId::DEFAULT), partitions > 1);
         }
     }
 

@@ -36,7 +36,7 @@ pub enum Op {
         /// The key.
         key: Bytes,
     },
-    /// Compare, read and write keys of one slot in one step; strong keyspaces only.
+    /// Compare, read and write keys in one step; strong keyspaces only.
     Txn(Txn),
     /// One page of the live items of a partition, in (slot, key) order.
     Scan {

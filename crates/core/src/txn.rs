@@ -1,4 +1,4 @@
-//! Transactions: atomic operations on the keys of one slot in a strong keyspace.
+//! Transactions: atomic operations on the keys of a strong keyspace.
 //!
 //! Every read-modify-write is a transaction: `INCR` is a transaction of one step, compare-and-set
 //! one with a comparison, MULTI/EXEC one with many steps. The form is etcd's: if all comparisons
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::limits::{MAX_STRONG_WRITE, MAX_TXN_ANSWER};
 use crate::{Expiry, Item, Version};
 
-/// A transaction over keys of one slot.
+/// A transaction. In a sharded keyspace its keys must share a slot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Txn {
     /// All of these must hold.

@@ -1,27 +1,31 @@
-//! Commands on several keys: MGET, MSET, DEL, EXISTS. Each key is an operation of its own; there is
-//! no atomicity across keys, except that in a strong keyspace the keys of MGET and MSET are one
-//! transaction if they lie in one slot.
+//! Commands on several keys: MGET, MSET, DEL, EXISTS.
+//!
+//! A command is one transaction if its keyspace allows one over its keys. Otherwise, or if the
+//! transaction is refused for its size, each key is a separate operation.
 
 use std::vec;
 
 use bytes::Bytes;
-use kvorum_core::{Error, Executed, Expiry, Op, Outcome, Reply, Slot, Want, limits};
+use kvorum_core::{
+    Action, Answer, Change, Error, Executed, Expiry, Op, Outcome, Reply, Slot, Step as TxnStep,
+    Txn, Want, limits,
+};
 
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
 use crate::error::ErrorReply;
+use crate::plan;
 use crate::queue::{Calls, Finish, Job, MAX_REPLY, Target};
+use crate::read_modify_write::put_of;
 use crate::strings::unexpected;
-use crate::{plan, read_modify_write};
 
+/// A transaction that logs this many bytes fits even the smallest `segment_size`.
+const ALWAYS_FITS: usize = 24 << 10;
 /// Operations of one command that run at the same time.
 pub(crate) const WINDOW: usize = 512;
 
 /// `MGET key [key …]`
 pub(crate) fn mget(call: &mut Call<'_, '_>) -> Handled {
-    if let Some(plan) = together(call, 1, read_modify_write::mget)? {
-        return plan::submit(call, plan);
-    }
     start(call, Kind::Get, 1)
 }
 
@@ -31,10 +35,7 @@ pub(crate) fn mset(call: &mut Call<'_, '_>) -> Handled {
         return Err(ErrorReply::arity("mset"));
     }
     for value in call.args_from(1).iter().skip(1).step_by(2) {
-        kvorum_core::limits::check_value(value.len(), call.max_value)?;
-    }
-    if let Some(plan) = together(call, 2, read_modify_write::mset)? {
-        return plan::submit(call, plan);
+        limits::check_value(value.len(), call.max_value)?;
     }
     start(call, Kind::Set, 2)
 }
@@ -49,28 +50,25 @@ pub(crate) fn exists(call: &mut Call<'_, '_>) -> Handled {
     start(call, Kind::Exists, 1)
 }
 
-/// The command as one transaction, if it can be one.
-fn together(
-    call: &mut Call<'_, '_>,
-    step: usize,
-    plan: fn(&mut Call<'_, '_>) -> plan::Planned,
-) -> Result<Option<plan::Plan>, ErrorReply> {
+/// Whether the command has several keys, and one transaction may span them.
+fn can_be_atomic(call: &Call<'_, '_>, step: usize) -> bool {
     let mut slots = call.args_from(1).iter().step_by(step).map(|key| Slot::of(key.as_slice()));
-    let first = slots.next();
-    let several = (2..=limits::MAX_TXN_OPS).contains(&(call.args_from(1).len() / step));
-    let one = several && slots.all(|slot| Some(slot) == first) && call.is_strong();
-    if one { plan(call).map(Some) } else { Ok(None) }
+    (2..=limits::MAX_TXN_OPS).contains(&slots.len())
+        && call.is_strong()
+        && (!call.is_sharded() || slots.next().is_some_and(|first| slots.all(|slot| slot == first)))
 }
 
 fn start(call: &mut Call<'_, '_>, kind: Kind, step: usize) -> Handled {
     for key in call.args_from(1).iter().step_by(step) {
-        kvorum_core::limits::check_key(key.as_slice())?;
+        limits::check_key(key.as_slice())?;
     }
-    let args: Vec<Arg> =
-        call.args.iter_mut().skip(1).map(|arg| std::mem::replace(arg, Arg::copy(b""))).collect();
+    let bytes: usize = call.args_from(1).iter().map(Arg::len).sum();
+    let atomic = bytes <= limits::MAX_STRONG_WRITE && can_be_atomic(call, step);
+    let args: Vec<Bytes> = call.args.iter_mut().skip(1).map(Arg::take).collect();
     let keys = args.len() / step;
     let mut many = MultiKey {
         kind,
+        atomic,
         aim: call.client.aim(call.calls.node()),
         keys,
         args: args.into_iter(),
@@ -83,8 +81,17 @@ fn start(call: &mut Call<'_, '_>, kind: Kind, step: usize) -> Handled {
         bytes: 0,
         failure: None,
     };
-    many.submit(&mut call.calls);
-    Ok(if keys > WINDOW {
+    let barrier = if atomic {
+        let txn = many.transaction(step);
+        let overhead: usize = txn.then.iter().map(|step| step.key.len() + Change::OVERHEAD).sum();
+        call.calls.submit(many.aim, Op::Txn(txn), 0);
+        // It may have to be repeated key by key. The scheduler keeps that in order for reads.
+        kind.writes() && bytes + overhead > ALWAYS_FITS
+    } else {
+        many.submit(&mut call.calls);
+        false
+    };
+    Ok(if barrier || keys > WINDOW {
         Step::Standalone(Box::new(many))
     } else {
         Step::MultiKey(Box::new(many))
@@ -99,12 +106,20 @@ enum Kind {
     Exists,
 }
 
+impl Kind {
+    const fn writes(self) -> bool {
+        matches!(self, Kind::Set | Kind::Delete)
+    }
+}
+
 /// A command on several keys while it runs.
 struct MultiKey {
     kind: Kind,
+    /// It runs as one transaction.
+    atomic: bool,
     aim: Target,
     keys: usize,
-    args: vec::IntoIter<Arg>,
+    args: vec::IntoIter<Bytes>,
     submitted: u32,
     open: usize,
     succeeded: usize,
@@ -127,14 +142,45 @@ enum Failure {
 }
 
 impl MultiKey {
+    fn transaction(&self, step: usize) -> Txn {
+        let mut then = Vec::with_capacity(self.keys);
+        then.extend(self.args.as_slice().chunks(step).filter_map(|args| {
+            let key = args.first()?.clone();
+            Some(match self.kind {
+                Kind::Get => TxnStep::read(key),
+                Kind::Exists => TxnStep::new(key, Action::Read),
+                Kind::Delete => TxnStep::new(key, Action::Delete),
+                Kind::Set => TxnStep::new(key, put_of(args.get(1)?.clone(), Expiry::Never)),
+            })
+        }));
+        Txn { then, atomic: true, ..Txn::default() }
+    }
+
+    /// Takes the outcome of the transaction. Returns false if it was too large, and so had no effect.
+    fn complete(&mut self, outcome: Outcome<Reply>) -> bool {
+        match outcome {
+            Ok(Reply::Txn(answer)) if answer.first_refusal().is_some() => return false,
+            Ok(Reply::Txn(Answer { steps, .. })) if steps.len() == self.keys => {
+                self.live = steps.iter().filter(|done| done.existed).count() as u64;
+                for (value, done) in self.values.iter_mut().zip(steps) {
+                    *value = done.previous.map(|item| item.value);
+                }
+            }
+            Ok(other) => self.failure = Some(Failure::Unexpected(unexpected(&other))),
+            Err(Error::Invalid(_)) if self.kind.writes() => return false,
+            Err(error) => self.fail(error),
+        }
+        true
+    }
+
     fn next(&mut self) -> Option<Op> {
-        let key = self.args.next()?.take();
+        let key = self.args.next()?;
         Some(match self.kind {
             Kind::Get => Op::Get { key, want: Want::Value },
             Kind::Exists => Op::Get { key, want: Want::Header },
             Kind::Delete => Op::Delete { key },
             Kind::Set => {
-                let value = self.args.next()?.take();
+                let value = self.args.next()?;
                 Op::Put { key, value, expiry: Expiry::Never, tag: 0 }
             }
         })
@@ -185,8 +231,7 @@ impl MultiKey {
         }
     }
 
-    /// The error of the whole command. It names how much was done, because the keys do not
-    /// succeed or fail together.
+    /// The error of the whole command. Unless it is atomic, it names how much was done.
     fn error(&self, failure: &Failure) -> ErrorReply {
         let (done, keys) = (self.succeeded, self.keys);
         match failure {
@@ -197,7 +242,7 @@ impl MultiKey {
             )),
             Failure::Operation(error) => {
                 let mut reply = ErrorReply::from(error);
-                if keys > 1 {
+                if keys > 1 && !self.atomic {
                     let verb = match self.kind {
                         Kind::Get | Kind::Exists => "read",
                         Kind::Set => "written",
@@ -216,10 +261,17 @@ impl MultiKey {
 
 impl Job for MultiKey {
     fn answer(&mut self, part: u32, outcome: Outcome<Reply>, calls: &mut Calls<'_, '_>) -> bool {
-        self.open -= 1;
-        match outcome {
-            Ok(reply) => self.succeed(part, reply),
-            Err(error) => self.fail(error),
+        if self.atomic {
+            if self.complete(outcome) {
+                return true;
+            }
+            self.atomic = false;
+        } else {
+            self.open -= 1;
+            match outcome {
+                Ok(reply) => self.succeed(part, reply),
+                Err(error) => self.fail(error),
+            }
         }
         self.submit(calls);
         self.open == 0
@@ -229,7 +281,9 @@ impl Job for MultiKey {
         if let Some(failure) = &self.failure {
             return Err(self.error(failure));
         }
-        if matches!(self.kind, Kind::Set | Kind::Delete) {
+        if self.kind.writes() && self.atomic {
+            plan::note_write(self.args.as_slice().first().map(|key| Slot::of(key)), finish);
+        } else if self.kind.writes() {
             finish.client.last_acked = self.acked;
         }
         match self.kind {

@@ -196,4 +196,9 @@ impl Call<'_, '_> {
     pub(crate) fn is_strong(&self) -> bool {
         self.client.is_strong(self.calls.node())
     }
+
+    /// Whether transactions in the selected keyspace are limited to one slot.
+    pub(crate) fn is_sharded(&self) -> bool {
+        self.calls.node().layout().is_none_or(|layout| layout.is_sharded(self.client.keyspace))
+    }
 }

@@ -50,10 +50,15 @@ const ITEM_OVERHEAD: usize = 128;
 /// About how many bytes a request makes this node hold until it is answered. What it will read
 /// counts as far as is known before, so that many reads together stay within the limit.
 pub(crate) fn weight(request: &Request, route: Route, layout: &Layout, store: &dyn Store) -> usize {
+    let stored_len = |key: &[u8]| {
+        let stored = store.header(request.keyspace, Slot::of(key), key);
+        stored.map_or(0, |stored| stored.header.value_len as usize)
+    };
     let value_len = |op: &Op| match op {
-        Op::Get { key, want: Want::Value } => {
-            let stored = store.header(request.keyspace, Slot::of(key), key);
-            stored.map_or(0, |stored| stored.header.value_len as usize)
+        Op::Get { key, want: Want::Value } => stored_len(key),
+        Op::Txn(txn) => {
+            let reads = txn.then.iter().filter(|step| step.previous);
+            reads.map(|step| stored_len(&step.key)).sum::<usize>().min(limits::MAX_TXN_ANSWER)
         }
         _ => 0,
     };
@@ -62,6 +67,10 @@ pub(crate) fn weight(request: &Request, route: Route, layout: &Layout, store: &d
             let add =
                 |sum, op| if sum < limits::MAX_BATCH_REPLY { sum + value_len(op) } else { sum };
             ops.len() * ITEM_OVERHEAD + ops.iter().fold(0, add)
+        }
+        // Counting the keys would visit every slot, and an unsharded keyspace has them all.
+        Op::Scan { limit, want, .. } if !layout.is_sharded(request.keyspace) => {
+            page(*limit, *want, usize::MAX)
         }
         Op::Scan { partition, limit, want, .. } => {
             let slots = layout.slots(*partition);
@@ -157,7 +166,7 @@ fn of_txn(layout: &Layout, keyspace: &Keyspace, txn: &Txn) -> Result<PartitionId
     }
     let mut keys = txn.keys();
     let first = keys.next().ok_or(Error::Invalid(Cow::Borrowed("the transaction is empty")))?;
-    let slot = layout.partitions(keyspace.id).nth(1).map(|_| Slot::of(first));
+    let slot = layout.is_sharded(keyspace.id).then(|| Slot::of(first));
     for key in keys {
         limits::check_key(key)?;
         if slot.is_some_and(|slot| Slot::of(key) != slot) {

@@ -110,8 +110,8 @@ class Client(Configured):
         atomic: bool = False,
     ) -> TxnResult:
         """Takes the steps of `then` if all conditions hold, and else those of `otherwise`, as one step that
-        nobody sees half done. Needs a strong keyspace, and keys of one slot: hash tags such as
-        ``{user}:1`` see to that.
+        nobody sees half done. Needs a strong keyspace and, if that is sharded, keys of one slot: hash tags
+        such as ``{user}:1`` see to that.
 
         A step can fail, such as an increment of a value that is no integer. By default its result is the
         error and the other steps are applied. With `atomic` the transaction is rolled back, and

@@ -73,7 +73,7 @@ impl Data {
         if !is_strong(&layout, id) {
             return Err(Error::NotStrong("a transaction"));
         }
-        let partition = layout.partition_of(id, slot_of(txn)?);
+        let partition = layout.partition_of(id, slot_of(txn, layout.is_sharded(id))?);
         let replicas = partition.map_or(0, |partition| layout.replicas(partition).len());
         let acked = u32::try_from(replicas / 2 + 1).unwrap_or(u32::MAX);
         let lost = answer::lost(txn.is_write());
@@ -110,11 +110,11 @@ impl Data {
     }
 }
 
-/// The slot of all keys of a transaction.
-fn slot_of(txn: &Txn) -> Outcome<Slot> {
+/// The slot of the first key, which all keys must share in a sharded keyspace.
+fn slot_of(txn: &Txn, sharded: bool) -> Outcome<Slot> {
     let mut slots = txn.keys().map(|key| Slot::of(key));
     let first = slots.next().ok_or(Error::invalid("the transaction names no key"))?;
-    if slots.all(|slot| slot == first) { Ok(first) } else { Err(Error::CrossSlot) }
+    if !sharded || slots.all(|slot| slot == first) { Ok(first) } else { Err(Error::CrossSlot) }
 }
 
 fn is_strong(layout: &Layout, keyspace: KeyspaceId) -> bool {

@@ -25,10 +25,12 @@ pub fn routes(api: Api) -> Api {
         .header("Idempotency-Key", IDEMPOTENCY_KEY_MEANS)
         .takes::<Batch>("application/json")
         .answers::<body::BatchResults>("application/json");
-    let txn = Doc::new("Compare and write keys of one slot in one step; needs a strong keyspace.")
-        .header("Idempotency-Key", IDEMPOTENCY_KEY_MEANS)
-        .takes::<Transaction>("application/json")
-        .answers::<body::TxnResults>("application/json");
+    let txn = Doc::new(
+        "Compare and write keys (of one slot, if sharded) atomically; needs a strong keyspace.",
+    )
+    .header("Idempotency-Key", IDEMPOTENCY_KEY_MEANS)
+    .takes::<Transaction>("application/json")
+    .answers::<body::TxnResults>("application/json");
     let watch = Doc::new("Watch for changes (not implemented).");
     api.route(Verb::Post, "/v1/keyspaces/{ks}/batch", run, &run_headers(batch))
         .route(Verb::Post, "/v1/keyspaces/{ks}/txn", transact, &run_headers(txn))
