@@ -231,7 +231,7 @@ test("a node that is killed turns red within ten seconds, and recovers", async (
   await card.locator(".status.bad").waitFor({ timeout: 10_000 });
   await page.getByText("Node 3 does not answer").waitFor();
   await page.getByText("--node-num 3").waitFor();
-  await page.getByText("272 partitions: 0 unavailable, 272 under-replicated").waitFor();
+  await page.getByText("257 partitions: 0 unavailable, 257 under-replicated").waitFor();
   cluster.launch(3);
   await cluster.serves(3);
   await page.getByRole("heading", { name: "All three nodes are healthy" }).waitFor({ timeout: 20_000 });
@@ -270,7 +270,7 @@ test("with two disks lost, the overview counts the partitions and does not advis
     cluster.launch(id);
   }
   await page.goto(cluster.ui(1));
-  await page.getByText("272 unavailable, 272 under-replicated, 272 lost their quorum").waitFor({ timeout: 60_000 });
+  await page.getByText("257 unavailable, 257 under-replicated, 257 lost their quorum").waitFor({ timeout: 60_000 });
   for (const id of [2, 3]) await page.getByText(`Node ${id} cannot finish its rebuild`).waitFor();
   assert.doesNotMatch(await page.locator(".verdict").innerText(), /wait/i);
   assert.equal(await page.locator("h1.bad").count(), 1);

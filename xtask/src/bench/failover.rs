@@ -58,7 +58,7 @@ pub fn run(root: &Path) -> Result<()> {
 }
 
 fn measure(root: &Path, scratch: &Path) -> Result<Measured> {
-    let cluster = Server::cluster(root, &scratch.join("cluster"), &[])?;
+    let cluster = Server::cluster(root, &scratch.join("cluster"), &["--default-partitions=16"])?;
     let keys: Vec<String> = (0..KEYS).map(|n| format!("key{n}")).collect();
     let mut measured = Measured::default();
     for round in 0..KILLS {
@@ -180,7 +180,8 @@ fn render(Measured { mut led, mut others }: Measured) -> Result<String> {
     };
     Ok(format!(
         "`cargo xtask bench failover`: one of three nodes gets `kill -9`, {KILLS} times, while \
-         {KEYS} clients write one key each through another node. Milliseconds. A killed leader's \
+         {KEYS} clients write one key each (16 partitions) through another node. \
+         Milliseconds. A killed leader's \
          connections close at once; a silent one takes longer to detect.\n\n\
          | longest time between two acknowledgements of a key | p50 | p99 | max |\n|---|---|---|---|\n{}{}",
         row("that the killed node led", &led)?,

@@ -73,7 +73,6 @@ fn redis_commands_beyond_the_limits_are_refused_and_the_connection_stays_usable(
         (&["SET", "k", "v", "EX", "soon"], "value is not an integer or out of range"),
         (&["SET", "k", "v", "EX", "-1"], "invalid expire time"),
         (&["SET", "k", "v", "LATER"], "syntax error"),
-        (&["MSETNX", "a", "1", "b", "2"], "CROSSSLOT"),
         (&["SET", "k", "v", "PX", "9223372036854775807"], "invalid expire time"),
         (&["EXPIRE", "k", "9223372036854775807"], "invalid expire time"),
         (&["INCRBY", "k", "9223372036854775808"], "not an integer or out of range"),

@@ -1,14 +1,17 @@
 //! Nodes that die, hang or lose their disk while clients write: nothing acknowledged is lost, and
-//! the others go on. Both modes of keyspaces go through the same stories.
+//! the others go on. All kinds of keyspace go through the same stories.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
-use kvorum_e2e::{Cluster, Ledger, Load, Plan, until};
+use kvorum_e2e::{Cluster, Ledger, Load, on_both_layouts, until};
 
-/// Three nodes whose keyspace is of this mode.
-fn start(mode: &str) -> Cluster {
-    Plan::nodes(3).with("default_mode", mode).start()
+use crate::keyspaces::{FOLLOWERS, Keyspace, LEADER, ports_without};
+
+fn start(keyspace: Keyspace) -> Cluster {
+    let cluster = keyspace.plan().start();
+    keyspace.await_leader(&cluster);
+    cluster
 }
 
 /// Reads all that was written through every node.
@@ -18,8 +21,8 @@ pub fn verified(load: Load, cluster: &Cluster) -> Ledger {
     ledger
 }
 
-pub fn each_node_is_killed_in_turn(mode: &str) -> Ledger {
-    let mut cluster = start(mode);
+pub fn each_node_is_killed_in_turn(keyspace: Keyspace) -> Ledger {
+    let mut cluster = start(keyspace);
     let load = Load::start(&cluster.resp_ports());
     for id in 1..=3 {
         load.await_progress(200);
@@ -33,16 +36,16 @@ pub fn each_node_is_killed_in_turn(mode: &str) -> Ledger {
 
 #[test]
 fn killing_each_node_in_turn_loses_nothing_of_an_eventual_keyspace() {
-    each_node_is_killed_in_turn("eventual");
+    each_node_is_killed_in_turn(Keyspace::Eventual);
 }
 
 #[test]
 fn killing_each_node_in_turn_loses_nothing_of_a_strong_keyspace() {
-    each_node_is_killed_in_turn("strong");
+    on_both_layouts(|layout| drop(each_node_is_killed_in_turn(Keyspace::Strong(layout))));
 }
 
-pub fn all_nodes_are_killed_at_once(mode: &str) -> Ledger {
-    let mut cluster = start(mode);
+pub fn all_nodes_are_killed_at_once(keyspace: Keyspace) -> Ledger {
+    let mut cluster = start(keyspace);
     let load = Load::start(&cluster.resp_ports());
     for _ in 0..3 {
         load.await_progress(300);
@@ -55,23 +58,23 @@ pub fn all_nodes_are_killed_at_once(mode: &str) -> Ledger {
 
 #[test]
 fn killing_all_nodes_at_once_loses_nothing_of_an_eventual_keyspace() {
-    all_nodes_are_killed_at_once("eventual");
+    all_nodes_are_killed_at_once(Keyspace::Eventual);
 }
 
 #[test]
 fn killing_all_nodes_at_once_loses_nothing_of_a_strong_keyspace() {
-    all_nodes_are_killed_at_once("strong");
+    on_both_layouts(|layout| drop(all_nodes_are_killed_at_once(Keyspace::Strong(layout))));
 }
 
-pub fn a_node_hangs(mode: &str) -> Ledger {
+pub fn a_node_hangs(keyspace: Keyspace) -> Ledger {
     const HANG: Duration = Duration::from_secs(20);
-    let mut cluster = start(mode);
+    let mut cluster = start(keyspace);
     let load = Load::start(&cluster.resp_ports());
     load.await_progress(200);
     let frozen = Instant::now();
-    cluster.node(2).freeze();
-    until("the others notice that node 2 is gone", || {
-        let noticed = [1, 3].map(|id| cluster.node(id).sees() == 2);
+    cluster.node(LEADER).freeze();
+    until("the others notice that the node is gone", || {
+        let noticed = FOLLOWERS.map(|id| cluster.node(id).sees() == 2);
         (noticed == [true, true]).then_some(())
     });
     let noticed = frozen.elapsed();
@@ -80,7 +83,7 @@ pub fn a_node_hangs(mode: &str) -> Ledger {
     // Sleep, because how long it hangs is what this test is about.
     thread::sleep(HANG.saturating_sub(frozen.elapsed()));
     load.await_progress(200);
-    cluster.node(2).thaw();
+    cluster.node(LEADER).thaw();
     cluster.await_whole();
     load.await_progress(200);
     verified(load, &cluster)
@@ -88,37 +91,37 @@ pub fn a_node_hangs(mode: &str) -> Ledger {
 
 #[test]
 fn a_node_that_hangs_for_twenty_seconds_under_load_holds_nobody_up_and_rejoins() {
-    a_node_hangs("eventual");
+    a_node_hangs(Keyspace::Eventual);
 }
 
-/// Node 3 loses its disk under load and is whole again. What was acknowledged is read without node
-/// 1: from a majority with node 3.
-pub fn a_disk_is_wiped(mode: &str) -> (Cluster, Ledger) {
-    let mut cluster = start(mode);
+/// The leader loses its disk under load and is rebuilt. Acknowledged writes are then read from a
+/// majority that needs it.
+pub fn a_disk_is_wiped(keyspace: Keyspace) -> (Cluster, Ledger) {
+    let mut cluster = start(keyspace);
     let load = Load::start(&cluster.resp_ports());
     load.await_progress(500);
-    cluster.node_mut(3).kill();
-    cluster.node(3).wipe();
+    cluster.node_mut(LEADER).kill();
+    cluster.node(LEADER).wipe();
     load.await_progress(100);
-    cluster.node_mut(3).start();
+    cluster.node_mut(LEADER).start();
     cluster.await_whole();
     load.await_progress(100);
     let ledger = load.stop();
-    assert!(cluster.node(3).log().contains("rebuilt from other nodes"));
-    cluster.node_mut(1).kill();
-    ledger.verify(&cluster.resp_ports()[1..]);
+    assert!(cluster.node(LEADER).log().contains("rebuilt from other nodes"));
+    cluster.node_mut(FOLLOWERS[0]).kill();
+    ledger.verify(&ports_without(&cluster, FOLLOWERS[0]));
     (cluster, ledger)
 }
 
 #[test]
 fn a_node_whose_disk_was_wiped_rebuilds_an_eventual_keyspace_from_the_others() {
-    let (mut cluster, ledger) = a_disk_is_wiped("eventual");
+    let (mut cluster, ledger) = a_disk_is_wiped(Keyspace::Eventual);
     // What it has rebuilt is whole: it alone has everything that was acknowledged.
-    cluster.node_mut(2).kill();
-    ledger.verify_alone(cluster.node(3).ports().resp);
+    cluster.node_mut(FOLLOWERS[1]).kill();
+    ledger.verify_alone(cluster.node(LEADER).ports().resp);
 }
 
 #[test]
 fn a_node_whose_disk_was_wiped_votes_on_a_strong_keyspace_again() {
-    drop(a_disk_is_wiped("strong"));
+    on_both_layouts(|layout| drop(a_disk_is_wiped(Keyspace::Strong(layout))));
 }

@@ -6,6 +6,8 @@ use std::fs;
 use kvorum_e2e::resp::{Answer, Resp};
 use kvorum_e2e::{Cluster, Load, Plan, Tmpfs, until};
 
+use crate::keyspaces::Keyspace;
+
 const VALUE: [u8; 8 << 10] = [b'v'; 8 << 10];
 
 fn small(plan: Plan) -> Plan {
@@ -39,7 +41,8 @@ fn assert_full_and_back(cluster: &Cluster) {
         assert_eq!(answer.value(), Some(VALUE.as_slice()));
     }
     let (deleted, kept) = keys.split_at(keys.len() / 2);
-    for key in deleted {
+    assert_eq!(client.say(&["DEL", &deleted[0], &deleted[1]]), Answer::Integer(2));
+    for key in &deleted[2..] {
         assert_eq!(client.say(&["DEL", key]), Answer::Integer(1), "{key}");
     }
     until("writes are taken again", || {
@@ -58,8 +61,8 @@ fn assert_full_and_back(cluster: &Cluster) {
 
 #[test]
 fn a_cluster_that_has_used_up_its_disk_space_refuses_writes_until_deletes_made_room() {
-    for mode in ["strong", "eventual"] {
-        let plan = small(Plan::nodes(3)).with("default_mode", mode);
+    for keyspace in Keyspace::ALL {
+        let plan = small(keyspace.plan());
         assert_full_and_back(&plan.with("max_disk", "8MiB").start());
     }
 }

@@ -3,7 +3,7 @@
 use std::fs;
 
 use kvorum_e2e::resp::Answer;
-use kvorum_e2e::{Cluster, Dev, Load, Node, Plan, Pulse, http, run, until};
+use kvorum_e2e::{Cluster, Dev, Layout, Load, Node, Plan, Pulse, http, run, until};
 use rustix::process::Signal;
 
 use crate::protocols::PROTOCOLS;
@@ -106,7 +106,7 @@ fn nothing_of_an_eventual_keyspace_is_lost_when_nodes_and_gateways_die() {
 
 #[test]
 fn a_killed_leader_costs_clients_of_gateways_no_count_and_those_of_others_nothing() {
-    let mut cluster = start("strong");
+    let mut cluster = Plan::nodes(3).layout(Layout::Sharded).start();
     let gateways = [gateway(&cluster, 1), gateway(&cluster, 2)];
     let ports = [gateways[0].ports().resp, gateways[1].ports().resp];
     cluster.await_spread();

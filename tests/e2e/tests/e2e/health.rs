@@ -8,8 +8,8 @@ use kvorum_proto::kv::HealthRequest;
 use kvorum_proto::kv::kv_store_client::KvStoreClient;
 use serde_json::{Value, json};
 
-/// 16 strong partitions and 256 eventual ones.
-const PARTITIONS: u32 = 272;
+/// One strong partition and 256 eventual ones.
+const PARTITIONS: u32 = 257;
 const KEYS: i64 = 200;
 
 #[test]

@@ -3,17 +3,28 @@
 use std::thread;
 use std::time::Duration;
 
-use kvorum_e2e::{Cluster, Load, Pulse, until};
+use kvorum_e2e::{Layout, Load, Plan, Pulse, on_both_layouts, until};
 
-/// The RESP ports of all nodes but one.
-fn ports_without(cluster: &Cluster, id: u32) -> Vec<u16> {
-    let others = cluster.nodes().iter().filter(|node| node.id() != id);
-    others.map(|node| node.ports().resp).collect()
+use crate::keyspaces::ports_without;
+
+#[test]
+fn an_unsharded_keyspace_counts_on_when_one_leader_after_the_other_is_killed() {
+    let mut cluster = Plan::nodes(3).layout(Layout::Unsharded).start();
+    for key in ["first", "second", "third"] {
+        let victim = cluster.leader_of(key);
+        let ports = ports_without(&cluster, victim);
+        let pulse = Pulse::start(key, &ports);
+        pulse.await_progress(50);
+        cluster.node_mut(victim).kill();
+        pulse.await_progress(50);
+        pulse.stop().assert_counted(ports[0]);
+        cluster.start_all();
+    }
 }
 
 #[test]
 fn partitions_that_others_lead_do_not_notice_that_a_leader_is_killed() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Plan::nodes(3).layout(Layout::Sharded).start();
     for victim in 1..=3 {
         cluster.await_spread();
         let ports = ports_without(&cluster, victim);
@@ -46,43 +57,50 @@ fn partitions_that_others_lead_do_not_notice_that_a_leader_is_killed() {
 
 #[test]
 fn a_restart_of_one_node_after_the_other_under_load_fails_no_operation() {
-    let mut cluster = Cluster::start();
-    cluster.await_spread();
-    let ports = cluster.resp_ports();
-    let mut pulses = Vec::new();
-    for id in 1..=3 {
-        // Each begins with another node.
-        let mut order = ports.clone();
-        order.rotate_left(id as usize - 1);
-        pulses.push(Pulse::start(&cluster.key_led_by(id, "led"), &order));
-        pulses.push(Pulse::start(&format!("counter{id}"), &order));
-    }
-    for id in 1..=3 {
+    on_both_layouts(|layout| {
+        let mut cluster = Plan::nodes(3).layout(layout).start();
+        cluster.await_spread();
+        let ports = cluster.resp_ports();
+        let mut pulses = Vec::new();
+        for id in 1..=3 {
+            // Each begins with another node.
+            let mut order = ports.clone();
+            order.rotate_left(id as usize - 1);
+            if layout == Layout::Sharded {
+                pulses.push(Pulse::start(&cluster.key_led_by(id, "led"), &order));
+            }
+            pulses.push(Pulse::start(&format!("counter{id}"), &order));
+        }
+        for id in 1..=3 {
+            pulses.iter().for_each(|pulse| pulse.await_progress(50));
+            cluster.node_mut(id).stop();
+            pulses.iter().for_each(|pulse| pulse.await_progress(50));
+            cluster.node_mut(id).start();
+            cluster.await_whole();
+        }
         pulses.iter().for_each(|pulse| pulse.await_progress(50));
-        cluster.node_mut(id).stop();
-        pulses.iter().for_each(|pulse| pulse.await_progress(50));
-        cluster.node_mut(id).start();
-        cluster.await_whole();
-    }
-    pulses.iter().for_each(|pulse| pulse.await_progress(50));
-    for pulse in pulses {
-        pulse.stop().assert_flawless(ports[0]);
-    }
+        for pulse in pulses {
+            pulse.stop().assert_flawless(ports[0]);
+        }
+    });
 }
 
 #[test]
 fn a_node_that_led_and_wakes_up_again_shows_nothing_old() {
-    let mut cluster = Cluster::start();
-    let load = Load::start(&cluster.resp_ports());
-    load.await_progress(200);
-    for id in 1..=3 {
-        cluster.node(id).freeze();
-        // Sleep, because it must be longer than an election takes.
-        thread::sleep(Duration::from_secs(4));
+    on_both_layouts(|layout| {
+        let mut cluster = Plan::nodes(3).layout(layout).start();
+        let load = Load::start(&cluster.resp_ports());
         load.await_progress(200);
-        cluster.node(id).thaw();
-        load.await_progress(200);
-    }
-    cluster.await_whole();
-    load.stop().verify(&cluster.resp_ports());
+        for key in ["a", "b", "c"] {
+            let id = cluster.leader_of(key);
+            cluster.node(id).freeze();
+            // Sleep, because it must be longer than an election takes.
+            thread::sleep(Duration::from_secs(4));
+            load.await_progress(200);
+            cluster.node(id).thaw();
+            load.await_progress(200);
+        }
+        cluster.await_whole();
+        load.stop().verify(&cluster.resp_ports());
+    });
 }

@@ -8,7 +8,7 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
-use kvorum_e2e::{Cluster, Process};
+use kvorum_e2e::{Cluster, Plan, Process, on_both_layouts};
 use kvorum_replication::linearizability::{Act, Operation, is_linearizable};
 use serde_json::Value;
 
@@ -124,15 +124,16 @@ fn python() -> Option<String> {
     works.then_some(python)
 }
 
-/// Nodes are killed and started again, and hang for longer than an election takes, in turns, until
+/// Leaders are killed and started again, and hang for longer than an election takes, in turns, until
 /// the clients have ended.
 fn harm(cluster: &mut Cluster, clients: &mut Process) {
-    for id in (1..=3).cycle() {
+    for round in 0..u32::MAX {
         for kill in [true, false] {
             if let Some(status) = clients.ended() {
                 assert!(status.success(), "the clients ended with {status}");
                 return;
             }
+            let id = cluster.leader_of(&format!("register:{round}"));
             if kill {
                 cluster.node_mut(id).kill();
             } else {
@@ -160,22 +161,24 @@ fn start_clients(python: &str, cluster: &Cluster, seconds: u64, output: &Path) -
 
 #[test]
 fn what_redis_py_is_told_while_nodes_are_killed_and_hang_is_linearizable() {
-    let Some(python) = python() else {
-        eprintln!("skipped: pip install -r tests/e2e/clients/requirements.txt");
-        return;
-    };
-    let minutes = std::env::var(MINUTES).ok().and_then(|text| text.parse::<u64>().ok());
-    let seconds = minutes.map_or(25, |minutes| minutes * 60);
-    let mut cluster = Cluster::start();
-    let output = cluster.scratch().join("history.jsonl");
-    let mut clients = start_clients(&python, &cluster, seconds, &output);
-    harm(&mut cluster, &mut clients);
-    let history = parse(&std::fs::read_to_string(&output).expect("a history"));
-    let all = || history.values().flatten();
-    assert!(all().count() > 500, "{} operations are no load", all().count());
-    let swapped = |did: &Did| matches!(did, Did::CompareAndSet(_, _, Some(true)));
-    assert!(all().any(|operation| swapped(&operation.act)), "nothing was compared and set");
-    judge(&history);
+    on_both_layouts(|layout| {
+        let Some(python) = python() else {
+            eprintln!("skipped: pip install -r tests/e2e/clients/requirements.txt");
+            return;
+        };
+        let minutes = std::env::var(MINUTES).ok().and_then(|text| text.parse::<u64>().ok());
+        let seconds = minutes.map_or(25, |minutes| minutes * 60);
+        let mut cluster = Plan::nodes(3).layout(layout).start();
+        let output = cluster.scratch().join("history.jsonl");
+        let mut clients = start_clients(&python, &cluster, seconds, &output);
+        harm(&mut cluster, &mut clients);
+        let history = parse(&std::fs::read_to_string(&output).expect("a history"));
+        let all = || history.values().flatten();
+        assert!(all().count() > 500, "{} operations are no load", all().count());
+        let swapped = |did: &Did| matches!(did, Did::CompareAndSet(_, _, Some(true)));
+        assert!(all().any(|operation| swapped(&operation.act)), "nothing was compared and set");
+        judge(&history);
+    });
 }
 
 /// A history of one key, and the same with one line changed.

@@ -27,6 +27,8 @@ mod health;
 mod idempotency;
 mod identity;
 mod init;
+mod keyspaces;
+mod layouts;
 mod leaders;
 mod linearizability;
 mod partitions;

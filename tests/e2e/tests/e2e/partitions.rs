@@ -3,9 +3,12 @@
 
 use std::time::{Duration, Instant};
 
-use kvorum_e2e::{Cluster, Ledger, Load, Network, PATIENCE, Plan, http, until, within};
+use kvorum_e2e::{
+    Cluster, Ledger, Load, Network, PATIENCE, Plan, http, on_both_layouts, until, within,
+};
 
 use super::convergence::await_equal;
+use super::keyspaces::Keyspace;
 
 /// How soon a node that is cut off is suspect in the others' eyes, and down.
 const SUSPECT_WITHIN: Duration = Duration::from_secs(3);
@@ -68,41 +71,44 @@ fn await_answers(cluster: &Cluster, pairs: &[(u32, u32)]) {
 
 #[test]
 fn where_no_udp_gets_through_nobody_is_missed_and_no_stream_is_closed() {
-    let Some(network) = network() else { return };
-    let cluster = network.start(Plan::nodes(3));
-    let load = Load::start(&cluster.resp_ports());
-    load.await_progress(100);
-    network.cut_udp();
-    await_answers(&cluster, &PAIRS);
-    assert!(network.dropped() > 100, "datagrams were on their way");
-    load.await_progress(100);
-    for by in 1..=3 {
-        assert_views(&cluster, by, ["alive"; 3]);
-        let log = cluster.node(by).log();
-        for word in ["is suspect", "is down", "lost"] {
-            assert!(!log.contains(word), "{log}");
+    on_both_layouts(|layout| {
+        let Some(network) = network() else { return };
+        let cluster = network.start(Plan::nodes(3).layout(layout));
+        Keyspace::Strong(layout).await_leader(&cluster);
+        let load = Load::start(&cluster.resp_ports());
+        load.await_progress(100);
+        network.cut_udp();
+        await_answers(&cluster, &PAIRS);
+        assert!(network.dropped() > 100, "datagrams were on their way");
+        load.await_progress(100);
+        for by in 1..=3 {
+            assert_views(&cluster, by, ["alive"; 3]);
+            let log = cluster.node(by).log();
+            for word in ["is suspect", "is down", "lost"] {
+                assert!(!log.contains(word), "{log}");
+            }
         }
-    }
-    load.stop().verify(&cluster.resp_ports());
+        load.stop().verify(&cluster.resp_ports());
+    });
 }
 
-/// Node 3 is cut off from the others, while clients write through these, and comes back.
+/// Node 1, the leader, is cut off from the others, while clients write through these, and comes back.
 pub fn a_node_is_cut_off(network: &Network, cluster: &Cluster) -> Ledger {
     let ports = cluster.resp_ports();
-    let load = Load::start(&ports[..2]);
+    let load = Load::start(&ports[1..]);
     load.await_progress(200);
     let cut = Instant::now();
-    network.isolate(3);
+    network.isolate(1);
     for (state, limit) in [("suspect", SUSPECT_WITHIN), ("down", DOWN_WITHIN)] {
-        for by in [1, 2] {
-            await_view(cluster, limit.saturating_sub(cut.elapsed()), by, 3, state);
+        for by in [2, 3] {
+            await_view(cluster, limit.saturating_sub(cut.elapsed()), by, 1, state);
         }
     }
     load.await_progress(200);
-    until("node 3 says that it lost the majority", || {
-        cluster.node(3).log().contains("[GOSSIP] lost majority").then_some(())
+    until("node 1 says that it lost the majority", || {
+        cluster.node(1).log().contains("[GOSSIP] lost majority").then_some(())
     });
-    let mut client = cluster.node(3).resp();
+    let mut client = cluster.node(1).resp();
     for number in 0..3 {
         let key = format!("lonely{number}");
         let answer = client.call(&[b"SET", key.as_bytes(), b"x"]).unwrap();
@@ -111,13 +117,13 @@ pub fn a_node_is_cut_off(network: &Network, cluster: &Cluster) -> Ledger {
         assert!(clear, "{said}");
     }
     // Who is alive is no matter of what clients say.
-    let claim = br#"{"node_id": "node-3", "addr": "10.0.0.3:1", "heartbeat": 1000000}"#;
+    let claim = br#"{"node_id": "node-1", "addr": "10.0.0.1:1", "heartbeat": 1000000}"#;
     let json = [("Content-Type", "application/json")];
-    let told = http::request(cluster.node(1).ports().http, "POST", "/gossip", &json, claim);
+    let told = http::request(cluster.node(3).ports().http, "POST", "/gossip", &json, claim);
     assert_eq!(told.unwrap().status, 200);
-    assert_views(cluster, 1, ["alive", "alive", "down"]);
-    assert_views(cluster, 2, ["alive", "alive", "down"]);
-    assert_views(cluster, 3, ["suspect", "suspect", "alive"]);
+    assert_views(cluster, 3, ["down", "alive", "alive"]);
+    assert_views(cluster, 2, ["down", "alive", "alive"]);
+    assert_views(cluster, 1, ["alive", "suspect", "suspect"]);
     network.heal();
     await_healed(cluster);
     load.await_progress(200);
@@ -128,12 +134,15 @@ pub fn a_node_is_cut_off(network: &Network, cluster: &Cluster) -> Ledger {
 
 #[test]
 fn a_strong_keyspace_goes_on_with_the_majority_and_the_rest_catches_up() {
-    let Some(network) = network() else { return };
-    let mut cluster = network.start(Plan::nodes(3));
-    let ledger = a_node_is_cut_off(&network, &cluster);
-    // From now on every majority needs node 3.
-    cluster.node_mut(1).kill();
-    ledger.verify(&cluster.resp_ports()[1..]);
+    on_both_layouts(|layout| {
+        let Some(network) = network() else { return };
+        let mut cluster = network.start(Plan::nodes(3).layout(layout));
+        Keyspace::Strong(layout).await_leader(&cluster);
+        let ledger = a_node_is_cut_off(&network, &cluster);
+        // From now on every majority needs node 1.
+        cluster.node_mut(3).kill();
+        ledger.verify(&cluster.resp_ports()[..2]);
+    });
 }
 
 #[test]
@@ -149,38 +158,44 @@ fn an_eventual_keyspace_goes_on_with_the_majority_and_the_rest_catches_up() {
 
 #[test]
 fn a_node_that_hears_nobody_is_down_and_blames_nobody() {
-    let Some(network) = network() else { return };
-    let cluster = network.start(Plan::nodes(3));
-    let load = Load::start(&cluster.resp_ports()[..2]);
-    load.await_progress(100);
-    let cut = Instant::now();
-    network.cut(1, 3);
-    network.cut(2, 3);
-    for by in [1, 2] {
-        await_view(&cluster, DOWN_WITHIN.saturating_sub(cut.elapsed()), by, 3, "down");
-    }
-    load.await_progress(100);
-    assert_views(&cluster, 1, ["alive", "alive", "down"]);
-    assert_views(&cluster, 3, ["suspect", "suspect", "alive"]);
-    network.heal();
-    await_healed(&cluster);
-    load.stop().verify(&cluster.resp_ports());
+    on_both_layouts(|layout| {
+        let Some(network) = network() else { return };
+        let cluster = network.start(Plan::nodes(3).layout(layout));
+        Keyspace::Strong(layout).await_leader(&cluster);
+        let load = Load::start(&cluster.resp_ports()[1..]);
+        load.await_progress(100);
+        let cut = Instant::now();
+        network.cut(3, 1);
+        network.cut(2, 1);
+        for by in [2, 3] {
+            await_view(&cluster, DOWN_WITHIN.saturating_sub(cut.elapsed()), by, 1, "down");
+        }
+        load.await_progress(100);
+        assert_views(&cluster, 3, ["down", "alive", "alive"]);
+        assert_views(&cluster, 1, ["alive", "suspect", "suspect"]);
+        network.heal();
+        await_healed(&cluster);
+        load.stop().verify(&cluster.resp_ports());
+    });
 }
 
 #[test]
 fn one_cut_direction_between_two_nodes_takes_neither_away() {
-    let Some(network) = network() else { return };
-    let cluster = network.start(Plan::nodes(3));
-    let load = Load::start(&cluster.resp_ports());
-    load.await_progress(100);
-    network.cut(1, 2);
-    await_answers(&cluster, &[(1, 3), (3, 1), (2, 3), (3, 2)]);
-    load.await_progress(200);
-    for by in 1..=3 {
-        assert_views(&cluster, by, ["alive"; 3]);
-        assert!(!cluster.node(by).log().contains("is down"));
-    }
-    network.heal();
-    await_healed(&cluster);
-    load.stop().verify(&cluster.resp_ports());
+    on_both_layouts(|layout| {
+        let Some(network) = network() else { return };
+        let cluster = network.start(Plan::nodes(3).layout(layout));
+        Keyspace::Strong(layout).await_leader(&cluster);
+        let load = Load::start(&cluster.resp_ports());
+        load.await_progress(100);
+        network.cut(1, 2);
+        await_answers(&cluster, &[(1, 3), (3, 1), (2, 3), (3, 2)]);
+        load.await_progress(200);
+        for by in 1..=3 {
+            assert_views(&cluster, by, ["alive"; 3]);
+            assert!(!cluster.node(by).log().contains("is down"));
+        }
+        network.heal();
+        await_healed(&cluster);
+        load.stop().verify(&cluster.resp_ports());
+    });
 }

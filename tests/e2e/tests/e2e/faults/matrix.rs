@@ -1,16 +1,14 @@
-//! Every fault in both modes of keyspaces, and the page that tells how they went.
+//! Every fault on every kind of keyspace, and the page that tells how they went.
 
 use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use kvorum_e2e::{Ledger, Network, Plan};
+use kvorum_e2e::{Ledger, Network};
 
+use crate::keyspaces::Keyspace;
 use crate::{crashes, partitions};
-
-/// The modes of keyspaces, in the order of the columns.
-const MODES: [&str; 2] = ["strong", "eventual"];
 
 /// Something that goes wrong while clients write.
 struct Fault {
@@ -18,19 +16,19 @@ struct Fault {
     /// What clients and operators see of it.
     seen: &'static str,
     /// Lets it happen, verifies all that was written, and returns it; nothing where it cannot be tried.
-    run: fn(&str) -> Option<Ledger>,
+    run: fn(Keyspace) -> Option<Ledger>,
 }
 
 const FAULTS: &[Fault] = &[
     Fault {
         name: "each node is killed in turn (`kill -9`)",
         seen: "the others go on",
-        run: |mode| Some(crashes::each_node_is_killed_in_turn(mode)),
+        run: |keyspace| Some(crashes::each_node_is_killed_in_turn(keyspace)),
     },
     Fault {
         name: "all nodes are killed at once, three times",
         seen: "all data is intact after restart",
-        run: |mode| Some(crashes::all_nodes_are_killed_at_once(mode)),
+        run: |keyspace| Some(crashes::all_nodes_are_killed_at_once(keyspace)),
     },
     Fault {
         name: "the power of all nodes fails at once, three times",
@@ -40,12 +38,12 @@ const FAULTS: &[Fault] = &[
     Fault {
         name: "a node hangs for 20 s",
         seen: "the others go on, and it comes back by itself",
-        run: |mode| Some(crashes::a_node_hangs(mode)),
+        run: |keyspace| Some(crashes::a_node_hangs(keyspace)),
     },
     Fault {
         name: "a disk is lost",
         seen: "the node copies everything from the others",
-        run: |mode| Some(crashes::a_disk_is_wiped(mode).1),
+        run: |keyspace| Some(crashes::a_disk_is_wiped(keyspace).1),
     },
     Fault {
         name: "a disk fails to sync (`EIO`)",
@@ -80,9 +78,10 @@ const FAULTS: &[Fault] = &[
     Fault {
         name: "a node is cut off from the others",
         seen: "the majority goes on; the node refuses writes",
-        run: |mode| {
+        run: |keyspace| {
             let network = Network::of(3)?;
-            let cluster = network.start(Plan::nodes(3).with("default_mode", mode));
+            let cluster = network.start(keyspace.plan());
+            keyspace.await_leader(&cluster);
             Some(partitions::a_node_is_cut_off(&network, &cluster))
         },
     },
@@ -115,10 +114,10 @@ const HEAD: &str = "\
 the last acknowledged write or one of unknown outcome, never a refused one, and reads must have been monotonic. Only a
 passing run writes this page. See also the [guarantees](guarantees.md).
 
-The table counts the acknowledged writes. None of them was lost.
+A fault of one node hits the leader. The table counts the acknowledged writes. None of them was lost.
 
-| fault | effect | strong | eventual |
-|---|---|---|---|
+| fault | effect | strong, unsharded | strong, 16 partitions | eventual |
+|---|---|---|---|---|
 ";
 
 /// Where the page is.
@@ -140,19 +139,19 @@ fn every_fault_loses_nothing() {
     assert!(rows.skip(1).eq(known), "the page tells of other faults: run `just faults`");
 }
 
-/// Tries every fault in every mode, and returns the page.
+/// Tries every fault on every kind of keyspace, and returns the page.
 fn try_all() -> String {
     let mut page = HEAD.to_owned();
     for (number, Fault { name, seen, run }) in (1..).zip(FAULTS) {
         write!(page, "| {name} | {seen} |").expect("a text takes more");
-        for mode in MODES {
+        for keyspace in Keyspace::ALL {
             let began = Instant::now();
-            let cell = match run(mode) {
+            let cell = match run(keyspace) {
                 Some(ledger) => ledger.acknowledged().to_string(),
                 None => "not tried".to_owned(),
             };
             let took = began.elapsed().as_secs();
-            eprintln!("{number} of {}: {mode}: {name}: {cell} ({took} s)", FAULTS.len());
+            eprintln!("{number} of {}: {keyspace:?}: {name}: {cell} ({took} s)", FAULTS.len());
             write!(page, " {cell} |").expect("as above");
         }
         page.push('\n');

@@ -98,6 +98,22 @@ fn the_sqlite_engine_of_b5e232b_opens() {
 }
 
 #[test]
+fn a_blank_node_and_a_gateway_adopt_the_16_partitions_of_b5e232b() {
+    let (mut cluster, _) = unpack("b5e232b/data/log");
+    cluster.node(1).wipe();
+    cluster.start_all();
+    let mut gateway = cluster.gateway(1);
+    gateway.start();
+    gateway.await_whole();
+    for node in cluster.nodes().iter().chain([&gateway]) {
+        assert_eq!(crate::layouts::partitions(node), 16);
+        until("old data is served", || {
+            (node.resp().say(&["EXISTS", "expiring"]) == Answer::Integer(1)).then_some(())
+        });
+    }
+}
+
+#[test]
 fn log_format_3_opens() {
     opens_whole("log-3/data/log");
 }
