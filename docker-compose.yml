@@ -26,6 +26,7 @@ x-node: &node
 x-settings: &settings
   KVORUM_PEERS: ${KVORUM_PEERS:-node1:50051,node2:50051,node3:50051}
   KVORUM_INDEX_LIMIT: 512MiB
+  KVORUM_DEFAULT_PARTITIONS: ${KVORUM_DEFAULT_PARTITIONS:-}
   KVORUM_SHOWCASE: "true"
   KVORUM_AUTH: required
   KVORUM_USERS_FILE: /secrets/users.toml
