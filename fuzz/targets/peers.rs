@@ -70,7 +70,9 @@ impl Node {
         let disk = Arc::new(MemDisk::default());
         let (store, _) = Store::open(disk, options, Seed { bytes: [1; 32] }).unwrap();
         let clock = HybridClock::new(Writer::new(id(1), 1), Hlc::default());
-        let shard = Shard::new(Options::new(id(1)), Arc::new(layout(mode)), clock);
+        // Scripts would rarely answer clock probes, and requests would wait for that.
+        let options = Options { clock_sync_interval: Duration::ZERO, ..Options::new(id(1)) };
+        let shard = Shard::new(options, Arc::new(layout(mode)), clock);
         let (sent, answers) = (BTreeMap::new(), BTreeMap::new());
         let mut node = Node { now: Mono(1), shard, store, sent, asked: 0, answers };
         node.turn(In::PeerUp(id(2)));

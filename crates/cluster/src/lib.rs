@@ -7,7 +7,6 @@
 //! - [`health`]: unavailable and under-replicated partitions;
 //! - [`gateway`]: registration of nodes without replicas;
 //! - [`challenge`]: authentication with the cluster secret;
-//! - [`clocks`]: clock skew detection.
 //!
 //! The set of nodes is static: there are no membership changes.
 //!
@@ -16,7 +15,6 @@
 
 pub mod bootstrap;
 pub mod challenge;
-pub mod clocks;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 pub mod gateway;

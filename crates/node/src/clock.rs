@@ -25,7 +25,9 @@ impl Clock {
 
     /// The present.
     pub(crate) fn now(self) -> Now {
-        Now { mono: self.mono(), wall_ms: wall_ms() }
+        // In this order, a pause between the readings cannot put log time ahead for good.
+        let wall_ms = wall_ms();
+        Now { mono: self.mono(), wall_ms }
     }
 
     /// The present on the monotonic clock.

@@ -159,7 +159,7 @@ impl Controller {
             bootstrap.keep_watermarks(host.store_mut(), now.mono);
         }
         self.advance_bootstrap(host, now);
-        self.check_clock(host, now);
+        self.check_clock(host);
         self.check_disk(host, now);
         self.rebuild_corrupt(host, now);
         self.reports.digest_mismatches(&host.store_mut().take_wrongly_summed());
@@ -439,21 +439,21 @@ impl Controller {
         }
     }
 
-    /// Leaves timestamping to other nodes while this node's clock is skewed.
-    fn check_clock(&mut self, host: &mut Host, now: Now) {
-        let (ahead, suspect) = self.members.clock_error_ms();
+    /// Logs when this node's system clock leaves or rejoins the majority.
+    fn check_clock(&mut self, host: &Host) {
+        let Some(shard) = host.shard() else { return };
+        let (ahead, suspect) = (shard.clock_offset_ms(), shard.is_clock_skewed());
         if suspect == self.clock_suspect {
             return;
         }
         self.clock_suspect = suspect;
         match ahead.filter(|_| suspect) {
             Some(ahead) => tracing::error!(
-                "clock skew: the other nodes are {ahead} ms ahead of this node; forwarding writes \
-                 to them until it is corrected"
+                "clock skew: the other nodes are {ahead} ms ahead of this node; ignoring its \
+                 system clock until it is corrected"
             ),
             None => tracing::info!("this node's clock agrees with the others' again"),
         }
-        host.step(now, In::ClockSuspect(self.clock_suspect));
     }
 
     /// Gives up leadership while this node's disk is slow.

@@ -3,13 +3,14 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use kvorum_core::{
     Error, Executed, Layout, NodeId, Now, Outcome, Reply, Request, ScanLimit, Version,
 };
 use kvorum_replication::leaderless::quarantine::Discarded;
+use kvorum_shard::TimeBase;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::activity::Activity;
@@ -40,6 +41,8 @@ pub struct Node {
 /// State shared between the handles and the shard thread.
 pub(crate) struct Shared {
     pub(crate) clock: Clock,
+    /// The shard's [`TimeBase`] as of its last turn.
+    pub(crate) time_base: AtomicI64,
     pub(crate) commands: mpsc::Sender<Arrival>,
     /// Bytes of requests in `commands`.
     pub(crate) queued_bytes: AtomicUsize,
@@ -129,10 +132,10 @@ impl Node {
         })
     }
 
-    /// The present time: deadlines of requests are counted from it.
+    /// The present in cluster time. Deadlines and remaining TTLs are counted from it.
     #[must_use]
     pub fn now(&self) -> Now {
-        self.shared.clock.now()
+        self.shared.cluster_time(self.shared.clock.now())
     }
 
     /// The layout in force; nothing before the node knows its cluster.
@@ -298,6 +301,11 @@ impl NodeView for Node {
 }
 
 impl Shared {
+    /// Converts a reading of the machine's clocks to cluster time.
+    pub(crate) fn cluster_time(&self, now: Now) -> Now {
+        TimeBase(self.time_base.load(Ordering::Relaxed)).convert(now)
+    }
+
     /// The status published last.
     pub(crate) fn status(&self) -> Arc<Status> {
         Arc::clone(&self.status.read().unwrap_or_else(PoisonError::into_inner))

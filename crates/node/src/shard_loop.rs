@@ -128,13 +128,14 @@ impl ShardLoop {
         }
         let now = self.clock.now();
         let arrived = oldest.map_or(now.mono, |oldest| self.clock.reading(oldest));
-        self.connections.set_now(now);
+        self.connections.set_now(self.shared.cluster_time(now));
         self.host.recorder().times().turn_begun(now.mono);
         for arrival in arrivals.drain(..) {
             self.dispatch(now, arrived, arrival)?;
         }
         self.drain_backlog(now, arrived);
         self.host.end_of_turn(now);
+        self.publish_time(now);
         self.execute_outputs()?;
         self.controller.publish_readiness(&mut self.host);
         if std::mem::take(&mut self.sent) {
@@ -147,6 +148,13 @@ impl ShardLoop {
         self.metrics.turn.record(seconds(took));
         self.host.recorder().times().turn_ended(took);
         self.sync()
+    }
+
+    /// Gives the front ends the time base by which this turn's replies state expiry.
+    fn publish_time(&self, now: Now) {
+        let base = self.host.shard().map(Shard::time_base).unwrap_or_default();
+        self.shared.time_base.store(base.0, Ordering::Relaxed);
+        self.connections.set_now(base.convert(now));
     }
 
     /// Waits for input or for the next deadline.

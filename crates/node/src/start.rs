@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::rc::Rc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicI64, AtomicUsize};
 use std::sync::{Arc, RwLock};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -135,6 +135,7 @@ async fn prepare(
     let shared = Arc::new(Shared {
         clock,
         commands,
+        time_base: AtomicI64::new(0),
         queued_bytes: AtomicUsize::new(0),
         status: RwLock::new(Arc::new(handle::first_status(&options, now.wall_ms / 1000))),
         layout: RwLock::new(None),

@@ -37,6 +37,8 @@ pub struct Options {
     /// How often the replicas of eventual keyspaces are compared with those of each other node; zero
     /// for never unless that is asked for.
     pub anti_entropy_interval: Duration,
+    /// How often the other nodes' clocks are sampled; zero to trust this node's system clock.
+    pub clock_sync_interval: Duration,
     /// The writes of strong keyspaces are numbered from here on. Zero but for a gateway, which has
     /// borrowed its names ([`Shard::lend_request_ids`](crate::Shard::lend_names)).
     pub first_request_id: u64,
@@ -69,6 +71,7 @@ impl Options {
             overload_interval: Duration::from_secs(1),
             seed: 0,
             anti_entropy_interval: Duration::from_secs(30),
+            clock_sync_interval: Duration::from_secs(2),
             first_request_id: 0,
             mutation: None,
             shard_mutation: None,
@@ -122,10 +125,6 @@ pub enum In {
     Deadline,
     /// A new layout.
     Layout(Arc<Layout>),
-    /// Whether this node's clock is too far from the other nodes'. While it is, other replicas
-    /// coordinate the writes that come here, because the versions this one would stamp could win
-    /// for as long as it is ahead.
-    ClockSuspect(bool),
     /// Whether this node's disk is too slow for a leader. While it is, other replicas lead strong
     /// partitions where they can.
     SlowDisk(bool),

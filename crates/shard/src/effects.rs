@@ -27,7 +27,8 @@ impl Shard {
         turn: &mut Turn<'_>,
         act: impl FnOnce(&mut dyn Group, &mut Context<'_>),
     ) {
-        let (clock_suspect, leader_preference) = (self.must_not_stamp(), self.leader_preference());
+        let (clock_suspect, leader_preference) =
+            (!self.time.is_confirmed(), self.leader_preference());
         let Some(entry) = self.groups.get_mut(group) else { return };
         let (partition, number) = (entry.partition, entry.rebuild);
         let mut context = Context {

@@ -14,6 +14,7 @@
 
 mod admission;
 mod api;
+mod clock_sync;
 mod effects;
 mod forwarding;
 mod frame;
@@ -32,6 +33,7 @@ mod rounds;
 mod shard;
 mod shedding;
 mod single;
+mod time;
 mod wire;
 
 #[cfg(test)]
@@ -42,3 +44,4 @@ pub use frame::messages;
 pub use mutation::Mutation;
 pub use rounds::Comparison;
 pub use shard::Shard;
+pub use time::TimeBase;

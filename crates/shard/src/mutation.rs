@@ -9,9 +9,18 @@ use crate::Options;
 /// A rule to break.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {
-    /// Stamp writes although this node's clock is far from the others'.
+    /// Stamp writes although this node's clock is unsynchronized and ahead of its peers'.
     #[cfg(any(test, feature = "mutations"))]
     TrustSuspectClock,
+    /// Use this node's system clock as cluster time.
+    #[cfg(any(test, feature = "mutations"))]
+    FollowOwnClock,
+    /// Take the system time at startup as confirmed.
+    #[cfg(any(test, feature = "mutations"))]
+    TrustClockAtStart,
+    /// Count clock readings of earlier rounds towards a majority.
+    #[cfg(any(test, feature = "mutations"))]
+    KeepClockReadings,
     /// Put more envelopes into a frame than its header can count.
     #[cfg(any(test, feature = "mutations"))]
     OverfillFrames,
@@ -32,8 +41,11 @@ pub enum Mutation {
 #[cfg(any(test, feature = "mutations"))]
 impl Mutation {
     /// Every mutation.
-    pub const ALL: [Mutation; 6] = [
+    pub const ALL: [Mutation; 9] = [
         Mutation::TrustSuspectClock,
+        Mutation::FollowOwnClock,
+        Mutation::TrustClockAtStart,
+        Mutation::KeepClockReadings,
         Mutation::OverfillFrames,
         Mutation::IgnoreWaiting,
         Mutation::ResendAsNew,
@@ -57,6 +69,9 @@ macro_rules! questions {
 
 questions! {
     trusts_suspect_clock asks TrustSuspectClock;
+    follows_own_clock asks FollowOwnClock;
+    trusts_clock_at_start asks TrustClockAtStart;
+    keeps_clock_readings asks KeepClockReadings;
     overfills_frames asks OverfillFrames;
     ignores_waiting asks IgnoreWaiting;
     resends_as_new asks ResendAsNew;

@@ -39,7 +39,7 @@ impl Shard {
         if let Received::Bad(reason) = received {
             turn.out.push(Out::BadFrame { from, reason });
         }
-        if !self.is_member(from) && !envelopes.iter().all(Envelope::is_forward) {
+        if !self.is_member(from) && !envelopes.iter().all(Envelope::is_allowed_from_gateway) {
             envelopes.clear();
             let reason = "it is a gateway and sent more than requests";
             turn.out.push(Out::BadFrame { from, reason });
@@ -47,6 +47,7 @@ impl Shard {
         for envelope in envelopes.drain(..) {
             let weight = envelope.weight();
             match envelope {
+                Envelope::Clock(message) => self.on_clock_message(from, message, turn),
                 Envelope::Group { partition, mut message } => {
                     message.age(waited);
                     self.take_message(from, partition, message, weight, turn);

@@ -18,6 +18,7 @@ use crate::links::Links;
 use crate::pending::{Origin, Pending, Requests, Stage};
 use crate::rounds::Rounds;
 use crate::shedding::Shedding;
+use crate::time::{ClusterClock, DelayedRequest, DelayedRequests};
 use crate::wire::{Envelope, queue};
 use crate::{GroupStats, In, Options, Out, Stats};
 
@@ -27,8 +28,8 @@ pub struct Shard {
     pub(crate) options: Options,
     layout: Arc<Layout>,
     pub(crate) clock: HybridClock,
-    /// Nothing is to be stamped with the clock.
-    clock_suspect: bool,
+    pub(crate) time: ClusterClock,
+    pub(crate) delayed: DelayedRequests,
     slow_disk: bool,
     leaving: bool,
     pub(crate) groups: Groups,
@@ -51,6 +52,7 @@ pub struct Shard {
 
 /// The context of one step.
 pub(crate) struct Turn<'a> {
+    /// In cluster time.
     pub(crate) now: Now,
     pub(crate) store: &'a mut dyn Store,
     pub(crate) out: &'a mut Vec<Out>,
@@ -76,11 +78,13 @@ impl Shard {
         let Options { max_wait, overload_interval, seed, background, first_request_id, .. } =
             options;
         let rounds = Rounds::new(options.me, options.anti_entropy_interval, seed);
+        let time = ClusterClock::new(&options, layout.nodes());
         Shard {
             options,
             layout,
             clock,
-            clock_suspect: false,
+            time,
+            delayed: DelayedRequests::default(),
             slow_disk: false,
             leaving: false,
             groups,
@@ -101,7 +105,7 @@ impl Shard {
 
     /// Takes one input of the present turn.
     pub fn step(&mut self, now: Now, input: In, store: &mut dyn Store, out: &mut Vec<Out>) {
-        let turn = &mut Turn { now, store, out };
+        let turn = &mut Turn { now: self.time.advance(now, &self.options), store, out };
         match input {
             In::Request { ticket, request } => {
                 self.submit(Origin::Client(ticket), request, None, turn);
@@ -117,6 +121,9 @@ impl Shard {
                 self.disconnect(node, turn);
                 self.links.up(node);
                 self.leaders.connected(node);
+                if self.is_member(node) {
+                    self.time.on_peer_up();
+                }
                 // A gateway has nothing to compare.
                 if self.is_member(node) && self.is_member(self.options.me) {
                     self.rounds.up(node, now.mono);
@@ -125,7 +132,6 @@ impl Shard {
             In::PeerDown(node) => self.disconnect(node, turn),
             In::Deadline => self.wake(turn),
             In::Layout(layout) => self.adopt(layout, turn),
-            In::ClockSuspect(suspect) => self.clock_suspect = suspect,
             In::SlowDisk(slow) => self.slow_disk = slow,
             In::Leave => self.leaving = true,
             In::CompareNow(nodes) => self.rounds.hasten(&nodes, now.mono),
@@ -152,7 +158,7 @@ impl Shard {
     pub(crate) const fn leader_preference(&self) -> LeaderPreference {
         if self.leaving {
             LeaderPreference::Leaving
-        } else if self.slow_disk || self.must_not_stamp() {
+        } else if self.slow_disk || self.time.is_skewed() {
             LeaderPreference::Reluctant
         } else {
             LeaderPreference::Willing
@@ -179,7 +185,9 @@ impl Shard {
 
     /// Ends the turn: lets out what has gathered in groups, and closes the frames to all peers.
     pub fn end_of_turn(&mut self, now: Now, store: &mut dyn Store, out: &mut Vec<Out>) {
-        let turn = &mut Turn { now, store, out };
+        let turn = &mut Turn { now: self.time.advance(now, &self.options), store, out };
+        self.sync_clock(turn);
+        self.tell_locally(turn);
         while let Some(group) = self.groups.next_gathering() {
             self.drive(group, 0, turn, |group, context| group.end_of_turn(context));
             self.tell_locally(turn);
@@ -194,7 +202,13 @@ impl Shard {
     #[must_use]
     pub fn next_deadline(&self) -> Option<Mono> {
         let (groups, requests) = (self.groups.next_wakeup(), self.requests.next_deadline());
-        let deadlines = [groups, requests, self.rounds.next()];
+        let deadlines = [
+            groups,
+            requests,
+            self.rounds.next(),
+            self.time.next_deadline(),
+            self.delayed.deadline(),
+        ];
         deadlines.into_iter().flatten().min()
     }
 
@@ -292,6 +306,9 @@ impl Shard {
         turn: &mut Turn<'_>,
     ) -> Result<(), Error> {
         let route = admission::route(&request, &self.layout, turn.now.mono)?;
+        if self.must_delay() {
+            return self.delay(DelayedRequest { origin, request, attempt });
+        }
         if self.shedding.sheds() {
             turn.out.push(Out::Count(Event::Refused));
             return Err(Error::Overloaded { what: queue::TURN, executed: Executed::No });
@@ -326,7 +343,7 @@ impl Shard {
     }
 
     pub(crate) const fn must_not_stamp(&self) -> bool {
-        self.clock_suspect && !self.options.trusts_suspect_clock()
+        self.time.is_ahead() && !self.options.trusts_suspect_clock()
     }
 
     /// Answers a request, unless that has been done.

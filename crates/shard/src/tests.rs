@@ -12,4 +12,5 @@ mod sessions;
 mod single;
 mod stats;
 mod store;
+mod time;
 mod world;

@@ -10,6 +10,7 @@
 //! | 3 | forwarded | id u64, outcome |
 //! | 4 | roots | round varint, layout version u64, count varint, of each run: placement u16, first partition u16, count varint, hashes u64 |
 //! | 5 | roots compared | round varint, count varint, bits: bit `i` of byte `n` is partition `8 n + i`, set if equal |
+//! | 16 | clock | a [`ClockMessage`] |
 //!
 //! Byte strings, optional fields, time spans and sizes are written as in the messages
 //! ([`kvorum_core::codec`]).
@@ -26,6 +27,7 @@ use kvorum_replication::wire::{self, WireError};
 use kvorum_replication::{Found, Message, Ticket};
 
 use crate::rounds::Run;
+use crate::time::ClockMessage;
 
 mod outcome;
 mod request;
@@ -41,6 +43,8 @@ const ENVELOPE_OVERHEAD: usize = 64;
 /// A message between two shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Envelope {
+    /// A clock probe or its answer.
+    Clock(ClockMessage),
     /// A message between two replicas of a partition.
     Group {
         /// The partition.
@@ -89,6 +93,7 @@ impl Envelope {
     pub(crate) fn weight(&self) -> usize {
         ENVELOPE_OVERHEAD
             + match self {
+                Envelope::Clock(_) => 0,
                 Envelope::Group { message, .. } => payload(message),
                 Envelope::Forward { request, .. } => request.op.weight(),
                 Envelope::Roots { runs, .. } => {
@@ -99,14 +104,18 @@ impl Envelope {
             }
     }
 
-    /// Whether it asks for a request to be coordinated, which is all that a gateway sends.
-    pub(crate) const fn is_forward(&self) -> bool {
-        matches!(self, Envelope::Forward { .. })
+    /// Whether a gateway may send it.
+    pub(crate) const fn is_allowed_from_gateway(&self) -> bool {
+        matches!(self, Envelope::Forward { .. } | Envelope::Clock(ClockMessage::Probe { .. }))
     }
 
     /// Appends the envelope.
     pub(crate) fn encode(&self, out: &mut BytesMut) {
         match self {
+            Envelope::Clock(message) => {
+                out.put_u8(16);
+                message.encode(out);
+            }
             Envelope::Group { partition, message } => {
                 out.put_u8(1);
                 put_partition(out, *partition);
@@ -153,6 +162,7 @@ impl Envelope {
     /// [`WireError`] if the bytes are not an envelope.
     pub(crate) fn decode(input: &mut Bytes) -> Result<Envelope, WireError> {
         match input.try_get_u8()? {
+            16 => ClockMessage::decode(input).map(Envelope::Clock),
             1 => Ok(Envelope::Group {
                 partition: get_partition(input)?,
                 message: wire::decode(input)?,

@@ -101,12 +101,6 @@ impl Network {
         (at, copy)
     }
 
-    /// How long a message and the answer to it take, in microseconds, when nothing holds them up.
-    pub fn round_trip(&mut self) -> (u64, u64) {
-        let (low, high) = self.delay;
-        (self.rng.between(low, high), self.rng.between(low, high))
-    }
-
     /// Cuts or heals the direction from one node to another.
     pub fn cut(&mut self, from: NodeId, to: NodeId, cut: bool) {
         if let Some(link) = self.link(from, to) {

@@ -5,13 +5,11 @@ mod inputs;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_cluster::bootstrap::{
     Bootstrap, Candidate, Decision, Hello, MEMBERSHIP_KEY, Persisted, Refusal, WATERMARKS_KEY,
 };
-use kvorum_cluster::clocks::Clocks;
 use kvorum_core::{
     Hlc, KeyspaceId, Layout, Lsn, NodeId, Now, PartitionId, Record, Slot, Store as _, ValueType,
     Version, Writer,
@@ -54,8 +52,6 @@ pub struct Node {
     /// The membership on its way to the disk.
     writing: Option<(Bytes, Lsn)>,
     rebuilding: BTreeSet<PartitionId>,
-    clocks: Clocks,
-    clock_suspect: bool,
     /// How many bytes of records one turn may write, and about how many it has written.
     frame_room: usize,
     filled: usize,
@@ -121,8 +117,6 @@ impl Node {
             bootstrap,
             writing: None,
             rebuilding: BTreeSet::new(),
-            clocks: Clocks::default(),
-            clock_suspect: false,
             frame_room,
             filled: 0,
             settled: Lsn::default(),
@@ -202,7 +196,6 @@ impl Node {
             self.bootstrap.told(peer, durable);
         }
         self.bootstrap.disconnected(peer);
-        self.clocks.lost(peer);
         // What was read from the connection and waits is of no use to the next one.
         self.inbox.retain(|input| !matches!(input, In::Frame { from, .. } if *from == peer));
         self.change(In::PeerDown(peer));
@@ -337,21 +330,11 @@ impl Node {
     }
 
     /// Time has passed. Returns whether nothing was written meanwhile.
-    pub fn tick(&mut self, nodes: usize) -> bool {
-        let suspect = self.clocks.is_suspect(nodes);
-        if suspect != self.clock_suspect {
-            self.clock_suspect = suspect;
-            self.inbox.push_back(In::ClockSuspect(suspect));
-        }
+    pub fn tick(&mut self) -> bool {
         self.repair();
         self.store.wait_for_all();
         let durable = self.store.durable();
         std::mem::replace(&mut self.settled, durable) == durable
-    }
-
-    /// A peer has told what its clock shows.
-    pub fn compare_clocks(&mut self, peer: NodeId, theirs_ms: u64, now: Now, took: Duration) {
-        self.clocks.heard(peer, theirs_ms, now.wall_ms, took);
     }
 
     /// Copies partitions with corrupt records from the other replicas, once all of those are up.

@@ -15,8 +15,7 @@
 //! | 51 | | content |
 //! | end | 4 or 16 | seal over all before: CRC-32C, or the first half of an HMAC-SHA-256 |
 //!
-//! All integers are little endian. An echo holds 8 opaque bytes; the reply repeats them and adds
-//! the wall clock in 8 bytes (milliseconds since 1970).
+//! All integers are little endian. An echo holds 8 opaque bytes; the reply repeats them.
 //!
 //! With a cluster secret the seal is an HMAC. Without one it is a checksum, which rejects corrupt
 //! or misdirected datagrams but stops no attacker.
@@ -53,7 +52,7 @@ pub enum Kind {
     Swim,
     /// Asks for an answer at once.
     Echo,
-    /// The answer, with the wall clock.
+    /// The answer.
     EchoAnswer,
 }
 

@@ -19,7 +19,6 @@ use super::report::{HealthReport, MAX_VOTES, Report, ReportHandler, ReportTable}
 use super::swim::Codec;
 use super::timing::{ECHO_ROUNDS, ECHOES_AT_ONCE, REPORT_ROUNDS, swim_config, timeout};
 use super::{Effect, LONGEST_INTERVAL, MemberState, Options, Path, View};
-use crate::clocks::Clocks;
 
 /// The gossip of one node.
 pub struct Gossip {
@@ -32,7 +31,6 @@ pub struct Gossip {
     timers_set: u64,
     table: Rc<RefCell<ReportTable>>,
     peers: BTreeMap<NodeId, Peer>,
-    clocks: Clocks,
     chance: ChaCha8Rng,
     health: HealthReport,
     votes: Vec<NodeId>,
@@ -82,7 +80,6 @@ impl Gossip {
             timers_set: 0,
             table,
             peers,
-            clocks: Clocks::default(),
             chance,
             health: HealthReport::default(),
             votes: Vec::new(),
@@ -116,8 +113,8 @@ impl Gossip {
         self.survive(header.known, at);
         let taken = match header.kind {
             Kind::Swim => self.foca.handle_data(&content, &mut self.runtime).is_ok(),
-            Kind::Echo => self.answer(&header, path, content, now),
-            Kind::EchoAnswer => self.answered(&header, path, content, now, at),
+            Kind::Echo => self.answer(&header, path, content),
+            Kind::EchoAnswer => self.answered(&header, path, content, at),
         };
         self.take_from_swim(at);
         self.invite(header.from, header.incarnation, at);
@@ -172,26 +169,16 @@ impl Gossip {
     }
 
     /// Answers an echo, the way it came.
-    fn answer(&mut self, header: &Header, path: Path, mut content: Bytes, now: Now) -> bool {
+    fn answer(&mut self, header: &Header, path: Path, mut content: Bytes) -> bool {
         let (Ok(token), true) = (content.try_get_u64_le(), content.is_empty()) else {
             return false;
         };
-        let answer = [token.to_le_bytes(), now.wall_ms.to_le_bytes()].concat();
-        self.send(header.from, Kind::EchoAnswer, &answer, &[path]);
+        self.send(header.from, Kind::EchoAnswer, &token.to_le_bytes(), &[path]);
         true
     }
 
-    fn answered(
-        &mut self,
-        header: &Header,
-        path: Path,
-        mut content: Bytes,
-        now: Now,
-        at: Mono,
-    ) -> bool {
-        let (Ok(token), Ok(wall_ms), true) =
-            (content.try_get_u64_le(), content.try_get_u64_le(), content.is_empty())
-        else {
+    fn answered(&mut self, header: &Header, path: Path, mut content: Bytes, at: Mono) -> bool {
+        let (Ok(token), true) = (content.try_get_u64_le(), content.is_empty()) else {
             return false;
         };
         let node = header.from;
@@ -199,7 +186,6 @@ impl Gossip {
         // The answer to a question that was forgotten, or never asked, tells nothing.
         if let Some(asked) = asked {
             let (process, round_trip) = (header.process, at.since(asked));
-            self.clocks.heard(node, wall_ms, now.wall_ms, round_trip);
             self.effects.push(Effect::Answered { node, process, round_trip });
         }
         true
@@ -317,14 +303,6 @@ impl Gossip {
         self.peers.values().filter(|peer| peer.state == state).count()
     }
 
-    /// How far the clocks of a majority are ahead of this node's, in milliseconds, if that is
-    /// known, and whether it is too far for this node to stamp anything.
-    #[must_use]
-    pub fn clock_error_ms(&self) -> (Option<i64>, bool) {
-        let nodes = self.options.nodes.len();
-        (self.clocks.majority_ahead_ms(nodes), self.clocks.is_suspect(nodes))
-    }
-
     /// Runs once per interval.
     fn round(&mut self, at: Mono) {
         self.rounds += 1;
@@ -356,7 +334,7 @@ impl Gossip {
     }
 
     /// Asks a node for an echo; through its stream as well if it is doubted or silent, or if its
-    /// answers by UDP stay away: a busy stream alone tells neither its clock nor its process.
+    /// answers by UDP stay away: a busy stream alone does not identify its process.
     fn ask(&mut self, node: NodeId, at: Mono) {
         let token = self.chance.next_u64();
         let timeout = self.timeout;
@@ -388,10 +366,6 @@ impl Gossip {
             if peer.state != state {
                 peer.state = state;
                 self.effects.push(Effect::Changed(*node, state));
-                if state != MemberState::Alive {
-                    // Its clock may be set before it is heard of again.
-                    self.clocks.lost(*node);
-                }
             }
         }
         let majority = alive.len() > self.options.nodes.len() / 2;

@@ -122,12 +122,6 @@ impl GossipTask {
         self.gossip.borrow().as_ref().and_then(|gossip| gossip.view(node)).unwrap_or(unknown)
     }
 
-    /// How far the clocks of a majority are ahead of this node's, in milliseconds, and whether that
-    /// is too far for this node to stamp anything.
-    pub(crate) fn clock_error_ms(&self) -> (Option<i64>, bool) {
-        self.gossip.borrow().as_ref().map_or((None, false), Gossip::clock_error_ms)
-    }
-
     /// Replaces this node's health report.
     pub(crate) fn set_health_report(&self, health: HealthReport) {
         if let Some(gossip) = self.gossip.borrow_mut().as_mut() {

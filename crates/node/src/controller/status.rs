@@ -100,7 +100,7 @@ impl StatusPublisher {
         self.gauges.show_store(&store, keys, condition.disk_slow);
         let rate = host.shard().map_or(0, |shard| shard.background_rate(self.clock.mono()));
         self.gauges.show_background_rate(rate);
-        if let (Some(ahead_ms), _) = self.members.clock_error_ms() {
+        if let Some(ahead_ms) = host.shard().and_then(kvorum_shard::Shard::clock_offset_ms) {
             self.gauges.show_clock_offset(ahead_ms);
         }
         for hints in &shard.hints {
@@ -116,7 +116,7 @@ impl StatusPublisher {
         repair.keyspaces = self.gc_progress(host, shard);
         repair.scrub_bytes_per_second = store.scrub_bytes_per_second;
         repair.scrubbed = store.scrubbed;
-        gauges::show_repair(&repair, self.clock.now());
+        gauges::show_repair(&repair, self.shared.cluster_time(self.clock.now()));
         // After a failed read nothing is published: the end of the turn reports the error.
         let Some(quarantined) = self.quarantined(host) else { return };
         repair.quarantined = quarantined;
@@ -172,7 +172,7 @@ impl StatusPublisher {
         let store = host.store().stats();
         let disk = store.disk_bytes.saturating_add(store.free_bytes).max(1);
         let percent = store.disk_bytes.saturating_mul(100) / disk;
-        let (ahead_ms, _) = self.members.clock_error_ms();
+        let ahead_ms = host.shard().and_then(kvorum_shard::Shard::clock_offset_ms);
         let rates = host.recorder().take(span);
         let known = self.shared.status();
         let memory_bytes = process_stats::memory_bytes();

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use kvorum_core::{
-    Consistency, Expiry, Hlc, KeyspaceId, Outcome, Record, Slot, ValueType, Version,
+    Consistency, Error, Executed, Expiry, Hlc, KeyspaceId, Outcome, Record, Slot, ValueType,
+    Version,
 };
 
 use super::coordinator::{Client, Coordinator};
@@ -27,16 +28,20 @@ impl Change {
     ) -> Outcome<Write> {
         let slot = at.options.slot_of(self.keyspace, &self.key)?;
         at.require(consistency.required(at.options.members.len()))?;
+        if at.ctx.clock_suspect && matches!(self.expiry, Expiry::After(_)) {
+            return Err(Error::ClockSkew { executed: Executed::No });
+        }
         let mut version = at.ctx.clock.tick(at.ctx.now.wall_ms);
         if at.options.stamps_with_wall_clock() {
             version.hlc = Hlc::from_wall_ms(at.ctx.now.wall_ms);
         }
-        let mut write = Write::new(at.options, client, consistency, self.record(slot, version));
+        let record = self.record(slot, version, at.ctx.now.wall_ms);
+        let mut write = Write::new(at.options, client, consistency, record);
         write.send(at);
         Ok(write)
     }
 
-    fn record(self, slot: Slot, version: Version) -> Record {
+    fn record(self, slot: Slot, version: Version, now_ms: u64) -> Record {
         let Change { keyspace, key, value, expiry, tag } = self;
         // Zero would mean never.
         let expire_ms = match expiry {
@@ -44,7 +49,8 @@ impl Change {
             Expiry::At(wall_ms) => wall_ms.max(1),
             Expiry::After(span) => {
                 let span = u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
-                version.hlc.wall_ms().saturating_add(span)
+                // Not from the version, which stays ahead after time has stepped back.
+                now_ms.saturating_add(span)
             }
         };
         Record {

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_core::{Action, Error, Executed, Op, Reply, Step, Txn, Writer};
+use kvorum_core::{Action, Error, Executed, Op, Reply, Step, Txn};
 use kvorum_replication::Ticket;
 
 use super::sessions;
+use super::time;
 use super::world::{TIMEOUT, World, get, id, key_in, put};
 use crate::links::{Links, Received};
 use crate::wire::Envelope;
@@ -15,7 +16,10 @@ use crate::{Class, In, Mutation, Options, Out};
 /// Whether the rule that a mutation breaks is kept.
 fn keeps(rule: Mutation, broken: Option<Mutation>) -> bool {
     match rule {
-        Mutation::TrustSuspectClock => leaves_stamping_to_others(broken),
+        Mutation::TrustSuspectClock => time::leaves_stamping_to_the_earlier_clock(broken),
+        Mutation::FollowOwnClock => time::ignores_a_step_of_its_own_clock(broken),
+        Mutation::TrustClockAtStart => time::learns_the_time_at_startup(broken),
+        Mutation::KeepClockReadings => time::counts_only_fresh_readings(broken),
         Mutation::OverfillFrames => seals_frames_its_header_can_count(broken),
         Mutation::IgnoreWaiting => does_nothing_that_waited_too_long(broken),
         Mutation::ResendAsNew => executes_nothing_twice(broken),
@@ -35,18 +39,6 @@ fn every_rule_is_kept() {
 fn every_mutation_is_noticed() {
     for rule in Mutation::ALL {
         assert!(!keeps(rule, Some(rule)), "{rule:?} goes unnoticed");
-    }
-}
-
-fn leaves_stamping_to_others(broken: Option<Mutation>) -> bool {
-    let mut world = World::new(3, |options| options.shard_mutation = broken);
-    world.turn(id(1), In::ClockSuspect(true));
-    let write = world.ask(id(1), put("k", "v"));
-    world.end_turn(id(1));
-    world.settle();
-    match world.answer(write) {
-        Some(Ok(Reply::Written { version, .. })) => version.writer != Writer::new(id(1), 1),
-        other => panic!("{other:?}"),
     }
 }
 

@@ -30,6 +30,8 @@ pub(super) struct World {
     pub(super) replies: Vec<(Ticket, Outcome<Reply>)>,
     /// Everything else that came out.
     pub(super) others: Vec<(NodeId, Out)>,
+    /// The error of each node's system clock.
+    pub(super) skews_ms: Vec<i64>,
     tickets: u64,
 }
 
@@ -77,9 +79,20 @@ impl World {
     }
 
     fn of(mode: Mode, count: usize, adjust: impl Fn(&mut Options)) -> World {
+        World::with_clocks(mode, &vec![0; count], adjust)
+    }
+
+    /// One node per clock error. Unless `adjust` enables clock probes, scripts see only their own frames.
+    pub(super) fn with_clocks(
+        mode: Mode,
+        skews_ms: &[i64],
+        adjust: impl Fn(&mut Options),
+    ) -> World {
+        let count = skews_ms.len();
         let layout = layout_of(mode, count, 1);
         let node = |n: usize| {
-            let mut options = Options::new(id(n));
+            let mut options =
+                Options { clock_sync_interval: Duration::ZERO, ..Options::new(id(n)) };
             adjust(&mut options);
             let clock = HybridClock::new(Writer::new(id(n), 1), Hlc::default());
             let shard = Shard::new(options, Arc::clone(&layout), clock);
@@ -91,6 +104,7 @@ impl World {
             streams: BTreeMap::new(),
             replies: Vec::new(),
             others: Vec::new(),
+            skews_ms: skews_ms.to_vec(),
             tickets: 0,
         };
         for a in 1..=count {
@@ -112,7 +126,9 @@ impl World {
         let layout = Arc::clone(self.node(id(1)).shard.layout());
         let names = self.node(lender).shard.lend_request_ids().unwrap();
         let gateway = id(members + 1);
-        let options = Options { first_request_id: names.first, ..Options::new(gateway) };
+        let clock_sync_interval = self.node(lender).shard.options.clock_sync_interval;
+        let options =
+            Options { first_request_id: names.first, clock_sync_interval, ..Options::new(gateway) };
         let clock = HybridClock::new(names.session, Hlc::default());
         let shard = Shard::new(options, layout, clock);
         self.nodes.push(Node { shard, store: MemoryStore::default() });
@@ -126,8 +142,12 @@ impl World {
         &mut self.nodes[node.get() as usize - 1]
     }
 
-    fn clocks(&self) -> Now {
-        Now { mono: self.now, wall_ms: 1_700_000_000_000 + self.now.0 / 1000 }
+    pub(super) fn clocks(&self, node: NodeId) -> Now {
+        let skew_ms = self.skews_ms.get(node.get() as usize - 1).copied().unwrap_or(0);
+        Now {
+            mono: self.now,
+            wall_ms: (1_700_000_000_000 + self.now.0 / 1000).saturating_add_signed(skew_ms),
+        }
     }
 
     /// Starts another process of a node that has lost all its records and does not know.
@@ -139,7 +159,9 @@ impl World {
         let Node { shard, store } = self.node(node);
         store.forget();
         let clock = HybridClock::new(Writer::new(node, 2), Hlc::default());
-        *shard = Shard::new(Options::new(node), Arc::clone(shard.layout()), clock);
+        let clock_sync_interval = shard.options.clock_sync_interval;
+        let options = Options { clock_sync_interval, ..Options::new(node) };
+        *shard = Shard::new(options, Arc::clone(shard.layout()), clock);
         for other in others {
             self.connect(node, other);
         }
@@ -147,14 +169,14 @@ impl World {
 
     /// A step within a turn.
     pub(super) fn step(&mut self, node: NodeId, input: In) {
-        let (now, mut out) = (self.clocks(), Vec::new());
+        let (now, mut out) = (self.clocks(node), Vec::new());
         let Node { shard, store } = self.node(node);
         shard.step(now, input, store, &mut out);
         self.carry_out(node, out);
     }
 
     pub(super) fn end_turn(&mut self, node: NodeId) {
-        let (now, mut out) = (self.clocks(), Vec::new());
+        let (now, mut out) = (self.clocks(node), Vec::new());
         let Node { shard, store } = self.node(node);
         shard.end_of_turn(now, store, &mut out);
         self.carry_out(node, out);

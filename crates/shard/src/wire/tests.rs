@@ -9,6 +9,7 @@ use proptest::prelude::{Just, Strategy, any, prop_assert_eq, proptest};
 use proptest::{collection, option, prop_oneof};
 
 use super::*;
+use crate::time::Reading;
 
 fn bytes() -> impl Strategy<Value = Bytes> {
     collection::vec(any::<u8>(), 0..40).prop_map(Bytes::from)
@@ -177,6 +178,19 @@ fn envelope() -> impl Strategy<Value = Envelope> {
         (any::<u64>(), outcome)
             .prop_map(|(id, outcome)| Envelope::Forwarded { id: Ticket(id), outcome }),
         roots(),
+        clock_message().prop_map(Envelope::Clock),
+    ]
+}
+
+fn clock_message() -> impl Strategy<Value = ClockMessage> {
+    let probe = |(round, stepped, hlc)| ClockMessage::Probe { round, stepped, hlc: Hlc(hlc) };
+    let reading = |(round, system_ms, cluster_ms)| ClockMessage::Reading {
+        round,
+        reading: Reading { system_ms, cluster_ms },
+    };
+    prop_oneof![
+        any::<(u64, bool, u64)>().prop_map(probe),
+        any::<(u64, u64, Option<u64>)>().prop_map(reading)
     ]
 }
 

@@ -266,10 +266,9 @@ impl World {
 
     /// What a node does every now and then, whatever happens.
     pub(super) fn tick_node(&mut self, host: usize) {
-        let nodes = self.hosts.len();
         let Some(target) = self.host(host).filter(|host| !host.paused) else { return };
         let Some(node) = &mut target.node else { return };
-        let idle = node.tick(nodes);
+        let idle = node.tick();
         self.begin_maintenance(host);
         self.advance(host);
         self.seal(host, idle);

@@ -1,9 +1,7 @@
 //! Simulated connections: packets, network partitions, handshakes and echoes.
 
-use std::time::Duration;
-
 use kvorum_cluster::bootstrap::{Hello, Refusal};
-use kvorum_core::{Mono, NodeId};
+use kvorum_core::NodeId;
 use kvorum_shard::In;
 
 use super::{SILENCE, World};
@@ -156,16 +154,11 @@ impl World {
             };
             news += node.news;
             let nonce = node.nonce();
-            // The answer to an echo: the peer has read its clock as it left there.
-            let (there, back) = self.network.round_trip();
-            let theirs_ms =
-                self.hosts.get(other).map_or(0, |host| host.now(Mono(mono.0 - back)).wall_ms);
             let host = self.host_of(id);
             let Some(target) = self.host(host) else { continue };
             let now = target.now(mono);
             if let Some(node) = &mut target.node {
                 node.heard(peer, nonce, now);
-                node.compare_clocks(peer, theirs_ms, now, Duration::from_micros(there + back));
             }
         }
         let Some(link) = self.network.link(a, b) else { return };

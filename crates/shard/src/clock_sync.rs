@@ -1,0 +1,107 @@
+//! Drives the cluster clock: exchanges its messages and delays requests while it is unconfirmed.
+
+use kvorum_core::{Error, Executed, NodeId, limits};
+use kvorum_replication::Peers;
+
+use crate::pending::Origin;
+use crate::shard::{Shard, Turn};
+use crate::time::{ClockMessage, DelayedRequest, TimeBase};
+use crate::wire::{Envelope, queue};
+
+impl Shard {
+    /// Converts system time to cluster time, in which replies state expiry.
+    #[must_use]
+    pub const fn time_base(&self) -> TimeBase {
+        self.time.base()
+    }
+
+    /// Whether this process has learned cluster time.
+    #[must_use]
+    pub const fn is_clock_synchronized(&self) -> bool {
+        self.time.is_synchronized()
+    }
+
+    /// Whether this node's system clock is known to be wrong.
+    #[must_use]
+    pub const fn is_clock_skewed(&self) -> bool {
+        self.time.is_skewed()
+    }
+
+    /// How far the majority's clocks are ahead of this node's system clock, if that is known.
+    #[must_use]
+    pub fn clock_offset_ms(&self) -> Option<i64> {
+        self.time.offset_ms()
+    }
+
+    /// Sends the probes that are due and submits the requests whose delay is over.
+    pub(crate) fn sync_clock(&mut self, turn: &mut Turn<'_>) {
+        if self.time.tick() {
+            let is_peer = |node: &NodeId| *node != self.options.me && self.links.is_up(*node);
+            let peers: Vec<_> = self.layout().nodes().iter().copied().filter(is_peer).collect();
+            let (round, stepped) = self.time.start_round(&peers, &self.options);
+            let hlc = self.clock.latest();
+            for peer in peers {
+                self.send_clock_message(peer, ClockMessage::Probe { round, stepped, hlc }, turn);
+            }
+        }
+        turn.now = self.time.now();
+        let due = |deadline| deadline <= turn.now.mono || !self.time.delays_requests();
+        if !self.delayed.deadline().is_some_and(due) {
+            return;
+        }
+        for DelayedRequest { origin, request, attempt } in self.delayed.take() {
+            // A peer that has lost its connection has already retried or failed the request.
+            let lost = matches!(origin, Origin::Peer { node, incarnation, .. }
+                if self.links.incarnation(node) != Some(incarnation));
+            if !lost {
+                self.submit(origin, request, attempt, turn);
+            }
+        }
+    }
+
+    /// Whether a new request must wait for the clock, or behind others that did.
+    pub(crate) const fn must_delay(&self) -> bool {
+        self.time.delays_requests() || !self.delayed.is_empty()
+    }
+
+    pub(crate) fn delay(&mut self, delayed: DelayedRequest) -> Result<(), Error> {
+        let room = self.options.max_pending_bytes.saturating_sub(self.requests.bytes());
+        let full = Error::Overloaded { what: queue::PENDING, executed: Executed::No };
+        self.delayed.push(delayed, room).then_some(()).ok_or(full)
+    }
+
+    pub(crate) fn on_clock_message(
+        &mut self,
+        from: NodeId,
+        message: ClockMessage,
+        turn: &mut Turn<'_>,
+    ) {
+        match message {
+            ClockMessage::Probe { round, stepped, hlc } => {
+                let reading = self.time.reading();
+                self.send_clock_message(from, ClockMessage::Reading { round, reading }, turn);
+                if !self.is_member(from) {
+                    return;
+                }
+                if stepped {
+                    self.time.on_peer_step(from);
+                }
+                // A hybrid clock stays ahead after cluster time has stepped back, and cannot be
+                // lowered. Unless this one follows, it refuses all of that peer's writes.
+                if hlc.wall_ms() > turn.now.wall_ms.saturating_add(limits::MAX_SKEW_MS) {
+                    self.clock.observe(hlc);
+                }
+            }
+            ClockMessage::Reading { round, reading } => {
+                self.time.on_reading(from, round, reading);
+                turn.now = self.time.now();
+            }
+        }
+    }
+
+    fn send_clock_message(&mut self, to: NodeId, message: ClockMessage, turn: &mut Turn<'_>) {
+        if self.links.takes_small_messages(to) {
+            self.links.push(to, &Envelope::Clock(message), turn.out);
+        }
+    }
+}
