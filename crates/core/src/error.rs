@@ -182,6 +182,34 @@ impl Error {
         }
     }
 
+    /// Whether it refuses one operation, so that the others of a batch may succeed without it.
+    #[must_use]
+    pub const fn is_specific_to_op(&self) -> bool {
+        matches!(self.executed(), Executed::No)
+            && matches!(
+                self,
+                Error::Invalid(_)
+                    | Error::CrossSlot
+                    | Error::DiskFull { .. }
+                    | Error::IndexFull { .. }
+                    | Error::ClockSkew { .. }
+                    | Error::Corrupt { .. }
+                    | Error::Forbidden(_)
+            )
+    }
+
+    /// The error of a batch as it applies to a read in it, which has no effect either way.
+    #[must_use]
+    pub fn for_read(&self) -> Error {
+        let executed = Executed::No;
+        match *self {
+            _ if self.executed() == executed => self.clone(),
+            Error::Timeout { need, acked, .. } => Error::Timeout { need, acked, executed },
+            Error::Overloaded { what, .. } => Error::Overloaded { what, executed },
+            _ => Error::CoordinatorLost { executed },
+        }
+    }
+
     /// The stable code of the error, the same on every front end.
     #[must_use]
     pub const fn code(&self) -> &'static str {

@@ -63,11 +63,20 @@ pub enum Op {
     },
     /// Gets, puts, deletes and transactions for one partition, executed in order; strong keyspaces
     /// only. Execution stops before an operation that fails or exceeds a size limit. An error means
-    /// that the first one failed or, with an unknown outcome, that any prefix may have been executed.
+    /// that none was executed or, with an unknown outcome, that any prefix may have been.
     Batch(Vec<Op>),
 }
 
 impl Op {
+    /// The operations of a batch, or else this one.
+    #[must_use]
+    pub fn parts(&self) -> &[Op] {
+        match self {
+            Op::Batch(ops) => ops,
+            op => std::slice::from_ref(op),
+        }
+    }
+
     /// Whether the operation changes anything.
     #[must_use]
     pub fn is_write(&self) -> bool {

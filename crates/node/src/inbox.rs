@@ -38,7 +38,7 @@ const REQUEST_OVERHEAD: usize = 256;
 
 /// About how many bytes a request that waits for its turn takes.
 pub(crate) fn weight(request: &Request) -> usize {
-    REQUEST_OVERHEAD + request.op.weight()
+    REQUEST_OVERHEAD * request.op.parts().len() + request.op.weight()
 }
 
 /// An input of the shard loop.

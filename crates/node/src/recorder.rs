@@ -2,6 +2,7 @@
 //!
 //! Everything here runs once per request on the shard thread, so it is a few additions and a copy of a
 //! few bytes: no lock, no allocation, no reading of a clock. Only a request that is traced costs more.
+//! Each operation of an ordered batch counts as a request.
 
 mod hot_keys;
 mod latencies;
@@ -12,13 +13,13 @@ mod times;
 
 use std::time::{Duration, SystemTime};
 
-use kvorum_core::{Error, Mono, Now, Outcome, Reply, Request};
+use kvorum_core::{Error, Mono, Now, Op, Outcome, Reply, Request};
 
 use self::hot_keys::HotKeys;
 use self::latencies::Latencies;
 use self::meters::{Ending, Meters};
 pub(crate) use self::request::RequestSummary;
-use self::request::{Traced, key_of};
+use self::request::{Batch, Kind, Traced, key_of};
 use self::slow::SlowRequests;
 use self::times::{Spent, Times};
 use crate::activity::Activity;
@@ -73,6 +74,11 @@ impl Recorder {
         taken: Mono,
         span: Option<SpanContext>,
     ) -> RequestSummary {
+        if let Op::Batch(_) = request.op {
+            let (consistency, spent) = (request.consistency, self.times.spent(taken));
+            let batch = Some(Box::new(Batch { op: request.op.clone(), consistency, spent }));
+            return RequestSummary { batch, ..RequestSummary::new(request, arrived, taken) };
+        }
         let key = key_of(&request.op);
         if !key.is_empty() {
             self.hot_keys.asked(request.keyspace, key);
@@ -84,21 +90,11 @@ impl Recorder {
 
     /// It is answered.
     pub(crate) fn answered(&mut self, asked: &RequestSummary, outcome: &Outcome<Reply>, now: Now) {
-        if asked.is_write {
-            self.writes += 1;
-        } else {
-            self.reads += 1;
+        if let Some(batch) = &asked.batch {
+            return self.batch_answered(asked, batch, outcome, now);
         }
-        let error = outcome.as_ref().err();
-        let ending = match error {
-            None => Ending::Answered,
-            Some(error) if is_ours(error) => Ending::Failed,
-            Some(_) => Ending::Refused,
-        };
-        self.failures += u64::from(ending == Ending::Failed);
-        let took = now.mono.since(asked.arrived);
-        self.meters.count(asked.kind, ending, took);
-        self.latencies.add(took);
+        let (error, took) = (outcome.as_ref().err(), now.mono.since(asked.arrived));
+        self.count(asked.kind, asked.is_write, error, took);
         if self.slow.is_slow(took) {
             self.slow.add(asked, took, error.map(Error::code), now.wall_ms);
         }
@@ -142,6 +138,52 @@ impl Recorder {
     /// The longest queue delay since the last call.
     pub(crate) fn take_longest_wait(&mut self) -> Duration {
         std::mem::take(&mut self.longest_wait)
+    }
+
+    /// Records the operations that the outcome covers. The others are sent again, and count then.
+    fn batch_answered(
+        &mut self,
+        asked: &RequestSummary,
+        batch: &Batch,
+        outcome: &Outcome<Reply>,
+        now: Now,
+    ) {
+        let covered = match outcome {
+            Ok(Reply::Batch(replies)) => replies.len(),
+            Err(error) if error.is_specific_to_op() => 0,
+            _ => usize::MAX,
+        };
+        let (error, took) = (outcome.as_ref().err(), now.mono.since(asked.arrived));
+        for op in batch.op.parts().iter().take(covered) {
+            let (key, is_write) = (key_of(op), op.is_write());
+            if !key.is_empty() {
+                self.hot_keys.asked(asked.keyspace, key);
+            }
+            let consistency = batch.consistency.filter(|level| !(is_write && level.is_of_reads()));
+            self.meters.arrived(consistency);
+            self.count(Kind::of(op), is_write, error, took);
+            let summary = || RequestSummary::of(asked.keyspace, op, asked.arrived, asked.taken);
+            if self.slow.is_slow(took) {
+                self.slow.add(&summary(), took, error.map(Error::code), now.wall_ms);
+            }
+            if let Some(context) = self.tracer.as_ref().and_then(Tracer::sample_session) {
+                let traced = Traced { context, consistency, spent: batch.spent };
+                self.finish_span(&summary(), &traced, took, error.map(Error::code), now.mono);
+            }
+        }
+    }
+
+    fn count(&mut self, kind: Kind, is_write: bool, error: Option<&Error>, took: Duration) {
+        self.writes += u64::from(is_write);
+        self.reads += u64::from(!is_write);
+        let ending = match error {
+            None => Ending::Answered,
+            Some(error) if is_ours(error) => Ending::Failed,
+            Some(_) => Ending::Refused,
+        };
+        self.failures += u64::from(ending == Ending::Failed);
+        self.meters.count(kind, ending, took);
+        self.latencies.add(took);
     }
 
     fn trace(&self, context: SpanContext, request: &Request, taken: Mono) -> Box<Traced> {
@@ -189,7 +231,7 @@ const fn is_ours(error: &Error) -> bool {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use kvorum_core::{Executed, Expiry, Identity, KeyspaceId, Op};
+    use kvorum_core::{Executed, Expiry, Identity, KeyspaceId, Want};
 
     use super::request::KEY_START;
     use super::*;
@@ -232,6 +274,26 @@ mod tests {
             (Duration::from_millis(11), Duration::from_millis(2))
         );
         assert_eq!(first.error, Some("COORDINATORLOST"));
+    }
+
+    #[test]
+    fn each_executed_operation_of_a_batch_is_counted_logged_and_traced() {
+        let (tracer, mut spans) = Tracer::new(1.0, "resp").unwrap();
+        let mut recorder = Recorder::new(1, Some(tracer));
+        let get = |key: &'static str| Op::Get { key: key.into(), want: Want::Value };
+        let batch = request(Op::Batch([Op::Delete { key: "a".into() }, get("b"), get("c")].into()));
+        for outcome in [Err(Error::CrossSlot), Ok(Reply::Batch(vec![Reply::Missing(None); 2]))] {
+            let asked = recorder.asked(&batch, Mono(0), Mono(0), None);
+            recorder.answered(&asked, &outcome, Now { mono: Mono(12_000), wall_ms: 5 });
+        }
+        let rates = recorder.take(Duration::from_secs(1));
+        assert_eq!((rates.reads, rates.writes, rates.failures), (1, 1, 0));
+        let slow = recorder.activity().slow;
+        let slow: Vec<_> = slow.iter().map(|slow| (slow.kind, &*slow.key_start)).collect();
+        assert_eq!(slow, [("get", &b"b"[..]), ("delete", b"a")]);
+        let mut traced = Vec::new();
+        spans.take_ready(&mut traced, 10);
+        assert_eq!(traced.len(), 2);
     }
 
     #[test]

@@ -20,22 +20,28 @@ pub(crate) struct RequestSummary {
     pub(super) key_len: u16,
     pub(super) key_start: [u8; KEY_START],
     pub(super) traced: Option<Box<Traced>>,
+    pub(super) batch: Option<Box<Batch>>,
 }
 
 impl RequestSummary {
     pub(crate) fn new(request: &Request, arrived: Mono, taken: Mono) -> RequestSummary {
-        let key = key_of(&request.op);
+        RequestSummary::of(request.keyspace, &request.op, arrived, taken)
+    }
+
+    pub(super) fn of(keyspace: KeyspaceId, op: &Op, arrived: Mono, taken: Mono) -> RequestSummary {
+        let key = key_of(op);
         let mut key_start = [0; KEY_START];
         key_start.iter_mut().zip(key).for_each(|(to, from)| *to = *from);
         RequestSummary {
             arrived,
             taken,
-            keyspace: request.keyspace,
-            kind: Kind::of(&request.op),
-            is_write: request.op.is_write(),
+            keyspace,
+            kind: Kind::of(op),
+            is_write: op.is_write(),
             key_len: u16::try_from(key.len()).unwrap_or(u16::MAX),
             key_start,
             traced: None,
+            batch: None,
         }
     }
 
@@ -97,6 +103,15 @@ impl Kind {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Traced {
     pub(super) context: SpanContext,
+    pub(super) consistency: Option<Consistency>,
+    /// How the time had gone when its turn began.
+    pub(super) spent: Spent,
+}
+
+/// The additional state of an [`Op::Batch`], whose operations are recorded when it is answered.
+#[derive(Debug)]
+pub(super) struct Batch {
+    pub(super) op: Op,
     pub(super) consistency: Option<Consistency>,
     /// How the time had gone when its turn began.
     pub(super) spent: Spent,

@@ -160,7 +160,8 @@ impl Backlog {
 
 /// About how many bytes of log a request takes.
 fn request_cost(request: &Request) -> usize {
-    if request.op.is_write() { request.op.weight() + RECORD_OVERHEAD } else { 0 }
+    let op = &request.op;
+    if op.is_write() { op.weight() + RECORD_OVERHEAD * op.parts().len() } else { 0 }
 }
 
 /// How many bytes of log the records of a peer's frame take at most: in the log they are a little
