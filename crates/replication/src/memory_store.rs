@@ -18,6 +18,8 @@ pub(crate) struct MemoryStore {
     corrupted: BTreeSet<Lsn>,
     durable: Lsn,
     pub(crate) full: bool,
+    /// The store is under pressure and has no room for this intent and the earlier ones.
+    pub(crate) rejects: Option<Intent>,
     /// What a commit may weigh.
     pub(crate) max_commit: usize,
     /// How many records were looked at, one by one or in pages.
@@ -32,6 +34,7 @@ impl Default for MemoryStore {
             corrupted: BTreeSet::new(),
             durable: Lsn(0),
             full: false,
+            rejects: None,
             max_commit: 16 << 20,
             looked: 0,
         }
@@ -240,7 +243,8 @@ impl Store for MemoryStore {
     }
 
     fn put(&mut self, record: Record) -> Result<Lsn, Refused> {
-        if self.full {
+        let is_value = record.value.is_some() && !record.keyspace.is_local();
+        if self.full || (is_value && self.rejects >= Some(Intent::Value)) {
             return Err(Refused::DiskFull);
         }
         if let Some(stored) = self.header(record.keyspace, record.slot, &record.key) {
@@ -269,7 +273,7 @@ impl Store for MemoryStore {
         self.max_commit
     }
 
-    fn room_for(&self, _: Intent, _: usize, _: usize) -> Result<(), Refused> {
-        if self.full { Err(Refused::DiskFull) } else { Ok(()) }
+    fn room_for(&self, intent: Intent, _: usize, _: usize) -> Result<(), Refused> {
+        if self.full || self.rejects >= Some(intent) { Err(Refused::DiskFull) } else { Ok(()) }
     }
 }

@@ -95,7 +95,7 @@ impl SyncContext<'_, '_> {
         }
         let now = self.ctx.now.wall_ms.max(self.ctx.clock.latest().wall_ms());
         let settle = u64::try_from(self.options.limits.settle.as_millis()).unwrap_or(u64::MAX);
-        Hlc::from_wall_ms(now.saturating_sub(settle))
+        Hlc::from_wall_ms(now.saturating_sub(settle)).max(self.horizon.expedited())
     }
 
     /// This replica and another one hold the same up to a reading. What was compared is not older than
@@ -165,6 +165,16 @@ impl AntiEntropy {
             // The other replica begins.
             None => {}
         }
+    }
+
+    /// Begins the sessions that an early GC round waits for.
+    pub(super) fn expedite(&mut self, at: &mut SyncContext<'_, '_>) {
+        for peer in &mut self.peers {
+            if at.ctx.me < peer.node && at.horizon.awaits_comparison(peer.node) {
+                peer.expedite();
+            }
+        }
+        self.on_wake(at);
     }
 
     /// Takes a message.

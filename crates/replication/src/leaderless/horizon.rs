@@ -7,7 +7,8 @@
 //! arrivals. Stored keys, metrics and the API call the horizon `floor` and the fence `promise`.
 //!
 //! The first live member raises the horizon in a [`Round`]. A replica that misses the commit learns
-//! the new horizon during anti-entropy ([`Horizon::adopt`]).
+//! the new horizon during anti-entropy ([`Horizon::adopt`]). A member under pressure asks for an
+//! early round, which follows the same rules with a more recent horizon.
 //!
 //! The *incarnation* of a replica's data is the version since which it has honoured its fence. Data
 //! loss starts a new incarnation, for which earlier fences and clean comparisons do not count.
@@ -30,6 +31,7 @@ use self::round::{Round, Step};
 use self::watermarks::Watermarks;
 use super::Options;
 use super::pending::OpIds;
+use super::pressure::early_horizon;
 use crate::{Context, Message, OpId, Report};
 
 /// The timeout for members to raise their write fence.
@@ -38,8 +40,6 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(10);
 /// Partitions begin their rounds at so many different times of an interval.
 const SPREAD: u32 = 64;
-/// How often members are asked whether they are clean, in one interval of rounds.
-const QUESTIONS: u32 = 16;
 
 /// The GC horizon of one replica, and the round that raises it.
 #[derive(Debug, Default)]
@@ -60,12 +60,29 @@ pub(super) struct Horizon {
     clean: BTreeMap<NodeId, Hlc>,
     /// Who asked for a write fence that is not durable yet.
     asked: Option<(NodeId, OpId, Hlc)>,
+    draining: Option<Drain>,
+    /// No operation coordinated here is in flight at or below this timestamp.
+    drained: Hlc,
+    /// The write fence of the latest early round.
+    expedited: Hlc,
     round: Option<Round>,
     next_round: Mono,
     /// When to try to write again.
     retry: Option<Mono>,
     /// This replica has found that it has lost its write fence.
     lost: bool,
+}
+
+/// A [`HorizonMessage::Drain`] that is not answered yet.
+#[derive(Debug)]
+struct Drain {
+    proposer: NodeId,
+    op: OpId,
+    at: Hlc,
+    /// Operations with lower ids began before the request.
+    barrier: OpId,
+    /// When to check again.
+    wake: Mono,
 }
 
 /// The result of adopting a peer's GC horizon.
@@ -103,6 +120,16 @@ impl Horizon {
     /// Up to where no new writes of clients are taken: the write fence, durable or not.
     pub(super) const fn refused_to_clients(&self) -> Hlc {
         self.wanted.fence
+    }
+
+    /// An early round waits for the repair of the records up to here.
+    pub(super) const fn expedited(&self) -> Hlc {
+        self.expedited
+    }
+
+    /// Whether an early round waits for a clean comparison with `peer`.
+    pub(super) fn awaits_comparison(&self, peer: NodeId) -> bool {
+        self.clean.get(&peer).copied().unwrap_or_default() < self.expedited
     }
 
     /// Loads the stored state; must be called first. Returns whether the replica is incomplete: its
@@ -161,6 +188,7 @@ impl Horizon {
     /// The connection to a member was lost.
     pub(super) fn peer_lost(&mut self, peer: NodeId) {
         self.clean.remove(&peer);
+        self.round.take_if(|round| round.early().is_some());
         self.asked.take_if(|(from, ..)| *from == peer);
     }
 
@@ -202,6 +230,26 @@ impl Horizon {
         body: HorizonMessage,
     ) {
         match body {
+            HorizonMessage::Pressure => {
+                if self.round.as_ref().and_then(Round::early).is_none() {
+                    self.propose(options, ctx, ids, true);
+                }
+            }
+            // Operations that begin from now on must be stamped above the fence.
+            HorizonMessage::Drain(at)
+                if at.wall_ms() >= ctx.now.wall_ms
+                    || ctx.clock_suspect
+                    || self.wanted.incomplete =>
+            {
+                decline(ctx, from, op);
+            }
+            HorizonMessage::Drain(at) => {
+                let (barrier, wake) = (ids.next(ctx.clock.writer()), ctx.now.mono);
+                self.draining = Some(Drain { proposer: from, op, at, barrier, wake });
+            }
+            HorizonMessage::Expedite(at) => {
+                self.expedited = self.expedited.max(at.min(self.durable.fence));
+            }
             HorizonMessage::Propose(at) => self.raise_fence(options, ctx, (from, op), at),
             HorizonMessage::Ask if self.wanted.incomplete => decline(ctx, from, op),
             HorizonMessage::Ask => {
@@ -221,6 +269,7 @@ impl Horizon {
                 send(ctx, from, op, HorizonMessage::Told { horizon, fence });
             }
             HorizonMessage::Fenced { .. }
+            | HorizonMessage::Drained
             | HorizonMessage::Clean { .. }
             | HorizonMessage::Told { .. }
             | HorizonMessage::Declined => {
@@ -229,6 +278,18 @@ impl Horizon {
                 self.follow(options, ctx, ids, step);
             }
         }
+    }
+
+    /// Answers a request to drain once the `oldest` pending operation is younger than the request.
+    pub(super) fn drain(&mut self, options: &Options, ctx: &mut Context<'_>, oldest: Option<OpId>) {
+        let Some(drain) = &mut self.draining else { return };
+        if oldest.is_some_and(|id| id < drain.barrier) && !options.fences_without_draining() {
+            drain.wake = ctx.now.mono + PAUSE;
+            return;
+        }
+        self.drained = drain.at;
+        send(ctx, drain.proposer, drain.op, HorizonMessage::Drained);
+        self.draining = None;
     }
 
     /// Raises the write fence to `at` unless that could block live writes, so every member refuses
@@ -241,7 +302,7 @@ impl Horizon {
         at: Hlc,
     ) {
         let latest = options.lagging(ctx.now.wall_ms.saturating_add(limits::MAX_SKEW_MS));
-        let allowed = at <= latest && at > self.since && at >= self.wanted.fence;
+        let allowed = at <= latest.max(self.drained) && at > self.since && at >= self.wanted.fence;
         if !allowed || ctx.clock_suspect || self.wanted.incomplete {
             return decline(ctx, from, op);
         }
@@ -311,7 +372,8 @@ impl Horizon {
     /// When this wants to be woken.
     pub(super) fn wake(&self) -> Mono {
         let round = self.round.as_ref().map_or(self.next_round, |round| round.wake);
-        self.retry.map_or(round, |retry| retry.min(round))
+        let drain = self.draining.as_ref().map(|drain| drain.wake);
+        [self.retry, drain].into_iter().flatten().fold(round, Mono::min)
     }
 
     /// Goes on with the round, or begins one, if it is time.
@@ -321,7 +383,7 @@ impl Horizon {
             Some(round) if round.wake <= now => round.waited(),
             None if self.next_round <= now => {
                 self.next_round = now + options.limits.gc_interval;
-                return self.propose(options, ctx, ids);
+                return self.propose(options, ctx, ids, false);
             }
             _ => return,
         };
@@ -329,29 +391,28 @@ impl Horizon {
     }
 
     /// Begins a round, if this replica should and anything could be purged.
-    fn propose(&mut self, options: &Options, ctx: &mut Context<'_>, ids: &mut OpIds) {
+    fn propose(&mut self, options: &Options, ctx: &mut Context<'_>, ids: &mut OpIds, early: bool) {
         let up = |node: &&NodeId| ctx.peers.is_up(**node);
         let first = options.members.iter().find(up) == Some(&ctx.me);
         let members: Vec<NodeId> = match options.ignores_the_down() {
             true => options.members.iter().filter(up).copied().collect(),
             false => options.members.clone(),
         };
-        let horizon = options.lagging(ctx.now.wall_ms);
+        let horizon = if early { early_horizon(ctx.now) } else { options.lagging(ctx.now.wall_ms) };
         let able = first && !ctx.clock_suspect && !self.wanted.incomplete;
         let useful = horizon > self.wanted.fence
-            && (self.is_half_done() || options.holds_purgeable(ctx.store));
+            && (early || self.is_half_done() || options.holds_purgeable(ctx.store));
         if !able || !useful || !members.iter().all(|node| ctx.peers.is_up(*node)) {
             return;
         }
         let op = ids.next(ctx.clock.writer());
-        let me = ctx.me;
-        for &member in members.iter().filter(|member| **member != me) {
-            send(ctx, member, op, HorizonMessage::Propose(horizon));
+        let round = Round::new(horizon, ctx.me, members, op, ctx.now.mono + TIMEOUT, early);
+        let round = self.round.insert(round);
+        if early {
+            ask(ctx, round, &HorizonMessage::Drain(horizon));
+        } else {
+            self.follow(options, ctx, ids, Step::Propose(horizon));
         }
-        let round = Round::new(horizon, me, members, op, ctx.now.mono + TIMEOUT);
-        let step = round.waiting();
-        self.round = Some(round);
-        self.follow(options, ctx, ids, step);
     }
 
     /// Whether somebody began a round that came to no end.
@@ -363,13 +424,23 @@ impl Horizon {
         let Some(round) = &mut self.round else { return };
         match step {
             Step::Wait => {}
+            Step::Propose(at) => {
+                let ((members, op), me) = (round.asked(), ctx.me);
+                for &member in members.iter().filter(|member| **member != me) {
+                    send(ctx, member, op, HorizonMessage::Propose(at));
+                }
+                let step = round.waiting();
+                self.follow(options, ctx, ids, step);
+            }
             Step::Fence(at) => {
                 let (_, op) = round.asked();
                 send(ctx, ctx.me, op, HorizonMessage::Propose(at));
             }
             Step::Ask(body) => {
-                let pause = options.limits.gc_interval / QUESTIONS;
-                round.ask(options, ids.next(ctx.clock.writer()), ctx.now.mono + pause);
+                round.ask(options, ids.next(ctx.clock.writer()), ctx.now.mono);
+                if let Some(at) = round.early() {
+                    ask(ctx, round, &HorizonMessage::Expedite(at));
+                }
                 ask(ctx, round, &body);
             }
             Step::Commit(body) => {
@@ -378,6 +449,15 @@ impl Horizon {
             }
             Step::End => self.round = None,
         }
+    }
+}
+
+/// Asks the proposer for an early round, which needs every member.
+pub(super) fn request_early_round(options: &Options, ctx: &mut Context<'_>) {
+    if let Some(&proposer) = options.members.first()
+        && options.members.iter().all(|member| ctx.peers.is_up(*member))
+    {
+        send(ctx, proposer, OpId::NONE, HorizonMessage::Pressure);
     }
 }
 

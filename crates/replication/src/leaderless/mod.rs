@@ -6,7 +6,8 @@
 //! will find it too (`read`). Each replica keeps, of every key, the record with the largest version
 //! (`serve`), so replicas that have seen the same records hold the same data, in any delivery
 //! order. Read repair (`repair`), hinted handoff (`hint`) and `anti_entropy` make replicas
-//! converge, `rebuild` restores one that lost data, and `horizon` and `purge` collect tombstones.
+//! converge, `rebuild` restores one that lost data, and `horizon` and `purge` collect tombstones,
+//! early if `pressure` asks for it.
 //!
 //! Guarantees with reads and writes at QUORUM: a read returns a version not older than any write
 //! acknowledged, and any read finished, before it began; a write that begins after another was
@@ -32,6 +33,7 @@ mod mutation;
 mod operation;
 mod options;
 mod pending;
+mod pressure;
 mod purge;
 pub mod quarantine;
 mod read;

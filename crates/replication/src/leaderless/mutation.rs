@@ -87,12 +87,21 @@ pub enum Mutation {
     /// Remove tombstones as soon as they are there.
     #[cfg(any(test, feature = "mutations"))]
     PurgeAboveHorizon,
+    /// Wait for `gc_lag` however short space is.
+    #[cfg(any(test, feature = "mutations"))]
+    IgnorePressure,
+    /// Raise the write fence of an early round over writes in flight.
+    #[cfg(any(test, feature = "mutations"))]
+    FenceWithoutDrain,
+    /// Under pressure, drop values that only the local clock considers expired.
+    #[cfg(any(test, feature = "mutations"))]
+    DropValuesByOwnClock,
 }
 
 #[cfg(any(test, feature = "mutations"))]
 impl Mutation {
     /// Every mutation.
-    pub const ALL: [Mutation; 26] = [
+    pub const ALL: [Mutation; 29] = [
         Mutation::RevealBeforeDurable,
         Mutation::CountSupersededInFirstAttempt,
         Mutation::CountLateAcks,
@@ -119,6 +128,9 @@ impl Mutation {
         Mutation::RebuildWithoutHorizon,
         Mutation::KeepLeftovers,
         Mutation::PurgeAboveHorizon,
+        Mutation::IgnorePressure,
+        Mutation::FenceWithoutDrain,
+        Mutation::DropValuesByOwnClock,
     ];
 }
 
@@ -148,6 +160,9 @@ questions! {
     rebuilds_without_horizon asks RebuildWithoutHorizon;
     keeps_leftovers asks KeepLeftovers;
     purges_too_early asks PurgeAboveHorizon;
+    ignores_pressure asks IgnorePressure;
+    fences_without_draining asks FenceWithoutDrain;
+    drops_values_by_own_clock asks DropValuesByOwnClock;
 }
 
 /// Ids of a write's earlier attempts, kept only for the mutation that counts stale responses.

@@ -82,6 +82,11 @@ impl<T> Pending<T> {
         self.timers.first().filter(|&&(wake, _)| wake <= now).map(|&(_, id)| id)
     }
 
+    /// The id of the oldest operation.
+    pub(super) fn oldest(&self) -> Option<OpId> {
+        self.operations.keys().next().copied()
+    }
+
     /// The ids of all operations, oldest first.
     pub(super) fn ids(&self) -> Vec<OpId> {
         self.operations.keys().copied().collect()

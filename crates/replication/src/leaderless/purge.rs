@@ -9,15 +9,19 @@
 
 use std::time::Duration;
 
-use kvorum_core::{Change, Cursor, Hlc, Mono, ScanLimit, Slot, Want};
+use kvorum_core::{Change, Cursor, Hlc, Intent, KeyspaceId, Mono, Page, ScanLimit, Store, Want};
 
 use super::Options;
 use crate::{Context, Report};
 
-/// How much is looked at in one step.
-const LOOK: ScanLimit = ScanLimit { items: 256, bytes: 64 << 10 };
-/// How long to wait between two steps.
-const PAUSE: Duration = Duration::from_millis(20);
+/// How many records are examined in one step.
+pub(super) const PAGE_ITEMS: usize = 512;
+/// How many bytes of keys are examined in one step.
+const PAGE_BYTES: usize = 64 << 10;
+/// The pause after a step that found little to remove.
+const PAUSE: Duration = Duration::from_millis(40);
+/// The pause after a step that found much, and while writes are rejected for lack of space.
+const SHORT_PAUSE: Duration = Duration::from_millis(4);
 
 /// The progress of a purge pass.
 #[derive(Debug, Default)]
@@ -28,12 +32,16 @@ pub(super) struct Purge {
     next: Mono,
     /// What this walk has removed.
     removed: usize,
+    /// The horizon rose during this pass, so another one follows.
+    again: bool,
 }
 
 impl Purge {
     /// The GC horizon has risen, or what is stored here has become complete: begins again.
     pub(super) fn begin(&mut self, options: &Options, now: Mono) {
-        self.at = Some((0, Cursor::start_of(*options.slots.start())));
+        // Frequent rounds must not keep a pass from reaching the last slots.
+        self.again = self.at.is_some();
+        self.at.get_or_insert_with(|| (0, Cursor::start_of(*options.slots.start())));
         self.next = now;
     }
 
@@ -52,18 +60,11 @@ impl Purge {
         if self.wake().is_none_or(|next| next > ctx.now.mono) {
             return;
         }
-        self.next = ctx.now.mono + PAUSE;
         let Some((number, from)) = self.at.take() else { return };
-        let Some(&(keyspace, ..)) = options.keyspaces.get(number) else { return self.end(ctx) };
-        let last = *options.slots.end();
-        let behind = (number + 1, Cursor::start_of(*options.slots.start()));
-        let Some(slot) = ctx.store.next_purgeable(keyspace, from.slot, last) else {
-            self.at = Some(behind);
-            return;
+        let Some(&(keyspace, ..)) = options.keyspaces.get(number) else {
+            return self.end(options, ctx);
         };
-        let from = if slot == from.slot { from } else { Cursor::start_of(slot) };
-        let limit = ScanLimit { bytes: LOOK.bytes.min(ctx.store.max_commit_bytes() / 4), ..LOOK };
-        let page = ctx.store.page(keyspace, &from, slot, b"", limit, Want::Header);
+        let page = candidates(options, ctx.store, keyspace, &from, PAGE_ITEMS);
         let over = page.items.iter().filter(|(_, stored)| {
             let early = options.purges_too_early() && stored.header.tombstone;
             stored.header.may_be_purged(horizon) || early
@@ -71,22 +72,56 @@ impl Purge {
         let over: Vec<Change> = over
             .map(|(record, _)| Change::remove(keyspace, record.slot, record.key.clone()))
             .collect();
-        // What there is no room for now is found again.
-        self.at = match over.is_empty() || ctx.store.commit_unawaited(&over).is_ok() {
-            false => Some((number, from)),
-            true => {
-                self.removed += over.len();
-                let next_slot = Slot::new(slot.get() + 1).filter(|next| *next <= last);
-                let next = page.next.or_else(|| next_slot.map(Cursor::start_of));
-                Some(next.map_or(behind, |next| (number, next)))
-            }
-        };
+        let removed = over.is_empty()
+            || (has_room_for(ctx.store, &over) && ctx.store.commit_unawaited(&over).is_ok());
+        let hurry = removed && (over.len() * 8 >= page.items.len() || is_full(ctx.store));
+        self.next = ctx.now.mono + if hurry { SHORT_PAUSE } else { PAUSE };
+        if !removed {
+            self.at = Some((number, from));
+            return;
+        }
+        self.removed += over.len();
+        let behind = (number + 1, Cursor::start_of(*options.slots.start()));
+        self.at = Some(page.next.map_or(behind, |next| (number, next)));
     }
 
-    fn end(&mut self, ctx: &mut Context<'_>) {
+    fn end(&mut self, options: &Options, ctx: &mut Context<'_>) {
+        if self.again {
+            self.begin(options, ctx.now.mono);
+        }
         let items = std::mem::take(&mut self.removed);
         if items > 0 {
             ctx.out.report(Report::Purged { items });
         }
     }
+}
+
+/// Up to `items` headers, from the first slot at or after `from` that has a tombstone or an expiry.
+pub(super) fn candidates(
+    options: &Options,
+    store: &mut dyn Store,
+    keyspace: KeyspaceId,
+    from: &Cursor,
+    items: usize,
+) -> Page {
+    let last = *options.slots.end();
+    let Some(slot) = store.next_purgeable(keyspace, from.slot, last) else {
+        return Page::default();
+    };
+    let from = from.clone().max(Cursor::start_of(slot));
+    // One change for each record, naming its key twice, must fit into a commit.
+    let budget = store.max_commit_bytes() / 8;
+    let limit =
+        ScanLimit { items: items.min(budget / Change::OVERHEAD), bytes: PAGE_BYTES.min(budget) };
+    store.page(keyspace, &from, last, b"", limit, Want::Header)
+}
+
+/// Whether the reserve for deletes can take these changes.
+pub(super) fn has_room_for(store: &dyn Store, changes: &[Change]) -> bool {
+    store.room_for(Intent::Delete, 1, changes.iter().map(Change::weight).sum()).is_ok()
+}
+
+/// Whether the store rejects new keys.
+pub(super) fn is_full(store: &dyn Store) -> bool {
+    store.is_under_pressure() && store.room_for(Intent::NewKey, 0, 0).is_err()
 }

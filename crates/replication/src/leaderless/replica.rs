@@ -8,11 +8,12 @@ use super::anti_entropy::{self, AntiEntropy, SyncContext, SyncMessage};
 use super::change::Change;
 use super::coordinator::{Client, Coordinator, Progress};
 use super::hint::{Hints, Replay};
-use super::horizon::Horizon;
+use super::horizon::{Horizon, request_early_round};
 use super::mutation::DeadIds;
 use super::operation::{Operation, Step};
 use super::options::not_here;
 use super::pending::{OpIds, Pending};
+use super::pressure::Probe;
 use super::purge::Purge;
 use super::read::{Query, Read};
 use super::rebuild::{Rebuild, Rebuilding};
@@ -32,6 +33,7 @@ pub struct Replica {
     hints: Hints,
     sync: AntiEntropy,
     purge: Purge,
+    probe: Probe,
     dead: DeadIds,
     /// When anything but an operation wants to be woken, or earlier; nothing until what is stored of it has
     /// been read. Most inputs concern operations alone, and need not look at the rest.
@@ -51,6 +53,7 @@ impl Replica {
             rebuild: None,
             horizon: Horizon::default(),
             purge: Purge::default(),
+            probe: Probe::default(),
             dead: DeadIds::default(),
             upkeep: None,
         }
@@ -207,7 +210,11 @@ impl Replica {
         {
             return self.advance_rebuild(ctx);
         }
+        let expedites = matches!(body, HorizonMessage::Expedite(_));
         self.horizon.take(&self.options, ctx, &mut self.ids, (from, op), body);
+        if expedites && self.rebuild.is_none() {
+            self.synced(ctx, AntiEntropy::expedite);
+        }
     }
 
     /// Lets a pending operation take a step, and sees to what follows.
@@ -301,6 +308,10 @@ impl Replica {
         self.advance_rebuild(ctx);
         self.horizon.advance(&self.options, ctx, &mut self.ids);
         self.purge.advance(&self.options, ctx, self.horizon.horizon());
+        let paused = self.rebuild.is_some() || self.purge.wake().is_some();
+        if self.probe.advance(&self.options, ctx, paused) {
+            request_early_round(&self.options, ctx);
+        }
     }
 
     /// Whether an answer is one that an operation waits for.
@@ -327,8 +338,15 @@ impl Replica {
             self.begin_rebuild(ctx);
         }
         self.horizon.keep(&self.options, ctx);
+        self.horizon.drain(&self.options, ctx, self.pending.oldest());
         let rebuild = self.rebuild.as_ref().and_then(Rebuild::wake);
-        let wakes = [self.hints.wake(), self.sync.wake(), self.purge.wake(), rebuild];
+        let wakes = [
+            self.hints.wake(),
+            self.sync.wake(),
+            self.purge.wake(),
+            Some(self.probe.wake()),
+            rebuild,
+        ];
         self.upkeep = Some(wakes.into_iter().flatten().fold(self.horizon.wake(), Mono::min));
     }
 

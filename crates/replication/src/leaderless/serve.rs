@@ -2,12 +2,13 @@
 
 use bytes::Bytes;
 use kvorum_core::{
-    Cursor, Hlc, KeyspaceId, Lsn, NodeId, ReadError, Record, Refused, ScanLimit, Slot, Stored,
-    Want, limits,
+    Change, Cursor, Hlc, Intent, KeyspaceId, Lsn, NodeId, ReadError, Record, Refused, ScanLimit,
+    Slot, Stored, Want, limits,
 };
 
 use super::Options;
 use super::horizon::Horizon;
+use super::pressure::may_drop_value;
 use super::quarantine::{self, Cause, Entry};
 use crate::{
     Context, Event, Found, Message, OpId, PageItem, Report, ScannedPage, Status, WriteKind,
@@ -94,7 +95,13 @@ impl Server<'_, '_> {
             return (Status::ClockSkew, None);
         }
         let version = record.version;
-        match self.ctx.store.put(record) {
+        let written = match kind {
+            WriteKind::Repair if self.ctx.store.is_under_pressure() => {
+                self.repair_under_pressure(record)
+            }
+            _ => self.ctx.store.put(record),
+        };
+        match written {
             Ok(lsn) => {
                 self.ctx.clock.observe(version.hlc);
                 (Status::Applied { was_live }, Some(lsn))
@@ -103,6 +110,19 @@ impl Server<'_, '_> {
             Err(Refused::IndexFull) => (Status::IndexFull, None),
             Err(Refused::FrameFull) => (Status::Overloaded, None),
         }
+    }
+
+    /// Space comes back only when an early round completes, so the repairs that it waits for may use
+    /// the headroom of replicated writes.
+    fn repair_under_pressure(&mut self, mut record: Record) -> Result<Lsn, Refused> {
+        if may_drop_value(self.options, self.ctx, &record.header()) {
+            record.value = None;
+        }
+        let awaited = record.version.hlc <= self.horizon.expedited();
+        if awaited && self.ctx.store.room_for(Intent::Append, 1, record.weight()).is_ok() {
+            return self.ctx.store.commit(&[Change::Put(record)]);
+        }
+        self.ctx.store.put(record)
     }
 
     /// Rejects a write that would change data at or below the GC horizon or write fence. An intact

@@ -10,6 +10,10 @@
 //! | 6 | Compare | GC horizon |
 //! | 7 | Told | GC horizon, write fence |
 //! | 8 | Declined | |
+//! | 9 | Pressure | |
+//! | 10 | Drain | timestamp |
+//! | 11 | Drained | |
+//! | 12 | Expedite | write fence |
 //!
 //! An incarnation is a version. *Members* is a count u8, then per member `node u32` with a
 //! timestamp in Clean or an incarnation in Commit.
@@ -30,6 +34,10 @@ mod kind {
     pub(super) const COMPARE: u8 = 6;
     pub(super) const TOLD: u8 = 7;
     pub(super) const DECLINED: u8 = 8;
+    pub(super) const PRESSURE: u8 = 9;
+    pub(super) const DRAIN: u8 = 10;
+    pub(super) const DRAINED: u8 = 11;
+    pub(super) const EXPEDITE: u8 = 12;
 }
 
 /// Appends a message.
@@ -65,6 +73,16 @@ pub(super) fn put_message(out: &mut BytesMut, body: &HorizonMessage) {
             put_hlc(out, *fence);
         }
         HorizonMessage::Declined => out.put_u8(kind::DECLINED),
+        HorizonMessage::Pressure => out.put_u8(kind::PRESSURE),
+        HorizonMessage::Drain(at) => {
+            out.put_u8(kind::DRAIN);
+            put_hlc(out, *at);
+        }
+        HorizonMessage::Drained => out.put_u8(kind::DRAINED),
+        HorizonMessage::Expedite(at) => {
+            out.put_u8(kind::EXPEDITE);
+            put_hlc(out, *at);
+        }
     }
 }
 
@@ -89,6 +107,10 @@ pub(super) fn get_message(input: &mut Bytes) -> Result<HorizonMessage, WireError
         kind::COMPARE => HorizonMessage::Compare(get_hlc(input)?),
         kind::TOLD => HorizonMessage::Told { horizon: get_hlc(input)?, fence: get_hlc(input)? },
         kind::DECLINED => HorizonMessage::Declined,
+        kind::PRESSURE => HorizonMessage::Pressure,
+        kind::DRAIN => HorizonMessage::Drain(get_hlc(input)?),
+        kind::DRAINED => HorizonMessage::Drained,
+        kind::EXPEDITE => HorizonMessage::Expedite(get_hlc(input)?),
         _ => return Err(WireError("unknown GC horizon message")),
     })
 }

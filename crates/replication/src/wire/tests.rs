@@ -210,6 +210,10 @@ fn horizon_message() -> impl Strategy<Value = HorizonMessage> {
         reading().prop_map(HorizonMessage::Compare),
         (reading(), reading()).prop_map(|(horizon, fence)| HorizonMessage::Told { horizon, fence }),
         Just(HorizonMessage::Declined),
+        Just(HorizonMessage::Pressure),
+        reading().prop_map(HorizonMessage::Drain),
+        Just(HorizonMessage::Drained),
+        reading().prop_map(HorizonMessage::Expedite),
     ]
 }
 

@@ -19,6 +19,8 @@ pub(super) const ENGAGED: Duration = Duration::from_millis(500);
 /// time, up to [`MOST_BACKOFF`].
 const BACKOFF: Duration = Duration::from_secs(1);
 const MOST_BACKOFF: Duration = Duration::from_secs(60);
+/// The longest backoff while an early GC round waits.
+const EXPEDITED_BACKOFF: Duration = Duration::from_secs(4);
 
 /// The anti-entropy state and schedule for one peer.
 #[derive(Debug)]
@@ -54,6 +56,12 @@ impl Peer {
         // A session that has failed on the other side is told by nobody.
         let is_heard = at.ctx.now.mono.since(self.answered) < at.options.limits.session_timeout;
         self.session.is_some() || self.answering.is_some() && is_heard
+    }
+
+    /// Schedules a session, unless one is running.
+    pub(super) fn expedite(&mut self) {
+        self.wanted |= self.session.is_none();
+        self.not_before = self.not_before.min(self.began + EXPEDITED_BACKOFF);
     }
 
     /// Begins a session if one is wanted and can be had, and this replica is not `engaged` with

@@ -5,6 +5,14 @@ use kvorum_core::{Hlc, NodeId, Version};
 /// A request or response of the GC horizon protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HorizonMessage {
+    /// Asks the proposer for an early round, which overrides `gc_lag`.
+    Pressure,
+    /// Opens an early round: finish the operations that a write fence at this timestamp could affect.
+    Drain(Hlc),
+    /// The response to [`HorizonMessage::Drain`].
+    Drained,
+    /// All members of an early round have this write fence: run anti-entropy now.
+    Expedite(Hlc),
     /// Take no new writes of clients up to this reading.
     Propose(Hlc),
     /// The response to [`HorizonMessage::Propose`]: the write fence is raised and durable.
@@ -50,6 +58,9 @@ impl HorizonMessage {
         matches!(
             self,
             HorizonMessage::Propose(_)
+                | HorizonMessage::Pressure
+                | HorizonMessage::Drain(_)
+                | HorizonMessage::Expedite(_)
                 | HorizonMessage::Ask
                 | HorizonMessage::Commit { .. }
                 | HorizonMessage::Compare(_)

@@ -11,15 +11,26 @@
 //! all pairs are clean may rebuild from replicas that still lack records. Its incarnation reveals
 //! this only if it is polled after the last pair became clean.
 //!
+//! An *early* round proposes a horizon only a moment in the past. So that its fence rejects no write
+//! in flight, every member first drains the operations that it coordinates.
+//!
 //! Round state is volatile: an abandoned round has only raised write fences.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use kvorum_core::{Hlc, Mono, NodeId, Version};
 
 use super::HorizonMessage;
 use crate::OpId;
 use crate::leaderless::Options;
+
+/// How often members are polled in one `gc_interval`.
+const POLLS: u32 = 16;
+/// The pause between the polls of an early round grows by this much with each poll ...
+const EARLY_PAUSE: Duration = Duration::from_millis(50);
+/// ... up to this.
+const MAX_EARLY_PAUSE: Duration = Duration::from_secs(2);
 
 /// A round in flight.
 #[derive(Debug)]
@@ -34,6 +45,8 @@ pub(super) struct Round {
     incarnations: BTreeMap<NodeId, Version>,
     /// Pairs that are clean up to the GC horizon; the smaller id first.
     clean: BTreeSet<(NodeId, NodeId)>,
+    /// The current pause between polls, if the round is early.
+    early: Option<Duration>,
     /// What is asked now.
     question: Poll,
     /// When it is asked again, or given up.
@@ -51,6 +64,7 @@ struct Poll {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
+    Drain,
     Fence,
     Clean,
     /// Every pair was clean when this was asked.
@@ -61,6 +75,8 @@ enum Kind {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
     Wait,
+    /// All members have drained; ask the others to raise their fence.
+    Propose(Hlc),
     /// All others have raised their fence; now the proposer raises its own.
     Fence(Hlc),
     /// Ask all members this.
@@ -73,17 +89,25 @@ pub(super) enum Step {
 
 impl Round {
     /// A round of `me` for `horizon`, in which all `members` are asked for their write fences under
-    /// `op`.
+    /// `op`, after draining if it is `early`.
     pub(super) fn new(
         horizon: Hlc,
         me: NodeId,
         members: Vec<NodeId>,
         op: OpId,
         wake: Mono,
+        early: bool,
     ) -> Round {
-        let question = Poll { op, kind: Kind::Fence, heard: BTreeSet::new() };
+        let kind = if early { Kind::Drain } else { Kind::Fence };
+        let early = early.then_some(Duration::ZERO);
+        let question = Poll { op, kind, heard: BTreeSet::new() };
         let (incarnations, clean) = (BTreeMap::new(), BTreeSet::new());
-        Round { horizon, me, members, incarnations, clean, question, wake }
+        Round { horizon, me, members, incarnations, clean, early, question, wake }
+    }
+
+    /// The proposed GC horizon, if the round is early.
+    pub(super) fn early(&self) -> Option<Hlc> {
+        self.early.map(|_| self.horizon)
     }
 
     /// The members, and the id under which they are asked.
@@ -91,11 +115,12 @@ impl Round {
         (&self.members, self.question.op)
     }
 
-    /// Asks the next question under this id, until `wake`.
-    pub(super) fn ask(&mut self, options: &Options, op: OpId, wake: Mono) {
+    /// Asks the next question under this id.
+    pub(super) fn ask(&mut self, options: &Options, op: OpId, now: Mono) {
         let kind = if self.is_clean(options) { Kind::Confirm } else { Kind::Clean };
         self.question = Poll { op, kind, heard: BTreeSet::new() };
-        self.wake = wake;
+        self.early = self.early.map(|pause| (pause + EARLY_PAUSE).min(MAX_EARLY_PAUSE));
+        self.wake = now + self.early.unwrap_or(options.limits.gc_interval / POLLS);
     }
 
     /// Takes the answer of a member.
@@ -111,6 +136,7 @@ impl Round {
         }
         match (self.question.kind, body) {
             (_, HorizonMessage::Declined) => return Step::End,
+            (Kind::Drain, HorizonMessage::Drained) => {}
             (Kind::Fence, HorizonMessage::Fenced { incarnation }) => {
                 self.incarnations.insert(from, incarnation);
             }
@@ -131,6 +157,10 @@ impl Round {
             return self.waiting();
         }
         match self.question.kind {
+            Kind::Drain => {
+                self.question = Poll { op, kind: Kind::Fence, heard: BTreeSet::new() };
+                Step::Propose(self.horizon)
+            }
             Kind::Fence => Step::Ask(HorizonMessage::Ask),
             Kind::Clean if self.is_clean(options) => Step::Ask(HorizonMessage::Ask),
             // Asked again when it is time.
@@ -159,7 +189,7 @@ impl Round {
     /// The time of `wake` has come.
     pub(super) const fn waited(&self) -> Step {
         match self.question.kind {
-            Kind::Fence => Step::End,
+            Kind::Drain | Kind::Fence => Step::End,
             Kind::Clean | Kind::Confirm => Step::Ask(HorizonMessage::Ask),
         }
     }

@@ -29,8 +29,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_core::{
-    Consistency, Executed, Item, KeyspaceId, NodeId, Op, Outcome, Reply, Slot, Store as _, Version,
-    Want,
+    Consistency, Executed, Intent, Item, KeyspaceId, NodeId, Op, Outcome, Reply, Slot, Store as _,
+    Version, Want,
 };
 
 use super::world::{Flight, World, delete, expiring, get, put, scan};
@@ -50,6 +50,25 @@ fn no_random_history_breaks_a_fence() {
             panic!("{story}\nseed {seed}: {violation}");
         }
     }
+}
+
+#[test]
+fn no_random_history_with_early_rounds_breaks_a_fence() {
+    let mut purged = 0;
+    for seed in 0..600 {
+        let mut history = History::new(seed, None);
+        let Limits { gc_lag, gc_interval, .. } = Limits::SERVER;
+        let limits = Limits { gc_lag, gc_interval, ..history.world.limits };
+        history.world = World::with_limits(history.world.nodes.len(), limits, None);
+        history.pauses_ms = &[1000, 1000, 500, 500, 200];
+        let node = history.node();
+        history.world.node(node).store.rejects = Some(Intent::NewKey);
+        if let Err(violation) = history.run() {
+            panic!("{}\nseed {seed}: {violation}", history.world.trace.join("\n"));
+        }
+        purged += u32::from(history.world.trace.iter().any(|line| line.contains("purges")));
+    }
+    assert!(purged > 200, "only {purged} histories purged anything");
 }
 
 #[test]
@@ -82,6 +101,10 @@ fn every_mutation_is_noticed() {
         Mutation::NoFenceRefusal,
         Mutation::CommitIgnoresIncarnation,
         Mutation::KeepLeftovers,
+        // These cost space, a second attempt, or the last moment of a TTL.
+        Mutation::IgnorePressure,
+        Mutation::FenceWithoutDrain,
+        Mutation::DropValuesByOwnClock,
     ];
     for mutation in Mutation::ALL.into_iter().filter(|mutation| !silent.contains(mutation)) {
         let begin = match mutation {
@@ -181,6 +204,8 @@ struct History {
     image: Option<(NodeId, MemoryStore)>,
     /// Messages that arrive a second time, whenever that may be.
     strays: Vec<Flight>,
+    /// The steps of a calm period.
+    pauses_ms: &'static [u64],
 }
 
 struct Faults {
@@ -219,6 +244,7 @@ impl History {
             only_writes: false,
             image: None,
             strays: Vec::new(),
+            pauses_ms: &[64, 4, 4, 25],
         }
     }
 
@@ -371,7 +397,7 @@ impl History {
     /// So long without faults that a round may come to its end.
     fn calm(&mut self) {
         let ids = self.world.ids();
-        for span in [64, 4, 4, 25] {
+        for &span in self.pauses_ms {
             self.world.pass(Duration::from_millis(span));
             self.world.settle();
             for (at, one) in ids.iter().enumerate() {

@@ -22,6 +22,7 @@
 //! | `cut A B`, `join A B` | disconnect and connect |
 //! | `congest NODE`, `relieve NODE` | its queue has no room, or again |
 //! | `fill NODE`, `free NODE` | its disk is full, or no more |
+//! | `press NODE` | its store is under pressure |
 //! | `damage NODE KEY` | its stored copy fails its checksum from now on |
 //! | `skew NODE MS` | its wall clock is wrong by this much |
 //! | `align A B` | the two replicas compare what they hold at once, and send each other what is missing |
@@ -34,7 +35,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_core::{Consistency, KeyspaceId, NodeId, Op, Reply, Version, Want};
+use kvorum_core::{Consistency, Intent, KeyspaceId, NodeId, Op, Reply, Version, Want};
 
 use crate::leaderless::{Limits, Mutation};
 
@@ -170,6 +171,7 @@ fn execute(world: &mut World, written: &[Version], words: &[&str], mutation: Opt
         ["congest", n] => drop(world.congested.insert(node(n))),
         ["relieve", n] => drop(world.congested.remove(&node(n))),
         ["fill", n] => world.node(node(n)).store.full = true,
+        ["press", n] => world.node(node(n)).store.rejects = Some(Intent::NewKey),
         ["free", n] => world.node(node(n)).store.full = false,
         ["damage", n, key] => {
             assert!(world.node(node(n)).store.corruption(KeyspaceId::DEFAULT, key.as_bytes()));

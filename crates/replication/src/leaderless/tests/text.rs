@@ -91,6 +91,10 @@ fn horizon(body: &HorizonMessage) -> String {
         HorizonMessage::Fenced { incarnation } => {
             format!("promised in life {}", version(*incarnation))
         }
+        HorizonMessage::Pressure => "under pressure".to_owned(),
+        HorizonMessage::Drain(at) => format!("drain {}", reading(*at)),
+        HorizonMessage::Drained => "drained".to_owned(),
+        HorizonMessage::Expedite(at) => format!("expedite {}", reading(*at)),
         HorizonMessage::Ask => "clean with whom?".to_owned(),
         HorizonMessage::Clean { incarnation, fence, with } => {
             let with = with.iter().map(|(node, through)| format!("n{node} {}", reading(*through)));

@@ -1,0 +1,153 @@
+//! Detects when tombstones and expired values should not wait for `gc_lag`: the store is short of
+//! disk space or index memory, or they make up most of what a scan reads.
+//!
+//! A full replica lacks the writes that it rejected, and no GC round completes until it has them.
+//! So it first reduces its expired values to tombstones with the same version and expiry. These
+//! hash, compare and read like the values, so that needs no agreement.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kvorum_core::{Change, Cursor, Header, Hlc, KeyspaceId, Mono, Now, Page, Record, limits};
+
+use super::Options;
+use super::purge::{PAGE_ITEMS, candidates, has_room_for, is_full};
+use crate::Context;
+
+/// The pause between samples, between passes, and between requests for an early round.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The pause between the pages of a pass under pressure ...
+const PAUSE: Duration = Duration::from_millis(100);
+/// ... and while the pass frees space or the store is full.
+const SHORT_PAUSE: Duration = Duration::from_millis(20);
+/// The records of one sample.
+const SAMPLE_ITEMS: usize = 32;
+/// A scan of fewer records than this is fast however many are dead.
+const MIN_RECORDS: u64 = 256;
+/// For how many samples ongoing writes postpone a round that only scans need.
+const MAX_POSTPONED: u32 = 8;
+/// Shorter values are not worth the write of a tombstone.
+const MIN_VALUE_BYTES: u32 = 64;
+
+/// Looks for dead records: all of them under pressure, otherwise in samples.
+#[derive(Debug, Default)]
+pub(super) struct Probe {
+    cursors: BTreeMap<KeyspaceId, Cursor>,
+    next: Mono,
+    next_request: Mono,
+    /// The digest of the mostly dead keyspaces at the last sample.
+    digest: u64,
+    postponed: u32,
+}
+
+impl Probe {
+    /// When the next step is due.
+    pub(super) const fn wake(&self) -> Mono {
+        self.next
+    }
+
+    /// Takes a step if one is due, and returns whether to request an early round.
+    pub(super) fn advance(
+        &mut self,
+        options: &Options,
+        ctx: &mut Context<'_>,
+        paused: bool,
+    ) -> bool {
+        let now = ctx.now.mono;
+        if now < self.next {
+            return false;
+        }
+        self.next = now + INTERVAL;
+        if paused || options.ignores_pressure() {
+            return false;
+        }
+        let found = if ctx.store.is_under_pressure() {
+            self.sweep(options, ctx)
+        } else {
+            self.sample(options, ctx)
+        };
+        let request = found && now >= self.next_request;
+        if request {
+            self.next_request = now + INTERVAL;
+        }
+        request
+    }
+
+    /// Drops the expired values of one page per keyspace, and returns whether any record is dead.
+    fn sweep(&mut self, options: &Options, ctx: &mut Context<'_>) -> bool {
+        let (mut found, mut freed) = (false, false);
+        for &(keyspace, ..) in &options.keyspaces {
+            let page = self.page(options, ctx, keyspace, PAGE_ITEMS);
+            found |= count_dead(&page, ctx.now) > 0;
+            let expired = page
+                .items
+                .into_iter()
+                .filter(|(_, stored)| may_drop_value(options, ctx, &stored.header));
+            let tombstones: Vec<Change> =
+                expired.map(|(record, _)| Change::Put(Record { value: None, ..record })).collect();
+            // What does not fit now is found by the next pass.
+            freed |= !tombstones.is_empty()
+                && has_room_for(ctx.store, &tombstones)
+                && ctx.store.commit(&tombstones).is_ok();
+        }
+        if !self.cursors.is_empty() {
+            self.next =
+                ctx.now.mono + if freed || is_full(ctx.store) { SHORT_PAUSE } else { PAUSE };
+        }
+        found
+    }
+
+    /// Whether a keyspace is mostly dead, and has either stopped changing or been so for a while.
+    fn sample(&mut self, options: &Options, ctx: &mut Context<'_>) -> bool {
+        let (first, last) = (*options.slots.start(), *options.slots.end());
+        let mut digest = None;
+        for &(keyspace, ..) in &options.keyspaces {
+            let page = self.page(options, ctx, keyspace, SAMPLE_ITEMS);
+            let records = || {
+                ctx.store.live(keyspace, first, last) + ctx.store.tombstones(keyspace, first, last)
+            };
+            if count_dead(&page, ctx.now) > SAMPLE_ITEMS / 2 && records() >= MIN_RECORDS {
+                *digest.get_or_insert(0) ^= ctx.store.sum(keyspace, first, last);
+            }
+        }
+        let Some(digest) = digest else { return false };
+        let due = std::mem::replace(&mut self.digest, digest) == digest
+            || self.postponed >= MAX_POSTPONED;
+        self.postponed = if due { 0 } else { self.postponed + 1 };
+        due
+    }
+
+    fn page(
+        &mut self,
+        options: &Options,
+        ctx: &mut Context<'_>,
+        keyspace: KeyspaceId,
+        items: usize,
+    ) -> Page {
+        let from =
+            self.cursors.remove(&keyspace).unwrap_or(Cursor::start_of(*options.slots.start()));
+        let mut page = candidates(options, ctx.store, keyspace, &from, items);
+        self.cursors.extend(page.next.take().map(|next| (keyspace, next)));
+        page
+    }
+}
+
+/// The GC horizon of an early round: a time that every correct clock has passed.
+pub(super) fn early_horizon(now: Now) -> Hlc {
+    Hlc::from_wall_ms(now.wall_ms.saturating_sub(2 * limits::MAX_SKEW_MS))
+}
+
+/// Whether a replica under pressure stores this record without its value.
+pub(super) fn may_drop_value(options: &Options, ctx: &Context<'_>, header: &Header) -> bool {
+    let time_ms = match options.drops_values_by_own_clock() {
+        true => ctx.now.wall_ms,
+        false if ctx.clock_suspect => return false,
+        false => early_horizon(ctx.now).wall_ms(),
+    };
+    header.value_len >= MIN_VALUE_BYTES && !header.live_at(time_ms)
+}
+
+fn count_dead(page: &Page, now: Now) -> usize {
+    let horizon = early_horizon(now);
+    page.items.iter().filter(|(_, stored)| stored.header.may_be_purged(horizon)).count()
+}

@@ -1,0 +1,87 @@
+//! Early GC rounds, with the default `gc_lag` and without periodic anti-entropy.
+
+use std::time::Duration;
+
+use kvorum_core::{Consistency, Hlc, Intent, Op};
+
+use super::world::{World, delete, expiring, id, put};
+
+const TTL: Duration = Duration::from_secs(1);
+
+fn write(world: &mut World, op: Op) {
+    world.request(id(1), op, Consistency::Quorum, None);
+    world.settle();
+    assert!(world.replies.pop().unwrap().1.is_ok());
+}
+
+/// How many records each replica holds ten seconds later.
+fn records_soon(world: &mut World) -> Vec<usize> {
+    for _ in 0..200 {
+        world.pass(Duration::from_millis(50));
+        world.settle();
+    }
+    assert_eq!(world.violations, Vec::<String>::new());
+    world.ids().into_iter().map(|node| world.shown(node, Hlc::default()).len()).collect()
+}
+
+#[test]
+fn pressure_on_any_one_replica_purges_all_of_them() {
+    for (nodes, short) in [(1, 1), (3, 1), (3, 3), (5, 4)] {
+        let mut world = World::new(nodes, None);
+        for op in
+            [expiring("kept", "v", TTL * 60), expiring("expired", "v", TTL), delete("deleted")]
+        {
+            write(&mut world, op);
+        }
+        assert_eq!(records_soon(&mut world), vec![3; nodes]);
+        world.node(id(short)).store.rejects = Some(Intent::NewKey);
+        assert_eq!(records_soon(&mut world), vec![1; nodes]);
+        world.trace.clear();
+        records_soon(&mut world);
+        assert_eq!(world.trace, Vec::<String>::new(), "live data starts no rounds");
+    }
+}
+
+#[test]
+fn writes_that_a_full_replica_rejected_do_not_block_the_round() {
+    let cases = [
+        (Intent::Value, put("missed", "v"), 1),
+        (Intent::Append, expiring("missed", &"v".repeat(100), TTL), 0),
+    ];
+    for (rejects, missed, left) in cases {
+        let mut world = World::new(3, None);
+        write(&mut world, delete("deleted"));
+        world.node(id(2)).store.rejects = Some(rejects);
+        write(&mut world, missed);
+        world.pass(TTL * 3);
+        assert_eq!(records_soon(&mut world), [left; 3]);
+    }
+}
+
+#[test]
+fn pressure_keeps_the_tombstones_that_a_down_replica_lacks() {
+    let mut world = World::new(3, None);
+    write(&mut world, put("a", "v"));
+    write(&mut world, put("b", "v"));
+    world.crash(id(3));
+    write(&mut world, delete("a"));
+    write(&mut world, expiring("b", &"v".repeat(100), TTL));
+    world.node(id(1)).store.rejects = Some(Intent::Value);
+    assert_eq!(records_soon(&mut world), [2; 3]);
+    assert!(world.shown(id(1), Hlc::default()).values().all(|header| header.tombstone));
+    world.start(id(3));
+    assert_eq!(records_soon(&mut world), [0; 3]);
+}
+
+#[test]
+fn a_mostly_dead_keyspace_is_purged_without_space_pressure() {
+    for (dead_of_ten, left) in [(1, 300), (9, 30)] {
+        let mut world = World::new(3, None);
+        for n in 0..300 {
+            let key = format!("key{n}");
+            let dead = if n % 2 == 0 { delete(&key) } else { expiring(&key, "v", TTL) };
+            write(&mut world, if n % 10 < dead_of_ten { dead } else { put(&key, "v") });
+        }
+        assert_eq!(records_soon(&mut world), [left; 3]);
+    }
+}
