@@ -1,16 +1,20 @@
-//! Command semantics of strong keyspaces: the state machine that Raft replicates.
+//! Command semantics of strong keyspaces.
 //!
-//! [`StateMachine::apply`] executes a write, [`StateMachine::commit`] hands the buffered changes to
-//! the store, and a [`Reader`] answers reads from there. This crate has no log, peers or leader,
-//! and does not encode or deduplicate commands.
+//! A leader runs each write once, as an [`Evaluation`] against the store and an [`Overlay`] of its
+//! unapplied writes, and replicates the effects. A [`Reader`] answers reads from the store alone.
+//! This crate has no log or peers, and does not deduplicate requests.
 //!
-//! **Invariant:** a result depends only on the stored data, the [`Operation`] and its
-//! [`ApplyContext`], never on a clock, a random number or a limit that could differ between replicas.
+//! **Invariant:** evaluation never writes to the store. Raft entries of formats 2 and 3 hold
+//! commands that every replica evaluates, so the results of those commands must not change.
 
 mod action;
 mod decimal;
-mod machine;
+mod deletions;
+mod evaluate;
+mod overlay;
 mod reader;
 
-pub use machine::{ApplyContext, CorruptValue, FullKey, Operation, StateMachine, command_version};
-pub use reader::{ReadError, Reader};
+pub use deletions::Deletions;
+pub use evaluate::{CommandError, Evaluation, command_version};
+pub use overlay::{CorruptValue, FullKey, Overlay, Savepoint};
+pub use reader::{ReadError, Reader, ends_batch};

@@ -4,11 +4,13 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use kvorum_core::{
-    Cursor, Error, Executed, Item, KeyspaceId, Op, Outcome, Reply, Request, ScanLimit, Slot, Store,
-    Stored, Want,
+    Answer, Cursor, Error, Header, Hlc, Item, KeyspaceId, Op, Outcome, Refusal, Reply, ScanLimit,
+    Slot, Store, Txn, Want, limits,
 };
 
-use crate::machine::{CorruptValue, read_txn};
+use crate::deletions::Deletions;
+use crate::evaluate::{Evaluation, command_version};
+use crate::overlay::{CorruptValue, Overlay};
 
 /// The most that one page of a scan may hold, whatever is asked.
 const PAGE: ScanLimit = ScanLimit { items: 4096, bytes: 1 << 20 };
@@ -19,8 +21,10 @@ pub struct Reader<'a> {
     pub store: &'a mut dyn Store,
     /// The slots that scans and counts cover.
     pub slots: &'a RangeInclusive<Slot>,
-    /// Log time, which decides expiry.
-    pub time_ms: u64,
+    /// The applied deletions.
+    pub deletions: &'a Deletions,
+    /// The timestamp of the last applied entry, which decides expiry.
+    pub clock: Hlc,
     /// The time of the leader's clock when the read arrived.
     pub wall_ms: u64,
 }
@@ -31,7 +35,7 @@ pub enum ReadError {
     /// A value expires between log time and wall time. An entry must advance log time first, or the
     /// value could vanish for one client and reappear for the next.
     LogTimeBehind,
-    /// This replica cannot go on.
+    /// A value is unreadable on this replica.
     Corrupted(CorruptValue),
 }
 
@@ -40,9 +44,8 @@ impl Reader<'_> {
     ///
     /// # Errors
     /// [`ReadError`] if it cannot be answered now.
-    pub fn answer(&mut self, request: &Request) -> Result<Outcome<Reply>, ReadError> {
-        let keyspace = request.keyspace;
-        match &request.op {
+    pub fn answer(&mut self, keyspace: KeyspaceId, op: &Op) -> Result<Outcome<Reply>, ReadError> {
+        match op {
             Op::Get { key, want } => self.get(keyspace, key, *want),
             Op::Scan { from, prefix, limit, want, .. } => {
                 self.scan(keyspace, from, prefix, *limit, *want)
@@ -51,27 +54,54 @@ impl Reader<'_> {
                 let (first, last) = (*self.slots.start(), *self.slots.end());
                 Ok(Ok(Reply::Count(self.store.live(keyspace, first, last))))
             }
-            Op::Txn(txn) => {
-                for key in txn.keys() {
-                    self.visible(self.store.header(keyspace, Slot::of(key), key))?;
-                }
-                read_txn(self.store, keyspace, txn, self.time_ms)
-                    .map(|done| Ok(Reply::Txn(done)))
-                    .map_err(ReadError::Corrupted)
-            }
-            Op::Put { .. } | Op::Delete { .. } | Op::Flush { .. } | Op::Batch(_) => {
+            Op::Txn(txn) => self.txn(keyspace, txn).map(Ok),
+            Op::Batch(ops) => self.batch(keyspace, ops),
+            Op::Put { .. } | Op::Delete { .. } | Op::Flush { .. } => {
                 Ok(Err(Error::invalid("this is not a read")))
             }
         }
     }
 
-    /// Filters out an expired value.
-    fn visible(&self, stored: Option<Stored>) -> Result<Option<Stored>, ReadError> {
-        let stored = stored.filter(|stored| stored.header.live_at(self.time_ms));
-        match stored {
-            Some(stored) if !stored.header.live_at(self.wall_ms) => Err(ReadError::LogTimeBehind),
-            stored => Ok(stored),
+    fn txn(&mut self, keyspace: KeyspaceId, txn: &Txn) -> Result<Reply, ReadError> {
+        for key in txn.keys() {
+            if let Some(stored) = self.store.header(keyspace, Slot::of(key), key) {
+                self.visible(&stored.header)?;
+            }
         }
+        let mut evaluation = Evaluation {
+            store: self.store,
+            overlay: &mut Overlay::default(),
+            deletions: self.deletions,
+            slots: self.slots,
+            version: command_version(self.clock, u32::MAX),
+            max_bytes: 0,
+            majority: 0,
+        };
+        evaluation.txn(keyspace, txn).map(Reply::Txn).map_err(ReadError::Corrupted)
+    }
+
+    /// Answers reads up to the reply limit, or to the first that cannot be answered now.
+    fn batch(&mut self, keyspace: KeyspaceId, ops: &[Op]) -> Result<Outcome<Reply>, ReadError> {
+        let (mut replies, mut bytes) = (Vec::with_capacity(ops.len()), 0);
+        for op in ops {
+            let reply = match self.answer(keyspace, op) {
+                Ok(Ok(reply)) => reply,
+                failed if replies.is_empty() => return failed,
+                _ => break,
+            };
+            bytes += reply.weight();
+            replies.push(reply);
+            if ends_batch(&replies, bytes) {
+                break;
+            }
+        }
+        Ok(Ok(Reply::Batch(replies)))
+    }
+
+    /// Whether a value has not expired.
+    fn visible(&self, header: &Header) -> Result<bool, ReadError> {
+        let live = header.live_at(self.clock.wall_ms());
+        if live && !header.live_at(self.wall_ms) { Err(ReadError::LogTimeBehind) } else { Ok(live) }
     }
 
     fn get(
@@ -81,17 +111,20 @@ impl Reader<'_> {
         want: Want,
     ) -> Result<Outcome<Reply>, ReadError> {
         let slot = Slot::of(key);
-        let Some(stored) = self.visible(self.store.header(keyspace, slot, key))? else {
-            return Ok(Ok(Reply::Missing(None)));
+        let found = match want {
+            Want::Header => Ok(self.store.header(keyspace, slot, key).map(|s| (s, Bytes::new()))),
+            Want::Value => self.store.value(keyspace, slot, key),
         };
-        let value = match want {
-            Want::Header => Bytes::new(),
-            Want::Value => match self.store.value(keyspace, slot, key) {
-                Ok(found) => found.map(|(_, value)| value).unwrap_or_default(),
-                Err(_) => return Ok(Err(Error::Corrupt { executed: Executed::No })),
-            },
-        };
-        Ok(Ok(Reply::Found(Item { key: key.clone(), header: stored.header, value })))
+        match found {
+            Ok(Some((stored, value))) if self.visible(&stored.header)? => {
+                Ok(Ok(Reply::Found(Item { key: key.clone(), header: stored.header, value })))
+            }
+            Err(kvorum_core::ReadError::Corrupt(header)) if self.visible(&header)? => {
+                let key = (keyspace, slot, key.clone());
+                Err(ReadError::Corrupted(CorruptValue { key, version: header.version }))
+            }
+            _ => Ok(Ok(Reply::Missing(None))),
+        }
     }
 
     fn scan(
@@ -107,13 +140,28 @@ impl Reader<'_> {
         let page = self.store.page(keyspace, from, *self.slots.end(), prefix, limit, want);
         let mut items = Vec::with_capacity(page.items.len());
         for (record, stored) in page.items {
-            let Some(stored) = self.visible(Some(stored))? else { continue };
+            if !self.visible(&stored.header)? {
+                continue;
+            }
             if stored.corrupt && want == Want::Value {
-                return Ok(Err(Error::Corrupt { executed: Executed::No }));
+                let (key, version) = ((keyspace, record.slot, record.key), record.version);
+                return Err(ReadError::Corrupted(CorruptValue { key, version }));
             }
             let value = record.value.unwrap_or_default();
             items.push(Item { key: record.key, header: stored.header, value });
         }
         Ok(Ok(Reply::Page(items, page.next)))
     }
+}
+
+/// Whether a batch must end after these replies of `bytes` in total. It also ends at a truncated
+/// reply, so that the front end can fetch the rest before later commands run.
+#[must_use]
+pub fn ends_batch(replies: &[Reply], bytes: usize) -> bool {
+    bytes >= limits::MAX_BATCH_REPLY
+        || matches!(replies.last(), Some(Reply::Txn(answer)) if is_truncated(answer))
+}
+
+fn is_truncated(answer: &Answer) -> bool {
+    answer.steps.iter().any(|done| done.refusal() == Some(Refusal::AnswerTooLong))
 }

@@ -30,12 +30,12 @@ pub const KEYRING: Format = Format { name: "keyring", oldest: 1, current: 1 };
 pub const MEMBERSHIP: Format = Format { name: "membership record", oldest: 3, current: 3 };
 /// How far the logs of the peers were durable.
 pub const WATERMARKS: Format = Format { name: "watermark record", oldest: 1, current: 1 };
-/// The commands of a Raft entry. Version 3 adds atomic transactions. Replicated.
-pub const RAFT_ENTRY: Format = Format { name: "Raft entry", oldest: 2, current: 3 };
+/// The payload of a Raft entry: commands up to version 3, then effects. Replicated.
+pub const RAFT_ENTRY: Format = Format { name: "Raft entry", oldest: 2, current: 4 };
 /// The applied index and membership of a Raft replica.
 pub const RAFT_STATE: Format = Format { name: "Raft state record", oldest: 1, current: 1 };
-/// Cached replies of recent Raft entries. Replicated.
-pub const RAFT_SESSIONS: Format = Format { name: "Raft session record", oldest: 1, current: 1 };
+/// Node sessions and their cached replies; version 1 is the legacy dedup ring. Replicated.
+pub const RAFT_SESSIONS: Format = Format { name: "Raft session record", oldest: 1, current: 2 };
 /// Cached replies by idempotency key. Replicated.
 pub const RAFT_CLIENTS: Format = Format { name: "Raft client record", oldest: 1, current: 1 };
 /// The GC horizon and write fence of an eventual partition.
@@ -46,7 +46,7 @@ pub const DIRTY_SLOTS: Format = Format { name: "dirty-slot record", oldest: 1, c
 pub const QUARANTINE: Format = Format { name: "quarantine record", oldest: 1, current: 1 };
 
 /// The version in greetings and stream handshakes. Nodes of different versions refuse each other.
-pub const PEER_PROTOCOL: u16 = 3;
+pub const PEER_PROTOCOL: u16 = 4;
 
 impl Format {
     /// Checks that this release reads a version.
@@ -102,6 +102,7 @@ mod tests {
     const GENERATIONS: &[(u8, u16, [u8; 3], [u8; 9])] = &[
         (2, 2, [2, 1, 1], [2, 1, 1, 3, 1, 1, 1, 1, 1]),
         (3, 3, [3, 1, 1], [2, 1, 1, 3, 1, 1, 1, 1, 1]),
+        (4, 4, [4, 2, 1], [2, 1, 1, 3, 1, 1, 1, 1, 1]),
     ];
 
     #[test]

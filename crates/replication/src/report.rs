@@ -8,6 +8,8 @@ use crate::WriteKind;
 /// A replica event with its details, for the node's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Report {
+    /// A Raft replica has stopped, because a commit exceeds what its `segment_size` allows.
+    Halted,
     /// A write came when everything up to its version was settled, and would have brought back
     /// something that was deleted or overwritten. It was not taken.
     LateRefused {

@@ -60,10 +60,9 @@ impl Mutation {
             (Group::OneSessionEnough, &[E2]),
             (Group::PurgeAboveHorizon, &[E3, E4]),
         ];
-        let raft: [(Raft, &[Property]); 10] = [
+        let raft: [(Raft, &[Property]); 9] = [
             (Raft::PromiseBeforeDurable, &[S1, S3]),
             (Raft::ReadWithoutRound, &[S1]),
-            (Raft::ForgetApplied, &[S1, S3, S4]),
             (Raft::ExpireByOwnClock, &[S1]),
             (Raft::RefuseProposed, &[S2, S3]),
             (Raft::FollowerReadWithoutIndex, &[S1]),

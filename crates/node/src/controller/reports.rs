@@ -230,6 +230,11 @@ impl Reports {
                     promise.wall_ms()
                 );
             }
+            Report::Halted => tracing::error!(
+                "partition {number} of placement {placement} has stopped on this node: a write is \
+                 too large for its segment_size. No data is lost; restart with the largest \
+                 segment_size that the cluster has used"
+            ),
             Report::SessionBegun { .. }
             | Report::Mismatch { .. }
             | Report::ChunkDiffers { .. }

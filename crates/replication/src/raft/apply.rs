@@ -1,233 +1,161 @@
-//! Applies committed entries to the state machine, skipping duplicate requests.
+//! Applies the effects of committed entries to the store, atomically with the applied index.
 //!
-//! The store accepts changes one frame at a time. Changes that do not fit wait for the next turn,
-//! and so do their replies.
+//! No sync is awaited, since the log can replay them. A commit that does not fit into the store's
+//! frame waits for the next turn, and so do its replies.
 
 use std::collections::VecDeque;
 
-use kvorum_commands::{ApplyContext, StateMachine, command_version};
-use kvorum_core::{Change, Outcome, Reply, Store};
-use raft::eraftpb::{Entry, EntryType};
+use bytes::Bytes;
+use kvorum_commands::Deletions;
+use kvorum_core::{Change, Hlc, Refused, Store};
+use raft::eraftpb::Entry;
 
-use crate::raft::admission::{entry_bytes, reply_cache_bytes};
+use crate::raft::admission::entry_bytes;
 use crate::raft::consensus::Consensus;
-use crate::raft::dedup::{COVERED, CommandPosition, Dedup};
 use crate::raft::error::Corrupted;
-use crate::raft::log::{Log, Payload, Position};
+use crate::raft::legacy::Legacy;
+use crate::raft::log::{LogKeys, Payload, Position, State};
 use crate::raft::options::Options;
 use crate::raft::snapshot::SnapshotSender;
 
-/// The state machine, its dedup state, and the committed entries that wait for it.
+/// The committed entries that wait for the store.
 #[derive(Debug)]
 pub(crate) struct Applier {
     entries: VecDeque<Entry>,
-    /// Their bytes.
-    bytes: usize,
-    /// The first of the entries, decoded.
-    current: Option<Current>,
-    machine: StateMachine,
-    /// Upper bound on the commit overhead of the pending changes.
-    overhead: usize,
-    /// The first entry with changes that the store does not have yet.
-    uncommitted: Option<u64>,
-    /// The pending changes include a membership change.
-    changes_members: bool,
-    /// The results of the pending changes.
-    answers: Vec<Applied>,
-    /// Results whose changes the store has.
-    results: Vec<Applied>,
-    dedup: Dedup,
-}
-
-/// The entry whose commands are being applied.
-#[derive(Debug)]
-struct Current {
-    position: Position,
-    payload: Payload,
-    /// The entry, if it is a membership change. It takes effect at the entry's end, so the stored
-    /// members always match the stored index.
-    change: Option<Entry>,
-}
-
-/// A command that has been applied, or the end of an entry.
-#[derive(Debug)]
-pub(crate) struct Applied {
-    /// The entry.
-    pub(crate) position: Position,
-    /// The command's ordinal and reply; `None` marks the end of the entry.
-    pub(crate) reply: Option<(usize, Outcome<Reply>)>,
+    /// The next commit. The log's state in memory already counts it as applied.
+    changes: Vec<Change>,
+    /// The entries that it completes.
+    pending: Vec<Position>,
+    /// Applied entries whose clients may be waiting.
+    applied: Vec<Position>,
+    deletions: Deletions,
+    legacy: Option<Box<Legacy>>,
 }
 
 impl Applier {
-    pub(crate) fn new(dedup: Dedup) -> Applier {
+    pub(crate) fn new(state: &State, options: &Options) -> Applier {
         Applier {
             entries: VecDeque::new(),
-            bytes: 0,
-            current: None,
-            machine: StateMachine::default(),
-            overhead: 0,
-            uncommitted: None,
-            changes_members: false,
-            answers: Vec::new(),
-            results: Vec::new(),
-            dedup,
+            changes: Vec::new(),
+            pending: Vec::new(),
+            applied: Vec::new(),
+            deletions: Deletions::new(state.clock, options.limits.deletions, options.seed),
+            legacy: None,
         }
     }
 
-    pub(crate) const fn dedup(&self) -> &Dedup {
-        &self.dedup
+    pub(crate) const fn deletions(&self) -> &Deletions {
+        &self.deletions
     }
 
-    /// Takes the results of the commands whose changes the store has.
-    pub(crate) fn take_results(&mut self) -> Vec<Applied> {
-        std::mem::take(&mut self.results)
+    /// Takes the positions of the entries applied since the last call.
+    pub(crate) fn take_applied(&mut self) -> impl Iterator<Item = Position> {
+        self.applied.drain(..)
     }
 
-    /// Adds entries that are committed.
+    /// Adds committed entries.
     pub(crate) fn push(&mut self, entries: Vec<Entry>) {
-        self.bytes += entries.iter().map(|entry| entry.data.len()).sum::<usize>();
         self.entries.extend(entries);
     }
 
-    /// Bytes of the entries that are not applied.
-    pub(crate) const fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    /// Whether everything has been applied and committed to the store.
+    /// Whether the store has the effects of all committed entries.
     pub(crate) fn is_done(&self) -> bool {
-        self.entries.is_empty() && self.current.is_none() && self.uncommitted.is_none()
+        self.entries.is_empty() && self.changes.is_empty()
     }
 
-    /// Applies entries until none is left or the store's frame is full.
-    ///
-    /// # Errors
-    /// [`Corrupted`] if an entry or a value that is needed cannot be read.
+    /// Applies entries until none is left, or returns why the store refused a commit.
     pub(crate) fn run(
         &mut self,
         consensus: &mut Consensus,
         sender: &mut SnapshotSender,
         store: &mut dyn Store,
         options: &Options,
+    ) -> Result<Option<Refused>, Corrupted> {
+        while !self.is_done() {
+            if self.changes.is_empty() {
+                self.prepare(consensus, sender, store, options)?;
+                self.changes.push(consensus.log().state_record());
+            }
+            if !sender.save_preimages(&self.changes, store)? {
+                return Ok(Some(Refused::FrameFull));
+            }
+            if let Err(refused) = store.commit_unawaited(&self.changes) {
+                return Ok(Some(refused));
+            }
+            self.changes.clear();
+            self.applied.append(&mut self.pending);
+            consensus.applied();
+        }
+        Ok(None)
+    }
+
+    /// Moves one entry, or several small ones, into the next commit.
+    fn prepare(
+        &mut self,
+        consensus: &mut Consensus,
+        sender: &mut SnapshotSender,
+        store: &mut dyn Store,
+        options: &Options,
     ) -> Result<(), Corrupted> {
-        let most = entry_bytes(&options.limits, store);
-        loop {
-            let more = self.fetch(consensus)?;
-            if let Some(first) = self.uncommitted
-                && (!more || self.is_full(first, consensus.log(), most))
-            {
-                if !sender.save_preimages(self.machine.pending_keys(), store)? {
-                    return Ok(());
-                }
-                let progress = self.progress(first, consensus.log(), options);
-                if !self.machine.commit(progress, store) {
-                    return Ok(());
-                }
-                self.uncommitted = None;
-                self.dedup.committed();
-                self.changes_members = false;
-                self.overhead = 0;
-                consensus.applied();
-                self.results.append(&mut self.answers);
-            }
-            if !more {
-                return Ok(());
-            }
-            self.apply_next(consensus, store, options)?;
-        }
-    }
-
-    /// Whether what has been applied since the entry `first` began is enough for one commit.
-    fn is_full(&self, first: u64, log: &Log, most: usize) -> bool {
-        let applied = log.state().applied;
-        let bytes =
-            self.machine.pending_bytes() + self.overhead + self.dedup.pending_bytes(first, applied);
-        applied + 1 - first >= COVERED || bytes >= most
-    }
-
-    /// The applied index and dedup records to commit with the changes.
-    fn progress(&self, first: u64, log: &Log, options: &Options) -> Vec<Change> {
-        if options.forgets_applied() {
-            return Vec::new();
-        }
-        let members = self.changes_members.then(|| log.state_record());
-        let progress = members.into_iter().chain([self.dedup.progress_record(log.state(), first)]);
-        progress.chain(self.dedup.client_changes()).collect()
-    }
-
-    /// Decodes the next entry; false if there is none.
-    fn fetch(&mut self, consensus: &mut Consensus) -> Result<bool, Corrupted> {
-        while self.current.is_none() {
-            let Some(entry) = self.entries.pop_front() else { return Ok(false) };
-            self.bytes -= entry.data.len();
-            let position = Position { term: entry.term, index: entry.index };
-            if entry.index != consensus.log().state().applied + 1 {
+        let (keys, mut bytes) = (LogKeys::of(options), 0);
+        while let Some(entry) = self.entries.front() {
+            let Entry { term, index, .. } = *entry;
+            if index != consensus.log().state().applied + 1 {
                 return Err(Corrupted("an entry to apply is missing"));
             }
-            let changes_members = entry.get_entry_type() != EntryType::EntryNormal;
-            let is_empty = entry.data.is_empty() || changes_members;
-            let payload =
-                if is_empty { Payload::default() } else { Payload::decode(entry.data.clone())? };
-            let change = changes_members.then_some(entry);
-            self.current = Some(Current { position, payload, change });
+            let stamp = match Payload::decode(entry)? {
+                Payload::Effects { stamp, batch } => {
+                    bytes += batch.weight() + 2 * Change::OVERHEAD;
+                    if !self.changes.is_empty() && bytes > entry_bytes(&options.limits, store) {
+                        break;
+                    }
+                    self.legacy = None;
+                    if !options.forgets_deletions() {
+                        self.deletions.record(&batch);
+                    }
+                    self.changes.push(Change::Apply {
+                        slot: keys.slot,
+                        key: keys.key(b'e', Some(index)),
+                        batch,
+                    });
+                    stamp
+                }
+                Payload::Legacy(commands) => {
+                    // They read dedup records, of which a snapshot keeps no pre-images.
+                    sender.invalidate();
+                    return self.prepare_legacy(commands, consensus, store, options);
+                }
+                Payload::Membership => {
+                    consensus.change_members(entry)?;
+                    Hlc::default()
+                }
+                Payload::NoOp => Hlc::default(),
+            };
+            consensus.log_mut().begin_entry(stamp);
+            consensus.log_mut().entry_applied(index);
+            self.pending.push(Position { term, index });
+            self.entries.pop_front();
         }
-        Ok(true)
+        Ok(())
     }
 
-    /// Applies the next command, or ends the entry after its last one.
-    fn apply_next(
+    /// Executes a legacy entry or a part of it. No client waits, since an upgrade stops all nodes.
+    fn prepare_legacy(
         &mut self,
+        commands: Bytes,
         consensus: &mut Consensus,
         store: &mut dyn Store,
         options: &Options,
     ) -> Result<(), Corrupted> {
-        let Some(Current { position, payload, change }) = &self.current else { return Ok(()) };
-        let (position, majority) = (*position, consensus.majority());
-        consensus.log_mut().begin_entry(payload.time_ms);
-        let state = consensus.log().state();
-        self.uncommitted.get_or_insert(position.index);
-        let Some(command) = payload.commands.get(state.ordinal as usize) else {
-            if let Some(change) = change {
-                consensus.change_members(change)?;
-                self.changes_members = true;
-            }
-            consensus.log_mut().entry_applied(position.index);
-            self.dedup.entry_applied(position.index);
-            self.current = None;
-            self.answers.push(Applied { position, reply: None });
-            return Ok(());
+        let keys = LogKeys::of(options);
+        let legacy = match &mut self.legacy {
+            Some(legacy) => legacy,
+            none => none.insert(Box::new(Legacy::load(keys, store)?)),
         };
-        let context = ApplyContext {
-            majority,
-            version: command_version(state.clock, state.ordinal),
-            time_ms: state.time_ms(),
-            max_bytes: options.limits.max_write_bytes,
-        };
-        let at =
-            CommandPosition { index: position.index, stamp: state.clock, ordinal: state.ordinal };
-        let fingerprint = if command.key.is_some() { command.fingerprint() } else { 0 };
-        let cached = if options.applies_twice() {
-            None
-        } else {
-            self.dedup.answer(command, fingerprint, majority)?
-        };
-        let outcome = if let Some(answer) = cached {
-            answer
-        } else {
-            let reply = self.machine.apply(store, command.keyspace, &command.operation, context)?;
-            self.overhead += command.overhead();
-            self.dedup.remember(
-                at,
-                command,
-                fingerprint,
-                &reply,
-                reply_cache_bytes(&options.limits),
-            );
-            Ok(reply)
-        };
-        let number = state.ordinal as usize;
-        consensus.log_mut().command_applied();
-        self.answers.push(Applied { position, reply: Some((number, outcome)) });
+        let batch = legacy.execute(commands, consensus, &self.deletions, store, options)?;
+        self.deletions.record(&batch);
+        self.changes.extend(Change::Apply { slot: keys.slot, key: Bytes::new(), batch }.flatten());
+        self.entries.pop_front_if(|entry| entry.index == consensus.log().state().applied);
         Ok(())
     }
 }

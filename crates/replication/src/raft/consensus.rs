@@ -72,14 +72,12 @@ impl Consensus {
             election_tick: limits.election_ticks,
             heartbeat_tick: HEARTBEAT_TICKS as usize,
             applied: log.state().applied,
-            // The library wants a message to fit into what may be uncommitted.
             max_size_per_msg: MESSAGE_BYTES.min(limits.max_uncommitted_bytes),
             max_inflight_msgs: MESSAGES_IN_FLIGHT,
             check_quorum: true,
             pre_vote: true,
             // To tell followers at once what is committed would double the messages.
             skip_bcast_commit: true,
-            max_uncommitted_size: limits.max_uncommitted_bytes,
             max_committed_size_per_ready: limits.max_write_bytes as u64,
             ..Config::default()
         };
@@ -204,7 +202,7 @@ impl Consensus {
         }
     }
 
-    /// Appends an entry. `None` if this replica does not lead or too much waits to be committed.
+    /// Appends an entry. `None` if this replica does not take proposals.
     pub(crate) fn propose(&mut self, payload: Vec<u8>) -> Option<Position> {
         if !self.takes_proposals() {
             // The library would say that it has sent it to the leader.

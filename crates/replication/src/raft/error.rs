@@ -1,6 +1,6 @@
 //! The error that makes a replica discard its state and rejoin.
 
-use kvorum_commands::CorruptValue;
+use kvorum_commands::CommandError;
 
 use crate::wire::WireError;
 
@@ -16,8 +16,8 @@ impl From<WireError> for Corrupted {
     }
 }
 
-impl From<CorruptValue> for Corrupted {
-    fn from(_: CorruptValue) -> Corrupted {
+impl From<CommandError> for Corrupted {
+    fn from(_: CommandError) -> Corrupted {
         Corrupted("a value fails its checksum")
     }
 }

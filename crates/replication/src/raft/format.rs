@@ -13,7 +13,7 @@ use crate::raft::log::{LogKeys, check_entry, get_entry};
 pub fn check_record(key: &[u8], value: &[u8]) -> Result<(), UnknownFormat> {
     match key.get(LogKeys::PREFIX - 1) {
         Some(b's') => RAFT_STATE.check_record(value),
-        Some(b'r') => RAFT_SESSIONS.check_record(value),
+        Some(b'd' | b'n' | b'r') => RAFT_SESSIONS.check_record(value),
         Some(b'c') => RAFT_CLIENTS.check_record(value),
         Some(b'e') => get_entry(&mut Bytes::copy_from_slice(value))
             .map_or(Ok(()), |entry| check_entry(&entry)),

@@ -1,9 +1,9 @@
 //! Strong keyspaces: one Raft group per partition (Ongaro and Ousterhout, "In Search of an
 //! Understandable Consensus Algorithm", 2014).
 //!
-//! Replicas that apply the same commands in the same order hold the same data. Raft makes them
+//! Replicas that apply the same changes in the same order hold the same data. Raft makes them
 //! agree on that order, the *log*, and makes progress while a majority can communicate. raft-rs
-//! supplies elections and log replication, [`kvorum_commands`] the state machine, and this module
+//! supplies elections and log replication, [`kvorum_commands`] the commands, and this module
 //! the rest. A [`Replica`] does no I/O: each turn it takes inputs and emits effects.
 //!
 //! # Elections
@@ -16,9 +16,10 @@
 //!
 //! # Writes
 //!
-//! The leader batches the writes of a turn into an entry (a few, if they are large) and sends it
-//! with the index and term of the entry before. A follower accepts it only if it has that
-//! predecessor; otherwise the leader backs up to where their logs agree and overwrites the rest.
+//! The leader evaluates the writes of a turn against its store and an *overlay* of its unapplied
+//! entries. Their *effects* (puts and deletes) form an entry, which it sends with the index and term
+//! of the entry before. A follower accepts it only if it has that predecessor, the state it was
+//! evaluated on; otherwise the leader backs up to where their logs agree and overwrites the rest.
 //!
 //! ```text
 //! client         leader              follower
@@ -63,7 +64,8 @@
 //! | `replica` | lifecycle, and the order of work in a turn |
 //! | `expiry` | removal of expired values |
 //! | `proposals` | writes awaiting a reply |
-//! | `apply` | feeds committed entries to the state machine |
+//! | `evaluator`, `apply` | turns requests into effects; writes committed effects to the store |
+//! | `legacy` | executes the command entries of older releases |
 //! | `read`, `snapshot`, `leadership`, `membership` | the protocols around the log |
 //! | `consensus` | raft-rs, guarded against panics |
 //! | `message`, `dedup`, `admission` | wire format, reply cache, space checks |
@@ -77,12 +79,14 @@ mod apply;
 mod consensus;
 mod dedup;
 mod error;
+mod evaluator;
 mod expiry;
 pub mod format;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 mod id;
 mod leadership;
+mod legacy;
 mod log;
 mod membership;
 mod message;

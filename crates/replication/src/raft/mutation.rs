@@ -11,9 +11,6 @@ pub enum Mutation {
     /// Answer a read as soon as it arrives at whoever believes to lead.
     #[cfg(any(test, feature = "mutations"))]
     ReadWithoutRound,
-    /// Commit what commands change without how far the log is applied.
-    #[cfg(any(test, feature = "mutations"))]
-    ForgetApplied,
     /// Let a replica that lost what it had promised go on under its old identity.
     #[cfg(any(test, feature = "mutations"))]
     KeepIdentity,
@@ -47,21 +44,53 @@ pub enum Mutation {
     /// Do a write again that is sent again.
     #[cfg(any(test, feature = "mutations"))]
     ApplyTwice,
-    /// Drop cached replies on restart.
+    /// Do not load the dedup tables after an election.
     #[cfg(any(test, feature = "mutations"))]
     ForgetSessions,
     /// Leave cached replies out of snapshots.
     #[cfg(any(test, feature = "mutations"))]
     LoseSessionsInCopy,
+    /// Evaluate before the first entry of the leader's term is applied.
+    #[cfg(any(test, feature = "mutations"))]
+    EvaluateBeforeCatchUp,
+    /// Evaluate without the unapplied entries.
+    #[cfg(any(test, feature = "mutations"))]
+    IgnoreOverlay,
+    /// Keep the overlay and the dedup tables after losing leadership.
+    #[cfg(any(test, feature = "mutations"))]
+    KeepOverlay,
+    /// Keep evaluating on top of a proposal that was dropped during a leadership transfer.
+    #[cfg(any(test, feature = "mutations"))]
+    KeepDroppedEffects,
+    /// Answer a request without effects at once, although it saw the overlay.
+    #[cfg(any(test, feature = "mutations"))]
+    ReplyBeforeCommit,
+    /// Do not log the result of a write without effects.
+    #[cfg(any(test, feature = "mutations"))]
+    ForgetNoOpReplies,
+    /// Look for duplicates in applied entries only.
+    #[cfg(any(test, feature = "mutations"))]
+    DedupOnlyApplied,
+    /// Execute a late attempt of a write whose cached reply is deleted.
+    #[cfg(any(test, feature = "mutations"))]
+    ExecuteCompleted,
+    /// Execute an abandoned write after its successor.
+    #[cfg(any(test, feature = "mutations"))]
+    IgnoreEpoch,
+    /// Evaluate the reads of a retried batch again.
+    #[cfg(any(test, feature = "mutations"))]
+    RereadOnRetry,
+    /// Keep no history of deletions for WATCH.
+    #[cfg(any(test, feature = "mutations"))]
+    ForgetDeletions,
 }
 
 #[cfg(any(test, feature = "mutations"))]
 impl Mutation {
     /// Every mutation.
-    pub const ALL: [Mutation; 16] = [
+    pub const ALL: [Mutation; 26] = [
         Mutation::PromiseBeforeDurable,
         Mutation::ReadWithoutRound,
-        Mutation::ForgetApplied,
         Mutation::KeepIdentity,
         Mutation::ExpireByOwnClock,
         Mutation::RefuseProposed,
@@ -75,5 +104,16 @@ impl Mutation {
         Mutation::ApplyTwice,
         Mutation::ForgetSessions,
         Mutation::LoseSessionsInCopy,
+        Mutation::EvaluateBeforeCatchUp,
+        Mutation::IgnoreOverlay,
+        Mutation::KeepOverlay,
+        Mutation::KeepDroppedEffects,
+        Mutation::ReplyBeforeCommit,
+        Mutation::ForgetNoOpReplies,
+        Mutation::DedupOnlyApplied,
+        Mutation::ExecuteCompleted,
+        Mutation::IgnoreEpoch,
+        Mutation::RereadOnRetry,
+        Mutation::ForgetDeletions,
     ];
 }

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use kvorum_core::{KeyspaceId, NodeId, PartitionId, ScanLimit, Slot};
+use kvorum_core::{KeyspaceId, NodeId, PartitionId, SLOTS, ScanLimit, Slot};
 
 use crate::questions::questions;
 use crate::raft::mutation::Mutation;
@@ -27,8 +27,7 @@ pub struct Options {
     pub mutation: Option<Mutation>,
 }
 
-/// Timeouts and size limits. Value size limits must be equal on all nodes, because all replicas
-/// must reject the same commands.
+/// Timeouts and size limits.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// The tick interval. Heartbeats are sent every fourth tick.
@@ -39,14 +38,21 @@ pub struct Limits {
     /// How long after it created an entry a leader may answer reads by itself. The same on all
     /// nodes, because a new leader is silent for so long; at most the shortest election timeout.
     pub lease: Duration,
-    /// Bytes of values that one command may write. Part of the state machine, because every replica
-    /// must refuse the same: no setting changes it. Commands that build on a value may write as
-    /// much, so a store whose commits are too small for that refuses them.
+    /// Bytes of values that one command may write. Legacy entries are executed with it, so no
+    /// setting changes it.
     pub max_write_bytes: usize,
-    /// Commands of one turn of more bytes than this are several entries.
+    /// The target size of an entry.
     pub entry_bytes: usize,
-    /// Bytes of entries that may wait to be committed; more are refused.
+    /// Bytes of proposed entries that are not applied; further writes are queued.
     pub max_uncommitted_bytes: u64,
+    /// Bytes of queued writes; further ones are refused.
+    pub max_queued_bytes: usize,
+    /// Bytes of cached replies that nodes have not acknowledged; the oldest are evicted.
+    pub reply_cache_bytes: usize,
+    /// How many idempotency keys are kept.
+    pub client_sessions: usize,
+    /// How many deletions are remembered for WATCH, at least.
+    pub deletions: usize,
     /// Bytes of applied entries that are kept for replicas that fell behind. Whoever is further
     /// behind gets a snapshot.
     pub kept_log_bytes: usize,
@@ -65,7 +71,7 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Those of a server.
+    /// Those of a server, for a partition with up to a sixteenth of the slots.
     pub const SERVER: Limits = Limits {
         tick: Duration::from_millis(100),
         election_ticks: 10,
@@ -73,6 +79,10 @@ impl Limits {
         max_write_bytes: kvorum_core::limits::MAX_STRONG_WRITE,
         entry_bytes: 256 << 10,
         max_uncommitted_bytes: 16 << 20,
+        max_queued_bytes: 16 << 20,
+        reply_cache_bytes: 16 << 20,
+        client_sessions: 10_000,
+        deletions: 3500,
         kept_log_bytes: 1 << 20,
         lagging_log_bytes: 32 << 20,
         node_log_bytes: 256 << 20,
@@ -80,12 +90,28 @@ impl Limits {
         preimage_bytes: 16 << 20,
         piece: ScanLimit { items: 2048, bytes: 256 << 10 },
     };
+
+    /// The limits of a partition with these slots. A keyspace with fewer than 16 partitions keeps as
+    /// much in total as one with 16.
+    #[must_use]
+    pub fn for_slots(self, slots: &RangeInclusive<Slot>) -> Limits {
+        let count = usize::from(slots.end().get() - slots.start().get()) + 1;
+        let scale = (16 * count).div_ceil(usize::from(SLOTS));
+        Limits {
+            max_queued_bytes: scale * self.max_queued_bytes,
+            reply_cache_bytes: scale.min(4) * self.reply_cache_bytes,
+            client_sessions: scale * self.client_sessions,
+            deletions: scale * self.deletions,
+            kept_log_bytes: scale * self.kept_log_bytes,
+            lagging_log_bytes: (scale * self.lagging_log_bytes).min(self.node_log_bytes),
+            ..self
+        }
+    }
 }
 
 questions! {
     promises_before_durable asks PromiseBeforeDurable;
     reads_without_round asks ReadWithoutRound;
-    forgets_applied asks ForgetApplied;
     keeps_identity asks KeepIdentity;
     expires_by_own_clock asks ExpireByOwnClock;
     refuses_proposed asks RefuseProposed;
@@ -99,4 +125,15 @@ questions! {
     applies_twice asks ApplyTwice;
     forgets_sessions asks ForgetSessions;
     loses_sessions_in_snapshot asks LoseSessionsInCopy;
+    evaluates_before_catch_up asks EvaluateBeforeCatchUp;
+    ignores_overlay asks IgnoreOverlay;
+    keeps_overlay asks KeepOverlay;
+    keeps_dropped_effects asks KeepDroppedEffects;
+    replies_before_commit asks ReplyBeforeCommit;
+    forgets_no_op_replies asks ForgetNoOpReplies;
+    dedups_only_applied asks DedupOnlyApplied;
+    executes_completed asks ExecuteCompleted;
+    ignores_epoch asks IgnoreEpoch;
+    rereads_on_retry asks RereadOnRetry;
+    forgets_deletions asks ForgetDeletions;
 }

@@ -1,78 +1,76 @@
-//! Batches writes into log entries and routes the results back to their clients.
+//! Queues writes, proposes their effects as entries, and holds the replies until those are applied.
 
 use std::collections::VecDeque;
 
-use kvorum_core::{Error, Executed, Mono, NodeId};
+use kvorum_commands::{Deletions, FullKey};
+use kvorum_core::{Change, Error, Executed, Mono, NodeId, Outcome, Reply, Request, RequestId};
 
-use crate::raft::apply::Applied;
+use crate::raft::admission::{InFlight, entry_bytes};
+use crate::raft::apply::Applier;
 use crate::raft::consensus::Consensus;
-use crate::raft::log::{Command, Payload, Position};
+use crate::raft::error::Corrupted;
+use crate::raft::evaluator::{EntryContext, Evaluator};
+use crate::raft::log::{LogKeys, Position};
 use crate::raft::options::Options;
 use crate::raft::read::PendingRead;
-use crate::{Event, Outbox, Ticket};
+use crate::{Context, Event, Outbox, Ticket};
 
 /// The queue an [`Error::Overloaded`] names.
 const LOG: &str = "the log of the partition";
 
-/// A write that has arrived.
-#[derive(Debug)]
-pub(crate) struct PendingWrite {
-    pub(crate) ticket: Ticket,
-    pub(crate) deadline: Mono,
-    /// Bytes of the log that it takes at most, unless it makes a value longer.
-    pub(crate) weight: usize,
-    pub(crate) command: Command,
-}
-
-/// Writes that have no answer yet.
+/// The write path of a leader.
 #[derive(Debug, Default)]
 pub(crate) struct Proposals {
-    /// Those of this turn.
-    arrived: Vec<PendingWrite>,
+    evaluator: Option<Box<Evaluator>>,
+    queued: VecDeque<QueuedWrite>,
+    queued_bytes: usize,
+    /// One page of keys to delete if they are still expired.
+    expired: Vec<FullKey>,
     /// Reads that need log time to advance.
     late: Vec<PendingRead>,
-    /// An entry is wanted even without commands: for the leader's lease, or for its time.
+    /// An entry is wanted even without effects.
     renews: bool,
-    /// The entries in flight, in the order of their positions.
+    /// The entries in flight, in log order.
     proposed: VecDeque<Proposed>,
+    /// Their effects and replies, which bounds the overlay too.
+    proposed_bytes: usize,
+    /// Why a write was last rejected.
+    rejection: Option<Error>,
+}
+
+/// A write that is not evaluated yet.
+#[derive(Debug)]
+struct QueuedWrite {
+    ticket: Ticket,
+    request: Request,
+    id: Option<RequestId>,
     bytes: usize,
 }
 
-/// An entry in flight, with the tickets of its commands and the reads that wait for it.
+/// An entry in flight, with the requests that wait for it.
 #[derive(Debug)]
 struct Proposed {
     position: Position,
-    commands: Vec<Option<(Ticket, Mono)>>,
-    bytes: usize,
+    replies: Vec<HeldReply>,
     reads: Vec<PendingRead>,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+struct HeldReply {
+    ticket: Ticket,
+    deadline: Mono,
+    outcome: Outcome<Reply>,
 }
 
 impl Proposals {
-    /// Whether nothing is on its way.
     pub(crate) fn is_empty(&self) -> bool {
-        let nothing = self.arrived.is_empty() && self.late.is_empty();
-        nothing && self.proposed.is_empty() && !self.renews
+        !self.has_work() && self.proposed.is_empty()
     }
 
-    /// Adds a write.
-    pub(crate) fn push(&mut self, write: PendingWrite) {
-        self.bytes += write.weight;
-        self.arrived.push(write);
-    }
-
-    /// Adds a read that can be answered when an entry of the current time is applied.
-    pub(crate) fn push_deferred_read(&mut self, read: PendingRead) {
-        self.late.push(read);
-    }
-
-    /// Asks for an entry, whether there are commands or not.
-    pub(crate) const fn renew(&mut self) {
-        self.renews = true;
-    }
-
-    /// Bytes of the writes that have no answer yet.
-    pub(crate) const fn bytes(&self) -> usize {
-        self.bytes
+    /// Whether a new leader needs another turn to load its dedup tables.
+    pub(crate) fn is_loading(&self) -> bool {
+        self.evaluator.as_ref().is_some_and(|evaluator| evaluator.is_loading())
     }
 
     /// Entries in flight.
@@ -80,94 +78,202 @@ impl Proposals {
         self.proposed.len()
     }
 
-    /// Proposes the queued writes, in entries of about `entry_bytes`.
+    /// Queues a write, unless the queue is full.
+    pub(crate) fn push(
+        &mut self,
+        ticket: Ticket,
+        request: Request,
+        id: Option<RequestId>,
+        options: &Options,
+    ) -> Outcome<()> {
+        if self.queued_bytes >= options.limits.max_queued_bytes {
+            return Err(Error::Overloaded { what: LOG, executed: Executed::No });
+        }
+        let bytes = request.op.weight() + Change::OVERHEAD;
+        self.queued_bytes += bytes;
+        self.queued.push_back(QueuedWrite { ticket, request, id, bytes });
+        Ok(())
+    }
+
+    /// Adds a read that can be answered when an entry of the current time is applied.
+    pub(crate) fn push_deferred_read(&mut self, read: PendingRead) {
+        self.late.push(read);
+    }
+
+    /// Whether the keys of the last [`Self::expire`] are still queued.
+    pub(crate) const fn is_expiring(&self) -> bool {
+        !self.expired.is_empty()
+    }
+
+    /// Queues the deletion of expired keys.
+    pub(crate) fn expire(&mut self, keys: Vec<FullKey>) {
+        self.expired = keys;
+    }
+
+    /// Asks for an entry, even an empty one.
+    pub(crate) const fn renew(&mut self) {
+        self.renews = true;
+    }
+
+    /// Asks for an entry if overdue replies should be deleted.
+    pub(crate) fn tick(&mut self, time_ms: u64) {
+        self.renews |=
+            self.evaluator.as_ref().is_some_and(|evaluator| evaluator.has_garbage(time_ms));
+    }
+
+    pub(crate) const fn take_rejection(&mut self) -> Option<Error> {
+        self.rejection.take()
+    }
+
+    /// Evaluates and proposes queued writes, up to the limit on bytes in flight.
     pub(crate) fn propose(
         &mut self,
         consensus: &mut Consensus,
-        time_ms: u64,
-        entry_bytes: usize,
-        out: &mut Outbox,
-    ) {
-        let mut writes = std::mem::take(&mut self.arrived).into_iter().peekable();
-        let mut reads = std::mem::take(&mut self.late);
-        // The clock may have gone back since they arrived.
-        let time_ms = reads.iter().map(|read| read.arrived_ms).fold(time_ms, u64::max);
-        let mut renews = std::mem::take(&mut self.renews);
-        while writes.peek().is_some() || !reads.is_empty() || std::mem::take(&mut renews) {
-            renews = false;
-            let mut payload = Payload { time_ms, commands: Vec::new() };
-            let mut commands = Vec::new();
-            let mut bytes = 0;
-            while let Some(write) = writes.next_if(|_| bytes < entry_bytes) {
-                bytes += write.weight;
-                commands.push(Some((write.ticket, write.deadline)));
-                payload.commands.push(write.command);
+        applier: &Applier,
+        options: &Options,
+        ctx: &mut Context<'_>,
+    ) -> Result<(), Corrupted> {
+        let drops = options.keeps_dropped_effects() && consensus.leads();
+        if !consensus.takes_proposals() && !drops {
+            for ticket in self.take_queued() {
+                ctx.out.reply(ticket, Err(Error::NotLeader { leader: consensus.leader() }));
             }
-            let reads = std::mem::take(&mut reads);
-            let Some(position) = consensus.propose(payload.encode()) else {
-                self.bytes -= bytes;
-                refuse(consensus, commands, reads, out);
-                continue;
-            };
-            out.count(Event::Proposed);
-            self.proposed.push_back(Proposed { position, commands, bytes, reads });
+            return Ok(());
         }
+        let state = consensus.log().state();
+        let caught_up = applier.is_done() && state.applied == consensus.last_and_committed().0;
+        let mut evaluator = match self.evaluator.take() {
+            Some(evaluator) => evaluator,
+            None if caught_up || options.evaluates_before_catch_up() => {
+                Box::new(Evaluator::new(state, options))
+            }
+            None => return Ok(()),
+        };
+        evaluator.load(ctx.store)?;
+        if applier.is_done() {
+            evaluator.release(state);
+        }
+        while self.has_work()
+            && !evaluator.is_loading()
+            && (self.proposed_bytes as u64) < options.limits.max_uncommitted_bytes
+        {
+            let built =
+                self.build_entry(&mut evaluator, consensus, applier.deletions(), options, ctx);
+            let Some(entry) = built else { continue };
+            if consensus.propose(evaluator.finish(LogKeys::of(options))).is_some() {
+                ctx.out.count(Event::Proposed);
+                self.proposed_bytes += entry.bytes;
+                self.proposed.push_back(entry);
+            } else {
+                entry.fail(ctx.out);
+                if !drops {
+                    // The evaluator is dropped with the entry, whose effects it holds.
+                    return Ok(());
+                }
+            }
+        }
+        self.evaluator = Some(evaluator);
+        Ok(())
     }
 
-    /// Answers the writes that have been applied. Returns the reads that waited for that.
-    pub(crate) fn settle(&mut self, applied: Vec<Applied>, out: &mut Outbox) -> Vec<PendingRead> {
+    /// Evaluates the work for one entry; `None` if none is needed after all.
+    fn build_entry(
+        &mut self,
+        evaluator: &mut Evaluator,
+        consensus: &Consensus,
+        deletions: &Deletions,
+        options: &Options,
+        ctx: &mut Context<'_>,
+    ) -> Option<Proposed> {
+        let position =
+            Position { term: consensus.term(), index: consensus.last_and_committed().0 + 1 };
+        let reads = std::mem::take(&mut self.late);
+        // The clock may have gone back since they arrived.
+        let time_ms =
+            reads.iter().map(|read| read.arrived_ms).fold(consensus.log().clock_ms(ctx), u64::max);
+        evaluator.begin(position.index, time_ms, options, ctx.store);
+        let most = entry_bytes(&options.limits, ctx.store);
+        while evaluator.weight() < most
+            && let Some(key) = self.expired.pop()
+        {
+            evaluator.expire(key, ctx.store);
+        }
+        let in_flight = InFlight { entries: self.proposed.len(), bytes: self.proposed_bytes };
+        let entry = EntryContext { options, deletions, in_flight, majority: consensus.majority() };
+        let (mut replies, mut reply_bytes) = (Vec::with_capacity(self.queued.len().min(256)), 0);
+        while evaluator.weight() + reply_bytes < most
+            && let Some(QueuedWrite { ticket, request, id, bytes }) = self.queued.pop_front()
+        {
+            self.queued_bytes -= bytes;
+            match evaluator.evaluate(&request, id.as_ref(), &entry, ctx) {
+                Ok(outcome) if options.replies_before_commit() && !evaluator.has_effects() => {
+                    ctx.out.reply(ticket, outcome);
+                    self.renews = true;
+                }
+                Ok(outcome) => {
+                    reply_bytes += outcome.as_ref().map_or(0, Reply::weight);
+                    replies.push(HeldReply { ticket, deadline: request.deadline, outcome });
+                }
+                Err(error) => {
+                    ctx.out.reply(ticket, Err(self.rejection.insert(error.into()).clone()));
+                }
+            }
+        }
+        let awaited = std::mem::take(&mut self.renews) || !replies.is_empty() || !reads.is_empty();
+        let bytes = evaluator.weight() + reply_bytes;
+        (awaited || evaluator.has_effects()).then_some(Proposed { position, replies, reads, bytes })
+    }
+
+    /// Answers the writes of applied entries. Returns the reads that waited for them.
+    pub(crate) fn settle(
+        &mut self,
+        applied: impl Iterator<Item = Position>,
+        out: &mut Outbox,
+    ) -> Vec<PendingRead> {
         let mut reads = Vec::new();
-        for Applied { position, reply } in applied {
-            self.forget_overwritten(position, out);
-            let Some(front) = self.proposed.front_mut().filter(|front| front.position == position)
-            else {
-                continue;
+        for position in applied {
+            // A later entry of an older term is in no log that can still win an election.
+            let decided = |entry: &mut Proposed| {
+                entry.position.index <= position.index || entry.position.term < position.term
             };
-            if let Some((number, outcome)) = reply {
-                let waiting = front.commands.get_mut(number).and_then(Option::take);
-                if let Some((ticket, _)) = waiting {
+            while let Some(entry) = self.proposed.pop_front_if(decided) {
+                self.proposed_bytes -= entry.bytes;
+                if entry.position != position {
+                    entry.fail(out);
+                    continue;
+                }
+                for HeldReply { ticket, outcome, .. } in entry.replies {
                     out.reply(ticket, outcome);
                 }
-            } else if let Some(ended) = self.proposed.pop_front() {
-                self.bytes -= ended.bytes;
-                reads.extend(ended.reads);
+                reads.extend(entry.reads);
             }
         }
         reads
-    }
-
-    /// Fails the proposals superseded by another leader's entry at `position`. An entry of an older
-    /// term at or after it is in no log that can still win an election.
-    fn forget_overwritten(&mut self, position: Position, out: &mut Outbox) {
-        let lost = |front: &mut Proposed| {
-            front.position.index < position.index
-                || (front.position != position && front.position.term < position.term)
-        };
-        while let Some(lost) = self.proposed.pop_front_if(lost) {
-            self.bytes -= lost.bytes;
-            let commands = lost.commands.into_iter().flatten().map(|(ticket, _)| ticket);
-            for ticket in commands.chain(lost.reads.into_iter().map(|read| read.ticket)) {
-                out.reply(ticket, Err(Error::NotLeader { leader: None }));
-            }
-        }
     }
 
     /// Takes the reads: another leader may have committed more than they may see.
     pub(crate) fn take_reads(&mut self) -> Vec<PendingRead> {
         let proposed = self.proposed.iter_mut().flat_map(|proposed| proposed.reads.drain(..));
-        let mut reads: Vec<PendingRead> = proposed.collect();
-        reads.append(&mut self.late);
-        reads
+        proposed.chain(self.late.drain(..)).collect()
     }
 
-    /// Takes those whose callers have stopped waiting, and whether they may have been executed.
+    /// Takes the requests whose deadline has passed, and whether they may have been executed.
     pub(crate) fn take_overdue(&mut self, now: Mono) -> Vec<(Ticket, Executed)> {
         let mut overdue = Vec::new();
-        for proposed in &mut self.proposed {
-            let commands = proposed.commands.iter_mut();
-            let due = commands.filter_map(|w| w.take_if(|(_, deadline)| *deadline <= now));
-            overdue.extend(due.map(|(ticket, _)| (ticket, Executed::Unknown)));
-            let reads = proposed.reads.extract_if(.., |read| read.request.deadline <= now);
+        self.queued.retain(|write| {
+            if write.request.deadline <= now {
+                self.queued_bytes -= write.bytes;
+                overdue.push((write.ticket, Executed::No));
+            }
+            write.request.deadline > now
+        });
+        for entry in &mut self.proposed {
+            let replies = entry.replies.extract_if(.., |reply| reply.deadline <= now);
+            overdue.extend(replies.map(|reply| (reply.ticket, Executed::Unknown)));
+        }
+        for reads in self.proposed.iter_mut().map(|entry| &mut entry.reads).chain([&mut self.late])
+        {
+            let reads = reads.extract_if(.., |read| read.request.deadline <= now);
             overdue.extend(reads.map(|read| (read.ticket, Executed::No)));
         }
         overdue
@@ -175,6 +281,9 @@ impl Proposals {
 
     /// Handles a change of leader or term. Proposed entries may still commit, so they stay pending.
     pub(crate) fn deposed(&mut self, options: &Options, leader: Option<NodeId>, out: &mut Outbox) {
+        if !options.keeps_overlay() {
+            self.evaluator = None;
+        }
         if options.refuses_proposed() {
             for (ticket, _) in self.take_all() {
                 out.reply(ticket, Err(Error::NotLeader { leader }));
@@ -182,35 +291,32 @@ impl Proposals {
         }
     }
 
-    /// Takes all, and whether they may have been executed.
+    /// Takes all requests, and whether they may have been executed.
     pub(crate) fn take_all(&mut self) -> Vec<(Ticket, Executed)> {
-        let mut all = Vec::new();
-        self.bytes = 0;
-        all.extend(self.arrived.drain(..).map(|write| (write.ticket, Executed::No)));
-        all.extend(self.late.drain(..).map(|read| (read.ticket, Executed::No)));
-        for proposed in self.proposed.drain(..) {
-            let commands = proposed.commands.into_iter().flatten();
-            all.extend(commands.map(|(ticket, _)| (ticket, Executed::Unknown)));
-            all.extend(proposed.reads.into_iter().map(|read| (read.ticket, Executed::No)));
-        }
+        let all = self.take_overdue(Mono(u64::MAX));
+        *self = Proposals::default();
         all
+    }
+
+    fn has_work(&self) -> bool {
+        self.renews || !self.queued.is_empty() || !self.late.is_empty() || self.is_expiring()
+    }
+
+    fn take_queued(&mut self) -> impl Iterator<Item = Ticket> {
+        (self.renews, self.queued_bytes) = (false, 0);
+        self.expired.clear();
+        let writes = self.queued.drain(..).map(|write| write.ticket);
+        writes.chain(self.late.drain(..).map(|read| read.ticket))
     }
 }
 
-/// Answers what could not be proposed: nothing of it was executed.
-fn refuse(
-    consensus: &Consensus,
-    commands: Vec<Option<(Ticket, Mono)>>,
-    reads: Vec<PendingRead>,
-    out: &mut Outbox,
-) {
-    let error = if consensus.takes_proposals() {
-        Error::Overloaded { what: LOG, executed: Executed::No }
-    } else {
-        Error::NotLeader { leader: consensus.leader() }
-    };
-    let commands = commands.into_iter().flatten().map(|(ticket, _)| ticket);
-    for ticket in commands.chain(reads.into_iter().map(|read| read.ticket)) {
-        out.reply(ticket, Err(error.clone()));
+impl Proposed {
+    /// Redirects the requests of an entry that will never commit. The next leader evaluates them
+    /// again.
+    fn fail(self, out: &mut Outbox) {
+        let writes = self.replies.into_iter().map(|reply| reply.ticket);
+        for ticket in writes.chain(self.reads.into_iter().map(|read| read.ticket)) {
+            out.reply(ticket, Err(Error::NotLeader { leader: None }));
+        }
     }
 }

@@ -1,25 +1,34 @@
-//! A test double for strong keyspaces: the real state machine over an in-memory store, without
+//! A test double for strong keyspaces: the real command semantics over an in-memory store, without
 //! replication. Requests complete at once.
 
 use std::ops::RangeInclusive;
 
-use kvorum_commands::{ApplyContext, ReadError, Reader, StateMachine, command_version};
-use kvorum_core::{Error, Hlc, Op, Outcome, Reply, Request, Slot};
+use kvorum_commands::{Deletions, Evaluation, Overlay, Reader, command_version, ends_batch};
+use kvorum_core::{
+    Change, Error, Hlc, KeyspaceId, Op, Outcome, Reply, Request, SLOTS, Slot, Store, WriteBatch,
+};
 
 use crate::memory_store::MemoryStore;
-use crate::raft::log::Command;
 use crate::raft::options::Limits;
 
 /// An unreplicated strong keyspace.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Solo {
     store: MemoryStore,
+    deletions: Deletions,
     clock: Hlc,
 }
 
+impl Default for Solo {
+    fn default() -> Solo {
+        let deletions = Deletions::new(Hlc::default(), Limits::SERVER.deletions, 0);
+        Solo { store: MemoryStore::default(), deletions, clock: Hlc::default() }
+    }
+}
+
 impl Solo {
-    /// Does what a request asks, at a time in milliseconds since 1970. A scan or a count is about
-    /// the slots that are given.
+    /// Does what a request asks, at a time in milliseconds since 1970. Scans, counts and flushes
+    /// cover `slots`. A transaction may span slots if these are all slots.
     ///
     /// # Errors
     /// What the replicas of a partition would answer.
@@ -29,38 +38,62 @@ impl Solo {
         slots: &RangeInclusive<Slot>,
         wall_ms: u64,
     ) -> Outcome<Reply> {
-        if let Op::Txn(txn) = &request.op {
+        self.clock = self.clock.max(Hlc::from_wall_ms(wall_ms));
+        let Op::Batch(ops) = &request.op else {
+            return self.run_op(request.keyspace, &request.op, slots);
+        };
+        let (mut replies, mut bytes) = (Vec::new(), 0);
+        for op in ops {
+            match self.run_op(request.keyspace, op, slots) {
+                Ok(reply) => {
+                    bytes += reply.weight();
+                    replies.push(reply);
+                }
+                Err(error) if replies.is_empty() => return Err(error),
+                Err(_) => break,
+            }
+            if ends_batch(&replies, bytes) {
+                break;
+            }
+        }
+        Ok(Reply::Batch(replies))
+    }
+
+    fn run_op(
+        &mut self,
+        keyspace: KeyspaceId,
+        op: &Op,
+        slots: &RangeInclusive<Slot>,
+    ) -> Outcome<Reply> {
+        if let Op::Txn(txn) = op {
             let mut keys = txn.keys().map(|key| Slot::of(key));
             let first = keys.next().ok_or(Error::invalid("the transaction is empty"))?;
-            if keys.any(|slot| slot != first) {
+            let sharded = slots.end().get() - slots.start().get() + 1 < SLOTS;
+            if sharded && keys.any(|slot| slot != first) {
                 return Err(Error::CrossSlot);
             }
         }
-        if !request.op.is_write() {
-            let store = &mut self.store;
-            let mut reader = Reader { store, slots, time_ms: wall_ms, wall_ms };
-            return match reader.answer(request) {
-                Ok(outcome) => outcome,
-                Err(ReadError::LogTimeBehind | ReadError::Corrupted(_)) => {
-                    Err(Error::invalid("the in-memory store is corrupt"))
-                }
-            };
+        let Solo { store, deletions, clock } = self;
+        if !op.is_write() {
+            let mut reader =
+                Reader { store, slots, deletions, clock: *clock, wall_ms: clock.wall_ms() };
+            return reader
+                .answer(keyspace, op)
+                .map_err(|error| Error::invalid(format!("{error:?}")))?;
         }
-        let command = Command::new(request.keyspace, None, None, request.op.clone())
-            .ok_or(Error::invalid("this is not a write"))?;
-        self.clock = self.clock.next().max(Hlc::from_wall_ms(wall_ms));
-        let mut machine = StateMachine::default();
-        let context = ApplyContext {
-            version: command_version(self.clock, 0),
-            time_ms: wall_ms,
-            max_bytes: Limits::SERVER.max_write_bytes,
-            majority: 2,
-        };
-        let done = machine
-            .apply(&mut self.store, command.keyspace, &command.operation, context)
-            .map_err(|_| Error::invalid("the in-memory store is corrupt"));
-        machine.commit(Vec::new(), &mut self.store);
-        self.store.sync();
-        done
+        *clock = clock.next();
+        let (overlay, mut effects) = (&mut Overlay::default(), Vec::new());
+        let (version, max_bytes) = (command_version(*clock, 0), Limits::SERVER.max_write_bytes);
+        let reply =
+            Evaluation { store, overlay, deletions, slots, version, max_bytes, majority: 2 }
+                .run(keyspace, op)?;
+        overlay.take_effects(&mut effects);
+        let batch = WriteBatch::decode(effects.into()).map_err(|error| Error::invalid(error.0))?;
+        deletions.record(&batch);
+        store
+            .commit(&[Change::Apply { slot: *slots.start(), key: bytes::Bytes::new(), batch }])
+            .map_err(Error::no_room)?;
+        store.sync();
+        Ok(reply)
     }
 }

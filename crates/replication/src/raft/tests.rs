@@ -1,6 +1,7 @@
 //! Tests of a whole Raft group in a seeded simulation.
 
 mod dedup;
+mod evaluation;
 mod golden;
 mod histories;
 mod hostile;

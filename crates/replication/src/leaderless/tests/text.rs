@@ -152,6 +152,7 @@ pub(super) fn report(report: &Report) -> String {
         Report::HintsReplayed { to, keys } => format!("has replayed {keys} keys to n{to}"),
         Report::HintsOverflowed { to } => format!("remembers only slots for n{to}"),
         Report::HorizonRaised { floor: horizon } => format!("floor {}", reading(*horizon)),
+        Report::Halted => "halts".to_owned(),
         Report::Purged { items } => format!("purges {items}"),
         Report::LostFence { peer, floor: horizon, promise: fence } => format!(
             "has lost its promise: n{peer} has the floor {}, it promised {}",

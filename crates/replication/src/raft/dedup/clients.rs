@@ -1,26 +1,27 @@
 //! Client sessions: cached replies to writes with an idempotency key. A session keeps its last few
 //! writes for an hour of log time.
 //!
-//! Unlike the [`super::window`], this costs one store record per session, rewritten on each of its
-//! writes. Writes without a key pay nothing.
-//!
-//! **Invariant:** the table is a function of the log. Eviction, by count or by age, depends only on
-//! entry timestamps.
+//! Each session is one record, rewritten by every entry with one of its writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kvorum_core::codec::{get_optional, get_size, get_varint, put_optional, put_size, put_varint};
-use kvorum_core::{Error, Hlc, IdempotencyKey, Outcome, Reply};
+use kvorum_commands::{Overlay, command_version};
+use kvorum_core::codec::{
+    get_optional, get_size, get_varint, put_bytes, put_optional, put_size, put_varint,
+};
+use kvorum_core::{Error, Hlc, IdempotencyKey, KeyspaceId, Op, Outcome, Reply, Version};
+use xxhash_rust::xxh3::xxh3_64;
 
-use super::reply::CachedReply;
-use super::window::CommandPosition;
-use crate::raft::log::get_ordinal;
+use super::records::{delete_record, kind, put_record, suffix};
+use super::reply::{CachedReply, CommandPosition};
+use crate::raft::log::{LogKeys, get_ordinal};
+use crate::raft::options::Limits;
 use crate::wire::WireError;
+use crate::wire::txn::{put_expiry, put_txn};
 
-/// How many sessions a partition keeps.
+/// For each this many sessions of capacity, the table may hold [`MOST_BYTES`].
 const MOST: usize = 10_000;
-/// Bytes of answers and numbers they keep together.
 const MOST_BYTES: usize = 8 << 20;
 /// How many writes a session keeps.
 const WRITES: usize = 16;
@@ -38,6 +39,7 @@ const FORMAT: u8 = kvorum_core::format::RAFT_CLIENTS.current;
 /// The sessions of clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Clients {
+    capacity: usize,
     sessions: BTreeMap<u128, Session>,
     /// The sessions by their last write.
     order: BTreeMap<(Hlc, u32), u128>,
@@ -70,6 +72,38 @@ struct Write {
 }
 
 impl Clients {
+    pub(crate) fn new(capacity: usize) -> Clients {
+        Clients { capacity, ..Clients::default() }
+    }
+
+    /// Adds a stored session. If its value is lost, so are the outcomes of all its writes.
+    pub(crate) fn restore(
+        &mut self,
+        key: &[u8],
+        version: Version,
+        value: Option<Bytes>,
+    ) -> Result<(), WireError> {
+        let client = suffix(key).ok_or(WireError("invalid key of a client session"))?;
+        let used = (version.hlc, version.writer.0);
+        let lost = Session { used, forgotten: Some(u64::MAX), ..Session::default() };
+        self.put(u128::from_be_bytes(client), value.map_or(Ok(lost), Session::decode)?);
+        Ok(())
+    }
+
+    /// Adds the effects that persist the dirty sessions.
+    pub(crate) fn emit(&mut self, keys: LogKeys, overlay: &mut Overlay) {
+        for (client, session) in self.changed() {
+            let key = [&keys.key(kind::CLIENT, None)[..], &client.to_be_bytes()].concat();
+            if let Some(session) = session {
+                let version = command_version(session.used.0, session.used.1);
+                overlay.emit(put_record(keys, &key, version, &session.encode()));
+            } else {
+                overlay.emit(delete_record(keys, &key));
+            }
+        }
+        self.committed();
+    }
+
     /// The reply to a duplicate; `None` if the write must be executed.
     ///
     /// # Errors
@@ -117,7 +151,8 @@ impl Clients {
         for _ in 0..AT_ONCE {
             let Some((&(used, _), &oldest)) = self.order.first_key_value() else { break };
             let too_old = used.wall_ms().saturating_add(KEPT_MS) <= stamp.wall_ms();
-            let too_many = self.sessions.len() > MOST || self.bytes > MOST_BYTES;
+            let too_many = self.sessions.len() > self.capacity
+                || self.bytes > self.capacity.div_ceil(MOST) * MOST_BYTES;
             if !too_old && !too_many {
                 break;
             }
@@ -133,7 +168,7 @@ impl Clients {
     }
 
     /// Adds a session as it is.
-    pub(crate) fn put(&mut self, client: u128, session: Session) {
+    fn put(&mut self, client: u128, session: Session) {
         self.bytes += session.weight();
         self.order.insert(session.used, client);
         self.sessions.insert(client, session);
@@ -146,13 +181,8 @@ impl Clients {
         Some(session)
     }
 
-    /// All sessions.
-    pub(crate) fn all(&self) -> impl Iterator<Item = (u128, &Session)> {
-        self.sessions.iter().map(|(client, session)| (*client, session))
-    }
-
     /// The dirty sessions; `None` for an evicted one.
-    pub(crate) fn changed(&self) -> impl Iterator<Item = (u128, Option<&Session>)> {
+    fn changed(&self) -> impl Iterator<Item = (u128, Option<&Session>)> {
         self.changed.iter().map(|client| (*client, self.sessions.get(client)))
     }
 
@@ -161,8 +191,7 @@ impl Clients {
         self.changed_bytes
     }
 
-    /// The store has all changes.
-    pub(crate) fn committed(&mut self) {
+    fn committed(&mut self) {
         self.changed.clear();
         self.changed_bytes = 0;
     }
@@ -214,6 +243,43 @@ impl Session {
         }
         Ok(session)
     }
+}
+
+/// The longest reply that a session caches. All of them together must fit into an entry.
+pub(crate) fn client_reply_bytes(limits: &Limits) -> usize {
+    limits.max_write_bytes / 128
+}
+
+/// A hash of a request, to detect the reuse of an idempotency key. Fingerprints are stored, so this
+/// encoding must never change.
+pub(crate) fn fingerprint(keyspace: KeyspaceId, op: &Op) -> u64 {
+    let out = &mut BytesMut::with_capacity(op.weight() + 64);
+    let mut begin = |kind| {
+        out.put_u8(kind);
+        out.put_u32_le(keyspace.0);
+    };
+    match op {
+        Op::Put { key, value, expiry, tag } => {
+            begin(1);
+            put_bytes(out, key);
+            put_bytes(out, value);
+            put_expiry(out, *expiry);
+            out.put_u32_le(*tag);
+        }
+        Op::Delete { key } => {
+            begin(2);
+            put_bytes(out, key);
+        }
+        Op::Txn(txn) => {
+            begin(3 + u8::from(txn.atomic));
+            put_txn(out, txn);
+        }
+        // No front end sends these with an idempotency key.
+        Op::Get { .. } | Op::Scan { .. } | Op::Count { .. } | Op::Flush { .. } | Op::Batch(_) => {
+            begin(0);
+        }
+    }
+    xxh3_64(out)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Compact encoding of cached replies.
+//! Compact encoding of the replies that client sessions cache.
 
 use bytes::{Bytes, BytesMut};
 use kvorum_commands::command_version;
@@ -19,6 +19,17 @@ mod kind {
     pub(crate) const WROTE_OVER: u8 = 1;
     pub(crate) const ANSWERED: u8 = 2;
     pub(crate) const LOST: u8 = 3;
+}
+
+/// The position of a command in the log.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CommandPosition {
+    /// The index of its entry.
+    pub(crate) index: u64,
+    /// The stamp of its entry.
+    pub(crate) stamp: Hlc,
+    /// The number of the command in the entry.
+    pub(crate) ordinal: u32,
 }
 
 /// A reply, reduced to the parts that its log position does not imply.

@@ -1,7 +1,7 @@
 //! Log positions, and the entry encoding used on disk and on the wire.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use kvorum_core::codec::{get_bytes, get_flag, get_varint, put_bytes, put_varint};
+use kvorum_core::codec::{get_bytes, get_flag, get_varint, put_size, put_varint};
 use kvorum_core::format::{RAFT_ENTRY, UnknownFormat};
 use raft::eraftpb::{Entry, EntryType};
 
@@ -16,13 +16,19 @@ pub(crate) struct Position {
 
 /// Appends an entry.
 pub(crate) fn put_entry(out: &mut BytesMut, entry: &Entry) {
+    put_entry_header(out, entry);
+    out.put_slice(&entry.data);
+}
+
+/// Appends an entry up to its data.
+pub(crate) fn put_entry_header(out: &mut BytesMut, entry: &Entry) {
     out.put_u8(u8::from(entry.get_entry_type() != EntryType::EntryNormal));
     put_varint(out, entry.term);
     put_varint(out, entry.index);
-    put_bytes(out, &entry.data);
+    put_size(out, entry.data.len());
 }
 
-/// Checks the format version of the commands in an entry.
+/// Checks the format version of an entry's payload.
 pub(crate) fn check_entry(entry: &Entry) -> Result<(), UnknownFormat> {
     match entry.get_entry_type() {
         EntryType::EntryNormal => RAFT_ENTRY.check_record(&entry.data),

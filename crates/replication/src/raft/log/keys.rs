@@ -7,13 +7,18 @@
 //! |---|---|---|
 //! | `e` | log entry | its term, so that index and term identify its bytes, as in Raft |
 //! | `h` | hard state: term and vote | a counter |
-//! | `s` | start of the log, members, and the applied index at that time | applied index and commands |
+//! | `s` | start of the log, members, and the applied index | applied index and commands |
 //! | `c` | cached replies of a client session, by session id | that of its last write |
 //! | `a` | pre-image for an outgoing snapshot | constant |
-//! | `r` | dedup ring: applied index and recent replies | applied index and commands |
+//! | `d` | cached replies of an entry, by index | the entry's timestamp |
+//! | `n` | a node's session, by session id | the timestamp of its last change |
+//! | `r` | legacy dedup ring: applied index and recent replies | applied index and commands |
 
 use bytes::{BufMut, Bytes, BytesMut};
-use kvorum_core::{Change, KeyspaceId, PartitionId, Record, ScanLimit, Slot, ValueType, Version};
+use kvorum_core::{
+    BatchOp, BatchOpKind, Change, Cursor, KeyspaceId, Page, PartitionId, Record, ScanLimit, Slot,
+    Store, ValueType, Version, Want,
+};
 
 use crate::raft::options::Options;
 
@@ -59,6 +64,25 @@ impl LogKeys {
             expire_ms: 0,
             value,
         }
+    }
+
+    /// An effect on the group's records.
+    pub(crate) const fn op(self, kind: BatchOpKind<'_>) -> BatchOp<'_> {
+        BatchOp { keyspace: KeyspaceId::RAFT, slot: self.slot, kind }
+    }
+
+    /// A page of the records of one kind, from the start or from a cursor.
+    pub(crate) fn page(
+        self,
+        kind: u8,
+        from: Option<Cursor>,
+        limit: ScanLimit,
+        want: Want,
+        store: &mut dyn Store,
+    ) -> Page {
+        let prefix = self.key(kind, None);
+        let from = from.unwrap_or_else(|| Cursor { slot: self.slot, key: prefix.clone() });
+        store.page(KeyspaceId::RAFT, &from, self.slot, &prefix, limit, want)
     }
 
     /// Removes the entries `from..to`.

@@ -15,7 +15,7 @@ mod writer;
 pub(crate) use self::compaction::compact;
 pub(crate) use self::entry::{Position, check_entry, get_entry, put_entry};
 pub(crate) use self::keys::{LogKeys, PAGE};
-pub(crate) use self::payload::{Command, Payload, key_overhead};
+pub(crate) use self::payload::Payload;
 pub(crate) use self::state::{State, get_members, get_ordinal, is_valid_conf, put_members};
 pub(crate) use self::storage::Log;
 pub(crate) use self::writer::LogWriter;

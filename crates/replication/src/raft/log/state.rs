@@ -15,9 +15,9 @@ const FORMAT: u8 = kvorum_core::format::RAFT_STATE.current;
 /// A replica's persistent state besides entries, term and vote.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct State {
-    /// All commands up to this index are applied.
+    /// All entries up to this index are applied.
     pub(crate) applied: u64,
-    /// And so are this many commands of the entry after it.
+    /// And so are this many commands of the next entry, if that has a legacy format.
     pub(crate) ordinal: u32,
     /// The timestamp of the last applied entry. It never goes back.
     pub(crate) clock: Hlc,
@@ -39,14 +39,13 @@ impl State {
         self.clock.wall_ms()
     }
 
-    /// Begins an entry that was proposed at this time: its stamp is above all before it, and not
-    /// below the time.
-    pub(crate) fn begin_entry(&mut self, time_ms: u64) {
-        self.clock = self.clock.next().max(Hlc::from_wall_ms(time_ms));
+    /// Advances the clock for the next entry: by at least one, and to at least `stamp`.
+    pub(crate) fn begin_entry(&mut self, stamp: Hlc) {
+        self.clock = self.clock.next().max(stamp);
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        let mut out = BytesMut::new();
+        let mut out = BytesMut::with_capacity(96);
         out.put_u8(FORMAT);
         put_varint(&mut out, self.applied);
         put_varint(&mut out, self.ordinal.into());
@@ -143,7 +142,7 @@ mod tests {
         const TIME_MS: u64 = 1_700_000_000_000;
         let mut state = State::default();
         let mut stamp = |time_ms| {
-            state.begin_entry(time_ms);
+            state.begin_entry(Hlc::from_wall_ms(time_ms));
             state.clock
         };
         let stamps = [TIME_MS, TIME_MS, TIME_MS - 5000, 0, TIME_MS + 1].map(&mut stamp);

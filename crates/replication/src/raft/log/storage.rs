@@ -8,8 +8,9 @@ use kvorum_core::{Change, Cursor, Hlc, KeyspaceId, Store, Version, Want, Writer}
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 
-use super::entry::{get_entry, put_entry};
+use super::entry::{get_entry, put_entry_header};
 use super::keys::{LogKeys, PAGE};
+use super::payload::Payload;
 use super::state::State;
 use crate::Context;
 use crate::raft::error::Corrupted;
@@ -46,9 +47,9 @@ impl Log {
     }
 
     /// Advances log time for the next entry, unless that entry is partly applied already.
-    pub(crate) fn begin_entry(&mut self, time_ms: u64) {
+    pub(crate) fn begin_entry(&mut self, stamp: Hlc) {
         if self.state.ordinal == 0 {
-            self.state.begin_entry(time_ms);
+            self.state.begin_entry(stamp);
         }
     }
 
@@ -184,14 +185,24 @@ impl Log {
             }
         }
         for entry in entries {
-            let mut value = BytesMut::with_capacity(entry.data.len() + 32);
-            put_entry(&mut value, entry);
-            let key = self.keys.key(b'e', Some(entry.index));
-            let version = Version { hlc: Hlc(entry.term), writer: Writer(0) };
-            out.push(Change::Put(self.keys.record(key, version, value.freeze())));
+            out.push(self.entry_record(entry));
             self.bytes += weight(entry);
             self.entries.push_back(entry.clone());
         }
+    }
+
+    /// The change that stores an entry. Its effects are staged, so apply need not write them again.
+    fn entry_record(&self, entry: &Entry) -> Change {
+        let key = self.keys.key(b'e', Some(entry.index));
+        let version = Version { hlc: Hlc(entry.term), writer: Writer(0) };
+        let mut value = BytesMut::with_capacity(48);
+        put_entry_header(&mut value, entry);
+        if let Ok(Payload::Effects { batch, .. }) = Payload::decode(entry) {
+            value.extend_from_slice(&entry.data.slice(..Payload::HEADER));
+            return Change::Stage { record: self.keys.record(key, version, value.freeze()), batch };
+        }
+        value.extend_from_slice(&entry.data);
+        Change::Put(self.keys.record(key, version, value.freeze()))
     }
 
     /// Stores term and vote. The commit index is learned again after a restart.

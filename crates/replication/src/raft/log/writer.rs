@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use kvorum_core::{Change, Lsn, NodeId, Store};
+use kvorum_core::{Change, Lsn, NodeId, Refused, Store};
 
 use crate::raft::options::Options;
 use crate::{Context, Message};
@@ -91,16 +91,20 @@ impl LogWriter {
         ready_number(self.incarnation, token)
     }
 
-    /// Drains the queue. Returns false if the store's frame fills up first.
-    pub(crate) fn flush(&mut self, options: &Options, ctx: &mut Context<'_>) -> bool {
+    /// Drains the queue. Stops at a commit that the store refuses.
+    pub(crate) fn flush(
+        &mut self,
+        options: &Options,
+        ctx: &mut Context<'_>,
+    ) -> Result<(), Refused> {
         while let Some(task) = self.queue.pop_front() {
             let after = self.written.filter(|_| !options.promises_before_durable());
             match task {
                 Task::Write(changes) => match ctx.store.commit(&changes) {
                     Ok(lsn) => self.written = Some(lsn),
-                    Err(_) => {
+                    Err(refused) => {
                         self.queue.push_front(Task::Write(changes));
-                        return false;
+                        return Err(refused);
                     }
                 },
                 Task::Send(messages) => {
@@ -111,7 +115,7 @@ impl LogWriter {
                 Task::Notify(number) => ctx.out.notify(after, number),
             }
         }
-        true
+        Ok(())
     }
 }
 

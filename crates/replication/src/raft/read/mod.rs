@@ -16,8 +16,8 @@ mod queue;
 
 use std::collections::BTreeMap;
 
-use kvorum_commands::{ReadError, Reader};
-use kvorum_core::{Error, Mono, NodeId, Now};
+use kvorum_commands::{Deletions, ReadError, Reader};
+use kvorum_core::{Error, Executed, Hlc, Mono, NodeId, Now};
 
 use self::lease::Lease;
 pub(crate) use self::queue::PendingRead;
@@ -307,30 +307,29 @@ impl Reads {
 /// Answers reads from the applied state. Those that need log time to advance go to `defer`.
 pub(crate) fn serve_reads(
     consensus: &Consensus,
+    deletions: &Deletions,
     options: &Options,
     ctx: &mut Context<'_>,
     reads: Vec<PendingRead>,
     mut defer: impl FnMut(PendingRead),
-) -> Result<(), Corrupted> {
-    let log_ms = consensus.log().state().time_ms();
+) {
+    let own_clock = options.expires_by_own_clock().then(|| Hlc::from_wall_ms(ctx.now.wall_ms));
+    let clock = own_clock.unwrap_or(consensus.log().state().clock);
     let leader = consensus.leader();
-    let mut result = Ok(());
     for read in reads {
         let wall_ms = read.arrived_ms;
-        let time_ms = if options.expires_by_own_clock() { ctx.now.wall_ms } else { log_ms };
-        let mut reader = Reader { store: ctx.store, slots: &options.slots, time_ms, wall_ms };
-        match reader.answer(&read.request) {
+        let mut reader =
+            Reader { store: ctx.store, slots: &options.slots, deletions, clock, wall_ms };
+        match reader.answer(read.request.keyspace, &read.request.op) {
             Ok(outcome) => ctx.out.reply(read.ticket, outcome),
             Err(ReadError::LogTimeBehind) if consensus.leads() => defer(read),
             // Only the leader can advance log time.
             Err(ReadError::LogTimeBehind) => {
                 ctx.out.reply(read.ticket, Err(Error::NotLeader { leader }));
             }
-            Err(ReadError::Corrupted(corrupted)) => {
-                result = Err(corrupted.into());
-                ctx.out.reply(read.ticket, Err(Error::NotLeader { leader: None }));
+            Err(ReadError::Corrupted(_)) => {
+                ctx.out.reply(read.ticket, Err(Error::Corrupt { executed: Executed::No }));
             }
         }
     }
-    result
 }

@@ -9,12 +9,11 @@ use kvorum_core::{Change, Error, Hlc, Mono};
 use self::running::Running;
 #[cfg(test)]
 pub(crate) use self::running::recover;
-use crate::raft::dedup::Dedup;
 use crate::raft::error::Corrupted;
 use crate::raft::log::{Log, LogKeys, LogWriter};
 use crate::raft::options::Options;
 use crate::raft::random::SplitMix;
-use crate::{Context, Event, Group, Input, Leadership};
+use crate::{Context, Event, Group, Input, Leadership, Report};
 
 /// How long a replica waits for room in the store's frame.
 const RETRY: Duration = Duration::from_millis(1);
@@ -29,6 +28,9 @@ enum Stage {
     /// The log has not been read yet.
     New,
     Running(Box<Running>),
+    /// A commit exceeds what this store can ever take. The replica keeps its data and stays silent,
+    /// like one that is down, until the node restarts with a larger `segment_size`.
+    Halted,
     /// Durable state is lost. The replica must neither vote nor answer, or a leader could be
     /// elected that lacks committed entries. It is replaced as soon as the store's frame has room.
     Lost {
@@ -61,7 +63,7 @@ impl Replica {
     #[cfg(test)]
     pub(crate) fn incarnation(&self) -> u64 {
         match &self.stage {
-            Stage::New => 0,
+            Stage::New | Stage::Halted => 0,
             Stage::Running(running) => running.incarnation(),
             Stage::Lost { incarnation, .. } => *incarnation,
         }
@@ -112,9 +114,8 @@ impl Replica {
             *again = ctx.now.mono + RETRY;
             return;
         };
-        let dedup = Dedup::new(LogKeys::of(&self.options));
         let writer = LogWriter::resume(lsn, *incarnation);
-        match Running::new(Log::clone(log), dedup, writer, &self.options, ctx) {
+        match Running::new(Log::clone(log), writer, &self.options, ctx) {
             Ok(running) => {
                 self.stage = Stage::Running(Box::new(running));
             }
@@ -152,6 +153,10 @@ impl Group for Replica {
         let Stage::Running(running) = &mut self.stage else { return };
         if let Err(corrupted) = running.end_of_turn(&self.options, ctx) {
             self.corrupted(corrupted, ctx);
+        } else if running.is_stuck() {
+            running.abandon(ctx);
+            ctx.out.report(Report::Halted);
+            self.stage = Stage::Halted;
         }
     }
 
@@ -162,13 +167,14 @@ impl Group for Replica {
     fn reached(&self) -> Hlc {
         match &self.stage {
             Stage::Running(running) => running.consensus().log().state().clock,
-            Stage::New | Stage::Lost { .. } => Hlc::default(),
+            Stage::New | Stage::Halted | Stage::Lost { .. } => Hlc::default(),
         }
     }
 
     fn next_deadline(&self) -> Option<Mono> {
         match &self.stage {
             Stage::New => Some(Mono(0)),
+            Stage::Halted => None,
             Stage::Running(running) => Some(running.wake()),
             Stage::Lost { again, .. } => Some(*again),
         }
@@ -178,7 +184,7 @@ impl Group for Replica {
         match &self.stage {
             Stage::New => false,
             Stage::Running(running) => !running.is_member(),
-            Stage::Lost { .. } => true,
+            Stage::Halted | Stage::Lost { .. } => true,
         }
     }
 
@@ -194,7 +200,7 @@ impl Group for Replica {
                     log_bytes: log.bytes(),
                 }
             }
-            Stage::New | Stage::Lost { .. } => Leadership::default(),
+            Stage::New | Stage::Halted | Stage::Lost { .. } => Leadership::default(),
         })
     }
 }

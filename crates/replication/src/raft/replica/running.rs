@@ -5,27 +5,25 @@
 //! peer.
 
 use bytes::Bytes;
-use kvorum_core::{Consistency, Error, Executed, Mono, NodeId, Request, RequestId, Store};
+use kvorum_core::{Consistency, Error, Executed, Mono, NodeId, Refused, Request, RequestId, Store};
 
 use crate::pace::KeptLog;
-use crate::raft::admission::{admit_write, entry_bytes, has_room_for, write_overhead};
+use crate::raft::admission::has_room_for;
 use crate::raft::apply::Applier;
 use crate::raft::consensus::{Consensus, Ready};
-use crate::raft::dedup::Dedup;
 use crate::raft::error::Corrupted;
 use crate::raft::expiry::Sweep;
 use crate::raft::id::ReplicaId;
 use crate::raft::leadership::{Balancer, Ticker};
-use crate::raft::log::{Command, Log, LogKeys, LogWriter, compact};
+use crate::raft::legacy::recover_applied;
+use crate::raft::log::{Log, LogKeys, LogWriter, compact};
 use crate::raft::membership::{Membership, handle_join};
 use crate::raft::message::RaftMessage;
 use crate::raft::options::Options;
-use crate::raft::proposals::{PendingWrite, Proposals};
+use crate::raft::proposals::Proposals;
 use crate::raft::random::SplitMix;
 use crate::raft::read::{PendingRead, Reads, serve_reads};
-use crate::raft::snapshot::{
-    Installed, SnapshotReceiver, SnapshotSender, has_preimages, preimage_removal,
-};
+use crate::raft::snapshot::{SnapshotReceiver, SnapshotSender, has_preimages, preimage_removal};
 use crate::{Context, Event, Input, Message, Ticket};
 
 /// Messages up to this many bytes are sent to a node whose queue is full all the same: heartbeats
@@ -52,6 +50,7 @@ pub(crate) struct Running {
     retry: Option<Mono>,
     /// This group's share of the node's memory budget for log entries.
     kept_log: KeptLog,
+    stuck: bool,
 }
 
 impl Running {
@@ -62,23 +61,20 @@ impl Running {
     pub(crate) fn start(options: &Options, ctx: &mut Context<'_>) -> Result<Running, Corrupted> {
         let initial = |node: &NodeId| ReplicaId::new(*node, 0).raft();
         let voters: Vec<u64> = options.members.iter().map(initial).collect();
-        let (log, mut dedup) = recover(LogKeys::of(options), &voters, ctx.store)?;
-        if options.forgets_sessions() {
-            dedup.forget_replies();
-        }
-        Running::new(log, dedup, LogWriter::default(), options, ctx)
+        let log = recover(LogKeys::of(options), &voters, ctx.store)?;
+        Running::new(log, LogWriter::default(), options, ctx)
     }
 
     /// Starts from a log; fails if raft-rs rejects it.
     pub(crate) fn new(
         log: Log,
-        dedup: Dedup,
         mut writer: LogWriter,
         options: &Options,
         ctx: &mut Context<'_>,
     ) -> Result<Running, Corrupted> {
         let mut random = SplitMix::new(options.seed);
         let membership = Membership::new(ctx.me, log.state());
+        let applier = Applier::new(log.state(), options);
         let reads = Reads::new(&log, options, ctx.now.mono);
         let consensus = Consensus::new(membership.id(), log, &options.limits, random.fork())?;
         let keys = LogKeys::of(options);
@@ -89,7 +85,7 @@ impl Running {
             consensus,
             writer,
             proposals: Proposals::default(),
-            applier: Applier::new(dedup),
+            applier,
             reads,
             sender: SnapshotSender::default(),
             receiver: SnapshotReceiver::default(),
@@ -101,6 +97,7 @@ impl Running {
             followed: (0, None),
             retry: None,
             kept_log: ctx.pace.kept_logs.group(),
+            stuck: false,
         })
     }
 
@@ -114,6 +111,11 @@ impl Running {
 
     pub(crate) const fn is_member(&self) -> bool {
         self.membership.is_member()
+    }
+
+    /// Whether it needs a commit that can never fit into this store.
+    pub(crate) const fn is_stuck(&self) -> bool {
+        self.stuck
     }
 
     /// The next deadline.
@@ -182,22 +184,8 @@ impl Running {
             self.reads.push(PendingRead { ticket, request, arrived_ms });
             return;
         }
-        if ctx.clock_suspect && request.op.counts_from_now() {
-            // The log's time may be long ago, and from it the value would expire at once.
-            ctx.out.reply(ticket, Err(Error::ClockSkew { executed: Executed::No }));
-            return;
-        }
-        let weight = request.op.weight() + write_overhead(&request.op);
-        let (entries, bytes) = (self.proposals.entries(), self.proposals.bytes());
-        if let Err(error) = admit_write(entries, bytes, options, ctx.store, &request.op) {
-            self.balancer.write_rejected(&error);
+        if let Err(error) = self.proposals.push(ticket, request, request_id, options) {
             ctx.out.reply(ticket, Err(error));
-            return;
-        }
-        let key = request.key.map(|key| *key);
-        if let Some(command) = Command::new(request.keyspace, request_id, key, request.op) {
-            let deadline = request.deadline;
-            self.proposals.push(PendingWrite { ticket, deadline, weight, command });
         }
     }
 
@@ -214,9 +202,7 @@ impl Running {
             Ok(RaftMessage::Raft(message)) if self.receiver.is_active() && is_append(&message) => {
                 Ok(())
             }
-            Ok(RaftMessage::Raft(message))
-                if !has_room_for(self.applier.bytes(), &message, ctx.store) =>
-            {
+            Ok(RaftMessage::Raft(message)) if !has_room_for(&message, ctx.store) => {
                 ctx.out.count(Event::Shed);
                 Ok(())
             }
@@ -269,15 +255,15 @@ impl Running {
         }
         self.reads.grant_stale(options, ctx.now);
         self.observe_leader(options, ctx);
-        let time_ms = self.consensus.log().clock_ms(ctx);
-        let entry_bytes = entry_bytes(&options.limits, ctx.store);
-        self.proposals.propose(&mut self.consensus, time_ms, entry_bytes, ctx.out);
         self.reads.begin_reads(&mut self.consensus, options, ctx);
         loop {
-            if self.writer.flush(options, ctx) {
-                self.apply(options, ctx)?;
-                self.reply(options, ctx)?;
+            let mut refused = self.writer.flush(options, ctx).err();
+            if refused.is_none() {
+                refused = self.apply(options, ctx)?;
+                self.reply(options, ctx);
             }
+            self.stuck |= refused == Some(Refused::TooLarge);
+            self.proposals.propose(&mut self.consensus, &self.applier, options, ctx)?;
             let blocked = !self.applier.is_done() && !self.is_incomplete();
             if !self.writer.is_empty() || blocked {
                 self.retry = Some(ctx.now.mono + std::time::Duration::from_millis(1));
@@ -289,8 +275,13 @@ impl Running {
             let Some(ready) = self.consensus.ready(releases) else { break };
             self.handle_ready(ready, options, ctx);
         }
-        let (dedup, all_applied) = (self.applier.dedup(), self.applier.is_done());
-        self.sender.start(&self.consensus, dedup, all_applied, options, ctx)?;
+        if self.proposals.is_loading() {
+            self.retry = Some(ctx.now.mono);
+        }
+        if let Some(error) = self.proposals.take_rejection() {
+            self.balancer.write_rejected(&error);
+        }
+        self.sender.start(&self.consensus, self.applier.is_done(), options, ctx)?;
         self.membership.update(&self.consensus, self.writer.written(), ctx);
         self.balancer.set_preference(ctx.leader_preference);
         Ok(())
@@ -339,56 +330,53 @@ impl Running {
         }
     }
 
-    fn apply(&mut self, options: &Options, ctx: &mut Context<'_>) -> Result<(), Corrupted> {
-        if !self.is_incomplete() {
-            self.applier.run(&mut self.consensus, &mut self.sender, ctx.store, options)?;
-        }
-        self.sender.abort_if_disk_full(&mut self.consensus, &mut self.writer);
-        Ok(())
-    }
-
-    /// Answers applied writes and ready reads, unless an earlier leader may still hold a lease.
-    fn reply(&mut self, options: &Options, ctx: &mut Context<'_>) -> Result<(), Corrupted> {
-        if self.reads.lease().is_silent(ctx.now.mono) {
-            if self.proposals.entries() == 0 {
-                // No client waits for these results.
-                self.applier.take_results();
-            }
-            return Ok(());
-        }
-        let reads = self.proposals.settle(self.applier.take_results(), ctx.out);
-        self.serve(options, ctx, reads)?;
-        self.reads.send_withheld(&self.consensus, ctx);
-        if !self.applier.is_done() || self.is_incomplete() {
-            return Ok(());
-        }
-        let reads = self.reads.take_ready(self.consensus.log().state().applied);
-        self.serve(options, ctx, reads)
-    }
-
-    fn serve(
+    fn apply(
         &mut self,
         options: &Options,
         ctx: &mut Context<'_>,
-        reads: Vec<PendingRead>,
-    ) -> Result<(), Corrupted> {
-        let now = ctx.now.mono;
-        serve_reads(&self.consensus, options, ctx, reads, |read| {
+    ) -> Result<Option<Refused>, Corrupted> {
+        if self.is_incomplete() {
+            return Ok(None);
+        }
+        let refused =
+            self.applier.run(&mut self.consensus, &mut self.sender, ctx.store, options)?;
+        self.sender.abort_if_invalid(&mut self.consensus, &mut self.writer);
+        Ok(refused)
+    }
+
+    /// Answers applied writes and ready reads, unless an earlier leader may still hold a lease.
+    fn reply(&mut self, options: &Options, ctx: &mut Context<'_>) {
+        if self.reads.lease().is_silent(ctx.now.mono) {
+            if self.proposals.entries() == 0 {
+                // No client waits for these entries.
+                drop(self.applier.take_applied());
+            }
+            return;
+        }
+        let mut reads = self.proposals.settle(self.applier.take_applied(), ctx.out);
+        self.reads.send_withheld(&self.consensus, ctx);
+        if !self.applier.is_done() || self.is_incomplete() {
+            // The store is behind the log's clock, by which these would judge expiry.
+            reads.into_iter().for_each(|read| self.proposals.push_deferred_read(read));
+            return;
+        }
+        let mut ready = self.reads.take_ready(self.consensus.log().state().applied);
+        ready.append(&mut reads);
+        serve_reads(&self.consensus, self.applier.deletions(), options, ctx, ready, |read| {
             self.proposals.push_deferred_read(read);
-            self.retry = Some(now);
-        })
+        });
     }
 
     /// Restarts consensus from an installed snapshot.
     fn restart(
         &mut self,
-        Installed { log, dedup }: Installed,
+        log: Log,
         options: &Options,
         ctx: &mut Context<'_>,
     ) -> Result<(), Corrupted> {
+        self.applier = Applier::new(log.state(), options);
         self.consensus =
             Consensus::new(self.membership.id(), log, &options.limits, self.random.fork())?;
-        self.applier = Applier::new(dedup);
         self.writer.next_incarnation();
         ctx.out.count(Event::SnapshotReceived);
         self.reads.lease_mut().received(ctx.now.mono);
@@ -427,9 +415,8 @@ impl Running {
         self.sender.tick(&mut self.consensus, &mut self.writer, ctx)?;
         self.membership.join(&self.consensus, self.writer.written(), ticks, options, ctx);
         self.compact_log(options, ctx);
-        if !self.in_snapshot() && self.applier.is_done() {
-            self.sweep.run(&self.consensus, &mut self.proposals, options, ctx);
-        }
+        self.sweep.run(&self.consensus, &mut self.proposals, options, ctx);
+        self.proposals.tick(self.consensus.log().clock_ms(ctx));
         self.balancer.tick(&mut self.consensus, ticks, options, ctx);
         let need = self.consensus.majority();
         for read in self.reads.take_overdue(now) {
@@ -507,16 +494,15 @@ impl Running {
     }
 }
 
-/// Reads a replica's records. The dedup records come before the entries, because they carry the
-/// latest applied index, against which the log is checked.
+/// Reads a replica's records.
 pub(crate) fn recover(
     keys: LogKeys,
     voters: &[u64],
     store: &mut dyn Store,
-) -> Result<(Log, Dedup), Corrupted> {
+) -> Result<Log, Corrupted> {
     let mut state = Log::load_state(keys, voters, store)?;
-    let dedup = Dedup::load(keys, &mut state, store)?;
-    Ok((Log::load(keys, state, store)?, dedup))
+    recover_applied(keys, &mut state, store)?;
+    Log::load(keys, state, store)
 }
 
 /// Whether a message could change the log.

@@ -19,5 +19,5 @@ mod receiver;
 mod sender;
 
 pub(crate) use self::preimage::{has_preimages, preimage_removal};
-pub(crate) use self::receiver::{Installed, SnapshotReceiver};
+pub(crate) use self::receiver::SnapshotReceiver;
 pub(crate) use self::sender::SnapshotSender;

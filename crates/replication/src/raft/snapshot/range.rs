@@ -70,7 +70,7 @@ impl KeyRange {
     }
 
     /// The changes that remove everything the store holds there.
-    pub(crate) fn removals(&self, options: &Options, store: &dyn Store) -> Vec<Change> {
+    pub(crate) fn removals(&self, options: &Options) -> Vec<Change> {
         let mut removals = Vec::new();
         for keyspace in self.keyspaces(options) {
             let (first, last) = self.slots(keyspace, options);
@@ -79,7 +79,14 @@ impl KeyRange {
                 let from = if begins { self.from.2.clone() } else { Bytes::new() };
                 let end = self.to.as_ref().filter(|to| (to.0, to.1) == (keyspace, slot));
                 let to = end.map_or(END, |(_, _, key)| key.clone());
-                if from < to && store.live(keyspace, slot, slot) > 0 {
+                if from.is_empty() && end.is_none() {
+                    match removals.last_mut() {
+                        Some(Change::Clear { keyspace: open, last, .. }) if *open == keyspace => {
+                            *last = slot;
+                        }
+                        _ => removals.push(Change::Clear { keyspace, first: slot, last: slot }),
+                    }
+                } else if from < to {
                     removals.push(Change::Remove { keyspace, slot, from, to });
                 }
             }

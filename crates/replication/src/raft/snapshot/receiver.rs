@@ -6,25 +6,18 @@ use kvorum_core::{Change, KeyspaceId, Mono, NodeId, Record};
 use super::range::KeyRange;
 use super::sender::TIMEOUT;
 use crate::raft::consensus::Consensus;
-use crate::raft::dedup::{Dedup, DedupLoader, dedup_removal, is_dedup_record};
+use crate::raft::dedup::{dedup_removal, is_dedup_record};
 use crate::raft::log::{Log, LogKeys, LogWriter, State, is_valid_conf};
 use crate::raft::message::{
     Chunk, ChunkAck, ChunkStatus, Content, MAX_NUMBER, RaftMessage, SnapshotMeta, full_key,
 };
 use crate::raft::options::Options;
-use crate::wire::WireError;
 use crate::{Context, Event};
 
 /// Receives and installs snapshots.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotReceiver {
     stream: Option<Stream>,
-}
-
-/// The state from which the replica must restart after a snapshot install.
-pub(crate) struct Installed {
-    pub(crate) log: Log,
-    pub(crate) dedup: Dedup,
 }
 
 impl SnapshotReceiver {
@@ -37,7 +30,7 @@ impl SnapshotReceiver {
         self.stream.take_if(|stream| stream.meta.term != term || stream.timeout <= now);
     }
 
-    /// Handles a chunk. Returns the new state if it completes the snapshot.
+    /// Handles a chunk. Returns the log to restart from if it completes the snapshot.
     pub(crate) fn on_chunk(
         &mut self,
         consensus: &mut Consensus,
@@ -46,7 +39,7 @@ impl SnapshotReceiver {
         ctx: &mut Context<'_>,
         from: NodeId,
         chunk: Chunk,
-    ) -> Option<Installed> {
+    ) -> Option<Log> {
         let meta = &chunk.meta;
         let leads = consensus.leader() == Some(from) && consensus.term() == meta.term;
         if !leads || consensus.leads() {
@@ -75,19 +68,18 @@ impl SnapshotReceiver {
             changes.extend(dedup_removal(LogKeys::of(options)));
             writer.write(changes, ctx.store);
             let (meta, timeout) = (meta.clone(), ctx.now.mono + TIMEOUT);
-            let (loader, reached) = (DedupLoader::default(), KeyRange::beginning(options));
-            self.stream = Some(Stream { from, meta, loader, next: 0, reached, timeout });
+            let reached = KeyRange::beginning(options);
+            self.stream = Some(Stream { from, meta, next: 0, reached, timeout });
         }
         let meta = meta.clone();
-        let (status, dedup) = self.take(writer, options, ctx, from, chunk)?;
+        let status = self.take(writer, options, ctx, from, chunk)?;
         let installed =
-            dedup.map(|dedup| Installed { log: install(consensus, writer, &meta), dedup });
+            (status == ChunkStatus::Complete).then(|| install(consensus, writer, &meta));
         acknowledge(writer, from, ChunkAck { attempt, number, status });
         installed
     }
 
-    /// Stores a chunk if it is the next one. Returns its status and, after the last, the dedup
-    /// state. A malformed chunk aborts the snapshot and gives `None`.
+    /// Stores a chunk if it is the next one. A malformed chunk aborts the snapshot and gives `None`.
     fn take(
         &mut self,
         writer: &mut LogWriter,
@@ -95,13 +87,13 @@ impl SnapshotReceiver {
         ctx: &mut Context<'_>,
         from: NodeId,
         chunk: Chunk,
-    ) -> Option<(ChunkStatus, Option<Dedup>)> {
+    ) -> Option<ChunkStatus> {
         let same = |stream: &&mut Stream| stream.from == from && stream.meta == chunk.meta;
         let Some(stream) = self.stream.as_mut().filter(same) else {
-            return Some((ChunkStatus::Unknown, None));
+            return Some(ChunkStatus::Unknown);
         };
         if stream.next < chunk.number {
-            return Some((ChunkStatus::Unknown, None));
+            return Some(ChunkStatus::Unknown);
         }
         let meta = chunk.meta.clone();
         let complete = chunk.to.is_none();
@@ -115,16 +107,18 @@ impl SnapshotReceiver {
                 Content::RangeDigest(digest)
                     if !range.holds(digest, meta.seed(), options, ctx.store) =>
                 {
-                    return Some((ChunkStatus::Differs, None));
+                    return Some(ChunkStatus::Differs);
                 }
                 Content::RangeDigest(_) => Vec::new(),
                 Content::Records(records) => {
-                    if stream.remember(&range, &records).is_err() {
+                    let belongs =
+                        |r: &Record| r.keyspace == KeyspaceId::RAFT || range.contains(&full_key(r));
+                    if !records.iter().all(belongs) {
                         return self.abort_malformed(ctx);
                     }
                     let mut changes = Vec::new();
                     if range.is_held(options, ctx.store) {
-                        changes = range.removals(options, ctx.store);
+                        changes = range.removals(options);
                     }
                     changes.extend(records.into_iter().map(Change::Put));
                     changes
@@ -132,24 +126,19 @@ impl SnapshotReceiver {
             };
             stream.next += 1;
             stream.reached = range.to.unwrap_or(range.from);
-            let loader =
-                if complete { std::mem::take(&mut stream.loader) } else { DedupLoader::default() };
-            let Ok(dedup) = loader.restore(LogKeys::of(options)) else {
-                return self.abort_malformed(ctx);
-            };
             writer.write(changes, ctx.store);
             if complete {
                 self.stream = None;
-                return Some((ChunkStatus::Complete, Some(dedup)));
+                return Some(ChunkStatus::Complete);
             }
         }
         let rest = KeyRange { from: stream.reached.clone(), to: None };
         let overlaps = rest.is_held(options, ctx.store);
-        Some((if overlaps { ChunkStatus::StoredWithOverlap } else { ChunkStatus::Stored }, None))
+        Some(if overlaps { ChunkStatus::StoredWithOverlap } else { ChunkStatus::Stored })
     }
 
     /// Aborts the snapshot after a malformed chunk.
-    fn abort_malformed(&mut self, ctx: &mut Context<'_>) -> Option<(ChunkStatus, Option<Dedup>)> {
+    fn abort_malformed(&mut self, ctx: &mut Context<'_>) -> Option<ChunkStatus> {
         ctx.out.count(Event::Malformed);
         self.stream = None;
         None
@@ -161,35 +150,12 @@ impl SnapshotReceiver {
 struct Stream {
     from: NodeId,
     meta: SnapshotMeta,
-    /// The dedup records received so far.
-    loader: DedupLoader,
     /// The number of the next chunk.
     next: u64,
     /// Where it begins.
     reached: FullKey,
     /// When the sender is given up.
     timeout: Mono,
-}
-
-impl Stream {
-    /// Collects a chunk's dedup records and checks that the others are in its range.
-    ///
-    /// # Errors
-    /// [`WireError`] if it is malformed.
-    fn remember(&mut self, range: &KeyRange, items: &[Record]) -> Result<(), WireError> {
-        for item in items {
-            if item.keyspace == KeyspaceId::RAFT {
-                self.loader.take(item)?;
-            } else if !range.contains(&full_key(item)) {
-                return Err(WireError("a record is outside its chunk's key range"));
-            }
-        }
-        if self.loader.is_of(self.meta.position.index) {
-            Ok(())
-        } else {
-            Err(WireError("dedup records do not match the snapshot's index"))
-        }
-    }
 }
 
 /// Queues the switch to the snapshot's state and returns the new log.

@@ -1,16 +1,19 @@
 //! The leader's side of a snapshot: builds chunks, resends them and tracks acknowledgements.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_commands::FullKey;
-use kvorum_core::{Change, Cursor, KeyspaceId, Mono, NodeId, Record, ScanLimit, Slot, Store, Want};
+use kvorum_core::{
+    BatchOp, BatchOpKind, Change, Cursor, KeyspaceId, Mono, NodeId, Record, ScanLimit, Slot, Store,
+    Want,
+};
 
 use super::preimage::{Preimages, Spill};
 use crate::pace::Permit;
 use crate::raft::consensus::Consensus;
-use crate::raft::dedup::Dedup;
+use crate::raft::dedup::DedupScan;
 use crate::raft::error::Corrupted;
 use crate::raft::log::{LogKeys, LogWriter};
 use crate::raft::message::{
@@ -54,17 +57,24 @@ impl SnapshotSender {
 
     /// Saves the pre-images of keys that are about to change. Returns false if the change must wait
     /// for the store's next frame.
-    pub(crate) fn save_preimages<'a>(
+    pub(crate) fn save_preimages(
         &mut self,
-        keys: impl Iterator<Item = &'a FullKey>,
+        changes: &[Change],
         store: &mut dyn Store,
     ) -> Result<bool, Corrupted> {
-        self.stream.as_mut().map_or(Ok(true), |stream| stream.save_preimages(keys, store))
+        self.stream.as_mut().map_or(Ok(true), |stream| stream.save_preimages(changes, store))
     }
 
-    /// Aborts the snapshot if the disk has no space for its pre-images.
-    pub(crate) fn abort_if_disk_full(&mut self, consensus: &mut Consensus, writer: &mut LogWriter) {
-        if self.stream.as_ref().is_some_and(|stream| stream.disk_full) {
+    /// Notes a change without pre-images.
+    pub(crate) const fn invalidate(&mut self) {
+        if let Some(stream) = &mut self.stream {
+            stream.invalid = true;
+        }
+    }
+
+    /// Aborts the snapshot if it lacks pre-images. The follower will ask for another.
+    pub(crate) fn abort_if_invalid(&mut self, consensus: &mut Consensus, writer: &mut LogWriter) {
+        if self.stream.as_ref().is_some_and(|stream| stream.invalid) {
             self.finish(consensus, writer, false);
         }
     }
@@ -85,7 +95,6 @@ impl SnapshotSender {
     pub(crate) fn start(
         &mut self,
         consensus: &Consensus,
-        dedup: &Dedup,
         all_applied: bool,
         options: &Options,
         ctx: &mut Context<'_>,
@@ -106,9 +115,8 @@ impl SnapshotSender {
         self.attempts += 1;
         let (term, attempt) = (consensus.term(), self.attempts);
         let meta = SnapshotMeta { position, term, attempt, clock, conf };
-        let dedup_records = dedup.snapshot_records(state, options.loses_sessions_in_snapshot());
         let timeout = ctx.now.mono + TIMEOUT;
-        self.stream = Some(Stream::new(to, meta, permit, dedup_records, options, timeout));
+        self.stream = Some(Stream::new(to, meta, permit, options, timeout));
         self.send_chunk(ctx)
     }
 
@@ -202,8 +210,9 @@ struct Stream {
     digest_only: bool,
     /// The receiver may hold what comes next.
     may_overlap: bool,
-    /// Sent before the data.
-    dedup_records: VecDeque<Record>,
+    /// Sent before the data. They need no pre-images: only a leader reads them, after it has applied
+    /// every later change.
+    dedup: Option<DedupScan>,
     keyspaces: Vec<KeyspaceId>,
     first_slot: Slot,
     last_slot: Slot,
@@ -211,8 +220,8 @@ struct Stream {
     cursor: Option<(KeyspaceId, Cursor)>,
     /// Old values of the keys changed since the snapshot began.
     preimages: Preimages,
-    /// The pre-images cannot spill, so the snapshot must be aborted.
-    disk_full: bool,
+    /// Pre-images are missing or cannot spill, so the snapshot must be aborted.
+    invalid: bool,
     /// The number of the unacknowledged chunk.
     number: u64,
     limit: ScanLimit,
@@ -226,10 +235,10 @@ impl Stream {
         to: NodeId,
         meta: SnapshotMeta,
         permit: Permit,
-        dedup_records: Vec<Record>,
         options: &Options,
         timeout: Mono,
     ) -> Stream {
+        let index = meta.position.index;
         let start = Cursor::start_of(*options.slots.start());
         let mut keyspaces = options.keyspaces.clone();
         // Pre-images are in this order too.
@@ -244,42 +253,54 @@ impl Stream {
             current: None,
             digest_only: false,
             may_overlap: true,
-            dedup_records: dedup_records.into(),
+            dedup: (!options.loses_sessions_in_snapshot())
+                .then(|| DedupScan::new(LogKeys::of(options), index)),
             cursor: keyspaces.first().map(|keyspace| (*keyspace, start)),
             keyspaces,
             first_slot: *options.slots.start(),
             last_slot: *options.slots.end(),
             preimages,
-            disk_full: false,
+            invalid: false,
             number: 0,
             limit: options.limits.piece,
             timeout,
         }
     }
 
-    /// Saves pre-images of the unsent keys among `keys`. False if the store's frame is full.
+    /// Saves pre-images of the unsent keys that change. False if the store's frame is full.
     ///
     /// # Errors
     /// [`Corrupted`] if it cannot be read.
-    fn save_preimages<'a>(
+    fn save_preimages(
         &mut self,
-        keys: impl Iterator<Item = &'a FullKey>,
+        changes: &[Change],
         store: &mut dyn Store,
     ) -> Result<bool, Corrupted> {
         let Some((keyspace, cursor)) = &self.cursor else { return Ok(true) };
         let next = (*keyspace, cursor.slot, cursor.key.clone());
-        for at in keys.filter(|at| **at >= next) {
-            if self.preimages.has(at, store) {
+        let batches = changes.iter().filter_map(|change| match change {
+            Change::Apply { batch, .. } => Some(batch.ops()),
+            _ => None,
+        });
+        for BatchOp { keyspace, slot, kind } in
+            batches.flatten().filter(|op| !op.keyspace.is_local())
+        {
+            let (BatchOpKind::Put { key, .. } | BatchOpKind::Delete { key, .. }) = kind else {
+                // After a range delete, a new snapshot is cheaper than the pre-images.
+                self.invalid = true;
+                return Ok(true);
+            };
+            let at = &(keyspace, slot, Bytes::copy_from_slice(key));
+            if *at < next || self.preimages.has(at, store) {
                 continue;
             }
-            let (keyspace, slot, key) = at;
-            let found = store.value(*keyspace, *slot, key);
+            let found = store.value(keyspace, slot, key);
             let found = found.map_err(|_| Corrupted("a value fails its checksum"))?;
             let old = found.map(|(stored, value)| record_at(at, &stored.header, value));
             self.preimages.insert(at.clone(), old);
         }
         let spill = self.preimages.spill(store);
-        self.disk_full |= spill == Spill::DiskFull;
+        self.invalid |= spill == Spill::DiskFull;
         Ok(spill != Spill::FrameFull)
     }
 
@@ -324,7 +345,7 @@ impl Stream {
 
     /// Makes the next chunk.
     fn next(&mut self, store: &mut dyn Store) -> Result<Chunk, Corrupted> {
-        let mut items = self.next_dedup_records();
+        let mut items = self.next_dedup_records(store)?;
         // Dedup records are small, so they are sent without comparing.
         self.digest_only = items.is_empty() && self.may_overlap;
         if items.is_empty()
@@ -368,15 +389,13 @@ impl Stream {
     }
 
     /// The next chunk of dedup records.
-    fn next_dedup_records(&mut self) -> Vec<Record> {
-        let (mut items, mut bytes) = (Vec::new(), 0);
-        while let Some(record) = self.dedup_records.pop_front_if(|record| {
-            bytes += record.weight();
-            items.is_empty() || (bytes <= self.limit.bytes && items.len() < self.limit.items)
-        }) {
-            items.push(record);
+    fn next_dedup_records(&mut self, store: &mut dyn Store) -> Result<Vec<Record>, Corrupted> {
+        let page = self.dedup.as_mut().and_then(|scan| scan.next_page(self.limit, store));
+        let (_, page) = page.unwrap_or_default();
+        if page.iter().any(|(_, stored)| stored.corrupt) {
+            return Err(Corrupted("a dedup record fails its checksum"));
         }
-        items
+        Ok(page.into_iter().map(|(record, _)| record).collect())
     }
 
     /// The first of the records, as far as one chunk has room for them, and where the rest begins.

@@ -135,16 +135,36 @@ fn what_was_done_is_remembered_by_a_replica_that_got_a_snapshot() {
 }
 
 #[test]
-fn a_write_whose_entry_would_be_forgotten_is_not_done_but_said_to_be_unknown() {
-    let mut world = World::new(4, 3);
-    assert_eq!(insist(&mut world, name(1, None)), Ok(1));
-    for seq in 2..600 {
-        insist(&mut world, name(seq, None)).unwrap();
+fn a_reply_is_kept_until_it_is_acknowledged_and_a_late_attempt_never_runs() {
+    for mutation in [None, Some(Mutation::ExecuteCompleted)] {
+        let mut world = World::without_rule(4, 3, mutation);
+        for seq in 1..600 {
+            insist(&mut world, name(seq, None)).unwrap();
+        }
+        assert_eq!(insist(&mut world, name(1, Some(Hlc::default()))), Ok(1));
+        for seq in 600..900 {
+            insist(&mut world, RequestId { first_incomplete: seq, ..name(seq, None) }).unwrap();
+        }
+        world.crash_all();
+        let late = insist(&mut world, name(1, None));
+        assert_eq!(late, if mutation.is_none() { Err(Error::SessionLost) } else { Ok(900) });
     }
-    assert_eq!(insist(&mut world, name(1, Some(Hlc::default()))), Err(Error::SessionLost));
-    assert_eq!(insist(&mut world, name(999, Some(Hlc::default()))), Err(Error::SessionLost));
+}
+
+#[test]
+fn replies_of_dead_sessions_are_deleted_and_their_writes_not_repeated() {
+    let mut world = World::new(4, 3);
+    let of = |session, since| RequestId { session: Writer(session), ..name(1, since) };
+    for session in 0..1100 {
+        insist(&mut world, of(session, None)).unwrap();
+    }
+    world.run(Duration::from_secs(60));
+    world.crash_all();
+    // The first session is evicted; the other has only lost its reply.
+    assert_eq!(insist(&mut world, of(0, Some(Hlc::default()))), Err(Error::SessionLost));
+    assert_eq!(insist(&mut world, of(500, None)), Err(Error::SessionLost));
     let known = world.reached(node(1));
-    assert_eq!(insist(&mut world, name(999, Some(known))), Ok(600));
+    assert_eq!(insist(&mut world, of(2000, Some(known))), Ok(1101));
 }
 
 #[test]

@@ -498,6 +498,13 @@ fn every_broken_rule_is_noticed() {
         Mutation::FollowerReadSurvivesTerm,
         Mutation::CommitOlderByCount,
         Mutation::LoseSessionsInCopy,
+        Mutation::KeepDroppedEffects,
+        Mutation::ReplyBeforeCommit,
+        Mutation::ForgetNoOpReplies,
+        Mutation::ExecuteCompleted,
+        Mutation::IgnoreEpoch,
+        Mutation::RereadOnRetry,
+        Mutation::ForgetDeletions,
     ];
     for mutation in Mutation::ALL.into_iter().filter(|mutation| !told.contains(mutation)) {
         assert!(seeds_until_noticed(mutation, 200).is_some(), "{mutation:?}");

@@ -32,8 +32,8 @@ fn message(kind: MessageType, from: u32, to: u32, term: u64) -> RawMessage {
 }
 
 fn entry(term: u64, index: u64) -> Entry {
-    let payload = Payload { time_ms: 1, commands: Vec::new() };
-    Entry { term, index, data: payload.encode().into(), ..Entry::default() }
+    let payload = Payload::encode(kvorum_core::Hlc(1), &mut kvorum_commands::Overlay::default());
+    Entry { term, index, data: payload.into(), ..Entry::default() }
 }
 
 /// A world in which node 1 leads in some term and everybody has a few entries.
@@ -185,7 +185,7 @@ fn a_request_that_meets_a_corrupted_log_is_answered() {
     assert_eq!(world.answers_to(ticket), [&Err(Error::NotLeader { leader: None })]);
     world.run(Duration::from_secs(5));
     assert_eq!(world.counted(Event::Corrupt), 1);
-    assert_eq!(world.given_up, [(node(2), "a dedup record fails its checksum")]);
+    assert_eq!(world.given_up, [(node(2), "a record fails its checksum")]);
     world.crash(node(3));
     world.insist(put("k", "w")).unwrap();
 }

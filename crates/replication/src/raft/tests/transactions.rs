@@ -8,7 +8,7 @@ use kvorum_core::{
 
 use crate::raft::solo::Solo;
 
-const NOW_MS: u64 = 1_000_000;
+const NOW_MS: u64 = 1_700_000_000_000;
 
 fn key(name: &str) -> Bytes {
     Bytes::from(format!("{{slot}}{name}"))

@@ -77,6 +77,8 @@ pub(super) struct World {
     pace: Pace,
     pub(super) answers: Vec<(NodeId, Ticket, Outcome<Reply>)>,
     events: Vec<Event>,
+    pub(super) expects_reports: bool,
+    pub(super) reports: Vec<crate::Report>,
     /// Why nodes gave up what they held.
     pub(super) given_up: Vec<(NodeId, &'static str)>,
     /// What happened, for comparing two runs.
@@ -154,6 +156,8 @@ impl World {
             pace: Pace::default(),
             answers: Vec::new(),
             events: Vec::new(),
+            expects_reports: false,
+            reports: Vec::new(),
             given_up: Vec::new(),
             trace: Vec::new(),
             asked: Vec::new(),
@@ -430,7 +434,10 @@ impl World {
                     (None, Effect::Rebuilt { .. }) => {
                         self.rebuilding.remove(&id);
                     }
-                    (None, Effect::Report(report)) => panic!("{report:?}"),
+                    (None, Effect::Report(report)) => {
+                        assert!(self.expects_reports, "{report:?}");
+                        self.reports.push(report);
+                    }
                     (None, Effect::GaveUp(reason)) => self.given_up.push((id, reason)),
                     (None, Effect::Count(event)) => self.events.push(event),
                 }
@@ -515,7 +522,7 @@ impl World {
     pub(super) fn last(&mut self, node: NodeId) -> (u64, u64) {
         let keys = LogKeys { slot: Slot::new(0).unwrap(), partition: PARTITION };
         let store = &mut self.nodes.get_mut(&node).unwrap().store;
-        let (log, _) = recover(keys, &[], store).unwrap();
+        let log = recover(keys, &[], store).unwrap();
         (log.term(log.last()).unwrap(), log.last())
     }
 
@@ -528,7 +535,7 @@ impl World {
     pub(super) fn changes_of_members(&mut self, node: NodeId) -> usize {
         let keys = LogKeys { slot: Slot::new(0).unwrap(), partition: PARTITION };
         let store = &mut self.nodes.get_mut(&node).unwrap().store;
-        let (log, _) = recover(keys, &[], store).unwrap();
+        let log = recover(keys, &[], store).unwrap();
         let (first, end) = (log.first_index().unwrap(), log.last() + 1);
         let entries = log.entries(first, end, None, GetEntriesContext::empty(false)).unwrap();
         entries.iter().filter(|e| e.get_entry_type() != EntryType::EntryNormal).count()

@@ -31,7 +31,7 @@ fn told(clients: &Clients, key: IdempotencyKey) -> Option<Outcome<Reply>> {
 
 #[test]
 fn a_key_is_answered_as_before_and_another_request_under_it_is_refused() {
-    let mut clients = Clients::default();
+    let mut clients = Clients::new(MOST);
     assert_eq!(told(&clients, key(1, 0)), None);
     remember(&mut clients, at(1, 7), key(1, 0));
     assert_eq!(told(&clients, key(1, 0)), Some(Ok(wrote(at(1, 7)))));
@@ -43,7 +43,7 @@ fn a_key_is_answered_as_before_and_another_request_under_it_is_refused() {
 
 #[test]
 fn what_the_store_lacks_is_weighed_as_it_is_now() {
-    let mut clients = Clients::default();
+    let mut clients = Clients::new(MOST);
     let weighed = |clients: &Clients| -> usize {
         clients.changed().map(|(_, session)| CHANGE + session.map_or(0, Session::weight)).sum()
     };
@@ -64,7 +64,7 @@ fn what_the_store_lacks_is_weighed_as_it_is_now() {
 
 #[test]
 fn a_session_keeps_its_last_numbers_and_does_nothing_below_them() {
-    let mut clients = Clients::default();
+    let mut clients = Clients::new(MOST);
     for seq in 1..=20 {
         remember(&mut clients, at(seq, 0), key(1, seq));
     }
@@ -76,7 +76,7 @@ fn a_session_keeps_its_last_numbers_and_does_nothing_below_them() {
 
 #[test]
 fn a_session_is_kept_for_an_hour_of_the_log_after_its_last_write() {
-    let mut clients = Clients::default();
+    let mut clients = Clients::new(MOST);
     remember(&mut clients, at(0, 0), key(1, 0));
     remember(&mut clients, at(0, 1), key(2, 0));
     remember(&mut clients, at(KEPT_MS - 1, 0), key(2, 1));
@@ -91,7 +91,7 @@ fn a_session_is_kept_for_an_hour_of_the_log_after_its_last_write() {
 
 #[test]
 fn the_session_that_was_used_longest_ago_makes_room() {
-    let mut clients = Clients::default();
+    let mut clients = Clients::new(MOST);
     let most = MOST as u128;
     for client in 0..most {
         remember(&mut clients, at(client as u64, 0), key(client, 0));
@@ -106,13 +106,13 @@ fn the_session_that_was_used_longest_ago_makes_room() {
 proptest! {
     #[test]
     fn what_is_written_down_is_read_again(writes in collection::vec(any::<(u8, u8, u32)>(), 0..80)) {
-        let mut clients = Clients::default();
+        let mut clients = Clients::new(MOST);
         for (ms, (client, seq, ordinal)) in (1..).zip(writes) {
             remember(&mut clients, at(ms, ordinal), key((client % 4).into(), seq.into()));
         }
         clients.committed();
-        let mut read = Clients::default();
-        for (client, session) in clients.all() {
+        let mut read = Clients::new(MOST);
+        for (&client, session) in &clients.sessions {
             read.put(client, Session::decode(session.encode()).unwrap());
         }
         prop_assert_eq!(read, clients);
@@ -122,7 +122,7 @@ proptest! {
     fn nothing_that_is_read_can_do_harm(bytes in collection::vec(any::<u8>(), 0..60)) {
         let value = [&[FORMAT][..], &bytes].concat();
         if let Ok(session) = Session::decode(value.into()) {
-            let mut clients = Clients::default();
+            let mut clients = Clients::new(MOST);
             clients.put(1, session);
             let _ = clients.answer(key(1, 0), 5, 2);
         }

@@ -6,12 +6,12 @@ use proptest::prelude::{Strategy, any, prop_assert_eq, proptest};
 use proptest::{collection, option};
 
 use super::*;
-use crate::raft::dedup::reply::LONGEST;
 
+const LONGEST: usize = 1024;
 const MOST: usize = 64 << 10;
 
 fn attempt(session: u32, seq: u64, since: Option<Hlc>) -> RequestId {
-    RequestId { session: Writer(session), seq, since, ..RequestId::default() }
+    RequestId { session: Writer(session), seq, since }
 }
 
 fn sum(number: i64, previous: usize) -> Reply {
@@ -168,7 +168,7 @@ impl Applier {
 
 proptest! {
     #[test]
-    fn equal_logs_leave_equal_tables_however_they_are_applied_written_and_copied(
+    fn equal_logs_leave_equal_tables_however_they_are_applied_and_written(
         entries in entries(), pattern in collection::vec(any::<bool>(), 1..40), cut in any::<u16>(),
     ) {
         let mut whole = Applier::default();
@@ -178,12 +178,9 @@ proptest! {
         let mut other = Applier::default();
         let (before, after) = entries.split_at(usize::from(cut) % entries.len());
         other.apply(before, || ends.next().unwrap_or(false));
-        // It is started again, from its store or with a snapshot.
-        let copied = Applier::restored(other.sessions.records(other.applied, Hlc(other.applied)).into_iter().map(|(_, value)| value));
         let restarted = Applier::restored(other.ring.values().cloned());
         if !other.ring.is_empty() {
             prop_assert_eq!(&restarted, &other.sessions);
-            prop_assert_eq!(&copied, &other.sessions);
             other.sessions = restarted;
         }
         other.apply(after, || ends.next().unwrap_or(false));

@@ -1,4 +1,4 @@
-//! A sliding window of the replies of recent entries, searched by request id.
+//! The dedup window of legacy entries: their recent replies, searched by request id.
 //!
 //! Each incarnation of a node is a session and numbers the writes it accepts ([`RequestId`]). A
 //! retry of a write that may have been executed carries the log clock from before its first
@@ -27,9 +27,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kvorum_core::codec::{get_bytes, get_size, get_varint, put_bytes, put_size, put_varint};
-use kvorum_core::{Error, Hlc, Outcome, Reply, RequestId, Writer};
+use kvorum_core::{Error, Hlc, Outcome, Reply, Writer};
 
-use super::reply::{CachedReply, KINDS};
+use crate::raft::dedup::{CachedReply, CommandPosition, KINDS};
 use crate::raft::log::get_ordinal;
 use crate::wire::WireError;
 
@@ -46,7 +46,7 @@ const WINDOW_BYTES: usize = 256 << 10;
 /// Upper bound on the header of an entry in a record.
 const ENTRY: usize = 24;
 
-const FORMAT: u8 = kvorum_core::format::RAFT_SESSIONS.current;
+const FORMAT: u8 = 1;
 
 /// Flags in a command's kind byte, above the reply kind.
 mod flag {
@@ -70,15 +70,13 @@ pub(crate) struct Window {
     forgotten: Hlc,
 }
 
-/// The position of a command in the log.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct CommandPosition {
-    /// The index of its entry.
-    pub(crate) index: u64,
-    /// The stamp of its entry.
-    pub(crate) stamp: Hlc,
-    /// The number of the command in the entry.
-    pub(crate) ordinal: u32,
+/// A request id as legacy entries hold it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RequestId {
+    pub(crate) session: Writer,
+    pub(crate) seq: u64,
+    /// In a retry, the log clock before the first attempt.
+    pub(crate) since: Option<Hlc>,
 }
 
 /// The encoded replies of one log entry.
@@ -186,11 +184,6 @@ impl Window {
         }
     }
 
-    /// Bytes that a record about the entries from `first` on takes at most.
-    pub(crate) fn weight_from(&self, first: u64) -> usize {
-        self.from(first).map(|entry| entry.done.len() + ENTRY).sum()
-    }
-
     fn from(&self, first: u64) -> impl Iterator<Item = &WindowEntry> {
         // A record is about the newest entries, which are few.
         let newest = self.entries.iter().rev().take_while(move |entry| entry.index >= first);
@@ -202,30 +195,6 @@ impl Window {
     pub(crate) fn record(&self, first: u64, position: (u64, u32), clock: Hlc) -> (u64, Bytes) {
         let entries: Vec<_> = self.from(first).collect();
         (first % RING, self.encode(&entries, position, clock))
-    }
-
-    /// The whole window as records, for a snapshot at index `applied`.
-    pub(crate) fn records(&self, applied: u64, clock: Hlc) -> Vec<(u64, Bytes)> {
-        let mut records = Vec::new();
-        let mut entries = self.entries.iter().peekable();
-        while let Some(first) = entries.next() {
-            let mut some = vec![first];
-            let mut bytes = first.done.len();
-            while let Some(next) = entries.next_if(|next| {
-                let fits = bytes + next.done.len() <= WINDOW_BYTES / 16;
-                fits && next.index < first.index + COVERED
-            }) {
-                bytes += next.done.len();
-                some.push(next);
-            }
-            let value = self.encode(&some, (applied, 0), clock);
-            records.push((first.index % RING, value));
-        }
-        if records.is_empty() {
-            // The receiver still needs the eviction point.
-            records.push((applied % RING, self.encode(&[], (applied, 0), clock)));
-        }
-        records
     }
 
     fn encode(&self, entries: &[&WindowEntry], position: (u64, u32), clock: Hlc) -> Bytes {
@@ -269,11 +238,6 @@ impl Window {
             sessions.entries.push_back(entry);
         }
         Ok(sessions)
-    }
-
-    /// An empty window with the same eviction point.
-    pub(crate) fn emptied(&self) -> Window {
-        Window { forgotten: self.forgotten, ..Window::default() }
     }
 }
 

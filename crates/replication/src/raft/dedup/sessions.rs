@@ -1,0 +1,329 @@
+//! Node sessions and the reply cache: exactly-once execution by request id, after Lee et al.,
+//! "Implementing Linearizability at Large Scale and Low Latency" (RIFL), 2015.
+//!
+//! ```text
+//! replies of an entry: format u8 | (session u64 | number varint | length u32 | reply)*
+//! session:             format u8 | first incomplete varint | epoch varint
+//! eviction point:      format u8 | timestamp varint
+//! ```
+//!
+//! **Invariant:** an executed write has a cached reply, or its number is below its session's first
+//! incomplete one, or its entry is not after the eviction point. An entry that deletes a record also
+//! persists the bound that replaces it.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use kvorum_commands::{Overlay, command_version};
+use kvorum_core::codec::{get_slice, get_varint, put_varint, set_u32};
+use kvorum_core::format::RAFT_SESSIONS;
+use kvorum_core::limits::MAX_DEADLINE;
+use kvorum_core::{BatchOpKind, Error, Hlc, Outcome, Reply, RequestId};
+
+use super::records::{delete_record, kind, put_record, suffix};
+use crate::raft::log::LogKeys;
+use crate::raft::options::Options;
+use crate::wire::WireError;
+use crate::wire::reply::get_reply;
+
+/// Beyond this many sessions, idle ones are evicted.
+const MAX_SESSIONS: usize = 1024;
+/// Upper bound on the bytes of a record or a range delete, besides replies.
+const OVERHEAD: usize = 128;
+/// Replies are collected each time the cache has grown by this much.
+const COLLECT_BYTES: usize = 32 << 10;
+
+/// The sessions and cached replies as of the last evaluated request.
+#[derive(Debug, Default)]
+pub(crate) struct Sessions {
+    sessions: BTreeMap<u64, Session>,
+    /// Sessions that the open entry must persist.
+    dirty: Vec<u64>,
+    /// By ascending index.
+    entries: VecDeque<EntryReplies>,
+    open: EntryReplies,
+    bytes: usize,
+    /// `bytes` after the last collection.
+    retained: usize,
+    /// Writes up to this timestamp may have left no trace.
+    evicted: Hlc,
+}
+
+#[derive(Debug, Default)]
+struct Session {
+    first_incomplete: u64,
+    epoch: u64,
+    /// No cached reply has a higher number.
+    highest: u64,
+    used: Hlc,
+}
+
+/// The replies of one entry.
+#[derive(Debug, Default)]
+struct EntryReplies {
+    index: u64,
+    stamp: Hlc,
+    record: BytesMut,
+    spans: Vec<Span>,
+}
+
+/// The lowest and highest number of a session in an entry.
+#[derive(Debug)]
+struct Span {
+    session: u64,
+    lowest: u64,
+    highest: u64,
+}
+
+impl Sessions {
+    /// The outcome for an attempt that must not be executed, because it was or may have been.
+    pub(crate) fn duplicate(
+        &self,
+        id: &RequestId,
+        applied: u64,
+        options: &Options,
+    ) -> Option<Outcome<Reply>> {
+        let session = self.sessions.get(&session_of(id));
+        if session.is_some_and(|session| id.seq <= session.highest) {
+            let visible =
+                |entry: &&EntryReplies| !options.dedups_only_applied() || entry.index <= applied;
+            let mut entries = self.entries.iter().chain([&self.open]).rev().filter(visible);
+            if let Some(mut reply) = entries.find_map(|entry| entry.find(id)) {
+                return Some(get_reply(&mut reply).map_err(|_| Error::SessionLost));
+            }
+        }
+        let completed = session.is_some_and(|session| id.seq < session.first_incomplete)
+            && !options.executes_completed();
+        let untraceable = id.since.is_some_and(|since| since < self.evicted);
+        (completed || untraceable).then_some(Err(Error::SessionLost))
+    }
+
+    /// Whether the session has executed a write after abandoning one, possibly this one.
+    pub(crate) fn is_fenced(&self, id: &RequestId) -> bool {
+        self.sessions.get(&session_of(id)).is_some_and(|session| id.epoch < session.epoch)
+    }
+
+    /// Starts an entry.
+    pub(crate) const fn begin(&mut self, index: u64, stamp: Hlc) {
+        (self.open.index, self.open.stamp) = (index, stamp);
+    }
+
+    /// Records an executed write. A reply longer than `room` is left out.
+    pub(crate) fn remember(
+        &mut self,
+        id: &RequestId,
+        room: usize,
+        reply: impl FnOnce(&mut BytesMut),
+    ) {
+        let key = session_of(id);
+        let session = self.sessions.entry(key).or_default();
+        session.first_incomplete = session.first_incomplete.max(id.first_incomplete);
+        session.highest = session.highest.max(id.seq);
+        session.used = self.open.stamp;
+        if id.epoch > session.epoch {
+            session.epoch = id.epoch;
+            mark(&mut self.dirty, key);
+        }
+        self.open.cover(key, id.seq);
+        let out = &mut self.open.record;
+        if out.is_empty() {
+            out.reserve(512);
+            out.put_u8(RAFT_SESSIONS.current);
+        }
+        out.put_u64_le(key);
+        put_varint(out, id.seq);
+        out.put_u32_le(0);
+        let start = out.len();
+        reply(out);
+        match u32::try_from(out.len() - start) {
+            Ok(len) if len as usize <= room => set_u32(out, start - 4, len),
+            _ => out.truncate(start),
+        }
+    }
+
+    /// Upper bound on the bytes that [`Self::emit`] adds.
+    pub(crate) fn pending_bytes(&self) -> usize {
+        self.open.weight() + self.dirty.len() * OVERHEAD
+    }
+
+    /// Ends the entry: adds the effects that persist its replies and sessions.
+    pub(crate) fn emit(&mut self, keys: LogKeys, overlay: &mut Overlay) {
+        let entry = std::mem::take(&mut self.open);
+        let version = command_version(entry.stamp, 0);
+        for id in self.dirty.drain(..) {
+            let key = keys.key(kind::SESSION, Some(id));
+            if let Some(session) = self.sessions.get(&id) {
+                let value = encode(&[session.first_incomplete, session.epoch]);
+                overlay.emit(put_record(keys, &key, version, &value));
+            }
+        }
+        if !entry.record.is_empty() {
+            let key = keys.key(kind::REPLIES, Some(entry.index));
+            overlay.emit(put_record(keys, &key, version, &entry.record));
+            self.bytes += entry.weight();
+            self.entries.push_back(entry);
+        }
+    }
+
+    /// Whether overdue replies hold enough space to justify an entry that deletes them.
+    pub(crate) fn has_garbage(&self, time_ms: u64) -> bool {
+        self.bytes >= 2 * COLLECT_BYTES
+            && self.entries.front().is_some_and(|entry| is_overdue(entry.stamp, time_ms))
+    }
+
+    /// Deletes the replies that are acknowledged, overdue or over the limit, with about `budget`
+    /// bytes of effects.
+    pub(crate) fn collect(&mut self, budget: usize, options: &Options, overlay: &mut Overlay) {
+        let (keys, time_ms) = (LogKeys::of(options), self.open.stamp.wall_ms());
+        let limit = options.limits.reply_cache_bytes;
+        if self.bytes < self.retained + COLLECT_BYTES.min(limit / 16) && !self.has_garbage(time_ms)
+        {
+            return;
+        }
+        let (mut runs, mut extends) = (Vec::<(u64, u64)>::new(), false);
+        self.entries.retain(|entry| {
+            let acknowledged = |span: &Span| {
+                self.sessions.get(&span.session).is_some_and(|s| span.highest < s.first_incomplete)
+            };
+            let is_garbage = self.bytes > limit
+                || is_overdue(entry.stamp, time_ms)
+                || entry.spans.iter().all(acknowledged);
+            if !is_garbage || runs.len() + self.dirty.len() > (budget / OVERHEAD).max(8) {
+                extends = false;
+                return true;
+            }
+            for span in &entry.spans {
+                let session = self.sessions.entry(span.session).or_default();
+                session.first_incomplete =
+                    session.first_incomplete.max(span.highest.saturating_add(1));
+                mark(&mut self.dirty, span.session);
+            }
+            match runs.last_mut() {
+                Some(run) if extends => run.1 = entry.index + 1,
+                _ => runs.push((entry.index, entry.index + 1)),
+            }
+            extends = true;
+            self.bytes -= entry.weight();
+            false
+        });
+        self.retained = self.bytes;
+        for (from, to) in &runs {
+            let [from, to] = &[*from, *to].map(|index| keys.key(kind::REPLIES, Some(index)));
+            overlay.emit(keys.op(BatchOpKind::DeleteRange { from, to }));
+        }
+        self.evict_session(keys, overlay);
+        if self.evicted > Hlc::default() {
+            let (key, value) = (keys.key(kind::SESSION, None), encode(&[self.evicted.0]));
+            overlay.emit(put_record(keys, &key, command_version(self.open.stamp, 0), &value));
+        }
+    }
+
+    fn evict_session(&mut self, keys: LogKeys, overlay: &mut Overlay) {
+        if self.sessions.len() > MAX_SESSIONS
+            && let Some((used, id)) = self.sessions.iter().map(|(id, s)| (s.used, *id)).min()
+            && is_overdue(used, self.open.stamp.wall_ms())
+        {
+            self.sessions.remove(&id);
+            self.evicted = self.evicted.max(used);
+            overlay.emit(delete_record(keys, &keys.key(kind::SESSION, Some(id))));
+        }
+    }
+
+    /// Adds a stored record, in key order. A lost value makes the writes up to it untraceable.
+    pub(crate) fn restore(
+        &mut self,
+        kind: u8,
+        key: &[u8],
+        stamp: Hlc,
+        value: Option<Bytes>,
+    ) -> Result<(), WireError> {
+        let number = suffix(key).map(u64::from_be_bytes);
+        if value.is_none() {
+            self.evicted = self.evicted.max(stamp);
+        }
+        let value = value.unwrap_or_default();
+        let input = &mut value.slice(value.len().min(1)..);
+        match (kind, number) {
+            (kind::REPLIES, Some(index)) => {
+                let mut entry =
+                    EntryReplies { index, stamp, record: value[..].into(), spans: Vec::new() };
+                while !input.is_empty() {
+                    let (id, seq, _) = get_item(input)?;
+                    entry.cover(id, seq);
+                    let session = self.sessions.entry(id).or_default();
+                    (session.highest, session.used) = (session.highest.max(seq), stamp);
+                }
+                self.bytes += entry.weight();
+                self.entries.push_back(entry);
+            }
+            (_, Some(id)) => {
+                let session = self.sessions.entry(id).or_default();
+                session.used = session.used.max(stamp);
+                if !input.is_empty() {
+                    (session.first_incomplete, session.epoch) =
+                        (get_varint(input)?, get_varint(input)?);
+                }
+            }
+            (_, None) if input.is_empty() => {}
+            (_, None) => self.evicted = self.evicted.max(Hlc(get_varint(input)?)),
+        }
+        Ok(())
+    }
+}
+
+impl EntryReplies {
+    fn weight(&self) -> usize {
+        OVERHEAD + self.record.len()
+    }
+
+    fn cover(&mut self, session: u64, seq: u64) {
+        match self.spans.iter_mut().rfind(|span| span.session == session) {
+            Some(span) => {
+                (span.lowest, span.highest) = (span.lowest.min(seq), span.highest.max(seq));
+            }
+            None => self.spans.push(Span { session, lowest: seq, highest: seq }),
+        }
+    }
+
+    /// The encoded reply to a request; empty if it was left out.
+    fn find(&self, id: &RequestId) -> Option<Bytes> {
+        let span = self.spans.iter().find(|span| span.session == session_of(id))?;
+        if !(span.lowest..=span.highest).contains(&id.seq) {
+            return None;
+        }
+        let mut input = Bytes::copy_from_slice(self.record.get(1..)?);
+        std::iter::from_fn(|| get_item(&mut input).ok()).find_map(|(session, seq, reply)| {
+            ((session, seq) == (span.session, id.seq)).then_some(reply)
+        })
+    }
+}
+
+/// A gateway shares its node's writer, and has a range of at least 2^44 numbers.
+fn session_of(id: &RequestId) -> u64 {
+    u64::from(id.session.0) << 20 | id.seq >> 44
+}
+
+/// Whether the deadlines of all requests sent before `stamp` have passed.
+fn is_overdue(stamp: Hlc, time_ms: u64) -> bool {
+    u128::from(time_ms.saturating_sub(stamp.wall_ms())) > MAX_DEADLINE.as_millis()
+}
+
+fn mark(dirty: &mut Vec<u64>, session: u64) {
+    if !dirty.contains(&session) {
+        dirty.push(session);
+    }
+}
+
+fn encode(numbers: &[u64]) -> BytesMut {
+    let mut out = BytesMut::from(&[RAFT_SESSIONS.current][..]);
+    for number in numbers {
+        put_varint(&mut out, *number);
+    }
+    out
+}
+
+fn get_item(input: &mut Bytes) -> Result<(u64, u64, Bytes), WireError> {
+    let (session, seq, len) =
+        (input.try_get_u64_le()?, get_varint(input)?, input.try_get_u32_le()?);
+    Ok((session, seq, get_slice(input, len.into())?))
+}

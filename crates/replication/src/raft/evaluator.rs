@@ -1,0 +1,272 @@
+//! The leader's evaluation of requests into entry payloads.
+//!
+//! **Invariant:** an [`Evaluator`] reflects exactly the leader's log. It starts when the whole log is
+//! applied, and is dropped when the term ends or an entry that it built is not appended.
+
+use kvorum_commands::{
+    CommandError, Deletions, Evaluation, FullKey, Overlay, command_version, ends_batch,
+};
+use kvorum_core::{
+    BatchOpKind, Change, Error, Executed, Hlc, KeyspaceId, Op, Outcome, Reply, Request, RequestId,
+    Store,
+};
+
+use crate::Context;
+use crate::raft::admission::{
+    InFlight, admit_effects, batch_bytes, check_size, entry_bytes, reply_room,
+};
+use crate::raft::dedup::{
+    Clients, CommandPosition, DedupScan, Sessions, client_reply_bytes, fingerprint, kind,
+};
+use crate::raft::error::Corrupted;
+use crate::raft::log::{LogKeys, PAGE, Payload, State};
+use crate::raft::options::Options;
+use crate::wire::reply::{put_batch_reply, put_reply};
+
+/// Pages of dedup records that a new leader loads in one step.
+const LOAD_PAGES: usize = 5;
+
+/// The overlay and dedup tables of one leader in one term.
+#[derive(Debug)]
+pub(crate) struct Evaluator {
+    overlay: Overlay,
+    sessions: Sessions,
+    clients: Clients,
+    /// The dedup records that are not loaded yet.
+    loading: Option<DedupScan>,
+    has_legacy_ring: bool,
+    /// The position of the next command.
+    next: CommandPosition,
+    applied: u64,
+}
+
+/// The inputs that all requests of an entry share.
+pub(crate) struct EntryContext<'a> {
+    pub(crate) options: &'a Options,
+    pub(crate) deletions: &'a Deletions,
+    pub(crate) in_flight: InFlight,
+    pub(crate) majority: usize,
+}
+
+impl Evaluator {
+    /// Starts from the applied state. [`Self::load`] must finish before the first entry.
+    pub(crate) fn new(state: &State, options: &Options) -> Evaluator {
+        Evaluator {
+            overlay: Overlay::default(),
+            sessions: Sessions::default(),
+            clients: Clients::new(options.limits.client_sessions),
+            loading: (!options.forgets_sessions())
+                .then(|| DedupScan::new(LogKeys::of(options), state.applied)),
+            has_legacy_ring: false,
+            next: CommandPosition { index: state.applied, stamp: state.clock, ordinal: 0 },
+            applied: state.applied,
+        }
+    }
+
+    /// Loads some more dedup records.
+    pub(crate) fn load(&mut self, store: &mut dyn Store) -> Result<(), Corrupted> {
+        for _ in 0..LOAD_PAGES {
+            let page = self.loading.as_mut().and_then(|scan| scan.next_page(PAGE, store));
+            let Some((kind, page)) = page else {
+                self.loading = None;
+                break;
+            };
+            for (record, stored) in page {
+                let value = record.value.filter(|_| !stored.corrupt);
+                match kind {
+                    kind::CLIENT => self.clients.restore(&record.key, record.version, value)?,
+                    kind::LEGACY_RING => self.has_legacy_ring = true,
+                    _ => self.sessions.restore(kind, &record.key, record.version.hlc, value)?,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) const fn is_loading(&self) -> bool {
+        self.loading.is_some()
+    }
+
+    /// Drops the overlay's writes that the store has.
+    pub(crate) fn release(&mut self, state: &State) {
+        if std::mem::replace(&mut self.applied, state.applied) != state.applied {
+            self.overlay.release(state.clock);
+        }
+    }
+
+    /// Whether an entry is due just to delete cached replies.
+    pub(crate) fn has_garbage(&self, time_ms: u64) -> bool {
+        self.sessions.has_garbage(time_ms)
+    }
+
+    /// Starts the entry with this index.
+    pub(crate) fn begin(&mut self, index: u64, time_ms: u64, options: &Options, store: &dyn Store) {
+        // Each membership change in between advances the clock by one.
+        let least = Hlc(self.next.stamp.0 + index.saturating_sub(self.next.index));
+        let stamp = least.max(Hlc::from_wall_ms(time_ms));
+        self.next = CommandPosition { index, stamp, ordinal: 0 };
+        if options.ignores_overlay() {
+            self.overlay = Overlay::default();
+        }
+        self.sessions.begin(index, stamp);
+        self.sessions.collect(entry_bytes(&options.limits, store), options, &mut self.overlay);
+        if std::mem::take(&mut self.has_legacy_ring) {
+            // Legacy entries precede this one, and their sessions ended with the upgrade.
+            let keys = LogKeys::of(options);
+            let [from, to] = &[0, 1].map(|step| keys.key(kind::LEGACY_RING + step, None));
+            self.overlay.emit(keys.op(BatchOpKind::DeleteRange { from, to }));
+        }
+    }
+
+    /// Whether the open entry has effects.
+    pub(crate) const fn has_effects(&self) -> bool {
+        self.overlay.weight() > 0
+    }
+
+    /// Upper bound on the log bytes of the open entry.
+    pub(crate) fn weight(&self) -> usize {
+        self.overlay.weight() + self.sessions.pending_bytes() + self.clients.changed_bytes()
+    }
+
+    /// Ends the entry and returns its payload.
+    pub(crate) fn finish(&mut self, keys: LogKeys) -> Vec<u8> {
+        self.sessions.emit(keys, &mut self.overlay);
+        self.clients.emit(keys, &mut self.overlay);
+        Payload::encode(self.next.stamp, &mut self.overlay)
+    }
+
+    /// Deletes a key if it has expired.
+    pub(crate) fn expire(&mut self, key: FullKey, store: &dyn Store) {
+        self.overlay.expire(store, key, self.next.stamp);
+    }
+
+    /// Adds a request to the open entry. The outcome may depend on uncommitted writes, so it must
+    /// wait until the entry commits.
+    ///
+    /// # Errors
+    /// Nothing was executed, and the client may be told at once.
+    pub(crate) fn evaluate(
+        &mut self,
+        request: &Request,
+        id: Option<&RequestId>,
+        entry: &EntryContext<'_>,
+        ctx: &mut Context<'_>,
+    ) -> Result<Outcome<Reply>, CommandError> {
+        let EntryContext { options, majority, .. } = *entry;
+        let key =
+            request.key.as_deref().map(|key| (*key, fingerprint(request.keyspace, &request.op)));
+        let cached =
+            id.and_then(|id| self.sessions.duplicate(id, self.applied, options)).or_else(|| {
+                let (key, print) = key?;
+                self.clients.answer(key, print, majority).unwrap_or(Some(Err(Error::SessionLost)))
+            });
+        if let Some(mut outcome) = cached.filter(|_| !options.applies_twice()) {
+            if options.rereads_on_retry()
+                && let (Op::Batch(ops), Ok(Reply::Batch(replies))) = (&request.op, &mut outcome)
+            {
+                for (op, reply) in ops.iter().zip(replies).filter(|(op, _)| !op.is_write()) {
+                    *reply = self.run(request.keyspace, op, entry, ctx)?;
+                }
+            }
+            return Ok(outcome);
+        }
+        if id.is_some_and(|id| self.sessions.is_fenced(id)) && !options.ignores_epoch() {
+            // A node that still waits for it retries with its current epoch.
+            return Err(Error::NotLeader { leader: Some(ctx.me) }.into());
+        }
+        let (at, before) = (self.next, self.overlay.weight());
+        let reply = match &request.op {
+            Op::Batch(ops) => Reply::Batch(self.run_batch(request.keyspace, ops, entry, ctx)?),
+            op => self.run(request.keyspace, op, entry, ctx)?,
+        };
+        if options.forgets_no_op_replies() && self.overlay.weight() == before {
+            return Ok(Ok(reply));
+        }
+        if let Some((key, print)) = key {
+            self.clients.remember(at, key, print, &reply, client_reply_bytes(&options.limits));
+        }
+        if let Some(id) = id {
+            self.sessions.remember(id, reply_room(self.weight(), ctx.store), |out| {
+                match (&request.op, &reply) {
+                    (Op::Batch(ops), Reply::Batch(replies)) => {
+                        put_batch_reply(out, to_last_write(ops, replies));
+                    }
+                    _ => put_reply(out, &reply),
+                }
+            });
+        }
+        Ok(Ok(reply))
+    }
+
+    /// Evaluates a prefix of a batch; fails only if the first operation does.
+    fn run_batch(
+        &mut self,
+        keyspace: KeyspaceId,
+        ops: &[Op],
+        entry: &EntryContext<'_>,
+        ctx: &mut Context<'_>,
+    ) -> Result<Vec<Reply>, CommandError> {
+        let most = batch_bytes(&entry.options.limits, ctx.store);
+        let (mut replies, mut bytes) = (Vec::with_capacity(ops.len()), 0);
+        for op in ops {
+            let savepoint = self.overlay.savepoint();
+            let reply = match self.run(keyspace, op, entry, ctx) {
+                Ok(reply) => reply,
+                Err(error) if replies.is_empty() => return Err(error),
+                Err(_) => break,
+            };
+            bytes += reply.weight();
+            if !replies.is_empty()
+                && self.weight() + bytes + replies.len() * Change::OVERHEAD > most
+            {
+                self.overlay.roll_back(savepoint);
+                break;
+            }
+            replies.push(reply);
+            if ends_batch(&replies, bytes) {
+                break;
+            }
+        }
+        Ok(replies)
+    }
+
+    /// Evaluates one operation, and keeps its effects if the store has room for them.
+    fn run(
+        &mut self,
+        keyspace: KeyspaceId,
+        op: &Op,
+        entry: &EntryContext<'_>,
+        ctx: &mut Context<'_>,
+    ) -> Result<Reply, CommandError> {
+        if ctx.clock_suspect && op.counts_from_now() {
+            // Log time may be far behind, and the value would expire when it catches up.
+            return Err(Error::ClockSkew { executed: Executed::No }.into());
+        }
+        check_size(op, &entry.options.limits)?;
+        let savepoint = self.overlay.savepoint();
+        let mut evaluation = Evaluation {
+            store: ctx.store,
+            overlay: &mut self.overlay,
+            deletions: entry.deletions,
+            slots: &entry.options.slots,
+            version: command_version(self.next.stamp, self.next.ordinal),
+            max_bytes: entry.options.limits.max_write_bytes,
+            majority: entry.majority,
+        };
+        let reply = evaluation.run(keyspace, op)?;
+        if op.is_write() {
+            let (intent, bytes) = self.overlay.cost_since(savepoint);
+            admit_effects(intent, bytes, self.weight(), entry.in_flight, ctx.store)
+                .inspect_err(|_| self.overlay.roll_back(savepoint))?;
+        }
+        self.next.ordinal += 1;
+        Ok(reply)
+    }
+}
+
+/// The replies of a batch that must be cached. A repeated read could see the batch's later writes,
+/// so only the reads after the last write can be sent again.
+fn to_last_write<'a>(ops: &[Op], replies: &'a [Reply]) -> &'a [Reply] {
+    let last = ops.iter().take(replies.len()).rposition(Op::is_write);
+    last.and_then(|last| replies.get(..=last)).unwrap_or_default()
+}
