@@ -1,10 +1,11 @@
-//! FLUSHDB and FLUSHALL: a quorum scan and an ordinary delete per key, so that a replica that was
-//! down cannot resurrect keys.
+//! FLUSHDB and FLUSHALL. A strong partition takes one range delete. An eventual one takes a quorum
+//! scan and a tombstone per key, so that a replica that was down cannot resurrect keys.
 
 use std::sync::Arc;
 
 use kvorum_core::{
-    Consistency, Cursor, KeyspaceId, Layout, Op, Outcome, Reply, ScanLimit, Slot, Want,
+    Consistency, Cursor, Executed, KeyspaceId, Layout, Mode, Op, Outcome, Reply, ScanLimit, Slot,
+    Want,
 };
 
 use crate::call::{Call, Handled, Step};
@@ -54,6 +55,7 @@ fn start(call: &mut Call<'_, '_>, layout: Arc<Layout>, keyspaces: Vec<KeyspaceId
         lanes: Vec::new(),
         open: 0,
         deleted: 0,
+        flushed: 0,
         failure: None,
     };
     for lane in 0..LANES {
@@ -86,7 +88,10 @@ struct Flush {
     next: Option<Slot>,
     lanes: Vec<Lane>,
     open: usize,
+    /// Keys of eventual keyspaces that were deleted.
     deleted: u64,
+    /// Strong partitions that were emptied.
+    flushed: usize,
     failure: Option<ErrorReply>,
 }
 
@@ -104,7 +109,7 @@ impl Flush {
         Some((self.keyspace, Cursor::start_of(slot)))
     }
 
-    /// Reads the next page for a lane: of its own partition, or of a new one.
+    /// Continues a lane's partition, or starts a new one.
     fn advance(&mut self, lane: usize, calls: &mut Calls<'_, '_>) {
         if self.failure.is_some() {
             return;
@@ -115,16 +120,25 @@ impl Flush {
         if let Some(own) = self.lanes.get_mut(lane) {
             own.keyspace = keyspace;
         }
+        if self.is_strong(keyspace) {
+            return self.submit(lane, keyspace, Op::Flush { partition }, calls);
+        }
         let limit = ScanLimit { items: PAGE_KEYS, bytes: PAGE_BYTES };
         let op =
             Op::Scan { partition, from, prefix: Default::default(), limit, want: Want::Header };
         self.submit(lane, keyspace, op, calls);
     }
 
+    fn is_strong(&self, keyspace: KeyspaceId) -> bool {
+        self.layout.keyspace(keyspace).is_some_and(|keyspace| keyspace.mode == Mode::Strong)
+    }
+
     fn submit(&mut self, lane: usize, keyspace: KeyspaceId, op: Op, calls: &mut Calls<'_, '_>) {
         // A scan at ONE could miss keys that only other replicas have.
         let read = Some(Consistency::Quorum);
-        let aim = Target { keyspace, read, write: self.write };
+        // The connection's write level is for eventual keyspaces; FLUSHALL also visits strong ones.
+        let write = self.write.filter(|_| !self.is_strong(keyspace));
+        let aim = Target { keyspace, read, write };
         calls.submit(aim, op, u32::try_from(lane).unwrap_or(u32::MAX));
         self.open += 1;
     }
@@ -147,6 +161,10 @@ impl Flush {
     }
 
     fn deleted(&mut self, lane: usize, calls: &mut Calls<'_, '_>) {
+        if self.lanes.get(lane).is_some_and(|own| self.is_strong(own.keyspace)) {
+            self.flushed += 1;
+            return self.advance(lane, calls);
+        }
         self.deleted += 1;
         let Some(own) = self.lanes.get_mut(lane) else { return };
         own.open = own.open.saturating_sub(1);
@@ -163,6 +181,10 @@ impl Job for Flush {
         match outcome {
             Ok(Reply::Written { .. }) => self.deleted(lane, calls),
             Ok(reply) => self.page(lane, reply, calls),
+            // An unknown outcome must not hide behind a "nothing was executed".
+            Err(error) if error.executed() == Executed::Unknown => {
+                self.failure = Some(ErrorReply::from(error));
+            }
             Err(error) => {
                 self.failure.get_or_insert_with(|| ErrorReply::from(error));
             }
@@ -172,8 +194,15 @@ impl Job for Flush {
 
     fn reply(self: Box<Self>, finish: &mut Finish<'_>) -> Result<(), ErrorReply> {
         if let Some(ErrorReply { code, text }) = self.failure {
-            let deleted = self.deleted;
-            let text = format!("{deleted} keys were deleted; one of the others: {text}");
+            let done = match (self.flushed, self.deleted) {
+                (0, 0) => return Err(ErrorReply { code, text }),
+                (0, keys) => format!("{keys} keys were deleted"),
+                (partitions, 0) => format!("{partitions} partitions were emptied"),
+                (partitions, keys) => {
+                    format!("{partitions} partitions were emptied and {keys} more keys deleted")
+                }
+            };
+            let text = format!("{done}; one of the others: {text}");
             return Err(ErrorReply { code, text: text.into() });
         }
         finish.out.simple("OK");

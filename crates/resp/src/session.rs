@@ -22,7 +22,6 @@ use crate::principal::Principal;
 use crate::queue::{Entry, Finish, Queue, Work};
 use crate::reply_budget::ReplyBudget;
 use crate::server::Server;
-use crate::transactions;
 
 /// Calls of one connection that may be open; commands behind them wait.
 pub(crate) const MAX_OPEN_CALLS: usize = 1024;
@@ -321,7 +320,6 @@ impl kvorum_node::Session for Session {
     }
 
     fn complete(&mut self, call: CallId, outcome: Outcome<Reply>, port: &mut Port<'_>) -> Flow {
-        transactions::notice(&mut self.client, &outcome);
         self.queue.answer(call, outcome, port, &mut self.principal);
         self.advance(port)
     }

@@ -8,6 +8,7 @@
 //! answers calls in reverse order: replies must come out the same. Scripts whose first line says so
 //! are what redis-server 7.0.15 answers, word for word.
 
+mod layouts;
 mod pipelines;
 mod scans;
 mod users;
@@ -274,26 +275,6 @@ fn a_transaction_is_one_request_with_its_watched_versions() {
     let seen = world.seen.borrow();
     let Some(Op::Txn(txn)) = seen.last().map(|request| &request.op) else { panic!("{seen:?}") };
     assert_eq!((txn.compare.len(), txn.then.len(), seen.len()), (1, 2, 2));
-}
-
-#[test]
-fn a_watched_key_that_was_seen_in_between_has_changed_even_if_it_is_absent_again() {
-    let world = World::new();
-    let mut connection = Connection::open(&mut protocol(6379, Authenticator::open()));
-    let mut say = |text: &[u8]| {
-        connection.receive(text, &world);
-        connection.settle(&world).escape_ascii().to_string()
-    };
-    let transaction = b"MULTI\r\nSET k mine\r\nEXEC\r\n";
-    for (read, executed) in [(true, "*-1"), (false, "*1\\r\\n+OK")] {
-        assert_eq!(say(b"WATCH k\r\n"), "+OK\\r\\n");
-        talk(&world, b"SET k theirs\r\n");
-        if read {
-            assert_eq!(say(b"GET k\r\n"), "$6\\r\\ntheirs\\r\\n");
-        }
-        talk(&world, b"DEL k\r\n");
-        assert_eq!(say(transaction), format!("+OK\\r\\n+QUEUED\\r\\n{executed}\\r\\n"));
-    }
 }
 
 #[test]

@@ -8,12 +8,11 @@
 
 use bytes::Bytes;
 use kvorum_core::{
-    Action, Answer, Compare, Condition, Error, KeyspaceId, Op, Outcome, Output, Reply, Slot,
-    Step as TxnStep, Txn, Version, Want, limits,
+    Action, Answer, Compare, Condition, Done, Error, KeyspaceId, Op, Outcome, Output, Reply, Slot,
+    Step as TxnStep, Txn, limits,
 };
 
 use crate::call::{Call, Handled, Step};
-use crate::client::Client;
 use crate::dispatch;
 use crate::error::ErrorReply;
 use crate::plan::{Plan, RenderTxn, incomplete, note_write, written};
@@ -31,7 +30,7 @@ const MAX_WATCHED: usize = limits::MAX_TXN_OPS / 2;
 #[derive(Default)]
 pub(crate) struct Transaction {
     queued: Vec<Queued>,
-    /// The slot of its keys, once there is one.
+    /// The slot of its keys in a sharded keyspace, once there is one.
     slot: Option<Slot>,
     /// Comparisons and steps.
     operations: usize,
@@ -50,34 +49,11 @@ enum Queued {
     Wrong(ErrorReply),
 }
 
-/// A watched key and its version when it was watched; `None` if it had no value.
+/// A watched key.
 pub(crate) struct Watched {
     keyspace: KeyspaceId,
-    key: Bytes,
-    version: Option<Version>,
-    /// It had no value, and the connection has read one since.
-    appeared: bool,
-}
-
-/// Notes what a connection reads while it watches keys. A value that appears and is deleted again
-/// leaves no version to compare, but what the client has seen of it may be in its transaction.
-pub(crate) fn notice(client: &mut Client, outcome: &Outcome<Reply>) {
-    if client.watched.is_empty() {
-        return;
-    }
-    let (found, steps) = match outcome {
-        Ok(Reply::Found(item)) => (Some(item), [].as_slice()),
-        Ok(Reply::Txn(answer)) => (None, answer.steps.as_slice()),
-        _ => return,
-    };
-    for item in found.into_iter().chain(steps.iter().filter_map(|done| done.previous.as_ref())) {
-        let same = |watched: &&mut Watched| {
-            watched.version.is_none()
-                && watched.key == item.key
-                && watched.keyspace == client.keyspace
-        };
-        client.watched.iter_mut().filter(same).for_each(|watched| watched.appeared = true);
-    }
+    /// Holds until the key changes.
+    unchanged: Compare,
 }
 
 /// Whether a command does in a transaction what it does elsewhere.
@@ -111,9 +87,9 @@ pub(crate) fn multi(call: &mut Call<'_, '_>) -> Handled {
 
 /// Keeps a command for EXEC.
 pub(crate) fn queue(call: &mut Call<'_, '_>) -> Handled {
-    let queued = understood(call);
+    let (queued, sharded) = (understood(call), call.is_sharded());
     let Some(transaction) = &mut call.client.transaction else { return Err(incomplete()) };
-    if let Err(error) = queued.and_then(|queued| transaction.add(queued)) {
+    if let Err(error) = queued.and_then(|queued| transaction.add(queued, sharded)) {
         transaction.abort();
         return Err(error);
     }
@@ -142,14 +118,13 @@ fn understood(call: &mut Call<'_, '_>) -> Result<Queued, ErrorReply> {
 }
 
 impl Transaction {
-    fn add(&mut self, queued: Queued) -> Result<(), ErrorReply> {
+    fn add(&mut self, queued: Queued, sharded: bool) -> Result<(), ErrorReply> {
         let mut bytes = 64;
         if let Queued::Plan(plan) = &queued {
             let txn = &plan.txn;
-            for key in txn.keys() {
-                if *self.slot.get_or_insert_with(|| Slot::of(key)) != Slot::of(key) {
-                    return Err(ErrorReply::from(Error::CrossSlot));
-                }
+            let differs = |slot| *self.slot.get_or_insert(slot) != slot;
+            if sharded && txn.keys().map(|key| Slot::of(key)).any(differs) {
+                return Err(ErrorReply::from(Error::CrossSlot));
             }
             // What is more than a step becomes a transaction that is a step.
             self.operations += txn.operations() + usize::from(!plan.is_one_step());
@@ -206,11 +181,8 @@ pub(crate) fn exec(call: &mut Call<'_, '_>) -> Handled {
         let text = "Transaction discarded because keys of another keyspace are watched.";
         return Err(ErrorReply { code: "EXECABORT", text: text.into() });
     }
-    if watched.iter().any(|watched| watched.appeared) {
-        call.reply.null_array();
-        return Ok(Step::Replied);
-    }
-    let mut txn = Txn { compare: watched.into_iter().map(unchanged).collect(), ..Txn::default() };
+    let compare = watched.into_iter().map(|watched| watched.unchanged).collect();
+    let mut txn = Txn { compare, ..Txn::default() };
     let mut parts = Vec::with_capacity(transaction.queued.len());
     for queued in transaction.queued {
         parts.push(match queued {
@@ -230,7 +202,7 @@ pub(crate) fn exec(call: &mut Call<'_, '_>) -> Handled {
     let Some(slot) = txn.keys().next().map(|key| Slot::of(key)) else {
         return say_at_once(parts, call);
     };
-    if txn.keys().any(|key| Slot::of(key) != slot) {
+    if call.is_sharded() && txn.keys().any(|key| Slot::of(key) != slot) {
         return Err(ErrorReply::from(Error::CrossSlot));
     }
     let written = written(&txn);
@@ -249,12 +221,6 @@ fn say_at_once(parts: Vec<Part>, call: &mut Call<'_, '_>) -> Handled {
         }
     }
     Ok(Step::Replied)
-}
-
-/// That a key is as it was when it was watched.
-fn unchanged(watched: Watched) -> Compare {
-    let condition = watched.version.map_or(Condition::Absent, Condition::Version);
-    Compare { key: watched.key, condition }
 }
 
 /// A command of a transaction that is executed.
@@ -345,36 +311,45 @@ pub(crate) fn watch(call: &mut Call<'_, '_>) -> Handled {
         let text = format!("a connection watches at most {MAX_WATCHED} keys; none was added");
         return Err(ErrorReply::err(text));
     }
-    let mut watched = Vec::new();
-    for index in 1..call.args.len() {
-        let key = call.key(index)?;
-        let keyspace = call.client.keyspace;
-        watched.push(Watched { keyspace, key, version: None, appeared: false });
+    let keys: Vec<Bytes> = (1..call.args.len()).map(|at| call.key(at)).collect::<Result<_, _>>()?;
+    let aim = call.client.aim(call.calls.node());
+    for (part, key) in (0..).zip(&keys) {
+        let txn = Txn::always(TxnStep::new(key.clone(), Action::Watch));
+        call.calls.submit(aim, Op::Txn(txn), part);
     }
-    for (part, watched) in (0..).zip(&watched) {
-        let op = Op::Get { key: watched.key.clone(), want: Want::Header };
-        call.calls.submit(call.client.aim(call.calls.node()), op, part);
-    }
-    let open = watched.len();
-    Ok(Step::Standalone(Box::new(Watch { watched, open, failure: None })))
+    let open = keys.len();
+    Ok(Step::Standalone(Box::new(Watch { keys, unchanged: Vec::new(), open, failure: None })))
 }
 
 /// A WATCH while it asks for the versions of its keys.
 struct Watch {
-    watched: Vec<Watched>,
+    keys: Vec<Bytes>,
+    unchanged: Vec<Compare>,
     open: usize,
     failure: Option<ErrorReply>,
+}
+
+impl Watch {
+    /// The comparison that holds until key number `part` changes.
+    fn comparison(&self, part: u32, outcome: Outcome<Reply>) -> Result<Compare, ErrorReply> {
+        let reply = outcome?;
+        let Reply::Txn(answer) = &reply else { return Err(unexpected(&reply)) };
+        let condition = match *answer.steps {
+            [Done { existed: true, version: Some(version), .. }] => Condition::Version(version),
+            [Done { version: Some(position), .. }] => Condition::AbsentSince(position),
+            _ => return Err(incomplete()),
+        };
+        let key = self.keys.get(part as usize).ok_or_else(incomplete)?.clone();
+        Ok(Compare { key, condition })
+    }
 }
 
 impl Job for Watch {
     fn answer(&mut self, part: u32, outcome: Outcome<Reply>, _: &mut Calls<'_, '_>) -> bool {
         self.open -= 1;
-        let place = usize::try_from(part).ok().and_then(|at| self.watched.get_mut(at));
-        match (outcome, place) {
-            (Ok(Reply::Found(item)), Some(watched)) => watched.version = Some(item.header.version),
-            (Ok(Reply::Missing(_)), _) => {}
-            (Ok(other), _) => self.failure = Some(unexpected(&other)),
-            (Err(error), _) => self.failure = Some(ErrorReply::from(error)),
+        match self.comparison(part, outcome) {
+            Ok(compare) => self.unchanged.push(compare),
+            Err(error) => self.failure = Some(error),
         }
         self.open == 0
     }
@@ -383,7 +358,9 @@ impl Job for Watch {
         if let Some(failure) = self.failure {
             return Err(failure);
         }
-        finish.client.watched.extend(self.watched);
+        let keyspace = finish.client.keyspace;
+        let watched = self.unchanged.into_iter().map(|unchanged| Watched { keyspace, unchanged });
+        finish.client.watched.extend(watched);
         finish.out.simple("OK");
         Ok(())
     }

@@ -123,8 +123,10 @@ fn commands_too_large_for_a_transaction_run_key_by_key_and_in_order() {
         ("64MiB", 1000, 10 << 10),
         ("64MiB", 3000, 1),
     ] {
+        // The size limit of a command grows with max_value.
+        let max_value = if segment == "64MiB" { "8MiB" } else { "16KiB" };
         let cluster =
-            Plan::nodes(1).with("max_value", "16KiB").with("segment_size", segment).start();
+            Plan::nodes(1).with("max_value", max_value).with("segment_size", segment).start();
         let (names, value): (Vec<_>, _) =
             ((0..count).map(|n| format!("k{n}")).collect(), vec![b'v'; bytes]);
         let keys = || names.iter().map(String::as_bytes);
