@@ -19,11 +19,11 @@ pub struct Format {
 }
 
 /// Log segments. This is also the version of the data directory as a whole.
-pub const SEGMENT: Format = Format { name: "log segment", oldest: 1, current: 3 };
-/// Checkpoints of the index: 1 is plain, 2 is encrypted.
-pub const CHECKPOINT: Format = Format { name: "checkpoint", oldest: 1, current: 2 };
+pub const SEGMENT: Format = Format { name: "log segment", oldest: 1, current: 4 };
+/// Checkpoints of the index: odd versions are plain, even ones encrypted.
+pub const CHECKPOINT: Format = Format { name: "checkpoint", oldest: 1, current: 4 };
 /// The index table of an on-disk engine.
-pub const INDEX_TABLE: Format = Format { name: "index table", oldest: 1, current: 1 };
+pub const INDEX_TABLE: Format = Format { name: "index table", oldest: 1, current: 2 };
 /// The wrapped data keys of an encrypted store.
 pub const KEYRING: Format = Format { name: "keyring", oldest: 1, current: 1 };
 /// The cluster that a node belongs to.
@@ -102,7 +102,7 @@ mod tests {
     const GENERATIONS: &[(u8, u16, [u8; 3], [u8; 9])] = &[
         (2, 2, [2, 1, 1], [2, 1, 1, 3, 1, 1, 1, 1, 1]),
         (3, 3, [3, 1, 1], [2, 1, 1, 3, 1, 1, 1, 1, 1]),
-        (4, 4, [4, 2, 1], [2, 1, 1, 3, 1, 1, 1, 1, 1]),
+        (4, 4, [4, 2, 1], [4, 2, 1, 3, 1, 1, 1, 1, 1]),
     ];
 
     #[test]

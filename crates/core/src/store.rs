@@ -107,7 +107,8 @@ pub enum Change {
         /// The staged operations.
         batch: WriteBatch,
     },
-    /// Applies a batch. If it is staged under this key, its values are not written again.
+    /// Applies a batch. If it is staged under this key, its values are not written again, and
+    /// their [`Stored::pending`] is that of the staged record.
     Apply {
         /// The slot of the staged record.
         slot: Slot,
@@ -230,6 +231,11 @@ pub trait Store {
     /// for each damaged value of its batch. `None` if any other part is damaged.
     fn salvage(&mut self, _slot: Slot, _key: &[u8]) -> Option<Bytes> {
         None
+    }
+
+    /// Whether this start dropped a last frame that could be either torn or durable and damaged.
+    fn has_ambiguous_tail(&self) -> bool {
+        false
     }
 
     /// Records of the slots `from.slot..=last` that begin with `prefix`, in order, from `from` on.

@@ -33,6 +33,8 @@ pub(crate) struct Base {
     pub(crate) bytes: u64,
     /// The data key that it is encrypted with, if it is.
     pub(crate) key: KeyId,
+    /// A bit was corrected while reading it.
+    pub(crate) corrected: bool,
 }
 
 /// The end position of a segment.
@@ -58,7 +60,8 @@ impl Base {
             base.ranges.push((unit, lsn));
             entries.add_to(&mut index)
         })?;
-        Ok(whole.map(|(header, footer)| Base {
+        Ok(whole.map(|(header, footer, corrected)| Base {
+            corrected,
             index: Index::Memory(index),
             highest: footer.highest,
             store_id: Some(header.store_id),
@@ -86,21 +89,22 @@ impl Base {
     }
 }
 
-/// Whether every part of a checkpoint verifies.
+/// Whether every part of a checkpoint verifies without a correction.
 ///
 /// # Errors
 /// Those of the operating system.
 pub(crate) fn verify(file: Arc<dyn DiskFile>, number: u64, keyring: &Keyring) -> io::Result<bool> {
-    Ok(read(file, number, keyring, |_, _, _| Some(()))?.is_some())
+    Ok(read(file, number, keyring, |_, _, _| Some(()))?.is_some_and(|(.., corrected)| !corrected))
 }
 
-/// Reads all blocks and the footer, and checks that they belong together.
+/// Reads all blocks and the footer, and checks that they belong together. Also returns whether a
+/// bit was corrected.
 fn read(
     file: Arc<dyn DiskFile>,
     number: u64,
     keyring: &Keyring,
     mut block: impl FnMut(SlotId, Lsn, format::Entries<'_>) -> Option<()>,
-) -> io::Result<Option<(FileHeader, Footer)>> {
+) -> io::Result<Option<(FileHeader, Footer, bool)>> {
     let Some(mut reader) = CheckpointReader::open(file, number, keyring)? else { return Ok(None) };
     let mut blocks = 0;
     let mut previous = None;
@@ -119,7 +123,7 @@ fn read(
             }
             Some(format::Part::Footer(footer)) => {
                 let whole = footer.blocks == blocks && blocks > 0 && reader.at_end();
-                return Ok(whole.then_some((reader.header, footer)));
+                return Ok(whole.then_some((reader.header, footer, reader.corrected())));
             }
             None => return Ok(None),
         }

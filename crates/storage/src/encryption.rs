@@ -9,6 +9,7 @@
 //! uses logical offsets and only needs the payload size ([`Incarnation::block`]).
 
 mod blocks;
+mod cipher;
 mod incarnation;
 mod keyring;
 mod master;

@@ -10,23 +10,26 @@ mod memory;
 mod slot;
 mod sums;
 mod table;
+mod tally;
 
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
 
 use kvorum_core::digest::Seed;
-use kvorum_core::{Cursor, KeyspaceId, Lsn, Slot};
+use kvorum_core::{Cursor, Header, KeyspaceId, Lsn, Slot};
 
 use crate::checkpoint::SegmentEnd;
+pub(crate) use crate::log::Address;
 use crate::log::record::{Kind, RecordRef};
 use crate::log::segment::Segment;
 pub(crate) use check::Check;
-pub(crate) use entry::{Address, Entry};
+pub(crate) use entry::Entry;
 pub(crate) use key::IndexKey;
 pub(crate) use memory::MemoryIndex;
 pub(crate) use slot::SlotIndex;
-pub(crate) use table::{Frozen, Head, Search, TABLE_FORMAT, Table, UNFINISHED};
+pub(crate) use table::{Frozen, Head, Search, Table, UNFINISHED};
+pub(crate) use tally::Tally;
 
 /// A slot of a keyspace.
 pub(crate) type SlotId = (KeyspaceId, Slot);
@@ -107,22 +110,47 @@ impl Index {
         ask!(self, index => index.remove(removal, removed));
     }
 
+    /// Empties a slot in constant time. Its records still count as live until their [`Tally`] is
+    /// subtracted: see [`Index::take_cleared`] and [`Frozen::tally`].
+    pub(crate) fn clear(&mut self, unit: SlotId) {
+        ask!(self, index => index.clear(unit));
+    }
+
+    /// The cleared slots of an index in memory. Pass their tally to [`Index::reclaimed`].
+    pub(crate) fn take_cleared(&mut self) -> Vec<SlotIndex> {
+        match self {
+            Index::Memory(index) => index.take_cleared(),
+            Index::Table(_) => Vec::new(),
+        }
+    }
+
+    pub(crate) fn reclaimed(&mut self, tally: &Tally) {
+        if let Index::Memory(index) = self {
+            index.reclaimed(tally);
+        }
+    }
+
     /// Does what a record of the log says. A moved record changes only where an entry of exactly
     /// its version lies: it never creates, because its key may have changed since.
-    pub(crate) fn replay(&mut self, record: &RecordRef<'_>, address: Address, moved_creates: bool) {
+    pub(crate) fn replay(
+        &mut self,
+        record: &RecordRef<'_>,
+        header: &Header,
+        address: Address,
+        moved_creates: bool,
+    ) {
         let RecordRef { keyspace, slot, key, .. } = *record;
-        let new = || Entry::new(&record.header(), address);
+        let new = || Entry::new(header, address).with_layout(record.layout);
         match record.kind {
-            Kind::Rebuilt => {}
-            Kind::Removed => self.remove(record, |_, _| {}),
+            // Recovery resolves these.
+            Kind::Rebuilt | Kind::Cleared | Kind::Applied => {}
+            Kind::Removed | Kind::Deleted => self.remove(record, |_, _| {}),
             Kind::Value | Kind::Tombstone if !record.moved => {
                 self.insert(keyspace, slot, key, new());
             }
             Kind::Value | Kind::Tombstone | Kind::Lost => match self.get(keyspace, slot, key) {
                 Some(entry) if entry.version() == record.version => {
-                    let is_lost = record.kind == Kind::Lost;
-                    let change = if is_lost { Entry::lose } else { Entry::move_to };
-                    self.update(keyspace, slot, key, |entry| change(entry, address));
+                    self.update(keyspace, slot, key, |entry| entry.move_to(record, address));
                 }
                 None if moved_creates && record.kind != Kind::Lost => {
                     self.insert(keyspace, slot, key, new());

@@ -10,7 +10,7 @@
 //! ```
 //! use std::sync::Arc;
 //!
-//! use kvorum_core::{ValueType, KeyspaceId, Mono, Record, Slot, Store as _, Version};
+//! use kvorum_core::{KeyspaceId, Mono, Record, Slot, Store as _, ValueType, Version};
 //! use kvorum_storage::{MemDisk, Options, Seed, Store};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -25,7 +25,8 @@
 //!     slot,
 //!     key: "key".into(),
 //!     version: Version::default(),
-//!     value_type: ValueType::STRING, tag: 0,
+//!     value_type: ValueType::STRING,
+//!     tag: 0,
 //!     expire_ms: 0,
 //!     value: Some("value".into()),
 //! })?;
@@ -57,7 +58,8 @@
 //!   covered by the newest checkpoint.
 //! - Encryption changes only the payload size of a block. The nonce is the block's position in a
 //!   file incarnation, which has its own key.
-//! - A checksum failure causes an error or a repair, never an absent key.
+//! - A checksum failure causes an error or a repair, never an absent key. A single-bit error is
+//!   corrected, if an independent check confirms the result.
 //! - With an engine, no read result may leave the node before [`Store::check_reads`] succeeds.
 //! - After [`Store::seed_digests`], the digests equal a full rehash of the index; scrub verifies
 //!   this.
@@ -66,6 +68,7 @@
 //! `docs/design/0001-the-log-is-the-store.md` and `docs/design/0013-the-index-on-disk.md`.
 
 mod checkpoint;
+mod checksum;
 mod corruption;
 mod disk;
 mod encryption;

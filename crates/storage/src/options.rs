@@ -221,12 +221,18 @@ pub enum Mutation {
     UseKeysEarly,
     /// Segments from before the store was encrypted become spares.
     RecyclePlain,
+    /// Recovery keeps a last frame whose values may be torn.
+    KeepTornValues,
+    /// An applied record still points to where its batch was before recovery rewrote the tail.
+    KeepStagedAddress,
+    /// Replay clears slots whose checkpoint block is newer than the record.
+    ClearCovered,
 }
 
 #[cfg(any(test, feature = "mutations"))]
 impl Mutation {
     /// Every mutation.
-    pub const ALL: [Mutation; 28] = [
+    pub const ALL: [Mutation; 31] = [
         Mutation::SkipSync,
         Mutation::SkipDirectorySync,
         Mutation::ConstantEpoch,
@@ -255,5 +261,8 @@ impl Mutation {
         Mutation::DropKeysEarly,
         Mutation::UseKeysEarly,
         Mutation::RecyclePlain,
+        Mutation::KeepTornValues,
+        Mutation::KeepStagedAddress,
+        Mutation::ClearCovered,
     ];
 }

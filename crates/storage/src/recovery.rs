@@ -9,19 +9,20 @@
 mod chain;
 mod versions;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use kvorum_core::{Hlc, Lsn};
+use kvorum_core::{Header, Hlc, Lsn};
 
 use crate::checkpoint::Base;
 use crate::corruption::{Cause, Corruption};
 use crate::encryption::Blocks;
 use crate::error::OpenError;
-use crate::index::{Address, Index};
+use crate::index::{Address, Entry, Index, SlotId, Tally};
 use crate::inventory::{Found, Inventory};
-use crate::log::frame::{self, Frame, PrevEnd};
+use crate::log::frame::{self, Frame, Item, PrevEnd};
 use crate::log::record::{Kind, RecordRef};
 use crate::log::segment::{self, Segment};
+use crate::log::{MAX_LSN, batch};
 use crate::options::{Options, lacks};
 use chain::Link;
 
@@ -48,6 +49,12 @@ pub(crate) struct Recovered {
     pub(crate) corruption: Option<Corruption>,
     pub(crate) log_id: Option<u128>,
     pub(crate) highest: Hlc,
+    /// The slots in which replay found corrupt records.
+    pub(crate) corrupt: BTreeSet<SlotId>,
+    /// Files in which a bit was corrected, other than `segments`.
+    pub(crate) corrected: u64,
+    /// See [`kvorum_core::Store::has_ambiguous_tail`].
+    pub(crate) ambiguous_tail: bool,
 }
 
 /// Recovers what the files hold. `new` is the segment that will be begun.
@@ -76,6 +83,7 @@ pub(crate) fn recover(
     if let Some(newest) = newest {
         replay.newest(newest, new)?;
     }
+    replay.mark_corrupt();
     replay.finish(&links, new);
     Ok(replay.out)
 }
@@ -95,6 +103,10 @@ struct Replay<'a> {
     /// The end of the segment replayed last.
     last_end: Option<PrevEnd>,
     buffer: Blocks,
+    /// The old and new address of the first record of each carried frame.
+    relocated: BTreeMap<Address, Address>,
+    /// Records and members whose values cannot be read.
+    corrupt: Vec<(SlotId, Vec<u8>, Address)>,
 }
 
 impl<'a> Replay<'a> {
@@ -113,6 +125,9 @@ impl<'a> Replay<'a> {
             corruption: None,
             log_id: None,
             highest: base.highest,
+            corrupt: BTreeSet::new(),
+            corrected: base.corrected.into(),
+            ambiguous_tail: false,
         };
         Replay {
             inventory,
@@ -124,6 +139,8 @@ impl<'a> Replay<'a> {
             seen: Lsn(0),
             last_end: None,
             buffer: Blocks::default(),
+            relocated: BTreeMap::new(),
+            corrupt: Vec::new(),
         }
     }
 
@@ -147,12 +164,12 @@ impl<'a> Replay<'a> {
     /// Replays a segment that another one follows: all of it up to the proved end.
     fn segment(&mut self, link: Link) -> Result<(), OpenError> {
         let Some(found) = self.inventory.segments.get(&link.number) else { return Ok(()) };
-        let bytes = self.load(found, link.limit)?;
-        let frames = frame::scan(&bytes, &found.incarnation);
+        let mut bytes = self.load(found, link.limit)?;
+        let frames = frame::scan(&mut bytes, &found.incarnation, MAX_LSN);
         self.begin(link.number, frames.first());
         for frame in &frames {
             self.expect(link.number, frame);
-            self.apply(link.number, frame);
+            self.apply(link.number, frame, &bytes);
         }
         let end = link.limit.unwrap_or_else(|| end_of(&frames));
         self.register(found, &frames, end);
@@ -160,21 +177,30 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
+    /// The frames of a segment that may end in a torn write.
+    fn scan_newest(&mut self, blocks: &mut Blocks, found: &Found) -> Vec<Frame> {
+        let proved = if lacks!(self.options, KeepTornValues) { MAX_LSN } else { self.base.max() };
+        let frames = frame::scan(blocks, &found.incarnation, proved);
+        self.out.ambiguous_tail |=
+            frame::looks_complete(blocks, end_of(&frames) as usize, &found.incarnation);
+        frames
+    }
+
     /// Replays the newest segment, and carries what is not proved into the new one.
     fn newest(&mut self, link: Link, new: &Segment) -> Result<(), OpenError> {
         let Some(found) = self.inventory.segments.get(&link.number) else { return Ok(()) };
-        let bytes = self.load(found, None)?;
-        let mut frames = frame::scan(&bytes, &found.incarnation);
+        let mut bytes = self.load(found, None)?;
+        let mut frames = self.scan_newest(&mut bytes, found);
         let corruption_before = self.out.corruption;
         self.begin(link.number, frames.first());
         self.cut_tail(link.number, &mut frames);
-        let whole = corruption_before == self.out.corruption;
+        let whole = corruption_before == self.out.corruption && frames.iter().all(Frame::is_intact);
         let carry = self.carried_from(&frames, whole);
         for (at, frame) in frames.iter().enumerate() {
             if at < carry {
-                self.apply(link.number, frame);
+                self.apply(link.number, frame, &bytes);
             } else {
-                self.carry(frame, new);
+                self.carry(link.number, frame, &bytes, new);
             }
         }
         let opening = frames.first().and_then(|frame| frame.opening);
@@ -182,6 +208,7 @@ impl<'a> Replay<'a> {
             None => {
                 self.out.prev = opening.map_or(self.last_end, |opening| opening.prev);
                 self.out.carried_over.push(link.number);
+                self.out.corrected += u64::from(found.incarnation.corrected.get());
             }
             Some(last) => {
                 let end = u32::try_from(last.end).unwrap_or(u32::MAX);
@@ -196,7 +223,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Takes over what the first frame of a segment says about the log.
-    fn begin(&mut self, number: u32, first: Option<&Frame<'_>>) {
+    fn begin(&mut self, number: u32, first: Option<&Frame>) {
         let opening = first.filter(|frame| frame.offset == segment::DATA);
         let Some((frame, opening)) = opening.and_then(|frame| Some((frame, frame.opening?))) else {
             let from = self.expected.unwrap_or_default();
@@ -220,7 +247,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Compares a frame with what should come next. A hole that took no records is harmless.
-    fn expect(&mut self, number: u32, frame: &Frame<'_>) {
+    fn expect(&mut self, number: u32, frame: &Frame) {
         let first = frame.summary.first;
         if let Some(expected) = self.expected.filter(|expected| *expected != first) {
             self.missing(number, expected, Lsn(first.0.saturating_sub(1)));
@@ -240,19 +267,19 @@ impl<'a> Replay<'a> {
 
     /// Drops the frames behind a torn one. A jump is a tear if nothing behind it proves that what
     /// is missing was durable, else corruption.
-    fn cut_tail(&mut self, number: u32, frames: &mut Vec<Frame<'_>>) {
-        let tear = |expected: Option<Lsn>, frame: &Frame<'_>, proved: Lsn| {
+    fn cut_tail(&mut self, number: u32, frames: &mut Vec<Frame>) {
+        let tear = |expected: Option<Lsn>, frame: &Frame, proved: Lsn| {
             expected.is_some_and(|expected| frame.summary.first != expected && proved < expected)
         };
         let proved = frames.iter().map(|frame| frame.summary.synced).max().unwrap_or_default();
         let proved = if lacks!(self.options, HolesAreTails) { Lsn(0) } else { proved };
         for at in 0..frames.len() {
-            let Some(frame) = frames.get(at).copied() else { break };
-            if tear(self.expected, &frame, proved) {
+            let Some(frame) = frames.get(at) else { break };
+            if tear(self.expected, frame, proved) {
                 frames.truncate(at);
                 break;
             }
-            self.expect(number, &frame);
+            self.expect(number, frame);
         }
     }
 
@@ -260,7 +287,7 @@ impl<'a> Replay<'a> {
     ///
     /// All of it is, if it fits into one frame: then starts leave no segments behind. A record
     /// that a checkpoint may point to stays.
-    fn carried_from(&self, frames: &[Frame<'_>], whole: bool) -> usize {
+    fn carried_from(&self, frames: &[Frame], whole: bool) -> usize {
         let payload: usize = frames.iter().map(Frame::payload).sum();
         let first = frames.first().map_or(Lsn(0), |frame| frame.summary.first);
         let opens = frames.first().is_some_and(|frame| frame.opening.is_some());
@@ -278,27 +305,59 @@ impl<'a> Replay<'a> {
         frames.len() - unproved.filter(|frame| frame.summary.count > 0).count()
     }
 
-    fn apply(&mut self, number: u32, frame: &Frame<'_>) {
-        for (lsn, offset, record) in frame.records() {
-            let offset = u32::try_from(offset).unwrap_or(u32::MAX);
-            self.record(lsn, &record, Address { segment: number, offset });
+    fn apply(&mut self, number: u32, frame: &Frame, blocks: &Blocks) {
+        for item in frame.items(blocks) {
+            self.item(frame, &item, address(number, item.offset));
         }
     }
 
-    fn carry(&mut self, frame: &Frame<'_>, new: &Segment) {
+    /// Copies a frame's records to the new segment. They keep their lengths.
+    fn carry(&mut self, number: u32, frame: &Frame, blocks: &Blocks, new: &Segment) {
         if self.out.carried_count == 0 {
             self.out.carried_first = frame.summary.first;
         }
-        for (lsn, _, record) in frame.records() {
-            let offset = segment::DATA + self.out.carried.len();
-            let offset = u32::try_from(offset).unwrap_or(u32::MAX);
-            record.encode(new.incarnation.seed, &mut self.out.carried);
-            self.out.carried_count += 1;
-            self.record(lsn, &record, Address { segment: new.header.number, offset });
+        self.out.carried_count += frame.summary.count;
+        let start = address(new.header.number, segment::DATA + self.out.carried.len());
+        self.relocated.insert(address(number, frame.records_at()), start);
+        for mut item in frame.items(blocks) {
+            if item.record.kind == Kind::Applied && !lacks!(self.options, KeepStagedAddress) {
+                let members = self.relocate(batch::members_of(&item.record));
+                item.record = batch::applied(item.record.slot, members, item.record.value);
+            }
+            let encode = if item.damaged { RecordRef::encode_damaged } else { RecordRef::encode };
+            encode(&item.record, new.incarnation.seed, &mut self.out.carried);
+            self.item(frame, &item, start.after(item.offset - frame.records_at()));
         }
     }
 
-    fn record(&mut self, lsn: Lsn, record: &RecordRef<'_>, address: Address) {
+    /// An address after carrying, which moves a suffix of the log.
+    fn relocate(&self, old: Address) -> Address {
+        let frame = self
+            .relocated
+            .range(..=old)
+            .next_back()
+            .filter(|(from, _)| from.segment == old.segment);
+        frame.map_or(old, |(from, to)| to.after((old.offset - from.offset) as usize))
+    }
+
+    fn item(&mut self, frame: &Frame, item: &Item<'_>, address: Address) {
+        let record = &item.record;
+        if frame.is_corrupt(item) || record.kind == Kind::Lost || record.value_type.is_lost() {
+            self.corrupt.push(((record.keyspace, record.slot), record.key.to_vec(), address));
+        }
+        let Some(lsn) = item.lsn else { return };
+        if record.kind != Kind::Applied {
+            self.record(lsn, record, &record.header(), address);
+        } else if batch::replay(record, |op, header, at| self.record(lsn, op, header, at)).is_none()
+        {
+            self.missing(address.segment, lsn, lsn);
+        }
+    }
+
+    fn record(&mut self, lsn: Lsn, record: &RecordRef<'_>, header: &Header, address: Address) {
+        if record.kind == Kind::Cleared {
+            return self.clear(lsn, record);
+        }
         if !record.keyspace.is_local() {
             self.out.highest = self.out.highest.max(record.version.hlc);
         }
@@ -310,14 +369,38 @@ impl<'a> Replay<'a> {
         }
         if lsn > self.base.covers(record.keyspace, record.slot) {
             let creates = lacks!(self.options, MovedCreates);
-            self.out.index.replay(record, address, creates);
+            self.out.index.replay(record, header, address, creates);
             if self.base.store_id.is_none() {
                 self.out.index.relieve(self.options.index_limit_bytes / 2);
             }
         }
     }
 
-    fn register(&mut self, found: &Found, frames: &[Frame<'_>], end: u32) {
+    /// The slots of one record may lie in checkpoint blocks from before and after it.
+    fn clear(&mut self, lsn: Lsn, record: &RecordRef<'_>) {
+        let index = &mut self.out.index;
+        for slot in record.cleared_slots() {
+            if lsn > self.base.covers(record.keyspace, slot) || lacks!(self.options, ClearCovered) {
+                index.clear((record.keyspace, slot));
+            }
+        }
+        let tally = Tally::of(index.take_cleared());
+        index.reclaimed(&tally);
+    }
+
+    /// Marks the unreadable records that the index still points to.
+    fn mark_corrupt(&mut self) {
+        let Recovered { index, corrupt, .. } = &mut self.out;
+        for ((keyspace, slot), key, address) in self.corrupt.drain(..) {
+            let entry = index.get(keyspace, slot, &key);
+            if entry.is_some_and(|entry| entry.address() == address && !entry.tombstone()) {
+                index.update(keyspace, slot, &key, Entry::mark_corrupt);
+                corrupt.insert((keyspace, slot));
+            }
+        }
+    }
+
+    fn register(&mut self, found: &Found, frames: &[Frame], end: u32) {
         let mut segment = found.segment();
         segment.end = end;
         segment.last = frames.last().map_or(Lsn(0), |frame| frame.summary.last());
@@ -368,7 +451,11 @@ impl<'a> Replay<'a> {
 }
 
 /// The offset behind the last frame.
-fn end_of(frames: &[Frame<'_>]) -> u32 {
+fn end_of(frames: &[Frame]) -> u32 {
     let end = frames.last().map_or(segment::DATA, |frame| frame.end);
     u32::try_from(end).unwrap_or(u32::MAX)
+}
+
+fn address(segment: u32, offset: usize) -> Address {
+    Address { segment, offset: 0 }.after(offset)
 }

@@ -8,6 +8,7 @@ mod load;
 mod maintain;
 mod open;
 mod read;
+mod reclaim;
 mod scrub;
 mod space;
 mod sync;
@@ -18,6 +19,7 @@ mod work;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::BytesMut;
 use kvorum_core::{Hlc, Lsn, Mono};
 
 use crate::corruption::Corruption;
@@ -68,6 +70,7 @@ pub struct Store {
     log_id: u128,
     start: u32,
     marker: Option<Corruption>,
+    ambiguous_tail: bool,
     highest: Hlc,
     index: Index,
     segments: BTreeMap<u32, Segment>,
@@ -75,6 +78,8 @@ pub struct Store {
     space: Space,
     maintenance: Maintenance,
     syncs: u64,
+    /// A buffer for the values of applied records.
+    outline: BytesMut,
     /// The directory is ours as long as the store or one of its jobs lives. It is let go last: an
     /// engine writes when it is closed.
     lock: Arc<DirectoryLock>,
@@ -115,6 +120,8 @@ pub struct Stats {
     pub failures: u64,
     /// Records found corrupt since the start.
     pub corrupt: u64,
+    /// Files and table rows in which a single-bit error was corrected since the start.
+    pub corrected: u64,
     /// Slots whose sums scrub has found wrong, and put right, since the start.
     pub wrong_sums: u64,
     /// How fast scrub may read, in bytes per second; zero for never.
@@ -152,6 +159,7 @@ impl Store {
             syncs: self.syncs,
             failures: self.maintenance.failures,
             corrupt: self.maintenance.corrupt,
+            corrected: self.maintenance.corrected,
             wrong_sums: self.maintenance.wrong_sums,
             scrub_bytes_per_second: self.options.scrub_bytes_per_second,
             scrubbed: self.maintenance.scrub.done_at(),

@@ -10,12 +10,14 @@ use kvorum_core::format::{CHECKPOINT, UnknownFormat};
 use kvorum_core::{Header, Hlc, KeyspaceId, Lsn, Slot, ValueType, Version, Writer};
 
 use super::SegmentEnd;
+use crate::checksum;
 use crate::disk::DiskFile;
 use crate::encryption::{BlockFile, Incarnation, KeyId, Keyring};
 use crate::index::{Address, Entry, IndexKey, MemoryIndex, SlotId, SlotIndex};
 use crate::log::{self, MAX_LSN};
 
-const FORMAT: u32 = 1;
+/// The first version with hashes. Odd versions are plain and even ones encrypted.
+const FORMAT: u32 = 3;
 const ENCRYPTED_FORMAT: u32 = CHECKPOINT.current as u32;
 const MAGIC: u64 = u64::from_le_bytes(*b"kvorumcp");
 const BLOCK: u32 = u32::from_le_bytes(*b"KCPB");
@@ -81,19 +83,22 @@ impl FileHeader {
         Ok(if intact { CHECKPOINT.check(version) } else { Ok(()) })
     }
 
-    fn decode(bytes: &[u8], number: u64) -> Option<FileHeader> {
+    /// The header and its version.
+    fn decode(bytes: &[u8], number: u64) -> Option<(FileHeader, u32)> {
         let mut reader = Reader::new(bytes);
         let (magic, format, sum) = (reader.u64().ok()?, reader.u32().ok()?, reader.u32().ok()?);
         let (store_id, at) = (reader.u128().ok()?, reader.u64().ok()?);
         let (start, reserved) = (reader.u32().ok()?, reader.u32().ok()?);
         let (len, epoch, key) = match format {
-            FORMAT => (HEADER, 0, KeyId::NONE),
-            ENCRYPTED_FORMAT => (ENCRYPTED_HEADER, reader.u128().ok()?, KeyId(reader.u64().ok()?)),
+            1 | FORMAT => (HEADER, 0, KeyId::NONE),
+            2 | ENCRYPTED_FORMAT => {
+                (ENCRYPTED_HEADER, reader.u128().ok()?, KeyId(reader.u64().ok()?))
+            }
             _ => return None,
         };
         let valid = magic == MAGIC && at == number && reserved == 0 && start != u32::MAX;
         let header = FileHeader { number, store_id, start, epoch, key };
-        (valid && sum == header_sum(bytes.get(..len)?)).then_some(header)
+        (valid && sum == header_sum(bytes.get(..len)?)).then_some((header, format))
     }
 
     /// What the file is written with; nothing if its key is not in the keyring.
@@ -176,6 +181,7 @@ fn finish(bytes: &mut Vec<u8>, front: &[u8], incarnation: &Incarnation) {
     if let Some(to) = bytes.get_mut(..FRONT) {
         to.copy_from_slice(front);
     }
+    bytes.put_u32_le(checksum::hash(incarnation.seed, bytes.get(8..).unwrap_or_default()));
     let sum = crc32c::crc32c_append(incarnation.seed, bytes.get(8..).unwrap_or_default());
     set_u32(bytes, 4, sum);
     bytes.resize(incarnation.padded(bytes.len()), 0);
@@ -223,7 +229,6 @@ impl Footer {
 /// The prefix of a payload.
 struct Prefix {
     magic: u32,
-    sum: u32,
     len: usize,
     count: u32,
     /// The LSN of a block, the highest clock reading of the footer.
@@ -234,9 +239,9 @@ struct Prefix {
 impl Prefix {
     fn decode(bytes: &[u8]) -> Option<Prefix> {
         let mut reader = Reader::new(bytes);
+        let (magic, _sum) = (reader.u32().ok()?, reader.u32().ok()?);
         let front = Prefix {
-            magic: reader.u32().ok()?,
-            sum: reader.u32().ok()?,
+            magic,
             len: usize::try_from(reader.u32().ok()?).ok()?,
             count: reader.u32().ok()?,
             number: reader.u64().ok()?,
@@ -289,7 +294,7 @@ pub(crate) fn put_entry(out: &mut Vec<u8>, key: &[u8], entry: &Entry) {
     out.put_u32_le(address.offset);
     out.put_u16_le(u16::try_from(key.len()).unwrap_or(u16::MAX));
     out.put_u8(entry.kept_flags());
-    out.put_u8(0);
+    out.put_u8(header.value_type.0);
     out.extend_from_slice(key);
 }
 
@@ -300,17 +305,10 @@ pub(crate) fn take_entry<'a>(reader: &mut Reader<&'a [u8]>) -> Option<(&'a [u8],
     let value_len = reader.u32().ok()?;
     let address = Address { segment: reader.u32().ok()?, offset: reader.u32().ok()? };
     let key_len = usize::from(reader.u16().ok()?);
-    let (flags, _reserved) = (reader.u8().ok()?, reader.u8().ok()?);
+    let (flags, value_type) = (reader.u8().ok()?, ValueType(reader.u8().ok()?));
     let key = reader.bytes(key_len).ok()?;
     let version = Version { hlc, writer };
-    let header = Header {
-        version,
-        tombstone: false,
-        value_type: ValueType::STRING,
-        tag,
-        expire_ms,
-        value_len,
-    };
+    let header = Header { version, tombstone: false, value_type, tag, expire_ms, value_len };
     Some((key, Entry::new(&header, address).with_flags(flags)?))
 }
 
@@ -319,6 +317,7 @@ pub(super) struct CheckpointReader {
     file: BlockFile,
     pub(super) header: FileHeader,
     incarnation: Incarnation,
+    format: u32,
     offset: u64,
     size: u64,
     buffer: Vec<u8>,
@@ -337,15 +336,24 @@ impl CheckpointReader {
         }
         let mut bytes = vec![0; usize::try_from(size).map_or(log::BLOCK, |it| it.min(log::BLOCK))];
         file.read_at(&mut bytes, 0)?;
-        let header = FileHeader::decode(&bytes, number);
-        let Some((header, incarnation)) =
-            header.and_then(|it| Some((it, it.incarnation(keyring)?)))
-        else {
-            return Ok(None);
-        };
+        // The fields seed the checksums of the blocks, which confirm a correction.
+        let is_valid = |bytes: &[u8]| FileHeader::decode(bytes, number).is_some();
+        let corrected =
+            !is_valid(&bytes) && checksum::try_bits(&mut bytes, 0..ENCRYPTED_HEADER * 8, is_valid);
+        let Some((header, format)) = FileHeader::decode(&bytes, number) else { return Ok(None) };
+        let Some(incarnation) = header.incarnation(keyring) else { return Ok(None) };
+        incarnation.corrected.note(corrected);
         let file = incarnation.of(file)?;
         let (offset, size) = (header.encode().len() as u64, file.size()?);
-        Ok(Some(CheckpointReader { file, header, incarnation, offset, size, buffer: Vec::new() }))
+        Ok(Some(CheckpointReader {
+            file,
+            header,
+            incarnation,
+            format,
+            offset,
+            size,
+            buffer: Vec::new(),
+        }))
     }
 
     /// Reads the next `len` bytes; nothing if they are not what was written there.
@@ -357,26 +365,45 @@ impl CheckpointReader {
         }
     }
 
+    /// Reads a part, assuming the length of its payload, and moves on if it verifies.
+    fn read_part(&mut self, payload: u32) -> io::Result<bool> {
+        let len = FRONT + payload as usize + if self.format < FORMAT { 0 } else { 4 };
+        let (padded, seed) = (self.incarnation.padded(len) as u64, self.incarnation.seed);
+        if padded > self.size.saturating_sub(self.offset) || self.read(len)?.is_none() {
+            return Ok(false);
+        }
+        let bytes = self.buffer.get_mut(4..).unwrap_or_default();
+        let confirm = |bytes: &[u8]| checksum::ends_with_hash(seed, bytes);
+        let intact = checksum::syndrome(seed, bytes) == 0
+            || self.incarnation.corrected.note(checksum::correct(seed, bytes, confirm));
+        if intact {
+            self.offset += padded;
+        }
+        Ok(intact)
+    }
+
+    /// Whether a bit was corrected so far.
+    pub(super) fn corrected(&self) -> bool {
+        self.incarnation.corrected.get()
+    }
+
     /// The next part; nothing if it does not verify.
     pub(super) fn next(&mut self) -> io::Result<Option<Part<'_>>> {
         let left = self.size.saturating_sub(self.offset);
         if left < FRONT as u64 || self.read(FRONT)?.is_none() {
             return Ok(None);
         }
-        let Some(front) = Prefix::decode(&self.buffer) else { return Ok(None) };
-        let len = self.incarnation.padded(FRONT + front.len);
-        if len as u64 > left || self.read(len)?.is_none() {
-            return Ok(None);
+        let stated = Reader::new(self.buffer.get(8..).unwrap_or_default()).u32().unwrap_or(0);
+        let mut intact = self.read_part(stated)?;
+        for bit in 0..u32::BITS {
+            intact = intact || self.read_part(stated ^ (1 << bit))?;
         }
-        self.offset += len as u64;
-        self.buffer.truncate(FRONT + front.len);
-        let sum =
-            crc32c::crc32c_append(self.incarnation.seed, self.buffer.get(8..).unwrap_or_default());
-        if sum != front.sum {
-            return Ok(None);
-        }
-        let payload = self.buffer.get(FRONT..).unwrap_or_default();
-        Ok(match front.magic {
+        let Some(front) = Prefix::decode(&self.buffer).filter(|_| intact) else { return Ok(None) };
+        let Some(payload) = self.buffer.get(FRONT..FRONT + front.len) else { return Ok(None) };
+        // No checksum covers the magics, but they differ in three bits.
+        let nearest = [BLOCK, FOOTER].into_iter().find(|it| (it ^ front.magic).is_power_of_two());
+        self.incarnation.corrected.note(nearest.is_some());
+        Ok(match nearest.unwrap_or(front.magic) {
             BLOCK if front.number <= MAX_LSN.0 => {
                 let entries = Entries { slots: front.count, payload };
                 Some(Part::Block(front.unit, Lsn(front.number), entries))

@@ -82,7 +82,7 @@ impl SimDisk {
         self.state().fail_at = Some((call, kind));
     }
 
-    /// Of what the mutating call with this number writes, one bit reaches the device wrong. Readers
+    /// Of what the mutating call with this number writes, two bits reach the device wrong. Readers
     /// do not notice as long as the cache is neither dropped nor lost.
     pub fn garble_at(&self, call: u64) {
         self.state().garble_at = Some(call);
@@ -103,6 +103,13 @@ impl SimDisk {
     /// Returns whether there was such a file and bit.
     pub fn flip(&self, name: &str, byte: u64, bit: u8) -> bool {
         self.state().flip(name, byte, bit)
+    }
+
+    /// Flips all bits of a byte, which is more than the store can correct.
+    ///
+    /// Returns whether there was such a file and byte.
+    pub fn invert(&self, name: &str, byte: u64) -> bool {
+        (0..8).all(|bit| self.flip(name, byte, bit))
     }
 
     /// The bytes of a file as a reader sees them now.

@@ -5,15 +5,11 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use aws_lc_rs::aead::{Aad, LessSafeKey, Nonce};
-
+use super::cipher::{Cipher, PAYLOAD};
+use crate::checksum::Corrected;
 use crate::disk::DiskFile;
 use crate::log::BLOCK;
 
-/// Bytes of a block that prove that it is what was written at its place.
-const TAG: usize = 16;
-/// Bytes of the log in an encrypted block.
-pub(super) const PAYLOAD: usize = BLOCK - TAG;
 /// The first block is the file's header, in the clear. What is encrypted begins behind it.
 const CLEAR: u64 = BLOCK as u64;
 /// How many blocks are read at once.
@@ -24,7 +20,8 @@ const WINDOW: usize = 64;
 #[derive(Clone)]
 pub(crate) struct BlockFile {
     file: Arc<dyn DiskFile>,
-    cipher: Option<Arc<LessSafeKey>>,
+    cipher: Option<Arc<Cipher>>,
+    corrected: Corrected,
 }
 
 /// Blocks of a segment as they were read.
@@ -38,11 +35,22 @@ pub(crate) struct Blocks {
 }
 
 impl Blocks {
-    /// What can be read from `offset` on without a gap.
-    pub(crate) fn at(&self, offset: usize) -> &[u8] {
-        let next = self.unreadable.partition_point(|block| *block < offset);
-        let end = self.unreadable.get(next).map_or(self.bytes.len(), |block| block - self.from);
-        self.bytes.get(offset - self.from..end).unwrap_or_default()
+    /// Blocks that are all readable.
+    #[cfg(any(test, feature = "fuzzing"))]
+    pub(crate) const fn new(from: usize, bytes: Vec<u8>) -> Blocks {
+        Blocks { from, bytes, unreadable: Vec::new() }
+    }
+
+    /// The bytes of a range of offsets, readable or not; empty if it was not read.
+    pub(crate) fn get(&self, range: Range<usize>) -> &[u8] {
+        self.bytes.get(shifted(&range, self.from)).unwrap_or_default()
+    }
+
+    /// The readable bytes from `offset` on, up to the first gap or `end`.
+    pub(crate) fn readable(&mut self, offset: usize, end: usize) -> &mut [u8] {
+        let next = self.unreadable.partition_point(|block| block + PAYLOAD <= offset);
+        let end = end.min(self.unreadable.get(next).copied().unwrap_or(self.end()));
+        self.bytes.get_mut(offset - self.from..end - self.from).unwrap_or_default()
     }
 
     /// The offset behind the last one.
@@ -52,8 +60,12 @@ impl Blocks {
 }
 
 impl BlockFile {
-    pub(super) fn new(file: Arc<dyn DiskFile>, cipher: Option<Arc<LessSafeKey>>) -> BlockFile {
-        BlockFile { file, cipher }
+    pub(super) fn new(
+        file: Arc<dyn DiskFile>,
+        cipher: Option<Arc<Cipher>>,
+        corrected: Corrected,
+    ) -> BlockFile {
+        BlockFile { file, cipher, corrected }
     }
 
     /// The length.
@@ -100,7 +112,7 @@ impl BlockFile {
     /// Decrypts the blocks that the buffer lies in, and says of each place whether that worked.
     fn decrypt(
         &self,
-        cipher: &LessSafeKey,
+        cipher: &Cipher,
         buffer: &mut [u8],
         offset: u64,
         mut say: impl FnMut(usize, bool) -> io::Result<()>,
@@ -114,17 +126,33 @@ impl BlockFile {
             let blocks = window.get_mut(..count * BLOCK).unwrap_or_default();
             self.file.read_at(blocks, CLEAR + (place * BLOCK) as u64)?;
             for block in blocks.chunks_exact_mut(BLOCK) {
-                let clear = cipher.open_in_place(nonce(place), Aad::empty(), block);
-                say(place, clear.is_ok())?;
+                let readable = self.decrypt_block(cipher, place, block)?;
+                say(place, readable)?;
                 let first = place * PAYLOAD;
                 let wanted = start.max(first)..end.min(first + PAYLOAD);
-                if let Ok(clear) = clear {
-                    copy(buffer, shifted(&wanted, start), clear, shifted(&wanted, first));
+                if readable {
+                    copy(buffer, shifted(&wanted, start), block, shifted(&wanted, first));
                 }
                 place += 1;
             }
         }
         Ok(())
+    }
+
+    fn decrypt_block(&self, cipher: &Cipher, place: usize, block: &mut [u8]) -> io::Result<bool> {
+        if *block == [0; BLOCK] {
+            return Ok(false);
+        }
+        if cipher.decrypt(place, block) {
+            return Ok(true);
+        }
+        self.file.read_at(block, CLEAR + (place * BLOCK) as u64)?;
+        Ok(self.corrected.note(cipher.decrypt_corrected(place, block)))
+    }
+
+    /// The underlying file.
+    pub(crate) fn raw(&self) -> &dyn DiskFile {
+        &*self.file
     }
 
     /// Writes whole blocks at the place of a block that this incarnation has not written yet.
@@ -137,7 +165,7 @@ impl BlockFile {
         assert!(start.is_multiple_of(PAYLOAD), "a block written in parts would repeat its nonce");
         let first = start / PAYLOAD;
         let mut encrypted = Vec::with_capacity(bytes.len() / PAYLOAD * BLOCK);
-        encrypt(cipher, first, bytes, &mut encrypted)?;
+        cipher.encrypt(first, bytes, &mut encrypted)?;
         self.file.write_at(&encrypted, CLEAR + (first * BLOCK) as u64)
     }
 
@@ -148,7 +176,7 @@ impl BlockFile {
     pub(crate) fn begin(&self, header: &[u8], bytes: &[u8]) -> io::Result<()> {
         let mut whole = header.to_vec();
         match &self.cipher {
-            Some(cipher) => encrypt(cipher, 0, bytes, &mut whole)?,
+            Some(cipher) => cipher.encrypt(0, bytes, &mut whole)?,
             None => whole.extend_from_slice(bytes),
         }
         self.file.write_at(&whole, 0)
@@ -167,24 +195,6 @@ impl fmt::Debug for BlockFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("BlockFile")
     }
-}
-
-/// Encrypts whole blocks, the first of which has this place.
-fn encrypt(cipher: &LessSafeKey, first: usize, bytes: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
-    assert!(bytes.len().is_multiple_of(PAYLOAD), "only whole blocks can be encrypted");
-    for (place, block) in (first..).zip(bytes.chunks_exact(PAYLOAD)) {
-        let sealed = cipher.seal_out_of_place_append(nonce(place), Aad::empty(), block, &[], out);
-        sealed.map_err(io::Error::other)?;
-    }
-    Ok(())
-}
-
-/// The nonce of a block: its place in the file, whose key no other file has.
-fn nonce(place: usize) -> Nonce {
-    let mut nonce = [0; 12];
-    let (place_bytes, _) = nonce.split_at_mut(8);
-    place_bytes.copy_from_slice(&(place as u64).to_le_bytes());
-    Nonce::assume_unique_for_key(nonce)
 }
 
 /// How far an offset lies behind the header.
@@ -214,7 +224,7 @@ mod tests {
     use crate::{Disk as _, SimDisk};
 
     #[test]
-    fn every_flipped_bit_of_a_block_is_noticed_and_the_blocks_beside_it_are_read() {
+    fn one_flipped_bit_is_corrected_and_more_cost_only_their_block() {
         let disk = SimDisk::new();
         let keyring = Keyring::plain().with_new_key(&Secret::new([1; 32]));
         assert_ne!(keyring.active(), KeyId::NONE);
@@ -226,18 +236,24 @@ mod tests {
         file.read_at(&mut part, CLEAR + 4000).unwrap();
         assert_eq!(part, clear[4000..4000 + part.len()]);
         for byte in 0..BLOCK as u64 {
-            let (place, bit) = (CLEAR + BLOCK as u64 + byte, byte as u8 % 8);
-            assert!(disk.flip("a", place, bit));
+            let place = CLEAR + BLOCK as u64 + byte;
+            for bit in 0..8 {
+                assert!(disk.flip("a", place, bit));
+                file.read_at(&mut part, CLEAR + 4000).unwrap();
+                assert_eq!(part, clear[4000..4000 + part.len()]);
+                disk.flip("a", place, bit);
+            }
+            assert!(incarnation.corrected.get() && disk.invert("a", place));
             let error = file.read_at(&mut part, CLEAR + 4000).unwrap_err();
             assert_eq!(error.kind(), io::ErrorKind::InvalidData, "byte {byte}");
             if byte == 9 {
                 let mut blocks = Blocks::default();
                 file.read_blocks(&mut blocks, BLOCK, 3 * PAYLOAD).unwrap();
-                assert_eq!(blocks.at(BLOCK), &clear[..PAYLOAD]);
-                assert!(blocks.at(BLOCK + PAYLOAD).is_empty());
-                assert_eq!(blocks.at(BLOCK + 2 * PAYLOAD), &clear[2 * PAYLOAD..]);
+                assert_eq!(blocks.readable(BLOCK, usize::MAX), &clear[..PAYLOAD]);
+                assert!(blocks.readable(BLOCK + PAYLOAD, usize::MAX).is_empty());
+                assert_eq!(blocks.readable(BLOCK + 2 * PAYLOAD, usize::MAX), &clear[2 * PAYLOAD..]);
             }
-            disk.flip("a", place, bit);
+            disk.invert("a", place);
         }
         file.read_at(&mut part, CLEAR + 4000).unwrap();
     }

@@ -7,8 +7,10 @@ use std::sync::Arc;
 
 use aws_lc_rs::aead::{AES_256_GCM, LessSafeKey, UnboundKey};
 
-use super::blocks::{BlockFile, PAYLOAD};
+use super::blocks::BlockFile;
+use super::cipher::{Cipher, PAYLOAD};
 use super::{Secret, derive};
+use crate::checksum::Corrected;
 use crate::disk::DiskFile;
 use crate::log::BLOCK;
 
@@ -17,14 +19,15 @@ use crate::log::BLOCK;
 pub(crate) struct Incarnation {
     /// All checksums of this incarnation start from it.
     pub(crate) seed: u32,
+    pub(crate) corrected: Corrected,
     /// What its blocks are encrypted with, if they are.
     secret: Option<Secret>,
 }
 
 impl Incarnation {
     /// An incarnation whose blocks are written as they are.
-    pub(crate) const fn plain(seed: u32) -> Incarnation {
-        Incarnation { seed, secret: None }
+    pub(crate) fn plain(seed: u32) -> Incarnation {
+        Incarnation { seed, corrected: Corrected::default(), secret: None }
     }
 
     /// The incarnation of an encrypted file with this header. The seed is secret too: an attacker
@@ -33,7 +36,7 @@ impl Incarnation {
     pub(super) fn encrypted(data_key: &Secret, header: &[u8]) -> Incarnation {
         let secret = derive::<32>(data_key, &[b"kvorum file", header]);
         let seed = u32::from_le_bytes(*derive::<4>(data_key, &[b"kvorum seed", header]));
-        Incarnation { seed, secret: Some(secret) }
+        Incarnation { seed, corrected: Corrected::default(), secret: Some(secret) }
     }
 
     /// How many bytes of the log a block holds.
@@ -54,7 +57,8 @@ impl Incarnation {
     pub(crate) fn of(&self, file: Arc<dyn DiskFile>) -> io::Result<BlockFile> {
         let cipher = self.secret.as_ref().map(|secret| UnboundKey::new(&AES_256_GCM, &**secret));
         let cipher = cipher.transpose().map_err(io::Error::other)?;
-        Ok(BlockFile::new(file, cipher.map(|key| Arc::new(LessSafeKey::new(key)))))
+        let cipher = cipher.map(|key| Arc::new(Cipher::new(LessSafeKey::new(key))));
+        Ok(BlockFile::new(file, cipher, self.corrected.clone()))
     }
 }
 

@@ -8,7 +8,7 @@ use bytes::BufMut;
 use kvorum_core::codec::{Reader, set_u32};
 use zeroize::Zeroize;
 
-use super::blocks::PAYLOAD;
+use super::cipher::PAYLOAD;
 use super::{Incarnation, KeyId, MasterKey, Secret, derive};
 use crate::log::BLOCK;
 

@@ -8,10 +8,10 @@ use kvorum_core::codec::{Reader, set_u32};
 
 use crate::checkpoint::{self, Base};
 use crate::disk::{Disk, MemDisk};
-use crate::encryption::{Incarnation, Keyring};
+use crate::encryption::{Blocks, Incarnation, Keyring};
 use crate::log::BLOCK;
-use crate::log::frame::{self, Frame};
-use crate::log::record::RecordRef;
+use crate::log::frame::{self, Frame, Item};
+use crate::log::record::{HEADER, Layout, RecordRef};
 use crate::log::segment::{DATA, SegmentHeader};
 
 const SEED: u32 = 5;
@@ -34,11 +34,16 @@ pub fn formats(input: &[u8]) {
 }
 
 fn record(bytes: &[u8]) {
-    let Some((record, _)) = RecordRef::parse(bytes) else { return };
+    let Some(record) = RecordRef::parse(bytes) else { return };
     let mut written = Vec::new();
     record.encode(SEED, &mut written);
     assert_eq!(RecordRef::decode(&written, SEED), Some(record));
-    assert_eq!(written.get(4..), bytes.get(4..record.len()), "a record has one form");
+    // Parsing skips the CRC and the hashes.
+    for range in
+        [4..Layout::Legacy.header_len(), HEADER.min(record.layout.header_len())..record.len()]
+    {
+        assert_eq!(written.get(range.clone()), bytes.get(range), "a record has one form");
+    }
 }
 
 fn frame(bytes: &[u8]) {
@@ -46,21 +51,26 @@ fn frame(bytes: &[u8]) {
     bytes.resize(bytes.len().next_multiple_of(BLOCK), 0);
     let incarnation = Incarnation::plain(SEED);
     seal_frame(&mut bytes, DATA, &incarnation);
-    let Some(frame) = Frame::at(&bytes, DATA, &incarnation) else { return };
+    let mut blocks = Blocks::new(DATA, bytes);
+    let Some(frame) = Frame::at(&mut blocks, DATA, &incarnation).filter(Frame::is_intact) else {
+        return;
+    };
     let mut written = Vec::new();
     frame::begin(&mut written, frame.opening.is_some());
     let mut last = None;
-    for (lsn, offset, record) in frame.records() {
+    for Item { lsn, offset, record, .. } in frame.items(&blocks) {
         assert_eq!(offset, DATA + written.len());
         record.encode(SEED, &mut written);
-        last = Some(lsn);
+        last = lsn.or(last);
     }
     assert!(last.is_none_or(|last| last == frame.summary.last()));
     frame::finish(&mut written, frame.summary, frame.opening.as_ref(), DATA as u32, &incarnation);
     assert_eq!(written.len(), frame.end - frame.offset);
-    let again = Frame::at(&written, DATA, &incarnation).map(|again| (again.summary, again.opening));
+    let mut blocks = Blocks::new(DATA, written.clone());
+    let again =
+        Frame::at(&mut blocks, DATA, &incarnation).map(|again| (again.summary, again.opening));
     assert_eq!(again, Some((frame.summary, frame.opening)));
-    assert_eq!(frame::length(&written, DATA, &incarnation), Some(written.len()));
+    assert_eq!(frame::length(&mut blocks, DATA, &incarnation), Some(written.len()));
 }
 
 /// Puts the checksums of a frame and of its records right.
@@ -69,7 +79,7 @@ pub(super) fn seal_frame(bytes: &mut [u8], offset: usize, incarnation: &Incarnat
     let front = frame::HEADER + if opens { frame::OPENING } else { 0 };
     let len = read_u32(bytes, 12);
     let mut at = front;
-    while let Some((record, _)) = bytes.get(at..).and_then(RecordRef::parse) {
+    while let Some(record) = bytes.get(at..).and_then(RecordRef::parse) {
         let end = at + record.len();
         if end > front.saturating_add(len) {
             break;
@@ -117,7 +127,9 @@ fn checkpoint(bytes: &[u8]) {
     let keyring = Keyring::plain();
     let loaded = Base::load(Arc::clone(&file), NUMBER, &keyring);
     let Ok(Some(base)) = loaded else { return assert!(loaded.is_ok(), "memory can be read") };
-    assert!(matches!(checkpoint::verify(file, NUMBER, &keyring), Ok(true)));
+    assert!(
+        matches!(checkpoint::verify(file, NUMBER, &keyring), Ok(intact) if intact != base.corrected)
+    );
     assert!(base.min() <= base.max() && base.bytes == bytes.len() as u64);
 }
 
@@ -129,8 +141,9 @@ pub(super) fn seal_checkpoint(bytes: &mut [u8], number: u64) {
     let store_id = crc32c::crc32c(bytes.get(16..32).unwrap_or_default());
     let seed = crc32c::crc32c_append(store_id, &number.to_le_bytes());
     let mut at = CHECKPOINT_HEADER;
+    let hash = if read_u32(bytes, 8) < 3 { 0 } else { 4 };
     while at + PART_HEADER <= bytes.len() {
-        let end = (at + PART_HEADER).saturating_add(read_u32(bytes, at + 8));
+        let end = (at + PART_HEADER + hash).saturating_add(read_u32(bytes, at + 8));
         let Some(part) = bytes.get(at + 8..end) else { return };
         let sum = crc32c::crc32c_append(seed, part);
         set_u32(bytes, at + 4, sum);

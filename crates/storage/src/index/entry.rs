@@ -2,19 +2,10 @@
 
 use kvorum_core::{Header, Hlc, ValueType, Version, Writer};
 
-use crate::log::RECORD_HEADER;
+use crate::log::Address;
+use crate::log::record::{Kind, Layout, RecordRef};
 
-/// The address of a record in the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Address {
-    /// Zero for nowhere: the record is lost.
-    pub(crate) segment: u32,
-    pub(crate) offset: u32,
-}
-
-impl Address {
-    pub(crate) const NOWHERE: Address = Address { segment: 0, offset: 0 };
-}
+const _: () = assert!(size_of::<Entry>() == 40, "the memory estimate of the index depends on it");
 
 /// The index entry of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +17,7 @@ pub(crate) struct Entry {
     value_len: u32,
     address: Address,
     flags: u8,
+    value_type: ValueType,
 }
 
 impl Entry {
@@ -33,8 +25,11 @@ impl Entry {
     const CORRUPT: u8 = 2;
     const LOST: u8 = 4;
     const COPIED: u8 = 8;
+    const HASHED: u8 = 16;
+    const STAGED: u8 = 32;
     /// The flags that a checkpoint keeps.
-    const KEPT: u8 = Entry::TOMBSTONE | Entry::CORRUPT | Entry::LOST;
+    const KEPT: u8 =
+        Entry::TOMBSTONE | Entry::CORRUPT | Entry::LOST | Entry::HASHED | Entry::STAGED;
 
     pub(crate) const fn new(header: &Header, address: Address) -> Entry {
         Entry {
@@ -44,7 +39,29 @@ impl Entry {
             tag: header.tag,
             value_len: header.value_len,
             address,
-            flags: if header.tombstone { Entry::TOMBSTONE } else { 0 },
+            flags: Entry::HASHED
+                | if header.tombstone { Entry::TOMBSTONE } else { 0 }
+                | if header.value_type.is_lost() { Entry::CORRUPT } else { 0 },
+            value_type: header.value_type.intact(),
+        }
+    }
+
+    /// The entry for a record of another layout than [`Layout::Plain`].
+    pub(crate) const fn with_layout(mut self, layout: Layout) -> Entry {
+        self.flags &= !(Entry::HASHED | Entry::STAGED);
+        self.flags |= match layout {
+            Layout::Legacy => 0,
+            Layout::Plain => Entry::HASHED,
+            Layout::Staged => Entry::HASHED | Entry::STAGED,
+        };
+        self
+    }
+
+    pub(crate) const fn layout(&self) -> Layout {
+        match self.flags & (Entry::HASHED | Entry::STAGED) {
+            0 => Layout::Legacy,
+            Entry::HASHED => Layout::Plain,
+            _ => Layout::Staged,
         }
     }
 
@@ -52,7 +69,7 @@ impl Entry {
         Header {
             version: self.version(),
             tombstone: self.tombstone(),
-            value_type: ValueType::STRING,
+            value_type: self.value_type,
             tag: self.tag,
             expire_ms: self.expire_ms,
             value_len: self.value_len,
@@ -105,15 +122,22 @@ impl Entry {
         self.address = address;
     }
 
-    /// A verified copy of the record lies at `address`.
-    pub(crate) const fn move_to(&mut self, address: Address) {
+    /// Compaction has written `copy` at `address`.
+    pub(crate) fn move_to(&mut self, copy: &RecordRef<'_>, address: Address) {
+        *self = self.with_layout(copy.layout);
         self.address = address;
         self.flags &= !(Entry::CORRUPT | Entry::LOST);
+        if copy.kind == Kind::Lost {
+            self.lose(address);
+        } else if copy.value_type.is_lost() {
+            self.mark_corrupt();
+        }
     }
 
-    /// Length of the record at the address, in bytes.
+    /// Length of the record at the address, in bytes. A staged batch counts in its own encoding,
+    /// which is shorter than its members.
     pub(crate) const fn stored_len(&self, key_len: usize) -> usize {
-        RECORD_HEADER + key_len + if self.lost() { 0 } else { self.value_len as usize }
+        self.layout().header_len() + key_len + if self.lost() { 0 } else { self.value_len as usize }
     }
 
     /// The flags that a checkpoint keeps.

@@ -6,8 +6,8 @@ use std::ops::ControlFlow;
 use kvorum_core::digest::Seed;
 use kvorum_core::{Cursor, KeyspaceId, Slot};
 
-use super::{Address, Entry, IndexKey, SlotIndex};
-use crate::log::record::RecordRef;
+use super::{Address, Entry, IndexKey, SlotId, SlotIndex, Tally};
+use crate::log::record::{Kind, RecordRef};
 use crate::log::segment::Segment;
 
 /// What a key takes in memory beside a long key's own bytes: key and entry of 64 bytes in B-trees
@@ -19,6 +19,8 @@ const KEY_BYTES: u64 = 120;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MemoryIndex {
     pub(super) keyspaces: BTreeMap<KeyspaceId, Vec<SlotIndex>>,
+    /// Slots that were cleared and are not yet freed.
+    cleared: Vec<SlotIndex>,
     keys: u64,
     key_bytes: u64,
     pub(super) heap_bytes: u64,
@@ -83,14 +85,44 @@ impl MemoryIndex {
             return;
         };
         let sums_before = slot.sums().heap_bytes();
-        slot.remove(from, to, hashing, |key, entry| {
-            let len = key.as_slice().len();
+        let mut count = |len: usize, entry: &Entry| {
             self.keys -= 1;
             self.key_bytes -= len as u64;
             self.heap_bytes -= IndexKey::heap_bytes(len) as u64;
             removed(len, entry);
-        });
+        };
+        if removal.kind == Kind::Removed {
+            slot.remove(from, to, hashing, |key, entry| count(key.as_slice().len(), entry));
+        } else if let Some(entry) = slot.delete(from, hashing) {
+            count(from.len(), &entry);
+        }
         self.heap_bytes -= sums_before - slot.sums().heap_bytes();
+    }
+
+    /// See [`Index::clear`](super::Index::clear).
+    pub(super) fn clear(&mut self, (keyspace, slot): SlotId) {
+        let Some(slot) = self.present_mut(keyspace, slot).map(std::mem::take) else { return };
+        self.keys -= slot.iter().len() as u64;
+        self.heap_bytes -= slot.sums().heap_bytes();
+        if !slot.is_empty() {
+            self.cleared.push(slot);
+        }
+    }
+
+    pub(super) fn take_cleared(&mut self) -> Vec<SlotIndex> {
+        std::mem::take(&mut self.cleared)
+    }
+
+    pub(super) const fn reclaimed(&mut self, tally: &Tally) {
+        self.key_bytes -= tally.key_bytes;
+        self.heap_bytes -= tally.heap_bytes;
+    }
+
+    /// The slots that hold a corrupt record.
+    pub(crate) fn corrupt_slots(&self) -> impl Iterator<Item = SlotId> {
+        let slots = self.slots((KeyspaceId(0), Slot::default()));
+        let corrupt = slots.filter(|(_, _, keys)| keys.iter().any(|(_, entry)| entry.corrupt()));
+        corrupt.map(|(keyspace, slot, _)| (keyspace, slot))
     }
 
     /// Adds the keys of a slot that has none, in their order, before anything is hashed.

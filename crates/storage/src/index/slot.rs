@@ -119,6 +119,17 @@ impl SlotIndex {
         old
     }
 
+    /// Takes out one key.
+    pub(super) fn delete(&mut self, key: &[u8], hashing: Option<Hashing>) -> Option<Entry> {
+        let entry = self.entries.remove(key)?;
+        self.discount(&entry);
+        if let Some(hashing) = hashing {
+            self.sums.replace(hashing, key, Some(&entry), None);
+        }
+        self.sums.shrink(self.entries.len());
+        Some(entry)
+    }
+
     /// Takes out the keys of a range and tells of each.
     pub(super) fn remove(
         &mut self,

@@ -8,6 +8,7 @@
 //! **Invariant:** a failed table read is never mistaken for an absent key: [`Table::failure`]
 //! reports it from then on, and no result of the store may be trusted.
 
+mod checked;
 mod delta;
 mod digests;
 mod frozen;
@@ -22,14 +23,16 @@ use std::io;
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
+use kvorum_core::format::INDEX_TABLE;
 use kvorum_core::{Cursor, KeyspaceId, Lsn, Slot, digest};
 
 use super::{Address, Entry, IndexKey, SlotId};
 use crate::checkpoint::SegmentEnd;
 use crate::engine::{Engine, corrupted};
 use crate::log::segment::Segment;
-use delta::{Delta, over};
-pub(crate) use frozen::{Frozen, Head, TABLE_FORMAT, UNFINISHED};
+use checked::Checked;
+use delta::{Delta, SlotDelta, over};
+pub(crate) use frozen::{Frozen, Head, UNFINISHED};
 use frozen::{SlotStats, Totals};
 use row::RowKey;
 pub(crate) use search::Search;
@@ -39,7 +42,7 @@ type Recent = Option<(SlotId, Vec<u8>, Option<Entry>)>;
 
 /// All keys of a store with an engine.
 pub(crate) struct Table {
-    engine: Arc<dyn Engine>,
+    engine: Arc<Checked>,
     /// There was no transaction yet: everything is in memory.
     blank: bool,
     delta: Delta,
@@ -59,6 +62,7 @@ impl Table {
     /// # Errors
     /// An engine error, or corruption.
     pub(crate) fn load(engine: Arc<dyn Engine>) -> io::Result<(Table, Option<Head>)> {
+        let engine = Arc::new(Checked::new(engine));
         let head = Head::read(&*engine)?;
         let mut table = Table {
             engine,
@@ -72,7 +76,7 @@ impl Table {
             recent: Mutex::default(),
             failure: OnceLock::new(),
         };
-        if head.as_ref().is_some_and(|head| head.format == TABLE_FORMAT) {
+        if head.as_ref().is_some_and(|head| INDEX_TABLE.check(head.format).is_ok()) {
             let engine = Arc::clone(&table.engine);
             let mut keys = 0;
             SlotStats::read_all(&*engine, |unit, stats| {
@@ -124,7 +128,7 @@ impl Table {
 
     /// Whether a key has changed since the last transaction began.
     pub(crate) fn has_changed(&self, unit: SlotId, key: &[u8]) -> bool {
-        self.delta.get(unit, key).is_some()
+        self.delta.contains(unit, key)
     }
 
     /// Sets the entry of a key, or takes it out, and returns the one it had.
@@ -204,14 +208,13 @@ impl Table {
         let suspects: BTreeSet<u32> = suspects.into_iter().filter(is_suspect).collect();
         let mut lost = Vec::new();
         if !suspects.is_empty() {
-            self.scan(row::first(), |(unit, key), entry| {
+            self.scan_all(|(unit, key), entry| {
                 let (address, len) = (entry.address(), entry.stored_len(key.len()) as u64);
                 let segment = segments.get(&address.segment);
                 let is_there = segment.is_some_and(|it| it.holds(address.offset, len));
                 if suspects.contains(&address.segment) && !is_there {
                     lost.push((unit, IndexKey::new(key), address.segment));
                 }
-                ControlFlow::Continue(())
             });
         }
         for (unit, key, _) in &lost {
@@ -241,8 +244,8 @@ impl Table {
             }
             let from_key = if slot == from.slot { from.key.as_ref() } else { &[] };
             let mut is_over = false;
-            self.scan((unit, from_key.max(prefix)), |(at, key), entry| {
-                if at != unit || !key.starts_with(prefix) {
+            self.scan((unit, from_key.max(prefix)), |(_, key), entry| {
+                if !key.starts_with(prefix) {
                     return ControlFlow::Break(());
                 }
                 let flow = visit(slot, key, entry);
@@ -255,39 +258,60 @@ impl Table {
         }
     }
 
-    /// Shows all keys from a place on, in order, until told to break.
+    /// Shows the keys of one slot from a key on, in order, until told to break.
     pub(super) fn scan(
         &self,
         from: RowKey<'_>,
-        mut visit: impl FnMut(RowKey<'_>, &Entry) -> ControlFlow<()>,
+        visit: impl FnMut(RowKey<'_>, &Entry) -> ControlFlow<()>,
     ) {
-        let frozen = self.frozen.iter().flat_map(|frozen| frozen.delta.from(from));
-        let mut changes = over(self.delta.from(from), frozen).peekable();
-        let mut show = |place: RowKey<'_>, entry: Option<Entry>| match entry {
-            Some(entry) => visit(place, &entry),
-            None => ControlFlow::Continue(()),
-        };
-        if self.blank {
-            // Whoever breaks has seen enough.
-            let _ = changes.try_for_each(|(place, entry)| show(place, entry));
-            return;
-        }
-        let scanned = leaf::each(&*self.engine, &row::of_place(from), |to, leaf| {
-            let end = row::place_of(to);
-            let is_before = |place: RowKey<'_>| end.is_none_or(|end| place < end);
-            let changed = std::iter::from_fn(|| changes.next_if(|(place, _)| is_before(*place)));
-            let there = leaf.entries().filter(|(place, _)| *place >= from);
-            let there = there.map(|(place, entry)| (place, Some(entry)));
-            over(changed, there).try_for_each(|(place, entry)| show(place, entry))
-        });
-        if let Err(error) = scanned {
+        let active = self.delta.slot(from.0);
+        let frozen = self.frozen.as_ref().filter(|_| !self.delta.is_opaque(from.0));
+        let layers = [active, frozen.and_then(|frozen| frozen.delta.slot(from.0))];
+        let hidden = self.blank || layers.into_iter().flatten().any(SlotDelta::is_opaque);
+        let [upper, lower] =
+            layers.map(|layer| layer.map(|it| it.from(from)).into_iter().flatten());
+        let engine: &dyn Engine = &*self.engine;
+        if let Err(error) = leaf::scan((!hidden).then_some(engine), from, over(upper, lower), visit)
+        {
             self.fail(error);
         }
     }
 
+    /// Shows all keys in order.
+    fn scan_all(&self, mut visit: impl FnMut(RowKey<'_>, &Entry)) {
+        for (keyspace, slots) in &self.keyspaces {
+            for (slot, _) in (0..).map_while(Slot::new).zip(slots).filter(|(_, it)| it.keys > 0) {
+                self.scan(((*keyspace, slot), &[]), |place, entry| {
+                    visit(place, entry);
+                    ControlFlow::Continue(())
+                });
+            }
+        }
+    }
+
+    /// See [`Index::clear`](super::Index::clear).
+    pub(super) fn clear(&mut self, unit: SlotId) {
+        let keys = self.stats(unit).keys;
+        if keys > 0 {
+            self.totals.keys = self.totals.keys.saturating_sub(keys.into());
+            self.change_stats(unit, |stats| *stats = SlotStats::default());
+            self.delta.clear(unit);
+        }
+    }
+
+    /// Whether slots were cleared since the last transaction began.
+    pub(crate) fn has_cleared(&self) -> bool {
+        !self.delta.cleared().is_empty()
+    }
+
+    /// The number of rows corrected since the last call. The next transaction rewrites them.
+    pub(crate) fn take_corrected(&self) -> u64 {
+        self.engine.take_corrected()
+    }
+
     /// Looks for the keys whose records lie in a segment that transactions cover.
     pub(crate) fn search(&self, segment: u32) -> Search {
-        Search::new(Arc::clone(&self.engine), segment)
+        Search::new(self.engine(), segment)
     }
 
     /// Writes what has changed so far, while all of the table is made again: it need not fit into
@@ -306,8 +330,8 @@ impl Table {
         self.blank
     }
 
-    pub(crate) const fn engine(&self) -> &Arc<dyn Engine> {
-        &self.engine
+    pub(crate) fn engine(&self) -> Arc<dyn Engine> {
+        self.engine.clone()
     }
 
     /// What is to be written, if anything.
@@ -322,7 +346,7 @@ impl Table {
         units.extend(delta.units());
         let slots = units.into_iter().map(|unit| (unit, self.stats(unit))).collect();
         let totals = self.totals.clone();
-        self.frozen = Some(Arc::new(Frozen { delta, slots, totals, lsn }));
+        self.frozen = Some(Arc::new(Frozen { delta, slots, totals, lsn, tally: OnceLock::new() }));
     }
 
     /// What was frozen is in the engine's table now. It is returned, because to free its memory
@@ -330,6 +354,9 @@ impl Table {
     pub(crate) fn thaw(&mut self) -> Option<Arc<Frozen>> {
         self.blank = false;
         *self.recent.get_mut().unwrap_or_else(PoisonError::into_inner) = None;
+        if let Some(tally) = self.frozen.as_ref().and_then(|frozen| frozen.tally()) {
+            self.totals.subtract(tally);
+        }
         self.frozen.take()
     }
 

@@ -54,14 +54,9 @@ impl World {
 
     fn remove(&mut self, from: u64, to: u64) {
         let (from, to) = (from.to_be_bytes(), to.to_be_bytes());
-        let removal = kvorum_core::Change::Remove {
-            keyspace: SPACE,
-            slot: SLOT,
-            from: from.to_vec().into(),
-            to: to.to_vec().into(),
-        };
+        let removal = RecordRef::removal(SPACE, SLOT, &from, &to);
         let mut removed = 0;
-        self.index.remove(&RecordRef::of_change(&removal), |_, _| removed += 1);
+        self.index.remove(&removal, |_, _| removed += 1);
         let before = self.model.len();
         self.model.retain(|key, _| key.as_slice() < &from[..] || key.as_slice() >= &to[..]);
         assert_eq!(before - self.model.len(), removed);

@@ -1,11 +1,15 @@
 //! Log frames: the records of one turn, written and synced together.
 
+use std::collections::BTreeSet;
+use std::ops::Range;
+
 use bytes::BufMut;
 use kvorum_core::Lsn;
 use kvorum_core::codec::{Reader, set_u32};
 
 use super::MAX_LSN;
-use super::record::RecordRef;
+use super::record::{HASHES, Kind, RecordRef};
+use crate::checksum;
 use crate::corruption::{Cause, Corruption};
 use crate::encryption::{Blocks, Incarnation};
 
@@ -17,6 +21,10 @@ pub(crate) const HEADER: usize = 40;
 pub(crate) const OPENING: usize = 64;
 /// The flag of a segment's first frame.
 const OPENS: u16 = 1;
+/// Offset of the hash that confirms a correction of the header.
+const HASH: usize = 36;
+/// The smallest unit that a disk writes atomically.
+const SECTOR: usize = 512;
 
 /// The proven end of the previous segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,17 +56,32 @@ pub(crate) struct Summary {
     pub(crate) synced: Lsn,
 }
 
-/// A frame that was read and verified, every record of it included.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Frame<'a> {
+/// A frame whose header verifies, and the state of its records.
+#[derive(Clone, Debug)]
+pub(crate) struct Frame {
     pub(crate) summary: Summary,
     pub(crate) opening: Option<Preamble>,
     /// Offset of the frame in its segment.
     pub(crate) offset: usize,
     /// The offset behind the frame and its padding.
     pub(crate) end: usize,
-    records_at: usize,
-    records: &'a [u8],
+    records: Range<usize>,
+    /// The offsets of records and members whose value is damaged, ascending.
+    damaged: Vec<usize>,
+    /// The members that an unreadable header hides, ascending.
+    hidden: Vec<Range<usize>>,
+}
+
+/// A record or member in a frame. Its header and key are verified.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Item<'a> {
+    /// `None` for a member.
+    pub(crate) lsn: Option<Lsn>,
+    /// Offset in the segment.
+    pub(crate) offset: usize,
+    pub(crate) record: RecordRef<'a>,
+    /// Its value does not verify.
+    pub(crate) damaged: bool,
 }
 
 /// Room for the header (and the opening) at the front of an empty buffer.
@@ -90,6 +113,9 @@ pub(crate) fn finish(
     if let Some(opening) = opening {
         opening.encode(&mut front);
     }
+    let hash =
+        header_hash(front.get(4..).unwrap_or_default(), placed_seed(offset, incarnation.seed));
+    set_u32(&mut front, HASH, hash);
     let sum = checksum(&front, offset, incarnation.seed);
     set_u32(&mut front, 4, sum);
     if let Some(to) = buffer.get_mut(..front.len()) {
@@ -100,8 +126,17 @@ pub(crate) fn finish(
 
 /// The checksum of a frame's front: bound to the incarnation of the segment and to the place in it.
 fn checksum(front: &[u8], offset: u32, seed: u32) -> u32 {
-    let placed = crc32c::crc32c_append(seed, &offset.to_le_bytes());
-    crc32c::crc32c_append(placed, front.get(8..).unwrap_or_default())
+    crc32c::crc32c_append(placed_seed(offset, seed), front.get(8..).unwrap_or_default())
+}
+
+fn placed_seed(offset: u32, seed: u32) -> u32 {
+    crc32c::crc32c_append(seed, &offset.to_le_bytes())
+}
+
+/// The hash of a frame's front, which is given without its magic.
+fn header_hash(front: &[u8], seed: u32) -> u32 {
+    let fields = checksum::hash(seed, front.get(4..HASH - 4).unwrap_or_default());
+    checksum::hash(fields, front.get(HEADER - 4..).unwrap_or_default())
 }
 
 impl Preamble {
@@ -148,33 +183,66 @@ impl Summary {
     }
 }
 
-impl<'a> Frame<'a> {
-    /// Reads and verifies the frame that `bytes` begin with, which lies at `offset`.
+impl Frame {
+    /// Reads the frame at `offset`, correcting single-bit errors in `blocks`. `None` unless the
+    /// effect of every record on the index is known.
     pub(crate) fn at(
-        bytes: &'a [u8],
+        blocks: &mut Blocks,
         offset: usize,
         incarnation: &Incarnation,
-    ) -> Option<Frame<'a>> {
-        let Prefix { summary, opening, len } = Prefix::read(bytes, offset, incarnation.seed)?;
-        let front = HEADER + if opening.is_some() { OPENING } else { 0 };
-        let whole = front.checked_add(len)?;
-        let records = bytes.get(front..whole)?;
-        // The padding is written with the rest: where it cannot be read, something is corrupted.
-        let end = whole.next_multiple_of(incarnation.block());
-        bytes.get(..end)?;
-        let (records_at, end) = (offset + front, offset + end);
-        let frame = Frame { summary, opening, offset, end, records_at, records };
-        frame.verify(incarnation.seed).then_some(frame)
+    ) -> Option<Frame> {
+        let prefix = Prefix::at(blocks, offset, incarnation)?;
+        let (Prefix { summary, opening, len }, whole) = (prefix, prefix.frame_len());
+        let end = offset + whole.next_multiple_of(incarnation.block());
+        if end > blocks.end() {
+            return None;
+        }
+        let records = offset + whole - len..offset + whole;
+        let mut frame = Frame {
+            summary,
+            opening,
+            offset,
+            end,
+            records,
+            damaged: Vec::new(),
+            hidden: Vec::new(),
+        };
+        let mut at = frame.records.start;
+        for _ in 0..summary.count {
+            let record = frame.verify(blocks, at..frame.records.end, incarnation)?;
+            let mut member = at + record.len();
+            at = member + record.members_len as usize;
+            while member < at {
+                let Some(record) = frame.verify(blocks, member..at, incarnation) else {
+                    frame.hidden.push(member..at);
+                    break;
+                };
+                member += record.len();
+            }
+        }
+        (at == frame.records.end).then_some(frame)
     }
 
-    /// Whether all records verify and fill the frame exactly.
-    fn verify(&self, seed: u32) -> bool {
-        let mut rest = self.records;
-        for _ in 0..self.summary.count {
-            let Some(record) = RecordRef::decode(rest, seed) else { return false };
-            rest = rest.get(record.len()..).unwrap_or_default();
+    /// Verifies the first record of a range, and notes it if only its value is damaged.
+    fn verify<'a>(
+        &mut self,
+        blocks: &'a mut Blocks,
+        range: Range<usize>,
+        incarnation: &Incarnation,
+    ) -> Option<RecordRef<'a>> {
+        let (offset, readable) = (range.start, blocks.readable(range.start, range.end));
+        if super::verify(readable, incarnation) {
+            return RecordRef::parse(blocks.get(range));
         }
-        rest.is_empty()
+        let readable = readable.len();
+        let record = RecordRef::decode_header(blocks.get(range), incarnation.seed)?;
+        // The values of these kinds hold keys.
+        if record.value_offset() > readable || matches!(record.kind, Kind::Removed | Kind::Applied)
+        {
+            return None;
+        }
+        self.damaged.push(offset);
+        Some(record)
     }
 
     /// Bytes of records.
@@ -182,23 +250,60 @@ impl<'a> Frame<'a> {
         self.records.len()
     }
 
-    /// The records, each with its LSN and its offset in the segment.
-    pub(crate) fn records(&self) -> impl Iterator<Item = (Lsn, usize, RecordRef<'a>)> + use<'a> {
-        let mut rest = self.records;
-        let mut offset = self.records_at;
-        let mut lsn = self.summary.first.0;
+    /// Offset of the first record in the segment.
+    pub(crate) const fn records_at(&self) -> usize {
+        self.records.start
+    }
+
+    pub(crate) const fn is_intact(&self) -> bool {
+        self.damaged.is_empty() && self.hidden.is_empty()
+    }
+
+    /// Whether an item's value or any of its members is damaged.
+    pub(crate) fn is_corrupt(&self, item: &Item<'_>) -> bool {
+        let span = item.offset..item.offset + item.record.len() + item.record.members_len as usize;
+        let damaged = self.damaged.get(self.damaged.partition_point(|at| *at < span.start));
+        damaged.is_some_and(|at| span.contains(at))
+            || self.hidden.iter().any(|it| span.contains(&it.start))
+    }
+
+    /// Whether an incomplete write could explain the damage. A sector that holds the hash of a
+    /// verified header was written.
+    pub(crate) fn may_be_torn(&self, blocks: &Blocks, incarnation: &Incarnation) -> bool {
+        if self.is_intact() {
+            return false;
+        }
+        let hashes =
+            self.items(blocks).map(|item| item.offset + HASHES).chain([self.offset + HASH]);
+        let written: BTreeSet<usize> =
+            hashes.filter(|at| at % SECTOR <= SECTOR - 4).map(|at| at / SECTOR).collect();
+        let damaged = self.items(blocks).filter(|item| item.damaged);
+        let mut sectors = damaged
+            .flat_map(|it| it.offset / SECTOR..(it.offset + it.record.len()).div_ceil(SECTOR));
+        let encrypted = incarnation.block() != super::BLOCK;
+        encrypted || !self.hidden.is_empty() || sectors.any(|sector| !written.contains(&sector))
+    }
+
+    /// The records and their members, in order. `blocks` are those the frame was read from.
+    pub(crate) fn items<'a>(&self, blocks: &'a Blocks) -> impl Iterator<Item = Item<'a>> {
+        let (mut at, mut next_record) = (self.records.start, self.records.start);
+        let mut lsns = (self.summary.first.0..).map(Lsn);
+        let mut hidden = self.hidden.iter().peekable();
         std::iter::from_fn(move || {
-            let (record, _) = RecordRef::parse(rest)?;
-            let item = (Lsn(lsn), offset, record);
-            rest = rest.get(record.len()..)?;
-            offset += record.len();
-            lsn += 1;
-            Some(item)
+            let offset = hidden.next_if(|it| it.start == at).map_or(at, |it| it.end);
+            let record = RecordRef::parse(blocks.get(offset..self.records.end))?;
+            at = offset + record.len();
+            let mut lsn = None;
+            if offset == next_record {
+                (lsn, next_record) = (lsns.next(), at + record.members_len as usize);
+            }
+            Some(Item { lsn, offset, record, damaged: self.damaged.binary_search(&offset).is_ok() })
         })
     }
 }
 
 /// The prefix before a frame's records.
+#[derive(Clone, Copy)]
 struct Prefix {
     summary: Summary,
     opening: Option<Preamble>,
@@ -207,6 +312,33 @@ struct Prefix {
 }
 
 impl Prefix {
+    /// Reads the front of the frame at `offset`, correcting a single-bit error.
+    fn at(blocks: &mut Blocks, offset: usize, incarnation: &Incarnation) -> Option<Prefix> {
+        let bytes = blocks.readable(offset, offset + HEADER + OPENING);
+        let read = |bytes: &[u8]| Prefix::read(bytes, offset, incarnation.seed);
+        if let Some(prefix) = read(bytes) {
+            return Some(prefix);
+        }
+        let seed = placed_seed(u32::try_from(offset).ok()?, incarnation.seed);
+        let confirm = |front: &[u8]| {
+            front.get(HASH - 4..HEADER - 4) == Some(&header_hash(front, seed).to_le_bytes())
+        };
+        let corrected = match (u32::from_le_bytes(*bytes.first_chunk()?) ^ MAGIC).count_ones() {
+            0 => [HEADER, HEADER + OPENING].into_iter().any(|len| {
+                checksum::correct(seed, bytes.get_mut(4..len).unwrap_or_default(), confirm)
+            }),
+            1 => checksum::try_bits(bytes, 0..32, |bytes| read(bytes).is_some()),
+            _ => return None,
+        };
+        incarnation.corrected.note(corrected);
+        read(bytes)
+    }
+
+    /// Length of the frame without padding.
+    const fn frame_len(&self) -> usize {
+        HEADER + self.len + if self.opening.is_some() { OPENING } else { 0 }
+    }
+
     /// Reads and verifies the front of the frame that begins with `bytes`.
     fn read(bytes: &[u8], offset: usize, seed: u32) -> Option<Prefix> {
         let mut reader = Reader::new(bytes);
@@ -219,7 +351,8 @@ impl Prefix {
         let len = usize::try_from(reader.u32().ok()?).ok()?;
         let (first, synced) = (Lsn(reader.u64().ok()?), Lsn(reader.u64().ok()?));
         let summary = Summary { first, synced, count: reader.u32().ok()? };
-        if flags & !OPENS != 0 || reserved != 0 || reader.u32().ok()? != 0 {
+        let _hash = reader.u32().ok()?;
+        if flags & !OPENS != 0 || reserved != 0 {
             return None;
         }
         if first.max(synced) > MAX_LSN {
@@ -238,39 +371,45 @@ impl Prefix {
 /// What the first frame of a segment says, from its first block alone: its records are not
 /// verified.
 pub(crate) fn peek_opening(
-    block: &[u8],
+    blocks: &mut Blocks,
     offset: usize,
     incarnation: &Incarnation,
 ) -> Option<Preamble> {
-    Prefix::read(block, offset, incarnation.seed)?.opening
+    Prefix::at(blocks, offset, incarnation)?.opening
 }
 
-/// How long the frame that begins with `bytes` is, as far as its front can be trusted.
-pub(crate) fn length(bytes: &[u8], offset: usize, incarnation: &Incarnation) -> Option<usize> {
-    let front = Prefix::read(bytes, offset, incarnation.seed)?;
-    let opening = if front.opening.is_some() { OPENING } else { 0 };
-    (HEADER + opening).checked_add(front.len)?.checked_next_multiple_of(incarnation.block())
-}
-
-/// All valid frames of a segment in order, whatever lies between them.
-pub(crate) fn scan<'a>(segment: &'a Blocks, incarnation: &Incarnation) -> Vec<Frame<'a>> {
-    let mut frames = Vec::new();
-    let mut offset = segment.from;
-    while let Some(frame) = find(segment, offset, incarnation) {
-        offset = frame.end;
-        frames.push(frame);
-    }
-    frames
-}
-
-/// The next valid frame at or behind `offset`, block by block.
-pub(crate) fn find<'a>(
-    segment: &'a Blocks,
+/// The padded length of the frame at `offset`, if its header verifies.
+pub(crate) fn length(
+    blocks: &mut Blocks,
     offset: usize,
     incarnation: &Incarnation,
-) -> Option<Frame<'a>> {
-    let mut places = (offset..segment.end()).step_by(incarnation.block());
-    places.find_map(|at| Frame::at(segment.at(at), at, incarnation))
+) -> Option<usize> {
+    Some(Prefix::at(blocks, offset, incarnation)?.frame_len().next_multiple_of(incarnation.block()))
+}
+
+/// Whether a frame begins at `offset` and has no blank sector, which would show a torn write.
+pub(crate) fn looks_complete(
+    blocks: &mut Blocks,
+    offset: usize,
+    incarnation: &Incarnation,
+) -> bool {
+    let Some(prefix) = Prefix::at(blocks, offset, incarnation) else { return false };
+    let bytes = blocks.readable(offset, offset + prefix.frame_len().next_multiple_of(SECTOR));
+    !bytes.chunks(SECTOR).any(|sector| sector == [0; SECTOR])
+}
+
+/// All frames of a segment in order, whatever lies between them, without a last one that may be
+/// torn. The log is known to be durable up to `proved`.
+pub(crate) fn scan(segment: &mut Blocks, incarnation: &Incarnation, proved: Lsn) -> Vec<Frame> {
+    let mut frames = Vec::new();
+    let mut offset = segment.from;
+    while offset < segment.end() {
+        let frame = Frame::at(segment, offset, incarnation);
+        offset = frame.as_ref().map_or(offset + incarnation.block(), |frame| frame.end);
+        frames.extend(frame);
+    }
+    frames.pop_if(|last| last.summary.last() > proved && last.may_be_torn(segment, incarnation));
+    frames
 }
 
 #[cfg(test)]
@@ -287,7 +426,7 @@ mod tests {
         let file: BlockFile = incarnation.of(crate::Disk::create(&disk, "a", 0).unwrap()).unwrap();
         file.write_at(blocks, BLOCK as u64).unwrap();
         file.read_blocks(&mut segment, BLOCK, blocks.len()).unwrap();
-        find(&segment, BLOCK, &incarnation).map(|frame| frame.offset)
+        scan(&mut segment, &incarnation, Lsn(0)).first().map(|frame| frame.offset)
     }
 
     fn opening() -> Preamble {
@@ -314,10 +453,14 @@ mod tests {
         let (place, incarnation) = (2 * BLOCK, Incarnation::plain(5));
         finish(&mut buffer, summary, Some(&opening()), 2 * BLOCK as u32, &incarnation);
         assert_eq!(buffer.len(), BLOCK);
-        let frame = Frame::at(&buffer, place, &incarnation).unwrap();
+        let mut blocks = Blocks::new(place, buffer.clone());
+        let frame = Frame::at(&mut blocks, place, &incarnation).unwrap();
         assert_eq!((frame.summary, frame.opening), (summary, Some(opening())));
         assert_eq!((frame.end, frame.summary.last()), (3 * BLOCK, Lsn(11)));
-        assert_eq!(frame.records().map(|(lsn, ..)| lsn).collect::<Vec<_>>(), [Lsn(10), Lsn(11)]);
+        assert_eq!(
+            frame.items(&blocks).filter_map(|item| item.lsn).collect::<Vec<_>>(),
+            [Lsn(10), Lsn(11)]
+        );
         let behind_nothing = [&[0; BLOCK][..], &buffer].concat();
         assert_eq!(read(&behind_nothing, 5), Some(place));
         assert_eq!(read(&behind_nothing, 6), None, "another life");

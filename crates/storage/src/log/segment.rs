@@ -147,6 +147,8 @@ impl SegmentHeader {
             {
                 return None;
             }
+            // Version 1 has no key id, and no checksum covers those bytes.
+            let key = if format < ENCRYPTED_V2 { KeyId::NONE } else { key };
             // An engine that this kvorum does not know is a later format, and no corruption.
             let Some(engine) = EngineKind::from_code(engine) else {
                 let format = Format { name: "index engine", oldest: 0, current: 3 };
@@ -165,6 +167,18 @@ impl SegmentHeader {
         let block = self.encode();
         file.write_at(&block, 0)?;
         file.write_at(&block, u64::from(self.bytes) - BLOCK as u64)
+    }
+
+    /// Whether both copies verify.
+    pub(crate) fn is_intact(file: &dyn DiskFile) -> io::Result<bool> {
+        let mut block = vec![0; BLOCK];
+        for offset in [0, file.size()?.saturating_sub(BLOCK as u64)] {
+            file.read_at(&mut block, offset)?;
+            if SegmentHeader::decode(&block).is_err() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Reads whichever copy verifies.
@@ -222,6 +236,10 @@ pub(crate) struct Segment {
     pub(crate) live: u64,
     /// The newest record that took an entry of the index away from here.
     pub(crate) left_at: Lsn,
+    /// It is to be compacted however full it is: it is damaged, or has records without hashes.
+    pub(crate) rewrite: bool,
+    /// A correction in it has been counted.
+    pub(crate) corrected: bool,
 }
 
 impl Segment {
@@ -239,6 +257,8 @@ impl Segment {
             live_bytes: 0,
             live: 0,
             left_at: Lsn(0),
+            rewrite: false,
+            corrected: false,
         }
     }
 

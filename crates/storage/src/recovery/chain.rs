@@ -7,7 +7,7 @@ use crate::corruption::Cause;
 use crate::encryption::Blocks;
 use crate::error::OpenError;
 use crate::inventory::Found;
-use crate::log::frame::{self, Preamble};
+use crate::log::frame::{self, Frame, Preamble};
 use crate::log::segment;
 
 /// A segment of the chain.
@@ -37,8 +37,10 @@ impl Replay<'_> {
     fn newest_initialized(&mut self) -> Result<Option<u32>, OpenError> {
         let inventory = self.inventory;
         for (number, found) in inventory.segments.iter().rev() {
-            let bytes = self.load(found, None)?;
-            let initialized = frame::find(&bytes, segment::DATA, &found.incarnation).is_some();
+            let mut bytes = self.load(found, None)?;
+            let first = Frame::at(&mut bytes, segment::DATA, &found.incarnation);
+            let initialized = first.is_some_and(|frame| frame.is_intact())
+                || !self.scan_newest(&mut bytes, found).is_empty();
             self.buffer = bytes;
             if initialized {
                 return Ok(Some(*number));
@@ -89,5 +91,5 @@ fn peek(found: &Found) -> Result<Option<Preamble>, OpenError> {
     let name = segment::name(found.header.number);
     let read = found.file.read_blocks(&mut block, segment::DATA, found.incarnation.block());
     read.map_err(OpenError::io(format!("read {name}")))?;
-    Ok(frame::peek_opening(block.at(segment::DATA), segment::DATA, &found.incarnation))
+    Ok(frame::peek_opening(&mut block, segment::DATA, &found.incarnation))
 }

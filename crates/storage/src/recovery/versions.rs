@@ -8,7 +8,7 @@ use kvorum_core::{Cursor, KeyspaceId, SLOTS, Slot};
 use super::Recovered;
 use crate::index::Entry;
 use crate::log::record::RecordRef;
-use crate::log::segment;
+use crate::log::{self, segment};
 use crate::options::CheckFormat;
 
 impl Recovered {
@@ -37,7 +37,7 @@ impl Recovered {
             Some(file) => {
                 buffer.resize(len, 0);
                 file.read_at(buffer, address.offset.into()).ok()?;
-                buffer.as_slice()
+                log::verify(buffer, &segment.incarnation).then_some(buffer.as_slice())?
             }
             // The new segment is not written yet.
             None => self.carried.get((address.offset as usize).checked_sub(segment::DATA)?..)?,

@@ -3,18 +3,19 @@
 //! All records of a commit lie in one frame, which recovery takes as a whole or not at all; and a
 //! block of a checkpoint lies between two commits, never inside one.
 
-use kvorum_core::{Change, Lsn, Record, Refused};
+use kvorum_core::{Change, KeyspaceId, Lsn, Record, Refused, Slot, WriteBatch};
 
 use super::Store;
 use crate::index::Entry;
-use crate::log::RECORD_HEADER;
-use crate::log::record::RecordRef;
+use crate::log::record::{Kind, Layout, RecordRef};
+use crate::log::{Address, RECORD_HEADER, batch};
 use crate::options::lacks;
 
 /// How many keys of a table one turn removes at most.
 const MOST_REMOVED: usize = 4096;
 
-const _: () = assert!(RECORD_HEADER <= Change::OVERHEAD, "the weight of a change is too low");
+const _: () =
+    assert!(Layout::Staged.header_len() <= Change::OVERHEAD, "the weight of a change is too low");
 
 impl Store {
     /// Appends all changes to the open frame and makes them in the index.
@@ -22,31 +23,8 @@ impl Store {
     /// # Errors
     /// [`Refused::FrameFull`] and [`Refused::TooLarge`], before anything is changed.
     pub(super) fn make_all(&mut self, changes: &[Change]) -> Result<Lsn, Refused> {
-        let mut flat = Vec::new();
-        for change in changes.iter().flat_map(Change::flatten) {
-            let Change::Clear { keyspace, first, last } = change else {
-                flat.push(change);
-                continue;
-            };
-            for slot in (first.get()..=last.get()).filter_map(kvorum_core::Slot::new) {
-                let is_put = |c: &Change| matches!(c, Change::Put(record) if record.slot == slot);
-                if kvorum_core::Store::live(self, keyspace, slot, slot) > 0
-                    || flat.iter().any(is_put)
-                {
-                    flat.push(Change::Remove {
-                        keyspace,
-                        slot,
-                        from: bytes::Bytes::new(),
-                        to: vec![0xff; 16].into(),
-                    });
-                }
-            }
-        }
-        let changes = &flat[..];
-        let records = || changes.iter().map(RecordRef::of_change);
-        let bytes: usize = records().map(|record| record.len()).sum();
-        let nameable = records().all(|record| u16::try_from(record.key.len()).is_ok());
-        if bytes > self.options.frame_bytes() || !nameable {
+        let bytes = changes.iter().map(max_len).sum::<Option<usize>>().ok_or(Refused::TooLarge)?;
+        if bytes > self.options.frame_bytes() {
             return Err(Refused::TooLarge);
         }
         self.remove_ahead(changes)?;
@@ -56,16 +34,24 @@ impl Store {
         for change in changes {
             // There is room for all of them in the frame that is open now.
             match change {
-                Change::Put(record) => self.write(record)?,
-                _ => self.remove(&RecordRef::of_change(change))?,
-            };
+                Change::Put(record) => self.write(&RecordRef::of(record)),
+                Change::Remove { keyspace, slot, from, to } => {
+                    self.write(&RecordRef::removal(*keyspace, *slot, from, to))
+                }
+                Change::Clear { keyspace, first, last } => {
+                    self.write(&RecordRef::clear(*keyspace, *first, *last))
+                }
+                Change::Stage { record, batch } => self.stage(record, batch),
+                Change::Apply { slot, key, batch } => self.apply(*slot, key, batch),
+            }?;
         }
         Ok(self.tail.last())
     }
 
     /// To remove many keys of a table takes long, because each is read. So some of them go ahead, and
     /// the commit waits until few are left. That is allowed of keys of users: ranges of them are
-    /// removed only where a copy takes their place, which counts when it is complete.
+    /// removed only where a copy takes their place, which counts when it is complete. The ranges of
+    /// an applied batch are atomic and never go ahead.
     ///
     /// # Errors
     /// [`Refused::FrameFull`] if many are left, there is no room for the removals, or the engine does
@@ -89,12 +75,11 @@ impl Store {
                 continue;
             }
             left -= count;
-            let (keyspace, slot, from, is_last) = (*keyspace, *slot, from.clone(), next.is_some());
-            let to = next.unwrap_or_else(|| to.clone());
-            ahead.push(Change::Remove { keyspace, slot, from, to });
+            let is_last = next.is_some();
+            ahead.push((*keyspace, *slot, from, next.unwrap_or_else(|| to.clone())));
             if is_last {
-                for part in &ahead {
-                    self.remove(&RecordRef::of_change(part))?;
+                for (keyspace, slot, from, to) in ahead {
+                    self.write(&RecordRef::removal(keyspace, slot, from, &to))?;
                 }
                 return Err(Refused::FrameFull);
             }
@@ -102,35 +87,91 @@ impl Store {
         Ok(())
     }
 
-    /// Appends a record and points the index to it.
+    /// Appends a record and applies it to the index.
     ///
     /// # Errors
     /// [`Refused::FrameFull`].
-    pub(super) fn write(&mut self, record: &Record) -> Result<Lsn, Refused> {
-        let (lsn, address) = self.append(&RecordRef::of(record))?;
-        let entry = Entry::new(&record.header(), address);
-        let Record { keyspace, slot, key, .. } = record;
-        self.count_live(&entry, key.len());
-        if let Some(old) = self.index.insert(*keyspace, *slot, key, entry) {
-            self.count_dead(&old, key.len());
-        }
-        if !keyspace.is_local() {
-            self.highest = self.highest.max(record.version.hlc);
-        }
-        Ok(lsn)
+    pub(super) fn write(&mut self, record: &RecordRef<'_>) -> Result<(), Refused> {
+        let (_, address) = self.append(record)?;
+        self.index_record(record, address);
+        Ok(())
     }
 
-    /// Appends a removal, and takes its range out of the index.
-    fn remove(&mut self, removal: &RecordRef<'_>) -> Result<Lsn, Refused> {
-        let (lsn, _) = self.append(removal)?;
-        let Store { index, segments, options, .. } = self;
-        // A segment that becomes empty here is free when the removal is durable.
-        let left_at = if lacks!(options, FreeBeforeRemovals) { Lsn(0) } else { lsn };
-        index.remove(removal, |key_len, entry| {
-            if let Some(segment) = segments.get_mut(&entry.address().segment) {
-                segment.leave(entry.stored_len(key_len), left_at);
-            }
-        });
-        Ok(lsn)
+    fn stage(&mut self, record: &Record, batch: &WriteBatch) -> Result<(), Refused> {
+        let staged = batch::staged(record, batch);
+        self.open_frame(staged.len() + staged.members_len as usize)?;
+        self.write(&staged)?;
+        let open = self.open_frame(0)?;
+        batch.ops().for_each(|op| batch::member(op).encode(open.seed, &mut open.buffer));
+        Ok(())
     }
+
+    fn apply(&mut self, slot: Slot, key: &[u8], batch: &WriteBatch) -> Result<(), Refused> {
+        let Some(mut address) = self.staged_members(slot, key, batch) else {
+            return batch.ops().try_for_each(|op| self.write(&batch::member(op)));
+        };
+        let mut outline = std::mem::take(&mut self.outline);
+        outline.clear();
+        batch::encode_outline(batch, &mut outline);
+        self.append(&batch::applied(slot, address, &outline))?;
+        self.outline = outline;
+        for member in batch.ops().map(batch::member) {
+            self.index_record(&member, address);
+            address = address.after(member.len());
+        }
+        Ok(())
+    }
+
+    /// The address of the first member of a batch, if it is staged and not known to be corrupt.
+    fn staged_members(&self, slot: Slot, key: &[u8], batch: &WriteBatch) -> Option<Address> {
+        let entry = self.index.get(KeyspaceId::RAFT, slot, key)?;
+        let len = entry.stored_len(key.len()).checked_sub(batch.bytes().len())?;
+        (entry.layout() == Layout::Staged && !entry.corrupt()).then(|| entry.address().after(len))
+    }
+
+    /// Applies a record, or a member, to the index as of the newest LSN.
+    fn index_record(&mut self, record: &RecordRef<'_>, address: Address) {
+        let RecordRef { keyspace, slot, key, .. } = *record;
+        match record.kind {
+            Kind::Value | Kind::Tombstone => {
+                let entry = Entry::new(&record.header(), address).with_layout(record.layout);
+                self.count_live(&entry, key.len());
+                if let Some(old) = self.index.insert(keyspace, slot, key, entry) {
+                    self.count_dead(&old, key.len());
+                }
+                if entry.corrupt() {
+                    self.maintenance.found_corrupt(keyspace, slot);
+                }
+                if !keyspace.is_local() {
+                    self.highest = self.highest.max(record.version.hlc);
+                }
+            }
+            Kind::Removed | Kind::Deleted => {
+                let Store { index, segments, options, tail, .. } = self;
+                // A segment that becomes empty here is free when the removal is durable.
+                let left_at =
+                    if lacks!(options, FreeBeforeRemovals) { Lsn(0) } else { tail.last() };
+                index.remove(record, |key_len, entry| {
+                    if let Some(segment) = segments.get_mut(&entry.address().segment) {
+                        segment.leave(entry.stored_len(key_len), left_at);
+                    }
+                });
+            }
+            Kind::Cleared => {
+                record.cleared_slots().for_each(|slot| self.index.clear((keyspace, slot)));
+            }
+            Kind::Lost | Kind::Rebuilt | Kind::Applied => {}
+        }
+    }
+}
+
+/// An upper bound on the bytes of a change in the log; `None` if its key is too long.
+fn max_len(change: &Change) -> Option<usize> {
+    let single = change.weight() - Change::OVERHEAD + RECORD_HEADER;
+    let (key_len, len) = match change {
+        Change::Put(Record { key, .. }) | Change::Remove { from: key, .. } => (key.len(), single),
+        Change::Stage { record, .. } => (record.key.len(), change.weight()),
+        Change::Clear { .. } | Change::Apply { .. } => (0, single),
+    };
+    u16::try_from(key_len).is_ok().then_some(len)
 }

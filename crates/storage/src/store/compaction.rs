@@ -7,13 +7,13 @@
 use std::io;
 
 use bytes::Bytes;
-use kvorum_core::{KeyspaceId, Slot};
+use kvorum_core::{KeyspaceId, Slot, Store as _};
 
 use super::Store;
 use super::space::{LOG_PER_DELETES, Tier};
 use super::work::{Chunk, Extent, Purpose, Task};
 use crate::index::{Address, Entry, Search, Table};
-use crate::log::record::{Kind, RecordRef};
+use crate::log::record::{Kind, Layout, RecordRef};
 use crate::log::segment::{self, Segment, SegmentHeader};
 use crate::options::lacks;
 
@@ -107,7 +107,7 @@ impl Store {
     /// Copies a record if it is still what the index points to, in this very turn.
     fn copy_record(&mut self, victim: u32, chunk: &Chunk, offset: u32) -> Progress {
         let bytes = chunk.bytes.get(offset as usize..).unwrap_or_default();
-        let Some((record, _)) = RecordRef::parse(bytes) else { return Progress::Skipped };
+        let Some(record) = RecordRef::parse(bytes) else { return Progress::Skipped };
         let RecordRef { keyspace, slot, key, .. } = record;
         let address = Address { segment: victim, offset: chunk.offset + offset };
         let Some(entry) = self.index.get(keyspace, slot, key) else {
@@ -116,7 +116,11 @@ impl Store {
         if entry.address() != address && !lacks!(self.options, CopyDead) {
             return Progress::Skipped;
         }
-        self.append_copy(&RecordRef { moved: true, ..record }, entry)
+        if record.layout == Layout::Staged {
+            // It becomes a plain record. Members that the index points to are copied by themselves.
+            return self.copy_leftover(victim, keyspace, slot, key);
+        }
+        self.append_copy(&record, entry)
     }
 
     /// Copies a record whose frame does not verify: the record itself may. If it does not, the log
@@ -135,39 +139,38 @@ impl Store {
             return Progress::Skipped;
         }
         let value = self.read(&entry, key);
-        let header = entry.header();
-        let kind = match (&value, entry.tombstone()) {
-            (None, _) => Kind::Lost,
-            (Some(_), true) => Kind::Tombstone,
-            (Some(_), false) => Kind::Value,
-        };
-        let record = RecordRef {
-            kind,
-            moved: true,
+        let mut record = RecordRef::put(
             keyspace,
             slot,
-            version: header.version,
-            tag: header.tag,
-            expire_ms: header.expire_ms,
             key,
-            value: value.as_deref().unwrap_or_default(),
-        };
-        if kind == Kind::Lost {
+            &entry.header(),
+            value.as_deref().unwrap_or_default(),
+        );
+        if value.is_none() {
             self.mark_corrupt(keyspace, slot, key);
+            if entry.layout() == Layout::Staged
+                && let Some(salvaged) = self.salvage(slot, key)
+            {
+                // Its other operations may be the only copy.
+                let value_type = record.value_type.lost();
+                return self
+                    .append_copy(&RecordRef { value_type, value: &salvaged, ..record }, entry);
+            }
+            record.kind = Kind::Lost;
         }
         self.append_copy(&record, entry)
     }
 
     fn append_copy(&mut self, record: &RecordRef<'_>, old: Entry) -> Progress {
+        let record = &mut RecordRef { moved: true, layout: Layout::Plain, ..*record };
+        if record.len() > self.options.frame_bytes() {
+            record.layout = Layout::Legacy;
+        }
         let Ok((_, address)) = self.append(record) else { return Progress::NoRoom };
         let RecordRef { keyspace, slot, key, .. } = *record;
         self.count_dead(&old, key.len());
         let mut entry = old;
-        if record.kind == Kind::Lost {
-            entry.lose(address);
-        } else {
-            entry.move_to(address);
-        }
+        entry.move_to(record, address);
         entry.mark_copied();
         self.count_live(&entry, key.len());
         self.index.update(keyspace, slot, key, |place| *place = entry);
@@ -199,6 +202,10 @@ impl Store {
             }
             Some(keys) if !keys.is_empty() => self.maintenance.compaction = Some(compaction),
             _ => {
+                if segment.live > 0 && self.index.table().is_some() {
+                    // A search sees recently applied batches only after the next transaction.
+                    self.maintenance.checkpoints.want();
+                }
                 if lacks!(self.options, DropCorrupt) {
                     self.forget_live(compaction.victim);
                 }
@@ -265,9 +272,8 @@ impl Store {
 
     /// Begins with another segment if enough is dead, space is short, or its key is to go.
     pub(super) fn choose_victim(&mut self) {
-        if self.maintenance.compaction.is_none() {
-            self.choose_corrupted();
-        }
+        self.note_corrections();
+        self.choose_rewrite();
         if self.maintenance.compaction.is_none() {
             self.choose_mostly_dead();
         }
@@ -276,19 +282,33 @@ impl Store {
         }
     }
 
-    /// A segment in which scrub has found corruption, as soon as a checkpoint covers it.
-    fn choose_corrupted(&mut self) {
-        let covered = self.maintenance.checkpoints.covered();
-        let Store { maintenance, segments, tail, .. } = self;
-        let is_live = |number: &u32| segments.get(number).is_some_and(|segment| segment.live > 0);
-        maintenance.corrupted.retain(is_live);
-        let is_ready = |number: &&u32| {
-            **number < tail.segment && segments.get(number).is_some_and(|it| it.last <= covered)
-        };
-        let ready = maintenance.corrupted.iter().find(is_ready).copied();
-        if let Some(victim) = ready {
-            maintenance.corrupted.remove(&victim);
-            maintenance.compaction = Some(Compaction::of(victim));
+    /// Counts new single-bit corrections and has what they were in rewritten.
+    fn note_corrections(&mut self) {
+        for segment in self.segments.values_mut() {
+            if !segment.corrected && segment.incarnation.corrected.get() {
+                (segment.corrected, segment.rewrite) = (true, true);
+                self.maintenance.corrected += 1;
+            }
+        }
+        let rows = self.index.table().map_or(0, Table::take_corrected);
+        if rows > 0 {
+            self.maintenance.corrected += rows;
+            self.maintenance.checkpoints.want();
+        }
+    }
+
+    /// Chooses a segment that is to be rewritten, once a checkpoint covers it. On a full disk the
+    /// space counts more.
+    fn choose_rewrite(&mut self) {
+        let maintenance = &mut self.maintenance;
+        for (number, segment) in
+            self.segments.range(..self.tail.segment).filter(|(_, it)| it.rewrite)
+        {
+            if segment.last > maintenance.checkpoints.covered() {
+                maintenance.checkpoints.want();
+            } else if segment.live > 0 && !self.space.full {
+                maintenance.compaction.get_or_insert_with(|| Compaction::of(*number));
+            }
         }
     }
 

@@ -188,24 +188,24 @@ impl Store {
         })
     }
 
-    /// Whether nothing more is to be written into this segment, because its key is to go. On a full
-    /// disk the space counts more.
+    /// Whether nothing more is to be written into this segment, because it is to be rewritten or
+    /// its key is to go. On a full disk the space counts more.
     pub(super) fn is_retired(&self, segment: &Segment) -> bool {
-        segment.header.key != self.keys.ring.active() && !self.space.full
+        (segment.rewrite || segment.header.key != self.keys.ring.active()) && !self.space.full
     }
 
     /// Does what must come before a former key can go: the segment that is being written is left,
     /// and a checkpoint covers what compaction has to copy.
     pub(super) fn retire_keys(&mut self) {
-        if !self.keys.ring.has_former() {
-            return;
-        }
         let last = self.segments.get(&self.tail.segment);
         let idle = self.tail.open.is_none() && self.tail.in_flight.is_none();
         if idle && last.is_some_and(|last| self.is_retired(last)) {
             let frame = self.begin_frame(0);
             self.tail.open = Some(frame);
             self.wait_for_all();
+        }
+        if !self.keys.ring.has_former() {
+            return;
         }
         let (checkpoints, active) = (&self.maintenance.checkpoints, self.keys.ring.active());
         let covered = checkpoints.covered();
@@ -220,7 +220,8 @@ impl Store {
     pub(super) fn retired_segment(&self) -> Option<u32> {
         let covered = self.maintenance.checkpoints.covered();
         let closed = self.segments.range(..self.tail.segment).map(|(_, segment)| segment);
-        let ready = closed.filter(|it| self.is_retired(it) && it.last <= covered && it.live > 0);
+        let ready = closed
+            .filter(|it| !it.rewrite && self.is_retired(it) && it.last <= covered && it.live > 0);
         ready.map(|it| (it.live_bytes, it.header.number)).min().map(|(_, number)| number)
     }
 

@@ -15,7 +15,7 @@ use crate::disk::Disk;
 use crate::encryption::{Incarnation, KeyId, Keyring};
 use crate::engine::{EngineKind, OpenEngine};
 use crate::error::OpenError;
-use crate::index::{Head, Index, TABLE_FORMAT, Table, UNFINISHED};
+use crate::index::{Head, Index, Table, UNFINISHED};
 use crate::inventory::{Inventory, checkpoint_name};
 use crate::log::segment::{Segment, SegmentHeader};
 use crate::options::{Options, lacks};
@@ -164,7 +164,9 @@ fn load_table(
             return load_table(disk, engine, inventory, anew);
         }
         // The start before this one has not come to the end of the log.
-        Ok((table, Some(Head { format: TABLE_FORMAT, lsn: UNFINISHED, .. }), _)) if !*anew => {
+        Ok((table, Some(Head { format, lsn: UNFINISHED, .. }), _))
+            if !*anew && INDEX_TABLE.check(format).is_ok() =>
+        {
             drop(table);
             *anew = true;
             return load_table(disk, engine, inventory, anew);
@@ -188,5 +190,6 @@ fn load_table(
         segments,
         bytes,
         key: KeyId::NONE,
+        corrected: false,
     })
 }

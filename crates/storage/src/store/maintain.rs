@@ -40,14 +40,13 @@ pub(super) struct Maintenance {
     pub(super) spent: Option<Arc<Frozen>>,
     /// Since when a transaction does not keep up with what changes.
     pub(super) crowded_since: Option<Mono>,
-    /// Segments with a corrupted part: what is live there is to be copied out or known to be lost.
-    pub(super) corrupted: BTreeSet<u32>,
     /// The corruption marker is to be voided.
     rebuilt: bool,
     /// The log as this start found it ends here.
     opened_at: Lsn,
     pub(super) failures: u64,
     pub(super) corrupt: u64,
+    pub(super) corrected: u64,
     /// Slots with records found corrupt that nobody has asked for yet.
     corrupt_slots: BTreeSet<(KeyspaceId, Slot)>,
     pub(super) wrong_sums: u64,
@@ -75,6 +74,10 @@ impl Maintenance {
 
     pub(super) fn found_corrupt(&mut self, keyspace: KeyspaceId, slot: Slot) {
         self.corrupt += 1;
+        self.report_corrupt(keyspace, slot);
+    }
+
+    pub(super) fn report_corrupt(&mut self, keyspace: KeyspaceId, slot: Slot) {
         self.corrupt_slots.insert((keyspace, slot));
     }
 }
@@ -108,6 +111,9 @@ impl Store {
     fn next_task(&mut self, now: Mono) -> Option<Task> {
         if let Some(spent) = self.maintenance.spent.take() {
             return Some(Task::Forget(spent));
+        }
+        if let Some(task) = self.reclaim_task() {
+            return Some(task);
         }
         let look = now >= self.maintenance.look_at;
         if look {
@@ -190,6 +196,10 @@ impl Store {
                 self.transaction_done(written)
             }
             Outcome::Forgotten => false,
+            Outcome::Reclaimed(tally, lsn) => {
+                self.reclaimed(&tally, lsn);
+                false
+            }
             Outcome::Searched(searched) => self.compaction_searched(searched),
             Outcome::CheckpointRead(verified) => {
                 let failed = !verified.unwrap_or(false);

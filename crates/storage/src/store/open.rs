@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
+use bytes::BytesMut;
 use kvorum_core::Lsn;
 
 use super::keys::Keys;
@@ -17,7 +18,7 @@ use crate::corruption::Corruption;
 use crate::disk::Disk;
 use crate::encryption::{BlockFile, Incarnation};
 use crate::error::OpenError;
-use crate::index::{Address, Table};
+use crate::index::{Address, MemoryIndex, Table};
 use crate::inventory::{Inventory, checkpoint_name};
 use crate::log::frame::{self, Preamble, Summary};
 use crate::log::segment::{self, Segment, SegmentHeader};
@@ -73,10 +74,18 @@ impl Store {
             space,
             maintenance: Maintenance::default(),
             syncs: 0,
+            ambiguous_tail: recovered.ambiguous_tail,
+            outline: BytesMut::new(),
         };
         let replayed = store.replay_bytes();
         store.maintenance = Maintenance::new(checkpoints, recovery.recovered, replayed);
         store.space.checkpoint_bytes = store.maintenance.checkpoints.bytes();
+        store.maintenance.corrected = recovered.corrected;
+        let mut corrupt = recovered.corrupt;
+        corrupt.extend(store.index.memory().into_iter().flat_map(MemoryIndex::corrupt_slots));
+        for (keyspace, slot) in corrupt {
+            store.maintenance.found_corrupt(keyspace, slot);
+        }
         let is_unfinished = |table: &Table| !table.is_blank();
         if store.maintenance.checkpoints.newest().is_none()
             && store.index.table().is_some_and(is_unfinished)

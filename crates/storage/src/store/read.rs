@@ -10,11 +10,13 @@ use kvorum_core::{
 };
 
 use super::Store;
+use crate::encryption::Blocks;
 use crate::error::Fatal;
 use crate::index::Entry;
 use crate::inventory::UNTRUSTED;
-use crate::log::RECORD_HEADER;
-use crate::log::record::RecordRef;
+use crate::log::record::{Layout, RecordRef};
+use crate::log::segment::{DATA, Segment};
+use crate::log::{self, Address, batch};
 use crate::options::lacks;
 
 impl kvorum_core::Store for Store {
@@ -37,6 +39,14 @@ impl kvorum_core::Store for Store {
                 Err(ReadError::Corrupt(header))
             }
         }
+    }
+
+    fn salvage(&mut self, slot: Slot, key: &[u8]) -> Option<Bytes> {
+        self.load(&self.index.get(KeyspaceId::RAFT, slot, key)?, key, true)
+    }
+
+    fn has_ambiguous_tail(&self) -> bool {
+        self.ambiguous_tail
     }
 
     fn page(
@@ -95,7 +105,8 @@ impl kvorum_core::Store for Store {
 
     fn put(&mut self, record: Record) -> Result<Lsn, Refused> {
         self.admit(&record)?;
-        self.write(&record)
+        self.write(&RecordRef::of(&record))?;
+        Ok(self.tail.last())
     }
 
     fn commit(&mut self, changes: &[Change]) -> Result<Lsn, Refused> {
@@ -215,23 +226,57 @@ impl Store {
         if entry.tombstone() {
             return Some(Bytes::new());
         }
+        self.load(entry, key, false)
+    }
+
+    fn load(&self, entry: &Entry, key: &[u8], salvage: bool) -> Option<Bytes> {
         let address = entry.address();
-        let len = entry.stored_len(key.len());
-        let segment = self.segments.get(&address.segment)?;
-        let bytes = match self.tail.in_memory(address) {
-            Some(bytes) => Bytes::copy_from_slice(bytes.get(..len)?),
-            None => {
-                let mut buffer = vec![0; len];
-                segment.file.as_ref()?.read_at(&mut buffer, u64::from(address.offset)).ok()?;
-                buffer.into()
-            }
-        };
-        if lacks!(self.options, TrustValues) {
-            return bytes.get(RECORD_HEADER + key.len()..).map(|value| bytes.slice_ref(value));
+        let segment = self.segments.get(&address.segment).filter(|_| !entry.lost())?;
+        let mut bytes = self.fetch(segment, address, entry.stored_len(key.len()), salvage)?;
+        if !lacks!(self.options, TrustValues) && !log::verify(&mut bytes, &segment.incarnation) {
+            return None;
         }
-        let record = RecordRef::decode(&bytes, segment.incarnation.seed)?;
-        let same = record.key == key && record.header() == entry.header();
-        same.then(|| bytes.slice_ref(record.value))
+        let bytes = Bytes::from(bytes);
+        let mut record = RecordRef::parse(&bytes)?;
+        if salvage && record.moved && record.value.iter().any(|byte| *byte != 0) {
+            // Not a placeholder: compaction has salvaged a staged record.
+            record.value_type = record.value_type.intact();
+        }
+        if record.key != key || record.header() != entry.header() {
+            return None;
+        }
+        if record.layout != Layout::Staged {
+            return Some(bytes.slice_ref(record.value));
+        }
+        let mut members =
+            self.fetch(segment, address.after(record.len()), record.members_len as usize, salvage)?;
+        batch::assemble(&record, &mut members, &segment.incarnation, salvage)
+    }
+
+    /// Bytes of the log. With `salvage`, blocks that do not decrypt read as zeros.
+    fn fetch(
+        &self,
+        segment: &Segment,
+        address: Address,
+        len: usize,
+        salvage: bool,
+    ) -> Option<Vec<u8>> {
+        if len == 0 {
+            return Some(Vec::new());
+        }
+        if let Some(bytes) = self.tail.in_memory(address) {
+            return Some(bytes.get(..len)?.to_vec());
+        }
+        let file = segment.file.as_ref().filter(|_| segment.holds(address.offset, len as u64))?;
+        if salvage {
+            let (mut blocks, offset) = (Blocks::default(), address.offset as usize);
+            let skip = offset.checked_sub(DATA)? % segment.incarnation.block();
+            file.read_blocks(&mut blocks, offset - skip, skip + len).ok()?;
+            return Some(blocks.bytes.split_off(skip));
+        }
+        let mut buffer = vec![0; len];
+        file.read_at(&mut buffer, address.offset.into()).ok()?;
+        Some(buffer)
     }
 
     pub(super) fn mark_corrupt(&mut self, keyspace: KeyspaceId, slot: Slot, key: &[u8]) {

@@ -1,4 +1,4 @@
-//! Scrub: rereads old segments at a bounded rate to find corruption while other replicas still have
+//! Scrub: rereads segments at a bounded rate to find corruption while other replicas still have
 //! the data, and rehashes the index to correct wrong digests.
 
 use std::time::Duration;
@@ -10,13 +10,16 @@ use super::compaction::extent;
 use super::maintain::RETRY;
 use super::work::{Chunk, Purpose, Task};
 use crate::index::Check;
-use crate::log::segment;
+use crate::log::record::RecordRef;
+use crate::log::{Address, segment};
 
 /// The progress of a scrub.
 #[derive(Debug, Default)]
 pub(super) struct Scrub {
     segment: u32,
     offset: u32,
+    /// The end of the log when this round began.
+    end: Option<Address>,
     /// The rate allows no reading before this time.
     not_before: Mono,
     /// What of the index has been hashed in this round.
@@ -56,8 +59,12 @@ impl Store {
         }
         self.check_sums(now);
         let Scrub { segment: at, offset, .. } = self.maintenance.scrub;
-        let mut closed = self.segments.range(at..self.tail.segment.max(at));
-        let next = closed.find(|(n, segment)| **n != at || offset < segment.end);
+        let end = *self.maintenance.scrub.end.get_or_insert(self.tail.durable_end);
+        let mut written =
+            self.segments.range(at..).take_while(|(number, _)| **number <= end.segment);
+        let next = written.find(|(n, segment)| {
+            **n != at || (offset < segment.end && Address { segment: at, offset } < end)
+        });
         let Some((number, segment)) = next else {
             if !self.maintenance.scrub.sums.is_complete() {
                 return None;
@@ -103,17 +110,20 @@ impl Store {
         let scrub = &mut self.maintenance.scrub;
         scrub.offset = chunk.next;
         scrub.not_before = now + pause;
-        let Some(segment) = self.segments.get(&number) else { return };
+        let Some(segment) = self.segments.get_mut(&number) else { return };
+        // With a table, compaction also finds the keys in the holes.
+        segment.rewrite |= chunk.legacy || !chunk.holes.is_empty();
+        for &offset in &chunk.corrupt {
+            let record = chunk.bytes.get(offset as usize..).and_then(RecordRef::parse);
+            let Some(RecordRef { keyspace, slot, key, .. }) = record else { continue };
+            let address = Address { segment: number, offset: chunk.offset + offset };
+            let entry = self.index.get(keyspace, slot, key);
+            if entry.is_some_and(|entry| entry.address() == address && !entry.tombstone()) {
+                self.mark_corrupt(keyspace, slot, key);
+                self.maintenance.report_corrupt(keyspace, slot);
+            }
+        }
         if chunk.holes.is_empty() {
-            return;
-        }
-        if segment.last > self.maintenance.checkpoints.covered() {
-            // A start would have to replay what is gone: it must not have to.
-            self.maintenance.checkpoints.want();
-        }
-        if self.index.table().is_some() {
-            // To look for the keys is work for the background: compaction has it done.
-            self.maintenance.corrupted.insert(number);
             return;
         }
         let from = chunk.holes.first().map_or(0, |hole| hole.0);

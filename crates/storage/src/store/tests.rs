@@ -1,6 +1,8 @@
 //! Black-box tests of the store, including restarts.
 
 mod basics;
+mod batches;
+mod bit_rot;
 mod commits;
 mod corruption;
 mod crashes;

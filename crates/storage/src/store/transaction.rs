@@ -42,7 +42,7 @@ impl Store {
         let Index::Table(table) = &mut self.index else { return None };
         let checkpoints = &mut self.maintenance.checkpoints;
         if table.frozen().is_none() {
-            if is_half_full {
+            if is_half_full || table.has_cleared() {
                 checkpoints.want();
             }
             if !checkpoints.begin(self.options.checkpoint_min_bytes, now) {
@@ -58,7 +58,7 @@ impl Store {
         }
         let segments = checkpoint::ends(&self.segments);
         let head = Head::of_log(self.store_id, self.start, self.highest, segments);
-        let engine = Arc::clone(table.engine());
+        let engine = table.engine();
         Some(Task::Transaction(Transaction { engine, changes, head }))
     }
 
@@ -93,6 +93,9 @@ impl Store {
                 let changes = table.thaw();
                 if let Some(changes) = &changes {
                     self.maintenance.checkpoints.committed(changes.lsn(), bytes);
+                    if let Some(tally) = changes.tally() {
+                        self.reclaimed(tally, changes.lsn());
+                    }
                 }
                 self.maintenance.spent = changes;
                 false

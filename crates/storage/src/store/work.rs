@@ -3,12 +3,16 @@
 use std::io;
 use std::sync::Arc;
 
+use kvorum_core::Lsn;
+
 use crate::checkpoint;
 use crate::disk::{DirectoryLock, Disk};
 use crate::encryption::{BlockFile, Blocks, Incarnation, Keyring};
-use crate::index::{Frozen, Search};
+use crate::index::{Frozen, Search, SlotIndex, Tally};
 use crate::inventory::{UNFINISHED, checkpoint_name};
 use crate::log::frame::{self, Frame};
+use crate::log::record::{Kind, Layout};
+use crate::log::segment::{DATA, SegmentHeader};
 use crate::store::keys;
 use crate::store::transaction::Transaction;
 
@@ -43,6 +47,8 @@ pub(super) enum Task {
     Transaction(Transaction),
     /// Free the memory of what was written.
     Forget(Arc<Frozen>),
+    /// Count and free slots that were cleared up to an LSN.
+    Reclaim(Vec<SlotIndex>, Lsn),
     /// Look for the keys whose records lie in a segment.
     Search(Search),
     /// Verify a checkpoint.
@@ -84,6 +90,7 @@ pub(super) enum Outcome {
     /// How many bytes the table takes.
     Transaction(io::Result<u64>),
     Forgotten,
+    Reclaimed(Tally, Lsn),
     Searched(io::Result<Search>),
     /// Whether it verified.
     CheckpointRead(io::Result<bool>),
@@ -109,14 +116,18 @@ pub(super) struct Extent {
 }
 
 /// Frames that were read.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Chunk {
     /// Offset of the bytes in the segment.
     pub(super) offset: u32,
     pub(super) bytes: Vec<u8>,
     /// Where in the bytes verified records begin.
     pub(super) records: Vec<u32>,
-    /// Parts of the segment without a valid frame.
+    /// Where records begin whose header verifies but whose value is damaged or lost.
+    pub(super) corrupt: Vec<u32>,
+    /// Some records have no hashes.
+    pub(super) legacy: bool,
+    /// Parts of the segment without an intact frame.
     pub(super) holes: Vec<(u32, u32)>,
     /// Where to go on.
     pub(super) next: u32,
@@ -136,6 +147,7 @@ impl Work {
                 drop(changes);
                 Outcome::Forgotten
             }
+            Task::Reclaim(slots, lsn) => Outcome::Reclaimed(Tally::of(slots), lsn),
             Task::Search(mut search) => Outcome::Searched(search.run().map(|()| search)),
             Task::CheckpointRead { number } => Outcome::CheckpointRead(
                 disk.open(&checkpoint_name(number))
@@ -233,34 +245,54 @@ impl Extent {
         self.file.read_blocks(&mut blocks, from, left.min(most))?;
         // Only the first frame may be longer than what was read; a later one is left for the next
         // chunk.
-        let first = frame::length(blocks.at(from), from, &self.incarnation).unwrap_or(0);
+        let first = frame::length(&mut blocks, from, &self.incarnation).unwrap_or(0);
         if first > blocks.bytes.len() && first <= left {
             self.file.read_blocks(&mut blocks, from, first)?;
+        }
+        if from == DATA {
+            self.incarnation.corrected.note(!SegmentHeader::is_intact(self.file.raw())?);
         }
         Ok(self.split(blocks))
     }
 
-    fn split(&self, blocks: Blocks) -> Chunk {
+    fn split(&self, mut blocks: Blocks) -> Chunk {
         let (start, end) = (blocks.from, blocks.end());
-        let (mut at, mut records, mut holes) = (start, Vec::new(), Vec::new());
+        let (mut at, mut chunk) = (start, Chunk::default());
         while at < end {
-            if let Some(frame) = Frame::at(blocks.at(at), at, &self.incarnation) {
-                let within = |(_, record_at, _): (_, usize, _)| offset_u32(record_at - start);
-                records.extend(frame.records().map(within));
+            if let Some(frame) = Frame::at(&mut blocks, at, &self.incarnation) {
+                chunk.add(&frame, &blocks);
                 at = frame.end;
                 continue;
             }
-            let cut = frame::length(blocks.at(at), at, &self.incarnation)
+            let cut = frame::length(&mut blocks, at, &self.incarnation)
                 .is_some_and(|len| at + len > end && at + len <= self.end as usize);
             if cut {
                 break;
             }
             let behind = at + self.incarnation.block();
-            holes.push((offset_u32(at), offset_u32(behind)));
+            chunk.holes.push((offset_u32(at), offset_u32(behind)));
             at = behind;
         }
         let next = offset_u32(at).min(self.end);
-        Chunk { offset: self.offset, bytes: blocks.bytes, records, holes, next }
+        Chunk { offset: self.offset, bytes: blocks.bytes, next, ..chunk }
+    }
+}
+
+impl Chunk {
+    fn add(&mut self, frame: &Frame, blocks: &Blocks) {
+        for item in frame.items(blocks) {
+            let (offset, record) = (offset_u32(item.offset - blocks.from), item.record);
+            if !item.damaged {
+                self.records.push(offset);
+            }
+            if frame.is_corrupt(&item) || record.kind == Kind::Lost || record.value_type.is_lost() {
+                self.corrupt.push(offset);
+            }
+            self.legacy |= record.layout == Layout::Legacy;
+        }
+        if !frame.is_intact() {
+            self.holes.push((offset_u32(frame.offset), offset_u32(frame.end)));
+        }
     }
 }
 

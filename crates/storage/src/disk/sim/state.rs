@@ -47,7 +47,7 @@ struct Content {
     /// What the device holds of the sectors whose sync has failed: readers see the new bytes, no
     /// later sync brings them to the device, and a power cut always loses them.
     failed: BTreeMap<usize, [u8; SECTOR]>,
-    /// Bytes of which the device holds, or will hold, one bit wrong.
+    /// Bytes of which the device holds, or will hold, two bits wrong.
     garbled: BTreeSet<usize>,
 }
 
@@ -289,7 +289,7 @@ impl Content {
         let synced = |at: &usize| !self.dirty.contains_key(&(at / SECTOR));
         for at in std::mem::take(&mut self.garbled).into_iter().filter(synced) {
             if let Some(byte) = self.bytes.get_mut(at) {
-                *byte ^= 1;
+                *byte ^= 3;
             }
         }
     }

@@ -127,7 +127,7 @@ fn a_garbled_write_shows_when_the_cache_is_gone_and_not_before() {
         } else {
             file.drop_cache();
         }
-        assert_eq!(read(&disk, "a", 3), [9, 8, 8]);
+        assert_eq!(read(&disk, "a", 3), [11, 8, 8]);
     }
 }
 

@@ -1,6 +1,7 @@
 //! Deltas: in-memory layers of changes not yet in the engine's table.
 
-use std::collections::{BTreeMap, BTreeSet, btree_map};
+use std::collections::{BTreeMap, btree_map};
+use std::ops::Bound;
 
 use super::row::RowKey;
 use crate::index::{Entry, IndexKey, SlotId};
@@ -32,27 +33,72 @@ impl Change {
 /// A layer: the keys that have changed.
 #[derive(Debug, Default)]
 pub(super) struct Delta {
-    changes: BTreeMap<(SlotId, IndexKey), Change>,
-    /// The slots in which something has changed.
-    units: BTreeSet<SlotId>,
-    heap_bytes: u64,
+    slots: BTreeMap<SlotId, SlotDelta>,
+    /// The state of each cleared slot before it was cleared.
+    cleared: Vec<(SlotId, SlotDelta)>,
+    bytes: u64,
+}
+
+/// The changes to one slot.
+#[derive(Debug, Default)]
+pub(super) struct SlotDelta {
+    changes: BTreeMap<IndexKey, Change>,
+    /// The slot was cleared first, which hides its keys in lower layers.
+    opaque: bool,
+}
+
+impl SlotDelta {
+    pub(super) const fn is_opaque(&self) -> bool {
+        self.opaque
+    }
+
+    /// The changes from a key on, in order.
+    pub(super) fn from(
+        &self,
+        (unit, first): RowKey<'_>,
+    ) -> impl Iterator<Item = (RowKey<'_>, Option<Entry>)> + Clone + use<'_> {
+        let changes = self.changes.range::<[u8], _>((Bound::Included(first), Bound::Unbounded));
+        changes.map(move |(key, change)| ((unit, key.as_slice()), change.entry()))
+    }
 }
 
 impl Delta {
-    /// What has become of a key, if it has changed.
+    /// What has become of a key, if it has changed or its slot was cleared.
     pub(super) fn get(&self, unit: SlotId, key: &[u8]) -> Option<Option<Entry>> {
-        self.changes.get(&(unit, IndexKey::new(key))).map(Change::entry)
+        let slot = self.slot(unit)?;
+        slot.changes.get(key).map(Change::entry).or(slot.opaque.then_some(None))
+    }
+
+    pub(super) fn contains(&self, unit: SlotId, key: &[u8]) -> bool {
+        self.slot(unit).is_some_and(|slot| slot.changes.contains_key(key))
+    }
+
+    pub(super) fn slot(&self, unit: SlotId) -> Option<&SlotDelta> {
+        self.slots.get(&unit)
+    }
+
+    pub(super) fn is_opaque(&self, unit: SlotId) -> bool {
+        !self.cleared.is_empty() && self.slot(unit).is_some_and(SlotDelta::is_opaque)
+    }
+
+    pub(super) fn clear(&mut self, unit: SlotId) {
+        let old = self.slots.insert(unit, SlotDelta { changes: BTreeMap::new(), opaque: true });
+        self.cleared.push((unit, old.unwrap_or_default()));
+    }
+
+    pub(super) fn cleared(&self) -> &[(SlotId, SlotDelta)] {
+        &self.cleared
     }
 
     /// Notes what has become of a key. `was` tells whether it was there before: what never was
     /// below leaves no trace when it goes.
     pub(super) fn set(&mut self, unit: SlotId, key: &[u8], entry: Option<Entry>, was: bool) {
-        self.units.insert(unit);
-        let heap_bytes = IndexKey::heap_bytes(key.len()) as u64;
-        let (place, is_below) = match self.changes.entry((unit, IndexKey::new(key))) {
+        let slot = self.slots.entry(unit).or_default();
+        let bytes = KEY_BYTES + IndexKey::heap_bytes(key.len()) as u64;
+        let (place, is_below) = match slot.changes.entry(IndexKey::new(key)) {
             btree_map::Entry::Vacant(_) if entry.is_none() && !was => return,
             btree_map::Entry::Vacant(place) => {
-                self.heap_bytes += heap_bytes;
+                self.bytes += bytes;
                 (place.insert_entry(Change::Gone), was)
             }
             btree_map::Entry::Occupied(place) => {
@@ -66,7 +112,7 @@ impl Delta {
             None if is_below => Change::Gone,
             None => {
                 place.remove();
-                self.heap_bytes -= heap_bytes;
+                self.bytes -= bytes;
                 return;
             }
         };
@@ -75,21 +121,23 @@ impl Delta {
 
     /// The slots in which something has changed.
     pub(super) fn units(&self) -> impl Iterator<Item = SlotId> {
-        self.units.iter().copied()
+        self.slots.keys().copied()
     }
 
-    /// The changes from a place on, in order.
-    pub(super) fn from(
-        &self,
-        (unit, first): RowKey<'_>,
-    ) -> impl Iterator<Item = (RowKey<'_>, Option<Entry>)> + Clone + use<'_> {
-        let changes = self.changes.range((unit, IndexKey::new(first))..);
-        changes.map(|((unit, key), change)| ((*unit, key.as_slice()), change.entry()))
+    /// All changes in order. A cleared slot always has one for the empty key, which leads a merge to
+    /// its first leaf.
+    pub(super) fn changes(&self) -> impl Iterator<Item = (RowKey<'_>, Option<Entry>)> + Clone {
+        self.slots.iter().flat_map(|(unit, slot)| {
+            let first: RowKey<'_> = (*unit, &[]);
+            let start =
+                (slot.opaque && !slot.changes.contains_key(first.1)).then_some((first, None));
+            start.into_iter().chain(slot.from(first))
+        })
     }
 
     /// The memory that it takes, in bytes.
     pub(super) fn bytes(&self) -> u64 {
-        self.changes.len() as u64 * KEY_BYTES + self.heap_bytes
+        self.bytes
     }
 }
 

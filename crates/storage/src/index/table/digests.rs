@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use kvorum_core::digest::{self, Seed};
 use kvorum_core::{KeyspaceId, Slot};
 
-use super::{SlotStats, Table, row};
+use super::{SlotStats, Table};
 use crate::index::check::{Hashed, PIECE, PartialSlot};
 use crate::index::sums::{Hashing, Sums};
 use crate::index::{Entry, IndexKey, SlotId};
@@ -90,12 +90,11 @@ impl Table {
             }
         }
         let mut sums = BTreeMap::<SlotId, u64>::new();
-        self.scan(row::first(), |(unit, key), entry| {
+        self.scan_all(|(unit, key), entry| {
             if let Some(hashing) = self.hashing(unit.0) {
                 let sum = sums.entry(unit).or_default();
                 *sum = sum.wrapping_add(hashing.hash(digest::key_hash(seed, key), entry));
             }
-            ControlFlow::Continue(())
         });
         for (unit, sum) in sums {
             self.change_stats(unit, |stats| stats.sum = sum);
@@ -121,10 +120,7 @@ impl Table {
             return vec![self.stats(unit).sum];
         };
         let mut sums = vec![0_u64; 1 << bits];
-        self.scan((unit, &[]), |(at, key), entry| {
-            if at != unit {
-                return ControlFlow::Break(());
-            }
+        self.scan((unit, &[]), |(_, key), entry| {
             let key_hash = digest::key_hash(hashing.seed, key);
             if let Some(sum) = sums.get_mut(digest::bucket(key_hash, bits)) {
                 *sum = sum.wrapping_add(hashing.hash(key_hash, entry));
@@ -160,8 +156,8 @@ impl Hashed for Table {
         let from = begun.last.take();
         let from = from.as_ref().map(IndexKey::as_slice);
         let mut hashed = 0;
-        self.scan((unit, from.unwrap_or_default()), |(at, key), entry: &Entry| {
-            if at != unit || hashed == PIECE {
+        self.scan((unit, from.unwrap_or_default()), |(_, key), entry: &Entry| {
+            if hashed == PIECE {
                 return ControlFlow::Break(());
             }
             if from != Some(key) {

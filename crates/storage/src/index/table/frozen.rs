@@ -4,10 +4,12 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
+use std::sync::OnceLock;
 
 use bytes::BufMut;
 use kvorum_core::codec::Reader;
 use kvorum_core::digest::Seed;
+use kvorum_core::format::INDEX_TABLE;
 use kvorum_core::{Hlc, Lsn};
 
 use super::delta::Delta;
@@ -16,9 +18,10 @@ use super::row::{self, HEAD, SLOTS};
 use crate::checkpoint::SegmentEnd;
 use crate::engine::{Engine, corrupted};
 use crate::index::SlotId;
+use crate::index::tally::{Live, Tally};
 
 /// The format of the table.
-pub(crate) const TABLE_FORMAT: u32 = kvorum_core::format::INDEX_TABLE.current as u32;
+const TABLE_FORMAT: u32 = INDEX_TABLE.current as u32;
 
 /// The LSN in the head of a table that is being made again from the log.
 pub(crate) const UNFINISHED: Lsn = Lsn(0);
@@ -46,11 +49,16 @@ pub(super) struct Totals {
     pub(super) segments: BTreeMap<u32, Live>,
 }
 
-/// Records that the index points to.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Live {
-    pub(super) records: u64,
-    pub(super) bytes: u64,
+impl Totals {
+    pub(super) fn subtract(&mut self, tally: &Tally) {
+        self.key_bytes = self.key_bytes.saturating_sub(tally.key_bytes);
+        self.segments.retain(|segment, live| {
+            let gone = tally.segments.get(segment).copied().unwrap_or_default();
+            live.records = live.records.saturating_sub(gone.records);
+            live.bytes = live.bytes.saturating_sub(gone.bytes);
+            live.records > 0
+        });
+    }
 }
 
 /// Metadata of the table and the log it covers.
@@ -82,7 +90,6 @@ impl Head {
 
     fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
-        row::begin(&mut out);
         out.put_u32_le(TABLE_FORMAT);
         out.put_u128_le(self.store_id);
         out.put_u32_le(self.start);
@@ -104,13 +111,12 @@ impl Head {
             out.put_u64_le(live.records);
             out.put_u64_le(live.bytes);
         }
-        row::seal(HEAD, &mut out);
         out
     }
 
     fn decode(mut reader: Reader<&[u8]>) -> Option<Head> {
         let format = reader.u32().ok()?;
-        if format != TABLE_FORMAT {
+        if INDEX_TABLE.check(format).is_err() {
             return Some(Head { format, ..Head::default() });
         }
         let (store_id, start) = (reader.u128().ok()?, reader.u32().ok()?);
@@ -145,8 +151,7 @@ impl Head {
         let mut head = Ok(None);
         engine.range(&[], &mut |key, value| {
             // Whatever the table holds, the head comes first.
-            let read = Some(key).filter(|key| *key == HEAD).and_then(|key| row::open(key, value));
-            let read = read.and_then(Head::decode);
+            let read = Head::decode(Reader::new(value)).filter(|_| key == HEAD);
             head = read.map(Some).ok_or_else(|| corrupted("the head of the index"));
             ControlFlow::Break(())
         })?;
@@ -157,12 +162,10 @@ impl Head {
 impl SlotStats {
     fn encode(&self, unit: SlotId) -> (Vec<u8>, Vec<u8>) {
         let (key, mut out) = (row::of_slot(unit), Vec::new());
-        row::begin(&mut out);
         out.put_u32_le(self.keys);
         out.put_u32_le(self.tombstones);
         out.put_u32_le(self.purgeable);
         out.put_u64_le(self.sum);
-        row::seal(&key, &mut out);
         (key, out)
     }
 
@@ -185,7 +188,7 @@ impl SlotStats {
             if !key.starts_with(SLOTS) {
                 return ControlFlow::Break(());
             }
-            let stats = row::open(key, value).and_then(SlotStats::decode);
+            let stats = SlotStats::decode(Reader::new(value));
             match (row::slot_of(key), stats) {
                 (Some(unit), Some(stats)) => visit(unit, stats),
                 _ => whole = false,
@@ -206,12 +209,39 @@ pub(crate) struct Frozen {
     pub(super) totals: Totals,
     /// The newest record among the changes.
     pub(super) lsn: Lsn,
+    /// Computed only once, because a failed transaction may have changed the table.
+    pub(super) tally: OnceLock<Tally>,
 }
 
 impl Frozen {
     /// The log must be durable up to here before the changes are written: the table is never ahead.
     pub(crate) const fn lsn(&self) -> Lsn {
         self.lsn
+    }
+
+    /// What the cleared slots held; known once the changes are written.
+    pub(crate) fn tally(&self) -> Option<&Tally> {
+        self.tally.get()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn has_cleared(&self) -> bool {
+        !self.delta.cleared().is_empty()
+    }
+
+    fn count_cleared(&self, engine: &dyn Engine, blank: bool) -> io::Result<&Tally> {
+        if let Some(tally) = self.tally() {
+            return Ok(tally);
+        }
+        let mut tally = Tally::default();
+        for (unit, slot) in self.delta.cleared() {
+            let below = (!blank && !slot.is_opaque()).then_some(engine);
+            leaf::scan(below, (*unit, &[]), slot.from((*unit, &[])), |(_, key), entry| {
+                tally.add(key.len(), entry);
+                ControlFlow::Continue(())
+            })?;
+        }
+        Ok(self.tally.get_or_init(|| tally))
     }
 
     /// Writes everything in one transaction. `head` says what stands about the log. Doing it again
@@ -221,14 +251,15 @@ impl Frozen {
     /// An engine error, or corruption.
     pub(crate) fn write(&self, engine: &dyn Engine, head: Head) -> io::Result<()> {
         let blank = Head::read(engine)?.is_none();
-        let head = Head { lsn: self.lsn, totals: self.totals.clone(), ..head };
+        let mut head = Head { lsn: self.lsn, totals: self.totals.clone(), ..head };
+        head.totals.subtract(self.count_cleared(engine, blank)?);
         engine.write(&mut |batch| {
             batch.put(HEAD, &head.encode())?;
             for (unit, stats) in &self.slots {
                 let (key, value) = stats.encode(*unit);
                 batch.put(&key, &value)?;
             }
-            leaf::merge(engine, batch, blank, self.delta.from(row::first()))
+            leaf::merge(engine, batch, blank, &self.delta)
         })
     }
 }

@@ -10,7 +10,7 @@ use std::ops::ControlFlow;
 use bytes::BufMut;
 use kvorum_core::codec::Reader;
 
-use super::delta::over;
+use super::delta::{Delta, over};
 use super::row::{self, BEGIN, END, RowKey};
 use crate::checkpoint::{put_entry, take_entry};
 use crate::engine::{Batch, Engine, corrupted};
@@ -32,9 +32,9 @@ pub(super) struct Leaf<'a> {
 }
 
 impl<'a> Leaf<'a> {
-    /// Nothing if the row does not verify as a leaf that holds the row key `at`.
+    /// Nothing if the row is not a leaf that holds the row key `at`.
     pub(super) fn covering(at: &[u8], to: &[u8], row: &'a [u8]) -> Option<Leaf<'a>> {
-        let mut reader = row::open(to, row)?;
+        let mut reader = Reader::new(row);
         let from_len = usize::try_from(reader.u32().ok()?).ok()?;
         let leaf = Leaf { from: reader.bytes(from_len).ok()?, entries: reader.0 };
         (leaf.from <= at && at < to).then_some(leaf)
@@ -92,21 +92,52 @@ pub(super) fn each(
     if whole { Ok(()) } else { Err(corrupted("a leaf of the index")) }
 }
 
+/// Shows the keys of one slot from a key on, until told to break: `changes` over the engine's
+/// entries, or alone without an engine.
+///
+/// # Errors
+/// An engine error, or corruption.
+pub(super) fn scan<'a>(
+    engine: Option<&dyn Engine>,
+    from: RowKey<'_>,
+    changes: impl Iterator<Item = (RowKey<'a>, Option<Entry>)>,
+    mut visit: impl FnMut(RowKey<'_>, &Entry) -> ControlFlow<()>,
+) -> io::Result<()> {
+    let mut changes = changes.peekable();
+    let mut show = |place: RowKey<'_>, entry: Option<Entry>| match entry {
+        Some(entry) => visit(place, &entry),
+        None => ControlFlow::Continue(()),
+    };
+    let Some(engine) = engine else {
+        let _ = changes.try_for_each(|(place, entry)| show(place, entry));
+        return Ok(());
+    };
+    each(engine, &row::of_place(from), |to, leaf| {
+        let end = row::place_of(to).filter(|end| end.0 == from.0);
+        let is_before = |place: RowKey<'_>| end.is_none_or(|end| place < end);
+        let changed = std::iter::from_fn(|| changes.next_if(|(place, _)| is_before(*place)));
+        let there = leaf.entries().filter(|(place, _)| place.0 == from.0 && place.1 >= from.1);
+        let there = there.map(|(place, entry)| (place, Some(entry)));
+        over(changed, there).try_for_each(|(place, entry)| show(place, entry))?;
+        if end.is_some() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })
+}
+
 /// Makes changes, in their order, in the leaves that cover them. `blank` says that there are no
 /// leaves yet.
 ///
 /// # Errors
 /// An engine error, or corruption.
-pub(super) fn merge<'a>(
+pub(super) fn merge(
     engine: &dyn Engine,
     batch: &mut dyn Batch,
     blank: bool,
-    changes: impl Iterator<Item = (RowKey<'a>, Option<Entry>)> + Clone,
+    delta: &Delta,
 ) -> io::Result<()> {
-    let mut changes = changes.peekable();
+    let mut changes = delta.changes().peekable();
     let mut writer = Writer { batch, value: Vec::new(), filled: 0, part: MOST };
-    // A leaf that is too short goes on behind this one.
-    let mut after: Option<Vec<u8>> = None;
+    // The next leaf, if it must be written even without a change.
+    let mut after = blank.then(|| BEGIN.to_vec());
     loop {
         let next = after.take().or_else(|| changes.peek().map(|(place, _)| row::of_place(*place)));
         let Some(at) = next else { return Ok(()) };
@@ -115,7 +146,8 @@ pub(super) fn merge<'a>(
             Leaf::covering(&at, &to, &row).ok_or_else(|| corrupted("a leaf of the index"))?;
         let end = row::place_of(&to);
         let is_mine = |place: RowKey<'_>| end.is_none_or(|end| place < end);
-        let there = || leaf.entries().map(|(place, entry)| (place, Some(entry)));
+        let kept = || leaf.entries().filter(|((unit, _), _)| !delta.is_opaque(*unit));
+        let there = || kept().map(|(place, entry)| (place, Some(entry)));
         let mut ahead = changes.clone();
         let mine = std::iter::from_fn(|| ahead.next_if(|(place, _)| is_mine(*place)));
         let left = over(mine, there()).filter(|(_, entry)| entry.is_some());
@@ -131,6 +163,7 @@ pub(super) fn merge<'a>(
             after = Some(to);
         } else {
             writer.end(&to)?;
+            after = end.is_some_and(|(unit, _)| delta.is_opaque(unit)).then_some(to);
         }
     }
 }
@@ -142,7 +175,7 @@ const ENTRY: usize = 46;
 fn first() -> (Vec<u8>, Vec<u8>) {
     let mut row = Vec::new();
     begin(&mut row, BEGIN);
-    row::seal(END, &mut row);
+
     (END.to_vec(), row)
 }
 
@@ -157,7 +190,6 @@ fn covering(engine: &dyn Engine, at: &[u8]) -> io::Result<(Vec<u8>, Vec<u8>)> {
 }
 
 fn begin(row: &mut Vec<u8>, from: &[u8]) {
-    row::begin(row);
     row.put_u32_le(u32::try_from(from.len()).unwrap_or(u32::MAX));
     row.extend_from_slice(from);
 }
@@ -197,7 +229,6 @@ impl Writer<'_> {
     }
 
     fn end(&mut self, to: &[u8]) -> io::Result<()> {
-        row::seal(to, &mut self.value);
         self.batch.put(to, &self.value)?;
         self.value.clear();
         self.filled = 0;

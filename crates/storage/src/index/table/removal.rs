@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::Table;
 use crate::index::{Entry, IndexKey, SlotId};
-use crate::log::record::RecordRef;
+use crate::log::record::{Kind, RecordRef};
 
 impl Table {
     /// See [`Index::remove`](crate::index::Index::remove).
@@ -17,6 +17,12 @@ impl Table {
     ) {
         let RecordRef { keyspace, slot, key: from, value: to, .. } = *removal;
         let unit = (keyspace, slot);
+        if removal.kind == Kind::Deleted {
+            if let Some(entry) = self.set(unit, from, None) {
+                removed(from.len(), &entry);
+            }
+            return;
+        }
         if from >= to || self.stats(unit).keys == 0 {
             return;
         }

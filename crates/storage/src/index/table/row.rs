@@ -1,10 +1,7 @@
-//! Row keys and checksums of the index table.
-//!
-//! A key's first byte is the row type. The checksum covers key and value, so one row cannot be
-//! mistaken for another.
+//! Row keys of the index table. A key's first byte is the row type.
 
 use bytes::BufMut;
-use kvorum_core::codec::{Reader, set_u32};
+use kvorum_core::codec::Reader;
 use kvorum_core::{KeyspaceId, Slot};
 
 use crate::index::SlotId;
@@ -20,11 +17,6 @@ pub(super) const END: &[u8] = &[3];
 
 /// A slot and key, in row order.
 pub(super) type RowKey<'a> = (SlotId, &'a [u8]);
-
-/// The place before all others.
-pub(super) fn first() -> RowKey<'static> {
-    ((KeyspaceId(0), Slot::default()), &[])
-}
 
 /// The row key of a slot's statistics.
 pub(super) fn of_slot(unit: SlotId) -> Vec<u8> {
@@ -56,29 +48,6 @@ fn parse<'a>(kind: &[u8], key: &'a [u8]) -> Option<RowKey<'a>> {
     let mut reader = Reader::new(key.strip_prefix(kind)?);
     let (keyspace, slot) = (reader.u32().ok()?.swap_bytes(), reader.u16().ok()?.swap_bytes());
     Some(((KeyspaceId(keyspace), Slot::new(slot)?), reader.0))
-}
-
-/// The beginning of a value, which leaves room for its checksum.
-pub(super) fn begin(value: &mut Vec<u8>) {
-    value.clear();
-    value.put_u32_le(0);
-}
-
-/// Puts the checksum into a value that is complete.
-pub(super) fn seal(key: &[u8], value: &mut [u8]) {
-    let sum = sum(key, value);
-    set_u32(value, 0, sum);
-}
-
-/// What stands behind the checksum of a value; nothing if that is wrong.
-pub(super) fn open<'a>(key: &[u8], value: &'a [u8]) -> Option<Reader<&'a [u8]>> {
-    let mut reader = Reader::new(value);
-    (reader.u32().ok()? == sum(key, value)).then_some(reader)
-}
-
-fn sum(key: &[u8], value: &[u8]) -> u32 {
-    let sum = crc32c::crc32c(value.get(4..).unwrap_or_default());
-    crc32c::crc32c_append(sum, key)
 }
 
 /// Puts a slot into a value.

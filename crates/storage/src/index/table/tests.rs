@@ -66,14 +66,9 @@ impl World {
     fn remove(&mut self, reach: u64, width: u64) {
         let (unit, from) = self.key(reach);
         let to = (u64::from_be_bytes(from[..8].try_into().unwrap()) + width).to_be_bytes();
-        let removal = kvorum_core::Change::Remove {
-            keyspace: unit.0,
-            slot: unit.1,
-            from: from.clone().into(),
-            to: to.to_vec().into(),
-        };
+        let removal = RecordRef::removal(unit.0, unit.1, &from, &to);
         let mut removed = 0;
-        self.table.remove(&RecordRef::of_change(&removal), |_, _| removed += 1);
+        self.table.remove(&removal, |_, _| removed += 1);
         let before = self.model.len();
         let is_gone = |at: &(SlotId, Vec<u8>)| at.0 == unit && at.1 >= from && at.1[..] < to[..];
         self.model.retain(|at, _| !is_gone(at));
@@ -86,14 +81,13 @@ impl World {
 
     fn write(&mut self) {
         let frozen = Arc::clone(self.table.frozen().unwrap());
-        frozen.write(&**self.table.engine(), Head { store_id: 7, ..Head::default() }).unwrap();
+        frozen.write(&*self.table.engine(), Head { store_id: 7, ..Head::default() }).unwrap();
     }
 
     fn compare(&mut self) {
         let mut found = Vec::new();
-        self.table.scan(row::first(), |(unit, key), entry| {
+        self.table.scan_all(|(unit, key), entry| {
             found.push(((unit, key.to_vec()), *entry));
-            ControlFlow::Continue(())
         });
         assert!(self.table.failure().is_none(), "{:?}", self.table.failure());
         let expected: Vec<_> = self.model.iter().map(|(at, entry)| (at.clone(), *entry)).collect();
@@ -108,7 +102,7 @@ impl World {
     /// The lengths of all leaves, which cover everything without a gap.
     fn leaves(&self) -> Vec<usize> {
         let mut lengths = Vec::new();
-        leaf::each(&**self.table.engine(), row::BEGIN, |_, leaf| {
+        leaf::each(&*self.table.engine(), row::BEGIN, |_, leaf| {
             lengths.push(leaf.entries().map(|((_, key), _)| 46 + key.len()).sum());
             ControlFlow::Continue(())
         })
@@ -128,6 +122,12 @@ fn all_layers_together_are_what_was_changed() {
         }
         for _ in 0..20 {
             world.remove(3000, if round < 40 { 5 } else { 300 });
+        }
+        while world.below(3) == 0 {
+            let (unit, _) = world.key(6);
+            world.table.clear(unit);
+            world.model.retain(|at, _| at.0 != unit);
+            (0..20).for_each(|_| world.put(3000));
         }
         world.compare();
         match round % 4 {
@@ -153,6 +153,9 @@ fn all_layers_together_are_what_was_changed() {
     let (table, head) = load(&world.disk).unwrap();
     assert_eq!(head.map(|head| (head.lsn, head.store_id)), Some((Lsn(world.lsn), 7)));
     assert_eq!((&table.totals, &table.keyspaces), (&world.table.totals, &world.table.keyspaces));
+    let records: u64 = table.totals.segments.values().map(|live| live.records).sum();
+    let key_bytes: usize = world.model.keys().map(|(_, key)| key.len()).sum();
+    assert_eq!((records, table.key_bytes()), (world.model.len() as u64, key_bytes as u64));
     world.table = table;
     world.compare();
 }
@@ -165,9 +168,8 @@ fn what_came_and_went_between_two_transactions_leaves_no_trace() {
     }
     for unit in 0..6 {
         let (keyspace, slot) = (KeyspaceId(1 + unit % 2), Slot::new(unit as u16 / 2).unwrap());
-        let (from, to) = (vec![0].into(), vec![9].into());
-        let removal = kvorum_core::Change::Remove { keyspace, slot, from, to };
-        world.table.remove(&RecordRef::of_change(&removal), |_, _| {});
+        let removal = RecordRef::removal(keyspace, slot, &[0], &[9]);
+        world.table.remove(&removal, |_, _| {});
     }
     assert_eq!((world.table.bytes(), world.table.keys()), (0, 0));
     assert_eq!(world.table.totals, Totals::default());
@@ -181,7 +183,7 @@ fn a_row_that_is_missing_or_changed_is_never_an_absent_key() {
     }
     world.freeze();
     world.write();
-    let engine = Arc::clone(world.table.engine());
+    let engine = Pages::default().open(&world.disk, false).unwrap();
     let mut rows = Vec::new();
     let visit = &mut |key: &[u8], value: &[u8]| {
         rows.push((key.to_vec(), value.to_vec()));
@@ -192,7 +194,7 @@ fn a_row_that_is_missing_or_changed_is_never_an_absent_key() {
         let mut other = (key.clone(), value.clone());
         let at = if n % 3 == 1 { &mut other.1 } else { &mut other.0 };
         let place = n * 7 % at.len();
-        at[place] ^= 1 << (n % 8);
+        at[place] ^= if n % 3 == 1 { 0xff } else { 1 << (n % 8) };
         engine.write(&mut |batch| batch.remove(key)).unwrap();
         if n % 3 != 0 {
             engine.write(&mut |batch| batch.put(&other.0, &other.1)).unwrap();

@@ -232,7 +232,8 @@ pub(super) fn removed_for_good(options: &Options) -> Checked {
     let disk = SimDisk::new();
     let (mut store, _) = open(&disk, options, 1);
     let keep = record(b"keep", 1, Some(&[1; 3000]));
-    let old: Vec<Change> = (0..3).map(|index| entry(index, &[1; 1000])).collect();
+    // Small enough to be copied in the same frame as `keep`.
+    let old: Vec<Change> = (0..3).map(|index| entry(index, &[1; 100])).collect();
     store.commit(&[&old[..], &[Change::Put(keep)]].concat()).unwrap();
     let turn_over = |store: &mut Store, turns: u64| {
         for n in 0..turns {
@@ -263,7 +264,7 @@ pub(super) fn removed_for_good(options: &Options) -> Checked {
     drop(store);
     for name in disk.list().unwrap() {
         if is_checkpoint(&name) {
-            disk.flip(&name, 60, 1);
+            disk.invert(&name, 60);
         }
     }
     let (mut store, recovery) = open(&disk, options, 2);

@@ -1,4 +1,4 @@
-//! Flipped bits, missing files and old images: an error, a repair or a corruption marker, never
+//! Damaged bytes, missing files and old images: an error, a repair or a corruption marker, never
 //! silence.
 
 use kvorum_core::{KeyspaceId, Lsn, Mono, Slot, Store as _};
@@ -10,14 +10,14 @@ use super::world::{Checked, Tolerated, World, check};
 use crate::store::work::Task;
 use crate::{Cause, Disk as _, Options, SimDisk, Store, Survival};
 
-/// One bit of one file flips while the store is closed; then the store opens, works in the
+/// One byte of one file is inverted while the store is closed; then the store opens, works in the
 /// background for a while, and opens again.
-pub(super) fn flipped_bit(options: &Options, number: u64) -> Checked<Tolerated> {
-    flipped_bit_of(options, number, |name| !name.starts_with("free"))
+pub(super) fn damaged_byte(options: &Options, number: u64) -> Checked<Tolerated> {
+    damaged_byte_of(options, number, |name| !name.starts_with("free"))
 }
 
-/// As [`flipped_bit`], in a file with such a name.
-pub(super) fn flipped_bit_of(
+/// As [`damaged_byte`], in a file with such a name.
+pub(super) fn damaged_byte_of(
     options: &Options,
     number: u64,
     is_wanted: fn(&str) -> bool,
@@ -33,7 +33,7 @@ pub(super) fn flipped_bit_of(
     world.drop_process();
     world.disk.kill();
     let (name, byte) = used_byte(&mut world, is_wanted);
-    check!(world.disk.flip(&name, byte, world.rng.next() as u8), "nothing to flip");
+    check!(world.disk.invert(&name, byte), "nothing to flip");
     world.flipped = true;
     world.reopen()?;
     let at_open = world.tolerate().map_err(|text| format!("{name} at {byte}: {text}"))?;
@@ -66,11 +66,11 @@ fn used_byte(world: &mut World, is_wanted: fn(&str) -> bool) -> (String, u64) {
 }
 
 #[test]
-fn any_flipped_bit_is_an_error_or_a_marker_and_never_silence() {
+fn any_damaged_byte_is_an_error_or_a_marker_and_never_silence() {
     let (mut corrupt, mut markers) = (0, 0);
     for number in seeds(150) {
         let options = Options { scrub_bytes_per_second: u64::MAX, ..any(number / 2) };
-        match flipped_bit(&options, number) {
+        match damaged_byte(&options, number) {
             Ok(Tolerated::Corrupt) => corrupt += 1,
             Ok(Tolerated::Marker) => markers += 1,
             Ok(Tolerated::Nothing) => {}
@@ -89,7 +89,7 @@ fn corrupted_middle(options: &Options) -> SimDisk {
         sync(&mut store);
     }
     drop(store);
-    disk.flip("0000000001.log", 4 * 4096 + 60, 1);
+    disk.invert("0000000001.log", 4 * 4096 + 60);
     disk
 }
 
@@ -99,12 +99,12 @@ fn corrupted_beginning(options: &Options) -> SimDisk {
     let disk = SimDisk::new();
     let (mut store, _) = open(&disk, options, 1);
     for n in 1..40 {
-        put(&mut store, &[n as u8], n, Some(&[1; 4000])).unwrap();
+        put(&mut store, &[n as u8], n, Some(&[1; 3980])).unwrap();
         sync(&mut store);
     }
     assert!(store.stats().segments > 2 && store.stats().checkpoint == Lsn(0));
     drop(store);
-    disk.flip("0000000001.log", 4 * 4096 + 60, 1);
+    disk.invert("0000000001.log", 4 * 4096 + 60);
     disk
 }
 
@@ -177,7 +177,7 @@ fn corruption_to_the_first_frame_of_a_start_is_no_clean_start() {
         sync(&mut store);
         drop(store);
         drop(open(&disk, options, 2));
-        disk.flip("0000000002.log", 4096 + 120, 1);
+        disk.invert("0000000002.log", 4096 + 120);
         let (_store, recovery) = open(&disk, options, 3);
         assert!(recovery.corruption.is_some());
     }
@@ -194,7 +194,7 @@ fn a_lost_opening_does_not_cut_off_what_lies_before_it() {
         }
         let newest = disk.list().unwrap().into_iter().rfind(|name| name.ends_with(".log")).unwrap();
         drop(store);
-        disk.flip(&newest, 4096 + 10, 1);
+        disk.invert(&newest, 4096 + 10);
         for n in 2..5 {
             let (store, recovery) = open(&disk, options, n);
             assert!(recovery.corruption.is_some());
@@ -215,7 +215,7 @@ fn the_last_frame_torn_is_a_tail_and_no_corruption() {
         let _ = store.seal().unwrap().run();
         drop(store);
         disk.power_cycle(Survival::Everything);
-        disk.flip("0000000001.log", 4 * 4096 + 100, 1);
+        disk.invert("0000000001.log", 4 * 4096 + 100);
         let (store, recovery) = open(&disk, options, 2);
         assert_eq!((recovery.corruption, recovery.recovered), (None, Lsn(1)));
         assert!(header(&store, b"a").is_some() && header(&store, b"b").is_none());
@@ -230,7 +230,7 @@ fn a_corrupt_value_is_an_error_until_the_same_version_is_written_over_it() {
         let slot = Slot::of(b"a");
         put(&mut store, b"a", 1, Some(&[7; 5000])).unwrap();
         sync(&mut store);
-        disk.flip("0000000001.log", 3 * 4096 + 3000, 1);
+        disk.invert("0000000001.log", 3 * 4096 + 3000);
         let before = header(&store, b"a").unwrap();
         assert!(store.value(KEYSPACE, slot, b"a").is_err() && !before.corrupt);
         assert!(store.value(KEYSPACE, slot, b"a").is_err(), "and it stays one");
@@ -292,7 +292,7 @@ pub(super) fn moved_never_creates(options: &Options) -> Checked {
     drop(store);
     for name in disk.list().unwrap() {
         if is_checkpoint(&name) {
-            disk.flip(&name, 60, 1);
+            disk.invert(&name, 60);
         }
     }
     let (store, recovery) = open(&disk, options, 2);
@@ -390,7 +390,7 @@ pub(super) fn bad_checkpoint_is_replaced(options: &Options) -> Checked {
     rest(1 << 40);
     let newest = |names: Vec<String>| names.into_iter().rfind(|it| it.starts_with("checkpoint-"));
     let bad = newest(disk.list().unwrap()).ok_or("there is no checkpoint")?;
-    disk.flip(&bad, 60, 1);
+    disk.invert(&bad, 60);
     rest(1 << 41);
     check!(newest(disk.list().unwrap()) > Some(bad), "the bad checkpoint is still there");
     drop(store);

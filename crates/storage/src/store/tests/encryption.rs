@@ -239,7 +239,7 @@ fn blocks_that_changed_places_are_no_blocks() {
     let disk = SimDisk::new();
     let (mut store, _) = open(&disk, &encrypted(), 1);
     for n in 1..40 {
-        put(&mut store, &[n as u8], n, Some(&[n as u8; 4000])).unwrap();
+        put(&mut store, &[n as u8], n, Some(&[n as u8; 3980])).unwrap();
         sync(&mut store);
     }
     drop(store);

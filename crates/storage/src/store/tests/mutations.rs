@@ -2,7 +2,7 @@
 
 use super::commits::removed_for_good;
 use super::corruption::{
-    bad_checkpoint_is_replaced, checkpoint_is_read_back, flipped_bit, marker_stands,
+    bad_checkpoint_is_replaced, checkpoint_is_read_back, damaged_byte, marker_stands,
     moved_never_creates,
 };
 use super::crashes::{eventful_run, every_call};
@@ -24,7 +24,7 @@ fn noticed(rule: Mutation) -> String {
         if let Err(violation) = eventful_run(&options, number, 800) {
             return violation;
         }
-        if let Err(violation) = flipped_bit(&options, number) {
+        if let Err(violation) = damaged_byte(&options, number) {
             return violation;
         }
         if let Some(Err(violation)) = (number < 2).then(|| every_call(&options, number, 200)) {
@@ -63,6 +63,8 @@ missed! {
     removals_that_replay_forgets_are_noticed: ForgetRemovals,
     a_segment_freed_before_a_removal_is_durable_is_noticed: FreeBeforeRemovals,
     a_replaced_record_left_in_the_sums_is_noticed: KeepReplaced,
+    torn_values_kept_as_corrupt_are_noticed: KeepTornValues,
+    a_stale_address_of_a_staged_batch_is_noticed: KeepStagedAddress,
 }
 
 #[test]

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_core::{
-    Hlc, KeyspaceId, Lsn, Record, Refused, Slot, Store as _, Stored, ValueType, Version, Writer,
+    BatchOp, BatchOpKind, Hlc, KeyspaceId, Lsn, Mono, Record, Refused, Slot, Store as _, Stored,
+    ValueType, Version, Writer,
 };
 
 use crate::engine::pages::Pages;
@@ -111,4 +112,24 @@ pub(super) fn get(store: &mut Store, key: &[u8]) -> Option<(Stored, Bytes)> {
 
 pub(super) fn header(store: &Store, key: &[u8]) -> Option<Stored> {
     store.header(KEYSPACE, Slot::of(key), key)
+}
+
+pub(super) fn put_op(record: &Record) -> BatchOp<'_> {
+    let header = kvorum_core::Header { tombstone: false, ..record.header() };
+    let kind = BatchOpKind::Put {
+        key: &record.key,
+        header,
+        value: record.value.as_deref().unwrap_or_default(),
+    };
+    BatchOp { keyspace: record.keyspace, slot: record.slot, kind }
+}
+
+/// Runs background work for a hundred simulated seconds.
+pub(super) fn rest(store: &mut Store) {
+    for _ in 0..100 {
+        if let Some(work) = store.maintain(Mono(store.maintenance.now().0 + 1_000_000)) {
+            store.work_done(work.run());
+        }
+        sync(store);
+    }
 }

@@ -71,6 +71,9 @@ pub(super) fn fills_and_empties(options: &Options) -> Checked {
         turn(&mut store, &mut now)?;
     }
     for n in 0..100u64 {
+        while !store.takes(VALUE.len() + 100, VALUE.len() + 100) {
+            turn(&mut store, &mut now)?;
+        }
         version += 1;
         let taken = put(&mut store, &n.to_le_bytes(), version, Some(VALUE));
         check!(taken.is_ok(), "{n}: {taken:?} after everything was deleted");

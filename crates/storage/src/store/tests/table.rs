@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use kvorum_core::{Change, Cursor, Lsn, Mono, Refused, ScanLimit, Slot, Store as _, Want};
 
-use super::corruption::flipped_bit_of;
+use super::corruption::damaged_byte_of;
 use super::crashes::{eventful_run, every_call};
 use super::redb::Redb;
 use super::rig::{KEYSPACE, get, header, materialised, open, put, seed, seeds, small, sync};
@@ -361,7 +361,7 @@ fn a_corrupted_part_of_a_segment_is_searched_for_in_the_table_and_its_keys_are_c
         sync(&mut store);
     }
     write_all(&mut store, &mut now);
-    assert!(disk.flip("0000000001.log", 4 * 4096 + 60, 1));
+    assert!(disk.invert("0000000001.log", 4 * 4096 + 60));
     for _ in 0..500 {
         turn(&mut store, &mut now);
     }
@@ -425,10 +425,10 @@ fn nothing_is_lost_whatever_happens_to_the_disk_beneath_redb() {
 }
 
 #[test]
-fn a_flipped_bit_beneath_redb_is_an_error_or_a_marker_and_never_silence() {
+fn a_damaged_byte_beneath_redb_is_an_error_or_a_marker_and_never_silence() {
     let mut markers = 0;
-    for number in seeds(40) {
-        match flipped_bit_of(&over_redb(), number, |name| name == "engine.redb") {
+    for number in seeds(120) {
+        match damaged_byte_of(&over_redb(), number, |name| name == "engine.redb") {
             Ok(tolerated) => markers += u64::from(tolerated == Tolerated::Marker),
             Err(violation) => panic!("seed {number}: {violation}"),
         }

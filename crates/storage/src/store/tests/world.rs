@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_core::{
-    Change, Cursor, Hlc, KeyspaceId, Lsn, Mono, Record, Refused, ScanLimit, Slot, Store as _,
-    Stored, ValueType, Version, Want, Writer, digest,
+    BatchOp, BatchOpKind, Change, Cursor, Hlc, KeyspaceId, Lsn, Mono, Record, Refused, ScanLimit,
+    Slot, Store as _, Stored, ValueType, Version, Want, WriteBatch, Writer, digest,
 };
 
-use super::rig::{KEYSPACE, seed};
+use super::rig::{KEYSPACE, put_op, seed};
 use super::write_once::{WriteOnce, Written};
-use crate::index::{Check, MemoryIndex};
+use crate::index::{Check, MemoryIndex, Tally};
 use crate::store::work::Task;
 use crate::{OpenError, Options, Recovery, SimDisk, Store, Survival, SyncJob, Work};
 
@@ -64,6 +64,8 @@ pub(super) struct World {
     commits: Vec<(Lsn, Lsn)>,
     /// Everything up to here was said or shown to be durable.
     durable: Lsn,
+    /// The last commit that applied a batch, whose values may be durable before it is.
+    applied: Lsn,
     start: u32,
     log_id: u128,
     pub(super) opens: u64,
@@ -99,6 +101,7 @@ impl World {
             history: Vec::new(),
             commits: Vec::new(),
             durable: Lsn(0),
+            applied: Lsn(0),
             start: 0,
             log_id: 0,
             opens: 0,
@@ -124,8 +127,15 @@ impl World {
     /// One random thing happens.
     pub(super) fn step(&mut self) -> Checked {
         match self.rng.below(100) {
-            0..37 => self.put()?,
-            37..45 => self.commit()?,
+            0..29 => self.put()?,
+            29..37 => {
+                let changes = self.batch_changes();
+                self.commit(changes)?;
+            }
+            37..45 => {
+                let changes = (0..=self.rng.below(20)).map(|_| self.change()).collect();
+                self.commit(changes)?;
+            }
             45..58 => self.seal(),
             58..72 => self.complete()?,
             72..77 => self.read()?,
@@ -177,11 +187,9 @@ impl World {
         Ok(())
     }
 
-    /// Up to twenty changes at once.
-    fn commit(&mut self) -> Checked {
+    fn commit(&mut self, mut changes: Vec<Change>) -> Checked {
         let most = self.store().max_commit_bytes();
         let mut weight = 0;
-        let mut changes: Vec<Change> = (0..=self.rng.below(20)).map(|_| self.change()).collect();
         changes.retain(|change| {
             weight += change.weight();
             weight <= most
@@ -189,18 +197,56 @@ impl World {
         let before = self.last();
         let awaited = self.rng.below(2) == 0;
         let store = self.store();
+        let first = Lsn(store.newest().0 + 1);
         let made = if awaited { store.commit(&changes) } else { store.commit_unawaited(&changes) };
         match made {
             Ok(last) => {
-                let first = Lsn(last.0 + 1 - changes.len() as u64);
                 check!(first > before, "LSN {first:?} follows {before:?}");
-                self.history.extend((first.0..).map(Lsn).zip(changes));
+                self.history
+                    .extend(changes.iter().flat_map(Change::flatten).map(|change| (last, change)));
+                if changes.iter().any(|change| matches!(change, Change::Apply { .. })) {
+                    self.applied = last;
+                }
                 self.commits.push((first, last));
             }
             Err(Refused::FrameFull) => self.seal(),
             Err(refused) => return Err(format!("a commit was refused: {refused}")),
         }
         Ok(())
+    }
+
+    /// Stages a batch, applies one (staged earlier or not at all), or does both.
+    fn batch_changes(&mut self) -> Vec<Change> {
+        let (group, index) = (self.rng.below(2), self.rng.below(2) * 23);
+        let key = Bytes::from([&entry_key(group, index)[..], b"s"].concat());
+        let record =
+            Record { key: key.clone(), value: Some("abc".into()), ..self.entry(group, index) };
+        let slot = record.slot;
+        let records: Vec<_> = (0..self.rng.below(5)).map(|_| self.record()).collect();
+        let batch = WriteBatch::from_iter(records.iter().map(|it| {
+            let kind = match self.rng.below(30) {
+                0 => BatchOpKind::Clear { last: Slot::new(it.slot.get() + 1).unwrap() },
+                1 => BatchOpKind::DeleteRange { from: &it.key, to: b"~" },
+                n @ 2..8 => {
+                    BatchOpKind::Delete { key: &it.key, version: it.version, expired: n < 5 }
+                }
+                _ => return put_op(it),
+            };
+            BatchOp { kind, ..put_op(it) }
+        }));
+        let stage = Change::Stage { record, batch: batch.clone() };
+        match self.rng.below(20) {
+            0 => vec![Change::Clear { keyspace: KEYSPACE, first: slot, last: slot }],
+            1..8 => vec![stage],
+            8..12 => vec![stage, Change::Apply { slot, key, batch }],
+            _ => {
+                let staged = self.store().value(KeyspaceId::RAFT, slot, &key).ok().flatten();
+                let staged = staged.and_then(|(_, value)| {
+                    WriteBatch::decode(value.slice(3.min(value.len())..)).ok()
+                });
+                vec![Change::Apply { slot, key, batch: staged.unwrap_or(batch) }]
+            }
+        }
     }
 
     fn change(&mut self) -> Change {
@@ -277,7 +323,7 @@ impl World {
             slot: Slot::new(u16::from(key.as_bytes()[1] % 4)).unwrap(),
             key: key.into(),
             version,
-            value_type: ValueType::STRING,
+            value_type: ValueType(self.version as u8 % 3),
             tag: self.version as u32,
             // Slots without anything that expires or is deleted are there, too.
             expire_ms: if self.rng.one_in(30) { self.version * 3 } else { 0 },
@@ -324,7 +370,7 @@ impl World {
                 Task::Keyring { .. } => "keyring",
                 Task::Transaction(_) => "transaction",
                 Task::CheckpointRead { .. } | Task::Read(..) | Task::Search(_) => "read",
-                Task::Forget(_) => "forget",
+                Task::Forget(_) | Task::Reclaim(..) => "forget",
             };
             let failures = self.store().stats().failures;
             let done = work.run();
@@ -377,7 +423,7 @@ impl World {
         let Some(stored) = self.store().header(keyspace, slot, &key) else {
             return Err(format!("{key:?} is absent"));
         };
-        if stored.pending.is_none() {
+        if stored.pending.is_none() && self.last() > self.applied {
             let lsn = self.lsn_of(&key, stored.header.version)?;
             self.durable = self.durable.max(lsn);
         }
@@ -494,8 +540,11 @@ impl World {
                     let place = (record.keyspace, record.slot, record.key.clone());
                     expected.insert(place, record.clone());
                 }
-                Change::Clear { .. } | Change::Stage { .. } | Change::Apply { .. } => {
-                    panic!("not generated")
+                Change::Clear { keyspace, first, last } => expected.retain(|place, _| {
+                    place.0 != *keyspace || !(*first..=*last).contains(&place.1)
+                }),
+                Change::Stage { .. } | Change::Apply { .. } => {
+                    panic!("the history is flattened")
                 }
                 Change::Remove { keyspace, slot, from, to } => expected.retain(|place, _| {
                     (place.0, place.1) != (*keyspace, *slot) || place.2 < *from || place.2 >= *to
@@ -532,9 +581,20 @@ impl World {
             SPACES.iter().map(|space| self.store().live(*space, Slot::default(), last)).sum();
         let values = expected.values().filter(|record| record.value.is_some()).count() as u64;
         check!(live == values, "{live} of {values} keys count as live");
+        self.reclaim();
         self.store().accounts()?;
         self.store().seed_digests(SEED);
         self.compare_digests(&expected)
+    }
+
+    /// Finishes the accounting of slots that were cleared in memory.
+    fn reclaim(&mut self) {
+        if self.work.as_ref().is_some_and(|work| matches!(work.task, Task::Reclaim(..))) {
+            self.work();
+        }
+        if let Some(Task::Reclaim(slots, lsn)) = self.store().reclaim_task() {
+            self.store().reclaimed(&Tally::of(slots), lsn);
+        }
     }
 
     /// The sums and counts are those of what the store should hold.
@@ -642,9 +702,16 @@ impl Store {
                 ControlFlow::Continue(())
             });
         }
+        // A table discounts cleared slots in its next transaction.
+        let lags = self.index.table().is_some_and(|table| {
+            table.has_cleared() || table.frozen().is_some_and(|it| it.has_cleared())
+        });
+        let agrees = |kept: (u64, u64), found: (u64, u64)| {
+            kept == found || (lags && kept.0 >= found.0 && kept.1 > found.1)
+        };
         let kept = (self.index.keys(), self.index.key_bytes());
         let counted = (fresh.keys(), fresh.key_bytes());
-        check!(kept == counted, "{kept:?} {counted:?}");
+        check!(kept.0 == counted.0 && agrees(kept, counted), "{kept:?} {counted:?}");
         if let Some(index) = self.index.memory() {
             let slots = index.slots((KeyspaceId::LOCAL, Slot::default()));
             let sums: u64 = slots.map(|(_, _, keys)| keys.sums().heap_bytes()).sum();
@@ -653,7 +720,10 @@ impl Store {
         for (number, segment) in &self.segments {
             let counted = (segment.live, segment.live_bytes);
             let found = segments.remove(number).unwrap_or_default();
-            check!(counted == found, "segment {number}: {counted:?} counted, {found:?} found");
+            check!(
+                agrees(counted, found),
+                "segment {number}: {counted:?} counted, {found:?} found"
+            );
         }
         Ok(())
     }

@@ -1,0 +1,131 @@
+//! Write batches in the log.
+//!
+//! A staged record is followed by its *members*: one ordinary record per operation, which has no
+//! LSN and no effect on replay. An applied record repeats the operations without their values and
+//! holds the address of the first member, so replay never reads the staged record.
+
+use bytes::{Bytes, BytesMut};
+use kvorum_core::{BatchOp, BatchOpKind, Header, KeyspaceId, Record, Slot, WriteBatch};
+
+use super::Address;
+use super::record::{Kind, Layout, RecordRef};
+use crate::encryption::Incarnation;
+
+/// The record of an operation.
+#[inline]
+pub(crate) fn member(BatchOp { keyspace, slot, kind }: BatchOp<'_>) -> RecordRef<'_> {
+    match kind {
+        BatchOpKind::Put { key, header, value } => {
+            RecordRef::put(keyspace, slot, key, &header, value)
+        }
+        BatchOpKind::Delete { key, version, expired } => RecordRef {
+            key,
+            version,
+            tag: expired.into(),
+            ..RecordRef::new(Kind::Deleted, keyspace, slot)
+        },
+        BatchOpKind::DeleteRange { from, to } => RecordRef::removal(keyspace, slot, from, to),
+        BatchOpKind::Clear { last } => RecordRef::clear(keyspace, slot, last),
+    }
+}
+
+fn operation<'a>(member: &RecordRef<'a>) -> Option<BatchOp<'a>> {
+    let RecordRef { keyspace, slot, key, value, version, tag, .. } = *member;
+    let kind = match member.kind {
+        Kind::Value => BatchOpKind::Put { key, header: member.header(), value },
+        Kind::Deleted => BatchOpKind::Delete { key, version, expired: tag != 0 },
+        Kind::Removed => BatchOpKind::DeleteRange { from: key, to: value },
+        Kind::Cleared => BatchOpKind::Clear { last: Slot::new(tag.try_into().ok()?)? },
+        _ => return None,
+    };
+    Some(BatchOp { keyspace, slot, kind })
+}
+
+/// The record that the members of a batch follow. The batch must fit in a frame.
+pub(crate) fn staged<'a>(record: &'a Record, batch: &WriteBatch) -> RecordRef<'a> {
+    let members_len = batch.ops().map(|op| member(op).len() as u32).sum();
+    let batch_len = batch.bytes().len() as u32;
+    RecordRef {
+        kind: Kind::Value,
+        layout: Layout::Staged,
+        batch_len,
+        members_len,
+        ..RecordRef::of(record)
+    }
+}
+
+/// The value of a staged record, followed by its batch. `None` if a member is damaged, unless
+/// `salvage` allows a placeholder for its value.
+pub(crate) fn assemble(
+    staged: &RecordRef<'_>,
+    mut members: &mut [u8],
+    incarnation: &Incarnation,
+    salvage: bool,
+) -> Option<Bytes> {
+    let seed = incarnation.seed;
+    let mut out = BytesMut::with_capacity(staged.value.len() + members.len());
+    out.extend_from_slice(staged.value);
+    while !members.is_empty() {
+        let zeros;
+        let member = if super::verify(members, incarnation) {
+            RecordRef::parse(members)?
+        } else {
+            let damaged = RecordRef::decode_header(members, seed)
+                .filter(|it| salvage && it.kind == Kind::Value)?;
+            zeros = vec![0; damaged.value.len()];
+            RecordRef { value: &zeros, value_type: damaged.value_type.lost(), ..damaged }
+        };
+        operation(&member)?.encode(&mut out);
+        let len = member.len();
+        members = members.get_mut(len..)?;
+    }
+    (out.len() == staged.header().value_len as usize).then(|| out.freeze())
+}
+
+/// Appends the value of an applied record: the batch, with each value replaced by its length.
+pub(crate) fn encode_outline(batch: &WriteBatch, out: &mut BytesMut) {
+    for op in batch.ops() {
+        match op.kind {
+            BatchOpKind::Put { key, header, .. } => {
+                let value = &header.value_len.to_le_bytes();
+                BatchOp { kind: BatchOpKind::Put { key, header, value }, ..op }.encode(out);
+            }
+            _ => op.encode(out),
+        }
+    }
+}
+
+/// The record that applies the batch whose first member is at `members`.
+pub(crate) fn applied(slot: Slot, members: Address, outline: &[u8]) -> RecordRef<'_> {
+    let (tag, expire_ms) = (members.segment, members.offset.into());
+    RecordRef {
+        tag,
+        expire_ms,
+        value: outline,
+        ..RecordRef::new(Kind::Applied, KeyspaceId::RAFT, slot)
+    }
+}
+
+/// The address of the first member of an applied batch.
+pub(crate) const fn members_of(applied: &RecordRef<'_>) -> Address {
+    Address { segment: applied.tag, offset: applied.expire_ms as u32 }
+}
+
+/// Visits the operations of an applied record, with the header and address of each one's member.
+/// The values of puts are not available. `None` if the record is malformed.
+pub(crate) fn replay(
+    applied: &RecordRef<'_>,
+    mut visit: impl FnMut(&RecordRef<'_>, &Header, Address),
+) -> Option<()> {
+    let mut address = members_of(applied);
+    for record in WriteBatch::decode(Bytes::copy_from_slice(applied.value)).ok()?.ops().map(member)
+    {
+        let mut header = record.header();
+        if record.kind == Kind::Value {
+            header.value_len = u32::from_le_bytes(record.value.try_into().ok()?);
+        }
+        visit(&record, &header, address);
+        address = address.after(record.value_offset() + header.value_len as usize);
+    }
+    Some(())
+}

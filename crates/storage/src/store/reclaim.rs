@@ -1,0 +1,34 @@
+//! Returns the memory and log space of cleared slots.
+
+use kvorum_core::Lsn;
+
+use super::Store;
+use super::work::Task;
+use crate::index::Tally;
+
+impl Store {
+    /// The task that counts and frees cleared slots, if there are any.
+    pub(super) fn reclaim_task(&mut self) -> Option<Task> {
+        let slots = self.index.take_cleared();
+        (!slots.is_empty()).then(|| Task::Reclaim(slots, self.tail.last()))
+    }
+
+    /// Discounts records that were cleared no later than `lsn`.
+    pub(super) fn reclaimed(&mut self, tally: &Tally, lsn: Lsn) {
+        self.index.reclaimed(tally);
+        let (covered, mut uncovered) = (self.maintenance.checkpoints.covered(), 0);
+        for (number, gone) in &tally.segments {
+            let Some(segment) = self.segments.get_mut(number) else { continue };
+            segment.live = segment.live.saturating_sub(gone.records);
+            segment.live_bytes = segment.live_bytes.saturating_sub(gone.bytes);
+            segment.left_at = segment.left_at.max(lsn);
+            if *number < self.tail.segment && segment.last > covered {
+                uncovered += gone.bytes;
+            }
+        }
+        // A checkpoint is smaller than the index, so this one frees more than it writes.
+        if uncovered > self.index.bytes() {
+            self.maintenance.checkpoints.want();
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Staged batches and cleared slots.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use kvorum_core::{Change, KeyspaceId, Mono, Record, SLOTS, Slot, Store as _, WriteBatch};
+
+use super::rig::{KEYSPACE, all, get, header, open, put, put_op, record, rest, small, sync};
+use crate::engine::pages::{Pages, Watch};
+use crate::store::work::Task;
+use crate::{Disk as _, Mutation, Options, SimDisk, Store};
+
+pub(super) const ENTRY: &[u8] = b"entry";
+
+/// The changes that stage and apply these puts.
+pub(super) fn stage_and_apply(records: &[Record]) -> [Change; 2] {
+    let batch: WriteBatch = records.iter().map(put_op).collect();
+    let record = Record { keyspace: KeyspaceId::RAFT, ..record(ENTRY, 1, Some(b"term")) };
+    let apply = Change::Apply { slot: record.slot, key: ENTRY.into(), batch: batch.clone() };
+    [Change::Stage { record, batch }, apply]
+}
+
+fn clear_all() -> Change {
+    Change::Clear {
+        keyspace: KEYSPACE,
+        first: Slot::default(),
+        last: Slot::new(SLOTS - 1).unwrap(),
+    }
+}
+
+fn fill(store: &mut Store, keys: u64, value: &[u8]) {
+    for n in 0..keys {
+        put(store, &n.to_le_bytes(), 1, Some(value)).unwrap();
+        if n % 20 == 0 {
+            sync(store);
+        }
+    }
+    sync(store);
+}
+
+#[test]
+fn an_applied_value_is_on_the_disk_once_and_outlives_its_entry() {
+    let (disk, value) = (SimDisk::new(), b"a value to look for");
+    let (mut store, _) = open(&disk, &small(), 1);
+    store.commit(&stage_and_apply(&[record(b"a", 1, Some(value))])).unwrap();
+    store.commit(&[Change::remove(KeyspaceId::RAFT, Slot::of(ENTRY), ENTRY.into())]).unwrap();
+    sync(&mut store);
+    let bytes: Vec<u8> =
+        disk.list().unwrap().iter().flat_map(|name| disk.contents(name).unwrap()).collect();
+    assert_eq!(bytes.windows(value.len()).filter(|it| it == value).count(), 1);
+    drop(store);
+    assert_eq!(get(&mut open(&disk, &small(), 2).0, b"a").unwrap().1, value[..]);
+}
+
+#[test]
+fn a_clear_is_one_record_and_its_space_comes_back() {
+    for options in all() {
+        let (mut store, _) =
+            open(&SimDisk::new(), &Options { checkpoint_min_bytes: 1 << 30, ..options }, 1);
+        fill(&mut store, 1000, &[1; 100]);
+        let before = store.newest();
+        assert_eq!(store.commit(&[clear_all()]).unwrap().0, before.0 + 1);
+        assert!(store.stats().keys == 0 && store.stats().segments > 3);
+        rest(&mut store);
+        let stats = store.stats();
+        assert_eq!((stats.live_bytes, stats.index_bytes, stats.segments), (0, 0, 1));
+    }
+}
+
+#[test]
+fn a_clear_does_not_read_the_table() {
+    let watch = Arc::<Watch>::default();
+    let options = Options { engine: Some(Arc::new(Pages(Arc::clone(&watch)))), ..small() };
+    let (mut store, _) = open(&SimDisk::new(), &options, 1);
+    fill(&mut store, 1000, b"v");
+    rest(&mut store);
+    assert!(store.stats().checkpoint.0 >= 1000);
+    watch.broken.store(true, Ordering::Relaxed);
+    store.commit(&[clear_all()]).unwrap();
+    assert!(header(&store, &[0; 8]).is_none());
+    store.check_reads().unwrap();
+}
+
+#[test]
+fn a_clear_between_two_checkpoint_blocks_is_replayed_only_on_the_first() {
+    for mutation in [None, Some(Mutation::ClearCovered)] {
+        let (disk, options) = (SimDisk::new(), Options { mutation, ..small() });
+        let (mut store, _) = open(&disk, &options, 1);
+        fill(&mut store, 10_000, b"old");
+        let mut first_block = false;
+        while !first_block {
+            let work = store.maintain(Mono(1)).unwrap();
+            first_block = matches!(work.task, Task::CheckpointPart(_));
+            store.work_done(work.run());
+        }
+        store.commit(&[clear_all()]).unwrap();
+        fill(&mut store, 100, b"new");
+        while store.stats().checkpoint.0 == 0 {
+            let work = store.maintain(Mono(1)).unwrap();
+            store.work_done(work.run());
+        }
+        drop(store);
+        assert_eq!(open(&disk, &options, 2).0.stats().keys == 100, mutation.is_none());
+    }
+}
