@@ -362,7 +362,7 @@ pub(crate) static SETTINGS: [Setting; 37] = [
         name: "gc_lag",
         compat: &[],
         help: "The minimum time in seconds, from 31 to 2592000, that eventual keyspaces keep \
-               tombstones and expired values. They are purged once all replicas agree.",
+               tombstones and expired values. Lack of space, or mostly dead keys, overrides it.",
         default: "3600",
         switch: false,
         apply: |config, text| parse::gc_lag(text).map(|span| config.gc_lag = span),
