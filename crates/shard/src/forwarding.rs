@@ -3,61 +3,81 @@
 //! The receiving node retries a request that was not executed on each replica in turn. It does not
 //! retry a write with an unknown outcome, because eventual keyspaces do not deduplicate requests.
 
-use kvorum_core::{Error, Executed, NodeId, PartitionId, Request};
+use kvorum_core::{Error, Executed, Mono, NodeId, PartitionId, Request};
 use kvorum_replication::Peers;
 
 use crate::admission::{self, Route};
-use crate::pending::{Origin, Pending, Stage};
+use crate::pending::{Origin, Pending};
+use crate::relay::Path;
 use crate::shard::{Shard, Turn};
-use crate::wire::{Envelope, queue};
+use crate::wire::queue;
 
 impl Shard {
     /// Sends a request to another replica of its partition that can take it. A replica forwards only
-    /// what it must not stamp.
+    /// what it must not stamp or lacks a quorum for.
     pub(crate) fn forward(
         &mut self,
-        mut pending: Pending,
+        pending: Pending,
         route: Route,
         request: Request,
         turn: &mut Turn<'_>,
     ) -> Result<(), Error> {
         let Route { partition, need, .. } = route;
-        let here = self.groups.index(partition).is_some();
+        let skewed =
+            self.groups.index(partition).is_some() && pending.is_write && self.must_not_stamp();
         let refusal =
-            |other| if here { Error::ClockSkew { executed: Executed::No } } else { other };
+            |other| if skewed { Error::ClockSkew { executed: Executed::No } } else { other };
         if matches!(pending.origin, Origin::Peer { .. }) {
             let text = "the nodes do not agree on who holds this key";
             return Err(refusal(Error::NotServing(text.into())));
         }
-        let nobody = refusal(Error::Unavailable { need, live: 0 });
-        let Some(to) = self.coordinator(partition, pending.hops) else {
-            let is_up = |node: &NodeId| *node != self.options.me && self.links.is_up(*node);
-            let full = Error::Overloaded { what: queue::PEER, executed: Executed::No };
-            return Err(if self.layout().replicas(partition).iter().any(is_up) {
-                full
+        let Some(path) = self.coordinator(partition, pending.hops, turn.now.mono) else {
+            return Err(if self.is_crowded(partition, turn.now.mono) {
+                Error::Overloaded { what: queue::PEER, executed: Executed::No }
             } else {
-                nobody
+                refusal(Error::Unavailable {
+                    need,
+                    live: self.connected_replicas(partition).count(),
+                })
             });
         };
-        let deadline = request.deadline;
-        let timeout = deadline.since(turn.now.mono);
-        pending.request = Shard::kept(&pending, &request);
-        let id = self.requests.next_ticket();
-        let envelope = Envelope::Forward { id, timeout, attempt: None, request };
-        let place = self.links.push(to, &envelope, turn.out).ok_or(nobody)?;
-        let stage = Stage::Forwarded { to, place, deadline };
-        self.requests.insert(Pending { stage, ..pending });
+        self.send_along(path, pending, request, turn);
         Ok(())
     }
 
-    /// The replica that is asked next: the willing ones first, and each time another one.
-    fn coordinator(&self, partition: PartitionId, hops: u8) -> Option<NodeId> {
-        let replicas = self.layout().replicas(partition);
-        let turns = usize::from(hops).checked_rem(replicas.len())?;
-        let usable = |node: &NodeId| *node != self.options.me && self.links.has_room(*node);
-        // From the one whose turn it is on, and around.
-        let around = replicas.iter().skip(turns).chain(replicas.iter().take(turns)).copied();
-        around.filter(usable).min_by_key(|node| self.links.leader_preference(*node))
+    /// Whether this replica reaches too few others for a client's request, while one of them may
+    /// reach enough.
+    pub(crate) fn needs_other_coordinator(
+        &self,
+        pending: &Pending,
+        route: Route,
+        now: Mono,
+    ) -> bool {
+        let Route { partition, need, .. } = route;
+        let replicas = || self.layout().replicas(partition).iter();
+        need > 1
+            && self.connected_replicas(partition).nth(need - 1).is_none()
+            && !matches!(pending.origin, Origin::Peer { .. })
+            && replicas().filter_map(|node| self.path_to(*node, now)).count() + 1 >= need
+    }
+
+    fn connected_replicas(&self, partition: PartitionId) -> impl Iterator<Item = &NodeId> {
+        self.layout().replicas(partition).iter().filter(|node| self.links.is_up(**node))
+    }
+
+    /// The next replica to try, round robin. The first lap prefers connected and willing replicas;
+    /// the second covers those behind a relay.
+    fn coordinator(&self, partition: PartitionId, hops: u8, now: Mono) -> Option<Path> {
+        let (replicas, hops) = (self.layout().replicas(partition), usize::from(hops));
+        let (lap, turns) = (hops.checked_div(replicas.len())?, hops % replicas.len());
+        let around = replicas.iter().skip(turns).chain(replicas.iter().take(turns));
+        around
+            .filter_map(|node| self.path_to(*node, now))
+            .filter(|path| lap == 0 || lap == 1 && path.relay_to.is_some())
+            .filter(|path| self.links.has_room(path.next_hop))
+            .min_by_key(|path| {
+                (path.relay_to.is_some(), self.links.leader_preference(path.next_hop))
+            })
     }
 
     /// Whether another replica may do what this one did not.
@@ -76,17 +96,27 @@ impl Shard {
     /// answer.
     pub(crate) fn go_elsewhere(&mut self, mut pending: Pending, error: Error, turn: &mut Turn<'_>) {
         pending.hop();
-        let (origin, hops) = (pending.origin, usize::from(pending.hops));
-        let request = pending.request.take();
-        let gone_on = request.and_then(|request| {
-            let route = admission::route(&request, self.layout(), turn.now.mono).ok()?;
-            let others = self.layout().replicas(route.partition).len();
-            (hops < others).then(|| self.forward(pending, route, *request, turn))
+        self.forward_again(pending, Some(error), turn);
+    }
+
+    /// Retries a request that was not executed. `last` is the last replica's refusal.
+    pub(crate) fn forward_again(
+        &mut self,
+        mut pending: Pending,
+        last: Option<Error>,
+        turn: &mut Turn<'_>,
+    ) {
+        let origin = pending.origin;
+        let request =
+            pending.request.take().ok_or(Error::CoordinatorLost { executed: Executed::No });
+        let sent = request.and_then(|request| {
+            let route = admission::route(&request, self.layout(), turn.now.mono)?;
+            self.forward(pending, route, *request, turn)
         });
-        match gone_on {
-            Some(Ok(())) => {}
-            Some(Err(error)) => self.answer(origin, Err(error), turn),
-            None => self.answer(origin, Err(error), turn),
+        match sent {
+            Ok(()) => {}
+            Err(error @ Error::Overloaded { .. }) => self.answer(origin, Err(error), turn),
+            Err(error) => self.answer(origin, Err(last.unwrap_or(error)), turn),
         }
     }
 }

@@ -6,8 +6,8 @@
 //! That node assigns each write a request id. If the target is lost, the write is retried under the
 //! same id and the replicas deduplicate it. The client sees an unknown outcome only on timeout.
 //!
-//! A message is delivered before its connection closes or never, so the first attempt precedes its
-//! retry. The replicas also detect a reordering.
+//! A leader that is not connected is reached through a [relay](crate::relay). An attempt may
+//! therefore arrive after its retry, which the replicas deduplicate too.
 
 mod session;
 
@@ -23,8 +23,9 @@ use kvorum_replication::{Input, LeaderPreference, Peers};
 
 use self::session::Session;
 use crate::pending::{Origin, Pending, Stage};
+use crate::relay::Path;
 use crate::shard::{Shard, Turn};
-use crate::wire::{Envelope, queue};
+use crate::wire::queue;
 
 /// How long a request rests when nobody is known to lead.
 const REST: Duration = Duration::from_millis(20);
@@ -89,7 +90,11 @@ impl Shard {
         // A read that any replica may answer goes to one of them first; if that one cannot, to the
         // leader like the others.
         let anywhere = pending.hops == 0 && request.consistency.is_some_and(|l| l.by_any_replica());
-        let local = anywhere || leader.is_none_or(|leader| leader == self.me());
+        let local = anywhere
+            || match leader {
+                Some(leader) => leader == self.me(),
+                None => pending.hops == 0 || !self.may_miss_leader(partition),
+            };
         if matches!(pending.origin, Origin::Peer { .. }) || local {
             if let Some(group) = here {
                 pending.stage = Stage::Group(group);
@@ -105,22 +110,33 @@ impl Shard {
                 return;
             }
         }
-        // One that leaves may be gone before it answers.
-        let usable = |node: &NodeId| {
-            let other = *node != self.options.me && self.links.is_up(*node);
-            let stays = self.links.leader_preference(*node) < LeaderPreference::Leaving;
-            other && stays && self.links.has_room(*node)
+        // A node that is leaving may be gone before it answers.
+        let path = |node: NodeId| {
+            self.path_to(node, turn.now.mono).filter(|path| {
+                self.links.leader_preference(path.next_hop) < LeaderPreference::Leaving
+            })
         };
-        let others = || self.layout().replicas(partition).iter().copied().filter(usable);
+        let has_room = |path: &Path| self.links.has_room(path.next_hop);
+        let others =
+            || self.layout().replicas(partition).iter().copied().filter_map(path).filter(has_room);
+        let direct = || others().filter(|path| path.relay_to.is_none());
         let next = || {
             let turns = usize::from(pending.hops).checked_rem(others().count())?;
-            others().nth(turns)
+            direct().chain(others().filter(|path| path.relay_to.is_some())).nth(turns)
         };
-        let other = || others().find(|node| anywhere && Some(*node) != leader);
-        match other().or(leader.filter(usable)).or_else(next) {
-            Some(to) => self.send_to(to, pending, request, turn),
+        let follower = anywhere.then(|| direct().find(|path| Some(path.next_hop) != leader));
+        // If the leader's window is full, wait: the other replicas would only redirect.
+        match follower.flatten().or_else(|| path(leader?)).or_else(next).filter(has_room) {
+            Some(path) => self.send_along(path, pending, request, turn),
             None => self.rest(pending, request, turn),
         }
+    }
+
+    /// Whether there may be a leader that the local replica cannot hear.
+    fn may_miss_leader(&mut self, partition: PartitionId) -> bool {
+        let entry = self.groups.index(partition).and_then(|group| self.groups.get_mut(group));
+        entry.and_then(|entry| entry.group.leadership()?.leader).is_none()
+            && !self.layout().replicas(partition).iter().all(|node| self.links.is_up(*node))
     }
 
     /// Gives a client's write its request id, up to date for the attempt that is about to be sent.
@@ -182,7 +198,15 @@ impl Shard {
         }
         let mut leader = None;
         if let (Error::NotLeader { leader: told }, Some(partition)) = (&error, pending.seeks) {
-            leader = *told;
+            // A replica that knows no leader may only be cut off from it.
+            let asked = match pending.stage {
+                Stage::Forwarded { to, relay_to, .. } => relay_to.unwrap_or(to),
+                Stage::Group(_) | Stage::Resting { .. } => self.me(),
+            };
+            let cached = self.leaders.leaders.get(&partition).copied();
+            leader = told
+                .or(cached
+                    .filter(|&node| node != asked && self.path_to(node, turn.now.mono).is_some()));
             self.leaders.learn(partition, leader.filter(|&leader| leader != self.me()));
         }
         let Some(request) = pending.request.take() else {
@@ -214,6 +238,12 @@ impl Shard {
             _ if pending.seeks.is_none() => false,
             Error::NotLeader { .. } => true,
             Error::CoordinatorLost { executed: Executed::Unknown } => named,
+            // The relay has lost its connection.
+            Error::CoordinatorLost { .. } | Error::Unavailable { .. }
+                if matches!(pending.stage, Stage::Forwarded { relay_to: Some(_), .. }) =>
+            {
+                true
+            }
             Error::Timeout { .. } | Error::KeyReused => false,
             // This attempt did nothing, which says nothing of the one before.
             error => named && pending.is_unsure() && error.executed() == Executed::No,
@@ -224,7 +254,7 @@ impl Shard {
     fn rest(&mut self, mut pending: Pending, request: Request, turn: &mut Turn<'_>) {
         let too_late = request.deadline <= turn.now.mono + REST;
         if too_late || matches!(pending.origin, Origin::Peer { .. }) {
-            let error = pending.as_a_whole(self.not_found(&pending));
+            let error = pending.as_a_whole(self.not_found(&pending, turn.now.mono));
             self.answer(pending.origin, Err(error), turn);
             return;
         }
@@ -241,55 +271,42 @@ impl Shard {
 
     /// Why a request has not come to a leader in time: a node that could be it takes nothing more at
     /// present, or nobody is known to lead.
-    fn not_found(&self, pending: &Pending) -> Error {
-        if pending.seeks.is_some_and(|partition| self.is_crowded(partition)) {
+    fn not_found(&self, pending: &Pending, now: Mono) -> Error {
+        if pending.seeks.is_some_and(|partition| self.is_crowded(partition, now)) {
             Error::Overloaded { what: queue::PEER, executed: Executed::No }
         } else {
             Error::NotLeader { leader: None }
         }
     }
 
-    /// Whether a replica of a partition is connected and takes nothing more at present.
-    fn is_crowded(&self, partition: PartitionId) -> bool {
-        let full = |node: &NodeId| self.links.is_up(*node) && !self.links.has_room(*node);
-        self.layout().replicas(partition).iter().any(full)
+    /// Whether the send window on the way to some replica is full.
+    pub(crate) fn is_crowded(&self, partition: PartitionId, now: Mono) -> bool {
+        let replicas = self.layout().replicas(partition).iter();
+        replicas
+            .filter_map(|node| self.path_to(*node, now))
+            .any(|path| !self.links.has_room(path.next_hop))
     }
 
     /// Why no leader of a partition will be found from here: most replicas have been out of reach for
     /// long. Other nodes may reach them, so the client is told at once.
     fn cut_off(&mut self, partition: PartitionId, now: Mono) -> Option<Error> {
         // One that has no room at present may lead.
-        if self.is_crowded(partition) {
+        if self.is_crowded(partition, now) {
             return None;
         }
         let layout = Arc::clone(self.layout());
         let replicas = layout.replicas(partition);
-        let missing = replicas.iter().filter(|node| !self.links.is_up(**node));
-        let missed = missing.map(|node| *self.leaders.missed.entry(*node).or_insert(now));
-        let live = replicas.len() - missed.filter(|since| now.since(*since) >= HOPE).count();
+        let mut live = replicas.len();
+        for &node in replicas.iter().filter(|node| !self.links.is_up(**node)) {
+            let since = *self.leaders.missed.entry(node).or_insert(now);
+            live -= usize::from(now.since(since) >= HOPE && self.path_to(node, now).is_none());
+        }
         let need = replicas.len() / 2 + 1;
         (live < need).then_some(Error::Unavailable { need, live })
     }
 
-    fn send_to(&mut self, to: NodeId, mut pending: Pending, request: Request, turn: &mut Turn<'_>) {
-        let deadline = request.deadline;
-        let timeout = deadline.since(turn.now.mono);
-        let id = self.requests.next_ticket();
-        let attempt = pending.attempt;
-        let envelope = Envelope::Forward { id, timeout, attempt, request };
-        let place = self.links.push(to, &envelope, turn.out);
-        let Envelope::Forward { request, .. } = envelope else { return };
-        if let Some(place) = place {
-            pending.request = Some(Box::new(request));
-            pending.stage = Stage::Forwarded { to, place, deadline };
-            self.requests.insert(pending);
-        } else {
-            self.rest(pending, request, turn);
-        }
-    }
-
     /// What is kept of a request, to ask again: nothing of a peer's.
-    pub(crate) fn kept(pending: &Pending, request: &Request) -> Option<Box<Request>> {
+    fn kept(pending: &Pending, request: &Request) -> Option<Box<Request>> {
         (!matches!(pending.origin, Origin::Peer { .. })).then(|| Box::new(request.clone()))
     }
 

@@ -29,6 +29,7 @@ mod mutation;
 mod peers;
 mod pending;
 mod quarantine;
+mod relay;
 mod rounds;
 mod shard;
 mod shedding;

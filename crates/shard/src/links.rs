@@ -8,12 +8,15 @@
 //!
 //! All counters reset with each incarnation of the connection.
 
+mod reorder;
+
 use std::collections::VecDeque;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kvorum_core::{Lsn, NodeId};
 use kvorum_replication::{LeaderPreference, Peers};
 
+use self::reorder::ReorderBuffer;
 use crate::frame::{self, HEADER, Header};
 use crate::wire::Envelope;
 use crate::{Class, Options, Out};
@@ -36,6 +39,10 @@ pub(crate) struct Links {
     envelopes: u16,
     stamp: SenderState,
     incarnations: u64,
+    /// A mutation.
+    appends_on_data_lane: bool,
+    /// The node that disconnected last, if it had announced that.
+    left: Option<NodeId>,
     /// By node id.
     links: Vec<Link>,
 }
@@ -78,6 +85,11 @@ struct Link {
     incarnation: Option<Incarnation>,
     /// Of the data class and of the bulk class.
     lanes: [Lane; 2],
+    /// The position of the last ordered envelope sent.
+    ordered: Option<FramePosition>,
+    /// The data frame named by the last barrier sent.
+    barrier: u64,
+    early: ReorderBuffer,
     owed_bytes: usize,
     owed_frames: usize,
     /// How far the peer's log is durable, as far as its frames have told.
@@ -113,6 +125,8 @@ impl Links {
                 leader_preference: LeaderPreference::Willing,
             },
             incarnations: 0,
+            appends_on_data_lane: options.appends_on_data_lane(),
+            left: None,
             links: Vec::new(),
         }
     }
@@ -128,6 +142,7 @@ impl Links {
     /// Ends the incarnation of the connection to a node, if it has one; what was not sent will not
     /// be.
     pub(crate) fn down(&mut self, node: NodeId) -> bool {
+        self.left = (self.leader_preference(node) == LeaderPreference::Leaving).then_some(node);
         let at = self.links.binary_search_by_key(&node, |link| link.node);
         at.map(|at| self.links.remove(at)).is_ok()
     }
@@ -168,11 +183,37 @@ impl Links {
         envelope: &Envelope,
         out: &mut Vec<Out>,
     ) -> Option<FramePosition> {
-        let (frame_bytes, bulk_bytes, stamp) = (self.frame_bytes, self.bulk_bytes, self.stamp);
-        let envelopes = self.envelopes;
-        let link = self.link_mut(to).filter(|link| link.incarnation.is_some())?;
         let weight = envelope.weight();
-        let class = if weight > bulk_bytes { Class::Bulk } else { Class::Data };
+        let mut class = if weight > self.bulk_bytes { Class::Bulk } else { Class::Data };
+        if !envelope.is_ordered() {
+            return self.push_on(class, to, envelope, weight, out);
+        }
+        let link = self.link(to)?;
+        match link.ordered.filter(|last| link.lane(last.class).is_in_flight(last.seq)) {
+            _ if self.appends_on_data_lane => class = Class::Data,
+            _ if link.lane(Class::Data).is_in_flight(link.barrier) => class = Class::Bulk,
+            Some(FramePosition { class: Class::Bulk, .. }) => class = Class::Bulk,
+            Some(FramePosition { seq, .. }) if class == Class::Bulk => {
+                self.link_mut(to)?.barrier = seq;
+                self.push_on(class, to, &Envelope::Barrier { seq }, 0, out);
+            }
+            _ => {}
+        }
+        let place = self.push_on(class, to, envelope, weight, out);
+        self.link_mut(to)?.ordered = place;
+        place
+    }
+
+    fn push_on(
+        &mut self,
+        class: Class,
+        to: NodeId,
+        envelope: &Envelope,
+        weight: usize,
+        out: &mut Vec<Out>,
+    ) -> Option<FramePosition> {
+        let (frame_bytes, stamp, envelopes) = (self.frame_bytes, self.stamp, self.envelopes);
+        let link = self.link_mut(to).filter(|link| link.incarnation.is_some())?;
         if link.lane(class).open.len() + weight > frame_bytes {
             link.close(class, stamp, out);
         }
@@ -197,10 +238,11 @@ impl Links {
         frame: Bytes,
         envelopes: &mut Vec<Envelope>,
     ) -> Received {
+        let limit = self.max_peer_bytes.saturating_mul(CHOKED);
         let Some(link) = self.link_mut(from).filter(|link| link.incarnation.is_some()) else {
             return Received::Nothing;
         };
-        let received = link.receive(frame, envelopes).unwrap_or_else(Received::Bad);
+        let received = link.receive(frame, limit, envelopes).unwrap_or_else(Received::Bad);
         if matches!(received, Received::Bad(_)) {
             link.incarnation = None;
         }
@@ -279,6 +321,7 @@ impl Peers for Links {
         match self.link(node) {
             Some(link) => link.leader_preference,
             None if node == self.me => self.stamp.leader_preference,
+            None if self.left == Some(node) => LeaderPreference::Leaving,
             None => LeaderPreference::Willing,
         }
     }
@@ -291,6 +334,9 @@ impl Link {
             node,
             incarnation: Some(incarnation),
             lanes,
+            ordered: None,
+            barrier: 0,
+            early: ReorderBuffer::default(),
             owed_bytes: 0,
             owed_frames: 0,
             durable: Lsn(0),
@@ -355,6 +401,7 @@ impl Link {
     fn receive(
         &mut self,
         frame: Bytes,
+        reorder_limit: usize,
         envelopes: &mut Vec<Envelope>,
     ) -> Result<Received, &'static str> {
         let len = frame.len();
@@ -366,6 +413,8 @@ impl Link {
         if fresh {
             frame::decode(header.count, body, envelopes)?;
             self.lane_mut(header.class).received = header.seq;
+            let received = self.lane(Class::Data).received;
+            self.early.reorder(header.class, received, reorder_limit, envelopes);
             self.owed_bytes += len;
             self.owed_frames += 1;
         }
@@ -388,6 +437,10 @@ impl Lane {
             unacknowledged: VecDeque::new(),
             unacknowledged_bytes: 0,
         }
+    }
+
+    fn is_in_flight(&self, seq: u64) -> bool {
+        seq >= self.unacknowledged.front().map_or(self.next_seq, |(first, _)| *first)
     }
 
     /// The peer has received everything up to `seq`.

@@ -24,6 +24,18 @@ pub enum Mutation {
     /// Put more envelopes into a frame than its header can count.
     #[cfg(any(test, feature = "mutations"))]
     OverfillFrames,
+    /// Send requests only to connected replicas.
+    #[cfg(any(test, feature = "mutations"))]
+    NoRelay,
+    /// Report a relayed write as not executed when its target is lost.
+    #[cfg(any(test, feature = "mutations"))]
+    RelayLossAsRefusal,
+    /// Relay a write without its request id.
+    #[cfg(any(test, feature = "mutations"))]
+    RelayWithoutId,
+    /// Send large appends on the stream that carries heartbeats.
+    #[cfg(any(test, feature = "mutations"))]
+    AppendsOnDataLane,
     /// Forget how long a frame has waited here before its turn.
     #[cfg(any(test, feature = "mutations"))]
     IgnoreWaiting,
@@ -41,12 +53,16 @@ pub enum Mutation {
 #[cfg(any(test, feature = "mutations"))]
 impl Mutation {
     /// Every mutation.
-    pub const ALL: [Mutation; 9] = [
+    pub const ALL: [Mutation; 13] = [
         Mutation::TrustSuspectClock,
         Mutation::FollowOwnClock,
         Mutation::TrustClockAtStart,
         Mutation::KeepClockReadings,
         Mutation::OverfillFrames,
+        Mutation::NoRelay,
+        Mutation::RelayLossAsRefusal,
+        Mutation::RelayWithoutId,
+        Mutation::AppendsOnDataLane,
         Mutation::IgnoreWaiting,
         Mutation::ResendAsNew,
         Mutation::AcknowledgeIncomplete,
@@ -73,6 +89,10 @@ questions! {
     trusts_clock_at_start asks TrustClockAtStart;
     keeps_clock_readings asks KeepClockReadings;
     overfills_frames asks OverfillFrames;
+    never_relays asks NoRelay;
+    refuses_lost_relays asks RelayLossAsRefusal;
+    relays_without_id asks RelayWithoutId;
+    appends_on_data_lane asks AppendsOnDataLane;
     ignores_waiting asks IgnoreWaiting;
     resends_as_new asks ResendAsNew;
     acknowledges_incomplete asks AcknowledgeIncomplete;

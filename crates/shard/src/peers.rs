@@ -73,12 +73,22 @@ impl Shard {
                         self.settle(id, outcome, turn);
                     }
                 }
-                Envelope::Forward { id, timeout, attempt, mut request } => {
+                Envelope::Unreachable { id } => self.on_unreachable(from, id, turn),
+                // The link has consumed it.
+                Envelope::Barrier { .. } => {}
+                Envelope::Forward { id, timeout, attempt, relay_to, mut request } => {
                     let Some(incarnation) = self.links.incarnation(from) else { continue };
                     let origin = Origin::Peer { node: from, id, incarnation };
                     request.deadline = arrived + timeout.min(limits::MAX_DEADLINE);
                     match self.capacity(from) {
-                        Capacity::Enough => self.submit(origin, request, attempt, turn),
+                        Capacity::Enough => match relay_to {
+                            None => self.submit(origin, request, attempt, turn),
+                            Some(to) => {
+                                if let Err(error) = self.relay(to, origin, request, attempt, turn) {
+                                    self.answer(origin, Err(error), turn);
+                                }
+                            }
+                        },
                         Capacity::Full => self.refuse(origin, queue::LOG, turn),
                         // A refusal can be retried; a dropped request ends in a timeout.
                         Capacity::Choked if self.links.takes_small_messages(from) => {

@@ -114,6 +114,8 @@ pub(crate) enum Stage {
     Forwarded {
         /// The node.
         to: NodeId,
+        /// The replica, if `to` is only a relay.
+        relay_to: Option<NodeId>,
         /// Where in the stream to it.
         place: FramePosition,
         /// When this node stops waiting.

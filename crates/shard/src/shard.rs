@@ -16,6 +16,7 @@ use crate::held::{Effect, Held};
 use crate::leaders::Leaders;
 use crate::links::Links;
 use crate::pending::{Origin, Pending, Requests, Stage};
+use crate::relay::Relays;
 use crate::rounds::Rounds;
 use crate::shedding::Shedding;
 use crate::time::{ClusterClock, DelayedRequest, DelayedRequests};
@@ -41,6 +42,7 @@ pub struct Shard {
     /// What groups are to be told by this node itself, before the step ends.
     pub(crate) local: VecDeque<(usize, Input)>,
     pub(crate) leaders: Leaders,
+    pub(crate) relays: Relays,
     pub(crate) rounds: Rounds,
     pub(crate) outbox: Outbox,
     /// Lists that are empty between steps and only keep their memory.
@@ -95,6 +97,7 @@ impl Shard {
             shedding: Shedding::new(max_wait, overload_interval, seed),
             local: VecDeque::new(),
             leaders: Leaders::naming_from(first_request_id),
+            relays: Relays::default(),
             rounds,
             outbox: Outbox::default(),
             decoded: Vec::new(),
@@ -315,11 +318,7 @@ impl Shard {
         }
         let weight = admission::weight(&request, route, &self.layout, turn.store);
         let replied = if request.op.is_write() { 0 } else { self.requests.replied_bytes };
-        if self.requests.count() >= self.options.max_pending_requests
-            || self.requests.bytes() + replied + weight > self.options.max_pending_bytes
-        {
-            return Err(Error::Overloaded { what: queue::PENDING, executed: Executed::No });
-        }
+        self.check_pending_limits(replied + weight)?;
         let (is_write, need) = (request.op.is_write(), route.need);
         let seeks = route.strong.then_some(route.partition);
         // Whoever takes it says where it stands.
@@ -336,6 +335,9 @@ impl Shard {
         let Some(group) = here.filter(|_| !(is_write && self.must_not_stamp())) else {
             return self.forward(pending, route, request, turn);
         };
+        if self.needs_other_coordinator(&pending, route, turn.now.mono) {
+            return self.forward(pending, route, request, turn);
+        }
         let stage = Stage::Group(group);
         let ticket = self.requests.insert(Pending { stage, ..pending });
         self.handle(group, Input::Request { ticket, request, attempt: None }, 0, turn);
@@ -344,6 +346,16 @@ impl Shard {
 
     pub(crate) const fn must_not_stamp(&self) -> bool {
         self.time.is_ahead() && !self.options.trusts_suspect_clock()
+    }
+
+    /// Fails if one more pending request of `bytes` would exceed the node's limits.
+    pub(crate) const fn check_pending_limits(&self, bytes: usize) -> Result<(), Error> {
+        if self.requests.count() >= self.options.max_pending_requests
+            || self.requests.bytes() + bytes > self.options.max_pending_bytes
+        {
+            return Err(Error::Overloaded { what: queue::PENDING, executed: Executed::No });
+        }
+        Ok(())
     }
 
     /// Answers a request, unless that has been done.

@@ -55,11 +55,13 @@ impl Shard {
         let deadline = request.deadline;
         let timeout = deadline.since(turn.now.mono);
         let id = self.requests.next_ticket();
-        let envelope = Envelope::Forward { id, timeout, attempt: None, request };
+        let envelope = Envelope::Forward { id, timeout, attempt: None, relay_to: None, request };
         let full = Error::Overloaded { what: queue::PEER, executed: Executed::No };
         let place = self.links.push(node, &envelope, turn.out).ok_or(full)?;
-        self.requests
-            .insert(Pending { stage: Stage::Forwarded { to: node, place, deadline }, ..pending });
+        self.requests.insert(Pending {
+            stage: Stage::Forwarded { to: node, relay_to: None, place, deadline },
+            ..pending
+        });
         Ok(())
     }
 }

@@ -1,9 +1,11 @@
 //! Whole shards with real groups, over a store and a network in memory.
 
+mod bulk;
 mod corpora;
 mod gateways;
 mod leaders;
 mod overload;
+mod relay;
 mod rounds;
 mod rules;
 mod runs;

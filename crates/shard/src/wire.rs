@@ -6,10 +6,12 @@
 //! | kind | envelope | fields |
 //! |---|---|---|
 //! | 1 | group message | placement u16, partition u16, message (encoded by `kvorum-replication`) |
-//! | 2 | forward | id u64, timeout, optional name (session u32, number, optional reading), request |
+//! | 2 | forward | id u64, timeout, optional name (session u32, number, optional reading), relay target varint (0 for none), request |
 //! | 3 | forwarded | id u64, outcome |
 //! | 4 | roots | round varint, layout version u64, count varint, of each run: placement u16, first partition u16, count varint, hashes u64 |
 //! | 5 | roots compared | round varint, count varint, bits: bit `i` of byte `n` is partition `8 n + i`, set if equal |
+//! | 6 | unreachable | id u64 |
+//! | 7 | barrier | sequence number varint |
 //! | 16 | clock | a [`ClockMessage`] |
 //!
 //! Byte strings, optional fields, time spans and sizes are written as in the messages
@@ -22,7 +24,7 @@ use kvorum_core::codec::{
     get_bytes, get_duration, get_optional, get_size, get_slice, get_varint, put_bytes,
     put_duration, put_optional, put_size, put_varint,
 };
-use kvorum_core::{Done, Hlc, Outcome, PartitionId, Reply, Request, RequestId, Writer};
+use kvorum_core::{Done, Hlc, NodeId, Outcome, PartitionId, Reply, Request, RequestId, Writer};
 use kvorum_replication::wire::{self, WireError};
 use kvorum_replication::{Found, Message, Ticket};
 
@@ -60,6 +62,8 @@ pub(crate) enum Envelope {
         timeout: Duration,
         /// What a write of a strong keyspace is called.
         attempt: Option<RequestId>,
+        /// The replica to pass it on to, if the receiver is only a relay.
+        relay_to: Option<NodeId>,
         /// The request. Its deadline means nothing on another node: the receiver sets it.
         request: Request,
     },
@@ -69,6 +73,16 @@ pub(crate) enum Envelope {
         id: Ticket,
         /// The answer.
         outcome: Outcome<Reply>,
+    },
+    /// A relay has no connection to the target and did not pass the request on.
+    Unreachable {
+        /// The id of the [`Envelope::Forward`].
+        id: Ticket,
+    },
+    /// The ordered messages that follow in the bulk class must wait for a data frame.
+    Barrier {
+        /// The sequence number of that frame.
+        seq: u64,
     },
     /// The roots of the sender's replicas of partitions that both nodes hold.
     Roots {
@@ -96,6 +110,7 @@ impl Envelope {
                 Envelope::Clock(_) => 0,
                 Envelope::Group { message, .. } => payload(message),
                 Envelope::Forward { request, .. } => request.op.weight(),
+                Envelope::Unreachable { .. } | Envelope::Barrier { .. } => 0,
                 Envelope::Roots { runs, .. } => {
                     runs.iter().map(|run| 8 + 8 * run.hashes.len()).sum()
                 }
@@ -107,6 +122,11 @@ impl Envelope {
     /// Whether a gateway may send it.
     pub(crate) const fn is_allowed_from_gateway(&self) -> bool {
         matches!(self, Envelope::Forward { .. } | Envelope::Clock(ClockMessage::Probe { .. }))
+    }
+
+    /// Whether it must not overtake other such envelopes.
+    pub(crate) fn is_ordered(&self) -> bool {
+        matches!(self, Envelope::Group { message: Message::Raft(body), .. } if matches!(body.first(), Some(0 | 16)))
     }
 
     /// Appends the envelope.
@@ -121,17 +141,26 @@ impl Envelope {
                 put_partition(out, *partition);
                 wire::encode(message, out);
             }
-            Envelope::Forward { id, timeout, attempt, request } => {
+            Envelope::Forward { id, timeout, attempt, relay_to, request } => {
                 out.put_u8(2);
                 out.put_u64_le(id.0);
                 put_duration(out, *timeout);
                 put_optional(out, attempt.as_ref(), put_attempt);
+                put_varint(out, relay_to.map_or(0, |node| node.get().into()));
                 request::encode(request, out);
             }
             Envelope::Forwarded { id, outcome } => {
                 out.put_u8(3);
                 out.put_u64_le(id.0);
                 outcome::encode(outcome, out);
+            }
+            Envelope::Unreachable { id } => {
+                out.put_u8(6);
+                out.put_u64_le(id.0);
+            }
+            Envelope::Barrier { seq } => {
+                out.put_u8(7);
+                put_varint(out, *seq);
             }
             Envelope::Roots { round, layout, runs } => {
                 out.put_u8(4);
@@ -171,6 +200,7 @@ impl Envelope {
                 id: Ticket(input.try_get_u64_le()?),
                 timeout: get_duration(input)?,
                 attempt: get_optional(input, get_attempt)?,
+                relay_to: get_relay_target(input)?,
                 request: request::decode(input)?,
             }),
             3 => Ok(Envelope::Forwarded {
@@ -183,6 +213,8 @@ impl Envelope {
                 runs: get_runs(input)?,
             }),
             5 => Ok(Envelope::RootsCompared { round: get_varint(input)?, equal: get_bits(input)? }),
+            6 => Ok(Envelope::Unreachable { id: Ticket(input.try_get_u64_le()?) }),
+            7 => Ok(Envelope::Barrier { seq: get_varint(input)? }),
             _ => Err(WireError("unknown kind of envelope")),
         }
     }
@@ -192,6 +224,7 @@ impl Envelope {
 fn payload(message: &Message) -> usize {
     match message {
         Message::Write { record, .. } => record.weight(),
+        Message::Raft(body) => body.len(),
         Message::Read { key, .. } => key.len(),
         Message::Held { found: Found::Record(_, value), .. } => value.len(),
         Message::Sync { body, .. } => body.weight(),
@@ -271,6 +304,17 @@ fn get_attempt(input: &mut Bytes) -> Result<RequestId, WireError> {
     let since = get_optional(input, |input| get_varint(input).map(Hlc))?;
     let first_incomplete = seq.wrapping_sub(get_varint(input)?);
     Ok(RequestId { session, seq, since, first_incomplete, epoch: get_varint(input)? })
+}
+
+fn get_relay_target(input: &mut Bytes) -> Result<Option<NodeId>, WireError> {
+    match get_varint(input)? {
+        0 => Ok(None),
+        id => u32::try_from(id)
+            .ok()
+            .and_then(NodeId::new)
+            .map(Some)
+            .ok_or(WireError("invalid relay target")),
+    }
 }
 
 fn put_partition(out: &mut BytesMut, partition: PartitionId) {

@@ -6,9 +6,8 @@ use bytes::Bytes;
 use kvorum_core::{Action, Error, Executed, Op, Reply, Step, Txn};
 use kvorum_replication::Ticket;
 
-use super::sessions;
-use super::time;
 use super::world::{TIMEOUT, World, get, id, key_in, put};
+use super::{bulk, relay, sessions, time};
 use crate::links::{Links, Received};
 use crate::wire::Envelope;
 use crate::{Class, In, Mutation, Options, Out};
@@ -21,6 +20,10 @@ fn keeps(rule: Mutation, broken: Option<Mutation>) -> bool {
         Mutation::TrustClockAtStart => time::learns_the_time_at_startup(broken),
         Mutation::KeepClockReadings => time::counts_only_fresh_readings(broken),
         Mutation::OverfillFrames => seals_frames_its_header_can_count(broken),
+        Mutation::NoRelay => relay::serves_across_a_cut(broken),
+        Mutation::RelayLossAsRefusal => relay::reports_a_lost_write_as_unknown(broken),
+        Mutation::RelayWithoutId => relay::executes_a_relayed_write_once(broken),
+        Mutation::AppendsOnDataLane => bulk::keeps_the_data_stream_free(broken),
         Mutation::IgnoreWaiting => does_nothing_that_waited_too_long(broken),
         Mutation::ResendAsNew => executes_nothing_twice(broken),
         Mutation::AcknowledgeIncomplete => sessions::acknowledges_only_answered_writes(broken),

@@ -172,12 +172,15 @@ fn envelope() -> impl Strategy<Value = Envelope> {
         (any::<u64>(), any::<u32>(), option::of(attempt()), request()).prop_map(
             |(id, timeout, attempt, request)| {
                 let timeout = Duration::from_micros(timeout.into());
-                Envelope::Forward { id: Ticket(id), timeout, attempt, request }
+                let relay_to = NodeId::new(id as u32 % 4);
+                Envelope::Forward { id: Ticket(id), timeout, attempt, relay_to, request }
             }
         ),
         (any::<u64>(), outcome)
             .prop_map(|(id, outcome)| Envelope::Forwarded { id: Ticket(id), outcome }),
         roots(),
+        any::<u64>().prop_map(|id| Envelope::Unreachable { id: Ticket(id) }),
+        any::<u64>().prop_map(|seq| Envelope::Barrier { seq }),
         clock_message().prop_map(Envelope::Clock),
     ]
 }

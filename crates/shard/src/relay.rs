@@ -1,0 +1,134 @@
+//! Relaying of requests around a cut link, through one other node.
+//!
+//! The relay passes a request on unchanged and returns its outcome. It never retries, so the origin
+//! alone tracks which attempts may have executed, and no request can loop. Routes are found by
+//! trial, which costs a healthy cluster nothing.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kvorum_core::{Error, Executed, Mono, NodeId, Request, RequestId};
+use kvorum_replication::{LeaderPreference, Peers, Ticket};
+
+use crate::admission;
+use crate::pending::{Origin, Pending, Stage};
+use crate::shard::{Shard, Turn};
+use crate::wire::{Envelope, queue};
+
+/// How long a relay is not tried again for a target that it could not reach.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// The route to a replica.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Path {
+    /// The connected node that is sent the request.
+    pub(crate) next_hop: NodeId,
+    /// The replica, if the next hop is only a relay.
+    pub(crate) relay_to: Option<NodeId>,
+}
+
+/// The time of the last failure for each pair of relay and target.
+#[derive(Debug, Default)]
+pub(crate) struct Relays {
+    failed: BTreeMap<(NodeId, NodeId), Mono>,
+}
+
+impl Shard {
+    /// The route to another node. A relay is kept for as long as it works.
+    pub(crate) fn path_to(&self, target: NodeId, now: Mono) -> Option<Path> {
+        if self.links.is_up(target) {
+            return (target != self.options.me)
+                .then_some(Path { next_hop: target, relay_to: None });
+        }
+        if self.options.never_relays() {
+            return None;
+        }
+        let relays = self.layout().nodes().iter().copied().filter(|&node| {
+            node != self.options.me
+                && self.links.is_up(node)
+                && self.links.leader_preference(node) < LeaderPreference::Leaving
+        });
+        let (failed, next_hop) =
+            relays.map(|node| (self.relays.failed.get(&(node, target)), node)).min()?;
+        failed
+            .is_none_or(|at| now.since(*at) >= RETRY_AFTER)
+            .then_some(Path { next_hop, relay_to: Some(target) })
+    }
+
+    /// Forwards a request along a path from [`Shard::path_to`], and keeps a client's for a retry.
+    pub(crate) fn send_along(
+        &mut self,
+        path: Path,
+        mut pending: Pending,
+        request: Request,
+        turn: &mut Turn<'_>,
+    ) {
+        let Path { next_hop: to, relay_to } = path;
+        let deadline = request.deadline;
+        let timeout = deadline.since(turn.now.mono);
+        let (id, attempt) = (self.requests.next_ticket(), pending.attempt);
+        let envelope = Envelope::Forward { id, timeout, attempt, relay_to, request };
+        let Some(place) = self.links.push(to, &envelope, turn.out) else {
+            let error = pending.as_a_whole(Error::Unavailable { need: pending.need, live: 0 });
+            return self.answer(pending.origin, Err(error), turn);
+        };
+        if let Envelope::Forward { request, .. } = envelope
+            && !matches!(pending.origin, Origin::Peer { .. })
+        {
+            pending.request = Some(Box::new(request));
+        }
+        pending.stage = Stage::Forwarded { to, relay_to, place, deadline };
+        self.requests.insert(pending);
+    }
+
+    /// Passes a peer's request on to `target`.
+    ///
+    /// # Errors
+    /// The request is invalid or there is no capacity for it; it was not sent.
+    pub(crate) fn relay(
+        &mut self,
+        target: NodeId,
+        origin: Origin,
+        request: Request,
+        attempt: Option<RequestId>,
+        turn: &mut Turn<'_>,
+    ) -> Result<(), Error> {
+        let route = admission::route(&request, self.layout(), turn.now.mono)?;
+        if target == self.options.me || !self.layout().replicas(route.partition).contains(&target) {
+            return Err(Error::NotServing("the nodes do not agree on who holds this key".into()));
+        }
+        if let Origin::Peer { node, id, .. } = origin
+            && !self.links.is_up(target)
+        {
+            self.links.push(node, &Envelope::Unreachable { id }, turn.out);
+            return Ok(());
+        }
+        if !self.links.has_room(target) {
+            return Err(Error::Overloaded { what: queue::PEER, executed: Executed::No });
+        }
+        let weight = admission::weight(&request, route, self.layout(), turn.store);
+        self.check_pending_limits(weight)?;
+        let pending = Pending {
+            is_write: request.op.is_write() && !self.options.refuses_lost_relays(),
+            need: route.need,
+            attempt: attempt.filter(|_| !self.options.relays_without_id()),
+            ..Pending::new(origin, Stage::Resting { until: turn.now.mono }, weight)
+        };
+        self.send_along(Path { next_hop: target, relay_to: None }, pending, request, turn);
+        Ok(())
+    }
+
+    /// Reroutes a request that the relay `from` could not pass on.
+    pub(crate) fn on_unreachable(&mut self, from: NodeId, id: Ticket, turn: &mut Turn<'_>) {
+        let target = match self.requests.get(id).map(|pending| pending.stage) {
+            Some(Stage::Forwarded { to, relay_to: Some(target), .. }) if to == from => target,
+            _ => return,
+        };
+        self.relays.failed.insert((from, target), turn.now.mono);
+        match self.requests.take(id) {
+            Some(pending) if pending.seeks.is_some() => self.rested(pending, turn),
+            Some(pending) => self.forward_again(pending, None, turn),
+            None => {}
+        }
+    }
+}
