@@ -271,7 +271,7 @@ fn strongly(
         keyspaces: keyspaces.map(|keyspace| keyspace.id).collect(),
         members: layout.replicas(partition).to_vec(),
         seed: options.seed ^ place.wrapping_mul(0x9e37_79b9_7f4a_7c15),
-        limits: options.raft,
+        limits: options.raft.for_slots(&layout.slots(partition)?),
         mutation: options.raft_mutation,
     })))
 }

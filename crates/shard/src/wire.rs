@@ -26,7 +26,7 @@ use kvorum_core::codec::{
 };
 use kvorum_core::{Done, Hlc, NodeId, Outcome, PartitionId, Reply, Request, RequestId, Writer};
 use kvorum_replication::wire::{self, WireError};
-use kvorum_replication::{Found, Message, Ticket};
+use kvorum_replication::{Found, Message, Ticket, raft};
 
 use crate::rounds::Run;
 use crate::time::ClockMessage;
@@ -126,7 +126,7 @@ impl Envelope {
 
     /// Whether it must not overtake other such envelopes.
     pub(crate) fn is_ordered(&self) -> bool {
-        matches!(self, Envelope::Group { message: Message::Raft(body), .. } if matches!(body.first(), Some(0 | 16)))
+        matches!(self, Envelope::Group { message: Message::Raft(body), .. } if raft::is_ordered(body))
     }
 
     /// Appends the envelope.

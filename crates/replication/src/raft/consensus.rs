@@ -159,6 +159,14 @@ impl Consensus {
         self.draw_timeout();
     }
 
+    /// Keeps the next tick from counting against the leader, or against its quorum.
+    pub(crate) fn postpone_election(&mut self) {
+        let raft = &mut self.node.raft;
+        if raft.leader_id != NOBODY && raft.lead_transferee.is_none() {
+            raft.election_elapsed = raft.election_elapsed.saturating_sub(1);
+        }
+    }
+
     /// Starts a pre-vote, which is harmless while the others have a leader.
     pub(crate) fn campaign(&mut self) {
         // A candidate keeps waiting. Restarting would void its votes, and with slow disks no
@@ -196,7 +204,7 @@ impl Consensus {
     }
 
     /// Reports that messages to a node may have been dropped.
-    pub(crate) fn report_unreachable(&mut self, node: NodeId) {
+    fn report_unreachable(&mut self, node: NodeId) {
         for replica in self.replicas_on(node) {
             self.node.report_unreachable(replica);
         }
@@ -295,8 +303,12 @@ impl Consensus {
     }
 
     /// Takes the pending work, if any. With `releases`, the target of a leadership transfer is told
-    /// not to wait for this replica's lease.
-    pub(crate) fn ready(&mut self, releases: bool) -> Option<Ready> {
+    /// not to wait for this replica's lease. Messages that `admit` refuses are left out.
+    pub(crate) fn ready(
+        &mut self,
+        releases: bool,
+        admit: impl FnMut(&mut Message) -> bool,
+    ) -> Option<Ready> {
         if !self.node.has_ready() {
             return None;
         }
@@ -312,8 +324,14 @@ impl Consensus {
                 RaftMessage::release(message);
             }
         }
+        messages.retain_mut(admit);
+        // A heartbeat response promises nothing durable, and a slow disk must not depose the leader.
+        let mut durable = found.take_persisted_messages();
+        messages.extend(
+            durable.extract_if(.., |m| m.get_msg_type() == MessageType::MsgHeartbeatResponse),
+        );
         ready.messages = encode_all(messages, &mut behind);
-        ready.durable_messages = encode_all(found.take_persisted_messages(), &mut behind);
+        ready.durable_messages = encode_all(durable, &mut behind);
         ready.behind = behind;
         ready.committed = found.take_committed_entries();
         let number = |context: &[u8]| context.try_into().map(u64::from_be_bytes).ok();

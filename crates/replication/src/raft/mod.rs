@@ -66,7 +66,7 @@
 //! | `proposals` | writes awaiting a reply |
 //! | `evaluator`, `apply` | turns requests into effects; writes committed effects to the store |
 //! | `legacy` | executes the command entries of older releases |
-//! | `read`, `snapshot`, `leadership`, `membership` | the protocols around the log |
+//! | `read`, `snapshot`, `leadership`, `flow`, `membership` | the protocols around the log |
 //! | `consensus` | raft-rs, guarded against panics |
 //! | `message`, `dedup`, `admission` | wire format, reply cache, space checks |
 //! | `log` | entries and persistent state |
@@ -81,6 +81,7 @@ mod dedup;
 mod error;
 mod evaluator;
 mod expiry;
+mod flow;
 pub mod format;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
@@ -102,6 +103,7 @@ mod solo;
 #[cfg(test)]
 mod tests;
 
+pub use message::is_ordered;
 pub use mutation::Mutation;
 pub use options::{Limits, Options};
 pub use replica::Replica;

@@ -14,6 +14,9 @@ pub enum Mutation {
     /// Let a replica that lost what it had promised go on under its old identity.
     #[cfg(any(test, feature = "mutations"))]
     KeepIdentity,
+    /// Return leadership to a flapping node at once.
+    #[cfg(any(test, feature = "mutations"))]
+    NoHoldDown,
     /// Let each leader's own clock decide what has expired.
     #[cfg(any(test, feature = "mutations"))]
     ExpireByOwnClock,
@@ -88,10 +91,11 @@ pub enum Mutation {
 #[cfg(any(test, feature = "mutations"))]
 impl Mutation {
     /// Every mutation.
-    pub const ALL: [Mutation; 26] = [
+    pub const ALL: [Mutation; 27] = [
         Mutation::PromiseBeforeDurable,
         Mutation::ReadWithoutRound,
         Mutation::KeepIdentity,
+        Mutation::NoHoldDown,
         Mutation::ExpireByOwnClock,
         Mutation::RefuseProposed,
         Mutation::LeaseByWallClock,

@@ -113,6 +113,7 @@ questions! {
     promises_before_durable asks PromiseBeforeDurable;
     reads_without_round asks ReadWithoutRound;
     keeps_identity asks KeepIdentity;
+    skips_hold_down asks NoHoldDown;
     expires_by_own_clock asks ExpireByOwnClock;
     refuses_proposed asks RefuseProposed;
     leases_by_wall_clock asks LeaseByWallClock;

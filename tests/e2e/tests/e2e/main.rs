@@ -31,6 +31,7 @@ mod keyspaces;
 mod layouts;
 mod leaders;
 mod linearizability;
+mod partial_faults;
 mod partitions;
 mod pipelines;
 mod protocols;

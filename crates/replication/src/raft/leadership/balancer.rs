@@ -1,8 +1,12 @@
 //! Leader placement: moves leadership to the preferred replica, and away from nodes that are
 //! reluctant, out of space or leaving.
 
-use kvorum_core::{Error, Mono, NodeId};
+use std::collections::BTreeMap;
 
+use kvorum_core::{Error, Mono, NodeId};
+use raft::eraftpb::{Message, MessageType};
+
+use super::damping::Stability;
 use super::transfer::transfer_leadership;
 use crate::raft::consensus::Consensus;
 use crate::raft::options::Options;
@@ -35,6 +39,9 @@ pub(crate) struct Balancer {
     reluctant: bool,
     /// Recent transfers for either reason, for the backoff.
     transfers: usize,
+    members: BTreeMap<NodeId, Stability>,
+    /// The preferred replica was offered leadership and has not been seen to take it.
+    offered: bool,
 }
 
 impl Balancer {
@@ -59,6 +66,40 @@ impl Balancer {
         if self.campaign.take_if(|at| *at <= now).is_some() && consensus.leader().is_none() {
             consensus.campaign();
         }
+    }
+
+    /// Notes a sign of life. Campaigns do not count: they also come from a node that cannot receive.
+    pub(crate) fn heard(&mut self, from: NodeId, message: &Message) {
+        if message.get_msg_type() != MessageType::MsgRequestPreVote
+            && let Some(member) = self.members.get_mut(&from)
+        {
+            member.heard();
+        }
+    }
+
+    /// Notes a lost connection.
+    pub(crate) fn peer_lost(&mut self, node: NodeId, ctx: &Context<'_>) {
+        if let Some(member) = self.members.get_mut(&node) {
+            member.failed(ctx.peers.leader_preference(node) == LeaderPreference::Leaving);
+        }
+    }
+
+    /// Watches for silent members, once per tick of the election timer.
+    pub(crate) fn observe(&mut self, consensus: &Consensus, options: &Options, ctx: &Context<'_>) {
+        let leader = consensus.leader();
+        self.offered &= leader != options.members.first().copied();
+        // One tick early, so that every silence that causes an election is noticed.
+        let timeout_ticks = options.limits.election_ticks.saturating_sub(1);
+        for &node in &options.members {
+            if node != ctx.me && ctx.peers.is_up(node) {
+                let expected = consensus.leads() || leader == Some(node);
+                self.members.entry(node).or_default().tick(expected, timeout_ticks, ctx.now.mono);
+            }
+        }
+    }
+
+    fn is_stable(&self, node: NodeId, now: Mono) -> bool {
+        self.members.get(&node).is_some_and(|member| member.is_stable(now))
     }
 
     /// Schedules a campaign. Members are staggered to avoid split votes, reluctant ones last.
@@ -88,11 +129,11 @@ impl Balancer {
                 if consensus.leads() && ticks.is_multiple_of(self.backoff_ticks()) {
                     self.disk_full = false;
                     self.transfers += 1;
-                    step_aside(consensus, options, ctx, LeaderPreference::Reluctant);
+                    self.step_aside(consensus, options, ctx, LeaderPreference::Reluctant);
                 }
             }
             LeaderPreference::Leaving => {
-                step_aside(consensus, options, ctx, LeaderPreference::Leaving);
+                self.step_aside(consensus, options, ctx, LeaderPreference::Leaving);
             }
         }
     }
@@ -118,8 +159,14 @@ impl Balancer {
         } else if ticks.is_multiple_of(TRANSFER_TICKS)
             && ctx.peers.is_up(preferred)
             && ctx.peers.leader_preference(preferred) == LeaderPreference::Willing
+            && (self.is_stable(preferred, ctx.now.mono) || options.skips_hold_down())
         {
-            try_transfer(consensus, preferred, ctx);
+            if std::mem::take(&mut self.offered) {
+                // It could not win, perhaps because it reaches too few voters.
+                self.members.entry(preferred).or_default().failed(false);
+            } else {
+                self.offered = try_transfer(consensus, preferred, ctx);
+            }
         }
     }
 
@@ -128,30 +175,34 @@ impl Balancer {
         let [.., most] = RELUCTANT_TICKS;
         RELUCTANT_TICKS.get(self.transfers).copied().unwrap_or(most)
     }
-}
 
-/// Transfers leadership to the most willing caught-up member, if it is more willing than this one.
-fn step_aside(
-    consensus: &mut Consensus,
-    options: &Options,
-    ctx: &mut Context<'_>,
-    own: LeaderPreference,
-) {
-    let better = |node: NodeId| {
-        let theirs = ctx.peers.leader_preference(node);
-        (node != ctx.me && ctx.peers.is_up(node) && theirs < own).then_some((theirs, node))
-    };
-    let mut better: Vec<_> = options.members.iter().filter_map(|&node| better(node)).collect();
-    better.sort_by_key(|(theirs, _)| *theirs);
-    for (_, node) in better {
-        try_transfer(consensus, node, ctx);
+    /// Transfers leadership to the most willing caught-up member, if it is more willing than this one.
+    /// A flapping member is chosen last.
+    fn step_aside(
+        &self,
+        consensus: &mut Consensus,
+        options: &Options,
+        ctx: &mut Context<'_>,
+        own: LeaderPreference,
+    ) {
+        let better = |node: NodeId| {
+            let theirs = ctx.peers.leader_preference(node);
+            (node != ctx.me && ctx.peers.is_up(node) && theirs < own).then_some((theirs, node))
+        };
+        let mut better: Vec<_> = options.members.iter().filter_map(|&node| better(node)).collect();
+        better.sort_by_key(|&(theirs, node)| (!self.is_stable(node, ctx.now.mono), theirs));
+        for (_, node) in better {
+            try_transfer(consensus, node, ctx);
+        }
     }
 }
 
-fn try_transfer(consensus: &mut Consensus, to: NodeId, ctx: &mut Context<'_>) {
-    if transfer_leadership(consensus, to) {
+fn try_transfer(consensus: &mut Consensus, to: NodeId, ctx: &mut Context<'_>) -> bool {
+    let started = transfer_leadership(consensus, to);
+    if started {
         ctx.out.count(Event::LeadershipTransferred);
     }
+    started
 }
 
 /// Whether a member should lead, as far as is known here.

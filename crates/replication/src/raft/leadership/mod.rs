@@ -1,6 +1,7 @@
 //! Leader placement, leader transfer, and the ticks that drive heartbeats and election timeouts.
 
 mod balancer;
+mod damping;
 mod ticker;
 mod transfer;
 

@@ -198,6 +198,15 @@ impl RaftMessage {
     }
 }
 
+/// Whether an encoded message is an append or a snapshot chunk. A transport should deliver those in
+/// order, or they are rejected and resent.
+#[must_use]
+pub fn is_ordered(message: &[u8]) -> bool {
+    message.first().is_some_and(|&kind| {
+        kind == CHUNK || KINDS.get(usize::from(kind)) == Some(&MessageType::MsgAppend)
+    })
+}
+
 /// Encodes messages with their destinations. The targets of `MsgSnapshot` go to `behind` instead.
 pub(crate) fn encode_all(messages: Vec<Message>, behind: &mut Vec<NodeId>) -> Vec<(NodeId, Bytes)> {
     let mut encoded = Vec::with_capacity(messages.len());

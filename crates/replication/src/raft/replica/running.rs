@@ -13,6 +13,7 @@ use crate::raft::apply::Applier;
 use crate::raft::consensus::{Consensus, Ready};
 use crate::raft::error::Corrupted;
 use crate::raft::expiry::Sweep;
+use crate::raft::flow::AppendQueues;
 use crate::raft::id::ReplicaId;
 use crate::raft::leadership::{Balancer, Ticker};
 use crate::raft::legacy::recover_applied;
@@ -26,10 +27,6 @@ use crate::raft::read::{PendingRead, Reads, serve_reads};
 use crate::raft::snapshot::{SnapshotReceiver, SnapshotSender, has_preimages, preimage_removal};
 use crate::{Context, Event, Input, Message, Ticket};
 
-/// Messages up to this many bytes are sent to a node whose queue is full all the same: heartbeats
-/// and votes must not wait for the followers of other groups.
-const SMALL: usize = 256;
-
 /// A replica with an intact log.
 pub(crate) struct Running {
     consensus: Consensus,
@@ -40,6 +37,7 @@ pub(crate) struct Running {
     sender: SnapshotSender,
     receiver: SnapshotReceiver,
     membership: Membership,
+    appends: AppendQueues,
     balancer: Balancer,
     ticker: Ticker,
     sweep: Sweep,
@@ -90,6 +88,7 @@ impl Running {
             sender: SnapshotSender::default(),
             receiver: SnapshotReceiver::default(),
             membership,
+            appends: AppendQueues::default(),
             balancer: Balancer::default(),
             ticker: Ticker::new(&options.limits, ctx.now.mono),
             sweep: Sweep::default(),
@@ -151,6 +150,7 @@ impl Running {
                 }
             }
             Input::PeerLost(node) => {
+                self.balancer.peer_lost(node, ctx);
                 if self.consensus.lost(node) {
                     self.balancer.leader_lost(options, ctx);
                 }
@@ -207,6 +207,7 @@ impl Running {
                 Ok(())
             }
             Ok(RaftMessage::Raft(message)) => {
+                self.balancer.heard(from, &message);
                 if RaftMessage::releases(&message) {
                     self.reads.lease_mut().note_release(message.term);
                 }
@@ -272,7 +273,12 @@ impl Running {
             // To apply a change of members may append an entry, which leaves with what is next.
             self.reads.note_created(&self.consensus, ctx);
             let releases = !self.reads.lease().is_silent(ctx.now.mono);
-            let Some(ready) = self.consensus.ready(releases) else { break };
+            let Some(ready) = self
+                .consensus
+                .ready(releases, |message| self.appends.admit(message, &options.limits, ctx))
+            else {
+                break;
+            };
             self.handle_ready(ready, options, ctx);
         }
         if self.proposals.is_loading() {
@@ -283,6 +289,8 @@ impl Running {
         }
         self.sender.start(&self.consensus, self.applier.is_done(), options, ctx)?;
         self.membership.update(&self.consensus, self.writer.written(), ctx);
+        let resume = self.appends.flush(self.consensus.leads(), ctx);
+        self.retry = self.retry.or(resume);
         self.balancer.set_preference(ctx.leader_preference);
         Ok(())
     }
@@ -292,12 +300,7 @@ impl Running {
             self.reads.lease_mut().release(options);
         }
         for (to, body) in ready.messages {
-            if body.len() > SMALL && !ctx.peers.has_room(to) {
-                // Raft sends it again when the follower has answered what is in flight.
-                self.consensus.report_unreachable(to);
-            } else {
-                ctx.out.send(to, Message::Raft(body));
-            }
+            ctx.out.send(to, Message::Raft(body));
         }
         self.writer.write(ready.changes, ctx.store);
         self.writer.send_when_durable(ready.durable_messages);
@@ -395,7 +398,7 @@ impl Running {
             return Ok(());
         }
         let heartbeat = self.ticker.is_heartbeat_due(now);
-        for _ in 0..self.ticker.take_ticks(&options.limits, now) {
+        for _ in 0..self.ticker.take_ticks(&options.limits, self.is_idle(), now) {
             self.tick(options, ctx)?;
         }
         if heartbeat {
@@ -407,6 +410,11 @@ impl Running {
     fn tick(&mut self, options: &Options, ctx: &mut Context<'_>) -> Result<(), Corrupted> {
         let now = ctx.now.mono;
         let ticks = self.ticker.advance();
+        if self.ticker.counts_for_election() {
+            self.balancer.observe(&self.consensus, options, ctx);
+        } else {
+            self.consensus.postpone_election();
+        }
         self.consensus.tick();
         if self.reads.lease_mut().renews(options, now) && !ctx.clock_suspect {
             self.proposals.renew();

@@ -5,6 +5,7 @@ use std::time::Duration;
 use kvorum_core::{Error, Expiry, NodeId, Op};
 
 use super::world::World;
+use crate::raft::Mutation;
 use crate::{Event, LeaderPreference, Ticket};
 
 fn node(id: u32) -> NodeId {
@@ -126,4 +127,84 @@ fn an_idle_group_is_handed_over_to_members_that_were_gone_meanwhile() {
     world.becomes(node(1), LeaderPreference::Leaving);
     world.run(Duration::from_millis(200));
     assert_eq!(world.leader(node(1)), Some(node(2)));
+}
+
+/// Takes the first member away four times, and counts the elections.
+fn flap(mut world: World, outage: fn(&mut World)) -> (World, usize) {
+    world.run(Duration::from_secs(1));
+    for _ in 0..4 {
+        outage(&mut world);
+        world.run(Duration::from_secs(8));
+    }
+    let elections = world.counted(Event::Elected) - 1;
+    (world, elections)
+}
+
+#[test]
+fn a_flapping_member_leads_again_only_once_it_is_stable() {
+    const DOWN: Duration = Duration::from_secs(3);
+    let outages: [fn(&mut World); 3] = [
+        |world| {
+            world.pause(node(1));
+            world.run(DOWN);
+            world.resume();
+        },
+        |world| {
+            world.crash(node(1));
+            world.run(DOWN);
+            world.restart(node(1));
+        },
+        |world| {
+            world.hide_cuts = true;
+            world.cut.extend([2, 3].map(|id| (node(id), node(1))));
+            world.run(2 * DOWN);
+            world.cut.clear();
+        },
+    ];
+    for (seed, outage) in (130..).zip(outages) {
+        let (mut world, elections) = flap(World::new(seed, 3), outage);
+        assert_eq!(elections, 1, "seed {seed}");
+        world.run(Duration::from_secs(60));
+        assert_ne!(world.leader(node(1)), Some(node(1)), "seed {seed}");
+        world.run(Duration::from_secs(20));
+        assert_eq!(world.leader(node(1)), Some(node(1)), "seed {seed}");
+        assert!(flap(World::without_rule(seed, 3, Some(Mutation::NoHoldDown)), outage).1 > 4);
+    }
+}
+
+#[test]
+fn a_graceful_restart_incurs_no_hold_down() {
+    let mut world = led(140);
+    world.becomes(node(1), LeaderPreference::Leaving);
+    world.run(Duration::from_millis(300));
+    world.crash(node(1));
+    world.run(Duration::from_secs(3));
+    world.unwilling.clear();
+    world.restart(node(1));
+    world.run(Duration::from_secs(6));
+    assert_eq!(world.leader(node(2)), Some(node(1)));
+}
+
+#[test]
+fn slow_syncs_depose_no_leader() {
+    let mut world = led(141);
+    (world.fastest_sync, world.slowest_sync) = (3_000_000, 3_100_000);
+    let write = world.ask(node(1), put("k"), Duration::from_secs(10));
+    world.run(Duration::from_secs(10));
+    assert!(world.answers_to(write)[0].is_ok());
+    assert_eq!((world.counted(Event::Elected), world.leader(node(1))), (1, Some(node(1))));
+}
+
+#[test]
+fn followers_on_a_busy_machine_wait_longer_for_their_leader_but_not_for_ever() {
+    let mut world = led(142);
+    world.hung.insert(node(1));
+    for round in 0..24 {
+        (1..=3).for_each(|id| world.pause(node(id)));
+        world.run(Duration::from_millis(500));
+        world.resume();
+        world.run(Duration::from_millis(20));
+        assert!(round > 4 || world.leader(node(2)) == Some(node(1)), "round {round}");
+    }
+    assert!(world.leader(node(2)).is_some_and(|leader| leader != node(1)));
 }
