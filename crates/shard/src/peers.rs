@@ -176,7 +176,11 @@ impl Shard {
             let Stage::Forwarded { place, .. } = pending.stage else { continue };
             let left = self.links.has_left(node, place);
             if pending.seeks.is_some() {
-                if left && !self.options.resends_as_new() {
+                if let Origin::Session { ticket, .. } = pending.origin
+                    && self.options.resends_as_new()
+                {
+                    pending.origin = Origin::Client(ticket);
+                } else if left {
                     pending.may_be_done();
                 }
                 seeking.push(pending);

@@ -105,7 +105,8 @@ fn copies(world: &mut World) {
     let before = world.chunks;
     world.run(Duration::from_secs(1));
     world.restart(node(1));
-    world.run(Duration::from_secs(10));
+    // Long enough for the hold-down after two outages.
+    world.run(Duration::from_secs(30));
     assert!(world.chunks > before, "it needs no copy");
     let read = Op::Get { key: COUNTER.into(), want: Want::Value };
     let ticket = world.ask(node(1), read, Duration::from_secs(5));
