@@ -1,5 +1,6 @@
 //! Requests and replies between a front end and a shard.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -64,7 +65,7 @@ pub enum Op {
     /// Gets, puts, deletes and transactions for one partition, executed in order; strong keyspaces
     /// only. Execution stops before an operation that fails or exceeds a size limit. An error means
     /// that none was executed or, with an unknown outcome, that any prefix may have been.
-    Batch(Vec<Op>),
+    Batch(Arc<[Op]>),
 }
 
 impl Op {

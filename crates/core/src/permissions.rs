@@ -6,6 +6,7 @@
 use std::fmt;
 use std::iter::successors;
 use std::ops::{BitOr, BitOrAssign};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -203,7 +204,9 @@ impl Permissions {
             Op::Txn(txn) => self.allow_txn(keyspace, txn),
             Op::Flush { .. } => self.all_of(keyspace, Verbs::SCAN | Verbs::DELETE),
             Op::Batch(ops) => {
-                return ops.iter_mut().try_for_each(|op| self.admit(user, keyspace, op));
+                return Arc::make_mut(ops)
+                    .iter_mut()
+                    .try_for_each(|op| self.admit(user, keyspace, op));
             }
             Op::Count { .. } => self.all_of(keyspace, Verbs::SCAN),
             Op::Scan { prefix, want, .. } => match self.narrowed(keyspace, prefix, *want) {

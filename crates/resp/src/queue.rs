@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use kvorum_core::{Consistency, Error, KeyspaceId, Mono, Now, Op, Outcome, Reply, Request, Verbs};
+use kvorum_core::{Consistency, KeyspaceId, Mono, Now, Op, Outcome, Reply, Request, Verbs};
 use kvorum_node::{CallId, NodeView, Port};
 
 use crate::client::Client;
@@ -18,6 +18,8 @@ use crate::server::Server;
 
 /// The most bytes of values or keys that one reply holds.
 pub(crate) const MAX_REPLY: usize = 32 << 20;
+/// An idle connection keeps memory for this many commands.
+const IDLE_CAPACITY: usize = 1024;
 
 /// Writes the reply to a command from the answer to its only call.
 pub(crate) type Render = fn(&Reply, &mut Finish<'_>) -> Result<(), ErrorReply>;
@@ -110,7 +112,6 @@ pub(crate) struct Calls<'a, 'p> {
     pub(crate) principal: &'a mut Principal,
     port: &'a mut Port<'p>,
     scheduler: &'a mut Scheduler,
-    refused: &'a mut VecDeque<(Owner, Error)>,
     entry: u64,
     now: Now,
 }
@@ -122,7 +123,7 @@ impl Calls<'_, '_> {
         let node = self.port.node();
         let owner = Owner { command: self.entry, part };
         if let Err(error) = self.principal.admit(aim.keyspace, &mut op, self.now, node) {
-            self.refused.push_back((owner, error));
+            self.scheduler.refuse(owner, error);
             return;
         }
         let consistency = if op.is_write() { aim.write } else { aim.read };
@@ -166,8 +167,6 @@ pub(crate) struct Queue {
     /// The number of the first entry; numbers count the commands that ever waited.
     first: u64,
     pub(crate) scheduler: Scheduler,
-    /// Calls that the user may not make.
-    refused: VecDeque<(Owner, Error)>,
     weight: usize,
     reply_bytes: usize,
     barriers: usize,
@@ -207,14 +206,7 @@ impl Queue {
         principal: &'a mut Principal,
     ) -> Calls<'a, 'p> {
         let entry = self.next();
-        Calls {
-            principal,
-            port,
-            scheduler: &mut self.scheduler,
-            refused: &mut self.refused,
-            entry,
-            now,
-        }
+        Calls { principal, port, scheduler: &mut self.scheduler, entry, now }
     }
 
     /// Adds a command.
@@ -241,22 +233,21 @@ impl Queue {
         port: &mut Port<'_>,
         principal: &mut Principal,
     ) {
-        let Some(task) = self.scheduler.complete(call, &outcome) else { return };
-        if let Ok(Reply::Page(items, _)) = &mut outcome {
-            principal.hide(task.keyspace, items, port.node());
+        if let Ok(Reply::Page(items, _)) = &mut outcome
+            && let Some(keyspace) = self.scheduler.keyspace_of(call)
+        {
+            principal.hide(keyspace, items, port.node());
         }
-        for owner in task.coalesced {
-            self.hand(owner, outcome.clone(), port, principal);
-        }
-        self.hand(task.owner, outcome, port, principal);
-        self.hand_refusals(port, principal);
+        self.scheduler.complete(call, outcome);
+        self.hand_outcomes(port, principal);
     }
 
-    /// Hands the refusals of calls to their commands; says whether there were any.
-    pub(crate) fn hand_refusals(&mut self, port: &mut Port<'_>, principal: &mut Principal) -> bool {
-        let any = !self.refused.is_empty();
-        while let Some((owner, error)) = self.refused.pop_front() {
-            self.hand(owner, Err(error), port, principal);
+    /// Hands final outcomes to their commands; says whether there were any.
+    pub(crate) fn hand_outcomes(&mut self, port: &mut Port<'_>, principal: &mut Principal) -> bool {
+        let mut any = false;
+        while let Some((owner, outcome)) = self.scheduler.next_outcome() {
+            self.hand(owner, outcome, port, principal);
+            any = true;
         }
         any
     }
@@ -275,9 +266,9 @@ impl Queue {
             Work::Ready(_) | Work::Late(_) => {}
             Work::One(_, place) => *place = Some(outcome),
             Work::MultiKey(job, done) => {
-                let (scheduler, refused) = (&mut self.scheduler, &mut self.refused);
+                let scheduler = &mut self.scheduler;
                 let now = port.node().now();
-                let mut calls = Calls { principal, port, scheduler, refused, entry: command, now };
+                let mut calls = Calls { principal, port, scheduler, entry: command, now };
                 *done = job.answer(part, outcome, &mut calls);
                 bytes = bytes.max(job.key_bytes());
             }
@@ -297,6 +288,9 @@ impl Queue {
     /// Takes the first command if its reply can be written.
     pub(crate) fn pop_done(&mut self) -> Option<Entry> {
         let entry = self.entries.pop_front_if(|entry| entry.done())?;
+        if self.entries.is_empty() {
+            self.entries.shrink_to(IDLE_CAPACITY);
+        }
         self.first += 1;
         self.weight -= entry.weight;
         self.reply_bytes -= entry.reply_bytes;

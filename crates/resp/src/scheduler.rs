@@ -1,157 +1,105 @@
 //! Ordering and backpressure for the requests of one connection.
 //!
-//! The shard executes requests concurrently and in no fixed order. The scheduler starts them in
-//! command order and holds one back while it could overtake an earlier one:
-//!
-//! | request | waits for |
-//! |---|---|
-//! | strong read, scan, count | all writes |
-//! | any write | all strong reads, scans and counts |
-//! | strong write | writes to its slot, except small ones of the same batch, which travel together |
-//! | eventual write | reads and writes of its key: restamping can reorder concurrent writes |
-//! | eventual read | writes of its key |
+//! Requests for keys of a strong keyspace travel in [`lanes`], as ordered batches. All others travel
+//! [`unbatched`]. Only one of the two is in use at a time, and requests enter them in command order.
 //!
 //! A request that the shard refuses for overload is retried after a backoff, and no later request
 //! starts before it.
 
-use std::cmp::Reverse;
-use std::collections::hash_map::Entry;
-use std::collections::{HashMap, VecDeque};
-use std::hash::BuildHasher;
+mod backoff;
+mod context;
+mod lane;
+mod lanes;
+mod read_window;
+mod unbatched;
+
+use std::collections::VecDeque;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_core::limits::{DEFAULT_DEADLINE, DEFAULT_MAX_VALUE, MAX_TXN_ANSWER};
+use bytes::Bytes;
+use kvorum_core::limits::MAX_BATCH_OPS;
 use kvorum_core::{
-    Action, Answer, Error, Executed, KeyspaceId, Mode, Op, Outcome, Output, Reply, Request, Slot,
-    Txn, Want,
+    Error, KeyspaceId, Layout, Mode, Op, Outcome, PartitionId, Reply, Request, Slot,
 };
 use kvorum_node::{CallId, NodeView, Port};
 
-/// Values that may be read concurrently, however small recent ones were.
-pub(crate) const MAX_VALUES: usize = 64;
-/// Bytes of values that may be read concurrently, estimated from recent ones.
-const MAX_VALUE_BYTES: usize = 4 << 20;
-/// The same while the node's client buffers are full.
-const MIN_VALUE_BYTES: usize = 256 << 10;
-/// Larger writes may be forwarded on the bulk stream (the shard's `bulk_bytes`, less an envelope),
-/// which has no order with the data stream.
-pub(crate) const SMALL_WRITE: usize = 63 << 10;
-/// The backoff grows by this much with each round of retries in which nothing got through.
-const BACKOFF_STEP: Duration = Duration::from_millis(10);
-/// After so many such rounds, about two seconds, the client is told of the overload.
-const MAX_RETRY_ROUNDS: u32 = 20;
+use self::context::Context;
+pub(crate) use self::context::Owner;
+use self::lanes::Lanes;
+#[cfg(test)]
+pub(crate) use self::read_window::MAX_VALUES;
+pub(crate) use self::read_window::value_bytes;
+use self::unbatched::{ByKeyHash, Task, Unbatched};
 
-/// The command that a request belongs to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Owner {
-    /// The sequence number of the command.
-    pub(crate) command: u64,
-    /// Which of the command's requests it is.
-    pub(crate) part: u32,
-}
-
-/// The scheduling state of one request.
-pub(crate) struct Task {
-    pub(crate) owner: Owner,
-    /// Owners of later puts that replaced its value before it started. They share its outcome.
-    pub(crate) coalesced: Vec<Owner>,
-    pub(crate) keyspace: KeyspaceId,
-    access: Access,
-    /// The hash of its key or slot. A collision only makes a request wait.
-    lock: Option<u64>,
-    /// How many values its reply may hold.
-    values: usize,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Access {
-    /// A strong read, a scan or a count.
-    OrderedRead,
-    EventualRead,
-    SmallStrongWrite,
-    /// An eventual write, or a large strong one.
-    ExclusiveWrite,
-}
-
-/// The started requests on one key or slot.
-struct Lock {
-    access: Access,
-    batch: u64,
-    holders: usize,
-}
-
-struct InFlight {
-    task: Task,
-    /// A copy of the request, unless a retry could reorder it.
-    retry: Option<Request>,
-}
+/// Requests outside of lanes that may be unanswered; commands behind them wait.
+pub(crate) const MAX_OPEN_CALLS: usize = 1024;
+/// Memory is kept for this many outcomes.
+const KEPT_OUTCOMES: usize = 128;
 
 /// The unanswered requests of a connection.
 #[derive(Default)]
 pub(crate) struct Scheduler {
-    waiting: VecDeque<(Task, Request)>,
+    waiting: VecDeque<(Path, Request)>,
     /// How many requests have left `waiting`.
     dispatched: usize,
     /// For the run of eventual puts at the end of `waiting`: index plus `dispatched`, by key hash.
-    trailing_puts: HashMap<u64, usize>,
-    /// By ascending id. Answered ones leave a gap until they reach the front.
-    in_flight: VecDeque<(CallId, Option<InFlight>)>,
-    /// Refused for overload. They keep their locks.
-    retries: Vec<(Task, Request)>,
-    retry_rounds: u32,
-    locks: HashMap<u64, Lock>,
-    /// Counts the calls of [`Scheduler::dispatch`].
-    batch: u64,
-    unanswered: usize,
-    writes: usize,
-    ordered_reads: usize,
-    values: usize,
-    /// The size of recent values: jumps to the largest, then decays by a quarter per reply.
-    value_bytes: Option<usize>,
-    /// The mode of the keyspace used last.
-    mode: Option<(KeyspaceId, Mode)>,
+    trailing_puts: ByKeyHash<usize>,
+    hasher: RandomState,
+    /// The latest command that has queued a request.
+    newest_command: u64,
+    lanes: Lanes,
+    unbatched: Unbatched,
+    context: Context,
+    /// The routing of the keyspace used last.
+    routing: Option<(KeyspaceId, Routing)>,
+}
+
+/// How a request travels.
+enum Path {
+    Lane(Owner, PartitionId),
+    Unbatched(Task),
+}
+
+enum Routing {
+    Eventual,
+    Unsharded(PartitionId),
+    Sharded(Arc<Layout>),
 }
 
 impl Scheduler {
-    /// How many requests have no final outcome yet.
-    pub(crate) const fn unanswered(&self) -> usize {
-        self.unanswered
-    }
-
-    /// Whether the shard owes this connection an answer.
-    pub(crate) fn has_in_flight(&self) -> bool {
-        !self.in_flight.is_empty()
+    /// Whether further commands must wait.
+    pub(crate) fn is_full(&self) -> bool {
+        self.waiting.len() + self.unbatched.unanswered() >= MAX_OPEN_CALLS
+            || self.lanes.unanswered() >= MAX_BATCH_OPS
     }
 
     /// Queues a request. Its deadline is set when it starts.
     pub(crate) fn push(&mut self, owner: Owner, request: Request, node: &dyn NodeView) {
-        let keyspace = request.keyspace;
-        let strong = self.is_strong(keyspace, node);
-        let op = &request.op;
-        let key = match op {
-            Op::Get { key, .. } | Op::Put { key, .. } | Op::Delete { key } => Some(key),
-            Op::Txn(txn) => txn.then.iter().chain(&txn.otherwise).next().map(|step| &step.key),
-            Op::Scan { .. } | Op::Count { .. } | Op::Flush { .. } | Op::Batch(_) => None,
-        };
-        let access = match op.is_write() {
-            true if strong && op.weight() <= SMALL_WRITE => Access::SmallStrongWrite,
-            true => Access::ExclusiveWrite,
-            false if strong || key.is_none() => Access::OrderedRead,
-            false => Access::EventualRead,
-        };
-        let lock = key.filter(|_| access != Access::OrderedRead).map(|key| match strong {
-            true => Slot::of(key).get().into(),
-            false => self.locks.hasher().hash_one(key),
-        });
+        // An MGET that is too large for a transaction reads again key by key, ahead of later commands.
+        let follow_up = owner.command < self.newest_command;
+        self.newest_command = self.newest_command.max(owner.command);
+        let key = first_key(&request.op);
+        if let Some(partition) = key.and_then(|key| self.lane_of(request.keyspace, key, node)) {
+            if follow_up || (self.waiting.is_empty() && self.lanes_accept(&request)) {
+                self.lanes.push(owner, partition, request);
+            } else {
+                self.trailing_puts.clear();
+                self.waiting.push_back((Path::Lane(owner, partition), request));
+            }
+            return;
+        }
+        let hash = key.map(|key| self.hasher.hash_one(key));
         // Repeated SETs of an eventual key would otherwise cost one sync each.
-        if let (Op::Put { .. }, false, Some(hash)) = (op, strong, lock) {
+        if let (Op::Put { .. }, Some(hash)) = (&request.op, hash) {
             let end = self.dispatched.wrapping_add(self.waiting.len());
             let position = self.trailing_puts.entry(hash).or_insert(end);
-            if let Some((task, earlier)) =
+            if let Some((Path::Unbatched(task), earlier)) =
                 self.waiting.get_mut(position.wrapping_sub(self.dispatched))
                 && overwrites(&request, earlier)
             {
-                task.coalesced.push(owner);
+                task.coalesce(owner);
                 *earlier = request;
                 return;
             }
@@ -159,148 +107,120 @@ impl Scheduler {
         } else {
             self.trailing_puts.clear();
         }
-        let values = match op {
-            Op::Get { want: Want::Value, .. } => 1,
-            Op::Txn(txn) => values_of(txn).min(MAX_TXN_ANSWER / DEFAULT_MAX_VALUE),
-            _ => 0,
-        };
-        let task = Task { owner, coalesced: Vec::new(), keyspace, access, lock, values };
-        self.unanswered += 1;
-        self.waiting.push_back((task, request));
+        self.waiting.push_back((Path::Unbatched(Task::new(owner, &request.op, hash)), request));
     }
 
-    /// Starts waiting requests, as one batch, up to the first that must wait on.
-    pub(crate) fn dispatch(&mut self, port: &mut Port<'_>) {
-        self.batch += 1;
-        while self.retries.is_empty()
-            && self.waiting.front().is_some_and(|(task, _)| self.may_start(task, port.node()))
-            && let Some((task, request)) = self.waiting.pop_front()
+    /// Fails a request without sending it.
+    pub(crate) fn refuse(&mut self, owner: Owner, error: Error) {
+        self.context.finish(owner, 0, Err(error));
+    }
+
+    /// Starts what may start. While `congested`, too many replies are buffered behind the oldest
+    /// command, so little more starts than that needs.
+    pub(crate) fn dispatch(&mut self, congested: bool, port: &mut Port<'_>) {
+        if self.context.backoff.pause().is_some() || (congested && self.has_in_flight()) {
+            return;
+        }
+        self.context.window.update(port.node().client_buffers_are_full(), congested);
+        self.unbatched.retry(&mut self.context, port);
+        while self.waiting.front().is_some_and(|(path, request)| self.may_enter(path, request))
+            && let Some((path, request)) = self.waiting.pop_front()
         {
             self.dispatched = self.dispatched.wrapping_add(1);
-            if let (Access::ExclusiveWrite, Some(hash)) = (task.access, task.lock) {
-                self.trailing_puts.remove(&hash);
+            match path {
+                Path::Lane(owner, partition) => self.lanes.push(owner, partition, request),
+                Path::Unbatched(task) => {
+                    if let Some(hash) = task.written_key() {
+                        self.trailing_puts.remove(&hash);
+                    }
+                    self.unbatched.start(task, request, &mut self.context, port);
+                }
             }
-            self.acquire(&task);
-            self.submit(task, request, port);
+        }
+        while self.lanes.start_next(&mut self.context, port) && !congested {}
+    }
+
+    /// The keyspace of a scan in flight.
+    pub(crate) fn keyspace_of(&self, call: CallId) -> Option<KeyspaceId> {
+        self.unbatched.keyspace_of(call)
+    }
+
+    /// Takes the outcome of a call. [`Scheduler::next_outcome`] returns those that are final.
+    pub(crate) fn complete(&mut self, call: CallId, outcome: Outcome<Reply>) {
+        if self.lanes.has_in_flight() {
+            self.lanes.complete(call, outcome, &mut self.context);
+        } else {
+            self.unbatched.complete(call, outcome, &mut self.context);
         }
     }
 
-    /// Takes the outcome of a call and returns its task; `None` if it will be retried.
-    pub(crate) fn complete(&mut self, call: CallId, outcome: &Outcome<Reply>) -> Option<Task> {
-        let at = self.in_flight.binary_search_by_key(&call, |(id, _)| *id).ok()?;
-        let InFlight { task, retry } = self.in_flight.get_mut(at)?.1.take()?;
-        while self.in_flight.pop_front_if(|(_, call)| call.is_none()).is_some() {}
-        self.values -= task.values;
-        if !matches!(outcome, Err(Error::Overloaded { executed: Executed::No, .. })) {
-            self.retry_rounds = 0;
-        } else if let Some(request) = retry.filter(|_| self.retry_rounds < MAX_RETRY_ROUNDS) {
-            self.retries.push((task, request));
-            return None;
+    /// Takes the final outcome of a request.
+    pub(crate) fn next_outcome(&mut self) -> Option<(Owner, Outcome<Reply>)> {
+        let outcomes = &mut self.context.outcomes;
+        if outcomes.capacity() > KEPT_OUTCOMES && outcomes.is_empty() {
+            *outcomes = VecDeque::new();
         }
-        if let Some(bytes) = value_bytes(outcome).checked_div(task.values) {
-            self.value_bytes = Some(bytes.max(self.expected_value_bytes() / 4 * 3));
-        }
-        self.release(&task);
-        self.unanswered -= 1;
-        Some(task)
+        outcomes.pop_front()
     }
 
-    /// How long to sleep before [`Scheduler::retry`], if only retries are left.
+    /// How long to sleep before [`Scheduler::resume`], if only retries are left.
     pub(crate) fn backoff(&self) -> Option<Duration> {
-        let due = !self.retries.is_empty() && !self.has_in_flight();
-        due.then(|| BACKOFF_STEP * self.retry_rounds)
+        self.context.backoff.pause().filter(|_| !self.has_in_flight())
     }
 
-    /// Submits the refused requests again, as many as the read window takes.
-    pub(crate) fn retry(&mut self, port: &mut Port<'_>) {
-        self.retry_rounds += 1;
-        self.retries.sort_by_key(|(task, _)| Reverse(task.owner));
-        while self.retries.last().is_some_and(|(task, _)| self.fits_read_window(task, port.node()))
-            && let Some((task, request)) = self.retries.pop()
-        {
-            self.submit(task, request, port);
-        }
+    /// Ends the backoff.
+    pub(crate) fn resume(&mut self) {
+        self.context.backoff.resume();
     }
 
-    fn may_start(&self, task: &Task, node: &dyn NodeView) -> bool {
-        let Some((_, Some(oldest))) = self.in_flight.front() else { return true };
-        let opposed = match task.access {
-            Access::OrderedRead => self.writes,
-            Access::EventualRead => 0,
-            Access::SmallStrongWrite | Access::ExclusiveWrite => self.ordered_reads,
-        };
-        // A command that both reads and writes, such as FLUSHDB, orders its own requests.
-        if opposed > 0 && oldest.task.owner.command != task.owner.command {
-            return false;
-        }
-        if !self.fits_read_window(task, node) {
-            return false;
-        }
-        let Some(lock) = task.lock.and_then(|hash| self.locks.get(&hash)) else { return true };
-        match (lock.access, task.access) {
-            (Access::EventualRead, Access::EventualRead) => true,
-            (Access::SmallStrongWrite, Access::SmallStrongWrite) => lock.batch == self.batch,
-            _ => false,
-        }
+    fn has_in_flight(&self) -> bool {
+        self.lanes.has_in_flight() || self.unbatched.has_in_flight()
     }
 
-    fn fits_read_window(&self, task: &Task, node: &dyn NodeView) -> bool {
-        if task.values == 0 || self.values == 0 {
-            return true;
-        }
-        let values = self.values + task.values;
-        let limit = if node.client_buffers_are_full() { MIN_VALUE_BYTES } else { MAX_VALUE_BYTES };
-        values <= MAX_VALUES && values * self.expected_value_bytes() <= limit
-    }
-
-    fn submit(&mut self, task: Task, mut request: Request, port: &mut Port<'_>) {
-        self.values += task.values;
-        request.deadline = port.node().now().mono + DEFAULT_DEADLINE;
-        let retry = (task.access != Access::SmallStrongWrite).then(|| request.clone());
-        self.in_flight.push_back((port.submit(request), Some(InFlight { task, retry })));
-    }
-
-    fn acquire(&mut self, task: &Task) {
-        if let Some(started) = self.started(task.access) {
-            *started += 1;
-        }
-        if let Some(hash) = task.lock {
-            let free = Lock { access: task.access, batch: self.batch, holders: 0 };
-            self.locks.entry(hash).or_insert(free).holders += 1;
-        }
-    }
-
-    fn release(&mut self, task: &Task) {
-        if let Some(started) = self.started(task.access) {
-            *started -= 1;
-        }
-        if let Some(Entry::Occupied(mut lock)) = task.lock.map(|hash| self.locks.entry(hash)) {
-            lock.get_mut().holders -= 1;
-            if lock.get().holders == 0 {
-                lock.remove();
+    fn may_enter(&self, path: &Path, request: &Request) -> bool {
+        match path {
+            Path::Lane(..) => self.lanes_accept(request),
+            Path::Unbatched(task) => {
+                self.lanes.unanswered() == 0 && self.unbatched.may_start(task, &self.context)
             }
         }
     }
 
-    /// The counter of started requests of a kind, if they are counted.
-    const fn started(&mut self, access: Access) -> Option<&mut usize> {
-        match access {
-            Access::OrderedRead => Some(&mut self.ordered_reads),
-            Access::EventualRead => None,
-            Access::SmallStrongWrite | Access::ExclusiveWrite => Some(&mut self.writes),
-        }
+    fn lanes_accept(&self, request: &Request) -> bool {
+        self.unbatched.unanswered() == 0 && self.lanes.accepts(request)
     }
 
-    fn expected_value_bytes(&self) -> usize {
-        self.value_bytes.unwrap_or(DEFAULT_MAX_VALUE)
-    }
-
-    fn is_strong(&mut self, keyspace: KeyspaceId, node: &dyn NodeView) -> bool {
-        if self.mode.is_none_or(|(cached, _)| cached != keyspace) {
-            let layout = node.layout();
-            self.mode = layout.and_then(|layout| Some((keyspace, layout.keyspace(keyspace)?.mode)));
+    /// The partition of a key, if its keyspace is strong.
+    fn lane_of(
+        &mut self,
+        keyspace: KeyspaceId,
+        key: &[u8],
+        node: &dyn NodeView,
+    ) -> Option<PartitionId> {
+        if self.routing.as_ref().is_none_or(|(cached, _)| *cached != keyspace) {
+            let layout = node.layout()?;
+            let mut partitions = layout.partitions(keyspace);
+            let routing =
+                match (layout.keyspace(keyspace)?.mode, partitions.next(), partitions.next()) {
+                    (Mode::Eventual, ..) => Routing::Eventual,
+                    (Mode::Strong, Some(only), None) => Routing::Unsharded(only),
+                    (Mode::Strong, ..) => Routing::Sharded(layout),
+                };
+            self.routing = Some((keyspace, routing));
         }
-        self.mode == Some((keyspace, Mode::Strong))
+        match &self.routing.as_ref()?.1 {
+            Routing::Eventual => None,
+            Routing::Unsharded(partition) => Some(*partition),
+            Routing::Sharded(layout) => layout.partition_of(keyspace, Slot::of(key)),
+        }
+    }
+}
+
+fn first_key(op: &Op) -> Option<&Bytes> {
+    match op {
+        Op::Get { key, .. } | Op::Put { key, .. } | Op::Delete { key } => Some(key),
+        Op::Txn(txn) => txn.then.first().map(|step| &step.key).or_else(|| txn.keys().next()),
+        Op::Scan { .. } | Op::Count { .. } | Op::Flush { .. } | Op::Batch(_) => None,
     }
 }
 
@@ -308,29 +228,4 @@ impl Scheduler {
 fn overwrites(later: &Request, earlier: &Request) -> bool {
     matches!((&later.op, &earlier.op), (Op::Put { key: a, .. }, Op::Put { key: b, .. }) if a == b)
         && (later.keyspace, later.consistency) == (earlier.keyspace, earlier.consistency)
-}
-
-/// How many values a transaction may return.
-fn values_of(txn: &Txn) -> usize {
-    let values = txn.then.iter().chain(&txn.otherwise).map(|step| match &step.action {
-        Action::Txn(inner) => values_of(inner),
-        _ => usize::from(step.previous),
-    });
-    values.sum()
-}
-
-/// Bytes of the values in a reply.
-pub(crate) fn value_bytes(outcome: &Outcome<Reply>) -> usize {
-    fn of_txn(answer: &Answer) -> usize {
-        let bytes = answer.steps.iter().map(|done| match &done.output {
-            Output::Txn(inner) => of_txn(inner),
-            _ => done.previous.as_ref().map_or(0, |item| item.value.len()),
-        });
-        bytes.sum()
-    }
-    match outcome {
-        Ok(Reply::Found(item)) => item.value.len(),
-        Ok(Reply::Txn(answer)) => of_txn(answer),
-        _ => 0,
-    }
 }

@@ -23,8 +23,6 @@ use crate::queue::{Entry, Finish, Queue, Work};
 use crate::reply_budget::ReplyBudget;
 use crate::server::Server;
 
-/// Calls of one connection that may be open; commands behind them wait.
-pub(crate) const MAX_OPEN_CALLS: usize = 1024;
 /// Bytes of requests that may wait for answers.
 const MAX_PENDING: usize = 1 << 20;
 /// Bytes of values that may wait behind an unanswered call before no more calls start.
@@ -93,7 +91,7 @@ impl Session {
     /// Whether enough is pending, so that further commands wait.
     fn is_full(&self) -> bool {
         self.queue.has_barrier()
-            || self.queue.scheduler.unanswered() >= MAX_OPEN_CALLS
+            || self.queue.scheduler.is_full()
             || self.queue.weight() >= MAX_PENDING
             || self.output_is_full()
     }
@@ -145,9 +143,8 @@ impl Session {
         }
         self.backlog.put_back(input);
         let unencoded = self.queue.reply_bytes();
-        let congested = unencoded >= MAX_UNENCODED && self.queue.scheduler.has_in_flight();
-        if self.budget.may_grow(unencoded, self.out.len(), &self.server.large_reply) && !congested {
-            self.queue.scheduler.dispatch(port);
+        if self.budget.may_grow(unencoded, self.out.len(), &self.server.large_reply) {
+            self.queue.scheduler.dispatch(unencoded >= MAX_UNENCODED, port);
         }
         if self.closing && self.queue.is_empty() { Flow::Close } else { Flow::Continue }
     }
@@ -191,7 +188,7 @@ impl Session {
         let mute = skipped || self.client.replies == Replies::Off;
         self.step(handled, ReplyHandling { direct, mute, weight: weight + ENTRY_OVERHEAD }, port);
         self.parser.recycle(parsed.args);
-        if self.queue.hand_refusals(port, &mut self.principal) {
+        if self.queue.hand_outcomes(port, &mut self.principal) {
             self.write_replies(port.node());
         }
     }
@@ -381,7 +378,7 @@ impl kvorum_node::Session for Session {
     fn offloaded_task_done(&mut self, port: &mut Port<'_>) -> Flow {
         match self.offloaded_task.take() {
             Some(OffloadedTaskKind::Login) => self.queue.offloaded_task_done(),
-            Some(OffloadedTaskKind::Backoff) => self.queue.scheduler.retry(port),
+            Some(OffloadedTaskKind::Backoff) => self.queue.scheduler.resume(),
             Some(OffloadedTaskKind::MemoryPoll) | None => {}
         }
         self.advance(port)

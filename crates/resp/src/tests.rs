@@ -8,6 +8,7 @@
 //! answers calls in reverse order: replies must come out the same. Scripts whose first line says so
 //! are what redis-server 7.0.15 answers, word for word.
 
+mod batches;
 mod layouts;
 mod pipelines;
 mod scans;
@@ -234,13 +235,13 @@ fn in_a_strong_keyspace_reads_and_writes_do_not_overtake_each_other() {
     connection.receive(sent.as_bytes(), &world);
     let mut rounds = Vec::new();
     while !connection.calls.is_empty() {
-        let kinds = connection.calls.iter().map(|(_, request)| request.op.is_write());
+        assert_eq!(connection.calls.len(), 1);
+        let kinds = connection.calls[0].1.op.parts().iter().map(Op::is_write);
         rounds.push(kinds.collect::<Vec<_>>());
         connection.answer(&world);
     }
     let (read, write) = (false, true);
-    let expected: [&[bool]; 5] =
-        [&[write, write], &[read, read, read], &[write], &[read, read], &[write]];
+    let expected: [&[bool]; 2] = [&[write, write, read, read, read], &[write, read, read, write]];
     assert_eq!(rounds, expected);
     let replies = connection.session.output().split().escape_ascii().to_string();
     let expected = "+OK\\r\\n:2\\r\\n$1\\r\\n2\\r\\n:1\\r\\n+OK\\r\\n:3\\r\\n+OK\\r\\n+QUEUED\\r\\n\
@@ -331,7 +332,8 @@ fn a_long_pipeline_is_executed_within_its_limits() {
     let world = World::new();
     let mut connection = Connection::open(&mut protocol(6379, Authenticator::open()));
     connection.receive("SET key value\r\n".repeat(50_000).as_bytes(), &world);
-    assert!(connection.calls.len() <= 1024, "{} calls are open", connection.calls.len());
+    let open: Vec<_> = connection.calls.iter().map(|(_, call)| call.op.parts().len()).collect();
+    assert_eq!(open, [kvorum_core::limits::MAX_BATCH_OPS]);
     assert!(connection.session.pending_bytes() > 1 << 19, "the driver is not told to stop");
     let replies = connection.settle(&world);
     assert_eq!(replies, "+OK\r\n".repeat(50_000).as_bytes());

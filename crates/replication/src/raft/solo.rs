@@ -43,7 +43,7 @@ impl Solo {
             return self.run_op(request.keyspace, &request.op, slots);
         };
         let (mut replies, mut bytes) = (Vec::new(), 0);
-        for op in ops {
+        for op in ops.iter() {
             match self.run_op(request.keyspace, op, slots) {
                 Ok(reply) => {
                     bytes += reply.weight();

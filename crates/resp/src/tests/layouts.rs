@@ -15,7 +15,7 @@ fn ops(world: &World, command: &str) -> Vec<Op> {
     let reply = talk(world, format!("{command}\r\n").as_bytes());
     assert!(!reply.starts_with('-'), "{reply}");
     let ops = world.seen.take().into_iter().flat_map(|request| match request.op {
-        Op::Batch(ops) => ops,
+        Op::Batch(ops) => ops.to_vec(),
         op => vec![op],
     });
     ops.collect()

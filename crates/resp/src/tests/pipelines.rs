@@ -1,10 +1,10 @@
-//! Random pipelines against a sequential model, on a node that reorders and refuses requests.
+//! Random pipelines against a sequential model, on a node that reorders, cuts and refuses requests.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use kvorum_auth::Authenticator;
-use kvorum_core::{Error, Executed, KeyspaceId, Op, Request, limits};
-use kvorum_node::{CallId, Port};
+use kvorum_core::{Error, Executed, Op, Reply, Request, limits};
+use kvorum_node::Port;
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::RngSeed;
@@ -12,8 +12,7 @@ use proptest::test_runner::RngSeed;
 use super::{Connection, World};
 use crate::multi_key::WINDOW;
 use crate::protocol;
-use crate::scheduler::{MAX_VALUES, SMALL_WRITE};
-use crate::session::MAX_OPEN_CALLS;
+use crate::scheduler::{MAX_OPEN_CALLS, MAX_VALUES};
 
 const OVERLOADED: Error = Error::Overloaded { what: "the queue", executed: Executed::No };
 
@@ -66,7 +65,7 @@ fn commands() -> impl Strategy<Value = Vec<Words>> {
     let around = |limit: usize| [limit - 1, limit, limit + 1];
     let counts = [MAX_VALUES, WINDOW, MAX_OPEN_CALLS, limits::MAX_TXN_OPS].map(around).concat();
     let count = prop_oneof![5 => 1..4_usize, 1 => select(counts)];
-    let padding = select(vec![0, 0, 0, SMALL_WRITE - 100, SMALL_WRITE, 300_000]);
+    let padding = select(vec![0, 0, 0, 60_000, 70_000, 300_000]);
     let names = "SET SET SET GET GET MSET MGET DEL EXISTS KEYS DBSIZE SELECT FLUSHDB FLUSHALL";
     let name = select(names.split(' ').collect::<Vec<_>>());
     let keys = (select(vec!["", "{tag}"]), select(vec![1, 2, usize::MAX]));
@@ -92,46 +91,44 @@ fn commands() -> impl Strategy<Value = Vec<Words>> {
     )
 }
 
-/// Whether a request stays in order with the others of its kind that were submitted with it.
-fn travels_in_order(request: &Request) -> bool {
-    let op = &request.op;
-    request.keyspace == KeyspaceId::DEFAULT && op.is_write() && op.weight() <= SMALL_WRITE
-}
-
 /// Runs a pipeline while `choices` pick what arrives, executes or is refused next.
-fn run(mut input: &[u8], choices: &[usize]) -> String {
+fn run(mut input: &[u8], choices: &[usize], sharded: bool) -> String {
     let (world, mut connection) = (World::new(), open());
+    if !sharded {
+        world.obey("unshard");
+    }
     let mut choices = choices.iter().cycle().enumerate().map(|(n, choice)| choice + n);
     let mut choose = |among: usize| choices.next().unwrap() % among;
-    let mut lanes: Vec<VecDeque<(CallId, Request)>> = Vec::new();
+    let mut calls = Vec::new();
     let mut output = Vec::new();
     loop {
-        let (ordered, free): (VecDeque<_>, VecDeque<_>) =
-            connection.calls.drain(..).partition(|(_, request)| travels_in_order(request));
-        lanes.extend(Some(ordered).filter(|lane| !lane.is_empty()));
-        lanes.extend(free.into_iter().map(|call| VecDeque::from([call])));
+        calls.append(&mut connection.calls);
         output.extend(connection.session.output().split());
-        if !input.is_empty() && (lanes.is_empty() || choose(3) == 0) {
+        if !input.is_empty() && (calls.is_empty() || choose(3) == 0) {
             let (now, later) = input.split_at(input.len().min([30, 5000, 1 << 20][choose(3)]));
             connection.receive(now, &world);
             input = later;
             continue;
         }
         let mut port = Port::new(&world, &mut connection.next_call, &mut connection.calls);
-        if lanes.is_empty() {
+        if calls.is_empty() {
             if connection.session.offloaded_task().is_none() {
                 return String::from_utf8(output).unwrap();
             }
             connection.session.offloaded_task_done(&mut port);
             continue;
         }
-        let lane = choose(lanes.len());
-        let (call, request) = lanes[lane].pop_front().unwrap();
-        if lanes[lane].is_empty() {
-            lanes.swap_remove(lane);
-        }
-        let refused = !travels_in_order(&request) && choose(11) == 0;
-        let outcome = if refused { Err(OVERLOADED) } else { world.run(&request) };
+        let (call, request) = calls.swap_remove(choose(calls.len()));
+        let outcome = match (choose(11), &request.op) {
+            (0, _) => Err(OVERLOADED),
+            (1, Op::Batch(_)) => Ok(Reply::Batch(Vec::new())),
+            (2, Op::Batch(_)) => Err(Error::invalid("the batch is too large")),
+            (3 | 4, Op::Batch(ops)) => {
+                let op = Op::Batch(ops[..=choose(ops.len())].into());
+                world.run(&Request { op, ..request })
+            }
+            _ => world.run(&request),
+        };
         connection.session.complete(call, outcome, &mut port);
     }
 }
@@ -152,6 +149,7 @@ proptest! {
     #[test]
     fn a_pipeline_gives_the_replies_of_sequential_execution(
         database in 0..2,
+        sharded: bool,
         pipeline in prop::collection::vec(commands(), 1..30),
         choices in prop::collection::vec(0..1_usize << 20, 97),
     ) {
@@ -159,7 +157,7 @@ proptest! {
         let first = words(&format!("SELECT {database}"));
         let pipeline = [first, pipeline.concat(), words("MGET k0 k1 {tag}k0 {tag}k1")].concat();
         let input: String = pipeline.iter().map(|words| array(words.iter().map(Some))).collect();
-        let output = run(input.as_bytes(), &choices);
+        let output = run(input.as_bytes(), &choices, sharded);
         let (mut model, mut rest) = (Model::default(), output.as_str());
         for (n, words) in pipeline.iter().enumerate() {
             let expected = model.execute(words);

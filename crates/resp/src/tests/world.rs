@@ -9,7 +9,7 @@ use bytes::Bytes;
 use kvorum_core::layout::Placement;
 use kvorum_core::{
     Consistency, Cursor, Error, Executed, Expiry, Header, Hlc, Item, Keyspace, KeyspaceId, Layout,
-    Mode, Mono, NodeId, Now, Op, Outcome, Reply, Request, Slot, ValueType, Version, Writer,
+    Mode, Mono, NodeId, Now, Op, Outcome, Reply, Request, SLOTS, Slot, ValueType, Version, Writer,
 };
 use kvorum_node::{Activity, EngineKind, NodeView, Serving, SlowRequest, Status};
 use kvorum_replication::raft::Solo;
@@ -38,7 +38,7 @@ impl World {
     pub(super) fn new() -> World {
         World {
             elapsed_ms: Cell::new(0),
-            layout: RefCell::new(Some(Arc::new(layout()))),
+            layout: RefCell::new(Some(Arc::new(layout(PARTITIONS)))),
             max_value: Cell::new(1 << 20),
             data: RefCell::default(),
             strong: RefCell::default(),
@@ -53,6 +53,7 @@ impl World {
         match *words {
             ["advance", ms] => self.elapsed_ms.set(self.elapsed_ms.get() + number::<u64>(ms)),
             ["forget", "layout"] => *self.layout.borrow_mut() = None,
+            ["unshard"] => *self.layout.borrow_mut() = Some(Arc::new(layout(1))),
             ["max_value", bytes] => self.max_value.set(number(bytes)),
             ["heal"] => *self.failure.borrow_mut() = None,
             ["fail", op, "with", error, "after", count] => {
@@ -65,16 +66,18 @@ impl World {
 
     pub(super) fn run(&self, request: &Request) -> Outcome<Reply> {
         self.seen.borrow_mut().push(request.clone());
-        self.fail(&request.op)?;
+        let request = &Request { op: self.before_failure(&request.op)?, ..request.clone() };
         let keyspace = request.keyspace;
         let wall_ms = self.now().wall_ms;
         if keyspace == KeyspaceId::DEFAULT {
             let layout = self.layout.borrow().clone().unwrap();
             let slots = match &request.op {
-                Op::Scan { partition, .. } | Op::Count { partition } => layout.slots(*partition),
+                Op::Scan { partition, .. } | Op::Count { partition } | Op::Flush { partition } => {
+                    layout.slots(*partition)
+                }
                 _ => None,
             };
-            let slots = slots.unwrap_or(Slot::default()..=Slot::default());
+            let slots = slots.unwrap_or(Slot::default()..=Slot::new(SLOTS - 1).unwrap());
             return self.strong.borrow_mut().run(request, &slots, wall_ms);
         }
         match &request.op {
@@ -110,6 +113,24 @@ impl World {
             }
             Op::Txn(_) | Op::Flush { .. } | Op::Batch(_) => Err(Error::NotStrong("a transaction")),
         }
+    }
+
+    /// The part of an operation that comes before the first refusal or injected failure.
+    fn before_failure(&self, op: &Op) -> Outcome<Op> {
+        for (at, part) in op.parts().iter().enumerate() {
+            if let Err(error) = self.check_slots(part).and_then(|()| self.fail(part)) {
+                return if at == 0 { Err(error) } else { Ok(Op::Batch(op.parts()[..at].into())) };
+            }
+        }
+        Ok(op.clone())
+    }
+
+    /// The shard's rule for transactions.
+    fn check_slots(&self, op: &Op) -> Outcome<()> {
+        let Op::Txn(txn) = op else { return Ok(()) };
+        let sharded = self.layout().is_some_and(|layout| layout.is_sharded(KeyspaceId::DEFAULT));
+        let one_slot = txn.keys().map(|key| Slot::of(key)).is_sorted_by(|a, b| a == b);
+        if sharded && !one_slot { Err(Error::CrossSlot) } else { Ok(()) }
     }
 
     fn fail(&self, op: &Op) -> Outcome<()> {
@@ -262,7 +283,7 @@ fn item(key: &Bytes, (value, expire_ms): &Stored) -> Item {
     Item { key: key.clone(), header, value: value.clone() }
 }
 
-fn layout() -> Layout {
+fn layout(partitions: usize) -> Layout {
     let nodes: Vec<NodeId> = (1..=3).filter_map(NodeId::new).collect();
     let keyspace = |id: u32, name: &str| Keyspace {
         id: KeyspaceId(id),
@@ -274,6 +295,6 @@ fn layout() -> Layout {
     };
     let default = Keyspace { mode: Mode::Strong, ..keyspace(1, "default") };
     let keyspaces = vec![default, keyspace(2, "eventual")];
-    let placement = Placement::new(vec![nodes.clone(); PARTITIONS]).unwrap();
+    let placement = Placement::new(vec![nodes.clone(); partitions]).unwrap();
     Layout::new(1, nodes, keyspaces, vec![placement]).unwrap()
 }

@@ -102,7 +102,7 @@ fn encode_op(op: &Op, out: &mut BytesMut) {
         Op::Batch(ops) => {
             out.put_u8(BATCH);
             put_size(out, ops.len());
-            for op in ops {
+            for op in ops.iter() {
                 encode_op(op, out);
             }
         }

@@ -33,6 +33,7 @@ mod leaders;
 mod linearizability;
 mod partial_faults;
 mod partitions;
+mod pipeline_order;
 mod pipelines;
 mod protocols;
 mod reference;

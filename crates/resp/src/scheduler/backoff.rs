@@ -1,0 +1,53 @@
+//! Timeouts of requests, and the backoff between retries after overload.
+
+use std::time::Duration;
+
+use kvorum_core::limits::{DEFAULT_DEADLINE, MAX_DEADLINE};
+use kvorum_core::{Error, Executed, Op, Outcome, Reply};
+
+/// The pause grows by this much with each round of retries in which nothing got through.
+const STEP: Duration = Duration::from_millis(10);
+const MAX_PAUSE: Duration = Duration::from_millis(200);
+/// A request gets one more second for so many bytes.
+const BYTES_PER_SECOND: usize = 128 << 10;
+
+/// How long an operation may take.
+pub(super) fn timeout(op: &Op) -> Duration {
+    let transfer = Duration::from_secs((op.weight() / BYTES_PER_SECOND) as u64);
+    (DEFAULT_DEADLINE + transfer).min(MAX_DEADLINE)
+}
+
+/// The overload state of a connection.
+#[derive(Default)]
+pub(super) struct Backoff {
+    /// Nothing starts before the next pause has passed.
+    paused: bool,
+    pause: Duration,
+    /// The sum of the pauses since a request last got through.
+    waited: Duration,
+}
+
+impl Backoff {
+    /// Takes the outcome of an operation and returns whether it is retried after a pause.
+    pub(super) fn retries(&mut self, op: &Op, outcome: &Outcome<Reply>) -> bool {
+        if !matches!(outcome, Err(Error::Overloaded { executed: Executed::No, .. })) {
+            (self.pause, self.waited) = (Duration::ZERO, Duration::ZERO);
+            return false;
+        }
+        let retries = self.waited + self.pause <= timeout(op);
+        self.paused |= retries;
+        retries
+    }
+
+    /// The pause that is due, if any.
+    pub(super) fn pause(&self) -> Option<Duration> {
+        self.paused.then_some(self.pause)
+    }
+
+    /// The pause has passed.
+    pub(super) fn resume(&mut self) {
+        self.paused = false;
+        self.waited += self.pause;
+        self.pause = (self.pause + STEP).min(MAX_PAUSE);
+    }
+}
