@@ -33,7 +33,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_core::{Hlc, HybridClock, Layout, Lsn, Mono, NodeId, RequestIdRange, Writer};
+use kvorum_core::{Hlc, HybridClock, Layout, Lsn, Mono, NodeId, Writer};
 
 use duplicates::Duplicates;
 pub use hello::{
@@ -477,16 +477,11 @@ impl Bootstrap {
         )
     }
 
-    /// Admits a gateway, lending it request ids if it has none. It does not become a member. There
-    /// is no reply before bootstrap.
+    /// Admits a gateway. It does not become a member. There is no reply before bootstrap.
     ///
     /// # Errors
     /// [`Refusal`]: it looks for another cluster, or has drawn the id of a node.
-    pub fn admit(
-        &self,
-        registration: &Registration,
-        request_ids: Option<RequestIdRange>,
-    ) -> Result<Option<Admission>, Refusal> {
+    pub fn admit(&self, registration: &Registration) -> Result<Option<Admission>, Refusal> {
         let (me, nonce) = (self.me.node, self.me.nonce);
         if registration.cluster != self.me.cluster {
             let (ours, theirs) = (&self.me.cluster, &registration.cluster);
@@ -502,12 +497,7 @@ impl Bootstrap {
         let known = self.membership.as_ref().filter(|_| self.announced);
         Ok(known.map(|known| {
             let bootstrapped = known.bootstrapped.clone();
-            Admission {
-                node: me,
-                nonce,
-                bootstrapped,
-                request_ids: request_ids.filter(|_| registration.needs_request_ids),
-            }
+            Admission { node: me, nonce, bootstrapped }
         }))
     }
 

@@ -1,16 +1,15 @@
 //! Gateways: nodes without replicas. A gateway takes no part in bootstrap, gossip or any quorum. It
-//! registers with the members, and each one that serves replies with the layout and a range of
-//! request ids. Both sides exchange health reports while they are connected.
+//! registers with the members, and each one that serves replies with the layout.
+//! Both sides exchange health reports while they are connected.
 //!
 //! **Invariant:** a gateway has no durable state, so it may restart blank, anywhere and any number
-//! of times. It borrows its request ids, which must be unique in the cluster, from a member, and
-//! assigns no versions.
+//! of times. It assigns no versions.
 
 use std::collections::BTreeSet;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use kvorum_core::codec::{DecodeError, Reader, put_list, put_node, put_optional, put_text};
-use kvorum_core::{Layout, NodeId, RequestIdRange, Writer};
+use kvorum_core::codec::{DecodeError, Reader, put_list, put_node, put_text};
+use kvorum_core::{Layout, NodeId};
 
 use crate::bootstrap::{BootstrapRecord, Refusal, RefusalKind};
 use crate::membership::HealthReport;
@@ -38,8 +37,6 @@ pub struct Registration {
     pub gateway: NodeId,
     /// A random number, new at every start.
     pub nonce: u64,
-    /// It has no request ids yet.
-    pub needs_request_ids: bool,
 }
 
 /// A serving member's reply to a registration.
@@ -51,18 +48,16 @@ pub struct Admission {
     pub nonce: u64,
     /// The cluster, with who holds what.
     pub bootstrapped: BootstrapRecord,
-    /// A range of request ids, if the gateway has none.
-    pub request_ids: Option<RequestIdRange>,
 }
 
 /// A gateway's view of its cluster. A cluster that was wiped and bootstrapped again is a different
-/// one, even with the same layout: its nodes may lend the same request ids again.
+/// one, even with the same layout.
 #[derive(Clone, Debug)]
 pub struct Gateway {
     registration: Registration,
     /// How many nodes its list of peers names.
     listed: usize,
-    admitted: Option<(BootstrapRecord, RequestIdRange)>,
+    admitted: Option<BootstrapRecord>,
     connected: BTreeSet<NodeId>,
     /// The last pass was one of another cluster.
     foreign: bool,
@@ -72,7 +67,7 @@ impl Gateway {
     /// A gateway that has met nobody. `listed` is how many nodes its list of peers names.
     #[must_use]
     pub fn new(cluster: String, gateway: NodeId, nonce: u64, listed: usize) -> Gateway {
-        let registration = Registration { cluster, gateway, nonce, needs_request_ids: true };
+        let registration = Registration { cluster, gateway, nonce };
         Gateway { registration, listed, admitted: None, connected: BTreeSet::new(), foreign: false }
     }
 
@@ -100,20 +95,12 @@ impl Gateway {
         let differs = |ours: &BootstrapRecord| {
             ours.layout != theirs.layout || !ours.is_the_bootstrap_of(theirs)
         };
-        self.foreign = self.admitted.as_ref().is_some_and(|(ours, _)| differs(ours));
-        match (&self.admitted, admission.request_ids) {
-            _ if self.foreign => {
-                let reason =
-                    format!("node {node} belongs to another cluster than the nodes before");
-                return refuse(RefusalKind::OtherCluster, reason);
-            }
-            (None, Some(request_ids)) => {
-                self.admitted = Some((theirs.clone(), request_ids));
-                self.registration.needs_request_ids = false;
-            }
-            // Without request ids it cannot serve; the next registration asks for them.
-            (Some(_), _) | (None, None) => {}
+        self.foreign = self.admitted.as_ref().is_some_and(differs);
+        if self.foreign {
+            let reason = format!("node {node} belongs to another cluster than the nodes before");
+            return refuse(RefusalKind::OtherCluster, reason);
         }
+        self.admitted.get_or_insert_with(|| theirs.clone());
         Ok(())
     }
 
@@ -133,12 +120,10 @@ impl Gateway {
         self.foreign && self.connected.is_empty()
     }
 
-    /// The layout and the request ids, once a member has admitted it.
+    /// The layout, once a member has admitted it.
     #[must_use]
-    pub fn admitted(&self) -> Option<(&Layout, RequestIdRange)> {
-        self.admitted
-            .as_ref()
-            .map(|(bootstrapped, request_ids)| (&bootstrapped.layout, *request_ids))
+    pub fn admitted(&self) -> Option<&Layout> {
+        self.admitted.as_ref().map(|bootstrapped| &bootstrapped.layout)
     }
 }
 
@@ -186,16 +171,10 @@ impl Registration {
         put_text(out, &self.cluster);
         put_node(out, self.gateway);
         out.put_u64_le(self.nonce);
-        out.put_u8(u8::from(self.needs_request_ids));
     }
 
     pub(crate) fn take(reader: &mut Reader) -> Result<Registration, DecodeError> {
-        Ok(Registration {
-            cluster: reader.text()?,
-            gateway: reader.node()?,
-            nonce: reader.u64()?,
-            needs_request_ids: reader.flag()?,
-        })
+        Ok(Registration { cluster: reader.text()?, gateway: reader.node()?, nonce: reader.u64()? })
     }
 }
 
@@ -204,21 +183,13 @@ impl Admission {
         put_node(out, self.node);
         out.put_u64_le(self.nonce);
         self.bootstrapped.put(out);
-        put_optional(out, self.request_ids.as_ref(), |out, request_ids| {
-            out.put_u32_le(request_ids.session.0);
-            out.put_u64_le(request_ids.first);
-        });
     }
 
     pub(crate) fn take(reader: &mut Reader) -> Result<Admission, DecodeError> {
-        let request_ids = |reader: &mut Reader| {
-            Ok(RequestIdRange { session: Writer(reader.u32()?), first: reader.u64()? })
-        };
         Ok(Admission {
             node: reader.node()?,
             nonce: reader.u64()?,
             bootstrapped: BootstrapRecord::take(reader)?,
-            request_ids: reader.optional(request_ids)?,
         })
     }
 }

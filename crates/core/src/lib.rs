@@ -46,7 +46,7 @@ pub use node::NodeId;
 pub use op::{Expiry, Item, Op, Reply, Request, Want};
 pub use permissions::{Grant, Permissions, Verbs};
 pub use record::{Header, Record, ValueType};
-pub use session::{IdempotencyKey, RequestId, RequestIdRange};
+pub use session::{IdempotencyKey, RequestId};
 pub use slot::{SLOTS, Slot};
 pub use store::{Change, Cursor, Intent, Lsn, Page, ReadError, Refused, ScanLimit, Store, Stored};
 pub use time::{Mono, Now};

@@ -1,6 +1,6 @@
 //! Request ids for request deduplication: a strong keyspace applies a retried write only once.
 
-use crate::{Hlc, Writer};
+use crate::Hlc;
 
 /// A client-chosen id of a write to a strong keyspace. Retries with the same key are applied once,
 /// whichever node receives them.
@@ -16,8 +16,8 @@ pub struct IdempotencyKey {
 /// are applied once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequestId {
-    /// The receiving node and its incarnation.
-    pub session: Writer,
+    /// A random number that the receiving node or gateway draws at each start.
+    pub session: u64,
     /// The number the node gave it; never used twice in one life.
     pub seq: u64,
     /// Nothing unless it is sent again although an earlier attempt may have been executed: then a
@@ -30,14 +30,4 @@ pub struct RequestId {
     /// A partition refuses an epoch below the highest it has executed, so an abandoned write cannot
     /// take effect after a later one.
     pub epoch: u64,
-}
-
-/// A range of request ids that a node reserves for one gateway, which counts up from the first.
-/// Neither that node nor another gateway uses them.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RequestIdRange {
-    /// The reserving node and its incarnation.
-    pub session: Writer,
-    /// The first number.
-    pub first: u64,
 }

@@ -230,12 +230,7 @@ impl Controller {
             return;
         };
         let LocalNode { me, process, gateway, .. } = *self.links.node();
-        let first_request_id = self.bootstrap.borrow().first_request_id();
-        let mut options = kvorum_shard::Options {
-            seed: process,
-            first_request_id,
-            ..kvorum_shard::Options::new(me)
-        };
+        let mut options = kvorum_shard::Options { seed: process, ..kvorum_shard::Options::new(me) };
         let Convergence { hinted_handoff, anti_entropy_interval, gc_lag, gc_interval } =
             self.convergence;
         let leaderless = &mut options.leaderless;
@@ -304,14 +299,12 @@ impl Controller {
     /// Answers a gateway's registration.
     fn register_gateway(
         &self,
-        host: &mut Host,
+        host: &Host,
         said: &Announcement,
         registration: &Registration,
     ) -> Greeting {
         let serves = host.shard().is_some() && !self.shutdown.is_leaving();
-        let lender = host.shard_mut().filter(|_| registration.needs_request_ids);
-        let request_ids = lender.and_then(Shard::lend_request_ids);
-        let answer = self.bootstrap.borrow().admit(registration, serves, request_ids);
+        let answer = self.bootstrap.borrow().admit(registration, serves);
         if matches!(answer, Greeting::Admission(_))
             && !self.links.register_gateway(registration, said)
         {

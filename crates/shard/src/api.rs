@@ -31,17 +31,14 @@ pub struct Options {
     pub max_wait: Duration,
     /// How long that must last.
     pub overload_interval: Duration,
-    /// Decides which requests these are, and how long replicas wait for a leader. Another one on
-    /// each node, and at each start.
+    /// Decides which requests these are, the election timeouts, and the session of request ids. It
+    /// must be drawn anew at each start: a reused session would get another process's cached replies.
     pub seed: u64,
     /// How often the replicas of eventual keyspaces are compared with those of each other node; zero
     /// for never unless that is asked for.
     pub anti_entropy_interval: Duration,
     /// How often the other nodes' clocks are sampled; zero to trust this node's system clock.
     pub clock_sync_interval: Duration,
-    /// The writes of strong keyspaces are numbered from here on. Zero but for a gateway, which has
-    /// borrowed its names ([`Shard::lend_request_ids`](crate::Shard::lend_names)).
-    pub first_request_id: u64,
     /// A deliberate fault of the groups, to prove that tests notice it; nothing in a server.
     pub mutation: Option<leaderless::Mutation>,
     /// A deliberate fault of the shard itself; nothing in a server.
@@ -72,7 +69,6 @@ impl Options {
             seed: 0,
             anti_entropy_interval: Duration::from_secs(30),
             clock_sync_interval: Duration::from_secs(2),
-            first_request_id: 0,
             mutation: None,
             shard_mutation: None,
             background: BackgroundLimits::SERVER,

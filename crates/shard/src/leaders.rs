@@ -16,8 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_core::{
-    Error, Executed, Hlc, Mono, NodeId, Outcome, PartitionId, Reply, Request, RequestId,
-    RequestIdRange, Version,
+    Error, Executed, Hlc, Mono, NodeId, Outcome, PartitionId, Reply, Request, RequestId, Version,
 };
 use kvorum_replication::{Input, LeaderPreference, Peers};
 
@@ -33,9 +32,6 @@ const REST: Duration = Duration::from_millis(20);
 const HOPE: Duration = Duration::from_secs(1);
 /// How often a request follows what replicas say before it rests.
 const HOPS: u8 = 3;
-/// Gateway starts that one process can admit: one every five minutes for ten years. Each has at
-/// least 2^44 request ids, and 2^48 until there have been 65,536 starts.
-const MAX_LOANS: u64 = 1 << 20;
 
 /// The cache of known leaders of strong partitions.
 #[derive(Debug, Default)]
@@ -47,16 +43,9 @@ pub(crate) struct Leaders {
     /// Since when requests miss a connection to these nodes, whether there ever was one or not.
     missed: BTreeMap<NodeId, Mono>,
     session: Session,
-    /// How often names were lent. The node's own are what lies below the lowest loan.
-    loans: u64,
 }
 
 impl Leaders {
-    /// Nothing is known yet; the first write gets the number behind this one.
-    pub(crate) fn naming_from(named: u64) -> Leaders {
-        Leaders { session: Session::after(named), ..Leaders::default() }
-    }
-
     /// There is a connection to a node.
     pub(crate) fn connected(&mut self, node: NodeId) {
         self.missed.remove(&node);
@@ -71,16 +60,6 @@ impl Leaders {
 }
 
 impl Shard {
-    /// Names for the writes of a gateway; nothing once all are lent. A node that asks for them
-    /// again gets others.
-    pub fn lend_request_ids(&mut self) -> Option<RequestIdRange> {
-        let loans = self.leaders.loans + 1;
-        // Bit reversal halves the largest range, so ranges are as wide as their number allows.
-        let first = (loans < MAX_LOANS).then(|| loans.reverse_bits())?;
-        self.leaders.loans = loans;
-        Some(RequestIdRange { session: self.clock.writer(), first })
-    }
-
     /// Takes a request for a strong partition.
     pub(crate) fn seek(&mut self, mut pending: Pending, request: Request, turn: &mut Turn<'_>) {
         let Some(partition) = pending.seeks else { return };
@@ -160,8 +139,8 @@ impl Shard {
         let first_incomplete =
             first.filter(|_| !self.options.acknowledges_incomplete()).unwrap_or(seq);
         let (epoch, since) = (session.epoch(), pending.attempt.and_then(|attempt| attempt.since));
-        pending.attempt =
-            Some(RequestId { session: self.clock.writer(), seq, since, first_incomplete, epoch });
+        let session = self.options.seed ^ u64::from(self.clock.writer().0);
+        pending.attempt = Some(RequestId { session, seq, since, first_incomplete, epoch });
         if since.is_none() {
             let reached = || self.leaders.reached.get(&partition).copied().unwrap_or_default();
             pending.known = here.map_or_else(reached, |group| self.groups.reached(group));

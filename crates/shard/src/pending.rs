@@ -251,7 +251,7 @@ const fn generation_of(ticket: Ticket) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use kvorum_core::{IdempotencyKey, Identity, KeyspaceId, Op, Writer};
+    use kvorum_core::{IdempotencyKey, Identity, KeyspaceId, Op};
 
     use super::*;
     use crate::shard::Shard;
@@ -265,7 +265,7 @@ mod tests {
     /// A write of which an earlier attempt may have been executed.
     fn unsure() -> Pending {
         let since = Some(Hlc(7));
-        let attempt = Some(RequestId { session: Writer(1), seq: 1, since, ..RequestId::default() });
+        let attempt = Some(RequestId { session: 1, seq: 1, since, ..RequestId::default() });
         let request = Request {
             identity: Identity::ANONYMOUS,
             keyspace: KeyspaceId::DEFAULT,

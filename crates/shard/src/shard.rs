@@ -77,8 +77,7 @@ impl Shard {
         let mut groups = Groups::new(factory);
         groups.adopt(&options, &layout);
         let links = Links::new(&options, layout.version());
-        let Options { max_wait, overload_interval, seed, background, first_request_id, .. } =
-            options;
+        let Options { max_wait, overload_interval, seed, background, .. } = options;
         let rounds = Rounds::new(options.me, options.anti_entropy_interval, seed);
         let time = ClusterClock::new(&options, layout.nodes());
         Shard {
@@ -96,7 +95,7 @@ impl Shard {
             pace: Pace::new(background),
             shedding: Shedding::new(max_wait, overload_interval, seed),
             local: VecDeque::new(),
-            leaders: Leaders::naming_from(first_request_id),
+            leaders: Leaders::default(),
             relays: Relays::default(),
             rounds,
             outbox: Outbox::default(),

@@ -24,7 +24,7 @@ use kvorum_core::codec::{
     get_bytes, get_duration, get_optional, get_size, get_slice, get_varint, put_bytes,
     put_duration, put_optional, put_size, put_varint,
 };
-use kvorum_core::{Done, Hlc, NodeId, Outcome, PartitionId, Reply, Request, RequestId, Writer};
+use kvorum_core::{Done, Hlc, NodeId, Outcome, PartitionId, Reply, Request, RequestId};
 use kvorum_replication::wire::{self, WireError};
 use kvorum_replication::{Found, Message, Ticket, raft};
 
@@ -291,7 +291,7 @@ fn get_text(input: &mut Bytes) -> Result<String, WireError> {
 }
 
 fn put_attempt(out: &mut BytesMut, attempt: &RequestId) {
-    out.put_u32_le(attempt.session.0);
+    out.put_u64_le(attempt.session);
     put_varint(out, attempt.seq);
     put_optional(out, attempt.since, |out, since| put_varint(out, since.0));
     put_varint(out, attempt.seq.wrapping_sub(attempt.first_incomplete));
@@ -299,7 +299,7 @@ fn put_attempt(out: &mut BytesMut, attempt: &RequestId) {
 }
 
 fn get_attempt(input: &mut Bytes) -> Result<RequestId, WireError> {
-    let session = Writer(input.try_get_u32_le()?);
+    let session = input.try_get_u64_le()?;
     let seq = get_varint(input)?;
     let since = get_optional(input, |input| get_varint(input).map(Hlc))?;
     let first_incomplete = seq.wrapping_sub(get_varint(input)?);

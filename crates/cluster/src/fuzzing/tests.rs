@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_core::{Layout, Mono, NodeId, Now, RequestIdRange, Writer, layout::Placement};
+use kvorum_core::{Layout, Mono, NodeId, Now, layout::Placement};
 
 use crate::bootstrap::{BootstrapRecord, Greeting, Name, Refusal, RefusalKind};
 use crate::gateway::{Admission, ClusterReport, Registration};
@@ -39,25 +39,13 @@ fn the_corpus_of_greetings_holds() {
     let placement = Placement::new(vec![nodes.clone(); 4]).unwrap();
     let layout = Layout::new(1, nodes, Vec::new(), vec![placement]).unwrap();
     let bootstrapped = BootstrapRecord::new(vec![(id(1), 7), (id(2), 8)], layout);
-    let request_ids = Some(RequestIdRange { session: Writer::new(id(1), 3), first: 9 });
     let (node, gateway, nonce) = (id(1), id(1 << 19), 5);
     let refusal = Refusal { kind: RefusalKind::Busy, reason: "wait".to_owned() };
     for (name, greeting) in [
         ("name", Greeting::Name(Name { cluster: cluster.clone(), node, nonce })),
         ("refused", Greeting::Refused(refusal)),
-        (
-            "visit",
-            Greeting::Registration(Registration {
-                cluster,
-                gateway,
-                nonce,
-                needs_request_ids: true,
-            }),
-        ),
-        (
-            "pass",
-            Greeting::Admission(Box::new(Admission { node, nonce, bootstrapped, request_ids })),
-        ),
+        ("visit", Greeting::Registration(Registration { cluster, gateway, nonce })),
+        ("pass", Greeting::Admission(Box::new(Admission { node, nonce, bootstrapped }))),
     ] {
         write("greetings", name, &greeting.encode());
     }

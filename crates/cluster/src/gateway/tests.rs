@@ -24,16 +24,14 @@ fn layout(nodes: u32) -> Layout {
     Layout::new(1, nodes, vec![keyspace], vec![placement]).unwrap()
 }
 
-const REQUEST_IDS: RequestIdRange = RequestIdRange { session: Writer(0x1001), first: 1 << 44 };
-
 /// The admission by a node of a cluster that was bootstrapped with this log.
-fn pass_of(log: u128, node: u32, nodes: u32, request_ids: Option<RequestIdRange>) -> Admission {
+fn pass_of(log: u128, node: u32, nodes: u32) -> Admission {
     let bootstrapped = BootstrapRecord::new(vec![(id(1), log)], layout(nodes));
-    Admission { node: id(node), nonce: 7, bootstrapped, request_ids }
+    Admission { node: id(node), nonce: 7, bootstrapped }
 }
 
-fn admission(node: u32, nodes: u32, request_ids: Option<RequestIdRange>) -> Admission {
-    pass_of(1, node, nodes, request_ids)
+fn admission(node: u32, nodes: u32) -> Admission {
+    pass_of(1, node, nodes)
 }
 
 fn gateway(listed: usize) -> Gateway {
@@ -62,25 +60,21 @@ fn member(bootstrapped: bool) -> Bootstrap {
 }
 
 #[test]
-fn a_gateway_takes_names_once_and_the_layout_all_members_share() {
+fn a_gateway_learns_the_layout_that_all_members_share() {
     let mut gateway = gateway(3);
-    assert!(gateway.registration().needs_request_ids && gateway.admitted().is_none());
-    gateway.receive(&admission(1, 3, None)).unwrap();
-    assert!(gateway.admitted().is_none(), "without names it cannot take writes");
-    gateway.receive(&admission(1, 3, Some(REQUEST_IDS))).unwrap();
-    assert!(!gateway.registration().needs_request_ids);
-    let others = RequestIdRange { session: Writer(0x2001), first: 0 };
-    gateway.receive(&admission(2, 3, Some(others))).unwrap();
-    assert_eq!(gateway.admitted(), Some((&layout(3), REQUEST_IDS)));
+    assert!(gateway.admitted().is_none());
+    gateway.receive(&admission(1, 3)).unwrap();
+    gateway.receive(&admission(2, 3)).unwrap();
+    assert_eq!(gateway.admitted(), Some(&layout(3)));
 }
 
 #[test]
 fn members_of_different_clusters_are_not_served_together() {
     let mut gateway = gateway(3);
-    gateway.receive(&admission(1, 3, Some(REQUEST_IDS))).unwrap();
-    let refusal = gateway.receive(&admission(2, 2, None)).unwrap_err();
+    gateway.receive(&admission(1, 3)).unwrap();
+    let refusal = gateway.receive(&admission(2, 2)).unwrap_err();
     assert_eq!(refusal.kind, RefusalKind::OtherCluster);
-    assert_eq!(gateway.admitted(), Some((&layout(3), REQUEST_IDS)));
+    assert_eq!(gateway.admitted(), Some(&layout(3)));
     assert!(gateway.is_lost());
     gateway.connected(id(1));
     assert!(!gateway.is_lost(), "it serves on as long as somebody of its cluster is there");
@@ -89,35 +83,30 @@ fn members_of_different_clusters_are_not_served_together() {
 #[test]
 fn a_cluster_that_was_bootstrapped_anew_is_another_one() {
     let mut gateway = gateway(3);
-    gateway.receive(&pass_of(1, 1, 3, Some(REQUEST_IDS))).unwrap();
-    assert!(gateway.receive(&pass_of(2, 1, 3, None)).is_err() && gateway.is_lost());
-    gateway.receive(&pass_of(1, 1, 3, None)).unwrap();
+    gateway.receive(&pass_of(1, 1, 3)).unwrap();
+    assert!(gateway.receive(&pass_of(2, 1, 3)).is_err() && gateway.is_lost());
+    gateway.receive(&pass_of(1, 1, 3)).unwrap();
     assert!(!gateway.is_lost());
 }
 
 #[test]
 fn a_list_that_lacks_nodes_is_refused_because_their_keys_could_not_be_reached() {
-    let refusal = gateway(2).receive(&admission(1, 3, Some(REQUEST_IDS))).unwrap_err();
+    let refusal = gateway(2).receive(&admission(1, 3)).unwrap_err();
     assert!(refusal.kind.is_fatal() && refusal.reason.contains("2 of the 3"), "{refusal}");
 }
 
 #[test]
 fn a_member_admits_gateways_of_its_cluster_and_counts_them_nowhere() {
     let registration = gateway(1).registration().clone();
-    assert_eq!(member(false).admit(&registration, Some(REQUEST_IDS)), Ok(None));
+    assert_eq!(member(false).admit(&registration), Ok(None));
     let member = member(true);
-    let admission = member.admit(&registration, Some(REQUEST_IDS)).unwrap().unwrap();
-    assert_eq!(
-        (admission.request_ids, admission.bootstrapped.layout.nodes()),
-        (Some(REQUEST_IDS), &[id(1)][..])
-    );
+    let admission = member.admit(&registration).unwrap().unwrap();
+    assert_eq!(admission.bootstrapped.layout.nodes(), [id(1)]);
     assert_eq!(member.layout().nodes(), [id(1)]);
-    let named = Registration { needs_request_ids: false, ..registration.clone() };
-    assert_eq!(member.admit(&named, Some(REQUEST_IDS)).unwrap().unwrap().request_ids, None);
     let rival = Registration { gateway: id(1), ..registration.clone() };
-    assert!(!member.admit(&rival, None).unwrap_err().kind.is_fatal());
+    assert!(!member.admit(&rival).unwrap_err().kind.is_fatal());
     let lost = Registration { cluster: "other".to_owned(), ..registration };
-    assert!(member.admit(&lost, None).unwrap_err().kind.is_fatal());
+    assert!(member.admit(&lost).unwrap_err().kind.is_fatal());
 }
 
 #[test]
@@ -137,8 +126,7 @@ fn gateway_messages_are_read_as_they_were_written() {
     }
     let greetings = [
         Greeting::Registration(gateway(3).registration().clone()),
-        Greeting::Admission(Box::new(admission(1, 3, Some(REQUEST_IDS)))),
-        Greeting::Admission(Box::new(admission(1, 3, None))),
+        Greeting::Admission(Box::new(admission(1, 3))),
     ];
     for greeting in greetings {
         let bytes = greeting.encode();

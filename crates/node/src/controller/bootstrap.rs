@@ -15,8 +15,7 @@ use kvorum_cluster::bootstrap::{
 use kvorum_cluster::gateway::{Gateway, Registration};
 use kvorum_cluster::placement::{self, BootstrapOptions, PlacementError};
 use kvorum_core::{
-    Hlc, HybridClock, KeyspaceId, Layout, Lsn, Mode, Mono, NodeId, PartitionId, RequestIdRange,
-    digest,
+    Hlc, HybridClock, KeyspaceId, Layout, Lsn, Mode, Mono, NodeId, PartitionId, Writer, digest,
 };
 use kvorum_storage::{Recovery, Store};
 
@@ -504,21 +503,10 @@ impl Bootstrap {
         matches!(self.stage, Stage::Gateway(_))
     }
 
-    /// Where a gateway begins to number its writes; every other node begins at zero.
-    pub(crate) fn first_request_id(&self) -> u64 {
-        let Stage::Gateway(gateway) = &self.stage else { return 0 };
-        gateway.admitted().map_or(0, |(_, request_ids)| request_ids.first)
-    }
-
-    /// The reply to a gateway's registration, with request ids if this node serves.
-    pub(crate) fn admit(
-        &self,
-        registration: &Registration,
-        serves: bool,
-        request_ids: Option<RequestIdRange>,
-    ) -> Greeting {
+    /// The reply to a gateway's registration.
+    pub(crate) fn admit(&self, registration: &Registration, serves: bool) -> Greeting {
         let admitted = match &self.stage {
-            Stage::Known(core) if serves => core.admit(registration, request_ids),
+            Stage::Known(core) if serves => core.admit(registration),
             Stage::Gateway(_) => Err(gateway_refusal()),
             Stage::Known(_) | Stage::Learning(_) | Stage::Failed(_) => Ok(None),
         };
@@ -557,7 +545,7 @@ impl Bootstrap {
     fn known_layout(&self) -> Option<&Layout> {
         match &self.stage {
             Stage::Known(core) => Some(core.layout()),
-            Stage::Gateway(gateway) => gateway.admitted().map(|(layout, _)| layout),
+            Stage::Gateway(gateway) => gateway.admitted(),
             Stage::Learning(_) | Stage::Failed(_) => None,
         }
     }
@@ -567,10 +555,9 @@ impl Bootstrap {
     pub(crate) fn clock(&self, wall_ms: u64) -> Option<HybridClock> {
         match &self.stage {
             Stage::Known(core) => core.clock(wall_ms),
-            // It stamps nothing; what counts is by which names it calls writes.
+            // It stamps nothing.
             Stage::Gateway(gateway) => {
-                let (_, request_ids) = gateway.admitted()?;
-                Some(HybridClock::new(request_ids.session, Hlc::default()))
+                gateway.admitted().map(|_| HybridClock::new(Writer::default(), Hlc::default()))
             }
             Stage::Learning(_) | Stage::Failed(_) => None,
         }

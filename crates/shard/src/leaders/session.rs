@@ -17,11 +17,6 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// A session whose first write has the number after `last_seq`.
-    pub(super) fn after(last_seq: u64) -> Session {
-        Session { last_seq, ..Session::default() }
-    }
-
     /// Numbers a new write.
     pub(super) fn begin(&mut self, partition: PartitionId) -> u64 {
         self.last_seq += 1;

@@ -1,14 +1,15 @@
 //! Tests of gateways: shards that hold no data and are not cluster members.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_core::{
-    Action, Error, Executed, NodeId, Op, Outcome, Reply, RequestIdRange, Step, Txn, Writer,
+    Action, Error, Executed, Hlc, HybridClock, NodeId, Op, Outcome, Reply, Step, Txn, Writer,
 };
 
 use super::world::{TIMEOUT, World, get, id, key_in, put};
-use crate::{Class, In, Out};
+use crate::{Class, In, Options, Out, Shard};
 
 fn add(key: &str) -> Op {
     let (key, action) = (key.to_owned().into(), Action::Add(1));
@@ -33,7 +34,7 @@ fn ask(world: &mut World, at: NodeId, op: Op) -> Option<Outcome<Reply>> {
 #[test]
 fn a_gateway_stamps_nothing_and_every_key_is_reached_through_it() {
     let mut world = World::new(5, |_| {});
-    let gateways = [world.add_gateway(id(1)), world.add_gateway(id(2))];
+    let gateways = [world.add_gateway(), world.add_gateway()];
     for partition in 0..16 {
         let key = key_in(partition);
         match ask(&mut world, gateways[0], put(&key, "v")) {
@@ -53,7 +54,7 @@ fn a_gateway_stamps_nothing_and_every_key_is_reached_through_it() {
 #[test]
 fn a_gateway_holds_up_neither_comparisons_nor_majorities() {
     let mut world = World::new(3, |_| {});
-    let gateway = world.add_gateway(id(1));
+    let gateway = world.add_gateway();
     for n in 1..=3 {
         let compared = world.node(id(n)).shard.stats().comparisons;
         assert!(compared.iter().all(|one| one.with != gateway), "node {n}");
@@ -75,7 +76,7 @@ fn a_gateway_holds_up_neither_comparisons_nor_majorities() {
 #[test]
 fn a_lost_node_costs_a_read_nothing_and_leaves_a_write_in_doubt() {
     let mut world = World::new(3, |_| {});
-    let gateway = world.add_gateway(id(1));
+    let gateway = world.add_gateway();
     let key = key_in(0);
     ask(&mut world, gateway, put(&key, "1"));
     let (read, write) = (world.ask(gateway, get(&key)), world.ask(gateway, put(&key, "2")));
@@ -94,7 +95,7 @@ fn a_lost_node_costs_a_read_nothing_and_leaves_a_write_in_doubt() {
 #[test]
 fn what_no_replica_can_do_is_answered_after_each_was_asked_once() {
     let mut world = World::new(3, |_| {});
-    let gateway = world.add_gateway(id(1));
+    let gateway = world.add_gateway();
     for (one, other) in [(1, 2), (1, 3), (2, 3)] {
         world.disconnect(id(one), id(other));
     }
@@ -108,38 +109,32 @@ fn what_no_replica_can_do_is_answered_after_each_was_asked_once() {
 }
 
 #[test]
-fn no_two_gateways_and_no_node_name_writes_alike() {
+fn a_restart_with_the_same_id_and_start_number_is_a_new_session() {
     let mut world = World::strong(3, |_| {});
-    let mut first = BTreeSet::new();
-    for _ in 0..10 {
-        for lender in 1..=3 {
-            let RequestIdRange { session, first: number } =
-                world.node(id(lender)).shard.lend_request_ids().unwrap();
-            assert_eq!(session, Writer::new(id(lender), 1));
-            assert!(number >= 1 << 48 && first.insert((session, number)));
-        }
+    world.live(Duration::from_secs(1));
+    let gateway = world.add_gateway();
+    for seed in 1..=3 {
+        (1..=3).for_each(|node| world.disconnect(gateway, id(node)));
+        let shard = &mut world.node(gateway).shard;
+        let clock = HybridClock::new(shard.clock.writer(), Hlc::default());
+        *shard = Shard::new(
+            Options { seed, ..shard.options.clone() },
+            Arc::clone(shard.layout()),
+            clock,
+        );
+        (1..=3).for_each(|node| world.connect(gateway, id(node)));
+        ask(&mut world, gateway, add("n"));
+        assert_eq!(value(ask(&mut world, gateway, get("n"))), seed.to_string());
     }
 }
 
-#[test]
-fn a_node_admits_a_million_gateway_starts_with_disjoint_request_ids() {
-    let mut world = World::strong(3, |_| {});
-    let shard = &mut world.node(id(1)).shard;
-    let lent = std::iter::from_fn(|| shard.lend_request_ids().map(|names| names.first));
-    let mut firsts: Vec<u64> = std::iter::once(0).chain(lent).collect();
-    for (starts, width) in [(1 << 16, 1 << 48), (1 << 20, 1 << 44)] {
-        firsts[..starts].sort_unstable();
-        assert!(firsts[..starts].windows(2).all(|pair| pair[1] - pair[0] == width));
-    }
-}
-
-/// Through two gateways with names of the same node, and that node, a counter is raised while their
+/// Through two gateways and a follower, a counter is raised while their
 /// connections to its leader break again and again.
 #[test]
 fn what_gateways_send_again_is_done_once() {
     let mut world = World::strong(3, |_| {});
     world.live(Duration::from_secs(1));
-    let gateways = [world.add_gateway(id(2)), world.add_gateway(id(2))];
+    let gateways = [world.add_gateway(), world.add_gateway()];
     let key = key_in(0);
     let mut tickets = Vec::new();
     for round in 0..12 {
@@ -165,7 +160,7 @@ fn what_gateways_send_again_is_done_once() {
 #[test]
 fn a_gateway_that_acts_as_a_replica_is_disconnected() {
     let mut world = World::new(3, |_| {});
-    let gateway = world.add_gateway(id(1));
+    let gateway = world.add_gateway();
     world.ask(id(2), put(&key_in(0), "v"));
     world.end_turn(id(2));
     let stream = (id(2), id(1), Class::Data);

@@ -56,7 +56,7 @@ fn no_single_cut_costs_a_request_or_an_election() {
         // The layout is symmetric, so these cuts cover all pairs of roles. The last is a gateway's.
         for other in [2, 3, nodes + 1] {
             let mut world = strong(nodes, None);
-            world.add_gateway(id(1));
+            world.add_gateway();
             world.others.clear();
             world.disconnect(id(1), id(other));
             for level in [None, Some(Consistency::Follower)] {

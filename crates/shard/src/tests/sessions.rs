@@ -1,46 +1,54 @@
-//! Tests of the acknowledgements and epochs in request ids.
+//! Tests of the acknowledgements and epochs in request ids, with writes that overtake each other.
 
 use std::time::Duration;
 
-use kvorum_core::RequestId;
+use kvorum_core::{Executed, Op, Reply};
 
-use super::world::{World, id, key_in, put, request};
-use crate::Mutation;
+use super::world::{World, get, id, key_in, put, request};
+use crate::{Class, Mutation};
 
-/// The ids of the unanswered writes of node 4, oldest first.
-fn attempts(world: &mut World) -> Vec<RequestId> {
-    let requests = &world.node(id(4)).shard.requests;
-    let tickets = requests.tickets(|_| true).into_iter();
-    let mut ids: Vec<_> = tickets.filter_map(|ticket| requests.get(ticket)?.attempt).collect();
-    ids.sort_by_key(|id| id.seq);
-    ids
-}
-
-fn after_one_write(broken: Option<Mutation>) -> World {
-    let mut world = World::strong(4, |options| options.shard_mutation = broken);
-    world.ask(id(4), put(&key_in(0), "0"));
+/// Node 4 forwards writes of the key to node 1.
+fn forwarding(broken: Option<Mutation>) -> (World, String) {
+    let (mut world, key) = (World::strong(4, |options| options.shard_mutation = broken), key_in(0));
+    world.ask(id(4), put(&key, "0"));
     world.end_turn(id(4));
     world.live(Duration::from_secs(1));
-    world
+    (world, key)
+}
+
+/// A write that takes the bulk stream.
+fn large(key: &str) -> Op {
+    put(key, &"v".repeat(100_000))
+}
+
+/// Sends a small write that reaches the leader before those on the bulk stream.
+fn overtake(world: &mut World, key: &str) {
+    world.ask(id(4), put(key, "later"));
+    world.end_turn(id(4));
+    while world.deliver((id(4), id(1), Class::Data)) {}
+    world.live(Duration::from_millis(200));
 }
 
 pub(super) fn acknowledges_only_answered_writes(broken: Option<Mutation>) -> bool {
-    let mut world = after_one_write(broken);
-    for partition in [0, 4, 0] {
-        world.ask(id(4), put(&key_in(partition), "1"));
-    }
-    attempts(&mut world).iter().map(|id| id.first_incomplete).eq([2, 3, 2])
+    let (mut world, key) = forwarding(broken);
+    let delayed = world.ask(id(4), large(&key));
+    overtake(&mut world, &key);
+    matches!(world.answer(delayed), Some(Ok(_)))
 }
 
 pub(super) fn fences_abandoned_writes(broken: Option<Mutation>) -> bool {
-    let mut world = after_one_write(broken);
+    let (mut world, key) = forwarding(broken);
     let short = Duration::from_millis(50);
-    world.ask(id(4), put(&key_in(0), "retried"));
-    world.submit(id(4), request(put(&key_in(0), "abandoned"), world.now + short));
+    // While this one is incomplete, no acknowledgement covers the abandoned write.
+    let bystander = world.ask(id(4), large(&format!("{{{key}}}:other")));
+    let abandoned = world.submit(id(4), request(large(&key), world.now + short));
     world.end_turn(id(4));
     world.pass(short);
-    world.ask(id(4), put(&key_in(0), "later"));
-    world.disconnect(id(4), id(1));
-    world.pass(short);
-    attempts(&mut world).iter().map(|id| id.epoch).eq([1, 1])
+    assert_eq!(world.answer(abandoned).unwrap().unwrap_err().executed(), Executed::Unknown);
+    overtake(&mut world, &key);
+    assert!(matches!(world.answer(bystander), Some(Ok(_))), "it is resent with the new epoch");
+    let read = world.ask(id(4), get(&key));
+    world.end_turn(id(4));
+    world.live(short);
+    matches!(world.answer(read), Some(Ok(Reply::Found(item))) if item.value == "later")
 }

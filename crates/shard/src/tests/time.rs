@@ -134,7 +134,7 @@ fn a_minority_and_a_gateway_may_start_with_wrong_clocks() {
     for mode in MODES {
         let world = &mut start(mode, &[HOURS_MS, HOURS_MS, 0, 0, 0], None);
         world.skews_ms.push(HOURS_MS);
-        world.add_gateway(id(1));
+        world.add_gateway();
         for node in 1..=6 {
             assert!(expires_on_time(world, node, &[1, 3, 6]), "{mode:?} {node}");
             let true_ms = world.clocks(id(3)).wall_ms;

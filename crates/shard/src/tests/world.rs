@@ -120,16 +120,14 @@ impl World {
         world
     }
 
-    /// Starts a gateway before the cluster, with names that a node lends it, and connects it to all.
-    pub(super) fn add_gateway(&mut self, lender: NodeId) -> NodeId {
+    /// Starts a gateway before the cluster, and connects it to all.
+    pub(super) fn add_gateway(&mut self) -> NodeId {
         let members = self.nodes.len();
         let layout = Arc::clone(self.node(id(1)).shard.layout());
-        let names = self.node(lender).shard.lend_request_ids().unwrap();
         let gateway = id(members + 1);
-        let clock_sync_interval = self.node(lender).shard.options.clock_sync_interval;
-        let options =
-            Options { first_request_id: names.first, clock_sync_interval, ..Options::new(gateway) };
-        let clock = HybridClock::new(names.session, Hlc::default());
+        let clock_sync_interval = self.node(id(1)).shard.options.clock_sync_interval;
+        let options = Options { clock_sync_interval, ..Options::new(gateway) };
+        let clock = HybridClock::new(Writer::new(gateway, 0), Hlc::default());
         let shard = Shard::new(options, layout, clock);
         self.nodes.push(Node { shard, store: MemoryStore::default() });
         for member in self.node(id(1)).shard.layout().nodes().to_vec() {

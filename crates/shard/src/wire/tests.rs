@@ -158,11 +158,8 @@ fn error() -> impl Strategy<Value = Error> {
 }
 
 fn attempt() -> impl Strategy<Value = RequestId> {
-    any::<(u32, u64, Option<u64>)>().prop_map(|(session, seq, since)| RequestId {
-        session: Writer(session),
-        seq,
-        since: since.map(Hlc),
-        ..RequestId::default()
+    any::<([u64; 4], Option<u64>)>().prop_map(|([session, seq, first_incomplete, epoch], since)| {
+        RequestId { session, seq, since: since.map(Hlc), first_incomplete, epoch }
     })
 }
 

@@ -83,7 +83,7 @@ impl Sessions {
         applied: u64,
         options: &Options,
     ) -> Option<Outcome<Reply>> {
-        let session = self.sessions.get(&session_of(id));
+        let session = self.sessions.get(&id.session);
         if session.is_some_and(|session| id.seq <= session.highest) {
             let visible =
                 |entry: &&EntryReplies| !options.dedups_only_applied() || entry.index <= applied;
@@ -100,7 +100,7 @@ impl Sessions {
 
     /// Whether the session has executed a write after abandoning one, possibly this one.
     pub(crate) fn is_fenced(&self, id: &RequestId) -> bool {
-        self.sessions.get(&session_of(id)).is_some_and(|session| id.epoch < session.epoch)
+        self.sessions.get(&id.session).is_some_and(|session| id.epoch < session.epoch)
     }
 
     /// Starts an entry.
@@ -115,7 +115,7 @@ impl Sessions {
         room: usize,
         reply: impl FnOnce(&mut BytesMut),
     ) {
-        let key = session_of(id);
+        let key = id.session;
         let session = self.sessions.entry(key).or_default();
         session.first_incomplete = session.first_incomplete.max(id.first_incomplete);
         session.highest = session.highest.max(id.seq);
@@ -287,7 +287,7 @@ impl EntryReplies {
 
     /// The encoded reply to a request; empty if it was left out.
     fn find(&self, id: &RequestId) -> Option<Bytes> {
-        let span = self.spans.iter().find(|span| span.session == session_of(id))?;
+        let span = self.spans.iter().find(|span| span.session == id.session)?;
         if !(span.lowest..=span.highest).contains(&id.seq) {
             return None;
         }
@@ -296,11 +296,6 @@ impl EntryReplies {
             ((session, seq) == (span.session, id.seq)).then_some(reply)
         })
     }
-}
-
-/// A gateway shares its node's writer, and has a range of at least 2^44 numbers.
-fn session_of(id: &RequestId) -> u64 {
-    u64::from(id.session.0) << 20 | id.seq >> 44
 }
 
 /// Whether the deadlines of all requests sent before `stamp` have passed.

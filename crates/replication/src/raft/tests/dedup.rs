@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kvorum_core::{
     Action, Answer, Error, Hlc, IdempotencyKey, NodeId, Op, Outcome, Output, Reply, RequestId,
-    Step, Txn, Want, Writer,
+    Step, Txn, Want,
 };
 
 use super::world::{World, stored};
@@ -22,7 +22,7 @@ fn add_one() -> Op {
 }
 
 fn name(seq: u64, since: Option<Hlc>) -> RequestId {
-    RequestId { session: Writer(77), seq, since, ..RequestId::default() }
+    RequestId { session: 77, seq, since, ..RequestId::default() }
 }
 
 fn insist(world: &mut World, name: RequestId) -> Outcome<i64> {
@@ -155,7 +155,7 @@ fn a_reply_is_kept_until_it_is_acknowledged_and_a_late_attempt_never_runs() {
 #[test]
 fn replies_of_dead_sessions_are_deleted_and_their_writes_not_repeated() {
     let mut world = World::new(4, 3);
-    let of = |session, since| RequestId { session: Writer(session), ..name(1, since) };
+    let of = |session, since| RequestId { session, ..name(1, since) };
     for session in 0..1100 {
         insist(&mut world, of(session, None)).unwrap();
     }

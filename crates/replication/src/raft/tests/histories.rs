@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kvorum_core::{
     Action, Compare, Condition, Consistency, Error, Executed, Expiry, Hlc, NodeId, Op, Outcome,
-    Output, Reply, RequestId, Step, Txn, Want, Writer,
+    Output, Reply, RequestId, Step, Txn, Want,
 };
 
 use super::linear::{Did, Operation};
@@ -157,7 +157,7 @@ impl Run {
         }
         let asker = &mut self.clients[client];
         asker.named += 1;
-        let session = Writer(u32::try_from(client).unwrap());
+        let session = u64::try_from(client).unwrap();
         let name = RequestId { session, seq: asker.named, since: None, ..RequestId::default() };
         let (ticket, node, known, tries) = (Ticket(0), asker.node, Hlc::default(), 0);
         self.send(client, Asked { ticket, node, at, operation, op, level, name, known, tries });
