@@ -108,6 +108,7 @@ fn failed(error: fjall::Error) -> io::Error {
         fjall::Error::Storage(_)
         | fjall::Error::JournalRecovery(_)
         | fjall::Error::Decompress(_)
+        | fjall::Error::InvalidVersion(_)
         | fjall::Error::InvalidTrailer
         | fjall::Error::InvalidTag(_)
         | fjall::Error::Unrecoverable => io::ErrorKind::InvalidData,

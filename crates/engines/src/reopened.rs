@@ -101,6 +101,15 @@ fn guarded<T>(act: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no reason").to_owned()
     };
+    // A damaged length, offset or file number shows as one of these.
+    let act = || {
+        act().map_err(|error| match error.kind() {
+            io::ErrorKind::UnexpectedEof
+            | io::ErrorKind::InvalidInput
+            | io::ErrorKind::NotFound => io::Error::new(io::ErrorKind::InvalidData, error),
+            _ => error,
+        })
+    };
     catch_unwind(AssertUnwindSafe(act)).unwrap_or_else(|panic| {
         let text = format!("the database library panicked: {}", text(&panic));
         Err(io::Error::new(io::ErrorKind::InvalidData, text))

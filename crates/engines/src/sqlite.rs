@@ -151,7 +151,14 @@ impl Batch for Changes<'_> {
 fn failed(error: impl Into<rusqlite::Error>) -> io::Error {
     let error = error.into();
     let kind = match error.sqlite_error_code() {
-        Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => io::ErrorKind::InvalidData,
+        // The statements are fixed, so only damage explains an error about the schema or a type.
+        Some(
+            ErrorCode::DatabaseCorrupt
+            | ErrorCode::NotADatabase
+            | ErrorCode::Unknown
+            | ErrorCode::ReadOnly,
+        )
+        | None => io::ErrorKind::InvalidData,
         Some(ErrorCode::DiskFull) => io::ErrorKind::StorageFull,
         _ => io::ErrorKind::Other,
     };

@@ -2,9 +2,10 @@
 
 use std::cell::Cell;
 use std::fs;
-use std::io;
+use std::io::{self, Read};
 use std::ops::ControlFlow;
-use std::path::Path;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
@@ -165,6 +166,60 @@ fn a_store_finds_everything_after_a_restart() {
             compare(&mut open(&disk, &engine, 100 + version as u8), 5000, version);
         }
     }
+}
+
+/// The files under a directory, with up to 64 KiB of each, unless that is all zeros.
+fn used_files(path: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+    if path.is_dir() {
+        let mut files: Vec<_> =
+            fs::read_dir(path).unwrap().flat_map(|it| used_files(&it.unwrap().path())).collect();
+        files.sort();
+        return files;
+    }
+    let mut bytes = Vec::new();
+    fs::File::open(path).unwrap().take(64 << 10).read_to_end(&mut bytes).unwrap();
+    bytes.iter().any(|byte| *byte != 0).then(|| (path.to_owned(), bytes)).into_iter().collect()
+}
+
+#[test]
+fn a_flipped_bit_in_the_files_of_a_library_loses_nothing() {
+    let mut failed = Vec::new();
+    for trial in 0..90 {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = &all(directory.path())[trial % 3];
+        let disk: Arc<dyn Disk> =
+            Arc::new(RealDisk::open(&directory.path().join("store")).unwrap());
+        let mut store = open(&disk, engine, 1);
+        let mut version = 0;
+        // Until the log alone no longer suffices.
+        while disk.open("0000000001.log").is_ok() {
+            version += 1;
+            fill(&mut store, 500, version);
+        }
+        drop(store);
+        let own = ["store/engine.redb", "fjall", "sqlite"][trial % 3];
+        let files = used_files(&directory.path().join(own));
+        let (path, bytes) = &files[trial / 3 % files.len()];
+        // Every other trial hits the file's header.
+        let at = trial * 7919 % bytes.len().min(if trial % 2 == 0 { 101 } else { usize::MAX });
+        let file = fs::OpenOptions::new().write(true).open(path).unwrap();
+        file.write_all_at(&[bytes[at] ^ (1 << (trial % 7))], at as u64).unwrap();
+        let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+            let mut store = open(&disk, engine, 2);
+            let limit = ScanLimit { items: usize::MAX, bytes: usize::MAX };
+            let (from, last) =
+                (Cursor::start_of(Slot::default()), Slot::new(kvorum_core::SLOTS - 1).unwrap());
+            store.page(KeyspaceId::DEFAULT, &from, last, b"", limit, Want::Header);
+            if store.check_reads().is_err() {
+                drop(store);
+                store = open(&disk, engine, 3);
+            }
+            assert_eq!(store.corruption(), None);
+            compare(&mut store, 500, version);
+        }));
+        failed.extend(result.err().map(|_| (path.clone(), at)));
+    }
+    assert_eq!(failed, []);
 }
 
 #[test]

@@ -35,6 +35,8 @@ pub(crate) struct Base {
     pub(crate) key: KeyId,
     /// A bit was corrected while reading it.
     pub(crate) corrected: bool,
+    /// It is a table without a current journal.
+    pub(crate) unjournaled: bool,
 }
 
 /// The end position of a segment.

@@ -28,7 +28,7 @@ pub(crate) use entry::Entry;
 pub(crate) use key::IndexKey;
 pub(crate) use memory::MemoryIndex;
 pub(crate) use slot::SlotIndex;
-pub(crate) use table::{Frozen, Head, Search, Table, UNFINISHED};
+pub(crate) use table::{Frozen, Head, Journal, Search, Table, UNFINISHED, UNFINISHED_JOURNAL};
 pub(crate) use tally::Tally;
 
 /// A slot of a keyspace.

@@ -7,6 +7,7 @@ use crate::disk::Disk;
 use crate::encryption::{BlockFile, Incarnation, KEYRING, Keyring, UNFINISHED_KEYRING};
 use crate::engine::EngineKind;
 use crate::error::OpenError;
+use crate::index::UNFINISHED_JOURNAL;
 use crate::log::segment::{self, HeaderError, Segment, SegmentHeader};
 use crate::options::Options;
 
@@ -93,7 +94,9 @@ impl Inventory {
                 let version = disk.open(&name).and_then(|file| FileHeader::check_version(&*file));
                 version.map_err(OpenError::io(format!("read {name}")))??;
                 inventory.checkpoints.push(number);
-            } else if [UNFINISHED, UNFINISHED_KEYRING, UNTRUSTED].contains(&name.as_str()) {
+            } else if [UNFINISHED, UNFINISHED_JOURNAL, UNFINISHED_KEYRING, UNTRUSTED]
+                .contains(&name.as_str())
+            {
                 inventory.untrusted |= name == UNTRUSTED;
                 inventory.scraps.push(name);
             } else if !is_ignored(&name) {

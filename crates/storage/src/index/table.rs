@@ -12,6 +12,7 @@ mod checked;
 mod delta;
 mod digests;
 mod frozen;
+mod journal;
 mod leaf;
 mod removal;
 mod row;
@@ -34,6 +35,7 @@ use checked::Checked;
 use delta::{Delta, SlotDelta, over};
 pub(crate) use frozen::{Frozen, Head, UNFINISHED};
 use frozen::{SlotStats, Totals};
+pub(crate) use journal::{Journal, UNFINISHED_JOURNAL};
 use row::RowKey;
 pub(crate) use search::Search;
 

@@ -67,7 +67,12 @@ impl Checkpoints {
         let used = used.or(base.index.table().and(base.store_id).map(|_| 0));
         let newest = used.map(|number| Newest { number, bytes, covered: base.min(), key });
         let next = numbers.iter().max().map_or(1, |number| number + 1);
-        Checkpoints { newest, next, wanted: base.corrected, ..Checkpoints::default() }
+        Checkpoints {
+            newest,
+            next,
+            wanted: base.corrected || base.unjournaled,
+            ..Checkpoints::default()
+        }
     }
 
     /// The LSN that the newest one reaches everywhere.

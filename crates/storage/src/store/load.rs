@@ -13,9 +13,9 @@ use super::keys::Keys;
 use crate::checkpoint::Base;
 use crate::disk::Disk;
 use crate::encryption::{Incarnation, KeyId, Keyring};
-use crate::engine::{EngineKind, OpenEngine};
+use crate::engine::{EngineKind, OpenEngine, corrupted};
 use crate::error::OpenError;
-use crate::index::{Head, Index, Table, UNFINISHED};
+use crate::index::{Head, Index, Journal, Table, UNFINISHED};
 use crate::inventory::{Inventory, checkpoint_name};
 use crate::log::segment::{Segment, SegmentHeader};
 use crate::options::{Options, lacks};
@@ -55,7 +55,7 @@ impl Loaded {
         loop {
             let (base, used) = match &options.engine {
                 None => load_checkpoint(&**disk, inventory, keys.ring())?,
-                Some(engine) => (load_table(disk, &**engine, inventory, &mut anew)?, None),
+                Some(engine) => (load_table(disk, &**engine, options, inventory, &mut anew)?, None),
             };
             let found = Loaded::of(base, used, options, seed, keys, inventory)?;
             match found.recovered.index.failure() {
@@ -144,24 +144,36 @@ fn made_room(disk: &dyn Disk, inventory: &mut Inventory, error: &io::Error) -> b
     spare.is_some_and(|name| disk.remove(&name).and_then(|()| disk.sync_dir()).is_ok())
 }
 
-/// The table of the engine, begun again if it is corrupted or was not finished.
+/// The table of the engine, restored from its journal or begun again if it is corrupt or unfinished.
 fn load_table(
     disk: &Arc<dyn Disk>,
     engine: &dyn OpenEngine,
+    options: &Options,
     inventory: &mut Inventory,
     anew: &mut bool,
 ) -> Result<Base, OpenError> {
+    let journal = Journal::open(&**disk).map_err(OpenError::io("read the journal of the index"))?;
+    let journaled = journal.as_ref().map(Journal::lsn);
     let loaded = engine.open(disk, *anew).and_then(|engine| {
-        let bytes = engine.bytes();
-        Table::load(engine).map(|(table, head)| (table, head, bytes))
+        if let Some(journal) = journal.as_ref().filter(|_| *anew) {
+            journal.restore(Arc::clone(&engine), options.index_limit_bytes / 2)?;
+        }
+        let bytes = engine.bytes() + journal.as_ref().map_or(0, Journal::bytes);
+        let (table, head) = Table::load(engine)?;
+        // A library may answer corruption by silently going back to an earlier state.
+        let known = head.as_ref().is_none_or(|head| INDEX_TABLE.check(head.format).is_ok());
+        if !*anew && known && head.as_ref().map(|head| head.lsn) < journaled {
+            return Err(corrupted("the last transaction of the index"));
+        }
+        Ok((table, head, bytes))
     });
     let (table, head, bytes) = match loaded {
         Err(error) if error.kind() == io::ErrorKind::InvalidData && !*anew => {
             *anew = true;
-            return load_table(disk, engine, inventory, anew);
+            return load_table(disk, engine, options, inventory, anew);
         }
         Err(error) if made_room(&**disk, inventory, &error) => {
-            return load_table(disk, engine, inventory, anew);
+            return load_table(disk, engine, options, inventory, anew);
         }
         // The start before this one has not come to the end of the log.
         Ok((table, Some(Head { format, lsn: UNFINISHED, .. }), _))
@@ -169,7 +181,7 @@ fn load_table(
         {
             drop(table);
             *anew = true;
-            return load_table(disk, engine, inventory, anew);
+            return load_table(disk, engine, options, inventory, anew);
         }
         loaded => loaded.map_err(OpenError::io(format!("open the engine {}", engine.kind())))?,
     };
@@ -190,6 +202,7 @@ fn load_table(
         segments,
         bytes,
         key: KeyId::NONE,
-        corrected: false,
+        corrected: *anew,
+        unjournaled: journaled != Some(lsn),
     })
 }

@@ -73,10 +73,11 @@ impl Store {
             // all the time.
             let (not_before, done_at) = (now + ROUND, Some(now));
             self.maintenance.scrub = Scrub { not_before, done_at, ..Scrub::default() };
-            // The hashing of all keys has read the table of an engine.
-            self.index.memory()?;
             let number = self.maintenance.checkpoints.newest()?;
-            return Some(Task::CheckpointRead { number });
+            // The hashing of all keys has read the table of an engine.
+            return Some(
+                self.index.table().map_or(Task::CheckpointRead { number }, |_| Task::JournalRead),
+            );
         };
         let from =
             if *number == at { offset.max(segment::DATA as u32) } else { segment::DATA as u32 };

@@ -12,8 +12,9 @@ use kvorum_core::Mono;
 
 use super::work::Task;
 use super::{Store, checkpoint};
+use crate::disk::Disk;
 use crate::engine::Engine;
-use crate::index::{Frozen, Head, Index};
+use crate::index::{Frozen, Head, Index, Journal};
 use crate::options::lacks;
 
 /// How long the last quarter of the memory for changes lasts at least, in milliseconds.
@@ -27,10 +28,10 @@ pub(super) struct Transaction {
 }
 
 impl Transaction {
-    /// Writes it, and returns how many bytes the table takes then.
-    pub(super) fn write(self) -> io::Result<u64> {
-        self.changes.write(&*self.engine, self.head)?;
-        Ok(self.engine.bytes())
+    /// Writes it, and returns how many bytes the table and its journal take then.
+    pub(super) fn write(self, disk: &dyn Disk) -> io::Result<u64> {
+        let journal = Journal::commit(disk, &*self.engine, &self.changes, self.head)?;
+        Ok(self.engine.bytes() + journal)
     }
 }
 

@@ -8,7 +8,7 @@ use kvorum_core::Lsn;
 use crate::checkpoint;
 use crate::disk::{DirectoryLock, Disk};
 use crate::encryption::{BlockFile, Blocks, Incarnation, Keyring};
-use crate::index::{Frozen, Search, SlotIndex, Tally};
+use crate::index::{Frozen, Journal, Search, SlotIndex, Tally};
 use crate::inventory::{UNFINISHED, checkpoint_name};
 use crate::log::frame::{self, Frame};
 use crate::log::record::{Kind, Layout};
@@ -53,6 +53,8 @@ pub(super) enum Task {
     Search(Search),
     /// Verify a checkpoint.
     CheckpointRead { number: u64 },
+    /// Verify the journal of a table.
+    JournalRead,
     /// Read frames.
     Read(Purpose, Extent),
     /// Replace the keyring.
@@ -142,7 +144,7 @@ impl Work {
             Task::Free { name, spare } => Outcome::Free(free(disk, &name, spare)),
             Task::CheckpointPart(part) => Outcome::CheckpointPart(part.write(disk)),
             Task::CheckpointEnd(end) => Outcome::CheckpointEnd(end.write(disk, &self.keyring)),
-            Task::Transaction(transaction) => Outcome::Transaction(transaction.write()),
+            Task::Transaction(transaction) => Outcome::Transaction(transaction.write(disk)),
             Task::Forget(changes) => {
                 drop(changes);
                 Outcome::Forgotten
@@ -153,6 +155,7 @@ impl Work {
                 disk.open(&checkpoint_name(number))
                     .and_then(|file| checkpoint::verify(file, number, &self.keyring)),
             ),
+            Task::JournalRead => Outcome::CheckpointRead(Journal::scrub(disk)),
             Task::Read(purpose, extent) => Outcome::Read(purpose, extent.segment, extent.read()),
             Task::Keyring { bytes } => Outcome::Keyring(keys::write(disk, &bytes)),
         };

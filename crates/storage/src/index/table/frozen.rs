@@ -62,7 +62,7 @@ impl Totals {
 }
 
 /// Metadata of the table and the log it covers.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Head {
     pub(crate) format: u32,
     pub(crate) store_id: u128,
@@ -88,7 +88,7 @@ impl Head {
         Head { format: TABLE_FORMAT, store_id, start, highest, segments, ..Head::default() }
     }
 
-    fn encode(&self) -> Vec<u8> {
+    pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         out.put_u32_le(TABLE_FORMAT);
         out.put_u128_le(self.store_id);
@@ -114,7 +114,7 @@ impl Head {
         out
     }
 
-    fn decode(mut reader: Reader<&[u8]>) -> Option<Head> {
+    pub(super) fn decode(mut reader: Reader<&[u8]>) -> Option<Head> {
         let format = reader.u32().ok()?;
         if INDEX_TABLE.check(format).is_err() {
             return Some(Head { format, ..Head::default() });

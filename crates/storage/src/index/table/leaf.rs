@@ -169,7 +169,7 @@ pub(super) fn merge(
 }
 
 /// What an entry takes beside its key.
-const ENTRY: usize = 46;
+pub(super) const ENTRY: usize = 46;
 
 /// The leaf of a table that has none.
 fn first() -> (Vec<u8>, Vec<u8>) {

@@ -13,7 +13,9 @@ use super::rig::{KEYSPACE, get, header, materialised, open, put, seed, seeds, sm
 use super::world::Tolerated;
 use crate::engine::pages::{Pages, Watch};
 use crate::store::work::Task;
-use crate::{MasterKey, Mutation, OpenEngine, OpenError, Options, SimDisk, Store, Survival};
+use crate::{
+    Disk as _, MasterKey, Mutation, OpenEngine, OpenError, Options, SimDisk, Store, Survival,
+};
 
 /// A turn, and a piece of background work.
 fn turn(store: &mut Store, now: &mut u64) {
@@ -425,14 +427,24 @@ fn nothing_is_lost_whatever_happens_to_the_disk_beneath_redb() {
 }
 
 #[test]
-fn a_damaged_byte_beneath_redb_is_an_error_or_a_marker_and_never_silence() {
-    let mut markers = 0;
+fn a_damaged_byte_in_a_table_or_its_journal_loses_nothing() {
     for number in seeds(120) {
-        match damaged_byte_of(&over_redb(), number, |name| name == "engine.redb") {
-            Ok(tolerated) => markers += u64::from(tolerated == Tolerated::Marker),
-            Err(violation) => panic!("seed {number}: {violation}"),
-        }
+        let tolerated = match number % 3 {
+            0 => damaged_byte_of(&over_redb(), number, |name| name == "engine.redb"),
+            _ => damaged_byte_of(&materialised(), number, |name| name.starts_with("engine.")),
+        };
+        assert_eq!(tolerated, Ok(Tolerated::Nothing), "seed {number}");
     }
-    // Most of the file are pages that nothing needs any more.
-    assert!(markers > 2, "{markers} verdicts");
+}
+
+#[test]
+fn a_lost_table_is_restored_from_its_journal_through_a_power_cut() {
+    for number in seeds(40) {
+        let mut world = eventful_run(&materialised(), number, 500).unwrap();
+        world.settle().unwrap();
+        world.drop_process();
+        world.disk.remove("engine.pages").unwrap();
+        world.disk.cut_power_at(world.disk.calls() + 1 + number % 10);
+        assert_eq!(world.reopen(), Ok(()), "seed {number}");
+    }
 }

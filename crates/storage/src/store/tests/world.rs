@@ -369,7 +369,10 @@ impl World {
                 Task::CheckpointEnd(_) => "checkpoint end",
                 Task::Keyring { .. } => "keyring",
                 Task::Transaction(_) => "transaction",
-                Task::CheckpointRead { .. } | Task::Read(..) | Task::Search(_) => "read",
+                Task::CheckpointRead { .. }
+                | Task::JournalRead
+                | Task::Read(..)
+                | Task::Search(_) => "read",
                 Task::Forget(_) | Task::Reclaim(..) => "forget",
             };
             let failures = self.store().stats().failures;
