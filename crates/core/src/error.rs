@@ -79,8 +79,8 @@ pub enum Error {
         /// Whether a minority of replicas may hold the write.
         executed: Executed,
     },
-    /// The coordinator's clock is ahead of too many replicas' clocks.
-    #[error("the clock of the coordinating node is too far ahead; {}", outcome_text(*executed))]
+    /// The coordinator's clock is unconfirmed, or ahead of too many replicas' clocks.
+    #[error("the clock of the coordinating node is not synchronized; {}", outcome_text(*executed))]
     ClockSkew {
         /// Whether a minority of replicas may hold the write.
         executed: Executed,

@@ -89,13 +89,13 @@ impl Op {
         }
     }
 
-    /// Whether it makes something expire at a time that is counted from when it is done.
+    /// Whether it gives a value an expiry time.
     #[must_use]
-    pub fn counts_from_now(&self) -> bool {
+    pub fn sets_expiry(&self) -> bool {
         match self {
-            Op::Put { expiry, .. } => matches!(expiry, Expiry::After(_)),
-            Op::Txn(txn) => txn.counts_from_now(),
-            Op::Batch(ops) => ops.iter().any(Op::counts_from_now),
+            Op::Put { expiry, .. } => *expiry != Expiry::Never,
+            Op::Txn(txn) => txn.sets_expiry(),
+            Op::Batch(ops) => ops.iter().any(Op::sets_expiry),
             Op::Get { .. }
             | Op::Delete { .. }
             | Op::Flush { .. }

@@ -58,16 +58,17 @@ impl Txn {
         })
     }
 
-    /// Whether it makes something expire at a time that is counted from when it is done.
+    /// Whether it gives a value an expiry time.
     #[must_use]
-    pub fn counts_from_now(&self) -> bool {
-        let counts = |step: &Step| match &step.action {
-            Action::Put { expiry, .. } => matches!(expiry, Some(Expiry::After(_))),
-            Action::Expire { expiry, .. } => matches!(expiry, Expiry::After(_)),
-            Action::Txn(inner) => inner.counts_from_now(),
+    pub fn sets_expiry(&self) -> bool {
+        let sets = |step: &Step| match &step.action {
+            Action::Put { expiry: Some(expiry), .. } | Action::Expire { expiry, .. } => {
+                *expiry != Expiry::Never
+            }
+            Action::Txn(inner) => inner.sets_expiry(),
             _ => false,
         };
-        self.steps().any(counts)
+        self.steps().any(sets)
     }
 
     /// Bytes of keys and values.

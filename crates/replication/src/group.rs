@@ -92,12 +92,16 @@ pub enum LeaderPreference {
 
 /// The node resources that a group borrows while it handles an input.
 pub struct Context<'a> {
-    /// The present.
+    /// The present, in cluster time.
     pub now: Now,
+    /// This machine's own wall clock, in milliseconds since 1970.
+    pub system_ms: u64,
     /// This node.
     pub me: NodeId,
-    /// Whether the wall clock of this node is too far from the others' to be trusted.
+    /// Whether cluster time is unconfirmed, and may be about to jump.
     pub clock_suspect: bool,
+    /// False until cluster time is first confirmed: `now.wall_ms` may be anything.
+    pub clock_synchronized: bool,
     /// Whether this node should lead.
     pub leader_preference: LeaderPreference,
     /// The node's hybrid clock.
@@ -110,6 +114,14 @@ pub struct Context<'a> {
     pub pace: &'a mut Pace,
     /// The sink for effects.
     pub out: &'a mut Outbox,
+}
+
+impl Context<'_> {
+    /// The present by the machine's own clocks, which show a suspension before any peer confirms it.
+    #[must_use]
+    pub const fn system_now(&self) -> Now {
+        Now { mono: self.now.mono, wall_ms: self.system_ms }
+    }
 }
 
 /// Liveness and send capacity of peers. The local node is always up and has capacity.

@@ -34,7 +34,9 @@ impl Shard {
         let mut context = Context {
             now: turn.now,
             me: self.options.me,
+            system_ms: self.time.system_ms(),
             clock_suspect,
+            clock_synchronized: self.time.is_synchronized(),
             leader_preference,
             clock: &mut self.clock,
             store: turn.store,

@@ -255,6 +255,8 @@ impl Read {
         let reply = if header.live_at(at.ctx.now.wall_ms) {
             let value = if self.question.want == Want::Value { value } else { Bytes::new() };
             Reply::Found(Item { key: self.question.key.clone(), header, value })
+        } else if !header.tombstone && !at.ctx.clock_synchronized {
+            return at.reply(self.client, Err(Error::ClockSkew { executed: Executed::No }));
         } else {
             Reply::Missing(Some(header.version))
         };

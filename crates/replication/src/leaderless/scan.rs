@@ -127,6 +127,12 @@ impl Scan {
         if told < self.need {
             return Progress::Wait;
         }
+        let expired = |Newest { header, .. }: &Newest| {
+            !header.tombstone && !header.live_at(at.ctx.now.wall_ms)
+        };
+        if !at.ctx.clock_synchronized && self.newest(None).values().any(expired) {
+            return at.reply(self.client, Err(Error::ClockSkew { executed: Executed::No }));
+        }
         match self.merge(at.ctx.now.wall_ms) {
             Ok((items, next)) => at.reply(self.client, Ok(Reply::Page(items, next))),
             Err(Corrupted) if expected > told || self.ask_next(at) => Progress::Wait,

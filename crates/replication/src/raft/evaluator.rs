@@ -19,7 +19,7 @@ use crate::raft::dedup::{
     Clients, CommandPosition, DedupScan, Sessions, client_reply_bytes, fingerprint, kind,
 };
 use crate::raft::error::Corrupted;
-use crate::raft::log::{LogKeys, PAGE, Payload, State};
+use crate::raft::log::{LogKeys, PAGE, Payload, State, TimeOffset};
 use crate::raft::options::Options;
 use crate::wire::reply::{put_batch_reply, put_reply};
 
@@ -46,6 +46,7 @@ pub(crate) struct EntryContext<'a> {
     pub(crate) deletions: &'a Deletions,
     pub(crate) in_flight: InFlight,
     pub(crate) majority: usize,
+    pub(crate) offset: TimeOffset,
 }
 
 impl Evaluator {
@@ -238,9 +239,14 @@ impl Evaluator {
         entry: &EntryContext<'_>,
         ctx: &mut Context<'_>,
     ) -> Result<Reply, CommandError> {
-        if ctx.clock_suspect && op.counts_from_now() {
+        if ctx.clock_suspect && op.sets_expiry() && !entry.options.grants_ttl_while_behind() {
             // Log time may be far behind, and the value would expire when it catches up.
-            return Err(Error::ClockSkew { executed: Executed::No }.into());
+            let error = match ctx.clock_synchronized {
+                // The confirmation is one round trip away, so the requesting node retries.
+                true => Error::NotLeader { leader: None },
+                false => Error::ClockSkew { executed: Executed::No },
+            };
+            return Err(error.into());
         }
         check_size(op, &entry.options.limits)?;
         let savepoint = self.overlay.savepoint();
@@ -253,7 +259,9 @@ impl Evaluator {
             max_bytes: entry.options.limits.max_write_bytes,
             majority: entry.majority,
         };
-        let reply = evaluation.run(keyspace, op)?;
+        let translated = entry.offset.translate_op(op);
+        let mut reply = evaluation.run(keyspace, translated.as_ref().unwrap_or(op))?;
+        entry.offset.translate_reply(&mut reply);
         if op.is_write() {
             let (intent, bytes) = self.overlay.cost_since(savepoint);
             admit_effects(intent, bytes, self.weight(), entry.in_flight, ctx.store)

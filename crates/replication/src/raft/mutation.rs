@@ -20,6 +20,15 @@ pub enum Mutation {
     /// Let each leader's own clock decide what has expired.
     #[cfg(any(test, feature = "mutations"))]
     ExpireByOwnClock,
+    /// Stop log time while it is ahead of cluster time.
+    #[cfg(any(test, feature = "mutations"))]
+    FreezeLogTime,
+    /// Keep an estimate of log time that is ahead of the leader's entries.
+    #[cfg(any(test, feature = "mutations"))]
+    KeepTimeOffset,
+    /// Grant TTLs before cluster time is confirmed.
+    #[cfg(any(test, feature = "mutations"))]
+    GrantTtlWhileBehind,
     /// Say that what was proposed is not executed, as soon as another leads.
     #[cfg(any(test, feature = "mutations"))]
     RefuseProposed,
@@ -91,12 +100,15 @@ pub enum Mutation {
 #[cfg(any(test, feature = "mutations"))]
 impl Mutation {
     /// Every mutation.
-    pub const ALL: [Mutation; 27] = [
+    pub const ALL: [Mutation; 30] = [
         Mutation::PromiseBeforeDurable,
         Mutation::ReadWithoutRound,
         Mutation::KeepIdentity,
         Mutation::NoHoldDown,
         Mutation::ExpireByOwnClock,
+        Mutation::FreezeLogTime,
+        Mutation::KeepTimeOffset,
+        Mutation::GrantTtlWhileBehind,
         Mutation::RefuseProposed,
         Mutation::LeaseByWallClock,
         Mutation::LeaseAfterTransfer,

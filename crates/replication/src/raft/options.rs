@@ -115,6 +115,9 @@ questions! {
     keeps_identity asks KeepIdentity;
     skips_hold_down asks NoHoldDown;
     expires_by_own_clock asks ExpireByOwnClock;
+    freezes_log_time asks FreezeLogTime;
+    keeps_time_offset asks KeepTimeOffset;
+    grants_ttl_while_behind asks GrantTtlWhileBehind;
     refuses_proposed asks RefuseProposed;
     leases_by_wall_clock asks LeaseByWallClock;
     keeps_released_lease asks LeaseAfterTransfer;

@@ -73,6 +73,11 @@ impl Proposals {
         self.evaluator.as_ref().is_some_and(|evaluator| evaluator.is_loading())
     }
 
+    /// Whether this replica leads and has applied all entries of earlier leaders.
+    pub(crate) const fn is_evaluating(&self) -> bool {
+        self.evaluator.is_some()
+    }
+
     /// Entries in flight.
     pub(crate) fn entries(&self) -> usize {
         self.proposed.len()
@@ -192,14 +197,16 @@ impl Proposals {
         let time_ms =
             reads.iter().map(|read| read.arrived_ms).fold(consensus.log().clock_ms(ctx), u64::max);
         evaluator.begin(position.index, time_ms, options, ctx.store);
-        let most = entry_bytes(&options.limits, ctx.store);
+        // Every entry takes at least one item, whatever its own overhead.
+        let most = entry_bytes(&options.limits, ctx.store).max(evaluator.weight() + 1);
         while evaluator.weight() < most
             && let Some(key) = self.expired.pop()
         {
             evaluator.expire(key, ctx.store);
         }
         let in_flight = InFlight { entries: self.proposed.len(), bytes: self.proposed_bytes };
-        let entry = EntryContext { options, deletions, in_flight, majority: consensus.majority() };
+        let (majority, offset) = (consensus.majority(), consensus.log().clock().offset());
+        let entry = EntryContext { options, deletions, in_flight, majority, offset };
         let (mut replies, mut reply_bytes) = (Vec::with_capacity(self.queued.len().min(256)), 0);
         while evaluator.weight() + reply_bytes < most
             && let Some(QueuedWrite { ticket, request, id, bytes }) = self.queued.pop_front()

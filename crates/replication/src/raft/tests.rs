@@ -9,6 +9,7 @@ mod idle;
 mod leadership;
 mod leases;
 mod linear;
+mod log_time;
 mod replacement;
 mod scripts;
 mod snapshots;

@@ -157,6 +157,19 @@ fn one_synchronized_peer_is_enough_to_learn_the_time() {
 }
 
 #[test]
+fn time_follows_a_majority_without_shortening_new_ttls() {
+    for (mode, nodes) in MODES.into_iter().flat_map(|mode| [(mode, 1), (mode, 3)]) {
+        let world = &mut start(mode, &vec![0; nodes], None);
+        run(world, 1, expiring("hour", 3_600_000)).unwrap();
+        world.skews_ms[..=nodes / 2].fill(HOURS_MS);
+        assert!(expires_on_time(world, 1, &[1, nodes]), "{mode:?} {nodes}");
+        assert_eq!(ttl_ms(world, nodes, "hour"), None);
+        world.skews_ms.fill(0);
+        assert!(expires_on_time(world, 1, &[1, nodes]), "{mode:?} {nodes}, back");
+    }
+}
+
+#[test]
 fn two_clocks_that_disagree_from_the_start_grant_no_ttl_until_a_third_decides() {
     for mode in MODES {
         let world = &mut start(mode, &[0, -HOURS_MS, 0], None);
@@ -170,6 +183,22 @@ fn two_clocks_that_disagree_from_the_start_grant_no_ttl_until_a_third_decides() 
         wait(world, 500);
         assert!(expires_on_time(world, 2, &[1, 2, 3]), "{mode:?}");
     }
+}
+
+#[test]
+fn an_unsynchronized_node_reports_nothing_as_expired() {
+    let world = &mut start(Mode::Eventual, &[HOURS_MS, 0, 0], None);
+    isolate(world, 3);
+    let expiry = Expiry::At(world.clocks(id(2)).wall_ms + 60_000);
+    run(world, 2, Op::Put { key: "k".into(), value: "v".into(), expiry, tag: 0 }).unwrap();
+    assert_eq!(run(world, 1, get("k")), SKEW);
+    assert!(ttl_ms(world, 2, "k").is_some());
+    isolate(world, 2);
+    assert_eq!(run(world, 1, put("k", "w")), SKEW, "no other replica can stamp it");
+    world.connect(id(1), id(2));
+    world.connect(id(1), id(3));
+    let Ok(Reply::Written { version, .. }) = run(world, 1, put("k", "w")) else { panic!() };
+    assert_eq!(version.writer, Writer::new(id(1), 1));
 }
 
 #[test]

@@ -228,7 +228,7 @@ fn has_strace() -> bool {
 }
 
 /// Where Debian's faketime has the library that does its work.
-fn faketime() -> Option<PathBuf> {
+pub(crate) fn faketime() -> Option<PathBuf> {
     let machine = std::env::consts::ARCH;
     let path = format!("/usr/lib/{machine}-linux-gnu/faketime/libfaketimeMT.so.1");
     Path::new(&path).exists().then(|| path.into())

@@ -11,6 +11,7 @@
 
 mod advice;
 mod bad_input;
+mod clocks;
 mod console;
 mod containers;
 mod convergence;

@@ -239,7 +239,9 @@ impl World {
         let mut ctx = Context {
             now,
             me: node,
+            system_ms: wall_ms,
             clock_suspect: false,
+            clock_synchronized: true,
             leader_preference: LeaderPreference::Willing,
             clock,
             store,

@@ -4,6 +4,7 @@
 //! compaction, checksums and recovery. [`Log`] mirrors them in memory and produces the changes,
 //! which [`LogWriter`] commits in order.
 
+mod clock;
 mod compaction;
 mod entry;
 mod keys;
@@ -12,6 +13,7 @@ mod state;
 mod storage;
 mod writer;
 
+pub(crate) use self::clock::TimeOffset;
 pub(crate) use self::compaction::compact;
 pub(crate) use self::entry::{Position, check_entry, get_entry, put_entry};
 pub(crate) use self::keys::{LogKeys, PAGE};

@@ -8,12 +8,14 @@ use kvorum_core::{Change, Cursor, Hlc, KeyspaceId, Store, Version, Want, Writer}
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 
+use super::clock::LogClock;
 use super::entry::{get_entry, put_entry_header};
 use super::keys::{LogKeys, PAGE};
 use super::payload::Payload;
 use super::state::State;
 use crate::Context;
 use crate::raft::error::Corrupted;
+use crate::raft::options::Options;
 
 /// The log of one group.
 #[derive(Clone, Debug)]
@@ -23,6 +25,7 @@ pub(crate) struct Log {
     /// How often the hard state has been written.
     hard_writes: u64,
     state: State,
+    clock: LogClock,
     /// The entries after `state.compacted`.
     entries: VecDeque<Entry>,
     /// Bytes of the entries.
@@ -39,11 +42,18 @@ impl Log {
         &self.state
     }
 
-    /// The time for the next entry and for reads: the wall clock if it is trusted, and never before
-    /// log time. A wrong clock must not expire values early, because expiry is irreversible.
+    /// The time for the next entry and for reads; never before the last applied entry.
     pub(crate) fn clock_ms(&self, ctx: &Context<'_>) -> u64 {
-        let log_ms = self.state.time_ms();
-        if ctx.clock_suspect { log_ms } else { log_ms.max(ctx.now.wall_ms) }
+        self.state.time_ms().max(self.clock.time_ms(ctx.now.mono))
+    }
+
+    pub(crate) const fn clock(&self) -> &LogClock {
+        &self.clock
+    }
+
+    /// See [`LogClock::update`].
+    pub(crate) fn update_clock(&mut self, is_source: bool, options: &Options, ctx: &Context<'_>) {
+        self.clock.update(self.state.time_ms(), is_source, options, ctx);
     }
 
     /// Advances log time for the next entry, unless that entry is partly applied already.
@@ -129,6 +139,7 @@ impl Log {
     fn empty(keys: LogKeys) -> Log {
         Log {
             keys,
+            clock: LogClock::default(),
             hard: HardState::default(),
             hard_writes: 0,
             state: State::default(),

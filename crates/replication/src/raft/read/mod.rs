@@ -130,7 +130,7 @@ impl Reads {
         options: &Options,
         ctx: &mut Context<'_>,
     ) {
-        let now = ctx.now;
+        let now = ctx.system_now();
         let committed = self.note_created(consensus, ctx);
         if !consensus.leads() {
             self.ask_leader(consensus, options, ctx);
@@ -156,7 +156,7 @@ impl Reads {
     /// Records the creation time of new entries for the lease. Returns the commit index.
     pub(crate) fn note_created(&mut self, consensus: &Consensus, ctx: &Context<'_>) -> u64 {
         let (last, committed) = consensus.last_and_committed();
-        self.lease.note(last, committed, ctx.now);
+        self.lease.note(last, committed, ctx.system_now());
         committed
     }
 
@@ -239,7 +239,7 @@ impl Reads {
         let Some(leader) = consensus.leader().filter(|_| self.queue.wants_leader()) else {
             return;
         };
-        if let Some(number) = self.queue.begin_round(ctx.now) {
+        if let Some(number) = self.queue.begin_round(ctx.system_now()) {
             ctx.out.send(leader, Message::Raft(RaftMessage::ReadIndexRequest(number).encode()));
             if options.follows_without_asking() {
                 self.queue.confirmed(number, 0);
@@ -313,15 +313,23 @@ pub(crate) fn serve_reads(
     reads: Vec<PendingRead>,
     mut defer: impl FnMut(PendingRead),
 ) {
-    let own_clock = options.expires_by_own_clock().then(|| Hlc::from_wall_ms(ctx.now.wall_ms));
+    let own_clock = options.expires_by_own_clock().then(|| Hlc::from_wall_ms(ctx.system_ms));
     let clock = own_clock.unwrap_or(consensus.log().state().clock);
     let leader = consensus.leader();
-    for read in reads {
+    let (now_ms, offset) = (consensus.log().clock_ms(ctx), consensus.log().clock().offset());
+    for mut read in reads {
+        // Entries applied since its arrival may have lowered the estimate of log time.
+        read.arrived_ms = read.arrived_ms.min(now_ms);
         let wall_ms = read.arrived_ms;
         let mut reader =
             Reader { store: ctx.store, slots: &options.slots, deletions, clock, wall_ms };
         match reader.answer(read.request.keyspace, &read.request.op) {
-            Ok(outcome) => ctx.out.reply(read.ticket, outcome),
+            Ok(mut outcome) => {
+                if let Ok(reply) = &mut outcome {
+                    offset.translate_reply(reply);
+                }
+                ctx.out.reply(read.ticket, outcome);
+            }
             Err(ReadError::LogTimeBehind) if consensus.leads() => defer(read),
             // Only the leader can advance log time.
             Err(ReadError::LogTimeBehind) => {

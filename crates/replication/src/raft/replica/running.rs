@@ -133,6 +133,7 @@ impl Running {
         ctx: &mut Context<'_>,
         input: Input,
     ) -> Result<(), Corrupted> {
+        self.update_clock(options, ctx);
         // Run due ticks first: time that passed before a heartbeat must not count after it.
         if self.ticker.is_due(ctx.now.mono) || matches!(input, Input::Deadline) {
             self.run_timers(options, ctx)?;
@@ -254,13 +255,15 @@ impl Running {
         if options.commits_by_count() {
             self.consensus.commit_by_count();
         }
-        self.reads.grant_stale(options, ctx.now);
+        self.update_clock(options, ctx);
+        self.reads.grant_stale(options, ctx.system_now());
         self.observe_leader(options, ctx);
         self.reads.begin_reads(&mut self.consensus, options, ctx);
         loop {
             let mut refused = self.writer.flush(options, ctx).err();
             if refused.is_none() {
                 refused = self.apply(options, ctx)?;
+                self.update_clock(options, ctx);
                 self.reply(options, ctx);
             }
             self.stuck |= refused == Some(Refused::TooLarge);
@@ -293,6 +296,10 @@ impl Running {
         self.retry = self.retry.or(resume);
         self.balancer.set_preference(ctx.leader_preference);
         Ok(())
+    }
+
+    fn update_clock(&mut self, options: &Options, ctx: &Context<'_>) {
+        self.consensus.log_mut().update_clock(self.proposals.is_evaluating(), options, ctx);
     }
 
     fn handle_ready(&mut self, ready: Ready, options: &Options, ctx: &mut Context<'_>) {
@@ -416,7 +423,8 @@ impl Running {
             self.consensus.postpone_election();
         }
         self.consensus.tick();
-        if self.reads.lease_mut().renews(options, now) && !ctx.clock_suspect {
+        let logs_time = self.consensus.log().clock().needs_entry() && self.proposals.is_empty();
+        if (self.reads.lease_mut().renews(options, now) && !ctx.clock_suspect) || logs_time {
             self.proposals.renew();
         }
         self.receiver.tick(self.consensus.term(), now);

@@ -505,6 +505,9 @@ fn every_broken_rule_is_noticed() {
         Mutation::ExecuteCompleted,
         Mutation::IgnoreEpoch,
         Mutation::RereadOnRetry,
+        Mutation::FreezeLogTime,
+        Mutation::KeepTimeOffset,
+        Mutation::GrantTtlWhileBehind,
         Mutation::ForgetDeletions,
     ];
     for mutation in Mutation::ALL.into_iter().filter(|mutation| !told.contains(mutation)) {

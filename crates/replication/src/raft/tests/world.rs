@@ -380,7 +380,9 @@ impl World {
             let mut context = Context {
                 now,
                 me: id,
+                system_ms: wall_ms,
                 clock_suspect,
+                clock_synchronized: !clock_suspect,
                 leader_preference: told.max(least),
                 clock,
                 store,

@@ -1,0 +1,153 @@
+//! Expiry while system clocks jump, with libfaketime.
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use kvorum_e2e::resp::{Answer, Resp};
+use kvorum_e2e::{Cluster, Layout, Node, Plan, http, on_both_layouts, until};
+
+use crate::faults::faketime;
+
+const STRONG: &str = "0";
+const EVENTUAL: &str = "1";
+
+#[test]
+fn a_jump_of_the_leaders_clock_changes_no_expiry() {
+    with_fake_clocks(|mut cluster| {
+        let [leader, follower, other] = cluster.roles("{k}");
+        let mut gateway = cluster.gateway(1);
+        fake_clock(&mut gateway, "+5h");
+        gateway.start();
+        gateway.await_whole();
+        for database in [STRONG, EVENTUAL] {
+            set(&mut connect(&gateway, database), "{k}hour", "EX", 3600);
+        }
+        let check = |node: &Node| {
+            for database in [STRONG, EVENTUAL] {
+                assert_an_hour_is_left(&mut connect(node, database), "{k}hour");
+                assert_expiry_works(node, database);
+            }
+        };
+        set_clock(cluster.node(leader), "+3h");
+        check(cluster.node(leader));
+        check(&gateway);
+
+        // It restarts with a wrong clock, and only one peer can tell it the time.
+        cluster.node_mut(other).kill();
+        cluster.node_mut(leader).kill();
+        set_clock(cluster.node(leader), "-3h");
+        cluster.node_mut(leader).start();
+        await_writes(cluster.node(leader));
+        check(cluster.node(leader));
+        set_clock(cluster.node(leader), "+0");
+        check(cluster.node(follower));
+    });
+}
+
+#[test]
+fn ttls_run_out_while_log_time_is_ahead_of_all_clocks() {
+    with_fake_clocks(|mut cluster| {
+        let [leader, follower, _] = cluster.roles("{k}");
+        let client = &mut connect(cluster.node(leader), STRONG);
+        set(client, "{k}hour", "EX", 3600);
+        cluster.nodes().iter().for_each(|node| set_clock(node, "+3h"));
+        await_expiry(client, "{k}hour");
+        set(client, "{k}hour", "EX", 3600);
+        cluster.stop_all();
+        cluster.nodes().iter().for_each(|node| set_clock(node, "+0"));
+        cluster.start_all();
+        let check = |node: &Node| {
+            await_writes(node);
+            assert_an_hour_is_left(&mut connect(node, STRONG), "{k}hour");
+            assert_expiry_works(node, STRONG);
+            assert_expiry_works(node, EVENTUAL);
+        };
+        cluster.await_spread();
+        check(cluster.node(follower));
+        cluster.node_mut(leader).kill();
+        check(cluster.node(follower));
+    });
+}
+
+fn with_fake_clocks(test: fn(Cluster)) {
+    if faketime().is_none() {
+        return eprintln!("skipped: this needs faketime");
+    }
+    on_both_layouts(|layout: Layout| {
+        let mut cluster = Plan::nodes(3).layout(layout).prepare();
+        cluster.nodes_mut().iter_mut().for_each(|node| fake_clock(node, "+0"));
+        cluster.start_all();
+        test(cluster);
+    });
+}
+
+fn fake_clock(node: &mut Node, offset: &str) {
+    set_clock(node, offset);
+    node.start_with(&[
+        "env",
+        &format!("LD_PRELOAD={}", faketime().unwrap().display()),
+        &format!("FAKETIME_TIMESTAMP_FILE={}", clock_file(node).display()),
+        "FAKETIME_NO_CACHE=1",
+        "FAKETIME_DONT_FAKE_MONOTONIC=1",
+        "FAKETIME_DISABLE_SHM=1",
+    ]);
+}
+
+fn clock_file(node: &Node) -> PathBuf {
+    node.data_dir().with_extension("clock")
+}
+
+fn set_clock(node: &Node, offset: &str) {
+    let new = clock_file(node).with_extension("new");
+    fs::write(&new, format!("{offset}\n")).unwrap();
+    fs::rename(new, clock_file(node)).unwrap();
+}
+
+fn connect(node: &Node, database: &str) -> Resp {
+    let mut client = node.resp();
+    assert!(client.say(&["SELECT", database]).is_ok());
+    client
+}
+
+fn set(client: &mut Resp, key: &str, unit: &str, time: i64) {
+    let answer = client.say(&["SET", key, "v", unit, &time.to_string()]);
+    assert!(answer.is_ok(), "{answer:?}");
+}
+
+fn await_writes(node: &Node) {
+    until("the node takes writes", || {
+        let answer = Resp::connect(node.ports().resp).ok()?.say(&["SET", "{k}", "v", "EX", "9"]);
+        assert!(!answer.error().is_some_and(|error| error.starts_with("CLOCKSKEW")), "{answer:?}");
+        answer.is_ok().then_some(())
+    });
+}
+
+fn await_expiry(client: &mut Resp, key: &str) {
+    until("the key expires", || (client.say(&["GET", key]) == Answer::Null).then_some(()));
+}
+
+fn assert_an_hour_is_left(client: &mut Resp, key: &str) {
+    let ttl = client.say(&["TTL", key]);
+    assert!(matches!(ttl, Answer::Integer(3300..=3601)), "{key}: {ttl:?}");
+}
+
+/// A relative TTL runs out, not early, and all protocols return an absolute time as it was given.
+fn assert_expiry_works(node: &Node, database: &str) {
+    let client = &mut connect(node, database);
+    let begun = Instant::now();
+    set(client, "{k}lock", "PX", 500);
+    await_expiry(client, "{k}lock");
+    assert!(begun.elapsed() >= Duration::from_millis(250), "it expired early");
+
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+    let at_ms = i64::try_from(now.as_millis()).unwrap() + 3_600_000;
+    set(client, "k", "PXAT", at_ms);
+    assert_an_hour_is_left(client, "k");
+    assert_eq!(client.say(&["PEXPIRETIME", "k"]), Answer::Integer(at_ms));
+    if database == STRONG {
+        assert_eq!(node.rpc().get("k").unwrap().unwrap().expires_at_ms, Some(at_ms.unsigned_abs()));
+        let page = http::get(node.ports().http, "/v1/keyspaces/default/keys?prefix=k").unwrap();
+        assert!(page.text().contains(&at_ms.to_string()), "{}", page.text());
+    }
+}
