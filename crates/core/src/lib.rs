@@ -21,6 +21,7 @@ mod identity;
 mod keyspace;
 pub mod layout;
 pub mod limits;
+pub mod mirror;
 mod node;
 mod op;
 mod permissions;

@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use kvorum_cluster::bootstrap::{Greeting, Refusal, RefusalKind};
 use kvorum_cluster::gateway::Registration;
-use kvorum_core::{Error, Hlc, KeyspaceId, Mono, NodeId, Now, Outcome, PartitionId, Slot};
+use kvorum_core::{Error, Hlc, Mono, NodeId, Now, Outcome, PartitionId};
 use kvorum_replication::{Event, Report};
 use kvorum_shard::{In, Shard};
 use kvorum_storage::{Fatal, MasterKey, Store};
@@ -69,8 +69,6 @@ pub(crate) struct Controller {
     disk: SlowDiskDetector,
     /// This node's clock is skewed too far from the others'.
     clock_suspect: bool,
-    /// Slots with corrupt records, to be rebuilt from other replicas.
-    corrupt: Vec<(KeyspaceId, Slot)>,
     last_tick: Option<Mono>,
     /// The error that stops the node, unless it was told to stop.
     refusal: Option<StartError>,
@@ -105,7 +103,6 @@ impl Controller {
             quarantine: QuarantineAdmin::default(),
             disk: SlowDiskDetector::new(shared.clock.mono()),
             clock_suspect: false,
-            corrupt: Vec::new(),
             last_tick: None,
             refusal: None,
         }
@@ -161,7 +158,7 @@ impl Controller {
         self.advance_bootstrap(host, now);
         self.check_clock(host);
         self.check_disk(host, now);
-        self.rebuild_corrupt(host, now);
+        repair_corrupt(host, now);
         self.reports.digest_mismatches(&host.store_mut().take_wrongly_summed());
         if self.status.measure_if_due(host, now.mono, self.disk.is_slow()) {
             self.publish_status(host);
@@ -368,34 +365,6 @@ impl Controller {
         self.publish_status(host);
     }
 
-    /// Rebuilds partitions with corrupt records, once all their other replicas are up: a replica
-    /// that is rebuilding does not answer reads.
-    fn rebuild_corrupt(&mut self, host: &mut Host, now: Now) {
-        self.corrupt.extend(host.store_mut().take_corrupt());
-        let Some(shard) = host.shard() else { return };
-        let (layout, me) = (Arc::clone(shard.layout()), self.links.node().me);
-        let whole = |partition: PartitionId| {
-            let replicas = layout.replicas(partition);
-            replicas.len() > 1 && replicas.iter().all(|id| *id == me || shard.is_up(*id))
-        };
-        let mut partitions = Vec::new();
-        self.corrupt.retain(|(keyspace, slot)| match layout.partition_of(*keyspace, *slot) {
-            Some(partition) if whole(partition) => {
-                partitions.push(partition);
-                false
-            }
-            other => other.is_some(),
-        });
-        partitions.sort_unstable();
-        partitions.dedup();
-        if !partitions.is_empty() {
-            let count = partitions.len();
-            tracing::warn!("[REPLICATE] rebuilding {count} partitions with corrupt records");
-            host.step(now, In::Rebuild(partitions));
-            self.readiness.invalidate();
-        }
-    }
-
     /// The shard has abandoned a replica and rebuilds it.
     pub(crate) fn replica_failed(&mut self, partition: PartitionId, reason: &str) {
         self.readiness.invalidate();
@@ -562,4 +531,16 @@ fn change_keys(store: &mut Store, masters: Option<Vec<MasterKey>>) -> Outcome<()
     }
     tracing::info!("[STORE] rotating an encryption key on operator request");
     Ok(())
+}
+
+/// Passes the store's findings to the replicas, once the node serves.
+fn repair_corrupt(host: &mut Host, now: Now) {
+    if host.shard().is_none() {
+        return;
+    }
+    let slots = host.store_mut().take_corrupt();
+    if !slots.is_empty() {
+        tracing::warn!("[REPLICATE] repairing corrupt records in {} slots", slots.len());
+        host.step(now, In::Corrupt(slots));
+    }
 }

@@ -1,4 +1,4 @@
-//! Node-local metadata, stored as records of [`KeyspaceId::LOCAL`] in the node's log.
+//! Node-local metadata, stored as mirrored records of [`KeyspaceId::LOCAL`] in the node's log.
 //!
 //! | key | value |
 //! |---|---|
@@ -11,6 +11,7 @@ use kvorum_cluster::bootstrap::{MEMBERSHIP_KEY, WATERMARKS_KEY};
 use kvorum_core::format::{self, UnknownFormat};
 use kvorum_core::{
     Hlc, KeyspaceId, Lsn, ReadError, Record, Refused, Slot, Store, ValueType, Version, Writer,
+    mirror,
 };
 use kvorum_replication::raft;
 
@@ -37,7 +38,7 @@ pub(crate) fn check_format(
 /// # Errors
 /// The record is corrupted.
 pub(crate) fn get(store: &mut dyn Store, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
-    let found = store.value(KeyspaceId::LOCAL, Slot::default(), key)?;
+    let found = mirror::read(store, KeyspaceId::LOCAL, Slot::default(), key)?;
     Ok(found.filter(|(stored, _)| !stored.header.tombstone).map(|(_, value)| value))
 }
 
@@ -50,7 +51,7 @@ pub(crate) fn put(store: &mut dyn Store, key: &[u8], value: Bytes) -> Result<Lsn
     let stored = store.header(KeyspaceId::LOCAL, slot, key);
     // Local records have no clock: their versions only count.
     let hlc = stored.map_or(Hlc(1), |stored| stored.header.version.hlc.next());
-    store.put(Record {
+    store.commit(&mirror::changes(Record {
         keyspace: KeyspaceId::LOCAL,
         slot,
         key: Bytes::copy_from_slice(key),
@@ -59,5 +60,5 @@ pub(crate) fn put(store: &mut dyn Store, key: &[u8], value: Bytes) -> Result<Lsn
         tag: 0,
         expire_ms: 0,
         value: Some(value),
-    })
+    }))
 }

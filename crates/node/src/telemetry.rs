@@ -97,6 +97,7 @@ fn describe() {
         "kvorum_late_acks_total",
         "Acknowledgements received after their operation ended"
     );
+    describe_counter!("kvorum_restored_records_total", "Corrupt records restored from a peer");
     describe_counter!("kvorum_corrupt_records_total", "Stored records that failed their checksum");
     describe_counter!(
         "kvorum_digest_mismatches_total",
@@ -201,6 +202,7 @@ pub(crate) struct EventMetrics {
     quarantine_drops: Counter,
     late_acks: Counter,
     corrupt: Counter,
+    restored: Counter,
     malformed: Counter,
     shed: Counter,
     expired: Counter,
@@ -230,6 +232,7 @@ impl EventMetrics {
             hints_dropped: counter!("kvorum_hints_dropped_total"),
             quarantine_drops: counter!("kvorum_quarantine_drops_total"),
             late_acks: counter!("kvorum_late_acks_total"),
+            restored: counter!("kvorum_restored_records_total"),
             corrupt: counter!("kvorum_corrupt_records_total"),
             malformed: counter!("kvorum_malformed_messages_total"),
             shed: counter!("kvorum_shed_total"),
@@ -267,6 +270,7 @@ impl EventMetrics {
             Event::HintDropped => self.hints_dropped.increment(1),
             Event::QuarantineDropped => self.quarantine_drops.increment(1),
             Event::LateAck => self.late_acks.increment(1),
+            Event::Repaired => self.restored.increment(1),
             Event::Corrupt => self.corrupt.increment(1),
             Event::Malformed => self.malformed.increment(1),
             Event::Shed => self.shed.increment(1),

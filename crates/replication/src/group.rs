@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 
 use kvorum_core::{
-    Hlc, HybridClock, Lsn, Mono, NodeId, Now, Outcome, Reply, Request, RequestId, Store,
+    Hlc, HybridClock, KeyspaceId, Lsn, Mono, NodeId, Now, Outcome, Reply, Request, RequestId, Slot,
+    Store,
 };
 
 use crate::pace::Pace;
@@ -186,6 +187,8 @@ pub enum Input {
     /// This replica's data is incomplete (a corrupted, blank or older disk): copy everything from
     /// the other replicas before answering reads or counting in quorums.
     Rebuild,
+    /// The store has found corrupt records in this slot.
+    Corrupt(KeyspaceId, Slot),
 }
 
 impl Input {
@@ -275,6 +278,8 @@ pub enum Event {
     LateAck,
     /// A stored record failed its checksum.
     Corrupt,
+    /// A corrupt value or log entry was restored from a peer.
+    Repaired,
     /// A peer's message made no sense and was dropped.
     Malformed,
     /// A peer's message was refused or dropped because this node holds too much work already.

@@ -28,6 +28,7 @@ mod questions;
 mod quorum;
 pub mod raft;
 mod report;
+mod value_repair;
 pub mod wire;
 
 pub use group::{

@@ -18,6 +18,7 @@ pub(crate) struct MemoryStore {
     corrupted: BTreeSet<Lsn>,
     durable: Lsn,
     pub(crate) full: bool,
+    ambiguous_tail: bool,
     /// The store is under pressure and has no room for this intent and the earlier ones.
     pub(crate) rejects: Option<Intent>,
     /// What a commit may weigh.
@@ -34,6 +35,7 @@ impl Default for MemoryStore {
             corrupted: BTreeSet::new(),
             durable: Lsn(0),
             full: false,
+            ambiguous_tail: false,
             rejects: None,
             max_commit: 16 << 20,
             looked: 0,
@@ -80,6 +82,24 @@ impl MemoryStore {
         on_disk.is_some_and(|&lsn| self.corrupted.insert(lsn))
     }
 
+    /// Damages the Raft records whose keys match.
+    pub(crate) fn corrupt_raft(&mut self, matches: impl Fn(&[u8]) -> bool) {
+        let found =
+            self.index.iter().filter(|((ks, _, key), _)| *ks == KeyspaceId::RAFT && matches(key));
+        self.corrupted.extend(found.map(|(_, lsn)| *lsn));
+    }
+
+    /// The number of current records that are corrupt.
+    pub(crate) fn corrupt_records(&self) -> usize {
+        self.index.values().filter(|lsn| self.corrupted.contains(lsn)).count()
+    }
+
+    /// Drops the durable changes after `lsn`, as recovery does with a rotten last frame.
+    pub(crate) fn drop_tail(&mut self, lsn: Lsn) {
+        (self.durable, self.ambiguous_tail) = (lsn, true);
+        self.crash();
+    }
+
     /// Damages everything of a keyspace that is on disk.
     pub(crate) fn corruption_all(&mut self, keyspace: KeyspaceId) {
         let there = self.index.iter().filter(|((ks, ..), _)| *ks == keyspace);
@@ -102,10 +122,16 @@ impl MemoryStore {
         }
     }
 
-    fn append(&mut self, change: Change) -> Lsn {
+    fn append(&mut self, mut change: Change) -> Lsn {
         let lsn = Lsn(self.log.len() as u64 + 1);
         // A record that took this number before a crash is forgotten with its corruption.
         self.corrupted.remove(&lsn);
+        if let Change::Put(record) = &mut change
+            && record.value_type.is_lost()
+        {
+            record.value_type = record.value_type.intact();
+            self.corrupted.insert(lsn);
+        }
         index(&mut self.index, lsn, &change);
         self.log.push(change);
         lsn
@@ -267,6 +293,10 @@ impl Store for MemoryStore {
 
     fn commit_unawaited(&mut self, changes: &[Change]) -> Result<Lsn, Refused> {
         self.commit(changes)
+    }
+
+    fn has_ambiguous_tail(&self) -> bool {
+        self.ambiguous_tail
     }
 
     fn max_commit_bytes(&self) -> usize {

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_core::{Hlc, Layout, Lsn, Mono, NodeId, Outcome, PartitionId, Reply, Request};
+use kvorum_core::{
+    Hlc, KeyspaceId, Layout, Lsn, Mono, NodeId, Outcome, PartitionId, Reply, Request, Slot,
+};
 use kvorum_replication::pace::{BackgroundLimits, PendingHints};
 use kvorum_replication::{Event, Report, Ticket, leaderless, raft};
 
@@ -132,6 +134,8 @@ pub enum In {
     CompareNow(Vec<NodeId>),
     /// The data of these partitions is incomplete here: rebuild them from the other replicas.
     Rebuild(Vec<PartitionId>),
+    /// The store has found corrupt records in these slots: repair them.
+    Corrupt(Vec<(KeyspaceId, Slot)>),
 }
 
 /// An effect that a shard asks its driver to perform.

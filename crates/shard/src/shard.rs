@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use kvorum_core::{
-    Error, Executed, Hlc, HybridClock, Layout, Lsn, Mono, NodeId, Now, Outcome, PartitionId, Reply,
-    Request, RequestId, Store, limits,
+    Error, Executed, Hlc, HybridClock, KeyspaceId, Layout, Lsn, Mode, Mono, NodeId, Now, Outcome,
+    PartitionId, Reply, Request, RequestId, Slot, Store, limits, mirror,
 };
 use kvorum_replication::pace::Pace;
 use kvorum_replication::{Event, Input, LeaderPreference, Outbox, Peers, Ticket};
@@ -137,6 +137,7 @@ impl Shard {
             In::SlowDisk(slow) => self.slow_disk = slow,
             In::Leave => self.leaving = true,
             In::CompareNow(nodes) => self.rounds.hasten(&nodes, now.mono),
+            In::Corrupt(slots) => self.repair(&slots, turn),
             In::Rebuild(partitions) => self.rebuild(&partitions, turn),
         }
         if self.links.set_leader_preference(self.leader_preference()) {
@@ -417,6 +418,25 @@ impl Shard {
             if let Some(pending) = self.requests.take(ticket) {
                 let error = Error::CoordinatorLost { executed: pending.executed_if_lost() };
                 self.answer(pending.origin, Err(error), turn);
+            }
+        }
+    }
+
+    fn repair(&mut self, slots: &[(KeyspaceId, Slot)], turn: &mut Turn<'_>) {
+        let layout = Arc::clone(self.layout());
+        for &(keyspace, slot) in slots {
+            if keyspace == KeyspaceId::LOCAL {
+                // If the frame is full, the intact twin serves until the next write or start.
+                mirror::repair(turn.store, keyspace, slot, b"");
+            }
+            // A Raft group keeps its own records in the first slot of its partition.
+            let owners = layout.keyspaces().iter().filter(|owner| {
+                owner.id == keyspace || (keyspace == KeyspaceId::RAFT && owner.mode == Mode::Strong)
+            });
+            for partition in owners.filter_map(|owner| layout.partition_of(owner.id, slot)) {
+                if let Some(group) = self.groups.index(partition) {
+                    self.handle(group, Input::Corrupt(keyspace, slot), 0, turn);
+                }
             }
         }
     }

@@ -12,7 +12,7 @@ use kvorum_cluster::bootstrap::{
 };
 use kvorum_core::{
     Hlc, KeyspaceId, Layout, Lsn, NodeId, Now, PartitionId, Record, Slot, Store as _, ValueType,
-    Version, Writer,
+    Version, Writer, mirror,
 };
 use kvorum_shard::{In, Options, Out, Shard};
 use kvorum_storage::{Fatal, Recovery, Store, SyncJob, Work, WorkDone};
@@ -57,8 +57,6 @@ pub struct Node {
     filled: usize,
     /// How far the log was durable at the last tick.
     settled: Lsn,
-    /// Slots with corrupt records that are to be copied from other nodes.
-    corrupt: Vec<(KeyspaceId, Slot)>,
 }
 
 impl std::fmt::Debug for Node {
@@ -82,7 +80,8 @@ impl Node {
         nonce: u64,
     ) -> Result<Node, Refusal> {
         let mut corrupted = recovery.corruption.is_some();
-        let mut read = |key| match store.value(KeyspaceId::LOCAL, Slot::default(), key) {
+        let mut read = |key| match mirror::read(&mut store, KeyspaceId::LOCAL, Slot::default(), key)
+        {
             Ok(found) => found.map(|(_, value)| value),
             Err(_) => {
                 corrupted = true;
@@ -120,7 +119,6 @@ impl Node {
             frame_room,
             filled: 0,
             settled: Lsn::default(),
-            corrupt: Vec::new(),
         })
     }
 
@@ -257,7 +255,7 @@ impl Node {
             expire_ms: 0,
             value: Some(value),
         };
-        self.store.put(record).ok()
+        self.store.commit(&mirror::changes(record)).ok()
     }
 
     fn serve(&mut self, now: Now, clock_above: Hlc) {
@@ -337,25 +335,10 @@ impl Node {
         std::mem::replace(&mut self.settled, durable) == durable
     }
 
-    /// Copies partitions with corrupt records from the other replicas, once all of those are up.
+    /// Passes the store's findings to the replicas, once the node serves.
     fn repair(&mut self) {
-        self.corrupt.extend(self.store.take_corrupt());
-        let Some(shard) = &self.shard else { return };
-        let (layout, me) = (shard.layout(), self.options.me);
-        let mut partitions = BTreeSet::new();
-        self.corrupt.retain(|(keyspace, slot)| {
-            let Some(partition) = layout.partition_of(*keyspace, *slot) else { return false };
-            let replicas = layout.replicas(partition);
-            let whole =
-                replicas.len() > 1 && replicas.iter().all(|id| *id == me || shard.is_up(*id));
-            if whole {
-                partitions.insert(partition);
-            }
-            !whole
-        });
-        if !partitions.is_empty() {
-            self.inbox.push_back(In::Rebuild(partitions.into_iter().collect()));
-        }
+        let slots = self.shard.as_ref().map(|_| self.store.take_corrupt());
+        self.inbox.extend(slots.filter(|slots| !slots.is_empty()).map(In::Corrupt));
     }
 
     /// Finishes the log write in flight. Returns the LSN that is durable now.

@@ -1,11 +1,83 @@
-//! Damaging a node's files while it is down.
+//! Damage to a node's files.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// The store's directory in a node's data directory.
-const STORE: &str = "store";
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::Rng as _;
+
+/// The extent of damage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Damage {
+    /// One flipped bit, by its number in the byte.
+    Bit(u8),
+    /// This many overwritten bytes.
+    Bytes(usize),
+}
+
+impl Damage {
+    /// Damages a file at `offset`. A file that a running node has just deleted is skipped.
+    ///
+    /// # Panics
+    /// The file cannot be written.
+    pub fn at(self, file: &Path, offset: u64) {
+        let Ok(file) = OpenOptions::new().read(true).write(true).open(file) else { return };
+        let bytes = match self {
+            Damage::Bit(bit) => {
+                let mut byte = [0];
+                file.read_at(&mut byte, offset).expect("the byte to damage");
+                vec![byte[0] ^ (1 << bit)]
+            }
+            Damage::Bytes(len) => vec![0xa5; len],
+        };
+        file.write_all_at(&bytes, offset).expect("a writable file");
+    }
+
+    /// Damages every occurrence of `text` in a node's files.
+    ///
+    /// # Panics
+    /// There is none.
+    pub fn to_value(self, data_dir: &Path, text: &str) {
+        let found = occurrences(data_dir, text);
+        assert!(!found.is_empty(), "{text:?} is not in {}", data_dir.display());
+        for (file, offset) in found {
+            self.at(&file, offset);
+        }
+    }
+}
+
+/// Flips a random bit of a random file, nine times out of ten in a byte that is not zero. Returns
+/// its position.
+///
+/// # Panics
+/// The directory has no data.
+pub fn flip_anywhere(data_dir: &Path, rng: &mut ChaCha8Rng) -> String {
+    let mut below = |count: usize| rng.next_u32() as usize % count;
+    let read = |file: PathBuf| Some((fs::read(&file).ok()?, file));
+    let mut all: Vec<_> = files(data_dir).into_iter().filter_map(read).collect();
+    let any = below(10) == 0;
+    all.retain(|(bytes, _)| bytes.iter().any(|byte| any || *byte != 0));
+    let (bytes, file) = &all[below(all.len())];
+    let offsets = || (0..).zip(bytes).filter(|(_, byte)| any || **byte != 0);
+    let (offset, _) = offsets().nth(below(offsets().count())).expect("a byte");
+    let bit = u8::try_from(below(8)).expect("a bit");
+    Damage::Bit(bit).at(file, offset);
+    format!("bit {bit} of byte {offset} of {}", file.display())
+}
+
+/// The files and offsets at which a node stores `text`.
+#[must_use]
+pub fn occurrences(data_dir: &Path, text: &str) -> Vec<(PathBuf, u64)> {
+    let mut found = Vec::new();
+    for file in files(data_dir) {
+        let bytes = fs::read(&file).unwrap_or_default();
+        let windows = (0..).zip(bytes.windows(text.len()));
+        let equal = windows.filter(|(_, window)| *window == text.as_bytes());
+        found.extend(equal.map(|(offset, _)| (file.clone(), offset)));
+    }
+    found
+}
 
 /// The oldest segment of a node's log.
 ///
@@ -13,7 +85,7 @@ const STORE: &str = "store";
 /// There are fewer than two: the newest one would not be an old one.
 #[must_use]
 pub fn oldest_segment(data_dir: &Path) -> PathBuf {
-    let mut segments = files(data_dir, |name| name.ends_with(".log"));
+    let mut segments = named(data_dir, |name| name.ends_with(".log"));
     assert!(segments.len() > 1, "the log has a single segment");
     segments.swap_remove(0)
 }
@@ -21,40 +93,21 @@ pub fn oldest_segment(data_dir: &Path) -> PathBuf {
 /// The newest checkpoint of a node, if there is one.
 #[must_use]
 pub fn checkpoint(data_dir: &Path) -> Option<PathBuf> {
-    files(data_dir, |name| name.starts_with("checkpoint-")).pop()
+    named(data_dir, |name| name.starts_with("checkpoint-")).pop()
 }
 
-/// The files of the store with certain names, in the order of their names.
-fn files(data_dir: &Path, wanted: impl Fn(&str) -> bool) -> Vec<PathBuf> {
-    let entries = fs::read_dir(data_dir.join(STORE)).expect("a data directory can be listed");
-    let paths = entries.map(|entry| entry.expect("an entry can be read").path());
-    let named =
-        |path: &PathBuf| path.file_name().and_then(|name| name.to_str()).is_some_and(&wanted);
-    let mut found: Vec<PathBuf> = paths.filter(named).collect();
-    found.sort();
+fn named(data_dir: &Path, wanted: impl Fn(&str) -> bool) -> Vec<PathBuf> {
+    let mut found = files(data_dir);
+    found.retain(|path| path.file_name().and_then(|name| name.to_str()).is_some_and(&wanted));
     found
 }
 
-/// The first place at or after `from` where `text` stands in a file.
-///
-/// # Panics
-/// There is none.
-#[must_use]
-pub fn find(file: &Path, from: u64, text: &str) -> u64 {
-    let bytes = fs::read(file).expect("a file to search");
-    let from = usize::try_from(from).expect("a small file");
-    let found = bytes[from..].windows(text.len()).position(|window| window == text.as_bytes());
-    (from + found.unwrap_or_else(|| panic!("{text:?} is not in {}", file.display()))) as u64
-}
-
-/// Flips one bit of a file at `offset`.
-///
-/// # Panics
-/// The file is shorter, or cannot be written.
-pub fn flip_a_byte(file: &Path, offset: u64) {
-    let file = OpenOptions::new().read(true).write(true).open(file).expect("a file to damage");
-    let mut byte = [0];
-    file.read_exact_at(&mut byte, offset).expect("the byte to damage");
-    file.write_all_at(&[byte[0] ^ 0x10], offset).expect("damaging a byte");
-    file.sync_all().expect("the damage is on the disk");
+/// All files below a directory, sorted.
+fn files(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).expect("a data directory can be listed");
+    let paths = entries.map(|entry| entry.expect("an entry can be read").path());
+    let mut found: Vec<PathBuf> =
+        paths.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect();
+    found.sort();
+    found
 }

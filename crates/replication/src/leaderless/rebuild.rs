@@ -19,7 +19,8 @@
 //! Page requests, estimated at the size of the previous page, and the search for leftovers count
 //! against this node's background rate limit. The sources do not charge theirs.
 //!
-//! **Invariant:** the rebuild does not end while an item is known only as corrupted.
+//! **Invariant:** a record that a source cannot read is stored as corrupt, never skipped. Value
+//! repair then fetches it from any member that has it.
 
 mod ingest;
 
@@ -29,7 +30,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_core::{Cursor, Hlc, Lsn, Mono, NodeId, Want};
 
-use self::ingest::{RecordId, Stop, copy, stored};
+use self::ingest::{Stop, copy};
 use super::horizon::Horizon;
 use super::leftovers::KeyRange;
 use super::pending::OpIds;
@@ -71,8 +72,6 @@ struct Source {
     state: State,
     /// The keys it has told of last, while leftovers are looked for between them.
     range: Option<KeyRange>,
-    /// A record this source holds corrupted, which was not stored here when last looked at.
-    corrupted: Option<RecordId>,
     /// How many bytes its next page is taken to have.
     expected: usize,
 }
@@ -209,11 +208,6 @@ impl Rebuild {
                 source.from = place;
                 source.state = pause;
             }
-            Err(Stop::Corrupted(id, place)) => {
-                source.corrupted = Some(id);
-                source.from = place;
-                source.state = pause;
-            }
         }
     }
 
@@ -247,30 +241,21 @@ impl Rebuild {
         }
         let looking = self.look_for_leftovers(options, ctx, settled);
         for source in &mut self.sources {
-            let stored = source.corrupted.as_ref().and_then(|id| stored(ctx, id));
-            if let Some(pending) = stored {
-                source.corrupted = None;
-                self.last = self.last.max(pending);
-                source.state = State::Idle;
-            }
             if source.state.is_over(now) {
                 source.state = State::Idle;
             }
         }
-        let undamaged = self.sources.iter().all(|source| source.corrupted.is_none());
         let done = self.sources.iter().filter(|source| source.state == State::Done).count();
-        if done >= self.cover && undamaged && looking.is_none() {
+        if done >= self.cover && looking.is_none() {
             // The replica may have to ask again.
             self.wake = Some(now + PAUSE);
             return Rebuilding::Over(self.last);
         }
-        // A corrupted record may be whole on any member.
-        let wanted = if undamaged { self.cover } else { self.sources.len() };
         let mut allowed = None;
         let mut engaged = self.sources.iter().filter(|source| source.state.is_engaged()).count();
         for source in &mut self.sources {
             let idle = source.state == State::Idle && source.range.is_none();
-            if idle && engaged < wanted && ctx.peers.is_up(source.node) {
+            if idle && engaged < self.cover && ctx.peers.is_up(source.node) {
                 if let Grant::NotBefore(later) = ctx.pace.background.take(now, 0, source.expected) {
                     allowed = Some(later);
                     break;
@@ -279,7 +264,7 @@ impl Rebuild {
                 engaged += 1;
             }
         }
-        let waits = self.next_wake(now, engaged < wanted).into_iter();
+        let waits = self.next_wake(now, engaged < self.cover).into_iter();
         self.wake = waits.chain(allowed).chain(looking).min();
         Rebuilding::Still
     }
@@ -336,7 +321,7 @@ impl Source {
         let from = Cursor::start_of(*options.slots.start());
         let state = if options.keyspaces.is_empty() { State::Done } else { State::Idle };
         let (telling, expected) = (HorizonQuery::Unasked, FIRST_PAGE);
-        Source { node, keyspace: 0, from, telling, state, range: None, corrupted: None, expected }
+        Source { node, keyspace: 0, from, telling, state, range: None, expected }
     }
 
     fn restart(&mut self, options: &Options) {

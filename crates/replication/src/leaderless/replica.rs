@@ -20,6 +20,7 @@ use super::rebuild::{Rebuild, Rebuilding};
 use super::scan::{Range, Scan};
 use super::serve::{PageRequest, Server};
 use super::{HorizonMessage, Options};
+use crate::value_repair::ValueRepair;
 use crate::{Context, Event, Group, Input, Message, OpId, Root, ScannedPage, Ticket};
 
 /// One replica of a leaderless partition.
@@ -29,6 +30,7 @@ pub struct Replica {
     ids: OpIds,
     pending: Pending<Operation>,
     rebuild: Option<Rebuild>,
+    repair: ValueRepair,
     horizon: Horizon,
     hints: Hints,
     sync: AntiEntropy,
@@ -45,6 +47,7 @@ impl Replica {
     #[must_use]
     pub fn new(options: Options) -> Replica {
         Replica {
+            repair: ValueRepair::new(&options.members, false),
             hints: Hints::new(&options),
             sync: AntiEntropy::new(&options),
             options,
@@ -172,6 +175,9 @@ impl Replica {
                 self.synced(ctx, |sync, at| sync.on_written(at, from, op, status));
             }
             Message::Written { .. } => ctx.out.count(Event::LateAck),
+            Message::Held { op, found } if self.repair.awaits(op) => {
+                self.repair.on_held(ctx, from, op, found);
+            }
             Message::Held { op, found } => self.step(ctx, op, Step::Held(from, found)),
             Message::Scanned { op, page } => self.scanned(ctx, from, op, page),
             Message::Sync { session, step, body } => {
@@ -304,6 +310,7 @@ impl Replica {
         }
         let (hints, mut replay) = self.replay(ctx);
         hints.advance(&mut replay);
+        self.repair.advance(ctx, |_| true);
         self.synced(ctx, AntiEntropy::on_wake);
         self.advance_rebuild(ctx);
         self.horizon.advance(&self.options, ctx, &mut self.ids);
@@ -324,7 +331,8 @@ impl Replica {
         match input {
             Input::Request { .. } => false,
             Input::Message { message, .. } => match message {
-                Message::Write { .. } | Message::Read { .. } | Message::Held { .. } => false,
+                Message::Write { .. } | Message::Read { .. } => false,
+                Message::Held { op, .. } => self.repair.awaits(*op),
                 Message::Written { op, .. } => !self.concerns_operation(*op),
                 _ => true,
             },
@@ -344,6 +352,7 @@ impl Replica {
             self.hints.wake(),
             self.sync.wake(),
             self.purge.wake(),
+            self.repair.wake(),
             Some(self.probe.wake()),
             rebuild,
         ];
@@ -401,6 +410,7 @@ impl Group for Replica {
                 self.synced(ctx, |sync, at| sync.compared(at, with, taken, equal));
             }
             Input::Compared { .. } => {}
+            Input::Corrupt(keyspace, slot) => self.repair.suspect(keyspace, slot, ctx.now.mono),
             Input::Rebuild => self.begin_rebuild(ctx),
         }
         if tends {

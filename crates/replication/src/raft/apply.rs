@@ -58,6 +58,13 @@ impl Applier {
         self.entries.extend(entries);
     }
 
+    /// Replaces the placeholder of a damaged entry.
+    pub(crate) fn restore(&mut self, entry: Entry) {
+        if let Some(queued) = self.entries.iter_mut().find(|queued| queued.index == entry.index) {
+            *queued = entry;
+        }
+    }
+
     /// Whether the store has the effects of all committed entries.
     pub(crate) fn is_done(&self) -> bool {
         self.entries.is_empty() && self.changes.is_empty()
@@ -74,9 +81,9 @@ impl Applier {
         while !self.is_done() {
             if self.changes.is_empty() {
                 self.prepare(consensus, sender, store, options)?;
-                self.changes.push(consensus.log().state_record());
+                self.changes.extend(consensus.log().state_record());
             }
-            if !sender.save_preimages(&self.changes, store)? {
+            if !sender.save_preimages(&self.changes, store) {
                 return Ok(Some(Refused::FrameFull));
             }
             if let Err(refused) = store.commit_unawaited(&self.changes) {

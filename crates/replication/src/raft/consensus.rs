@@ -54,6 +54,8 @@ pub(crate) struct Consensus {
     election_ticks: usize,
     /// Term and role at the last draw of an election timeout.
     drawn: (u64, StateRole),
+    /// It must not campaign, because its log may have lost its end.
+    held_back: bool,
 }
 
 impl Consensus {
@@ -86,7 +88,7 @@ impl Consensus {
         let node = node.map_err(|_| Corrupted("the log does not fit its configuration"))?;
         let election_ticks = limits.election_ticks;
         let drawn = (u64::MAX, StateRole::Follower);
-        let mut consensus = Consensus { node, random, election_ticks, drawn };
+        let mut consensus = Consensus { node, random, election_ticks, drawn, held_back: false };
         consensus.draw_timeout();
         Ok(consensus)
     }
@@ -124,7 +126,7 @@ impl Consensus {
             // Vote requests leave only once the log is durable, so this cannot answer one.
             MessageType::MsgRequestVoteResponse if log.persisted < last => return Ok(()),
             // Whoever lacks the data cannot lead.
-            MessageType::MsgTimeoutNow if self.log().state().incomplete => return Ok(()),
+            MessageType::MsgTimeoutNow if !self.may_lead() => return Ok(()),
             _ => {}
         }
         // What the library refuses, an old message or one it has no use for, changes nothing.
@@ -143,16 +145,16 @@ impl Consensus {
 
     /// Advances the election and heartbeat timers.
     pub(crate) fn tick(&mut self) {
-        if !self.log().state().incomplete {
+        if self.may_lead() {
             if self.may_campaign() || self.leads() {
                 self.node.tick();
             }
         } else {
-            // An incomplete replica waits for a snapshot and does not campaign. Its election timer
+            // It waits for a snapshot or a repair and does not campaign. Its election timer
             // must still run, or it would refuse votes for ever after losing its leader.
             let raft = &mut self.node.raft;
             raft.election_elapsed = raft.election_elapsed.saturating_add(1);
-            if raft.pending_request_snapshot == 0 {
+            if raft.pending_request_snapshot == 0 && self.log().state().incomplete {
                 let _ = self.node.request_snapshot();
             }
         }
@@ -176,7 +178,7 @@ impl Consensus {
         // The library lets a learner campaign and win. It would then lead for good without becoming
         // a voter, since only another leader can promote it.
         let votes = raft.promotable();
-        if votes && !waits && !self.log().state().incomplete && self.may_campaign() {
+        if votes && !waits && self.may_lead() && self.may_campaign() {
             let _ = self.node.campaign();
         }
         self.draw_timeout();
@@ -187,6 +189,29 @@ impl Consensus {
     fn may_campaign(&self) -> bool {
         let log = &self.node.raft.raft_log;
         log.persisted == log.last_index() || !self.node.raft.prs().is_singleton()
+    }
+
+    fn may_lead(&self) -> bool {
+        self.log().is_whole() && !self.held_back
+    }
+
+    /// Forbids or allows campaigns.
+    pub(crate) const fn hold_back(&mut self, held_back: bool) {
+        self.held_back = held_back;
+    }
+
+    /// Adopts a peer's term if it is higher.
+    pub(crate) fn observe_term(&mut self, term: u64) {
+        if term > self.term() {
+            self.node.raft.become_follower(term, NOBODY);
+            self.set_timeout();
+        }
+    }
+
+    /// The position of the last entry.
+    pub(crate) fn last(&self) -> Position {
+        let log = &self.node.raft.raft_log;
+        Position { term: log.last_term(), index: log.last_index() }
     }
 
     /// Handles a lost connection. Returns whether that node was the leader.

@@ -3,12 +3,14 @@
 //! **Invariant:** an [`Evaluator`] reflects exactly the leader's log. It starts when the whole log is
 //! applied, and is dropped when the term ends or an entry that it built is not appended.
 
+use std::time::Duration;
+
 use kvorum_commands::{
     CommandError, Deletions, Evaluation, FullKey, Overlay, command_version, ends_batch,
 };
 use kvorum_core::{
-    BatchOpKind, Change, Error, Executed, Hlc, KeyspaceId, Op, Outcome, Reply, Request, RequestId,
-    Store,
+    BatchOpKind, Change, Error, Executed, Hlc, KeyspaceId, Mono, Op, Outcome, Reply, Request,
+    RequestId, Store,
 };
 
 use crate::Context;
@@ -25,6 +27,8 @@ use crate::wire::reply::{put_batch_reply, put_reply};
 
 /// Pages of dedup records that a new leader loads in one step.
 const LOAD_PAGES: usize = 5;
+/// The longest wait for the repair of dedup records. Retries that need a lost one fail.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The overlay and dedup tables of one leader in one term.
 #[derive(Debug)]
@@ -34,6 +38,9 @@ pub(crate) struct Evaluator {
     clients: Clients,
     /// The dedup records that are not loaded yet.
     loading: Option<DedupScan>,
+    /// Corrupt dedup records that peers may restore, and the end of the wait for that.
+    unreadable: Vec<FullKey>,
+    repair_deadline: Option<Mono>,
     has_legacy_ring: bool,
     /// The position of the next command.
     next: CommandPosition,
@@ -58,6 +65,8 @@ impl Evaluator {
             clients: Clients::new(options.limits.client_sessions),
             loading: (!options.forgets_sessions())
                 .then(|| DedupScan::new(LogKeys::of(options), state.applied)),
+            unreadable: Vec::new(),
+            repair_deadline: None,
             has_legacy_ring: false,
             next: CommandPosition { index: state.applied, stamp: state.clock, ordinal: 0 },
             applied: state.applied,
@@ -73,6 +82,9 @@ impl Evaluator {
                 break;
             };
             for (record, stored) in page {
+                if stored.corrupt && self.repair_deadline.is_none() {
+                    self.unreadable.push((record.keyspace, record.slot, record.key.clone()));
+                }
                 let value = record.value.filter(|_| !stored.corrupt);
                 match kind {
                     kind::CLIENT => self.clients.restore(&record.key, record.version, value)?,
@@ -82,6 +94,32 @@ impl Evaluator {
             }
         }
         Ok(())
+    }
+
+    /// Loads a second and last time, once corrupt dedup records are repaired or the wait is over.
+    pub(crate) fn reload_if_repaired(
+        &mut self,
+        state: &State,
+        options: &Options,
+        ctx: &Context<'_>,
+    ) {
+        if self.unreadable.is_empty() || self.is_loading() {
+            return;
+        }
+        let deadline = *self.repair_deadline.get_or_insert(ctx.now.mono + REPAIR_TIMEOUT);
+        let corrupt = |(keyspace, slot, key): &FullKey| {
+            ctx.store.header(*keyspace, *slot, key).is_some_and(|stored| stored.corrupt)
+        };
+        if options.members.len() == 1
+            || deadline <= ctx.now.mono
+            || !self.unreadable.iter().any(corrupt)
+        {
+            *self = Evaluator { repair_deadline: Some(deadline), ..Evaluator::new(state, options) };
+        }
+    }
+
+    pub(crate) const fn is_ready(&self) -> bool {
+        !self.is_loading() && self.unreadable.is_empty()
     }
 
     pub(crate) const fn is_loading(&self) -> bool {

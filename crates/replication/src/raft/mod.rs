@@ -67,6 +67,7 @@
 //! | `evaluator`, `apply` | turns requests into effects; writes committed effects to the store |
 //! | `legacy` | executes the command entries of older releases |
 //! | `read`, `snapshot`, `leadership`, `flow`, `membership` | the protocols around the log |
+//! | `repair` | recovery of corrupt values and entries |
 //! | `consensus` | raft-rs, guarded against panics |
 //! | `message`, `dedup`, `admission` | wire format, reply cache, space checks |
 //! | `log` | entries and persistent state |
@@ -96,6 +97,7 @@ mod options;
 mod proposals;
 mod random;
 mod read;
+mod repair;
 mod replica;
 mod snapshot;
 #[cfg(any(test, feature = "testing"))]

@@ -62,6 +62,24 @@ pub enum Mutation {
     /// Leave cached replies out of snapshots.
     #[cfg(any(test, feature = "mutations"))]
     LoseSessionsInCopy,
+    /// Answer `CORRUPT` without asking peers for the value.
+    #[cfg(any(test, feature = "mutations"))]
+    FetchNoValues,
+    /// Replace a corrupt value with whichever version a peer has.
+    #[cfg(any(test, feature = "mutations"))]
+    RepairWithAnyVersion,
+    /// Treat a damaged log entry as empty.
+    #[cfg(any(test, feature = "mutations"))]
+    SkipDamagedEntries,
+    /// Vote as if a dropped last frame had certainly been torn.
+    #[cfg(any(test, feature = "mutations"))]
+    TrustTail,
+    /// Leave the keys of corrupt values out of snapshots.
+    #[cfg(any(test, feature = "mutations"))]
+    OmitLostValues,
+    /// Let a snapshot's placeholder replace an intact value.
+    #[cfg(any(test, feature = "mutations"))]
+    EraseIntactValues,
     /// Evaluate before the first entry of the leader's term is applied.
     #[cfg(any(test, feature = "mutations"))]
     EvaluateBeforeCatchUp,
@@ -100,7 +118,7 @@ pub enum Mutation {
 #[cfg(any(test, feature = "mutations"))]
 impl Mutation {
     /// Every mutation.
-    pub const ALL: [Mutation; 30] = [
+    pub const ALL: [Mutation; 36] = [
         Mutation::PromiseBeforeDurable,
         Mutation::ReadWithoutRound,
         Mutation::KeepIdentity,
@@ -120,6 +138,12 @@ impl Mutation {
         Mutation::ApplyTwice,
         Mutation::ForgetSessions,
         Mutation::LoseSessionsInCopy,
+        Mutation::FetchNoValues,
+        Mutation::RepairWithAnyVersion,
+        Mutation::SkipDamagedEntries,
+        Mutation::TrustTail,
+        Mutation::OmitLostValues,
+        Mutation::EraseIntactValues,
         Mutation::EvaluateBeforeCatchUp,
         Mutation::IgnoreOverlay,
         Mutation::KeepOverlay,

@@ -129,6 +129,12 @@ questions! {
     applies_twice asks ApplyTwice;
     forgets_sessions asks ForgetSessions;
     loses_sessions_in_snapshot asks LoseSessionsInCopy;
+    fetches_no_values asks FetchNoValues;
+    repairs_with_any_version asks RepairWithAnyVersion;
+    skips_damaged_entries asks SkipDamagedEntries;
+    trusts_tail asks TrustTail;
+    omits_lost_values asks OmitLostValues;
+    erases_intact_values asks EraseIntactValues;
     evaluates_before_catch_up asks EvaluateBeforeCatchUp;
     ignores_overlay asks IgnoreOverlay;
     keeps_overlay asks KeepOverlay;

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use kvorum_commands::{Deletions, FullKey};
+use kvorum_commands::{CommandError, CorruptValue, Deletions, FullKey};
 use kvorum_core::{Change, Error, Executed, Mono, NodeId, Outcome, Reply, Request, RequestId};
 
 use crate::raft::admission::{InFlight, entry_bytes};
@@ -13,6 +13,7 @@ use crate::raft::evaluator::{EntryContext, Evaluator};
 use crate::raft::log::{LogKeys, Position};
 use crate::raft::options::Options;
 use crate::raft::read::PendingRead;
+use crate::raft::repair::Blocked;
 use crate::{Context, Event, Outbox, Ticket};
 
 /// The queue an [`Error::Overloaded`] names.
@@ -36,6 +37,8 @@ pub(crate) struct Proposals {
     proposed_bytes: usize,
     /// Why a write was last rejected.
     rejection: Option<Error>,
+    /// The writes of this turn that met a corrupt value.
+    blocked: Vec<Blocked>,
 }
 
 /// A write that is not evaluated yet.
@@ -130,6 +133,10 @@ impl Proposals {
         self.rejection.take()
     }
 
+    pub(crate) fn take_blocked(&mut self) -> Vec<Blocked> {
+        std::mem::take(&mut self.blocked)
+    }
+
     /// Evaluates and proposes queued writes, up to the limit on bytes in flight.
     pub(crate) fn propose(
         &mut self,
@@ -154,12 +161,13 @@ impl Proposals {
             }
             None => return Ok(()),
         };
+        evaluator.reload_if_repaired(state, options, ctx);
         evaluator.load(ctx.store)?;
         if applier.is_done() {
             evaluator.release(state);
         }
         while self.has_work()
-            && !evaluator.is_loading()
+            && evaluator.is_ready()
             && (self.proposed_bytes as u64) < options.limits.max_uncommitted_bytes
         {
             let built =
@@ -220,6 +228,9 @@ impl Proposals {
                 Ok(outcome) => {
                     reply_bytes += outcome.as_ref().map_or(0, Reply::weight);
                     replies.push(HeldReply { ticket, deadline: request.deadline, outcome });
+                }
+                Err(CommandError::Corrupt(CorruptValue { key, .. })) => {
+                    self.blocked.push(Blocked { ticket, request, id, key });
                 }
                 Err(error) => {
                     ctx.out.reply(ticket, Err(self.rejection.insert(error.into()).clone()));

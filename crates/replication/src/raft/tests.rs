@@ -1,5 +1,6 @@
 //! Tests of a whole Raft group in a seeded simulation.
 
+mod corruption;
 mod dedup;
 mod evaluation;
 mod golden;

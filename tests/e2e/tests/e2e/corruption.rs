@@ -1,15 +1,153 @@
-//! Files that changed behind a node's back: found, rebuilt from the others, never served.
+//! Bit rot: everything with an intact copy is served and repaired, and nothing damaged is served.
 
 use std::fs;
 use std::path::Path;
 
-use kvorum_e2e::{Cluster, Ledger, Plan, checkpoint, find, flip_a_byte, oldest_segment, until};
+use kvorum_e2e::{
+    Cluster, Damage, Layout, Ledger, Plan, checkpoint, flip_anywhere, occurrences, oldest_segment,
+    on_both_layouts, until,
+};
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::SeedableRng;
 
-/// A cluster whose log soon has several segments. Its keyspace is eventual, so that a node can be
-/// asked what it alone has.
-fn with_small_segments() -> Cluster {
-    let plan = Plan::nodes(3).with("default_mode", "eventual");
-    plan.with("max_value", "16KiB").with("segment_size", "256KiB").start()
+const WIDE: Damage = Damage::Bytes(8);
+const KEYS: usize = 40;
+
+/// A cluster whose log soon has several segments.
+fn plan(nodes: u32) -> Plan {
+    Plan::nodes(nodes).with("max_value", "16KiB").with("segment_size", "256KiB")
+}
+
+fn key(n: usize) -> String {
+    format!("k{n}")
+}
+
+fn value(n: usize) -> String {
+    format!("value-{n:06}-end")
+}
+
+/// Writes all keys, and waits until every node has logged them.
+fn filled(plan: Plan) -> Cluster {
+    let cluster = plan.start();
+    let mut client = cluster.node(1).resp();
+    for n in 0..KEYS {
+        until("a write", || client.say(&["SET", &key(n), &value(n)]).is_ok().then_some(()));
+    }
+    for node in cluster.nodes() {
+        await_stored(&cluster, node.id(), KEYS - 1);
+    }
+    cluster
+}
+
+fn await_stored(cluster: &Cluster, node: u32, n: usize) {
+    let data_dir = cluster.node(node).data_dir();
+    until(&format!("node {node} stores value {n}"), || occurrences(data_dir, &value(n)).pop());
+}
+
+fn damage(cluster: &Cluster, node: u32, n: usize, damage: Damage) {
+    damage.to_value(cluster.node(node).data_dir(), &value(n));
+}
+
+/// The keys from `first` on are read at the first attempt, and no replica was discarded.
+fn assert_served(cluster: &Cluster, first: usize) {
+    for node in cluster.nodes() {
+        let mut client = node.resp();
+        for n in first..KEYS {
+            assert_eq!(client.say(&["GET", &key(n)]).value(), Some(value(n).as_bytes()));
+        }
+        assert!(client.say(&["SET", "new", "value"]).is_ok());
+        assert!(!node.log().contains("rebuil"), "{}", node.log());
+    }
+}
+
+#[test]
+fn a_running_leader_fetches_its_damaged_values() {
+    on_both_layouts(|layout| {
+        let cluster = filled(plan(3).layout(layout));
+        for (n, extent) in [WIDE, WIDE, Damage::Bit(4)].into_iter().enumerate() {
+            let [leader, follower, _] = cluster.roles(&key(n));
+            damage(&cluster, leader, n, extent);
+            damage(&cluster, follower, n, extent);
+        }
+        let previous = cluster.node(1).resp().say(&["GETDEL", &key(0)]);
+        assert_eq!(previous.value(), Some(value(0).as_bytes()));
+        assert_served(&cluster, 1);
+        await_stored(&cluster, cluster.leader_of(&key(1)), 1);
+    });
+}
+
+#[test]
+fn damage_on_every_stopped_node_is_repaired_without_a_read() {
+    let run = |plan| {
+        let mut cluster = filled(plan);
+        cluster.kill_all();
+        for (n, node) in (1..=3).enumerate() {
+            damage(&cluster, node, n, WIDE);
+            damage(&cluster, node, n + 3, Damage::Bit(0));
+        }
+        cluster.start_all();
+        for (n, node) in (1..=3).enumerate() {
+            await_stored(&cluster, node, n);
+        }
+        assert_served(&cluster, 0);
+    };
+    on_both_layouts(|layout| run(plan(3).layout(layout)));
+    run(plan(3).with("default_mode", "eventual"));
+}
+
+#[test]
+fn a_single_node_loses_only_the_damaged_key() {
+    on_both_layouts(|layout| {
+        let mut cluster = filled(plan(1).layout(layout));
+        cluster.kill_all();
+        damage(&cluster, 1, 0, WIDE);
+        damage(&cluster, 1, 1, Damage::Bit(7));
+        for _ in 0..2 {
+            cluster.stop_all();
+            cluster.start_all();
+            assert_served(&cluster, 1);
+            for command in [&["GET", "k0"][..], &["GETDEL", "k0"]] {
+                let answer = cluster.node(1).resp().say(command);
+                assert!(answer.error().is_some_and(|e| e.starts_with("CORRUPT")), "{answer:?}");
+            }
+        }
+        assert!(cluster.node(1).resp().say(&["SET", "k0", &value(0)]).is_ok());
+        assert_served(&cluster, 0);
+    });
+}
+
+/// `KVORUM_TRIALS` and `KVORUM_FIRST_TRIAL` select the seeds; 120 in a row cover all combinations.
+#[test]
+fn one_flipped_bit_anywhere_on_any_number_of_nodes_loses_nothing() {
+    let number = |name, default| std::env::var(name).map_or(default, |n| n.parse().unwrap());
+    let first: u32 = number("KVORUM_FIRST_TRIAL", 0);
+    (first..first + number("KVORUM_TRIALS", 5)).for_each(trial);
+}
+
+fn trial(seed: u32) {
+    let mut rng = ChaCha8Rng::seed_from_u64(seed.into());
+    let plan = plan(3).layout(Layout::BOTH[seed as usize / 2 % 2]).with("index_limit", "1MiB");
+    let plan = plan.with("default_mode", if seed & 4 == 0 { "strong" } else { "eventual" });
+    let mut cluster = match ["log", "redb", "fjall", "sqlite"].get(seed as usize % 5) {
+        Some(engine) => plan.with("engine", engine).start(),
+        None => plan.with("master_key", &"5a".repeat(32)).start(),
+    };
+    let ledger = Ledger::write(cluster.node(1).ports().resp, 300, 1000);
+    let (victims, running) =
+        (if seed & 4 == 0 { cluster.roles("key") } else { [1, 2, 3] }, seed & 1 == 0);
+    if !running {
+        cluster.stop_all();
+    }
+    for &node in &victims[..=seed as usize % 3] {
+        eprintln!("trial {seed}: {}", flip_anywhere(cluster.node(node).data_dir(), &mut rng));
+    }
+    if running {
+        ledger.verify(&cluster.resp_ports());
+        cluster.kill_all();
+    }
+    cluster.start_all();
+    ledger.verify(&cluster.resp_ports());
+    assert!(cluster.node(1).resp().say(&["SET", "new", "value"]).is_ok());
 }
 
 /// Some megabytes of values, each written once, so that every old segment is full of live ones.
@@ -32,30 +170,29 @@ fn assert_rebuilt(cluster: &mut Cluster, ledger: &Ledger, rebuilds: usize) {
 }
 
 #[test]
-fn a_flipped_bit_in_an_old_segment_and_one_in_a_checkpoint_are_found_and_made_good() {
-    let mut cluster = with_small_segments();
+fn a_node_that_loses_record_headers_or_its_checkpoint_is_rebuilt() {
+    let mut cluster = plan(3).with("default_mode", "eventual").start();
     let ledger = fill(&cluster);
     cluster.node_mut(2).stop();
     let segment = oldest_segment(cluster.node(2).data_dir());
-    flip_a_byte(&segment, middle_of(&segment));
+    Damage::Bytes(16 << 10).at(&segment, middle_of(&segment));
     assert_rebuilt(&mut cluster, &ledger, 1);
 
     // After a rebuild a checkpoint makes the corrupted part of the log needless.
     let data_dir = cluster.node(2).data_dir().to_owned();
     let file = until("node 2 has a checkpoint", || checkpoint(&data_dir));
     cluster.node_mut(2).stop();
-    flip_a_byte(&file, middle_of(&file));
+    WIDE.at(&file, middle_of(&file));
     assert_rebuilt(&mut cluster, &ledger, 2);
 }
 
 #[test]
-fn a_bit_that_flips_while_the_node_runs_is_never_served() {
-    let cluster = with_small_segments();
+fn a_running_eventual_replica_repairs_a_damaged_value() {
+    let cluster = plan(3).with("default_mode", "eventual").start();
     let ledger = fill(&cluster);
-    let segment = oldest_segment(cluster.node(2).data_dir());
-    // Some way into a value, which is long: what stands there is read when its key is.
-    let value = find(&segment, middle_of(&segment), "=1:static:key");
-    flip_a_byte(&segment, value + 500);
+    let data_dir = cluster.node(2).data_dir();
+    let (segment, value) = occurrences(data_dir, "=1:static:key").swap_remove(0);
+    WIDE.at(&segment, value + 500);
     let ports = cluster.resp_ports();
     ledger.verify(&ports);
     until("node 2 has noticed the damage and is whole again", || {

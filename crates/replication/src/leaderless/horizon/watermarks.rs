@@ -14,7 +14,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kvorum_core::codec::{get_hlc, get_version, put_hlc, put_version};
 use kvorum_core::{
     Hlc, KeyspaceId, Lsn, PartitionId, ReadError, Record, Refused, Slot, Store, ValueType, Version,
-    Writer,
+    Writer, mirror,
 };
 
 const FORMAT: u8 = kvorum_core::format::GC_HORIZON.current;
@@ -46,7 +46,7 @@ impl Watermarks {
         store: &mut dyn Store,
         partition: PartitionId,
     ) -> Result<Option<Watermarks>, Unreadable> {
-        match store.value(KeyspaceId::LOCAL, Slot::default(), &key(partition)) {
+        match mirror::read(store, KeyspaceId::LOCAL, Slot::default(), &key(partition)) {
             Ok(None) => Ok(None),
             Ok(Some((_, value))) => Watermarks::decode(value).map(Some).ok_or(Unreadable),
             Err(ReadError::Corrupt(_)) => Err(Unreadable),
@@ -68,7 +68,7 @@ impl Watermarks {
         let hlc = stored.map_or(Hlc(1), |stored| stored.header.version.hlc.next());
         let version = Version { hlc, writer: Writer::default() };
         let value = Some(self.encode());
-        store.put(Record {
+        store.commit(&mirror::changes(Record {
             keyspace,
             slot,
             key,
@@ -77,7 +77,7 @@ impl Watermarks {
             tag: 0,
             expire_ms: 0,
             value,
-        })
+        }))
     }
 
     fn encode(&self) -> Bytes {

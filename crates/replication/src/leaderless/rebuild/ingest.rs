@@ -1,25 +1,13 @@
 //! Stores the pages received during a rebuild.
 
-use bytes::Bytes;
-use kvorum_core::{Cursor, Hlc, KeyspaceId, Lsn, Record, Refused, Slot, Version};
+use kvorum_core::{Cursor, Hlc, KeyspaceId, Lsn, Record, Refused, Version};
 
 use crate::leaderless::Options;
 use crate::leaderless::leftovers::take_out;
 use crate::{Context, PageItem};
 
-/// One version of one key.
-#[derive(Debug)]
-pub(super) struct RecordId {
-    keyspace: KeyspaceId,
-    slot: Slot,
-    key: Bytes,
-    version: Version,
-}
-
 /// The reason the rest of a page was not stored.
 pub(super) enum Stop {
-    /// The source cannot show the record at this place.
-    Corrupted(RecordId, Cursor),
     /// The store takes no more in this turn.
     FrameFull(Cursor),
     /// The store takes no more until something is deleted.
@@ -29,7 +17,7 @@ pub(super) enum Stop {
 impl Stop {
     /// The first place of the page that was not stored.
     pub(super) const fn place(&self) -> &Cursor {
-        let (Stop::Corrupted(_, place) | Stop::FrameFull(place) | Stop::NoSpace(place)) = self;
+        let (Stop::FrameFull(place) | Stop::NoSpace(place)) = self;
         place
     }
 }
@@ -55,22 +43,18 @@ pub(super) fn copy(
                 return Err(Stop::FrameFull(place));
             }
         }
-        let id = RecordId { keyspace, slot, key, version: header.version };
-        if let Some(pending) = stored(ctx, &id) {
-            *last = (*last).max(pending);
-            continue;
+        if let Some(stored) = ctx.store.header(keyspace, slot, &key) {
+            let version = stored.header.version;
+            let repairs = version == header.version && stored.corrupt && value.is_some();
+            if version >= header.version && !repairs {
+                *last = (*last).max(stored.pending);
+                continue;
+            }
         }
-        let place = Cursor { slot, key: id.key.clone() };
-        let Some(value) = value else { return Err(Stop::Corrupted(id, place)) };
-        let record = Record {
-            keyspace,
-            slot,
-            key: id.key,
-            version: header.version,
-            value_type: header.value_type,
-            tag: header.tag,
-            expire_ms: header.expire_ms,
-            value: (!header.tombstone).then_some(value),
+        let place = Cursor { slot, key: key.clone() };
+        let record = match value {
+            Some(value) => Record::with_header(keyspace, slot, key, &header, value),
+            None => Record::lost(keyspace, slot, key, &header),
         };
         let lsn = ctx.store.put(record).map_err(|refused| match refused {
             Refused::FrameFull => Stop::FrameFull(place),
@@ -80,13 +64,4 @@ pub(super) fn copy(
         *last = (*last).max(Some(lsn));
     }
     Ok(())
-}
-
-/// Whether this version or a newer one is stored here, whole; and if so, the LSN that must be
-/// durable for it to stay. A newer one that is corrupted still tells that this one is out of date.
-pub(super) fn stored(ctx: &Context<'_>, id: &RecordId) -> Option<Option<Lsn>> {
-    let stored = ctx.store.header(id.keyspace, id.slot, &id.key)?;
-    let newer = stored.header.version > id.version;
-    let whole = stored.header.version == id.version && !stored.corrupt;
-    (newer || whole).then_some(stored.pending)
 }

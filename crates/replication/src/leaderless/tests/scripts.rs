@@ -24,6 +24,7 @@
 //! | `fill NODE`, `free NODE` | its disk is full, or no more |
 //! | `press NODE` | its store is under pressure |
 //! | `damage NODE KEY` | its stored copy fails its checksum from now on |
+//! | `scrub NODE KEY` | the store reports corruption in the key's slot |
 //! | `skew NODE MS` | its wall clock is wrong by this much |
 //! | `align A B` | the two replicas compare what they hold at once, and send each other what is missing |
 //! | `keep NODE`, `restore NODE` | remember its disk; put the remembered one into it while it is dead |
@@ -35,8 +36,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_core::{Consistency, Intent, KeyspaceId, NodeId, Op, Reply, Version, Want};
+use kvorum_core::{Consistency, Intent, KeyspaceId, NodeId, Op, Reply, Slot, Version, Want};
 
+use crate::Input;
 use crate::leaderless::{Limits, Mutation};
 
 use super::world::{PARTITION, World, delete, expiring, get, id, put, scan};
@@ -175,6 +177,9 @@ fn execute(world: &mut World, written: &[Version], words: &[&str], mutation: Opt
         ["free", n] => world.node(node(n)).store.full = false,
         ["damage", n, key] => {
             assert!(world.node(node(n)).store.corruption(KeyspaceId::DEFAULT, key.as_bytes()));
+        }
+        ["scrub", n, key] => {
+            world.input(node(n), Input::Corrupt(KeyspaceId::DEFAULT, Slot::of(key.as_bytes())));
         }
         ["align", a, b] => world.align(node(a), node(b)),
         ["keep", n] => world.kept = Some(world.node(node(n)).store.clone()),

@@ -1,15 +1,15 @@
 //! The in-memory log, its recovery from the store, and raft-rs's `Storage` on top of it.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use bytes::{Bytes, BytesMut};
 use kvorum_core::codec::{get_varint, put_varint};
-use kvorum_core::{Change, Cursor, Hlc, KeyspaceId, Store, Version, Want, Writer};
+use kvorum_core::{Change, Cursor, Hlc, KeyspaceId, Store, Version, Want, Writer, mirror};
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 
 use super::clock::LogClock;
-use super::entry::{get_entry, put_entry_header};
+use super::entry::{Position, get_entry, put_entry_header};
 use super::keys::{LogKeys, PAGE};
 use super::payload::Payload;
 use super::state::State;
@@ -30,6 +30,8 @@ pub(crate) struct Log {
     entries: VecDeque<Entry>,
     /// Bytes of the entries.
     bytes: usize,
+    /// Entries that were unreadable at startup. They have only their index and term.
+    damaged: BTreeSet<u64>,
 }
 
 impl Log {
@@ -77,7 +79,7 @@ impl Log {
     }
 
     /// Records that a snapshot is about to overwrite the data. Returns the change to persist.
-    pub(crate) fn mark_incomplete(&mut self) -> Change {
+    pub(crate) fn mark_incomplete(&mut self) -> [Change; 2] {
         self.state.incomplete = true;
         self.state_record()
     }
@@ -132,7 +134,7 @@ impl Log {
         log.state.generation = generation;
         let (from, to) = (keys.key(0, None), keys.key(u8::MAX, None));
         out.push(Change::Remove { keyspace: KeyspaceId::RAFT, slot: keys.slot, from, to });
-        out.push(log.state_record());
+        out.extend(log.state_record());
         log
     }
 
@@ -146,6 +148,7 @@ impl Log {
 
             entries: VecDeque::new(),
             bytes: 0,
+            damaged: BTreeSet::new(),
         }
     }
 
@@ -155,9 +158,13 @@ impl Log {
         while let Some(from) = next {
             let page = store.page(KeyspaceId::RAFT, &from, slot, &prefix, PAGE, Want::Value);
             for (record, stored) in page.items {
-                let mut value = record.value.filter(|_| !stored.corrupt);
-                let value = value.as_mut().ok_or(Corrupted("an entry fails its checksum"))?;
-                let entry = get_entry(value)?;
+                let entry = if stored.corrupt {
+                    let index = index_of(&record.key);
+                    self.damaged.insert(index);
+                    Entry { index, term: record.version.hlc.0, ..Entry::default() }
+                } else {
+                    get_entry(&mut record.value.unwrap_or_default())?
+                };
                 if entry.index != self.last() + 1 {
                     return Err(Corrupted("entries are missing"));
                 }
@@ -193,6 +200,7 @@ impl Log {
             while self.last() >= first.index {
                 let Some(gone) = self.entries.pop_back() else { break };
                 self.bytes -= weight(&gone);
+                self.damaged.remove(&gone.index);
             }
         }
         for entry in entries {
@@ -227,7 +235,7 @@ impl Log {
             put_varint(&mut value, hard.vote);
             let version = Version { hlc: Hlc(self.hard_writes), writer: Writer(0) };
             let record = self.keys.record(self.keys.key(b'h', None), version, value.freeze());
-            out.push(Change::Put(record));
+            out.extend(mirror::changes(record));
         }
     }
 
@@ -237,12 +245,13 @@ impl Log {
         while self.state.compacted < index {
             let Some(gone) = self.entries.pop_front() else { break };
             self.bytes -= weight(&gone);
+            self.damaged.remove(&gone.index);
             self.state.compacted = gone.index;
             self.state.compacted_term = gone.term;
         }
         if self.state.compacted >= from {
             out.push(self.keys.remove(from, self.state.compacted + 1));
-            out.push(self.state_record());
+            out.extend(self.state_record());
         }
     }
 
@@ -250,21 +259,88 @@ impl Log {
     pub(crate) fn replace(&mut self, state: State, out: &mut Vec<Change>) {
         out.push(self.keys.remove(self.state.compacted + 1, self.last() + 1));
         self.entries.clear();
+        self.damaged.clear();
         self.bytes = 0;
         // Whatever was known to be committed lies before that.
         self.hard.commit = state.applied;
         self.state = state;
-        out.push(self.state_record());
+        out.extend(self.state_record());
     }
 
-    /// The record of the current state.
-    pub(crate) fn state_record(&self) -> Change {
+    /// The record of the current state, and its mirror.
+    pub(crate) fn state_record(&self) -> [Change; 2] {
         let State { applied, ordinal, compacted, incomplete, .. } = self.state;
         // Each state has a version of its own: what it consists of only grows, and becoming
         // incomplete is followed by growing.
         let hlc = Hlc(2 * (applied + compacted) + u64::from(incomplete));
         let version = Version { hlc, writer: Writer(ordinal) };
-        Change::Put(self.keys.record(self.keys.key(b's', None), version, self.state.encode()))
+        mirror::changes(self.keys.record(self.keys.key(b's', None), version, self.state.encode()))
+    }
+
+    /// Whether the replica has all its data and entries, so that it may apply and lead.
+    pub(crate) fn is_whole(&self) -> bool {
+        !self.state.incomplete && self.damaged.is_empty()
+    }
+
+    /// The damaged entries, in order.
+    pub(crate) fn damaged(&self) -> impl Iterator<Item = Position> {
+        let entries = self.damaged.iter().filter_map(|index| self.entry(*index));
+        entries.map(|entry| Position { term: entry.term, index: entry.index })
+    }
+
+    /// Compacts the log past the damaged entries that are applied.
+    pub(crate) fn drop_damaged(&mut self, out: &mut Vec<Change>) {
+        if let Some(&index) = self.damaged.range(..=self.state.applied).next_back() {
+            self.compact_to(index, out);
+        }
+    }
+
+    /// Treats damaged entries as empty: a deliberate fault.
+    pub(crate) fn ignore_damage(&mut self) {
+        self.damaged.clear();
+    }
+
+    pub(crate) fn intact_entry(&self, at: Position) -> Option<&Entry> {
+        self.entry(at.index)
+            .filter(|entry| entry.term == at.term && !self.damaged.contains(&at.index))
+    }
+
+    /// A damaged entry with placeholders for its unreadable values, if the rest is intact.
+    pub(crate) fn salvage(&self, index: u64, store: &mut dyn Store) -> Option<Entry> {
+        get_entry(&mut store.salvage(self.keys.slot, &self.keys.key(b'e', Some(index)))?).ok()
+    }
+
+    /// Replaces the damaged entry with this index and term, if any. Returns the change to persist.
+    pub(crate) fn restore(&mut self, entry: &Entry) -> Option<Change> {
+        let at = usize::try_from(entry.index.checked_sub(self.state.compacted + 1)?).ok()?;
+        let placeholder = self.entries.get_mut(at).filter(|held| held.term == entry.term)?;
+        self.damaged.take(&entry.index)?;
+        placeholder.clone_from(entry);
+        self.bytes += entry.data.len();
+        Some(self.entry_record(entry))
+    }
+
+    /// The changes that rewrite the entries that are corrupt on disk and intact in memory.
+    pub(crate) fn rewrite_corrupt(&self, store: &mut dyn Store) -> Vec<Change> {
+        let (mut changes, mut from) = (Vec::new(), None);
+        loop {
+            let page = self.keys.page(b'e', from, PAGE, Want::Header, store);
+            for (record, _) in page.items.iter().filter(|(_, stored)| stored.corrupt) {
+                let at = Position { term: record.version.hlc.0, index: index_of(&record.key) };
+                changes.extend(self.intact_entry(at).map(|entry| self.entry_record(entry)));
+            }
+            from = page.next;
+            if from.is_none() {
+                return changes;
+            }
+        }
+    }
+
+    /// Repairs the hard state and state records. False if the store's frame is full.
+    pub(crate) fn repair_mirrors(&self, store: &mut dyn Store) -> bool {
+        b"hs".iter().all(|kind| {
+            mirror::repair(store, KeyspaceId::RAFT, self.keys.slot, &self.keys.key(*kind, None))
+        })
     }
 
     fn entry(&self, index: u64) -> Option<&Entry> {
@@ -335,6 +411,11 @@ impl Storage for Log {
     }
 }
 
+/// The index in an entry's key.
+fn index_of(key: &[u8]) -> u64 {
+    key.last_chunk().copied().map_or(0, u64::from_be_bytes)
+}
+
 fn weight(entry: &Entry) -> usize {
     entry.data.len() + 64
 }
@@ -344,7 +425,7 @@ fn read(
     keys: LogKeys,
     kind: u8,
 ) -> Result<Option<(Version, Bytes)>, Corrupted> {
-    let found = store.value(KeyspaceId::RAFT, keys.slot, &keys.key(kind, None));
+    let found = mirror::read(store, KeyspaceId::RAFT, keys.slot, &keys.key(kind, None));
     let found = found.map_err(|_| Corrupted("a record fails its checksum"))?;
     Ok(found.map(|(stored, value)| (stored.header.version, value)))
 }

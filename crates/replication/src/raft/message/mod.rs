@@ -10,6 +10,7 @@
 //! 18    join                 generation u32 | complete u8
 //! 19    read index request   number
 //! 20    read index response  number | term | leads u8 | index | commit
+//! 24    log repair           see `repair`
 //! ```
 //!
 //! Numbers are varints. An entry is `kind u8 | term | index | data bytes`. Node ids come from the
@@ -20,6 +21,7 @@
 
 mod chunk;
 mod digest;
+mod repair;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kvorum_core::NodeId;
@@ -33,6 +35,7 @@ pub(crate) use self::chunk::{
     Chunk, ChunkAck, ChunkStatus, Content, SnapshotMeta, full_key, record_at,
 };
 pub(crate) use self::digest::{RangeDigest, RangeHasher};
+pub(crate) use self::repair::RepairMessage;
 use crate::raft::id::ReplicaId;
 use crate::raft::log::{check_entry, get_entry, put_entry};
 use crate::wire::WireError;
@@ -59,6 +62,7 @@ const CHUNK_ACK: u8 = 17;
 const JOIN: u8 = 18;
 const READ_INDEX_REQUEST: u8 = 19;
 const READ_INDEX_RESPONSE: u8 = 20;
+const REPAIR: u8 = 24;
 
 /// Context of a `MsgTimeoutNow` whose sender has released its lease for this term.
 const RELEASED: &[u8] = b"released";
@@ -70,6 +74,7 @@ pub(crate) enum RaftMessage {
     Chunk(Chunk),
     ChunkAck(ChunkAck),
     Join(Join),
+    Repair(RepairMessage),
     ReadIndexRequest(u64),
     ReadIndexResponse(ReadIndexResponse),
 }
@@ -122,6 +127,10 @@ impl RaftMessage {
                 put_varint(&mut out, ack.number);
                 out.put_u8(ack.status.number());
             }
+            RaftMessage::Repair(message) => {
+                out.put_u8(REPAIR);
+                message.encode(&mut out);
+            }
             RaftMessage::Join(join) => {
                 out.put_u8(JOIN);
                 out.put_u32_le(join.generation);
@@ -172,6 +181,7 @@ impl RaftMessage {
                 let status = status.ok_or(WireError("unknown snapshot chunk status"))?;
                 RaftMessage::ChunkAck(ChunkAck { attempt, number, status })
             }
+            REPAIR => RaftMessage::Repair(RepairMessage::decode(&mut input)?),
             JOIN => {
                 let generation = input.try_get_u32_le()?;
                 RaftMessage::Join(Join { generation, complete: get_flag(&mut input)? })
@@ -205,6 +215,12 @@ pub fn is_ordered(message: &[u8]) -> bool {
     message.first().is_some_and(|&kind| {
         kind == CHUNK || KINDS.get(usize::from(kind)) == Some(&MessageType::MsgAppend)
     })
+}
+
+impl From<RepairMessage> for crate::Message {
+    fn from(message: RepairMessage) -> crate::Message {
+        crate::Message::Raft(RaftMessage::Repair(message).encode())
+    }
 }
 
 /// Encodes messages with their destinations. The targets of `MsgSnapshot` go to `behind` instead.

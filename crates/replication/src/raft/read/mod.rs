@@ -16,8 +16,8 @@ mod queue;
 
 use std::collections::BTreeMap;
 
-use kvorum_commands::{Deletions, ReadError, Reader};
-use kvorum_core::{Error, Executed, Hlc, Mono, NodeId, Now};
+use kvorum_commands::{CorruptValue, Deletions, ReadError, Reader};
+use kvorum_core::{Error, Hlc, Mono, NodeId, Now};
 
 use self::lease::Lease;
 pub(crate) use self::queue::PendingRead;
@@ -28,6 +28,7 @@ use crate::raft::log::Log;
 use crate::raft::message::{RaftMessage, ReadIndex, ReadIndexResponse};
 use crate::raft::options::Options;
 use crate::raft::random::SplitMix;
+use crate::raft::repair::Blocked;
 use crate::{Context, Event, Message};
 
 /// The read path of one replica, as leader or follower.
@@ -305,6 +306,7 @@ impl Reads {
 }
 
 /// Answers reads from the applied state. Those that need log time to advance go to `defer`.
+/// Returns those that met a corrupt value.
 pub(crate) fn serve_reads(
     consensus: &Consensus,
     deletions: &Deletions,
@@ -312,7 +314,8 @@ pub(crate) fn serve_reads(
     ctx: &mut Context<'_>,
     reads: Vec<PendingRead>,
     mut defer: impl FnMut(PendingRead),
-) {
+) -> Vec<Blocked> {
+    let mut blocked = Vec::new();
     let own_clock = options.expires_by_own_clock().then(|| Hlc::from_wall_ms(ctx.system_ms));
     let clock = own_clock.unwrap_or(consensus.log().state().clock);
     let leader = consensus.leader();
@@ -335,9 +338,10 @@ pub(crate) fn serve_reads(
             Err(ReadError::LogTimeBehind) => {
                 ctx.out.reply(read.ticket, Err(Error::NotLeader { leader }));
             }
-            Err(ReadError::Corrupted(_)) => {
-                ctx.out.reply(read.ticket, Err(Error::Corrupt { executed: Executed::No }));
+            Err(ReadError::Corrupted(CorruptValue { key, .. })) => {
+                blocked.push(Blocked { ticket: read.ticket, request: read.request, id: None, key });
             }
         }
     }
+    blocked
 }

@@ -183,7 +183,9 @@ impl Group for Replica {
     fn is_rebuilding(&self) -> bool {
         match &self.stage {
             Stage::New => false,
-            Stage::Running(running) => !running.is_member(),
+            Stage::Running(running) => {
+                !running.is_member() || running.consensus().log().damaged().next().is_some()
+            }
             Stage::Halted | Stage::Lost { .. } => true,
         }
     }

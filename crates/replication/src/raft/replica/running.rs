@@ -6,6 +6,7 @@
 
 use bytes::Bytes;
 use kvorum_core::{Consistency, Error, Executed, Mono, NodeId, Refused, Request, RequestId, Store};
+use raft::eraftpb::Entry;
 
 use crate::pace::KeptLog;
 use crate::raft::admission::has_room_for;
@@ -19,15 +20,16 @@ use crate::raft::leadership::{Balancer, Ticker};
 use crate::raft::legacy::recover_applied;
 use crate::raft::log::{Log, LogKeys, LogWriter, compact};
 use crate::raft::membership::{Membership, handle_join};
-use crate::raft::message::RaftMessage;
+use crate::raft::message::{RaftMessage, RepairMessage};
 use crate::raft::options::Options;
 use crate::raft::proposals::Proposals;
 use crate::raft::random::SplitMix;
 use crate::raft::read::{PendingRead, Reads, serve_reads};
+use crate::raft::repair::{Blocked, EntryRepair, TailGuard, ValueFetcher, answer_fetch};
 use crate::raft::snapshot::{SnapshotReceiver, SnapshotSender, has_preimages, preimage_removal};
 use crate::{Context, Event, Input, Message, Ticket};
 
-/// A replica with an intact log.
+/// A replica that knows its term, its vote and the extent of its log.
 pub(crate) struct Running {
     consensus: Consensus,
     writer: LogWriter,
@@ -36,6 +38,9 @@ pub(crate) struct Running {
     reads: Reads,
     sender: SnapshotSender,
     receiver: SnapshotReceiver,
+    fetcher: ValueFetcher,
+    entry_repair: EntryRepair,
+    tail_guard: Option<TailGuard>,
     membership: Membership,
     appends: AppendQueues,
     balancer: Balancer,
@@ -59,8 +64,19 @@ impl Running {
     pub(crate) fn start(options: &Options, ctx: &mut Context<'_>) -> Result<Running, Corrupted> {
         let initial = |node: &NodeId| ReplicaId::new(*node, 0).raft();
         let voters: Vec<u64> = options.members.iter().map(initial).collect();
-        let log = recover(LogKeys::of(options), &voters, ctx.store)?;
-        Running::new(log, LogWriter::default(), options, ctx)
+        let mut log = recover(LogKeys::of(options), &voters, ctx.store)?;
+        let (mut writer, mut changes) = (LogWriter::default(), Vec::new());
+        log.drop_damaged(&mut changes);
+        if !changes.is_empty() {
+            writer.write_atomic(changes);
+        }
+        if options.skips_damaged_entries() {
+            log.ignore_damage();
+        }
+        let mut running = Running::new(log, writer, options, ctx)?;
+        running.tail_guard = TailGuard::new(options, ctx);
+        running.consensus.hold_back(running.tail_guard.is_some());
+        Ok(running)
     }
 
     /// Starts from a log; fails if raft-rs rejects it.
@@ -87,6 +103,9 @@ impl Running {
             reads,
             sender: SnapshotSender::default(),
             receiver: SnapshotReceiver::default(),
+            fetcher: ValueFetcher::new(options),
+            entry_repair: EntryRepair::default(),
+            tail_guard: None,
             membership,
             appends: AppendQueues::default(),
             balancer: Balancer::default(),
@@ -119,7 +138,12 @@ impl Running {
 
     /// The next deadline.
     pub(crate) fn wake(&self) -> Mono {
-        let others = [self.retry, self.balancer.deadline(), self.reads.lease().silent_until()];
+        let others = [
+            self.retry,
+            self.fetcher.wake(),
+            self.balancer.deadline(),
+            self.reads.lease().silent_until(),
+        ];
         others.into_iter().flatten().fold(self.ticker.deadline(self.is_idle()), Mono::min)
     }
 
@@ -136,7 +160,7 @@ impl Running {
         self.update_clock(options, ctx);
         // Run due ticks first: time that passed before a heartbeat must not count after it.
         if self.ticker.is_due(ctx.now.mono) || matches!(input, Input::Deadline) {
-            self.run_timers(options, ctx)?;
+            self.run_timers(options, ctx);
         }
         match input {
             Input::Request { ticket, request, attempt } => {
@@ -144,6 +168,20 @@ impl Running {
             }
             Input::Message { from, message: Message::Raft(body) } => {
                 return self.message(options, ctx, from, body);
+            }
+            Input::Message { from, message: Message::Read { op, keyspace, slot, key, .. } } => {
+                let incomplete = self.consensus.log().state().incomplete;
+                answer_fetch(&(keyspace, slot, key), incomplete, options, ctx, (from, op));
+            }
+            Input::Message { from, message: Message::Held { op, found } } => {
+                self.fetcher.on_held(ctx, from, op, found);
+            }
+            Input::Corrupt(keyspace, slot) => {
+                ctx.out.count(Event::Corrupt);
+                self.fetcher.suspect(keyspace, slot, ctx.now.mono);
+                if keyspace.is_local() {
+                    self.entry_repair.suspect();
+                }
             }
             Input::Durable(token) => {
                 if let Some(number) = self.writer.synced(token) {
@@ -207,6 +245,11 @@ impl Running {
                 ctx.out.count(Event::Shed);
                 Ok(())
             }
+            Ok(RaftMessage::Raft(message))
+                if self.tail_guard.as_ref().is_some_and(|guard| guard.blocks(&message)) =>
+            {
+                Ok(())
+            }
             Ok(RaftMessage::Raft(message)) => {
                 self.balancer.heard(from, &message);
                 if RaftMessage::releases(&message) {
@@ -230,7 +273,12 @@ impl Running {
                 installed.map_or(Ok(()), |installed| self.restart(installed, options, ctx))
             }
             Ok(RaftMessage::ChunkAck(ack)) => {
-                self.sender.on_ack(&mut self.consensus, &mut self.writer, ctx, from, ack)
+                self.sender.on_ack(&mut self.consensus, &mut self.writer, ctx, from, ack);
+                Ok(())
+            }
+            Ok(RaftMessage::Repair(message)) => {
+                self.repair_message(ctx, from, message);
+                Ok(())
             }
             Ok(RaftMessage::Join(join)) => {
                 handle_join(&mut self.consensus, from, join);
@@ -241,6 +289,37 @@ impl Running {
                 Ok(())
             }
         }
+    }
+
+    fn repair_message(&mut self, ctx: &mut Context<'_>, from: NodeId, message: RepairMessage) {
+        match message {
+            RepairMessage::EntryRequest(at) => {
+                EntryRepair::on_request(&self.consensus, ctx, from, at);
+            }
+            RepairMessage::Entry(entry) => {
+                if self.restore_entry(entry) {
+                    ctx.out.count(Event::Repaired);
+                }
+            }
+            RepairMessage::Compacted(index) => self.entry_repair.on_compacted(index),
+            RepairMessage::TailRequest => {
+                let (term, last) = (self.consensus.term(), self.consensus.last());
+                ctx.out.send(from, RepairMessage::Tail { term, last }.into());
+            }
+            RepairMessage::Tail { term, last } => {
+                if let Some(guard) = &mut self.tail_guard {
+                    guard.on_tail(&mut self.consensus, from, term, last);
+                }
+            }
+        }
+    }
+
+    /// Returns whether the entry replaced a damaged one.
+    fn restore_entry(&mut self, entry: Entry) -> bool {
+        let Some(change) = self.consensus.log_mut().restore(&entry) else { return false };
+        self.writer.write_atomic(vec![change]);
+        self.applier.restore(entry);
+        true
     }
 
     /// Proposes the queued writes and processes each `Ready`.
@@ -256,6 +335,9 @@ impl Running {
             self.consensus.commit_by_count();
         }
         self.update_clock(options, ctx);
+        for Blocked { ticket, request, id, .. } in self.fetcher.advance(options, ctx) {
+            self.request(options, ctx, ticket, request, id);
+        }
         self.reads.grant_stale(options, ctx.system_now());
         self.observe_leader(options, ctx);
         self.reads.begin_reads(&mut self.consensus, options, ctx);
@@ -268,6 +350,9 @@ impl Running {
             }
             self.stuck |= refused == Some(Refused::TooLarge);
             self.proposals.propose(&mut self.consensus, &self.applier, options, ctx)?;
+            for write in self.proposals.take_blocked() {
+                self.fetcher.hold(write, options, ctx);
+            }
             let blocked = !self.applier.is_done() && !self.is_incomplete();
             if !self.writer.is_empty() || blocked {
                 self.retry = Some(ctx.now.mono + std::time::Duration::from_millis(1));
@@ -290,7 +375,7 @@ impl Running {
         if let Some(error) = self.proposals.take_rejection() {
             self.balancer.write_rejected(&error);
         }
-        self.sender.start(&self.consensus, self.applier.is_done(), options, ctx)?;
+        self.sender.start(&self.consensus, self.applier.is_done(), options, ctx);
         self.membership.update(&self.consensus, self.writer.written(), ctx);
         let resume = self.appends.flush(self.consensus.leads(), ctx);
         self.retry = self.retry.or(resume);
@@ -372,9 +457,13 @@ impl Running {
         }
         let mut ready = self.reads.take_ready(self.consensus.log().state().applied);
         ready.append(&mut reads);
-        serve_reads(&self.consensus, self.applier.deletions(), options, ctx, ready, |read| {
-            self.proposals.push_deferred_read(read);
-        });
+        let blocked =
+            serve_reads(&self.consensus, self.applier.deletions(), options, ctx, ready, |read| {
+                self.proposals.push_deferred_read(read);
+            });
+        for read in blocked {
+            self.fetcher.hold(read, options, ctx);
+        }
     }
 
     /// Restarts consensus from an installed snapshot.
@@ -396,25 +485,24 @@ impl Running {
         Ok(())
     }
 
-    fn run_timers(&mut self, options: &Options, ctx: &mut Context<'_>) -> Result<(), Corrupted> {
+    fn run_timers(&mut self, options: &Options, ctx: &mut Context<'_>) {
         let now = ctx.now.mono;
         self.reads.lease_mut().end_silence_if_due(now);
         self.retry.take_if(|at| *at <= now);
         self.balancer.campaign_if_due(&mut self.consensus, now);
         if !self.ticker.is_due(now) {
-            return Ok(());
+            return;
         }
         let heartbeat = self.ticker.is_heartbeat_due(now);
         for _ in 0..self.ticker.take_ticks(&options.limits, self.is_idle(), now) {
-            self.tick(options, ctx)?;
+            self.tick(options, ctx);
         }
         if heartbeat {
             self.consensus.align_heartbeats();
         }
-        Ok(())
     }
 
-    fn tick(&mut self, options: &Options, ctx: &mut Context<'_>) -> Result<(), Corrupted> {
+    fn tick(&mut self, options: &Options, ctx: &mut Context<'_>) {
         let now = ctx.now.mono;
         let ticks = self.ticker.advance();
         if self.ticker.counts_for_election() {
@@ -422,19 +510,30 @@ impl Running {
         } else {
             self.consensus.postpone_election();
         }
+        self.tail_guard.take_if(|guard| !guard.tick(&mut self.consensus, options, ctx));
+        for entry in
+            self.entry_repair.tick(self.consensus.log_mut(), &mut self.writer, options, ctx)
+        {
+            self.restore_entry(entry);
+        }
         self.consensus.tick();
         let logs_time = self.consensus.log().clock().needs_entry() && self.proposals.is_empty();
         if (self.reads.lease_mut().renews(options, now) && !ctx.clock_suspect) || logs_time {
             self.proposals.renew();
         }
         self.receiver.tick(self.consensus.term(), now);
-        self.sender.tick(&mut self.consensus, &mut self.writer, ctx)?;
+        self.sender.tick(&mut self.consensus, &mut self.writer, ctx);
         self.membership.join(&self.consensus, self.writer.written(), ticks, options, ctx);
         self.compact_log(options, ctx);
         self.sweep.run(&self.consensus, &mut self.proposals, options, ctx);
         self.proposals.tick(self.consensus.log().clock_ms(ctx));
         self.balancer.tick(&mut self.consensus, ticks, options, ctx);
         let need = self.consensus.majority();
+        self.fetcher.fail_overdue(
+            now,
+            &Error::Timeout { need, acked: 0, executed: Executed::No },
+            ctx,
+        );
         for read in self.reads.take_overdue(now) {
             let error = Error::Timeout { need, acked: 0, executed: Executed::No };
             ctx.out.reply(read.ticket, Err(error));
@@ -442,7 +541,6 @@ impl Running {
         for (ticket, executed) in self.proposals.take_overdue(now) {
             ctx.out.reply(ticket, Err(Error::Timeout { need, acked: 0, executed }));
         }
-        Ok(())
     }
 
     fn compact_log(&mut self, options: &Options, ctx: &Context<'_>) {
@@ -463,6 +561,7 @@ impl Running {
 
     /// Fails all pending requests, so that their clients try another replica.
     pub(crate) fn abandon(&mut self, ctx: &mut Context<'_>) {
+        self.fetcher.fail_overdue(Mono(u64::MAX), &Error::NotLeader { leader: None }, ctx);
         self.reads.abandon(&self.consensus, ctx);
         for (ticket, executed) in self.proposals.take_all() {
             let error = match executed {
@@ -487,6 +586,7 @@ impl Running {
             && !self.sweep.is_busy()
             && self.proposals.is_empty()
             && self.reads.is_idle()
+            && self.fetcher.is_idle()
     }
 
     /// Whether this replica is sending a snapshot or waiting for one.
@@ -495,7 +595,7 @@ impl Running {
     }
 
     fn is_incomplete(&self) -> bool {
-        self.consensus.log().state().incomplete
+        !self.consensus.log().is_whole()
     }
 
     #[cfg(test)]

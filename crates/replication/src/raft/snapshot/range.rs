@@ -1,5 +1,7 @@
 //! The key range of a snapshot chunk: comparing and clearing it in the receiver's store.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use kvorum_commands::FullKey;
 use kvorum_core::{
@@ -69,8 +71,39 @@ impl KeyRange {
         any
     }
 
+    /// The changes that replace the range's contents with `records`. A value that is intact here
+    /// stays in place, since it may be the last copy.
+    pub(crate) fn replace(
+        &self,
+        mut records: Vec<Record>,
+        options: &Options,
+        store: &mut dyn Store,
+    ) -> Vec<Change> {
+        if options.omits_lost_values() {
+            records.retain(|record| !record.value_type.is_lost());
+        }
+        let mut changes = Vec::new();
+        if self.is_held(options, store) {
+            let keeps =
+                |record: &mut Record| !options.erases_intact_values() && is_intact(record, store);
+            let kept: BTreeSet<FullKey> =
+                records.extract_if(.., keeps).map(|record| full_key(&record)).collect();
+            let after =
+                |(keyspace, slot, key): &FullKey| (*keyspace, *slot, Cursor::after(*slot, key).key);
+            let starts = std::iter::once(self.from.clone()).chain(kept.iter().map(after));
+            let ends = kept.iter().cloned().map(Some).chain([self.to.clone()]);
+            for gap in starts.zip(ends).map(|(from, to)| KeyRange { from, to }) {
+                if gap.is_held(options, store) {
+                    changes.extend(gap.removals(options));
+                }
+            }
+        }
+        changes.extend(records.into_iter().map(Change::Put));
+        changes
+    }
+
     /// The changes that remove everything the store holds there.
-    pub(crate) fn removals(&self, options: &Options) -> Vec<Change> {
+    fn removals(&self, options: &Options) -> Vec<Change> {
         let mut removals = Vec::new();
         for keyspace in self.keyspaces(options) {
             let (first, last) = self.slots(keyspace, options);
@@ -136,4 +169,11 @@ impl KeyRange {
         let end = self.to.as_ref().filter(|to| to.0 == keyspace);
         (first, end.map_or(last, |to| to.1.min(last)))
     }
+}
+
+/// Whether the store can read this version of a user's key.
+fn is_intact(Record { keyspace, slot, key, version, .. }: &Record, store: &mut dyn Store) -> bool {
+    let stored = store.header(*keyspace, *slot, key).filter(|_| !keyspace.is_local());
+    stored.is_some_and(|stored| stored.header.version == *version)
+        && store.value(*keyspace, *slot, key).is_ok()
 }

@@ -1,7 +1,7 @@
 //! The follower's side of a snapshot: validates and stores chunks, then installs the new state.
 
 use kvorum_commands::FullKey;
-use kvorum_core::{Change, KeyspaceId, Mono, NodeId, Record};
+use kvorum_core::{KeyspaceId, Mono, NodeId, Record};
 
 use super::range::KeyRange;
 use super::sender::TIMEOUT;
@@ -64,7 +64,7 @@ impl SnapshotReceiver {
             if !consensus.may_be_replaced_at(meta.position) {
                 return None;
             }
-            let mut changes = vec![consensus.log_mut().mark_incomplete()];
+            let mut changes = Vec::from(consensus.log_mut().mark_incomplete());
             changes.extend(dedup_removal(LogKeys::of(options)));
             writer.write(changes, ctx.store);
             let (meta, timeout) = (meta.clone(), ctx.now.mono + TIMEOUT);
@@ -116,12 +116,7 @@ impl SnapshotReceiver {
                     if !records.iter().all(belongs) {
                         return self.abort_malformed(ctx);
                     }
-                    let mut changes = Vec::new();
-                    if range.is_held(options, ctx.store) {
-                        changes = range.removals(options);
-                    }
-                    changes.extend(records.into_iter().map(Change::Put));
-                    changes
+                    range.replace(records, options, ctx.store)
                 }
             };
             stream.next += 1;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_commands::FullKey;
 use kvorum_core::{
-    BatchOp, BatchOpKind, Change, Cursor, KeyspaceId, Mono, NodeId, Record, ScanLimit, Slot, Store,
-    Want,
+    BatchOp, BatchOpKind, Change, Cursor, KeyspaceId, Mono, NodeId, ReadError, Record, ScanLimit,
+    Slot, Store, Stored, Want,
 };
 
 use super::preimage::{Preimages, Spill};
@@ -57,12 +57,8 @@ impl SnapshotSender {
 
     /// Saves the pre-images of keys that are about to change. Returns false if the change must wait
     /// for the store's next frame.
-    pub(crate) fn save_preimages(
-        &mut self,
-        changes: &[Change],
-        store: &mut dyn Store,
-    ) -> Result<bool, Corrupted> {
-        self.stream.as_mut().map_or(Ok(true), |stream| stream.save_preimages(changes, store))
+    pub(crate) fn save_preimages(&mut self, changes: &[Change], store: &mut dyn Store) -> bool {
+        self.stream.as_mut().is_none_or(|stream| stream.save_preimages(changes, store))
     }
 
     /// Notes a change without pre-images.
@@ -98,18 +94,18 @@ impl SnapshotSender {
         all_applied: bool,
         options: &Options,
         ctx: &mut Context<'_>,
-    ) -> Result<(), Corrupted> {
+    ) {
         // What the store holds must be the state at one position of the log.
         let settled = all_applied && consensus.log().state().ordinal == 0;
         if !consensus.leads() {
             self.behind.clear();
         }
         if self.stream.is_some() || !settled || self.behind.is_empty() {
-            return Ok(());
+            return;
         }
-        let Some(position) = consensus.applied_position() else { return Ok(()) };
-        let Some(permit) = ctx.pace.copies.permit() else { return Ok(()) };
-        let Some(to) = self.behind.pop_first() else { return Ok(()) };
+        let Some(position) = consensus.applied_position() else { return };
+        let Some(permit) = ctx.pace.copies.permit() else { return };
+        let Some(to) = self.behind.pop_first() else { return };
         let state = consensus.log().state();
         let (clock, conf) = (state.clock, state.conf.clone());
         self.attempts += 1;
@@ -117,7 +113,7 @@ impl SnapshotSender {
         let meta = SnapshotMeta { position, term, attempt, clock, conf };
         let timeout = ctx.now.mono + TIMEOUT;
         self.stream = Some(Stream::new(to, meta, permit, options, timeout));
-        self.send_chunk(ctx)
+        self.send_chunk(ctx);
     }
 
     /// Handles an acknowledgement and sends the next chunk.
@@ -128,9 +124,9 @@ impl SnapshotSender {
         ctx: &mut Context<'_>,
         from: NodeId,
         ack: ChunkAck,
-    ) -> Result<(), Corrupted> {
+    ) {
         let awaited = self.stream.as_mut().filter(|stream| stream.awaits(from, ack));
-        let Some(stream) = awaited else { return Ok(()) };
+        let Some(stream) = awaited else { return };
         stream.timeout = ctx.now.mono + TIMEOUT;
         match ack.status {
             ChunkStatus::Stored => stream.advance(false),
@@ -144,28 +140,25 @@ impl SnapshotSender {
             // The receiver will ask for a new snapshot, which skips the ranges it has.
             ChunkStatus::Unknown => self.finish(consensus, writer, false),
         }
-        self.send_chunk(ctx)
+        self.send_chunk(ctx);
     }
 
     /// Resends an unacknowledged chunk. Aborts on timeout or loss of leadership.
-    ///
-    /// # Errors
-    /// [`Corrupted`] if a value that is to be sent cannot be read.
     pub(crate) fn tick(
         &mut self,
         consensus: &mut Consensus,
         writer: &mut LogWriter,
         ctx: &mut Context<'_>,
-    ) -> Result<(), Corrupted> {
+    ) {
         let now = ctx.now.mono;
-        let Some(stream) = &mut self.stream else { return Ok(()) };
+        let Some(stream) = &mut self.stream else { return };
         // The chunk or its acknowledgement may have been lost.
         stream.due |= stream.sent + RESEND_AFTER <= now;
         let leads = consensus.leads() && consensus.term() == stream.meta.term;
         if !leads || stream.timeout <= now {
             self.finish(consensus, writer, false);
         }
-        self.send_chunk(ctx)
+        self.send_chunk(ctx);
     }
 
     /// Ends the snapshot that is being sent.
@@ -179,16 +172,21 @@ impl SnapshotSender {
     }
 
     /// Sends the next chunk, if it is due and there is room for it on the way.
-    fn send_chunk(&mut self, ctx: &mut Context<'_>) -> Result<(), Corrupted> {
-        let Some(stream) = self.stream.as_mut().filter(|stream| stream.due) else { return Ok(()) };
+    fn send_chunk(&mut self, ctx: &mut Context<'_>) {
+        let Some(stream) = self.stream.as_mut().filter(|stream| stream.due && !stream.invalid)
+        else {
+            return;
+        };
         if !ctx.peers.is_up(stream.to) || !ctx.peers.has_room(stream.to) {
-            return Ok(());
+            return;
         }
-        let (to, chunk) = (stream.to, stream.chunk(ctx.store)?);
+        let Ok(chunk) = stream.chunk(ctx.store) else {
+            stream.invalid = true;
+            return;
+        };
         stream.due = false;
         stream.sent = ctx.now.mono;
-        ctx.out.send(to, Message::Raft(RaftMessage::Chunk(chunk).encode()));
-        Ok(())
+        ctx.out.send(stream.to, Message::Raft(RaftMessage::Chunk(chunk).encode()));
     }
 }
 
@@ -268,15 +266,8 @@ impl Stream {
     }
 
     /// Saves pre-images of the unsent keys that change. False if the store's frame is full.
-    ///
-    /// # Errors
-    /// [`Corrupted`] if it cannot be read.
-    fn save_preimages(
-        &mut self,
-        changes: &[Change],
-        store: &mut dyn Store,
-    ) -> Result<bool, Corrupted> {
-        let Some((keyspace, cursor)) = &self.cursor else { return Ok(true) };
+    fn save_preimages(&mut self, changes: &[Change], store: &mut dyn Store) -> bool {
+        let Some((keyspace, cursor)) = &self.cursor else { return true };
         let next = (*keyspace, cursor.slot, cursor.key.clone());
         let batches = changes.iter().filter_map(|change| match change {
             Change::Apply { batch, .. } => Some(batch.ops()),
@@ -288,20 +279,23 @@ impl Stream {
             let (BatchOpKind::Put { key, .. } | BatchOpKind::Delete { key, .. }) = kind else {
                 // After a range delete, a new snapshot is cheaper than the pre-images.
                 self.invalid = true;
-                return Ok(true);
+                return true;
             };
             let at = &(keyspace, slot, Bytes::copy_from_slice(key));
             if *at < next || self.preimages.has(at, store) {
                 continue;
             }
-            let found = store.value(keyspace, slot, key);
-            let found = found.map_err(|_| Corrupted("a value fails its checksum"))?;
-            let old = found.map(|(stored, value)| record_at(at, &stored.header, value));
+            let old = match store.value(keyspace, slot, key) {
+                Ok(found) => found.map(|(stored, value)| record_at(at, &stored.header, value)),
+                Err(ReadError::Corrupt(header)) => {
+                    Some(Record::lost(keyspace, slot, at.2.clone(), &header))
+                }
+            };
             self.preimages.insert(at.clone(), old);
         }
         let spill = self.preimages.spill(store);
         self.invalid |= spill == Spill::DiskFull;
-        Ok(spill != Spill::FrameFull)
+        spill != Spill::FrameFull
     }
 
     /// The change that deletes the spilled pre-images, if there are any.
@@ -312,7 +306,7 @@ impl Stream {
     /// The unacknowledged chunk, or its digest.
     ///
     /// # Errors
-    /// [`Corrupted`] if a value cannot be read.
+    /// [`Corrupted`] if a spilled pre-image cannot be read.
     fn chunk(&mut self, store: &mut dyn Store) -> Result<Chunk, Corrupted> {
         let chunk = match self.current.take() {
             Some(chunk) => chunk,
@@ -345,7 +339,7 @@ impl Stream {
 
     /// Makes the next chunk.
     fn next(&mut self, store: &mut dyn Store) -> Result<Chunk, Corrupted> {
-        let mut items = self.next_dedup_records(store)?;
+        let mut items = self.next_dedup_records(store);
         // Dedup records are small, so they are sent without comparing.
         self.digest_only = items.is_empty() && self.may_overlap;
         if items.is_empty()
@@ -365,9 +359,6 @@ impl Stream {
         store: &mut dyn Store,
     ) -> Result<Vec<Record>, Corrupted> {
         let page = store.page(keyspace, &from, self.last_slot, &[], self.limit, Want::Value);
-        if page.items.iter().any(|(_, stored)| stored.corrupt) {
-            return Err(Corrupted("a value fails its checksum"));
-        }
         let first = (keyspace, from.slot, from.key);
         let next = match page.next {
             Some(next) => Some((keyspace, next.slot, next.key)),
@@ -376,7 +367,11 @@ impl Stream {
         let (preimages, end) = self.preimages.page(&first, self.limit, store)?;
         // Both are whole up to the nearer end.
         let next = [next, end].into_iter().flatten().min();
-        let there = page.items.into_iter().map(|(record, _)| (full_key(&record), Some(record)));
+        let there = page
+            .items
+            .into_iter()
+            .map(or_placeholder)
+            .map(|record| (full_key(&record), Some(record)));
         let mut merged: BTreeMap<FullKey, Option<Record>> = there.collect();
         merged.extend(preimages);
         merged.retain(|at, _| next.as_ref().is_none_or(|next| at < next));
@@ -389,13 +384,10 @@ impl Stream {
     }
 
     /// The next chunk of dedup records.
-    fn next_dedup_records(&mut self, store: &mut dyn Store) -> Result<Vec<Record>, Corrupted> {
+    fn next_dedup_records(&mut self, store: &mut dyn Store) -> Vec<Record> {
         let page = self.dedup.as_mut().and_then(|scan| scan.next_page(self.limit, store));
         let (_, page) = page.unwrap_or_default();
-        if page.iter().any(|(_, stored)| stored.corrupt) {
-            return Err(Corrupted("a dedup record fails its checksum"));
-        }
-        Ok(page.into_iter().map(|(record, _)| record).collect())
+        page.into_iter().map(or_placeholder).collect()
     }
 
     /// The first of the records, as far as one chunk has room for them, and where the rest begins.
@@ -417,5 +409,14 @@ impl Stream {
         let at = self.keyspaces.iter().position(|known| *known == keyspace)?;
         let next = self.keyspaces.get(at + 1)?;
         Some((*next, self.first_slot, Bytes::new()))
+    }
+}
+
+/// An unreadable value is sent as a placeholder. The receiver then fetches it like the sender.
+fn or_placeholder((record, stored): (Record, Stored)) -> Record {
+    if stored.corrupt {
+        Record::lost(record.keyspace, record.slot, record.key, &stored.header)
+    } else {
+        record
     }
 }

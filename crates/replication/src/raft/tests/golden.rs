@@ -155,6 +155,7 @@ fn describe(message: &RaftMessage) -> Option<String> {
             format!("snapshot {}@{} chunk {}: {content}", at.index, at.term, chunk.number)
         }
         RaftMessage::ChunkAck(ack) => format!("chunk {} {:?}", ack.number, ack.status),
+        RaftMessage::Repair(message) => format!("{message:?}"),
         RaftMessage::Join(_) => "join".to_owned(),
         RaftMessage::ReadIndexRequest(_) => "read index request".to_owned(),
         RaftMessage::ReadIndexResponse(response) => match response.read_index {
