@@ -8,146 +8,18 @@
 //! [`Property`] lists the properties. All are checked even after one fails, so a mutation shows
 //! every property it violates.
 
+mod order;
 mod removed;
 mod strong;
 mod written;
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use kvorum_core::{Consistency, Mono, Version};
 
 use crate::history::{Completion, History, Kind, Operation};
+pub use crate::property::{Property, Violation};
 use removed::Removals;
-
-/// A property that did not hold.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Violation {
-    /// Which property.
-    pub property: Property,
-    /// What contradicts it.
-    pub details: String,
-}
-
-impl fmt::Display for Violation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.property, self.details)
-    }
-}
-
-/// The properties, numbered as in the documentation of the simulation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Property {
-    /// D1: a log recovers everything it has called durable, and nothing is wrong with it, unless
-    /// its disk was harmed. The only property that the machines tell and not the clients.
-    DurableIsRecovered,
-    /// E1: after healing, a key's version is at least that of every write acknowledged by a
-    /// quorum.
-    NoAcknowledgedWriteLost,
-    /// E2: after healing, all replicas of a partition come to hold the same, and the sums by which
-    /// they are compared are those of what they hold.
-    ReplicasConverge,
-    /// E3: a quorum read sees every write acknowledged by a quorum before it began.
-    ReadsSeeAcknowledgedWrites,
-    /// E4: quorum reads never go back, and no read goes behind the version it names itself.
-    ReadsNeverGoBack,
-    /// E5: what a quorum has deleted is never seen again, unless it is written again.
-    DeletesStayDeleted,
-    /// E6: a version names one write, and what is read is what that write wrote, to that key, and
-    /// as long as it was to last.
-    ReadsReturnWhatWasWritten,
-    /// E7: a quorum write that began after another one, or a quorum read, was answered has the
-    /// larger version.
-    LaterWritesWin,
-    /// E8: the GC horizon and the promise of a replica never go back while its disk is kept, and
-    /// nothing that a replica did not hold appears at or below its GC horizon.
-    HorizonsHold,
-    /// E9: what a node remembers for members that have missed writes stays within its limits.
-    HintsAreBounded,
-    /// E10: after healing, operations succeed.
-    RecoversAfterHealing,
-    /// S1: what was asked of an object of a strong keyspace could have happened one operation
-    /// after the other, each while its client waited.
-    StrongIsLinearizable,
-    /// S2: what was reported "not executed" is never seen.
-    NotExecutedNeverShows,
-    /// S3: no acknowledged increment is lost and none is done twice.
-    IncrementsCountOnce,
-    /// S4: after healing, every node takes strong operations, and all replicas of a group hold the
-    /// same.
-    StrongRecoversAfterHealing,
-    /// S5: a strong read that may be old shows what was there no longer ago than it allows.
-    AnswersAreNotTooOld,
-}
-
-impl Property {
-    /// Every property.
-    pub const ALL: [Property; 16] = [
-        Property::DurableIsRecovered,
-        Property::NoAcknowledgedWriteLost,
-        Property::ReplicasConverge,
-        Property::ReadsSeeAcknowledgedWrites,
-        Property::ReadsNeverGoBack,
-        Property::DeletesStayDeleted,
-        Property::ReadsReturnWhatWasWritten,
-        Property::LaterWritesWin,
-        Property::HorizonsHold,
-        Property::HintsAreBounded,
-        Property::RecoversAfterHealing,
-        Property::StrongIsLinearizable,
-        Property::NotExecutedNeverShows,
-        Property::IncrementsCountOnce,
-        Property::StrongRecoversAfterHealing,
-        Property::AnswersAreNotTooOld,
-    ];
-
-    /// Its number.
-    #[must_use]
-    pub const fn number(self) -> &'static str {
-        match self {
-            Property::DurableIsRecovered => "D1",
-            Property::NoAcknowledgedWriteLost => "E1",
-            Property::ReplicasConverge => "E2",
-            Property::ReadsSeeAcknowledgedWrites => "E3",
-            Property::ReadsNeverGoBack => "E4",
-            Property::DeletesStayDeleted => "E5",
-            Property::ReadsReturnWhatWasWritten => "E6",
-            Property::LaterWritesWin => "E7",
-            Property::HorizonsHold => "E8",
-            Property::HintsAreBounded => "E9",
-            Property::RecoversAfterHealing => "E10",
-            Property::StrongIsLinearizable => "S1",
-            Property::NotExecutedNeverShows => "S2",
-            Property::IncrementsCountOnce => "S3",
-            Property::StrongRecoversAfterHealing => "S4",
-            Property::AnswersAreNotTooOld => "S5",
-        }
-    }
-}
-
-impl fmt::Display for Property {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = match self {
-            Property::DurableIsRecovered => "what was durable is recovered",
-            Property::NoAcknowledgedWriteLost => "no acknowledged write is lost",
-            Property::ReplicasConverge => "replicas converge after healing",
-            Property::ReadsSeeAcknowledgedWrites => "quorum reads see acknowledged writes",
-            Property::ReadsNeverGoBack => "reads never go back",
-            Property::DeletesStayDeleted => "deletes stay deleted",
-            Property::ReadsReturnWhatWasWritten => "reads return what was written",
-            Property::LaterWritesWin => "later quorum writes win",
-            Property::HorizonsHold => "GC horizons hold",
-            Property::HintsAreBounded => "hints stay within their limits",
-            Property::RecoversAfterHealing => "operations succeed after healing",
-            Property::StrongIsLinearizable => "strong operations happen one after the other",
-            Property::NotExecutedNeverShows => "what was not executed never shows",
-            Property::IncrementsCountOnce => "increments count once",
-            Property::StrongRecoversAfterHealing => "strong groups are whole after healing",
-            Property::AnswersAreNotTooOld => "no answer is older than it may be",
-        };
-        write!(f, "{} {text}", self.number())
-    }
-}
 
 /// Facts about a run that the checkers need besides its history.
 #[derive(Clone, Copy, Debug)]
@@ -160,8 +32,10 @@ pub struct RunFacts {
     pub disks_kept: bool,
     /// The wall-clock time, in milliseconds since 1970, at the beginning of virtual time.
     pub epoch_ms: u64,
-    /// How far any wall clock has ever been off, in milliseconds.
+    /// How far any wall clock has ever been off, in milliseconds, jumps of a minority aside.
     pub clock_error_ms: u64,
+    /// A node had yet to learn the time while a minority's clock was wrong, so values may expire late.
+    pub time_unknown: bool,
     /// How long what is deleted or has expired is kept at least, in milliseconds by the clocks.
     pub gc_lag_ms: u64,
 }

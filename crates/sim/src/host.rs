@@ -32,6 +32,9 @@ pub struct Host {
     pub paused: bool,
     /// How far the wall clock is off, in milliseconds.
     pub offset_ms: i64,
+    /// A jump of the wall clock that the other clocks outvote, in milliseconds. It does not count
+    /// as clock error.
+    pub jump_ms: i64,
     /// How fast the wall clock drifts, in parts per million.
     pub drift_ppm: i64,
     /// How long a sync takes, in microseconds: lowest and highest.
@@ -82,6 +85,7 @@ impl Host {
             incarnation: 0,
             paused: false,
             offset_ms: offset,
+            jump_ms: 0,
             drift_ppm: 0,
             sync_micros: (low, low + rng.between(50, 5_000)),
             durable: Lsn::default(),
@@ -98,7 +102,10 @@ impl Host {
     pub fn now(&self, mono: Mono) -> Now {
         let elapsed = i64::try_from(mono.0 / 1000).unwrap_or(i64::MAX);
         let drifted = elapsed + elapsed.saturating_mul(self.drift_ppm) / 1_000_000;
-        Now { mono, wall_ms: EPOCH_MS.saturating_add_signed(drifted + self.offset_ms) }
+        Now {
+            mono,
+            wall_ms: EPOCH_MS.saturating_add_signed(drifted + self.offset_ms + self.jump_ms),
+        }
     }
 
     /// Starts the node from what is on the disk. If `interrupted`, the process ends at that many

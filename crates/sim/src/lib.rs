@@ -14,12 +14,16 @@ pub mod mutations;
 mod nemesis;
 mod network;
 mod node;
+mod property;
 pub mod rng;
 pub mod scenarios;
+mod script;
+mod seed;
 pub mod settings;
 mod strong;
 pub mod trace;
 mod values;
 mod world;
 
-pub use world::{Outcome, World};
+pub use seed::run_seed;
+pub use world::Outcome;

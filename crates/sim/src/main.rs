@@ -12,10 +12,9 @@ use std::time::{Duration, Instant};
 use clap::{Parser, ValueEnum};
 use kvorum_sim::checkers::Property;
 use kvorum_sim::mutations::Mutation;
-use kvorum_sim::scenarios::Scenario;
-use kvorum_sim::settings::Settings;
+use kvorum_sim::scenarios::{PROOFS, Scenario};
 use kvorum_sim::trace::Trace;
-use kvorum_sim::{Outcome, World};
+use kvorum_sim::{Outcome, run_seed};
 
 /// Simulates clusters of kvorum nodes under faults, and checks what their clients see.
 #[derive(Debug, Parser)]
@@ -79,8 +78,11 @@ fn main() -> ExitCode {
 fn prove(arguments: &mut Arguments) -> ExitCode {
     let mut missed = 0;
     let random = Mutation::noticed_by_simulation().map(|proof| (None, proof));
-    let scenarios = Scenario::value_variants().iter().map(|told| (Some(*told), told.proves()));
-    for (scenario, (mutation, expected)) in random.chain(scenarios) {
+    let scripted = PROOFS
+        .iter()
+        .copied()
+        .map(|(scenario, mutation, expected)| (Some(scenario), (mutation, expected)));
+    for (scenario, (mutation, expected)) in scripted.chain(random) {
         (arguments.scenario, arguments.mutation) = (scenario, Some(mutation));
         let all = |totals: &Totals| expected.iter().all(|p| totals.violated.contains_key(p));
         let totals = run_all(arguments, Instant::now(), all);
@@ -118,7 +120,8 @@ fn run_all(
             if seed >= last || late {
                 return;
             }
-            let result = run(arguments, seed);
+            let result = std::panic::catch_unwind(|| run(arguments, seed))
+                .unwrap_or_else(|_| Err(anyhow::anyhow!("panicked")));
             let mut totals = totals.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
             totals.add(arguments, seed, result);
             if enough(&totals) {
@@ -140,7 +143,7 @@ impl Totals {
         let outcome = match result {
             Ok(outcome) => outcome,
             Err(error) => {
-                self.failures.push(format!("seed {seed}: {error}"));
+                self.failures.push(format!("seed {seed}: {error}\n  {}", replay(arguments, seed)));
                 return;
             }
         };
@@ -167,9 +170,7 @@ fn run(arguments: &Arguments, seed: u64) -> anyhow::Result<Outcome> {
     if let Some(scenario) = arguments.scenario {
         return scenario.run(seed, arguments.mutation, trace);
     }
-    let mut settings = Settings::draw(seed, Duration::from_secs(arguments.seconds));
-    settings.leave_out(arguments.mutation);
-    Ok(World::new(seed, settings, trace)?.run())
+    run_seed(seed, Duration::from_secs(arguments.seconds), arguments.mutation, trace)
 }
 
 fn replay(arguments: &Arguments, seed: u64) -> String {

@@ -12,6 +12,8 @@ pub enum Mutation {
     Leaderless(kvorum_replication::leaderless::Mutation),
     /// One of the Raft groups'.
     Raft(kvorum_replication::raft::Mutation),
+    /// One of the shard's.
+    Shard(kvorum_shard::Mutation),
 }
 
 impl Mutation {
@@ -20,11 +22,12 @@ impl Mutation {
         let storage = kvorum_storage::Mutation::ALL.into_iter().map(Mutation::Storage);
         let leaderless = kvorum_replication::leaderless::Mutation::ALL.into_iter();
         let raft = kvorum_replication::raft::Mutation::ALL.into_iter().map(Mutation::Raft);
-        storage.chain(leaderless.map(Mutation::Leaderless)).chain(raft)
+        let shard = kvorum_shard::Mutation::ALL.into_iter().map(Mutation::Shard);
+        storage.chain(leaderless.map(Mutation::Leaderless)).chain(raft).chain(shard)
     }
 
     /// The mutations that must show in whole clusters under faults, each with the properties that
-    /// it must violate. The others are proven by [scenarios](crate::scenarios), or where they live:
+    /// it must violate. The others are proven by [scenarios](crate::scenarios::PROOFS), or where they live:
     /// in the store's crash tests and in the groups' random histories.
     pub fn noticed_by_simulation() -> impl Iterator<Item = (Mutation, &'static [Property])> {
         use Property::{
@@ -60,10 +63,9 @@ impl Mutation {
             (Group::OneSessionEnough, &[E2]),
             (Group::PurgeAboveHorizon, &[E3, E4]),
         ];
-        let raft: [(Raft, &[Property]); 9] = [
+        let raft: [(Raft, &[Property]); 8] = [
             (Raft::PromiseBeforeDurable, &[S1, S3]),
             (Raft::ReadWithoutRound, &[S1]),
-            (Raft::ExpireByOwnClock, &[S1]),
             (Raft::RefuseProposed, &[S2, S3]),
             (Raft::FollowerReadWithoutIndex, &[S1]),
             (Raft::NoWaitForLease, &[S1]),
@@ -83,6 +85,7 @@ impl Mutation {
         match self {
             Mutation::Storage(mutation) => format!("{mutation:?}"),
             Mutation::Leaderless(mutation) => format!("{mutation:?}"),
+            Mutation::Shard(mutation) => format!("{mutation:?}"),
             Mutation::Raft(mutation) => format!("{mutation:?}"),
         }
     }
@@ -106,20 +109,8 @@ impl Settings {
             Some(Mutation::Storage(mutation)) => self.storage.mutation = Some(mutation),
             Some(Mutation::Leaderless(mutation)) => self.shard.mutation = Some(mutation),
             Some(Mutation::Raft(mutation)) => self.shard.raft_mutation = Some(mutation),
+            Some(Mutation::Shard(mutation)) => self.shard.shard_mutation = Some(mutation),
             None => {}
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_property_is_expected_to_notice_something() {
-        let noticed = |property| {
-            Mutation::noticed_by_simulation().any(|(_, expected)| expected.contains(&property))
-        };
-        assert!(Property::ALL.into_iter().all(noticed));
     }
 }

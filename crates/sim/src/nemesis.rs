@@ -2,6 +2,7 @@
 
 mod disks;
 mod leaders;
+mod links;
 
 use kvorum_storage::SimDisk;
 
@@ -22,6 +23,8 @@ pub struct Nemesis {
     armed: Option<Option<usize>>,
     /// Power fails on all machines with one of the next pieces of background work, counted down.
     awaited_work: Option<u64>,
+    /// The one host whose clock jumps against the majority.
+    wrong_clock: Option<usize>,
     /// An older image of one disk: whose, and what.
     image: Option<(usize, SimDisk)>,
 }
@@ -52,12 +55,25 @@ enum Fault {
     /// A node is cut off, and only the others know.
     Depose,
     Reset,
+    /// One link is cut in both directions.
+    CutLink,
+    /// A node is cut off repeatedly.
+    Flap,
+    /// Bandwidth is limited.
+    Throttle,
+    /// The bulk stream of one link stalls, so later requests overtake large ones.
+    StallBulk,
+    /// Frames arrive after their sender has given up the connection.
+    LateFrames,
     HealNetwork,
     ClockJump,
     ClockDrift,
+    MinorityClockJump,
     CorruptionDisk,
     /// A bit flips under a running node.
     Rot,
+    /// Different values rot on all disks.
+    ScatteredRot,
     ImageDisk,
     FillDisk,
     FreeDisk,
@@ -79,6 +95,7 @@ impl Nemesis {
             rotten: None,
             armed: None,
             awaited_work: None,
+            wrong_clock: None,
             image: None,
         }
     }
@@ -121,7 +138,7 @@ impl World {
         let faults = self.possible_faults();
         if let Some(&fault) = self.nemesis.rng.pick(&faults) {
             self.nemesis.injected += 1;
-            let host = self.nemesis.rng.index(self.hosts.len());
+            let host = self.victim();
             self.trace.note(self.now, || format!("fault {fault:?} on host {host}"));
             self.inject(fault, host);
         }
@@ -131,7 +148,7 @@ impl World {
 
     fn possible_faults(&self) -> Vec<Fault> {
         let allowed = self.settings.faults;
-        let groups: [(bool, &[Fault]); 9] = [
+        let groups: [(bool, &[Fault]); 11] = [
             (
                 allowed.kills,
                 &[Fault::Kill, Fault::Kill, Fault::KillAll, Fault::Leave, Fault::Leave],
@@ -145,6 +162,8 @@ impl World {
             (allowed.pauses, &[Fault::Pause, Fault::SlowDisk, Fault::JudgeDisk]),
             (allowed.cuts, CUTS),
             (allowed.clocks, &[Fault::ClockJump, Fault::ClockDrift]),
+            (allowed.minority_clock, &[Fault::MinorityClockJump; 3]),
+            (allowed.scattered_rot, &[Fault::ScatteredRot; 3]),
             (allowed.disks, DISKS),
             (allowed.space, &[Fault::FillDisk, Fault::FreeDisk]),
         ];
@@ -152,6 +171,8 @@ impl World {
     }
 
     fn inject(&mut self, fault: Fault, host: usize) {
+        let count = self.hosts.len();
+        let other = (host + 1 + self.nemesis.rng.index(count - 1)) % count;
         match fault {
             Fault::Kill => self.kill(host, false),
             Fault::PowerCut => self.kill(host, true),
@@ -173,14 +194,20 @@ impl World {
                 self.nemesis.awaited_work = Some(self.nemesis.rng.between(0, 20));
             }
             Fault::Pause => self.pause(host),
-            Fault::CutOneWay => self.cut_one_way(host),
+            Fault::CutOneWay => self.cut_one_way(host, other),
+            Fault::CutLink => self.cut_link(host, other),
+            Fault::Flap => self.flap(host, 4),
+            Fault::Throttle => self.network.throttle(self.nemesis.rng.between(50_000, 1_000_000)),
+            Fault::StallBulk => {
+                self.stall_bulk(host, other);
+                self.heal_link_within(4_000_000, host, other);
+            }
+            Fault::LateFrames => self.delay_frames(other, host),
             Fault::Isolate => self.isolate(host),
             Fault::Depose => self.depose(host, self.settings.faults.clocks),
-            Fault::Reset => self.reset(host),
-            Fault::HealNetwork => {
-                self.network.heal();
-                self.release();
-            }
+            Fault::Reset => self.reset(host, other),
+            Fault::HealNetwork => self.heal_network(),
+            Fault::MinorityClockJump => self.jump_minority_clock(host),
             Fault::ClockJump => {
                 let jump = self.nemesis.rng.between(0, 20_000);
                 self.watch_clocks();
@@ -197,6 +224,7 @@ impl World {
             }
             Fault::CorruptionDisk => self.corruption(host),
             Fault::Rot => self.rot(host),
+            Fault::ScatteredRot => self.scatter_rot(),
             Fault::ImageDisk => {
                 self.nemesis.image =
                     self.hosts.get(host).map(|machine| (host, machine.disk.snapshot()));
@@ -283,36 +311,22 @@ impl World {
         self.after(wait, Event::Resume { host, incarnation });
     }
 
-    fn cut_one_way(&mut self, host: usize) {
-        let other = self.nemesis.rng.index(self.hosts.len());
-        let ids = (self.hosts.get(host).map(|h| h.id), self.hosts.get(other).map(|h| h.id));
-        if let (Some(from), Some(to)) = ids
-            && from != to
-        {
-            self.network.cut(from, to, true);
-        }
+    fn jump_minority_clock(&mut self, victim: usize) {
+        let host = *self.nemesis.wrong_clock.get_or_insert(victim);
+        let rng = &mut self.nemesis.rng;
+        let size = rng.pick(&[2_000, 60_000, 10_800_000]).copied().unwrap_or_default();
+        let jump_ms = if rng.permille(600) { size } else { -size };
+        let lasts = rng.between(100_000, 8_000_000);
+        self.jump_clock(host, jump_ms);
+        self.after(lasts, Event::HealClock { host });
     }
 
-    /// Ends a node's connection to another one; what was in flight is lost.
-    fn reset(&mut self, host: usize) {
-        let other = self.nemesis.rng.index(self.hosts.len());
-        let ids = (self.hosts.get(host).map(|h| h.id), self.hosts.get(other).map(|h| h.id));
-        if let (Some(a), Some(b)) = ids
-            && a != b
-        {
-            let (low, high) = (a.min(b), a.max(b));
-            self.close(low, high, low);
-            self.close(low, high, high);
-        }
-    }
-
-    fn isolate(&mut self, host: usize) {
-        let Some(id) = self.hosts.get(host).map(|host| host.id) else { return };
-        for (a, b) in self.network.pairs() {
-            if a == id || b == id {
-                self.network.cut(a, b, true);
-                self.network.cut(b, a, true);
-            }
+    /// Sets a wall clock wrong without widening the checkers' tolerance; zero sets it right.
+    pub(crate) fn jump_clock(&mut self, host: usize, jump_ms: i64) {
+        self.trace.note(self.now, || format!("the clock of host {host} is off by {jump_ms} ms"));
+        self.watch_clocks();
+        if let Some(host) = self.host(host) {
+            host.jump_ms = jump_ms;
         }
     }
 }
@@ -332,6 +346,12 @@ const CUTS: &[Fault] = &[
     Fault::Depose,
     Fault::Depose,
     Fault::Reset,
+    Fault::CutLink,
+    Fault::Flap,
+    Fault::Throttle,
+    Fault::StallBulk,
+    Fault::LateFrames,
+    Fault::HealNetwork,
     Fault::HealNetwork,
     Fault::HealNetwork,
     Fault::HealNetwork,

@@ -44,6 +44,8 @@ pub struct Link {
     pub news: u64,
     /// Earliest arrival of the next packet, by direction and class: order is kept.
     arrival: BTreeMap<(bool, Class), Mono>,
+    /// When the last packet has left its sender, by direction and class.
+    departure: BTreeMap<(bool, Class), Mono>,
     /// Packets held back by a cut, in a stalled stream or by a stopped receiver.
     pub held: Vec<Packet>,
 }
@@ -57,6 +59,8 @@ pub struct Network {
     delay: (u64, u64),
     /// How many of a thousand packets take up to 200 ms more.
     stragglers: u64,
+    /// Bytes per second of each stream, if limited.
+    bandwidth: Option<u64>,
 }
 
 impl Network {
@@ -72,7 +76,7 @@ impl Network {
         let low = rng.between(20, 500);
         let high = low + rng.between(100, 20_000);
         let stragglers = if rng.permille(300) { rng.between(5, 150) } else { 5 };
-        Network { links, rng, delay: (low, high), stragglers }
+        Network { links, rng, delay: (low, high), stragglers, bandwidth: None }
     }
 
     /// The pairs of nodes, in order.
@@ -93,9 +97,13 @@ impl Network {
         let delay = self.rng.between(self.delay.0, self.delay.1) + slow;
         let copy = self.rng.permille(10).then(|| self.rng.between(0, 50_000));
         let key = (packet.from < packet.to, packet.class);
+        let transmission =
+            self.bandwidth.map_or(0, |rate| packet.body.len() as u64 * 1_000_000 / rate);
         let Some(link) = self.link(packet.from, packet.to) else { return (now, None) };
         let earliest = link.arrival.get(&key).copied().unwrap_or_default();
-        let at = Mono(now.0 + delay).max(Mono(earliest.0 + 1));
+        let departure = link.departure.entry(key).or_default();
+        *departure = Mono(departure.0.max(now.0) + transmission);
+        let at = Mono(departure.0 + delay).max(Mono(earliest.0 + 1));
         let copy = copy.map(|more| Mono(at.0 + 1 + more));
         link.arrival.insert(key, copy.unwrap_or(at));
         (at, copy)
@@ -117,6 +125,11 @@ impl Network {
         (self.delay, self.stragglers) = (delay, 0);
     }
 
+    /// Limits every stream to this many bytes per second, until the network heals.
+    pub fn throttle(&mut self, bytes_per_second: u64) {
+        self.bandwidth = Some(bytes_per_second.max(1));
+    }
+
     /// Lets one stream of every connection make no progress.
     pub fn stall(&mut self, class: Class) {
         self.links.values_mut().for_each(|link| link.stalled = Some(class));
@@ -124,13 +137,17 @@ impl Network {
 
     /// Heals every cut, and lets all streams go on.
     pub fn heal(&mut self) {
-        for link in self.links.values_mut() {
-            (link.cut, link.stalled) = ((false, false), None);
-        }
+        self.bandwidth = None;
+        self.links.values_mut().for_each(Link::heal);
     }
 }
 
 impl Link {
+    /// Ends its cuts and stalls.
+    pub fn heal(&mut self) {
+        (self.cut, self.stalled) = ((false, false), None);
+    }
+
     /// Whether a packet is held back.
     #[must_use]
     pub fn holds(&self, packet: &Packet) -> bool {
@@ -172,6 +189,7 @@ impl Link {
         self.silent_since = None;
         self.news = 0;
         self.arrival.clear();
+        self.departure.clear();
         self.held.clear();
     }
 }

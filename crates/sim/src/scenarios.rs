@@ -1,38 +1,33 @@
 //! Scenarios: runs with scripted instead of random faults.
 //!
-//! Some rules are needed only in circumstances that random schedules hardly ever meet. A scenario
-//! builds them in the same world. It is clean, and violates what [`Scenario::proves`] says if the
-//! rule is left out. The seed still decides how long everything takes.
+//! Some rules are needed only in circumstances that random schedules hardly ever meet, and liveness
+//! can be checked only under one fault at a time. The seed still decides timing and limits; the
+//! strong keyspace is unsharded for odd seeds.
+
+mod clocks;
+mod disks;
+mod network;
+mod tombstones;
+mod writes;
 
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
 use clap::ValueEnum;
-use kvorum_core::{
-    Consistency, Hlc, KeyspaceId, NodeId, PartitionId, Slot, Store as _, Stored, Version,
-};
-use kvorum_replication::leaderless;
-use kvorum_shard::{Class, In};
-use kvorum_storage::SimDisk;
+use kvorum_replication::leaderless::Mutation as Eventual;
+use kvorum_replication::raft::Mutation as Raft;
+use kvorum_shard::Mutation as Shard;
 
-use crate::checkers::Property;
-use crate::history::{Completion, Kind, Written};
 use crate::mutations::Mutation;
+use crate::property::Property::{
+    self, AvailableDuringFault as A1, ExpiryFollowsTrueTime as T1, IncrementsCountOnce as S3,
+    IntactCopyIsServed as A3, LeadershipIsStable as A2, PipelinesAreOrdered as S6,
+    RecoversAfterHealing as E10, ReplicasConverge as E2, RetriesGetTheirReply as S7,
+    SpaceIsReclaimed as A4, StrongIsLinearizable as S1,
+};
+use crate::property::Violation;
 use crate::settings::{Cache, Faults, Settings};
 use crate::trace::Trace;
 use crate::world::{Outcome, World};
-
-/// How long a scenario waits for something that must come.
-const TIMEOUT: Duration = Duration::from_secs(60);
-/// How often a round asks whether the members are clean, where that matters.
-const QUESTION: Duration = Duration::from_secs(16);
-/// The lengths of values: one goes with the small messages, one makes a large one.
-const SMALL: u32 = 100;
-const LARGE: u32 = 8 << 10;
-/// A value that will expire some day: as long as there is one, GC horizons keep rising.
-const PURGEABLE: Kind = Kind::Put(Written { number: 1, len: SMALL, ttl_ms: 3_600_000 });
-/// The only partition of the eventual keyspace.
-const PARTITION: PartitionId = PartitionId { placement: 0, number: 0 };
 
 /// A scripted run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -45,29 +40,82 @@ pub enum Scenario {
     /// While a GC horizon is being agreed on, a member loses its disk, and is rebuilt from replicas
     /// that get what it held only afterwards.
     LostInRound,
+    /// Only the link between a leader and one other node is cut.
+    CutLink,
+    /// A leader is cut off again and again.
+    FlappingNode,
+    /// Large values saturate links of limited bandwidth.
+    LargeValues,
+    /// All copies but one of many values are damaged, on running and on stopped nodes.
+    BitRot,
+    /// A quota is filled repeatedly, and emptied by flush, expiry and deletes.
+    Refill,
+    /// One clock after the other jumps by hours.
+    ClockJump,
+    /// After downtime two nodes start, one of them with a wrong clock.
+    WrongClockAtStart,
+    /// All clocks are set back by hours.
+    ClocksStepBack,
+    /// A leader evaluates writes that never commit, and later leads again.
+    DeposedLeader,
+    /// Writes and their retries are evaluated while earlier entries wait for slow disks.
+    SlowCommit,
+    /// A batch with a large reply commits, and its leader dies before it can answer.
+    LostReply,
+    /// The first attempt of a conditional write arrives after its retry has failed the comparison.
+    LateAttempt,
+    /// A batch times out, and reaches the leader after its successor.
+    AbandonedWrite,
+    /// A watched key is created and removed again.
+    WatchAbsent,
+    /// A relay loses its link to the leader after it has forwarded a write.
+    LostRelay,
+    /// A write is retried at a leader that knows it only from a snapshot.
+    RetryAfterSnapshot,
+    /// Proposals are dropped during a leadership transfer that then fails.
+    FailedTransfer,
+    /// A key is read as expired, and all nodes restart with their clocks set back.
+    ExpiryBeforeCrash,
 }
 
-impl Scenario {
-    /// The rule that the scenario is about, and the properties that are violated without it.
-    #[must_use]
-    pub const fn proves(self) -> (Mutation, &'static [Property]) {
-        use leaderless::Mutation as Group;
-        match self {
-            // No quorum read shows the value: nobody else takes it any more, so the read fails.
-            Scenario::OldImage => (
-                Mutation::Leaderless(Group::KeepLeftovers),
-                &[Property::ReplicasConverge, Property::RecoversAfterHealing],
-            ),
-            Scenario::LateWrite => {
-                (Mutation::Leaderless(Group::NoFenceRefusal), &[Property::ReplicasConverge])
-            }
-            Scenario::LostInRound => (
-                Mutation::Leaderless(Group::CommitIgnoresIncarnation),
-                &[Property::ReplicasConverge],
-            ),
-        }
-    }
+/// Each scenario with a mutation that it catches, and the properties that are then violated.
+pub const PROOFS: &[(Scenario, Mutation, &[Property])] = &[
+    // No quorum read shows the value: nobody else takes it any more, so the read fails.
+    (Scenario::OldImage, Mutation::Leaderless(Eventual::KeepLeftovers), &[E2, E10]),
+    (Scenario::LateWrite, Mutation::Leaderless(Eventual::NoFenceRefusal), &[E2]),
+    (Scenario::LostInRound, Mutation::Leaderless(Eventual::CommitIgnoresIncarnation), &[E2]),
+    (Scenario::CutLink, Mutation::Shard(Shard::NoRelay), &[A1]),
+    (Scenario::FlappingNode, Mutation::Raft(Raft::NoHoldDown), &[A2]),
+    (Scenario::LargeValues, Mutation::Shard(Shard::AppendsOnDataLane), &[A2]),
+    (Scenario::BitRot, Mutation::Raft(Raft::FetchNoValues), &[A3]),
+    (Scenario::Refill, Mutation::Leaderless(Eventual::IgnorePressure), &[A4]),
+    (Scenario::ClockJump, Mutation::Shard(Shard::FollowOwnClock), &[T1]),
+    (Scenario::ClockJump, Mutation::Shard(Shard::KeepClockReadings), &[T1]),
+    (Scenario::WrongClockAtStart, Mutation::Shard(Shard::TrustClockAtStart), &[T1]),
+    (Scenario::WrongClockAtStart, Mutation::Raft(Raft::GrantTtlWhileBehind), &[T1]),
+    (Scenario::ClocksStepBack, Mutation::Raft(Raft::FreezeLogTime), &[T1]),
+    (Scenario::ClocksStepBack, Mutation::Raft(Raft::KeepTimeOffset), &[T1]),
+    (Scenario::ExpiryBeforeCrash, Mutation::Raft(Raft::ExpireByOwnClock), &[S1]),
+    (Scenario::DeposedLeader, Mutation::Raft(Raft::KeepOverlay), &[S1]),
+    (Scenario::DeposedLeader, Mutation::Raft(Raft::ReplyBeforeCommit), &[S1]),
+    (Scenario::FailedTransfer, Mutation::Raft(Raft::KeepDroppedEffects), &[S1, S3]),
+    (Scenario::SlowCommit, Mutation::Raft(Raft::IgnoreOverlay), &[S1, S3]),
+    (Scenario::SlowCommit, Mutation::Raft(Raft::DedupOnlyApplied), &[S1, S3]),
+    (Scenario::SlowCommit, Mutation::Raft(Raft::EvaluateBeforeCatchUp), &[S1, S3]),
+    (Scenario::LostReply, Mutation::Raft(Raft::RereadOnRetry), &[S6]),
+    (Scenario::LostReply, Mutation::Raft(Raft::ForgetSessions), &[S6]),
+    (Scenario::RetryAfterSnapshot, Mutation::Raft(Raft::LoseSessionsInCopy), &[S1, S3]),
+    (Scenario::LateAttempt, Mutation::Raft(Raft::ForgetNoOpReplies), &[S1]),
+    (Scenario::LateAttempt, Mutation::Raft(Raft::ExecuteCompleted), &[S1]),
+    (Scenario::LostRelay, Mutation::Shard(Shard::RelayWithoutId), &[S3]),
+    (Scenario::LostRelay, Mutation::Shard(Shard::RelayLossAsRefusal), &[S3]),
+    (Scenario::AbandonedWrite, Mutation::Raft(Raft::IgnoreEpoch), &[S6]),
+    (Scenario::AbandonedWrite, Mutation::Shard(Shard::KeepEpoch), &[S6]),
+    (Scenario::AbandonedWrite, Mutation::Shard(Shard::AcknowledgeIncomplete), &[S7]),
+    (Scenario::WatchAbsent, Mutation::Raft(Raft::ForgetDeletions), &[S1]),
+];
 
+impl Scenario {
     /// Plays the scenario, perhaps without a rule, and checks it like any other run.
     ///
     /// # Errors
@@ -78,228 +126,72 @@ impl Scenario {
         mutation: Option<Mutation>,
         trace: Trace,
     ) -> anyhow::Result<Outcome> {
-        let mut settings = self.settings(seed);
+        let mut settings = Settings::draw(seed, Duration::ZERO);
+        (settings.nodes, settings.replicas, settings.strong.replicas) = (3, 3, 3);
+        (settings.clients, settings.keys, settings.partitions) = (0, 2, 2);
+        (settings.cache, settings.faults) = (Cache::Protected, Faults::default());
+        (settings.strong.clients, settings.strong.objects) = (0, 0);
+        settings.strong.partitions = if seed % 2 == 1 { 1 } else { 8 };
+        self.configure(&mut settings);
         settings.leave_out(mutation);
         let mut world = World::new(seed, settings, trace)?;
-        world.network.steady((1_000, 2_000));
         world.begin();
-        world.wait("all nodes serve", World::is_complete)?;
-        match self {
-            Scenario::OldImage => old_image(&mut world)?,
-            Scenario::LateWrite => late_write(&mut world)?,
-            Scenario::LostInRound => lost_in_round(&mut world)?,
-        }
+        self.play(&mut world)?;
         Ok(world.finish(0))
     }
 
-    /// Nodes that hold everything, without clients and faults. Deletions end within seconds.
-    fn settings(self, seed: u64) -> Settings {
-        let mut settings = Settings::draw(seed, Duration::ZERO);
-        let (nodes, comparisons_ms, gc_interval) = match self {
-            Scenario::OldImage | Scenario::LateWrite => (3, 50, Duration::from_millis(100)),
-            // A round asks sixteen times in an interval.
-            Scenario::LostInRound => (5, 500, QUESTION * 16),
-        };
-        (settings.nodes, settings.replicas, settings.partitions) = (nodes, nodes as usize, 1);
-        (settings.clients, settings.keys, settings.skew_ms) = (0, 2, 0);
-        (settings.cache, settings.faults) = (Cache::Protected, Faults::default());
-        (settings.strong.replicas, settings.strong.partitions) = (3, 1);
-        (settings.strong.clients, settings.strong.objects) = (0, 0);
-        settings.shard.bulk_bytes = LARGE as usize / 2;
-        settings.shard.anti_entropy_interval = Duration::from_millis(comparisons_ms);
-        settings.shard.leaderless = leaderless::Limits {
-            hints: false,
-            settle: Duration::from_millis(10),
-            session_timeout: Duration::from_secs(1),
-            // Less than the deadline of a request, so that one can be late.
-            gc_lag: Duration::from_millis(20),
-            gc_interval,
-            ..leaderless::Limits::SERVER
-        };
-        settings
+    /// Overrides the settings that the script depends on.
+    pub(crate) fn configure(self, settings: &mut Settings) {
+        (settings.scripted, settings.skew_ms, settings.sync_micros) = (true, 0, 2_000);
+        match self {
+            Scenario::OldImage | Scenario::LateWrite => tombstones::configure(settings, false),
+            Scenario::LostInRound => tombstones::configure(settings, true),
+            Scenario::LargeValues => network::narrow_windows(settings),
+            Scenario::Refill => disks::set_quota(settings),
+            Scenario::AbandonedWrite => settings.shard.bulk_bytes = writes::LARGE as usize,
+            Scenario::RetryAfterSnapshot => writes::compact_eagerly(settings),
+            Scenario::DeposedLeader => settings.nodes = 5,
+            Scenario::LateAttempt => settings.shard.raft.reply_cache_bytes = 2 << 10,
+            _ => {}
+        }
     }
-}
 
-/// The last of three nodes gets a disk back from before a deletion, which is over for all of them.
-fn old_image(world: &mut World) -> anyhow::Result<()> {
-    let key = 0;
-    world.write(0, key, value(1, SMALL))?;
-    let is_durable = |stored: Stored| stored.pending.is_none();
-    world.wait("the last node has the value on its disk", |world| {
-        world.stored(2, key).is_some_and(is_durable)
-    })?;
-    let image = world.disk(2)?.snapshot();
-    let deletion = world.write(0, key, Kind::Delete)?;
-    world.wait("the deletion is forgotten everywhere", |world| {
-        let forgotten =
-            |host| world.horizon(host) >= deletion.hlc && world.stored(host, key).is_none();
-        (0..3).all(forgotten)
-    })?;
-    world.put_back(2, &image);
-    world.start(2);
-    world.wait("the last node is complete again", World::is_complete)
-}
-
-/// The write is coordinated by a replica that does not store it itself, because it has just begun to
-/// rebuild. Large messages are slow, so all members agree on a GC horizon meanwhile.
-fn late_write(world: &mut World) -> anyhow::Result<()> {
-    let (coordinator, others, key) = (0, [1, 2], 0);
-    world.write(coordinator, 1, PURGEABLE)?;
-    // It proposes the GC horizon as well. So it tells us when it has, before its message arrives.
-    if let Some(host) = world.host(coordinator) {
-        host.sync_micros = (1, 1);
-    }
-    world.network.stall(Class::Bulk);
-    world.push(coordinator, In::Rebuild(vec![PARTITION]));
-    let write = world.begin_write(coordinator, key, value(2, LARGE));
-    let stamped_ms = world.wall_ms(coordinator);
-    let above = |world: &World, host| world.horizon(host).wall_ms() > stamped_ms;
-    world.wait("the floor rises above the write", |world| above(world, coordinator))?;
-    // The others have not been told yet. The write reaches them first.
-    ensure!(!others.iter().any(|host| above(world, *host)), "the floor was there before the write");
-    world.network.stall(Class::Data);
-    world.release();
-    world.wait("the others have taken or refused the write", World::is_idle)?;
-    world.network.heal();
-    world.release();
-    world.wait("the write is answered", |world| world.ending(write).is_some())
-}
-
-/// Of five members only the last two hold a write, since large messages are slow. A round begins,
-/// and hears that these two are clean. Then one of them loses its disk, and copies the other three.
-fn lost_in_round(world: &mut World) -> anyhow::Result<()> {
-    let (others, lost, holder, key) = ([0, 1, 2], 3, 4, 0);
-    world.write(0, 1, PURGEABLE)?;
-    world.network.stall(Class::Bulk);
-    world.go_on(lost, holder);
-    let stamped_ms = world.wall_ms(lost);
-    world.begin_write(lost, key, value(2, LARGE));
-    world.wait("a round begins above the write", |world| {
-        world.is_clean(lost, holder, stamped_ms) && world.is_clean(holder, lost, stamped_ms)
-    })?;
-    // Until the round has heard of it. It asks again when the member is complete.
-    world.pass(QUESTION + Duration::from_secs(1))?;
-    world.part(lost, holder);
-    world.put_back(lost, &SimDisk::new());
-    world.start(lost);
-    world.wait("the member is rebuilt and clean with those it copied", |world| {
-        others.iter().all(|other| world.is_clean(lost, *other, stamped_ms))
-    })?;
-    others.iter().for_each(|other| world.go_on(*other, holder));
-    world.release();
-    world.wait("the others have the write", |world| {
-        others.iter().all(|other| world.stored(*other, key).is_some())
-    })?;
-    // Now all pairs are clean, or have been. The round must not come to a good end.
-    world.pass(QUESTION * 2)
-}
-
-/// A value that lasts.
-const fn value(number: u64, len: u32) -> Kind {
-    Kind::Put(Written { number, len, ttl_ms: 0 })
-}
-
-/// What scenarios are told with.
-impl World {
-    /// Lets things happen until something is so.
-    fn wait(&mut self, until: &str, is_so: impl Fn(&World) -> bool) -> anyhow::Result<()> {
-        let late = self.now + TIMEOUT;
-        while !is_so(self) {
-            ensure!(self.now < late && self.step(), "waited in vain until {until}");
+    /// Plays the script in a world that has just begun, up to its first violation.
+    pub(crate) fn play(self, world: &mut World) -> anyhow::Result<()> {
+        world.trace.note(world.now, || format!("scenario {self:?}"));
+        world.network.steady((1_000, 2_000));
+        world.wait("all nodes serve", World::is_complete)?;
+        let script = match self {
+            Scenario::OldImage => tombstones::old_image,
+            Scenario::LateWrite => tombstones::late_write,
+            Scenario::LostInRound => tombstones::lost_in_round,
+            Scenario::CutLink => network::cut_link,
+            Scenario::FlappingNode => network::flapping_node,
+            Scenario::LargeValues => network::large_values,
+            Scenario::BitRot => disks::bit_rot,
+            Scenario::Refill => disks::refill,
+            Scenario::ClockJump => clocks::minority_jump,
+            Scenario::WrongClockAtStart => clocks::wrong_at_start,
+            Scenario::ClocksStepBack => clocks::all_step_back,
+            Scenario::DeposedLeader => writes::deposed_leader,
+            Scenario::SlowCommit => writes::slow_commit,
+            Scenario::LostReply => writes::lost_reply,
+            Scenario::LateAttempt => writes::late_attempt,
+            Scenario::AbandonedWrite => writes::abandoned_write,
+            Scenario::WatchAbsent => writes::watch_absent,
+            Scenario::LostRelay => writes::lost_relay,
+            Scenario::RetryAfterSnapshot => writes::retry_after_snapshot,
+            Scenario::FailedTransfer => writes::failed_transfer,
+            Scenario::ExpiryBeforeCrash => writes::expiry_before_crash,
+        };
+        if world.settings.scripted {
+            // The first elections and leadership transfers.
+            world.pass_ms(6_000)?;
+        }
+        if let Err(error) = script(world) {
+            let Violation { property, details } = error.downcast()?;
+            world.violated(property, format!("{self:?}: {details}"));
         }
         Ok(())
-    }
-
-    /// Lets some time go by.
-    fn pass(&mut self, time: Duration) -> anyhow::Result<()> {
-        let end = self.now + time;
-        self.wait("time has passed", |world| world.now >= end)
-    }
-
-    /// Writes through a host, at a quorum, and waits for the answer.
-    fn write(&mut self, host: usize, key: usize, kind: Kind) -> anyhow::Result<Version> {
-        let number = self.begin_write(host, key, kind);
-        self.wait("a write is answered", |world| world.ending(number).is_some())?;
-        match self.ending(number) {
-            Some(Completion::Written(version)) => Ok(version),
-            other => anyhow::bail!("a write ended as {other:?}"),
-        }
-    }
-
-    /// Begins a quorum write, and returns its number.
-    fn begin_write(&mut self, host: usize, key: usize, kind: Kind) -> usize {
-        let number = self.clients.history.operations().len();
-        let (ticket, request) = self.clients.obey((key, kind, Consistency::Quorum), host, self.now);
-        self.push(host, In::Request { ticket, request });
-        number
-    }
-
-    /// Lets all streams between two hosts go on.
-    fn go_on(&mut self, one: usize, other: usize) {
-        if let Some(link) = self.ids(one, other).and_then(|(a, b)| self.network.link(a, b)) {
-            link.stalled = None;
-        }
-    }
-
-    /// Cuts two hosts off from each other.
-    fn part(&mut self, one: usize, other: usize) {
-        if let Some((a, b)) = self.ids(one, other) {
-            self.network.cut(a, b, true);
-            self.network.cut(b, a, true);
-        }
-    }
-
-    fn ids(&self, one: usize, other: usize) -> Option<(NodeId, NodeId)> {
-        Some((self.hosts.get(one)?.id, self.hosts.get(other)?.id))
-    }
-
-    /// Whether a host has found another one clean under promises above a time.
-    fn is_clean(&self, host: usize, with: usize, above_ms: u64) -> bool {
-        let through = self.ids(host, with).and_then(|(_, id)| self.hosts.get(host)?.clean.get(&id));
-        through.is_some_and(|through| through.wall_ms() > above_ms)
-    }
-
-    /// What the wall clock of a host shows.
-    fn wall_ms(&self, host: usize) -> u64 {
-        self.hosts.get(host).map_or(0, |host| host.now(self.now).wall_ms)
-    }
-
-    /// How an operation ended, if it has.
-    fn ending(&self, number: usize) -> Option<Completion> {
-        self.clients.history.operations().get(number)?.completed.map(|(_, ending)| ending)
-    }
-
-    /// Whether all nodes hold all they should, and are connected.
-    fn is_complete(&self) -> bool {
-        self.hosts.iter().all(|host| {
-            let Some(node) = host.node.as_ref().filter(|node| node.is_whole()) else {
-                return false;
-            };
-            let mut others = self.hosts.iter().map(|other| other.id).filter(|id| *id != host.id);
-            node.shard.as_ref().is_some_and(|shard| others.all(|id| shard.is_up(id)))
-        })
-    }
-
-    /// Whether no node has anything to do that has arrived.
-    fn is_idle(&self) -> bool {
-        self.hosts.iter().all(|host| host.node.as_ref().is_none_or(|node| !node.has_input()))
-    }
-
-    /// What a host stores of a key.
-    fn stored(&self, host: usize, key: usize) -> Option<Stored> {
-        let name = self.clients.name(key);
-        let store = &self.hosts.get(host)?.node.as_ref()?.store;
-        store.header(KeyspaceId::DEFAULT, Slot::of(name), name)
-    }
-
-    /// Up to where a host takes everything as settled.
-    fn horizon(&self, host: usize) -> Hlc {
-        let node = self.hosts.get(host).and_then(|host| host.node.as_ref());
-        let shard = node.and_then(|node| node.shard.as_ref());
-        shard.and_then(|shard| shard.horizon(PARTITION)).unwrap_or_default()
-    }
-
-    fn disk(&self, host: usize) -> anyhow::Result<&SimDisk> {
-        self.hosts.get(host).map(|host| &host.disk).context("there is no such host")
     }
 }

@@ -41,6 +41,8 @@ pub struct Settings {
     pub strong: Strong,
     /// Which kinds of faults may happen.
     pub faults: Faults,
+    /// Whether there are two more keyspaces, for a scenario's own requests.
+    pub scripted: bool,
 }
 
 /// Settings of the strong keyspace and its clients.
@@ -52,6 +54,10 @@ pub struct Strong {
     pub partitions: usize,
     /// How many clients.
     pub clients: usize,
+    /// How many of them pipeline.
+    pub pipelines: usize,
+    /// The maximum number of flushes. Most runs have none, because a flush hides lost writes.
+    pub flushes: usize,
     /// How many objects are in use at a time.
     pub objects: usize,
     /// How long a client thinks between two operations at most, in microseconds.
@@ -77,6 +83,10 @@ pub struct Faults {
     pub clocks: bool,
     /// Disks are wiped, corrupted or replaced by an older image.
     pub disks: bool,
+    /// One clock jumps by up to hours, while the others agree.
+    pub minority_clock: bool,
+    /// Different values rot on several disks at once.
+    pub scattered_rot: bool,
     /// Disks fill up.
     pub space: bool,
 }
@@ -113,9 +123,13 @@ impl Settings {
             disks: rng.permille(300),
             space: rng.permille(100),
             absences: Rng::new(seed ^ 0xab5e_9ce5).permille(400),
+            ..Faults::default()
         };
         // What the only copy loses nobody can restore.
         faults.disks &= replicas > 1;
+        let mut extra = Rng::new(seed ^ 0x6a75_6d70);
+        faults.minority_clock = replicas > 1 && !faults.clocks && extra.permille(400);
+        faults.scattered_rot = replicas > 1 && !faults.disks && extra.permille(300);
         // Few keys and little thinking bring writes of one key close together.
         let crowded = rng.permille(300);
         let keys = match rng.between(0, 9) {
@@ -125,6 +139,7 @@ impl Settings {
         };
         let skew_ms = match rng.between(0, 9) {
             0..4 => 0,
+            _ if faults.minority_clock => rng.between(0, 50),
             4..8 => rng.between(0, 240),
             _ => rng.between(240, 10_000),
         };
@@ -149,6 +164,30 @@ impl Settings {
             storage,
             strong: Strong::draw(seed, nodes, replicas),
             faults,
+            scripted: false,
+        }
+    }
+
+    /// How long tombstones and expired values are kept at least, in milliseconds. Lack of space
+    /// overrides `gc_lag`.
+    pub(crate) fn min_gc_lag_ms(&self) -> u64 {
+        let lag_ms = u64::try_from(self.shard.leaderless.gc_lag.as_millis()).unwrap_or(u64::MAX);
+        let pressure = self.faults.space || self.storage.max_disk_bytes > 0;
+        if pressure { lag_ms.min(1_000) } else { lag_ms }
+    }
+
+    /// Sets the segment size, and scales the limits that depend on it.
+    pub(crate) fn resize_segments(&mut self, bytes: u32) {
+        let old = std::mem::replace(&mut self.storage.segment_bytes, bytes);
+        let raft = &mut self.shard.raft;
+        for limit in [
+            &mut self.storage.max_value,
+            &mut self.shard.frame_bytes,
+            &mut raft.max_write_bytes,
+            &mut raft.entry_bytes,
+            &mut raft.piece.bytes,
+        ] {
+            *limit = *limit * bytes as usize / old as usize;
         }
     }
 
@@ -157,6 +196,7 @@ impl Settings {
         let segment_bytes: u32 = 128 << 10 << rng.between(0, 2);
         kvorum_storage::Options {
             segment_bytes,
+            min_segment_bytes: if rng.permille(300) { 0 } else { segment_bytes },
             // What fits into a quarter of a segment with its key.
             max_value: segment_bytes as usize / 5,
             checkpoint_min_bytes: rng.between(16 << 10, 2 << 20),
@@ -173,7 +213,7 @@ impl Settings {
         let mut options = kvorum_shard::Options::new(NodeId::FIRST);
         options.frame_bytes = storage.segment_bytes as usize / 12;
         if rng.permille(300) {
-            options.bulk_bytes = 4 << 10;
+            options.bulk_bytes = *rng.pick(&[512, 4 << 10]).unwrap_or(&512);
         }
         if rng.permille(150) {
             options.max_peer_bytes = 256 << 10;
@@ -256,8 +296,10 @@ impl Strong {
         let crowded = rng.permille(400);
         Strong {
             replicas,
-            partitions: *rng.pick(&[8, 16]).unwrap_or(&8),
-            clients: usize::try_from(rng.between(2, 6)).unwrap_or(2),
+            partitions: *rng.pick(&[1, 1, 8, 16]).unwrap_or(&8),
+            clients: usize::try_from(rng.between(3, 7)).unwrap_or(3),
+            pipelines: rng.index(3),
+            flushes: if rng.permille(250) { 4 } else { 0 },
             objects: usize::try_from(rng.between(1, if crowded { 3 } else { 12 })).unwrap_or(1),
             think_micros: if crowded { 60_000 } else { 200_000 },
             expiring_permille: *rng.pick(&[0, 100, 400]).unwrap_or(&0),

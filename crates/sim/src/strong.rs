@@ -1,29 +1,34 @@
 //! The clients of the strong keyspace: closed loops over a few objects at a time.
 //!
-//! An object is one counter, or two keys of one slot. Checking linearizability is a search, so each
-//! object is replaced after a bounded number of operations and left alone until the final check.
+//! An object is one counter, or two keys of one partition. Checking linearizability is a search, so
+//! each object is replaced after a bounded number of operations and left alone until the final check.
+//!
+//! A pipelining client behaves like a RESP connection: it stays with one node, has one batch in
+//! flight, resends the operations that were not executed, and moves on after an unknown outcome.
 
 pub mod object;
+mod workload;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_core::{
-    Consistency, Executed, Identity, KeyspaceId, Mono, Op, Outcome, Reply, Request, Want,
+    Consistency, Error, Executed, Identity, KeyspaceId, Layout, Mono, Op, Outcome, PartitionId,
+    Reply, Request, Slot, Want,
 };
 use kvorum_replication::Ticket;
-use object::{Invocation, NoResponse, Response, TxnStep};
+use object::{Invocation, Response, TxnStep};
+use workload::{NUMBERS, Workload};
 
 use crate::clients::DEADLINE;
-use crate::history::Written;
+use crate::property::{Property, Violation};
 use crate::rng::Rng;
 use crate::settings::Settings;
 use crate::values;
 
 /// The strong keyspace of every world.
 pub const KEYSPACE: KeyspaceId = KeyspaceId(3);
-/// Tickets and values of these clients are numbered from here on: nobody else's are.
-const NUMBERS: u64 = 1 << 40;
 /// How many operations an object is used for.
 const USES: usize = 48;
 /// How many of them may have no answer.
@@ -42,11 +47,27 @@ pub struct Operation {
     pub invoked: Mono,
     /// When and how it ended; nothing if it never did.
     pub completed: Option<(Mono, Completion)>,
+    /// The last batch that carried it, if it was pipelined. An object has at most one pipeline,
+    /// whose order is that of the history.
+    pub batch: Option<Ticket>,
     /// It belongs to the final check.
     pub final_check: bool,
 }
 
 impl Operation {
+    /// An operation that has just begun.
+    pub const fn new(object: usize, asked: Invocation, invoked: Mono) -> Operation {
+        Operation {
+            object,
+            asked,
+            level: None,
+            invoked,
+            completed: None,
+            batch: None,
+            final_check: false,
+        }
+    }
+
     /// It was not done, as far as its client knows.
     pub const fn failed(&self) -> bool {
         !matches!(self.completed, Some((_, Completion::Response(_))))
@@ -71,33 +92,42 @@ struct Object {
     unsure: usize,
 }
 
-/// An operation in flight.
+/// A request in flight.
 #[derive(Debug)]
 struct Pending {
-    /// The client; nothing for the final check.
+    /// The client; nothing for scripts and the final check.
     client: Option<usize>,
     host: usize,
-    /// The operation of this number in the history.
-    number: usize,
+    /// Its operations, by index in the history; none for a flush.
+    numbers: Vec<usize>,
+}
+
+/// The connection of a pipelining client.
+#[derive(Debug)]
+struct Connection {
+    host: usize,
+    object: usize,
+    /// Operations to resend, by index in the history.
+    rest: Vec<usize>,
 }
 
 /// All clients of the strong keyspace and their history.
 #[derive(Debug)]
 pub struct Strong {
     /// What they asked and were told, in the order in which they began.
-    pub history: Vec<Operation>,
-    /// Answers to other questions than were asked.
-    pub nonsense: Vec<String>,
+    history: Vec<Operation>,
+    /// Each flush, as an operation on any one object of its partition.
+    flushes: BTreeMap<Ticket, Operation>,
+    /// Replies that are wrong in any history.
+    violations: Vec<Violation>,
     rng: Rng,
+    workload: Workload,
+    settings: crate::settings::Strong,
+    layout: Arc<Layout>,
     objects: Vec<Object>,
-    /// The ones in use.
+    /// The ones that unpipelined clients share.
     used: Vec<usize>,
-    /// What the keys of an object were last known to hold.
-    known: BTreeMap<(usize, usize), Option<Written>>,
-    /// The values that were written, by their numbers.
-    written: BTreeMap<u64, Written>,
-    max_value: usize,
-    expiring: u64,
+    connections: BTreeMap<usize, Connection>,
     tickets: u64,
     pending: BTreeMap<Ticket, Pending>,
 }
@@ -105,24 +135,22 @@ pub struct Strong {
 impl Strong {
     /// Clients that have asked nothing yet.
     #[must_use]
-    pub fn new(settings: &Settings, rng: Rng) -> Strong {
+    pub fn new(settings: &Settings, layout: Arc<Layout>, mut rng: Rng) -> Strong {
         let mut strong = Strong {
             history: Vec::new(),
-            nonsense: Vec::new(),
+            flushes: BTreeMap::new(),
+            violations: Vec::new(),
+            workload: Workload::new(settings, rng.fork()),
             rng,
+            settings: settings.strong,
+            layout,
             objects: Vec::new(),
             used: Vec::new(),
-            known: BTreeMap::new(),
-            written: BTreeMap::new(),
-            max_value: settings.shard.raft.max_write_bytes / 3,
-            expiring: settings.strong.expiring_permille,
+            connections: BTreeMap::new(),
             tickets: NUMBERS,
             pending: BTreeMap::new(),
         };
-        for _ in 0..settings.strong.objects {
-            let object = strong.invent();
-            strong.used.push(object);
-        }
+        strong.used = (0..settings.strong.objects).map(|_| strong.invent()).collect();
         strong
     }
 
@@ -131,42 +159,74 @@ impl Strong {
         self.objects.len()
     }
 
-    /// How many operations were done.
-    pub fn succeeded(&self) -> usize {
-        let done = |o: &&Operation| matches!(o.completed, Some((_, Completion::Response(_))));
-        self.history.iter().filter(done).count()
+    /// The number of operations that succeeded, and of all.
+    pub fn counts(&self) -> (usize, usize) {
+        (self.history.iter().filter(|operation| !operation.failed()).count(), self.history.len())
+    }
+
+    /// All operations. A flush appears once for each object of its partition.
+    pub fn history(&self) -> Vec<Operation> {
+        let flushes = self.flushes.values().flat_map(|flush| {
+            let hit = |object: &usize| self.partition(*object) == self.partition(flush.object);
+            (0..self.objects()).filter(hit).map(|object| Operation { object, ..flush.clone() })
+        });
+        self.history.iter().cloned().chain(flushes).collect()
+    }
+
+    /// The replies that are wrong in any history.
+    pub fn take_violations(&mut self) -> Vec<Violation> {
+        std::mem::take(&mut self.violations)
     }
 
     /// The beginning of some value that was written, if one was.
     pub fn a_written_value(&self, rng: &mut Rng) -> Option<Vec<u8>> {
-        let object = rng.index(self.objects.len());
-        let held = self.known.range((object, 0)..).next()?.1.as_ref()?;
-        Some(values::whole(*held).iter().take(64).copied().collect())
+        let used = rng.pick(&self.used).copied().filter(|_| rng.permille(500));
+        let object = used.unwrap_or_else(|| rng.index(self.objects.len()));
+        let held = (0..object::KEYS).find_map(|at| self.workload.held(object, at))?;
+        Some(values::whole(held).iter().take(64).copied().collect())
     }
 
-    fn invent(&mut self) -> usize {
-        let counts = self.rng.permille(250);
+    /// The partition of an object.
+    pub fn partition(&self, object: usize) -> Option<PartitionId> {
+        self.layout.partition_of(KEYSPACE, Slot::of(&self.key(object, 0)))
+    }
+
+    /// The partition of one of the objects in use.
+    pub fn busy_partition(&self, rng: &mut Rng) -> Option<PartitionId> {
+        self.partition(*rng.pick(&self.used)?)
+    }
+
+    /// Adds an object, and returns its number.
+    pub fn create(&mut self, counts: bool) -> usize {
         self.objects.push(Object { counts, ..Object::default() });
         self.objects.len() - 1
     }
 
-    /// The next operation of a client, sent to the host with the given index.
-    pub fn ask(&mut self, client: usize, host: usize, now: Mono) -> (Ticket, Request) {
+    /// The next request of a client and the host that gets it: `host`, unless the client is
+    /// connected to another.
+    pub fn ask(&mut self, client: usize, host: usize, now: Mono) -> (usize, Ticket, Request) {
+        if client < self.settings.pipelines {
+            return self.pipeline(client, host, now);
+        }
         let place = self.rng.index(self.used.len());
-        let object = self.used.get(place).copied().unwrap_or(0);
-        let state = self.objects.get(object).copied().unwrap_or_default();
-        let object = if state.uses >= USES || state.unsure >= UNSURE {
-            let next = self.invent();
-            if let Some(used) = self.used.get_mut(place) {
-                *used = next;
-            }
-            next
-        } else {
-            object
-        };
-        let asked = self.question(object);
-        let level = if asked.is_write() { None } else { Some(self.level()) };
-        self.submit(Some(client), object, asked, level, host, now)
+        let mut object = self.used.get(place).copied().unwrap_or(0);
+        if self.is_spent(object) {
+            object = self.invent();
+            self.used.splice(place..=place, [object]);
+        }
+        let flushes = self.flushes.len() < self.settings.flushes && self.rng.permille(4);
+        if let Some(partition) = self.partition(object).filter(|_| flushes) {
+            let ticket = self.enter(Pending { client: Some(client), host, numbers: Vec::new() });
+            let asked = Invocation::always(&[TxnStep::Delete(0), TxnStep::Delete(1)]);
+            self.flushes.insert(ticket, Operation::new(object, asked, now));
+            return (host, ticket, request(Op::Flush { partition }, None, now));
+        }
+        let asked = self.workload.question(object, self.is_counter(object));
+        let reads = asked.steps().all(|step| matches!(step, TxnStep::Read(_)));
+        let level = reads.then(|| self.workload.level());
+        let operation = Operation { level, ..Operation::new(object, asked, now) };
+        let (ticket, request) = self.submit(Some(client), operation, host);
+        (host, ticket, request)
     }
 
     /// A final check at an object: a last write first, so that it is seen that nodes take them, and
@@ -178,16 +238,18 @@ impl Strong {
         write: bool,
         now: Mono,
     ) -> (Ticket, Request) {
-        let counts = self.objects.get(object).is_some_and(|object| object.counts);
-        let asked = match (write, counts) {
-            (true, true) => Invocation::transaction(Vec::new(), vec![TxnStep::Add(0)], Vec::new()),
-            (true, false) => Invocation::plain(TxnStep::Put(1, self.value(false)), Want::Value),
-            (false, _) => {
-                let all = (0..object::KEYS).map(TxnStep::Read).collect();
-                Invocation::transaction(Vec::new(), all, Vec::new())
+        let asked = match (write, self.is_counter(object)) {
+            (true, true) => Invocation::always(&[TxnStep::Add(0)]),
+            (true, false) => {
+                Invocation::plain(TxnStep::Put(1, self.workload.value(false)), Want::Value)
             }
+            (false, _) => Invocation::always(&[TxnStep::Read(0), TxnStep::Read(1)]),
         };
-        self.submit(None, object, asked, None, host, now)
+        self.submit(
+            None,
+            Operation { final_check: true, ..Operation::new(object, asked, now) },
+            host,
+        )
     }
 
     /// The last of the last looks at an object, of those that write or of the others, failed.
@@ -197,171 +259,162 @@ impl Strong {
         self.history.iter().rfind(look).is_some_and(Operation::failed)
     }
 
-    fn submit(
+    /// Records an operation and returns its request.
+    pub fn submit(
         &mut self,
         client: Option<usize>,
-        object: usize,
-        asked: Invocation,
-        level: Option<Consistency>,
+        operation: Operation,
+        host: usize,
+    ) -> (Ticket, Request) {
+        let request = request(self.op(&operation), operation.level, operation.invoked);
+        let numbers = vec![self.record(operation)];
+        (self.enter(Pending { client, host, numbers }), request)
+    }
+
+    /// Adds an operation to the history, and returns its index.
+    pub fn record(&mut self, operation: Operation) -> usize {
+        if let Some(object) = self.objects.get_mut(operation.object) {
+            object.uses += 1;
+        }
+        self.history.push(operation);
+        self.history.len() - 1
+    }
+
+    /// The request that carries recorded operations as one batch.
+    pub fn batch(
+        &mut self,
+        client: Option<usize>,
+        numbers: &[usize],
         host: usize,
         now: Mono,
     ) -> (Ticket, Request) {
-        if let Some(object) = self.objects.get_mut(object) {
-            object.uses += 1;
-        }
-        let op = asked.op(|at| key(object, at));
-        let (invoked, final_check) = (now, client.is_none());
-        self.history.push(Operation {
-            object,
-            asked,
-            level,
-            invoked,
-            completed: None,
-            final_check,
-        });
-        self.tickets += 1;
-        let ticket = Ticket(self.tickets);
-        let number = self.history.len() - 1;
-        self.pending.insert(ticket, Pending { client, host, number });
-        (ticket, request(op, level, now))
-    }
-
-    /// How a read is made: in all ways there are.
-    fn level(&mut self) -> Consistency {
-        match self.rng.between(0, 9) {
-            0..5 => Consistency::Lease,
-            5..7 => Consistency::Safe,
-            7..9 => Consistency::Follower,
-            _ => Consistency::Stale { max_ms: *self.rng.pick(&[0, 100, 1_000]).unwrap_or(&0) },
-        }
-    }
-
-    /// What a client asks of an object.
-    fn question(&mut self, object: usize) -> Invocation {
-        let counts = self.objects.get(object).is_some_and(|object| object.counts);
-        if counts {
-            return match self.rng.between(0, 9) {
-                0..3 => Invocation::plain(TxnStep::Read(0), Want::Value),
-                _ => Invocation::transaction(Vec::new(), vec![TxnStep::Add(0)], Vec::new()),
-            };
-        }
-        let at = self.rng.index(object::KEYS);
-        let other = 1 - at;
-        match self.rng.between(0, 99) {
-            0..25 => Invocation::plain(TxnStep::Read(at), Want::Value),
-            25..30 => Invocation::plain(TxnStep::Read(at), Want::Header),
-            30..36 => {
-                let both = vec![TxnStep::Read(at), TxnStep::Read(other)];
-                Invocation::transaction(Vec::new(), both, Vec::new())
-            }
-            36..58 => Invocation::plain(TxnStep::Put(at, self.value(true)), Want::Value),
-            58..65 => Invocation::plain(TxnStep::Delete(at), Want::Value),
-            65..83 => {
-                let compare = vec![(at, self.held(object, at))];
-                let then = vec![TxnStep::Put(at, self.value(true))];
-                Invocation::transaction(compare, then, vec![TxnStep::Read(at)])
-            }
-            83..92 => {
-                let compare = vec![(at, self.held(object, at)), (other, self.held(object, other))];
-                let then = vec![TxnStep::Put(other, self.value(false)), TxnStep::Delete(at)];
-                Invocation::transaction(compare, then, vec![TxnStep::Put(at, self.value(false))])
-            }
-            _ => {
-                let both = vec![
-                    TxnStep::Put(at, self.value(true)),
-                    TxnStep::Put(other, self.value(false)),
-                ];
-                Invocation::transaction(Vec::new(), both, Vec::new())
+        let ticket = self.enter(Pending { client, host, numbers: numbers.to_vec() });
+        for number in numbers {
+            if let Some(operation) = self.history.get_mut(*number) {
+                operation.batch = Some(ticket);
             }
         }
-    }
-
-    fn held(&self, object: usize, at: usize) -> Option<Written> {
-        self.known.get(&(object, at)).copied().flatten()
-    }
-
-    /// Mostly small values, sometimes large ones; some expire.
-    fn value(&mut self, may_expire: bool) -> Written {
-        let most = self.max_value as u64;
-        let padding = match self.rng.between(0, 99) {
-            0..90 => self.rng.between(0, 120),
-            90..98 => self.rng.between(0, most / 4),
-            _ => self.rng.between(most / 4, most - values::SHORTEST),
-        };
-        let expires = may_expire && self.rng.permille(self.expiring);
-        let ttl_ms = if expires { self.rng.between(50, 5_000) } else { 0 };
-        let len = u32::try_from(values::SHORTEST + padding).unwrap_or(u32::MAX);
-        let number = NUMBERS + self.written.len() as u64;
-        let written = Written { number, len, ttl_ms };
-        self.written.insert(number, written);
-        written
+        let ops = numbers.iter().filter_map(|number| Some(self.op(self.history.get(*number)?)));
+        (ticket, request(Op::Batch(ops.collect()), None, now))
     }
 
     /// Takes an answer. Returns the client that may go on, if it was still waiting for it.
     pub fn answer(&mut self, ticket: Ticket, now: Mono, outcome: &Outcome<Reply>) -> Option<usize> {
-        let pending = self.pending.remove(&ticket)?;
-        let asked = &self.history.get(pending.number)?.asked;
-        let ending = match Response::of(asked, outcome) {
-            Ok(told) => Completion::Response(told),
-            Err(NoResponse::Failed(executed)) => Completion::Failed(executed),
-            Err(NoResponse::Nonsense(details)) => {
-                self.nonsense.push(details);
-                Completion::Failed(Executed::Unknown)
-            }
+        let Pending { client, numbers, .. } = self.pending.remove(&ticket)?;
+        if let Some(flush) = self.flushes.get_mut(&ticket) {
+            let ending = match outcome {
+                Ok(_) => Completion::Response(Response { held: true, steps: Vec::new() }),
+                Err(error) => Completion::Failed(error.executed()),
+            };
+            flush.completed = Some((now, ending));
+        }
+        if matches!(outcome, Err(Error::SessionLost)) {
+            let details = format!("the reply to request {} was not kept", ticket.0);
+            self.violations.push(Violation { property: Property::RetriesGetTheirReply, details });
+        }
+        let results: Vec<Result<&Reply, Executed>> = match outcome.as_ref().map_err(Error::executed)
+        {
+            Ok(Reply::Batch(replies)) => replies.iter().map(Ok).collect(),
+            Err(Executed::Unknown) => vec![Err(Executed::Unknown); numbers.len()],
+            first => vec![first],
         };
-        self.finish(pending.number, now, ending);
-        pending.client
+        let mut rest = numbers.into_iter();
+        for (result, number) in results.into_iter().zip(&mut rest) {
+            self.finish(number, now, result);
+        }
+        if let Some(connection) = self.connections.get_mut(&client?) {
+            connection.rest = rest.collect();
+        }
+        client
     }
 
     /// Fails everything that waits for a host whose node crashed. Returns the clients that may go
     /// on.
     pub fn host_lost(&mut self, host: usize, now: Mono) -> Vec<usize> {
-        let mut free = Vec::new();
-        let lost = self.pending.extract_if(.., |_, pending| pending.host == host);
-        for pending in lost.map(|(_, pending)| pending).collect::<Vec<_>>() {
-            self.finish(pending.number, now, Completion::Failed(Executed::Unknown));
-            free.extend(pending.client);
-        }
-        free
+        self.connections.retain(|_, connection| connection.host != host);
+        let lost = self.pending.iter().filter(|(_, pending)| pending.host == host);
+        let lost: Vec<Ticket> = lost.map(|(ticket, _)| *ticket).collect();
+        let unknown = Err(Error::CoordinatorLost { executed: Executed::Unknown });
+        lost.into_iter().filter_map(|ticket| self.answer(ticket, now, &unknown)).collect()
     }
 
-    fn finish(&mut self, number: usize, now: Mono, ending: Completion) {
-        let Some(operation) = self.history.get_mut(number) else { return };
-        let object = operation.object;
-        if let Some(object) = self.objects.get_mut(object) {
+    fn pipeline(&mut self, client: usize, host: usize, now: Mono) -> (usize, Ticket, Request) {
+        let open = self.connections.remove(&client);
+        let open = open.filter(|open| !open.rest.is_empty() || !self.is_spent(open.object));
+        let Connection { host, object, mut rest } =
+            open.unwrap_or_else(|| Connection { host, object: self.invent(), rest: Vec::new() });
+        if rest.is_empty() {
+            for _ in 0..self.rng.between(1, 5) {
+                let asked = self.workload.question(object, self.is_counter(object));
+                rest.push(self.record(Operation::new(object, asked, now)));
+            }
+        }
+        self.connections.insert(client, Connection { host, object, rest: Vec::new() });
+        let (ticket, request) = self.batch(Some(client), &rest, host, now);
+        (host, ticket, request)
+    }
+
+    fn finish(&mut self, number: usize, now: Mono, result: Result<&Reply, Executed>) {
+        let Some(Operation { object, asked, completed, .. }) = self.history.get_mut(number) else {
+            return;
+        };
+        let ending = match result.map(|reply| (reply, asked.told(reply))) {
+            Ok((reply, Some(told))) => {
+                self.workload.learn(*object, asked, &told, reply);
+                Completion::Response(told)
+            }
+            Ok((reply, None)) => {
+                let details = format!("{asked:?}: {reply:?}");
+                self.violations
+                    .push(Violation { property: Property::StrongIsLinearizable, details });
+                Completion::Failed(Executed::Unknown)
+            }
+            Err(executed) => Completion::Failed(executed),
+        };
+        if let Some(object) = self.objects.get_mut(*object) {
             match ending {
                 Completion::Failed(Executed::No) => object.uses = object.uses.saturating_sub(1),
-                Completion::Failed(Executed::Unknown) if operation.asked.is_write() => {
-                    object.unsure += 1;
-                }
+                Completion::Failed(Executed::Unknown) if asked.is_write() => object.unsure += 1,
                 _ => {}
             }
         }
-        if let Completion::Response(told) = &ending {
-            let steps = if told.held { &operation.asked.then } else { &operation.asked.otherwise };
-            for (doing, saw) in steps.iter().zip(&told.steps) {
-                match doing {
-                    TxnStep::Put(at, written) => self.known.insert((object, *at), Some(*written)),
-                    TxnStep::Delete(at) => self.known.insert((object, *at), None),
-                    TxnStep::Read(at) => {
-                        let Some(before) = saw.before else { continue };
-                        let held = before.and_then(|number| self.written.get(&number)).copied();
-                        self.known.insert((object, *at), held)
-                    }
-                    TxnStep::Add(_) => None,
-                };
-            }
+        *completed = Some((now, ending));
+    }
+
+    fn enter(&mut self, pending: Pending) -> Ticket {
+        self.tickets += 1;
+        self.pending.insert(Ticket(self.tickets), pending);
+        Ticket(self.tickets)
+    }
+
+    fn invent(&mut self) -> usize {
+        let counts = self.rng.permille(250);
+        self.create(counts)
+    }
+
+    fn is_counter(&self, object: usize) -> bool {
+        self.objects.get(object).is_some_and(|object| object.counts)
+    }
+
+    fn is_spent(&self, object: usize) -> bool {
+        self.objects.get(object).is_some_and(|state| state.uses >= USES || state.unsure >= UNSURE)
+    }
+
+    fn op(&self, operation: &Operation) -> Op {
+        operation.asked.op(|at| self.key(operation.object, at))
+    }
+
+    /// The keys of an object share a slot only where they must.
+    fn key(&self, object: usize, at: usize) -> Bytes {
+        match self.settings.partitions {
+            1 => format!("{object}:{at}").into(),
+            _ => format!("{{{object}}}:{at}").into(),
         }
-        operation.completed = Some((now, ending));
     }
 }
 
-/// The keys of an object lie in one slot.
-fn key(object: usize, at: usize) -> Bytes {
-    format!("{{{object}}}:{at}").into()
-}
-
-fn request(op: Op, consistency: Option<Consistency>, now: Mono) -> Request {
+/// A request for the strong keyspace.
+pub fn request(op: Op, consistency: Option<Consistency>, now: Mono) -> Request {
     Request {
         identity: Identity::ANONYMOUS,
         keyspace: KEYSPACE,

@@ -57,7 +57,12 @@ impl Trace {
 #[must_use]
 pub fn request(request: &Request) -> String {
     let Request { consistency, min_version, .. } = request;
-    let op = match &request.op {
+    format!("{} at {consistency:?} from {min_version:?}", operation(&request.op))
+}
+
+fn operation(op: &Op) -> String {
+    match op {
+        Op::Batch(ops) => ops.iter().map(operation).collect::<Vec<_>>().join("; "),
         Op::Put { key, value, expiry, tag } => {
             format!("Put {key:?}, {} bytes tagged {tag}, expiry {expiry:?}", value.len())
         }
@@ -71,8 +76,7 @@ pub fn request(request: &Request) -> String {
             format!("Txn if [{compare}] [{}] else [{}]", steps(&txn.then), steps(&txn.otherwise))
         }
         op => format!("{op:?}"),
-    };
-    format!("{op} at {consistency:?} from {min_version:?}")
+    }
 }
 
 fn step(step: &Step) -> String {
@@ -93,14 +97,19 @@ fn brief(value: &Bytes) -> String {
 /// An answer without the bytes of values.
 #[must_use]
 pub fn outcome(outcome: &Outcome<Reply>) -> String {
+    outcome.as_ref().map_or_else(|error| format!("Err({error:?})"), reply)
+}
+
+fn reply(answer: &Reply) -> String {
     let bare = |item: &Item| Item { value: Bytes::new(), ..item.clone() };
-    match outcome {
-        Ok(Reply::Found(item)) => format!("found {:?}", bare(item)),
-        Ok(Reply::Page(items, next)) => {
+    match answer {
+        Reply::Batch(replies) => replies.iter().map(reply).collect::<Vec<_>>().join("; "),
+        Reply::Found(item) => format!("found {:?}", bare(item)),
+        Reply::Page(items, next) => {
             let items: Vec<Item> = items.iter().map(bare).collect();
             format!("page {items:?}, next {next:?}")
         }
-        Ok(Reply::Txn(answer)) => {
+        Reply::Txn(answer) => {
             let steps = answer.steps.iter().map(|done| {
                 let previous = done.previous.as_ref().map(|item| brief(&item.value));
                 (done.existed, previous, done.version, done.output.clone())

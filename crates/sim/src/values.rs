@@ -3,12 +3,44 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_core::{Expiry, Header, Item, Op, Want};
+use kvorum_core::{Expiry, Header, Item, Op, Outcome, Reply, Want};
 
 use crate::history::{Seen, Written};
 
 /// The length of the number that a value begins with, in bytes.
 pub(crate) const SHORTEST: u64 = 8;
+
+/// A key of a script, and the value that it is given.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Probe(Written);
+
+impl Probe {
+    /// Probes with different numbers have different keys, and no client writes their values.
+    pub(crate) const fn new(number: usize, len: u32, ttl_ms: u64) -> Probe {
+        Probe(Written { number: (1 << 50) + number as u64, len, ttl_ms })
+    }
+
+    pub(crate) fn key(self) -> Bytes {
+        format!("probe-{:x}", self.0.number).into()
+    }
+
+    pub(crate) fn value(self) -> Bytes {
+        whole(self.0)
+    }
+
+    pub(crate) fn put(self) -> Op {
+        put(self.key(), self.0)
+    }
+
+    pub(crate) fn get(self) -> Op {
+        Op::Get { key: self.key(), want: Want::Value }
+    }
+
+    /// Whether a read returned the value.
+    pub(crate) fn is_in(self, outcome: &Outcome<Reply>) -> bool {
+        matches!(outcome, Ok(Reply::Found(item)) if item.value == self.value())
+    }
+}
 
 /// The write of a value.
 pub(crate) fn put(key: Bytes, written: Written) -> Op {

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_core::{Consistency, Keyspace, KeyspaceId, Layout, Mode, Mono, NodeId, layout};
+use kvorum_core::{Consistency, Keyspace, KeyspaceId, Layout, Mode, Mono, NodeId, layout, limits};
 use kvorum_shard::In;
 
 use self::horizons::Horizons;
@@ -20,6 +20,7 @@ use crate::host::{EPOCH_MS, Host};
 use crate::nemesis::Nemesis;
 use crate::network::{Network, Packet};
 use crate::rng::Rng;
+use crate::script::{self, Calls};
 use crate::settings::Settings;
 use crate::strong::{self, Strong};
 use crate::trace::{self, Trace};
@@ -60,6 +61,14 @@ pub(crate) enum Event {
     PowerCut { host: Option<usize> },
     /// The second half of a fault: a node that was to leave ends.
     Stop { host: usize, incarnation: u64 },
+    /// The end of a fault: the link between two hosts works again.
+    HealLink(usize, usize),
+    /// The end of a fault: a clock that has jumped is set right.
+    HealClock { host: usize },
+    /// A node is cut off for a while, `times` times.
+    Flap { host: usize, times: u64 },
+    /// A script stops waiting.
+    Wake,
     /// All faults end.
     Heal,
     /// The final check at everything.
@@ -97,6 +106,7 @@ pub struct World {
     pub(crate) network: Network,
     pub(crate) clients: Clients,
     pub(crate) strong: Strong,
+    pub(crate) calls: Calls,
     pub(crate) rng: Rng,
     pub(crate) nemesis: Nemesis,
     pub(crate) trace: Trace,
@@ -110,6 +120,8 @@ pub struct World {
     violations: BTreeMap<Property, Violation>,
     /// How far any wall clock has been off, in milliseconds.
     clock_error_ms: u64,
+    /// See [`RunFacts::time_unknown`].
+    time_unknown: bool,
     ended: bool,
 }
 
@@ -128,7 +140,7 @@ impl World {
         let end = begin + settings.duration;
         let clients = Clients::new(&settings, end, Arc::clone(&layout), rng.fork());
         let nemesis = Nemesis::new(rng.fork());
-        let strong = Strong::new(&settings, rng.fork());
+        let strong = Strong::new(&settings, Arc::clone(&layout), rng.fork());
         Ok(World {
             settings,
             layout,
@@ -137,6 +149,7 @@ impl World {
             network,
             clients,
             strong,
+            calls: Calls::default(),
             rng,
             nemesis,
             trace,
@@ -147,31 +160,30 @@ impl World {
             incomplete: BTreeSet::new(),
             violations: BTreeMap::new(),
             clock_error_ms: 0,
+            time_unknown: false,
             ended: false,
         })
     }
 
-    /// Runs to the end and checks what the clients saw.
-    #[must_use]
-    pub fn run(mut self) -> Outcome {
-        self.begin();
+    /// Injects random faults until `end`, then checks the run.
+    pub(crate) fn run_until(mut self, end: Mono) -> Outcome {
+        self.after(3_000_000, Event::Fault);
+        let left = end.0.saturating_sub(self.now.0);
+        self.finish(left)
+    }
+
+    /// Starts all nodes and clients.
+    pub(crate) fn begin(&mut self) {
+        for host in 0..self.hosts.len() {
+            self.start(host);
+        }
+        self.after(0, Event::Tick);
         for client in 0..self.settings.clients {
             self.after(2_000_000, Event::Ask { client });
         }
         for client in 0..self.settings.strong.clients {
             self.after(2_000_000, Event::AskStrong { client });
         }
-        self.after(3_000_000, Event::Fault);
-        let end = u64::try_from(self.settings.duration.as_micros()).unwrap_or(u64::MAX);
-        self.finish(end)
-    }
-
-    /// Starts all nodes, and nothing else.
-    pub(crate) fn begin(&mut self) {
-        for host in 0..self.hosts.len() {
-            self.start(host);
-        }
-        self.after(0, Event::Tick);
     }
 
     /// Lets the next thing happen. Tells whether the run goes on.
@@ -191,29 +203,32 @@ impl World {
 
     fn judge(mut self) -> Outcome {
         self.watch_clocks();
-        let gc_lag = self.settings.shard.leaderless.gc_lag;
+        // A node that cannot use its own clock learns the time only to within the allowed skew.
+        let clock_error_ms =
+            self.clock_error_ms + if self.time_unknown { limits::MAX_SKEW_MS } else { 0 };
         let circumstances = RunFacts {
             healed: self.healed.unwrap_or(self.now),
             disks_kept: !self.nemesis.touched_disks(),
             epoch_ms: EPOCH_MS,
-            clock_error_ms: self.clock_error_ms,
-            gc_lag_ms: u64::try_from(gc_lag.as_millis()).unwrap_or(u64::MAX),
+            clock_error_ms,
+            time_unknown: self.time_unknown,
+            gc_lag_ms: self.settings.min_gc_lag_ms(),
         };
         if let Some(details) = self.clients.nonsense.first().cloned() {
             self.violated(Property::ReadsReturnWhatWasWritten, details);
         }
-        if let Some(details) = self.strong.nonsense.first().cloned() {
-            self.violated(Property::StrongIsLinearizable, details);
+        for Violation { property, details } in self.strong.take_violations() {
+            self.violated(property, details);
         }
         let history = &self.clients.history;
-        let strong = checkers::check_strong(&self.strong.history, circumstances);
+        let strong = checkers::check_strong(&self.strong.history(), circumstances);
         for violation in checkers::check(history, circumstances).into_iter().chain(strong) {
             self.violations.entry(violation.property).or_insert(violation);
         }
         Outcome {
             violations: self.violations.into_values().collect(),
             operations: (history.succeeded(), history.operations().len()),
-            strong: (self.strong.succeeded(), self.strong.history.len()),
+            strong: self.strong.counts(),
             faults: self.nemesis.injected(),
             trace: self.trace.digest(),
         }
@@ -223,7 +238,7 @@ impl World {
         self.at(Mono(self.now.0 + micros), event);
     }
 
-    fn at(&mut self, at: Mono, event: Event) {
+    pub(crate) fn at(&mut self, at: Mono, event: Event) {
         self.scheduled += 1;
         self.events.insert((at, self.scheduled), event);
     }
@@ -243,6 +258,10 @@ impl World {
             Event::Fault => self.next_fault(),
             Event::PowerCut { host } => self.cut_power(host),
             Event::Stop { host, incarnation } => self.stop(host, incarnation),
+            Event::HealLink(one, other) => self.heal_link(one, other),
+            Event::HealClock { host } => self.jump_clock(host, 0),
+            Event::Flap { host, times } => self.flap(host, times),
+            Event::Wake => {}
             Event::Heal => self.heal(),
             Event::Look => self.look(),
             Event::LookAt { key } => self.look_at(key),
@@ -257,7 +276,7 @@ impl World {
         self.hosts.get_mut(host)
     }
 
-    fn host_of(&self, id: NodeId) -> usize {
+    pub(crate) fn host_of(&self, id: NodeId) -> usize {
         self.hosts.iter().position(|host| host.id == id).unwrap_or(usize::MAX)
     }
 
@@ -291,7 +310,7 @@ impl World {
 
     fn ask_strong(&mut self, client: usize) {
         let Some(host) = self.asked(Event::AskStrong { client }) else { return };
-        let (ticket, request) = self.strong.ask(client, host, self.now);
+        let (host, ticket, request) = self.strong.ask(client, host, self.now);
         self.trace.note(self.now, || {
             let request = trace::request(&request);
             format!("strong client {client} asks host {host} as {}: {request}", ticket.0)
@@ -300,12 +319,13 @@ impl World {
     }
 
     /// Something happened that no schedule of faults may lead to.
-    fn violated(&mut self, property: Property, details: String) {
+    pub(crate) fn violated(&mut self, property: Property, details: String) {
         self.trace.note(self.now, || format!("violation of {property}: {details}"));
         self.violations.entry(property).or_insert(Violation { property, details });
     }
 
     fn tick(&mut self) {
+        self.watch_clocks();
         for (a, b) in self.network.pairs() {
             self.look_after(a, b);
         }
@@ -321,6 +341,9 @@ impl World {
     pub(crate) fn watch_clocks(&mut self) {
         let errors = self.hosts.iter().map(|host| host.clock_error_ms(self.now));
         self.clock_error_ms = errors.fold(self.clock_error_ms, u64::max);
+        let mut shards = self.hosts.iter().filter_map(|host| host.node.as_ref()?.shard.as_ref());
+        self.time_unknown |= self.hosts.iter().any(|host| host.jump_ms != 0)
+            && shards.any(|shard| !shard.is_clock_synchronized());
     }
 
     /// Ends all faults; the final check comes when everything has settled.
@@ -361,10 +384,14 @@ fn layout(settings: &Settings, ids: &[NodeId]) -> anyhow::Result<Layout> {
         read: Consistency::Quorum,
         write: Consistency::Quorum,
     };
-    let keyspaces = vec![
+    let mut keyspaces = vec![
         keyspace(KeyspaceId::DEFAULT, "default", Mode::Eventual, 0),
         keyspace(strong::KEYSPACE, "strong", Mode::Strong, 1),
     ];
+    if settings.scripted {
+        keyspaces.push(keyspace(script::EVENTUAL, "script-eventual", Mode::Eventual, 0));
+        keyspaces.push(keyspace(script::STRONG, "script-strong", Mode::Strong, 1));
+    }
     let placements = vec![
         placement(settings.partitions, settings.replicas)?,
         placement(settings.strong.partitions, settings.strong.replicas)?,

@@ -3,14 +3,11 @@
 use std::time::Duration;
 
 use kvorum_sim::mutations::Mutation;
-use kvorum_sim::settings::Settings;
 use kvorum_sim::trace::Trace;
-use kvorum_sim::{Outcome, World};
+use kvorum_sim::{Outcome, run_seed};
 
 fn run(seed: u64, seconds: u64, mutation: Option<Mutation>) -> anyhow::Result<Outcome> {
-    let mut settings = Settings::draw(seed, Duration::from_secs(seconds));
-    settings.leave_out(mutation);
-    Ok(World::new(seed, settings, Trace::default())?.run())
+    run_seed(seed, Duration::from_secs(seconds), mutation, Trace::default())
 }
 
 #[test]

@@ -37,7 +37,9 @@ impl Removals {
         let mut unsure = Vec::new();
         for operation in operations {
             let (version, over) = match operation.completed {
-                Some((_, Completion::Written(version))) => (version, over(operation.kind, version)),
+                Some((_, Completion::Written(version))) => {
+                    (version, over(operation, version, world))
+                }
                 Some((_, Completion::Found(seen))) => match seen.expire_ms {
                     0 => (seen.version, NEVER),
                     expire_ms => (seen.version, expire_ms),
@@ -90,11 +92,13 @@ impl UncertainWrite {
     }
 }
 
-/// When what a write stores under a version is over.
-fn over(kind: Kind, version: Version) -> u64 {
-    match kind {
+/// When what a write stores under a version is over, at the earliest.
+fn over(operation: &Operation, version: Version, world: RunFacts) -> u64 {
+    match operation.kind {
         Kind::Put(Written { ttl_ms: 0, .. }) | Kind::Get | Kind::Scan => NEVER,
-        Kind::Put(Written { ttl_ms, .. }) => version.hlc.wall_ms().saturating_add(ttl_ms),
+        Kind::Put(Written { ttl_ms, .. }) => {
+            world.earliest_ms(operation.invoked).saturating_add(ttl_ms)
+        }
         Kind::Delete => version.hlc.wall_ms(),
     }
 }

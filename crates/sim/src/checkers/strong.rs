@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_core::{Consistency, Executed, Mono, limits};
-use kvorum_replication::linearizability::{self, is_linearizable};
+use kvorum_replication::linearizability;
 
+use super::order::{Event, is_linearizable};
 use super::{Property, RunFacts, Violation};
-use crate::strong::object::{ObjectEvent, Response, State, StepResult, TxnStep};
+use crate::strong::object::{ObjectEvent, Response, StepResult, TxnStep};
 use crate::strong::{Completion, Operation};
 
 /// How much longer and shorter a value may live than its expiry says, in microseconds, besides
@@ -34,8 +35,11 @@ pub(super) fn check(history: &[Operation], world: RunFacts) -> Vec<Violation> {
     for operations in objects.values() {
         let (old, new): (Vec<&Operation>, Vec<&Operation>) =
             operations.iter().partition(|operation| may_be_old(operation).is_some());
-        note(Property::StrongIsLinearizable, one_after_the_other(&new, world));
-        note(Property::AnswersAreNotTooOld, none_is_too_old(&old, &new, world));
+        if !is_linearizable(events(&new, world)) {
+            note(blame(&new, world), Err(counterexample(&new, world)));
+        } else {
+            note(Property::AnswersAreNotTooOld, none_is_too_old(&old, &new, world));
+        }
         note(Property::NotExecutedNeverShows, refused_never_shows(operations));
         note(Property::IncrementsCountOnce, increments_count_once(operations));
         note(Property::StrongRecoversAfterHealing, final_check_succeeds(operations));
@@ -56,38 +60,52 @@ fn steps(operation: &Operation) -> impl Iterator<Item = (&TxnStep, &StepResult)>
     })
 }
 
-/// S1.
-fn one_after_the_other(operations: &[&Operation], world: RunFacts) -> Result<(), String> {
-    let whole: Vec<_> = operations.iter().flat_map(|o| happenings(o, world)).collect();
-    if is_linearizable(&whole, &State::default()) {
-        return Ok(());
-    }
-    // The shortest beginning that is impossible says more than the whole.
-    let mut known: Vec<&Operation> = operations.to_vec();
-    known.sort_by_key(|operation| operation.completed.as_ref().map(|(at, _)| *at));
-    let shortest = (1..=known.len()).find(|&count| {
-        let first = known.iter().take(count).flat_map(|o| happenings(o, world));
-        let rest = known.iter().skip(count).flat_map(|o| happenings(o, world));
-        let rest = rest.map(|o| linearizability::Operation { ended: None, ..forgotten(o) });
-        !is_linearizable(&first.chain(rest).collect::<Vec<_>>(), &State::default())
-    });
-    let count = shortest.unwrap_or(known.len());
-    // What is relevant is usually near.
-    let near = known.iter().take(count).skip(count.saturating_sub(NEAR));
-    let lines: Vec<String> = near.map(|operation| line(operation)).collect();
-    let object = known.first().map_or(0, |first| first.object);
-    Err(format!("object {object}: nothing explains the last of\n  {}", lines.join("\n  ")))
+fn events(operations: &[&Operation], world: RunFacts) -> Vec<Event> {
+    let of = |operation: &&Operation| {
+        happenings(operation, world).into_iter().zip(std::iter::repeat(operation.batch))
+    };
+    operations.iter().flat_map(of).collect()
 }
 
-/// An operation of which it is not known what came of it.
-fn forgotten(
-    operation: linearizability::Operation<ObjectEvent>,
-) -> linearizability::Operation<ObjectEvent> {
-    let act = match operation.act {
-        ObjectEvent::Invocation(asked, _) => ObjectEvent::Invocation(asked, None),
-        expiry @ ObjectEvent::Expires(..) => expiry,
-    };
-    linearizability::Operation { act, ..operation }
+/// The property that an impossible history violates: T1 if other expiry times explain it.
+fn blame(operations: &[&Operation], world: RunFacts) -> Property {
+    let timeless = RunFacts { clock_error_ms: u32::MAX.into(), ..world };
+    if is_linearizable(events(operations, timeless)) {
+        Property::ExpiryFollowsTrueTime
+    } else if operations.iter().any(|operation| operation.batch.is_some()) {
+        Property::PipelinesAreOrdered
+    } else {
+        Property::StrongIsLinearizable
+    }
+}
+
+/// The end of the shortest impossible prefix of a history, which says more than the whole.
+fn counterexample(operations: &[&Operation], world: RunFacts) -> String {
+    let end = |operation: &Operation| operation.completed.as_ref().map(|(at, _)| *at);
+    let mut known: Vec<&Operation> = operations.to_vec();
+    known.sort_by_key(|operation| end(operation));
+    let possible = known.partition_point(|last| {
+        let as_of_then = |operation: &&Operation| {
+            let refused =
+                matches!(operation.completed, Some((_, Completion::Failed(Executed::No))));
+            let completed =
+                operation.completed.clone().filter(|_| refused || end(operation) <= end(last));
+            Operation { completed, ..(*operation).clone() }
+        };
+        let begun = operations.iter().filter(|operation| Some(operation.invoked) <= end(last));
+        let prefix: Vec<_> = begun.map(as_of_then).collect();
+        is_linearizable(events(&prefix.iter().collect::<Vec<_>>(), world))
+    });
+    let last = known.get(possible).and_then(|last| end(last));
+    known.retain(|operation| end(operation) <= last);
+    // What is relevant is usually near.
+    let lines: Vec<String> = known
+        .iter()
+        .skip(known.len().saturating_sub(NEAR))
+        .map(|operation| line(operation))
+        .collect();
+    let object = operations.first().map_or(0, |first| first.object);
+    format!("object {object}: nothing explains the last of\n  {}", lines.join("\n  "))
 }
 
 fn line(operation: &Operation) -> String {
@@ -110,7 +128,7 @@ fn happenings(
     if ended.is_none() && !asked.is_write() {
         return Vec::new();
     }
-    // A leader that knows its clock to be wrong lets the time of the log stand still.
+    // Where clocks disagree, log time may miss the downtime between two leaders.
     let time_passes = world.clock_error_ms <= TRUSTED_MS;
     let off = 2 * world.clock_error_ms * 1_000 + ROUNDING;
     let began = operation.invoked.0;
@@ -122,10 +140,7 @@ fn happenings(
         .collect();
     let expiring = asked.values().filter(|(_, written)| written.ttl_ms > 0);
     let expiring = expiring.map(|(at, written)| linearizability::Operation {
-        began: match time_passes {
-            true => (began + written.ttl_ms * 1_000).saturating_sub(off).max(began),
-            false => began,
-        },
+        began: (began + written.ttl_ms * 1_000).saturating_sub(off).max(began),
         ended: ended
             .filter(|_| time_passes && stored.contains(&written.number))
             .map(|Mono(at)| at + written.ttl_ms * 1_000 + off),
@@ -148,15 +163,15 @@ fn may_be_old(operation: &Operation) -> Option<u64> {
 /// S5: each answer that may be old shows what was there at some moment, no longer before the
 /// question than it allows. It may also be ahead of what others are told for now.
 fn none_is_too_old(old: &[&Operation], new: &[&Operation], world: RunFacts) -> Result<(), String> {
-    let others: Vec<_> = new.iter().flat_map(|o| happenings(o, world)).collect();
+    let others = events(new, world);
     for operation in old {
         let Some(max) = may_be_old(operation) else { continue };
         let mut with = others.clone();
         with.extend(happenings(operation, world).into_iter().map(|happening| {
             let began = happening.began.saturating_sub(max);
-            linearizability::Operation { began, ended: Some(u64::MAX), ..happening }
+            (linearizability::Operation { began, ended: Some(u64::MAX), ..happening }, None)
         }));
-        if !is_linearizable(&with, &State::default()) {
+        if !is_linearizable(with) {
             let object = operation.object;
             return Err(format!("object {object}: too old is {}", line(operation)));
         }
@@ -183,6 +198,10 @@ fn refused_never_shows(operations: &[&Operation]) -> Result<(), String> {
 /// S3: a counter stands at least at what was acknowledged and at most at what was asked for, and no
 /// two were told the same sum.
 fn increments_count_once(operations: &[&Operation]) -> Result<(), String> {
+    // A flush resets the counter. Linearizability covers that case.
+    if operations.iter().any(|operation| operation.asked.then.contains(&TxnStep::Delete(0))) {
+        return Ok(());
+    }
     let adds = |operation: &&&Operation| operation.asked.then == [TxnStep::Add(0)];
     let mut sums = BTreeSet::new();
     let (mut acknowledged, mut possible) = (0, 0);

@@ -31,6 +31,7 @@ const fn circumstances(healed: u64) -> RunFacts {
     RunFacts {
         healed: Mono(healed),
         disks_kept: true,
+        time_unknown: false,
         epoch_ms: EPOCH_MS,
         clock_error_ms: 10,
         gc_lag_ms: 1_000,

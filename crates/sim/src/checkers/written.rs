@@ -83,7 +83,7 @@ impl<'a> Writes<'a> {
         if (before.number, before.len, before.expire_ms) != (number, len, expire_ms) {
             return Err("the version names another value as well");
         }
-        if expire_ms != 0 && expire_ms < self.world.earliest_ms(asked) {
+        if expire_ms != 0 && expire_ms < self.world.earliest_ms(asked) && !self.world.time_unknown {
             return Err("it had expired");
         }
         if let Some(write) = self.acknowledged.get(&version) {

@@ -1,10 +1,14 @@
 //! Disk faults: full disks, bit rot, wipes and rollbacks to an older image.
 
 use kvorum_storage::{Disk, SimDisk};
+use memchr::memmem;
 
 use crate::node::Node;
 use crate::rng::Rng;
 use crate::world::{Event, World};
+
+/// A prefix of a value that is this long, in bytes, occurs nowhere else on a disk.
+const UNIQUE: usize = 24;
 
 impl World {
     /// Fills a disk up to what is on it.
@@ -71,6 +75,45 @@ impl World {
         self.after(500_000, Event::Start { host });
     }
 
+    /// Damages values on all disks. Each value always rots on the same host, so a write that a
+    /// quorum acknowledged keeps an intact copy.
+    pub(super) fn scatter_rot(&mut self) {
+        let mut rng = self.nemesis.rng.fork();
+        for _ in 0..3 {
+            let values =
+                [self.clients.a_written_value(&mut rng), self.strong.a_written_value(&mut rng)];
+            for value in values.iter().flatten().filter(|value| value.len() >= UNIQUE) {
+                let host = value.first().map_or(0, |byte| usize::from(*byte) % self.hosts.len());
+                self.damage(host, &[value]);
+            }
+        }
+    }
+
+    /// Flips one bit, or one in every byte, wherever a disk holds one of these byte strings.
+    /// Returns the number of places.
+    pub(crate) fn damage(&mut self, host: usize, values: &[&[u8]]) -> usize {
+        self.harm(host);
+        let Some(disk) = self.hosts.get(host).map(|host| &host.disk) else { return 0 };
+        let (rng, mut damaged) = (&mut self.nemesis.rng, 0);
+        for name in segments(disk) {
+            let contents = disk.contents(&name).unwrap_or_default();
+            for value in values {
+                for start in memmem::find_iter(&contents, value) {
+                    let one = rng.index(value.len());
+                    let bytes = if rng.permille(300) { one..one + 1 } else { 0..value.len() };
+                    self.trace.note(self.now, || {
+                        format!("{name} of host {host} rots at {start} + {bytes:?}")
+                    });
+                    for byte in bytes {
+                        flip(disk, &name, (start + byte) as u64, rng);
+                    }
+                    damaged += 1;
+                }
+            }
+        }
+        damaged
+    }
+
     /// Flips scattered bits in a file range under a running node, often within a value.
     pub(super) fn rot(&mut self, host: usize) {
         if !self.may_harm(host) {
@@ -99,12 +142,17 @@ impl World {
     }
 }
 
+/// The names of the log segments, newest first.
+fn segments(disk: &SimDisk) -> impl Iterator<Item = String> {
+    let segment = |name: &String| name.ends_with(".log") && !name.starts_with("free");
+    disk.list().unwrap_or_default().into_iter().filter(segment).rev()
+}
+
 /// Where a segment holds these bytes, searched from the newest one on.
 fn find(disk: &SimDisk, bytes: &[u8]) -> Option<(String, u64, u64)> {
-    let segment = |name: &String| name.ends_with(".log") && !name.starts_with("free");
-    for name in disk.list().unwrap_or_default().into_iter().filter(segment).rev() {
+    for name in segments(disk) {
         let contents = disk.contents(&name).unwrap_or_default();
-        if let Some(place) = contents.windows(bytes.len()).position(|window| window == bytes) {
+        if let Some(place) = memmem::find(&contents, bytes) {
             return Some((name, place as u64, bytes.len() as u64));
         }
     }

@@ -1,10 +1,29 @@
-//! Leadership faults: graceful shutdowns and nodes that are reluctant to lead.
+//! Leadership faults: aiming at leaders, graceful shutdowns and nodes that are reluctant to lead.
 
+use kvorum_core::PartitionId;
 use kvorum_shard::In;
 
 use crate::world::{Event, World};
 
 impl World {
+    /// The target of the next fault: half of the time, the leader of a partition in use.
+    pub(super) fn victim(&mut self) -> usize {
+        let rng = &mut self.nemesis.rng;
+        let any = rng.index(self.hosts.len());
+        let partition = self.strong.busy_partition(rng).filter(|_| rng.permille(500));
+        partition.and_then(|partition| self.leader(partition)).unwrap_or(any)
+    }
+
+    /// The host that a majority of a partition's replicas follows.
+    pub(crate) fn leader(&self, partition: PartitionId) -> Option<usize> {
+        let shards = self.hosts.iter().filter_map(|host| host.node.as_ref()?.shard.as_ref());
+        let known = shards.flat_map(|shard| shard.stats().groups.leaders);
+        let votes: Vec<_> =
+            known.filter(|(of, _)| *of == partition).filter_map(|(_, id)| id).collect();
+        let half = self.layout.replicas(partition).len() / 2;
+        self.hosts.iter().position(|host| votes.iter().filter(|id| **id == host.id).count() > half)
+    }
+
     /// A node hands over what it leads, and ends soon: all of it is handed over by then, or some.
     pub(super) fn leave(&mut self, host: usize) {
         let Some(incarnation) = self.host(host).filter(|h| h.node.is_some()).map(|h| h.incarnation)
@@ -19,14 +38,9 @@ impl World {
     /// The others lose the connection to a node at once, while it hears nothing and goes on as if
     /// nothing had happened: what it led is led by others before its leases are over. Sometimes its
     /// clock is set back besides.
-    pub(super) fn depose(&mut self, host: usize, sets_clocks: bool) {
-        let Some(id) = self.host(host).map(|host| host.id) else { return };
+    pub(crate) fn depose(&mut self, host: usize, sets_clocks: bool) {
         self.isolate(host);
-        for (a, b) in self.network.pairs() {
-            if a == id || b == id {
-                self.close(a, b, if a == id { b } else { a });
-            }
-        }
+        (0..self.hosts.len()).for_each(|other| self.half_close(other, host));
         if sets_clocks && self.nemesis.rng.permille(500) {
             self.watch_clocks();
             if let Some(host) = self.host(host) {

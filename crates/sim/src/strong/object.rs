@@ -1,8 +1,8 @@
-//! The sequential specification of an object: one or two keys of one slot.
+//! The sequential specification of an object: one or two keys of one partition.
 
 use bytes::Bytes;
 use kvorum_core::{
-    Action, Answer, Compare, Condition, Done, Expiry, Item, Op, Outcome, Output, Reply, Step, Txn,
+    Action, Answer, Compare, Condition, Done, Expiry, Item, Op, Output, Reply, Step, Txn, Version,
     Want,
 };
 use kvorum_replication::linearizability::Act;
@@ -13,8 +13,25 @@ use crate::values;
 /// How many keys an object has.
 pub const KEYS: usize = 2;
 
-/// The state of an object: the value number of each key.
-pub type State = [Option<u64>; KEYS];
+/// The state of an object.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct State {
+    /// The value number of each key.
+    values: [Option<u64>; KEYS],
+    /// For each key, a bit set of the watches since which it has had no value.
+    watches: [u64; KEYS],
+}
+
+/// A watch that found its key absent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Watch {
+    /// The key.
+    pub at: usize,
+    /// Its number among the watches of the object, below 64.
+    pub number: u32,
+    /// The log position that it returned.
+    pub since: Version,
+}
 
 /// A transaction on an object: comparisons select one of two lists of steps. A read, put or delete
 /// is a transaction of one step.
@@ -24,6 +41,8 @@ pub struct Invocation {
     pub form: Form,
     /// The keys that are compared, each with what it must hold.
     pub compare: Vec<(usize, Option<Written>)>,
+    /// A key that must have stayed absent. This comparison may fail spuriously.
+    pub watch: Option<Watch>,
     /// What is done if they hold it.
     pub then: Vec<TxnStep>,
     /// What is done if one does not.
@@ -44,6 +63,8 @@ pub enum Form {
 pub enum TxnStep {
     /// Reads the value.
     Read(usize),
+    /// Reads the value, and begins the watch of this number if there is none.
+    Watch(usize, u32),
     /// Stores a value that no other step of the run stores.
     Put(usize, Written),
     /// Removes the value.
@@ -93,7 +114,12 @@ impl Invocation {
         then: Vec<TxnStep>,
         otherwise: Vec<TxnStep>,
     ) -> Invocation {
-        Invocation { form: Form::Transaction, compare, then, otherwise }
+        Invocation { form: Form::Transaction, compare, watch: None, then, otherwise }
+    }
+
+    /// A transaction without comparisons.
+    pub fn always(steps: &[TxnStep]) -> Invocation {
+        Invocation::transaction(Vec::new(), steps.to_vec(), Vec::new())
     }
 
     fn asked_as(self, form: Form) -> Invocation {
@@ -115,7 +141,7 @@ impl Invocation {
 
     /// Whether it may change anything.
     pub fn is_write(&self) -> bool {
-        self.steps().any(|doing| !matches!(doing, TxnStep::Read(_)))
+        self.steps().any(|doing| !matches!(doing, TxnStep::Read(_) | TxnStep::Watch(..)))
     }
 
     /// The request, of an object with these keys.
@@ -125,7 +151,7 @@ impl Invocation {
                 TxnStep::Read(at) => return Op::Get { key: key(at), want },
                 TxnStep::Put(at, written) => return values::put(key(at), written),
                 TxnStep::Delete(at) => return Op::Delete { key: key(at) },
-                TxnStep::Add(_) => {}
+                TxnStep::Add(_) | TxnStep::Watch(..) => {}
             }
         }
         let condition = |held: &Option<Written>| match held {
@@ -136,12 +162,26 @@ impl Invocation {
         let compare =
             compare.map(|(at, held)| Compare { key: key(*at), condition: condition(held) });
         let steps = |doings: &[TxnStep]| doings.iter().map(|doing| step(*doing, &key)).collect();
+        let watch = self.watch.map(|watch| Compare {
+            key: key(watch.at),
+            condition: Condition::AbsentSince(watch.since),
+        });
         Op::Txn(Txn {
-            compare: compare.collect(),
+            compare: compare.chain(watch).collect(),
             then: steps(&self.then),
             otherwise: steps(&self.otherwise),
             atomic: false,
         })
+    }
+
+    /// The watch that a reply begins, if any.
+    pub fn watched(&self, reply: &Reply) -> Option<Watch> {
+        let (&[TxnStep::Watch(at, number)], Reply::Txn(answer)) = (self.then.as_slice(), reply)
+        else {
+            return None;
+        };
+        let since = answer.steps.first().filter(|done| !done.existed)?.version?;
+        Some(Watch { at, number, since })
     }
 
     /// What an answer tells; nothing if it makes no sense.
@@ -175,6 +215,7 @@ impl Invocation {
 fn step(doing: TxnStep, key: impl Fn(usize) -> Bytes) -> Step {
     let (at, previous, action) = match doing {
         TxnStep::Read(at) => (at, true, Action::Read),
+        TxnStep::Watch(at, _) => (at, true, Action::Watch),
         TxnStep::Delete(at) => (at, true, Action::Delete),
         TxnStep::Add(at) => (at, false, Action::Add(1)),
         TxnStep::Put(at, written) => {
@@ -200,7 +241,7 @@ fn saw(doing: TxnStep, done: &Done) -> Option<StepResult> {
     let shown = done.previous.as_ref().map(|item| number(item, Want::Value));
     let saw = StepResult { existed: done.existed, before: None, sum: None };
     match (doing, &done.output) {
-        (TxnStep::Read(_) | TxnStep::Delete(_), Output::Done) => {
+        (TxnStep::Read(_) | TxnStep::Watch(..) | TxnStep::Delete(_), Output::Done) => {
             Some(StepResult { before: Some(shown.flatten()), ..saw })
         }
         (TxnStep::Put(..), Output::Done) => Some(saw),
@@ -211,31 +252,6 @@ fn saw(doing: TxnStep, done: &Done) -> Option<StepResult> {
     }
 }
 
-impl Response {
-    /// What an outcome tells of what was asked.
-    ///
-    /// # Errors
-    /// Whether it may have been executed, if the outcome tells nothing; and the answer, if it makes
-    /// no sense.
-    pub fn of(asked: &Invocation, outcome: &Outcome<Reply>) -> Result<Response, NoResponse> {
-        match outcome {
-            Ok(reply) => asked
-                .told(reply)
-                .ok_or_else(|| NoResponse::Nonsense(format!("{asked:?}: {reply:?}"))),
-            Err(error) => Err(NoResponse::Failed(error.executed())),
-        }
-    }
-}
-
-/// The reason an outcome yields no response to check.
-#[derive(Debug)]
-pub enum NoResponse {
-    /// The request failed.
-    Failed(kvorum_core::Executed),
-    /// The answer is one to another question.
-    Nonsense(String),
-}
-
 impl Act for ObjectEvent {
     type State = State;
 
@@ -243,7 +259,7 @@ impl Act for ObjectEvent {
         let mut state = *before;
         match self {
             ObjectEvent::Expires(at, number) => {
-                if let Some(value) = state.get_mut(*at) {
+                if let Some(value) = state.values.get_mut(*at) {
                     value.take_if(|value| value == number);
                 }
             }
@@ -251,7 +267,11 @@ impl Act for ObjectEvent {
                 let holds = |(at, held): &(usize, Option<Written>)| {
                     value(&state, *at) == held.map(|written| written.number)
                 };
-                let held = asked.compare.iter().all(holds);
+                let untouched = |watch: Watch| {
+                    state.watches.get(watch.at).is_some_and(|set| set >> watch.number & 1 == 1)
+                        && told.as_ref().is_none_or(|told| told.held)
+                };
+                let held = asked.compare.iter().all(holds) && asked.watch.is_none_or(untouched);
                 let steps = if held { &asked.then } else { &asked.otherwise };
                 if told.as_ref().is_some_and(|told| told.held != held) {
                     return None;
@@ -269,27 +289,37 @@ impl Act for ObjectEvent {
     }
 
     fn only_reads(&self) -> bool {
-        matches!(self, ObjectEvent::Invocation(asked, _) if !asked.is_write())
+        let reads = |step: &TxnStep| matches!(step, TxnStep::Read(_));
+        matches!(self, ObjectEvent::Invocation(asked, _) if asked.steps().all(reads))
     }
 }
 
 fn value(state: &State, at: usize) -> Option<u64> {
-    state.get(at).copied().flatten()
+    state.values.get(at).copied().flatten()
 }
 
 /// Does a step. Tells everything that it could have been asked to tell.
 fn done(state: &mut State, doing: TxnStep) -> StepResult {
-    let (TxnStep::Read(at) | TxnStep::Put(at, _) | TxnStep::Delete(at) | TxnStep::Add(at)) = doing;
+    let (TxnStep::Read(at)
+    | TxnStep::Watch(at, _)
+    | TxnStep::Put(at, _)
+    | TxnStep::Delete(at)
+    | TxnStep::Add(at)) = doing;
     let before = value(state, at);
     let sum = before.unwrap_or(0).saturating_add(1);
     let after = match doing {
-        TxnStep::Read(_) => before,
+        TxnStep::Read(_) | TxnStep::Watch(..) => before,
         TxnStep::Put(_, written) => Some(written.number),
         TxnStep::Delete(_) => None,
         TxnStep::Add(_) => Some(sum),
     };
-    if let Some(value) = state.get_mut(at) {
+    if let Some(value) = state.values.get_mut(at) {
         *value = after;
+    }
+    match (state.watches.get_mut(at), doing) {
+        (Some(set), _) if after.is_some() => *set = 0,
+        (Some(set), TxnStep::Watch(_, number)) => *set |= 1 << number,
+        _ => {}
     }
     StepResult { existed: before.is_some(), before: Some(before), sum: Some(sum) }
 }
@@ -312,6 +342,10 @@ mod tests {
         Written { number, len: 20, ttl_ms: 0 }
     }
 
+    fn state(values: [Option<u64>; KEYS]) -> State {
+        State { values, ..State::default() }
+    }
+
     #[test]
     fn a_transaction_does_what_it_was_asked_or_was_told_otherwise() {
         let swap = Invocation::transaction(
@@ -320,21 +354,27 @@ mod tests {
             vec![TxnStep::Read(1)],
         );
         let swapped = ObjectEvent::Invocation(swap.clone(), None);
-        assert_eq!(swapped.act(&[Some(7), Some(1)]), Some([Some(8), None]));
-        assert_eq!(swapped.act(&[None, Some(1)]), Some([None, Some(1)]));
+        assert_eq!(swapped.act(&state([Some(7), Some(1)])), Some(state([Some(8), None])));
+        assert_eq!(swapped.act(&state([None, Some(1)])), Some(state([None, Some(1)])));
         let told = |held, existed| {
             let saw = StepResult { existed, before: None, sum: None };
             let steps = vec![saw; if held { 2 } else { 1 }];
             ObjectEvent::Invocation(swap.clone(), Some(Response { held, steps }))
         };
-        assert_eq!(told(true, true).act(&[Some(7), Some(1)]), Some([Some(8), None]));
-        assert_eq!(told(true, true).act(&[Some(7), None]), None);
-        assert_eq!(told(false, true).act(&[Some(7), Some(1)]), None);
+        assert_eq!(told(true, true).act(&state([Some(7), Some(1)])), Some(state([Some(8), None])));
+        assert_eq!(told(true, true).act(&state([Some(7), None])), None);
+        assert_eq!(told(false, true).act(&state([Some(7), Some(1)])), None);
     }
 
     #[test]
     fn only_the_value_that_is_over_expires() {
-        assert_eq!(ObjectEvent::Expires(1, 7).act(&[Some(7), Some(7)]), Some([Some(7), None]));
-        assert_eq!(ObjectEvent::Expires(1, 7).act(&[Some(7), Some(8)]), Some([Some(7), Some(8)]));
+        assert_eq!(
+            ObjectEvent::Expires(1, 7).act(&state([Some(7), Some(7)])),
+            Some(state([Some(7), None]))
+        );
+        assert_eq!(
+            ObjectEvent::Expires(1, 7).act(&state([Some(7), Some(8)])),
+            Some(state([Some(7), Some(8)]))
+        );
     }
 }

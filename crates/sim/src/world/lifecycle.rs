@@ -73,6 +73,7 @@ impl World {
                     let think = self.rng.between(100, self.settings.strong.think_micros);
                     self.after(think, Event::AskStrong { client });
                 }
+                self.calls.answer(ticket, outcome);
             }
             Out::Send { to, class, frame } => {
                 let Some(from) = self.hosts.get(host).map(|host| host.id) else { return };

@@ -109,10 +109,10 @@ impl World {
         let last = *slots.end();
         let page = store.page(keyspace, &from, last, b"", EVERYTHING, Want::Header);
         // What is deleted or has expired is removed by each replica in its own time.
-        let wall_ms = self.hosts.iter().map(|host| host.now(self.now).wall_ms).max().unwrap_or(0);
-        let lag = self.settings.shard.leaderless.gc_lag.as_millis();
-        let lag_ms = u64::try_from(lag).unwrap_or(u64::MAX);
-        let remains = |header: &Header| match header.tombstone {
+        let clocks = self.hosts.iter().filter(|host| host.jump_ms == 0);
+        let wall_ms = clocks.map(|host| host.now(self.now).wall_ms).max().unwrap_or(0);
+        let lag_ms = self.settings.min_gc_lag_ms();
+        let remains = |header: &Header| match header.tombstone && header.expire_ms == 0 {
             true => header.version.hlc.wall_ms().saturating_add(lag_ms) > wall_ms,
             false => header.expire_ms == 0 || header.expire_ms > wall_ms,
         };

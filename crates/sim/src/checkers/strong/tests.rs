@@ -1,13 +1,20 @@
 //! Histories that each property must accept or refuse.
 
-use kvorum_core::Want;
+use kvorum_core::{Version, Want};
+use kvorum_replication::Ticket;
 
 use super::*;
 use crate::history::Written;
-use crate::strong::object::Invocation;
+use crate::strong::object::{Invocation, Watch};
 
-const WORLD: RunFacts =
-    RunFacts { healed: Mono(0), disks_kept: true, epoch_ms: 0, clock_error_ms: 10, gc_lag_ms: 0 };
+const WORLD: RunFacts = RunFacts {
+    healed: Mono(0),
+    disks_kept: true,
+    time_unknown: false,
+    epoch_ms: 0,
+    clock_error_ms: 10,
+    gc_lag_ms: 0,
+};
 
 const fn written(number: u64, ttl_ms: u64) -> Written {
     Written { number, len: 20, ttl_ms }
@@ -15,8 +22,7 @@ const fn written(number: u64, ttl_ms: u64) -> Written {
 
 fn operation(asked: Invocation, invoked: u64, completed: u64, ending: Completion) -> Operation {
     let completed = Some((Mono(completed), ending));
-    let level = None;
-    Operation { object: 0, asked, level, invoked: Mono(invoked), completed, final_check: false }
+    Operation { completed, ..Operation::new(0, asked, Mono(invoked)) }
 }
 
 fn told(saw: StepResult) -> Completion {
@@ -68,8 +74,16 @@ fn what_was_refused_is_never_seen_and_what_is_unknown_may_be() {
 #[test]
 fn a_value_lives_as_long_as_it_was_to_and_does_not_come_back() {
     let put = || put(7, 1_000, 0, done(false));
-    assert_eq!(violated(&[put(), read(None, 900_000)]), [S1], "too early");
-    assert_eq!(violated(&[put(), read(Some(7), 1_100_000)]), [S1], "too late");
+    assert_eq!(
+        violated(&[put(), read(None, 900_000)]),
+        [Property::ExpiryFollowsTrueTime],
+        "too early"
+    );
+    assert_eq!(
+        violated(&[put(), read(Some(7), 1_100_000)]),
+        [Property::ExpiryFollowsTrueTime],
+        "too late"
+    );
     assert_eq!(violated(&[put(), read(Some(7), 900_000), read(None, 1_100_000)]), []);
     assert_eq!(violated(&[put(), read(None, 1_000_000), read(Some(7), 1_001_000)]), [S1]);
 }
@@ -107,4 +121,61 @@ fn an_answer_is_as_old_as_it_may_be_and_no_older() {
     assert_eq!(violated(&history(stale(Some(8), 60_000, 0))), []);
     assert_eq!(violated(&history(stale(Some(7), 60_000, 30))), [Property::AnswersAreNotTooOld]);
     assert_eq!(violated(&history(stale(Some(9), 60_000, 50))), [Property::AnswersAreNotTooOld]);
+}
+
+fn batched(batch: u64, operation: Operation) -> Operation {
+    Operation { batch: Some(Ticket(batch)), ..operation }
+}
+
+#[test]
+fn a_pipelined_read_sees_earlier_writes_and_no_later_one() {
+    let history = |before, after| {
+        [read(before, 0), put(7, 0, 0, done(false)), read(after, 0)].map(|o| batched(1, o))
+    };
+    assert_eq!(violated(&history(None, Some(7))), []);
+    assert_eq!(violated(&history(Some(7), Some(7))), [Property::PipelinesAreOrdered]);
+    assert_eq!(violated(&history(None, None)), [Property::PipelinesAreOrdered]);
+}
+
+#[test]
+fn an_abandoned_write_lands_before_its_successor_or_never() {
+    let history = |existed, seen| {
+        let abandoned = put(7, 0, 0, Completion::Failed(Executed::Unknown));
+        [batched(1, abandoned), batched(2, put(8, 0, 100, done(existed))), read(Some(seen), 200)]
+    };
+    assert_eq!(violated(&history(true, 8)), []);
+    assert_eq!(violated(&history(false, 8)), []);
+    assert_eq!(violated(&history(false, 7)), [Property::PipelinesAreOrdered]);
+}
+
+#[test]
+fn an_abandoned_batch_executes_only_a_prefix() {
+    let history = |steps: [TxnStep; 2]| {
+        let unknown = || Completion::Failed(Executed::Unknown);
+        let [first, second] =
+            steps.map(|step| batched(1, operation(Invocation::always(&[step]), 0, 10, unknown())));
+        [first, second, read(Some(1), 100)]
+    };
+    let put = TxnStep::Put(0, written(7, 0));
+    assert_eq!(violated(&history([TxnStep::Add(0), put])), []);
+    assert_eq!(violated(&history([put, TxnStep::Add(0)])), [Property::PipelinesAreOrdered]);
+}
+
+#[test]
+fn a_watch_may_fail_spuriously_but_must_notice_a_short_lived_value() {
+    let step =
+        |step, at, existed| operation(Invocation::always(&[step]), at, at + 10, done(existed));
+    let watch = || step(TxnStep::Watch(0, 3), 0, false);
+    let exec = |held| {
+        let watch = Some(Watch { at: 0, number: 3, since: Version::default() });
+        let ending = Completion::Response(Response { held, steps: Vec::new() });
+        operation(Invocation { watch, ..Invocation::always(&[]) }, 300, 310, ending)
+    };
+    let touched = |held| {
+        [watch(), put(7, 0, 100, done(false)), step(TxnStep::Delete(0), 200, true), exec(held)]
+    };
+    assert_eq!(violated(&[watch(), exec(true)]), []);
+    assert_eq!(violated(&[watch(), exec(false)]), []);
+    assert_eq!(violated(&touched(false)), []);
+    assert_eq!(violated(&touched(true)), [S1]);
 }

@@ -1,0 +1,141 @@
+//! The building blocks of scenarios: waiting, and requests whose replies the script checks itself.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use kvorum_core::{KeyspaceId, Op, Outcome, PartitionId, Reply, Request};
+use kvorum_replication::Ticket;
+use kvorum_shard::In;
+
+use crate::world::{Event, World};
+use crate::{strong, trace};
+
+/// An eventual keyspace that only scripts use.
+pub(crate) const EVENTUAL: KeyspaceId = KeyspaceId(4);
+/// A strong keyspace that only scripts use.
+pub(crate) const STRONG: KeyspaceId = KeyspaceId(5);
+/// How long a scenario waits for something that must come.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// The tickets of scripts are numbered from here on.
+const TICKETS: u64 = 1 << 50;
+
+/// Ends the script with a violation of a property unless a condition holds.
+macro_rules! require {
+    ($property:ident, $holds:expr, $($details:tt)+) => {
+        if !$holds {
+            let property = $crate::property::Property::$property;
+            let details = format!($($details)+);
+            return Err($crate::property::Violation { property, details }.into());
+        }
+    };
+}
+pub(crate) use require;
+
+/// A script's requests, and their outcomes once known.
+#[derive(Debug, Default)]
+pub(crate) struct Calls {
+    sent: u64,
+    outcomes: BTreeMap<Ticket, Option<Outcome<Reply>>>,
+}
+
+impl Calls {
+    /// Keeps an outcome if the script waits for it.
+    pub(crate) fn answer(&mut self, ticket: Ticket, outcome: Outcome<Reply>) {
+        self.outcomes.entry(ticket).and_modify(|known| *known = Some(outcome));
+    }
+}
+
+impl World {
+    /// Lets things happen until something is so.
+    pub(crate) fn wait(
+        &mut self,
+        until: &str,
+        is_so: impl Fn(&World) -> bool,
+    ) -> anyhow::Result<()> {
+        let late = self.now + TIMEOUT;
+        while !is_so(self) {
+            ensure!(self.now < late && self.step(), "waited in vain until {until}");
+        }
+        Ok(())
+    }
+
+    /// Lets some time go by.
+    pub(crate) fn pass(&mut self, time: Duration) -> anyhow::Result<()> {
+        let end = self.now + time;
+        self.at(end, Event::Wake);
+        self.wait("time has passed", |world| world.now >= end)
+    }
+
+    /// Whether all nodes hold all they should, and are connected.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.hosts.iter().all(|host| {
+            let Some(node) = host.node.as_ref().filter(|node| node.is_whole()) else {
+                return false;
+            };
+            let mut others = self.hosts.iter().map(|other| other.id).filter(|id| *id != host.id);
+            node.shard.as_ref().is_some_and(|shard| others.all(|id| shard.is_up(id)))
+        })
+    }
+
+    /// Lets some milliseconds go by.
+    pub(crate) fn pass_ms(&mut self, millis: u64) -> anyhow::Result<()> {
+        self.pass(Duration::from_millis(millis))
+    }
+
+    /// Sends a request whose outcome [`World::outcome`] returns.
+    pub(crate) fn dispatch(
+        &mut self,
+        host: usize,
+        (ticket, mut request): (Ticket, Request),
+        timeout: Duration,
+    ) -> Ticket {
+        request.deadline = self.now + timeout;
+        self.trace.note(self.now, || {
+            format!("script asks host {host} as {}: {}", ticket.0, trace::request(&request))
+        });
+        self.calls.outcomes.insert(ticket, None);
+        self.push(host, In::Request { ticket, request });
+        ticket
+    }
+
+    /// Sends an operation that is part of no history.
+    pub(crate) fn send(
+        &mut self,
+        host: usize,
+        keyspace: KeyspaceId,
+        op: Op,
+        timeout: Duration,
+    ) -> Ticket {
+        self.calls.sent += 1;
+        let request = Request { keyspace, ..strong::request(op, None, self.now) };
+        self.dispatch(host, (Ticket(TICKETS + self.calls.sent), request), timeout)
+    }
+
+    /// Waits for the outcome of a request.
+    pub(crate) fn outcome(&mut self, ticket: Ticket) -> anyhow::Result<Outcome<Reply>> {
+        self.wait("a request is answered", |world| {
+            !matches!(world.calls.outcomes.get(&ticket), Some(None))
+        })?;
+        self.calls.outcomes.remove(&ticket).flatten().context("there is no such request")
+    }
+
+    /// Sends an operation with a server's default deadline, and waits for its outcome.
+    pub(crate) fn call(
+        &mut self,
+        host: usize,
+        keyspace: KeyspaceId,
+        op: Op,
+    ) -> anyhow::Result<Outcome<Reply>> {
+        let ticket = self.send(host, keyspace, op, kvorum_core::limits::DEFAULT_DEADLINE);
+        self.outcome(ticket)
+    }
+
+    /// Waits for a partition's leader. Returns its host and the two that come after it.
+    pub(crate) fn roles(&mut self, partition: Option<PartitionId>) -> anyhow::Result<[usize; 3]> {
+        let partition = partition.context("there is no such partition")?;
+        self.wait("there is a leader", |world| world.leader(partition).is_some())?;
+        let leader = self.leader(partition).context("there is no leader")?;
+        Ok([0, 1, 2].map(|offset| (leader + offset) % self.hosts.len()))
+    }
+}

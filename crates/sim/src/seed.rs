@@ -1,0 +1,46 @@
+//! A random run: clients, an opening scenario in some seeds, then random faults.
+
+use std::time::Duration;
+
+use crate::mutations::Mutation;
+use crate::rng::Rng;
+use crate::scenarios::Scenario;
+use crate::settings::Settings;
+use crate::trace::Trace;
+use crate::world::{Outcome, World};
+
+/// Scenarios that check liveness during a fault. That is possible only while no other fault is
+/// active, so they come first.
+const OPENINGS: [Scenario; 5] = [
+    Scenario::CutLink,
+    Scenario::FlappingNode,
+    Scenario::LargeValues,
+    Scenario::BitRot,
+    Scenario::Refill,
+];
+
+/// Runs a seed for `duration` of virtual time, or to the end of its opening scenario.
+///
+/// # Errors
+/// The opening scenario could not set up its fault.
+pub fn run_seed(
+    seed: u64,
+    duration: Duration,
+    mutation: Option<Mutation>,
+    trace: Trace,
+) -> anyhow::Result<Outcome> {
+    let mut settings = Settings::draw(seed, duration);
+    let mut rng = Rng::new(seed ^ 0x6f70_656e);
+    let opening = rng.pick(&OPENINGS).filter(|_| settings.replicas > 1 && rng.permille(200));
+    if let Some(scenario) = opening {
+        scenario.configure(&mut settings);
+    }
+    settings.leave_out(mutation);
+    let mut world = World::new(seed, settings, trace)?;
+    let end = world.now + duration;
+    world.begin();
+    if let Some(scenario) = opening {
+        scenario.play(&mut world)?;
+    }
+    Ok(world.run_until(end))
+}
