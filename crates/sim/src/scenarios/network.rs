@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use kvorum_core::{Error, Executed, limits};
+use kvorum_core::{Error, Executed, Slot, limits};
 
 use crate::script::{EVENTUAL, STRONG, require};
 use crate::settings::Settings;
@@ -68,7 +68,14 @@ pub(super) fn large_values(world: &mut World) -> anyhow::Result<()> {
         (number, world.send(number % world.hosts.len(), STRONG, op, limits::MAX_DEADLINE))
     };
     let end = world.now + limits::MAX_DEADLINE * 2;
-    let mut pending: VecDeque<_> = (0..64).map(|number| send(world, number)).collect();
+    // Some for every partition, and enough for one to fill its leader's windows.
+    let partition =
+        |number| world.layout.partition_of(STRONG, Slot::of(&Probe::new(number, LARGE, 0).key()));
+    let numbers: Vec<_> = (0..)
+        .filter(|number| *number < 16 || partition(*number) == partition(0))
+        .take(64)
+        .collect();
+    let mut pending: VecDeque<_> = numbers.into_iter().map(|number| send(world, number)).collect();
     while let Some((number, ticket)) = pending.pop_front() {
         let outcome = world.outcome(ticket)?;
         require!(LeadershipIsStable, terms(world) == before, "large values caused an election");

@@ -40,7 +40,7 @@ pub(super) fn deposed_leader(world: &mut World) -> anyhow::Result<()> {
     }
     object.call(world, follower, plain(Read(0)))?;
     world.pass_ms(3_000)?;
-    object.call(world, follower, plain(Put(0, value(4))))?;
+    object.call(world, follower, plain(Put(1, value(4))))?;
     world.heal_link(leader, follower);
     world.heal_link(leader, third);
     object.move_leader(world, [follower, third], leader)?;
@@ -145,7 +145,7 @@ pub(super) fn late_attempt(world: &mut World) -> anyhow::Result<()> {
         world.pass_ms(10)?;
         world.half_close(follower, leader);
         expect_reply(world, ticket)?;
-        for _ in 0..3 {
+        for _ in 0..10 {
             object.call(world, if same_node { follower } else { leader }, plain(Delete(0)))?;
         }
         world.heal_network();
@@ -156,16 +156,20 @@ pub(super) fn late_attempt(world: &mut World) -> anyhow::Result<()> {
 
 /// The first increment is retried. The second cannot be, so its outcome stays unknown.
 pub(super) fn lost_relay(world: &mut World) -> anyhow::Result<()> {
-    let (object, [leader, follower, relay]) = Object::new(world, true)?;
-    world.cut_link(leader, follower);
-    world.hosts.iter_mut().for_each(|host| host.sync_micros = (50_000, 60_000));
-    for timeout in [LONG, Duration::from_millis(40)] {
+    world.hosts.iter_mut().for_each(|host| host.sync_micros = (100_000, 110_000));
+    for retried in [true, false] {
+        let (object, [leader, follower, relay]) = Object::new(world, true)?;
+        world.cut_link(leader, follower);
         world.pass_ms(5_000)?;
         object.call(world, follower, add())?;
-        object.send(world, follower, add(), timeout);
-        world.pass_ms(20)?;
+        object.send(world, follower, add(), if retried { LONG } else { Duration::from_millis(90) });
+        world.pass_ms(60)?;
         world.reset(leader, relay);
+        world.pass_ms(2_000)?;
+        world.heal_network();
+        world.pass_ms(3_000)?;
     }
+    world.hosts.iter_mut().for_each(|host| host.sync_micros = (500, 1_000));
     Ok(())
 }
 
