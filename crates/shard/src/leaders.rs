@@ -71,6 +71,12 @@ impl Shard {
         let anywhere = pending.hops == 0 && request.consistency.is_some_and(|l| l.by_any_replica());
         let local = anywhere
             || match leader {
+                // A leaving node is not asked, so it cannot name its successor, which may be here.
+                Some(leader)
+                    if self.links.leader_preference(leader) == LeaderPreference::Leaving =>
+                {
+                    pending.hops.is_multiple_of(HOPS)
+                }
                 Some(leader) => leader == self.me(),
                 None => pending.hops == 0 || !self.may_miss_leader(partition),
             };
@@ -158,9 +164,12 @@ impl Shard {
         self.leaders.session.complete(partition, seq, unknown && !self.options.keeps_epoch());
     }
 
-    /// Learns from an answer what the clock of a log shows that is not here.
+    /// Learns from an answer the leader behind a relay, and the clock of a log that is not here.
     pub(crate) fn learn_place(&mut self, pending: &Pending, outcome: &Outcome<Reply>) {
         let Some(partition) = pending.seeks else { return };
+        if let (Stage::Forwarded { relay_to: Some(target), .. }, Ok(_)) = (pending.stage, outcome) {
+            self.leaders.leaders.entry(partition).or_insert(target);
+        }
         if self.groups.index(partition).is_none()
             && let Some(version) = outcome.as_ref().ok().and_then(newest_version)
         {
