@@ -129,6 +129,8 @@ fn python() -> Option<String> {
 fn harm(cluster: &mut Cluster, clients: &mut Process) {
     for round in 0..u32::MAX {
         for kill in [true, false] {
+            // Sleep, because the clients need a leader between faults to build a history.
+            thread::sleep(Duration::from_millis(1500));
             if let Some(status) = clients.ended() {
                 assert!(status.success(), "the clients ended with {status}");
                 return;
