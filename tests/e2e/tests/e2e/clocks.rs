@@ -75,7 +75,7 @@ fn with_fake_clocks(test: fn(Cluster)) {
         return eprintln!("skipped: this needs faketime");
     }
     on_both_layouts(|layout: Layout| {
-        let mut cluster = Plan::nodes(3).layout(layout).prepare();
+        let mut cluster = Plan::nodes(3).layout(layout).with("showcase", "true").prepare();
         cluster.nodes_mut().iter_mut().for_each(|node| fake_clock(node, "+0"));
         cluster.start_all();
         test(cluster);
