@@ -8,6 +8,7 @@
 
 pub mod checkers;
 mod clients;
+pub mod corruption;
 pub mod history;
 mod host;
 pub mod mutations;
