@@ -4,10 +4,11 @@
 //! commit or the free space. A follower without room drops entries, as if the network had lost
 //! them, and the leader resends them.
 
-use kvorum_core::{Change, Error, Intent, Op, Store};
-use raft::eraftpb::{Entry, Message, MessageType};
+use kvorum_core::{BatchOp, BatchOpKind, Change, Error, Intent, KeyspaceId, Op, Refused, Store};
+use raft::eraftpb::Entry;
 
 use crate::raft::log::Payload;
+use crate::raft::message::Shortage;
 use crate::raft::options::Limits;
 
 /// An entry is budgeted in this many parts: one for earlier requests, one for dedup records, and
@@ -25,6 +26,8 @@ const MAX_ENTRY: usize = 16 << 20;
 pub(crate) struct InFlight {
     pub(crate) entries: usize,
     pub(crate) bytes: usize,
+    /// What the followers could not commit behind them.
+    pub(crate) shortage: Option<Shortage>,
 }
 
 /// Checks the size of an operation's keys and values.
@@ -52,23 +55,28 @@ pub(crate) fn admit_effects(
              for {most}"
         )));
     }
+    if let Some(shortage) = in_flight.shortage.filter(|shortage| intent <= shortage.intent) {
+        return Err(Error::no_room(shortage.reason));
+    }
     // Each entry takes two commits: one stages it, one applies it.
     store
         .room_for(intent, 2 * (in_flight.entries + 1), in_flight.bytes + entry)
         .map_err(Error::no_room)
 }
 
-/// Whether there is room for the entries of a message, if it has any.
-pub(crate) fn has_room_for(message: &Message, store: &dyn Store) -> bool {
-    let says_nothing = message.entries.iter().all(|entry| entry.data.is_empty());
-    if message.get_msg_type() != MessageType::MsgAppend || says_nothing {
+/// Checks that a follower has room for entries. Those without values may use the delete reserve.
+pub(crate) fn admit_entries(entries: &[Entry], store: &dyn Store) -> Result<(), Refused> {
+    if entries.iter().all(|entry| entry.data.is_empty()) {
         // A new leader cannot serve reads until its no-op commits.
-        return true;
+        return Ok(());
     }
     let fits = |sum, weight| (weight <= store.max_commit_bytes()).then_some(sum + weight);
-    let bytes = message.entries.iter().map(weight).try_fold(0, fits);
-    let commits = 2 * message.entries.len() + 1;
-    bytes.is_some_and(|bytes| store.room_for(Intent::Append, commits, bytes).is_ok())
+    let bytes = entries.iter().map(weight).try_fold(0, fits).ok_or(Refused::TooLarge)?;
+    let commits = 2 * entries.len() + 1;
+    match store.room_for(Intent::Append, commits, bytes) {
+        Err(_) if !entries.iter().any(has_values) => store.room_for(Intent::Delete, commits, bytes),
+        room => room,
+    }
 }
 
 /// An entry takes no further request once it has this size.
@@ -95,5 +103,16 @@ fn weight(entry: &Entry) -> usize {
     match Payload::decode(entry) {
         Ok(Payload::Effects { batch, .. }) => batch.weight() + STATE / 2,
         _ => entry.data.len() + 2 * Change::OVERHEAD,
+    }
+}
+
+fn has_values(entry: &Entry) -> bool {
+    let is_value = |op: BatchOp<'_>| {
+        op.keyspace != KeyspaceId::RAFT && matches!(op.kind, BatchOpKind::Put { .. })
+    };
+    match Payload::decode(entry) {
+        Ok(Payload::Effects { batch, .. }) => batch.ops().any(is_value),
+        Ok(Payload::NoOp | Payload::Membership) => false,
+        _ => true,
     }
 }

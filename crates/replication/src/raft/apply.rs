@@ -13,6 +13,7 @@ use raft::eraftpb::Entry;
 use crate::raft::admission::entry_bytes;
 use crate::raft::consensus::Consensus;
 use crate::raft::error::Corrupted;
+use crate::raft::expiry::Sweep;
 use crate::raft::legacy::Legacy;
 use crate::raft::log::{LogKeys, Payload, Position, State};
 use crate::raft::options::Options;
@@ -75,12 +76,13 @@ impl Applier {
         &mut self,
         consensus: &mut Consensus,
         sender: &mut SnapshotSender,
+        sweep: &mut Sweep,
         store: &mut dyn Store,
         options: &Options,
     ) -> Result<Option<Refused>, Corrupted> {
         while !self.is_done() {
             if self.changes.is_empty() {
-                self.prepare(consensus, sender, store, options)?;
+                self.prepare(consensus, sender, sweep, store, options)?;
                 self.changes.extend(consensus.log().state_record());
             }
             if !sender.save_preimages(&self.changes, store) {
@@ -101,6 +103,7 @@ impl Applier {
         &mut self,
         consensus: &mut Consensus,
         sender: &mut SnapshotSender,
+        sweep: &mut Sweep,
         store: &mut dyn Store,
         options: &Options,
     ) -> Result<(), Corrupted> {
@@ -117,6 +120,7 @@ impl Applier {
                         break;
                     }
                     self.legacy = None;
+                    sweep.record(&batch);
                     if !options.forgets_deletions() {
                         self.deletions.record(&batch);
                     }

@@ -56,6 +56,8 @@ pub(crate) struct Consensus {
     drawn: (u64, StateRole),
     /// It must not campaign, because its log may have lost its end.
     held_back: bool,
+    /// Ticks until a leader that has resigned campaigns again.
+    resigned_ticks: usize,
 }
 
 impl Consensus {
@@ -88,7 +90,8 @@ impl Consensus {
         let node = node.map_err(|_| Corrupted("the log does not fit its configuration"))?;
         let election_ticks = limits.election_ticks;
         let drawn = (u64::MAX, StateRole::Follower);
-        let mut consensus = Consensus { node, random, election_ticks, drawn, held_back: false };
+        let mut consensus =
+            Consensus { node, random, election_ticks, drawn, held_back: false, resigned_ticks: 0 };
         consensus.draw_timeout();
         Ok(consensus)
     }
@@ -145,6 +148,8 @@ impl Consensus {
 
     /// Advances the election and heartbeat timers.
     pub(crate) fn tick(&mut self) {
+        self.resigned_ticks =
+            if self.leader().is_some() { 0 } else { self.resigned_ticks.saturating_sub(1) };
         if self.may_lead() {
             if self.may_campaign() || self.leads() {
                 self.node.tick();
@@ -187,6 +192,9 @@ impl Consensus {
     /// A replica that needs nobody's vote but its own leads at once, which the library allows only
     /// when all of its log is durable.
     fn may_campaign(&self) -> bool {
+        if self.resigned_ticks > 0 {
+            return false;
+        }
         let log = &self.node.raft.raft_log;
         log.persisted == log.last_index() || !self.node.raft.prs().is_singleton()
     }
@@ -212,6 +220,14 @@ impl Consensus {
     pub(crate) fn last(&self) -> Position {
         let log = &self.node.raft.raft_log;
         Position { term: log.last_term(), index: log.last_index() }
+    }
+
+    /// Steps down and sits out the election, so that a follower with a shorter log can win it.
+    pub(crate) fn resign(&mut self) {
+        let term = self.node.raft.term;
+        self.node.raft.become_follower(term, NOBODY);
+        self.set_timeout();
+        self.resigned_ticks = 3 * self.election_ticks;
     }
 
     /// Handles a lost connection. Returns whether that node was the leader.

@@ -1,61 +1,171 @@
 //! Background removal of expired values, to reclaim memory and disk.
 //!
-//! The leader scans its applied state and proposes deletes. Evaluation checks each key again, since
-//! an unapplied write may have replaced the value.
+//! The leader tracks the earliest expiry of each slot, scans the slots that are due and proposes
+//! deletes. Evaluation checks each key again, since an unapplied write may have replaced the value.
 
-use kvorum_core::{Cursor, Mono, ScanLimit, Want};
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use kvorum_commands::FullKey;
+use kvorum_core::{
+    BatchOpKind, Cursor, Intent, KeyspaceId, Mono, ScanLimit, Slot, Store, Want, WriteBatch,
+};
 
 use crate::Context;
 use crate::raft::consensus::Consensus;
 use crate::raft::options::Options;
-use crate::raft::proposals::Proposals;
 
-/// Ticks between pages while no expired value is found.
-const TICKS: u32 = 10;
-/// The size of one page.
-const LOOK: ScanLimit = ScanLimit { items: 256, bytes: 64 << 10 };
+/// The records and key bytes that one step examines.
+const STEP: ScanLimit = ScanLimit { items: 2048, bytes: 128 << 10 };
+/// The pause after a step in which at least one record in [`DENSE`] had expired.
+const SHORT_PAUSE: Duration = Duration::from_millis(1);
+const DENSE: usize = 16;
+/// The pause after any other step while the store is under pressure; otherwise it is a tick.
+const PRESSURE_PAUSE: Duration = Duration::from_millis(20);
+/// With this many uncommitted entries, steps follow at the pace of ticks.
+const MAX_UNCOMMITTED: u64 = 16;
+/// When a slot is scanned again, in case its deletes were not proposed.
+const RECHECK_MS: u64 = 2000;
 
-/// An incremental scan of the partition for expired values.
+/// A leader's schedule of the slots with expiring values.
 #[derive(Debug, Default)]
 pub(crate) struct Sweep {
-    /// Which of the partition's keyspaces, and where in it; the beginning when absent.
-    at: Option<(usize, Cursor)>,
-    /// When to look again.
+    /// The term in which this replica leads and tracks expiries.
+    term: Option<u64>,
+    /// Lower bounds on the expiries that no queued scan will see.
+    expiries: BTreeMap<(KeyspaceId, Slot), u64>,
+    /// A lower bound on all of them.
+    earliest_ms: u64,
+    /// The slots to scan.
+    due: VecDeque<(KeyspaceId, Cursor)>,
     next: Mono,
-    /// There is more to remove.
-    busy: bool,
 }
 
 impl Sweep {
-    /// Whether it goes on with every tick.
-    pub(crate) const fn is_busy(&self) -> bool {
-        self.busy
+    /// When the next step is due, if slots are waiting.
+    pub(crate) fn deadline(&self) -> Option<Mono> {
+        (!self.due.is_empty()).then_some(self.next)
     }
 
-    /// Scans the next page if it is due.
+    /// Notes the expiries of a batch that is being applied.
+    pub(crate) fn record(&mut self, batch: &WriteBatch) {
+        if self.term.is_none() {
+            return;
+        }
+        for op in batch.ops().filter(|op| op.keyspace != KeyspaceId::RAFT) {
+            if let BatchOpKind::Put { header, .. } = op.kind
+                && header.expire_ms != 0
+            {
+                self.schedule(op.keyspace, op.slot, header.expire_ms);
+            }
+        }
+    }
+
+    /// Takes a step if one is due, and returns the keys to delete. It is `ready` when the store has
+    /// all recorded batches and the keys of the last step are proposed.
     pub(crate) fn run(
         &mut self,
         consensus: &Consensus,
-        proposals: &mut Proposals,
+        ready: bool,
         options: &Options,
         ctx: &mut Context<'_>,
-    ) {
-        self.busy &= consensus.leads();
-        if ctx.now.mono < self.next || !consensus.leads() || proposals.is_expiring() {
-            return;
+    ) -> Option<Vec<FullKey>> {
+        let now = ctx.now.mono;
+        if now < self.next {
+            return None;
+        }
+        let term = consensus.applied_position().map(|applied| applied.term);
+        let term = term.filter(|term| consensus.leads() && *term == consensus.term());
+        if ready && self.term != term {
+            self.restart(term, options, ctx.store);
+        }
+        self.next = now.next_multiple(options.limits.tick);
+        if !ready || term.is_none() {
+            return None;
         }
         let time_ms = consensus.log().clock_ms(ctx);
-        let begin_of = |number| (number, Cursor::start_of(*options.slots.start()));
-        let (number, from) = self.at.take().unwrap_or_else(|| begin_of(0));
-        let Some(&keyspace) = options.keyspaces.get(number) else { return };
+        if self.due.is_empty() && self.earliest_ms <= time_ms {
+            let due = self.expiries.extract_if(.., |_, at| *at <= time_ms);
+            self.due.extend(due.map(|((keyspace, slot), _)| (keyspace, Cursor::start_of(slot))));
+            self.earliest_ms = self.expiries.values().copied().min().unwrap_or(u64::MAX);
+        }
+        // The deletes of a step must fit into the reserve, however small the segments are.
+        let bytes = STEP.bytes.min(ctx.store.max_commit_bytes() / 8);
+        let limit = ScanLimit { items: STEP.items.min(bytes / 64).max(1), bytes };
+        if self.due.is_empty() || ctx.store.room_for(Intent::Delete, 2, 4 * bytes).is_err() {
+            return None;
+        }
+        let (expired, examined) = self.scan(limit, time_ms, ctx.store);
+        let (last, committed) = consensus.last_and_committed();
+        if !self.due.is_empty() && last - committed < MAX_UNCOMMITTED {
+            if expired.len() * DENSE >= examined {
+                self.next = now + SHORT_PAUSE;
+            } else if ctx.store.is_under_pressure() {
+                self.next = now + PRESSURE_PAUSE;
+            }
+        }
+        Some(expired)
+    }
+
+    /// A new leader knows no expiries, so every slot that has one is due.
+    fn restart(&mut self, term: Option<u64>, options: &Options, store: &dyn Store) {
+        *self = Sweep { term, ..Sweep::default() };
+        if term.is_none() {
+            return;
+        }
         let last = *options.slots.end();
-        let page = ctx.store.page(keyspace, &from, last, b"", LOOK, Want::Header);
-        let expired = page.items.into_iter().filter(|(_, stored)| !stored.header.live_at(time_ms));
-        proposals.expire(expired.map(|(record, _)| (keyspace, record.slot, record.key)).collect());
-        let following = (number + 1 < options.keyspaces.len()).then(|| begin_of(number + 1));
-        self.at = page.next.map(|next| (number, next)).or(following);
-        self.busy = proposals.is_expiring();
-        let ticks = if self.busy { 1 } else { TICKS };
-        self.next = ctx.now.mono + options.limits.tick * ticks;
+        for &keyspace in &options.keyspaces {
+            let mut from = Some(*options.slots.start());
+            while let Some(slot) = from.and_then(|from| store.next_purgeable(keyspace, from, last))
+            {
+                self.due.push_back((keyspace, Cursor::start_of(slot)));
+                from = Slot::new(slot.get() + 1).filter(|next| *next <= last);
+            }
+        }
+    }
+
+    /// Scans due slots and reschedules them. Returns the expired keys and the number examined.
+    fn scan(
+        &mut self,
+        mut left: ScanLimit,
+        time_ms: u64,
+        store: &mut dyn Store,
+    ) -> (Vec<FullKey>, usize) {
+        let (mut expired, mut examined) = (Vec::new(), 0);
+        while left.items > 0
+            && left.bytes > 0
+            && let Some((keyspace, from)) = self.due.pop_front()
+        {
+            let slot = from.slot;
+            if store.next_purgeable(keyspace, slot, slot).is_none() {
+                continue;
+            }
+            let page = store.page(keyspace, &from, slot, b"", left, Want::Header);
+            examined += page.items.len();
+            left.items = left.items.saturating_sub(page.items.len());
+            let mut earliest_ms = u64::MAX;
+            for (record, _) in page.items {
+                left.bytes = left.bytes.saturating_sub(record.key.len());
+                if record.expire_ms > time_ms {
+                    earliest_ms = earliest_ms.min(record.expire_ms);
+                } else if record.expire_ms != 0 {
+                    earliest_ms = earliest_ms.min(time_ms + RECHECK_MS);
+                    expired.push((keyspace, slot, record.key));
+                }
+            }
+            if earliest_ms < u64::MAX {
+                self.schedule(keyspace, slot, earliest_ms);
+            }
+            if let Some(next) = page.next {
+                self.due.push_front((keyspace, next));
+            }
+        }
+        (expired, examined)
+    }
+
+    fn schedule(&mut self, keyspace: KeyspaceId, slot: Slot, at_ms: u64) {
+        let earliest = self.expiries.entry((keyspace, slot)).or_insert(at_ms);
+        *earliest = at_ms.min(*earliest);
+        self.earliest_ms = self.earliest_ms.min(at_ms);
     }
 }

@@ -102,6 +102,7 @@ mod replica;
 mod snapshot;
 #[cfg(any(test, feature = "testing"))]
 mod solo;
+mod space;
 #[cfg(test)]
 mod tests;
 

@@ -62,7 +62,7 @@ pub struct Limits {
     /// Bytes of entries that all groups of a node keep together before each keeps no more than
     /// [`Limits::kept_log_bytes`], whoever lags.
     pub node_log_bytes: usize,
-    /// How many entries are dropped at once, at least: each time costs a write.
+    /// How many entries are dropped at once, unless they are large: each time costs a write.
     pub least_dropped: u64,
     /// Bytes of snapshot pre-images held in memory before they spill to the store.
     pub preimage_bytes: usize,

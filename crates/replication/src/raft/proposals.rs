@@ -11,6 +11,7 @@ use crate::raft::consensus::Consensus;
 use crate::raft::error::Corrupted;
 use crate::raft::evaluator::{EntryContext, Evaluator};
 use crate::raft::log::{LogKeys, Position};
+use crate::raft::message::Shortage;
 use crate::raft::options::Options;
 use crate::raft::read::PendingRead;
 use crate::raft::repair::Blocked;
@@ -35,6 +36,8 @@ pub(crate) struct Proposals {
     proposed: VecDeque<Proposed>,
     /// Their effects and replies, which bounds the overlay too.
     proposed_bytes: usize,
+    /// The writes that no majority has room for.
+    shortage: Option<Shortage>,
     /// Why a write was last rejected.
     rejection: Option<Error>,
     /// The writes of this turn that met a corrupt value.
@@ -129,8 +132,13 @@ impl Proposals {
             self.evaluator.as_ref().is_some_and(|evaluator| evaluator.has_garbage(time_ms));
     }
 
-    pub(crate) const fn take_rejection(&mut self) -> Option<Error> {
-        self.rejection.take()
+    pub(crate) const fn set_shortage(&mut self, shortage: Option<Shortage>) {
+        self.shortage = shortage;
+    }
+
+    /// Why a write was last rejected, if another leader might have accepted it.
+    pub(crate) fn take_rejection(&mut self) -> Option<Error> {
+        self.rejection.take().filter(|_| self.shortage.is_none())
     }
 
     pub(crate) fn take_blocked(&mut self) -> Vec<Blocked> {
@@ -212,7 +220,11 @@ impl Proposals {
         {
             evaluator.expire(key, ctx.store);
         }
-        let in_flight = InFlight { entries: self.proposed.len(), bytes: self.proposed_bytes };
+        let in_flight = InFlight {
+            entries: self.proposed.len(),
+            bytes: self.proposed_bytes,
+            shortage: self.shortage,
+        };
         let (majority, offset) = (consensus.majority(), consensus.log().clock().offset());
         let entry = EntryContext { options, deletions, in_flight, majority, offset };
         let (mut replies, mut reply_bytes) = (Vec::with_capacity(self.queued.len().min(256)), 0);

@@ -14,5 +14,6 @@ mod log_time;
 mod replacement;
 mod scripts;
 mod snapshots;
+mod space;
 mod transactions;
 mod world;

@@ -43,6 +43,7 @@ mod release;
 mod repair;
 mod security;
 mod settings;
+mod space;
 mod strong_commands;
 mod terminal;
 mod tls;

@@ -11,6 +11,7 @@
 //! 19    read index request   number
 //! 20    read index response  number | term | leads u8 | index | commit
 //! 24    log repair           see `repair`
+//! 32    space report         short u8 | intent u8 | disk u8
 //! ```
 //!
 //! Numbers are varints. An entry is `kind u8 | term | index | data bytes`. Node ids come from the
@@ -24,11 +25,11 @@ mod digest;
 mod repair;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kvorum_core::NodeId;
 use kvorum_core::codec::{
     get_bytes, get_flag, get_optional, get_size, get_varint, put_bytes, put_flag, put_optional,
     put_size, put_varint,
 };
+use kvorum_core::{Intent, NodeId, Refused};
 use raft::eraftpb::{Message, MessageType};
 
 pub(crate) use self::chunk::{
@@ -63,6 +64,7 @@ const JOIN: u8 = 18;
 const READ_INDEX_REQUEST: u8 = 19;
 const READ_INDEX_RESPONSE: u8 = 20;
 const REPAIR: u8 = 24;
+const SPACE: u8 = 32;
 
 /// Context of a `MsgTimeoutNow` whose sender has released its lease for this term.
 const RELEASED: &[u8] = b"released";
@@ -75,8 +77,19 @@ pub(crate) enum RaftMessage {
     ChunkAck(ChunkAck),
     Join(Join),
     Repair(RepairMessage),
+    /// A follower is short of space, or no longer.
+    Space(Option<Shortage>),
     ReadIndexRequest(u64),
     ReadIndexResponse(ReadIndexResponse),
+}
+
+/// The writes that a replica has no room for. Deletes are never among them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Shortage {
+    /// This intent and the earlier ones.
+    pub(crate) intent: Intent,
+    /// [`Refused::DiskFull`] or [`Refused::IndexFull`].
+    pub(crate) reason: Refused,
 }
 
 /// A request to join the group in place of the node's previous replica.
@@ -131,6 +144,17 @@ impl RaftMessage {
                 out.put_u8(REPAIR);
                 message.encode(&mut out);
             }
+            RaftMessage::Space(shortage) => {
+                out.put_u8(SPACE);
+                put_optional(&mut out, *shortage, |out, Shortage { intent, reason }| {
+                    out.put_u8(match intent {
+                        Intent::NewKey => 0,
+                        Intent::Value => 1,
+                        Intent::Append | Intent::Delete => 2,
+                    });
+                    put_flag(out, reason == Refused::DiskFull);
+                });
+            }
             RaftMessage::Join(join) => {
                 out.put_u8(JOIN);
                 out.put_u32_le(join.generation);
@@ -182,6 +206,7 @@ impl RaftMessage {
                 RaftMessage::ChunkAck(ChunkAck { attempt, number, status })
             }
             REPAIR => RaftMessage::Repair(RepairMessage::decode(&mut input)?),
+            SPACE => RaftMessage::Space(get_optional(&mut input, get_shortage)?),
             JOIN => {
                 let generation = input.try_get_u32_le()?;
                 RaftMessage::Join(Join { generation, complete: get_flag(&mut input)? })
@@ -235,6 +260,17 @@ pub(crate) fn encode_all(messages: Vec<Message>, behind: &mut Vec<NodeId>) -> Ve
         }
     }
     encoded
+}
+
+fn get_shortage(input: &mut Bytes) -> Result<Shortage, WireError> {
+    let intent = match input.try_get_u8()? {
+        0 => Intent::NewKey,
+        1 => Intent::Value,
+        2 => Intent::Append,
+        _ => return Err(WireError("unknown intent in a space report")),
+    };
+    let reason = if get_flag(input)? { Refused::DiskFull } else { Refused::IndexFull };
+    Ok(Shortage { intent, reason })
 }
 
 fn put_message(out: &mut BytesMut, message: &Message) {

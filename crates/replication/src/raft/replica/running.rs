@@ -9,7 +9,6 @@ use kvorum_core::{Consistency, Error, Executed, Mono, NodeId, Refused, Request, 
 use raft::eraftpb::Entry;
 
 use crate::pace::KeptLog;
-use crate::raft::admission::has_room_for;
 use crate::raft::apply::Applier;
 use crate::raft::consensus::{Consensus, Ready};
 use crate::raft::error::Corrupted;
@@ -27,6 +26,7 @@ use crate::raft::random::SplitMix;
 use crate::raft::read::{PendingRead, Reads, serve_reads};
 use crate::raft::repair::{Blocked, EntryRepair, TailGuard, ValueFetcher, answer_fetch};
 use crate::raft::snapshot::{SnapshotReceiver, SnapshotSender, has_preimages, preimage_removal};
+use crate::raft::space::{FollowerSpace, SpaceReporter};
 use crate::{Context, Event, Input, Message, Ticket};
 
 /// A replica that knows its term, its vote and the extent of its log.
@@ -46,6 +46,8 @@ pub(crate) struct Running {
     balancer: Balancer,
     ticker: Ticker,
     sweep: Sweep,
+    space: SpaceReporter,
+    follower_space: FollowerSpace,
     random: SplitMix,
     /// Term and leader at the end of the last turn.
     followed: (u64, Option<NodeId>),
@@ -111,6 +113,8 @@ impl Running {
             balancer: Balancer::default(),
             ticker: Ticker::new(&options.limits, ctx.now.mono),
             sweep: Sweep::default(),
+            space: SpaceReporter::default(),
+            follower_space: FollowerSpace::default(),
             random,
             followed: (0, None),
             retry: None,
@@ -142,6 +146,7 @@ impl Running {
             self.retry,
             self.fetcher.wake(),
             self.balancer.deadline(),
+            self.sweep.deadline(),
             self.reads.lease().silent_until(),
         ];
         others.into_iter().flatten().fold(self.ticker.deadline(self.is_idle()), Mono::min)
@@ -241,7 +246,7 @@ impl Running {
             Ok(RaftMessage::Raft(message)) if self.receiver.is_active() && is_append(&message) => {
                 Ok(())
             }
-            Ok(RaftMessage::Raft(message)) if !has_room_for(&message, ctx.store) => {
+            Ok(RaftMessage::Raft(message)) if !self.space.admit(ctx, from, &message) => {
                 ctx.out.count(Event::Shed);
                 Ok(())
             }
@@ -278,6 +283,10 @@ impl Running {
             }
             Ok(RaftMessage::Repair(message)) => {
                 self.repair_message(ctx, from, message);
+                Ok(())
+            }
+            Ok(RaftMessage::Space(shortage)) => {
+                self.follower_space.on_report(from, shortage, ctx.now.mono);
                 Ok(())
             }
             Ok(RaftMessage::Join(join)) => {
@@ -341,6 +350,11 @@ impl Running {
         self.reads.grant_stale(options, ctx.system_now());
         self.observe_leader(options, ctx);
         self.reads.begin_reads(&mut self.consensus, options, ctx);
+        self.proposals.set_shortage(self.follower_space.quorum_shortage(&self.consensus, ctx));
+        let ready = self.applier.is_done() && !self.proposals.is_expiring();
+        if let Some(keys) = self.sweep.run(&self.consensus, ready, options, ctx) {
+            self.proposals.expire(keys);
+        }
         loop {
             let mut refused = self.writer.flush(options, ctx).err();
             if refused.is_none() {
@@ -433,8 +447,13 @@ impl Running {
         if self.is_incomplete() {
             return Ok(None);
         }
-        let refused =
-            self.applier.run(&mut self.consensus, &mut self.sender, ctx.store, options)?;
+        let refused = self.applier.run(
+            &mut self.consensus,
+            &mut self.sender,
+            &mut self.sweep,
+            ctx.store,
+            options,
+        )?;
         self.sender.abort_if_invalid(&mut self.consensus, &mut self.writer);
         Ok(refused)
     }
@@ -524,8 +543,8 @@ impl Running {
         self.receiver.tick(self.consensus.term(), now);
         self.sender.tick(&mut self.consensus, &mut self.writer, ctx);
         self.membership.join(&self.consensus, self.writer.written(), ticks, options, ctx);
+        self.follower_space.tick(&mut self.consensus, now);
         self.compact_log(options, ctx);
-        self.sweep.run(&self.consensus, &mut self.proposals, options, ctx);
         self.proposals.tick(self.consensus.log().clock_ms(ctx));
         self.balancer.tick(&mut self.consensus, ticks, options, ctx);
         let need = self.consensus.majority();
@@ -547,10 +566,15 @@ impl Running {
         if self.applier.is_done() && !self.is_incomplete() {
             let pinned = self.sender.pinned_index(&self.consensus, ctx);
             let followers = self.consensus.leads().then(|| self.consensus.others());
-            let short = ctx.pace.kept_logs.bytes() > options.limits.node_log_bytes;
-            let is_up = |node| ctx.peers.is_up(node);
             let (log, mut changes) = (self.consensus.log_mut(), Vec::new());
-            compact(log, followers, &options.limits, short, is_up, pinned, &mut changes);
+            compact(log, followers, &options.limits, ctx, pinned, &mut changes);
+            // Without the entry that stalls it, a follower is sent a snapshot.
+            let applied = log.state().applied;
+            if let Some(index) =
+                self.follower_space.stalled(ctx.now.mono).filter(|index| *index <= applied).max()
+            {
+                log.compact_to(index, &mut changes);
+            }
             if !changes.is_empty() {
                 // The new start of the log and the removal of earlier entries go together.
                 self.writer.write_atomic(changes);
@@ -583,7 +607,6 @@ impl Running {
             && !self.sender.has_queued()
             && !self.in_snapshot()
             && !(self.balancer.is_reluctant() && self.consensus.leads())
-            && !self.sweep.is_busy()
             && self.proposals.is_empty()
             && self.reads.is_idle()
             && self.fetcher.is_idle()

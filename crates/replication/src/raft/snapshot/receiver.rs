@@ -1,7 +1,9 @@
 //! The follower's side of a snapshot: validates and stores chunks, then installs the new state.
 
+use std::time::Duration;
+
 use kvorum_commands::FullKey;
-use kvorum_core::{KeyspaceId, Mono, NodeId, Record};
+use kvorum_core::{Change, Intent, KeyspaceId, Mono, NodeId, Record, Store};
 
 use super::range::KeyRange;
 use super::sender::TIMEOUT;
@@ -14,10 +16,14 @@ use crate::raft::message::{
 use crate::raft::options::Options;
 use crate::{Context, Event};
 
+/// After a snapshot that did not fit, the next one waits this long plus the time that it took.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
 /// Receives and installs snapshots.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotReceiver {
     stream: Option<Stream>,
+    not_before: Mono,
 }
 
 impl SnapshotReceiver {
@@ -61,7 +67,7 @@ impl SnapshotReceiver {
         }
         let begun = self.stream.iter().any(|stream| stream.from == from && stream.meta == *meta);
         if number == 0 && !begun {
-            if !consensus.may_be_replaced_at(meta.position) {
+            if ctx.now.mono < self.not_before || !consensus.may_be_replaced_at(meta.position) {
                 return None;
             }
             let mut changes = Vec::from(consensus.log_mut().mark_incomplete());
@@ -69,7 +75,8 @@ impl SnapshotReceiver {
             writer.write(changes, ctx.store);
             let (meta, timeout) = (meta.clone(), ctx.now.mono + TIMEOUT);
             let reached = KeyRange::beginning(options);
-            self.stream = Some(Stream { from, meta, next: 0, reached, timeout });
+            self.stream =
+                Some(Stream { from, meta, next: 0, reached, timeout, partial_since: None });
         }
         let meta = meta.clone();
         let status = self.take(writer, options, ctx, from, chunk)?;
@@ -116,12 +123,27 @@ impl SnapshotReceiver {
                     if !records.iter().all(belongs) {
                         return self.abort_malformed(ctx);
                     }
-                    range.replace(records, options, ctx.store)
+                    let mut changes = range.replace(records, options, ctx.store);
+                    if !has_room_for(&changes, ctx.store) {
+                        // What fills the store may have been deleted since. The snapshot goes on to
+                        // remove all such keys, so that the next one can fit.
+                        changes.retain(|change| !matches!(change, Change::Put(_)));
+                        if !has_room_for(&changes, ctx.store) {
+                            return None;
+                        }
+                        stream.partial_since.get_or_insert(ctx.now.mono);
+                    }
+                    changes
                 }
             };
             stream.next += 1;
             stream.reached = range.to.unwrap_or(range.from);
             writer.write(changes, ctx.store);
+            if let Some(since) = stream.partial_since.filter(|_| complete) {
+                self.stream = None;
+                self.not_before = ctx.now.mono + RETRY_PAUSE + ctx.now.mono.since(since);
+                return Some(ChunkStatus::Unknown);
+            }
             if complete {
                 self.stream = None;
                 return Some(ChunkStatus::Complete);
@@ -151,6 +173,8 @@ struct Stream {
     reached: FullKey,
     /// When the sender is given up.
     timeout: Mono,
+    /// When records were first skipped for lack of room. Such a snapshot must not be installed.
+    partial_since: Option<Mono>,
 }
 
 /// Queues the switch to the snapshot's state and returns the new log.
@@ -173,6 +197,12 @@ fn install(consensus: &Consensus, writer: &mut LogWriter, meta: &SnapshotMeta) -
     // The new state counts only with everything before it, so it goes in one step.
     writer.write_atomic(changes);
     log
+}
+
+fn has_room_for(changes: &[Change], store: &dyn Store) -> bool {
+    let is_value = |change| matches!(change, &Change::Put(Record { keyspace, .. }) if keyspace != KeyspaceId::RAFT);
+    let intent = if changes.iter().any(is_value) { Intent::Append } else { Intent::Delete };
+    store.room_for(intent, 1, changes.iter().map(Change::weight).sum()).is_ok()
 }
 
 /// Acknowledges a chunk once it is durable.

@@ -157,6 +157,7 @@ fn describe(message: &RaftMessage) -> Option<String> {
         RaftMessage::ChunkAck(ack) => format!("chunk {} {:?}", ack.number, ack.status),
         RaftMessage::Repair(message) => format!("{message:?}"),
         RaftMessage::Join(_) => "join".to_owned(),
+        RaftMessage::Space(_) => "space report".to_owned(),
         RaftMessage::ReadIndexRequest(_) => "read index request".to_owned(),
         RaftMessage::ReadIndexResponse(response) => match response.read_index {
             Some(read) => format!("read index {}", read.index),

@@ -1,0 +1,127 @@
+//! Keeps deletes flowing when followers run out of disk space or index memory.
+//!
+//! The log is ordered, so a value that a follower cannot store blocks the deletes behind it.
+//! Followers report their [`Shortage`], and the leader reacts in three ways:
+//!
+//! - It rejects values for which no majority has room.
+//! - If a majority is stalled anyway, by entries that were in flight, it steps down. A stalled
+//!   follower is elected, which discards those entries.
+//! - A follower stalled by a committed entry gets a snapshot, which omits whatever was deleted since.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kvorum_core::{Intent, Mono, NodeId, Refused, Store};
+use raft::eraftpb::MessageType;
+
+use crate::raft::admission::admit_entries;
+use crate::raft::consensus::Consensus;
+use crate::raft::message::{RaftMessage, Shortage};
+use crate::{Context, Message};
+
+/// How long a report, or a dropped append, counts. Heartbeats renew both.
+const REPORT_TTL: Duration = Duration::from_secs(1);
+/// How long a follower may wait for compaction before it counts as stalled.
+const STALLED_AFTER: Duration = Duration::from_secs(2);
+
+/// The follower's side: admits appends and reports to the leader.
+#[derive(Debug, Default)]
+pub(crate) struct SpaceReporter {
+    /// Why an append was last dropped, and when.
+    dropped: Option<(Refused, Mono)>,
+    /// The last report was of a shortage.
+    reported: bool,
+}
+
+impl SpaceReporter {
+    /// Whether there is room for the entries of a message, if it has any.
+    pub(crate) fn admit(
+        &mut self,
+        ctx: &mut Context<'_>,
+        from: NodeId,
+        message: &raft::eraftpb::Message,
+    ) -> bool {
+        if !matches!(message.get_msg_type(), MessageType::MsgAppend | MessageType::MsgHeartbeat) {
+            return true;
+        }
+        let admitted = admit_entries(&message.entries, ctx.store);
+        if let Err(reason @ (Refused::DiskFull | Refused::IndexFull)) = admitted {
+            self.dropped = Some((reason, ctx.now.mono));
+        }
+        self.dropped.take_if(|(_, at)| ctx.now.mono.since(*at) > REPORT_TTL);
+        let dropped = self.dropped.map(|(reason, _)| Shortage { intent: Intent::Append, reason });
+        let shortage = dropped.or_else(|| shortage_of(ctx.store));
+        if std::mem::replace(&mut self.reported, shortage.is_some()) || self.reported {
+            ctx.out.send(from, Message::Raft(RaftMessage::Space(shortage).encode()));
+        }
+        admitted.is_ok()
+    }
+}
+
+/// The leader's side: the followers that are short of space.
+#[derive(Debug, Default)]
+pub(crate) struct FollowerSpace {
+    reports: BTreeMap<NodeId, (Shortage, Mono)>,
+    /// The match index of each lagging follower that drops appends, and since when it has it.
+    blocked: BTreeMap<NodeId, (u64, Mono)>,
+}
+
+impl FollowerSpace {
+    pub(crate) fn on_report(&mut self, from: NodeId, shortage: Option<Shortage>, now: Mono) {
+        self.reports.remove(&from);
+        self.reports.extend(shortage.map(|shortage| (from, (shortage, now))));
+    }
+
+    /// The writes that too few reachable followers have room for.
+    pub(crate) fn quorum_shortage(
+        &self,
+        consensus: &Consensus,
+        ctx: &Context<'_>,
+    ) -> Option<Shortage> {
+        if self.reports.is_empty() {
+            return None;
+        }
+        let up = consensus.others().into_iter().filter(|(node, _)| ctx.peers.is_up(*node));
+        let mut shortages: Vec<_> =
+            up.map(|(node, _)| self.reports.get(&node).map(|(shortage, _)| *shortage)).collect();
+        shortages
+            .sort_by_key(|shortage| shortage.map(|it| (it.intent, it.reason == Refused::DiskFull)));
+        // The leader is one of the majority.
+        *shortages.get(consensus.majority().checked_sub(2)?)?
+    }
+
+    /// Expires reports, and steps down if a majority is stalled.
+    pub(crate) fn tick(&mut self, consensus: &mut Consensus, now: Mono) {
+        self.reports.retain(|_, (_, at)| consensus.leads() && now.since(*at) <= REPORT_TTL);
+        let before = std::mem::take(&mut self.blocked);
+        if self.reports.is_empty() {
+            return;
+        }
+        for (node, matched) in consensus.others() {
+            let drops = self.reports.get(&node).is_some_and(|(it, _)| it.intent == Intent::Append);
+            if drops && matched < consensus.last_and_committed().0 {
+                let unchanged = before.get(&node).filter(|(index, _)| *index == matched);
+                self.blocked.insert(node, unchanged.copied().unwrap_or((matched, now)));
+            }
+        }
+        if self.stalled(now).count() >= consensus.majority() {
+            consensus.resign();
+            self.blocked.clear();
+        }
+    }
+
+    /// For each stalled follower, the index of the entry that it cannot store.
+    pub(crate) fn stalled(&self, now: Mono) -> impl Iterator<Item = u64> {
+        let stalled = self.blocked.values().filter(move |(_, at)| now.since(*at) >= STALLED_AFTER);
+        stalled.map(|(matched, _)| matched + 1)
+    }
+}
+
+/// The writes that this store would reject as a leader.
+fn shortage_of(store: &dyn Store) -> Option<Shortage> {
+    if !store.is_under_pressure() {
+        return None;
+    }
+    let rejects = |intent| Some(Shortage { intent, reason: store.room_for(intent, 0, 0).err()? });
+    [Intent::NewKey, Intent::Value, Intent::Append].into_iter().map_while(rejects).last()
+}

@@ -1,0 +1,130 @@
+//! Deletes, expiry and log retention on replicas that are short of space.
+
+use std::time::Duration;
+
+use kvorum_core::{
+    Cursor, Error, Executed, Expiry, Intent, KeyspaceId, NodeId, Op, ScanLimit, Slot, Store, Want,
+};
+
+use super::world::{PARTITION, World};
+
+const SECOND: Duration = Duration::from_secs(1);
+const FLUSH: Op = Op::Flush { partition: PARTITION };
+
+fn node(id: u32) -> NodeId {
+    NodeId::new(id).unwrap()
+}
+
+fn put(key: &str, bytes: usize, expiry: Expiry) -> Op {
+    Op::Put { key: key.to_owned().into(), value: vec![7; bytes].into(), expiry, tag: 0 }
+}
+
+/// Three replicas with one key, led by the first.
+fn world(seed: u64) -> World {
+    let mut world = World::new(seed, 3);
+    world.run(SECOND * 4);
+    world.insist(put("a", 1, Expiry::Never)).unwrap();
+    world.run(SECOND);
+    assert_eq!(world.some_leader(), Some(node(1)));
+    world
+}
+
+fn fill(world: &mut World, ids: &[u32], rejects: Option<Intent>) {
+    for id in ids {
+        world.nodes.get_mut(&node(*id)).unwrap().store.rejects = rejects;
+    }
+}
+
+fn keys_after(world: &mut World, seconds: u32) -> [u64; 3] {
+    world.run(SECOND * seconds);
+    [1, 2, 3].map(|id| world.count(node(id)))
+}
+
+#[test]
+fn a_full_majority_rejects_values_and_takes_deletes_expiry_and_flushes() {
+    for full in [&[2, 3][..], &[1, 2, 3]] {
+        let mut world = world(1);
+        world.insist(put("b", 1, Expiry::Never)).unwrap();
+        world.insist(put("c", 1, Expiry::After(SECOND * 3))).unwrap();
+        assert_eq!(keys_after(&mut world, 1), [3; 3]);
+        fill(&mut world, full, Some(Intent::Append));
+        assert_eq!(keys_after(&mut world, 4), [2; 3]);
+        let rejected = world.insist(put("d", 1, Expiry::Never));
+        assert_eq!(rejected, Err(Error::DiskFull { executed: Executed::No }));
+        world.insist(Op::Delete { key: "a".into() }).unwrap();
+        assert_eq!(keys_after(&mut world, 1), [1; 3]);
+        world.insist(FLUSH).unwrap();
+        fill(&mut world, full, None);
+        assert_eq!(keys_after(&mut world, 1), [0; 3]);
+        world.insist(put("d", 1, Expiry::Never)).unwrap();
+    }
+}
+
+#[test]
+fn a_value_in_flight_to_full_followers_does_not_block_deletes() {
+    for seed in 0..20 {
+        let mut world = world(seed);
+        fill(&mut world, &[2, 3], Some(Intent::Append));
+        world.ask(node(1), put("b", 1, Expiry::Never), SECOND);
+        world.run(SECOND * 6);
+        world.insist(Op::Delete { key: "a".into() }).unwrap();
+        assert_eq!(keys_after(&mut world, 1), [0; 3], "seed {seed}");
+    }
+}
+
+#[test]
+fn a_full_follower_installs_no_partial_snapshot_and_catches_up_after_a_flush() {
+    let mut world = world(2);
+    fill(&mut world, &[3], Some(Intent::Append));
+    world.insist(put("b", 1, Expiry::Never)).unwrap();
+    assert_eq!(keys_after(&mut world, 10), [2, 2, 1]);
+    fill(&mut world, &[3], None);
+    assert_eq!(keys_after(&mut world, 4), [2; 3], "a partial snapshot was installed");
+    fill(&mut world, &[3], Some(Intent::Append));
+    world.insist(put("c", 1, Expiry::Never)).unwrap();
+    world.insist(FLUSH).unwrap();
+    assert_eq!(keys_after(&mut world, 8), [0; 3]);
+    world.crash(node(2));
+    world.insist(FLUSH).unwrap();
+}
+
+#[test]
+fn large_entries_are_retained_by_bytes_and_none_on_a_full_store() {
+    let retained = |world: &mut World| {
+        world.run(SECOND * 2);
+        let (from, limit) =
+            (Cursor::start_of(Slot::default()), ScanLimit { items: 999, bytes: 1 << 30 });
+        let store = &mut world.nodes.get_mut(&node(2)).unwrap().store;
+        let page = store.page(KeyspaceId::RAFT, &from, from.slot, b"", limit, Want::Header);
+        page.items.iter().filter(|(_, stored)| stored.header.value_len >= 300_000).count()
+    };
+    let mut world = world(3);
+    for _ in 0..20 {
+        world.insist(put("a", 300_000, Expiry::Never)).unwrap();
+    }
+    assert!((3..=4).contains(&retained(&mut world)));
+    fill(&mut world, &[2], Some(Intent::Value));
+    assert_eq!(retained(&mut world), 0);
+}
+
+#[test]
+fn the_sweep_reads_nothing_until_keys_expire_and_then_removes_them_at_once() {
+    for fails_over in [false, true] {
+        let mut world = world(4);
+        for tag in 0..6 {
+            let puts =
+                (0..1000).map(|n| put(&format!("{{{tag}}}{n}"), 1, Expiry::After(SECOND * 20)));
+            world.insist(Op::Batch(puts.collect())).unwrap();
+        }
+        if fails_over {
+            world.crash(node(1));
+        }
+        assert_eq!(keys_after(&mut world, 5)[1], 6001);
+        let looked =
+            |world: &World| world.nodes.values().map(|node| node.store.looked).sum::<usize>();
+        let before = looked(&world);
+        world.run(SECOND * 14);
+        assert_eq!(looked(&world), before);
+        assert_eq!(keys_after(&mut world, 2)[1..], [1, 1]);
+    }
+}

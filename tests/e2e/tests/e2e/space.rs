@@ -1,0 +1,141 @@
+//! Deleted and expired data gives back disk space and index memory, with the default `gc_lag`.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use kvorum_e2e::resp::{Answer, Resp};
+use kvorum_e2e::{Cluster, Plan, on_both_layouts, until};
+
+use crate::keyspaces::{FOLLOWERS, Keyspace, LEADER};
+
+const VALUE: &[u8] = &[b'v'; 100_000];
+const DISK: (&str, &str) = ("max_disk", "20MiB");
+
+fn on_all_keyspaces(test: impl Fn(Keyspace) + Sync) {
+    std::thread::scope(|scope| {
+        scope.spawn(|| test(Keyspace::Eventual));
+        on_both_layouts(|layout| test(Keyspace::Strong(layout)));
+    });
+}
+
+/// Starts a cluster in which some nodes have a limit.
+fn start(keyspace: Keyspace, limited: &[u32], (name, limit): (&str, &str)) -> Cluster {
+    let mut cluster =
+        keyspace.plan().with("max_value", "100KiB").with("segment_size", "1MiB").prepare();
+    for id in limited {
+        cluster.node_mut(*id).set(name, limit);
+    }
+    cluster.start_all();
+    cluster.await_whole();
+    cluster
+}
+
+fn set(client: &mut Resp, key: &str, options: &[&[u8]]) -> bool {
+    client.call(&[&[b"SET", key.as_bytes(), VALUE], options].concat()).unwrap().is_ok()
+}
+
+/// Writes new keys until they are rejected for a second, and returns how many were stored.
+fn fill(client: &mut Resp) -> usize {
+    let stores = |key: &usize| {
+        let began = Instant::now();
+        until("a write is stored or stays rejected", || {
+            let stored = set(client, &key.to_string(), &[]);
+            (stored || began.elapsed() > Duration::from_secs(1)).then_some(stored)
+        })
+    };
+    let stored = (0..200).take_while(stores).count();
+    assert!((40..200).contains(&stored), "{stored} values fit");
+    stored
+}
+
+fn store(client: &mut Resp, prefix: &str, count: usize, options: &[&[u8]]) {
+    for key in 0..count {
+        until("there is room", || set(client, &format!("{prefix}{key}"), options).then_some(()));
+    }
+}
+
+fn flush(client: &mut Resp) {
+    let answer = client.say(&["FLUSHDB"]);
+    assert!(answer.is_ok(), "{answer:?}");
+}
+
+#[test]
+fn flushing_gives_the_room_back_whether_or_not_the_leader_is_full() {
+    for limited in [&[1, 2, 3][..], &FOLLOWERS] {
+        on_all_keyspaces(|keyspace| {
+            let cluster = start(keyspace, limited, DISK);
+            let mut client = cluster.node(LEADER).resp();
+            let fitted = fill(&mut client);
+            for round in ["a", "b", "c"] {
+                flush(&mut client);
+                store(&mut client, round, fitted * 3 / 4, &[]);
+            }
+        });
+    }
+}
+
+#[test]
+fn expiring_values_pass_through_a_disk_that_cannot_hold_them_all() {
+    on_all_keyspaces(|keyspace| {
+        let cluster = start(keyspace, &[1, 2, 3], DISK);
+        store(&mut cluster.node(LEADER).resp(), "", 300, &[b"PX", b"500"]);
+    });
+}
+
+#[test]
+fn the_only_full_replica_serves_again_after_a_flush() {
+    on_all_keyspaces(|keyspace| {
+        let mut cluster = start(keyspace, &[3], DISK);
+        let mut client = cluster.node(2).resp();
+        store(&mut client, "old", 250, &[]);
+        flush(&mut client);
+        until("node 3 is empty", || {
+            (cluster.node(3).metric("kvorum_log_live_bytes") < 5e6).then_some(())
+        });
+        cluster.node_mut(LEADER).kill();
+        store(&mut client, "new", 50, &[]);
+        assert!(cluster.node(3).metric("kvorum_disk_bytes") <= f64::from(20 << 20));
+    });
+}
+
+#[test]
+fn tombstones_leave_a_full_index_and_scans() {
+    for limited in [&[3][..], &[]] {
+        let cluster = start(Keyspace::Eventual, limited, ("index_limit", "1MiB"));
+        let mut client = cluster.node(1).resp();
+        let keys: Vec<String> = (0..12_000).map(|key| key.to_string()).collect();
+        for keys in keys.chunks(500) {
+            let sets: Vec<Vec<&[u8]>> =
+                keys.iter().map(|key| vec![b"SET", key.as_bytes(), b"v"]).collect();
+            assert!(client.pipeline(&sets).iter().all(Answer::is_ok));
+        }
+        flush(&mut client);
+        for node in cluster.nodes() {
+            until("most records are purged", || {
+                (node.metric("kvorum_purged_records_total") > 8000.0).then_some(())
+            });
+            assert_eq!(node.resp().say(&["KEYS", "*"]), Answer::Array(Vec::new()));
+        }
+    }
+}
+
+fn bytes_in(path: &Path) -> u64 {
+    match std::fs::read_dir(path) {
+        Ok(entries) => entries.map(|entry| bytes_in(&entry.unwrap().path())).sum(),
+        Err(_) => path.metadata().map_or(0, |file| file.len()),
+    }
+}
+
+#[test]
+fn an_empty_cluster_takes_less_than_200_mb_also_after_restarts() {
+    let mut cluster = Plan::nodes(3).with("segment_size", "64MiB").start();
+    for _ in 0..2 {
+        // Sleep, because spares are allocated one per second.
+        std::thread::sleep(Duration::from_millis(2500));
+        let bytes: u64 = cluster.nodes().iter().map(|node| bytes_in(node.data_dir())).sum();
+        assert!(bytes < 200_000_000, "{bytes} bytes");
+        cluster.kill_all();
+        cluster.start_all();
+        cluster.await_whole();
+    }
+}
