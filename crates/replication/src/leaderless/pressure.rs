@@ -33,6 +33,8 @@ const MIN_VALUE_BYTES: u32 = 64;
 #[derive(Debug, Default)]
 pub(super) struct Probe {
     cursors: BTreeMap<KeyspaceId, Cursor>,
+    /// The replica has no tombstone and no expiring value.
+    idle: bool,
     next: Mono,
     next_request: Mono,
     /// The digest of the mostly dead keyspaces at the last sample.
@@ -42,8 +44,13 @@ pub(super) struct Probe {
 
 impl Probe {
     /// When the next step is due.
-    pub(super) const fn wake(&self) -> Mono {
-        self.next
+    pub(super) fn wake(&self) -> Option<Mono> {
+        (!self.idle).then_some(self.next)
+    }
+
+    /// A tombstone or an expiring value may have been stored.
+    pub(super) const fn resume(&mut self) {
+        self.idle = false;
     }
 
     /// Takes a step if one is due, and returns whether to request an early round.
@@ -54,11 +61,13 @@ impl Probe {
         paused: bool,
     ) -> bool {
         let now = ctx.now.mono;
-        if now < self.next {
+        if self.idle || now < self.next {
             return false;
         }
-        self.next = now + INTERVAL;
-        if paused || options.ignores_pressure() {
+        // Aligned, so that one turn serves all partitions.
+        self.next = now.next_multiple(INTERVAL);
+        self.idle = !paused && !options.holds_purgeable(ctx.store);
+        if paused || self.idle || options.ignores_pressure() {
             return false;
         }
         let found = if ctx.store.is_under_pressure() {
@@ -68,7 +77,7 @@ impl Probe {
         };
         let request = found && now >= self.next_request;
         if request {
-            self.next_request = now + INTERVAL;
+            self.next_request = now.next_multiple(INTERVAL);
         }
         request
     }

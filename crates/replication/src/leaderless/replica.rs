@@ -157,7 +157,14 @@ impl Replica {
             {
                 ctx.out.count(Event::Expired);
             }
-            Message::Write { op, record, kind, .. } => server.write(from, op, record, kind),
+            Message::Write { op, record, kind, .. } => {
+                let purgeable = record.value.is_none() || record.expire_ms != 0;
+                server.write(from, op, record, kind);
+                if purgeable {
+                    self.probe.resume();
+                    self.upkeep = self.upkeep.min(self.probe.wake());
+                }
+            }
             Message::Read { op, keyspace, slot, key, want, .. } => {
                 server.read(from, op, keyspace, slot, &key, want);
             }
@@ -181,6 +188,7 @@ impl Replica {
             Message::Held { op, found } => self.step(ctx, op, Step::Held(from, found)),
             Message::Scanned { op, page } => self.scanned(ctx, from, op, page),
             Message::Sync { session, step, body } => {
+                self.probe.resume();
                 self.sync_message(ctx, from, (session, step), body);
             }
             Message::Horizon { op, body } => self.horizon_message(ctx, (from, op), body),
@@ -353,7 +361,7 @@ impl Replica {
             self.sync.wake(),
             self.purge.wake(),
             self.repair.wake(),
-            Some(self.probe.wake()),
+            self.probe.wake(),
             rebuild,
         ];
         self.upkeep = Some(wakes.into_iter().flatten().fold(self.horizon.wake(), Mono::min));
@@ -363,6 +371,7 @@ impl Replica {
     fn begin_rebuild(&mut self, ctx: &mut Context<'_>) {
         self.horizon.begin_rebuild(ctx);
         self.purge.stop();
+        self.probe.resume();
         self.synced(ctx, AntiEntropy::abandon);
         self.rebuild = Some(Rebuild::new(&self.options, ctx.me));
         self.advance_rebuild(ctx);

@@ -138,7 +138,8 @@ fn an_expired_value_comes_back(mutation: Option<Mutation>) -> bool {
     world.skew_ms.extend([(node(2), -10_000), (node(3), -10_000)]);
     let expiry = Expiry::After(Duration::from_millis(500));
     world.insist(Op::Put { key: "k".into(), value: "v".into(), expiry, tag: 0 }).unwrap();
-    world.run(Duration::from_millis(600));
+    // The read must come before the sweep's next tick.
+    world.run(Duration::from_millis(501));
     assert_eq!(value(&mut world, "k"), None);
     world.crash(node(1));
     value(&mut world, "k").is_some()
