@@ -8,6 +8,7 @@ mod background;
 mod hint_accounts;
 mod kept_log;
 mod latency;
+mod overdraft;
 mod permits;
 mod retry_budget;
 
@@ -20,6 +21,7 @@ pub use background::{Background, BackgroundLimits, Grant};
 pub use hint_accounts::{HintAccounts, HintShare, Lingering, PendingHints};
 pub use kept_log::{KeptLog, KeptLogs};
 pub use latency::Latency;
+pub use overdraft::Overdraft;
 pub use permits::{Permit, Permits};
 pub use retry_budget::RetryBudget;
 
@@ -45,6 +47,8 @@ pub struct Pace {
     pub quarantine: quarantine::Size,
     /// Log entries that the groups of this node keep in memory.
     pub kept_logs: KeptLogs,
+    /// The partition whose repairs may exceed the limits of a full store.
+    pub overdraft: Overdraft,
     /// By node id. Few, so a search is cheaper than a table.
     latencies: Vec<(NodeId, Latency)>,
 }

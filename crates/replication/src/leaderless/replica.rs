@@ -412,6 +412,7 @@ impl Group for Replica {
             Input::Deadline => self.wake(ctx),
             Input::Durable(number) => {
                 if self.horizon.became_durable(ctx, number) && self.rebuild.is_none() {
+                    ctx.pace.overdraft.release(self.options.partition);
                     self.purge.begin(&self.options, ctx.now.mono);
                 }
             }

@@ -112,17 +112,41 @@ impl Server<'_, '_> {
         }
     }
 
-    /// Space comes back only when an early round completes, so the repairs that it waits for may use
-    /// the headroom of replicated writes.
+    /// Space comes back only when an early round completes, so the repairs that it waits for may
+    /// exceed the store's limits.
     fn repair_under_pressure(&mut self, mut record: Record) -> Result<Lsn, Refused> {
         if may_drop_value(self.options, self.ctx, &record.header()) {
             record.value = None;
         }
-        let awaited = record.version.hlc <= self.horizon.expedited();
-        if awaited && self.ctx.store.room_for(Intent::Append, 1, record.weight()).is_ok() {
-            return self.ctx.store.commit(&[Change::Put(record)]);
+        match self.ctx.store.put(record.clone()) {
+            Err(Refused::DiskFull | Refused::IndexFull) if self.overdraws(&record) => {
+                self.ctx.store.commit(&[Change::Put(record)])
+            }
+            written => written,
         }
-        self.ctx.store.put(record)
+    }
+
+    /// The overdraft is the headroom of replicated writes, and in the index also as many keys as the
+    /// round will purge.
+    fn overdraws(&mut self, record: &Record) -> bool {
+        let (fence, Options { partition, slots, keyspaces, .. }) =
+            (self.horizon.expedited(), self.options);
+        if record.version.hlc > fence {
+            return false;
+        }
+        let (store, overdraft) = (&*self.ctx.store, &mut self.ctx.pace.overdraft);
+        let is_live = !record.header().may_be_purged(fence);
+        let tombstones =
+            keyspaces.iter().map(|&(id, ..)| store.tombstones(id, *slots.start(), *slots.end()));
+        let fits = match store.room_for(Intent::Append, 1, record.weight()) {
+            Ok(()) => true,
+            Err(Refused::IndexFull) => {
+                store.room_for(Intent::Delete, 1, record.weight()).is_ok()
+                    && (!is_live || overdraft.live(*partition) < tombstones.sum::<u64>())
+            }
+            Err(_) => false,
+        };
+        fits && overdraft.draw(*partition, is_live, self.ctx.now.mono)
     }
 
     /// Rejects a write that would change data at or below the GC horizon or write fence. An intact

@@ -89,8 +89,10 @@ fn the_only_full_replica_serves_again_after_a_flush() {
         let mut client = cluster.node(2).resp();
         store(&mut client, "old", 250, &[]);
         flush(&mut client);
-        until("node 3 is empty", || {
-            (cluster.node(3).metric("kvorum_log_live_bytes") < 5e6).then_some(())
+        until("the followers are empty", || {
+            let (two, three) = (cluster.node(2), cluster.node(3));
+            (two.metric("kvorum_keys") < 1.0 && three.metric("kvorum_log_live_bytes") < 5e6)
+                .then_some(())
         });
         cluster.node_mut(LEADER).kill();
         store(&mut client, "new", 50, &[]);

@@ -20,7 +20,7 @@ pub(super) const ENGAGED: Duration = Duration::from_millis(500);
 const BACKOFF: Duration = Duration::from_secs(1);
 const MOST_BACKOFF: Duration = Duration::from_secs(60);
 /// The longest backoff while an early GC round waits.
-const EXPEDITED_BACKOFF: Duration = Duration::from_secs(4);
+const EXPEDITED_BACKOFF: Duration = Duration::from_secs(2);
 
 /// The anti-entropy state and schedule for one peer.
 #[derive(Debug)]

@@ -138,8 +138,9 @@ fn an_expired_value_comes_back(mutation: Option<Mutation>) -> bool {
     world.skew_ms.extend([(node(2), -10_000), (node(3), -10_000)]);
     let expiry = Expiry::After(Duration::from_millis(500));
     world.insist(Op::Put { key: "k".into(), value: "v".into(), expiry, tag: 0 }).unwrap();
-    // The read must come before the sweep's next tick.
-    world.run(Duration::from_millis(501));
+    // Keeps the sweep from deleting the value before it is read.
+    world.nodes.get_mut(&node(1)).unwrap().store.full = true;
+    world.run(Duration::from_millis(600));
     assert_eq!(value(&mut world, "k"), None);
     world.crash(node(1));
     value(&mut world, "k").is_some()

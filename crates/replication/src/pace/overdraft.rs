@@ -1,0 +1,41 @@
+//! The right to exceed a full store's limits for the repairs that an early GC round needs.
+//!
+//! One partition has it at a time. If all shared the headroom, none might finish its round.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kvorum_core::{Mono, PartitionId};
+
+/// How long a partition keeps the overdraft after its last use, if its round does not complete.
+const HOLD: Duration = Duration::from_secs(3);
+
+/// The holder of the overdraft, and what each partition has drawn.
+#[derive(Debug, Default)]
+pub struct Overdraft {
+    holder: Option<(PartitionId, Mono)>,
+    live: BTreeMap<PartitionId, u64>,
+}
+
+impl Overdraft {
+    /// Takes or renews the overdraft for one record, unless another partition holds it.
+    pub(crate) fn draw(&mut self, partition: PartitionId, is_live: bool, now: Mono) -> bool {
+        if self.holder.is_some_and(|(holder, until)| holder != partition && now < until) {
+            return false;
+        }
+        self.holder = Some((partition, now + HOLD));
+        *self.live.entry(partition).or_default() += u64::from(is_live);
+        true
+    }
+
+    /// The live records that a partition has drawn since its last complete round.
+    pub(crate) fn live(&self, partition: PartitionId) -> u64 {
+        self.live.get(&partition).copied().unwrap_or(0)
+    }
+
+    /// A partition has completed a round.
+    pub(crate) fn release(&mut self, partition: PartitionId) {
+        self.holder.take_if(|(holder, _)| *holder == partition);
+        self.live.remove(&partition);
+    }
+}
