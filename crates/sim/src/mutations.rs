@@ -63,13 +63,11 @@ impl Mutation {
             (Group::OneSessionEnough, &[E2]),
             (Group::PurgeAboveHorizon, &[E3, E4]),
         ];
-        let raft: [(Raft, &[Property]); 8] = [
+        let raft: [(Raft, &[Property]); 6] = [
             (Raft::PromiseBeforeDurable, &[S1, S3]),
             (Raft::ReadWithoutRound, &[S1]),
             (Raft::RefuseProposed, &[S2, S3]),
             (Raft::FollowerReadWithoutIndex, &[S1]),
-            (Raft::NoWaitForLease, &[S1]),
-            (Raft::LeaseByWallClock, &[S1]),
             (Raft::StaleWithoutBound, &[S5]),
             (Raft::ApplyTwice, &[S1, S3]),
         ];

@@ -68,6 +68,8 @@ pub enum Scenario {
     AbandonedWrite,
     /// A watched key is created and removed again.
     WatchAbsent,
+    /// All clocks are set back during a lease, and its holder is replaced.
+    StaleLease,
     /// A relay loses its link to the leader after it has forwarded a write.
     LostRelay,
     /// A write is retried at a leader that knows it only from a snapshot.
@@ -98,6 +100,8 @@ pub const PROOFS: &[(Scenario, Mutation, &[Property])] = &[
     (Scenario::ExpiryBeforeCrash, Mutation::Raft(Raft::ExpireByOwnClock), &[S1]),
     (Scenario::DeposedLeader, Mutation::Raft(Raft::KeepOverlay), &[S1]),
     (Scenario::DeposedLeader, Mutation::Raft(Raft::ReplyBeforeCommit), &[S1]),
+    (Scenario::StaleLease, Mutation::Raft(Raft::LeaseByWallClock), &[S1]),
+    (Scenario::StaleLease, Mutation::Raft(Raft::NoWaitForLease), &[S1]),
     (Scenario::FailedTransfer, Mutation::Raft(Raft::KeepDroppedEffects), &[S1, S3]),
     (Scenario::SlowCommit, Mutation::Raft(Raft::IgnoreOverlay), &[S1, S3]),
     (Scenario::SlowCommit, Mutation::Raft(Raft::DedupOnlyApplied), &[S1, S3]),
@@ -179,6 +183,7 @@ impl Scenario {
             Scenario::LateAttempt => writes::late_attempt,
             Scenario::AbandonedWrite => writes::abandoned_write,
             Scenario::WatchAbsent => writes::watch_absent,
+            Scenario::StaleLease => writes::stale_lease,
             Scenario::LostRelay => writes::lost_relay,
             Scenario::RetryAfterSnapshot => writes::retry_after_snapshot,
             Scenario::FailedTransfer => writes::failed_transfer,

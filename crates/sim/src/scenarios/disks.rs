@@ -90,6 +90,8 @@ pub(super) fn set_quota(settings: &mut Settings) {
     (settings.nodes, settings.replicas, settings.strong.replicas) = (3, 3, 3);
     settings.resize_segments(128 << 10);
     settings.storage.max_disk_bytes = 24 * u64::from(settings.storage.segment_bytes);
+    // The clients' own data must stay small beside the quota.
+    (settings.think_micros, settings.strong.think_micros) = (500_000, 1_000_000);
     settings.keys = settings.keys.min(20);
     settings.shard.leaderless.gc_lag = Duration::from_secs(3_600);
 }

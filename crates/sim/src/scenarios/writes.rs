@@ -51,6 +51,21 @@ pub(super) fn deposed_leader(world: &mut World) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The old leader must not answer a read once its successor has acknowledged a write.
+pub(super) fn stale_lease(world: &mut World) -> anyhow::Result<()> {
+    let (object, [leader, follower, _]) = Object::new(world, false)?;
+    object.call(world, leader, plain(Read(0)))?;
+    object.call(world, leader, plain(Put(0, value(1))))?;
+    world.hosts.iter_mut().for_each(|host| host.offset_ms = -5_000);
+    (0..3).for_each(|host| world.push(host, In::Deadline));
+    world.pass_ms(30)?;
+    world.depose(leader, false);
+    object.call(world, follower, plain(Put(0, value(2))))?;
+    world.pass_ms(1)?;
+    object.send(world, leader, plain(Read(0)), DEADLINE);
+    world.pass(DEADLINE)
+}
+
 /// Increments build on uncommitted ones, and are retried before they commit. Then a new leader
 /// inherits one that only its predecessor knew to be committed.
 pub(super) fn slow_commit(world: &mut World) -> anyhow::Result<()> {
@@ -165,6 +180,9 @@ pub(super) fn lost_relay(world: &mut World) -> anyhow::Result<()> {
         object.send(world, follower, add(), if retried { LONG } else { Duration::from_millis(90) });
         world.pass_ms(60)?;
         world.reset(leader, relay);
+        world.cut_link(leader, relay);
+        world.pass_ms(50)?;
+        world.heal_link(leader, relay);
         world.pass_ms(2_000)?;
         world.heal_network();
         world.pass_ms(3_000)?;
@@ -258,7 +276,9 @@ impl Object {
     }
 
     fn send(self, world: &mut World, host: usize, asked: Invocation, timeout: Duration) -> Ticket {
-        let request = world.strong.submit(None, Operation::new(self.0, asked, world.now), host);
+        let level = (!asked.is_write()).then_some(Consistency::Lease);
+        let operation = Operation { level, ..Operation::new(self.0, asked, world.now) };
+        let request = world.strong.submit(None, operation, host);
         world.dispatch(host, request, timeout)
     }
 
