@@ -38,10 +38,9 @@ impl Shard {
         if self.time.tick() {
             let is_peer = |node: &NodeId| *node != self.options.me && self.links.is_up(*node);
             let peers: Vec<_> = self.layout().nodes().iter().copied().filter(is_peer).collect();
-            let (round, stepped) = self.time.start_round(&peers, &self.options);
-            let hlc = self.clock.latest();
+            let probe = self.time.start_round(&peers, self.clock.latest(), &self.options);
             for peer in peers {
-                self.send_clock_message(peer, ClockMessage::Probe { round, stepped, hlc }, turn);
+                self.send_clock_message(peer, probe, turn);
             }
         }
         turn.now = self.time.now();
@@ -77,11 +76,14 @@ impl Shard {
         turn: &mut Turn<'_>,
     ) {
         match message {
-            ClockMessage::Probe { round, stepped, hlc } => {
+            ClockMessage::Probe { round, stepped, moved, hlc } => {
                 let reading = self.time.reading();
                 self.send_clock_message(from, ClockMessage::Reading { round, reading }, turn);
                 if !self.is_member(from) {
                     return;
+                }
+                if moved {
+                    self.time.hold_over();
                 }
                 if stepped {
                     self.time.on_peer_step(from);

@@ -8,9 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use kvorum_core::{Mono, NodeId, Now, limits};
+use kvorum_core::{Hlc, Mono, NodeId, Now, limits};
 
-use super::message::Reading;
+use super::message::{ClockMessage, Reading};
 use crate::Options;
 
 /// Clocks this close agree.
@@ -62,6 +62,8 @@ pub(crate) struct ClusterClock {
     system_base: i64,
     /// A step that the peers have not been told.
     stepped: bool,
+    /// The same for a step of cluster time.
+    moved: bool,
     /// The latest time returned; corrections within the precision do not take it back.
     latest_ms: u64,
     /// While unsynchronized: how far this node is ahead of the time that a majority has reached.
@@ -81,7 +83,7 @@ enum State {
     Unsynchronized,
     Confirmed,
     /// The system clock has stepped. It may be right: all clocks were set, or the machine was
-    /// suspended.
+    /// suspended. Or a peer's cluster time has stepped.
     Holdover,
 }
 
@@ -121,6 +123,7 @@ impl ClusterClock {
             system: Now::default(),
             system_base: 0,
             stepped: false,
+            moved: false,
             latest_ms: 0,
             ahead_ms: None,
             round: Round::default(),
@@ -198,8 +201,13 @@ impl ClusterClock {
         self.state != State::Local && self.next_round <= now
     }
 
-    /// Starts a round. Returns its number and whether the system clock has stepped since the last.
-    pub(crate) fn start_round(&mut self, peers: &[NodeId], options: &Options) -> (u64, bool) {
+    /// Starts a round and returns its probe.
+    pub(crate) fn start_round(
+        &mut self,
+        peers: &[NodeId],
+        hlc: Hlc,
+        options: &Options,
+    ) -> ClockMessage {
         let (round, now) = (&mut self.round, self.system.mono);
         round.number += 1;
         round.started = now;
@@ -210,7 +218,8 @@ impl ClusterClock {
         }
         // Aligned with the heartbeats, so that an idle node wakes no more often.
         self.next_round = (now + self.interval / 2).next_multiple(self.interval);
-        (round.number, std::mem::take(&mut self.stepped))
+        let (stepped, moved) = (std::mem::take(&mut self.stepped), std::mem::take(&mut self.moved));
+        ClockMessage::Probe { round: round.number, stepped, moved, hlc }
     }
 
     /// This node's answer to a probe.
@@ -247,6 +256,17 @@ impl ClusterClock {
         self.resample();
     }
 
+    /// Withdraws the confirmation until a new round has concluded.
+    pub(crate) fn hold_over(&mut self) {
+        if self.state == State::Confirmed {
+            let now = self.system.mono;
+            (self.state, self.delay_until) = (State::Holdover, Some(now + MAX_DELAY));
+            // Samples from before the step say nothing about it.
+            self.round.awaited.clear();
+            (self.round.timeout, self.next_round) = (None, now);
+        }
+    }
+
     /// Schedules a round as soon as the current one has had its time.
     fn resample(&mut self) {
         self.next_round = self.next_round.min(self.round.timeout.unwrap_or(self.system.mono));
@@ -265,11 +285,8 @@ impl ClusterClock {
             }
             _ if (base - self.system_base).abs() <= STEP_MS => return,
             State::Confirmed => {
-                (self.state, self.stepped) = (State::Holdover, true);
-                self.delay_until = Some(now + MAX_DELAY);
-                // Samples from before the step say nothing about it.
-                self.round.awaited.clear();
-                (self.round.timeout, self.next_round) = (None, now);
+                self.stepped = true;
+                self.hold_over();
             }
             State::Holdover | State::Unsynchronized => {
                 if self.state == State::Holdover && (base - self.base).abs() <= STEP_MS {
@@ -319,7 +336,11 @@ impl ClusterClock {
         }
         // Another round narrows the error of a large correction, or finds a peer confirmed by then.
         let undecided = self.delays_requests() && self.round.awaited.is_empty();
-        if (self.base - before).abs() > STEP_MS && self.is_confirmed() || undecided {
+        let moved = (self.base - before).abs() > STEP_MS && self.is_confirmed();
+        if moved && synchronized {
+            // The probes precede the delayed requests, so no peer grants their TTLs by the old time.
+            (self.moved, self.next_round) = (true, self.system.mono);
+        } else if moved || undecided {
             self.next_round = self.next_round.min(self.system.mono + ROUND_TIMEOUT);
         }
         self.update_latest();

@@ -2,7 +2,7 @@
 //!
 //! | kind | message | fields |
 //! |---|---|---|
-//! | 1 | probe | round varint, stepped flag, hybrid clock varint |
+//! | 1 | probe | round varint, stepped flag, moved flag, hybrid clock varint |
 //! | 2 | reading | round varint, system time varint, optional cluster time varint |
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -18,6 +18,8 @@ pub(crate) enum ClockMessage {
         round: u64,
         /// The sender's system clock has stepped, so the majority may have changed.
         stepped: bool,
+        /// The sender's cluster time has followed a majority's step.
+        moved: bool,
         /// The sender's hybrid clock.
         hlc: Hlc,
     },
@@ -36,10 +38,11 @@ pub(crate) struct Reading {
 impl ClockMessage {
     pub(crate) fn encode(self, out: &mut BytesMut) {
         match self {
-            ClockMessage::Probe { round, stepped, hlc } => {
+            ClockMessage::Probe { round, stepped, moved, hlc } => {
                 out.put_u8(1);
                 put_varint(out, round);
                 put_flag(out, stepped);
+                put_flag(out, moved);
                 put_varint(out, hlc.0);
             }
             ClockMessage::Reading { round, reading } => {
@@ -55,8 +58,9 @@ impl ClockMessage {
         let (kind, round) = (input.try_get_u8()?, get_varint(input)?);
         match kind {
             1 => {
-                let (stepped, hlc) = (get_flag(input)?, Hlc(get_varint(input)?));
-                Ok(ClockMessage::Probe { round, stepped, hlc })
+                let (stepped, moved) = (get_flag(input)?, get_flag(input)?);
+                let hlc = Hlc(get_varint(input)?);
+                Ok(ClockMessage::Probe { round, stepped, moved, hlc })
             }
             2 => {
                 let system_ms = get_varint(input)?;

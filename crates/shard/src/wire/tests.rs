@@ -183,13 +183,14 @@ fn envelope() -> impl Strategy<Value = Envelope> {
 }
 
 fn clock_message() -> impl Strategy<Value = ClockMessage> {
-    let probe = |(round, stepped, hlc)| ClockMessage::Probe { round, stepped, hlc: Hlc(hlc) };
+    let probe =
+        |(round, stepped, moved, hlc)| ClockMessage::Probe { round, stepped, moved, hlc: Hlc(hlc) };
     let reading = |(round, system_ms, cluster_ms)| ClockMessage::Reading {
         round,
         reading: Reading { system_ms, cluster_ms },
     };
     prop_oneof![
-        any::<(u64, bool, u64)>().prop_map(probe),
+        any::<(u64, bool, bool, u64)>().prop_map(probe),
         any::<(u64, u64, Option<u64>)>().prop_map(reading)
     ]
 }
