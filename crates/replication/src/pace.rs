@@ -47,7 +47,7 @@ pub struct Pace {
     pub quarantine: quarantine::Size,
     /// Log entries that the groups of this node keep in memory.
     pub kept_logs: KeptLogs,
-    /// The partition whose repairs may exceed the limits of a full store.
+    /// The partitions whose repairs may exceed the limits of a full store.
     pub overdraft: Overdraft,
     /// By node id. Few, so a search is cheaper than a table.
     latencies: Vec<(NodeId, Latency)>,

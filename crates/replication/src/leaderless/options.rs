@@ -2,7 +2,9 @@
 
 use std::ops::RangeInclusive;
 
-use kvorum_core::{Consistency, Error, Hlc, KeyspaceId, NodeId, Outcome, PartitionId, Slot, Store};
+use kvorum_core::{
+    Consistency, Error, Hlc, KeyspaceId, NodeId, Outcome, PartitionId, SLOTS, Slot, Store,
+};
 
 use super::{Limits, Mutation};
 
@@ -28,6 +30,11 @@ impl Options {
     /// How many members are more than half.
     pub(super) const fn majority(&self) -> usize {
         Consistency::Quorum.required(self.members.len())
+    }
+
+    /// How many partitions of this size a keyspace has.
+    pub(super) fn partitions(&self) -> u16 {
+        SLOTS / (self.slots.end().get() - self.slots.start().get() + 1)
     }
 
     /// Whether the partition holds a keyspace's slot.

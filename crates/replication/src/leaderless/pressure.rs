@@ -21,9 +21,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// ... and while the pass frees space or the store is full.
 const SHORT_PAUSE: Duration = Duration::from_millis(20);
 /// The records of one sample.
-const SAMPLE_ITEMS: usize = 32;
-/// A scan of fewer records than this is fast however many are dead.
-const MIN_RECORDS: u64 = 256;
+const SAMPLE_ITEMS: usize = 16;
+/// A scan of a keyspace with fewer records than this is fast however many are dead.
+const MIN_RECORDS: u64 = 4096;
 /// For how many samples ongoing writes postpone a round that only scans need.
 const MAX_POSTPONED: u32 = 8;
 /// Shorter values are not worth the write of a tombstone.
@@ -109,13 +109,14 @@ impl Probe {
     /// Whether a keyspace is mostly dead, and has either stopped changing or been so for a while.
     fn sample(&mut self, options: &Options, ctx: &mut Context<'_>) -> bool {
         let (first, last) = (*options.slots.start(), *options.slots.end());
+        let least = MIN_RECORDS / u64::from(options.partitions().max(16));
         let mut digest = None;
         for &(keyspace, ..) in &options.keyspaces {
             let page = self.page(options, ctx, keyspace, SAMPLE_ITEMS);
             let records = || {
                 ctx.store.live(keyspace, first, last) + ctx.store.tombstones(keyspace, first, last)
             };
-            if count_dead(&page, ctx.now) > SAMPLE_ITEMS / 2 && records() >= MIN_RECORDS {
+            if count_dead(&page, ctx.now) > page.items.len() / 2 && records() >= least {
                 *digest.get_or_insert(0) ^= ctx.store.sum(keyspace, first, last);
             }
         }

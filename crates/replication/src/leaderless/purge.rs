@@ -14,8 +14,10 @@ use kvorum_core::{Change, Cursor, Hlc, Intent, KeyspaceId, Mono, Page, ScanLimit
 use super::Options;
 use crate::{Context, Report};
 
-/// How many records are examined in one step.
+/// How many records are examined in one step ...
 pub(super) const PAGE_ITEMS: usize = 512;
+/// ... and by all partitions of a keyspace, whose steps may fall into the same turn.
+const KEYSPACE_ITEMS: usize = 8192;
 /// How many bytes of keys are examined in one step.
 const PAGE_BYTES: usize = 64 << 10;
 /// The pause after a step that found little to remove.
@@ -109,6 +111,7 @@ pub(super) fn candidates(
         return Page::default();
     };
     let from = from.clone().max(Cursor::start_of(slot));
+    let items = items.min(KEYSPACE_ITEMS.div_ceil(options.partitions().into()));
     // One change for each record, naming its key twice, must fit into a commit.
     let budget = store.max_commit_bytes() / 8;
     let limit =

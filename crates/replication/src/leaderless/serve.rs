@@ -146,7 +146,7 @@ impl Server<'_, '_> {
             }
             Err(_) => false,
         };
-        fits && overdraft.draw(*partition, is_live, self.ctx.now.mono)
+        fits && overdraft.draw(*partition, self.options.partitions(), is_live, self.ctx.now.mono)
     }
 
     /// Rejects a write that would change data at or below the GC horizon or write fence. An intact

@@ -1,6 +1,7 @@
 //! The right to exceed a full store's limits for the repairs that an early GC round needs.
 //!
-//! One partition has it at a time. If all shared the headroom, none might finish its round.
+//! A sixteenth of the partitions have it at a time. If all shared the headroom, none might finish
+//! its round.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,20 +11,29 @@ use kvorum_core::{Mono, PartitionId};
 /// How long a partition keeps the overdraft after its last use, if its round does not complete.
 const HOLD: Duration = Duration::from_secs(3);
 
-/// The holder of the overdraft, and what each partition has drawn.
+/// The holders of the overdraft, and what each partition has drawn.
 #[derive(Debug, Default)]
 pub struct Overdraft {
-    holder: Option<(PartitionId, Mono)>,
+    /// Partitions take turns within a lane.
+    lanes: BTreeMap<u16, (PartitionId, Mono)>,
     live: BTreeMap<PartitionId, u64>,
 }
 
 impl Overdraft {
     /// Takes or renews the overdraft for one record, unless another partition holds it.
-    pub(crate) fn draw(&mut self, partition: PartitionId, is_live: bool, now: Mono) -> bool {
-        if self.holder.is_some_and(|(holder, until)| holder != partition && now < until) {
+    pub(crate) fn draw(
+        &mut self,
+        partition: PartitionId,
+        partitions: u16,
+        is_live: bool,
+        now: Mono,
+    ) -> bool {
+        let lane = partition.number % partitions.div_ceil(16);
+        if self.lanes.get(&lane).is_some_and(|&(holder, until)| holder != partition && now < until)
+        {
             return false;
         }
-        self.holder = Some((partition, now + HOLD));
+        self.lanes.insert(lane, (partition, now + HOLD));
         *self.live.entry(partition).or_default() += u64::from(is_live);
         true
     }
@@ -35,7 +45,7 @@ impl Overdraft {
 
     /// A partition has completed a round.
     pub(crate) fn release(&mut self, partition: PartitionId) {
-        self.holder.take_if(|(holder, _)| *holder == partition);
+        self.lanes.retain(|_, (holder, _)| *holder != partition);
         self.live.remove(&partition);
     }
 }
