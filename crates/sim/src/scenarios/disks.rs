@@ -11,7 +11,7 @@ use crate::values::Probe;
 use crate::world::World;
 
 /// The length of the values that fill the quota, in bytes.
-const FILLER: u32 = 6 << 10;
+const FILLER: u32 = 22 << 10;
 /// Their time to live, if they expire: longer than filling takes.
 const FILLER_TTL_MS: u64 = 8_000;
 /// How long reclaiming space or repairing a value may take.
@@ -88,8 +88,9 @@ fn damaged_copies(
 /// A small quota that every value counts against, and tombstone GC that only pressure starts.
 pub(super) fn set_quota(settings: &mut Settings) {
     (settings.nodes, settings.replicas, settings.strong.replicas) = (3, 3, 3);
-    settings.resize_segments(128 << 10);
-    settings.storage.max_disk_bytes = 24 * u64::from(settings.storage.segment_bytes);
+    // Every sync pads a block, which would use up the reserves of smaller segments within a second.
+    settings.resize_segments(512 << 10);
+    settings.storage.max_disk_bytes = 20 * u64::from(settings.storage.segment_bytes);
     // The clients' own data must stay small beside the quota.
     (settings.think_micros, settings.strong.think_micros) = (500_000, 1_000_000);
     settings.keys = settings.keys.min(20);
