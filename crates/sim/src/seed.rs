@@ -19,7 +19,7 @@ const OPENINGS: [Scenario; 5] = [
     Scenario::Refill,
 ];
 
-/// Runs a seed for `duration` of virtual time, or to the end of its opening scenario.
+/// Runs a seed for `duration` of virtual time. At least a third of that follows the opening.
 ///
 /// # Errors
 /// The opening scenario could not set up its fault.
@@ -42,5 +42,6 @@ pub fn run_seed(
     if let Some(scenario) = opening {
         scenario.play(&mut world)?;
     }
+    let end = end.max(world.now + duration / 3);
     Ok(world.run_until(end))
 }

@@ -194,16 +194,21 @@ pub(super) fn lost_relay(world: &mut World) -> anyhow::Result<()> {
 /// Log time restarts from the last entry, which must not be earlier than an expiry that was seen.
 pub(super) fn expiry_before_crash(world: &mut World) -> anyhow::Result<()> {
     let (object, [leader, ..]) = Object::new(world, false)?;
-    object.call(world, leader, plain(Put(0, Written { ttl_ms: 10_000, ..value(1) })))?;
-    world.pass_ms(10_001)?;
-    // Unlike a lease read, this needs no new entry.
-    let read = Operation {
-        level: Some(Consistency::Safe),
-        ..Operation::new(object.0, plain(Read(0)), world.now)
-    };
-    let request = world.strong.submit(None, read, leader);
-    let ticket = world.dispatch(leader, request, LONG);
-    world.outcome(ticket)??;
+    let tick = world.now.next_multiple(world.settings.shard.raft.tick);
+    world.pass(tick.since(world.now))?;
+    object.call(world, leader, plain(Put(0, Written { ttl_ms: 10_030, ..value(1) })))?;
+    // The expiry sweep runs once per tick. The first read triggers it just too early.
+    for millis in [10_010, 10_040] {
+        world.pass((tick + Duration::from_millis(millis)).since(world.now))?;
+        // Unlike a lease read, this needs no new entry.
+        let read = Operation {
+            level: Some(Consistency::Safe),
+            ..Operation::new(object.0, plain(Read(0)), world.now)
+        };
+        let request = world.strong.submit(None, read, leader);
+        let ticket = world.dispatch(leader, request, LONG);
+        world.outcome(ticket)??;
+    }
     (0..3).for_each(|host| world.crash(host, false));
     world.hosts.iter_mut().for_each(|host| host.offset_ms = -15_000);
     (0..3).for_each(|host| world.start(host));
