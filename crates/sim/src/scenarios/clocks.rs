@@ -66,7 +66,10 @@ pub(super) fn wrong_at_start(world: &mut World) -> anyhow::Result<()> {
 
 /// Log time is then ahead of every clock, and must keep advancing.
 pub(super) fn all_step_back(world: &mut World) -> anyhow::Result<()> {
-    write(world, 0, SESSION, &[STRONG])?;
+    // Only a partition with an entry has a log time.
+    for probe in [SESSION, LOCK, LEASE] {
+        write(world, 0, probe, &[STRONG])?;
+    }
     (0..3).for_each(|host| world.jump_clock(host, -JUMP_MS));
     world.pass_ms(4_000)?;
     expiry_is_timely(world, 0, &[STRONG])?;
