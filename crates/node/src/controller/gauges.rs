@@ -2,7 +2,7 @@
 
 use kvorum_core::{Layout, NodeId, Now};
 use kvorum_shard::{GroupStats, Stats};
-use metrics::{Gauge, describe_gauge, gauge};
+use metrics::{Gauge, counter, describe_counter, describe_gauge, gauge};
 
 use crate::repair::Repair;
 use crate::status::{Serving, Status};
@@ -13,6 +13,8 @@ pub(super) struct Gauges {
     pending_bytes: Gauge,
     waiting_for_log: Gauge,
     rebuilding: Gauge,
+    /// The corrections of the store that are already counted and logged.
+    corrected: u64,
     keys: Gauge,
     disk_bytes: Gauge,
     index_bytes: Gauge,
@@ -38,11 +40,16 @@ impl Gauges {
     pub(super) fn new() -> Gauges {
         describe_health();
         describe_repair();
+        describe_counter!(
+            "kvorum_storage_corrections_total",
+            "Files and index rows whose damage was corrected locally"
+        );
         Gauges {
             pending_requests: gauge!("kvorum_pending_requests"),
             pending_bytes: gauge!("kvorum_pending_bytes"),
             waiting_for_log: gauge!("kvorum_waiting_for_log"),
             rebuilding: gauge!("kvorum_rebuilding_partitions"),
+            corrected: 0,
             keys: gauge!("kvorum_keys"),
             disk_bytes: gauge!("kvorum_disk_bytes"),
             index_bytes: gauge!("kvorum_index_bytes"),
@@ -76,7 +83,15 @@ impl Gauges {
         self.rebuilding.set(shard.rebuilding as f64);
     }
 
-    pub(super) fn show_store(&self, store: &kvorum_storage::Stats, keys: u64, disk_slow: bool) {
+    pub(super) fn show_store(&mut self, store: &kvorum_storage::Stats, keys: u64, disk_slow: bool) {
+        let corrected =
+            store.corrected.saturating_sub(std::mem::replace(&mut self.corrected, store.corrected));
+        counter!("kvorum_storage_corrections_total").increment(corrected);
+        if corrected > 0 {
+            tracing::warn!(
+                "[STORE] corrected bit errors in {corrected} files or index rows; check the disk"
+            );
+        }
         self.keys.set(keys as f64);
         self.disk_slow.set(u8::from(disk_slow));
         self.disk_bytes.set(store.disk_bytes as f64);
