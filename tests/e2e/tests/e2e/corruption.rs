@@ -96,6 +96,23 @@ fn damage_on_every_stopped_node_is_repaired_without_a_read() {
 }
 
 #[test]
+fn a_single_node_corrects_a_flipped_bit_and_serves_every_key() {
+    on_both_layouts(|layout| {
+        let mut cluster = filled(plan(1).layout(layout));
+        cluster.kill_all();
+        damage(&cluster, 1, 0, Damage::Bit(4));
+        cluster.start_all();
+        assert_served(&cluster, 0);
+        until("the correction is logged", || {
+            cluster.node(1).log().contains("corrected bit errors").then_some(())
+        });
+        cluster.node_mut(1).stop();
+        cluster.start_all();
+        assert_served(&cluster, 0);
+    });
+}
+
+#[test]
 fn a_single_node_loses_only_the_damaged_key() {
     on_both_layouts(|layout| {
         let mut cluster = filled(plan(1).layout(layout));
