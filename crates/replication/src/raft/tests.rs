@@ -9,6 +9,7 @@ mod hostile;
 mod idle;
 mod leadership;
 mod leases;
+mod legacy;
 mod linear;
 mod log_time;
 mod replacement;
