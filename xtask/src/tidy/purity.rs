@@ -35,7 +35,7 @@ const PURE_CRATES: &[PureCrate] = &[
     PureCrate {
         package: "kvorum-commands",
         folder: "crates/commands",
-        libraries: &["bytes", "thiserror"],
+        libraries: &["bytes", "thiserror", "xxhash-rust"],
     },
     PureCrate {
         package: "kvorum-replication",
