@@ -14,7 +14,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::codec::{DecodeError, Reader, put_slot, put_version};
+use crate::codec::{DecodeError, Reader};
 use crate::{Header, Hlc, KeyspaceId, Slot, ValueType, Version, Writer};
 
 /// The maximum log overhead of an operation beyond its keys and value, in bytes.
@@ -106,34 +106,45 @@ impl<'a> BatchOp<'a> {
     /// Appends its encoding. A sequence of these is a [`WriteBatch`].
     #[inline]
     pub fn encode(&self, out: &mut BytesMut) {
-        out.reserve(self.weight());
-        out.put_u8(match self.kind {
+        // Fixed fields go through the stack: each append to `out` is a call.
+        let mut buffer = [0; OVERHEAD];
+        let fixed = &mut buffer.as_mut_slice();
+        fixed.put_u8(match self.kind {
             BatchOpKind::Put { .. } => 1,
             BatchOpKind::Delete { expired, .. } => 2 + u8::from(expired),
             BatchOpKind::DeleteRange { .. } => 4,
             BatchOpKind::Clear { .. } => 5,
         });
-        out.put_u32_le(self.keyspace.0);
-        put_slot(out, self.slot);
+        fixed.put_u32_le(self.keyspace.0);
+        fixed.put_u16_le(self.slot.get());
         match self.kind {
-            BatchOpKind::Put { key, header, value } => {
-                put_version(out, header.version);
-                out.put_u8(header.value_type.0);
-                out.put_u32_le(header.tag);
-                out.put_u64_le(header.expire_ms);
-                put_key(out, key);
-                out.put_u32_le(u32::try_from(value.len()).unwrap_or(u32::MAX));
-                out.put_slice(value);
+            BatchOpKind::Put { header, .. } => {
+                put_version(fixed, header.version);
+                fixed.put_u8(header.value_type.0);
+                fixed.put_u32_le(header.tag);
+                fixed.put_u64_le(header.expire_ms);
             }
-            BatchOpKind::Delete { key, version, .. } => {
-                put_version(out, version);
+            BatchOpKind::Delete { version, .. } => put_version(fixed, version),
+            BatchOpKind::DeleteRange { .. } => {}
+            BatchOpKind::Clear { last } => fixed.put_u16_le(last.get()),
+        }
+        let len = OVERHEAD - fixed.len();
+        out.reserve(self.weight());
+        out.extend_from_slice(buffer.get(..len).unwrap_or_default());
+        match self.kind {
+            BatchOpKind::Put { key, value, .. } => {
                 put_key(out, key);
+                out.extend_from_slice(
+                    &u32::try_from(value.len()).unwrap_or(u32::MAX).to_le_bytes(),
+                );
+                out.extend_from_slice(value);
             }
+            BatchOpKind::Delete { key, .. } => put_key(out, key),
             BatchOpKind::DeleteRange { from, to } => {
                 put_key(out, from);
                 put_key(out, to);
             }
-            BatchOpKind::Clear { last } => put_slot(out, last),
+            BatchOpKind::Clear { .. } => {}
         }
     }
 }
@@ -190,8 +201,14 @@ impl<'a> FromIterator<BatchOp<'a>> for WriteBatch {
 
 #[inline]
 fn put_key(out: &mut BytesMut, key: &[u8]) {
-    out.put_u16_le(u16::try_from(key.len()).unwrap_or(u16::MAX));
-    out.put_slice(key);
+    out.extend_from_slice(&u16::try_from(key.len()).unwrap_or(u16::MAX).to_le_bytes());
+    out.extend_from_slice(key);
+}
+
+#[inline]
+fn put_version(out: &mut &mut [u8], version: Version) {
+    out.put_u64_le(version.hlc.0);
+    out.put_u32_le(version.writer.0);
 }
 
 #[inline]

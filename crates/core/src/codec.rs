@@ -201,11 +201,12 @@ pub fn set_u32(buffer: &mut [u8], at: usize, value: u32) {
 /// Appends a LEB128 varint.
 #[inline]
 pub fn put_varint(out: &mut BytesMut, mut number: u64) {
+    // Unlike the `put_` methods of `BytesMut`, `extend_from_slice` is inlined.
     while number > 0x7f {
-        out.put_u8((number & 0x7f) as u8 | 0x80);
+        out.extend_from_slice(&[(number & 0x7f) as u8 | 0x80]);
         number >>= 7;
     }
-    out.put_u8(number as u8);
+    out.extend_from_slice(&[number as u8]);
 }
 
 /// Reads a varint.
@@ -248,7 +249,7 @@ pub fn get_size(input: &mut Bytes) -> Result<usize, DecodeError> {
 /// Appends a boolean: 0 or 1.
 #[inline]
 pub fn put_flag(out: &mut BytesMut, flag: bool) {
-    out.put_u8(u8::from(flag));
+    out.extend_from_slice(&[u8::from(flag)]);
 }
 
 /// Reads a boolean.
@@ -332,7 +333,7 @@ pub fn get_duration(input: &mut Bytes) -> Result<Duration, DecodeError> {
 /// Appends a timestamp: u64.
 #[inline]
 pub fn put_hlc(out: &mut BytesMut, reading: Hlc) {
-    out.put_u64_le(reading.0);
+    out.extend_from_slice(&reading.0.to_le_bytes());
 }
 
 /// Reads a timestamp.
@@ -348,7 +349,7 @@ pub fn get_hlc(input: &mut Bytes) -> Result<Hlc, DecodeError> {
 #[inline]
 pub fn put_version(out: &mut BytesMut, version: Version) {
     put_hlc(out, version.hlc);
-    out.put_u32_le(version.writer.0);
+    out.extend_from_slice(&version.writer.0.to_le_bytes());
 }
 
 /// Reads a version.

@@ -28,7 +28,8 @@ impl OpIds {
 /// Pending operations by id, each with one timer.
 #[derive(Debug)]
 pub(super) struct Pending<T> {
-    operations: BTreeMap<OpId, (Mono, T)>,
+    /// Boxed, because the map shifts its values on every removal.
+    operations: BTreeMap<OpId, (Mono, Box<T>)>,
     timers: BTreeSet<(Mono, OpId)>,
 }
 
@@ -42,7 +43,7 @@ impl<T> Pending<T> {
     /// Adds an operation that wants to be woken at `wake`.
     pub(super) fn insert(&mut self, id: OpId, wake: Mono, operation: T) {
         self.timers.insert((wake, id));
-        if let Some((former, _)) = self.operations.insert(id, (wake, operation)) {
+        if let Some((former, _)) = self.operations.insert(id, (wake, Box::new(operation))) {
             self.timers.remove(&(former, id));
         }
     }
@@ -53,13 +54,13 @@ impl<T> Pending<T> {
     }
 
     pub(super) fn get_mut(&mut self, id: OpId) -> Option<&mut T> {
-        self.operations.get_mut(&id).map(|(_, operation)| operation)
+        self.operations.get_mut(&id).map(|(_, operation)| &mut **operation)
     }
 
     pub(super) fn remove(&mut self, id: OpId) -> Option<T> {
         let (wake, operation) = self.operations.remove(&id)?;
         self.timers.remove(&(wake, id));
-        Some(operation)
+        Some(*operation)
     }
 
     /// Changes when an operation wants to be woken.

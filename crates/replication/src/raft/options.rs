@@ -45,6 +45,9 @@ pub struct Limits {
     pub entry_bytes: usize,
     /// Bytes of proposed entries that are not applied; further writes are queued.
     pub max_uncommitted_bytes: u64,
+    /// How long after proposing an entry the leader gathers writes for the next, unless the first
+    /// commits sooner.
+    pub group_commit: Duration,
     /// Bytes of queued writes; further ones are refused.
     pub max_queued_bytes: usize,
     /// Bytes of cached replies that nodes have not acknowledged; the oldest are evicted.
@@ -79,6 +82,7 @@ impl Limits {
         max_write_bytes: kvorum_core::limits::MAX_STRONG_WRITE,
         entry_bytes: 256 << 10,
         max_uncommitted_bytes: 16 << 20,
+        group_commit: Duration::from_millis(3),
         max_queued_bytes: 16 << 20,
         reply_cache_bytes: 16 << 20,
         client_sessions: 10_000,

@@ -38,6 +38,8 @@ pub(crate) struct Proposals {
     proposed_bytes: usize,
     /// The writes that no majority has room for.
     shortage: Option<Shortage>,
+    /// The end of the group commit window that the last entry opened.
+    window: Mono,
     /// Why a write was last rejected.
     rejection: Option<Error>,
     /// The writes of this turn that met a corrupt value.
@@ -82,6 +84,11 @@ impl Proposals {
     /// Whether this replica leads and has applied all entries of earlier leaders.
     pub(crate) const fn is_evaluating(&self) -> bool {
         self.evaluator.is_some()
+    }
+
+    /// The time up to which queued work may wait for the entries in flight.
+    pub(crate) fn gathers_until(&self, now: Mono) -> Option<Mono> {
+        (now < self.window && !self.proposed.is_empty() && self.has_work()).then_some(self.window)
     }
 
     /// Entries in flight.
@@ -174,8 +181,12 @@ impl Proposals {
         if applier.is_done() {
             evaluator.release(state);
         }
+        // An entry costs every replica a sync, so a few writes wait for the one in flight.
+        let gathers = self.gathers_until(ctx.now.mono).is_some()
+            && self.queued_bytes < options.limits.entry_bytes / 8;
         while self.has_work()
             && evaluator.is_ready()
+            && !gathers
             && (self.proposed_bytes as u64) < options.limits.max_uncommitted_bytes
         {
             let built =
@@ -185,6 +196,7 @@ impl Proposals {
                 ctx.out.count(Event::Proposed);
                 self.proposed_bytes += entry.bytes;
                 self.proposed.push_back(entry);
+                self.window = ctx.now.mono + options.limits.group_commit;
             } else {
                 entry.fail(ctx.out);
                 if !drops {

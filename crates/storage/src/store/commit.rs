@@ -3,7 +3,9 @@
 //! All records of a commit lie in one frame, which recovery takes as a whole or not at all; and a
 //! block of a checkpoint lies between two commits, never inside one.
 
-use kvorum_core::{Change, KeyspaceId, Lsn, Record, Refused, Slot, WriteBatch};
+use kvorum_core::{
+    BatchOp, BatchOpKind, Change, KeyspaceId, Lsn, Record, Refused, Slot, WriteBatch,
+};
 
 use super::Store;
 use crate::index::Entry;
@@ -115,8 +117,12 @@ impl Store {
         batch::encode_outline(batch, &mut outline);
         self.append(&batch::applied(slot, address, &outline))?;
         self.outline = outline;
-        for member in batch.ops().map(batch::member) {
-            self.index_record(&member, address);
+        let mut ops = batch.ops().peekable();
+        while let Some(op) = ops.next() {
+            let member = batch::member(op);
+            if !ops.peek().is_some_and(|next| supersedes(next, &op)) {
+                self.index_record(&member, address);
+            }
             address = address.after(member.len());
         }
         Ok(())
@@ -163,6 +169,18 @@ impl Store {
             Kind::Lost | Kind::Rebuilt | Kind::Applied => {}
         }
     }
+}
+
+/// Whether both put the same key, as writes to a hot key do. Only the later one needs indexing.
+fn supersedes(later: &BatchOp<'_>, earlier: &BatchOp<'_>) -> bool {
+    (later.keyspace, later.slot) == (earlier.keyspace, earlier.slot)
+        && match (later.kind, earlier.kind) {
+            (
+                BatchOpKind::Put { key, header, .. },
+                BatchOpKind::Put { key: old_key, header: old, .. },
+            ) => key == old_key && header.version >= old.version,
+            _ => false,
+        }
 }
 
 /// An upper bound on the bytes of a change in the log; `None` if its key is too long.

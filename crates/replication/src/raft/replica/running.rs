@@ -53,6 +53,8 @@ pub(crate) struct Running {
     followed: (u64, Option<NodeId>),
     /// The time to resume work that did not fit into this turn.
     retry: Option<Mono>,
+    /// The time to propose the writes that wait for a group commit.
+    gathering: Option<Mono>,
     /// This group's share of the node's memory budget for log entries.
     kept_log: KeptLog,
     stuck: bool,
@@ -118,6 +120,7 @@ impl Running {
             random,
             followed: (0, None),
             retry: None,
+            gathering: None,
             kept_log: ctx.pace.kept_logs.group(),
             stuck: false,
         })
@@ -144,6 +147,7 @@ impl Running {
     pub(crate) fn wake(&self) -> Mono {
         let others = [
             self.retry,
+            self.gathering,
             self.fetcher.wake(),
             self.balancer.deadline(),
             self.sweep.deadline(),
@@ -383,6 +387,7 @@ impl Running {
             };
             self.handle_ready(ready, options, ctx);
         }
+        self.gathering = self.proposals.gathers_until(ctx.now.mono);
         if self.proposals.is_loading() {
             self.retry = Some(ctx.now.mono);
         }
@@ -508,6 +513,7 @@ impl Running {
         let now = ctx.now.mono;
         self.reads.lease_mut().end_silence_if_due(now);
         self.retry.take_if(|at| *at <= now);
+        self.gathering.take_if(|at| *at <= now);
         self.balancer.campaign_if_due(&mut self.consensus, now);
         if !self.ticker.is_due(now) {
             return;

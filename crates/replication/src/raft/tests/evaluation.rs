@@ -9,7 +9,7 @@ use kvorum_core::{
 
 use super::world::{KEYSPACE, PARTITION, World, stored};
 use crate::raft::Mutation;
-use crate::{Report, Ticket};
+use crate::{Event, Report, Ticket};
 
 const SECOND: Duration = Duration::from_secs(1);
 const FLUSH: Op = Op::Flush { partition: PARTITION };
@@ -21,6 +21,8 @@ fn node(id: u32) -> NodeId {
 /// A world that node 1 leads.
 fn world(mutation: Option<Mutation>) -> World {
     let mut world = World::without_rule(1, 3, mutation);
+    world.limits.group_commit = Duration::ZERO;
+    world.crash_all();
     world.run(2 * SECOND);
     assert_eq!(world.some_leader(), Some(node(1)));
     world
@@ -94,6 +96,20 @@ fn summary(outcome: Outcome<Reply>) -> Vec<String> {
         _ => "OK".into(),
     };
     replies.into_iter().map(text).collect()
+}
+
+#[test]
+fn writes_gather_behind_an_entry_in_flight_but_only_briefly() {
+    let mut world = World::new(1, 3);
+    world.run(2 * SECOND);
+    (world.fastest_sync, world.slowest_sync) = (50_000, 60_000);
+    let before = world.counted(Event::Proposed);
+    for _ in 0..10 {
+        world.ask(node(1), put("k", "1"), SECOND);
+    }
+    assert_eq!(world.counted(Event::Proposed), before + 1);
+    world.run(world.limits.group_commit);
+    assert_eq!(world.counted(Event::Proposed), before + 2);
 }
 
 #[test]
