@@ -199,8 +199,9 @@ impl StatusPublisher {
             clock_ahead_ms: ahead_ms.map(|ms| i32::try_from(ms).unwrap_or(i32::MAX)),
             disk_full: store.disk_full,
             disk_slow,
+            // Raft entries come and go, so a full index hovers just below its limit.
             index_full: known.engine == EngineKind::Log
-                && store.index_bytes >= store.index_limit_bytes,
+                && store.index_bytes >= store.index_limit_bytes - store.index_limit_bytes / 32,
             load,
             ..HealthReport::default()
         };
