@@ -275,8 +275,7 @@ impl Settings {
             limits.least_dropped = 1;
         }
         if rng.permille(300) {
-            // Each chunk costs a round trip and a sync, and a snapshot has hundreds of cached replies.
-            limits.piece.items = 8;
+            limits.piece.items = 1;
         }
         if rng.permille(200) {
             limits.entry_bytes = 256;

@@ -385,7 +385,9 @@ impl Stream {
 
     /// The next chunk of dedup records.
     fn next_dedup_records(&mut self, store: &mut dyn Store) -> Vec<Record> {
-        let page = self.dedup.as_mut().and_then(|scan| scan.next_page(self.limit, store));
+        // Even a tiny partition has hundreds, so only their bytes limit a chunk.
+        let limit = ScanLimit { items: self.limit.bytes.div_ceil(Change::OVERHEAD), ..self.limit };
+        let page = self.dedup.as_mut().and_then(|scan| scan.next_page(limit, store));
         let (_, page) = page.unwrap_or_default();
         page.into_iter().map(or_placeholder).collect()
     }
