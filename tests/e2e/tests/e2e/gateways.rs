@@ -151,12 +151,13 @@ fn everybody_says_what_a_gateway_is_and_counts_it_nowhere() {
     assert_eq!((code, status["nodes"].as_array().unwrap().len()), (0, 3));
     assert_eq!(status["gateways"].as_array().unwrap().len(), 2);
 
-    // Two gateways and one node are no majority.
-    cluster.node_mut(2).kill();
-    cluster.node_mut(3).kill();
+    // Two gateways and one node are no majority. It is a follower: a leader would log the write.
+    let [leader, other, survivor] = cluster.roles("k");
+    cluster.node_mut(other).kill();
+    cluster.node_mut(leader).kill();
     let answer = first.resp().say(&["SET", "k", "v"]);
     assert!(answer.is_not_executed(), "{answer:?}");
-    cluster.node_mut(1).kill();
+    cluster.node_mut(survivor).kill();
     until("a gateway without nodes is not ready", || {
         let ready = http::get(first.ports().http, "/readyz").unwrap();
         (ready.status == 503).then_some(())
