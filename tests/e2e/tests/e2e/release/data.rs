@@ -124,6 +124,21 @@ fn encrypted_log_format_3_opens() {
 }
 
 #[test]
+fn log_format_4_opens() {
+    opens_whole("log-4/data/log");
+}
+
+#[test]
+fn encrypted_log_format_4_opens() {
+    opens_whole("log-4/data/encrypted");
+}
+
+#[test]
+fn the_index_table_of_log_format_4_opens() {
+    opens_whole("log-4/data/redb");
+}
+
+#[test]
 fn a_segment_of_an_unknown_version_stops_the_node_and_changes_no_byte() {
     let (cluster, _) = unpack("b5e232b/data/log");
     let segment = oldest_segment(cluster.node(1).data_dir());
