@@ -40,35 +40,52 @@ fn hash_tag(key: &[u8]) -> &[u8] {
     tag().unwrap_or(key)
 }
 
-const CRC16_TABLE: [u16; 256] = crc16_table();
+/// Slicing-by-8: table `n` holds the CRC of each byte followed by `n` zeros.
+static CRC16_TABLES: [[u16; 256]; 8] = crc16_tables();
 
 // Constant evaluation: an index out of range would not compile.
 #[allow(clippy::indexing_slicing)]
-const fn crc16_table() -> [u16; 256] {
-    let mut table = [0u16; 256];
+const fn crc16_tables() -> [[u16; 256]; 8] {
+    let mut tables = [[0; 256]; 8];
     let mut byte = 0;
     while byte < 256 {
         let mut crc = (byte as u16) << 8;
         let mut bit = 0;
-        while bit < 8 {
+        while bit < 64 {
             crc = if crc & 0x8000 != 0 { (crc << 1) ^ 0x1021 } else { crc << 1 };
+            tables[bit / 8][byte] = crc;
             bit += 1;
         }
-        table[byte] = crc;
         byte += 1;
     }
-    table
+    tables
 }
 
-// The index is one byte and the table has 256 entries.
+// The index is one byte and each table has 256 entries.
 #[allow(clippy::indexing_slicing)]
 fn crc16(bytes: &[u8]) -> u16 {
-    bytes.iter().fold(0, |crc, &b| (crc << 8) ^ CRC16_TABLE[usize::from((crc >> 8) as u8 ^ b)])
+    let (words, rest) = bytes.as_chunks::<8>();
+    let crc = words.iter().fold(0, |crc: u16, word| {
+        let word = (u64::from_be_bytes(*word) ^ u64::from(crc) << 48).to_le_bytes();
+        word.iter().zip(&CRC16_TABLES).fold(0, |sum, (&b, table)| sum ^ table[usize::from(b)])
+    });
+    rest.iter().fold(crc, |crc, &b| (crc << 8) ^ CRC16_TABLES[0][usize::from((crc >> 8) as u8 ^ b)])
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_crc_matches_its_bitwise_definition_at_every_length() {
+        let bytes: Vec<u8> = (0..=255_u8).map(|n| n.wrapping_mul(167)).collect();
+        let mut crc = 0_u16;
+        for (len, &byte) in bytes.iter().enumerate() {
+            assert_eq!(crc16(&bytes[..len]), crc);
+            crc = (0..8)
+                .fold(crc ^ u16::from(byte) << 8, |crc, _| (crc << 1) ^ ((crc >> 15) * 0x1021));
+        }
+    }
 
     #[test]
     fn crc_matches_the_published_check_value() {

@@ -34,6 +34,18 @@ impl IndexKey {
         }
     }
 
+    /// An inline key as integers that sort like its bytes, which saves a call of `memcmp`. The
+    /// padding is zero, so the length breaks ties.
+    #[inline]
+    fn words(&self) -> Option<(u128, u64, u8)> {
+        let IndexKey::Inline { len, bytes } = self else { return None };
+        Some((
+            u128::from_be_bytes(*bytes.first_chunk()?),
+            u64::from_be_bytes(*bytes.last_chunk()?),
+            *len,
+        ))
+    }
+
     /// Bytes on the heap that a key of this length takes.
     pub(crate) const fn heap_bytes(len: usize) -> usize {
         if len <= INLINE { 0 } else { len + HEAP_OVERHEAD }
@@ -61,14 +73,28 @@ impl PartialOrd for IndexKey {
 }
 
 impl Ord for IndexKey {
+    #[inline]
     fn cmp(&self, other: &IndexKey) -> Ordering {
-        self.as_slice().cmp(other.as_slice())
+        match (self.words(), other.words()) {
+            (Some(one), Some(other)) => one.cmp(&other),
+            _ => self.as_slice().cmp(other.as_slice()),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn keys_sort_like_their_bytes_also_with_trailing_zeros() {
+        let keys: Vec<_> = (0..25)
+            .flat_map(|zeros| [&[][..], &[1], &[255]].map(|end| [&vec![0; zeros], end].concat()))
+            .collect();
+        for (one, other) in keys.iter().flat_map(|one| keys.iter().map(move |other| (one, other))) {
+            assert_eq!(IndexKey::new(one).cmp(&IndexKey::new(other)), one.cmp(other));
+        }
+    }
 
     #[test]
     fn keys_of_all_lengths_keep_their_bytes_and_order() {

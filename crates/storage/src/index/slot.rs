@@ -31,7 +31,11 @@ impl SlotIndex {
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Entry> {
-        self.entries.get(key)
+        if IndexKey::heap_bytes(key.len()) == 0 {
+            self.entries.get(&IndexKey::new(key))
+        } else {
+            self.entries.get(key)
+        }
     }
 
     /// The entry of a key, to be changed in what is neither counted nor hashed: not in its header.
@@ -103,10 +107,7 @@ impl SlotIndex {
         hashing: Option<Hashing>,
     ) -> Option<Entry> {
         self.count(&entry);
-        let old = match self.entries.get_mut(key) {
-            Some(place) => Some(std::mem::replace(place, entry)),
-            None => self.entries.insert(IndexKey::new(key), entry),
-        };
+        let old = self.entries.insert(IndexKey::new(key), entry);
         if let Some(old) = &old {
             self.discount(old);
         }

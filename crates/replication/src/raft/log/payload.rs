@@ -31,7 +31,8 @@ impl Payload {
 
     /// Takes the overlay's new effects and encodes them.
     pub(crate) fn encode(stamp: Hlc, overlay: &mut Overlay) -> Vec<u8> {
-        let mut out = vec![RAFT_ENTRY.current];
+        let mut out = Vec::with_capacity(Payload::HEADER + overlay.weight());
+        out.push(RAFT_ENTRY.current);
         out.extend_from_slice(&stamp.0.to_le_bytes());
         overlay.take_effects(&mut out);
         out

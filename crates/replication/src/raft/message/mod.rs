@@ -127,7 +127,10 @@ impl RaftMessage {
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        let mut out = BytesMut::new();
+        let entries =
+            if let RaftMessage::Raft(message) = self { message.get_entries() } else { &[] };
+        let bytes: usize = entries.iter().map(|entry| entry.data.len() + 32).sum();
+        let mut out = BytesMut::with_capacity(bytes + 64);
         match self {
             RaftMessage::Raft(message) => put_message(&mut out, message),
             RaftMessage::Chunk(chunk) => {
