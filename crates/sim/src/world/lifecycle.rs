@@ -14,6 +14,9 @@ use crate::network::Packet;
 use crate::node::Maintenance;
 use crate::trace;
 
+/// A node that starts with a wrong clock learns the time from its peers, to within a round trip.
+const SAMPLING_ERROR_MS: u64 = 50;
+
 impl World {
     /// Puts an input into a node's next turn.
     pub(crate) fn push(&mut self, host: usize, input: In) {
@@ -177,6 +180,9 @@ impl World {
         }
         match target.start(&layout, &settings, now, interrupted.map(|(calls, _)| calls)) {
             Ok(recovery) => {
+                if target.jump_ms != 0 {
+                    self.clock_error_ms = self.clock_error_ms.max(SAMPLING_ERROR_MS);
+                }
                 let checked = target.check_recovery(&recovery);
                 self.trace.note(now, || format!("host {host} starts: {recovery:?}"));
                 if checked.is_err() {
