@@ -226,8 +226,10 @@ impl Shard {
             _ if pending.seeks.is_none() => false,
             Error::NotLeader { .. } => true,
             Error::CoordinatorLost { executed: Executed::Unknown } => named,
-            // The relay has lost its connection.
-            Error::CoordinatorLost { .. } | Error::Unavailable { .. }
+            // The relay has lost its connection, or its send window is full.
+            Error::CoordinatorLost { .. }
+            | Error::Unavailable { .. }
+            | Error::Overloaded { what: queue::PEER, executed: Executed::No }
                 if matches!(pending.stage, Stage::Forwarded { relay_to: Some(_), .. }) =>
             {
                 true

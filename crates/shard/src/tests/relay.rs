@@ -149,3 +149,19 @@ pub(super) fn reports_a_lost_write_as_unknown(broken: Option<Mutation>) -> bool 
     assert!(counted_once(&mut world));
     world.answer(write).unwrap().unwrap_err().executed() == Executed::Unknown
 }
+
+#[test]
+fn a_full_send_window_at_the_relay_delays_a_request_without_failing_it() {
+    let mut world = strong(3, None);
+    world.disconnect(id(1), id(2));
+    assert!(serves(&mut world, 2, 0, [None; 2]));
+    let (key, large) = (key_in(0), "x".repeat(1 << 20));
+    for _ in 0..40 {
+        world.ask(id(3), put(&key, &large));
+    }
+    let ticket = world.ask(id(2), put(&key, "small"));
+    world.end_turn(id(2));
+    while world.deliver((id(2), id(3), Class::Data)) {}
+    world.live(TIMEOUT);
+    assert!(matches!(world.answer(ticket), Some(Ok(_))), "{:?}", world.answer(ticket));
+}

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use kvorum_core::{
-    Consistency, Error, Executed, Expiry, Hlc, Mode, Op, Outcome, Reply, Request, Writer,
+    Consistency, Error, Executed, Expiry, Hlc, Mode, Mono, Now, Op, Outcome, Reply, Request, Writer,
 };
 
 use super::world::{TIMEOUT, World, get, id, put, request};
+use crate::time::{ClusterClock, Reading};
 use crate::{Mutation, Options};
 
 const HOURS_MS: i64 = 3 * 3_600_000;
@@ -237,4 +238,18 @@ fn delayed_requests_keep_their_deadline_and_are_limited_in_bytes() {
     world.pass(soon);
     let timeout = Error::Timeout { need: 2, acked: 0, executed: Executed::No };
     assert_eq!(world.answer(first), Some(Err(timeout)));
+}
+
+#[test]
+fn a_peer_whose_clocks_both_run_fast_is_not_followed_while_the_third_node_is_down() {
+    let options = Options::new(id(1));
+    let mut clock = ClusterClock::new(&options, &[1, 2, 3].map(id));
+    for round in 1..100 {
+        let now = Now { mono: Mono(round * 2_000_000), wall_ms: 1_700_000_000_000 + round * 2000 };
+        clock.advance(now, &options);
+        clock.start_round(&[id(2)], Hlc::default(), &options);
+        let fast_ms = now.wall_ms + (round - 1) * 100;
+        clock.on_reading(id(2), round, Reading { system_ms: fast_ms, cluster_ms: Some(fast_ms) });
+        assert_eq!((clock.now(), clock.is_confirmed()), (now, true));
+    }
 }

@@ -317,7 +317,8 @@ impl ClusterClock {
             (Some(peer), _) if !synchronized || !self.votes => {
                 self.base = self.base.clamp(peer.low, peer.high);
             }
-            (Some(peer), _) if !agreed && (bounds.is_some() || !self.is_confirmed()) => {
+            // A confirmed node follows no single peer, whose monotonic clock may run fast.
+            (Some(peer), _) if !agreed && !self.is_confirmed() => {
                 self.base = self.base.max(peer.low);
             }
             (None, Some((first, _))) if !synchronized => {
