@@ -349,6 +349,8 @@ impl Horizon {
 
     /// Writes what has changed, if anything has. Called behind every input that may have changed it.
     pub(super) fn keep(&mut self, options: &Options, ctx: &mut Context<'_>) -> Option<Lsn> {
+        // New versions must stay above the fence, even if time steps back.
+        ctx.clock.observe(self.wanted.fence);
         let newest = self.writing.as_ref().map_or(self.durable, |(_, marks)| *marks);
         self.retry = None;
         if newest == self.wanted {
