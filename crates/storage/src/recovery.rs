@@ -100,6 +100,8 @@ struct Replay<'a> {
     expected: Option<Lsn>,
     /// The highest LSN of any frame.
     seen: Lsn,
+    /// What the frame headers of the newest segment prove durable.
+    synced: Lsn,
     /// The end of the segment replayed last.
     last_end: Option<PrevEnd>,
     buffer: Blocks,
@@ -137,6 +139,7 @@ impl<'a> Replay<'a> {
             marker_start: 0,
             expected: None,
             seen: Lsn(0),
+            synced: Lsn(0),
             last_end: None,
             buffer: Blocks::default(),
             relocated: BTreeMap::new(),
@@ -180,7 +183,8 @@ impl<'a> Replay<'a> {
     /// The frames of a segment that may end in a torn write.
     fn scan_newest(&mut self, blocks: &mut Blocks, found: &Found) -> Vec<Frame> {
         let proved = if lacks!(self.options, KeepTornValues) { MAX_LSN } else { self.base.max() };
-        let frames = frame::scan(blocks, &found.incarnation, proved);
+        let (frames, synced) = frame::scan_with_proof(blocks, &found.incarnation, proved);
+        self.synced = synced;
         self.out.ambiguous_tail |=
             frame::looks_complete(blocks, end_of(&frames) as usize, &found.incarnation);
         frames
@@ -271,8 +275,7 @@ impl<'a> Replay<'a> {
         let tear = |expected: Option<Lsn>, frame: &Frame, proved: Lsn| {
             expected.is_some_and(|expected| frame.summary.first != expected && proved < expected)
         };
-        let proved = frames.iter().map(|frame| frame.summary.synced).max().unwrap_or_default();
-        let proved = if lacks!(self.options, HolesAreTails) { Lsn(0) } else { proved };
+        let proved = if lacks!(self.options, HolesAreTails) { Lsn(0) } else { self.synced };
         for at in 0..frames.len() {
             let Some(frame) = frames.get(at) else { break };
             if tear(self.expected, frame, proved) {
@@ -280,6 +283,10 @@ impl<'a> Replay<'a> {
                 break;
             }
             self.expect(number, frame);
+        }
+        if let Some(expected) = self.expected.filter(|expected| *expected <= proved) {
+            self.missing(number, expected, proved);
+            self.seen = self.seen.max(proved);
         }
     }
 
@@ -298,8 +305,7 @@ impl<'a> Replay<'a> {
             return 0;
         }
         // A checkpoint proves as well: it was not valid before the log was durable up to it.
-        let synced = frames.iter().map(|frame| frame.summary.synced).max().unwrap_or_default();
-        let proved = synced.max(self.base.max());
+        let proved = self.synced.max(self.base.max());
         let unproved = frames.iter().rev().take_while(|frame| frame.summary.first > proved);
         // A frame without records proves others and needs no proof itself.
         frames.len() - unproved.filter(|frame| frame.summary.count > 0).count()

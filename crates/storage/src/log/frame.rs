@@ -401,15 +401,31 @@ pub(crate) fn looks_complete(
 /// All frames of a segment in order, whatever lies between them, without a last one that may be
 /// torn. The log is known to be durable up to `proved`.
 pub(crate) fn scan(segment: &mut Blocks, incarnation: &Incarnation, proved: Lsn) -> Vec<Frame> {
-    let mut frames = Vec::new();
+    scan_with_proof(segment, incarnation, proved).0
+}
+
+/// As [`scan`], and the highest LSN that any frame header proves durable, even a torn frame's.
+pub(crate) fn scan_with_proof(
+    segment: &mut Blocks,
+    incarnation: &Incarnation,
+    proved: Lsn,
+) -> (Vec<Frame>, Lsn) {
+    let (mut frames, mut synced) = (Vec::new(), Lsn(0));
     let mut offset = segment.from;
     while offset < segment.end() {
         let frame = Frame::at(segment, offset, incarnation);
+        let header = frame
+            .as_ref()
+            .map(|frame| frame.summary)
+            .or_else(|| Some(Prefix::at(segment, offset, incarnation)?.summary));
+        synced = header.map_or(synced, |header| header.synced.max(synced));
         offset = frame.as_ref().map_or(offset + incarnation.block(), |frame| frame.end);
         frames.extend(frame);
     }
-    frames.pop_if(|last| last.summary.last() > proved && last.may_be_torn(segment, incarnation));
-    frames
+    frames.pop_if(|last| {
+        last.summary.last() > proved.max(synced) && last.may_be_torn(segment, incarnation)
+    });
+    (frames, synced)
 }
 
 #[cfg(test)]

@@ -204,6 +204,27 @@ fn a_damaged_last_frame_is_kept_if_it_cannot_be_torn() {
 }
 
 #[test]
+fn a_torn_last_frame_still_proves_the_damaged_one_before_it_durable() {
+    for in_header in [false, true] {
+        let disk = SimDisk::new();
+        let (mut store, _) = open(&disk, &small(), 1);
+        for key in [b"a", b"b"] {
+            put(&mut store, key, 1, Some(&[7; 3000])).unwrap();
+            sync(&mut store);
+        }
+        let [(name, rotten), (_, torn)] = [b"a", b"b"].map(|key| locate(&store, key, 0));
+        drop(store);
+        disk.invert(&name, if in_header { rotten - 1 } else { rotten + 1500 });
+        disk.invert(&name, torn - 1);
+        for start in 2..4 {
+            let (store, recovery) = open(&disk, &small(), start);
+            assert_eq!(recovery.corruption.is_some(), in_header);
+            assert_eq!(header(&store, b"a").map(|it| it.corrupt), (!in_header).then_some(true));
+        }
+    }
+}
+
+#[test]
 fn a_placeholder_stays_corrupt_and_an_old_record_gains_hashes() {
     for options in all() {
         let disk = SimDisk::new();
