@@ -13,12 +13,12 @@
 
 use std::time::Duration;
 
-use kvorum_core::{Mono, NodeId};
+use kvorum_core::{BatchOp, BatchOpKind, Mono, NodeId, Store};
 use raft::eraftpb::Entry;
 
 use crate::Context;
 use crate::raft::consensus::Consensus;
-use crate::raft::log::{Log, LogWriter, Position};
+use crate::raft::log::{Log, LogWriter, Payload, Position};
 use crate::raft::message::RepairMessage;
 use crate::raft::options::Options;
 
@@ -90,6 +90,14 @@ impl EntryRepair {
             _ => return,
         };
         ctx.out.send(from, response.into());
+    }
+
+    /// Whether a peer's copy may replace a damaged entry. If the peer salvaged it, the local one may
+    /// hold the last intact copy of a value, so each keeps its own and they exchange values later.
+    pub(crate) fn accepts(log: &Log, entry: &Entry, store: &mut dyn Store) -> bool {
+        let Ok(Payload::Effects { batch, .. }) = Payload::decode(entry) else { return true };
+        let is_lost = |op: BatchOp<'_>| matches!(op.kind, BatchOpKind::Put { header, .. } if header.value_type.is_lost());
+        !batch.ops().any(is_lost) || log.salvage(entry.index, store).is_none()
     }
 
     pub(crate) const fn on_compacted(&mut self, index: u64) {

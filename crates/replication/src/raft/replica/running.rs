@@ -309,6 +309,8 @@ impl Running {
             RepairMessage::EntryRequest(at) => {
                 EntryRepair::on_request(&self.consensus, ctx, from, at);
             }
+            RepairMessage::Entry(entry)
+                if !EntryRepair::accepts(self.consensus.log(), &entry, ctx.store) => {}
             RepairMessage::Entry(entry) => {
                 if self.restore_entry(entry) {
                     ctx.out.count(Event::Repaired);
