@@ -25,6 +25,9 @@ use crate::raft::log::{LogKeys, PAGE, Payload, State, TimeOffset};
 use crate::raft::options::Options;
 use crate::wire::reply::{put_batch_reply, put_reply};
 
+/// The replies of reads before a write are logged with it. Beyond this size the batch ends instead.
+const MAX_LOGGED_READS: usize = 4 << 10;
+
 /// Pages of dedup records that a new leader loads in one step.
 const LOAD_PAGES: usize = 5;
 /// The longest wait for the repair of dedup records. Retries that need a lost one fail.
@@ -247,7 +250,11 @@ impl Evaluator {
     ) -> Result<Vec<Reply>, CommandError> {
         let most = batch_bytes(&entry.options.limits, ctx.store);
         let (mut replies, mut bytes) = (Vec::with_capacity(ops.len()), 0);
+        let mut read_bytes = 0;
         for op in ops {
+            if op.is_write() && read_bytes > MAX_LOGGED_READS {
+                break;
+            }
             let savepoint = self.overlay.savepoint();
             let reply = match self.run(keyspace, op, entry, ctx) {
                 Ok(reply) => reply,
@@ -255,6 +262,7 @@ impl Evaluator {
                 Err(_) => break,
             };
             bytes += reply.weight();
+            read_bytes = if op.is_write() { 0 } else { read_bytes + reply.weight() };
             if !replies.is_empty()
                 && self.weight() + bytes + replies.len() * Change::OVERHEAD > most
             {
@@ -302,8 +310,15 @@ impl Evaluator {
         entry.offset.translate_reply(&mut reply);
         if op.is_write() {
             let (intent, bytes) = self.overlay.cost_since(savepoint);
-            admit_effects(intent, bytes, self.weight(), entry.in_flight, ctx.store)
-                .inspect_err(|_| self.overlay.roll_back(savepoint))?;
+            // The reply is logged too.
+            admit_effects(
+                intent,
+                bytes,
+                self.weight() + reply.weight(),
+                entry.in_flight,
+                ctx.store,
+            )
+            .inspect_err(|_| self.overlay.roll_back(savepoint))?;
         }
         self.next.ordinal += 1;
         Ok(reply)

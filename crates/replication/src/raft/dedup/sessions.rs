@@ -185,7 +185,8 @@ impl Sessions {
             let acknowledged = |span: &Span| {
                 self.sessions.get(&span.session).is_some_and(|s| span.highest < s.first_incomplete)
             };
-            let is_garbage = self.bytes > limit
+            // Evict only if the last collection left too much, so acknowledged replies go first.
+            let is_garbage = self.bytes.min(self.retained) > limit
                 || is_overdue(entry.stamp, time_ms)
                 || entry.spans.iter().all(acknowledged);
             if !is_garbage || runs.len() + self.dirty.len() > (budget / OVERHEAD).max(8) {

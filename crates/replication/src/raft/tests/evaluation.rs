@@ -170,6 +170,8 @@ fn a_batch_ends_at_the_reply_limit_and_before_a_failing_operation() {
     for last in [get("big"), put("k", "1")] {
         assert_eq!(summary(world.insist(batch([get("big"), get("big"), last]))).len(), 2);
     }
+    // A large read is not logged for the sake of a later write.
+    assert_eq!(summary(world.insist(batch([get("big"), put("k", "1")]))).len(), 1);
     let too_long = put("k", &"x".repeat(9 << 20));
     assert_eq!(
         summary(world.insist(batch([put("a", "1"), too_long.clone(), put("k", "1")]))),
