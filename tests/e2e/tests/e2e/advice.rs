@@ -1,6 +1,7 @@
 //! What kvorum advises when something is wrong, pasted into a shell: it has to work.
 
 use std::net::TcpListener;
+use std::time::{Duration, Instant};
 
 use kvorum_e2e::resp::{Answer, Resp};
 use kvorum_e2e::{Cluster, Node, Plan, run, until};
@@ -132,10 +133,15 @@ fn a_node_that_has_reached_a_limit_starts_with_a_higher_one_as_status_advises() 
             let sets = keys.iter().map(|key| vec![&b"SET"[..], key.as_bytes(), &[b'v'; 500]]);
             resp.pipeline(&sets.collect::<Vec<_>>())
         };
-        until("new keys are refused", || {
+        // The first refusals end when the store has reclaimed its garbage.
+        let mut accepted = Instant::now();
+        until("new keys stay refused", || {
             let refused =
                 |answer: &Answer| answer.error().is_some_and(|it| it.starts_with(refusal));
-            put(&mut resp).iter().any(refused).then_some(())
+            if !put(&mut resp).iter().any(refused) {
+                accepted = Instant::now();
+            }
+            (accepted.elapsed() > Duration::from_secs(3)).then_some(())
         });
         let command = until("status tells of it", || {
             let endpoint = format!("127.0.0.1:{}", cluster.node(1).ports().grpc);
