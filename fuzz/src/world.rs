@@ -28,6 +28,7 @@ impl Default for World {
             name: "default".to_owned(),
             mode: Mode::Strong,
             placement: 0,
+            database: None,
             read: Consistency::Lease,
             write: Consistency::Quorum,
         };

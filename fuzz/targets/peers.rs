@@ -53,6 +53,7 @@ fn layout(mode: Mode) -> Layout {
         name: "default".to_owned(),
         mode,
         placement: 0,
+        database: None,
         read: Consistency::Quorum,
         write: Consistency::Quorum,
     };

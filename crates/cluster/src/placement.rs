@@ -104,7 +104,7 @@ pub fn initial_layout(
             Mode::Eventual => (Consistency::Quorum, Consistency::Quorum),
         };
         let placement = u16::try_from(placement).unwrap_or(u16::MAX);
-        Keyspace { id, name: name.to_owned(), mode, placement, read, write }
+        Keyspace { id, name: name.to_owned(), mode, placement, database: None, read, write }
     };
     let mode = bootstrap_options.default_mode.unwrap_or(Mode::Strong);
     let mut keyspaces = vec![keyspace(KeyspaceId::DEFAULT, "default", mode)];

@@ -152,6 +152,7 @@ impl Reader {
                 name: reader.text()?,
                 mode: reader.mode()?,
                 placement: reader.u16()?,
+                database: None,
                 read: reader.consistency()?,
                 write: reader.consistency()?,
             })
@@ -163,7 +164,8 @@ impl Reader {
         Layout::new(version, nodes, keyspaces, placements).map_err(|_| INVALID)
     }
 
-    fn mode(&mut self) -> Result<Mode, DecodeError> {
+    /// Takes a keyspace mode.
+    pub fn mode(&mut self) -> Result<Mode, DecodeError> {
         match self.u8()? {
             1 => Ok(Mode::Eventual),
             2 => Ok(Mode::Strong),
@@ -171,7 +173,8 @@ impl Reader {
         }
     }
 
-    fn consistency(&mut self) -> Result<Consistency, DecodeError> {
+    /// Takes a consistency level.
+    pub fn consistency(&mut self) -> Result<Consistency, DecodeError> {
         match self.u8()? {
             1 => Ok(Consistency::One),
             2 => Ok(Consistency::Quorum),
@@ -526,10 +529,7 @@ pub fn put_layout(out: &mut BytesMut, layout: &Layout) {
     put_list(out, layout.keyspaces(), |out, keyspace| {
         out.put_u32_le(keyspace.id.0);
         put_text(out, &keyspace.name);
-        out.put_u8(match keyspace.mode {
-            Mode::Eventual => 1,
-            Mode::Strong => 2,
-        });
+        put_mode(out, keyspace.mode);
         out.put_u16_le(keyspace.placement);
         put_consistency(out, keyspace.read);
         put_consistency(out, keyspace.write);
@@ -546,7 +546,16 @@ pub fn put_layout(out: &mut BytesMut, layout: &Layout) {
     });
 }
 
-fn put_consistency(out: &mut BytesMut, level: Consistency) {
+/// Appends a keyspace mode.
+pub fn put_mode(out: &mut BytesMut, mode: Mode) {
+    out.put_u8(match mode {
+        Mode::Eventual => 1,
+        Mode::Strong => 2,
+    });
+}
+
+/// Appends a consistency level.
+pub fn put_consistency(out: &mut BytesMut, level: Consistency) {
     out.put_u8(match level {
         Consistency::One => 1,
         Consistency::Quorum => 2,

@@ -140,6 +140,10 @@ const fn outcome_text(executed: Executed) -> &'static str {
 pub type Outcome<T> = Result<T, Error>;
 
 impl Error {
+    /// Two nodes, or a request and its node, have different layouts. A retry with the newer one helps.
+    pub const STALE_LAYOUT: Error =
+        Error::NotServing(Cow::Borrowed("the partition has moved or split"));
+
     /// An [`Error::Invalid`] with the given text.
     pub fn invalid(text: impl Into<Cow<'static, str>>) -> Error {
         Error::Invalid(text.into())

@@ -19,7 +19,7 @@ pub struct Format {
 }
 
 /// Log segments. This is also the version of the data directory as a whole.
-pub const SEGMENT: Format = Format { name: "log segment", oldest: 1, current: 4 };
+pub const SEGMENT: Format = Format { name: "log segment", oldest: 1, current: 5 };
 /// Checkpoints of the index: odd versions are plain, even ones encrypted.
 pub const CHECKPOINT: Format = Format { name: "checkpoint", oldest: 1, current: 4 };
 /// The index table of an on-disk engine.
@@ -42,11 +42,15 @@ pub const RAFT_CLIENTS: Format = Format { name: "Raft client record", oldest: 1,
 pub const GC_HORIZON: Format = Format { name: "GC horizon record", oldest: 1, current: 1 };
 /// The slots in which a peer may have missed writes.
 pub const DIRTY_SLOTS: Format = Format { name: "dirty-slot record", oldest: 1, current: 1 };
+/// The cluster's metadata. Replicated.
+pub const METADATA: Format = Format { name: "cluster metadata", oldest: 1, current: 1 };
+/// The list of the replicas that have state in this store.
+pub const REPLICA_LIST: Format = Format { name: "replica list", oldest: 1, current: 1 };
 /// A quarantined record.
 pub const QUARANTINE: Format = Format { name: "quarantine record", oldest: 1, current: 1 };
 
 /// The version in greetings and stream handshakes. Nodes of different versions refuse each other.
-pub const PEER_PROTOCOL: u16 = 4;
+pub const PEER_PROTOCOL: u16 = 5;
 
 impl Format {
     /// Checks that this release reads a version.
@@ -85,8 +89,8 @@ pub struct UnknownFormat {
 mod tests {
     use super::*;
 
-    const REPLICATED: [Format; 3] = [RAFT_ENTRY, RAFT_SESSIONS, RAFT_CLIENTS];
-    const LOCAL: [Format; 9] = [
+    const REPLICATED: [Format; 4] = [RAFT_ENTRY, RAFT_SESSIONS, RAFT_CLIENTS, METADATA];
+    const LOCAL: [Format; 10] = [
         CHECKPOINT,
         INDEX_TABLE,
         KEYRING,
@@ -96,19 +100,21 @@ mod tests {
         GC_HORIZON,
         DIRTY_SLOTS,
         QUARANTINE,
+        REPLICA_LIST,
     ];
 
     /// Segment, peer protocol, replicated and local versions, from b5e232b on. Append only.
-    const GENERATIONS: &[(u8, u16, [u8; 3], [u8; 9])] = &[
-        (2, 2, [2, 1, 1], [2, 1, 1, 3, 1, 1, 1, 1, 1]),
-        (3, 3, [3, 1, 1], [2, 1, 1, 3, 1, 1, 1, 1, 1]),
-        (4, 4, [4, 2, 1], [4, 2, 1, 3, 1, 1, 1, 1, 1]),
+    const GENERATIONS: &[(u8, u16, &[u8], &[u8])] = &[
+        (2, 2, &[2, 1, 1], &[2, 1, 1, 3, 1, 1, 1, 1, 1]),
+        (3, 3, &[3, 1, 1], &[2, 1, 1, 3, 1, 1, 1, 1, 1]),
+        (4, 4, &[4, 2, 1], &[4, 2, 1, 3, 1, 1, 1, 1, 1]),
+        (5, 5, &[4, 2, 1, 1], &[4, 2, 1, 3, 1, 1, 1, 1, 1, 1]),
     ];
 
     #[test]
     fn a_format_change_locks_out_older_releases() {
         let (replicated, local) = (REPLICATED.map(|f| f.current), LOCAL.map(|f| f.current));
-        let current = (SEGMENT.current, PEER_PROTOCOL, replicated, local);
+        let current = (SEGMENT.current, PEER_PROTOCOL, &replicated[..], &local[..]);
         assert_eq!(GENERATIONS.last(), Some(&current), "append a generation and add a fixture");
         for (old, new) in GENERATIONS.iter().zip(&GENERATIONS[1..]) {
             assert!((old.2, old.3) == (new.2, new.3) || new.0 > old.0, "raise SEGMENT");
@@ -118,7 +124,7 @@ mod tests {
 
     #[test]
     fn released_versions_stay_readable_and_later_ones_are_unknown() {
-        for (_, _, replicated, local) in GENERATIONS {
+        for &(_, _, replicated, local) in GENERATIONS {
             for (format, &version) in
                 REPLICATED.iter().zip(replicated).chain(LOCAL.iter().zip(local))
             {

@@ -22,6 +22,9 @@ impl KeyspaceId {
     /// settled, kept for the operator: local as well.
     pub const QUARANTINE: KeyspaceId = KeyspaceId(u32::MAX - 1);
 
+    /// The cluster's metadata: a strong keyspace that no client can name.
+    pub const METADATA: KeyspaceId = KeyspaceId(u32::MAX - 2);
+
     /// Whether the keyspace belongs to one node alone. Its records are never replicated as records
     /// and never served to a client, no layout names it, and their versions only tell them apart:
     /// they are no clock readings.
@@ -58,8 +61,10 @@ pub struct Keyspace {
     pub name: String,
     /// How its copies agree.
     pub mode: Mode,
-    /// The index of its placement in the layout.
+    /// The id of its placement.
     pub placement: u16,
+    /// Its Redis database number.
+    pub database: Option<u16>,
     /// Consistency of a read that does not name one.
     pub read: Consistency,
     /// Consistency of a write that does not name one.

@@ -1,24 +1,38 @@
 //! The cluster layout: the assignment of partitions to nodes. Immutable; the data path only reads
 //! it.
 
+mod assignment;
+
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+pub use self::assignment::{Assignment, MoveStage, ReplicaProgress};
 use crate::{Keyspace, KeyspaceId, NodeId, SLOTS, Slot};
 
 /// Identifies a partition: a contiguous range of slots of one placement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PartitionId {
-    /// The index of the placement in the layout.
+    /// The id of the placement; never reused.
     pub placement: u16,
     /// The number of the partition inside the placement.
     pub number: u16,
 }
 
-/// The replica sets of the partitions that a group of keyspaces shares.
+impl PartitionId {
+    /// The Raft group that stores the cluster's metadata.
+    pub const METADATA: PartitionId = PartitionId { placement: u16::MAX, number: 0 };
+}
+
+/// The partitions of a keyspace. A split replaces the placement by one with a new id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Placement {
-    /// The replicas of each partition, preferred (primary) first. The length is a power of two.
-    replicas: Vec<Vec<NodeId>>,
+    /// The partitions in slot order. Their number is a power of two.
+    pub partitions: Vec<Assignment>,
+    /// The replication factor. Partitions have fewer replicas until the cluster has enough nodes.
+    pub replication: u8,
+    /// The placement that this one was split from. A strong parent stays in the layout until its
+    /// log has initialized the children.
+    pub parent: Option<u16>,
 }
 
 impl Placement {
@@ -31,26 +45,32 @@ impl Placement {
     /// [`InvalidLayout`] unless there are 1 to 16384 lists, a power of two, none of them empty,
     /// longer than [`Placement::MAX_REPLICAS`] or with a node named twice.
     pub fn new(replicas: Vec<Vec<NodeId>>) -> Result<Placement, InvalidLayout> {
-        let count = replicas.len();
+        let replication = u8::try_from(replicas.first().map_or(0, Vec::len)).unwrap_or(u8::MAX);
+        let partitions = replicas.into_iter().map(Assignment::initial).collect();
+        let placement = Placement { partitions, replication, parent: None };
+        placement.check().map(|()| placement)
+    }
+
+    fn check(&self) -> Result<(), InvalidLayout> {
+        let count = self.partitions.len();
         if !count.is_power_of_two() || count > usize::from(SLOTS) {
             return Err(InvalidLayout("the number of partitions is a power of two up to 16384"));
         }
-        for list in &replicas {
-            let mut sorted = list.clone();
-            sorted.sort_unstable();
-            sorted.dedup();
-            if sorted.is_empty() || sorted.len() != list.len() {
+        for partition in &self.partitions {
+            let mut hosts: Vec<NodeId> = partition.hosts().collect();
+            hosts.sort_unstable();
+            if partition.current.is_empty() || !hosts.is_sorted_by(|one, next| one < next) {
                 return Err(InvalidLayout("a partition has at least one replica, each once"));
             }
-            if list.len() > Self::MAX_REPLICAS {
+            if partition.current.len().max(partition.next.len()) > Self::MAX_REPLICAS {
                 return Err(InvalidLayout("a partition has at most eight replicas"));
             }
         }
-        Ok(Placement { replicas })
+        Ok(())
     }
 
     fn slots_per_partition(&self) -> u16 {
-        u16::try_from(usize::from(SLOTS) / self.replicas.len().max(1)).unwrap_or(SLOTS)
+        u16::try_from(usize::from(SLOTS) / self.partitions.len().max(1)).unwrap_or(SLOTS)
     }
 }
 
@@ -60,21 +80,55 @@ pub struct Layout {
     version: u64,
     nodes: Vec<NodeId>,
     keyspaces: Vec<Keyspace>,
-    placements: Vec<Placement>,
+    placements: BTreeMap<u16, Placement>,
+}
+
+/// The editable form of a [`Layout`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LayoutParts {
+    /// The version.
+    pub version: u64,
+    /// The members of the cluster.
+    pub nodes: Vec<NodeId>,
+    /// The keyspaces, including [`KeyspaceId::METADATA`].
+    pub keyspaces: Vec<Keyspace>,
+    /// The placements by id.
+    pub placements: BTreeMap<u16, Placement>,
 }
 
 impl Layout {
-    /// A layout of its parts; nodes and keyspaces are kept in the order of their ids.
+    /// A bootstrap layout: placement ids and database numbers are positions in the lists.
     ///
     /// # Errors
-    /// [`InvalidLayout`] if a keyspace has an id that is reserved or taken or names a placement
-    /// that does not exist, or if a placement names a node that does not.
+    /// Those of [`Layout::from_parts`].
     pub fn new(
         version: u64,
-        mut nodes: Vec<NodeId>,
+        nodes: Vec<NodeId>,
         mut keyspaces: Vec<Keyspace>,
         placements: Vec<Placement>,
     ) -> Result<Layout, InvalidLayout> {
+        for (keyspace, database) in keyspaces.iter_mut().zip(0..=u16::MAX) {
+            keyspace.database = Some(database);
+        }
+        let placements = (0..=u16::MAX).zip(placements).collect();
+        Layout::from_parts(LayoutParts { version, nodes, keyspaces, placements })
+    }
+
+    /// A copy to edit.
+    #[must_use]
+    pub fn to_parts(&self) -> LayoutParts {
+        let Layout { version, nodes, keyspaces, placements } = self.clone();
+        LayoutParts { version, nodes, keyspaces, placements }
+    }
+
+    /// Validates a layout, and sorts nodes and keyspaces by id.
+    ///
+    /// # Errors
+    /// [`InvalidLayout`] if a keyspace id is reserved or taken, a placement is invalid, or a named
+    /// placement or node does not exist.
+    pub fn from_parts(parts: LayoutParts) -> Result<Layout, InvalidLayout> {
+        let LayoutParts { version, mut nodes, mut keyspaces, placements } = parts;
+        placements.values().try_for_each(Placement::check)?;
         nodes.sort_unstable();
         nodes.dedup();
         keyspaces.sort_unstable_by_key(|keyspace| keyspace.id);
@@ -86,11 +140,15 @@ impl Layout {
         if !keyspaces.is_sorted_by(|one, next| one.id < next.id) {
             return Err(InvalidLayout("two keyspaces have the same id"));
         }
-        if keyspaces.iter().any(|ks| usize::from(ks.placement) >= placements.len()) {
+        if keyspaces.iter().any(|ks| !placements.contains_key(&ks.placement)) {
             return Err(InvalidLayout("a keyspace names a placement that does not exist"));
         }
-        let mut members = placements.iter().flat_map(|p| p.replicas.iter().flatten());
-        if members.any(|node| nodes.binary_search(node).is_err()) {
+        if placements
+            .values()
+            .flat_map(|p| &p.partitions)
+            .flat_map(Assignment::hosts)
+            .any(|node| nodes.binary_search(&node).is_err())
+        {
             return Err(InvalidLayout("a placement names a node that does not exist"));
         }
         Ok(Layout { version, nodes, keyspaces, placements })
@@ -108,10 +166,48 @@ impl Layout {
         &self.nodes
     }
 
-    /// All keyspaces, by id.
+    /// The users' keyspaces, by id.
     #[must_use]
     pub fn keyspaces(&self) -> &[Keyspace] {
-        &self.keyspaces
+        match self.keyspaces.split_last() {
+            Some((last, rest)) if last.id == KeyspaceId::METADATA => rest,
+            _ => &self.keyspaces,
+        }
+    }
+
+    /// The keyspaces whose keys a placement holds, also as the parent of a split.
+    pub fn keyspaces_on(&self, placement: u16) -> impl Iterator<Item = &Keyspace> {
+        self.keyspaces.iter().filter(move |keyspace| {
+            keyspace.placement == placement
+                || self
+                    .placement(keyspace.placement)
+                    .is_some_and(|own| own.parent == Some(placement))
+        })
+    }
+
+    /// The keyspace with a Redis database number.
+    #[must_use]
+    pub fn database(&self, number: u16) -> Option<&Keyspace> {
+        self.keyspaces.iter().find(|keyspace| keyspace.database == Some(number))
+    }
+
+    /// The placement with an id.
+    #[must_use]
+    pub fn placement(&self, id: u16) -> Option<&Placement> {
+        self.placements.get(&id)
+    }
+
+    /// The assignment of a partition.
+    #[must_use]
+    pub fn assignment(&self, partition: PartitionId) -> Option<&Assignment> {
+        self.placement(partition.placement)?.partitions.get(usize::from(partition.number))
+    }
+
+    /// All partitions in order, including the metadata group and the parents of splits.
+    pub fn assignments(&self) -> impl Iterator<Item = (PartitionId, &Assignment)> {
+        self.placements.iter().flat_map(|(&placement, one)| {
+            (0..).map(move |number| PartitionId { placement, number }).zip(&one.partitions)
+        })
     }
 
     /// The keyspace with an id.
@@ -124,31 +220,28 @@ impl Layout {
     /// The keyspace with a name.
     #[must_use]
     pub fn keyspace_named(&self, name: &str) -> Option<&Keyspace> {
-        self.keyspaces.iter().find(|keyspace| keyspace.name == name)
+        self.keyspaces().iter().find(|keyspace| keyspace.name == name)
     }
 
     /// The partition of a keyspace that a slot belongs to.
     #[must_use]
     pub fn partition_of(&self, keyspace: KeyspaceId, slot: Slot) -> Option<PartitionId> {
         let placement = self.keyspace(keyspace)?.placement;
-        let width = self.placements.get(usize::from(placement))?.slots_per_partition();
+        let width = self.placement(placement)?.slots_per_partition();
         Some(PartitionId { placement, number: slot.get() / width })
     }
 
-    /// The replicas of a partition, preferred first; empty if there is no such partition.
+    /// The current replicas of a partition, preferred first; empty if there is no such partition.
     #[must_use]
     pub fn replicas(&self, partition: PartitionId) -> &[NodeId] {
-        self.placements
-            .get(usize::from(partition.placement))
-            .and_then(|placement| placement.replicas.get(usize::from(partition.number)))
-            .map_or(&[], Vec::as_slice)
+        self.assignment(partition).map_or(&[], |assignment| &assignment.current)
     }
 
     /// The slots of a partition; nothing if there is no such partition.
     #[must_use]
     pub fn slots(&self, partition: PartitionId) -> Option<RangeInclusive<Slot>> {
-        let placement = self.placements.get(usize::from(partition.placement))?;
-        if usize::from(partition.number) >= placement.replicas.len() {
+        let placement = self.placement(partition.placement)?;
+        if usize::from(partition.number) >= placement.partitions.len() {
             return None;
         }
         let width = placement.slots_per_partition();
@@ -160,8 +253,8 @@ impl Layout {
     pub fn partitions(&self, keyspace: KeyspaceId) -> impl Iterator<Item = PartitionId> + use<> {
         let placement = self.keyspace(keyspace).map(|keyspace| keyspace.placement);
         let count = placement
-            .and_then(|index| self.placements.get(usize::from(index)))
-            .map_or(0, |placement| placement.replicas.len());
+            .and_then(|index| self.placement(index))
+            .map_or(0, |placement| placement.partitions.len());
         let count = u16::try_from(count).unwrap_or(u16::MAX);
         (0..count).map(move |number| PartitionId { placement: placement.unwrap_or(0), number })
     }
@@ -174,13 +267,7 @@ impl Layout {
 
     /// The partitions of all placements that a node holds, in order.
     pub fn partitions_on(&self, node: NodeId) -> impl Iterator<Item = PartitionId> {
-        self.placements.iter().enumerate().flat_map(move |(index, placement)| {
-            let held = placement.replicas.iter().enumerate();
-            held.filter(move |(_, list)| list.contains(&node)).map(move |(number, _)| PartitionId {
-                placement: u16::try_from(index).unwrap_or(u16::MAX),
-                number: u16::try_from(number).unwrap_or(u16::MAX),
-            })
-        })
+        self.assignments().filter(move |(_, one)| one.is_on(node)).map(|(partition, _)| partition)
     }
 }
 
@@ -202,6 +289,7 @@ mod tests {
             name: format!("keyspace {}", id.0),
             mode: Mode::Eventual,
             placement: 0,
+            database: None,
             read: Consistency::Quorum,
             write: Consistency::Quorum,
         };

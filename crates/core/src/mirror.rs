@@ -5,7 +5,8 @@
 use bytes::Bytes;
 
 use crate::{
-    Change, Cursor, KeyspaceId, ReadError, Record, ScanLimit, Slot, Store, Stored, Version, Want,
+    Change, Cursor, Hlc, KeyspaceId, Lsn, ReadError, Record, Refused, ScanLimit, Slot, Store,
+    Stored, ValueType, Version, Want, Writer,
 };
 
 const SUFFIX: &[u8] = b"/mirror";
@@ -64,4 +65,34 @@ fn read_twin(
 
 fn twin(key: &[u8]) -> Bytes {
     key.strip_suffix(SUFFIX).map_or_else(|| [key, SUFFIX].concat(), <[u8]>::to_vec).into()
+}
+
+/// Reads a local record.
+///
+/// # Errors
+/// The record is corrupted.
+pub fn get_local(store: &mut dyn Store, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
+    let found = read(store, KeyspaceId::LOCAL, Slot::default(), key)?;
+    Ok(found.filter(|(stored, _)| !stored.header.tombstone).map(|(_, value)| value))
+}
+
+/// Writes a local record; durable with the LSN returned.
+///
+/// # Errors
+/// The frame of this turn is full.
+pub fn put_local(store: &mut dyn Store, key: &[u8], value: Bytes) -> Result<Lsn, Refused> {
+    let slot = Slot::default();
+    let stored = store.header(KeyspaceId::LOCAL, slot, key);
+    // Local records have no clock: their versions only count.
+    let hlc = stored.map_or(Hlc(1), |stored| stored.header.version.hlc.next());
+    store.commit(&changes(Record {
+        keyspace: KeyspaceId::LOCAL,
+        slot,
+        key: Bytes::copy_from_slice(key),
+        version: Version { hlc, writer: Writer::default() },
+        value_type: ValueType::STRING,
+        tag: 0,
+        expire_ms: 0,
+        value: Some(value),
+    }))
 }

@@ -6,13 +6,10 @@
 //! | `watermarks` | how far the other nodes' logs were durable (the same) |
 //! | `address/{id}` | what another node said last of its name and addresses (`bootstrap::addresses`) |
 
-use bytes::Bytes;
 use kvorum_cluster::bootstrap::{MEMBERSHIP_KEY, WATERMARKS_KEY};
+use kvorum_core::KeyspaceId;
 use kvorum_core::format::{self, UnknownFormat};
-use kvorum_core::{
-    Hlc, KeyspaceId, Lsn, ReadError, Record, Refused, Slot, Store, ValueType, Version, Writer,
-    mirror,
-};
+pub(crate) use kvorum_core::mirror::{get_local as get, put_local as put};
 use kvorum_replication::raft;
 
 /// Checks the format version of a record in one of the node's own keyspaces.
@@ -25,40 +22,12 @@ pub(crate) fn check_format(
         (KeyspaceId::RAFT, _) => return raft::format::check_record(key, value),
         (KeyspaceId::QUARANTINE, _) => format::QUARANTINE,
         (_, MEMBERSHIP_KEY) => format::MEMBERSHIP,
+        (KeyspaceId::LOCAL, kvorum_control::METADATA_KEY) => format::METADATA,
+        _ if key == b"replicas" => format::REPLICA_LIST,
         (_, WATERMARKS_KEY) => format::WATERMARKS,
         _ if key.starts_with(b"floor/") => format::GC_HORIZON,
         _ if key.starts_with(b"dirty/") => format::DIRTY_SLOTS,
         _ => return Ok(()),
     };
     format.check_record(value)
-}
-
-/// Reads a local record.
-///
-/// # Errors
-/// The record is corrupted.
-pub(crate) fn get(store: &mut dyn Store, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
-    let found = mirror::read(store, KeyspaceId::LOCAL, Slot::default(), key)?;
-    Ok(found.filter(|(stored, _)| !stored.header.tombstone).map(|(_, value)| value))
-}
-
-/// Writes a local record; durable with the LSN returned.
-///
-/// # Errors
-/// The frame of this turn is full.
-pub(crate) fn put(store: &mut dyn Store, key: &[u8], value: Bytes) -> Result<Lsn, Refused> {
-    let slot = Slot::default();
-    let stored = store.header(KeyspaceId::LOCAL, slot, key);
-    // Local records have no clock: their versions only count.
-    let hlc = stored.map_or(Hlc(1), |stored| stored.header.version.hlc.next());
-    store.commit(&mirror::changes(Record {
-        keyspace: KeyspaceId::LOCAL,
-        slot,
-        key: Bytes::copy_from_slice(key),
-        version: Version { hlc, writer: Writer::default() },
-        value_type: ValueType::STRING,
-        tag: 0,
-        expire_ms: 0,
-        value: Some(value),
-    }))
 }

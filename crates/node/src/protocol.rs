@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use kvorum_control::{ClusterState, Command, Plan};
 use kvorum_core::{Layout, Now, Outcome, Reply, Request};
 
 use crate::status::Status;
@@ -29,6 +30,9 @@ pub trait Protocol: Send + 'static {
 
 /// Work that a session awaits off the shard thread, such as verifying a password.
 pub type OffloadedTask = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+/// The result of [`NodeView::administer`].
+pub type PendingPlan = Pin<Box<dyn Future<Output = Outcome<Plan>> + Send>>;
 
 /// The state of one connection.
 pub trait Session {
@@ -111,6 +115,17 @@ pub trait NodeView {
 
     /// The longest value the node takes, in bytes.
     fn max_value(&self) -> usize;
+
+    /// The metadata and the reports of the nodes; nothing before the node knows its cluster.
+    fn cluster(&self) -> Option<Arc<ClusterState>> {
+        None
+    }
+
+    /// Executes an administrative command, or only plans it. On success this node runs the new
+    /// metadata. The caller checks permissions.
+    fn administer(&self, _command: Command, _dry_run: bool) -> PendingPlan {
+        Box::pin(async { Err(kvorum_core::Error::NotServing("it has no control plane".into())) })
+    }
 
     /// Whether all connections together buffer more than the client buffer limit.
     fn client_buffers_are_full(&self) -> bool {

@@ -2,9 +2,10 @@
 
 use std::collections::VecDeque;
 
+use kvorum_core::layout::ReplicaProgress;
 use kvorum_core::{
-    Hlc, HybridClock, KeyspaceId, Lsn, Mono, NodeId, Now, Outcome, Reply, Request, RequestId, Slot,
-    Store,
+    Hlc, HybridClock, KeyspaceId, Layout, Lsn, Mono, NodeId, Now, Outcome, Reply, Request,
+    RequestId, Slot, Store,
 };
 
 use crate::pace::Pace;
@@ -28,6 +29,15 @@ pub trait Group {
     /// timestamp. The minimum for a group without a log.
     fn reached(&self) -> Hlc {
         Hlc::default()
+    }
+
+    /// Adopts a layout that changes its assignment, its keyspace or the state of its split. The layout
+    /// is in the node's log, but may not be durable yet.
+    fn reconfigure(&mut self, _ctx: &mut Context<'_>, _layout: &Layout) {}
+
+    /// How far it has carried out its assignment.
+    fn progress(&self) -> ReplicaProgress {
+        ReplicaProgress::default()
     }
 
     /// When [`Input::Deadline`] is wanted next; nothing while the group waits for no time.

@@ -1,10 +1,14 @@
 //! The replica groups of this node and their timers.
 
+mod eventual;
+mod hosted;
+mod strong;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use kvorum_core::{Hlc, Keyspace, Layout, Mode, Mono, PartitionId, Store};
-use kvorum_replication::{Group, Leadership, Root, leaderless, raft};
+use kvorum_replication::{Group, Leadership, Root};
 
 use crate::{Options, Shard};
 
@@ -252,45 +256,9 @@ pub(crate) fn by_mode(
     let mut keyspaces = layout.keyspaces().iter();
     let strong = |ks: &Keyspace| ks.placement == partition.placement && ks.mode == Mode::Strong;
     match keyspaces.any(strong) {
-        true => strongly(options, layout, partition),
-        false => leaderless(options, layout, partition),
+        true => strong::create(options, layout, partition),
+        false => eventual::create(options, layout, partition),
     }
-}
-
-/// The Raft replica of a partition.
-fn strongly(
-    options: &Options,
-    layout: &Layout,
-    partition: PartitionId,
-) -> Option<Box<dyn Group + Send>> {
-    let keyspaces = layout.keyspaces().iter().filter(|ks| ks.placement == partition.placement);
-    let place = u64::from(partition.placement) << 16 | u64::from(partition.number);
-    Some(Box::new(raft::Replica::new(raft::Options {
-        partition,
-        slots: layout.slots(partition)?,
-        keyspaces: keyspaces.map(|keyspace| keyspace.id).collect(),
-        members: layout.replicas(partition).to_vec(),
-        seed: options.seed ^ place.wrapping_mul(0x9e37_79b9_7f4a_7c15),
-        limits: options.raft.for_slots(&layout.slots(partition)?),
-        mutation: options.raft_mutation,
-    })))
-}
-
-/// The leaderless replica of a partition.
-fn leaderless(
-    options: &Options,
-    layout: &Layout,
-    partition: PartitionId,
-) -> Option<Box<dyn Group + Send>> {
-    let keyspaces = layout.keyspaces().iter().filter(|ks| ks.placement == partition.placement);
-    Some(Box::new(leaderless::Replica::new(leaderless::Options {
-        partition,
-        slots: layout.slots(partition)?,
-        members: layout.replicas(partition).to_vec(),
-        keyspaces: keyspaces.map(|ks| (ks.id, ks.read, ks.write)).collect(),
-        limits: options.leaderless,
-        mutation: options.mutation,
-    })))
 }
 
 /// The element `at` of a table that grows as far as it is asked for.

@@ -381,6 +381,7 @@ fn layout(settings: &Settings, ids: &[NodeId]) -> anyhow::Result<Layout> {
         name: name.to_owned(),
         mode,
         placement,
+        database: None,
         read: Consistency::Quorum,
         write: Consistency::Quorum,
     };

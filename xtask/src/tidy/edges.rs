@@ -13,16 +13,18 @@ const ALLOWED: &[Row] = &[
     ("kvorum-core", &[]),
     ("kvorum-storage", &["kvorum-core"]),
     ("kvorum-engines", &["kvorum-storage"]),
+    ("kvorum-control", &["kvorum-core"]),
     ("kvorum-commands", &["kvorum-core"]),
     ("kvorum-replication", &["kvorum-core", "kvorum-commands"]),
-    ("kvorum-cluster", &["kvorum-core"]),
+    ("kvorum-cluster", &["kvorum-core", "kvorum-control"]),
     ("kvorum-proto", &["kvorum-core"]),
-    ("kvorum-shard", &["kvorum-core", "kvorum-replication"]),
+    ("kvorum-shard", &["kvorum-core", "kvorum-control", "kvorum-replication"]),
     ("kvorum-tls", &["kvorum-core"]),
     (
         "kvorum-node",
         &[
             "kvorum-core",
+            "kvorum-control",
             "kvorum-shard",
             "kvorum-storage",
             "kvorum-engines",
@@ -34,11 +36,12 @@ const ALLOWED: &[Row] = &[
     ),
     ("kvorum-auth", &["kvorum-core", "kvorum-tls"]),
     ("kvorum-config", &["kvorum-core", "kvorum-node", "kvorum-auth", "kvorum-tls"]),
-    ("kvorum-resp", &["kvorum-core", "kvorum-node", "kvorum-auth"]),
+    ("kvorum-resp", &["kvorum-core", "kvorum-control", "kvorum-node", "kvorum-auth"]),
     (
         "kvorum-server",
         &[
             "kvorum-core",
+            "kvorum-control",
             "kvorum-proto",
             "kvorum-node",
             "kvorum-auth",
@@ -61,7 +64,14 @@ const ALLOWED: &[Row] = &[
     ),
     (
         "kvorum-sim",
-        &["kvorum-core", "kvorum-storage", "kvorum-replication", "kvorum-cluster", "kvorum-shard"],
+        &[
+            "kvorum-core",
+            "kvorum-control",
+            "kvorum-storage",
+            "kvorum-replication",
+            "kvorum-cluster",
+            "kvorum-shard",
+        ],
     ),
     ("kvorum-e2e", &["kvorum-core", "kvorum-proto", "kvorum-client"]),
     ("xtask", &[]),
@@ -85,10 +95,11 @@ const ALLOWED: &[Row] = &[
 
 /// Packages without I/O: the tests of any package below or beside them may use them as well,
 /// because a test may put a neighbour on the other end without the product knowing it.
-const PURE: [&str; 6] = [
+const PURE: [&str; 7] = [
     "kvorum-core",
     "kvorum-storage",
     "kvorum-commands",
+    "kvorum-control",
     "kvorum-replication",
     "kvorum-cluster",
     "kvorum-shard",

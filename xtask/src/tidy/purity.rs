@@ -38,6 +38,11 @@ const PURE_CRATES: &[PureCrate] = &[
         libraries: &["bytes", "thiserror", "xxhash-rust"],
     },
     PureCrate {
+        package: "kvorum-control",
+        folder: "crates/control",
+        libraries: &["bytes", "thiserror", "xxhash-rust"],
+    },
+    PureCrate {
         package: "kvorum-replication",
         folder: "crates/replication",
         // The library `raft` draws its election timeouts itself; the module that contains it

@@ -18,6 +18,7 @@ fn layout(nodes: u32) -> Layout {
         name: "default".to_owned(),
         mode: Mode::Eventual,
         placement: 0,
+        database: None,
         read: Consistency::Quorum,
         write: Consistency::Quorum,
     };

@@ -17,6 +17,7 @@ fn layout(nodes: u32) -> Layout {
         name: "default".to_owned(),
         mode: Mode::Strong,
         placement: 0,
+        database: None,
         read: Consistency::Lease,
         write: Consistency::Quorum,
     };

@@ -260,6 +260,7 @@ mod tests {
             name: format!("{mode}"),
             mode,
             placement,
+            database: None,
             read: Consistency::Quorum,
             write: Consistency::Quorum,
         };

@@ -290,6 +290,7 @@ fn layout(partitions: usize) -> Layout {
         name: name.to_owned(),
         mode: Mode::Eventual,
         placement: 0,
+        database: None,
         read: Consistency::Quorum,
         write: Consistency::Quorum,
     };

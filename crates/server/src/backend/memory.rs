@@ -260,6 +260,7 @@ fn layout(nodes: Vec<NodeId>) -> Layout {
         name: name.to_owned(),
         mode: Mode::Eventual,
         placement: 0,
+        database: None,
         read: Consistency::Quorum,
         write: Consistency::Quorum,
     };

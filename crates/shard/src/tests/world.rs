@@ -60,6 +60,7 @@ fn layout_of(mode: Mode, nodes: usize, version: u64) -> Arc<Layout> {
         name: "default".to_owned(),
         mode,
         placement: 0,
+        database: None,
         read: Consistency::Quorum,
         write: Consistency::Quorum,
     };

@@ -1,0 +1,80 @@
+//! What the nodes report about themselves. None of it is stored.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kvorum_core::codec::DecodeError;
+use kvorum_core::layout::ReplicaProgress;
+use kvorum_core::{KeyspaceId, NodeId, PartitionId};
+
+use crate::metadata::NodeInfo;
+
+/// One node's view of the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClusterView {
+    /// The latest report of each connected member, including this node.
+    pub reports: BTreeMap<NodeId, Arc<NodeReport>>,
+}
+
+/// The state of one node. It is sent once everything that it describes is durable.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeReport {
+    /// The metadata version that it runs.
+    pub version: u64,
+    /// Its settings.
+    pub info: NodeInfo,
+    /// The members that it is not connected to.
+    pub unreachable: Vec<NodeId>,
+    /// The size of its live records.
+    pub used_bytes: u64,
+    /// How much more it can store.
+    pub free_bytes: u64,
+    /// The multi-slot transactions that it has led since its start.
+    pub cross_slot: Vec<(KeyspaceId, u64)>,
+    /// Its replicas.
+    pub replicas: BTreeMap<PartitionId, ReplicaReport>,
+}
+
+/// The state of one replica.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReplicaReport {
+    /// How far it has carried out its assignment.
+    pub progress: ReplicaProgress,
+    /// It lacks data or a vote, and counts in no quorum.
+    pub rebuilding: bool,
+    /// Its term, if it leads.
+    pub leads: Option<u64>,
+    /// Its live keys.
+    pub keys: u64,
+    /// An estimate of their size.
+    pub bytes: u64,
+    /// Requests per second, if it leads.
+    pub load: u64,
+}
+
+impl ClusterView {
+    /// The node that claims to lead a partition in the highest term.
+    #[must_use]
+    pub fn leader(&self, partition: PartitionId) -> Option<NodeId> {
+        let claims = self
+            .reports
+            .iter()
+            .filter_map(|(node, report)| Some((report.replicas.get(&partition)?.leads?, *node)));
+        claims.max().map(|(_, node)| node)
+    }
+}
+
+impl NodeReport {
+    /// The wire format.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        todo!()
+    }
+
+    /// Reads [`NodeReport::encode`].
+    pub fn decode(bytes: Bytes) -> Result<NodeReport, DecodeError> {
+        drop(bytes);
+        todo!()
+    }
+}

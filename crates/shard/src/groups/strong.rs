@@ -1,0 +1,39 @@
+//! Creation and teardown of strong replicas.
+
+use kvorum_core::{Change, Layout, PartitionId, Store};
+use kvorum_replication::{Group, raft};
+
+use super::hosted::Hosted;
+use crate::Options;
+
+/// The Raft replica of a partition.
+pub(super) fn create(
+    options: &Options,
+    layout: &Layout,
+    partition: PartitionId,
+) -> Option<Box<dyn Group + Send>> {
+    let keyspaces = layout.keyspaces_on(partition.placement);
+    let place = u64::from(partition.placement) << 16 | u64::from(partition.number);
+    Some(Box::new(raft::Replica::new(raft::Options {
+        partition,
+        slots: layout.slots(partition)?,
+        keyspaces: keyspaces.map(|keyspace| keyspace.id).collect(),
+        members: layout.replicas(partition).to_vec(),
+        seed: options.seed ^ place.wrapping_mul(0x9e37_79b9_7f4a_7c15),
+        limits: options.raft.for_slots(&layout.slots(partition)?),
+        mutation: options.raft_mutation,
+    })))
+}
+
+/// The changes that remove the state of a replica that `layout` has dropped, split or replaced. They
+/// are committed in order but not atomically, and computed again after a crash. The caller clears
+/// the slots that this node no longer hosts.
+#[allow(dead_code)]
+pub(super) fn teardown(
+    _options: &Options,
+    _old: &Hosted,
+    _layout: &Layout,
+    _store: &mut dyn Store,
+) -> Vec<Change> {
+    Vec::new()
+}
