@@ -5,6 +5,7 @@
 #![allow(clippy::todo, unused_variables)]
 
 mod command;
+mod eventual;
 mod metadata;
 mod policy;
 mod reconciler;
