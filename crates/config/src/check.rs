@@ -2,7 +2,7 @@
 
 use kvorum_core::limits;
 
-use crate::{Config, ConfigError, DEFAULT_KEYSPACE, SHOWCASE_KEYSPACE, parse};
+use crate::{Config, ConfigError, parse};
 
 impl Config {
     /// Checks what no setting can tell alone.
@@ -10,22 +10,8 @@ impl Config {
         self.check_ports()?;
         self.check_addresses()?;
         self.check_nodes()?;
-        self.check_keyspace()?;
         self.users.check()?;
         self.check_sizes()
-    }
-
-    /// Keyspaces cannot be made yet, so that their names are known before there is a cluster.
-    /// Whether the cluster has this one is known when the node serves.
-    fn check_keyspace(&self) -> Result<(), ConfigError> {
-        let name = self.compat_keyspace.as_str();
-        if [DEFAULT_KEYSPACE, SHOWCASE_KEYSPACE].contains(&name) {
-            return Ok(());
-        }
-        let why = format!(
-            "compat_keyspace is {name:?}, but must be {DEFAULT_KEYSPACE} or {SHOWCASE_KEYSPACE}"
-        );
-        Err(ConfigError::unless(why, "compat_keyspace", &DEFAULT_KEYSPACE))
     }
 
     fn check_sizes(&self) -> Result<(), ConfigError> {
@@ -61,6 +47,7 @@ impl Config {
             ("http_port", self.http_port),
             ("peer_port", self.peer_port),
         ];
+        ports.extend(self.resp_cluster_port.map(|port| ("resp_cluster_port", port)));
         ports.extend(self.users.json_port.map(|port| ("legacy_json_port", port)));
         for (at, (name, port)) in ports.iter().enumerate() {
             if let Some((other, _)) = ports.iter().take(at).find(|(_, taken)| taken == port) {
@@ -85,10 +72,14 @@ impl Config {
     }
 
     fn check_nodes(&self) -> Result<(), ConfigError> {
+        if !self.seeds().is_empty() {
+            return Ok(());
+        }
         // The list may or may not name this node itself.
         let listed = self.listed().len();
         if self.is_gateway() && listed == 0 {
-            let text = "weight is 0 and peers is empty: a gateway needs the nodes of its cluster";
+            let text =
+                "weight is 0 without peers or join: a gateway needs the nodes of its cluster";
             return Err(ConfigError::together(text.to_owned()));
         }
         if let Some(total) = self.total_nodes {

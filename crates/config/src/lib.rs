@@ -47,9 +47,6 @@ use transport::Transport;
 /// The keyspace of requests that name none.
 pub const DEFAULT_KEYSPACE: &str = "default";
 
-/// The second keyspace of a cluster bootstrapped with `showcase`.
-const SHOWCASE_KEYSPACE: &str = "eventual";
-
 /// The name of a gateway that is told none. Several may have it.
 pub const GATEWAY: &str = "gateway";
 
@@ -79,7 +76,11 @@ fn optional<T: ToString>(value: Option<&T>) -> String {
 #[derive(Clone, Debug)]
 pub struct Config {
     node_num: NodeId,
-    weight: u8,
+    weight: u32,
+    zone: String,
+    join: Vec<PeerAddress>,
+    evict_after: Duration,
+    background_rate: u64,
     name: Option<String>,
     cluster: String,
     data_dir: Option<PathBuf>,
@@ -87,6 +88,7 @@ pub struct Config {
     advertise_host: Option<String>,
     insecure: bool,
     resp_port: u16,
+    resp_cluster_port: Option<u16>,
     grpc_port: u16,
     http_port: u16,
     peer_port: u16,
@@ -139,6 +141,10 @@ impl Config {
         Config {
             node_num: parse::FIRST_NODE,
             weight: 1,
+            zone: String::new(),
+            join: Vec::new(),
+            evict_after: Duration::from_secs(600),
+            background_rate: 64 << 20,
             name: None,
             cluster: "kvorum".to_owned(),
             data_dir: None,
@@ -146,6 +152,7 @@ impl Config {
             advertise_host: None,
             insecure: false,
             resp_port: 6379,
+            resp_cluster_port: None,
             grpc_port: 50051,
             http_port: 8001,
             peer_port: 51051,
@@ -224,7 +231,12 @@ impl Config {
     /// Where the data lives.
     #[must_use]
     pub fn data_dir(&self) -> PathBuf {
-        let default = || PathBuf::from(format!("data/node{}", self.node_num));
+        let default = || match self.seeds() {
+            [_, ..] if self.is_default("node_num") => {
+                format!("data/joined-{}", self.grpc_port).into()
+            }
+            _ => format!("data/node{}", self.node_num).into(),
+        };
         self.data_dir.clone().unwrap_or_else(default)
     }
 
@@ -242,6 +254,12 @@ impl Config {
     #[must_use]
     pub const fn resp_address(&self) -> SocketAddr {
         SocketAddr::new(self.bind, self.resp_port)
+    }
+
+    /// The address of the Redis Cluster listener, if it is enabled.
+    #[must_use]
+    pub fn resp_cluster_address(&self) -> Option<SocketAddr> {
+        self.resp_cluster_port.map(|port| SocketAddr::new(self.bind, port))
     }
 
     /// The address of the gRPC listener.
@@ -292,6 +310,19 @@ impl Config {
         if self.peers.is_empty() { &self.gossip_peers } else { &self.peers }
     }
 
+    /// The members to join through. An initial node has none, so all nodes can share their settings.
+    fn seeds(&self) -> &[PeerAddress] {
+        let numbered = !self.is_default("node_num");
+        let is_me = |peer: &PeerAddress| (numbered || peer.id.is_none()) && self.is_named_by(peer);
+        if self.listed().iter().any(is_me) { &[] } else { &self.join }
+    }
+
+    /// Whether no flag, variable or file gives a setting.
+    fn is_default(&self, name: &str) -> bool {
+        let mut sources = settings().iter().zip(&self.sources);
+        sources.any(|(setting, source)| setting.name == name && *source == Source::Default)
+    }
+
     /// Whether an entry of the list of peers is this node itself.
     fn is_named_by(&self, peer: &PeerAddress) -> bool {
         let ports = [self.grpc_port, self.http_port];
@@ -308,10 +339,11 @@ impl Config {
     /// peers names.
     pub fn ports(&self) -> Vec<u16> {
         let own = [self.resp_port, self.grpc_port, self.http_port, self.peer_port];
-        let listed = self.listed().iter().map(|peer| peer.port);
+        let listed = self.listed().iter().chain(&self.join).map(|peer| peer.port);
         own.into_iter()
             .chain([self.gossip_address().port()])
             .chain(self.users.json_port)
+            .chain(self.resp_cluster_port)
             .chain(listed)
             .collect()
     }
@@ -322,7 +354,15 @@ impl Config {
         Options {
             cluster: self.cluster.clone(),
             id: self.node_num,
+            id_is_default: self.is_default("node_num"),
             gateway: self.is_gateway(),
+            weight: self.weight,
+            zone: self.zone.clone(),
+            join: self.seeds().to_vec(),
+            admits_peers: self.admits_peers(),
+            evict_after: self.evict_after,
+            feature_levels: kvorum_core::format::FEATURE_LEVELS,
+            background_bytes_per_second: self.background_rate,
             name: self.name(),
             data_dir: self.data_dir(),
             peers: self.listed().to_vec(),
@@ -338,6 +378,7 @@ impl Config {
             advertised: Advertised {
                 host: self.advertise_host(),
                 resp_port: self.resp_port,
+                resp_cluster_port: self.resp_cluster_port.unwrap_or(0),
                 grpc_port: self.grpc_port,
                 http_port: self.http_port,
                 peer_port: self.peer_port,

@@ -81,15 +81,6 @@ pub fn node_num(text: &str) -> Parsed<NodeId> {
     id.ok_or_else(|| format!("a node's number lies between 1 and {}", NodeId::MAX))
 }
 
-/// Until keys can move between nodes, all that keep data keep the same share.
-pub fn weight(text: &str) -> Parsed<u8> {
-    match text {
-        "0" => Ok(0),
-        "1" => Ok(1),
-        _ => Err("the weight is 1 for a node that keeps data, or 0 for a gateway".to_owned()),
-    }
-}
-
 pub fn word(text: &str) -> Parsed<String> {
     let good = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if (1..=63).contains(&text.len()) && text.chars().all(good) {
@@ -219,6 +210,13 @@ pub fn duration(text: &str) -> Option<Duration> {
 /// A duration up to a day, or 0.
 pub fn seconds_or_never(text: &str) -> Parsed<Duration> {
     seconds_between(0.0, 0.0, text).or_else(|_| seconds_between(0.001, 86_400.0, text))
+}
+
+/// Zero, or long enough to outlast a restart.
+pub fn evict_after(text: &str) -> Parsed<Duration> {
+    let span =
+        seconds_between(0.0, 0.0, text).or_else(|_| seconds_between(10.0, 31_536_000.0, text));
+    span.map_err(|_| "a duration from 10s to 365d, or 0 for never, is needed".to_owned())
 }
 
 /// The seconds between two probes.

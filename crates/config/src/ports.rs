@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::net::{IpAddr, TcpListener, UdpSocket};
 
-use crate::{Config, Source, settings};
+use crate::Config;
 
 /// How many fallback ports are tried.
 const ATTEMPTS: usize = 100;
@@ -24,10 +24,7 @@ impl Config {
     }
 
     fn choose(&self, name: &str, port: u16, locks: &mut Vec<UdpSocket>) -> u16 {
-        let mut sources = settings().iter().zip(&self.sources);
-        let is_default =
-            sources.any(|(setting, source)| setting.name == name && *source == Source::Default);
-        if !is_default || port == self.gossip_address().port() {
+        if !self.is_default(name) || port == self.gossip_address().port() {
             return port;
         }
         // Node N tries the port that it has under `kvorum dev` first.
@@ -66,6 +63,9 @@ impl Config {
                 })
         };
         let own = [self.grpc_port, self.http_port];
-        self.listed().iter().any(|peer| is_local(&peer.host) && !own.contains(&peer.port))
+        self.listed()
+            .iter()
+            .chain(&self.join)
+            .any(|peer| is_local(&peer.host) && !own.contains(&peer.port))
     }
 }

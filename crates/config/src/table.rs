@@ -6,11 +6,12 @@ use crate::parse::{self, ENGINES, MODES, WAL_SYNCS};
 use crate::setting::Setting;
 use crate::{Config, optional};
 
-pub(crate) static SETTINGS: [Setting; 37] = [
+pub(crate) static SETTINGS: [Setting; 42] = [
     Setting {
         name: "node_num",
         compat: &["NODE_NUM"],
-        help: "The id of this node. It must be unique in the cluster and never change.",
+        help: "The id of this node. It must be unique in the cluster and never change. With \
+               `join`, the default is the next free number.",
         default: "1",
         switch: false,
         apply: |config, text| parse::node_num(text).map(|id| config.node_num = id),
@@ -19,12 +20,22 @@ pub(crate) static SETTINGS: [Setting; 37] = [
     Setting {
         name: "weight",
         compat: &[],
-        help: "1 for a storage node. 0 for a gateway, which stores no data, forwards requests and \
-               needs no `node_num`. Other weights are not supported.",
+        help: "This node's relative share of the replicas, up to 1000. 0 makes it a gateway, which \
+               stores no data, forwards requests and needs no `node_num`.",
         default: "1",
         switch: false,
-        apply: |config, text| parse::weight(text).map(|weight| config.weight = weight),
+        apply: |config, text| parse::number(text, 0, 1000).map(|weight| config.weight = weight),
         show: |config| config.weight.to_string(),
+    },
+    Setting {
+        name: "zone",
+        compat: &[],
+        help: "The failure domain of this node, such as a rack or an availability zone. The \
+               replicas of a partition are spread over zones.",
+        default: "",
+        switch: false,
+        apply: |config, text| parse::word(text).map(|zone| config.zone = zone),
+        show: |config| config.zone.clone(),
     },
     Setting {
         name: "name",
@@ -47,7 +58,8 @@ pub(crate) static SETTINGS: [Setting; 37] = [
     Setting {
         name: "data_dir",
         compat: &["DATA_DIR"],
-        help: "The data directory. Only one node can use it at a time.",
+        help: "The data directory. Only one node can use it at a time. With `join` and no \
+               `node_num`, the default is `data/joined-{grpc_port}`.",
         default: "data/node{node_num}",
         switch: false,
         apply: |config, text| parse::path(text).map(|path| config.data_dir = Some(path)),
@@ -89,6 +101,15 @@ pub(crate) static SETTINGS: [Setting; 37] = [
         switch: false,
         apply: |config, text| parse::port(text).map(|port| config.resp_port = port),
         show: |config| config.resp_port.to_string(),
+    },
+    Setting {
+        name: "resp_cluster_port",
+        compat: &[],
+        help: "The port of the Redis Cluster protocol, for cluster-aware clients. Off unless set.",
+        default: "",
+        switch: false,
+        apply: |config, text| parse::port(text).map(|port| config.resp_cluster_port = Some(port)),
+        show: |config| optional(config.resp_cluster_port.as_ref()),
     },
     Setting {
         name: "grpc_port",
@@ -185,13 +206,33 @@ pub(crate) static SETTINGS: [Setting; 37] = [
     Setting {
         name: "peers",
         compat: &["PEERS"],
-        help: "The gRPC addresses of the cluster's nodes, with or without this one: \
-               `host:port,host:port` or `1=host:port,2=host:port`. Empty for a single node. Fixed \
-               at bootstrap.",
+        help: "The gRPC addresses of the initial nodes, with or without this one: \
+               `host:port,host:port` or `1=host:port,2=host:port`. Empty for a single node. Later \
+               nodes use `join`, and need not be added.",
         default: "",
         switch: false,
         apply: |config, text| config.parse_peers(text).map(|peers| config.peers = peers),
         show: |config| parse::list(&config.peers),
+    },
+    Setting {
+        name: "join",
+        compat: &[],
+        help: "The gRPC address of a member of the cluster to join, or a list of them. Not needed \
+               once this node is a member, and ignored if `peers` names this node.",
+        default: "",
+        switch: false,
+        apply: |config, text| config.parse_peers(text).map(|seeds| config.join = seeds),
+        show: |config| parse::list(&config.join),
+    },
+    Setting {
+        name: "evict_after",
+        compat: &[],
+        help: "How long a node may be down before its replicas are rebuilt on other nodes: at least \
+               10s, or 0 for never. Should be the same on every node.",
+        default: "10m",
+        switch: false,
+        apply: |config, text| parse::evict_after(text).map(|span| config.evict_after = span),
+        show: |config| humantime::format_duration(config.evict_after).to_string(),
     },
     Setting {
         name: "gossip_peers",
@@ -214,8 +255,8 @@ pub(crate) static SETTINGS: [Setting; 37] = [
     Setting {
         name: "replication_factor",
         compat: &["REPLICATION_FACTOR"],
-        help: "Replicas per key. Defaults to 3, or the number of nodes if lower. Fixed at \
-               bootstrap.",
+        help: "Replicas per key. Defaults to 3, or the number of nodes if lower. After \
+               bootstrap, use `kvorum keyspace alter`.",
         default: "",
         switch: false,
         apply: |config, text| {
@@ -240,8 +281,8 @@ pub(crate) static SETTINGS: [Setting; 37] = [
         compat: &[],
         help: "The number of partitions of a strong keyspace `default`: a power of two up to 256. \
                With 1 (unsharded), transactions may span any keys. Defaults to 1 if there are no \
-               more nodes than replicas, otherwise to about 4 per node and at least 16. Fixed at \
-               bootstrap.",
+               more nodes than replicas, otherwise to about 4 per node and at least 16. After \
+               bootstrap, use `kvorum keyspace split`.",
         default: "",
         switch: false,
         apply: |config, text| {
@@ -261,8 +302,8 @@ pub(crate) static SETTINGS: [Setting; 37] = [
     Setting {
         name: "compat_keyspace",
         compat: &[],
-        help: "The keyspace of the compatibility APIs, whose requests cannot name one: `default`, \
-               or `eventual` if it exists.",
+        help: "The keyspace of the compatibility APIs, whose requests cannot name one. It must \
+               exist.",
         default: "default",
         switch: false,
         apply: |config, text| parse::word(text).map(|name| config.compat_keyspace = name),
@@ -377,6 +418,18 @@ pub(crate) static SETTINGS: [Setting; 37] = [
         switch: false,
         apply: |config, text| parse::gc_interval(text).map(|span| config.gc_interval = span),
         show: |config| config.gc_interval.as_secs_f64().to_string(),
+    },
+    Setting {
+        name: "background_rate",
+        compat: &[],
+        help: "The most bytes per second that this node spends on moving and repairing replicas. \
+               It slows down by itself under client load.",
+        default: "64MiB",
+        switch: false,
+        apply: |config, text| {
+            parse::bytes(text, 64 << 10, 16 << 30).map(|rate| config.background_rate = rate)
+        },
+        show: |config| parse::in_units(config.background_rate),
     },
     Setting {
         name: "scrub_rate",

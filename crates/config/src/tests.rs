@@ -201,7 +201,7 @@ fn settings_that_do_not_go_together_are_refused() {
         (&[("TOTAL_NODES", "3")], "total_nodes is 3, but the list of peers names 0 nodes"),
         (&[("REPLICATION_FACTOR", "3"), ("PEERS", "a:1")], "at most 2 nodes"),
         (&[("KVORUM_MAX_VALUE", "16MiB"), ("KVORUM_SEGMENT_SIZE", "64MiB")], "a quarter"),
-        (&[("KVORUM_COMPAT_KEYSPACE", "elsewhere")], "must be default or eventual"),
+        (&[("KVORUM_RESP_CLUSTER_PORT", "6379")], "are both 6379"),
         (&[("KVORUM_MAX_DISK", "100MiB")], "eight segments, 512MiB"),
         (
             &[
@@ -324,8 +324,28 @@ fn a_node_without_weight_is_a_gateway_and_needs_the_others() {
     assert!(alone.contains("needs the nodes of its cluster"), "{alone}");
     let gateway = environment(&[("KVORUM_WEIGHT", "0"), ("PEERS", "a:1,b:2,c:3")]).unwrap();
     assert!(gateway.node_options().gateway && gateway.name() == "gateway");
-    let heavy = environment(&[("KVORUM_WEIGHT", "2"), ("PEERS", "a:1")]).unwrap_err().to_string();
-    assert!(heavy.contains("1 for a node that keeps data, or 0"), "{heavy}");
+    assert!(environment(&[("KVORUM_WEIGHT", "0"), ("KVORUM_JOIN", "a:1")]).unwrap().is_gateway());
+    assert_eq!(environment(&[("KVORUM_WEIGHT", "2")]).unwrap().node_options().weight, 2);
+}
+
+#[test]
+fn eviction_takes_at_least_ten_seconds_or_is_off() {
+    for (text, seconds) in [("0", Some(0)), ("10s", Some(10)), ("1h", Some(3600)), ("9s", None)] {
+        let config = environment(&[("KVORUM_EVICT_AFTER", text)]).ok();
+        assert_eq!(config.map(|config| config.evict_after.as_secs()), seconds, "{text}");
+    }
+}
+
+#[test]
+fn only_nodes_beyond_the_initial_ones_join() {
+    for (number, seeds) in [("2", 0), ("3", 1)] {
+        let config =
+            environment(&[("NODE_NUM", number), ("PEERS", "1=a:1,2=b:1"), ("KVORUM_JOIN", "a:1")]);
+        assert_eq!(config.unwrap().node_options().join.len(), seeds);
+    }
+    let unnumbered = environment(&[("KVORUM_JOIN", "a:1"), ("REPLICATION_FACTOR", "3")]).unwrap();
+    assert!(unnumbered.node_options().id_is_default);
+    assert_ne!(unnumbered.data_dir(), Config::defaults().data_dir());
 }
 
 #[test]

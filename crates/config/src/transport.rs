@@ -108,9 +108,16 @@ impl Config {
         parse::peers(text)
     }
 
-    /// Whether the list of nodes names another one than this.
+    /// Whether the settings name another node.
     fn has_others(&self) -> bool {
-        self.listed().iter().any(|peer| !self.is_named_by(peer))
+        !self.seeds().is_empty() || self.listed().iter().any(|peer| !self.is_named_by(peer))
+    }
+
+    /// False for a single node that lacks the protection which a list of peers would require.
+    pub(crate) fn admits_peers(&self) -> bool {
+        let encrypted = matches!(self.certificate_files(), Ok(Some(_)));
+        let local = self.bind.is_loopback() && (encrypted || !self.users.are_required());
+        self.has_others() || self.insecure || self.cluster_secret.is_some() || local
     }
 
     /// Checks that who can reach this node has to say who they are, and is not overheard.
@@ -142,7 +149,7 @@ impl Config {
                  tls_cert, tls_key and tls_ca)",
             );
         }
-        if !self.peers.is_empty() && self.cluster_secret.is_none() {
+        if !(self.peers.is_empty() && self.join.is_empty()) && self.cluster_secret.is_none() {
             missing.push("cluster_secret, which authenticates gossip");
         }
         if !self.users.are_required() {

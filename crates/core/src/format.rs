@@ -3,9 +3,11 @@
 //! Data that passes its checksum but has an unknown version was written by another release. That is
 //! not corruption: the node refuses to start and changes nothing.
 //!
-//! **Invariant:** a new version of any stored format also raises [`SEGMENT`]. Every start writes a
-//! segment header first, so older releases refuse the directory before they read a record. A new
-//! version of a replicated format also raises [`PEER_PROTOCOL`], so they never receive one either.
+//! **Invariant:** a new version of any stored format also raises [`SEGMENT`]. A segment header is
+//! written first, so older releases refuse the directory before they read a record.
+//!
+//! **Invariant:** a new format or peer message gets a new level in [`FEATURE_LEVELS`], and is neither
+//! written nor sent until the cluster has that level. So two releases can run side by side.
 
 /// A stored format and the versions of it that this release reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +29,7 @@ pub const INDEX_TABLE: Format = Format { name: "index table", oldest: 1, current
 /// The wrapped data keys of an encrypted store.
 pub const KEYRING: Format = Format { name: "keyring", oldest: 1, current: 1 };
 /// The cluster that a node belongs to.
-pub const MEMBERSHIP: Format = Format { name: "membership record", oldest: 3, current: 3 };
+pub const MEMBERSHIP: Format = Format { name: "membership record", oldest: 3, current: 4 };
 /// How far the logs of the peers were durable.
 pub const WATERMARKS: Format = Format { name: "watermark record", oldest: 1, current: 1 };
 /// The payload of a Raft entry: commands up to version 3, then effects. Replicated.
@@ -44,6 +46,8 @@ pub const GC_HORIZON: Format = Format { name: "GC horizon record", oldest: 1, cu
 pub const DIRTY_SLOTS: Format = Format { name: "dirty-slot record", oldest: 1, current: 1 };
 /// The cluster's metadata. Replicated.
 pub const METADATA: Format = Format { name: "cluster metadata", oldest: 1, current: 1 };
+/// Users, roles and revocations in the metadata. Replicated.
+pub const ACCESS: Format = Format { name: "user directory", oldest: 1, current: 1 };
 /// The list of the replicas that have state in this store.
 pub const REPLICA_LIST: Format = Format { name: "replica list", oldest: 1, current: 1 };
 /// A quarantined record.
@@ -51,6 +55,9 @@ pub const QUARANTINE: Format = Format { name: "quarantine record", oldest: 1, cu
 
 /// The version in greetings and stream handshakes. Nodes of different versions refuse each other.
 pub const PEER_PROTOCOL: u16 = 5;
+
+/// The lowest and highest feature level that this release supports.
+pub const FEATURE_LEVELS: (u16, u16) = (1, 1);
 
 impl Format {
     /// Checks that this release reads a version.
@@ -89,7 +96,7 @@ pub struct UnknownFormat {
 mod tests {
     use super::*;
 
-    const REPLICATED: [Format; 4] = [RAFT_ENTRY, RAFT_SESSIONS, RAFT_CLIENTS, METADATA];
+    const REPLICATED: [Format; 5] = [RAFT_ENTRY, RAFT_SESSIONS, RAFT_CLIENTS, METADATA, ACCESS];
     const LOCAL: [Format; 10] = [
         CHECKPOINT,
         INDEX_TABLE,
@@ -108,7 +115,7 @@ mod tests {
         (2, 2, &[2, 1, 1], &[2, 1, 1, 3, 1, 1, 1, 1, 1]),
         (3, 3, &[3, 1, 1], &[2, 1, 1, 3, 1, 1, 1, 1, 1]),
         (4, 4, &[4, 2, 1], &[4, 2, 1, 3, 1, 1, 1, 1, 1]),
-        (5, 5, &[4, 2, 1, 1], &[4, 2, 1, 3, 1, 1, 1, 1, 1, 1]),
+        (5, 5, &[4, 2, 1, 1, 1], &[4, 2, 1, 4, 1, 1, 1, 1, 1, 1]),
     ];
 
     #[test]
@@ -118,8 +125,16 @@ mod tests {
         assert_eq!(GENERATIONS.last(), Some(&current), "append a generation and add a fixture");
         for (old, new) in GENERATIONS.iter().zip(&GENERATIONS[1..]) {
             assert!((old.2, old.3) == (new.2, new.3) || new.0 > old.0, "raise SEGMENT");
-            assert!(old.2 == new.2 || new.1 > old.1, "raise PEER_PROTOCOL");
+            assert!(
+                old.2 == new.2 || new.1 > old.1 || old.1 == PEER_PROTOCOL,
+                "raise PEER_PROTOCOL"
+            );
         }
+        let rolling = GENERATIONS.iter().filter(|generation| generation.1 == PEER_PROTOCOL).count();
+        assert!(
+            usize::from(FEATURE_LEVELS.1) >= rolling,
+            "gate the formats by a new feature level"
+        );
     }
 
     #[test]

@@ -5,12 +5,14 @@ use bytes::Bytes;
 use crate::options::Advertised;
 
 /// A node's name, addresses and bootstrap state.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Announcement {
     /// Its name.
     pub(crate) name: String,
     /// Where it can be reached.
     pub(crate) advertised: Advertised,
+    /// The lowest and highest feature level of its release.
+    pub(crate) feature_levels: (u16, u16),
     /// An encoded `kvorum_cluster::bootstrap::Greeting`.
     pub(crate) body: Bytes,
 }

@@ -1,11 +1,12 @@
 //! The handle by which front ends reach a node from any thread.
 
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
+use kvorum_control::Metadata;
 use kvorum_core::{
     Error, Executed, Layout, NodeId, Now, Outcome, Reply, Request, ScanLimit, Version,
 };
@@ -48,6 +49,8 @@ pub(crate) struct Shared {
     pub(crate) queued_bytes: AtomicUsize,
     pub(crate) status: RwLock<Arc<Status>>,
     pub(crate) layout: RwLock<Option<Arc<Layout>>>,
+    pub(crate) metadata: watch::Sender<Option<Arc<Metadata>>>,
+    pub(crate) join_audit: OnceLock<JoinAudit>,
     pub(crate) max_value: usize,
     pub(crate) peer_address: SocketAddr,
     pub(crate) master_key: Option<MasterKeySource>,
@@ -58,6 +61,8 @@ pub(crate) struct Shared {
     /// Why the shard thread has ended, once it has.
     pub(crate) ended: watch::Receiver<Option<Ending>>,
 }
+
+type JoinAudit = Box<dyn Fn(Option<IpAddr>, String) + Send + Sync>;
 
 /// The exit result of a node: an error if it found that it must not serve.
 pub(crate) type Ending = Result<(), StartError>;
@@ -142,6 +147,18 @@ impl Node {
     #[must_use]
     pub fn layout(&self) -> Option<Arc<Layout>> {
         self.shared.layout.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Follows the metadata. It starts with the stored copy, and has a value before the node serves.
+    #[must_use]
+    pub fn metadata_changes(&self) -> watch::Receiver<Option<Arc<Metadata>>> {
+        self.shared.metadata.subscribe()
+    }
+
+    /// Has `record` called with the source and outcome of each request to join through this node. It
+    /// must not block. Only the first call has an effect.
+    pub fn audit_joins(&self, record: impl Fn(Option<IpAddr>, String) + Send + Sync + 'static) {
+        self.shared.join_audit.get_or_init(|| Box::new(record));
     }
 
     /// A snapshot of the node's state, at most a second old.
@@ -352,6 +369,7 @@ pub(crate) fn first_status(options: &Options, started_s: u64) -> Status {
         index_limit_bytes: options.index_limit_bytes,
         pending_requests: 0,
         leaders: Vec::new(),
+        rebuilding: Vec::new(),
         repair: Repair::default(),
         activity: Activity::default(),
         encryption: None,

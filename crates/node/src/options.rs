@@ -69,13 +69,29 @@ pub struct Options {
     pub cluster: String,
     /// The id of this node. A gateway draws another one.
     pub id: NodeId,
+    /// `id` was not configured: a node that joins gets the next free one, and keeps it.
+    pub id_is_default: bool,
+    /// Its relative share of the replicas.
+    pub weight: u32,
+    /// Its failure domain; empty for none.
+    pub zone: String,
+    /// Members of the cluster to join; empty to bootstrap one with `peers`.
+    pub join: Vec<PeerAddress>,
+    /// Whether other nodes and gateways may connect. If not, they would bypass authentication.
+    pub admits_peers: bool,
+    /// How long a node may be down before its replicas are rebuilt elsewhere; zero for never.
+    pub evict_after: Duration,
+    /// The lowest and highest feature level that it supports.
+    pub feature_levels: (u16, u16),
+    /// The rate limit of moves and repairs.
+    pub background_bytes_per_second: u64,
     /// The node is a gateway: it has no replicas and nothing on disk.
     pub gateway: bool,
     /// The name of this node.
     pub name: String,
     /// Where the data lives.
     pub data_dir: PathBuf,
-    /// All nodes of the cluster, this one included or not; empty for a cluster of one.
+    /// The initial nodes, this one included or not; empty for a cluster of one.
     pub peers: Vec<PeerAddress>,
     /// The listener of streams between nodes.
     pub peer_listen: SocketAddr,
@@ -152,6 +168,8 @@ pub struct Advertised {
     pub host: String,
     /// The RESP port.
     pub resp_port: u16,
+    /// The Redis Cluster port; zero if it is off.
+    pub resp_cluster_port: u16,
     /// The gRPC port.
     pub grpc_port: u16,
     /// The HTTP port.

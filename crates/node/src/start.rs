@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicI64, AtomicUsize};
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, OnceLock, RwLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -139,6 +139,8 @@ async fn prepare(
         queued_bytes: AtomicUsize::new(0),
         status: RwLock::new(Arc::new(handle::first_status(&options, now.wall_ms / 1000))),
         layout: RwLock::new(None),
+        metadata: watch::Sender::new(None),
+        join_audit: OnceLock::new(),
         max_value: options.max_value,
         peer_address,
         master_key: options.master_key.clone(),
@@ -190,7 +192,12 @@ fn announcement(options: &Options, peer_port: u16, gossip_port: u16) -> Announce
     if advertised.gossip_port == 0 {
         advertised.gossip_port = gossip_port;
     }
-    Announcement { name: options.name.clone(), advertised, body: Bytes::new() }
+    Announcement {
+        name: options.name.clone(),
+        advertised,
+        feature_levels: options.feature_levels,
+        body: Bytes::new(),
+    }
 }
 
 /// Why there is no data directory. A path that leads nowhere, or where nothing may be written, is

@@ -118,6 +118,8 @@ pub struct Status {
     pub pending_requests: usize,
     /// The known leaders of the Raft groups with a replica on this node.
     pub leaders: Vec<(PartitionId, NodeId)>,
+    /// The replicas on reachable nodes that do not count in quorums yet, sorted.
+    pub rebuilding: Vec<(PartitionId, NodeId)>,
     /// Anti-entropy and garbage collection progress.
     pub repair: Repair,
     /// Recent hot keys and slow requests.

@@ -83,7 +83,7 @@ impl Plan {
             node
         };
         let nodes = (1..=self.nodes).map(node).collect();
-        Cluster { nodes, ports, directory }
+        Cluster { nodes, settings: self.settings, ports, directory }
     }
 }
 
@@ -92,6 +92,7 @@ impl Plan {
 #[derive(Debug)]
 pub struct Cluster {
     nodes: Vec<Node>,
+    settings: Vec<(String, String)>,
     ports: PortBlock,
     directory: TempDir,
 }
@@ -131,6 +132,49 @@ impl Cluster {
         self.directory.path()
     }
 
+    /// Adds a node through the first running one, waits until it is ready, and returns its id.
+    ///
+    /// # Panics
+    /// It does not get ready.
+    pub fn join(&mut self) -> u32 {
+        let seed = self.nodes.iter().find(|node| node.is_up() && node.is_whole());
+        let node = self.joiner(seed.expect("a ready node").id());
+        node.start();
+        node.await_whole();
+        node.id()
+    }
+
+    /// Adds a node with the next id and the plan's settings, which joins through `seed` once started.
+    ///
+    /// # Panics
+    /// There are too many.
+    pub fn joiner(&mut self, seed: u32) -> &mut Node {
+        let id = u32::try_from(self.nodes.len()).expect("few nodes") + 1;
+        let data_dir = self.scratch().join(format!("node{id}"));
+        let log = data_dir.with_extension("log");
+        let mut node = Node::new(id, self.ports.of(id), "", data_dir, log);
+        node.unset_flag("peers");
+        node.set_flag("join", &self.node(seed).endpoint());
+        for (name, value) in &self.settings {
+            node.set(name, value);
+        }
+        self.nodes.push(node);
+        self.node_mut(id)
+    }
+
+    /// Runs a `kvorum` command against a node and returns its output.
+    ///
+    /// # Panics
+    /// It fails.
+    pub fn cli(&self, at: u32, words: &[&str]) -> String {
+        let mut command = binary::command(words[0]);
+        command.args(&words[1..]).args(["--endpoint", &self.node(at).endpoint()]);
+        let output = command.output().expect("the command runs");
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert!(output.status.success(), "kvorum {words:?}: {text}");
+        text
+    }
+
     /// A node that is not one of the cluster's, on free ports of the cluster's block and with a
     /// data directory of its own.
     #[must_use]
@@ -156,7 +200,7 @@ impl Cluster {
         gateway
     }
 
-    /// The list of peers that every node was given.
+    /// A list of peers that names every node.
     #[must_use]
     pub fn peers(&self) -> String {
         let peer = |node: &Node| format!("{}=127.0.0.1:{}", node.id(), node.ports().grpc);

@@ -100,6 +100,17 @@ impl Node {
         self.flags.insert(name.to_owned(), value.to_owned());
     }
 
+    /// Omits a flag from the next start on.
+    pub fn unset_flag(&mut self, name: &str) {
+        self.flags.remove(name);
+    }
+
+    /// Its gRPC address.
+    #[must_use]
+    pub fn endpoint(&self) -> String {
+        format!("127.0.0.1:{}", self.ports.grpc)
+    }
+
     /// Lets its process open no more than so many files from the next start on.
     pub fn limit_files(&mut self, files: u32) {
         self.start_with(&["prlimit", &format!("--nofile={files}:{files}")]);

@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::Candidate;
 use super::hello::{Settled, put_settled, take_settled};
 
-const FORMAT: u8 = kvorum_core::format::MEMBERSHIP.current;
+const FORMAT: u8 = kvorum_core::format::MEMBERSHIP.oldest;
 /// How many settled losses are remembered: a loss older than this many others would at worst be
 /// made good once more.
 const MAX_SETTLED: usize = 16;

@@ -2,11 +2,11 @@
 //!
 //! | length | what |
 //! |---|---|
-//! | 1 | format version, 3 |
+//! | 1 | format version, 4 |
 //! | 4, 8 | node, and its incarnation (start number, renewals) |
 //! | 8 | number of the report, counted by the process |
 //! | 2 + n, 2 + n | name and host, each behind its length |
-//! | 5 × 2 | ports: RESP, gRPC, HTTP, peer, gossip |
+//! | 6 × 2 | ports: RESP, gRPC, HTTP, peer, gossip, Redis Cluster |
 //! | 1, 4 | disk in use, in percent; wait of requests, in microseconds |
 //! | 8 | layout version |
 //! | 1, or 5 | whether it knows how far the clocks of a majority are ahead, and that in milliseconds |
@@ -27,7 +27,7 @@ use super::incarnation::Incarnation;
 use super::replica_set::ReplicaSet;
 
 /// The version of the format.
-const FORMAT: u8 = 3;
+const FORMAT: u8 = 4;
 /// The longest name or host in a report, in bytes.
 const MAX_TEXT: usize = 253;
 /// How many nodes a report can vote down. Of more than these the rest stay suspect.
@@ -40,8 +40,8 @@ pub struct Addresses {
     pub name: String,
     /// The host, as others name it.
     pub host: String,
-    /// The ports of RESP, gRPC, HTTP, the streams between nodes, and gossip, in this order.
-    pub ports: [u16; 5],
+    /// The ports of RESP, gRPC, HTTP, peer streams, gossip and Redis Cluster, in this order.
+    pub ports: [u16; 6],
 }
 
 /// A node's self-reported health.
@@ -234,7 +234,14 @@ impl Report {
         let addresses = Addresses {
             name: text(&mut reader)?,
             host: text(&mut reader)?,
-            ports: [reader.u16()?, reader.u16()?, reader.u16()?, reader.u16()?, reader.u16()?],
+            ports: [
+                reader.u16()?,
+                reader.u16()?,
+                reader.u16()?,
+                reader.u16()?,
+                reader.u16()?,
+                reader.u16()?,
+            ],
         };
         let health = HealthReport::take(&mut reader)?;
         let down = reader.list(Reader::node)?;
@@ -336,7 +343,7 @@ mod tests {
             addresses: Addresses {
                 name: "node-2".to_owned(),
                 host: "::1".to_owned(),
-                ports: [1, 2, 3, 4, 65535],
+                ports: [1, 2, 3, 4, 5, 65535],
             },
             health: HealthReport {
                 disk_percent: 55,
@@ -378,7 +385,7 @@ mod tests {
     #[test]
     fn the_longest_report_fits_beside_a_header() {
         let longest = Report {
-            addresses: Addresses { name: "n".repeat(63), host: "h".repeat(253), ports: [1; 5] },
+            addresses: Addresses { name: "n".repeat(63), host: "h".repeat(253), ports: [1; 6] },
             down: (1..=64).map(|n| NodeId::new(n).unwrap()).collect(),
             ..report(1)
         };

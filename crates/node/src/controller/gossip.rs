@@ -303,17 +303,34 @@ impl GossipTask {
 
 /// This node's addresses, as gossip tells them: datagrams have no room for more.
 fn published(ourselves: &Announcement) -> Addresses {
-    let Advertised { host, resp_port, grpc_port, http_port, peer_port, gossip_port, .. } =
-        ourselves.advertised.clone();
-    let ports = [resp_port, grpc_port, http_port, peer_port, gossip_port];
+    let Advertised {
+        host,
+        resp_port,
+        grpc_port,
+        http_port,
+        peer_port,
+        gossip_port,
+        resp_cluster_port,
+        ..
+    } = ourselves.advertised.clone();
+    let ports = [resp_port, grpc_port, http_port, peer_port, gossip_port, resp_cluster_port];
     Addresses { name: ourselves.name.clone(), host, ports }
 }
 
 /// Another node's addresses, as if it had introduced itself.
 fn announced(addresses: Addresses) -> Announcement {
-    let [resp_port, grpc_port, http_port, peer_port, gossip_port] = addresses.ports;
+    let [resp_port, grpc_port, http_port, peer_port, gossip_port, resp_cluster_port] =
+        addresses.ports;
     let (host, start_command) = (addresses.host, String::new());
-    let advertised =
-        Advertised { host, resp_port, grpc_port, http_port, peer_port, gossip_port, start_command };
-    Announcement { name: addresses.name, advertised, body: Bytes::new() }
+    let advertised = Advertised {
+        host,
+        resp_port,
+        resp_cluster_port,
+        grpc_port,
+        http_port,
+        peer_port,
+        gossip_port,
+        start_command,
+    };
+    Announcement { name: addresses.name, advertised, ..Announcement::default() }
 }

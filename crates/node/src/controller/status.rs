@@ -139,6 +139,7 @@ impl StatusPublisher {
             index_limit_bytes: known.index_limit_bytes,
             pending_requests: shard.pending_requests,
             leaders: leaders.collect(),
+            rebuilding: Vec::new(),
             repair,
             activity: host.recorder().activity(),
             encryption: host.store().key_status(),

@@ -20,6 +20,8 @@ pub(crate) struct LocalNode {
     pub(crate) process: u64,
     /// It is a gateway.
     pub(crate) gateway: bool,
+    /// The lowest and highest feature level of its release.
+    pub(crate) feature_levels: (u16, u16),
 }
 
 /// A handshake that was checked.
@@ -39,7 +41,13 @@ impl LocalNode {
     /// The process `process` of the node with these options.
     pub(crate) fn of(options: &Options, process: u64) -> LocalNode {
         let Options { cluster, id, gateway, .. } = options;
-        LocalNode { cluster: cluster.clone(), me: *id, process, gateway: *gateway }
+        LocalNode {
+            cluster: cluster.clone(),
+            me: *id,
+            process,
+            gateway: *gateway,
+            feature_levels: options.feature_levels,
+        }
     }
 
     /// Whether this node dials another one: the lower id does, and a gateway always.
@@ -51,6 +59,7 @@ impl LocalNode {
     pub(crate) fn speak(&self, to: NodeId, class: Class, connection: u64) -> proto::Handshake {
         proto::Handshake {
             protocol: PROTOCOL,
+            feature_levels: Some(encode_levels(self.feature_levels)),
             cluster: self.cluster.clone(),
             from: self.me.get(),
             to: to.get(),
@@ -73,6 +82,13 @@ impl LocalNode {
             let theirs = said.protocol;
             return Err(format!("node {them} speaks peer protocol {theirs}, this node {PROTOCOL}"));
         }
+        let ((lowest, highest), ours) = (decode_levels(said.feature_levels), self.feature_levels);
+        if highest < ours.0 || ours.1 < lowest {
+            return Err(format!(
+                "node {them} supports feature levels {lowest} to {highest}, this node {} to {}",
+                ours.0, ours.1
+            ));
+        }
         if said.cluster != self.cluster {
             let (theirs, ours) = (&said.cluster, &self.cluster);
             return Err(format!(
@@ -94,6 +110,15 @@ impl LocalNode {
     }
 }
 
+pub(super) fn encode_levels((lowest, highest): (u16, u16)) -> proto::FeatureLevels {
+    proto::FeatureLevels { lowest: lowest.into(), highest: highest.into() }
+}
+
+pub(super) fn decode_levels(levels: Option<proto::FeatureLevels>) -> (u16, u16) {
+    let level = |level| u16::try_from(level).unwrap_or(u16::MAX);
+    levels.map_or((0, 0), |levels| (level(levels.lowest), level(levels.highest)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -104,6 +129,7 @@ mod tests {
             me: NodeId::new(me).unwrap(),
             process: u64::from(me),
             gateway: false,
+            feature_levels: (1, 2),
         }
     }
 
@@ -118,6 +144,9 @@ mod tests {
         );
         assert!(node(3, "a").check(&said).unwrap_err().contains("this is node 3"));
         assert!(node(2, "b").check(&said).unwrap_err().contains("cluster"));
+        for (feature_levels, overlaps) in [((2, 3), true), ((1, 1), true), ((3, 4), false)] {
+            assert_eq!(LocalNode { feature_levels, ..two.clone() }.check(&said).is_ok(), overlaps);
+        }
         let later = proto::Handshake { protocol: PROTOCOL + 1, ..said };
         assert!(two.check(&later).unwrap_err().contains(&format!("this node {PROTOCOL}")));
         let released = proto::Handshake { protocol: 2, ..later };

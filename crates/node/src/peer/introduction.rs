@@ -17,6 +17,7 @@ use wire::introduction_client::IntroductionClient;
 use wire::introduction_server::{Introduction, IntroductionServer};
 
 use super::channel::{self, describe, uri};
+use super::handshake::{decode_levels, encode_levels};
 use crate::announcement::Announcement;
 use crate::cuts::Gate;
 use crate::guard::{Guard, Proof, Remote};
@@ -137,11 +138,13 @@ pub(crate) fn decode_announcement(bytes: Bytes) -> Result<Announcement, String> 
 
 impl From<Announcement> for wire::Announcement {
     fn from(ours: Announcement) -> wire::Announcement {
-        let Announcement { name, advertised, body } = ours;
+        let Announcement { name, advertised, feature_levels, body } = ours;
         wire::Announcement {
             body,
             name,
+            feature_levels: Some(encode_levels(feature_levels)),
             host: advertised.host,
+            resp_cluster_port: advertised.resp_cluster_port.into(),
             resp_port: advertised.resp_port.into(),
             grpc_port: advertised.grpc_port.into(),
             http_port: advertised.http_port.into(),
@@ -176,12 +179,14 @@ impl TryFrom<wire::Announcement> for Announcement {
             advertised: Advertised {
                 host: said.host,
                 resp_port: port(said.resp_port)?,
+                resp_cluster_port: port(said.resp_cluster_port)?,
                 grpc_port: port(said.grpc_port)?,
                 http_port: port(said.http_port)?,
                 peer_port: port(said.peer_port)?,
                 gossip_port: port(said.gossip_port)?,
                 start_command: start_command.unwrap_or_default(),
             },
+            feature_levels: decode_levels(said.feature_levels),
             body: said.body,
         })
     }

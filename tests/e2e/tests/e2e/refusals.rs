@@ -113,7 +113,7 @@ fn unknown_settings_and_impossible_values_are_refused_with_their_place() {
     assert_refused(&node, &["replication_factor", "three", "KVORUM_REPLICATION_FACTOR"]);
     let mut node = cluster.stranger(1, "");
     node.set("compat_keyspace", "elsewhere");
-    assert_refused(&node, &["compat_keyspace", "elsewhere", "default or eventual"]);
+    assert_refused(&node, &["compat_keyspace", "elsewhere", "of this cluster"]);
     let mut node = cluster.stranger(1, "");
     node.set("compat_keyspace", "eventual");
     assert_refused(&node, &["compat_keyspace", "eventual", "of this cluster"]);

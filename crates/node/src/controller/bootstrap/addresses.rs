@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
 use kvorum_core::{NodeId, ReadError};
 use kvorum_storage::Store;
 
@@ -59,7 +58,7 @@ impl Addresses {
     pub(super) fn keep(&mut self, store: &mut Store) {
         while let Some(id) = self.unwritten.first().copied() {
             let Some((name, advertised)) = self.known.get(&id).cloned() else { return };
-            let said = Announcement { name, advertised, body: Bytes::new() };
+            let said = Announcement { name, advertised, ..Announcement::default() };
             // If this turn's frame is full a later turn tries again.
             if local::put(store, &key(id), encode_announcement(said)).is_err() {
                 return;
