@@ -12,6 +12,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 use v1::admin_client::AdminClient;
+use v1::cluster_client::ClusterClient;
 use v1::kv_client::KvClient;
 
 use crate::credentials::Authorization;
@@ -67,6 +68,10 @@ impl Attempt {
 
     pub(crate) fn admin(&self) -> AdminClient<Authorized> {
         AdminClient::new(self.authorized()).max_decoding_message_size(MAX_ANSWER_BYTES)
+    }
+
+    pub(crate) fn cluster(&self) -> ClusterClient<Authorized> {
+        ClusterClient::new(self.authorized()).max_decoding_message_size(MAX_ANSWER_BYTES)
     }
 
     fn authorized(&self) -> Authorized {
@@ -274,8 +279,21 @@ impl Client {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
+        self.run_within(self.shared.options.timeout, effect, call).await
+    }
+
+    /// [`Client::run`] with a timeout of its own.
+    pub(crate) async fn run_within<T, F>(
+        &self,
+        timeout: Duration,
+        effect: Effect,
+        call: impl Fn(Attempt) -> F,
+    ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
         let Shared { options, endpoints, budget, request_ids, .. } = &*self.shared;
-        let deadline = Instant::now() + options.timeout;
+        let deadline = Instant::now() + timeout;
         budget.earn();
         // A write that is never retried needs no id.
         let wants_request_id = effect == Effect::Writes && options.retries_per_ten > 0;

@@ -20,8 +20,10 @@
 //! outcome is known or the timeout expires. In an eventual keyspace a write with an unknown outcome
 //! is never retried; the caller gets [`Error::Unknown`] and decides.
 
+mod admin;
 mod batch;
 mod client;
+mod cluster;
 mod credentials;
 mod endpoints;
 mod error;
@@ -36,13 +38,15 @@ mod scan;
 mod txn;
 mod types;
 
+pub use admin::{Change, KeyspaceSettings};
 pub use client::Client;
+pub use cluster::{ClusterStatus, KeyspaceInfo, Loss, Member, Move, Partition, Plan, StopCheck};
 pub use credentials::Credentials;
 pub use error::Error;
 pub use health::PartitionHealth;
 pub use keys::{KeyChange, KeyStatus};
 pub use kvorum_core::limits::HARD_MAX_VALUE;
-pub use kvorum_core::{Consistency, Executed, Version};
+pub use kvorum_core::{Consistency, Executed, Mode, Version};
 pub use kvorum_tls::{ClientFiles, ClientTls, TlsError};
 pub use options::Options;
 pub use quarantine::{QuarantinePage, Quarantined};

@@ -4,7 +4,9 @@
 mod answer;
 mod batch;
 mod budget;
+mod change;
 mod compat;
+mod control;
 mod cursor;
 mod guard;
 mod idempotency;
@@ -13,6 +15,7 @@ mod json_chunks;
 mod parts;
 mod quarantine;
 mod repair;
+pub mod report;
 mod scan;
 mod txn;
 
@@ -34,6 +37,7 @@ use guard::Guard;
 
 pub use answer::{Lookup, Written};
 pub use budget::Reservation;
+pub use change::{Change, KeyspaceSettings};
 pub use compat::{Stale, Text};
 pub use cursor::{decode_cursor, encode_cursor};
 pub use idempotency::ClientKey;
@@ -161,7 +165,19 @@ impl Data {
     /// # Errors
     /// Those of the operation, if any partition cannot be counted.
     pub async fn count(&self, identity: &Identity, keyspace: &str) -> Outcome<u64> {
-        let (layout, id) = self.keyspace(keyspace)?;
+        loop {
+            let (layout, id) = self.keyspace(keyspace)?;
+            match self.count_in(identity, &layout, id).await {
+                // The keyspace was split meanwhile.
+                Err(error)
+                    if error == Error::STALE_LAYOUT
+                        && self.layout()?.version() > layout.version() => {}
+                outcome => return outcome,
+            }
+        }
+    }
+
+    async fn count_in(&self, identity: &Identity, layout: &Layout, id: KeyspaceId) -> Outcome<u64> {
         let partitions: Vec<PartitionId> = layout.partitions(id).collect();
         let deadline = self.backend.now().mono + limits::DEFAULT_DEADLINE;
         let mut total: u64 = 0;

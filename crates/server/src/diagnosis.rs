@@ -16,6 +16,8 @@ pub struct NodeObservation {
     pub connected: bool,
     /// Whether it answers.
     pub answers: bool,
+    /// Whether it is drained or evicted and has no replica left, so that it may be down.
+    pub vacant: bool,
     /// Why it does not serve, if it does not.
     pub idle: Option<String>,
     /// How many partitions it still copies from other nodes.
@@ -55,7 +57,8 @@ const MOST_CLOCK_MS: u32 = 250;
 /// One sentence per problem, by node.
 #[must_use]
 pub fn problems(nodes: &[NodeObservation]) -> Vec<Problem> {
-    nodes.iter().filter_map(|node| problem(node, nodes)).collect()
+    let needed = nodes.iter().filter(|node| node.answers || !node.vacant);
+    needed.filter_map(|node| problem(node, nodes)).collect()
 }
 
 /// The worst of what is wrong with a node.
@@ -73,8 +76,14 @@ fn problem(node: &NodeObservation, all: &[NodeObservation]) -> Option<Problem> {
         let told = !state.is_empty() && state != "alive";
         let state = if told { format!(" ({state})") } else { String::new() };
         let sentence = format!("node {id} does not answer at {grpc}{state}");
-        let advice =
-            "start it again on its machine, or check why it is unreachable (in kvorum dev: heal)";
+        let needed = || all.iter().filter(|node| !node.vacant);
+        let advice = if 2 * needed().filter(|node| node.answers).count() > needed().count() {
+            "start it again on its machine, or check why it is unreachable (in kvorum dev: heal); if \
+             it is lost for good, use `kvorum cluster remove` or `replace`"
+        } else {
+            "start it again on its machine, or check why it is unreachable (in kvorum dev: heal); if \
+             a majority is lost for good, see `kvorum cluster recover --dry-run`"
+        };
         return found(sentence, advice, node.start_command.clone());
     }
     if let Some(why) = &node.idle {
@@ -90,8 +99,10 @@ fn problem(node: &NodeObservation, all: &[NodeObservation]) -> Option<Problem> {
     if node.unrecoverable {
         let sentence = format!("node {id} cannot finish its rebuild: too few replicas survive");
         let advice = "this does not heal by itself: keep every data directory, and start the \
-                      node on its original one if that is intact (docs/health.md, Lost quorum)";
-        return found(sentence, advice, String::new());
+                      node on its original one if that is intact (docs/health.md, Lost quorum); \
+                      otherwise continue from the survivors";
+        let command = format!("kvorum cluster recover --accept-data-loss --endpoint {grpc}");
+        return found(sentence, advice, command);
     }
     if !node.connected {
         let sentence =
@@ -205,6 +216,16 @@ mod tests {
         let unmet = NodeObservation { id: 2, ..NodeObservation::default() };
         let command = problems(&[well(1), unmet]).remove(0).command;
         assert_eq!(command, "kvorum server --node-num 2 --peers 1=10.0.0.1:50051");
+    }
+
+    #[test]
+    fn advice_on_a_lost_node_depends_on_its_replicas_and_on_the_majority() {
+        let down = |id| NodeObservation { answers: false, ..well(id) };
+        assert_eq!(problems(&[well(1), NodeObservation { vacant: true, ..down(2) }]), []);
+        assert!(problems(&[well(1), well(2), down(3)])[0].advice.contains("cluster remove"));
+        assert!(problems(&[well(1), down(2), down(3)])[0].advice.contains("cluster recover"));
+        let wiped = NodeObservation { unrecoverable: true, ..well(2) };
+        assert!(problems(&[wiped])[0].command.starts_with("kvorum cluster recover"));
     }
 
     #[test]

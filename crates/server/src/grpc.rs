@@ -6,6 +6,7 @@
 mod admin;
 mod admission;
 mod caller;
+mod cluster;
 mod compat;
 mod health;
 mod kv;
@@ -27,6 +28,7 @@ use kvorum_proto::kv::key_value_server::KeyValueServer;
 use kvorum_proto::kv::kv_store_server::KvStoreServer;
 use kvorum_proto::kv::replicator_server::ReplicatorServer;
 use kvorum_proto::kvorum::v1::admin_server::AdminServer;
+use kvorum_proto::kvorum::v1::cluster_server::ClusterServer;
 use kvorum_proto::kvorum::v1::kv_server::KvServer;
 use tokio_stream::{Stream, StreamExt};
 use tonic::codec::CompressionEncoding::Gzip;
@@ -61,9 +63,10 @@ const DESCRIPTORS: [&[u8]; 4] = [
 ];
 
 /// The services that reflection lists.
-const LISTED: [&str; 9] = [
+const LISTED: [&str; 10] = [
     "kvorum.v1.Kv",
     "kvorum.v1.Admin",
+    "kvorum.v1.Cluster",
     "kvorum.peer.v1.Introduction",
     "kv.KeyValue",
     "kv.KVStore",
@@ -120,6 +123,7 @@ impl Grpc {
         let longest = (data.max_value() + MESSAGE_OVERHEAD).max(MIN_MESSAGE);
         let (health, health_service) = health::Reporter::new();
         let kv = KvServer::new(kv::KvService::new(gate.clone()));
+        let cluster = ClusterServer::new(cluster::ClusterService::new(gate.clone()));
         // Both read whole parts of the data, and share the time that the node has for that.
         let scan_budget = compat::ScanBudget::new();
         let key_value = compat::KeyValueService::new(gate.clone(), scan_budget.clone());
@@ -132,6 +136,7 @@ impl Grpc {
         let routes = introduction
             .add_service(kv.max_decoding_message_size(longest).accept_compressed(Gzip))
             .add_service(AdminServer::new(admin::AdminService::new(gate)).accept_compressed(Gzip))
+            .add_service(cluster.accept_compressed(Gzip))
             .add_service(key_value.max_decoding_message_size(longest).accept_compressed(Gzip))
             .add_service(kv_store.max_decoding_message_size(longest).accept_compressed(Gzip))
             .add_service(replicator.max_decoding_message_size(longest).accept_compressed(Gzip))

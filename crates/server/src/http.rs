@@ -11,6 +11,7 @@ mod batch;
 mod body;
 mod cluster;
 mod compat;
+mod control;
 mod encryption;
 mod health;
 mod keys;
@@ -126,6 +127,7 @@ fn every_route() -> Api {
         list::routes,
         batch::routes,
         cluster::routes,
+        control::routes,
         replicas::routes,
         activity::routes,
         repair::routes,

@@ -51,6 +51,11 @@ impl Guard {
         Guard { authenticator, ..self }
     }
 
+    /// The authenticator, which writes the audit log.
+    pub const fn authenticator(&self) -> &Authenticator {
+        &self.authenticator
+    }
+
     /// Runs one request.
     pub async fn run(&self, mut request: Request) -> Outcome<Reply> {
         let sight = self.admit(&mut request)?;

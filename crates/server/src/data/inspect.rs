@@ -55,6 +55,7 @@ impl Data {
                 state: node.standing.name().to_owned(),
                 connected: node.up,
                 answers: node.standing == MemberState::Alive && (node.up || heard(node)),
+                vacant: self.is_vacant(node.id),
                 idle,
                 rebuilding: told.load.rebuilding,
                 stalled: health.stalled_nodes.contains(&node.id),

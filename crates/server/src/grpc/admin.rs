@@ -272,6 +272,10 @@ fn keyspace(layout: &Layout, keyspace: &Keyspace) -> v1::Keyspace {
         read_consistency: keyspace.read.to_string(),
         write_consistency: keyspace.write.to_string(),
         partitions: number(layout.partitions(keyspace.id).count()),
+        replication_factor: layout
+            .placement(keyspace.placement)
+            .map_or(0, |own| own.replication.into()),
+        database: keyspace.database.map(u32::from),
     }
 }
 

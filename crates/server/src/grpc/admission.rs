@@ -65,6 +65,7 @@ fn need(path: &str) -> Privilege {
         ("kvorum.v1.Admin", "ListQuarantined" | "GetQuarantined" | "KeyStatus") => {
             Privilege::Insight
         }
+        ("kvorum.v1.Cluster", "GetClusterStatus" | "CanStop") => Privilege::User,
         (service, _) if service.starts_with("grpc.reflection.") => Privilege::User,
         _ => Privilege::Admin,
     }

@@ -17,7 +17,8 @@ const EVERY: Duration = Duration::from_millis(500);
 const LONGEST: usize = 1 << 10;
 
 /// The services whose health can be asked for; the empty name stands for all.
-const SERVICES: [&str; 5] = ["", "kvorum.v1.Kv", "kvorum.v1.Admin", "kv.KeyValue", "kv.KVStore"];
+const SERVICES: [&str; 6] =
+    ["", "kvorum.v1.Kv", "kvorum.v1.Admin", "kvorum.v1.Cluster", "kv.KeyValue", "kv.KVStore"];
 
 /// Reports the node's health.
 #[derive(Debug)]

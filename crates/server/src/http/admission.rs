@@ -65,7 +65,14 @@ pub(super) fn need(method: &Method, path: Option<&str>) -> Privilege {
         | "/v1/keyspaces/{ks}/txn"
         | "/v1/keyspaces/{ks}/keys/{key}/replicas"
         | "/v1/keyspaces/{ks}/watch" => Privilege::User,
-        "/v1/keyspaces" | "/v1/keyspaces/{ks}" if method == Method::GET => Privilege::User,
+        "/v1/keyspaces"
+        | "/v1/keyspaces/{ks}"
+        | "/v1/cluster/rebalance"
+        | "/v1/cluster/nodes/{id}/can-stop"
+            if method == Method::GET =>
+        {
+            Privilege::User
+        }
         "/v1/nodes" | "/v1/layout" | "/v1/route" | "/v1/problems" | "/v1/history" => {
             Privilege::User
         }

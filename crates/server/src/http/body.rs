@@ -210,6 +210,8 @@ pub struct Keyspaces {
 /// A keyspace and its defaults.
 #[derive(Serialize, JsonSchema)]
 pub struct Keyspace {
+    /// Its Redis database number.
+    pub database: Option<u16>,
     pub id: u32,
     /// Only when a single keyspace is requested.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -219,8 +221,10 @@ pub struct Keyspace {
     pub name: String,
     pub partitions: usize,
     pub read_consistency: String,
-    /// The replication factor.
+    /// Replicas per partition at present.
     pub replicas: Option<usize>,
+    /// The target number of replicas.
+    pub replication_factor: u8,
     pub write_consistency: String,
 }
 

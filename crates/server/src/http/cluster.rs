@@ -145,6 +145,8 @@ pub fn keyspace(layout: &Layout, keyspace: &Keyspace) -> body::Keyspace {
         write_consistency: keyspace.write.to_string(),
         partitions: layout.partitions(keyspace.id).count(),
         replicas,
+        replication_factor: layout.placement(keyspace.placement).map_or(0, |own| own.replication),
+        database: keyspace.database,
         keys: None,
     }
 }

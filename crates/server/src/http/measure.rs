@@ -45,8 +45,9 @@ impl Calls for Traced {
 
 /// The label of a method: clients can make up methods, but no labels.
 fn method_label(method: &Method) -> &'static str {
-    let known = [Method::GET, Method::PUT, Method::POST, Method::DELETE, Method::HEAD];
-    let labels = ["GET", "PUT", "POST", "DELETE", "HEAD"];
+    let known =
+        [Method::GET, Method::PUT, Method::POST, Method::PATCH, Method::DELETE, Method::HEAD];
+    let labels = ["GET", "PUT", "POST", "PATCH", "DELETE", "HEAD"];
     let found = known.iter().zip(labels).find(|(one, _)| *one == method);
     found.map_or("other", |(_, label)| label)
 }

@@ -89,6 +89,15 @@ impl Payload {
         parse(&self.read(limit).await?)
     }
 
+    /// The body as a small JSON document, or the default if it is empty.
+    ///
+    /// # Errors
+    /// As [`Payload::json`].
+    pub async fn optional_json<T: DeserializeOwned + Default>(self) -> Result<T, Problem> {
+        let bytes = self.read(JSON_OVERHEAD).await?;
+        if bytes.is_empty() { Ok(T::default()) } else { parse(&bytes) }
+    }
+
     /// The body as a JSON document around many values.
     ///
     /// # Errors

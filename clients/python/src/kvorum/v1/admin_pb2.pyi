@@ -190,20 +190,24 @@ class ListKeyspacesResponse(_message.Message):
     def __init__(self, keyspaces: _Optional[_Iterable[_Union[Keyspace, _Mapping]]] = ...) -> None: ...
 
 class Keyspace(_message.Message):
-    __slots__ = ("id", "name", "mode", "read_consistency", "write_consistency", "partitions")
+    __slots__ = ("id", "name", "mode", "read_consistency", "write_consistency", "partitions", "replication_factor", "database")
     ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     MODE_FIELD_NUMBER: _ClassVar[int]
     READ_CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     WRITE_CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    REPLICATION_FACTOR_FIELD_NUMBER: _ClassVar[int]
+    DATABASE_FIELD_NUMBER: _ClassVar[int]
     id: int
     name: str
     mode: str
     read_consistency: str
     write_consistency: str
     partitions: int
-    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., mode: _Optional[str] = ..., read_consistency: _Optional[str] = ..., write_consistency: _Optional[str] = ..., partitions: _Optional[int] = ...) -> None: ...
+    replication_factor: int
+    database: int
+    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., mode: _Optional[str] = ..., read_consistency: _Optional[str] = ..., write_consistency: _Optional[str] = ..., partitions: _Optional[int] = ..., replication_factor: _Optional[int] = ..., database: _Optional[int] = ...) -> None: ...
 
 class LayoutRequest(_message.Message):
     __slots__ = ("keyspace",)

@@ -19,6 +19,7 @@ pub(super) fn status(ids: &[NodeId]) -> Status {
         advertised: Advertised {
             host: "127.0.0.1".to_owned(),
             resp_port: 6378 + u16::try_from(id.get()).unwrap(),
+            resp_cluster_port: 0,
             grpc_port: 50050 + u16::try_from(id.get()).unwrap(),
             http_port: 8000 + u16::try_from(id.get()).unwrap(),
             peer_port: 51050 + u16::try_from(id.get()).unwrap(),
@@ -39,6 +40,7 @@ pub(super) fn status(ids: &[NodeId]) -> Status {
         nodes: ids.iter().map(node).collect(),
         gateways: Vec::new(),
         replication_factor: 3,
+        rebuilding: Vec::new(),
         started_s: WALL_MS / 1000 - 60,
         keys: 5,
         key_counts: Vec::new(),

@@ -125,10 +125,14 @@ async fn cluster_nodes(State(app): State<App>) -> Json<Value> {
 async fn cluster_health(State(app): State<App>) -> Json<Value> {
     let status = app.data().status();
     let live = status.nodes.iter().filter(|node| node.standing == MemberState::Alive).count();
+    let missing = status
+        .nodes
+        .iter()
+        .any(|node| node.standing != MemberState::Alive && !app.data().is_vacant(node.id));
     let replicated = app.data().partition_health().is_none_or(|all| all.under_replicated == 0);
     let health = match status.serving {
         Serving::No(_) => "UNKNOWN",
-        Serving::Yes if live == status.nodes.len() && replicated => "HEALTHY",
+        Serving::Yes if !missing && replicated => "HEALTHY",
         Serving::Yes | Serving::Rebuilding(_) => "DEGRADED",
     };
     Json(json!({

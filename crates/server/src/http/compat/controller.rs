@@ -3,6 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use kvorum_auth::Author;
 use kvorum_node::{MemberState, NodeStatus};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -14,7 +15,7 @@ use super::super::problem::Problem;
 use super::super::schema;
 use super::super::uri::Query;
 use super::refusal::Detailed;
-use crate::data::sixteenth;
+use crate::data::{Change, sixteenth};
 
 pub fn routes(api: Api) -> Api {
     let mapping =
@@ -22,7 +23,7 @@ pub fn routes(api: Api) -> Api {
     let nodes = Doc::new("The nodes, alive or dead (Cloud-Distributed-DB).");
     let heartbeat = Doc::new("Accepted from known nodes; changes nothing (Cloud-Distributed-DB).")
         .takes::<schema::Object>("application/json");
-    let rebalancing = Doc::new("Not implemented (Cloud-Distributed-DB).")
+    let rebalancing = Doc::new("Plan the placement again (Cloud-Distributed-DB).")
         .takes::<schema::Object>("application/json");
     api.route(Verb::Get, "/mapping", map_key, &mapping)
         .route(Verb::Get, "/nodes", list_nodes, &nodes)
@@ -93,19 +94,18 @@ async fn beat(State(app): State<App>, payload: Payload) -> Result<Json<Value>, D
     }
 }
 
-/// Why nobody can move data away from a node.
-const NO_REBALANCING: &str =
-    "placement is fixed at bootstrap and cannot be changed yet; nothing was executed";
-
-async fn rebalance(payload: Payload) -> Detailed {
-    let body: Value = match payload.json().await {
-        Ok(body) => body,
-        Err(problem) => return Detailed::of_body(problem),
-    };
-    let named = body.get("node").and_then(Value::as_str).is_some_and(|node| !node.is_empty());
-    if named {
-        Detailed(Problem::new(StatusCode::NOT_IMPLEMENTED, "UNIMPLEMENTED", NO_REBALANCING))
-    } else {
-        Detailed(Problem::new(StatusCode::BAD_REQUEST, "INVALID", "Missing 'node' field."))
+/// The named node is only the occasion: the plan covers the whole cluster.
+async fn rebalance(
+    State(app): State<App>,
+    author: Author,
+    payload: Payload,
+) -> Result<Json<Value>, Detailed> {
+    let body: Value = payload.json().await.map_err(Detailed::of_body)?;
+    if body.get("node").and_then(Value::as_str).is_none_or(str::is_empty) {
+        return Err(
+            Problem::new(StatusCode::BAD_REQUEST, "INVALID", "Missing 'node' field.").into()
+        );
     }
+    app.data().administer(author, Change::Rebalance, false).await?;
+    Ok(Json(json!({ "ok": true })))
 }

@@ -186,7 +186,7 @@ async fn heartbeats_are_taken_from_members_only() {
 }
 
 #[tokio::test]
-async fn data_that_cannot_be_moved_yet_is_refused() {
+async fn a_rebalance_needs_a_node_and_a_control_plane() {
     let page = Page::new();
     let move_from = async |body| {
         let answer = page.json("POST", "/rebalance", &body).await;
@@ -198,7 +198,7 @@ async fn data_that_cannot_be_moved_yet_is_refused() {
         assert_eq!(refused["detail"], "Missing 'node' field.");
     }
     let (status, refused) = move_from(json!({ "node": "node-2" })).await;
-    assert_eq!((status, &refused["executed"]), (StatusCode::NOT_IMPLEMENTED, &json!("no")));
+    assert_eq!((status, &refused["executed"]), (StatusCode::SERVICE_UNAVAILABLE, &json!("no")));
 }
 
 #[tokio::test]

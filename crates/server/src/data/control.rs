@@ -1,0 +1,119 @@
+//! Access to the control plane: audited commands and the state of the cluster.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kvorum_auth::Author;
+use kvorum_control::{ClusterState, Command};
+use kvorum_core::{Error, Executed, NodeId, Outcome};
+
+use super::change::{Change, node_id};
+use super::report::{self, ClusterStatus, Plan, StopCheck};
+use super::{Data, answer};
+
+/// The longest wait for a committed keyspace change to take effect on all connected nodes.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+impl Data {
+    /// Executes or plans a command of an administrator, and audits its outcome.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if it is impossible, and those of a write to the metadata.
+    pub async fn administer(&self, author: Author, change: Change, dry_run: bool) -> Outcome<Plan> {
+        let data = self.clone();
+        // A task of its own, so that a client cannot escape the audit by disconnecting.
+        let task = tokio::spawn(async move {
+            let entry = format!("{change}{}", if dry_run { " (dry run)" } else { "" });
+            let keyspace = match &change {
+                Change::CreateKeyspace(name, _)
+                | Change::AlterKeyspace(name, _)
+                | Change::SplitKeyspace(name, _)
+                | Change::DropKeyspace(name)
+                    if !dry_run =>
+                {
+                    Some(name.clone())
+                }
+                _ => None,
+            };
+            let outcome = match change.validate(dry_run) {
+                Ok(command) => data.backend.administer(command, dry_run).await,
+                Err(error) => Err(error),
+            };
+            data.audit(&author, &entry, outcome.as_ref().err());
+            outcome.map(|plan| (plan, keyspace))
+        });
+        let (plan, keyspace) = task.await.map_err(|_| answer::lost(!dry_run))??;
+        if let Some(name) = keyspace {
+            let propagated = self.propagated(&name, plan.metadata.version());
+            // The change is committed, so a slow node must not turn it into an error.
+            let _ = tokio::time::timeout(PROPAGATION_TIMEOUT, propagated).await;
+        }
+        Ok(Plan::new(plan, dry_run))
+    }
+
+    /// Members and moves, from the committed metadata if `linearizable`, else from the local copy.
+    ///
+    /// # Errors
+    /// [`Error::NotServing`] before the node knows its cluster, and those of a metadata read.
+    pub async fn cluster_status(&self, linearizable: bool) -> Outcome<ClusterStatus> {
+        let state = if linearizable { self.committed_state().await? } else { self.local_state()? };
+        Ok(ClusterStatus::new(self.status().id, &state))
+    }
+
+    /// Checks that every partition keeps its quorum without a node.
+    ///
+    /// # Errors
+    /// As [`Data::cluster_status`].
+    pub async fn can_stop(&self, node: u32) -> Outcome<StopCheck> {
+        let node = node_id(node)?;
+        // The local copy may refuse, which works without a quorum, but it may not approve.
+        let reason = match self.local_state()?.can_stop(node) {
+            Ok(()) => self.committed_state().await?.can_stop(node).err(),
+            Err(reason) => Some(reason),
+        };
+        Ok(StopCheck { safe: reason.is_none(), reason })
+    }
+
+    /// Whether a node is drained or evicted, so that the cluster is healthy without it.
+    #[must_use]
+    pub fn is_vacant(&self, node: NodeId) -> bool {
+        self.backend.cluster().is_some_and(|state| report::is_vacant(&state, node))
+    }
+
+    fn local_state(&self) -> Outcome<Arc<ClusterState>> {
+        let waiting = || Error::NotServing("waiting for the metadata of the cluster".into());
+        self.backend.cluster().ok_or_else(waiting)
+    }
+
+    async fn committed_state(&self) -> Outcome<Arc<ClusterState>> {
+        let metadata = self.backend.administer(Command::Read, false).await?.metadata;
+        let local = self.local_state()?;
+        if local.metadata.version() >= metadata.version() {
+            return Ok(local);
+        }
+        Ok(Arc::new(ClusterState { metadata, view: local.view.clone() }))
+    }
+
+    async fn propagated(&self, keyspace: &str, version: u64) {
+        let done = |state: Arc<ClusterState>| {
+            let keyspace = state.metadata.layout.keyspace_named(keyspace);
+            state.view.reports.values().all(|report| report.version >= version)
+                && keyspace.is_none_or(|keyspace| report::is_ready(&state, keyspace))
+        };
+        while !self.backend.cluster().is_none_or(done) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn audit(&self, Author { identity, from }: &Author, entry: &str, error: Option<&Error>) {
+        let log = self.backend.authenticator();
+        match error {
+            None => log.administered(identity, *from, entry),
+            Some(error) if error.executed() == Executed::No => {
+                log.refused(identity, *from, &format!("{entry}: {error}"));
+            }
+            Some(error) => log.administered(identity, *from, &format!("{entry}: {error}")),
+        }
+    }
+}

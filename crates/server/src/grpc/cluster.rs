@@ -1,0 +1,200 @@
+//! `kvorum.v1.Cluster`.
+
+use kvorum_auth::{Author, client_of};
+use kvorum_core::{Error, Outcome};
+use kvorum_proto::kvorum::v1;
+use kvorum_proto::kvorum::v1::cluster_server::Cluster;
+use tonic::{Request, Response, Status};
+
+use super::RpcResult;
+use super::caller::Gate;
+use super::status::refuse;
+use crate::data::{Change, KeyspaceSettings, report};
+
+/// The service.
+#[derive(Debug)]
+pub struct ClusterService {
+    gate: Gate,
+}
+
+impl ClusterService {
+    pub fn new(gate: Gate) -> ClusterService {
+        ClusterService { gate }
+    }
+
+    fn open<M>(&self, request: Request<M>) -> Result<(Author, M), Status> {
+        let identity = self.gate.caller(&request).map_err(refuse)?.identity;
+        Ok((Author { identity, from: client_of(request.extensions()) }, request.into_inner()))
+    }
+
+    async fn run(&self, author: Author, change: Change, dry_run: bool) -> RpcResult<v1::Plan> {
+        let outcome = self.gate.data.administer(author, change, dry_run).await;
+        Ok(Response::new(plan(outcome.map_err(refuse)?)))
+    }
+}
+
+#[tonic::async_trait]
+impl Cluster for ClusterService {
+    async fn get_cluster_status(
+        &self,
+        request: Request<v1::ClusterStatusRequest>,
+    ) -> RpcResult<v1::ClusterStatus> {
+        let status = self.gate.data.cluster_status(request.get_ref().linearizable).await;
+        Ok(Response::new(cluster_status(status.map_err(refuse)?)))
+    }
+
+    async fn can_stop(&self, request: Request<v1::CanStopRequest>) -> RpcResult<v1::StopCheck> {
+        let check = self.gate.data.can_stop(request.get_ref().node).await;
+        Ok(Response::new(stop_check(check.map_err(refuse)?)))
+    }
+
+    async fn drain_node(&self, request: Request<v1::NodeRequest>) -> RpcResult<v1::Plan> {
+        let (author, v1::NodeRequest { node, dry_run }) = self.open(request)?;
+        self.run(author, Change::Drain(node), dry_run).await
+    }
+
+    async fn undrain_node(&self, request: Request<v1::NodeRequest>) -> RpcResult<v1::Plan> {
+        let (author, v1::NodeRequest { node, dry_run }) = self.open(request)?;
+        self.run(author, Change::Undrain(node), dry_run).await
+    }
+
+    async fn remove_node(&self, request: Request<v1::NodeRequest>) -> RpcResult<v1::Plan> {
+        let (author, v1::NodeRequest { node, dry_run }) = self.open(request)?;
+        self.run(author, Change::Remove(node), dry_run).await
+    }
+
+    async fn replace_node(&self, request: Request<v1::ReplaceNodeRequest>) -> RpcResult<v1::Plan> {
+        let (author, v1::ReplaceNodeRequest { node, replacement, dry_run }) = self.open(request)?;
+        self.run(author, Change::Replace(node, replacement), dry_run).await
+    }
+
+    async fn rebalance(&self, request: Request<v1::RebalanceRequest>) -> RpcResult<v1::Plan> {
+        let (author, v1::RebalanceRequest { dry_run }) = self.open(request)?;
+        self.run(author, Change::Rebalance, dry_run).await
+    }
+
+    async fn upgrade(&self, request: Request<v1::UpgradeRequest>) -> RpcResult<v1::Plan> {
+        let (author, v1::UpgradeRequest { dry_run }) = self.open(request)?;
+        self.run(author, Change::Upgrade, dry_run).await
+    }
+
+    async fn recover(&self, request: Request<v1::RecoverRequest>) -> RpcResult<v1::Plan> {
+        let (author, v1::RecoverRequest { accept_data_loss, dry_run }) = self.open(request)?;
+        self.run(author, Change::Recover { accept_data_loss }, dry_run).await
+    }
+
+    async fn create_keyspace(&self, request: Request<v1::KeyspaceRequest>) -> RpcResult<v1::Plan> {
+        let (author, request) = self.open(request)?;
+        let settings = settings(&request).map_err(refuse)?;
+        self.run(author, Change::CreateKeyspace(request.name, settings), request.dry_run).await
+    }
+
+    async fn alter_keyspace(&self, request: Request<v1::KeyspaceRequest>) -> RpcResult<v1::Plan> {
+        let (author, request) = self.open(request)?;
+        let settings = settings(&request).map_err(refuse)?;
+        self.run(author, Change::AlterKeyspace(request.name, settings), request.dry_run).await
+    }
+
+    async fn split_keyspace(
+        &self,
+        request: Request<v1::SplitKeyspaceRequest>,
+    ) -> RpcResult<v1::Plan> {
+        let (author, v1::SplitKeyspaceRequest { name, partitions, dry_run }) =
+            self.open(request)?;
+        self.run(author, Change::SplitKeyspace(name, partitions), dry_run).await
+    }
+
+    async fn drop_keyspace(
+        &self,
+        request: Request<v1::DropKeyspaceRequest>,
+    ) -> RpcResult<v1::Plan> {
+        let (author, v1::DropKeyspaceRequest { name, dry_run }) = self.open(request)?;
+        self.run(author, Change::DropKeyspace(name), dry_run).await
+    }
+}
+
+fn settings(request: &v1::KeyspaceRequest) -> Outcome<KeyspaceSettings> {
+    let database = match (request.database, request.no_database) {
+        (Some(_), true) => return Err(Error::invalid("database conflicts with no_database")),
+        (None, false) => None,
+        (number, _) => Some(number),
+    };
+    Ok(KeyspaceSettings {
+        mode: request.mode.clone(),
+        replication_factor: request.replication_factor,
+        partitions: request.partitions,
+        read_consistency: request.read_consistency.clone(),
+        write_consistency: request.write_consistency.clone(),
+        database,
+    })
+}
+
+fn cluster_status(status: report::ClusterStatus) -> v1::ClusterStatus {
+    v1::ClusterStatus {
+        node: status.node,
+        cluster_id: status.cluster_id,
+        version: status.version,
+        feature_level: status.feature_level,
+        voters: status.voters,
+        leader: status.leader,
+        settled: status.settled,
+        waiting_for: status.waiting_for,
+        under_replicated: status.under_replicated,
+        unready_keyspaces: status.unready_keyspaces,
+        nodes: status.nodes.into_iter().map(member).collect(),
+        moves: status.moves.into_iter().map(replica_move).collect(),
+        advice: status.advice,
+    }
+}
+
+fn member(member: report::Member) -> v1::Member {
+    v1::Member {
+        id: member.id,
+        name: member.name,
+        address: member.address,
+        state: member.state,
+        up: member.up,
+        zone: member.zone,
+        weight: member.weight,
+        replicas: member.replicas,
+        vacant: member.vacant,
+        used_bytes: member.used_bytes,
+        max_feature_level: member.max_feature_level,
+    }
+}
+
+fn replica_move(one: report::Move) -> v1::Move {
+    v1::Move {
+        keyspace: one.keyspace,
+        partition: one.partition,
+        from: one.from,
+        to: one.to,
+        stage: one.stage,
+        bytes: one.bytes,
+        copied_bytes: one.copied_bytes,
+        blocked: one.blocked,
+    }
+}
+
+fn plan(plan: report::Plan) -> v1::Plan {
+    v1::Plan {
+        dry_run: plan.dry_run,
+        version: plan.version,
+        notes: plan.notes,
+        moves: plan.moves.into_iter().map(replica_move).collect(),
+        losses: plan.losses.into_iter().map(loss).collect(),
+    }
+}
+
+fn loss(loss: report::Loss) -> v1::Loss {
+    v1::Loss {
+        keyspace: loss.keyspace,
+        partition: loss.partition,
+        sources: loss.sources,
+        keys: loss.keys,
+    }
+}
+
+fn stop_check(check: report::StopCheck) -> v1::StopCheck {
+    v1::StopCheck { safe: check.safe, reason: check.reason }
+}

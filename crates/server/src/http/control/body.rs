@@ -1,0 +1,73 @@
+//! Request bodies of the control plane. Its responses are in [`crate::data::report`].
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Deserializer};
+
+use crate::data::KeyspaceSettings;
+use crate::http::schema;
+
+/// Settings of a keyspace. Absent ones take their default or stay unchanged.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct KeyspaceRequest {
+    /// Required to create a keyspace. It cannot be changed.
+    pub name: Option<String>,
+    #[schemars(with = "Option<schema::Mode>")]
+    mode: Option<String>,
+    #[serde(alias = "rf", alias = "replicas")]
+    replication_factor: Option<u32>,
+    /// A power of two.
+    partitions: Option<u32>,
+    read_consistency: Option<String>,
+    write_consistency: Option<String>,
+    /// The Redis database number, or null for none.
+    #[serde(default, alias = "db", deserialize_with = "nullable")]
+    database: Option<Option<u32>>,
+}
+
+/// The target of a split.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SplitRequest {
+    /// A power of two above the present number.
+    pub partitions: u32,
+}
+
+/// The successor of a node.
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ReplaceRequest {
+    /// A node that has joined; the emptiest when absent.
+    pub replacement: Option<u32>,
+}
+
+/// The consent to a recovery.
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct RecoverRequest {
+    /// Required, except in a dry run. It also confirms that all unreachable nodes are stopped.
+    pub accept_data_loss: bool,
+}
+
+/// The body of a command without arguments. A misplaced `dry_run` must not be ignored.
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Empty {}
+
+impl From<KeyspaceRequest> for KeyspaceSettings {
+    fn from(request: KeyspaceRequest) -> KeyspaceSettings {
+        KeyspaceSettings {
+            mode: request.mode,
+            replication_factor: request.replication_factor,
+            partitions: request.partitions,
+            read_consistency: request.read_consistency,
+            write_consistency: request.write_consistency,
+            database: request.database,
+        }
+    }
+}
+
+/// Distinguishes a null field from an absent one.
+fn nullable<'de, D: Deserializer<'de>>(field: D) -> Result<Option<Option<u32>>, D::Error> {
+    Option::deserialize(field).map(Some)
+}
