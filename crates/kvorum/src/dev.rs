@@ -8,7 +8,9 @@ mod cluster;
 mod command;
 mod console;
 mod cuts;
+mod drain;
 mod holder;
+mod members;
 mod plan;
 pub mod ports;
 pub mod probe;
@@ -41,7 +43,8 @@ Examples:
   kvorum dev -- --wal-sync thread      (flags after -- go to every node)
 
 In a terminal it accepts fault injection commands: kill 2, start 2, pause 2, resume 2, cut 1
-2,3. `heal` undoes them, `status` shows the nodes, and `help` lists the commands.")]
+2,3. `heal` undoes them, `add` and `drain 2` resize the cluster, `status` shows the nodes, and
+`help` lists the commands.")]
 pub struct Options {
     /// Number of nodes.
     #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=32))]
@@ -61,6 +64,9 @@ pub struct Options {
     /// Try other offsets if a port is busy.
     #[arg(long)]
     auto_ports: bool,
+    /// Do not create the keyspace `eventual`, which leaves Redis database 1 free.
+    #[arg(long)]
+    no_showcase: bool,
     /// Do not restart nodes that exit.
     #[arg(long)]
     no_restart: bool,
@@ -89,11 +95,4 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
     // On the main thread: children die with the thread that started them.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(cluster::run(plan, !options.no_restart, reporter))
-}
-
-impl Options {
-    /// How many processes there are; the gateway is the last.
-    const fn processes(&self) -> u32 {
-        self.nodes + self.gateway as u32
-    }
 }

@@ -67,6 +67,8 @@ pub struct LocalNode {
     pub pid: Option<u32>,
     /// Redis protocol, `host:port`.
     pub resp: String,
+    /// Redis Cluster protocol, `host:port`; a gateway has none.
+    pub resp_cluster: Option<String>,
     /// gRPC, `host:port`.
     pub grpc: String,
     /// HTTP, `host:port`.
@@ -252,6 +254,7 @@ mod tests {
             grpc: "127.0.0.1:50051".to_owned(),
             http: "127.0.0.1:8001".to_owned(),
             gateway: false,
+            resp_cluster: None,
         };
         LocalCluster {
             supervisor: 42,

@@ -26,7 +26,7 @@ pub const USERS: &str = "users.toml";
 pub const TOKEN: &str = "token";
 
 /// Certificates and the token are renewed whenever secrets are made.
-const YEAR: Duration = Duration::from_secs(365 * 86_400);
+pub const YEAR: Duration = Duration::from_secs(365 * 86_400);
 
 /// Options of `kvorum secrets`.
 #[derive(Args, Clone, Debug)]

@@ -165,9 +165,10 @@ fn choose(
         }
         (Some(nodes), None) => Ok(nodes.into_iter().map(address).collect()),
         (Some(nodes), Some(id)) => {
-            let count = nodes.len();
+            let ids: Vec<String> = nodes.iter().map(|node| node.id.to_string()).collect();
             let node = nodes.into_iter().find(|node| node.id == id);
-            let node = node.ok_or_else(|| WrongUsage(format!("the nodes are 1 to {count}")))?;
+            let node =
+                node.ok_or_else(|| WrongUsage(format!("the nodes are {}", ids.join(", "))))?;
             Ok(vec![address(node)])
         }
     }
@@ -185,6 +186,7 @@ mod tests {
             grpc: format!("grpc{id}"),
             http: format!("http{id}"),
             gateway: false,
+            resp_cluster: None,
         };
         Some(vec![node(1), node(2)])
     }

@@ -10,13 +10,13 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use super::command::Resize;
 use super::console::{Console, Controls};
 use super::plan::Plan;
-use super::probe;
-use super::process::{Channels, Event, RunState, supervise};
+use super::process::{Channels, Event, NodePlan, RunState, supervise};
 use super::reporter::Reporter;
 use super::restart::{Next, Restarts, Termination};
-use crate::discovery::LocalCluster;
+use super::{drain, probe};
 use crate::exit::{Exit, Refused};
 
 /// How long all nodes together may take until they serve for the first time.
@@ -27,24 +27,30 @@ const CONNECTED_LIMIT: Duration = Duration::from_secs(5);
 const EVENTS: usize = 64;
 
 /// Runs the cluster until a signal stops it; nothing is left running afterwards.
-pub async fn run(plan: Plan, restart: bool, reporter: Reporter) -> anyhow::Result<Exit> {
+pub async fn run(mut plan: Plan, restart: bool, reporter: Reporter) -> anyhow::Result<Exit> {
     let mut signals = Signals::new().context("cannot listen for signals")?;
     let (events_tx, events) = mpsc::channel(EVENTS);
     let (orders, orders_rx) = watch::channel(RunState::Run);
     reporter.starting(&plan.cluster);
     let (mut tasks, mut controls) = (JoinSet::new(), Controls::default());
+    let launcher = Launcher { restart, orders: orders_rx, events: events_tx };
     for node in &plan.nodes {
-        let restarts = Restarts::new(restart);
-        let (deeds, cuts) = controls.add(node);
-        let channels = Channels { orders: orders_rx.clone(), deeds, cuts };
-        tasks.spawn(supervise(node.clone(), restarts, events_tx.clone(), channels));
+        tasks.spawn(launcher.supervise(node.clone(), &mut controls));
     }
-    drop(events_tx);
+    // Without a console no node is added, and the events end with the last node.
+    let launcher = plan.console.then_some(launcher);
     let console = plan.console.then(|| Console::open(controls, reporter)).transpose();
     let console = console.context("cannot read commands")?;
 
-    let cluster = plan.cluster.clone();
-    let mut watcher = Watcher { plan: &plan, cluster, events, console, reporter };
+    let mut watcher = Watcher {
+        plan: &mut plan,
+        tasks: &mut tasks,
+        launcher,
+        joining: BTreeSet::new(),
+        events,
+        console,
+        reporter,
+    };
     let result = tokio::select! {
         result = watcher.watch() => result,
         () = signals.next() => Ok(Exit::Ok),
@@ -66,10 +72,32 @@ pub async fn run(plan: Plan, restart: bool, reporter: Reporter) -> anyhow::Resul
     result
 }
 
+/// Creates the supervisors of nodes.
+struct Launcher {
+    restart: bool,
+    orders: watch::Receiver<RunState>,
+    events: mpsc::Sender<Event>,
+}
+
+impl Launcher {
+    fn supervise(
+        &self,
+        node: NodePlan,
+        controls: &mut Controls,
+    ) -> impl Future<Output = ()> + use<> {
+        let (deeds, cuts) = controls.add(&node);
+        let channels = Channels { orders: self.orders.clone(), deeds, cuts };
+        supervise(node, Restarts::new(self.restart), self.events.clone(), channels)
+    }
+}
+
 /// Reports node events and keeps the discovery file up to date.
 struct Watcher<'a> {
-    plan: &'a Plan,
-    cluster: LocalCluster,
+    plan: &'a mut Plan,
+    tasks: &'a mut JoinSet<()>,
+    launcher: Option<Launcher>,
+    /// Added nodes that have not served yet.
+    joining: BTreeSet<u32>,
     events: mpsc::Receiver<Event>,
     console: Option<Console>,
     reporter: Reporter,
@@ -80,7 +108,8 @@ impl Watcher<'_> {
     /// started, or when every node stays down.
     async fn watch(&mut self) -> anyhow::Result<Exit> {
         let began = Instant::now();
-        let mut waiting: BTreeSet<u32> = self.cluster.nodes.iter().map(|node| node.id).collect();
+        let mut waiting: BTreeSet<u32> =
+            self.plan.cluster.nodes.iter().map(|node| node.id).collect();
         match timeout(READY_LIMIT, self.first_readiness(&mut waiting)).await {
             Ok(result) => result?,
             Err(_) => bail!(
@@ -94,7 +123,7 @@ impl Watcher<'_> {
         let _ = timeout(CONNECTED_LIMIT, self.first_connections()).await;
         self.publish()?;
         let took = began.elapsed();
-        self.reporter.ready(&self.cluster, &self.plan.log_dir, took, self.console.is_some());
+        self.reporter.ready(&self.plan.cluster, &self.plan.log_dir, took, self.console.is_some());
         loop {
             tokio::select! {
                 event = self.events.recv() => match event {
@@ -102,17 +131,53 @@ impl Watcher<'_> {
                     None => bail!("no node is left running"),
                 },
                 line = line(&mut self.console) => match (line, &mut self.console) {
-                    (Some(line), Some(console)) => console.obey(&line).await,
+                    (Some(line), Some(console)) => match console.obey(&line).await {
+                        Some(Resize::Add) => self.add(),
+                        Some(Resize::Drain(id)) => {
+                            tokio::spawn(drain::run(self.plan.cluster.clone(), id, self.reporter));
+                        }
+                        None => {}
+                    },
                     _ => return Ok(Exit::Ok),
                 },
             }
         }
     }
 
+    fn add(&mut self) {
+        let (Some(launcher), Some(console)) = (&self.launcher, &mut self.console) else { return };
+        let added = self.plan.add().map(|node| {
+            let id = node.id;
+            self.joining.insert(id);
+            self.tasks.spawn(launcher.supervise(node, console.controls()));
+            format!("node {id} is joining")
+        });
+        self.reporter.answer(&added.map_err(|error| format!("cannot add a node: {error:#}")));
+    }
+
+    fn remove(&mut self, node: u32) -> anyhow::Result<()> {
+        self.plan.remove(node)?;
+        if let Some(console) = &mut self.console {
+            console.controls().remove(node);
+        }
+        self.publish()?;
+        self.reporter.left(node, "removed");
+        Ok(())
+    }
+
     /// Says what has happened to a node of a cluster that serves.
     fn tell(&mut self, event: Event) -> anyhow::Result<()> {
         self.note(&event)?;
         match event {
+            Event::Serving { node } if self.joining.contains(&node) => {
+                self.joining.remove(&node);
+                if let Some(local) = self.plan.cluster.nodes.iter().find(|local| local.id == node) {
+                    self.reporter.added(local);
+                }
+            }
+            Event::Died { node, death, tail, .. } if was_removed(death, &tail) => {
+                self.remove(node)?;
+            }
             Event::Serving { node } => self.reporter.back(node, self.pid(node)),
             Event::Died { node, death, next, tail, .. } => {
                 self.reporter.died(node, death, next, &tail);
@@ -144,6 +209,10 @@ impl Watcher<'_> {
                 Event::Serving { node } => {
                     waiting.remove(&node);
                 }
+                Event::Died { node, death, tail, .. } if was_removed(death, &tail) => {
+                    waiting.remove(&node);
+                    self.remove(node)?;
+                }
                 Event::Died { node, death, next, hopeless, tail } => {
                     waiting.insert(node);
                     if hopeless || next == Next::StayDown {
@@ -169,18 +238,21 @@ impl Watcher<'_> {
             Event::Died { node, .. } | Event::Failed { node, .. } => (node, None),
             Event::Serving { .. } => return Ok(()),
         };
-        if let Some(local) = self.cluster.nodes.iter_mut().find(|local| local.id == node) {
+        if let Some(local) = self.plan.cluster.nodes.iter_mut().find(|local| local.id == node) {
             local.pid = pid;
         }
         self.publish()
     }
 
     fn publish(&self) -> anyhow::Result<()> {
-        self.plan.claim.publish(&self.cluster).context("cannot write the cluster's description")
+        self.plan
+            .claim
+            .publish(&self.plan.cluster)
+            .context("cannot write the cluster's description")
     }
 
     fn pid(&self, node: u32) -> Option<u32> {
-        self.cluster.nodes.iter().find(|local| local.id == node)?.pid
+        self.plan.cluster.nodes.iter().find(|local| local.id == node)?.pid
     }
 }
 
@@ -190,6 +262,12 @@ async fn line(console: &mut Option<Console>) -> Option<String> {
         Some(console) => console.line().await,
         None => std::future::pending().await,
     }
+}
+
+/// Whether a node exited because it is no longer a member.
+fn was_removed(death: Termination, tail: &[String]) -> bool {
+    death == Termination::Exited(Exit::Refused.code().into())
+        && tail.iter().any(|line| line.contains("was removed from"))
 }
 
 /// What is told when the cluster cannot be started. A node that refused has said why in one

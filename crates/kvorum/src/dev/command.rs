@@ -12,6 +12,8 @@ What can be typed here:
   resume 2      let it go on
   cut 1 2,3     partition node 1 from nodes 2 and 3
   heal          undo all faults
+  add           start another node, which joins the cluster
+  drain 2       move all replicas off node 2
   status        show the state of each node
 Ctrl-C, or the end of input, stops all nodes.";
 
@@ -24,10 +26,21 @@ pub enum Command {
     Cut(Vec<u32>, Vec<u32>),
     /// End all faults.
     Heal,
+    /// Change the members.
+    Resize(Resize),
     /// Tell how the nodes are.
     Status,
     /// Tell what can be typed.
     Help,
+}
+
+/// A change of the members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Resize {
+    /// Start another node.
+    Add,
+    /// Move all replicas off a node.
+    Drain(u32),
 }
 
 /// Reads a line about a cluster of these nodes; nothing if it is blank.
@@ -37,10 +50,11 @@ pub enum Command {
 pub fn parse(line: &str, nodes: &[u32]) -> Result<Option<Command>, String> {
     let words: Vec<&str> = line.split_whitespace().collect();
     let Some((&name, arguments)) = words.split_first() else { return Ok(None) };
-    let to_one = |action| match arguments {
-        [node] => Ok(Command::Do(action, number(node, nodes)?)),
+    let one = || match arguments {
+        [node] => number(node, nodes),
         _ => Err(format!("{name} needs the number of one node: {name} 2")),
     };
+    let to_one = |action| one().map(|node| Command::Do(action, node));
     let alone = |command| match arguments {
         [] => Ok(command),
         _ => Err(format!("{name} stands alone")),
@@ -51,6 +65,8 @@ pub fn parse(line: &str, nodes: &[u32]) -> Result<Option<Command>, String> {
         "pause" => to_one(Action::Pause),
         "resume" => to_one(Action::Resume),
         "cut" => cut(arguments, nodes),
+        "add" => alone(Command::Resize(Resize::Add)),
+        "drain" => one().map(|node| Command::Resize(Resize::Drain(node))),
         "heal" => alone(Command::Heal),
         "status" => alone(Command::Status),
         "help" => alone(Command::Help),

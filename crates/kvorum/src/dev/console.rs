@@ -5,7 +5,7 @@ use std::io;
 
 use tokio::sync::{mpsc, watch};
 
-use super::command::{self, Command, HELP};
+use super::command::{self, Command, HELP, Resize};
 use super::cuts::{Cuts, list};
 use super::probe::{self, Http};
 use super::process::{Action, Event, NodePlan};
@@ -84,17 +84,19 @@ impl Console {
         }
     }
 
-    /// Does what a line says, and answers.
-    pub async fn obey(&mut self, line: &str) {
+    /// Does what a line says, and answers. A change of the members is left to the caller.
+    pub async fn obey(&mut self, line: &str) -> Option<Resize> {
         let nodes: Vec<u32> = self.controls.nodes.keys().copied().collect();
         let command = match line.len() {
             ..=LINE_BYTES => command::parse(line, &nodes),
             _ => Err(format!("a command has at most {LINE_BYTES} bytes")),
         };
         let answer = match command {
-            Ok(None) => return,
+            Ok(None) => return None,
+            Ok(Some(Command::Resize(resize))) => return Some(resize),
             Ok(Some(Command::Status)) => {
-                return self.reporter.status(&self.controls.health().await);
+                self.reporter.status(&self.controls.health().await);
+                return None;
             }
             Ok(Some(Command::Help)) => Ok(HELP.to_owned()),
             Ok(Some(Command::Do(action, node))) => self.controls.act(action, node),
@@ -103,6 +105,12 @@ impl Console {
             Err(complaint) => Err(complaint),
         };
         self.reporter.answer(&answer);
+        None
+    }
+
+    /// The control channels.
+    pub const fn controls(&mut self) -> &mut Controls {
+        &mut self.controls
     }
 }
 
@@ -113,6 +121,11 @@ impl Controls {
         let node = Node { state: State::Down, paused: false, deeds, http: plan.http.clone() };
         self.nodes.insert(plan.id, node);
         (told, self.cuts.subscribe())
+    }
+
+    /// Forgets a node, which ends its supervisor.
+    pub fn remove(&mut self, id: u32) {
+        self.nodes.remove(&id);
     }
 
     fn act(&mut self, action: Action, id: u32) -> Result<String, String> {

@@ -1,10 +1,10 @@
-//! Plans and validates a local cluster before its first node starts.
+//! Plans and validates the nodes of a local cluster before they start.
 
 use std::ffi::OsString;
 use std::fs;
 use std::io::IsTerminal;
 use std::net::{TcpListener, UdpSocket};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::Context;
 use kvorum_server::config::GATEWAY;
@@ -12,6 +12,7 @@ use tempfile::TempDir;
 
 use super::Options;
 use super::holder::holder_of;
+use super::members::{Members, node_dir};
 use super::ports::{self, Busy, NodePorts, loopback};
 use super::probe::Http;
 use super::process::NodePlan;
@@ -38,8 +39,11 @@ pub struct Plan {
     pub claim: Claim,
     /// Whether somebody may do things to the nodes while they run.
     pub console: bool,
+    options: Options,
+    members: Members,
+    secure: Option<Secure>,
     // Kept until the cluster has stopped; dropped (and the directory deleted) after the claim.
-    _ports: PortReservation,
+    reservations: Vec<PortReservation>,
     _temporary: Option<TempDir>,
 }
 
@@ -49,50 +53,149 @@ impl Plan {
     /// # Errors
     /// [`Refused`] in one sentence: busy ports, a data directory in use or of another cluster.
     pub fn new(options: &Options) -> anyhow::Result<Plan> {
-        let port_flags = port_flags(&options.server_flags, options.processes())?;
         let temporary = options.ephemeral.then(temporary_dir).transpose()?;
         let data_dir = temporary.as_ref().map_or(options.data_dir.as_path(), TempDir::path);
         let claim = Claim::take(data_dir).map_err(|error| Refused::because(error.to_string()))?;
         let data_dir = claim.data_dir().to_owned();
-        check_node_count(&data_dir, options.nodes)?;
+        let members = Members::load(&data_dir, options.nodes)?;
+        let gateway = members.unused_ids().next().filter(|_| options.gateway);
+        let ids: Vec<u32> = members.ids().chain(gateway).collect();
+        let last = ids.iter().copied().max().unwrap_or(1);
+        port_flags(&options.server_flags, last)?;
         // After the claim: a cluster that runs there already is named as such, not by its ports.
-        let (offset, reservation) = choose_offset(options)?;
+        let (offset, reservation) = choose_offset(options, last)?;
         claim.make_newest().context("cannot record the cluster's location")?;
         let log_dir = data_dir.join(LOGS);
-        let ports: Vec<(u32, NodePorts)> = (1..=options.processes())
-            .map(|id| Ok((id, NodePorts::of(id, offset)?)))
-            .collect::<Result<_, ports::OffsetTooLarge>>()?;
+        fs::create_dir_all(&log_dir)
+            .with_context(|| format!("cannot create {}", log_dir.display()))?;
+        let last_member = members.ids().last().unwrap_or(1);
         let secure =
-            options.secure.then(|| Secure::prepare(&data_dir, options.nodes, options.gateway));
+            options.secure.then(|| Secure::prepare(&data_dir, last_member, options.gateway));
         let secure = secure.transpose()?;
-        let is_gateway = |id: u32| id > options.nodes;
-        let mut nodes = plan_nodes(&ports, is_gateway, &data_dir, &options.server_flags)?;
-        for (node, flag) in nodes.iter_mut().zip(port_flags) {
-            node.arguments.push(flag.into());
-        }
-        let console = options.console || std::io::stdin().is_terminal();
-        if console {
-            for node in &mut nodes {
-                node.arguments.push("--cuts-from-stdin".into());
-                node.cuttable = true;
-            }
-        }
-        if let Some(secure) = &secure {
-            for node in &mut nodes {
-                let name = if node.gateway { GATEWAY.to_owned() } else { node_name(node.id) };
-                node.arguments.extend(secure.flags(&name));
-                node.http.tls = Some(tls::open(&secure.tls.clone().into(), &[])?);
-            }
-        }
         let cluster = LocalCluster {
             supervisor: std::process::id(),
             data_dir,
             base_port_offset: offset,
-            nodes: ports.iter().map(|&(id, ports)| local_node(id, ports, is_gateway(id))).collect(),
-            tls: secure.map(|secure| secure.tls),
+            nodes: Vec::new(),
+            tls: secure.as_ref().map(|secure| secure.tls.clone()),
         };
-        let (_ports, _temporary) = (reservation, temporary);
-        Ok(Plan { nodes, cluster, log_dir, claim, console, _ports, _temporary })
+        let mut plan = Plan {
+            nodes: Vec::new(),
+            cluster,
+            log_dir,
+            claim,
+            console: options.console || std::io::stdin().is_terminal(),
+            options: options.clone(),
+            members,
+            secure,
+            reservations: vec![reservation],
+            _temporary: temporary,
+        };
+        for id in ids {
+            plan.push(id, gateway == Some(id))?;
+        }
+        Ok(plan)
+    }
+
+    /// Plans one more node, which joins the cluster.
+    ///
+    /// # Errors
+    /// If its ports are busy or its files cannot be written.
+    pub fn add(&mut self) -> anyhow::Result<NodePlan> {
+        let last = self.nodes.iter().map(|node| node.id).max().unwrap_or_default();
+        let id = self.members.unused_ids().find(|id| *id > last).context("no node id is left")?;
+        port_flags(&self.options.server_flags, id)?;
+        let shift = NodePorts::of(id, self.cluster.base_port_offset)?.resp - NodePorts::BASE.resp;
+        match try_offset(1, shift)? {
+            Attempt::Free(reservation) => self.reservations.push(reservation),
+            Attempt::Busy(mut busy) => {
+                busy.iter_mut().for_each(|port| port.node = id);
+                anyhow::bail!(busy_ports_text(&busy));
+            }
+            Attempt::Reserved => anyhow::bail!(busy_ports_text(&[])),
+        }
+        if let Some(secure) = &self.secure {
+            secure.certify(node_name(id))?;
+        }
+        self.members.add(id, &self.cluster.data_dir)?;
+        self.push(id, false)
+    }
+
+    /// Leaves out a node that was removed from the cluster, also in later runs.
+    ///
+    /// # Errors
+    /// Those of the file system.
+    pub fn remove(&mut self, id: u32) -> anyhow::Result<()> {
+        self.nodes.retain(|node| node.id != id);
+        self.cluster.nodes.retain(|node| node.id != id);
+        self.members.remove(id, &self.cluster.data_dir)
+    }
+
+    fn push(&mut self, id: u32, gateway: bool) -> anyhow::Result<NodePlan> {
+        let ports = NodePorts::of(id, self.cluster.base_port_offset)?;
+        let log = if gateway { "gateway.log".to_owned() } else { format!("node{id}.log") };
+        let log = self.log_dir.join(log);
+        // The log of the run before is kept beside it; there is none the first time.
+        let _ = fs::rename(&log, log.with_extension("log.1"));
+        let tls =
+            self.cluster.tls.clone().map(|files| tls::open(&files.into(), &[])).transpose()?;
+        let node = NodePlan {
+            id,
+            program: std::env::current_exe().context("cannot locate the kvorum binary")?,
+            arguments: self.arguments(id, ports, gateway)?,
+            log,
+            http: Http { address: loopback(ports.http).to_string(), tls },
+            cuttable: self.console,
+            gateway,
+        };
+        self.nodes.push(node.clone());
+        self.cluster.nodes.push(local_node(id, ports, gateway));
+        Ok(node)
+    }
+
+    /// The flags of `kvorum server` for one node. Flags win over the environment, so that what the
+    /// user has exported for other systems does not get in here.
+    fn arguments(&self, id: u32, ports: NodePorts, gateway: bool) -> anyhow::Result<Vec<OsString>> {
+        let grpc =
+            |id| NodePorts::of(id, self.cluster.base_port_offset).map(|it| loopback(it.grpc));
+        let initial = self.members.initial();
+        let peers: Vec<u32> =
+            if gateway { self.members.ids().collect() } else { (1..=initial).collect() };
+        let peers = peers.into_iter().map(|id| grpc(id).map(|address| format!("{id}={address}")));
+        let peers = peers.collect::<Result<Vec<_>, _>>()?;
+        let mut settings: Vec<(&str, OsString)> = vec![
+            ("--die-with-parent", std::process::id().to_string().into()),
+            ("--node-num", id.to_string().into()),
+            ("--peers", peers.join(",").into()),
+            ("--data-dir", node_dir(&self.cluster.data_dir, id).into()),
+            ("--resp-port", ports.resp.to_string().into()),
+            ("--grpc-port", ports.grpc.to_string().into()),
+            ("--http-port", ports.http.to_string().into()),
+            ("--peer-port", ports.peer.to_string().into()),
+            ("--gossip-port", ports.http.to_string().into()),
+            ("--total-nodes", peers.len().to_string().into()),
+        ];
+        settings.push(match gateway {
+            true => ("--weight", "0".into()),
+            false => ("--resp-cluster-port", ports.cluster_resp.to_string().into()),
+        });
+        if id > initial && !gateway {
+            let seeds = (1..=initial)
+                .chain(self.members.ids().filter(|seed| *seed > initial && *seed != id));
+            let seeds = seeds.map(|seed| grpc(seed).map(|address| address.to_string()));
+            settings.push(("--join", seeds.collect::<Result<Vec<_>, _>>()?.join(",").into()));
+        }
+        let showcase = if self.options.no_showcase { "--showcase=false" } else { "--showcase" };
+        let mut arguments: Vec<OsString> = vec!["server".into(), showcase.into()];
+        arguments.extend(settings.into_iter().flat_map(|(flag, value)| [flag.into(), value]));
+        arguments.extend(self.options.server_flags.iter().cloned());
+        arguments.extend(port_flags(&self.options.server_flags, id)?.pop().map(OsString::from));
+        arguments.extend(self.console.then(|| "--cuts-from-stdin".into()));
+        if let Some(secure) = &self.secure {
+            let name = if gateway { GATEWAY.to_owned() } else { node_name(id) };
+            arguments.extend(secure.flags(&name));
+        }
+        Ok(arguments)
     }
 }
 
@@ -119,17 +222,17 @@ fn temporary_dir() -> anyhow::Result<TempDir> {
 }
 
 /// The offset whose ports are free, and the right to use them.
-fn choose_offset(options: &Options) -> anyhow::Result<(u16, PortReservation)> {
+fn choose_offset(options: &Options, nodes: u32) -> anyhow::Result<(u16, PortReservation)> {
     let first = options.base_port_offset;
-    let attempt = try_offset(options.processes(), first)?;
+    let attempt = try_offset(nodes, first)?;
     let busy = match attempt {
         Attempt::Free(reservation) => return Ok((first, reservation)),
         Attempt::Busy(busy) => busy,
         Attempt::Reserved => Vec::new(),
     };
     if options.auto_ports {
-        for offset in ports::candidate_offsets(options.processes(), first).skip(1) {
-            if let Attempt::Free(reservation) = try_offset(options.processes(), offset)? {
+        for offset in ports::candidate_offsets(nodes, first).skip(1) {
+            if let Attempt::Free(reservation) = try_offset(nodes, offset)? {
                 return Ok((offset, reservation));
             }
         }
@@ -173,90 +276,16 @@ fn busy_ports_text(busy: &[Busy]) -> String {
     format!("{}; use --auto-ports, or --base-port-offset to move all ports", texts.join(", "))
 }
 
-/// The number of nodes is part of a cluster's data: fewer or more would be another cluster.
-fn check_node_count(data_dir: &Path, nodes: u32) -> Result<(), Refused> {
-    let present = (1..).take_while(|id| node_dir(data_dir, *id).exists()).count();
-    if present == 0 || u32::try_from(present) == Ok(nodes) {
-        return Ok(());
-    }
-    Err(Refused::because(format!(
-        "{} holds the data of a cluster of {present} nodes; use --nodes {present} or another \
-         --data-dir",
-        data_dir.display()
-    )))
-}
-
-fn node_dir(data_dir: &Path, id: u32) -> PathBuf {
-    data_dir.join(format!("node{id}"))
-}
-
 fn local_node(id: u32, ports: NodePorts, gateway: bool) -> LocalNode {
     LocalNode {
         id,
         pid: None,
         resp: loopback(ports.resp).to_string(),
+        resp_cluster: (!gateway).then(|| loopback(ports.cluster_resp).to_string()),
         grpc: loopback(ports.grpc).to_string(),
         http: loopback(ports.http).to_string(),
         gateway,
     }
-}
-
-fn plan_nodes(
-    ports: &[(u32, NodePorts)],
-    is_gateway: impl Fn(u32) -> bool,
-    data_dir: &Path,
-    server_flags: &[OsString],
-) -> anyhow::Result<Vec<NodePlan>> {
-    let log_dir = data_dir.join(LOGS);
-    let program = std::env::current_exe().context("cannot locate the kvorum binary")?;
-    fs::create_dir_all(&log_dir).with_context(|| format!("cannot create {}", log_dir.display()))?;
-    let members = ports.iter().filter(|(id, _)| !is_gateway(*id));
-    let peers: Vec<String> =
-        members.map(|(id, ports)| format!("{id}={}", loopback(ports.grpc))).collect();
-    let plan = |&(id, ports): &(u32, NodePorts)| {
-        let gateway = is_gateway(id);
-        let log =
-            log_dir.join(if gateway { "gateway.log".to_owned() } else { format!("node{id}.log") });
-        // The log of the run before is kept beside it; there is none the first time.
-        let _ = fs::rename(&log, log.with_extension("log.1"));
-        let mut arguments = server_arguments(id, ports, &peers, &node_dir(data_dir, id));
-        if gateway {
-            arguments.extend(["--weight".into(), "0".into()]);
-        }
-        arguments.extend(server_flags.iter().cloned());
-        NodePlan {
-            id,
-            program: program.clone(),
-            arguments,
-            log,
-            http: Http { address: loopback(ports.http).to_string(), tls: None },
-            cuttable: false,
-            gateway,
-        }
-    };
-    Ok(ports.iter().map(plan).collect())
-}
-
-/// The flags of `kvorum server` for one node. Flags win over the environment, so that what the
-/// user has exported for other systems does not get in here.
-fn server_arguments(id: u32, ports: NodePorts, peers: &[String], data_dir: &Path) -> Vec<OsString> {
-    let settings: [(&str, OsString); 10] = [
-        ("--die-with-parent", std::process::id().to_string().into()),
-        ("--node-num", id.to_string().into()),
-        ("--peers", peers.join(",").into()),
-        ("--data-dir", data_dir.into()),
-        ("--resp-port", ports.resp.to_string().into()),
-        ("--grpc-port", ports.grpc.to_string().into()),
-        ("--http-port", ports.http.to_string().into()),
-        ("--peer-port", ports.peer.to_string().into()),
-        ("--gossip-port", ports.http.to_string().into()),
-        ("--total-nodes", peers.len().to_string().into()),
-    ];
-    let mut arguments: Vec<OsString> = vec!["server".into(), "--showcase".into()];
-    for (flag, value) in settings {
-        arguments.extend([flag.into(), value]);
-    }
-    arguments
 }
 
 #[cfg(test)]
@@ -278,18 +307,6 @@ mod tests {
     fn only_a_few_busy_ports_are_named() {
         let busy: Vec<Busy> = (1..=5).map(|node| Busy { node, purpose: "grpc", port: 1 }).collect();
         assert!(busy_ports_text(&busy).contains("2 more are busy"));
-    }
-
-    #[test]
-    fn the_data_of_a_cluster_of_another_size_is_refused() {
-        let directory = tempfile::tempdir().unwrap();
-        assert!(check_node_count(directory.path(), 5).is_ok());
-        for id in 1..=3 {
-            fs::create_dir(node_dir(directory.path(), id)).unwrap();
-        }
-        assert!(check_node_count(directory.path(), 3).is_ok());
-        let refusal = check_node_count(directory.path(), 5).unwrap_err().to_string();
-        assert!(refusal.contains("--nodes 3"), "{refusal}");
     }
 
     #[test]

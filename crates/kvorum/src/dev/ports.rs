@@ -11,7 +11,7 @@ pub const PORTS_PER_NODE: usize = 5;
 pub struct NodePorts {
     /// Redis protocol, any key on any node.
     pub resp: u16,
-    /// Redis protocol for cluster-aware clients; reserved.
+    /// Redis protocol for cluster-aware clients.
     pub cluster_resp: u16,
     /// gRPC for clients.
     pub grpc: u16,

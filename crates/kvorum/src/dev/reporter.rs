@@ -70,6 +70,18 @@ impl Reporter {
         self.say(&format!("node {node} is back{process}"), &event);
     }
 
+    /// An added node serves for the first time.
+    pub fn added(self, node: &LocalNode) {
+        let LocalNode { id, resp, grpc, http, .. } = node;
+        let text = format!("node {id} has joined: redis {resp}, grpc {grpc}, http {http}");
+        self.say(&text, &json!({"event": "added", "node": id, "endpoints": node}));
+    }
+
+    /// A node is `drained` or `removed`.
+    pub fn left(self, node: u32, state: &str) {
+        self.say(&format!("node {node} is {state}"), &json!({"event": state, "node": node}));
+    }
+
     /// A node died.
     pub fn died(self, node: u32, death: Termination, next: Next, tail: &[String]) {
         let text = died_text(node, death, next, tail);
@@ -183,6 +195,9 @@ fn ready_text(cluster: &LocalCluster, log_dir: &Path, took: Duration, program: &
             (format!("--tls {files}"), files)
         });
         lines.push(format!("  redis-cli {redis}-p {port} get greeting"));
+        if let Some((_, port)) = first.resp_cluster.as_ref().and_then(|at| at.rsplit_once(':')) {
+            lines.push(format!("  redis-cli {redis}-c -p {port} get greeting"));
+        }
         let scheme = scheme(cluster);
         let path = "v1/keyspaces/default/keys/greeting";
         lines.push(format!("  curl {curl}{scheme}://{}/{path}", first.http));
@@ -251,6 +266,7 @@ mod tests {
             grpc: format!("127.0.0.1:{}", 50050 + id),
             http: format!("127.0.0.1:{}", 8000 + id),
             gateway: false,
+            resp_cluster: Some(format!("127.0.0.1:{}", 7000 + id)),
         };
         let cluster = LocalCluster {
             supervisor: 100,
@@ -277,6 +293,7 @@ Try, in another terminal:
   kvorum put greeting hello
   kvorum get greeting --node 2
   redis-cli -p 6380 get greeting
+  redis-cli -c -p 7001 get greeting
   curl http://127.0.0.1:8001/v1/keyspaces/default/keys/greeting
   kill -9 102        (node 2; read on meanwhile)
 

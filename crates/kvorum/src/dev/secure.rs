@@ -4,7 +4,7 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use crate::cert::{CA_CERT, Kind};
+use crate::cert::{self, CA_CERT, Kind};
 use crate::discovery::LocalTls;
 use crate::secrets::{self, SecretsSpec, TOKEN};
 
@@ -39,6 +39,16 @@ impl Secure {
         let (cert, key) = Kind::user(USER).files(&directory);
         let tls = LocalTls { ca: directory.join(CA_CERT), cert, key, token: directory.join(TOKEN) };
         Ok(Secure { directory, tls })
+    }
+
+    /// Issues the certificate of one more node.
+    ///
+    /// # Errors
+    /// Those of the file system.
+    pub fn certify(&self, name: String) -> anyhow::Result<()> {
+        let (ca, hosts) = (cert::authority(&self.directory)?, cert::LOCAL.map(str::to_owned));
+        cert::issue(&ca, &self.directory, &Kind::node(name), &hosts, secrets::YEAR)?;
+        Ok(())
     }
 
     /// What `kvorum server` is told about it, for the node of this name.

@@ -164,6 +164,8 @@ impl Answers {
             }
             None => {}
         }
+        let ports = NodePorts::of(if self.hosts.is_some() { 1 } else { self.node }, 0)?;
+        settings.push(("resp_cluster_port", ports.cluster_resp.to_string()));
         if self.secure {
             for (name, file) in secrets::settings(secrets, &node_name(self.node)) {
                 settings.push((name, whole(&file)?));
