@@ -6,8 +6,8 @@ use kvorum_server::escape;
 
 use crate::exit::Exit;
 use crate::{
-    audit, bench, cert, config, data, dev, healthcheck, init, key, man, output, repair, secrets,
-    server, status, token, top, users,
+    audit, bench, cert, cluster, config, data, dev, healthcheck, init, key, keyspace, man, output,
+    repair, secrets, server, status, token, top, users,
 };
 
 /// A distributed key-value store: start a cluster, run a node, read and write.
@@ -72,6 +72,12 @@ Example:
     Scan(data::ScanOptions),
     /// Show cluster health.
     Status(status::Options),
+    /// Drain, remove and replace nodes; rebalance, upgrade and recover the cluster.
+    #[command(subcommand)]
+    Cluster(cluster::Command),
+    /// Create, change, split and drop keyspaces.
+    #[command(subcommand)]
+    Keyspace(keyspace::Command),
     /// Watch the load of the nodes.
     Top(top::Options),
     /// Inspect and run anti-entropy repair of eventual keyspaces.
@@ -145,6 +151,8 @@ pub fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Ttl(options) => data::ttl(options),
         Command::Scan(options) => data::scan(options),
         Command::Status(options) => status::run(&options),
+        Command::Cluster(command) => cluster::run(command),
+        Command::Keyspace(command) => keyspace::run(command),
         Command::Top(options) => top::run(&options),
         Command::Repair(command) => repair::run(&command),
         Command::Key(command) => key::run(&command),

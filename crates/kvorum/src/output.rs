@@ -72,6 +72,36 @@ pub fn json(document: &Value) -> anyhow::Result<Printed> {
     line(&document.to_string())
 }
 
+/// Writes a result in the chosen format.
+///
+/// # Errors
+/// As [`write`].
+pub fn print(format: Format, text: &str, document: &Value) -> anyhow::Result<Printed> {
+    match format {
+        Format::Text => line(text),
+        Format::Json => json(document),
+    }
+}
+
+/// An indented table with left-aligned, escaped cells. Empty cells show a dash.
+pub fn table<const N: usize>(header: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
+    let cell =
+        |text: String| if text.is_empty() { "-".into() } else { escape::field(text.as_bytes()) };
+    let rows: Vec<_> =
+        [header.map(str::to_owned)].into_iter().chain(rows.map(|row| row.map(cell))).collect();
+    let mut widths = [0; N];
+    for row in &rows {
+        for (width, cell) in widths.iter_mut().zip(row) {
+            *width = cell.chars().count().max(*width);
+        }
+    }
+    let lines = rows.iter().map(|row| {
+        let cells = row.iter().zip(widths).map(|(cell, width)| format!("  {cell:<width$}"));
+        cells.collect::<String>().trim_end().to_owned()
+    });
+    lines.collect::<Vec<_>>().join("\n")
+}
+
 /// Adds bytes to a document: those that are no text as base64, as REST does.
 pub fn insert_bytes(document: &mut Value, name: &str, bytes: &[u8]) {
     let Value::Object(fields) = document else { return };

@@ -7,15 +7,15 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
-use kvorum_client::{Client, Error, NodeInfo, NodeStatus, PartitionHealth, Waiting};
+use kvorum_client::{Client, ClusterStatus, Error, NodeInfo, NodeStatus, PartitionHealth, Waiting};
 use kvorum_server::diagnosis::{self, NodeObservation, Problem};
 use serde_json::json;
 
 use crate::advice::advised;
 use crate::exit::{Exit, Failure};
-use crate::nodes;
 use crate::output::{self, Format, size};
 use crate::target::Target;
+use crate::{cluster, nodes};
 
 /// From this time before its end on, a certificate is worth a sentence.
 const EXPIRES_SOON: Duration = Duration::from_secs(14 * 86_400);
@@ -27,7 +27,7 @@ Examples:
   kvorum status
   kvorum status --endpoint 10.0.0.1:50051 --output json
 
-Exit code 0 if every node is up and serves, 3 otherwise.")]
+Exit code 0 if every node is up and serves, 3 otherwise. Drained and evicted nodes may be down.")]
 pub struct Options {
     #[command(flatten)]
     target: Target,
@@ -41,13 +41,15 @@ pub struct Row {
     pub status: Option<NodeStatus>,
     /// Its view of the cluster's partitions.
     pub partitions: Option<PartitionHealth>,
+    /// Whether it is out of service and has no replica left.
+    pub vacant: bool,
 }
 
 impl Row {
     /// A row without partition counts.
     #[must_use]
     pub const fn new(node: NodeInfo, status: Option<NodeStatus>) -> Row {
-        Row { node, status, partitions: None }
+        Row { node, status, partitions: None, vacant: false }
     }
 
     /// How it is, in a word.
@@ -73,16 +75,29 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
     let rows = runtime.block_on(ask_all(&client)).map_err(Failure::from)?;
     let gateways = runtime.block_on(gateways::all(&client)).map_err(Failure::from)?;
     let problems = problems(&rows);
+    // A node that waits for its peers has no metadata yet; its row says so.
+    let cluster = runtime.block_on(cluster_status(&client));
     match options.target.output {
-        Format::Text => output::line(&(text(&rows, &problems) + &gateways::text(&gateways)))?,
+        Format::Text => {
+            output::line(&(text(&rows, &problems) + &gateways::text(&gateways)))?;
+            if let Some(status) = &cluster {
+                output::line(&format!("\n{}", cluster::text::status(status)))?;
+            }
+        }
         Format::Json => {
             let mut document = document(&rows, &problems);
             if let Some(fields) = document.as_object_mut() {
                 fields.insert("gateways".to_owned(), gateways::document(&gateways));
+                fields.insert("cluster".to_owned(), json!(cluster));
+                if let Some(advice) = cluster.as_ref().and_then(|status| status.advice.first())
+                    && let Some(field) = fields.get_mut("advice").filter(|field| field.is_null())
+                {
+                    *field = json!(advice);
+                }
             }
-            output::json(&document)?
+            output::json(&document)?;
         }
-    };
+    }
     Ok(if problems.is_empty() { Exit::Ok } else { Exit::Unavailable })
 }
 
@@ -91,24 +106,38 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
 /// # Errors
 /// If no node answers.
 pub async fn ask_all(client: &Client) -> Result<Vec<Row>, Error> {
+    let members = cluster_status(client).await.unwrap_or_default().nodes;
     let mut rows = Vec::new();
     for (node, its_client) in nodes::each(client).await? {
         let answer = match its_client {
             Some(its_client) => its_client.health().await.ok(),
             None => None,
         };
+        let vacant = members.iter().any(|member| member.id == node.id && member.vacant);
         rows.push(match answer {
-            Some((status, partitions)) => Row { node, status: Some(status), partitions },
-            None => Row::new(node, None),
+            Some((status, partitions)) => Row { node, status: Some(status), partitions, vacant },
+            None => Row { vacant, ..Row::new(node, None) },
         });
     }
     Ok(rows)
 }
 
+/// The answer of the first endpoint that has metadata. Retries would only delay the table.
+async fn cluster_status(client: &Client) -> Option<ClusterStatus> {
+    for endpoint in &client.options().endpoints {
+        let mut options = client.options().clone();
+        (options.endpoints, options.retries_per_ten) = (vec![endpoint.clone()], 0);
+        if let Ok(status) = Client::new(options).ok()?.cluster_status(false).await {
+            return Some(status);
+        }
+    }
+    None
+}
+
 /// What is wrong, as the admin UI says it too.
 #[must_use]
 pub fn problems(rows: &[Row]) -> Vec<Problem> {
-    let patient = |Row { node, status, partitions }: &Row| {
+    let patient = |Row { node, status, partitions, vacant }: &Row| {
         let health = partitions.clone().unwrap_or_default();
         let pulse = node.pulse.unwrap_or_default();
         let idle = status.as_ref().filter(|status| !status.serving);
@@ -118,6 +147,7 @@ pub fn problems(rows: &[Row]) -> Vec<Problem> {
             start_command: node.start_command.clone(),
             state: node.state.clone(),
             connected: node.up,
+            vacant: *vacant,
             answers: status.is_some(),
             idle: idle.map(|status| status.detail.clone()),
             rebuilding: status.as_ref().map_or(0, |status| status.rebuilding_partitions.into()),
@@ -196,7 +226,8 @@ fn text(rows: &[Row], problems: &[Problem]) -> String {
     lines.push(String::new());
     lines.extend(partitions::summary(rows));
     if problems.is_empty() {
-        lines.push("all nodes are up".to_owned());
+        let all = rows.iter().all(|row| row.status.is_some());
+        lines.push(format!("all nodes{} are up", if all { "" } else { " with replicas" }));
     }
     lines.extend(problems.iter().map(told));
     lines.extend(waiting(rows));
