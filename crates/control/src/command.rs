@@ -1,11 +1,21 @@
-//! Administrative commands and their plans.
+//! Administrative commands.
 
+mod keyspaces;
+mod nodes;
+mod recover;
+
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_core::{Consistency, Mode, NodeId, Outcome, PartitionId};
+use kvorum_core::{NodeId, Outcome};
 
+pub use self::keyspaces::KeyspaceSpec;
+use crate::draft::{Draft, refuse};
+use crate::lifecycle;
 use crate::metadata::{Metadata, NodeInfo};
+use crate::placement::{self, Scope};
+use crate::plan::{Plan, planned_moves, split_advice};
 use crate::policy::Policy;
 use crate::view::ClusterView;
 
@@ -49,66 +59,6 @@ pub enum Command {
     Recover,
 }
 
-/// Settings of a keyspace; absent ones take their default or stay unchanged.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct KeyspaceSpec {
-    /// The replication mode.
-    pub mode: Option<Mode>,
-    /// The replication factor.
-    pub replication: Option<u8>,
-    /// The number of partitions.
-    pub partitions: Option<u16>,
-    /// The default level of reads.
-    pub read: Option<Consistency>,
-    /// The default level of writes.
-    pub write: Option<Consistency>,
-    /// The Redis database number, or none.
-    pub database: Option<Option<u16>>,
-}
-
-/// The result of a command, or of its dry run.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Plan {
-    /// The resulting metadata. Its version is unchanged if there is nothing to do.
-    pub metadata: Arc<Metadata>,
-    /// The id of a node that joins.
-    pub node: Option<NodeId>,
-    /// All moves that are left afterwards.
-    pub moves: Vec<PlannedMove>,
-    /// What a recovery may lose.
-    pub losses: Vec<Loss>,
-    /// What the command does, warnings and advice, one sentence each.
-    pub notes: Vec<String>,
-}
-
-/// A change of the replicas of one partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PlannedMove {
-    /// The name of the keyspace.
-    pub keyspace: String,
-    /// The partition.
-    pub partition: PartitionId,
-    /// Its replicas now.
-    pub from: Vec<NodeId>,
-    /// Its replicas afterwards.
-    pub to: Vec<NodeId>,
-    /// An estimate of the bytes to copy.
-    pub bytes: u64,
-}
-
-/// A partition that has lost its majority.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Loss {
-    /// The name of the keyspace.
-    pub keyspace: String,
-    /// The partition.
-    pub partition: PartitionId,
-    /// The replicas that it continues from; none if all of its data is lost.
-    pub sources: Vec<NodeId>,
-    /// The keys on the best of them.
-    pub keys: u64,
-}
-
 /// Plans a command.
 ///
 /// # Errors
@@ -119,5 +69,81 @@ pub fn apply(
     policy: &Policy,
     command: &Command,
 ) -> Outcome<Plan> {
-    todo!()
+    let mut draft = Draft::new(metadata);
+    let size_before = draft.peak_bytes();
+    let (mut node, mut losses) = (None, Vec::new());
+    let places = !matches!(
+        command,
+        Command::Read | Command::Join(..) | Command::Upgrade | Command::SetAccess { .. }
+    );
+    if places && *command != Command::Recover {
+        // A script may run this right after a join, before the reconciler has reacted.
+        lifecycle::raise_replication(&mut draft, policy);
+        lifecycle::adopt_reports(&mut draft, view);
+    }
+    match command {
+        Command::Read | Command::Rebalance => {}
+        Command::Join(id, info) => node = Some(nodes::join(&mut draft, view, *id, info)?),
+        Command::Drain(id) => nodes::drain(&mut draft, view, *id)?,
+        Command::Undrain(id) => nodes::undrain(&mut draft, *id)?,
+        Command::Remove(id) => nodes::remove(&mut draft, view, *id)?,
+        Command::Replace(old, new) => nodes::replace(&mut draft, view, *old, *new)?,
+        Command::CreateKeyspace(name, spec) => keyspaces::create(&mut draft, name, spec)?,
+        Command::CreateDatabase(number) => keyspaces::create_database(&mut draft, *number)?,
+        Command::AlterKeyspace(name, spec) => keyspaces::alter(&mut draft, name, spec)?,
+        Command::SplitKeyspace(name, count) => keyspaces::split(&mut draft, view, name, *count)?,
+        Command::DropKeyspace(name) => keyspaces::remove(&mut draft, name)?,
+        Command::Upgrade => nodes::upgrade(&mut draft, view)?,
+        Command::SetAccess { expected, new } => {
+            if metadata.access == *expected {
+                draft.metadata.access = new.clone();
+            }
+        }
+        Command::Recover => losses = recover::recover(&mut draft, view)?,
+    }
+    if *command != Command::Recover && draft.peak_bytes() > size_before {
+        draft.check_size(view)?;
+    }
+    if *command == Command::Rebalance {
+        placement::plan(&mut draft, view, &BTreeSet::new(), Scope::All);
+    } else if places && draft.is_changed(metadata) {
+        placement::plan(&mut draft, view, &BTreeSet::new(), Scope::Sharded);
+        check_targets(&draft, command)?;
+    }
+    let before = &metadata.layout;
+    let mut notes = draft.take_notes();
+    let metadata = draft.finish(metadata)?.map_or_else(|| Arc::clone(metadata), Arc::new);
+    if matches!(command, Command::Join(..) | Command::Rebalance) {
+        notes.extend(split_advice(&metadata));
+    }
+    Ok(Plan { moves: planned_moves(&metadata, before, view), metadata, node, losses, notes })
+}
+
+/// Refuses a command for whose replicas the planner found no place.
+fn check_targets(draft: &Draft, command: &Command) -> Outcome<()> {
+    let active = draft.active_nodes();
+    for (keyspace, placement) in draft.keyspaces() {
+        for (partition, assignment) in draft.assignments(keyspace.placement) {
+            let target = draft.target(partition, assignment);
+            let unplaced = match command {
+                Command::Drain(node) | Command::Remove(node) | Command::Replace(node, _) => {
+                    target.contains(node)
+                }
+                Command::AlterKeyspace(name, spec) if spec.replication.is_some() => {
+                    *name == keyspace.name
+                        && target.len() < active.min(placement.replication.into())
+                }
+                _ => false,
+            };
+            if unplaced {
+                refuse!(
+                    "no reachable node has the disk space for another replica of partition {} of \
+                     keyspace {}; free space, raise max_disk, or start or add a node",
+                    partition.number,
+                    keyspace.name
+                );
+            }
+        }
+    }
+    Ok(())
 }

@@ -2,18 +2,31 @@
 //!
 //! The shard stores the metadata in a Raft group and changes it by compare-and-set: with the result
 //! of [`apply`] for an operator's command, and of [`Reconciler::step`] on the group's leader.
-#![allow(clippy::todo, unused_variables)]
+//!
+//! **Invariant:** all progress is in the metadata. A new leader loses only timers.
+//!
+//! **Invariant:** a replica set shrinks only by a command, never because nodes are down.
 
+mod codec;
 mod command;
+mod draft;
 mod eventual;
+mod health;
+mod leaders;
+mod lifecycle;
 mod metadata;
+mod moves;
+mod placement;
+mod plan;
 mod policy;
 mod reconciler;
+mod split;
 mod summary;
 mod view;
 
-pub use command::{Command, KeyspaceSpec, Loss, Plan, PlannedMove, apply};
+pub use command::{Command, KeyspaceSpec, apply};
 pub use metadata::{METADATA_KEY, Metadata, NodeInfo, NodeRecord, NodeState};
+pub use plan::{Loss, Plan, PlannedMove};
 pub use policy::Policy;
 pub use reconciler::Reconciler;
 pub use summary::{ClusterState, MoveStatus, Summary};

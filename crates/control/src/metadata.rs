@@ -3,12 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{BufMut, Bytes, BytesMut};
 use kvorum_core::codec::DecodeError;
-use kvorum_core::{Layout, NodeId, PartitionId};
+use kvorum_core::layout::{Assignment, Placement};
+use kvorum_core::{Consistency, Keyspace, KeyspaceId, Layout, Mode, NodeId, PartitionId, format};
+
+use crate::codec::{Codec, enum_codec, struct_codec};
 
 /// The key of the metadata in its Raft group, and of each node's local copy.
 pub const METADATA_KEY: &[u8] = b"metadata";
+
+/// The position of the recovery epoch in a version.
+pub(crate) const EPOCH_SHIFT: u32 = 40;
 
 /// One version of the metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +29,10 @@ pub struct Metadata {
     pub nodes: BTreeMap<NodeId, NodeRecord>,
     /// The planned replica sets of the partitions that have not reached them.
     pub targets: BTreeMap<PartitionId, Vec<NodeId>>,
+    /// The splits that have not started: the requested number of partitions by placement id.
+    pub splits: BTreeMap<u16, u16>,
+    /// The node that takes over from each node that is being replaced.
+    pub successors: BTreeMap<NodeId, NodeId>,
     /// The replication factor of a new keyspace.
     pub default_replication: u8,
     /// The next keyspace id.
@@ -45,7 +55,7 @@ pub struct NodeRecord {
 }
 
 /// The life cycle of a node.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum NodeState {
     /// Admitted, but it has not reported yet.
     Joining,
@@ -80,10 +90,51 @@ pub struct NodeInfo {
 }
 
 impl Metadata {
-    /// The first version, which every node derives from the bootstrap layout.
+    /// The first version, which every node derives from the bootstrap layout. All releases must
+    /// derive the same, so it shares no code with the planner.
     #[must_use]
     pub fn genesis(bootstrap: &Layout) -> Metadata {
-        todo!()
+        let mut parts = bootstrap.to_parts();
+        let default_replication =
+            parts.placements.values().map(|one| one.replication).max().unwrap_or(1);
+        let next_keyspace = parts.keyspaces.last().map_or(1, |last| last.id.0.saturating_add(1));
+        let next_placement = parts.placements.keys().last().map_or(0, |id| id.saturating_add(1));
+        let replication: u8 = match (parts.nodes.len(), default_replication) {
+            (..=2, _) => 1,
+            (7.., _) | (_, 5..) => 5,
+            _ => 3,
+        };
+        let voters = parts.nodes.iter().copied().take(replication.into()).collect();
+        let partitions = vec![Assignment::initial(voters)];
+        let placement = PartitionId::METADATA.placement;
+        parts.version = 1;
+        parts.placements.insert(placement, Placement { partitions, replication, parent: None });
+        parts.keyspaces.push(Keyspace {
+            id: KeyspaceId::METADATA,
+            name: "_metadata".to_owned(),
+            mode: Mode::Strong,
+            placement,
+            database: None,
+            read: Consistency::Safe,
+            write: Consistency::Quorum,
+        });
+        let info = NodeInfo { weight: 1, feature_levels: (1, 1), ..NodeInfo::default() };
+        let record = NodeRecord { state: NodeState::Active, info };
+        Metadata {
+            cluster_id: 0,
+            feature_level: 1,
+            nodes: parts.nodes.iter().map(|&node| (node, record.clone())).collect(),
+            // Fails only for a layout without nodes, or one that has the group already.
+            layout: Arc::new(Layout::from_parts(parts).unwrap_or_else(|_| bootstrap.clone())),
+            targets: BTreeMap::new(),
+            splits: BTreeMap::new(),
+            successors: BTreeMap::new(),
+            default_replication,
+            next_keyspace,
+            next_placement,
+            survivors: Vec::new(),
+            access: Bytes::new(),
+        }
     }
 
     /// Rises with every change. The upper bits are the recovery epoch.
@@ -95,18 +146,60 @@ impl Metadata {
     /// How often the cluster was recovered from a lost majority.
     #[must_use]
     pub fn epoch(&self) -> u64 {
-        self.version() >> 40
+        self.version() >> EPOCH_SHIFT
     }
 
     /// The stored form.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        todo!()
+        let mut out = BytesMut::new();
+        out.put_u8(format::METADATA.current);
+        self.put(&mut out);
+        out.freeze()
     }
 
     /// Reads [`Metadata::encode`].
-    pub fn decode(bytes: Bytes) -> Result<Metadata, DecodeError> {
-        drop(bytes);
-        todo!()
+    pub fn decode(mut bytes: Bytes) -> Result<Metadata, DecodeError> {
+        let version = u32::get(&mut bytes)?;
+        format::METADATA
+            .check(version)
+            .map_err(|_| DecodeError("unknown metadata format version"))?;
+        let metadata = Metadata::get(&mut bytes)?;
+        if bytes.is_empty() { Ok(metadata) } else { Err(DecodeError("trailing bytes")) }
+    }
+
+    /// The state of a node; an unknown one is no member either.
+    pub(crate) fn state(&self, node: NodeId) -> NodeState {
+        self.nodes.get(&node).map_or(NodeState::Removed, |record| record.state)
+    }
+
+    /// The nodes that are in one of the given states.
+    pub(crate) fn nodes_in(&self, states: &[NodeState]) -> impl Iterator<Item = NodeId> {
+        self.nodes.iter().filter(|(_, one)| states.contains(&one.state)).map(|(node, _)| *node)
+    }
+
+    /// The nodes that are not removed.
+    pub(crate) fn members(&self) -> impl Iterator<Item = (NodeId, &NodeRecord)> {
+        self.nodes
+            .iter()
+            .map(|(node, one)| (*node, one))
+            .filter(|(_, one)| one.state != NodeState::Removed)
+    }
+
+    /// All partitions, each with its first keyspace.
+    pub(crate) fn partitions(&self) -> impl Iterator<Item = (&Keyspace, PartitionId, &Assignment)> {
+        let mut owner = None;
+        self.layout.assignments().filter_map(move |(partition, assignment)| {
+            if partition.number == 0 {
+                owner = self.layout.keyspaces_on(partition.placement).next();
+            }
+            Some((owner?, partition, assignment))
+        })
     }
 }
+
+struct_codec!(Metadata: cluster_id, feature_level, layout, nodes, targets, splits, successors,
+    default_replication, next_keyspace, next_placement, survivors, access);
+struct_codec!(NodeRecord: state, info);
+struct_codec!(NodeInfo: name, address, zone, weight, log_id, feature_levels);
+enum_codec!(NodeState: Joining = 0, Active = 1, Draining = 2, Evicted = 3, Removing = 4, Removed = 5);

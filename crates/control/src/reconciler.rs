@@ -1,20 +1,56 @@
 //! The control loop of the metadata leader.
 
-use kvorum_core::Mono;
+use std::collections::BTreeSet;
+use std::hash::Hash;
+use std::time::Duration;
 
+use kvorum_core::layout::MoveStage;
+use kvorum_core::{Mono, NodeId, PartitionId};
+use xxhash_rust::xxh3::{Xxh3, xxh3_128};
+
+use crate::draft::Draft;
+use crate::health::{FULL_PERCENT, Health};
+use crate::leaders::{self, LoadBalancer};
+use crate::lifecycle::{self, Downtime};
 use crate::metadata::Metadata;
+use crate::moves;
+use crate::placement::{self, Scope};
 use crate::policy::Policy;
+use crate::split::{self, Retirement};
 use crate::view::ClusterView;
+
+/// How often reports are examined while nothing is in progress.
+const IDLE_INTERVAL: Duration = Duration::from_millis(500);
+/// How often the plan is renewed while no move runs, because free space changes.
+const REPLAN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The timers of one term of leadership.
 #[derive(Debug)]
-pub struct Reconciler {}
+pub struct Reconciler {
+    seed: u64,
+    downtime: Downtime,
+    retirement: Retirement,
+    load: LoadBalancer,
+    /// The [`fingerprint`] of the last result, whose targets are up to date.
+    planned: Option<u64>,
+    planned_at: Mono,
+    /// The version and the number of reports that last left nothing to do, and when.
+    idle: Option<((u64, usize), Mono)>,
+}
 
 impl Reconciler {
     /// Starts a term. `seed` is random.
     #[must_use]
     pub fn new(seed: u64, now: Mono) -> Reconciler {
-        todo!()
+        Reconciler {
+            seed,
+            downtime: Downtime::default(),
+            retirement: Retirement::default(),
+            load: LoadBalancer::default(),
+            planned: None,
+            planned_at: now,
+            idle: None,
+        }
     }
 
     /// The next version, if anything is to be done. Called when a report or the metadata changes, and
@@ -26,13 +62,85 @@ impl Reconciler {
         policy: &Policy,
         now: Mono,
     ) -> Option<Metadata> {
-        todo!()
+        let input = (metadata.version(), view.reports.len());
+        if self.idle.is_some_and(|(seen, at)| seen == input && now.since(at) < IDLE_INTERVAL) {
+            return None;
+        }
+        let mut draft = Draft::new(metadata);
+        if metadata.cluster_id == 0 {
+            lifecycle::raise_replication(&mut draft, policy);
+            draft.metadata.cluster_id = xxh3_128(&self.seed.to_le_bytes()).max(1);
+        }
+        lifecycle::adopt_reports(&mut draft, view);
+        self.downtime.observe(metadata, view, now);
+        self.downtime.evict(&mut draft, view, policy);
+        let failed = self.downtime.failed(policy);
+        let outdated = self.planned != Some(fingerprint(&draft, view, &failed));
+
+        let abandoned = self.downtime.abandoned(&draft.metadata, policy);
+        let mut ended = moves::advance(&mut draft, view, &failed, &abandoned);
+        ended.extend(self.retirement.retire_parents(&mut draft, view, now));
+        let running = draft.all_assignments().any(|one| one.stage != MoveStage::Stable);
+        let due = !running && now.since(self.planned_at) >= REPLAN_INTERVAL;
+        let complete = !ended.is_empty() && draft.metadata.targets.is_empty();
+        if outdated || due || complete {
+            placement::plan(&mut draft, view, &failed, Scope::Sharded);
+            self.planned_at = now;
+        }
+        if split::start_pending(&mut draft, view) {
+            placement::plan(&mut draft, view, &failed, Scope::Sharded);
+        }
+        moves::redirect(&mut draft, view);
+        moves::start(&mut draft, view);
+        lifecycle::finish_removals(&mut draft);
+        for placement in ended {
+            if draft.is_at_rest(placement) {
+                leaders::spread(&mut draft, placement);
+            }
+        }
+        self.load.step(&mut draft, view, now);
+
+        self.planned = Some(fingerprint(&draft, view, &failed));
+        let at_rest = draft.layout.placements.keys().all(|&placement| draft.is_at_rest(placement));
+        let next = draft.finish(metadata);
+        debug_assert!(next.is_ok(), "the reconciler keeps the layout valid: {next:?}");
+        let next = next.ok().flatten();
+        self.idle = (at_rest && next.is_none()).then_some((input, now));
+        next
     }
 
     /// Restarts a metadata group whose only voter has lost its disk, from the newest copy. Called on that
     /// voter; nothing until all members report this version.
     #[must_use]
     pub fn restore_sole_voter(metadata: &Metadata, view: &ClusterView) -> Option<Metadata> {
-        todo!()
+        let group = metadata.layout.assignment(PartitionId::METADATA)?;
+        let &[voter] = group.current.as_slice() else { return None };
+        let health = Health::new(view, PartitionId::METADATA, group);
+        let is_current =
+            |node| view.reports.get(&node).is_some_and(|one| one.version == metadata.version());
+        // A healthy move target may have become a voter, and hold a newer version.
+        if group.forced == metadata.version()
+            || group.hosts().any(|node| node != voter && health.is_healthy(node))
+            || !metadata.members().all(|(node, _)| is_current(node))
+        {
+            return None;
+        }
+        let mut draft = Draft::new(metadata);
+        draft.assign(PartitionId::METADATA, moves::forced(group, voter, draft.version()));
+        draft.finish(metadata).ok().flatten()
     }
+}
+
+/// A hash of the targets and of what they depend on, except sizes.
+fn fingerprint(draft: &Draft, view: &ClusterView, failed: &BTreeSet<NodeId>) -> u64 {
+    let mut hasher = Xxh3::new();
+    for (node, record) in draft.metadata.members() {
+        let full = view.reports.get(&node).map(|report| report.room(FULL_PERCENT).is_none());
+        (node, record.state, &record.info.zone, record.info.weight, full).hash(&mut hasher);
+    }
+    for (id, placement) in &draft.layout.placements {
+        (id, placement.replication).hash(&mut hasher);
+    }
+    (failed, &draft.metadata.targets).hash(&mut hasher);
+    hasher.digest()
 }

@@ -1,12 +1,16 @@
 //! The progress and safety of the cluster, for operators.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kvorum_core::NodeId;
 use kvorum_core::layout::MoveStage;
+use kvorum_core::{Consistency, Keyspace, Mode, NodeId, PartitionId};
 
-use crate::command::PlannedMove;
-use crate::metadata::Metadata;
+use crate::draft::Draft;
+use crate::health::{Health, Obstacle, majority};
+use crate::metadata::{Metadata, NodeState};
+use crate::placement::{self, Scope};
+use crate::plan::{PlannedMove, counted, planned_moves, split_advice};
 use crate::view::ClusterView;
 
 /// The cluster as one node knows it.
@@ -48,7 +52,38 @@ impl ClusterState {
     /// Compares the cluster with its target.
     #[must_use]
     pub fn summary(&self) -> Summary {
-        todo!()
+        let moves = planned_moves(&self.metadata, &self.metadata.layout, &self.view);
+        let mut summary = Summary {
+            waiting_for: self.unsettled_nodes(),
+            moves: moves.into_iter().filter_map(|planned| self.move_status(planned)).collect(),
+            under_replicated: 0,
+            advice: split_advice(&self.metadata),
+        };
+        self.inspect_partitions(&mut summary);
+        let layout = &self.metadata.layout;
+        for keyspace in layout.keyspaces() {
+            let parent =
+                layout.placement(keyspace.placement).and_then(|own| layout.placement(own.parent?));
+            if parent.is_some() || self.metadata.splits.contains_key(&keyspace.placement) {
+                summary.waiting_for.push(format!("keyspace {} is being split", keyspace.name));
+            }
+        }
+        if summary.waiting_for.is_empty() {
+            // The reconciler may not have reacted to this view yet.
+            let mut draft = Draft::new(&self.metadata);
+            placement::plan(&mut draft, &self.view, &BTreeSet::new(), Scope::Sharded);
+            if self.metadata.cluster_id == 0 || !draft.metadata.targets.is_empty() {
+                summary.waiting_for.push("the metadata leader is planning".to_owned());
+            }
+        }
+        if self.metadata.nodes_in(&[NodeState::Active, NodeState::Evicted]).count() == 2 {
+            summary.advice.push(
+                "two nodes cannot keep a majority when one fails; add a third with `kvorum server \
+                 --join`"
+                    .to_owned(),
+            );
+        }
+        summary
     }
 
     /// Checks that every partition keeps its quorum without a node.
@@ -56,6 +91,125 @@ impl ClusterState {
     /// # Errors
     /// Why a stop is unsafe.
     pub fn can_stop(&self, node: NodeId) -> Result<(), String> {
-        todo!()
+        if !self.metadata.nodes.contains_key(&node) {
+            return Err(format!("there is no node {node}"));
+        }
+        for (keyspace, partition, assignment) in self.metadata.partitions() {
+            if !assignment.is_on(node) {
+                continue;
+            }
+            // Its voters may still be those of an earlier target, which the layout no longer lists.
+            if keyspace.mode == Mode::Strong && !assignment.leaving.is_empty() {
+                return Err(format!("{} is changing its voters", describe(keyspace, partition)));
+            }
+            let health = Health::new(&self.view, partition, assignment);
+            for set in [&assignment.current, &assignment.next]
+                .into_iter()
+                .filter(|set| set.contains(&node))
+            {
+                let left =
+                    set.iter().filter(|&&other| other != node && health.is_healthy(other)).count();
+                let need = match (set.len(), keyspace.read, keyspace.write) {
+                    (2, Consistency::One, Consistency::One) => 1,
+                    _ => majority(set),
+                };
+                if left < need {
+                    let (what, left) =
+                        (describe(keyspace, partition), counted(left, "healthy replica"));
+                    return Err(format!(
+                        "without node {node}, {what} has {left}; its quorum is {need}"
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn unsettled_nodes(&self) -> Vec<String> {
+        let layout = &self.metadata.layout;
+        let hosts: BTreeSet<NodeId> =
+            layout.assignments().flat_map(|(_, one)| one.hosts()).collect();
+        let sharded = layout.keyspaces().iter().any(|keyspace| layout.is_sharded(keyspace.id));
+        let reports = hosts.iter().filter_map(|node| self.view.reports.get(node));
+        let suspected: BTreeSet<&NodeId> = reports.flat_map(|report| &report.unreachable).collect();
+        let reasons = self.metadata.members().filter_map(|(node, record)| {
+            let is_host = hosts.contains(&node);
+            let why = match (record.state, self.view.reports.get(&node)) {
+                (NodeState::Joining, _) | (NodeState::Evicted, Some(_)) => "is joining",
+                (NodeState::Removing, _) => "is being removed",
+                (NodeState::Draining, _) if is_host => "is draining",
+                (NodeState::Active, None) if is_host || sharded => "is down",
+                (_, Some(report)) if report.version != layout.version() => {
+                    "runs another metadata version"
+                }
+                (_, Some(report)) if report.info != record.info => "has new settings",
+                (_, Some(_)) if is_host && suspected.contains(&node) => {
+                    "is not connected to all nodes"
+                }
+                _ => return None,
+            };
+            Some(format!("node {node} {why}"))
+        });
+        reasons.collect()
+    }
+
+    fn inspect_partitions(&self, summary: &mut Summary) {
+        let metadata = &self.metadata;
+        let active = metadata.nodes_in(&[NodeState::Active]).count();
+        let mut leaderless = 0;
+        for (keyspace, partition, assignment) in metadata.partitions() {
+            if keyspace.placement != partition.placement {
+                continue;
+            }
+            let health = Health::new(&self.view, partition, assignment);
+            let current = &assignment.current;
+            let wanted = if partition == PartitionId::METADATA {
+                // An evicted voter keeps its seat if no node is left to take it.
+                current.iter().filter(|&&node| metadata.state(node) != NodeState::Evicted).count()
+            } else {
+                let placement = metadata.layout.placement(partition.placement);
+                active.min(placement.map_or(0, |one| one.replication.into())).max(current.len())
+            };
+            summary.under_replicated += usize::from(health.healthy(current) < wanted);
+            leaderless += usize::from(keyspace.mode == Mode::Strong && health.leader().is_none());
+        }
+        for (count, noun, what) in [
+            (summary.moves.len(), "move", "left"),
+            (summary.under_replicated, "partition", "under-replicated"),
+            (leaderless, "partition", "without a leader"),
+        ] {
+            if count > 0 {
+                summary.waiting_for.push(format!("{} {what}", counted(count, noun)));
+            }
+        }
+    }
+
+    fn move_status(&self, planned: PlannedMove) -> Option<MoveStatus> {
+        let (layout, partition) = (&self.metadata.layout, planned.partition);
+        let assignment = layout.assignment(partition)?;
+        let mode = layout.keyspaces_on(partition.placement).next()?.mode;
+        let health = Health::new(&self.view, partition, assignment);
+        let stage = assignment.stage;
+        let copies = health.added(&planned.to).filter_map(|node| health.replica(node));
+        let copied_bytes = copies.map(|replica| replica.bytes).sum::<u64>().min(planned.bytes);
+        let to = if stage == MoveStage::Stable { &planned.to } else { assignment.target() };
+        let awaited = |&node: &NodeId| {
+            mode == Mode::Eventual
+                && !self.view.reaches(node)
+                && matches!(self.metadata.state(node), NodeState::Active | NodeState::Draining)
+        };
+        let obstacle = health
+            .obstacle(mode, to)
+            .or_else(|| assignment.hosts().find(awaited).map(Obstacle::Down));
+        let blocked = obstacle.map(|obstacle| obstacle.to_string());
+        Some(MoveStatus { planned, stage, copied_bytes, blocked })
+    }
+}
+
+fn describe(keyspace: &Keyspace, partition: PartitionId) -> String {
+    if partition == PartitionId::METADATA {
+        "the metadata group".to_owned()
+    } else {
+        format!("partition {} of keyspace {}", partition.number, keyspace.name)
     }
 }

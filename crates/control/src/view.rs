@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use kvorum_core::codec::DecodeError;
-use kvorum_core::layout::ReplicaProgress;
+use kvorum_core::layout::{Assignment, ReplicaProgress};
 use kvorum_core::{KeyspaceId, NodeId, PartitionId};
 
+use crate::codec::{Codec, struct_codec};
 use crate::metadata::NodeInfo;
 
 /// One node's view of the cluster.
@@ -30,6 +31,8 @@ pub struct NodeReport {
     pub used_bytes: u64,
     /// How much more it can store.
     pub free_bytes: u64,
+    /// The largest commit that its log takes, which limits the metadata; zero if unknown.
+    pub max_commit_bytes: u64,
     /// The multi-slot transactions that it has led since its start.
     pub cross_slot: Vec<(KeyspaceId, u64)>,
     /// Its replicas.
@@ -63,18 +66,48 @@ impl ClusterView {
             .filter_map(|(node, report)| Some((report.replicas.get(&partition)?.leads?, *node)));
         claims.max().map(|(_, node)| node)
     }
+
+    pub(crate) fn reaches(&self, node: NodeId) -> bool {
+        self.reports.contains_key(&node)
+    }
+
+    /// The report of a replica, unless it describes an earlier replica on the same node.
+    pub(crate) fn replica(
+        &self,
+        partition: PartitionId,
+        assignment: &Assignment,
+        node: NodeId,
+    ) -> Option<&ReplicaReport> {
+        let report = self.reports.get(&node).filter(|one| one.version >= assignment.since(node))?;
+        report.replicas.get(&partition)
+    }
 }
 
 impl NodeReport {
     /// The wire format.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        todo!()
+        let mut out = BytesMut::new();
+        self.put(&mut out);
+        out.freeze()
     }
 
-    /// Reads [`NodeReport::encode`].
-    pub fn decode(bytes: Bytes) -> Result<NodeReport, DecodeError> {
-        drop(bytes);
-        todo!()
+    /// Reads [`NodeReport::encode`]. Ignores fields that later releases append.
+    pub fn decode(mut bytes: Bytes) -> Result<NodeReport, DecodeError> {
+        NodeReport::get(&mut bytes)
+    }
+
+    /// The bytes that it can take and still keep `reserve_percent` of its capacity free; none if it
+    /// has less than that reserve.
+    pub(crate) fn room(&self, reserve_percent: u64) -> Option<u64> {
+        match self.used_bytes.saturating_add(self.free_bytes) {
+            // Not measured yet.
+            0 => Some(u64::MAX),
+            capacity => self.free_bytes.checked_sub(capacity.div_ceil(100) * reserve_percent),
+        }
     }
 }
+
+struct_codec!(NodeReport: version, info, unreachable, used_bytes, free_bytes, max_commit_bytes,
+    cross_slot, replicas);
+struct_codec!(ReplicaReport: progress, rebuilding, leads, keys, bytes, load);

@@ -1,0 +1,281 @@
+//! Commands on keyspaces.
+
+use kvorum_core::layout::{Assignment, Placement};
+use kvorum_core::{Consistency, Error, Keyspace, KeyspaceId, Mode, Outcome, PartitionId};
+
+use crate::draft::{Draft, refuse};
+use crate::metadata::NodeState;
+use crate::plan::counted;
+use crate::split::{MAX_PARTITIONS, recommended_partitions};
+use crate::view::ClusterView;
+
+const MAX_NAME: usize = 64;
+const MAX_DATABASE: u16 = 15;
+const MAX_REPLICATION: u8 = 7;
+/// The most Raft groups of one keyspace, unless the size of the cluster calls for more.
+const MAX_STRONG_PARTITIONS: u16 = 256;
+
+/// Settings of a keyspace; absent ones take their default or stay unchanged.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeyspaceSpec {
+    /// The replication mode.
+    pub mode: Option<Mode>,
+    /// The replication factor.
+    pub replication: Option<u8>,
+    /// The number of partitions.
+    pub partitions: Option<u16>,
+    /// The default level of reads.
+    pub read: Option<Consistency>,
+    /// The default level of writes.
+    pub write: Option<Consistency>,
+    /// The Redis database number, or none.
+    pub database: Option<Option<u16>>,
+}
+
+pub(super) fn create(draft: &mut Draft, name: &str, spec: &KeyspaceSpec) -> Outcome<()> {
+    check_name(name)?;
+    if let Ok((keyspace, replication, partitions)) = find(draft, name) {
+        if with_settings(&keyspace, spec) != keyspace
+            || spec.mode.is_some_and(|mode| mode != keyspace.mode)
+            || spec.replication.is_some_and(|asked| asked != replication)
+            || spec.partitions.is_some_and(|asked| asked != partitions)
+        {
+            refuse!(
+                "keyspace {name} already exists with other settings; use `kvorum keyspace alter`"
+            );
+        }
+        draft.note(format!("keyspace {name} already exists"));
+        return Ok(());
+    }
+    let mode = spec.mode.unwrap_or(Mode::Strong);
+    let count = spec.partitions.unwrap_or(match mode {
+        Mode::Strong => 1,
+        Mode::Eventual => recommended_partitions(mode, usable_nodes(draft)),
+    });
+    check_partitions(draft, mode, count)?;
+    if let Some(asked) = spec.replication {
+        check_replication(draft, mode, asked)?;
+    }
+    let replication = spec.replication.unwrap_or(draft.metadata.default_replication);
+    let (read, write) = match mode {
+        Mode::Strong => (Consistency::Lease, Consistency::Quorum),
+        // A quorum of two would tolerate no failure.
+        Mode::Eventual if replication == 2 => (Consistency::One, Consistency::One),
+        Mode::Eventual => (Consistency::Quorum, Consistency::Quorum),
+    };
+    check_placement_ids(draft)?;
+    // The planner fills in the replicas.
+    let partitions = vec![Assignment::default(); count.into()];
+    let placement = draft.add_placement(Placement { partitions, replication, parent: None });
+    let id = KeyspaceId(draft.metadata.next_keyspace);
+    draft.metadata.next_keyspace += 1;
+    let defaults =
+        Keyspace { id, name: name.to_owned(), mode, placement, database: None, read, write };
+    let keyspace = with_settings(&defaults, spec);
+    check_settings(draft, &keyspace)?;
+    draft.layout.keyspaces.push(keyspace);
+    let partitions = counted(count.into(), "partition");
+    draft.note(format!("keyspace {name}: {mode}, replication factor {replication}, {partitions}"));
+    Ok(())
+}
+
+pub(super) fn create_database(draft: &mut Draft, number: u16) -> Outcome<()> {
+    if draft.layout.keyspaces.iter().any(|keyspace| keyspace.database == Some(number)) {
+        return Ok(());
+    }
+    let (mut name, mut suffix) = (format!("db{number}"), 1);
+    while find(draft, &name).is_ok() {
+        suffix += 1;
+        name = format!("db{number}-{suffix}");
+    }
+    create(draft, &name, &KeyspaceSpec { database: Some(Some(number)), ..KeyspaceSpec::default() })
+}
+
+pub(super) fn alter(draft: &mut Draft, name: &str, spec: &KeyspaceSpec) -> Outcome<()> {
+    let (old, replication, partitions) = find(draft, name)?;
+    if let Some(mode) = spec.mode.filter(|mode| *mode != old.mode) {
+        refuse!(
+            "the mode of keyspace {name} cannot be altered; run `kvorum keyspace create NAME \
+             --mode {mode}` and copy the keys"
+        );
+    }
+    if let Some(count) = spec.partitions.filter(|count| *count != partitions) {
+        refuse!(
+            "only a split changes the number of partitions; run `kvorum keyspace split {name} \
+             --partitions {count}`"
+        );
+    }
+    let new = with_settings(&old, spec);
+    if old.id == KeyspaceId::DEFAULT && new.database != old.database {
+        refuse!("keyspace {name} is always database 0");
+    }
+    check_settings(draft, &new)?;
+    if let Some(asked) = spec.replication.filter(|asked| *asked != replication) {
+        draft.note(format!("the replication factor of {name} goes from {replication} to {asked}"));
+        check_replication(draft, old.mode, asked)?;
+        draft.layout.placements.entry(old.placement).and_modify(|one| one.replication = asked);
+        note_shared_placement(draft, &old);
+    }
+    draft.layout.keyspaces.retain(|keyspace| keyspace.id != old.id);
+    draft.layout.keyspaces.push(new);
+    Ok(())
+}
+
+pub(super) fn split(draft: &mut Draft, view: &ClusterView, name: &str, count: u16) -> Outcome<()> {
+    let (keyspace, _, partitions) = find(draft, name)?;
+    let has = counted(partitions.into(), "partition");
+    if count == partitions {
+        draft.note(format!("keyspace {name} already has {has}"));
+        if let Some(pending) = draft.metadata.splits.remove(&keyspace.placement) {
+            draft.note(format!("its pending split into {pending} partitions is cancelled"));
+        }
+        return Ok(());
+    }
+    check_partitions(draft, keyspace.mode, count)?;
+    if count < partitions {
+        refuse!("keyspace {name} has {has}, and partitions cannot be merged");
+    }
+    check_placement_ids(draft)?;
+    draft.note(format!("keyspace {name} goes from {has} to {count}; a split cannot be undone"));
+    if partitions == 1 && keyspace.mode == Mode::Strong {
+        let counts = view.reports.values().flat_map(|report| &report.cross_slot);
+        let served: u64 = counts.filter(|(id, _)| *id == keyspace.id).map(|(_, n)| n).sum();
+        draft.note(
+            "once it is sharded, the keys of a transaction must share a slot (CROSSSLOT \
+             otherwise; use hash tags), and MSET is atomic and pipelined writes are ordered only \
+             per slot",
+        );
+        draft.note(format!("cross-slot operations served since the nodes started: {served}"));
+    }
+    note_shared_placement(draft, &keyspace);
+    draft.metadata.splits.insert(keyspace.placement, count);
+    crate::split::start_pending(draft, view);
+    if draft.metadata.splits.contains_key(&keyspace.placement) {
+        draft.note("the split starts once the keyspace is available and its running moves end");
+    }
+    Ok(())
+}
+
+pub(super) fn remove(draft: &mut Draft, name: &str) -> Outcome<()> {
+    let (Keyspace { id, placement, .. }, ..) = find(draft, name)?;
+    if id == KeyspaceId::DEFAULT {
+        refuse!("keyspace {name} cannot be dropped; FLUSHDB deletes its keys");
+    }
+    draft.layout.keyspaces.retain(|keyspace| keyspace.id != id);
+    if draft.layout.keyspaces.iter().all(|keyspace| keyspace.placement != placement) {
+        draft.metadata.splits.remove(&placement);
+        if let Some(parent) = draft.layout.placements.remove(&placement).and_then(|one| one.parent)
+        {
+            draft.layout.placements.remove(&parent);
+        }
+    }
+    draft.note(format!("keyspace {name} and all its keys are deleted; this cannot be undone"));
+    Ok(())
+}
+
+/// A user's keyspace, with its replication factor and its number of partitions.
+fn find(draft: &Draft, name: &str) -> Outcome<(Keyspace, u8, u16)> {
+    let found = draft.keyspaces().find(|(keyspace, _)| keyspace.name == name);
+    let (keyspace, placement) = found.ok_or_else(|| Error::NoKeyspace(name.to_owned()))?;
+    let partitions = u16::try_from(placement.partitions.len()).unwrap_or(u16::MAX);
+    Ok((keyspace.clone(), placement.replication, partitions))
+}
+
+fn with_settings(keyspace: &Keyspace, spec: &KeyspaceSpec) -> Keyspace {
+    Keyspace {
+        read: spec.read.unwrap_or(keyspace.read),
+        write: spec.write.unwrap_or(keyspace.write),
+        database: spec.database.unwrap_or(keyspace.database),
+        ..keyspace.clone()
+    }
+}
+
+/// Two eventual keyspaces of a bootstrap layout share one placement.
+fn note_shared_placement(draft: &mut Draft, keyspace: &Keyspace) {
+    let shares =
+        |other: &&Keyspace| other.placement == keyspace.placement && other.id != keyspace.id;
+    if let Some(other) = draft.layout.keyspaces.iter().find(shares) {
+        draft.note(format!("keyspace {} shares these partitions and changes too", other.name));
+    }
+}
+
+fn usable_nodes(draft: &Draft) -> usize {
+    draft.metadata.nodes_in(&[NodeState::Joining, NodeState::Active]).count()
+}
+
+fn check_name(name: &str) -> Outcome<()> {
+    if name.len() > MAX_NAME
+        || !name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        || !name.chars().all(|one| one.is_ascii_alphanumeric() || "_-.".contains(one))
+    {
+        refuse!(
+            "a keyspace name has 1 to {MAX_NAME} ASCII letters, digits, '_', '-' or '.', and \
+             starts with a letter or digit"
+        );
+    }
+    Ok(())
+}
+
+fn check_placement_ids(draft: &Draft) -> Outcome<()> {
+    let limit = PartitionId::METADATA.placement;
+    if draft.metadata.next_placement == limit {
+        refuse!("this cluster has reached its limit of {limit} keyspace creations and splits");
+    }
+    Ok(())
+}
+
+fn check_partitions(draft: &Draft, mode: Mode, count: u16) -> Outcome<()> {
+    let max = match mode {
+        Mode::Strong => {
+            recommended_partitions(mode, usable_nodes(draft)).max(MAX_STRONG_PARTITIONS)
+        }
+        Mode::Eventual => MAX_PARTITIONS,
+    };
+    if !count.is_power_of_two() || count > max {
+        refuse!("the number of partitions must be a power of two from 1 to {max}, not {count}");
+    }
+    Ok(())
+}
+
+fn check_replication(draft: &mut Draft, mode: Mode, asked: u8) -> Outcome<()> {
+    if !(1..=MAX_REPLICATION).contains(&asked) {
+        refuse!("the replication factor must be between 1 and {MAX_REPLICATION}, not {asked}");
+    }
+    let nodes = usable_nodes(draft);
+    if usize::from(asked) > nodes {
+        refuse!(
+            "replication factor {asked} needs {asked} active nodes, and the cluster has {nodes}; \
+             add nodes with `kvorum server --join`"
+        );
+    }
+    if mode == Mode::Strong && asked == 2 {
+        draft.note("a strong keyspace with two replicas is unavailable while either is down");
+    }
+    Ok(())
+}
+
+fn check_settings(draft: &Draft, keyspace: &Keyspace) -> Outcome<()> {
+    let Keyspace { read, write, .. } = keyspace;
+    match keyspace.mode {
+        Mode::Eventual if read.is_of_reads() || write.is_of_reads() => {
+            refuse!("the consistency levels of an eventual keyspace are one, quorum and all");
+        }
+        Mode::Strong if matches!(read, Consistency::One | Consistency::All) => refuse!(
+            "the read consistency of a strong keyspace is lease, safe, follower or \
+             stale:MILLISECONDS, not {read}"
+        ),
+        Mode::Strong if *write != Consistency::Quorum => {
+            refuse!("the write consistency of a strong keyspace is quorum, not {write}");
+        }
+        _ => {}
+    }
+    let Some(number) = keyspace.database else { return Ok(()) };
+    if number > MAX_DATABASE {
+        refuse!("the database number must be between 0 and {MAX_DATABASE}, not {number}");
+    }
+    let holds = |other: &&Keyspace| other.database == Some(number) && other.id != keyspace.id;
+    if let Some(other) = draft.layout.keyspaces.iter().find(holds) {
+        refuse!("database {number} already belongs to keyspace {}", other.name);
+    }
+    Ok(())
+}

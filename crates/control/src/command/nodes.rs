@@ -1,0 +1,183 @@
+//! Commands on nodes.
+
+use kvorum_core::{NodeId, Outcome, PartitionId};
+
+use crate::draft::{Draft, refuse};
+use crate::health::Health;
+use crate::metadata::{NodeInfo, NodeRecord, NodeState};
+use crate::plan::counted;
+use crate::view::ClusterView;
+
+/// The highest id of a member. Gateways draw theirs from above it.
+const MAX_ID: u32 = (1 << 19) - 1;
+
+pub(super) fn join(
+    draft: &mut Draft,
+    view: &ClusterView,
+    asked: Option<NodeId>,
+    info: &NodeInfo,
+) -> Outcome<NodeId> {
+    let nodes = &draft.metadata.nodes;
+    let (level, (lowest, highest)) = (draft.metadata.feature_level, info.feature_levels);
+    if !(lowest..=highest).contains(&level) {
+        let remedy = if highest < level { "upgrade the node" } else { "upgrade the cluster first" };
+        refuse!(
+            "the cluster is at feature level {level}, and the joining node supports levels \
+             {lowest} to {highest}; {remedy}"
+        );
+    }
+    let known = nodes.iter().find(|(_, one)| info.log_id != 0 && one.info.log_id == info.log_id);
+    if let Some((&node, record)) = known {
+        if record.state == NodeState::Removed {
+            refuse!("node {node} was removed from the cluster; join with an empty data directory");
+        }
+        if asked.is_some_and(|asked| asked != node) {
+            refuse!("this data directory has already joined as node {node}; set node_num={node}");
+        }
+        return Ok(node);
+    }
+    let after_last = nodes.keys().last().map_or(1, |last| last.get() + 1);
+    let mut ids = (after_last..=MAX_ID).chain(1..=MAX_ID).filter_map(NodeId::new);
+    let Some(free) = ids.find(|node| !nodes.contains_key(node)) else {
+        refuse!("all {MAX_ID} node numbers have been used");
+    };
+    let node = asked.unwrap_or(free);
+    if node.get() > MAX_ID {
+        refuse!("a node number must be between 1 and {MAX_ID}, not {node}");
+    }
+    if let Some(record) = nodes.get(&node) {
+        let why = match record.state {
+            NodeState::Removed => "belonged to a removed node and is never reused",
+            _ => "is already in use",
+        };
+        refuse!("node number {node} {why}; set node_num={free} or leave it unset");
+    }
+    let rival = view.reports.iter().find(|(_, report)| report.info.address == info.address);
+    if let Some((other, _)) = rival.filter(|_| !info.address.is_empty()) {
+        refuse!("node {other} is running at {:?}; advertise another address", info.address);
+    }
+    draft.metadata.nodes.insert(node, NodeRecord { state: NodeState::Joining, info: info.clone() });
+    Ok(node)
+}
+
+pub(super) fn drain(draft: &mut Draft, view: &ClusterView, node: NodeId) -> Outcome<()> {
+    if !matches!(member(draft, node)?, NodeState::Draining | NodeState::Removing) {
+        check_departure(draft, view, node)?;
+        draft.set_state(node, NodeState::Draining);
+    }
+    draft.note(format!("node {node} gives up its replicas and takes no new ones"));
+    Ok(())
+}
+
+pub(super) fn undrain(draft: &mut Draft, node: NodeId) -> Outcome<()> {
+    if !matches!(member(draft, node)?, NodeState::Draining | NodeState::Removing) {
+        draft.note(format!("node {node} is not drained"));
+        return Ok(());
+    }
+    draft.set_state(node, NodeState::Active);
+    let metadata = &mut draft.metadata;
+    metadata.successors.remove(&node);
+    metadata.targets.retain(|&partition, _| !metadata.layout.replicas(partition).contains(&node));
+    draft.note(format!("node {node} takes replicas again"));
+    Ok(())
+}
+
+pub(super) fn remove(draft: &mut Draft, view: &ClusterView, node: NodeId) -> Outcome<()> {
+    if draft.metadata.nodes.get(&node).is_some_and(|one| one.state == NodeState::Removed) {
+        draft.note(format!("node {node} is already removed"));
+        return Ok(());
+    }
+    if member(draft, node)? != NodeState::Removing {
+        check_departure(draft, view, node)?;
+        draft.set_state(node, NodeState::Removing);
+    }
+    draft.note(format!("node {node} is removed for good once its replicas have moved"));
+    Ok(())
+}
+
+pub(super) fn replace(
+    draft: &mut Draft,
+    view: &ClusterView,
+    old: NodeId,
+    new: Option<NodeId>,
+) -> Outcome<()> {
+    if new == Some(old) {
+        refuse!("node {old} cannot replace itself; add a node with `kvorum server --join`");
+    }
+    remove(draft, view, old)?;
+    if draft.metadata.state(old) == NodeState::Removed {
+        return Ok(());
+    }
+    let emptiest = || {
+        let candidates = view.reports.iter().filter(|(node, _)| draft.is_active(**node));
+        candidates.rev().min_by_key(|(_, report)| report.replicas.len()).map(|(node, _)| *node)
+    };
+    let Some(new) = new.or(draft.metadata.successors.get(&old).copied()).or_else(emptiest) else {
+        refuse!("no active node can replace node {old}; add one with `kvorum server --join`");
+    };
+    if member(draft, new)? != NodeState::Active || !view.reaches(new) {
+        refuse!("node {new} is down or drained, and cannot replace node {old}");
+    }
+    draft.metadata.successors.insert(old, new);
+    draft.note(format!("node {new} takes over its replicas, as far as zones and balance allow"));
+    Ok(())
+}
+
+pub(super) fn upgrade(draft: &mut Draft, view: &ClusterView) -> Outcome<()> {
+    let level = draft.metadata.feature_level;
+    let supported = draft.metadata.members().map(|(node, record)| {
+        (view.reports.get(&node).map_or(&record.info, |report| &report.info).feature_levels.1, node)
+    });
+    let supported: Vec<(u16, NodeId)> = supported.collect();
+    let any_newer = supported.iter().any(|&(highest, _)| highest > level);
+    let Some(&(common, oldest)) = supported.iter().min().filter(|_| any_newer) else {
+        draft.note(format!("feature level {level} is already the highest that the nodes support"));
+        return Ok(());
+    };
+    if common <= level {
+        refuse!("node {oldest} supports no feature level above {common}; upgrade or remove it");
+    }
+    if let Some((_, node)) = supported.iter().find(|(_, node)| !view.reaches(*node)) {
+        refuse!("node {node} is down, so its release is unknown; start or remove it");
+    }
+    draft.metadata.feature_level = common;
+    draft.note(format!("the feature level rises from {level} to {common}; this cannot be undone"));
+    Ok(())
+}
+
+fn member(draft: &Draft, node: NodeId) -> Outcome<NodeState> {
+    match draft.metadata.nodes.get(&node).map(|record| record.state) {
+        None => refuse!("there is no node {node}"),
+        Some(NodeState::Removed) => refuse!("node {node} was removed from the cluster"),
+        Some(state) => Ok(state),
+    }
+}
+
+/// Checks that the other nodes can take over a node's replicas.
+fn check_departure(draft: &Draft, view: &ClusterView, node: NodeId) -> Outcome<()> {
+    let left = draft.active_nodes() - usize::from(draft.is_active(node));
+    for (keyspace, placement) in draft.keyspaces() {
+        let (name, replication) = (&keyspace.name, placement.replication);
+        let held =
+            || draft.assignments(keyspace.placement).filter(|(_, one)| one.current.contains(&node));
+        let needed = held().next().is_some() || draft.is_active(node) && view.reaches(node);
+        if needed && left < replication.into() {
+            refuse!(
+                "without node {node} the cluster has {}, below the replication factor \
+                 {replication} of keyspace {name}; first add a node with `kvorum server --join`, \
+                 or lower the factor with `kvorum keyspace alter {name}`",
+                counted(left, "active node")
+            );
+        }
+        let lost = held().find(|&(partition, one)| {
+            !Health::new(view, partition, one).has_sources(keyspace.mode)
+        });
+        if let Some((PartitionId { number, .. }, _)) = lost.filter(|_| !view.reaches(node)) {
+            refuse!(
+                "node {node} is down and partition {number} of keyspace {name} has no quorum to \
+                 copy from; start its nodes, or run `kvorum cluster recover --accept-data-loss`"
+            );
+        }
+    }
+    Ok(())
+}
