@@ -58,6 +58,42 @@ groups:
           summary: "{{ $value }} partitions are under-replicated"
           action: "Stop no other node and replace no other disk. `kvorum status` names the cause."
 
+      - alert: KvorumMetadataNoLeader
+        expr: max(kvorum_metadata_has_leader) == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The metadata group has no leader: dead nodes are not replaced, and users and keyspaces cannot change"
+          action: "Start a majority of its voters. See docs/alerts.md."
+
+      - alert: KvorumMetadataStale
+        expr: kvorum_metadata_version < scalar(max(kvorum_metadata_version offset 1m))
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has an outdated layout and outdated users"
+          action: "Restore its connections to the other nodes, or stop it. See docs/alerts.md."
+
+      - alert: KvorumMovesBlocked
+        expr: max(kvorum_moves_blocked) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} partition moves are blocked"
+          action: "The Nodes page of the UI gives the reason for each. See docs/alerts.md."
+
+      - alert: KvorumMovesStalled
+        expr: max(kvorum_move_stalled_seconds) > 600 unless max(kvorum_moves_blocked) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Partition moves have made no progress for over 10 minutes"
+          action: "Check the logs, disks and links of their source and target nodes. See docs/alerts.md."
+
       - alert: KvorumGatewayGone
         expr: up{job="kvorum-gateway"} == 0
         for: 30s

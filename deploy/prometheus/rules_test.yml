@@ -202,3 +202,89 @@ tests:
               action: "Its log says why, most often the disk."
       - eval_time: 30m
         alertname: KvorumUpkeepFails
+
+  - name: a metadata group without a leader alerts, but neither an election nor one isolated node does
+    interval: 1m
+    input_series:
+      - series: kvorum_metadata_has_leader{instance="a"}
+        values: "1 0 1 1 0 0 0 1"
+      - series: kvorum_metadata_has_leader{instance="b"}
+        values: "0x7"
+    alert_rule_test:
+      - eval_time: 105s
+        alertname: KvorumMetadataNoLeader
+      - eval_time: 3m
+        alertname: KvorumMetadataNoLeader
+      - eval_time: 6m
+        alertname: KvorumMetadataNoLeader
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations:
+              summary: "The metadata group has no leader: dead nodes are not replaced, and users and keyspaces cannot change"
+              action: "Start a majority of its voters. See docs/alerts.md."
+      - eval_time: 7m
+        alertname: KvorumMetadataNoLeader
+
+  - name: a node that stops following the metadata alerts, but not one that trails frequent changes
+    interval: 1m
+    input_series:
+      - series: kvorum_metadata_version{instance="a"}
+        values: "10+10x9"
+      - series: kvorum_metadata_version{instance="b"}
+        values: "10x9"
+      - series: kvorum_metadata_version{instance="c"}
+        values: "9+10x9"
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: KvorumMetadataStale
+      - eval_time: 8m
+        alertname: KvorumMetadataStale
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: b }
+            exp_annotations:
+              summary: "b has an outdated layout and outdated users"
+              action: "Restore its connections to the other nodes, or stop it. See docs/alerts.md."
+
+  - name: blocked moves alert once for the cluster, and not as stalled too
+    interval: 1m
+    input_series:
+      - series: kvorum_moves_blocked{instance="a"}
+        values: "2x15 0"
+      - series: kvorum_moves_blocked{instance="b"}
+        values: "2x15 0"
+      - series: kvorum_move_stalled_seconds{instance="a"}
+        values: "0+60x15 0"
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: KvorumMovesBlocked
+      - eval_time: 14m
+        alertname: KvorumMovesBlocked
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: "2 partition moves are blocked"
+              action: "The Nodes page of the UI gives the reason for each. See docs/alerts.md."
+      - eval_time: 14m
+        alertname: KvorumMovesStalled
+      - eval_time: 16m
+        alertname: KvorumMovesBlocked
+
+  - name: moves alert while they make no progress
+    interval: 1m
+    input_series:
+      - series: kvorum_moves_blocked{instance="a"}
+        values: "0x16"
+      - series: kvorum_move_stalled_seconds{instance="a"}
+        values: "0+60x15 0"
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: KvorumMovesStalled
+      - eval_time: 14m
+        alertname: KvorumMovesStalled
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: "Partition moves have made no progress for over 10 minutes"
+              action: "Check the logs, disks and links of their source and target nodes. See docs/alerts.md."
+      - eval_time: 16m
+        alertname: KvorumMovesStalled

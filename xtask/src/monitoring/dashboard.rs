@@ -2,7 +2,7 @@
 
 use super::grafana::{Panel, Row};
 
-pub(super) const ROWS: [Row; 6] = [
+pub(super) const ROWS: [Row; 7] = [
     Row {
         title: "Health",
         panels: &[
@@ -230,6 +230,48 @@ pub(super) const ROWS: [Row; 6] = [
                        nodes stamp the writes that come to such a node.",
                 unit: "s",
                 queries: &[("kvorum_clock_offset_seconds", "{{instance}}")],
+            },
+        ],
+    },
+    Row {
+        title: "Control plane",
+        panels: &[
+            Panel {
+                title: "Partition moves",
+                help: "The Nodes page of the UI says why a move is blocked.",
+                unit: "short",
+                queries: &[
+                    ("max(kvorum_moves_running)", "running"),
+                    ("max(kvorum_moves_queued)", "queued"),
+                    ("max(kvorum_moves_blocked)", "blocked"),
+                ],
+            },
+            Panel {
+                title: "Data left to move",
+                help: "An estimate for the running and queued moves.",
+                unit: "bytes",
+                queries: &[("max(kvorum_move_remaining_bytes)", "remaining")],
+            },
+            Panel {
+                title: "Time without move progress",
+                help: "Zero while nothing has to move. Ten minutes raise an alert.",
+                unit: "s",
+                queries: &[("max(kvorum_move_stalled_seconds)", "stalled")],
+            },
+            Panel {
+                title: "Metadata leader",
+                help: "1 on each node that knows a leader. Data is served without one.",
+                unit: "short",
+                queries: &[("kvorum_metadata_has_leader", "{{instance}}")],
+            },
+            Panel {
+                title: "Metadata lag",
+                help: "Versions by which a node trails the newest layout and users.",
+                unit: "short",
+                queries: &[(
+                    "scalar(max(kvorum_metadata_version)) - kvorum_metadata_version",
+                    "{{instance}}",
+                )],
             },
         ],
     },
