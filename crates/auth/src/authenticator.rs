@@ -11,9 +11,10 @@ use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use bytes::Bytes;
 use http::{Extensions, HeaderMap, Request};
 use kvorum_core::{Error, Executed, Identity, Mono, Outcome, text};
 use kvorum_tls::ClientTls;
@@ -23,7 +24,9 @@ use tokio::sync::{Notify, Semaphore, watch};
 use crate::address_limit::{AddressLimit, AddressLimits};
 use crate::audit::{Audit, Event};
 use crate::credentials::{self, Credentials, ForwardedFor, client_of};
+use crate::directory::{AccessSnapshot, AccessStore, Directory};
 use crate::editor::{EditError, Editor};
+use crate::entries::Entries;
 use crate::jwks::{KeySource, fetch};
 use crate::login_throttle::{LoginThrottle, Origin};
 use crate::password::{Hash, HashError, PasswordCache};
@@ -31,7 +34,7 @@ use crate::policy::{Denied, Login, Policy};
 use crate::privilege::Privilege;
 use crate::proxies::TrustedProxies;
 use crate::rate_limit::RateLimit;
-use crate::tokens::{Claims, KeySet, TokenError, Tokens};
+use crate::tokens::{Claims, KeySet, LEEWAY_S, TokenError, Tokens};
 
 /// How long a connection may take to log in, whatever it speaks.
 pub const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -47,8 +50,10 @@ const WARNINGS_PER_SECOND: u64 = 5;
 const MAX_CACHED_TOKENS: usize = 10_000;
 /// How long a client waits for a key that its token names and nobody knows yet.
 const NEW_KEY_TIMEOUT: Duration = Duration::from_secs(2);
-/// By how much the clocks of issuers may differ from ours, in seconds.
-const LEEWAY_S: u64 = 60;
+/// How long a login waits for a starting node to load the cluster's users.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(4);
+/// How often a change of users is tried while concurrent changes win.
+const CHANGE_ATTEMPTS: usize = 32;
 
 /// How often files are looked at.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -89,10 +94,16 @@ struct Inner {
     first: FileStamps,
     settings: Settings,
     policy: RwLock<Arc<Policy>>,
-    /// The digest of the file that says so, held while that is read: nothing older replaces it.
-    loaded: Mutex<Option<[u8; 32]>>,
-    /// Held by who changes that file.
-    changing: Arc<tokio::sync::Mutex<()>>,
+    /// The source of `policy`, locked while that is replaced.
+    directory: Mutex<Directory>,
+    /// Unset without a cluster; changes are then kept in memory and in the file.
+    store: OnceLock<Box<dyn AccessStore>>,
+    /// Why logins are suspended, if they are.
+    suspended: watch::Sender<Option<String>>,
+    /// The file has edits to commit.
+    edited: Notify,
+    /// Serializes this node's changes of users.
+    changing: tokio::sync::Mutex<()>,
     /// Counts the changes of the policy.
     generation: AtomicU64,
     tokens: Tokens,
@@ -147,12 +158,15 @@ impl Settings {
 /// A failure to change users or issue a token.
 #[derive(Debug, thiserror::Error)]
 pub enum UsersError {
-    /// There is no file, or authentication is off.
+    /// Authentication is off.
     #[error("this node has no users; they need the settings auth=required and users_file")]
     NoUsers,
-    /// The file cannot be changed in this way, or not at all.
+    /// The user exists already, or does not exist.
     #[error(transparent)]
     Edit(#[from] EditError),
+    /// The result is invalid or too large, or the metadata group did not confirm it.
+    #[error(transparent)]
+    Commit(#[from] Error),
     /// The password cannot be one.
     #[error(transparent)]
     Password(#[from] HashError),
@@ -210,8 +224,11 @@ impl Authenticator {
             addresses: settings.requests_per_address.map(AddressLimits::new),
             settings,
             policy: RwLock::default(),
-            loaded: Mutex::default(),
-            changing: Arc::default(),
+            directory: Mutex::default(),
+            store: OnceLock::new(),
+            suspended: watch::Sender::default(),
+            edited: Notify::new(),
+            changing: tokio::sync::Mutex::default(),
             generation: AtomicU64::new(0),
             tokens,
             keys: watch::Sender::default(),
@@ -256,10 +273,15 @@ impl Authenticator {
     /// Lets in whoever has shown the right credentials.
     ///
     /// # Errors
-    /// [`Error::Unauthenticated`], in words that do not tell what exactly was wrong.
+    /// [`Error::Unauthenticated`], in words that do not tell what exactly was wrong;
+    /// [`Error::NotServing`] while logins are suspended.
     pub async fn identify(&self, credentials: Credentials, from: Option<IpAddr>) -> Outcome<Login> {
         if !self.is_required() {
             return Ok(self.unauthenticated());
+        }
+        if !matches!(credentials, Credentials::None) && self.suspension().is_some() {
+            let _ = tokio::time::timeout(LOAD_TIMEOUT, self.resumed()).await;
+            self.check_resumed()?;
         }
         let (user, found) = match credentials {
             Credentials::None => {
@@ -287,6 +309,7 @@ impl Authenticator {
     /// # Errors
     /// Why not, for the audit log.
     pub fn by_name(&self, user: &str) -> Result<Login, Reason> {
+        self.suspension().map_or(Ok(()), Err)?;
         self.policy().log_in(user).map_err(|denied| denied.to_string())
     }
 
@@ -473,7 +496,7 @@ impl Authenticator {
     async fn by_token(&self, token: &str, from: Option<IpAddr>) -> Result<Login, Reason> {
         let digest: [u8; 32] = Sha256::digest(token).into();
         let known = self.checked().get(&digest).cloned();
-        let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        let now_s = now_s();
         let known = known.filter(|known| known.claims.exp.saturating_add(LEEWAY_S) > now_s);
         let generation = self.generation();
         let claims = match known {
@@ -525,7 +548,7 @@ impl Authenticator {
         }
     }
 
-    fn checked(&self) -> std::sync::MutexGuard<'_, HashMap<[u8; 32], VerifiedToken>> {
+    fn checked(&self) -> MutexGuard<'_, HashMap<[u8; 32], VerifiedToken>> {
         self.0.checked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -537,8 +560,7 @@ impl Authenticator {
     /// # Errors
     /// A message that names the setting of each unusable file.
     pub fn reload(&self) -> Result<(), String> {
-        let users =
-            self.0.settings.users_file.as_ref().map_or(Ok(()), |path| self.load_users(path));
+        let users = self.load_users();
         // A mistake in one file does not keep a key in force that the other one has lost.
         let keys = match &self.0.settings.keys {
             Some(KeySource::File(path)) => self.load_keys(path),
@@ -557,28 +579,48 @@ impl Authenticator {
         Ok(())
     }
 
-    fn load_users(&self, path: &Path) -> Result<(), String> {
-        let wrong = |why: String| format!("users_file, {}: {why}", path.display());
-        let mut loaded = self.0.loaded.lock().unwrap_or_else(PoisonError::into_inner);
-        let text =
-            File::open(path).and_then(text::read).map_err(|error| wrong(error.to_string()))?;
-        let digest: [u8; 32] = Sha256::digest(&text).into();
-        if *loaded == Some(digest) {
-            return Ok(());
+    fn load_users(&self) -> Result<(), String> {
+        let mut directory = self.directory();
+        let before = directory.effective().entries().clone();
+        self.refresh(&mut directory, &before)
+    }
+
+    /// Reads the users file, and puts the result of merging it in force.
+    fn refresh(&self, directory: &mut Directory, before: &Entries) -> Result<(), String> {
+        let read = self.0.settings.users_file.as_ref().map_or(Ok(false), |path| {
+            let read = directory.read_file(path);
+            if read == Ok(true) {
+                self.record("users_changed", None, None, format!("{} was read", path.display()));
+            }
+            read.map_err(|why| format!("users_file, {}: {why}", path.display()))
+        });
+        directory.merge(now_s().saturating_sub(LEEWAY_S));
+        let entries = directory.effective().entries();
+        if entries != before || self.generation() == 0 {
+            let policy = Policy::parse(&entries.text());
+            assert!(policy.is_ok(), "a merge of valid users is valid");
+            *self.0.policy.write().unwrap_or_else(PoisonError::into_inner) =
+                Arc::new(policy.unwrap_or_default());
+            self.0.generation.fetch_add(1, Ordering::AcqRel);
         }
-        let policy = Policy::parse(&text).map_err(|fault| wrong(fault.to_string()))?;
-        *self.0.policy.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(policy);
-        *loaded = Some(digest);
-        self.0.generation.fetch_add(1, Ordering::AcqRel);
-        self.record("users_changed", None, None, format!("{} was read", path.display()));
+        if directory.pending().is_some() {
+            self.0.edited.notify_one();
+        }
+        if read? {
+            warn_of_overridden(directory);
+        }
         Ok(())
     }
 
-    /// A short name for what the users file says: nodes with equal ones have the same users.
+    fn directory(&self) -> MutexGuard<'_, Directory> {
+        self.0.directory.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A fingerprint of the users in force: nodes with equal ones have the same users.
     #[must_use]
     pub fn users_digest(&self) -> String {
-        let loaded = self.0.loaded.lock().unwrap_or_else(PoisonError::into_inner);
-        loaded.iter().flatten().take(4).map(|byte| format!("{byte:02x}")).collect()
+        let digest = Sha256::digest(self.directory().effective().entries().text());
+        digest.iter().take(4).map(|byte| format!("{byte:02x}")).collect()
     }
 
     fn put_keys(&self, keys: KeySet) {
@@ -647,18 +689,118 @@ impl Authenticator {
     }
 }
 
-/// User management. It needs every permission, since its callers could grant themselves any.
-///
-/// A change is written to this node's file, as by `kvorum user`, and is in effect before the reply is
-/// sent. Other nodes read their own files.
+/// Replication of users.
 impl Authenticator {
-    /// The users file that can be changed here.
+    /// Refuses logins until [`Authenticator::resume`], because the users known here may be outdated.
+    pub fn suspend(&self, reason: &str) {
+        if self.is_required() {
+            self.0.suspended.send_replace(Some(reason.to_owned()));
+        }
+    }
+
+    /// Accepts logins again.
+    pub fn resume(&self) {
+        warn_of_overridden(&self.directory());
+        self.0.suspended.send_replace(None);
+    }
+
+    /// Why logins are suspended, if they are.
+    #[must_use]
+    pub fn suspension(&self) -> Option<String> {
+        self.0.suspended.borrow().clone()
+    }
+
+    /// Waits until logins are not suspended.
+    pub async fn resumed(&self) {
+        // The sender lives as long as `self`.
+        let _ = self.0.suspended.subscribe().wait_for(Option::is_none).await;
+    }
+
+    fn check_resumed(&self) -> Outcome<()> {
+        self.suspension().map_or(Ok(()), |reason| Err(Error::NotServing(reason.into())))
+    }
+
+    /// Puts a version of the cluster's users in force, unless a newer one is.
     ///
     /// # Errors
-    /// [`UsersError::NoUsers`].
-    pub fn users_file(&self) -> Result<&Arc<Path>, UsersError> {
-        let file = self.0.settings.users_file.as_ref();
-        file.filter(|_| self.is_required()).ok_or(UsersError::NoUsers)
+    /// [`Error::NotServing`] if it cannot be decoded.
+    pub fn adopt(&self, snapshot: AccessSnapshot) -> Outcome<()> {
+        let mut directory = self.directory();
+        let (version, before) = (snapshot.version, directory.effective().entries().clone());
+        let unreadable =
+            |why| Error::NotServing(format!("the cluster's users are unreadable: {why}").into());
+        if !directory.adopt(snapshot).map_err(unreadable)? {
+            return Ok(());
+        }
+        // The file is read after the snapshot, so it is never older than its baseline. If it is invalid,
+        // `follow_files` reports that.
+        let _ = self.refresh(&mut directory, &before);
+        let after = directory.effective().entries();
+        if *after != before {
+            let mut changed =
+                Vec::from_iter(&before.differences(after) | &after.differences(&before));
+            changed.extend((before.revoked != after.revoked).then(|| "revocations".to_owned()));
+            let detail = format!("metadata version {version} changed {}", changed.join(", "));
+            self.record("users_changed", None, None, detail);
+        }
+        Ok(())
+    }
+
+    /// Sets the store that changes are committed to. Only the first call counts.
+    pub fn attach(&self, store: impl AccessStore + 'static) {
+        self.0.store.get_or_init(|| Box::new(store));
+    }
+
+    /// Commits the edits of the users file forever.
+    pub async fn publish_edits(&self) -> Infallible {
+        loop {
+            self.0.edited.notified().await;
+            let mut warned = false;
+            while let Err(error) = self.publish().await {
+                if !std::mem::replace(&mut warned, true) {
+                    tracing::warn!(
+                        "users_file applies only to this node until it is replicated: {error}"
+                    );
+                }
+                if matches!(error, Error::Invalid(_)) {
+                    break;
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Tries once. A lost race adopts the winner, which signals `edited` again.
+    async fn publish(&self) -> Outcome<()> {
+        let (base, new) = {
+            let directory = self.directory();
+            let Some(pending) = directory.pending() else { return Ok(()) };
+            (directory.snapshot().clone(), pending.encode()?)
+        };
+        self.commit(base, new).await.map(drop)
+    }
+
+    /// Returns whether `new` has replaced `base`.
+    async fn commit(&self, base: AccessSnapshot, new: Bytes) -> Outcome<bool> {
+        let snapshot = match self.0.store.get() {
+            Some(store) => store.compare_and_set(base.value, new.clone()).await?,
+            None => AccessSnapshot { version: base.version + 1, value: new.clone(), ..base },
+        };
+        let committed = snapshot.value == new;
+        self.adopt(snapshot)?;
+        Ok(committed)
+    }
+}
+
+/// User management. It needs every permission, since its callers could grant themselves any.
+impl Authenticator {
+    /// This node's users file, if it has one.
+    ///
+    /// # Errors
+    /// [`UsersError::NoUsers`] if authentication is off.
+    pub fn users_file(&self) -> Result<Option<&Path>, UsersError> {
+        let file = self.0.settings.users_file.as_deref();
+        self.is_required().then_some(file).ok_or(UsersError::NoUsers)
     }
 
     /// Whether tokens are accepted at all.
@@ -673,41 +815,109 @@ impl Authenticator {
         self.0.tokens.can_issue()
     }
 
-    /// Changes the users file; `what` tells the audit log about it. Nobody can take the right to do
-    /// that from themselves: the last one who has it would be gone.
+    /// Hashes a new password off the async threads, within the limit that logins have.
     ///
     /// # Errors
-    /// [`UsersError`]; unless the change was lost, the file is as it was.
+    /// [`UsersError::Password`].
+    pub async fn hash(&self, password: String) -> Result<Hash, UsersError> {
+        self.users_file()?;
+        let permit = Arc::clone(&self.0.hashing).acquire_owned().await;
+        let hashed = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            Hash::of(password.as_bytes())
+        });
+        Ok(hashed.await.map_err(|_| UsersError::Lost)??)
+    }
+
+    /// Commits a change of the cluster's users, then repeats it in this node's file if possible. `what`
+    /// goes to the audit log. Authors cannot remove their own permission to do this.
+    ///
+    /// # Errors
+    /// [`UsersError`]; nothing has changed unless it says that the outcome is unknown.
     pub async fn change_users(
         &self,
         author: Author,
         what: String,
-        change: impl FnOnce(&mut Editor) -> Result<(), UsersError> + Send + 'static,
+        change: impl Fn(&mut Editor) -> Result<(), EditError> + Send + Sync + 'static,
     ) -> Result<(), UsersError> {
-        let path = Arc::clone(self.users_file()?);
-        let turn = Arc::clone(&self.0.changing).lock_owned().await;
-        let authenticator = self.clone();
-        let changed = tokio::task::spawn_blocking(move || {
-            let mut editor = Editor::open(&path)?;
-            let own = author.identity.user().unwrap_or_default();
-            let may_before = may_change_users(&editor.policy()?, own);
-            change(&mut editor)?;
-            if may_before && !may_change_users(&editor.policy()?, own) {
-                return Err(UsersError::Own);
+        self.users_file()?;
+        let this = self.clone();
+        // In a task, so that the change is audited even if the client has gone.
+        let changed = tokio::spawn(async move {
+            // Without a quorum, requests fail here side by side instead of queueing for the lock.
+            if let Some(store) = this.0.store.get() {
+                this.adopt(store.read().await.map_err(|error| error.for_read())?)?;
             }
-            editor.save()?;
-            let user = Some(own.to_owned());
-            authenticator.record("users_changed", user, author.from, what);
-            // If this fails it is told and tried again by who follows the file.
-            let _ = authenticator.load_users(&path);
-            // Held until here, even if the client has gone.
-            drop(turn);
+            let _turn = this.0.changing.lock().await;
+            let own = author.identity.user().unwrap_or_default();
+            let audit =
+                |what| this.record("users_changed", Some(own.to_owned()), author.from, what);
+            if let Err(error) = this.commit_change(own, &change).await {
+                if matches!(&error, UsersError::Commit(why) if why.executed() == Executed::Unknown)
+                {
+                    audit(format!("outcome unknown: {what}"));
+                }
+                return Err(error);
+            }
+            audit(what);
+            this.repeat_in_file(change).await;
             Ok(())
         });
         changed.await.unwrap_or(Err(UsersError::Lost))
     }
 
-    /// Makes a token for a user of the file, with the permissions that the user has there.
+    async fn commit_change(
+        &self,
+        author: &str,
+        change: &impl Fn(&mut Editor) -> Result<(), EditError>,
+    ) -> Result<(), UsersError> {
+        // An edit of the file that has not been polled yet comes first.
+        let _ = self.load_users();
+        for _ in 0..CHANGE_ATTEMPTS {
+            let (base, mut access) = {
+                let directory = self.directory();
+                (directory.snapshot().clone(), directory.effective().clone())
+            };
+            let mut editor =
+                Editor::in_memory(Path::new("the cluster's users"), &access.entries().text())?;
+            let may_before = may_change_users(&editor.policy()?, author);
+            change(&mut editor)?;
+            access.replace(editor.entries().map_err(|fault| Error::invalid(fault.why))?, None);
+            if may_before && !may_change_users(&editor.policy()?, author) {
+                return Err(UsersError::Own);
+            }
+            if self.commit(base, access.encode()?).await? {
+                return Ok(());
+            }
+        }
+        Err(Error::Overloaded { what: "the queue of user changes", executed: Executed::No }.into())
+    }
+
+    /// Lets `kvorum user` see a committed change. The file may be read-only or lack the user.
+    async fn repeat_in_file(
+        &self,
+        change: impl Fn(&mut Editor) -> Result<(), EditError> + Send + 'static,
+    ) {
+        let Some(path) = self.0.settings.users_file.clone().filter(|path| path.exists()) else {
+            return;
+        };
+        let written = tokio::task::spawn_blocking(move || {
+            let mut editor = Editor::open(&path)?;
+            change(&mut editor)?;
+            editor.save()
+        });
+        if let Ok(Err(error)) = written.await {
+            tracing::info!(
+                "the change of users is replicated, but not written to users_file: {error}"
+            );
+        } else if self.load_users().is_ok() {
+            // Before the reply, or this edit could override the client's next change through another
+            // node. `publish_edits` reports a failure.
+            while self.directory().pending().is_some() && self.publish().await.is_ok() {}
+        }
+    }
+
+    /// Makes a token with the permissions of a user.
     ///
     /// # Errors
     /// [`UsersError`].
@@ -726,6 +936,20 @@ impl Authenticator {
         self.record("users_changed", by, author.from, what);
         Ok((token, claims))
     }
+}
+
+fn warn_of_overridden(directory: &Directory) {
+    let names = Vec::from_iter(directory.overridden()).join(", ");
+    if !names.is_empty() {
+        tracing::warn!(
+            "users_file is overridden by the cluster for {names}; edit a field to apply it, or set \
+             a new password to restore a removed user"
+        );
+    }
+}
+
+fn now_s() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
 fn may_change_users(policy: &Policy, name: &str) -> bool {

@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 
 use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, Value, value};
 
+use crate::entries::Entries;
 use crate::password::Hash;
+use crate::tokens::LEEWAY_S;
 use crate::{Fault, Policy};
 
 /// A users file, locked for editing.
@@ -15,8 +17,8 @@ use crate::{Fault, Policy};
 pub struct Editor {
     path: PathBuf,
     document: DocumentMut,
-    /// The directory, locked; the file itself is replaced, and a lock on it with it.
-    folder: File,
+    /// The directory, locked; the file itself is replaced, and a lock on it with it. `None` in memory.
+    folder: Option<File>,
 }
 
 /// A failed edit.
@@ -74,12 +76,22 @@ impl Editor {
             Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
             text => text.map_err(|why| failed(path, why))?,
         };
-        check(path, &text)?;
+        Ok(Editor { folder: Some(lock), ..Editor::in_memory(path, &text)? })
+    }
+
+    /// Edits a text instead of a file; `path` names it in errors.
+    pub(crate) fn in_memory(path: &Path, text: &str) -> Result<Editor, EditError> {
+        check(path, text)?;
         let document = text.parse().map_err(|error: toml_edit::TomlError| {
             let fault = Fault { line: 1, why: error.message().to_owned() };
             EditError::Fault { path: path.to_owned(), fault }
         })?;
-        Ok(Editor { path: path.to_owned(), document, folder: lock })
+        Ok(Editor { path: path.to_owned(), document, folder: None })
+    }
+
+    /// The entries after the edits.
+    pub(crate) fn entries(&self) -> Result<Entries, Fault> {
+        Entries::parse(&self.document.to_string())
     }
 
     /// What the file says now.
@@ -106,6 +118,15 @@ impl Editor {
         }
         user.insert("roles", value(roles.iter().collect::<Array>()));
         self.add("users", "user", name, user)
+    }
+
+    /// Records when a user was added, in milliseconds since 1970. Without that or a new password, the
+    /// cluster takes a user that it has removed for the leftover of a stale file.
+    ///
+    /// # Errors
+    /// [`EditError::Unknown`].
+    pub fn set_created(&mut self, name: &str, now_ms: i64) -> Result<(), EditError> {
+        self.set(name, "created", value(now_ms))
     }
 
     /// Gives a user another password.
@@ -158,7 +179,7 @@ impl Editor {
     }
 
     /// Makes a token worthless that would be valid until `until_s`, in seconds since 1970, and
-    /// forgets those that have ended by `now_s`.
+    /// forgets those that are refused as expired by `now_s`.
     ///
     /// # Errors
     /// [`EditError`].
@@ -166,7 +187,7 @@ impl Editor {
         let revoked = self.section("revoked")?;
         revoked.retain(|_, until| {
             let until = until.as_integer().and_then(|until| u64::try_from(until).ok());
-            until.is_none_or(|until| until >= now_s)
+            until.is_none_or(|until| until.saturating_add(LEEWAY_S) >= now_s)
         });
         revoked.insert(id, value(i64::try_from(until_s).unwrap_or(i64::MAX)));
         Ok(())
@@ -186,7 +207,7 @@ impl Editor {
             file.write_all(text.as_bytes())?;
             file.as_file().sync_all()?;
             file.persist(&self.path).map_err(|error| error.error)?;
-            self.folder.sync_all()
+            self.folder.as_ref().map_or(Ok(()), File::sync_all)
         };
         replace().map_err(|why| EditError::File { path: self.path.clone(), why })
     }
@@ -261,7 +282,8 @@ mod tests {
         let text = std::fs::read_to_string(&path).unwrap();
         std::fs::write(&path, format!("# Ours.\n{text}")).unwrap();
         edit(&path, |file| {
-            file.revoke("new", 9, 6).unwrap();
+            file.revoke("in leeway", 6, 1).unwrap();
+            file.revoke("new", 99, 66).unwrap();
             file.add_user("bob", None, &[]).unwrap();
             file.set_roles("bob", &["shop".to_owned()]).unwrap();
             file.remove_user("ann").unwrap();
@@ -274,7 +296,7 @@ mod tests {
         let policy = Policy::parse(&text).unwrap();
         let users: Vec<_> = policy.users().map(|(name, user)| (name, &*user.roles)).collect();
         assert_eq!(users, [("bob", &["shop".to_owned()][..])]);
-        assert_eq!(policy.revoked().collect::<Vec<_>>(), [("new", 9)]);
+        assert_eq!(policy.revoked().collect::<Vec<_>>(), [("in leeway", 6), ("new", 99)]);
         assert_eq!(std::fs::metadata(&path).unwrap().mode() & 0o777, 0o600);
     }
 

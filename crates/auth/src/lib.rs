@@ -1,7 +1,8 @@
 //! Authentication, role-based access control (RBAC), rate limits and the audit log.
 //!
 //! - [`Authenticator`]: the entry point of the front ends; turns [`Credentials`] into a [`Login`].
-//! - [`Policy`]: the users file, compiled to [`kvorum_core::Permissions`].
+//! - [`Policy`]: users and roles, compiled to [`kvorum_core::Permissions`].
+//! - [`AccessStore`]: the cluster's users, into which each node merges the edits of its file.
 //! - [`Editor`]: atomic edits of the users file.
 //! - [`password`]: argon2id hashes, and a short-lived cache of verified passwords.
 //! - [`Tokens`]: JSON Web Tokens, with one algorithm per key.
@@ -12,11 +13,14 @@
 //!
 //! **Invariant:** no password, token or key appears in an error, a log or the output of `Debug`.
 
+mod access;
 mod address_limit;
 pub mod audit;
 mod authenticator;
 mod credentials;
+mod directory;
 mod editor;
+mod entries;
 #[cfg(any(test, feature = "fuzzing"))]
 #[allow(clippy::expect_used)]
 pub mod fuzzing;
@@ -35,6 +39,7 @@ pub use address_limit::AddressLimit;
 pub use authenticator::testing;
 pub use authenticator::{Authenticator, Author, LOGIN_TIMEOUT, Settings, UsersError};
 pub use credentials::{Credentials, client_of, on_behalf_of};
+pub use directory::{AccessSnapshot, AccessStore, PendingSnapshot};
 pub use editor::{EditError, Editor, RoleGrant};
 pub use jwks::KeySource;
 pub use policy::{Denied, Fault, Login, Policy, User};

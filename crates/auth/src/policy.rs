@@ -96,6 +96,9 @@ struct UserRow {
     operations_per_second: Option<u64>,
     bytes_per_second: Option<u64>,
     connections: Option<u64>,
+    /// Read only by the merge of a file into the cluster's users.
+    #[serde(rename = "created")]
+    _created: Option<u64>,
 }
 
 #[derive(Deserialize)]
@@ -132,7 +135,7 @@ impl Policy {
         for (name, row) in document.roles {
             let at = name.span().start;
             check_name(name.get_ref()).map_err(|why| fault(text, at, why))?;
-            if BUILT_IN.iter().any(|(own, _)| own == name.get_ref()) {
+            if is_built_in(name.get_ref()) {
                 let why = format!("the role {} is built in", name.get_ref());
                 return Err(fault(text, at, &why));
             }
@@ -227,6 +230,10 @@ impl Policy {
         let identity = Identity::new(claims.sub.as_str(), self.permissions_of(roles));
         Ok(Login { identity, rate_limit: known.and_then(|login| login.rate_limit) })
     }
+}
+
+pub(crate) fn is_built_in(role: &str) -> bool {
+    BUILT_IN.iter().any(|(name, _)| *name == role)
 }
 
 fn grant(text: &str, row: GrantRow) -> Result<Grant, Fault> {

@@ -21,7 +21,7 @@ pub use mapping::ClaimNames;
 /// The shortest secret for HS256, in bytes (RFC 7518, section 3.2).
 pub const MIN_SECRET_BYTES: usize = 32;
 /// By how much clocks may differ, in seconds.
-const LEEWAY_S: u64 = 60;
+pub(crate) const LEEWAY_S: u64 = 60;
 /// The longest token, in bytes.
 const MAX_BYTES: usize = 8 << 10;
 

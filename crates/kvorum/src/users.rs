@@ -1,6 +1,7 @@
-//! `kvorum user` and `kvorum role`: edit the users file, which nodes reload.
+//! `kvorum user` and `kvorum role`: edit the users file, whose edits its node replicates.
 
 use std::path::PathBuf;
+use std::time::UNIX_EPOCH;
 
 use clap::{Args, Subcommand};
 use kvorum_auth::password::Hash;
@@ -14,7 +15,7 @@ use crate::output::{self, Format};
 /// The users file to edit.
 #[derive(Args, Clone, Debug)]
 pub struct UsersFile {
-    /// File of users and roles (the `users_file` setting); must be the same on every node.
+    /// File of users and roles (the `users_file` setting); its node replicates the edits.
     #[arg(long, env = "KVORUM_USERS_FILE", default_value = "users.toml", value_name = "FILE")]
     pub users_file: PathBuf,
 }
@@ -130,7 +131,10 @@ pub fn run_user(command: &UserCommand) -> anyhow::Result<Exit> {
     match command {
         UserCommand::Add { name, roles, no_password, file } => {
             let hash = if *no_password { None } else { Some(new_hash()?) };
-            change(file, |editor| editor.add_user(name, hash.as_ref(), roles))
+            change(file, |editor| {
+                editor.add_user(name, hash.as_ref(), roles)?;
+                if *no_password { editor.set_created(name, now_ms()) } else { Ok(()) }
+            })
         }
         UserCommand::Password { name, file } => {
             let hash = new_hash()?;
@@ -178,6 +182,10 @@ pub fn run_role(command: &RoleCommand) -> anyhow::Result<Exit> {
     }
 }
 
+fn now_ms() -> i64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_millis().try_into().unwrap_or(i64::MAX)
+}
+
 fn new_hash() -> anyhow::Result<Hash> {
     Ok(Hash::of(new_password()?.as_bytes())?)
 }
@@ -191,7 +199,13 @@ pub fn change(
     change: impl FnOnce(&mut Editor) -> Result<(), EditError>,
 ) -> anyhow::Result<Exit> {
     let mut editor = Editor::open(&file.users_file)?;
-    change(&mut editor)?;
+    change(&mut editor).map_err(|error| match error {
+        EditError::Unknown(_) => anyhow::anyhow!(
+            "{error} in {}; one that was added through another node can be changed there",
+            file.users_file.display()
+        ),
+        error => error.into(),
+    })?;
     editor.save()?;
     Ok(Exit::Ok)
 }

@@ -8,6 +8,7 @@
 //!   and enforces limits, on top of `backend`, the interface to the node.
 //! - `json`: the JSON interface of distributed-key-value-store, off by default.
 //! - `telemetry`, `log_tail`, `history`: logs, metrics and recent statistics.
+//! - `users`: replication of users through the metadata.
 //! - `traces`: OpenTelemetry export, off by default.
 //! - [`diagnosis`]: cluster problems and their remedies.
 //!
@@ -34,6 +35,7 @@ mod log_tail;
 mod server;
 mod telemetry;
 mod traces;
+mod users;
 
 pub use kvorum_config as config;
 pub use server::{Endpoints, Server, ServerError, run};

@@ -8,6 +8,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_auth::Authenticator;
 use kvorum_config::{Config, ConfigError, DEFAULT_KEYSPACE, TokenSecret};
 use kvorum_core::Error;
 use kvorum_node::{
@@ -28,6 +29,7 @@ use crate::http::{self, Http};
 use crate::json::Json;
 use crate::listen::{self, ListenError};
 use crate::telemetry::{self, Metrics, TelemetryError};
+use crate::users;
 
 use preflight::Loaded;
 
@@ -89,6 +91,7 @@ impl Endpoints {
 pub struct Server {
     node: Node,
     data: Data,
+    authenticator: Authenticator,
     endpoints: Endpoints,
     stop: watch::Sender<bool>,
     tasks: JoinSet<Result<(), ServerError>>,
@@ -130,12 +133,13 @@ pub fn run(
 async fn serve(config: Config, announce: fn(Endpoints)) -> Result<(), ServerError> {
     let mut server = Server::start(&config).await?;
     let (data, endpoints) = (server.data.clone(), server.endpoints);
+    let authenticator = server.authenticator.clone();
     let ended = {
         let ended = server.ended();
         tokio::pin!(ended);
         tokio::select! {
             ended = &mut ended => ended,
-            served = ready(&data) => match served {
+            served = ready(&data, &authenticator) => match served {
                 Ok(()) => {
                     announce(endpoints);
                     ended.await
@@ -163,6 +167,7 @@ impl Server {
         let _port_locks = config.choose_ports();
         let bound = Bound::take(config).await.map_err(|error| busy(error, config))?;
         let Loaded { tls, authenticator, traces } = Loaded::read(config)?;
+        authenticator.suspend(users::LOADING);
         let endpoints = Endpoints::of(config, tls.is_some());
         let resp = kvorum_resp::protocol(config.resp_address().port(), authenticator.clone());
         let resp: Box<dyn Protocol> = Box::new(resp);
@@ -216,12 +221,13 @@ impl Server {
                 Ok(())
             });
         }
-        tasks.spawn(until_told(stopping.clone(), authenticator.follow()));
+        tasks.spawn(replicate_users(node.clone(), authenticator.clone(), stopping.clone()));
+        tasks.spawn(until_told(stopping.clone(), authenticator.clone().follow()));
         tasks.spawn(until_told(stopping.clone(), metrics.upkeep()));
         if let Some(tls) = tls {
             tasks.spawn(until_told(stopping, async move { certificate::follow(&tls).await }));
         }
-        Ok(Server { node, data, endpoints, stop, tasks, signals })
+        Ok(Server { node, data, authenticator, endpoints, stop, tasks, signals })
     }
 
     /// Where the server can be reached.
@@ -235,7 +241,7 @@ impl Server {
     /// # Errors
     /// [`ServerError::Refused`] if the cluster it serves lacks a keyspace that is configured.
     pub async fn ready(&self) -> Result<(), ServerError> {
-        ready(&self.data).await
+        ready(&self.data, &self.authenticator).await
     }
 
     /// Waits until the process is told to stop, or a part of the server ends on its own.
@@ -314,11 +320,12 @@ fn refused(why: String) -> ServerError {
     ServerError::Refused(why.into())
 }
 
-async fn ready(data: &Data) -> Result<(), ServerError> {
+async fn ready(data: &Data, authenticator: &Authenticator) -> Result<(), ServerError> {
     let mut ticks = tokio::time::interval(ASK);
     while matches!(data.status().serving, Serving::No(_)) {
         ticks.tick().await;
     }
+    authenticator.resumed().await;
     let name = data.compat_keyspace();
     match data.keyspace(name) {
         Err(Error::NoKeyspace(_)) => {
@@ -329,6 +336,17 @@ async fn ready(data: &Data) -> Result<(), ServerError> {
             Err(ServerError::Refused(Refusal::from(why).with(other)))
         }
         _ => Ok(()),
+    }
+}
+
+async fn replicate_users(
+    node: Node,
+    authenticator: Authenticator,
+    stopping: watch::Receiver<bool>,
+) -> Result<(), ServerError> {
+    tokio::select! {
+        unreadable = users::replicate(node, authenticator) => Err(refused(unreadable.to_string())),
+        () = told(stopping) => Ok(()),
     }
 }
 

@@ -149,3 +149,23 @@ async fn keys_come_from_a_server_and_a_new_one_is_fetched_when_a_token_names_it(
     assert!(first_keys(authenticator).await.contains("new"));
     served.abort();
 }
+
+#[tokio::test]
+async fn a_login_during_startup_is_checked_against_the_users_of_the_cluster() {
+    let (running, starting) = (World::new(), World::new());
+    let author = Author { identity: Identity::named("admin"), from: None };
+    let remove = |editor: &mut Editor| editor.remove_user("ann");
+    running.authenticator.change_users(author, String::new(), remove).await.unwrap();
+    starting.authenticator.suspend("starting");
+    assert_eq!(starting.authenticator.by_name("ann").unwrap_err(), "starting");
+    let load = async {
+        tokio::task::yield_now().await;
+        starting.authenticator.adopt(running.authenticator.directory().snapshot().clone()).unwrap();
+        starting.authenticator.resume();
+    };
+    let (ann, admin) = (format!("Bearer {}", token(|_| {})), basic("admin", "password"));
+    let login = |value| admitted(&starting, value, Privilege::User);
+    let (ann, admin, ()) = tokio::join!(login(&ann), login(&admin), load);
+    assert_eq!((ann.unwrap_err().code(), admin), ("NOAUTH", Ok(Some("admin".to_owned()))));
+    assert!(starting.record().contains("metadata version 1 changed user ann"));
+}

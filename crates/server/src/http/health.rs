@@ -47,7 +47,8 @@ async fn live(State(app): State<App>) -> Result<Json<Value>, Problem> {
 
 async fn ready(State(app): State<App>) -> Response {
     let serving = &app.data().status().serving;
-    let Some(why) = serving.unready_reason() else { return health().await.into_response() };
+    let why = serving.unready_reason().or_else(|| app.authenticator().suspension());
+    let Some(why) = why else { return health().await.into_response() };
     let problem = Problem::from(Error::NotServing(why.into()));
     let mut document = problem.document();
     if let (Serving::Rebuilding(count), Value::Object(fields)) = (serving, &mut document) {

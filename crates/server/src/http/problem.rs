@@ -109,6 +109,7 @@ impl From<Error> for Problem {
 impl From<UsersError> for Problem {
     fn from(error: UsersError) -> Problem {
         let (status, code) = match &error {
+            UsersError::Commit(error) => return error.clone().into(),
             UsersError::NoUsers => (StatusCode::CONFLICT, "NOUSERS"),
             UsersError::Edit(EditError::Exists(_)) => (StatusCode::CONFLICT, "EXISTS"),
             UsersError::Edit(EditError::Unknown(_)) | UsersError::Denied(Denied::Unknown) => {
@@ -126,11 +127,7 @@ impl From<UsersError> for Problem {
         };
         let executed =
             if matches!(error, UsersError::Lost) { Executed::Unknown } else { Executed::No };
-        let mut detail = error.to_string();
-        if code == "USERSFILE" {
-            detail.push_str("; this node cannot change it, so change it where it comes from");
-        }
-        Problem { executed, ..Problem::new(status, code, detail) }
+        Problem { executed, ..Problem::new(status, code, error.to_string()) }
     }
 }
 

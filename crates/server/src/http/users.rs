@@ -6,7 +6,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use axum::Json;
 use axum::extract::{FromRequestParts, State};
 use http::request::Parts;
-use kvorum_auth::password::Hash;
 use kvorum_auth::{Author, Editor, Privilege, User, client_of};
 use kvorum_core::{Error, Permissions};
 use schemars::JsonSchema;
@@ -27,11 +26,11 @@ pub fn routes(api: Api) -> Api {
     let answers = |text| Doc::new(text).answers::<body::Users>(json);
     let who = Doc::new("The authenticated user, and whether they may change users.")
         .answers::<body::Caller>(json);
-    let list = answers("The users and roles in the node's file. Other nodes have their own.");
-    let add = answers("Add a user to the node's file.").takes::<NewUser>(json);
+    let list = answers("The users and roles of the cluster.");
+    let add = answers("Add a user.").takes::<NewUser>(json);
     let password = answers("Set a user's password.").takes::<NewPassword>(json);
     let roles = answers("Set a user's roles.").takes::<NewRoles>(json);
-    let remove = answers("Remove a user from the node's file.");
+    let remove = answers("Remove a user.");
     let issue = Doc::new("Issue a token for a user; it is shown only once.")
         .takes::<NewToken>(json)
         .answers::<body::Token>(json);
@@ -91,7 +90,8 @@ async fn whoami(State(app): State<App>, Caller(identity): Caller) -> Json<body::
 
 async fn list_users(State(app): State<App>) -> Result<Json<body::Users>, Problem> {
     let authenticator = app.authenticator();
-    let file = authenticator.users_file()?.display().to_string();
+    let file =
+        authenticator.users_file()?.map(|path| path.display().to_string()).unwrap_or_default();
     let (policy, status) = (authenticator.policy(), app.data().status());
     let with_token = authenticator.takes_tokens();
     let with_certificate = status.certificate_until_s.is_some();
@@ -139,10 +139,11 @@ async fn add_user(
 ) -> Result<Json<body::Users>, Problem> {
     let (name, NewUser { roles, password }) = (path.text("user")?, payload.json().await?);
     let what = format!("user {name} was added with the roles {roles:?}");
-    let change = move |editor: &mut Editor| {
-        let hash = password.map(|password| Hash::of(password.as_bytes())).transpose()?;
-        Ok(editor.add_user(&name, hash.as_ref(), &roles)?)
+    let hash = match password {
+        Some(password) => Some(state.authenticator().hash(password).await?),
+        None => None,
     };
+    let change = move |editor: &mut Editor| editor.add_user(&name, hash.as_ref(), &roles);
     state.authenticator().change_users(author, what, change).await?;
     list_users(state).await
 }
@@ -155,8 +156,8 @@ async fn set_password(
 ) -> Result<Json<body::Users>, Problem> {
     let (name, NewPassword { password }) = (path.text("user")?, payload.json().await?);
     let what = format!("user {name} has another password");
-    let change =
-        move |editor: &mut Editor| Ok(editor.set_password(&name, &Hash::of(password.as_bytes())?)?);
+    let hash = state.authenticator().hash(password).await?;
+    let change = move |editor: &mut Editor| editor.set_password(&name, &hash);
     state.authenticator().change_users(author, what, change).await?;
     list_users(state).await
 }
@@ -169,7 +170,7 @@ async fn set_roles(
 ) -> Result<Json<body::Users>, Problem> {
     let (name, NewRoles { roles }) = (path.text("user")?, payload.json().await?);
     let what = format!("user {name} has the roles {roles:?} now");
-    let change = move |editor: &mut Editor| Ok(editor.set_roles(&name, &roles)?);
+    let change = move |editor: &mut Editor| editor.set_roles(&name, &roles);
     state.authenticator().change_users(author, what, change).await?;
     list_users(state).await
 }
@@ -181,7 +182,7 @@ async fn remove_user(
 ) -> Result<Json<body::Users>, Problem> {
     let name = path.text("user")?;
     let what = format!("user {name} was removed");
-    let change = move |editor: &mut Editor| Ok(editor.remove_user(&name)?);
+    let change = move |editor: &mut Editor| editor.remove_user(&name);
     state.authenticator().change_users(author, what, change).await?;
     list_users(state).await
 }
@@ -214,7 +215,7 @@ async fn revoke_token(
     let until_s = query.number("until_s")?.unwrap_or(i64::MAX.unsigned_abs());
     let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let what = format!("token {id} was revoked");
-    let change = move |editor: &mut Editor| Ok(editor.revoke(&id, until_s, now_s)?);
+    let change = move |editor: &mut Editor| editor.revoke(&id, until_s, now_s);
     state.authenticator().change_users(author, what, change).await?;
     list_users(state).await
 }

@@ -1,0 +1,271 @@
+//! The replicated users, roles and revocations, and the three-way merge of a users file into them.
+//!
+//! The cluster keeps fingerprints of each node's file as last merged, its *baseline*. Only the
+//! difference between baseline and file is applied. Removed entries and replaced passwords leave
+//! tombstones, because an old copy of a file looks like an edit.
+//!
+//! ```text
+//! version u8 | entries (TOML) | tombstones: entry u64, credential u64, file u64?
+//!            | baselines: fingerprints u64 | files: node u32, id u64, baseline index
+//! ```
+//! The metadata record that holds the value provides its checksum.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use kvorum_core::codec::{
+    DecodeError, Reader, get_bytes, get_size, put_bytes, put_list, put_node, put_optional, put_size,
+};
+use kvorum_core::format::ACCESS;
+use kvorum_core::{Error, NodeId, Outcome};
+use toml::Table;
+
+use crate::entries::{
+    Entries, Fingerprint, REVOCATION, ROLE, USER, fingerprint, value_fingerprint,
+};
+
+/// The limit of the encoding. No list within it can reach the 65,535 elements of [`put_list`].
+const MAX_BYTES: usize = 512 << 10;
+/// Older tombstones are dropped.
+const MAX_TOMBSTONES: usize = 8192;
+
+const PASSWORD: &str = "password";
+/// Distinguishes a new user without a password from a removed one of the same name.
+const CREATED: &str = "created";
+
+/// The value of the metadata's `access` field.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Access {
+    entries: Entries,
+    /// Oldest first.
+    tombstones: Vec<Tombstone>,
+    files: BTreeMap<NodeId, (FileId, Arc<Baseline>)>,
+}
+
+/// Equal on nodes that read the very same file, so that an edit of it is applied once.
+pub(crate) type FileId = u64;
+
+type Baseline = BTreeSet<Fingerprint>;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct Tombstone {
+    entry: Fingerprint,
+    credential: Fingerprint,
+    /// The file whose edit made it, and may undo it.
+    file: Option<FileId>,
+}
+
+/// A node's users file.
+#[derive(Clone, Debug)]
+pub(crate) struct UsersFile {
+    pub id: FileId,
+    pub entries: Entries,
+    /// Its entries at startup or when last merged. They stand in for a missing baseline.
+    pub previous: Entries,
+    /// Whether a merge of it has been committed since startup.
+    pub merged: bool,
+}
+
+impl Access {
+    pub const fn entries(&self) -> &Entries {
+        &self.entries
+    }
+
+    /// Replaces the entries, on behalf of a file or of the API.
+    pub fn replace(&mut self, entries: Entries, file: Option<FileId>) {
+        let old = std::mem::replace(&mut self.entries, entries);
+        for (kind, name, row) in old.rows() {
+            let new = self.entries.row(kind, name);
+            let password = row.get(PASSWORD);
+            let replaced = password.is_some() && password != new.and_then(|new| new.get(PASSWORD));
+            let fields = [replaced.then_some(PASSWORD), new.is_none().then_some(CREATED)];
+            for field in fields.into_iter().flatten() {
+                let entry = fingerprint(&[kind, name]);
+                let credential = value_fingerprint(kind, name, field, row.get(field));
+                self.tombstones.retain(|older| older.credential != credential);
+                // An undo must not reach back past a change made elsewhere.
+                for older in self.tombstones.iter_mut().filter(|older| older.entry == entry) {
+                    older.file = older.file.filter(|id| Some(*id) == file);
+                }
+                self.tombstones.push(Tombstone { entry, credential, file });
+            }
+        }
+        self.tombstones.drain(..self.tombstones.len().saturating_sub(MAX_TOMBSTONES));
+    }
+
+    /// Applies the edits of a file. A gateway has no lasting `node` id, and so no baseline of its own.
+    /// A new revocation drops those of tokens that expired before `expired_s`.
+    pub fn merge(&mut self, file: &UsersFile, node: Option<NodeId>, expired_s: u64) {
+        let shared = self.files.values().find(|(id, _)| *id == file.id);
+        let known = shared.or_else(|| self.files.get(&node?)).map(|(_, baseline)| baseline);
+        let baseline = match known {
+            Some(baseline) if file.merged || !self.is_old_copy(&file.previous, baseline) => {
+                Arc::clone(baseline)
+            }
+            _ => {
+                self.import(&file.previous);
+                Arc::new(file.previous.fingerprints())
+            }
+        };
+        self.replace(self.with_edits(file, &baseline, expired_s), Some(file.id));
+        let merged = (file.id, Arc::new(file.entries.fingerprints()));
+        for known in self.files.values_mut().filter(|(id, _)| *id == file.id) {
+            known.clone_from(&merged);
+        }
+        self.files.extend(node.map(|node| (node, merged)));
+    }
+
+    /// Drops the baselines of nodes that have left the cluster.
+    pub fn retain_files(&mut self, members: &BTreeSet<NodeId>) {
+        self.files.retain(|node, _| members.contains(node));
+    }
+
+    /// Adds the entries that the cluster has never had.
+    fn import(&mut self, file: &Entries) {
+        for (kind, name, row) in file.rows() {
+            if self.entries.row(kind, name).is_none() && !self.has_tombstone(kind, name) {
+                self.entries.section(kind).insert(name.to_owned(), row.clone());
+            }
+        }
+        for (id, until_s) in &file.revoked {
+            self.entries.revoked.entry(id.clone()).or_insert(*until_s);
+        }
+        self.entries.drop_unknown_roles();
+    }
+
+    fn with_edits(&self, file: &UsersFile, baseline: &Baseline, expired_s: u64) -> Entries {
+        let had = |parts: &[&str]| baseline.contains(&fingerprint(parts));
+        let mut entries = self.entries.clone();
+        for kind in [USER, ROLE] {
+            entries
+                .section(kind)
+                .retain(|name, _| file.entries.row(kind, name).is_some() || !had(&[kind, name]));
+        }
+        for (kind, name, row) in file.entries.rows() {
+            let mut edits = row.clone();
+            edits.retain(|field, value| {
+                !baseline.contains(&value_fingerprint(kind, name, field, Some(value)))
+            });
+            let is_fresh = || {
+                has_new_credential(name, row, baseline)
+                    && !self.is_retired(name, row, Some(file.id))
+            };
+            if let Some(current) = entries.section(kind).get_mut(name) {
+                edits.retain(|field, _| field != PASSWORD || is_fresh());
+                current.retain(|field, _| row.contains_key(field) || !had(&[kind, name, field]));
+                current.extend(edits);
+            } else if (kind == USER && is_fresh()) || (kind == ROLE && !edits.is_empty()) {
+                entries.section(kind).insert(name.to_owned(), row.clone());
+            }
+        }
+        let revoked = &file.entries.revoked;
+        if revoked.keys().any(|id| !had(&[REVOCATION, id])) {
+            entries.revoked.retain(|_, until_s| *until_s >= expired_s);
+            for (id, until_s) in revoked {
+                let known_s = entries.revoked.entry(id.clone()).or_default();
+                *known_s = (*known_s).max(*until_s);
+            }
+        }
+        entries.drop_unknown_roles();
+        entries
+    }
+
+    /// Whether a file has gone back to a retired credential, as one from a backup or an image does.
+    fn is_old_copy(&self, file: &Entries, baseline: &Baseline) -> bool {
+        let mut users = file.users.iter();
+        users.any(|(name, row)| {
+            has_new_credential(name, row, baseline) && self.is_retired(name, row, None)
+        })
+    }
+
+    /// The tombstones made by the file `undoing` do not count.
+    fn is_retired(&self, name: &str, row: &Table, undoing: Option<FileId>) -> bool {
+        let offered = credential(name, row);
+        if self.entries.users.get(name).is_some_and(|row| credential(name, row) == offered) {
+            return false;
+        }
+        if let Some(tombstone) = self.tombstones.iter().find(|old| old.credential == offered) {
+            return undoing.is_none() || tombstone.file != undoing;
+        }
+        // Another node's file may hold the old password under a salt that was never in force.
+        self.has_tombstone(USER, name)
+            && self.files.values().any(|(_, baseline)| baseline.contains(&offered))
+    }
+
+    fn has_tombstone(&self, kind: &str, name: &str) -> bool {
+        let entry = fingerprint(&[kind, name]);
+        self.tombstones.iter().any(|tombstone| tombstone.entry == entry)
+    }
+
+    pub fn encode(&self) -> Outcome<Bytes> {
+        let mut out = BytesMut::new();
+        out.put_u8(ACCESS.current);
+        put_bytes(&mut out, self.entries.text().as_bytes());
+        put_list(&mut out, &self.tombstones, |out, tombstone| {
+            out.put_u64_le(tombstone.entry);
+            out.put_u64_le(tombstone.credential);
+            put_optional(out, tombstone.file, BufMut::put_u64_le);
+        });
+        let distinct: BTreeSet<_> = self.files.values().map(|(_, baseline)| baseline).collect();
+        let baselines = Vec::from_iter(distinct);
+        put_list(&mut out, &baselines, |out, baseline| {
+            put_list(out, &Vec::from_iter(baseline.iter()), |out, one| out.put_u64_le(**one));
+        });
+        put_list(&mut out, &Vec::from_iter(&self.files), |out, (node, (id, baseline))| {
+            put_node(out, **node);
+            out.put_u64_le(*id);
+            put_size(out, baselines.partition_point(|other| *other < baseline));
+        });
+        if out.len() > MAX_BYTES {
+            return Err(Error::invalid(format!(
+                "users, roles and revocations would take {} bytes; the limit is {MAX_BYTES}",
+                out.len()
+            )));
+        }
+        Ok(out.freeze())
+    }
+
+    /// Reads [`Access::encode`], or the empty value of a new cluster.
+    pub fn decode(bytes: Bytes) -> Result<Access, DecodeError> {
+        if bytes.is_empty() {
+            return Ok(Access::default());
+        }
+        let mut input = Reader(bytes);
+        ACCESS.check(input.u8()?.into()).map_err(|_| DecodeError("unknown format version"))?;
+        let text = get_bytes(&mut input.0)?;
+        let entries = str::from_utf8(&text).ok().and_then(|text| Entries::parse(text).ok());
+        let entries = entries.ok_or(DecodeError("invalid users or roles"))?;
+        let tombstones = input.list(|input| {
+            Ok(Tombstone {
+                entry: input.u64()?,
+                credential: input.u64()?,
+                file: input.optional(Reader::u64)?,
+            })
+        })?;
+        let baselines =
+            input.list(|input| Ok(Arc::new(Baseline::from_iter(input.list(Reader::u64)?))))?;
+        let files = input.list(|input| {
+            let (node, id) = (input.node()?, input.u64()?);
+            let baseline =
+                baselines.get(get_size(&mut input.0)?).ok_or(DecodeError("unknown baseline"))?;
+            Ok((node, (id, Arc::clone(baseline))))
+        })?;
+        input.end()?;
+        Ok(Access { entries, tombstones, files: files.into_iter().collect() })
+    }
+}
+
+/// Identifies a user's password hash, which its salt makes unique, or else its creation.
+fn credential(name: &str, row: &Table) -> Fingerprint {
+    let field = if row.contains_key(PASSWORD) { PASSWORD } else { CREATED };
+    value_fingerprint(USER, name, field, row.get(field))
+}
+
+fn has_new_credential(name: &str, row: &Table, baseline: &Baseline) -> bool {
+    let has_one = row.contains_key(PASSWORD) || row.contains_key(CREATED);
+    !baseline.contains(&if has_one { credential(name, row) } else { fingerprint(&[USER, name]) })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,154 @@
+//! Tests of the precedence between users files and the cluster's users.
+
+use super::*;
+
+/// Users from words `name:salt:role`; an empty salt means no password.
+fn users(words: &str) -> Entries {
+    let rows = words.split_whitespace().map(|word| {
+        let [name, salt, role] = word.split(':').collect::<Vec<_>>()[..] else { panic!("{word}") };
+        let hash = format!("$argon2id$v=19$m=256,t=2,p=1${salt}29tZXNhbHQ${}", "A".repeat(43));
+        let password = if salt.is_empty() { String::new() } else { format!("password = '{hash}'") };
+        format!("[users.{name}]\nroles = ['{role}']\n{password}\n")
+    });
+    Entries::parse(&rows.collect::<String>()).unwrap()
+}
+
+/// Merges, and checks that the result is stable and survives its encoding.
+fn merge(access: &mut Access, node: u32, id: FileId, entries: Entries, merged: bool) {
+    let file = UsersFile { id, previous: entries.clone(), entries, merged };
+    access.merge(&file, NodeId::new(node), 100);
+    let mut again = Access::decode(access.encode().unwrap()).unwrap();
+    again.merge(&file, NodeId::new(node), 100);
+    assert_eq!(again, *access);
+}
+
+/// Runs steps: `start N users`, `edit N users`, `api - users` and `expect - users`.
+fn run(script: &str) -> Access {
+    let mut access = Access::default();
+    for line in script.lines() {
+        let mut words = line.trim().splitn(3, ' ');
+        let (verb, node) = (words.next().unwrap(), words.next().unwrap().parse().unwrap_or(0));
+        let entries = users(words.next().unwrap_or_default());
+        match verb {
+            "api" => access.replace(entries, None),
+            "expect" => assert_eq!(access.entries.text(), entries.text(), "{line}"),
+            _ => merge(&mut access, node, node.into(), entries, verb == "edit"),
+        }
+    }
+    access
+}
+
+#[test]
+fn a_new_file_adds_only_what_the_cluster_has_never_had() {
+    run("start 1 ann:a:metrics bob:a:admin eva::admin
+         api - ann:a:metrics eva::admin
+         start 2 ann:b:admin bob:b:admin joe:a:admin
+         expect - ann:a:metrics eva::admin joe:a:admin");
+}
+
+#[test]
+fn only_the_edited_fields_of_a_stale_file_apply() {
+    run("start 1 ann:a:admin bob:a:admin eva:a:admin joe::admin
+         api - ann:a:metrics bob:b:admin new:a:admin
+         edit 1 ann:c:admin bob:a:operator eva:a:metrics joe::metrics
+         expect - ann:c:metrics bob:b:operator new:a:admin
+         start 1 bob::operator
+         expect - bob::operator new:a:admin");
+}
+
+#[test]
+fn an_old_copy_restores_no_user_and_no_password() {
+    for verb in ["edit", "start"] {
+        run(&format!(
+            "start 1 ann:a:admin bob:a:admin eva::admin
+             start 2 ann:x:admin bob:x:admin
+             api - ann:b:admin
+             edit 1 ann:b:admin
+             {verb} 1 ann:a:admin bob:a:admin eva::admin
+             expect - ann:b:admin
+             {verb} 1 ann:x:admin bob:x:admin
+             expect - ann:b:admin"
+        ));
+    }
+}
+
+#[test]
+fn a_start_with_a_restored_file_reverts_nothing() {
+    run("start 1 ann:a:admin bob:a:admin
+         edit 1 ann:a:metrics new:a:admin
+         start 1 ann:a:admin bob:a:admin
+         expect - ann:a:metrics new:a:admin");
+}
+
+#[test]
+fn a_file_undoes_its_own_edit_but_none_made_elsewhere() {
+    run("start 1 ann:a:admin eva::admin
+         start 2
+         edit 1
+         edit 2 ann:a:admin eva::admin
+         expect -
+         edit 1 ann:a:admin eva::admin
+         expect - ann:a:admin eva::admin
+         edit 1 ann:b:admin
+         api - ann:c:admin
+         edit 1 ann:a:admin
+         expect - ann:c:admin");
+}
+
+#[test]
+fn a_new_credential_restores_a_removed_user() {
+    let mut access = run("start 1 ann:a:admin eva::admin
+                          api -
+                          start 1 ann:b:admin eva::admin
+                          expect - ann:b:admin");
+    let mut file = users("ann:b:admin eva::admin");
+    file.users.get_mut("eva").unwrap().insert(CREATED.to_owned(), 1.into());
+    merge(&mut access, 1, 1, file.clone(), true);
+    assert_eq!(access.entries, file);
+}
+
+#[test]
+fn an_edit_of_a_shared_file_applies_once() {
+    let mut access = run("start 1 ann:a:metrics");
+    merge(&mut access, 2, 1, users("ann:a:metrics"), false);
+    merge(&mut access, 1, 1, users("ann:a:admin"), true);
+    access.replace(users("ann:a:metrics"), None);
+    merge(&mut access, 2, 1, users("ann:a:admin"), true);
+    assert_eq!(access.entries, users("ann:a:metrics"));
+}
+
+#[test]
+fn a_removed_role_is_taken_from_users_of_other_files() {
+    let mut access = Access::default();
+    let with_user = Entries::parse("roles.shop.grants = []\nusers.ann.roles = ['shop']").unwrap();
+    merge(&mut access, 1, 1, Entries::parse("roles.shop.grants = []").unwrap(), false);
+    merge(&mut access, 2, 2, with_user.clone(), false);
+    merge(&mut access, 1, 1, Entries::default(), true);
+    merge(&mut access, 3, 3, with_user, false);
+    assert_eq!(access.entries, Entries::parse("users.ann.roles = []").unwrap());
+}
+
+#[test]
+fn a_revocation_lasts_until_its_token_has_expired() {
+    let mut access = Access::default();
+    for text in ["revoked = { a = 99, b = 100 }", "", "revoked = { c = 200 }"] {
+        merge(&mut access, 1, 1, Entries::parse(text).unwrap(), true);
+    }
+    assert_eq!(Vec::from_iter(access.entries.revoked.keys()), ["b", "c"]);
+}
+
+#[test]
+fn oversized_truncated_and_future_values_are_refused() {
+    let mut access = run("start 1 ann:a:admin\nedit 1 bob::admin");
+    let bytes = access.encode().unwrap();
+    assert!((1..bytes.len()).all(|end| Access::decode(bytes.slice(..end)).is_err()));
+    assert!(Access::decode([&[ACCESS.current + 1], &bytes[1..]].concat().into()).is_err());
+    access.entries.revoked.insert("x".repeat(MAX_BYTES), 1);
+    assert!(access.encode().unwrap_err().to_string().contains("the limit is 524288"));
+}
+
+#[test]
+fn stored_fingerprints_keep_their_meaning() {
+    let file = Entries::parse("roles.r.grants = [{ verbs = ['read'], keyspaces = '*' }]").unwrap();
+    assert!(file.fingerprints().contains(&0x97de_919c_c7da_85bd));
+}

@@ -1,0 +1,186 @@
+//! Replication of users, roles and revocations, and its interplay with each node's users file.
+
+use std::fs;
+use std::path::PathBuf;
+
+use kvorum_e2e::resp::Resp;
+use kvorum_e2e::{Cluster, Node, Plan, http, run_with, until};
+use serde_json::{Value, json};
+
+const SECRET: &str = "0123456789abcdef0123456789abcdef-of-the-nodes";
+const SETTINGS: [(&str, &str); 3] =
+    [("auth", "required"), ("jwt_secret", SECRET), ("cluster_secret", SECRET)];
+
+/// Three nodes, each with its own copy of a file in which `ann` and `bob` have the password `old`.
+fn start() -> Cluster {
+    let plan = SETTINGS.iter().fold(Plan::nodes(3), |plan, (name, value)| plan.with(name, value));
+    let mut cluster = plan.prepare();
+    edit(cluster.node(1), "user add ann --role admin", "old");
+    edit(cluster.node(1), "user add bob --role admin", "old");
+    let text = fs::read(file(cluster.node(1))).unwrap();
+    for node in cluster.nodes_mut() {
+        let path = file(node);
+        fs::write(&path, &text).unwrap();
+        node.set("users_file", path.to_str().unwrap());
+        node.start();
+    }
+    cluster.nodes_mut().iter_mut().for_each(Node::await_whole);
+    cluster
+}
+
+fn file(node: &Node) -> PathBuf {
+    node.data_dir().with_extension("toml")
+}
+
+/// Runs an offline command on a node's file.
+fn edit(node: &Node, command: &str, input: &str) -> String {
+    let path = file(node);
+    let environment =
+        [("KVORUM_USERS_FILE", path.to_str().unwrap()), ("KVORUM_JWT_SECRET", SECRET)];
+    let (code, text) = run_with(&Vec::from_iter(command.split(' ')), &environment, input);
+    assert_eq!(code, 0, "{text}");
+    text.trim().to_owned()
+}
+
+/// The first answer that is no temporary failure, and whether an earlier attempt may have been executed.
+fn request(
+    node: &Node,
+    token: &str,
+    method: &str,
+    path: &str,
+    body: &Value,
+) -> (http::Response, bool) {
+    let (header, body) = (format!("Bearer {token}"), body.to_string());
+    let body = if method == "PUT" || method == "POST" { body.as_bytes() } else { b"" };
+    let mut repeated = false;
+    until(path, || {
+        let answer =
+            http::request(node.ports().http, method, path, &[("Authorization", &header)], body)
+                .ok()?;
+        repeated |= answer.status >= 500 && answer.json()["executed"] != "no";
+        (answer.status < 500).then_some((answer, repeated))
+    })
+}
+
+fn administer(node: &Node, method: &str, path: &str, body: &Value) -> Value {
+    let (answer, repeated) =
+        request(node, &edit(node, "token issue root --role admin", ""), method, path, body);
+    assert!(answer.status == 200 || repeated, "{}", answer.text());
+    answer.json()
+}
+
+fn accepts_token(node: &Node, token: &str) -> bool {
+    request(node, token, "GET", "/v1/whoami", &Value::Null).0.status == 200
+}
+
+/// The first verdict of a node, which may be starting.
+fn accepts(node: &Node, user: &str, password: &str) -> bool {
+    until("the node checks a password", || {
+        let mut resp = Resp::connect(node.ports().resp).ok()?;
+        let answer = resp.call(&[b"AUTH", user.as_bytes(), password.as_bytes()]).ok()?;
+        (answer.is_ok() || answer.error()?.starts_with("WRONGPASS")).then(|| answer.is_ok())
+    })
+}
+
+/// Polls with a token, since failed passwords are rate-limited.
+fn await_user(node: &Node, user: &str) {
+    let token = edit(node, &format!("token issue {user}"), "");
+    until("the node knows the user", || accepts_token(node, &token).then_some(()));
+}
+
+#[test]
+fn a_change_reaches_open_connections_gateways_and_nodes_that_were_down_or_join() {
+    let mut cluster = start();
+    let mut gateway = cluster.gateway(2);
+    for (name, value) in SETTINGS {
+        gateway.set(name, value);
+    }
+    gateway.start();
+    await_user(&gateway, "bob");
+    let mut open = [cluster.node(2).resp(), gateway.resp()];
+    assert!(open.iter_mut().all(|resp| resp.say(&["AUTH", "bob", "old"]).is_ok()));
+    let issued =
+        administer(cluster.node(1), "POST", "/v1/users/ann/tokens", &json!({ "ttl_s": 600 }));
+    let (token, id) = (issued["token"].as_str().unwrap(), issued["id"].as_str().unwrap());
+    assert!(accepts_token(cluster.node(3), token));
+    cluster.node_mut(3).kill();
+
+    administer(cluster.node(1), "DELETE", "/v1/users/bob", &Value::Null);
+    administer(&gateway, "PUT", "/v1/users/ann/password", &json!({ "password": "new" }));
+    edit(cluster.node(2), &format!("token revoke --id {id}"), "");
+    for resp in &mut open {
+        until("bob is logged out", || {
+            resp.say(&["GET", "k"]).error()?.starts_with("NOAUTH").then_some(())
+        });
+    }
+    until("the revocation spreads", || (!accepts_token(&gateway, token)).then_some(()));
+    assert_eq!(edit(cluster.node(1), "user list", ""), "ann\tadmin");
+    gateway.kill();
+
+    let assert_current = |node: &Node| {
+        assert!(!accepts_token(node, token));
+        assert!(!accepts(node, "bob", "old") && !accepts(node, "ann", "old"));
+        assert!(accepts(node, "ann", "new"));
+    };
+    cluster.node_mut(3).start();
+    assert_current(cluster.node(3));
+
+    let stale = fs::read(file(cluster.node(3))).unwrap();
+    let joiner = cluster.joiner(1);
+    joiner.set("auth", "off");
+    let refusal = joiner.refuse();
+    assert!(refusal.sentence.contains("auth=required"), "{}", refusal.sentence);
+    let path = file(joiner);
+    fs::write(&path, stale).unwrap();
+    joiner.set("auth", "required");
+    joiner.set("users_file", path.to_str().unwrap());
+    joiner.start();
+    assert_current(joiner);
+}
+
+#[test]
+fn without_a_quorum_logins_work_and_the_file_lets_an_operator_in() {
+    let mut cluster = start();
+    let backup = fs::read(file(cluster.node(1))).unwrap();
+    administer(cluster.node(1), "DELETE", "/v1/users/bob", &Value::Null);
+    administer(cluster.node(1), "PUT", "/v1/users/eva", &json!({ "roles": ["admin"] }));
+    cluster.kill_all();
+    fs::write(file(cluster.node(1)), backup).unwrap();
+    cluster.node_mut(1).start();
+    assert!(!accepts(cluster.node(1), "bob", "old"));
+    assert!(accepts(cluster.node(1), "ann", "old"));
+    edit(cluster.node(1), "user add rescue --role admin", "new");
+    await_user(cluster.node(1), "rescue");
+
+    cluster.node_mut(2).start();
+    await_user(cluster.node(2), "rescue");
+    await_user(cluster.node(2), "eva");
+    assert!(accepts(cluster.node(2), "rescue", "new") && !accepts(cluster.node(2), "bob", "old"));
+}
+
+#[test]
+fn concurrent_changes_through_all_nodes_are_all_kept() {
+    let cluster = start();
+    std::thread::scope(|scope| {
+        for node in cluster.nodes() {
+            scope.spawn(move || {
+                for round in 0..4 {
+                    let name = format!("{}-{round}", node.id());
+                    edit(node, &format!("user add file-{name} --no-password"), "");
+                    administer(
+                        node,
+                        "PUT",
+                        &format!("/v1/users/rest-{name}"),
+                        &json!({ "roles": [] }),
+                    );
+                }
+            });
+        }
+    });
+    for node in cluster.nodes() {
+        let count = || {
+            administer(node, "GET", "/v1/users", &Value::Null)["users"].as_array().unwrap().len()
+        };
+        until("the node has every user", || (count() == 2 + 3 * 4 * 2).then_some(()));
+    }
+}
