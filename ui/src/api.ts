@@ -43,8 +43,10 @@ export interface Answer<T> {
   etag: string | null;
 }
 
+export type Method = "GET" | "PUT" | "POST" | "PATCH" | "DELETE";
+
 export interface Request {
-  method?: "GET" | "PUT" | "POST" | "DELETE";
+  method?: Method;
   headers?: Record<string, string>;
   body?: Uint8Array<ArrayBuffer>;
   signal?: AbortSignal;
@@ -89,6 +91,13 @@ function parsed(text: string): unknown {
 /** Reads a JSON document. */
 export async function get<T>(path: string, signal?: AbortSignal): Promise<T> {
   return (await ask<T>(path, signal ? { signal } : {})).body;
+}
+
+/** Sends a change as JSON. */
+export async function send<T>(method: Method, path: string, body?: unknown): Promise<T> {
+  if (body === undefined) return (await ask<T>(path, { method })).body;
+  const headers = { "Content-Type": "application/json" };
+  return (await ask<T>(path, { method, headers, body: ofText(JSON.stringify(body)) })).body;
 }
 
 export type State = "alive" | "suspect" | "down";
@@ -171,6 +180,8 @@ export interface Keyspace {
   write_consistency: string;
   partitions: number;
   replicas: number | null;
+  replication_factor: number;
+  database: number | null;
   keys?: number;
 }
 
@@ -184,6 +195,44 @@ export interface Partition {
 export interface Layout {
   version: number;
   partitions: Partition[];
+}
+
+export interface Member {
+  id: number;
+  name: string;
+  state: "joining" | "active" | "draining" | "evicted" | "removing" | "removed";
+  up: boolean;
+  zone: string;
+  weight: number;
+  replicas: number;
+  vacant: boolean;
+  used_bytes: number;
+}
+
+export interface Move {
+  keyspace: string;
+  partition: number;
+  from: number[];
+  to: number[];
+  stage: string;
+  bytes: number;
+  copied_bytes: number;
+  blocked: string | null;
+}
+
+export interface ClusterStatus {
+  voters: number[];
+  leader: number | null;
+  settled: boolean;
+  waiting_for: string[];
+  nodes: Member[];
+  moves: Move[];
+  advice: string[];
+}
+
+export interface Plan {
+  notes: string[];
+  moves: Move[];
 }
 
 /** Bytes in JSON: text where they are text, else base64. */
@@ -289,6 +338,7 @@ export interface Log {
 
 export interface Caller {
   user: string | null;
+  may_administer: boolean;
   may_change_users: boolean;
 }
 

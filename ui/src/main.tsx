@@ -44,7 +44,7 @@ function App() {
     ]);
     return { nodes, gateways, health };
   });
-  const { data: keyspaces } = usePoll("keyspaces", 10_000, async (signal) => {
+  const { data: keyspaces, refresh } = usePoll("keyspaces", 2000, async (signal) => {
     return (await get<{ keyspaces: Keyspace[] }>("/v1/keyspaces", signal)).keyspaces;
   });
   const { data: caller } = usePoll("caller", 10_000, (signal) => get<Caller>("/v1/whoami", signal));
@@ -64,7 +64,7 @@ function App() {
       <Head page={page} cluster={cluster} own={own} failure={failure} caller={caller} />
       <main id="content" tabIndex={-1}>
         {failure?.isSilence && <Silence own={own} nodes={cluster?.nodes ?? []} />}
-        <Content page={page} cluster={cluster} keyspaces={keyspaces} name={name} caller={caller} />
+        <Content page={page} cluster={cluster} keyspaces={keyspaces} name={name} caller={caller} onKeyspaces={refresh} />
       </main>
       <footer>
         kvorum {cluster?.health.build}
@@ -75,13 +75,15 @@ function App() {
   );
 }
 
-function Content({ page, cluster, keyspaces, name, caller }: {
+function Content({ page, cluster, keyspaces, name, caller, onKeyspaces }: {
   page: string;
   cluster: Cluster | undefined;
   keyspaces: Keyspace[] | undefined;
   name: string;
   caller: Caller | undefined;
+  onKeyspaces: () => void;
 }) {
+  const admin = caller?.may_administer ?? false;
   if (page === "log") return <LogPage name={name} />;
   if (page === "activity") return <ActivityPage name={name} />;
   if (page === "users" && caller && !caller.may_change_users) {
@@ -90,9 +92,9 @@ function Content({ page, cluster, keyspaces, name, caller }: {
   if (cluster && caller && page === "users") return <UsersPage name={name} caller={caller} alone={cluster.nodes.length === 1} />;
   if (cluster && page === "repair") return <RepairPage nodes={cluster.nodes} />;
   if (cluster && keyspaces && page === "nodes") {
-    return <Nodes nodes={cluster.nodes} gateways={cluster.gateways} keyspaces={keyspaces} />;
+    return <Nodes nodes={cluster.nodes} gateways={cluster.gateways} keyspaces={keyspaces} admin={admin} />;
   }
-  if (keyspaces && page === "keyspaces") return <Keyspaces keyspaces={keyspaces} />;
+  if (keyspaces && page === "keyspaces") return <Keyspaces keyspaces={keyspaces} admin={admin} onChange={onKeyspaces} />;
   if (keyspaces && page === "keys") return <Keys keyspaces={keyspaces} />;
   if (PAGES.some(([known]) => known !== "" && known === page)) return <p class="empty">Loading …</p>;
   return <Overview nodes={cluster?.nodes} health={cluster?.health} />;

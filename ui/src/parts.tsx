@@ -64,6 +64,11 @@ export function Command({ text }: { text: string }) {
   );
 }
 
+/** A sentence from the server, whose commands are in backticks. */
+export function Sentence({ text }: { text: string }) {
+  return <p class="sentence">{text.split("`").map((part, at) => (at % 2 ? <code key={at}>{part}</code> : part))}</p>;
+}
+
 /** Says that something could not be read, in place of it or above what is old. */
 export function Trouble({ failure }: { failure: Failure | undefined }) {
   if (!failure || failure.isSilence) return null;

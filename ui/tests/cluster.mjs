@@ -80,10 +80,19 @@ export class Cluster {
   }
 
   /** A node without data, which is none of the three; returns its id. */
-  async gateway() {
+  gateway() {
+    return this.#add({ weight: 0 });
+  }
+
+  /** Adds a node to the running cluster; returns its id. */
+  join(settings) {
+    return this.#add({ peers: undefined, join: `127.0.0.1:${this.ports(1).grpc}`, "node-num": this.#ports.length + 1, ...settings });
+  }
+
+  async #add(settings) {
     const [resp, grpc, http, peer] = await freePorts(4);
     const id = this.#ports.push({ resp, grpc, http, peer });
-    this.#spawn(id, { weight: 0 });
+    this.#spawn(id, settings);
     await this.serves(id);
     return id;
   }
@@ -96,7 +105,7 @@ export class Cluster {
       "resp-port": resp, "grpc-port": grpc, "http-port": http, "peer-port": peer, "gossip-port": http,
       ...own,
     };
-    const given = Object.entries(flags).flatMap(([name, value]) => [`--${name}`, String(value)]);
+    const given = Object.entries(flags).flatMap(([name, value]) => (value === undefined ? [] : [`--${name}`, String(value)]));
     const log = openSync(join(this.#folder, `node-${id}.log`), "a");
     // What is meant for the tests is no setting of a server.
     const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("KVORUM_")));

@@ -91,6 +91,21 @@ test("who may not do everything sees no users, and is refused by the node", asyn
   assert.equal(await status("root", "GET", "/v1/users"), 200);
 });
 
+test("only the admin permission shows the commands on nodes and keyspaces", async () => {
+  assert.equal(await status("root", "PUT", "/v1/users/op", { roles: ["operator"], password: PASSWORD }), 200);
+  for (const [user, buttons] of [["op", 1], ["bob", 0]]) {
+    const own = await open();
+    await logIn(own, user, PASSWORD, "users");
+    await own.getByText("Managing users requires admin permissions").waitFor();
+    for (const [path, table, button] of [["nodes", "Membership", "Drain node-1"], ["keyspaces", "Keyspaces", "New keyspace"]]) {
+      await own.goto(cluster.ui(1, path));
+      await own.getByRole("table", { name: table }).waitFor();
+      assert.equal(await own.getByRole("button", { name: button }).count(), buttons);
+    }
+    await own.close();
+  }
+});
+
 test("a token that is issued lets its user in until it is revoked", async () => {
   await page.getByRole("link", { name: "bob" }).click();
   await page.getByRole("button", { name: "Issue a token" }).click();

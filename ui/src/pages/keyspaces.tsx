@@ -1,10 +1,14 @@
 // The keyspaces, and what they promise.
 
+import { useState } from "preact/hooks";
+
 import { type Keyspace, get } from "../api";
+import { Accepted } from "../confirm";
 import { exact } from "../format";
 import { type Column, Table, Trouble } from "../parts";
 import { usePoll } from "../poll";
 import { to } from "../route";
+import { Alter, Create, Drop, Split, pathOf } from "./keyspace";
 
 const MEANINGS = {
   strong: "Linearizable: one order of all writes. Supports conditions, counters and transactions.",
@@ -14,12 +18,12 @@ const MEANINGS = {
 /** Counting asks every partition, so it is done seldom. */
 const COUNT_EVERY_MS = 10_000;
 
-export function Keyspaces({ keyspaces }: { keyspaces: Keyspace[] }) {
+export function Keyspaces({ keyspaces, admin, onChange }: { keyspaces: Keyspace[]; admin: boolean; onChange: () => void }) {
+  const [open, setOpen] = useState<"new" | { Dialog: typeof Alter; keyspace: Keyspace }>();
+  const [accepted, setAccepted] = useState<string>();
   const names = keyspaces.map((one) => one.name);
   const { data: counts, failure } = usePoll(`counts ${names.join("/")}`, COUNT_EVERY_MS, async (signal) => {
-    const counted = await Promise.all(
-      names.map((name) => get<Keyspace>(`/v1/keyspaces/${encodeURIComponent(name)}`, signal)),
-    );
+    const counted = await Promise.all(names.map((name) => get<Keyspace>(pathOf(name), signal)));
     return new Map(counted.map((one) => [one.name, one.keys]));
   });
   const columns: Column<Keyspace>[] = [
@@ -36,14 +40,35 @@ export function Keyspaces({ keyspaces }: { keyspaces: Keyspace[] }) {
     { name: "Keys", figure: true, cell: (one) => exactly(counts?.get(one.name)) },
     { name: "Replicas", figure: true, cell: (one) => one.replicas ?? "–" },
     { name: "Partitions", figure: true, cell: (one) => one.partitions },
+    { name: "Database", figure: true, cell: (one) => one.database ?? "–" },
     { name: "Reads", cell: (one) => <code>{one.read_consistency}</code> },
     { name: "Writes", cell: (one) => <code>{one.write_consistency}</code> },
   ];
+  if (admin) {
+    const cell = (keyspace: Keyspace) => Object.entries({ Alter, Split, Drop }).map(([action, Dialog]) => (
+      <button key={action} type="button" class="quiet" aria-label={`${action} ${keyspace.name}`} onClick={() => setOpen({ Dialog, keyspace })}>
+        {action} …
+      </button>
+    ));
+    columns.push({ name: "Actions", figure: true, cell });
+  }
+  const outcomes = {
+    onClose: () => setOpen(undefined),
+    onDone: (title: string) => {
+      setAccepted(title);
+      onChange();
+    },
+  };
   return (
     <>
-      <h1>Keyspaces</h1>
+      <div class="heading">
+        <h1>Keyspaces</h1>
+        {admin && <button type="button" onClick={() => setOpen("new")}>New keyspace</button>}
+      </div>
+      <Accepted title={accepted} />
       <Trouble failure={failure} />
       <Table label="Keyspaces" columns={columns} rows={keyspaces} id={(one) => one.id} />
+      {open === "new" ? <Create {...outcomes} /> : open && <open.Dialog keyspace={open.keyspace} {...outcomes} />}
     </>
   );
 }

@@ -7,13 +7,15 @@ import { ago, exact, many } from "../format";
 import { Choice, type Column, Status, Table, Trouble, uiOf } from "../parts";
 import { usePoll } from "../poll";
 import { go, to, useRoute } from "../route";
+import { Membership } from "./membership";
 
 const SLOTS = 16_384;
 
-export function Nodes({ nodes, gateways, keyspaces }: {
+export function Nodes({ nodes, gateways, keyspaces, admin }: {
   nodes: Node[];
   gateways: Node[];
   keyspaces: Keyspace[];
+  admin: boolean;
 }) {
   const wanted = useRoute().parameters.get("ks");
   const keyspace = keyspaces.find((one) => one.name === wanted) ?? keyspaces[0];
@@ -32,6 +34,7 @@ export function Nodes({ nodes, gateways, keyspaces }: {
           <Table label="Gateways" columns={columns} rows={gateways} id={(gateway) => gateway.id} />
         </>
       )}
+      <Membership admin={admin} />
       <div class="heading">
         <h2>Partition placement</h2>
         {keyspaces.length > 1 && (

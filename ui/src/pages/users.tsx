@@ -1,21 +1,13 @@
-// The users of the node that answers: who they are, what they may do, and how they log in.
+// The users of the cluster: who they are, what they may do, and how they log in.
 
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 
-import { type Caller, Failure, type Role, type Token, type User, type Users, ask, get } from "../api";
-import { ofText } from "../bytes";
+import { type Caller, Failure, type Role, type Token, type User, type Users, get, send } from "../api";
 import { dateTime } from "../format";
 import { Command, type Column, Empty, Sure, Table, Trouble, useFocus } from "../parts";
 import { usePoll } from "../poll";
 import { go, to, useRoute } from "../route";
-
-/** Sends a change as JSON. */
-async function send<T>(method: "PUT" | "POST" | "DELETE", path: string, body?: unknown): Promise<T> {
-  if (body === undefined) return (await ask<T>(path, { method })).body;
-  const headers = { "Content-Type": "application/json" };
-  return (await ask<T>(path, { method, headers, body: ofText(JSON.stringify(body)) })).body;
-}
 
 const pathOf = (name: string) => `/v1/users/${encodeURIComponent(name)}`;
 
@@ -33,13 +25,13 @@ export function UsersPage({ name, caller, alone }: { name: string; caller: Calle
   return (
     <>
       <div class="heading">
-        <h1>Users of {name}</h1>
+        <h1>Users</h1>
         <a class="button" href={to("users", { new: "1" })}>Add a user</a>
       </div>
       <Trouble failure={failure} />
       {done && (
         <p class="notice" role="status">
-          <b>{done}</b> {alone ? "" : `This is in force on ${name}, and on nodes that share its file. Copy the file to the others.`}
+          <b>{done}</b> {alone ? "" : "This applies to all nodes."}
         </p>
       )}
       <div class={isNew || chosen ? "keys opened" : "keys"}>
@@ -57,12 +49,8 @@ export function UsersPage({ name, caller, alone }: { name: string; caller: Calle
       </p>
       <h2>Users file</h2>
       <p>
-        In <code>{data.file}</code> on {name}.{" "}
-        {!alone && (
-          <>
-            Each node reads its own file; nodes that show the digest <code>{data.digest}</code> here have the same users.
-          </>
-        )}
+        {data.file ? <>Edits of <code>{data.file}</code> on {name} apply to the cluster.</> : `${name} has none.`}{" "}
+        {!alone && <>Nodes that show the digest <code>{data.digest}</code> here have the same users.</>}
       </p>
       {data.issues_tokens && <Revoke onDone={changed} />}
     </>

@@ -1,0 +1,104 @@
+// The dialogs that create, alter, split and drop a keyspace.
+
+import { useState } from "preact/hooks";
+
+import type { Keyspace } from "../api";
+import { Confirm, type Outcomes } from "../confirm";
+
+type Mode = Keyspace["mode"];
+type Props = Outcomes & { keyspace: Keyspace };
+
+const LEVELS = { strong: ["lease", "safe", "follower", "stale:1000"], eventual: ["one", "quorum", "all"] };
+const BLANK = { replication_factor: "", database: "", read_consistency: "", write_consistency: "" };
+type Values = typeof BLANK;
+
+export const pathOf = (name: string) => `/v1/keyspaces/${encodeURIComponent(name)}`;
+
+export function Create(outcomes: Outcomes) {
+  const [name, setName] = useState("");
+  const [mode, setMode] = useState<Mode>("strong");
+  const [partitions, setPartitions] = useState("");
+  const [values, setValues] = useState(BLANK);
+  const body = { name, mode, ...(partitions && { partitions: Number(partitions) }), ...changes(BLANK, values) };
+  const changeMode = (chosen: Mode) => {
+    setMode(chosen);
+    setValues({ ...values, read_consistency: "", write_consistency: "" });
+  };
+  return (
+    <Confirm action="Create" subject={name || "a keyspace"} path="/v1/keyspaces" body={body} {...outcomes}>
+      <label>
+        Name
+        <input required autocomplete="off" spellcheck={false} value={name} onInput={(event) => setName(event.currentTarget.value)} />
+      </label>
+      <label>
+        Mode
+        <select value={mode} onChange={(event) => changeMode(event.currentTarget.value as Mode)}>
+          <option>strong</option>
+          <option>eventual</option>
+        </select>
+      </label>
+      <Count label="Partitions" min={1} blank="default" value={partitions} onInput={setPartitions} />
+      <Settings mode={mode} blank="default" values={values} onChange={setValues} />
+    </Confirm>
+  );
+}
+
+export function Alter({ keyspace, ...outcomes }: Props) {
+  const { name, mode, read_consistency, write_consistency } = keyspace;
+  const before = { replication_factor: String(keyspace.replication_factor), database: String(keyspace.database ?? ""), read_consistency, write_consistency };
+  const [values, setValues] = useState(before);
+  return (
+    <Confirm action="Alter" subject={name} method="PATCH" path={pathOf(name)} body={changes(before, values)} {...outcomes}>
+      <Settings mode={mode} blank="unchanged" values={values} onChange={setValues} />
+    </Confirm>
+  );
+}
+
+export function Split({ keyspace: { name, partitions }, ...outcomes }: Props) {
+  const [count, setCount] = useState(String(partitions * 2));
+  return (
+    <Confirm action="Split" subject={name} path={`${pathOf(name)}/split`} body={{ partitions: Number(count) }} irreversible {...outcomes}>
+      <Count label="Partitions (a power of two)" min={partitions * 2} value={count} onInput={setCount} />
+    </Confirm>
+  );
+}
+
+export function Drop({ keyspace: { name }, ...outcomes }: Props) {
+  return <Confirm action="Drop" subject={name} method="DELETE" path={pathOf(name)} irreversible retype={name} {...outcomes} />;
+}
+
+/** Only the edited settings, so that a concurrent change of another one is kept. */
+function changes(before: Values, after: Values) {
+  const names = (Object.keys(after) as (keyof Values)[]).filter((name) => after[name] !== before[name]);
+  const parsed = (name: keyof Values) => (name.endsWith("consistency") ? after[name] : Number(after[name]));
+  return Object.fromEntries(names.map((name) => [name, after[name] === "" ? null : parsed(name)]));
+}
+
+function Settings({ mode, blank, values, onChange }: { mode: Mode; blank: string; values: Values; onChange: (values: Values) => void }) {
+  const set = (name: keyof Values) => (value: string) => onChange({ ...values, [name]: value });
+  const level = (label: string, name: keyof Values) => (
+    <label>
+      {label}
+      <input list="levels" placeholder={blank} autocomplete="off" value={values[name]} onInput={(event) => set(name)(event.currentTarget.value)} />
+    </label>
+  );
+  return (
+    <>
+      <Count label="Replication factor" min={1} blank={blank} value={values.replication_factor} onInput={set("replication_factor")} />
+      <Count label="Redis database" min={0} blank="none" value={values.database} onInput={set("database")} />
+      {level("Read consistency", "read_consistency")}
+      {mode === "eventual" && level("Write consistency", "write_consistency")}
+      <datalist id="levels">{LEVELS[mode].map((one) => <option key={one} value={one} />)}</datalist>
+    </>
+  );
+}
+
+/** A whole number. It is required unless `blank` says what its absence means. */
+function Count({ label, min, blank = "", value, onInput }: { label: string; min: number; blank?: string; value: string; onInput: (value: string) => void }) {
+  return (
+    <label>
+      {label}
+      <input type="number" min={min} required={!blank} placeholder={blank} value={value} onInput={(event) => onInput(event.currentTarget.value)} />
+    </label>
+  );
+}
