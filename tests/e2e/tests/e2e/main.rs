@@ -47,4 +47,5 @@ mod space;
 mod strong_commands;
 mod terminal;
 mod tls;
+mod users;
 mod web_api;
