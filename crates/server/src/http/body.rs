@@ -435,16 +435,19 @@ pub struct EncryptionKeys {
 /// The authenticated user.
 #[derive(Serialize, JsonSchema)]
 pub struct Caller {
+    /// Whether they may change nodes and keyspaces.
+    pub may_administer: bool,
     pub may_change_users: bool,
     /// Null if authentication is off.
     pub user: Option<String>,
 }
 
-/// The users file of the answering node.
+/// The users in force on the answering node.
 #[derive(Serialize, JsonSchema)]
 pub struct Users {
     /// Equal on nodes with the same users.
     pub digest: String,
+    /// The node's users file; empty if it has none.
     pub file: String,
     pub issues_tokens: bool,
     pub node: u32,

@@ -24,8 +24,10 @@ const LONGEST_TTL_S: u64 = 366 * 86_400;
 pub fn routes(api: Api) -> Api {
     let json = "application/json";
     let answers = |text| Doc::new(text).answers::<body::Users>(json);
-    let who = Doc::new("The authenticated user, and whether they may change users.")
-        .answers::<body::Caller>(json);
+    let who = Doc::new(
+        "The authenticated user, and whether they may administer the cluster and its users.",
+    )
+    .answers::<body::Caller>(json);
     let list = answers("The users and roles of the cluster.");
     let add = answers("Add a user.").takes::<NewUser>(json);
     let password = answers("Set a user's password.").takes::<NewPassword>(json);
@@ -85,7 +87,11 @@ struct NewToken {
 async fn whoami(State(app): State<App>, Caller(identity): Caller) -> Json<body::Caller> {
     let may = Privilege::Everything.check(&identity, "").is_ok();
     let may = may && app.authenticator().users_file().is_ok();
-    Json(body::Caller { user: identity.user().map(str::to_owned), may_change_users: may })
+    Json(body::Caller {
+        user: identity.user().map(str::to_owned),
+        may_administer: Privilege::Admin.check(&identity, "").is_ok(),
+        may_change_users: may,
+    })
 }
 
 async fn list_users(State(app): State<App>) -> Result<Json<body::Users>, Problem> {

@@ -78,7 +78,10 @@ async fn who_may_not_do_everything_cannot_even_see_users() {
     assert_eq!(added, StatusCode::OK);
     for (user, may) in [("admin", true), ("op", false), ("ann", false)] {
         let who = ask(&page, user, "GET", "/v1/whoami", json!(null)).await.json();
-        assert_eq!(who, json!({ "user": user, "may_change_users": may }));
+        assert_eq!(
+            who,
+            json!({ "user": user, "may_administer": user != "ann", "may_change_users": may })
+        );
         let expected = if may { StatusCode::OK } else { StatusCode::FORBIDDEN };
         assert_eq!(status(&page, user, "GET", "/v1/users", json!(null)).await, expected);
     }
@@ -117,7 +120,7 @@ async fn a_change_that_is_refused_says_why_and_changes_nothing() {
     assert_eq!(std::fs::read_to_string(world.file()).unwrap(), before);
     let open = Page::new();
     assert_eq!(open.get("/v1/users").await.status, StatusCode::CONFLICT);
-    let nobody = json!({ "user": null, "may_change_users": false });
+    let nobody = json!({ "user": null, "may_administer": true, "may_change_users": false });
     assert_eq!(open.get("/v1/whoami").await.json(), nobody);
 }
 
