@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use kvorum_core::{
     Consistency, Cursor, Error, Executed, Keyspace, Layout, Mode, Mono, Op, PartitionId, Request,
-    ScanLimit, Slot, Store, Txn, Want, limits,
+    RequestId, ScanLimit, Slot, Store, Txn, Want, limits,
 };
 use kvorum_replication::leaderless::PAGE;
 
@@ -25,11 +25,24 @@ pub(crate) struct Route {
 ///
 /// # Errors
 /// Why nothing can be done for it; nothing was executed.
-pub(crate) fn route(request: &Request, layout: &Layout, now: Mono) -> Result<Route, Error> {
+pub(crate) fn route(
+    request: &Request,
+    attempt: Option<RequestId>,
+    layout: &Layout,
+    now: Mono,
+) -> Result<Route, Error> {
     let Some(keyspace) = layout.keyspace(request.keyspace) else {
         return Err(Error::NoKeyspace(format!("#{}", request.keyspace.0)));
     };
-    let partition = of_op(layout, keyspace, &request.op)?;
+    let resent = attempt.is_some_and(|attempt| attempt.since.is_some());
+    let partition = match (of_op(layout, keyspace, &request.op), request.op.parts().first()) {
+        // It may have run before a split, and every child has inherited its reply.
+        (Err(Error::CrossSlot), Some(Op::Txn(txn))) if resent => {
+            of_key(layout, keyspace, txn.keys().next().ok_or(Error::CrossSlot)?)
+        }
+        (Err(Error::CrossSlot), Some(first)) if resent => of_op(layout, keyspace, first),
+        (partition, _) => partition,
+    }?;
     if request.key.is_some() && request.op.is_write() && keyspace.mode != Mode::Strong {
         return Err(Error::NotStrong("an idempotency key"));
     }
@@ -121,8 +134,8 @@ fn of_op(layout: &Layout, keyspace: &Keyspace, op: &Op) -> Result<PartitionId, E
             of_key(layout, keyspace, key)
         }
         Op::Scan { partition, from, prefix, limit, .. } => {
-            check_page(layout, *partition, from, prefix, *limit)?;
-            named(layout, keyspace, *partition)
+            named(layout, keyspace, *partition)?;
+            check_page(layout, *partition, from, prefix, *limit).map(|()| *partition)
         }
         Op::Count { partition } | Op::Flush { partition } => named(layout, keyspace, *partition),
         Op::Txn(txn) => of_txn(layout, keyspace, txn),
@@ -130,18 +143,16 @@ fn of_op(layout: &Layout, keyspace: &Keyspace, op: &Op) -> Result<PartitionId, E
     }
 }
 
+/// A batch from before a split may span partitions. That of its first key executes a prefix.
 fn of_batch(layout: &Layout, keyspace: &Keyspace, ops: &[Op]) -> Result<PartitionId, Error> {
-    let invalid = || {
-        Error::invalid(format!(
-            "a batch has 1 to {} operations on keys of one partition",
-            limits::MAX_BATCH_OPS
-        ))
-    };
+    let invalid =
+        || Error::invalid(format!("a batch has 1 to {} operations on keys", limits::MAX_BATCH_OPS));
     let mut common = None;
     for op in ops {
         let keyed = matches!(op, Op::Get { .. } | Op::Put { .. } | Op::Delete { .. } | Op::Txn(_));
         let partition = of_op(layout, keyspace, op)?;
-        if !keyed || *common.get_or_insert(partition) != partition {
+        common.get_or_insert(partition);
+        if !keyed {
             return Err(invalid());
         }
     }
@@ -181,7 +192,9 @@ fn named(
     keyspace: &Keyspace,
     partition: PartitionId,
 ) -> Result<PartitionId, Error> {
-    if partition.placement == keyspace.placement && !layout.replicas(partition).is_empty() {
+    if partition.placement != keyspace.placement {
+        Err(Error::STALE_LAYOUT)
+    } else if !layout.replicas(partition).is_empty() {
         Ok(partition)
     } else {
         Err(Error::invalid("the keyspace has no such partition"))

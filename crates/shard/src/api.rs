@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_control::{Command, Metadata, NodeInfo, Plan, Policy};
 use kvorum_core::{
     Hlc, KeyspaceId, Layout, Lsn, Mono, NodeId, Outcome, PartitionId, Reply, Request, Slot,
 };
@@ -81,6 +82,19 @@ impl Options {
     }
 }
 
+/// The settings of a shard's part in the control plane.
+#[derive(Clone, Debug)]
+pub struct ControlOptions {
+    /// What this node reports about itself.
+    pub info: NodeInfo,
+    /// Applies while this node leads the metadata group.
+    pub policy: Policy,
+    /// The bootstrap layout, which lists the replicas of a store without a replica list.
+    pub bootstrap: Arc<Layout>,
+    /// Starts as after [`In::DataLost`].
+    pub data_lost: bool,
+}
+
 /// An input to a shard.
 #[derive(Clone, Debug)]
 pub enum In {
@@ -121,7 +135,28 @@ pub enum In {
     PeerDown(NodeId),
     /// The time of [`Shard::next_deadline`](crate::Shard::next_deadline) has come.
     Deadline,
-    /// A new layout.
+    /// Committed metadata that the driver has learned; ignored unless it is newer.
+    Metadata(Arc<Metadata>),
+    /// An administrative command. The answer is an [`Out::Admin`], exactly once.
+    Admin {
+        /// The driver's id for it.
+        ticket: Ticket,
+        /// The command.
+        command: Command,
+        /// Whether it is only planned.
+        dry_run: bool,
+    },
+    /// The size of this node's store.
+    Capacity {
+        /// Bytes of live records.
+        used_bytes: u64,
+        /// How much more it can hold.
+        free_bytes: u64,
+    },
+    /// This node has lost data: rebuild every replica, then emit [`Out::Restored`].
+    DataLost,
+    /// A new layout for a shard without a control plane.
+    #[cfg(test)]
     Layout(Arc<Layout>),
     /// Whether this node's disk is too slow for a leader. While it is, other replicas lead strong
     /// partitions where they can.
@@ -157,6 +192,19 @@ pub enum Out {
         /// The frame.
         frame: Bytes,
     },
+    /// The shard now runs this metadata.
+    Metadata(Arc<Metadata>),
+    /// [`Shard::cluster`](crate::Shard::cluster) has changed.
+    ViewChanged,
+    /// The answer to [`In::Admin`].
+    Admin {
+        /// Its ticket.
+        ticket: Ticket,
+        /// The plan that was executed, or would be.
+        outcome: Outcome<Box<Plan>>,
+    },
+    /// Everything that [`In::DataLost`] put in doubt has been rebuilt, durably.
+    Restored,
     /// A partition has been rebuilt, durably.
     Rebuilt(PartitionId),
     /// The local replica lost state that it may have acknowledged. It discards its data and is

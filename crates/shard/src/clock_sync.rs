@@ -37,7 +37,7 @@ impl Shard {
     pub(crate) fn sync_clock(&mut self, turn: &mut Turn<'_>) {
         if self.time.tick() {
             let is_peer = |node: &NodeId| *node != self.options.me && self.links.is_up(*node);
-            let peers: Vec<_> = self.layout().nodes().iter().copied().filter(is_peer).collect();
+            let peers: Vec<_> = self.time.nodes().iter().copied().filter(is_peer).collect();
             let probe = self.time.start_round(&peers, self.clock.latest(), &self.options);
             for peer in peers {
                 self.send_clock_message(peer, probe, turn);

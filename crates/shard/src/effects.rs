@@ -1,9 +1,10 @@
 //! Executes group effects, immediately or once their LSN is durable.
 
-use kvorum_core::Lsn;
-use kvorum_replication::{Context, Effect as Wanted, Group, Input, Message};
+use kvorum_core::{Lsn, PartitionId};
+use kvorum_replication::{Context, Effect as Wanted, Event, Group, Input, Message};
 
 use crate::Out;
+use crate::control::Control;
 use crate::held::Effect;
 use crate::shard::{Shard, Turn};
 use crate::wire::Envelope;
@@ -46,6 +47,9 @@ impl Shard {
         };
         act(&mut *entry.group, &mut context);
         self.groups.schedule(group);
+        if partition == PartitionId::METADATA {
+            self.notify_control(|_| {});
+        }
         while let Some(wanted) = self.outbox.pop() {
             let (after, effect) = match wanted {
                 Wanted::Reply { ticket, outcome, after } => {
@@ -67,6 +71,7 @@ impl Shard {
                 Wanted::Rebuilt { after } => (after, Effect::Rebuilt { partition, number }),
                 Wanted::GaveUp(reason) => {
                     self.groups.begin_rebuild(group);
+                    self.notify_control(Control::on_replica_change);
                     turn.out.push(Out::GaveUp { partition, reason });
                     continue;
                 }
@@ -75,7 +80,14 @@ impl Shard {
                     continue;
                 }
                 Wanted::Count(event) => {
-                    turn.out.push(Out::Count(event));
+                    if event == Event::Elected {
+                        self.notify_control(Control::on_replica_change);
+                    }
+                    if partition != PartitionId::METADATA
+                        || matches!(event, Event::Corrupt | Event::Repaired)
+                    {
+                        turn.out.push(Out::Count(event));
+                    }
                     continue;
                 }
             };
@@ -120,6 +132,7 @@ impl Shard {
                 }
             }
             Effect::Rebuilt { partition, number } => {
+                self.notify_control(Control::on_replica_change);
                 let group = self.groups.index(partition);
                 if group.is_some_and(|group| self.groups.end_rebuild(group, number)) {
                     turn.out.push(Out::Rebuilt(partition));
@@ -130,6 +143,9 @@ impl Shard {
 
     pub(crate) fn release(&mut self, durable: Lsn, turn: &mut Turn<'_>) {
         self.links.set_durable(durable);
+        if let Some(control) = &mut self.control {
+            control.on_durable(durable);
+        }
         let mut released = std::mem::take(&mut self.released);
         self.held.release(durable, &mut released);
         for effect in released.drain(..) {

@@ -7,7 +7,7 @@ use kvorum_core::{Error, Executed, Mono, NodeId, PartitionId, Request};
 use kvorum_replication::Peers;
 
 use crate::admission::{self, Route};
-use crate::pending::{Origin, Pending};
+use crate::pending::{Origin, Pending, Stage};
 use crate::relay::Path;
 use crate::shard::{Shard, Turn};
 use crate::wire::queue;
@@ -28,8 +28,7 @@ impl Shard {
         let refusal =
             |other| if skewed { Error::ClockSkew { executed: Executed::No } } else { other };
         if matches!(pending.origin, Origin::Peer { .. }) {
-            let text = "the nodes do not agree on who holds this key";
-            return Err(refusal(Error::NotServing(text.into())));
+            return Err(refusal(Error::STALE_LAYOUT));
         }
         let Some(path) = self.coordinator(partition, pending.hops, turn.now.mono) else {
             return Err(if self.is_crowded(partition, turn.now.mono) {
@@ -89,7 +88,10 @@ impl Shard {
                 | Error::ClockSkew { executed: Executed::No }
                 | Error::CoordinatorLost { executed: Executed::No }
         );
-        cannot && pending.seeks.is_none() && pending.request.is_some()
+        cannot
+            && matches!(pending.stage, Stage::Forwarded { .. })
+            && pending.seeks.is_none()
+            && pending.request.is_some()
     }
 
     /// Asks another replica, because of what came of asking one. If all had their turn, that is the
@@ -110,7 +112,7 @@ impl Shard {
         let request =
             pending.request.take().ok_or(Error::CoordinatorLost { executed: Executed::No });
         let sent = request.and_then(|request| {
-            let route = admission::route(&request, self.layout(), turn.now.mono)?;
+            let route = admission::route(&request, None, self.layout(), turn.now.mono)?;
             self.forward(pending, route, *request, turn)
         });
         match sent {

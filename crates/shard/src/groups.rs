@@ -7,9 +7,10 @@ mod strong;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use kvorum_core::{Hlc, Keyspace, Layout, Mode, Mono, PartitionId, Store};
+use kvorum_core::{Change, Hlc, Layout, Mode, Mono, NodeId, PartitionId, Store};
 use kvorum_replication::{Group, Leadership, Root};
 
+pub(crate) use self::hosted::Hosted;
 use crate::{Options, Shard};
 
 /// Makes the group of a partition that `layout` gives to this node.
@@ -20,7 +21,7 @@ pub(crate) type Factory = fn(&Options, &Layout, PartitionId) -> Option<Box<dyn G
 pub(crate) struct Groups {
     factory: Factory,
     /// The index of each partition's group, by placement and number.
-    indices: Vec<Vec<Option<usize>>>,
+    indices: BTreeMap<u16, Vec<Option<usize>>>,
     entries: Vec<Option<Entry>>,
     /// At most one per group; may be early, and never late between turns. Early ones are put right when
     /// they come due, which is cheaper than to follow every change of a deadline.
@@ -39,6 +40,10 @@ pub(crate) struct Entry {
     pub(crate) group: Box<dyn Group + Send>,
     /// The number of the rebuild in flight, while its data is incomplete.
     pub(crate) rebuild: Option<u64>,
+    /// Operations received since the load was last measured.
+    pub(crate) operations: u64,
+    /// The layout version at which this replica was added.
+    since: u64,
     wakeup: Option<Mono>,
     /// It has handled something in this turn and must be told that the turn ends.
     gathers: bool,
@@ -47,14 +52,14 @@ pub(crate) struct Entry {
 impl Groups {
     /// No groups yet.
     pub(crate) fn new(factory: Factory) -> Groups {
-        let (indices, entries) = (Vec::new(), Vec::new());
+        let (indices, entries) = (BTreeMap::new(), Vec::new());
         let (wakeups, gathering) = (BTreeSet::new(), Vec::new());
         Groups { factory, indices, entries, wakeups, rebuilds: 0, gathering }
     }
 
     /// The index of the group of a partition, if this node holds the partition.
     pub(crate) fn index(&self, partition: PartitionId) -> Option<usize> {
-        let placement = self.indices.get(usize::from(partition.placement))?;
+        let placement = self.indices.get(&partition.placement)?;
         *placement.get(usize::from(partition.number))?
     }
 
@@ -164,17 +169,24 @@ impl Groups {
         pending
     }
 
-    /// The partitions being rebuilt. Looks at every group: for status only.
-    pub(crate) fn rebuilding(&self) -> BTreeSet<PartitionId> {
-        let entries = self.entries.iter().flatten();
-        let rebuilding =
-            entries.filter(|entry| entry.rebuild.is_some() || entry.group.is_rebuilding());
-        rebuilding.map(|entry| entry.partition).collect()
+    /// All groups.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().flatten()
+    }
+
+    /// All groups.
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Entry> {
+        self.entries.iter_mut().flatten()
+    }
+
+    /// The group of a partition.
+    pub(crate) fn of(&self, partition: PartitionId) -> Option<&Entry> {
+        self.entries.get(self.index(partition)?)?.as_ref()
     }
 
     /// The GC horizon of a group that has one.
     pub(crate) fn horizon(&self, partition: PartitionId) -> Option<Hlc> {
-        self.entries.get(self.index(partition)?)?.as_ref()?.group.horizon()
+        self.of(partition)?.group.horizon()
     }
 
     /// The GC horizons of the groups that have one.
@@ -189,33 +201,32 @@ impl Groups {
         entries.filter_map(|entry| Some((entry.partition, entry.group.leadership()?)))
     }
 
-    /// Adopts a layout: groups of partitions that stay are kept as they are (the replicas of a
-    /// partition do not change yet), missing ones are made, the others dropped. Returns the
-    /// indices the dropped ones had.
-    pub(crate) fn adopt(&mut self, options: &Options, layout: &Layout) -> Vec<usize> {
-        let mut indices: Vec<Vec<Option<usize>>> = Vec::new();
-        let mut kept = vec![false; self.entries.len()];
-        for partition in layout.partitions_on(options.me) {
-            let known = self.index(partition);
-            let Some(index) = known.or_else(|| self.make(options, layout, partition)) else {
-                continue;
-            };
-            if let Some(kept) = kept.get_mut(index) {
-                *kept = true;
-            }
-            *cell(cell(&mut indices, partition.placement), partition.number) = Some(index);
-        }
-        self.indices = indices;
+    /// Drops the groups that a layout has removed or replaced, and returns their indices in order.
+    pub(crate) fn retain(&mut self, me: NodeId, layout: &Layout) -> Vec<usize> {
         let mut dropped = Vec::new();
-        for (index, (place, kept)) in self.entries.iter_mut().zip(kept).enumerate() {
-            if let Some(entry) = place.take_if(|_| !kept) {
-                if let Some(wakeup) = entry.wakeup {
-                    self.wakeups.remove(&(wakeup, index));
-                }
-                dropped.push(index);
+        for (index, place) in self.entries.iter_mut().enumerate() {
+            let gone =
+                place.take_if(|entry| !hosted::survives(layout, entry.partition, me, entry.since));
+            let Some(Entry { partition, wakeup, .. }) = gone else { continue };
+            if let Some(wakeup) = wakeup {
+                self.wakeups.remove(&(wakeup, index));
             }
+            *cell(self.indices.entry(partition.placement).or_default(), partition.number) = None;
+            dropped.push(index);
         }
+        self.indices.retain(|placement, _| layout.placement(*placement).is_some());
         dropped
+    }
+
+    /// Creates the missing groups of a layout, and returns their partitions.
+    pub(crate) fn open(&mut self, options: &Options, layout: &Layout) -> Vec<PartitionId> {
+        let missing: Vec<_> =
+            layout.partitions_on(options.me).filter(|one| self.index(*one).is_none()).collect();
+        for &partition in &missing {
+            let index = self.make(options, layout, partition);
+            *cell(self.indices.entry(partition.placement).or_default(), partition.number) = index;
+        }
+        missing
     }
 
     fn make(
@@ -229,6 +240,8 @@ impl Groups {
             partition,
             group,
             rebuild: None,
+            operations: 0,
+            since: layout.assignment(partition)?.since(options.me),
             wakeup: None,
             gathers: false,
         }));
@@ -239,11 +252,56 @@ impl Groups {
     }
 }
 
+impl Entry {
+    /// Whether it lacks data or a vote.
+    pub(crate) fn is_rebuilding(&self) -> bool {
+        self.rebuild.is_some() || self.group.is_rebuilding()
+    }
+
+    /// Its term, if it leads.
+    pub(crate) fn leads(&self, me: NodeId) -> Option<u64> {
+        self.group.leadership().filter(|one| one.leader == Some(me)).map(|one| one.term)
+    }
+}
+
+/// The changes that remove what is stored of the `old` replicas that are not in `layout`.
+pub(crate) fn teardown(
+    options: &Options,
+    old: &[Hosted],
+    layout: &Layout,
+    store: &mut dyn Store,
+) -> Vec<Change> {
+    let mut changes = Vec::new();
+    for old in
+        old.iter().filter(|old| !hosted::survives(layout, old.partition, options.me, old.since))
+    {
+        changes.extend(match old.mode {
+            Mode::Strong => strong::teardown(options, old, layout, store),
+            Mode::Eventual => eventual::teardown(options, old, layout, store),
+        });
+        changes.extend(old.clear_unhosted(layout, options.me));
+    }
+    changes
+}
+
 impl Shard {
     /// The partitions whose replica on this node lost data and does not count in quorums yet.
     #[must_use]
     pub fn rebuilding(&self) -> BTreeSet<PartitionId> {
-        self.groups.rebuilding()
+        let (layout, me) = (self.layout(), self.options.me);
+        let has_lost_data = |entry: &&Entry| {
+            let Some(assignment) = layout.assignment(entry.partition) else { return false };
+            // A move or a split adds and removes replicas that have lost nothing.
+            let changing = !assignment.target().contains(&me)
+                || is_splitting(layout, entry.partition.placement);
+            assignment.current.contains(&me) && (entry.rebuild.is_some() || !changing)
+        };
+        self.groups
+            .iter()
+            .filter(|entry| entry.is_rebuilding())
+            .filter(has_lost_data)
+            .map(|entry| entry.partition)
+            .collect()
     }
 }
 
@@ -253,12 +311,15 @@ pub(crate) fn by_mode(
     layout: &Layout,
     partition: PartitionId,
 ) -> Option<Box<dyn Group + Send>> {
-    let mut keyspaces = layout.keyspaces().iter();
-    let strong = |ks: &Keyspace| ks.placement == partition.placement && ks.mode == Mode::Strong;
-    match keyspaces.any(strong) {
-        true => strong::create(options, layout, partition),
-        false => eventual::create(options, layout, partition),
+    match layout.keyspaces_on(partition.placement).next()?.mode {
+        Mode::Strong => strong::create(options, layout, partition),
+        Mode::Eventual => eventual::create(options, layout, partition),
     }
+}
+
+/// Whether the parent of a placement is still in the layout.
+pub(crate) fn is_splitting(layout: &Layout, placement: u16) -> bool {
+    layout.placement(placement).and_then(|child| layout.placement(child.parent?)).is_some()
 }
 
 /// The element `at` of a table that grows as far as it is asked for.

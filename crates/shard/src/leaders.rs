@@ -15,8 +15,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_core::layout::Assignment;
 use kvorum_core::{
-    Error, Executed, Hlc, Mono, NodeId, Outcome, PartitionId, Reply, Request, RequestId, Version,
+    Error, Executed, Hlc, Layout, Mono, NodeId, Outcome, PartitionId, Reply, Request, RequestId,
+    Version,
 };
 use kvorum_replication::{Input, LeaderPreference, Peers};
 
@@ -51,6 +53,14 @@ impl Leaders {
         self.missed.remove(&node);
     }
 
+    pub(crate) fn switch_layout(&mut self, layout: &Layout) {
+        self.leaders.retain(|partition, leader| {
+            layout.assignment(*partition).is_some_and(|one| one.is_on(*leader))
+        });
+        self.reached.retain(|partition, _| layout.assignment(*partition).is_some());
+        self.session.switch_layout(layout);
+    }
+
     fn learn(&mut self, partition: PartitionId, leader: Option<NodeId>) {
         match leader {
             Some(leader) => self.leaders.insert(partition, leader),
@@ -82,6 +92,7 @@ impl Shard {
             };
         if matches!(pending.origin, Origin::Peer { .. }) || local {
             if let Some(group) = here {
+                self.count_load(group, &request);
                 pending.stage = Stage::Group(group);
                 pending.request = Shard::kept(&pending, &request);
                 let attempt = pending.attempt;
@@ -90,8 +101,7 @@ impl Shard {
                 return;
             }
             if matches!(pending.origin, Origin::Peer { .. }) {
-                let text = "the nodes do not agree on who holds this key";
-                self.answer(pending.origin, Err(Error::NotServing(text.into())), turn);
+                self.answer(pending.origin, Err(Error::STALE_LAYOUT), turn);
                 return;
             }
         }
@@ -102,8 +112,14 @@ impl Shard {
             })
         };
         let has_room = |path: &Path| self.links.has_room(path.next_hop);
-        let others =
-            || self.layout().replicas(partition).iter().copied().filter_map(path).filter(has_room);
+        let others = || {
+            self.layout()
+                .assignment(partition)
+                .into_iter()
+                .flat_map(Assignment::hosts)
+                .filter_map(path)
+                .filter(has_room)
+        };
         let direct = || others().filter(|path| path.relay_to.is_none());
         let next = || {
             let turns = usize::from(pending.hops).checked_rem(others().count())?;
@@ -118,10 +134,15 @@ impl Shard {
     }
 
     /// Whether there may be a leader that the local replica cannot hear.
-    fn may_miss_leader(&mut self, partition: PartitionId) -> bool {
-        let entry = self.groups.index(partition).and_then(|group| self.groups.get_mut(group));
-        entry.and_then(|entry| entry.group.leadership()?.leader).is_none()
-            && !self.layout().replicas(partition).iter().all(|node| self.links.is_up(*node))
+    fn may_miss_leader(&self, partition: PartitionId) -> bool {
+        let (Some(entry), Some(assignment)) =
+            (self.groups.of(partition), self.layout().assignment(partition))
+        else {
+            return true;
+        };
+        let connected = assignment.current.iter().all(|node| self.links.is_up(*node));
+        entry.group.leadership().and_then(|one| one.leader).is_none()
+            && (!connected || entry.is_rebuilding() || !assignment.next.is_empty())
     }
 
     /// Gives a client's write its request id, up to date for the attempt that is about to be sent.
@@ -206,7 +227,7 @@ impl Shard {
         let follow = leader.is_some_and(|leader| leader != self.me() || stale)
             && !pending.hops.is_multiple_of(HOPS);
         if follow {
-            self.seek(pending, *request, turn);
+            self.reroute(pending, *request, turn);
         } else {
             self.rest(pending, *request, turn);
         }
@@ -215,7 +236,7 @@ impl Shard {
     /// Goes on with a request that has rested.
     pub(crate) fn rested(&mut self, mut pending: Pending, turn: &mut Turn<'_>) {
         if let Some(request) = pending.request.take() {
-            self.seek(pending, *request, turn);
+            self.reroute(pending, *request, turn);
         }
     }
 
@@ -234,7 +255,7 @@ impl Shard {
             {
                 true
             }
-            Error::Timeout { .. } | Error::KeyReused => false,
+            Error::Timeout { .. } | Error::KeyReused | Error::CrossSlot => false,
             // This attempt did nothing, which says nothing of the one before.
             error => named && pending.is_unsure() && error.executed() == Executed::No,
         }
@@ -285,7 +306,8 @@ impl Shard {
             return None;
         }
         let layout = Arc::clone(self.layout());
-        let replicas = layout.replicas(partition);
+        // During a move only the group knows its voters.
+        let replicas = &layout.assignment(partition).filter(|one| one.next.is_empty())?.current;
         let mut live = replicas.len();
         for &node in replicas.iter().filter(|node| !self.links.is_up(**node)) {
             let since = *self.leaders.missed.entry(node).or_insert(now);

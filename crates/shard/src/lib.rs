@@ -15,6 +15,7 @@
 mod admission;
 mod api;
 mod clock_sync;
+mod control;
 mod effects;
 mod forwarding;
 mod frame;
@@ -29,6 +30,7 @@ mod mutation;
 mod peers;
 mod pending;
 mod quarantine;
+mod reconfigure;
 mod relay;
 mod rounds;
 mod shard;
@@ -40,7 +42,7 @@ mod wire;
 #[cfg(test)]
 mod tests;
 
-pub use api::{Class, GroupStats, In, Options, Out, Stats};
+pub use api::{Class, ControlOptions, GroupStats, In, Options, Out, Stats};
 pub use frame::messages;
 pub use mutation::Mutation;
 pub use rounds::Comparison;

@@ -47,6 +47,9 @@ impl Shard {
         for envelope in envelopes.drain(..) {
             let weight = envelope.weight();
             match envelope {
+                Envelope::Control(message) => {
+                    self.notify_control(|control| control.on_message(from, message))
+                }
                 Envelope::Clock(message) => self.on_clock_message(from, message, turn),
                 Envelope::Group { partition, mut message } => {
                     message.age(waited);
@@ -198,6 +201,7 @@ impl Shard {
         }
         let was_up = self.links.down(node);
         self.rounds.down(node);
+        self.notify_control(|control| control.on_link(node, false));
         self.pace.forget(node);
         for pending in seeking {
             self.not_led(pending, Error::NotLeader { leader: None }, turn);

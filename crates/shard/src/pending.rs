@@ -33,6 +33,8 @@ pub(crate) struct Pending {
     pub(crate) attempt: Option<RequestId>,
     /// What the clock of the partition's log was known to show before it was first sent.
     pub(crate) known: Hlc,
+    /// An eventual write that a group which is gone has already stamped and sent.
+    pub(crate) stamped: bool,
 }
 
 impl Pending {
@@ -40,7 +42,19 @@ impl Pending {
     pub(crate) const fn new(origin: Origin, stage: Stage, weight: usize) -> Pending {
         let (is_write, need, seeks, request) = (false, 1, None, None);
         let (hops, attempt, known) = (0, None, Hlc(0));
-        Pending { origin, stage, weight, is_write, need, seeks, request, hops, attempt, known }
+        Pending {
+            origin,
+            stage,
+            weight,
+            is_write,
+            need,
+            seeks,
+            request,
+            hops,
+            attempt,
+            known,
+            stamped: false,
+        }
     }
 
     /// Whether the request may have taken effect if whoever works on it is lost.
@@ -50,7 +64,7 @@ impl Pending {
 
     /// Whether an earlier attempt may have taken effect.
     pub(crate) fn is_unsure(&self) -> bool {
-        self.attempt.is_some_and(|attempt| attempt.since.is_some())
+        self.stamped || self.attempt.is_some_and(|attempt| attempt.since.is_some())
     }
 
     /// What the error of the last attempt means for all attempts together.
@@ -59,7 +73,7 @@ impl Pending {
         match error {
             error if !self.is_unsure() || error.executed() == executed => error,
             // Whoever says so has looked for the earlier attempts too.
-            Error::KeyReused => error,
+            Error::KeyReused | Error::CrossSlot => error,
             Error::Timeout { need, acked, .. } => Error::Timeout { need, acked, executed },
             _ => Error::CoordinatorLost { executed },
         }

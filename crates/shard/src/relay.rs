@@ -93,9 +93,11 @@ impl Shard {
         attempt: Option<RequestId>,
         turn: &mut Turn<'_>,
     ) -> Result<(), Error> {
-        let route = admission::route(&request, self.layout(), turn.now.mono)?;
-        if target == self.options.me || !self.layout().replicas(route.partition).contains(&target) {
-            return Err(Error::NotServing("the nodes do not agree on who holds this key".into()));
+        let route = admission::route(&request, attempt, self.layout(), turn.now.mono)?;
+        if target == self.options.me
+            || !self.layout().assignment(route.partition).is_some_and(|one| one.is_on(target))
+        {
+            return Err(Error::STALE_LAYOUT);
         }
         if let Origin::Peer { node, id, .. } = origin
             && !self.links.is_up(target)

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use kvorum_control::Metadata;
 use kvorum_core::{
     Error, Executed, Hlc, HybridClock, KeyspaceId, Layout, Lsn, Mode, Mono, NodeId, Now, Outcome,
     PartitionId, Reply, Request, RequestId, Slot, Store, limits, mirror,
@@ -10,7 +11,8 @@ use kvorum_core::{
 use kvorum_replication::pace::Pace;
 use kvorum_replication::{Event, Input, LeaderPreference, Outbox, Peers, Ticket};
 
-use crate::admission;
+use crate::admission::{self, Route};
+use crate::control::{CONTROL_TICKET, Control};
 use crate::groups::{self, Factory, Groups};
 use crate::held::{Effect, Held};
 use crate::leaders::Leaders;
@@ -21,13 +23,15 @@ use crate::rounds::Rounds;
 use crate::shedding::Shedding;
 use crate::time::{ClusterClock, DelayedRequest, DelayedRequests};
 use crate::wire::{Envelope, queue};
-use crate::{GroupStats, In, Options, Out, Stats};
+use crate::{ControlOptions, GroupStats, In, Options, Out, Stats};
 
 /// The state of one node's data path.
 #[derive(Debug)]
 pub struct Shard {
     pub(crate) options: Options,
-    layout: Arc<Layout>,
+    pub(crate) layout: Arc<Layout>,
+    /// Absent with a fixed layout.
+    pub(crate) control: Option<Box<Control>>,
     pub(crate) clock: HybridClock,
     pub(crate) time: ClusterClock,
     pub(crate) delayed: DelayedRequests,
@@ -61,10 +65,25 @@ pub(crate) struct Turn<'a> {
 }
 
 impl Shard {
-    /// A shard that holds the partitions `layout` gives to this node. No peer is up yet.
+    /// A shard with a fixed layout. No peer is up yet.
     #[must_use]
     pub fn new(options: Options, layout: Arc<Layout>, clock: HybridClock) -> Shard {
         Shard::with_groups(options, layout, clock, groups::by_mode)
+    }
+
+    /// A shard that follows the cluster's metadata, from the newest version known. Its groups open in
+    /// its first step.
+    #[must_use]
+    pub fn with_control(
+        options: Options,
+        control: ControlOptions,
+        metadata: Arc<Metadata>,
+        clock: HybridClock,
+    ) -> Shard {
+        let mut shard =
+            Shard::without_groups(options, Arc::clone(&metadata.layout), clock, groups::by_mode);
+        shard.control = Some(Box::new(Control::new(shard.options.me, control, metadata)));
+        shard
     }
 
     /// A shard with groups of another making.
@@ -74,8 +93,18 @@ impl Shard {
         clock: HybridClock,
         factory: Factory,
     ) -> Shard {
-        let mut groups = Groups::new(factory);
-        groups.adopt(&options, &layout);
+        let mut shard = Shard::without_groups(options, layout, clock, factory);
+        shard.groups.open(&shard.options, &shard.layout);
+        shard
+    }
+
+    fn without_groups(
+        options: Options,
+        layout: Arc<Layout>,
+        clock: HybridClock,
+        factory: Factory,
+    ) -> Shard {
+        let groups = Groups::new(factory);
         let links = Links::new(&options, layout.version());
         let Options { max_wait, overload_interval, seed, background, .. } = options;
         let rounds = Rounds::new(options.me, options.anti_entropy_interval, seed);
@@ -83,6 +112,7 @@ impl Shard {
         Shard {
             options,
             layout,
+            control: None,
             clock,
             time,
             delayed: DelayedRequests::default(),
@@ -108,6 +138,9 @@ impl Shard {
     /// Takes one input of the present turn.
     pub fn step(&mut self, now: Now, input: In, store: &mut dyn Store, out: &mut Vec<Out>) {
         let turn = &mut Turn { now: self.time.advance(now, &self.options), store, out };
+        if self.control.as_ref().is_some_and(|control| control.is_opening()) {
+            self.adopt_metadata(turn);
+        }
         match input {
             In::Request { ticket, request } => {
                 self.submit(Origin::Client(ticket), request, None, turn);
@@ -123,6 +156,7 @@ impl Shard {
                 self.disconnect(node, turn);
                 self.links.up(node);
                 self.leaders.connected(node);
+                self.notify_control(|control| control.on_link(node, true));
                 if self.is_member(node) {
                     self.time.on_peer_up();
                 }
@@ -133,7 +167,26 @@ impl Shard {
             }
             In::PeerDown(node) => self.disconnect(node, turn),
             In::Deadline => self.wake(turn),
-            In::Layout(layout) => self.adopt(layout, turn),
+            In::Metadata(metadata) => {
+                self.notify_control(|control| control.offer(metadata));
+                self.adopt_metadata(turn);
+            }
+            In::Admin { ticket, command, dry_run } => {
+                self.administer(ticket, command, dry_run, turn)
+            }
+            In::Capacity { used_bytes, free_bytes } => {
+                self.notify_control(|control| control.set_capacity(used_bytes, free_bytes))
+            }
+            In::DataLost => {
+                self.notify_control(Control::on_data_loss);
+                let all: Vec<_> = self.groups.iter().map(|entry| entry.partition).collect();
+                self.rebuild(&all, turn);
+            }
+            #[cfg(test)]
+            In::Layout(layout) => {
+                self.switch_layout(&layout, turn);
+                self.groups.open(&self.options, &layout);
+            }
             In::SlowDisk(slow) => self.slow_disk = slow,
             In::Leave => self.leaving = true,
             In::CompareNow(nodes) => self.rounds.hasten(&nodes, now.mono),
@@ -189,6 +242,7 @@ impl Shard {
     /// Ends the turn: lets out what has gathered in groups, and closes the frames to all peers.
     pub fn end_of_turn(&mut self, now: Now, store: &mut dyn Store, out: &mut Vec<Out>) {
         let turn = &mut Turn { now: self.time.advance(now, &self.options), store, out };
+        self.run_control(turn);
         self.sync_clock(turn);
         self.tell_locally(turn);
         while let Some(group) = self.groups.next_gathering() {
@@ -209,6 +263,7 @@ impl Shard {
             groups,
             requests,
             self.rounds.next(),
+            self.control.as_ref().map(|control| control.deadline()),
             self.time.next_deadline(),
             self.delayed.deadline(),
         ];
@@ -266,7 +321,10 @@ impl Shard {
     #[must_use]
     pub fn stats(&self) -> Stats {
         let mut groups = GroupStats::default();
-        for (partition, told) in self.groups.leadership() {
+        let keyspaces = self.layout.keyspaces();
+        let serves_users =
+            |one: PartitionId| keyspaces.iter().any(|keyspace| keyspace.placement == one.placement);
+        for (partition, told) in self.groups.leadership().filter(|(one, _)| serves_users(*one)) {
             groups.leaders.push((partition, told.leader));
             groups.terms += told.term;
             groups.unapplied += told.unapplied;
@@ -279,7 +337,7 @@ impl Shard {
             peer_bytes: self.links.in_flight(),
             comparisons: self.rounds.comparisons(),
             sent_records: self.sent_records,
-            rebuilding: self.groups.rebuilding().len(),
+            rebuilding: self.rebuilding().len(),
             floors: self.groups.horizons(),
             groups,
             hints: self.pace.hints.pending().collect(),
@@ -304,42 +362,64 @@ impl Shard {
     fn admit(
         &mut self,
         origin: Origin,
-        mut request: Request,
+        request: Request,
         attempt: Option<RequestId>,
         turn: &mut Turn<'_>,
     ) -> Result<(), Error> {
-        let route = admission::route(&request, &self.layout, turn.now.mono)?;
+        let route = admission::route(&request, attempt, &self.layout, turn.now.mono)?;
         if self.must_delay() {
             return self.delay(DelayedRequest { origin, request, attempt });
         }
-        if self.shedding.sheds() {
+        // Adding nodes is the cure for overload.
+        if request.keyspace != KeyspaceId::METADATA && self.shedding.sheds() {
             turn.out.push(Out::Count(Event::Refused));
             return Err(Error::Overloaded { what: queue::TURN, executed: Executed::No });
         }
         let weight = admission::weight(&request, route, &self.layout, turn.store);
         let replied = if request.op.is_write() { 0 } else { self.requests.replied_bytes };
         self.check_pending_limits(replied + weight)?;
-        let (is_write, need) = (request.op.is_write(), route.need);
-        let seeks = route.strong.then_some(route.partition);
         // Whoever takes it says where it stands.
         let stage = Stage::Resting { until: turn.now.mono };
-        let pending =
-            Pending { is_write, need, seeks, attempt, ..Pending::new(origin, stage, weight) };
+        let pending = Pending {
+            is_write: request.op.is_write(),
+            attempt,
+            ..Pending::new(origin, stage, weight)
+        };
+        self.dispatch(pending, route, request, turn)
+    }
+
+    /// Passes an admitted request to a local group or to a peer.
+    pub(crate) fn dispatch(
+        &mut self,
+        mut pending: Pending,
+        route: Route,
+        mut request: Request,
+        turn: &mut Turn<'_>,
+    ) -> Result<(), Error> {
+        (pending.need, pending.seeks) = (route.need, route.strong.then_some(route.partition));
         if route.strong {
             // Groups of strong partitions know no defaults.
             request.consistency = Some(route.level);
             self.seek(pending, request, turn);
             return Ok(());
         }
-        let here = self.groups.index(route.partition);
-        let Some(group) = here.filter(|_| !(is_write && self.must_not_stamp())) else {
-            return self.forward(pending, route, request, turn);
-        };
-        if self.needs_other_coordinator(&pending, route, turn.now.mono) {
-            return self.forward(pending, route, request, turn);
+        if !self.layout.replicas(route.partition).contains(&self.options.me)
+            || (pending.is_write && self.must_not_stamp())
+            || self.needs_other_coordinator(&pending, route, turn.now.mono)
+        {
+            // Another node's clock could stamp it below its first version.
+            return if pending.stamped {
+                Err(Error::STALE_LAYOUT)
+            } else {
+                self.forward(pending, route, request, turn)
+            };
         }
-        let stage = Stage::Group(group);
-        let ticket = self.requests.insert(Pending { stage, ..pending });
+        let Some(group) = self.groups.index(route.partition) else {
+            self.await_layout(pending, request, turn);
+            return Ok(());
+        };
+        (pending.stage, pending.request) = (Stage::Group(group), Some(Box::new(request.clone())));
+        let ticket = self.requests.insert(pending);
         self.handle(group, Input::Request { ticket, request, attempt: None }, 0, turn);
         Ok(())
     }
@@ -362,6 +442,10 @@ impl Shard {
     pub(crate) fn settle(&mut self, ticket: Ticket, outcome: Outcome<Reply>, turn: &mut Turn<'_>) {
         let Some(pending) = self.requests.take(ticket) else { return };
         match outcome {
+            // A peer that misses a keyspace may only be behind; this node's layout decides.
+            Err(error) if error == Error::STALE_LAYOUT || matches!(error, Error::NoKeyspace(_)) => {
+                self.retry_stale(pending, turn)
+            }
             Err(error) if Shard::must_seek(&pending, &error) => self.not_led(pending, error, turn),
             Err(error) if Shard::may_go_elsewhere(&pending, &error) => {
                 self.go_elsewhere(pending, error, turn);
@@ -379,15 +463,23 @@ impl Shard {
             self.requests.replied_bytes += reply.weight();
         }
         match origin {
-            Origin::Client(ticket) => turn.out.push(Out::Reply { ticket, outcome }),
+            Origin::Client(ticket) => self.reply(ticket, outcome, turn),
             Origin::Session { ticket, partition, seq } => {
                 self.complete_write(partition, seq, &outcome);
-                turn.out.push(Out::Reply { ticket, outcome });
+                self.reply(ticket, outcome, turn);
             }
             Origin::Peer { node: to, id, incarnation } => {
                 let envelope = Envelope::Forwarded { id, outcome };
                 self.carry_out(Effect::Peer { to, incarnation, envelope }, turn);
             }
+        }
+    }
+
+    fn reply(&mut self, ticket: Ticket, outcome: Outcome<Reply>, turn: &mut Turn<'_>) {
+        if ticket == CONTROL_TICKET {
+            self.notify_control(|control| control.on_reply(outcome));
+        } else {
+            turn.out.push(Out::Reply { ticket, outcome });
         }
     }
 
@@ -408,20 +500,6 @@ impl Shard {
         }
     }
 
-    fn adopt(&mut self, layout: Arc<Layout>, turn: &mut Turn<'_>) {
-        self.rounds.forget();
-        self.links.set_layout(layout.version(), turn.out);
-        let dropped = self.groups.adopt(&self.options, &layout);
-        self.layout = layout;
-        let lost = |stage: &Stage| matches!(stage, Stage::Group(index) if dropped.contains(index));
-        for ticket in self.requests.tickets(lost) {
-            if let Some(pending) = self.requests.take(ticket) {
-                let error = Error::CoordinatorLost { executed: pending.executed_if_lost() };
-                self.answer(pending.origin, Err(error), turn);
-            }
-        }
-    }
-
     fn repair(&mut self, slots: &[(KeyspaceId, Slot)], turn: &mut Turn<'_>) {
         let layout = Arc::clone(self.layout());
         for &(keyspace, slot) in slots {
@@ -430,10 +508,14 @@ impl Shard {
                 mirror::repair(turn.store, keyspace, slot, b"");
             }
             // A Raft group keeps its own records in the first slot of its partition.
-            let owners = layout.keyspaces().iter().filter(|owner| {
-                owner.id == keyspace || (keyspace == KeyspaceId::RAFT && owner.mode == Mode::Strong)
-            });
-            for partition in owners.filter_map(|owner| layout.partition_of(owner.id, slot)) {
+            let owns = |partition: &PartitionId| {
+                layout.slots(*partition).is_some_and(|slots| slots.contains(&slot))
+                    && layout.keyspaces_on(partition.placement).any(|owner| {
+                        owner.id == keyspace
+                            || (keyspace == KeyspaceId::RAFT && owner.mode == Mode::Strong)
+                    })
+            };
+            for partition in layout.partitions_on(self.options.me).filter(owns) {
                 if let Some(group) = self.groups.index(partition) {
                     self.handle(group, Input::Corrupt(keyspace, slot), 0, turn);
                 }
@@ -441,7 +523,7 @@ impl Shard {
         }
     }
 
-    fn rebuild(&mut self, partitions: &[PartitionId], turn: &mut Turn<'_>) {
+    pub(crate) fn rebuild(&mut self, partitions: &[PartitionId], turn: &mut Turn<'_>) {
         self.rounds.forget();
         for &partition in partitions {
             let Some(group) = self.groups.index(partition) else { continue };

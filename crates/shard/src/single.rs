@@ -31,7 +31,7 @@ impl Shard {
         turn: &mut Turn<'_>,
     ) -> Result<(), Error> {
         request.consistency = None;
-        let route = admission::route(&request, self.layout(), turn.now.mono)?;
+        let route = admission::route(&request, None, self.layout(), turn.now.mono)?;
         if request.op.is_write() || !self.layout().replicas(route.partition).contains(&node) {
             return Err(Error::invalid(format!("node {node} holds no replica that can be asked")));
         }

@@ -13,6 +13,7 @@
 //! | 6 | unreachable | id u64 |
 //! | 7 | barrier | sequence number varint |
 //! | 16 | clock | a [`ClockMessage`] |
+//! | 17 | control | a [`ControlMessage`] |
 //!
 //! Byte strings, optional fields, time spans and sizes are written as in the messages
 //! ([`kvorum_core::codec`]).
@@ -31,9 +32,11 @@ use kvorum_replication::{Found, Message, Ticket, raft};
 use crate::rounds::Run;
 use crate::time::ClockMessage;
 
+mod control;
 mod outcome;
 mod request;
 
+pub(crate) use control::ControlMessage;
 pub(crate) use outcome::queue;
 
 #[cfg(test)]
@@ -47,6 +50,8 @@ const ENVELOPE_OVERHEAD: usize = 64;
 pub(crate) enum Envelope {
     /// A clock probe or its answer.
     Clock(ClockMessage),
+    /// Metadata or a node report.
+    Control(ControlMessage),
     /// A message between two replicas of a partition.
     Group {
         /// The partition.
@@ -108,6 +113,7 @@ impl Envelope {
         ENVELOPE_OVERHEAD
             + match self {
                 Envelope::Clock(_) => 0,
+                Envelope::Control(message) => message.weight(),
                 Envelope::Group { message, .. } => payload(message),
                 Envelope::Forward { request, .. } => request.op.weight(),
                 Envelope::Unreachable { .. } | Envelope::Barrier { .. } => 0,
@@ -121,7 +127,12 @@ impl Envelope {
 
     /// Whether a gateway may send it.
     pub(crate) const fn is_allowed_from_gateway(&self) -> bool {
-        matches!(self, Envelope::Forward { .. } | Envelope::Clock(ClockMessage::Probe { .. }))
+        matches!(
+            self,
+            Envelope::Forward { .. }
+                | Envelope::Clock(ClockMessage::Probe { .. })
+                | Envelope::Control(ControlMessage::Version(_) | ControlMessage::Pull)
+        )
     }
 
     /// Whether it must not overtake other such envelopes.
@@ -132,6 +143,10 @@ impl Envelope {
     /// Appends the envelope.
     pub(crate) fn encode(&self, out: &mut BytesMut) {
         match self {
+            Envelope::Control(message) => {
+                out.put_u8(17);
+                message.encode(out);
+            }
             Envelope::Clock(message) => {
                 out.put_u8(16);
                 message.encode(out);
@@ -191,6 +206,7 @@ impl Envelope {
     /// [`WireError`] if the bytes are not an envelope.
     pub(crate) fn decode(input: &mut Bytes) -> Result<Envelope, WireError> {
         match input.try_get_u8()? {
+            17 => ControlMessage::decode(input).map(Envelope::Control),
             16 => ClockMessage::decode(input).map(Envelope::Clock),
             1 => Ok(Envelope::Group {
                 partition: get_partition(input)?,

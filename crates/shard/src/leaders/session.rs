@@ -5,7 +5,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use kvorum_core::PartitionId;
+use kvorum_core::{Layout, PartitionId};
+
+use crate::groups::is_splitting;
 
 /// The sequence numbers and the epoch of a session.
 #[derive(Debug, Default)]
@@ -14,6 +16,10 @@ pub(super) struct Session {
     epoch: u64,
     /// The unanswered writes, ascending. They complete mostly in order, so removal is cheap.
     incomplete: BTreeMap<PartitionId, VecDeque<u64>>,
+    /// A parent may still execute writes that are meant for its children.
+    splitting: bool,
+    /// The last write that was numbered for a partition which a split has replaced.
+    last_rerouted: Option<u64>,
 }
 
 impl Session {
@@ -35,8 +41,25 @@ impl Session {
         }
     }
 
-    pub(super) fn first_incomplete(&self, partition: PartitionId) -> Option<u64> {
-        self.incomplete.get(&partition)?.front().copied()
+    pub(super) fn first_incomplete(&mut self, partition: PartitionId) -> Option<u64> {
+        if !self.splitting && self.last_rerouted.is_none() {
+            return self.incomplete.get(&partition)?.front().copied();
+        }
+        // Around a split, a write may run in another group than it was numbered for.
+        let first = self.incomplete.values().filter_map(VecDeque::front).min().copied();
+        self.last_rerouted.take_if(|last| first.is_none_or(|first| first > *last));
+        first
+    }
+
+    pub(super) fn switch_layout(&mut self, layout: &Layout) {
+        self.incomplete.retain(|_, writes| !writes.is_empty());
+        self.splitting =
+            layout.keyspaces().iter().any(|keyspace| is_splitting(layout, keyspace.placement));
+        let replaced = self
+            .incomplete
+            .iter()
+            .filter(|(partition, _)| layout.assignment(**partition).is_none());
+        self.last_rerouted = replaced.filter_map(|(_, writes)| writes.back()).max().copied();
     }
 
     pub(super) const fn epoch(&self) -> u64 {

@@ -179,7 +179,7 @@ fn who_took_a_request_asks_the_replicas_and_none_of_them_sends_it_on() {
 }
 
 #[test]
-fn a_layout_that_takes_a_partition_away_fails_what_is_pending_there() {
+fn a_layout_that_takes_a_partition_away_fails_its_pending_writes_and_retries_its_reads() {
     let mut world = World::new(3, |_| {});
     let write = world.ask(id(1), put(&key_in(0), "v"));
     let read = world.ask(id(1), get(&key_in(0)));
@@ -191,9 +191,11 @@ fn a_layout_that_takes_a_partition_away_fails_what_is_pending_there() {
     world.turn(id(1), In::Layout(newer.into()));
     let lost = |executed| Some(Err(Error::CoordinatorLost { executed }));
     assert_eq!(world.answer(write), lost(Executed::Unknown));
-    assert_eq!(world.answer(read), lost(Executed::No));
     assert_eq!(world.nodes[0].shard.layout().version(), 2);
+    world.now = world.now + std::time::Duration::from_millis(5);
+    world.turn(id(1), In::Deadline);
     world.settle();
+    assert!(matches!(world.answer(read), Some(Ok(Reply::Found(_)))), "{:?}", world.answer(read));
     assert_eq!(world.replies.len(), 2);
 }
 

@@ -51,7 +51,8 @@ impl TimeBase {
 #[derive(Debug)]
 pub(crate) struct ClusterClock {
     state: State,
-    majority: usize,
+    /// The nodes whose clocks count.
+    nodes: Vec<NodeId>,
     /// False on a gateway, whose system clock counts for nothing.
     votes: bool,
     interval: Duration,
@@ -116,7 +117,7 @@ impl ClusterClock {
         let local = nodes == [options.me] || interval.is_zero() || options.follows_own_clock();
         ClusterClock {
             state: if local { State::Local } else { State::New },
-            majority: nodes.len() / 2 + 1,
+            nodes: nodes.to_vec(),
             votes: nodes.contains(&options.me),
             interval,
             base: 0,
@@ -130,6 +131,27 @@ impl ClusterClock {
             next_round: Mono(0),
             delay_until: None,
         }
+    }
+
+    pub(crate) fn nodes(&self) -> &[NodeId] {
+        &self.nodes
+    }
+
+    /// Changes the nodes whose clocks count, and keeps the time.
+    pub(crate) fn set_nodes(&mut self, options: &Options, nodes: &[NodeId]) {
+        if self.nodes == nodes {
+            return;
+        }
+        let new = ClusterClock::new(options, nodes);
+        if new.state == State::Local {
+            self.confirm();
+            (self.state, self.base) = (State::Local, 0);
+        } else if self.state == State::Local {
+            let base = base_of(self.system.wall_ms, self.system.mono);
+            (self.state, self.base, self.system_base) = (State::Confirmed, base, base);
+        }
+        (self.nodes, self.votes, self.next_round) = (new.nodes, new.votes, self.system.mono);
+        self.round = Round { number: self.round.number, ..Round::default() };
     }
 
     /// Takes a reading of the machine's clocks and returns it in cluster time.
@@ -357,7 +379,8 @@ impl ClusterClock {
         lows.sort_unstable();
         highs.sort_unstable();
         let nth = |n: usize| Some(Interval { low: *lows.get(n)?, high: *highs.get(n)? });
-        Some((nth(lows.len().checked_sub(self.majority)?)?, nth(self.majority - 1)?))
+        let majority = self.nodes.len() / 2 + 1;
+        Some((nth(lows.len().checked_sub(majority)?)?, nth(majority - 1)?))
     }
 
     const fn confirm(&mut self) {

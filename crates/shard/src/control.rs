@@ -1,0 +1,405 @@
+//! Runs the control plane on a shard: [`kvorum_control`] decides, and this module stores, spreads and
+//! carries out the decisions.
+
+mod copy;
+mod exchange;
+mod loss;
+mod reporter;
+mod updates;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kvorum_control::{ClusterState, Command, Metadata, NodeState, Plan, Policy, Reconciler, apply};
+use kvorum_core::{Error, Lsn, Mono, NodeId, Op, Outcome, PartitionId, Reply, Request, Slot};
+use kvorum_replication::{Input, Ticket};
+
+use self::copy::LocalCopy;
+use self::exchange::Exchange;
+use self::loss::DataLoss;
+use self::reporter::{IDLE_INTERVAL, Reporter};
+use self::updates::{Update, Updates};
+use crate::pending::Origin;
+use crate::shard::{Shard, Turn};
+use crate::wire::ControlMessage;
+use crate::{ControlOptions, Out};
+
+/// The ticket of the request to the metadata group.
+pub(crate) const CONTROL_TICKET: Ticket = Ticket(u64::MAX);
+/// The wait for room in the log.
+const RETRY: Duration = Duration::from_millis(2);
+/// The least time between two steps of the reconciler, so that one commit covers many reports.
+const RECONCILE_INTERVAL: Duration = Duration::from_millis(25);
+/// How long the answer to a command waits for all connected nodes to run its result.
+const SPREAD_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The control plane state of one node or gateway.
+#[derive(Debug)]
+pub(crate) struct Control {
+    policy: Policy,
+    copy: LocalCopy,
+    exchange: Exchange,
+    reporter: Reporter,
+    updates: Updates,
+    loss: DataLoss,
+    leading: Option<Leading>,
+    /// An update that this node started by itself is unfinished.
+    updating: bool,
+    answers: Vec<Answer>,
+    deadline: Mono,
+}
+
+/// A term in which this node leads the metadata group.
+#[derive(Debug)]
+struct Leading {
+    term: u64,
+    reconciler: Reconciler,
+    stepped: Mono,
+    next_step: Mono,
+}
+
+/// The result of a command that waits for its metadata to spread.
+#[derive(Debug)]
+struct Answer {
+    ticket: Ticket,
+    plan: Plan,
+    timeout: Mono,
+}
+
+impl Control {
+    pub(crate) fn new(me: NodeId, options: ControlOptions, metadata: Arc<Metadata>) -> Control {
+        Control {
+            policy: options.policy,
+            copy: LocalCopy::new(me, metadata, options.bootstrap),
+            exchange: Exchange::default(),
+            reporter: Reporter::new(options.info),
+            updates: Updates::default(),
+            loss: if options.data_lost { DataLoss::Unconfirmed } else { DataLoss::None },
+            leading: None,
+            updating: false,
+            answers: Vec::new(),
+            deadline: Mono(0),
+        }
+    }
+
+    pub(crate) const fn deadline(&self) -> Mono {
+        self.deadline
+    }
+
+    pub(crate) const fn is_opening(&self) -> bool {
+        self.copy.is_opening()
+    }
+
+    pub(crate) fn offer(&mut self, metadata: Arc<Metadata>) {
+        self.copy.offer(metadata);
+    }
+
+    pub(crate) const fn set_capacity(&mut self, used_bytes: u64, free_bytes: u64) {
+        self.reporter.set_capacity(used_bytes, free_bytes);
+    }
+
+    pub(crate) fn on_link(&mut self, node: NodeId, up: bool) {
+        self.exchange.on_link(node, up);
+        self.reporter.hasten();
+    }
+
+    pub(crate) fn on_message(&mut self, from: NodeId, message: ControlMessage) {
+        self.exchange.on_message(from, message, &mut self.copy);
+    }
+
+    pub(crate) fn on_reply(&mut self, outcome: Outcome<Reply>) {
+        self.updates.on_reply(outcome);
+    }
+
+    pub(crate) const fn on_replica_change(&mut self) {
+        self.reporter.hasten();
+    }
+
+    pub(crate) const fn on_data_loss(&mut self) {
+        self.loss = DataLoss::Unconfirmed;
+        self.reporter.hasten();
+    }
+
+    pub(crate) fn on_durable(&mut self, durable: Lsn) {
+        let reported = self.reporter.awaited().is_some_and(|lsn| lsn <= durable);
+        if reported || !self.answers.is_empty() || matches!(self.loss, DataLoss::Syncing(_)) {
+            self.deadline = Mono(0);
+        }
+    }
+
+    fn start_update(&mut self, update: Update, now: Mono) {
+        self.updating = true;
+        self.updates.push(update, now);
+    }
+
+    /// Collects finished updates, and returns the next request to the metadata group.
+    fn advance_updates(&mut self, turn: &mut Turn<'_>) -> Option<Request> {
+        let now = turn.now.mono;
+        let plan = |metadata: &_, command: &_| {
+            apply(metadata, self.exchange.view(), &self.policy, command)
+        };
+        let request = self.updates.advance(&mut self.copy, plan, now);
+        for (update, outcome) in self.updates.take_finished() {
+            self.updating &= matches!(update, Update::Admin { .. });
+            match (update, outcome) {
+                (Update::Admin { ticket, command, dry_run: false }, Ok(plan)) => {
+                    let timeout = if command == Command::Read { now } else { now + SPREAD_TIMEOUT };
+                    self.answers.push(Answer { ticket, plan, timeout });
+                }
+                (Update::Admin { ticket, .. }, outcome) => {
+                    turn.out.push(Out::Admin { ticket, outcome: outcome.map(Box::new) })
+                }
+                (Update::Confirm, Ok(plan)) => self.loss.confirm(plan.metadata.version()),
+                (Update::Confirm | Update::Reconcile { .. }, _) => {}
+            }
+        }
+        request
+    }
+
+    /// Steps the reconciler if this node leads the metadata group in `term`.
+    fn reconcile(&mut self, term: Option<u64>, changed: bool, seed: u64, now: Mono) {
+        self.leading.take_if(|leading| Some(leading.term) != term);
+        let Some(term) = term else { return };
+        let leading = self.leading.get_or_insert_with(|| Leading {
+            term,
+            reconciler: Reconciler::new(seed ^ term, now),
+            stepped: now,
+            next_step: now,
+        });
+        if changed {
+            leading.next_step = leading.next_step.min(leading.stepped + RECONCILE_INTERVAL);
+        }
+        if self.updating || now < leading.next_step {
+            return;
+        }
+        (leading.stepped, leading.next_step) = (now, now.next_multiple(IDLE_INTERVAL));
+        let current = self.copy.newest();
+        if let Some(next) =
+            leading.reconciler.step(current, self.exchange.view(), &self.policy, now)
+        {
+            self.start_update(
+                Update::Reconcile { base: current.version(), next: Arc::new(next) },
+                now,
+            );
+        }
+    }
+
+    /// After a data loss, learns a version that is no older than the lost one.
+    fn confirm_copy(&mut self, me: NodeId, now: Mono) {
+        let metadata = self.copy.running();
+        let mut others = metadata.layout.nodes().iter().filter(|node| **node != me);
+        if others.all(|node| {
+            self.exchange.version_of(*node).is_some_and(|theirs| theirs <= metadata.version())
+        }) {
+            self.loss.confirm(metadata.version());
+        } else if !self.updating {
+            self.start_update(Update::Confirm, now);
+        }
+    }
+
+    fn release_answers(&mut self, turn: &mut Turn<'_>) {
+        let (here, everywhere) = (self.copy.running().version(), self.exchange.oldest_version());
+        let ready = |answer: &mut Answer| {
+            let version = answer.plan.metadata.version();
+            version <= here && (version <= everywhere || answer.timeout <= turn.now.mono)
+        };
+        for Answer { ticket, plan, .. } in self.answers.extract_if(.., ready) {
+            turn.out.push(Out::Admin { ticket, outcome: Ok(Box::new(plan)) });
+        }
+    }
+
+    fn schedule(&mut self, now: Mono) {
+        let deadlines = [
+            (!self.copy.is_current()).then_some(now + RETRY),
+            self.reporter
+                .deadline()
+                .filter(|_| !self.copy.is_gateway())
+                .map(|at| at.max(now + RETRY)),
+            self.updates.deadline(),
+            self.leading.as_ref().filter(|_| !self.updating).map(|leading| leading.next_step),
+            self.answers.iter().map(|answer| answer.timeout).filter(|at| *at > now).min(),
+        ];
+        self.deadline =
+            deadlines.into_iter().flatten().fold(now.next_multiple(IDLE_INTERVAL), Mono::min);
+    }
+}
+
+impl Shard {
+    /// The metadata in force and the reports of the nodes; nothing with a fixed layout.
+    #[must_use]
+    pub fn cluster(&self) -> Option<ClusterState> {
+        let control = self.control.as_ref()?;
+        Some(ClusterState {
+            metadata: Arc::clone(control.copy.running()),
+            view: control.exchange.view().clone(),
+        })
+    }
+
+    /// Passes an event to the control plane, which runs at the end of the turn.
+    pub(crate) fn notify_control(&mut self, event: impl FnOnce(&mut Control)) {
+        if let Some(control) = &mut self.control {
+            event(control);
+            control.deadline = Mono(0);
+        }
+    }
+
+    pub(crate) fn administer(
+        &mut self,
+        ticket: Ticket,
+        command: Command,
+        dry_run: bool,
+        turn: &mut Turn<'_>,
+    ) {
+        let now = turn.now.mono;
+        let outcome = match &self.control {
+            None => Err(Error::invalid("the layout of this node is fixed")),
+            Some(_) if command != Command::Recover => {
+                return self.notify_control(|control| {
+                    control.updates.push(Update::Admin { ticket, command, dry_run }, now)
+                });
+            }
+            Some(control) if control.copy.is_gateway() => {
+                Err(Error::invalid("a gateway cannot recover a cluster: ask a surviving data node"))
+            }
+            Some(control) => {
+                apply(control.copy.newest(), control.exchange.view(), &control.policy, &command)
+            }
+        };
+        match outcome {
+            // A recovery has no quorum to commit to. It spreads from this node's copy.
+            Ok(plan) if !dry_run => self.notify_control(|control| {
+                control.offer(Arc::clone(&plan.metadata));
+                control.answers.push(Answer { ticket, plan, timeout: now + SPREAD_TIMEOUT });
+            }),
+            outcome => turn.out.push(Out::Admin { ticket, outcome: outcome.map(Box::new) }),
+        }
+    }
+
+    /// Counts a request to a local strong group.
+    pub(crate) fn count_load(&mut self, group: usize, request: &Request) {
+        let (Some(entry), Some(control)) = (self.groups.get_mut(group), &mut self.control) else {
+            return;
+        };
+        for op in request.op.parts() {
+            entry.operations += 1;
+            if spans_slots(op) && entry.leads(self.options.me).is_some() {
+                control.reporter.count_cross_slot(request.keyspace);
+            }
+        }
+    }
+
+    /// Switches to the newest metadata, as far as the log has room. Returns whether anything changed.
+    pub(crate) fn adopt_metadata(&mut self, turn: &mut Turn<'_>) -> bool {
+        let next =
+            self.control.as_mut().and_then(|control| control.copy.begin(&self.options, turn.store));
+        if let Some(metadata) = &next {
+            self.notify_control(|control| control.exchange.on_metadata(metadata));
+            self.time.set_nodes(&self.options, &timekeepers(metadata));
+            turn.out.push(Out::Metadata(Arc::clone(metadata)));
+            self.switch_layout(&metadata.layout, turn);
+        }
+        let Some(control) = &mut self.control else { return false };
+        if !control.copy.finish(self.options.me, turn.store) {
+            return next.is_some();
+        }
+        control.reporter.hasten();
+        let opened = self.groups.open(&self.options, &self.layout);
+        if control.loss.distrusts_new_replicas() {
+            self.rebuild(&opened, turn);
+        }
+        // A replica must have read its state before it is reported.
+        for partition in opened {
+            if let Some(group) = self.groups.index(partition) {
+                self.local.push_back((group, Input::Deadline));
+            }
+        }
+        true
+    }
+
+    /// Does the control plane's work of this turn, if there is any.
+    pub(crate) fn run_control(&mut self, turn: &mut Turn<'_>) {
+        let (me, now) = (self.options.me, turn.now.mono);
+        let Some(control) = self.control.as_mut().filter(|control| control.deadline <= now) else {
+            return;
+        };
+        control.copy.follow_replica(turn.store);
+        // Replicas finish their turn under a new layout before they are reported.
+        if !self.adopt_metadata(turn) {
+            self.observe_replicas(turn);
+        }
+        let Some(control) = &mut self.control else { return };
+        let changed = control.exchange.take_changed();
+        if changed {
+            turn.out.push(Out::ViewChanged);
+        }
+        let term = self.groups.of(PartitionId::METADATA).and_then(|entry| entry.leads(me));
+        control.reconcile(term, changed, self.options.seed, now);
+        let request = control.advance_updates(turn);
+        control.exchange.send(&control.copy, now, &mut self.links, turn.out);
+        if self.held.must_wait(Some(control.copy.written())).is_none() {
+            control.release_answers(turn);
+        }
+        control.schedule(now);
+        if let Some(request) = request {
+            self.submit(Origin::Client(CONTROL_TICKET), request, None, turn);
+        }
+    }
+
+    /// Reports the state of the replicas, and follows their return from a data loss.
+    fn observe_replicas(&mut self, turn: &mut Turn<'_>) {
+        let Shard { control: Some(control), groups, layout, links, held, .. } = self else {
+            return;
+        };
+        if control.copy.is_gateway() || !control.copy.is_current() {
+            return;
+        }
+        let (me, now) = (self.options.me, turn.now.mono);
+        let is_durable = |lsn| held.must_wait(Some(lsn)).is_none();
+        if control.reporter.deadline().is_some_and(|at| at <= now) {
+            control.reporter.poll(me, layout, groups, links, turn.store, now);
+        }
+        if let Some(report) = control.reporter.take(is_durable) {
+            control.exchange.publish(me, report);
+        }
+        if control.loss == DataLoss::Unconfirmed {
+            control.confirm_copy(me, now);
+        }
+        let is_rebuilt = || {
+            groups.iter().all(|entry| {
+                entry.rebuild.is_none() || !layout.replicas(entry.partition).contains(&me)
+            })
+        };
+        if control.loss.advance(layout.version(), is_rebuilt, is_durable, turn.store) {
+            turn.out.push(Out::Restored);
+        }
+        if layout
+            .assignment(PartitionId::METADATA)
+            .is_some_and(|one| one.current == [me] && one.forced != layout.version())
+            && groups.of(PartitionId::METADATA).is_some_and(|entry| entry.is_rebuilding())
+            && let Some(restored) =
+                Reconciler::restore_sole_voter(control.copy.running(), control.exchange.view())
+        {
+            control.offer(Arc::new(restored));
+        }
+    }
+}
+
+/// The nodes whose clocks define cluster time. A drained or evicted node may be gone for good.
+fn timekeepers(metadata: &Metadata) -> Vec<NodeId> {
+    let active = metadata.nodes.iter().filter(|(_, node)| node.state == NodeState::Active);
+    let hosts = metadata.layout.assignments().flat_map(|(_, one)| &one.current);
+    let nodes: BTreeSet<NodeId> = active.map(|(id, _)| id).chain(hosts).copied().collect();
+    nodes.into_iter().collect()
+}
+
+/// Whether a sharded keyspace would refuse the operation.
+fn spans_slots(op: &Op) -> bool {
+    let Op::Txn(txn) = op else { return false };
+    if txn.operations() < 2 {
+        return false;
+    }
+    let mut keys = txn.keys();
+    keys.next()
+        .is_some_and(|first| keys.any(|key| key != first && Slot::of(key) != Slot::of(first)))
+}

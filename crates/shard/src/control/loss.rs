@@ -1,0 +1,54 @@
+//! The return of a node that has lost data.
+//!
+//! Its metadata may be lost too, and with it the memory of replicas that have voted. So every replica
+//! that it opens is rebuilt, until its copy is known to be no older than the lost one.
+
+use kvorum_core::{Lsn, Store};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DataLoss {
+    None,
+    /// The local copy may be older than the lost one.
+    Unconfirmed,
+    /// The lost copy had at most this version.
+    Adopting(u64),
+    Rebuilding,
+    /// The end of the last rebuild waits for this LSN.
+    Syncing(Lsn),
+}
+
+impl DataLoss {
+    pub(super) const fn distrusts_new_replicas(self) -> bool {
+        matches!(self, DataLoss::Unconfirmed | DataLoss::Adopting(_))
+    }
+
+    pub(super) fn confirm(&mut self, version: u64) {
+        if *self == DataLoss::Unconfirmed {
+            *self = DataLoss::Adopting(version);
+        }
+    }
+
+    /// Returns true once, when the node is restored. All replicas of `version` must be open.
+    pub(super) fn advance(
+        &mut self,
+        version: u64,
+        is_rebuilt: impl Fn() -> bool,
+        is_durable: impl Fn(Lsn) -> bool,
+        store: &mut dyn Store,
+    ) -> bool {
+        if matches!(*self, DataLoss::Adopting(needed) if needed <= version) {
+            *self = DataLoss::Rebuilding;
+        }
+        if *self == DataLoss::Rebuilding
+            && is_rebuilt()
+            && let Ok(lsn) = store.commit(&[])
+        {
+            *self = DataLoss::Syncing(lsn);
+        }
+        let restored = matches!(*self, DataLoss::Syncing(lsn) if is_durable(lsn));
+        if restored {
+            *self = DataLoss::None;
+        }
+        restored
+    }
+}
