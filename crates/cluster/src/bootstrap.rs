@@ -1,7 +1,7 @@
 //! Cluster bootstrap: forms a cluster from blank nodes exactly once, and detects a node that
 //! restarts without data that it had acknowledged.
 //!
-//! Every node has the full peer list. Nodes exchange a [`Hello`] (in both directions at once) until
+//! Initial nodes list each other. Nodes exchange a [`Hello`] (in both directions at once) until
 //! bootstrap is decided, on every reconnect, and whenever its content has changed.
 //!
 //! - **Bootstrap.** A blank node serves nothing until it has met every other node of the list. If
@@ -15,6 +15,8 @@
 //!   not seen. It then durably marks itself as *rebuilding* before it serves. A loss that a rebuild
 //!   covers is recorded as [`Settled`], so that a member that learns of it late does not trigger
 //!   another one.
+//! - **Later changes.** The metadata lists the members, and a Hello carries it to a node that is
+//!   behind. A removed node is refused, and so is one that a recovery left out.
 //! - **Duplicate ids.** While one process is connected under an id, a second one is told to retry;
 //!   if both prove to be alive, the newer one is refused permanently.
 //!
@@ -22,7 +24,9 @@
 //! that [`Bootstrap::persisted`] has not confirmed.
 
 mod duplicates;
+mod exclusion;
 mod hello;
+mod join;
 mod membership;
 mod watermarks;
 
@@ -30,17 +34,23 @@ mod watermarks;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_control::{Metadata, NodeState};
 use kvorum_core::{Hlc, HybridClock, Layout, Lsn, Mono, NodeId, Writer};
 
 use duplicates::Duplicates;
+pub use exclusion::check_feature_level;
+use exclusion::{check_not_removed, check_survivor};
 pub use hello::{
     Greeting, Hello, HelloError, Name, PROTOCOL, Refusal, RefusalKind, Settled, Watermark,
 };
+pub use join::{JoinRequest, JoinResponse};
 pub use kvorum_core::codec::DecodeError;
 pub use membership::{BootstrapRecord, Membership};
+pub(crate) use membership::{put_metadata, take_metadata};
 use watermarks::{Claim, Watermarks};
 
 use crate::gateway::{Admission, Registration};
@@ -55,6 +65,9 @@ pub const WATERMARKS_KEY: &[u8] = b"watermarks";
 /// A member that has met fewer than a majority of the nodes, itself included, serves after this
 /// long all the same: the others may be gone for good.
 const SERVE_ANYWAY_AFTER: Duration = Duration::from_secs(5);
+
+/// The version of [`Metadata::genesis`], which follows from the bootstrap record.
+const GENESIS: u64 = 1;
 
 /// The identity and recovered log state of a starting process.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,7 +131,8 @@ pub enum Decision {
 #[derive(Clone, Debug)]
 pub struct Bootstrap {
     me: Candidate,
-    nodes: Vec<NodeId>,
+    /// The newest metadata known; absent only while the node may still bootstrap a cluster.
+    metadata: Option<Arc<Metadata>>,
     proposal: Layout,
     serve_anyway_at: Mono,
     membership: Option<Membership>,
@@ -140,15 +154,13 @@ impl Bootstrap {
     /// cluster with; its nodes are the list of peers, this node included.
     ///
     /// # Errors
-    /// [`Refusal`] if what is persisted belongs to another cluster, another node or another list
-    /// of peers, or makes no sense.
+    /// [`Refusal`] if what is persisted belongs to another cluster or node, or cannot be decoded.
     pub fn new(
         me: Candidate,
         proposal: Layout,
         persisted: Persisted,
         now: Mono,
     ) -> Result<Bootstrap, Refusal> {
-        let nodes = proposal.nodes().to_vec();
         let unreadable = |error: DecodeError| Refusal {
             kind: RefusalKind::OtherCluster,
             reason: format!("cannot read the membership record in the data directory: {error}"),
@@ -156,37 +168,99 @@ impl Bootstrap {
         let membership = persisted.membership.map(Membership::decode).transpose();
         let membership = membership.map_err(unreadable)?;
         if let Some(membership) = &membership {
-            directory(&me, &nodes, membership)?;
+            directory(&me, membership)?;
         }
         let watermarks = persisted.watermarks.map(Watermarks::decode).transpose();
         let mut bootstrap = Bootstrap {
-            me,
-            nodes,
-            proposal,
-            serve_anyway_at: now + SERVE_ANYWAY_AFTER,
             announced: membership.is_some(),
             membership,
-            durable: true,
-            reason: "an earlier start found that data is missing".to_owned(),
-            clock_above: Hlc::default(),
-            met: BTreeMap::new(),
             watermarks: watermarks.map_err(unreadable)?.unwrap_or_default(),
-            duplicates: Duplicates::default(),
-            refusal: None,
+            ..Bootstrap::blank(me, proposal, now)
         };
         bootstrap.resume();
         bootstrap.bootstrap_if_all_are_met();
         Ok(bootstrap)
     }
 
-    /// Brings a membership of an earlier start up to date with the log of this one.
-    fn resume(&mut self) {
-        let Some(membership) = &mut self.membership else { return };
-        for (node, log_id) in &membership.bootstrapped.members {
-            if *node != self.me.node && self.watermarks.get(*node).is_none() {
-                self.watermarks.begin(*node, *log_id);
+    /// The state of a blank node that `metadata` lists. It never bootstraps a cluster.
+    #[must_use]
+    pub fn joining(me: Candidate, metadata: Arc<Metadata>, now: Mono) -> Bootstrap {
+        let blank = Bootstrap::blank(me, Layout::clone(&metadata.layout), now);
+        Bootstrap { metadata: Some(metadata), ..blank }
+    }
+
+    fn blank(me: Candidate, proposal: Layout, now: Mono) -> Bootstrap {
+        Bootstrap {
+            me,
+            metadata: None,
+            proposal,
+            serve_anyway_at: now + SERVE_ANYWAY_AFTER,
+            announced: false,
+            membership: None,
+            durable: true,
+            reason: "an earlier start found that data is missing".to_owned(),
+            clock_above: Hlc::default(),
+            met: BTreeMap::new(),
+            watermarks: Watermarks::default(),
+            duplicates: Duplicates::default(),
+            refusal: None,
+        }
+    }
+
+    /// Follows metadata that this node has stored or committed, if it is newer.
+    pub fn adopt(&mut self, metadata: &Arc<Metadata>) {
+        if metadata.version() <= self.version() {
+            return;
+        }
+        if let Err(refusal) = check_not_removed(metadata, self.me.node) {
+            return self.refused(refusal);
+        }
+        self.metadata = Some(Arc::clone(metadata));
+        self.track_members();
+    }
+
+    /// The newest metadata known. A member always has some.
+    #[must_use]
+    pub const fn metadata(&self) -> Option<&Arc<Metadata>> {
+        self.metadata.as_ref()
+    }
+
+    /// The members, or the nodes that would bootstrap the cluster.
+    #[must_use]
+    pub fn nodes(&self) -> &[NodeId] {
+        self.metadata.as_ref().map_or(self.proposal.nodes(), |metadata| metadata.layout.nodes())
+    }
+
+    fn version(&self) -> u64 {
+        self.metadata.as_deref().map_or(0, Metadata::version)
+    }
+
+    fn epoch(&self) -> u64 {
+        self.metadata.as_deref().map_or(0, Metadata::epoch)
+    }
+
+    /// Keeps a watermark for each other member, once this node is one.
+    fn track_members(&mut self) {
+        let Some(Membership { bootstrapped, metadata: first, .. }) = &self.membership else {
+            return;
+        };
+        let genesis = || Arc::new(Metadata::genesis(&bootstrapped.layout));
+        let metadata = self.metadata.get_or_insert_with(|| first.clone().unwrap_or_else(genesis));
+        for (&node, record) in metadata.nodes.iter().filter(|(node, _)| **node != self.me.node) {
+            if record.state == NodeState::Removed {
+                self.watermarks.forget(node);
+                self.met.remove(&node);
+            } else {
+                self.watermarks
+                    .begin(node, bootstrapped.log_of(node).unwrap_or(record.info.log_id));
             }
         }
+    }
+
+    /// Brings a membership of an earlier start up to date with the log of this one.
+    fn resume(&mut self) {
+        self.track_members();
+        let Some(membership) = &mut self.membership else { return };
         let replaced = membership.log_id != self.me.log_id;
         if replaced {
             membership.settle(Settled { log_id: membership.log_id, nonce: 0 });
@@ -212,7 +286,7 @@ impl Bootstrap {
             mark: Watermark { log_id, nonce, start, durable },
             recovered,
             clock,
-            peers: peers::fingerprint(&self.nodes),
+            peers: peers::fingerprint(self.layout().nodes()),
             replication: membership::replication(self.layout()),
             partitions: membership::partitions(self.layout()),
             layout: membership::fingerprint(self.layout()),
@@ -222,6 +296,10 @@ impl Bootstrap {
             rebuilding: membership.is_some_and(|membership| membership.rebuilding),
             settled: membership.map(|known| known.settled.clone()).unwrap_or_default(),
             known: membership.and(to).and_then(|to| self.watermarks.get(to)),
+            to,
+            version: self.version(),
+            epoch: self.epoch(),
+            metadata: self.metadata.clone().filter(|_| self.announced),
         }
     }
 
@@ -232,9 +310,12 @@ impl Bootstrap {
     /// # Errors
     /// [`Refusal`]: this node will not work with the other one, and should tell it.
     pub fn receive(&mut self, hello: &Hello, now: Mono) -> Result<(), Refusal> {
-        self.check(hello)?;
+        self.check_sender(hello)?;
+        self.catch_up(hello)?;
+        self.check_member(hello)?;
         self.duplicates.introduced(hello.node, hello.mark.nonce, now)?;
-        match (&hello.bootstrapped, &hello.known) {
+        match (&hello.bootstrapped, hello.known.as_ref().filter(|_| hello.to == Some(self.me.node)))
+        {
             (Some(bootstrapped), Some(known)) => self.learn(hello.node, bootstrapped, known),
             // It does not know yet to whom it speaks, so it could not say what it remembers.
             (Some(_), None) => return Ok(()),
@@ -253,7 +334,12 @@ impl Bootstrap {
     /// Another node refuses this one, or this one refuses another's answer.
     pub fn refused(&mut self, refusal: Refusal) {
         let fatal = |refusal: &Refusal| refusal.kind.is_fatal();
-        if refusal.kind != RefusalKind::Myself && !self.refusal.as_ref().is_some_and(fatal) {
+        let counts = match refusal.kind {
+            RefusalKind::Myself | RefusalKind::Behind => false,
+            RefusalKind::Removed => true,
+            _ => !self.refusal.as_ref().is_some_and(fatal),
+        };
+        if counts {
             self.refusal = Some(refusal);
         }
     }
@@ -261,8 +347,9 @@ impl Bootstrap {
     /// The next action. It changes with the Hellos received, and with time while waiting.
     #[must_use]
     pub fn decide(&self, now: Mono) -> Decision {
-        let majority = self.met.len() + 1 > self.nodes.len() / 2;
-        if let Some(refusal) = self.refusal.as_ref().filter(|_| !majority) {
+        let majority = self.met.len() + 1 > self.nodes().len() / 2;
+        let binds = |refusal: &&Refusal| !majority || refusal.kind == RefusalKind::Removed;
+        if let Some(refusal) = self.refusal.as_ref().filter(binds) {
             return Decision::Refuse(refusal.clone());
         }
         let Some(membership) = &self.membership else {
@@ -299,7 +386,7 @@ impl Bootstrap {
         }
     }
 
-    /// The layout of the cluster, or the one this node would found it with.
+    /// The bootstrap layout of the cluster, or the one this node would found it with.
     #[must_use]
     pub fn layout(&self) -> &Layout {
         self.membership.as_ref().map_or(&self.proposal, |known| &known.bootstrapped.layout)
@@ -345,13 +432,13 @@ impl Bootstrap {
     }
 
     fn missing(&self) -> Vec<NodeId> {
-        let others = self.nodes.iter().copied().filter(|node| *node != self.me.node);
+        let others = self.nodes().iter().copied().filter(|node| *node != self.me.node);
         others.filter(|node| !self.met.contains_key(node)).collect()
     }
 
     /// Bootstrap: everybody has been met, and nobody had a cluster to adopt.
     fn bootstrap_if_all_are_met(&mut self) {
-        if self.membership.is_some() || !self.missing().is_empty() {
+        if self.metadata.is_some() || !self.missing().is_empty() {
             return;
         }
         let mut members = self.met.clone();
@@ -362,11 +449,9 @@ impl Bootstrap {
     }
 
     fn join(&mut self, bootstrapped: BootstrapRecord) {
-        for (node, log_id) in bootstrapped.members.iter().filter(|(node, _)| *node != self.me.node)
-        {
-            self.watermarks.begin(*node, *log_id);
-        }
-        self.membership = Some(Membership::new(&self.me, bootstrapped));
+        let metadata = self.metadata.clone().filter(|metadata| metadata.version() > GENESIS);
+        self.membership = Some(Membership::new(&self.me, bootstrapped, metadata));
+        self.track_members();
         self.durable = false;
     }
 
@@ -398,8 +483,8 @@ impl Bootstrap {
         self.durable = false;
     }
 
-    /// Whether this node will work with the one that introduces itself.
-    fn check(&self, hello: &Hello) -> Result<(), Refusal> {
+    /// Refuses a node of another cluster, an excluded one, and one with this node's id.
+    fn check_sender(&self, hello: &Hello) -> Result<(), Refusal> {
         let refuse = |kind, reason| Err(Refusal { kind, reason });
         let (me, other) = (&self.me, hello.node);
         if hello.cluster != me.cluster {
@@ -413,42 +498,132 @@ impl Bootstrap {
         if other == me.node && hello.mark.nonce == me.nonce {
             return refuse(RefusalKind::Myself, "this is the node itself".to_owned());
         }
+        if let (Some(ours), Some(theirs)) = (&self.membership, &hello.bootstrapped)
+            && (hello.layout != membership::fingerprint(self.layout())
+                || !ours.bootstrapped.is_the_bootstrap_of(theirs))
+        {
+            let reason =
+                format!("the nodes {} and {other} bootstrapped different clusters", me.node);
+            return refuse(RefusalKind::OtherCluster, reason);
+        }
+        if let Some(metadata) =
+            self.metadata.as_ref().filter(|ours| hello.version <= ours.version())
+        {
+            if hello.bootstrapped.is_some() {
+                check_survivor(metadata, other, hello.mark.log_id, hello.epoch)?;
+            }
+            check_not_removed(metadata, other)?;
+        }
         if other == me.node {
             let reason = format!("another process already runs as node {other}");
             return refuse(RefusalKind::Duplicate, reason);
         }
-        if !self.nodes.contains(&other) {
-            let reason = format!("node {other} is not in the list of peers of node {}", me.node);
-            return refuse(RefusalKind::OtherNode, reason);
-        }
-        if hello.peers != peers::fingerprint(&self.nodes) {
-            let reason = format!("the nodes {} and {other} have different lists of peers", me.node);
-            return refuse(RefusalKind::OtherPeers, reason);
-        }
-        self.check_bootstrap(hello)
+        Ok(())
     }
 
-    /// A blank node adopts its peer's bootstrap record; otherwise the two must agree.
-    fn check_bootstrap(&self, hello: &Hello) -> Result<(), Refusal> {
-        let (mine, other) = (self.me.node, hello.node);
-        let theirs = hello.bootstrapped.as_ref();
-        let ours = self.membership.as_ref().map(|membership| &membership.bootstrapped);
-        let same_layout = hello.layout == membership::fingerprint(self.layout());
-        let agreed = match (ours, theirs) {
-            (Some(ours), Some(theirs)) => same_layout && ours.is_the_bootstrap_of(theirs),
-            (None, None) => same_layout,
-            _ => true,
+    /// Adopts the sender's metadata if it is newer.
+    fn catch_up(&mut self, hello: &Hello) -> Result<(), Refusal> {
+        let (me, is_member) = (self.me.node, self.membership.is_some());
+        let behind = |reason| Err(Refusal { kind: RefusalKind::Behind, reason });
+        let theirs = match (&hello.bootstrapped, &hello.metadata) {
+            _ if hello.version <= self.version() => return Ok(()),
+            (Some(_), Some(metadata)) => Arc::clone(metadata),
+            (Some(record), None) if hello.version == GENESIS => {
+                Arc::new(Metadata::genesis(&record.layout))
+            }
+            _ if hello.version == GENESIS => return Ok(()),
+            // The stream will bring it.
+            _ if is_member && hello.epoch == self.epoch() && self.nodes().contains(&hello.node) => {
+                return Ok(());
+            }
+            _ => return behind(format!("node {me} is fetching newer metadata")),
         };
-        if agreed {
+        let epoch = if is_member { self.epoch() } else { theirs.epoch() };
+        if let Err(refusal) =
+            check_survivor(&theirs, me, self.me.log_id, epoch).and(check_not_removed(&theirs, me))
+        {
+            self.refused(refusal);
+        } else if theirs.nodes.contains_key(&me) {
+            self.adopt(&theirs);
             return Ok(());
         }
-        let (kind, reason) = if ours.is_some() {
-            let reason = format!("the nodes {mine} and {other} bootstrapped different clusters");
-            (RefusalKind::OtherCluster, reason)
+        behind(format!("node {me} is not a member of the cluster"))
+    }
+
+    /// The sender must be a member, and two blank nodes must agree on the cluster to bootstrap.
+    fn check_member(&self, hello: &Hello) -> Result<(), Refusal> {
+        let refuse = |kind, reason| Err(Refusal { kind, reason });
+        let (me, other) = (self.me.node, hello.node);
+        if !self.nodes().contains(&other) {
+            let reason = format!(
+                "node {other} is not in the list of peers of node {me}; add a node to a running cluster \
+                 with --join instead"
+            );
+            refuse(RefusalKind::OtherNode, reason)
+        } else if self.metadata.is_some() {
+            Ok(())
+        } else if hello.peers != peers::fingerprint(self.nodes()) {
+            refuse(
+                RefusalKind::OtherPeers,
+                format!("the nodes {me} and {other} have different lists of peers"),
+            )
+        } else if hello.layout != membership::fingerprint(self.layout()) {
+            refuse(RefusalKind::OtherSettings, self.disagreement(hello))
         } else {
-            (RefusalKind::OtherSettings, self.disagreement(hello))
+            Ok(())
+        }
+    }
+
+    /// Checks a request to join. Returns the node's id if it needs no change of the metadata: it is a
+    /// member already, or replaces the lost disk of one.
+    ///
+    /// # Errors
+    /// [`Refusal`]: it belongs to another cluster, or its id is in use or was removed.
+    pub fn check_join(
+        &mut self,
+        request: &JoinRequest,
+        now: Mono,
+    ) -> Result<Option<NodeId>, Refusal> {
+        let refuse = |kind, reason| Err(Refusal { kind, reason });
+        let me = self.me.node;
+        let (Some(membership), Some(metadata)) = (&self.membership, &self.metadata) else {
+            return refuse(RefusalKind::Behind, format!("node {me} has no cluster yet"));
         };
-        Err(Refusal { kind, reason })
+        if request.cluster != self.me.cluster {
+            let (ours, theirs) = (&self.me.cluster, &request.cluster);
+            return refuse(
+                RefusalKind::OtherCluster,
+                format!("node {me} belongs to the cluster {ours:?}, not to {theirs:?}"),
+            );
+        }
+        if let Some(theirs) = &request.bootstrapped {
+            if membership.bootstrapped.is_the_bootstrap_of(theirs) {
+                return Ok(request.node);
+            }
+            let reason =
+                "the data directory belongs to another cluster; only an empty one can join";
+            return refuse(RefusalKind::OtherCluster, reason.to_owned());
+        }
+        let repeated = || {
+            metadata
+                .nodes
+                .iter()
+                .find(|(_, record)| record.info.log_id == request.log_id)
+                .map(|(node, _)| *node)
+        };
+        let Some(node) =
+            request.node.or_else(repeated).filter(|node| metadata.nodes.contains_key(node))
+        else {
+            return Ok(None);
+        };
+        check_not_removed(metadata, node)?;
+        if node == me {
+            return refuse(
+                RefusalKind::Duplicate,
+                format!("another process already runs as node {node}"),
+            );
+        }
+        self.duplicates.introduced(node, request.nonce, now).map(|()| Some(node))
     }
 
     /// Names the settings in which two blank nodes differ.
@@ -490,14 +665,14 @@ impl Bootstrap {
             );
             return Err(Refusal { kind: RefusalKind::OtherCluster, reason });
         }
-        if self.nodes.contains(&registration.gateway) {
+        if self.nodes().contains(&registration.gateway) {
             let reason = format!("node {} is not a gateway; restart it", registration.gateway);
             return Err(Refusal { kind: RefusalKind::Busy, reason });
         }
         let known = self.membership.as_ref().filter(|_| self.announced);
-        Ok(known.map(|known| {
+        Ok(known.zip(self.metadata.clone()).map(|(known, metadata)| {
             let bootstrapped = known.bootstrapped.clone();
-            Admission { node: me, nonce, bootstrapped }
+            Admission { node: me, nonce, bootstrapped, metadata }
         }))
     }
 
@@ -532,7 +707,7 @@ impl Bootstrap {
 }
 
 /// Whether a data directory is the one this process should have.
-fn directory(me: &Candidate, nodes: &[NodeId], found: &Membership) -> Result<(), Refusal> {
+fn directory(me: &Candidate, found: &Membership) -> Result<(), Refusal> {
     let refuse = |kind, reason| Err(Refusal { kind, reason });
     if found.cluster != me.cluster {
         let reason = format!(
@@ -544,17 +719,6 @@ fn directory(me: &Candidate, nodes: &[NodeId], found: &Membership) -> Result<(),
     if found.node != me.node {
         let reason = format!("the data directory belongs to node {}, not {}", found.node, me.node);
         return refuse(RefusalKind::OtherNode, reason);
-    }
-    if found.bootstrapped.layout.nodes() != nodes {
-        let list = |nodes: &[NodeId]| {
-            nodes.iter().map(ToString::to_string).collect::<Vec<String>>().join(",")
-        };
-        let reason = format!(
-            "the cluster was bootstrapped by the nodes {}, but the list of peers has {}",
-            list(found.bootstrapped.layout.nodes()),
-            list(nodes)
-        );
-        return refuse(RefusalKind::OtherPeers, reason);
     }
     Ok(())
 }

@@ -1,17 +1,19 @@
 //! Gateways: nodes without replicas. A gateway takes no part in bootstrap, gossip or any quorum. It
-//! registers with the members, and each one that serves replies with the layout.
+//! registers with the members, and each one that serves replies with the metadata.
 //! Both sides exchange health reports while they are connected.
 //!
 //! **Invariant:** a gateway has no durable state, so it may restart blank, anywhere and any number
 //! of times. It assigns no versions.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use kvorum_control::Metadata;
 use kvorum_core::codec::{DecodeError, Reader, put_list, put_node, put_text};
 use kvorum_core::{Layout, NodeId};
 
-use crate::bootstrap::{BootstrapRecord, Refusal, RefusalKind};
+use crate::bootstrap::{BootstrapRecord, Refusal, RefusalKind, put_metadata, take_metadata};
 use crate::membership::HealthReport;
 
 /// The ids of gateways are drawn from here on. They tell connections apart and nothing else.
@@ -46,8 +48,10 @@ pub struct Admission {
     pub node: NodeId,
     /// The random number of its process.
     pub nonce: u64,
-    /// The cluster, with who holds what.
+    /// Identifies the cluster.
     pub bootstrapped: BootstrapRecord,
+    /// The member's copy of the metadata.
+    pub metadata: Arc<Metadata>,
 }
 
 /// A gateway's view of its cluster. A cluster that was wiped and bootstrapped again is a different
@@ -55,8 +59,7 @@ pub struct Admission {
 #[derive(Clone, Debug)]
 pub struct Gateway {
     registration: Registration,
-    /// How many nodes its list of peers names.
-    listed: usize,
+    metadata: Option<Arc<Metadata>>,
     admitted: Option<BootstrapRecord>,
     connected: BTreeSet<NodeId>,
     /// The last pass was one of another cluster.
@@ -64,11 +67,17 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// A gateway that has met nobody. `listed` is how many nodes its list of peers names.
+    /// A gateway that has met nobody.
     #[must_use]
-    pub fn new(cluster: String, gateway: NodeId, nonce: u64, listed: usize) -> Gateway {
+    pub fn new(cluster: String, gateway: NodeId, nonce: u64) -> Gateway {
         let registration = Registration { cluster, gateway, nonce };
-        Gateway { registration, listed, admitted: None, connected: BTreeSet::new(), foreign: false }
+        Gateway {
+            registration,
+            metadata: None,
+            admitted: None,
+            connected: BTreeSet::new(),
+            foreign: false,
+        }
     }
 
     /// The request to send to the members.
@@ -80,17 +89,10 @@ impl Gateway {
     /// Takes the pass of a member.
     ///
     /// # Errors
-    /// [`Refusal`]: the member belongs to another cluster than the first one did, or the list of peers
-    /// lacks some.
+    /// [`Refusal`]: the member belongs to another cluster than the first one did, or is outdated.
     pub fn receive(&mut self, admission: &Admission) -> Result<(), Refusal> {
         let refuse = |kind, reason| Err(Refusal { kind, reason });
-        let (node, nodes) = (admission.node, admission.bootstrapped.layout.nodes().len());
-        if self.listed < nodes {
-            let listed = self.listed;
-            let reason =
-                format!("the list of peers names {listed} of the {nodes} nodes of the cluster");
-            return refuse(RefusalKind::OtherPeers, reason);
-        }
+        let node = admission.node;
         let theirs = &admission.bootstrapped;
         let differs = |ours: &BootstrapRecord| {
             ours.layout != theirs.layout || !ours.is_the_bootstrap_of(theirs)
@@ -101,7 +103,30 @@ impl Gateway {
             return refuse(RefusalKind::OtherCluster, reason);
         }
         self.admitted.get_or_insert_with(|| theirs.clone());
+        self.adopt(&admission.metadata);
+        let outdated = |ours: &Metadata| {
+            admission.metadata.epoch() < ours.epoch() || !ours.layout.nodes().contains(&node)
+        };
+        if self.metadata.as_deref().is_some_and(outdated) {
+            return refuse(
+                RefusalKind::Behind,
+                format!("node {node} was removed, or has missed a recovery"),
+            );
+        }
         Ok(())
+    }
+
+    /// Follows metadata if it is newer.
+    pub fn adopt(&mut self, metadata: &Arc<Metadata>) {
+        if self.metadata.as_ref().is_none_or(|ours| ours.version() < metadata.version()) {
+            self.metadata = Some(Arc::clone(metadata));
+        }
+    }
+
+    /// The newest metadata known.
+    #[must_use]
+    pub const fn metadata(&self) -> Option<&Arc<Metadata>> {
+        self.metadata.as_ref()
     }
 
     /// There is a connection with a member.
@@ -120,7 +145,7 @@ impl Gateway {
         self.foreign && self.connected.is_empty()
     }
 
-    /// The layout, once a member has admitted it.
+    /// The bootstrap layout, once a member has admitted it.
     #[must_use]
     pub fn admitted(&self) -> Option<&Layout> {
         self.admitted.as_ref().map(|bootstrapped| &bootstrapped.layout)
@@ -137,7 +162,7 @@ pub struct ClusterReport {
 }
 
 /// The version of its format.
-const FORMAT: u8 = 2;
+const FORMAT: u8 = 3;
 
 impl ClusterReport {
     /// Its bytes.
@@ -183,6 +208,7 @@ impl Admission {
         put_node(out, self.node);
         out.put_u64_le(self.nonce);
         self.bootstrapped.put(out);
+        put_metadata(out, &self.metadata);
     }
 
     pub(crate) fn take(reader: &mut Reader) -> Result<Admission, DecodeError> {
@@ -190,6 +216,7 @@ impl Admission {
             node: reader.node()?,
             nonce: reader.u64()?,
             bootstrapped: BootstrapRecord::take(reader)?,
+            metadata: take_metadata(reader)?,
         })
     }
 }

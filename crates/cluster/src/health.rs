@@ -1,10 +1,8 @@
 //! Counts unavailable and under-replicated partitions, and finds rebuilds that cannot finish.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use kvorum_core::{Keyspace, Layout, Mode, NodeId, PartitionId};
-
-use crate::membership::ReplicaSet;
 
 /// The state of all partitions of a cluster, as one node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,29 +29,26 @@ struct Replicas {
 }
 
 impl PartitionHealth {
-    /// Assesses a layout from the reachable nodes, each with its rebuilding replicas.
+    /// Assesses the users' partitions by their current replicas; the targets of moves do not count.
     #[must_use]
     pub fn assess(
         layout: &Layout,
-        reachable: impl IntoIterator<Item = (NodeId, ReplicaSet)>,
+        is_reachable: impl Fn(NodeId) -> bool,
+        is_rebuilding: impl Fn(PartitionId, NodeId) -> bool,
         has_leader: impl Fn(PartitionId) -> bool,
     ) -> PartitionHealth {
-        let mut replicas: BTreeMap<PartitionId, Replicas> = BTreeMap::new();
-        for (node, rebuilding) in reachable {
-            for (position, partition) in layout.partitions_on(node).enumerate() {
-                let replicas = replicas.entry(partition).or_default();
-                if rebuilding.contains(position) {
-                    replicas.rebuilding.push(node);
-                } else {
-                    replicas.voters += 1;
-                }
-            }
-        }
         let (mut health, mut placements) = (PartitionHealth::default(), BTreeSet::new());
         for keyspace in layout.keyspaces().iter().filter(|one| placements.insert(one.placement)) {
             for partition in layout.partitions(keyspace.id) {
                 let members = layout.replicas(partition).len();
-                let replicas = replicas.remove(&partition).unwrap_or_default();
+                let mut replicas = Replicas::default();
+                for &node in layout.replicas(partition).iter().filter(|node| is_reachable(**node)) {
+                    if is_rebuilding(partition, node) {
+                        replicas.rebuilding.push(node);
+                    } else {
+                        replicas.voters += 1;
+                    }
+                }
                 health.add(keyspace, members, replicas, || has_leader(partition));
             }
         }
@@ -112,9 +107,13 @@ mod tests {
 
     /// One letter per node: up, down or wiped.
     fn assess(layout: &Layout, states: &str, led: bool) -> PartitionHealth {
-        let nodes = layout.nodes().iter().zip(states.chars()).filter(|(_, state)| *state != 'd');
-        let nodes = nodes.map(|(id, state)| (*id, (0..640).filter(|_| state == 'w').collect()));
-        PartitionHealth::assess(layout, nodes, |_| led)
+        let state = |node: NodeId| states.as_bytes()[node.get() as usize - 1];
+        PartitionHealth::assess(
+            layout,
+            |node| state(node) != b'd',
+            |_, node| state(node) == b'w',
+            |_| led,
+        )
     }
 
     #[test]
@@ -152,9 +151,11 @@ mod tests {
     #[test]
     fn only_partitions_that_two_losses_share_lose_their_quorum() {
         let three = layout(3, 3);
-        let sets = [0..10, 8..12, 0..0].map(ReplicaSet::from_iter);
-        let found =
-            PartitionHealth::assess(&three, three.nodes().iter().copied().zip(sets), |_| false);
+        let lost = |partition: PartitionId, node: NodeId| {
+            partition.placement == 0
+                && [0..10, 8..12, 0..0][node.get() as usize - 1].contains(&partition.number)
+        };
+        let found = PartitionHealth::assess(&three, |_| true, lost, |_| false);
         assert_eq!((found.total, found.under_replicated, found.quorum_lost), (272, 12, 2));
 
         let five = layout(5, 3);

@@ -33,7 +33,6 @@ pub(crate) mod fuzzing;
 mod gossip;
 mod incarnation;
 mod peer;
-mod replica_set;
 mod report;
 mod swim;
 mod timing;
@@ -47,7 +46,6 @@ use kvorum_core::NodeId;
 pub use self::datagram::{Kind, Refusal, Secret, fingerprint};
 pub use self::gossip::Gossip;
 pub use self::incarnation::Incarnation;
-pub use self::replica_set::ReplicaSet;
 pub use self::report::{Addresses, HealthReport, Load};
 
 /// The longest time between two probes with which a dead node is suspect within three seconds and

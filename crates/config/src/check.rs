@@ -10,7 +10,7 @@ impl Config {
         self.check_ports()?;
         self.check_addresses()?;
         self.check_nodes()?;
-        self.users.check()?;
+        self.users.check(self.is_gateway() || !self.seeds().is_empty())?;
         self.check_sizes()
     }
 

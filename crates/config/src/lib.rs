@@ -359,6 +359,7 @@ impl Config {
             weight: self.weight,
             zone: self.zone.clone(),
             join: self.seeds().to_vec(),
+            requires_auth: self.users.are_required(),
             admits_peers: self.admits_peers(),
             evict_after: self.evict_after,
             feature_levels: kvorum_core::format::FEATURE_LEVELS,

@@ -99,7 +99,7 @@ impl Users {
     }
 
     /// Checks what no setting can tell alone.
-    pub(crate) fn check(&self) -> Result<(), ConfigError> {
+    pub(crate) fn check(&self, receives_users: bool) -> Result<(), ConfigError> {
         let wrong = |text: String| Err(ConfigError::together(text));
         let length = self.secret.as_ref().map_or(MIN_SECRET_BYTES, |secret| secret.0.len());
         if length < MIN_SECRET_BYTES && self.json_port.is_none() {
@@ -118,7 +118,12 @@ impl Users {
                     .to_owned(),
             );
         }
-        if self.required && self.file.is_none() && self.secret.is_none() && self.keys.is_none() {
+        if self.required
+            && !receives_users
+            && self.file.is_none()
+            && self.secret.is_none()
+            && self.keys.is_none()
+        {
             return wrong(
                 "auth is required, but nobody could log in: set users_file (`kvorum user add` \
                  makes one), jwt_secret or jwt_keys"
@@ -212,8 +217,8 @@ pub(crate) static SETTINGS: [Setting; 16] = [
     Setting {
         name: "users_file",
         compat: &[],
-        help: "The file of users and roles, edited by `kvorum user` and `kvorum role`. Changes \
-               apply within a second; an invalid file is logged and the previous policy is kept.",
+        help: "The file of users and roles, edited by `kvorum user` and `kvorum role`. Edits \
+               reach all nodes within a second; an invalid file is logged and ignored.",
         default: "",
         switch: false,
         apply: |config, text| parse::path(text).map(|path| config.users.file = Some(path)),

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use kvorum_control::{ClusterState, Command};
 use kvorum_core::{Layout, Now, Outcome, Reply, Request};
 use tokio::io::{AsyncReadExt, copy, sink};
 use tokio::net::TcpStream;
@@ -28,7 +29,7 @@ use self::input::{Input, KEPT_BYTES, READ_BYTES, next_chunk};
 use crate::client_tls::{ClientTls, Decrypted};
 use crate::handle::Node;
 use crate::inbox::{Arrival, Inbox};
-use crate::protocol::{CallId, Flow, NodeView, OffloadedTask, Port, Session};
+use crate::protocol::{CallId, Flow, NodeView, OffloadedTask, PendingPlan, Port, Session};
 use crate::slab::Slab;
 use crate::status::Status;
 
@@ -68,6 +69,14 @@ impl NodeView for View {
 
     fn max_value(&self) -> usize {
         self.node.max_value()
+    }
+
+    fn cluster(&self) -> Option<Arc<ClusterState>> {
+        self.node.cluster()
+    }
+
+    fn administer(&self, command: Command, dry_run: bool) -> PendingPlan {
+        self.node.administer(command, dry_run)
     }
 
     fn client_buffers_are_full(&self) -> bool {

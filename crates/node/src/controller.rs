@@ -5,36 +5,43 @@
 //! thread, so there is no lock or queue between them.
 
 mod bootstrap;
+mod changes;
 mod connector;
 mod gauges;
 mod gossip;
 mod huge_pages;
+mod moves;
 mod process_stats;
 mod quarantine;
 mod readiness;
 mod repairs;
+mod replicas;
 mod reports;
+mod seed;
 mod shutdown;
 mod slow_disk;
 mod status;
 
 use std::cell::RefCell;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_cluster::bootstrap::{Greeting, Refusal, RefusalKind};
 use kvorum_cluster::gateway::Registration;
-use kvorum_core::{Error, Hlc, Mono, NodeId, Now, Outcome, PartitionId};
-use kvorum_replication::{Event, Report};
-use kvorum_shard::{In, Shard};
+use kvorum_control::{Command, Metadata, Plan, Policy};
+use kvorum_core::{Error, Executed, Hlc, Mono, NodeId, Now, Outcome, PartitionId};
+use kvorum_replication::{Event, Report, Ticket};
+use kvorum_shard::{ControlOptions, In, Shard};
 use kvorum_storage::{Fatal, MasterKey, Store};
 use tokio::net::UdpSocket;
 use tokio::sync::oneshot;
+use tokio::task::spawn_local;
 
 pub(crate) use self::bootstrap::Bootstrap;
 use self::bootstrap::{Contact, Step};
-use self::connector::Connector;
+use self::connector::Connectors;
 use self::gossip::GossipTask;
 use self::quarantine::QuarantineAdmin;
 use self::readiness::Readiness;
@@ -49,8 +56,12 @@ use crate::handle::{Ending, Shared};
 use crate::host::Host;
 use crate::inbox::{Control, Inbox, TICK};
 use crate::options::{Convergence, Options};
-use crate::peer::{Links, LocalNode};
+use crate::peer::Links;
+use crate::slab::Slab;
 use crate::start_error::StartError;
+
+/// The most administrative commands in flight. The largest has half a mebibyte.
+const MAX_COMMANDS: usize = 128;
 
 /// The control plane of one node.
 pub(crate) struct Controller {
@@ -60,7 +71,17 @@ pub(crate) struct Controller {
     members: Rc<GossipTask>,
     bootstrap: Rc<RefCell<Bootstrap>>,
     ourselves: Announcement,
-    convergence: Convergence,
+    connectors: Connectors,
+    shard_options: kvorum_shard::Options,
+    policy: Policy,
+    /// The callers of administrative commands, by ticket.
+    commands: Slab<oneshot::Sender<Outcome<Plan>>>,
+    /// The metadata version that links and gossip follow.
+    followed: u64,
+    /// The replicas of `default` besides the leader.
+    followers: u64,
+    /// The shard is rebuilding all replicas after a data loss.
+    restoring: bool,
     readiness: Readiness,
     shutdown: Shutdown,
     status: StatusPublisher,
@@ -86,7 +107,7 @@ impl Controller {
         socket: UdpSocket,
     ) -> Controller {
         let bootstrap = Rc::new(RefCell::new(bootstrap));
-        Connector::spawn_all(options, &ourselves, &bootstrap, links, inbox);
+        let connectors = Connectors::start(options, &ourselves, &bootstrap, links, inbox);
         let members = GossipTask::start(socket, options, &ourselves, &bootstrap, links);
         Controller {
             clock: shared.clock,
@@ -96,7 +117,16 @@ impl Controller {
             members,
             bootstrap,
             ourselves,
-            convergence: options.convergence,
+            connectors,
+            shard_options: shard_options(options, links.node().process),
+            policy: Policy {
+                evict_after: options.evict_after,
+                replication_factor: options.replication_factor,
+            },
+            commands: Slab::new(),
+            followed: 0,
+            followers: 0,
+            restoring: false,
             readiness: Readiness::new(options.gateway),
             shutdown: Shutdown::default(),
             reports: Reports::new(),
@@ -119,8 +149,11 @@ impl Controller {
         control: Control,
     ) -> Result<(), Fatal> {
         match control {
-            Control::Hello { announcement, answer } => {
-                self.on_hello(host, now, &announcement, answer);
+            Control::Hello { announcement, from, answer } => {
+                self.on_hello(host, now, announcement, from, answer);
+            }
+            Control::Admin { command, dry_run, answer } => {
+                self.administer(host, now, *command, dry_run, answer);
             }
             Control::HelloAnswered => self.advance_bootstrap(host, now),
             Control::MembersChanged => self.publish_status(host),
@@ -187,6 +220,9 @@ impl Controller {
 
     /// Steps the bootstrap state machine and acts on its decision.
     pub(crate) fn advance_bootstrap(&mut self, host: &mut Host, now: Now) {
+        if self.refusal.is_some() {
+            return;
+        }
         let step = self.bootstrap.borrow_mut().step(host.store_mut(), now.mono);
         match step {
             Step::Wait(reason) => self.readiness.wait_for(reason),
@@ -195,8 +231,6 @@ impl Controller {
                 self.rebuild_recorded(host);
             }
             Step::Rebuild { reason, clock_above } => {
-                self.readiness.mark_incomplete();
-                self.serve(host, now);
                 self.rebuild_all(host, now, &reason, clock_above);
             }
             // A node that serves already goes on: the others decide whether they talk to it. A gateway
@@ -205,7 +239,10 @@ impl Controller {
                 self.refuse(host, now, error);
             }
             Step::Fail(_) => {}
+            Step::Excluded(error) => self.refuse(host, now, error),
         }
+        self.connectors.follow();
+        self.follow_metadata(host, now);
         // Not before there is a membership: a log without one is that of a node never bootstrapped.
         if host.shard().is_some() {
             self.bootstrap.borrow_mut().keep_addresses(host.store_mut());
@@ -220,36 +257,106 @@ impl Controller {
         if host.shard().is_some() {
             return;
         }
-        let Some(layout) = self.bootstrap.borrow().layout() else { return };
+        let Some(founded) = self.bootstrap.borrow().layout().cloned().map(Arc::new) else { return };
+        let Some(metadata) = self.bootstrap.borrow().metadata().cloned() else { return };
+        let checked = self.bootstrap.borrow().check_peers();
+        if let Err(error) = checked {
+            return self.refuse(host, now, error);
+        }
         let Some(clock) = self.bootstrap.borrow().clock(now.wall_ms) else {
             let reason = "waiting for the clock to pass this node's last timestamp";
             self.readiness.wait_for(reason.to_owned());
             return;
         };
-        let LocalNode { me, process, gateway, .. } = *self.links.node();
-        let mut options = kvorum_shard::Options { seed: process, ..kvorum_shard::Options::new(me) };
-        let Convergence { hinted_handoff, anti_entropy_interval, gc_lag, gc_interval } =
-            self.convergence;
-        let leaderless = &mut options.leaderless;
-        (leaderless.hints, leaderless.gc_lag) = (hinted_handoff, gc_lag);
-        leaderless.gc_interval = gc_interval;
-        options.anti_entropy_interval = anti_entropy_interval;
-        host.install(now, Shard::new(options, Arc::clone(&layout), clock));
+        let layout = Arc::clone(&metadata.layout);
+        let control = ControlOptions {
+            info: self.bootstrap.borrow().info(),
+            policy: self.policy,
+            bootstrap: Arc::clone(&founded),
+            data_lost: self.readiness.is_incomplete(),
+        };
+        host.install(
+            now,
+            Shard::with_control(self.shard_options.clone(), control, metadata, clock),
+        );
+        status::report_capacity(host, now);
         self.readiness.bootstrapped(now.mono);
-        self.shared.publish_layout(Arc::clone(&layout));
-        let peers: Vec<NodeId> = layout.nodes().iter().copied().filter(|id| *id != me).collect();
-        self.links.open(&peers);
+        self.publish_cluster(host);
         let nodes = layout.nodes().len();
-        if gateway {
+        if self.links.node().gateway {
             tracing::info!("serving as a gateway of a cluster of {nodes} nodes");
         } else {
-            self.members.open(layout.nodes(), self.bootstrap.borrow().start());
-            for setting in self.bootstrap.borrow().ignored_options() {
+            self.members.open(layout.nodes(), founded.nodes(), self.bootstrap.borrow().start());
+            for setting in self.bootstrap.borrow().ignored_options(&layout) {
                 tracing::warn!("ignoring bootstrap-only setting: {setting}");
             }
             tracing::info!("serving in a cluster of {nodes} nodes");
         }
+        self.follow_metadata(host, now);
         self.publish_status(host);
+    }
+
+    /// Brings the shard, links and gossip up to the newest metadata, which a Hello may have carried.
+    fn follow_metadata(&mut self, host: &mut Host, now: Now) {
+        let Some(metadata) = self.bootstrap.borrow().metadata().cloned() else { return };
+        if host.shard().is_none() || self.refusal.is_some() || metadata.version() == self.followed {
+            return;
+        }
+        self.followed = metadata.version();
+        self.followers = replicas::replication(&metadata.layout).saturating_sub(1) as u64;
+        self.links.open(metadata.layout.nodes());
+        self.members.follow(&metadata);
+        host.step(now, In::Metadata(metadata));
+    }
+
+    /// The shard runs new metadata.
+    pub(crate) fn adopted(&mut self, host: &mut Host, now: Now, metadata: &Arc<Metadata>) {
+        self.publish_cluster(host);
+        self.bootstrap.borrow_mut().adopt(metadata);
+        self.advance_bootstrap(host, now);
+        self.readiness.invalidate();
+    }
+
+    /// Gives the front ends the shard's metadata and view.
+    pub(crate) fn publish_cluster(&mut self, host: &Host) {
+        let Some(cluster) = host.shard().and_then(Shard::cluster) else { return };
+        if let Some(old) = self.shared.cluster()
+            && old.metadata.version() != cluster.metadata.version()
+        {
+            changes::log(self.links.node().me, &old.metadata, &cluster.metadata);
+        }
+        if self.status.publish_cluster(cluster) {
+            self.readiness.invalidate();
+        }
+    }
+
+    fn administer(
+        &mut self,
+        host: &mut Host,
+        now: Now,
+        command: Command,
+        dry_run: bool,
+        answer: oneshot::Sender<Outcome<Plan>>,
+    ) {
+        if !self.accepts_requests(host) {
+            let _ = answer.send(Err(self.rejection()));
+        } else if self.commands.len() >= MAX_COMMANDS {
+            let what = "the queue of administrative commands";
+            let _ = answer.send(Err(Error::Overloaded { what, executed: Executed::No }));
+        } else {
+            host.step(
+                now,
+                In::Admin { ticket: Ticket(self.commands.insert(answer)), command, dry_run },
+            );
+        }
+    }
+
+    /// Answers an administrative command, once the status shows its result.
+    pub(crate) fn administered(&mut self, host: &mut Host, ticket: Ticket, outcome: Outcome<Plan>) {
+        self.publish_readiness(host);
+        if let Some(answer) = self.commands.remove(ticket.0) {
+            let _ = answer.send(outcome);
+        }
     }
 
     /// Stops a node that must not serve.
@@ -265,32 +372,62 @@ impl Controller {
         &mut self,
         host: &mut Host,
         now: Now,
-        announcement: &Announcement,
+        said: Announcement,
+        from: Option<IpAddr>,
         answer: oneshot::Sender<Announcement>,
     ) {
-        if let Ok(Greeting::Registration(registration)) =
-            Greeting::decode(announcement.body.clone())
-        {
-            let body = self.register_gateway(host, announcement, &registration).encode();
-            // It comes again if this is lost.
-            let _ = answer.send(Announcement { body, ..self.ourselves.clone() });
-            return;
+        let ourselves = self.ourselves.clone();
+        // A caller that has gone away asks again.
+        let reply = move |greeting: Greeting| {
+            drop(answer.send(Announcement { body: greeting.encode(), ..ourselves }));
+        };
+        let request = self.bootstrap.borrow().decode_request(&said);
+        match request {
+            Ok(Greeting::Registration(registration)) => {
+                reply(self.register_gateway(host, &said, &registration));
+            }
+            Ok(Greeting::Join(request)) => {
+                let checked = self.bootstrap.borrow_mut().check_join(&said, &request, now.mono);
+                let shared = Arc::clone(&self.shared);
+                spawn_local(async move {
+                    reply(seed::answer(&shared, &said, from, *request, checked).await);
+                });
+            }
+            Ok(greeting) => {
+                reply(self.meet(host, now, &said, &greeting).unwrap_or_else(Greeting::Refused));
+            }
+            Err(refusal) => reply(Greeting::Refused(refusal)),
         }
+    }
+
+    /// Answers the Hello of a node.
+    fn meet(
+        &mut self,
+        host: &mut Host,
+        now: Now,
+        said: &Announcement,
+        greeting: &Greeting,
+    ) -> Result<Greeting, Refusal> {
         self.report_progress(host);
-        let mut bootstrap = self.bootstrap.borrow_mut();
-        record_watermarks(host, &mut bootstrap);
-        let (body, met) = bootstrap.on_hello(announcement, now.mono);
-        drop(bootstrap);
-        // An asker that has gone away asks again.
-        let _ = answer.send(Announcement { body, ..self.ourselves.clone() });
-        let Some(Contact::Peer(id, process)) = met else { return };
-        self.links.introduced(id, process, &announcement.name);
-        // A node that introduces itself is reachable. Only the dialling side concludes something
-        // from it, or two nodes would greet each other without a pause.
-        if self.links.node().me < id && !self.links.is_up(id) {
-            self.links.wake_connector(id);
+        record_watermarks(host, &mut self.bootstrap.borrow_mut());
+        let met = self.bootstrap.borrow_mut().on_hello(said, greeting, now.mono);
+        // Only a member has metadata to give; two blank nodes would ask each other without end.
+        if met.as_ref().is_err_and(|refusal| refusal.kind == RefusalKind::Behind)
+            && matches!(greeting, Greeting::Hello(hello) if hello.bootstrapped.is_some())
+        {
+            self.connectors.fetch_metadata(&said.advertised);
         }
-        self.advance_bootstrap(host, now);
+        let (answer, met) = met?;
+        if let Contact::Peer(id, process) = met {
+            self.links.introduced(id, process, &said.name);
+            // A node that introduces itself is reachable. Only the dialling side concludes something
+            // from it, or two nodes would greet each other without a pause.
+            if self.links.node().me < id && !self.links.is_up(id) {
+                self.links.wake_connector(id);
+            }
+            self.advance_bootstrap(host, now);
+        }
+        Ok(answer)
     }
 
     /// Answers a gateway's registration.
@@ -346,22 +483,23 @@ impl Controller {
 
     /// Rebuilds every replica from the other nodes, because this node has lost data.
     fn rebuild_all(&mut self, host: &mut Host, now: Now, reason: &str, clock_above: Hlc) {
-        let Some(shard) = host.shard_mut() else { return };
-        if self.bootstrap.borrow().is_rebuilding() {
-            return;
-        }
+        let was_serving = host.shard().is_some();
+        self.readiness.mark_incomplete();
+        self.serve(host, now);
+        let Some(shard) = host.shard_mut().filter(|_| !self.restoring) else { return };
+        self.restoring = true;
         shard.observe(clock_above);
-        let me = self.links.node().me;
-        let held: Vec<PartitionId> = shard.layout().partitions_on(me).collect();
+        let held = shard
+            .layout()
+            .partitions_on(self.links.node().me)
+            .filter(|one| *one != PartitionId::METADATA)
+            .count();
         tracing::warn!(
-            "[REPLICATE] {} partitions are being rebuilt from other nodes: {reason}",
-            held.len()
+            "[REPLICATE] {held} partitions are being rebuilt from other nodes: {reason}"
         );
-        self.bootstrap.borrow_mut().rebuild(&held);
-        if held.is_empty() {
-            self.bootstrap.borrow_mut().all_rebuilt(host.store_mut());
+        if was_serving {
+            host.step(now, In::DataLost);
         }
-        host.step(now, In::Rebuild(held));
         self.publish_status(host);
     }
 
@@ -377,16 +515,19 @@ impl Controller {
     }
 
     /// A partition was rebuilt, durably.
-    pub(crate) fn rebuilt(&mut self, host: &mut Host, partition: PartitionId) {
+    pub(crate) const fn rebuilt(&mut self) {
         if !self.readiness.is_incomplete() {
             self.readiness.invalidate();
         }
-        let done = self.bootstrap.borrow_mut().rebuilt(partition, host.store_mut());
-        if done {
-            tracing::info!("[REPLICATE] all partitions have been rebuilt from other nodes");
-            self.advance_bootstrap(host, self.clock.now());
-            self.publish_status(host);
-        }
+    }
+
+    /// All replicas were rebuilt after a data loss, durably.
+    pub(crate) fn restored(&mut self, host: &mut Host, now: Now) {
+        self.restoring = false;
+        self.bootstrap.borrow_mut().all_rebuilt(host.store_mut());
+        tracing::info!("[REPLICATE] all partitions have been rebuilt from other nodes");
+        self.advance_bootstrap(host, now);
+        self.publish_status(host);
     }
 
     /// The membership record says, durably, that no data is missing.
@@ -457,10 +598,7 @@ impl Controller {
         match event {
             Event::UnderReplicated => self.reports.under_replicated(),
             // A leader sends an entry to all other replicas, again until they have it.
-            Event::Proposed => {
-                let others = self.bootstrap.borrow().replication().saturating_sub(1);
-                self.reports.replicated(others as u64);
-            }
+            Event::Proposed => self.reports.replicated(self.followers),
             _ => {}
         }
     }
@@ -506,6 +644,19 @@ impl Controller {
         self.links.close();
         self.refusal.take().map_or(Ok(()), Err)
     }
+}
+
+fn shard_options(node: &Options, seed: u64) -> kvorum_shard::Options {
+    let mut options = kvorum_shard::Options { seed, ..kvorum_shard::Options::new(node.id) };
+    let Convergence { hinted_handoff, anti_entropy_interval, gc_lag, gc_interval } =
+        node.convergence;
+    let leaderless = &mut options.leaderless;
+    (leaderless.hints, leaderless.gc_lag, leaderless.gc_interval) =
+        (hinted_handoff, gc_lag, gc_interval);
+    options.anti_entropy_interval = anti_entropy_interval;
+    options.background.ceiling = node.background_bytes_per_second;
+    options.background.floor = options.background.floor.min(options.background.ceiling);
+    options
 }
 
 /// Records the durable LSNs that connected peers have reported in their frames. No peer has

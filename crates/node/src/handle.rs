@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
-use kvorum_control::Metadata;
+use kvorum_control::{ClusterState, Command, Metadata};
 use kvorum_core::{
     Error, Executed, Layout, NodeId, Now, Outcome, Reply, Request, ScanLimit, Version,
 };
@@ -21,7 +21,7 @@ use crate::guard::Guard;
 use crate::inbox::{self, Arrival, Control};
 use crate::keys::{KeyChange, MasterKeySource};
 use crate::options::Options;
-use crate::protocol::NodeView;
+use crate::protocol::{NodeView, PendingPlan};
 use crate::quarantine::{Quarantine, QuarantinePage};
 use crate::repair::Repair;
 use crate::start_error::StartError;
@@ -48,7 +48,7 @@ pub(crate) struct Shared {
     /// Bytes of requests in `commands`.
     pub(crate) queued_bytes: AtomicUsize,
     pub(crate) status: RwLock<Arc<Status>>,
-    pub(crate) layout: RwLock<Option<Arc<Layout>>>,
+    pub(crate) cluster: RwLock<Option<Arc<ClusterState>>>,
     pub(crate) metadata: watch::Sender<Option<Arc<Metadata>>>,
     pub(crate) join_audit: OnceLock<JoinAudit>,
     pub(crate) max_value: usize,
@@ -146,7 +146,8 @@ impl Node {
     /// The layout in force; nothing before the node knows its cluster.
     #[must_use]
     pub fn layout(&self) -> Option<Arc<Layout>> {
-        self.shared.layout.read().unwrap_or_else(PoisonError::into_inner).clone()
+        let cluster = self.shared.cluster.read().unwrap_or_else(PoisonError::into_inner);
+        cluster.as_ref().map(|cluster| Arc::clone(&cluster.metadata.layout))
     }
 
     /// Follows the metadata. It starts with the stored copy, and has a value before the node serves.
@@ -290,10 +291,14 @@ impl Node {
         &self.shared.guard
     }
 
-    pub(crate) async fn greet(&self, announcement: Announcement) -> Result<Announcement, String> {
-        let gone = |_| "the node is stopping".to_owned();
+    pub(crate) async fn greet(
+        &self,
+        announcement: Announcement,
+        from: Option<IpAddr>,
+    ) -> Result<Announcement, String> {
+        let gone = |_| "the node is starting or stopping".to_owned();
         let (answer, answered) = oneshot::channel();
-        let command = Arrival::Control(Control::Hello { announcement, answer });
+        let command = Arrival::Control(Control::Hello { announcement, from, answer });
         self.shared.commands.send(command).await.map_err(|_| "the node is stopping".to_owned())?;
         answered.await.map_err(gone)
     }
@@ -315,6 +320,24 @@ impl NodeView for Node {
     fn max_value(&self) -> usize {
         Node::max_value(self)
     }
+
+    fn cluster(&self) -> Option<Arc<ClusterState>> {
+        self.shared.cluster()
+    }
+
+    fn administer(&self, command: Command, dry_run: bool) -> PendingPlan {
+        let commands = self.shared.commands.clone();
+        Box::pin(async move {
+            let (answer, answered) = oneshot::channel();
+            let control = Control::Admin { command: Box::new(command), dry_run, answer };
+            commands
+                .send(Arrival::Control(control))
+                .await
+                .map_err(|_| Error::NotServing("stopped".into()))?;
+            let executed = if dry_run { Executed::No } else { Executed::Unknown };
+            answered.await.unwrap_or(Err(Error::CoordinatorLost { executed }))
+        })
+    }
 }
 
 impl Shared {
@@ -333,9 +356,18 @@ impl Shared {
         *self.status.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(status);
     }
 
-    /// Replaces the layout.
-    pub(crate) fn publish_layout(&self, layout: Arc<Layout>) {
-        *self.layout.write().unwrap_or_else(PoisonError::into_inner) = Some(layout);
+    /// The metadata and reports published last.
+    pub(crate) fn cluster(&self) -> Option<Arc<ClusterState>> {
+        self.cluster.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Replaces them, and with them the layout.
+    pub(crate) fn publish_cluster(&self, cluster: ClusterState) {
+        self.metadata.send_if_modified(|known| {
+            let old = known.replace(Arc::clone(&cluster.metadata));
+            old.is_none_or(|old| old.version() != cluster.metadata.version())
+        });
+        *self.cluster.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(cluster));
     }
 }
 

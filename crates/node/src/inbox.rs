@@ -1,10 +1,12 @@
 //! The input queue of the shard loop, bounded in bytes to apply backpressure to its producers.
 
 use std::cell::{Cell, RefCell};
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use kvorum_control::{Command, Plan};
 use kvorum_core::{Lsn, NodeId, Outcome, Reply, Request};
 use kvorum_shard::Class;
 use kvorum_storage::{MasterKey, WorkDone};
@@ -75,7 +77,13 @@ pub(crate) enum Arrival {
 /// An input of the node controller.
 pub(crate) enum Control {
     /// A node or gateway has sent a Hello and waits for the reply.
-    Hello { announcement: Announcement, answer: oneshot::Sender<Announcement> },
+    Hello {
+        announcement: Announcement,
+        from: Option<IpAddr>,
+        answer: oneshot::Sender<Announcement>,
+    },
+    /// Execute or plan an administrative command.
+    Admin { command: Box<Command>, dry_run: bool, answer: oneshot::Sender<Outcome<Plan>> },
     /// A peer has answered this node's Hello, which may complete the bootstrap.
     HelloAnswered,
     /// Gossip has changed the state of a member.

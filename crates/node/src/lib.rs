@@ -9,7 +9,7 @@
 //!
 //! | module | role |
 //! |---|---|
-//! | `start` | assembles a node |
+//! | `start`, `join` | assemble a node, and obtain its id from a running cluster |
 //! | `shard_loop` | the data path: requests, frames, WAL group commit |
 //! | `controller` | bootstrap, gossip, links, status, shutdown |
 //! | `host` | the shard and its store, which the loop lends to the controller |
@@ -29,6 +29,7 @@ mod handle;
 mod host;
 mod inbox;
 mod incoming;
+mod join;
 mod keys;
 mod listener;
 mod local;

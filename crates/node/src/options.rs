@@ -77,6 +77,8 @@ pub struct Options {
     pub zone: String,
     /// Members of the cluster to join; empty to bootstrap one with `peers`.
     pub join: Vec<PeerAddress>,
+    /// Whether clients must authenticate. If so, a node that joins must require it too.
+    pub requires_auth: bool,
     /// Whether other nodes and gateways may connect. If not, they would bypass authentication.
     pub admits_peers: bool,
     /// How long a node may be down before its replicas are rebuilt elsewhere; zero for never.

@@ -372,7 +372,17 @@ impl ShardLoop {
                         self.metrics.frame_bytes.record(frame.len() as f64);
                         self.links.send(to, class, frame);
                     }
-                    Out::Rebuilt(partition) => self.controller.rebuilt(&mut self.host, partition),
+                    Out::Metadata(metadata) => {
+                        self.controller.adopted(&mut self.host, now, &metadata);
+                    }
+                    Out::ViewChanged => self.controller.publish_cluster(&self.host),
+                    Out::Admin { ticket, outcome } => self.controller.administered(
+                        &mut self.host,
+                        ticket,
+                        outcome.map(|plan| *plan),
+                    ),
+                    Out::Restored => self.controller.restored(&mut self.host, now),
+                    Out::Rebuilt(_) => self.controller.rebuilt(),
                     Out::GaveUp { partition, reason } => {
                         self.controller.replica_failed(partition, reason);
                     }

@@ -4,14 +4,15 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicI64, AtomicUsize};
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, RwLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use kvorum_cluster::bootstrap::Membership;
 use kvorum_cluster::gateway;
-use kvorum_core::NodeId;
+use kvorum_core::Error;
 use kvorum_engines::{Fjall, Redb, Sqlite};
 use kvorum_storage::{EngineKind, MemDisk, OpenEngine, OpenError, RealDisk, Recovery, Seed, Store};
 use kvorum_tls::ListenerKind;
@@ -27,14 +28,16 @@ use crate::controller::{Bootstrap, Controller};
 use crate::guard::Guard;
 use crate::handle::{self, Ending, Node, QUEUED_BATCHES, Shared};
 use crate::host::Host;
-use crate::inbox::Inbox;
+use crate::inbox::{Arrival, Control, Inbox};
 use crate::incoming::Incoming;
+use crate::join;
 use crate::options::{Options, STORE_DIRECTORY};
 use crate::peer::{self, Links, LocalNode};
 use crate::protocol::Protocol;
 use crate::recorder::Recorder;
 use crate::shard_loop::ShardLoop;
 use crate::start_error::{Refusal, Remedy, StartError};
+use crate::status::{Serving, Status};
 use crate::{listener, local};
 
 /// The exit code after a fatal error of the disk (`EX_IOERR` of sysexits.h).
@@ -48,6 +51,7 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often is looked whether it has.
 const LOCK_POLL: Duration = Duration::from_millis(50);
 
+type Ready = oneshot::Sender<Result<Node, StartError>>;
 type Protocols = Vec<(SocketAddr, Box<dyn Protocol>)>;
 
 impl Node {
@@ -79,7 +83,7 @@ fn shard_thread(
     options: Options,
     protocols: Protocols,
     ended: watch::Receiver<Option<Ending>>,
-    ready: oneshot::Sender<Result<Node, StartError>>,
+    ready: Ready,
 ) -> Ending {
     let runtime = Builder::new_current_thread().enable_all().build_local(LocalOptions::default());
     let runtime = match runtime {
@@ -92,16 +96,12 @@ fn shard_thread(
         }
     };
     runtime.block_on(async move {
-        let shard_loop = match prepare(options, protocols, ended).await {
-            Ok((node, shard_loop)) => {
-                if ready.send(Ok(node)).is_err() {
-                    return Ok(());
-                }
-                shard_loop
-            }
+        let mut ready = Some(ready);
+        let shard_loop = match prepare(options, protocols, ended, &mut ready).await {
+            Ok(Some(shard_loop)) => shard_loop,
+            Ok(None) => return Ok(()),
             Err(error) => {
-                // As above.
-                let _ = ready.send(Err(error.clone()));
+                report(&mut ready, Err(error.clone()));
                 return Err(error);
             }
         };
@@ -112,43 +112,54 @@ fn shard_thread(
     })
 }
 
-/// Opens the store, binds the listeners and starts the tasks of the shard thread.
+/// Lets [`Node::start`] return, unless it has. False if its caller is gone.
+fn report(ready: &mut Option<Ready>, result: Result<Node, StartError>) -> bool {
+    ready.take().is_none_or(|ready| ready.send(result).is_ok())
+}
+
+/// Opens the store, binds the listeners, joins a cluster if told to, and starts the tasks of the
+/// shard thread. `None` if the node was stopped meanwhile.
 async fn prepare(
     mut options: Options,
     protocols: Protocols,
     ended: watch::Receiver<Option<Ending>>,
-) -> Result<(Node, ShardLoop), StartError> {
-    let clock = Clock::start();
-    let now = clock.now();
-    let guard = Guard::of(&options);
+    ready: &mut Option<Ready>,
+) -> Result<Option<ShardLoop>, StartError> {
     let process = crate::random::random().map_err(StartError::Failed)?;
-    options.id = id_of(&options, process);
     let (mut store, recovery) = open_store(&options).await?;
-    let bootstrap = Bootstrap::open(&options, process, &recovery, &mut store, now.mono);
+    let membership = local::membership(&mut store);
     // A membership that could not be read looks like one that never was, or like a foreign one.
     store.check_reads().map_err(|error| StartError::Failed(error.to_string()))?;
-    let bootstrap = bootstrap?;
-    let listeners = bind_all(protocols, &options, &guard).await?;
+    choose_id(&mut options, membership.as_ref(), process);
     let peer_listener = bind("peer", options.peer_listen).await?;
     let peer_address = address_of(&peer_listener)?;
-    let (commands, taken) = mpsc::channel(QUEUED_BATCHES);
-    let shared = Arc::new(Shared {
-        clock,
-        commands,
-        time_base: AtomicI64::new(0),
-        queued_bytes: AtomicUsize::new(0),
-        status: RwLock::new(Arc::new(handle::first_status(&options, now.wall_ms / 1000))),
-        layout: RwLock::new(None),
-        metadata: watch::Sender::new(None),
-        join_audit: OnceLock::new(),
-        max_value: options.max_value,
-        peer_address,
-        master_key: options.master_key.clone(),
-        guard: guard.clone(),
-        tracer: options.tracer.clone(),
-        ended,
-    });
-    let node = Node::new(Arc::clone(&shared));
+    let socket = bind_gossip(options.gossip_listen).await?;
+    let gossip_port = socket.local_addr().map_or(0, |address| address.port());
+    let (commands, mut taken) = mpsc::channel(QUEUED_BATCHES);
+    let shared = share(&options, commands, peer_address, ended);
+    shared.metadata.send_replace(local::metadata(&mut store).unwrap_or_default());
+    let (node, clock, guard) = (Node::new(Arc::clone(&shared)), shared.clock, shared.guard.clone());
+    let listeners = bind_all(protocols, &options, &guard).await?;
+    let mut joined = None;
+    if !options.gateway && !options.join.is_empty() {
+        // Health probes and signals are answered while the seeds are down.
+        if !report(ready, Ok(node.clone())) {
+            return Ok(None);
+        }
+        let request = join::request(&options, process, recovery.log_id, membership);
+        let ourselves = announcement(&options, peer_address.port(), gossip_port);
+        joined = tokio::select! {
+            joined = join::run(&options, ourselves, request, |why| show_wait(&shared, why)) => joined?,
+            () = reject_until_stopped(&mut taken, &shared) => return Ok(None),
+        };
+    }
+    if let Some(joined) = &joined {
+        join::assume_id(&mut options, joined.response.node);
+        shared.publish(handle::first_status(&options, shared.status().started_s));
+    }
+    let bootstrap = Bootstrap::open(&options, process, &recovery, &mut store, joined, clock.mono());
+    store.check_reads().map_err(|error| StartError::Failed(error.to_string()))?;
+    let bootstrap = bootstrap?;
     let inbox = Rc::new(Inbox::default());
     spawn_local(Rc::clone(&inbox).forward_commands(taken));
     spawn_local(Rc::clone(&inbox).generate_ticks(clock));
@@ -157,8 +168,6 @@ async fn prepare(
     for (incoming, protocol) in listeners {
         spawn_local(listener::accept(incoming, protocol, Rc::clone(&connections)));
     }
-    let socket = bind_gossip(options.gossip_listen).await?;
-    let gossip_port = socket.local_addr().map_or(0, |address| address.port());
     let us = LocalNode::of(&options, process);
     let links =
         Rc::new(Links::new(us, guard.clone(), options.cuts.clone(), clock, Rc::clone(&inbox)));
@@ -170,12 +179,65 @@ async fn prepare(
     let host = Host::new(store, Recorder::new(process, options.tracer.clone()));
     let shard_loop = ShardLoop::new(&options, shared, inbox, connections, links, host, controller)
         .map_err(|error| StartError::Failed(format!("cannot start a thread: {error}")))?;
-    Ok((node, shard_loop))
+    Ok(report(ready, Ok(node)).then_some(shard_loop))
 }
 
-/// The id of this node. A gateway has none of its own and draws one.
-const fn id_of(options: &Options, process: u64) -> NodeId {
-    if options.gateway { gateway::id_of(process) } else { options.id }
+fn share(
+    options: &Options,
+    commands: mpsc::Sender<Arrival>,
+    peer_address: SocketAddr,
+    ended: watch::Receiver<Option<Ending>>,
+) -> Arc<Shared> {
+    let clock = Clock::start();
+    Arc::new(Shared {
+        clock,
+        commands,
+        time_base: AtomicI64::new(0),
+        queued_bytes: AtomicUsize::new(0),
+        status: RwLock::new(Arc::new(handle::first_status(options, clock.now().wall_ms / 1000))),
+        cluster: RwLock::new(None),
+        metadata: watch::Sender::new(None),
+        join_audit: OnceLock::new(),
+        max_value: options.max_value,
+        peer_address,
+        master_key: options.master_key.clone(),
+        guard: Guard::of(options),
+        tracer: options.tracer.clone(),
+        ended,
+    })
+}
+
+/// A gateway draws its id, and a node that has joined keeps the one that it was assigned.
+fn choose_id(options: &mut Options, membership: Option<&Membership>, process: u64) {
+    if options.gateway {
+        options.id = gateway::id_of(process);
+    } else if let Some(own) = membership
+        && options.id_is_default
+        && (own.bootstrapped.log_of(own.node).is_none() || !options.join.is_empty())
+    {
+        join::assume_id(options, own.node);
+    }
+}
+
+fn show_wait(shared: &Shared, reason: String) {
+    tracing::warn!("{reason}");
+    shared.publish(Status { serving: Serving::No(reason), ..Status::clone(&shared.status()) });
+}
+
+/// Stands in for the shard loop during a join. A dropped command fails as not executed.
+async fn reject_until_stopped(commands: &mut mpsc::Receiver<Arrival>, shared: &Shared) {
+    let error = || Error::NotServing("joining the cluster".into());
+    while let Some(command) = commands.recv().await {
+        match command {
+            Arrival::Control(Control::Stop) => return,
+            Arrival::Control(Control::Admin { answer, .. }) => drop(answer.send(Err(error()))),
+            Arrival::Batch { requests, bytes, answer, .. } => {
+                shared.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
+                drop(answer.send(vec![Err(error()); requests.len()]));
+            }
+            _ => {}
+        }
+    }
 }
 
 /// Where a listener was really bound.

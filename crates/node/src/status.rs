@@ -51,8 +51,7 @@ pub struct NodeStatus {
     pub heartbeat: u64,
     /// When it was last heard of, in seconds since 1970.
     pub last_seen_s: u64,
-    /// The partitions of strong keyspaces that it leads, as far as this node knows: it knows of
-    /// those that it holds itself.
+    /// The partitions of strong keyspaces that it leads, as far as this node knows.
     pub leads: Vec<Led>,
     /// The hints pending for it on this node.
     pub waiting: PendingHints,
@@ -116,7 +115,7 @@ pub struct Status {
     pub index_limit_bytes: u64,
     /// Client requests pending.
     pub pending_requests: usize,
-    /// The known leaders of the Raft groups with a replica on this node.
+    /// The known leaders of the users' strong partitions, sorted.
     pub leaders: Vec<(PartitionId, NodeId)>,
     /// The replicas on reachable nodes that do not count in quorums yet, sorted.
     pub rebuilding: Vec<(PartitionId, NodeId)>,
@@ -134,10 +133,12 @@ impl Status {
     /// The state of all partitions of the cluster, as this node sees it.
     #[must_use]
     pub fn partition_health(&self, layout: &Layout) -> PartitionHealth {
-        let connected = self.nodes.iter().filter(|node| node.up);
-        let reachable =
-            connected.map(|node| (node.id, node.pulse.unwrap_or_default().rebuilding_replicas));
-        PartitionHealth::assess(layout, reachable, |partition| self.leader_of(partition).is_some())
+        let is_up = |id| self.nodes.iter().any(|node| node.id == id && node.up);
+        let is_rebuilding =
+            |partition, node| self.rebuilding.binary_search(&(partition, node)).is_ok();
+        PartitionHealth::assess(layout, is_up, is_rebuilding, |partition| {
+            self.leader_of(partition).is_some()
+        })
     }
 
     /// The leader of a strong partition, if known.

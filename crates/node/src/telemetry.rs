@@ -340,6 +340,16 @@ impl PeerMetrics {
         metrics
     }
 
+    /// The exporter cannot delete the series of a removed peer, so they get values that raise no alert.
+    pub(crate) fn retire(&self) {
+        self.up.set(f64::NAN);
+        for gauge in
+            [&self.queued, &self.in_flight, &self.hint_keys, &self.hint_bytes, &self.dirty_slots]
+        {
+            gauge.set(0.0);
+        }
+    }
+
     /// Those of all gateways together: they come and go under ever new ids.
     pub(crate) fn of_gateways() -> PeerMetrics {
         PeerMetrics {

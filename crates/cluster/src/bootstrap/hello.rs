@@ -1,10 +1,14 @@
 //! The messages of the Hello exchange and their wire format.
 
+use std::sync::Arc;
+
 use bytes::{BufMut, Bytes, BytesMut};
+use kvorum_control::Metadata;
 use kvorum_core::codec::{DecodeError, Reader, put_list, put_node, put_optional, put_text};
 use kvorum_core::{Hlc, Lsn, NodeId};
 
-use super::membership::BootstrapRecord;
+use super::join::{JoinRequest, JoinResponse};
+use super::membership::{BootstrapRecord, put_metadata, take_metadata};
 use crate::gateway::{Admission, Registration};
 
 /// The version of introductions and frames; nodes of another one are refused.
@@ -62,6 +66,14 @@ pub struct Hello {
     pub settled: Vec<Settled>,
     /// The sender's watermark for the receiver.
     pub known: Option<Watermark>,
+    /// The node that it expects at the receiver's address, which another one may have taken over.
+    pub to: Option<NodeId>,
+    /// The version of its metadata; zero without any.
+    pub version: u64,
+    /// The recovery epoch of that version.
+    pub epoch: u64,
+    /// That metadata. A driver may omit it, and fetch it after [`RefusalKind::Behind`].
+    pub metadata: Option<Arc<Metadata>>,
 }
 
 /// The rejection of a peer, with its reason.
@@ -95,6 +107,12 @@ pub enum RefusalKind {
     Myself,
     /// It is a gateway, which belongs in no list of peers.
     Gateway,
+    /// It was removed, or left out of a recovery. It must stop even if it serves.
+    Removed,
+    /// The node that refuses needs newer metadata first.
+    Behind,
+    /// Its release does not support the cluster's feature level.
+    OtherRelease,
 }
 
 impl RefusalKind {
@@ -107,15 +125,18 @@ impl RefusalKind {
             | RefusalKind::OtherPeers
             | RefusalKind::OtherSettings
             | RefusalKind::OtherNode
-            | RefusalKind::Duplicate => true,
+            | RefusalKind::Duplicate
+            | RefusalKind::Removed
+            | RefusalKind::OtherRelease => true,
             RefusalKind::OtherProtocol
             | RefusalKind::Busy
             | RefusalKind::Myself
-            | RefusalKind::Gateway => false,
+            | RefusalKind::Gateway
+            | RefusalKind::Behind => false,
         }
     }
 
-    const ALL: [RefusalKind; 9] = [
+    const ALL: [RefusalKind; 12] = [
         RefusalKind::OtherCluster,
         RefusalKind::OtherPeers,
         RefusalKind::OtherSettings,
@@ -125,6 +146,9 @@ impl RefusalKind {
         RefusalKind::Busy,
         RefusalKind::Myself,
         RefusalKind::Gateway,
+        RefusalKind::Removed,
+        RefusalKind::Behind,
+        RefusalKind::OtherRelease,
     ];
 }
 
@@ -151,8 +175,12 @@ pub enum Greeting {
     Refused(Refusal),
     /// A gateway asks for admission.
     Registration(Registration),
-    /// The pass.
+    /// A member admits it.
     Admission(Box<Admission>),
+    /// A node asks to join.
+    Join(Box<JoinRequest>),
+    /// A member accepts it.
+    Joined(JoinResponse),
 }
 
 /// A greeting could not be decoded.
@@ -187,6 +215,10 @@ impl Hello {
         out.put_u8(u8::from(self.rebuilding));
         put_settled(out, &self.settled);
         put_optional(out, self.known.as_ref(), put_watermark);
+        put_optional(out, self.to, put_node);
+        out.put_u64_le(self.version);
+        out.put_u64_le(self.epoch);
+        put_optional(out, self.metadata.as_deref(), put_metadata);
     }
 
     fn take(reader: &mut Reader) -> Result<Hello, DecodeError> {
@@ -204,6 +236,10 @@ impl Hello {
             rebuilding: reader.flag()?,
             settled: take_settled(reader)?,
             known: reader.optional(take_watermark)?,
+            to: reader.optional(Reader::node)?,
+            version: reader.u64()?,
+            epoch: reader.u64()?,
+            metadata: reader.optional(take_metadata)?,
         })
     }
 }
@@ -239,6 +275,14 @@ impl Greeting {
                 out.put_u8(4);
                 admission.put(&mut out);
             }
+            Greeting::Join(request) => {
+                out.put_u8(5);
+                request.put(&mut out);
+            }
+            Greeting::Joined(response) => {
+                out.put_u8(6);
+                response.put(&mut out);
+            }
         }
         out.freeze()
     }
@@ -267,6 +311,8 @@ impl Greeting {
             }
             3 => Greeting::Registration(Registration::take(&mut reader)?),
             4 => Greeting::Admission(Box::new(Admission::take(&mut reader)?)),
+            5 => Greeting::Join(Box::new(JoinRequest::take(&mut reader)?)),
+            6 => Greeting::Joined(JoinResponse::take(&mut reader)?),
             _ => return Err(DecodeError("unknown kind of greeting").into()),
         };
         reader.end()?;

@@ -1,14 +1,20 @@
 //! The durable membership record and its format.
 
+use std::sync::Arc;
+
 use bytes::{BufMut, Bytes, BytesMut};
-use kvorum_core::codec::{DecodeError, Reader, put_layout, put_list, put_node, put_text};
+use kvorum_control::Metadata;
+use kvorum_core::codec::{
+    DecodeError, Reader, get_bytes, put_bytes, put_layout, put_list, put_node, put_optional,
+    put_text,
+};
+use kvorum_core::format::MEMBERSHIP;
 use kvorum_core::{KeyspaceId, Layout, NodeId, PartitionId, digest};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Candidate;
 use super::hello::{Settled, put_settled, take_settled};
 
-const FORMAT: u8 = kvorum_core::format::MEMBERSHIP.oldest;
 /// How many settled losses are remembered: a loss older than this many others would at worst be
 /// made good once more.
 const MAX_SETTLED: usize = 16;
@@ -43,6 +49,9 @@ pub struct Membership {
     /// Added to the log's start number so that none is reused: an earlier log of this node may have
     /// been started more often.
     pub start_offset: u32,
+    /// The metadata under which it became a member, unless that is the first version. It stands in
+    /// until the shard has stored a copy.
+    pub metadata: Option<Arc<Metadata>>,
 }
 
 impl BootstrapRecord {
@@ -91,17 +100,30 @@ impl BootstrapRecord {
 
 impl Membership {
     /// The membership of a node that joins a cluster now.
-    pub(super) fn new(me: &Candidate, bootstrapped: BootstrapRecord) -> Membership {
-        // With another log than at the bootstrap, this node has been replaced since. Others may know
-        // no more of it than the bootstrap: the rebuild that follows meets their objection as well.
-        let founder = bootstrapped.log_of(me.node).filter(|log_id| *log_id != me.log_id);
+    pub(super) fn new(
+        me: &Candidate,
+        bootstrapped: BootstrapRecord,
+        metadata: Option<Arc<Metadata>>,
+    ) -> Membership {
+        // With another log than the cluster has recorded, this node has been replaced. Others may know
+        // no more of it than those records: the rebuild that follows meets their objection as well.
+        let listed = metadata.as_ref().and_then(|metadata| metadata.nodes.get(&me.node));
+        let listed = listed.map(|record| record.info.log_id).filter(|log_id| *log_id != 0);
+        let lost = bootstrapped
+            .log_of(me.node)
+            .into_iter()
+            .chain(listed)
+            .filter(|log_id| *log_id != me.log_id);
+        let mut settled: Vec<Settled> = lost.map(|log_id| Settled { log_id, nonce: 0 }).collect();
+        settled.dedup();
         Membership {
             cluster: me.cluster.clone(),
             node: me.node,
             log_id: me.log_id,
             bootstrapped,
-            rebuilding: me.corrupted || founder.is_some(),
-            settled: founder.map(|log_id| Settled { log_id, nonce: 0 }).into_iter().collect(),
+            rebuilding: me.corrupted || !settled.is_empty(),
+            settled,
+            metadata,
             start_offset: 0,
         }
     }
@@ -110,7 +132,7 @@ impl Membership {
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
-        out.put_u8(FORMAT);
+        out.put_u8(MEMBERSHIP.current);
         put_text(&mut out, &self.cluster);
         put_node(&mut out, self.node);
         out.put_u128_le(self.log_id);
@@ -118,6 +140,7 @@ impl Membership {
         out.put_u8(u8::from(self.rebuilding));
         put_settled(&mut out, &self.settled);
         out.put_u32_le(self.start_offset);
+        put_optional(&mut out, self.metadata.as_deref(), put_metadata);
         out.freeze()
     }
 
@@ -127,7 +150,8 @@ impl Membership {
     /// [`DecodeError`] if the bytes are not a membership.
     pub fn decode(bytes: Bytes) -> Result<Membership, DecodeError> {
         let mut reader = Reader(bytes);
-        if reader.u8()? != FORMAT {
+        let format = reader.u8()?;
+        if MEMBERSHIP.check(format.into()).is_err() {
             return Err(DecodeError("unknown format version"));
         }
         let membership = Membership {
@@ -138,6 +162,7 @@ impl Membership {
             rebuilding: reader.flag()?,
             settled: take_settled(&mut reader)?,
             start_offset: reader.u32()?,
+            metadata: if format > 3 { reader.optional(take_metadata)? } else { None },
         };
         reader.end()?;
         Ok(membership)
@@ -162,6 +187,14 @@ impl Membership {
         self.start_offset = self.start_offset.max(offset);
         raised
     }
+}
+
+pub(crate) fn put_metadata(out: &mut BytesMut, metadata: &Metadata) {
+    put_bytes(out, &metadata.encode());
+}
+
+pub(crate) fn take_metadata(reader: &mut Reader) -> Result<Arc<Metadata>, DecodeError> {
+    Metadata::decode(get_bytes(&mut reader.0)?).map(Arc::new)
 }
 
 /// A fingerprint of a layout.

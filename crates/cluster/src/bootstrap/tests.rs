@@ -1,5 +1,7 @@
 //! Births, losses and duplicates, among others in all orders a random scheduler comes up with.
 
+mod changes;
+
 use proptest::prelude::{ProptestConfig, any, prop_assert, prop_assert_eq, proptest};
 
 use super::*;
@@ -388,7 +390,7 @@ fn strangers_are_refused_with_one_sentence() {
 }
 
 #[test]
-fn a_directory_of_another_node_cluster_or_list_is_refused() {
+fn a_directory_of_another_node_or_cluster_is_refused() {
     let membership = cluster()[0].membership().unwrap().clone();
     let open = |node, nodes, change: &dyn Fn(&mut Membership)| {
         let mut found = membership.clone();
@@ -398,7 +400,7 @@ fn a_directory_of_another_node_cluster_or_list_is_refused() {
     };
     assert_eq!(open(1, 3, &|_| {}), Ok(()));
     assert_eq!(open(2, 3, &|_| {}), Err(RefusalKind::OtherNode));
-    assert_eq!(open(1, 4, &|_| {}), Err(RefusalKind::OtherPeers));
+    assert_eq!(open(1, 4, &|_| {}), Ok(()), "the metadata lists the members");
     let renamed = open(1, 3, &|found| found.cluster = "other".to_owned());
     assert_eq!(renamed, Err(RefusalKind::OtherCluster));
     let garbage = Persisted { membership: Some(Bytes::from_static(b"?")), watermarks: None };

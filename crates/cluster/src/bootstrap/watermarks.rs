@@ -1,6 +1,7 @@
 //! Durability watermarks of the peers' logs, used to detect data loss.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -102,11 +103,18 @@ impl Watermarks {
         self.marks.get(&node).copied()
     }
 
-    /// Remembers the log a node had when the cluster was bootstrapped, unless more is known.
+    /// Remembers the log a node had when it became a member, unless more is known.
     pub(super) fn begin(&mut self, node: NodeId, log_id: u128) {
         let mark = Watermark { log_id, nonce: 0, start: 0, durable: Lsn(0) };
-        self.marks.entry(node).or_insert(mark);
-        (self.dirty, self.urgent) = (true, true);
+        if let Entry::Vacant(vacant) = self.marks.entry(node) {
+            vacant.insert(mark);
+            (self.dirty, self.urgent) = (true, true);
+        }
+    }
+
+    /// Forgets a node that was removed.
+    pub(super) fn forget(&mut self, node: NodeId) {
+        self.marks.remove(&node);
     }
 
     /// Takes note of an introduction. What is remembered of a node that has lost something is kept

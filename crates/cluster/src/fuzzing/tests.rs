@@ -3,9 +3,11 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_control::Metadata;
 use kvorum_core::{Layout, Mono, NodeId, Now, layout::Placement};
 
 use crate::bootstrap::{BootstrapRecord, Greeting, Name, Refusal, RefusalKind};
@@ -38,6 +40,7 @@ fn the_corpus_of_greetings_holds() {
     let (cluster, nodes) = ("kvorum".to_owned(), vec![id(1), id(2)]);
     let placement = Placement::new(vec![nodes.clone(); 4]).unwrap();
     let layout = Layout::new(1, nodes, Vec::new(), vec![placement]).unwrap();
+    let metadata = Arc::new(Metadata::genesis(&layout));
     let bootstrapped = BootstrapRecord::new(vec![(id(1), 7), (id(2), 8)], layout);
     let (node, gateway, nonce) = (id(1), id(1 << 19), 5);
     let refusal = Refusal { kind: RefusalKind::Busy, reason: "wait".to_owned() };
@@ -45,7 +48,8 @@ fn the_corpus_of_greetings_holds() {
         ("name", Greeting::Name(Name { cluster: cluster.clone(), node, nonce })),
         ("refused", Greeting::Refused(refusal)),
         ("visit", Greeting::Registration(Registration { cluster, gateway, nonce })),
-        ("pass", Greeting::Admission(Box::new(Admission { node, nonce, bootstrapped }))),
+        ("pass", Greeting::Admission(Box::new(Admission { node, nonce, bootstrapped, metadata }))),
+        ("join", Greeting::Join(Box::default())),
     ] {
         write("greetings", name, &greeting.encode());
     }

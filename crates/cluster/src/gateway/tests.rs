@@ -28,15 +28,20 @@ fn layout(nodes: u32) -> Layout {
 /// The admission by a node of a cluster that was bootstrapped with this log.
 fn pass_of(log: u128, node: u32, nodes: u32) -> Admission {
     let bootstrapped = BootstrapRecord::new(vec![(id(1), log)], layout(nodes));
-    Admission { node: id(node), nonce: 7, bootstrapped }
+    Admission {
+        node: id(node),
+        nonce: 7,
+        bootstrapped,
+        metadata: Arc::new(Metadata::genesis(&layout(nodes))),
+    }
 }
 
 fn admission(node: u32, nodes: u32) -> Admission {
     pass_of(1, node, nodes)
 }
 
-fn gateway(listed: usize) -> Gateway {
-    Gateway::new("test".to_owned(), id_of(5), 9, listed)
+fn gateway() -> Gateway {
+    Gateway::new("test".to_owned(), id_of(5), 9)
 }
 
 /// A cluster of one node, bootstrapped or not.
@@ -62,7 +67,7 @@ fn member(bootstrapped: bool) -> Bootstrap {
 
 #[test]
 fn a_gateway_learns_the_layout_that_all_members_share() {
-    let mut gateway = gateway(3);
+    let mut gateway = gateway();
     assert!(gateway.admitted().is_none());
     gateway.receive(&admission(1, 3)).unwrap();
     gateway.receive(&admission(2, 3)).unwrap();
@@ -71,7 +76,7 @@ fn a_gateway_learns_the_layout_that_all_members_share() {
 
 #[test]
 fn members_of_different_clusters_are_not_served_together() {
-    let mut gateway = gateway(3);
+    let mut gateway = gateway();
     gateway.receive(&admission(1, 3)).unwrap();
     let refusal = gateway.receive(&admission(2, 2)).unwrap_err();
     assert_eq!(refusal.kind, RefusalKind::OtherCluster);
@@ -83,7 +88,7 @@ fn members_of_different_clusters_are_not_served_together() {
 
 #[test]
 fn a_cluster_that_was_bootstrapped_anew_is_another_one() {
-    let mut gateway = gateway(3);
+    let mut gateway = gateway();
     gateway.receive(&pass_of(1, 1, 3)).unwrap();
     assert!(gateway.receive(&pass_of(2, 1, 3)).is_err() && gateway.is_lost());
     gateway.receive(&pass_of(1, 1, 3)).unwrap();
@@ -91,14 +96,19 @@ fn a_cluster_that_was_bootstrapped_anew_is_another_one() {
 }
 
 #[test]
-fn a_list_that_lacks_nodes_is_refused_because_their_keys_could_not_be_reached() {
-    let refusal = gateway(2).receive(&admission(1, 3)).unwrap_err();
-    assert!(refusal.kind.is_fatal() && refusal.reason.contains("2 of the 3"), "{refusal}");
+fn a_gateway_avoids_nodes_from_before_a_recovery() {
+    let (mut gateway, mut recovered) = (gateway(), admission(1, 3));
+    let mut parts = recovered.metadata.layout.to_parts();
+    parts.version += 1 << 40;
+    Arc::make_mut(&mut recovered.metadata).layout = Arc::new(Layout::from_parts(parts).unwrap());
+    gateway.receive(&recovered).unwrap();
+    assert!(!gateway.receive(&admission(2, 3)).unwrap_err().kind.is_fatal());
+    assert_eq!(gateway.metadata(), Some(&recovered.metadata));
 }
 
 #[test]
 fn a_member_admits_gateways_of_its_cluster_and_counts_them_nowhere() {
-    let registration = gateway(1).registration().clone();
+    let registration = gateway().registration().clone();
     assert_eq!(member(false).admit(&registration), Ok(None));
     let member = member(true);
     let admission = member.admit(&registration).unwrap().unwrap();
@@ -126,7 +136,7 @@ fn gateway_messages_are_read_as_they_were_written() {
         assert!(ClusterReport::decode(bytes.slice(..len)).is_err());
     }
     let greetings = [
-        Greeting::Registration(gateway(3).registration().clone()),
+        Greeting::Registration(gateway().registration().clone()),
         Greeting::Admission(Box::new(admission(1, 3))),
     ];
     for greeting in greetings {

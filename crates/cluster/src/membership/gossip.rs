@@ -16,7 +16,7 @@ use super::datagram::{Header, Kind, Refusal, Sealer};
 use super::incarnation::{Id, Incarnation};
 use super::peer::{Peer, Timeouts};
 use super::report::{HealthReport, MAX_VOTES, Report, ReportHandler, ReportTable};
-use super::swim::Codec;
+use super::swim::{Codec, KnownNodes};
 use super::timing::{ECHO_ROUNDS, ECHOES_AT_ONCE, REPORT_ROUNDS, swim_config, timeout};
 use super::{Effect, LONGEST_INTERVAL, MemberState, Options, Path, View};
 
@@ -31,6 +31,7 @@ pub struct Gossip {
     timers_set: u64,
     table: Rc<RefCell<ReportTable>>,
     peers: BTreeMap<NodeId, Peer>,
+    known: KnownNodes,
     chance: ChaCha8Rng,
     health: HealthReport,
     votes: Vec<NodeId>,
@@ -64,11 +65,18 @@ impl Gossip {
         let peers: BTreeMap<NodeId, Peer> = others.map(|node| (*node, Peer::new(now))).collect();
         let table: Rc<RefCell<ReportTable>> = Rc::default();
         let id = Id { node: me, incarnation: options.incarnation };
-        let handler = ReportHandler { me, nodes: nodes.clone(), table: Rc::clone(&table) };
+        let known: KnownNodes = Rc::new(RefCell::new(nodes.iter().copied().collect()));
+        let handler = ReportHandler { me, nodes: Rc::clone(&known), table: Rc::clone(&table) };
         let mut chance = ChaCha8Rng::seed_from_u64(options.process);
         let theirs = ChaCha8Rng::seed_from_u64(chance.next_u64());
         let config = swim_config(options.interval, nodes.len());
-        let foca = Foca::with_custom_broadcast(id, config, theirs, Codec { nodes }, handler);
+        let foca = Foca::with_custom_broadcast(
+            id,
+            config,
+            theirs,
+            Codec { nodes: Rc::clone(&known) },
+            handler,
+        );
         Gossip {
             timeout: timeout(options.interval, peers.len()),
             sealer: Sealer::new(options.secret.as_ref()),
@@ -80,6 +88,7 @@ impl Gossip {
             timers_set: 0,
             table,
             peers,
+            known,
             chance,
             health: HealthReport::default(),
             votes: Vec::new(),
@@ -91,6 +100,28 @@ impl Gossip {
             asleep: Duration::ZERO,
             effects: Vec::new(),
         }
+    }
+
+    /// Follows a change of the members. `known` also has the nodes that were removed.
+    pub fn set_nodes(
+        &mut self,
+        members: &[NodeId],
+        known: impl Iterator<Item = NodeId>,
+        now: Mono,
+    ) {
+        self.known.borrow_mut().extend(known);
+        if self.options.nodes == members {
+            return;
+        }
+        let at = self.wake(now);
+        self.peers.retain(|node, _| members.contains(node));
+        for node in members.iter().filter(|node| **node != self.options.me) {
+            self.peers.entry(*node).or_insert_with(|| Peer::new(at));
+        }
+        self.options.nodes = members.to_vec();
+        self.timeout = timeout(self.options.interval, self.peers.len());
+        // It only refuses other periods, and those stay.
+        let _ = self.foca.set_config(swim_config(self.options.interval, members.len()));
     }
 
     /// Takes a datagram; whose it is and what.
@@ -213,8 +244,8 @@ impl Gossip {
             let HealthReport {
                 layout, serving, rebuilding, disk_full, disk_slow, index_full, ..
             } = *health;
-            let replicas = health.rebuilding_replicas;
-            (layout, serving, rebuilding, replicas, disk_full, disk_slow, index_full)
+
+            (layout, serving, rebuilding, disk_full, disk_slow, index_full)
         };
         self.report_due |= told(&health) != told(&self.health);
         self.health = health;

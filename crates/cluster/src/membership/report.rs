@@ -12,7 +12,6 @@
 //! | 1, or 5 | whether it knows how far the clocks of a majority are ahead, and that in milliseconds |
 //! | 2 | flags: bit 0 serving, 1 rebuilding, 2 disk full, 3 disk slow, 4 index full |
 //! | 2 + n × 8 | statistics ([`Load`]) behind their number; those of a later release are passed over |
-//! | 2 + n × 8 | bitmap of its rebuilding replicas ([`ReplicaSet`]), after the number of words |
 //! | 2 + n × 4 | the nodes it votes down, behind their number |
 
 use std::cell::RefCell;
@@ -24,7 +23,7 @@ use kvorum_core::NodeId;
 use kvorum_core::codec::{DecodeError, Reader, put_list, put_node, put_optional, put_text};
 
 use super::incarnation::Incarnation;
-use super::replica_set::ReplicaSet;
+use super::swim::KnownNodes;
 
 /// The version of the format.
 const FORMAT: u8 = 4;
@@ -59,8 +58,6 @@ pub struct HealthReport {
     pub serving: bool,
     /// Whether it is rebuilding partitions.
     pub rebuilding: bool,
-    /// Its replicas that lost data and do not count in quorums yet.
-    pub rebuilding_replicas: ReplicaSet,
     /// Whether its disk is full.
     pub disk_full: bool,
     /// Whether its disk is too slow for a leader.
@@ -167,7 +164,6 @@ impl HealthReport {
         let bits = flags.into_iter().rev().fold(0, |bits, flag| bits << 1 | u16::from(flag));
         out.put_u16_le(bits);
         put_list(out, &self.load.statistics(), |out, figure| out.put_u64_le(*figure));
-        self.rebuilding_replicas.put(out);
     }
 
     pub(crate) fn take(reader: &mut Reader) -> Result<HealthReport, DecodeError> {
@@ -187,7 +183,6 @@ impl HealthReport {
             *flag = bits >> at & 1 == 1;
         }
         health.load = Load::of(&reader.list(Reader::u64)?);
-        health.rebuilding_replicas = ReplicaSet::take(reader)?;
         Ok(health)
     }
 }
@@ -294,8 +289,7 @@ impl ReportTable {
 #[derive(Debug)]
 pub(super) struct ReportHandler {
     pub(super) me: NodeId,
-    /// Sorted.
-    pub(super) nodes: Vec<NodeId>,
+    pub(super) nodes: KnownNodes,
     pub(super) table: Rc<RefCell<ReportTable>>,
 }
 
@@ -323,7 +317,7 @@ impl<T> foca::BroadcastHandler<T> for ReportHandler {
         if sender.is_none() {
             return Ok(Some(author));
         }
-        if self.nodes.binary_search(&report.node).is_err() {
+        if !self.nodes.borrow().contains(&report.node) {
             return Err(DecodeError("report from an unknown node"));
         }
         let news = report.node != self.me && self.table.borrow_mut().take(report);
@@ -351,7 +345,6 @@ mod tests {
                 layout: 3,
                 clock_ahead_ms: Some(-7),
                 rebuilding: true,
-                rebuilding_replicas: [0, 271].into_iter().collect(),
                 disk_slow: true,
                 load: Load::of(&[1, 2, 3, 4, 5, 6, 7 << 40, 8, 9, 10, 11, 12]),
                 ..HealthReport::default()
@@ -390,8 +383,7 @@ mod tests {
             ..report(1)
         };
         assert!(longest.encode().len() <= 800, "{}", longest.encode().len());
-        let health = HealthReport { rebuilding_replicas: (0..640).collect(), ..longest.health };
-        let bytes = Report { health, ..longest }.encode().len();
+        let bytes = longest.encode().len();
         assert!(bytes <= super::super::datagram::MAX_CONTENT * 2 / 3, "{bytes}");
     }
 

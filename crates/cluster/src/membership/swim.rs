@@ -3,6 +3,10 @@
 //! Integers are little endian, except for the counts that the library itself writes between the
 //! parts.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
 use bytes::{Buf, BufMut};
 use foca::{Header, Member, Message, State};
 use kvorum_core::NodeId;
@@ -20,16 +24,18 @@ const MAX_HEADER_BYTES: usize = 3 * ID_BYTES + 4;
 /// There is no room for what is to be written.
 const FULL: DecodeError = DecodeError("the buffer is full");
 
+/// The nodes that messages may mention. SWIM keeps mentioning removed ones.
+pub(super) type KnownNodes = Rc<RefCell<BTreeSet<NodeId>>>;
+
 /// Encodes and decodes headers and members, rejecting nodes outside the cluster.
 #[derive(Debug)]
 pub(super) struct Codec {
-    /// Sorted.
-    pub(super) nodes: Vec<NodeId>,
+    pub(super) nodes: KnownNodes,
 }
 
 impl Codec {
     fn id(&self, buf: &mut impl Buf) -> Result<Id, DecodeError> {
-        let node = NodeId::new(u32(buf)?).filter(|id| self.nodes.binary_search(id).is_ok());
+        let node = NodeId::new(u32(buf)?).filter(|id| self.nodes.borrow().contains(id));
         let node = node.ok_or(DecodeError("unknown node id"))?;
         Ok(Id { node, incarnation: Incarnation { start: u32(buf)?, renewal: u32(buf)? } })
     }
@@ -160,7 +166,7 @@ mod tests {
     }
 
     fn codec() -> Codec {
-        Codec { nodes: (1..=3).map(|n| NodeId::new(n).unwrap()).collect() }
+        Codec { nodes: Rc::new(RefCell::new((1..=3).filter_map(NodeId::new).collect())) }
     }
 
     #[test]

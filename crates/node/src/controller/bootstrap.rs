@@ -5,24 +5,25 @@ mod addresses;
 mod remedy;
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_cluster::bootstrap::{
-    Bootstrap as Core, Candidate, Decision, Greeting, MEMBERSHIP_KEY, Membership, Name, Persisted,
-    Refusal, RefusalKind, WATERMARKS_KEY,
+    Bootstrap as Core, Candidate, Decision, Greeting, JoinRequest, MEMBERSHIP_KEY, Name, Persisted,
+    Refusal, RefusalKind, WATERMARKS_KEY, check_feature_level,
 };
 use kvorum_cluster::gateway::{Gateway, Registration};
-use kvorum_cluster::placement::{self, BootstrapOptions, PlacementError};
-use kvorum_core::{
-    Hlc, HybridClock, KeyspaceId, Layout, Lsn, Mode, Mono, NodeId, PartitionId, Writer, digest,
-};
+use kvorum_cluster::placement::{self, BootstrapOptions};
+use kvorum_control::{Metadata, NodeInfo};
+use kvorum_core::{Hlc, HybridClock, Layout, Lsn, Mono, NodeId, Writer, digest};
 use kvorum_storage::{Recovery, Store};
 
 use crate::announcement::Announcement;
+use crate::join::Joined;
 use crate::local;
 use crate::options::{Advertised, Options, PeerAddress};
-use crate::start_error::StartError;
+use crate::start_error::{self, StartError};
 
 use self::addresses::Addresses;
 
@@ -30,15 +31,15 @@ use self::addresses::Addresses;
 #[derive(Debug)]
 pub(crate) struct Bootstrap {
     candidate: Candidate,
-    bootstrap_options: BootstrapOptions,
+    options: Options,
     /// The peer list, with the ids of the nodes that answer there once they are known.
     peers: Vec<PeerAddress>,
     stage: Stage,
     addresses: Addresses,
     /// The membership that is on its way to the disk, and the LSN of its record.
     writing: Option<(Bytes, Lsn)>,
-    /// Partitions whose rebuild was ordered by a decision and is not complete.
-    rebuilding: BTreeSet<PartitionId>,
+    /// The newest metadata version that a member has announced.
+    announced_version: u64,
     /// How many rebuilds this process has finished and recorded.
     rebuilds: u64,
     /// The last record of watermarks: nothing else written since means nothing to add.
@@ -51,7 +52,7 @@ pub(crate) struct Bootstrap {
 #[derive(Debug)]
 enum Stage {
     /// The peer list has no ids: its nodes are asked for them.
-    Learning(Box<Persisted>),
+    Learning,
     /// The nodes are known.
     Known(Box<Core>),
     /// This node is a gateway: it takes no part in bootstrap, and registers with the members.
@@ -74,8 +75,10 @@ pub(crate) enum Step {
         /// Stamp versions with readings above this one.
         clock_above: Hlc,
     },
-    /// End.
+    /// End, unless the node already serves.
     Fail(StartError),
+    /// End in any case.
+    Excluded(StartError),
 }
 
 /// The other side of a successful Hello.
@@ -99,26 +102,20 @@ impl Bootstrap {
         process: u64,
         recovery: &Recovery,
         store: &mut Store,
+        joined: Option<Joined>,
         now: Mono,
     ) -> Result<Bootstrap, StartError> {
         let mut corrupted = recovery.corruption.is_some();
-        let mut read = |key| match local::get(store, key) {
-            Ok(value) => value,
-            Err(error) => {
-                tracing::error!("a local metadata record is corrupt: {error}");
-                corrupted = true;
-                None
-            }
-        };
-        let membership = read(MEMBERSHIP_KEY);
-        let watermarks = read(WATERMARKS_KEY);
-        let members = members_of(membership.as_ref());
-        let addresses = Addresses::read(members.as_deref().unwrap_or_default(), store)
-            .unwrap_or_else(|error| {
-                tracing::error!("a local metadata record is corrupt: {error}");
-                corrupted = true;
-                Addresses::default()
-            });
+        let membership = readable(local::get(store, MEMBERSHIP_KEY), &mut corrupted);
+        let watermarks = readable(local::get(store, WATERMARKS_KEY), &mut corrupted);
+        let metadata = readable(local::metadata(store), &mut corrupted);
+        let own = local::membership(store);
+        let founded = own.as_ref().map(|own| &own.bootstrapped.layout);
+        let members = metadata.as_ref().map(|metadata| &*metadata.layout).or(founded);
+        let addresses = readable(
+            Addresses::read(members.map(Layout::nodes).unwrap_or_default(), store),
+            &mut corrupted,
+        );
         let candidate = Candidate {
             cluster: options.cluster.clone(),
             node: options.id,
@@ -131,81 +128,152 @@ impl Bootstrap {
         };
         let mut bootstrap = Bootstrap {
             candidate,
-            bootstrap_options: BootstrapOptions {
-                replication: options.replication_factor.map(usize::from),
-                default_mode: options.default_mode,
-                default_partitions: options.default_partitions,
-                showcase: options.showcase,
-            },
+            options: options.clone(),
             peers: options.peers.clone(),
-            stage: Stage::Learning(Box::default()),
+            stage: Stage::Learning,
             addresses,
             writing: None,
-            rebuilding: BTreeSet::new(),
+            announced_version: 0,
             rebuilds: 0,
             watermarks_at: Lsn::default(),
             durable: recovery.recovered,
             clock: recovery.highest,
         };
         if options.gateway {
-            bootstrap.stage = Stage::Gateway(Box::new(new_gateway(options, process)));
-            return Ok(bootstrap);
+            bootstrap.stage = Stage::Gateway(Box::new(Gateway::new(
+                options.cluster.clone(),
+                options.id,
+                process,
+            )));
+        } else if let Some(Joined { response, seed }) = joined {
+            bootstrap.addresses.note(response.seed, &seed);
+            bootstrap.enter(response.metadata, now);
+        } else if membership.is_some() {
+            // A member proposes nothing, and an undecodable record is refused.
+            let proposal = founded.cloned().map_or_else(|| bootstrap.propose(Vec::new()), Ok)?;
+            let core = Core::new(
+                bootstrap.candidate.clone(),
+                proposal,
+                Persisted { membership, watermarks },
+                now,
+            );
+            let mut core = core.map_err(|Refusal { reason, .. }| {
+                let remedy = own.and_then(|own| remedy::for_directory(options, &own));
+                StartError::Refused(start_error::Refusal { reason, remedy })
+            })?;
+            if let Some(metadata) = &metadata {
+                core.adopt(metadata);
+            }
+            bootstrap.stage = Stage::Known(Box::new(core));
+        } else {
+            bootstrap.know_if_all_are_learned(now);
         }
-        bootstrap.resume(options, Persisted { membership, watermarks }, now)
+        match &bootstrap.stage {
+            Stage::Failed(error) => Err(error.clone()),
+            // With other members, this waits for their metadata.
+            Stage::Known(core) if core.nodes() == [options.id] => {
+                bootstrap.check_peers().map(|()| bootstrap)
+            }
+            _ => Ok(bootstrap),
+        }
     }
 
-    /// Goes on from what an earlier start has left behind, if there was one.
-    fn resume(
-        mut self,
-        options: &Options,
-        persisted: Persisted,
-        now: Mono,
-    ) -> Result<Bootstrap, StartError> {
-        let own = persisted.membership.clone();
-        self.stage = Stage::Learning(Box::new(persisted));
-        let known = known_nodes(&options.peers, members_of(own.as_ref()));
-        let known = known.and_then(|known| match known {
-            Some(nodes) => self.know(nodes, now),
-            None => {
-                self.know_if_all_are_learned(now);
-                Ok(())
-            }
-        });
-        let refused = match (known, &self.stage) {
-            (Err(error), _) => error,
-            (Ok(()), Stage::Failed(error)) => error.clone(),
-            (Ok(()), _) => return Ok(self),
-        };
-        let own = own.and_then(|record| Membership::decode(record).ok());
-        let remedy = own.and_then(|own| remedy::for_directory(options, &own, &self.addresses));
-        Err(match (refused, remedy) {
-            (StartError::Refused(refusal), Some(remedy)) => {
-                StartError::Refused(refusal.with(remedy))
-            }
-            (refused, _) => refused,
-        })
+    /// Continues as a blank member of an existing cluster.
+    fn enter(&mut self, metadata: Arc<Metadata>, now: Mono) {
+        self.stage = Stage::Known(Box::new(Core::joining(self.candidate.clone(), metadata, now)));
     }
 
-    /// All nodes are known, perhaps but for this one.
-    fn know(&mut self, mut nodes: Vec<NodeId>, now: Mono) -> Result<(), StartError> {
-        let persisted = match &mut self.stage {
-            Stage::Learning(persisted) => std::mem::take(&mut **persisted),
-            Stage::Known(_) | Stage::Gateway(_) | Stage::Failed(_) => return Ok(()),
-        };
+    /// The layout of a new cluster of these nodes and this one.
+    fn propose(&self, mut nodes: Vec<NodeId>) -> Result<Layout, StartError> {
         nodes.push(self.candidate.node);
-        let refused = |error: PlacementError| StartError::refused(error.to_string());
-        let proposal = placement::initial_layout(&nodes, &self.bootstrap_options);
-        let core = Core::new(self.candidate.clone(), proposal.map_err(refused)?, persisted, now);
-        let core = core.map_err(|refusal| StartError::refused(refusal.reason))?;
-        self.stage = Stage::Known(Box::new(core));
-        Ok(())
+        let Options { replication_factor, default_mode, default_partitions, showcase, .. } =
+            self.options;
+        let options = BootstrapOptions {
+            replication: replication_factor.map(usize::from),
+            default_mode,
+            default_partitions,
+            showcase,
+        };
+        placement::initial_layout(&nodes, &options)
+            .map_err(|error| StartError::refused(error.to_string()))
     }
 
     fn know_if_all_are_learned(&mut self, now: Mono) {
-        let Some(nodes) = listed_ids(&self.peers) else { return };
-        if let Err(error) = self.know(nodes, now) {
-            self.stage = Stage::Failed(error);
+        let (Stage::Learning, Some(nodes)) = (&self.stage, listed_ids(&self.peers)) else { return };
+        let core = self.propose(nodes).and_then(|proposal| {
+            let core = Core::new(self.candidate.clone(), proposal, Persisted::default(), now);
+            core.map_err(|refusal| StartError::refused(refusal.reason))
+        });
+        self.stage = core.map_or_else(Stage::Failed, |core| Stage::Known(Box::new(core)));
+    }
+
+    /// Checks the list of peers against the metadata, unless a member has announced newer metadata.
+    ///
+    /// # Errors
+    /// [`StartError::Refused`] if it names a node that is not a member.
+    pub(crate) fn check_peers(&self) -> Result<(), StartError> {
+        let current = self
+            .metadata()
+            .filter(|own| own.version() >= self.announced_version && !self.is_gateway());
+        current.map_or(Ok(()), |metadata| {
+            remedy::check_peers(&self.options.peers, metadata).map_err(StartError::Refused)
+        })
+    }
+
+    /// The newest metadata known.
+    pub(crate) fn metadata(&self) -> Option<&Arc<Metadata>> {
+        match &self.stage {
+            Stage::Known(core) => core.metadata(),
+            Stage::Gateway(gateway) => gateway.metadata(),
+            Stage::Learning | Stage::Failed(_) => None,
         }
+    }
+
+    /// Follows the metadata that the shard runs.
+    pub(crate) fn adopt(&mut self, metadata: &Arc<Metadata>) {
+        match &mut self.stage {
+            Stage::Known(core) => core.adopt(metadata),
+            Stage::Gateway(gateway) => gateway.adopt(metadata),
+            Stage::Learning | Stage::Failed(_) => {}
+        }
+    }
+
+    /// This node's entry in the metadata.
+    pub(crate) fn info(&self) -> NodeInfo {
+        let Options { name, advertised, zone, weight, feature_levels, .. } = self.options.clone();
+        NodeInfo {
+            name,
+            address: advertised.grpc(),
+            zone,
+            weight,
+            log_id: self.candidate.log_id,
+            feature_levels,
+        }
+    }
+
+    /// The nodes to stay in contact with: the members, and listed ones that the metadata lacks so far.
+    pub(crate) fn contacts(&self) -> BTreeSet<NodeId> {
+        let metadata = self.metadata();
+        let listed = self.peers.iter().filter_map(|peer| peer.id);
+        let unknown =
+            listed.filter(|id| metadata.is_none_or(|known| !known.nodes.contains_key(id)));
+        let members = metadata.into_iter().flat_map(|known| known.layout.nodes()).copied();
+        members.chain(unknown).filter(|id| *id != self.candidate.node).collect()
+    }
+
+    /// The addresses at which to try a node.
+    pub(crate) fn candidates(&self, id: NodeId) -> Vec<PeerAddress> {
+        let founders = self.layout().map(Layout::nodes).unwrap_or_default();
+        // An entry whose id is still unknown stands for it, if the list is complete.
+        let covered = founders.contains(&id)
+            && self.peers.len() + 1 >= founders.len()
+            && listed_ids(&self.peers).is_none();
+        self.addresses.candidates(
+            id,
+            &self.peers,
+            covered && !self.is_gateway(),
+            self.metadata().map(Arc::as_ref),
+        )
     }
 
     /// Notes how far the log is durable and what the hybrid clock reads.
@@ -215,7 +283,7 @@ impl Bootstrap {
 
     /// The name and the addresses of another node, as far as they are known.
     pub(crate) fn address(&self, id: NodeId) -> (String, Advertised) {
-        self.addresses.of(id, &self.peers)
+        self.addresses.of(id, &self.peers, self.metadata().map(Arc::as_ref))
     }
 
     /// Writes the names and addresses that have changed.
@@ -225,9 +293,12 @@ impl Bootstrap {
 
     /// Writes what must be durable, and says what to do.
     pub(crate) fn step(&mut self, store: &mut Store, now: Mono) -> Step {
+        if let Err(refusal) = self.check_release(self.options.feature_levels) {
+            return Step::Excluded(StartError::refused(refusal.reason));
+        }
         let core = match &mut self.stage {
             Stage::Known(core) => core,
-            Stage::Learning(_) => {
+            Stage::Learning => {
                 let silent = self.peers.iter().filter(|peer| peer.id.is_none()).count();
                 return Step::Wait(format!("waiting for {silent} nodes of the list of peers"));
             }
@@ -240,6 +311,9 @@ impl Bootstrap {
             Decision::Wait { missing, .. } => {
                 let missing: Vec<String> = missing.iter().map(NodeId::to_string).collect();
                 Step::Wait(format!("waiting for node {}", missing.join(", node ")))
+            }
+            Decision::Refuse(refusal) if refusal.kind == RefusalKind::Removed => {
+                Step::Excluded(StartError::refused(refusal.reason))
             }
             Decision::Refuse(refusal) if refusal.kind.is_fatal() => {
                 Step::Fail(StartError::refused(refusal.reason))
@@ -271,25 +345,6 @@ impl Bootstrap {
         latest
     }
 
-    /// These partitions are being rebuilt because a decision said so.
-    pub(crate) fn rebuild(&mut self, partitions: &[PartitionId]) {
-        self.rebuilding.extend(partitions);
-    }
-
-    /// Whether a rebuild that a decision ordered is in flight.
-    pub(crate) fn is_rebuilding(&self) -> bool {
-        !self.rebuilding.is_empty()
-    }
-
-    /// A partition was rebuilt, durably. True if it was the last one of those ordered.
-    pub(crate) fn rebuilt(&mut self, partition: PartitionId, store: &mut Store) -> bool {
-        if !self.rebuilding.remove(&partition) || self.is_rebuilding() {
-            return false;
-        }
-        self.all_rebuilt(store);
-        true
-    }
-
     /// Counts a rebuild whose end is durable, so that connectors send a new Hello.
     pub(crate) const fn rebuild_recorded(&mut self) {
         self.rebuilds += 1;
@@ -312,7 +367,7 @@ impl Bootstrap {
         match &mut self.stage {
             Stage::Known(core) => core.connected(node, process, now),
             Stage::Gateway(gateway) => gateway.connected(node),
-            Stage::Learning(_) | Stage::Failed(_) => {}
+            Stage::Learning | Stage::Failed(_) => {}
         }
     }
 
@@ -321,7 +376,7 @@ impl Bootstrap {
         match &mut self.stage {
             Stage::Known(core) => core.disconnected(node),
             Stage::Gateway(gateway) => gateway.disconnected(node),
-            Stage::Learning(_) | Stage::Failed(_) => {}
+            Stage::Learning | Stage::Failed(_) => {}
         }
     }
 
@@ -341,7 +396,7 @@ impl Bootstrap {
     pub(crate) fn start(&self) -> u32 {
         match &self.stage {
             Stage::Known(core) => core.start(),
-            Stage::Learning(_) | Stage::Gateway(_) | Stage::Failed(_) => self.candidate.start,
+            Stage::Learning | Stage::Gateway(_) | Stage::Failed(_) => self.candidate.start,
         }
     }
 
@@ -368,88 +423,162 @@ impl Bootstrap {
         }
     }
 
-    /// The encoded greeting for an entry of the peer list.
-    pub(crate) fn hello(&self, index: usize) -> Bytes {
-        let to = self.peers.get(index).and_then(|peer| peer.id);
-        self.greeting(to).encode()
+    /// The encoded request for a node, or for an address whose node is unknown. Requests are limited in
+    /// size, so only responses carry metadata.
+    pub(crate) fn hello(&self, to: Option<NodeId>) -> Bytes {
+        self.greeting(to, u64::MAX).encode()
     }
 
-    fn greeting(&self, to: Option<NodeId>) -> Greeting {
+    /// The greeting for a node that has metadata of `version`.
+    fn greeting(&self, to: Option<NodeId>, version: u64) -> Greeting {
         match &self.stage {
             Stage::Known(core) => {
-                Greeting::Hello(Box::new(core.hello(to, self.durable, self.clock)))
+                let mut hello = core.hello(to, self.durable, self.clock);
+                hello.metadata.take_if(|metadata| metadata.version() <= version);
+                Greeting::Hello(Box::new(hello))
             }
             Stage::Gateway(gateway) => Greeting::Registration(gateway.registration().clone()),
-            Stage::Learning(_) | Stage::Failed(_) => Greeting::Name(self.name()),
+            Stage::Learning | Stage::Failed(_) => Greeting::Name(self.name()),
         }
+    }
+
+    fn check_release(&self, levels: (u16, u16)) -> Result<(), Refusal> {
+        self.metadata().map_or(Ok(()), |metadata| check_feature_level(metadata, levels))
+    }
+
+    /// Decodes a request and applies the checks that all kinds share.
+    ///
+    /// # Errors
+    /// The refusal to answer with.
+    pub(crate) fn decode_request(&self, said: &Announcement) -> Result<Greeting, Refusal> {
+        if self.is_gateway() {
+            return Err(gateway_refusal());
+        }
+        let greeting = Greeting::decode(said.body.clone())?;
+        // A node recognizes itself in a list without ids.
+        let nonce = match &greeting {
+            Greeting::Name(name) => Some(name.nonce),
+            Greeting::Hello(hello) => Some(hello.mark.nonce),
+            _ => None,
+        };
+        if !self.options.admits_peers && nonce != Some(self.candidate.nonce) {
+            let reason = format!(
+                "node {} cannot authenticate other nodes: set the same cluster_secret on all",
+                self.candidate.node
+            );
+            return Err(Refusal { kind: RefusalKind::OtherSettings, reason });
+        }
+        // The level only rises, so a stale copy can prove a release too old, but not too new.
+        if self.metadata().is_some_and(|own| said.feature_levels.1 < own.feature_level) {
+            self.check_release(said.feature_levels)?;
+        }
+        Ok(greeting)
+    }
+
+    /// Checks a request to join, and returns the node's id if it has one already.
+    ///
+    /// # Errors
+    /// The refusal to answer with.
+    pub(crate) fn check_join(
+        &mut self,
+        said: &Announcement,
+        request: &JoinRequest,
+        now: Mono,
+    ) -> Result<Option<NodeId>, Refusal> {
+        let Stage::Known(core) = &mut self.stage else {
+            return Err(Refusal {
+                kind: RefusalKind::Behind,
+                reason: "it has no cluster yet".to_owned(),
+            });
+        };
+        let node = core.check_join(request, now)?;
+        if request.bootstrapped.is_some() {
+            return Ok(node);
+        }
+        if self.options.requires_auth && !request.requires_auth {
+            let reason = "the cluster requires authentication: start this node with auth=required; it \
+                          receives the users from the cluster";
+            return Err(Refusal { kind: RefusalKind::OtherSettings, reason: reason.to_owned() });
+        }
+        self.check_release(said.feature_levels).map(|()| node)
     }
 
     /// Another node introduces itself: what to answer, and whom this node has met.
-    pub(crate) fn on_hello(&mut self, said: &Announcement, now: Mono) -> (Bytes, Option<Contact>) {
-        if self.is_gateway() {
-            return (Greeting::Refused(gateway_refusal()).encode(), None);
-        }
-        let greeting = Greeting::decode(said.body.clone()).map_err(Refusal::from);
-        let met = greeting.and_then(|greeting| self.meet(&greeting, now));
-        match met {
-            Ok(met) => {
-                let answer = match met {
-                    Contact::Peer(id, _) => {
-                        self.addresses.note(id, said);
-                        Some(id)
-                    }
-                    Contact::NameOnly(_) | Contact::Myself => None,
-                };
-                (self.greeting(answer).encode(), Some(met))
+    ///
+    /// # Errors
+    /// The refusal to answer with.
+    pub(crate) fn on_hello(
+        &mut self,
+        said: &Announcement,
+        greeting: &Greeting,
+        now: Mono,
+    ) -> Result<(Greeting, Contact), Refusal> {
+        let met = self.meet(greeting, now)?;
+        let answer = match (met, greeting) {
+            (Contact::Peer(id, _), Greeting::Hello(hello)) => {
+                self.addresses.note(id, said);
+                self.greeting(Some(id), hello.version)
             }
-            Err(refusal) => (Greeting::Refused(refusal).encode(), None),
-        }
+            _ => self.greeting(None, 0),
+        };
+        Ok((answer, met))
     }
 
-    /// Handles the response from an entry of the peer list.
+    /// Handles the response from an address.
     ///
     /// # Errors
     /// The node there and this one do not work together; the reason in words.
     pub(crate) fn answered(
         &mut self,
-        index: usize,
+        from: &PeerAddress,
         said: &Announcement,
         now: Mono,
     ) -> Result<Contact, String> {
         let greeting = Greeting::decode(said.body.clone()).map_err(Refusal::from);
-        match greeting.and_then(|greeting| self.meet(&greeting, now)) {
-            Ok(met) => {
-                let id = match met {
-                    Contact::Peer(id, _) => {
-                        self.addresses.note(id, said);
-                        id
-                    }
-                    Contact::NameOnly(id) => id,
-                    Contact::Myself => self.candidate.node,
-                };
-                if let Some(peer) = self.peers.get_mut(index).filter(|peer| peer.id.is_none()) {
-                    peer.id = Some(id);
-                    self.know_if_all_are_learned(now);
-                }
-                Ok(met)
-            }
-            Err(refusal) if refusal.kind == RefusalKind::Myself => Ok(Contact::Myself),
+        let by_peer = matches!(greeting, Ok(Greeting::Refused(_)));
+        let met = match greeting.and_then(|greeting| self.meet(&greeting, now)) {
+            Ok(met) => met,
+            Err(refusal) if refusal.kind == RefusalKind::Myself => Contact::Myself,
             Err(refusal) => {
-                let reason = refusal.reason.clone();
-                match &mut self.stage {
-                    Stage::Known(core) => core.refused(refusal),
-                    Stage::Learning(_) if refusal.kind.is_fatal() => {
-                        self.stage = Stage::Failed(StartError::refused(refusal.reason));
-                    }
-                    Stage::Gateway(gateway) => {
-                        if let Some(error) = Bootstrap::refused(gateway, refusal) {
-                            self.stage = Stage::Failed(error);
-                        }
-                    }
-                    Stage::Learning(_) | Stage::Failed(_) => {}
+                let concerns_me = match refusal.kind {
+                    RefusalKind::Removed => by_peer,
+                    RefusalKind::Duplicate | RefusalKind::Busy | RefusalKind::OtherRelease => true,
+                    // A stranger may have taken over an address that is not configured.
+                    _ => self.peers.contains(from) || self.is_gateway(),
+                };
+                if concerns_me {
+                    self.note_refusal(refusal.clone());
                 }
-                Err(reason)
+                return Err(refusal.reason);
             }
+        };
+        let id = match met {
+            Contact::Peer(id, _) => {
+                self.addresses.note(id, said);
+                id
+            }
+            Contact::NameOnly(id) => id,
+            Contact::Myself => self.candidate.node,
+        };
+        if let Some(peer) = self.peers.iter_mut().find(|peer| *peer == from && peer.id.is_none()) {
+            peer.id = Some(id);
+            self.know_if_all_are_learned(now);
+        }
+        Ok(met)
+    }
+
+    fn note_refusal(&mut self, refusal: Refusal) {
+        match &mut self.stage {
+            Stage::Known(core) => core.refused(refusal),
+            Stage::Learning if refusal.kind.is_fatal() => {
+                self.stage = Stage::Failed(StartError::refused(refusal.reason));
+            }
+            Stage::Gateway(gateway) => {
+                if let Some(error) = Bootstrap::refused(gateway, refusal) {
+                    self.stage = Stage::Failed(error);
+                }
+            }
+            Stage::Learning | Stage::Failed(_) => {}
         }
     }
 
@@ -458,23 +587,33 @@ impl Bootstrap {
         match (greeting, &mut self.stage) {
             (Greeting::Hello(hello), Stage::Known(core)) => {
                 core.receive(hello, now)?;
+                self.announced_version = self.announced_version.max(hello.version);
                 Ok(Contact::Peer(hello.node, hello.mark.nonce))
             }
-            (Greeting::Hello(hello), _) => self.meet_by_name(&Name {
-                cluster: hello.cluster.clone(),
-                node: hello.node,
-                nonce: hello.mark.nonce,
-            }),
+            (Greeting::Hello(hello), _) => {
+                let met = self.meet_by_name(&Name {
+                    cluster: hello.cluster.clone(),
+                    node: hello.node,
+                    nonce: hello.mark.nonce,
+                })?;
+                // The cluster exists, so the rest of the list need not answer: it may have been removed.
+                if let (Stage::Learning, Some(metadata)) = (&self.stage, &hello.metadata)
+                    && metadata.nodes.contains_key(&self.candidate.node)
+                {
+                    self.enter(Arc::clone(metadata), now);
+                }
+                Ok(met)
+            }
             (Greeting::Name(name), _) => self.meet_by_name(name),
             (Greeting::Admission(admission), Stage::Gateway(gateway)) => {
                 gateway.receive(admission)?;
                 Ok(Contact::Peer(admission.node, admission.nonce))
             }
-            (Greeting::Admission(_) | Greeting::Registration(_), _) => Err(Refusal {
-                kind: RefusalKind::OtherProtocol,
-                reason: "unexpected gateway message from a node".to_owned(),
-            }),
             (Greeting::Refused(refusal), _) => Err(refusal.clone()),
+            _ => Err(Refusal {
+                kind: RefusalKind::OtherProtocol,
+                reason: "unexpected kind of greeting".to_owned(),
+            }),
         }
     }
 
@@ -508,7 +647,7 @@ impl Bootstrap {
         let admitted = match &self.stage {
             Stage::Known(core) if serves => core.admit(registration),
             Stage::Gateway(_) => Err(gateway_refusal()),
-            Stage::Known(_) | Stage::Learning(_) | Stage::Failed(_) => Ok(None),
+            Stage::Known(_) | Stage::Learning | Stage::Failed(_) => Ok(None),
         };
         match admitted {
             Ok(Some(admission)) => Greeting::Admission(Box::new(admission)),
@@ -537,16 +676,12 @@ impl Bootstrap {
         }
     }
 
-    /// The layout of the cluster, once the nodes are known.
-    pub(crate) fn layout(&self) -> Option<Arc<Layout>> {
-        self.known_layout().map(|layout| Arc::new(layout.clone()))
-    }
-
-    fn known_layout(&self) -> Option<&Layout> {
+    /// The bootstrap layout, once the nodes are known.
+    pub(crate) fn layout(&self) -> Option<&Layout> {
         match &self.stage {
             Stage::Known(core) => Some(core.layout()),
             Stage::Gateway(gateway) => gateway.admitted(),
-            Stage::Learning(_) | Stage::Failed(_) => None,
+            Stage::Learning | Stage::Failed(_) => None,
         }
     }
 
@@ -559,7 +694,7 @@ impl Bootstrap {
             Stage::Gateway(gateway) => {
                 gateway.admitted().map(|_| HybridClock::new(Writer::default(), Hlc::default()))
             }
-            Stage::Learning(_) | Stage::Failed(_) => None,
+            Stage::Learning | Stage::Failed(_) => None,
         }
     }
 
@@ -569,45 +704,21 @@ impl Bootstrap {
         core.membership().map(|known| known.bootstrapped.digest_seed)
     }
 
-    /// The replication factor of the cluster; zero before the nodes are known.
-    pub(crate) fn replication(&self) -> usize {
-        let first = PartitionId { placement: 0, number: 0 };
-        self.known_layout().map_or(0, |layout| layout.replicas(first).len())
-    }
-
-    /// The bootstrap-only options that differ from those the cluster was bootstrapped with.
-    pub(crate) fn ignored_options(&self) -> Vec<String> {
-        let mut texts = Vec::new();
-        let replication = self.replication();
-        if let Some(asked) =
-            self.bootstrap_options.replication.filter(|asked| *asked != replication)
-        {
-            texts.push(format!("a replication factor of {asked}; the cluster has {replication}"));
-        }
-        let mode = self.default_mode();
-        if let Some(asked) =
-            self.bootstrap_options.default_mode.filter(|asked| Some(*asked) != mode)
-        {
-            texts.push(format!("a keyspace `default` that is {asked}; the cluster's is not"));
-        }
-        let partitions =
-            self.known_layout().map_or(0, |layout| layout.partitions(KeyspaceId::DEFAULT).count());
-        let asked = self.bootstrap_options.default_partitions.map(usize::from);
-        if let Some(asked) = asked.filter(|asked| *asked != partitions) {
-            texts.push(format!("default_partitions is {asked}; `default` has {partitions}"));
-        }
-        texts
-    }
-
-    /// The replication mode of the keyspace `default`, once the nodes are known.
-    fn default_mode(&self) -> Option<Mode> {
-        self.known_layout()?.keyspace(KeyspaceId::DEFAULT).map(|keyspace| keyspace.mode)
+    /// The bootstrap-only settings that fit neither the bootstrap layout nor the present one.
+    pub(crate) fn ignored_options(&self, present: &Layout) -> Vec<String> {
+        let original =
+            self.layout().is_some_and(|first| remedy::differing(&self.options, first).is_empty());
+        if original { Vec::new() } else { remedy::differing(&self.options, present) }
     }
 }
 
-/// This node as a gateway.
-fn new_gateway(options: &Options, process: u64) -> Gateway {
-    Gateway::new(options.cluster.clone(), options.id, process, options.peers.len())
+/// Treats an unreadable local record as absent, and the log as corrupt.
+fn readable<T: Default>(read: Result<T, impl Display>, corrupted: &mut bool) -> T {
+    read.unwrap_or_else(|error| {
+        tracing::error!("a local metadata record is corrupt: {error}");
+        *corrupted = true;
+        T::default()
+    })
 }
 
 /// How far a gateway is.
@@ -628,36 +739,7 @@ fn gateway_refusal() -> Refusal {
     Refusal { kind: RefusalKind::Gateway, reason }
 }
 
-/// The nodes of the cluster of an earlier start, if there was one. A record that cannot be read
-/// names none; it is reported with the rest of the bootstrap.
-fn members_of(membership: Option<&Bytes>) -> Option<Vec<NodeId>> {
-    let membership = Membership::decode(membership?.clone());
-    Some(membership.map_or_else(|_| Vec::new(), |own| own.bootstrapped.layout.nodes().to_vec()))
-}
-
 /// The ids of the peer list, if all of them are known.
 fn listed_ids(peers: &[PeerAddress]) -> Option<Vec<NodeId>> {
     peers.iter().map(|peer| peer.id).collect()
-}
-
-/// The other nodes, as far as the peer list or the membership of an earlier start names them.
-///
-/// # Errors
-/// [`StartError::Refused`] if the list has another length than the cluster of the earlier start.
-fn known_nodes(
-    peers: &[PeerAddress],
-    members: Option<Vec<NodeId>>,
-) -> Result<Option<Vec<NodeId>>, StartError> {
-    if let Some(ids) = listed_ids(peers) {
-        return Ok(Some(ids));
-    }
-    let Some(nodes) = members else { return Ok(None) };
-    let (listed, count) = (peers.len(), nodes.len());
-    if nodes.is_empty() || listed == count || listed + 1 == count {
-        return Ok(Some(nodes));
-    }
-    Err(StartError::refused(format!(
-        "the data directory belongs to a cluster of {count} nodes, but the list of peers has \
-         {listed}"
-    )))
 }

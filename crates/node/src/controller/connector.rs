@@ -1,17 +1,18 @@
-//! Sends Hello to a peer and reconnects with backoff: one task per entry of the peer list.
+//! Sends Hello to a peer and reconnects with backoff: one task per member or seed address.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
 use kvorum_core::NodeId;
-use tokio::task::spawn_local;
+use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::timeout;
 
 use super::bootstrap::{Bootstrap, Contact};
 use crate::announcement::Announcement;
 use crate::inbox::{Arrival, Control, Inbox};
-use crate::options::{Options, PeerAddress};
+use crate::options::{Advertised, Options, PeerAddress};
 use crate::peer::{Links, connect, introduce};
 
 /// The pauses between attempts: doubling from the first to the last.
@@ -19,11 +20,67 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_
 /// While this node does not serve yet, pauses stay short.
 const EAGER_PAUSE: Duration = Duration::from_millis(500);
 
-/// Maintains the connection to one peer.
-pub(super) struct Connector {
-    /// The place of the peer in the list of peers.
-    index: usize,
-    address: PeerAddress,
+/// The tasks that keep this node connected.
+pub(super) struct Connectors {
+    connector: Rc<Connector>,
+    members: BTreeMap<NodeId, JoinHandle<()>>,
+    fetch: Option<JoinHandle<()>>,
+}
+
+impl Connectors {
+    /// Starts greeting the configured addresses whose nodes are unknown.
+    pub(super) fn start(
+        options: &Options,
+        ourselves: &Announcement,
+        bootstrap: &Rc<RefCell<Bootstrap>>,
+        links: &Rc<Links>,
+        inbox: &Rc<Inbox>,
+    ) -> Connectors {
+        let connector = Rc::new(Connector {
+            ourselves: ourselves.clone(),
+            bootstrap: Rc::clone(bootstrap),
+            links: Rc::clone(links),
+            inbox: Rc::clone(inbox),
+        });
+        for address in options.peers.iter().filter(|peer| peer.id.is_none()) {
+            spawn_local(Rc::clone(&connector).discover(address.clone(), true));
+        }
+        // Members never dial a gateway, so its seeds remain its way back after all of them were replaced.
+        for address in options.join.iter().filter(|_| options.gateway) {
+            spawn_local(Rc::clone(&connector).discover(address.clone(), false));
+        }
+        Connectors { connector, members: BTreeMap::new(), fetch: None }
+    }
+
+    /// Starts and stops tasks as nodes come and go.
+    pub(super) fn follow(&mut self) {
+        let contacts = self.connector.bootstrap.borrow().contacts();
+        self.members.retain(|id, task| {
+            if !contacts.contains(id) {
+                task.abort();
+            }
+            contacts.contains(id)
+        });
+        for id in contacts {
+            self.members
+                .entry(id)
+                .or_insert_with(|| spawn_local(Rc::clone(&self.connector).maintain(id)));
+        }
+    }
+
+    /// Greets a node once, for the newer metadata in its response.
+    pub(super) fn fetch_metadata(&mut self, from: &Advertised) {
+        if self.fetch.as_ref().is_none_or(JoinHandle::is_finished) {
+            let address = PeerAddress { id: None, host: from.host.clone(), port: from.grpc_port };
+            let connector = Rc::clone(&self.connector);
+            // After a failure, that node's next Hello brings it here again.
+            self.fetch = Some(spawn_local(async move { drop(connector.greet(&address).await) }));
+        }
+    }
+}
+
+/// The state that the tasks share.
+struct Connector {
     /// This node's announcement, without its bootstrap state.
     ourselves: Announcement,
     bootstrap: Rc<RefCell<Bootstrap>>,
@@ -32,66 +89,50 @@ pub(super) struct Connector {
 }
 
 impl Connector {
-    /// Starts the tasks that introduce this node to its peers and keep it connected.
-    pub(super) fn spawn_all(
-        options: &Options,
-        ourselves: &Announcement,
-        bootstrap: &Rc<RefCell<Bootstrap>>,
-        links: &Rc<Links>,
-        inbox: &Rc<Inbox>,
-    ) {
-        for (index, address) in options.peers.iter().cloned().enumerate() {
-            if address.id == Some(options.id) {
-                continue;
+    /// Greets an address while a member is not connected; with `once`, until it has answered.
+    async fn discover(self: Rc<Self>, address: PeerAddress, once: bool) {
+        let (mut pause, mut warnings) = (Backoff::new(), Warnings::default());
+        loop {
+            if !self.links.is_open()
+                || self.links.liveness().iter().any(|(_, peer)| !peer.connected)
+            {
+                match self.greet(&address).await {
+                    Ok(_) if once => return,
+                    Ok(_) => {}
+                    Err(reason) => warnings.log(&address, reason),
+                }
             }
-            let connector = Connector {
-                index,
-                address,
-                ourselves: ourselves.clone(),
-                bootstrap: Rc::clone(bootstrap),
-                links: Rc::clone(links),
-                inbox: Rc::clone(inbox),
-            };
-            spawn_local(connector.run());
+            tokio::time::sleep(pause.next(self.links.is_open())).await;
         }
     }
 
-    /// Introduces this node until both serve, dials the peer if that is this node's part, and
-    /// starts over when the connection is lost or a rebuild ends. Ends only if the peer is this
-    /// node itself.
-    async fn run(self) {
-        let mut pause = Backoff::new();
-        let mut peer = self.address.id;
-        let mut warning = String::new();
-        let mut announced = 0;
+    /// Greets a node until both serve, dials it if that is this node's part, and starts over when the
+    /// connection is lost or a rebuild ends.
+    async fn maintain(self: Rc<Self>, id: NodeId) {
+        let (mut pause, mut warnings) = (Backoff::new(), Warnings::default());
+        let (mut announced, mut failures) = (0, 0);
         loop {
             let rebuilds = self.bootstrap.borrow().rebuilds();
-            let connected = announced == rebuilds && peer.is_some_and(|id| self.links.is_up(id));
+            let connected = announced == rebuilds && self.links.is_up(id);
+            let candidates = self.bootstrap.borrow().candidates(id);
             if connected {
-                pause = Backoff::new();
-                warning.clear();
-            } else {
-                match self.attempt().await {
-                    Ok(Contact::Peer(id, _) | Contact::NameOnly(id)) => {
-                        (peer, announced) = (Some(id), rebuilds);
-                    }
-                    Ok(Contact::Myself) => return,
-                    Err(reason) if reason == warning => {}
+                (pause, warnings) = (Backoff::new(), Warnings::default());
+            } else if let Some(address) = candidates.get(failures % candidates.len().max(1)) {
+                match self.attempt(id, address).await {
+                    Ok(()) => announced = rebuilds,
                     Err(reason) => {
-                        let PeerAddress { host, port, .. } = &self.address;
-                        tracing::warn!("[GOSSIP] no connection to {host}:{port}: {reason}");
-                        warning = reason;
+                        failures += 1;
+                        warnings.log(address, reason);
                     }
                 }
             }
-            let wake_connector = peer.and_then(|id| self.links.connector_waker(id));
             let wait = pause.next(self.links.is_open());
-            match wake_connector {
+            match self.links.connector_waker(id) {
                 // The loss of the connection or the end of a rebuild ends the wait.
-                Some(wake_connector) if connected => wake_connector.notified().await,
+                Some(waker) if connected => waker.notified().await,
                 // News of the peer end the pause.
-                Some(wake_connector) => {
-                    if timeout(wait, wake_connector.notified()).await.is_ok() {
+                Some(waker) => {
+                    if timeout(wait, waker.notified()).await.is_ok() {
                         pause = Backoff::new();
                     }
                 }
@@ -100,27 +141,49 @@ impl Connector {
         }
     }
 
-    async fn attempt(&self) -> Result<Contact, String> {
-        let body = self.bootstrap.borrow().hello(self.index);
+    async fn attempt(&self, id: NodeId, address: &PeerAddress) -> Result<(), String> {
+        let (met, peer_port) = self.greet(address).await?;
+        // The node with the lower id dials, so that there is one connection; the other one prompts it
+        // by its Hello.
+        let dials = self.links.node().dials(id) && self.links.is_open() && !self.links.is_up(id);
+        match met {
+            Contact::Peer(found, _) if found == id && dials => {
+                connect(&self.links, id, &address.host, peer_port).await
+            }
+            Contact::Peer(found, _) | Contact::NameOnly(found) if found == id => Ok(()),
+            _ => Err(format!("the node there is not node {id}")),
+        }
+    }
+
+    /// Exchanges Hellos. Returns who answered, and its peer port.
+    async fn greet(&self, address: &PeerAddress) -> Result<(Contact, u16), String> {
+        let body = self.bootstrap.borrow().hello(address.id);
         let ours = Announcement { body, ..self.ourselves.clone() };
-        let gate = self.address.id.and_then(|id| self.links.gate(id));
-        let answer = introduce(&self.address, ours, self.links.guard(), gate).await?;
-        let now = self.links.mono();
-        let met = self.bootstrap.borrow_mut().answered(self.index, &answer, now);
+        let gate = address.id.and_then(|id| self.links.gate(id));
+        let answer = introduce(address, ours, self.links.guard(), gate).await?;
+        let met = self.bootstrap.borrow_mut().answered(address, &answer, self.links.mono());
         self.inbox.push(Arrival::Control(Control::HelloAnswered));
         if let Ok(Contact::Peer(id, process)) = met {
             self.links.introduced(id, process, &answer.name);
-            // The node with the lower id dials, so that there is one connection; the other one
-            // has knocked by its introduction.
-            if self.links.node().dials(id) && self.links.is_open() && !self.links.is_up(id) {
-                self.dial(id, answer.advertised.peer_port).await?;
+            if address.id.is_none() {
+                self.links.wake_connector(id);
             }
         }
-        met
+        Ok((met?, answer.advertised.peer_port))
     }
+}
 
-    async fn dial(&self, id: NodeId, port: u16) -> Result<(), String> {
-        connect(&self.links, id, &self.address.host, port).await
+/// The last failure at each address, which is not logged again.
+#[derive(Default)]
+struct Warnings(BTreeMap<String, String>);
+
+impl Warnings {
+    fn log(&mut self, address: &PeerAddress, reason: String) {
+        let last = self.0.entry(address.to_string()).or_default();
+        if *last != reason {
+            tracing::warn!("[GOSSIP] no connection to {}:{}: {reason}", address.host, address.port);
+            *last = reason;
+        }
     }
 }
 

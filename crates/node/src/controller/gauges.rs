@@ -1,5 +1,7 @@
 //! Gauges that are set whenever the status is published.
 
+use std::collections::BTreeMap;
+
 use kvorum_core::{Layout, NodeId, Now};
 use kvorum_shard::{GroupStats, Stats};
 use metrics::{Gauge, counter, describe_counter, describe_gauge, gauge};
@@ -34,6 +36,8 @@ pub(super) struct Gauges {
     background_rate: Gauge,
     quarantined: Gauge,
     quarantine_bytes: Gauge,
+    /// The series of [`Gauges::show_repair`] by name and label.
+    repair: BTreeMap<(&'static str, String), Gauge>,
 }
 
 impl Gauges {
@@ -72,6 +76,7 @@ impl Gauges {
             background_rate: gauge!("kvorum_background_bytes_per_second"),
             quarantined: gauge!("kvorum_quarantine_records"),
             quarantine_bytes: gauge!("kvorum_quarantine_bytes"),
+            repair: BTreeMap::new(),
         }
     }
 
@@ -106,6 +111,35 @@ impl Gauges {
         self.checkpoint.set(store.checkpoint.0 as f64);
         for gauge in &self.maintenance_failures {
             gauge.set(store.failures as f64);
+        }
+    }
+
+    /// An age that is not known yet has no series, so that it raises no alarm. For the same reason, the
+    /// series of a peer or keyspace that is gone drop to zero.
+    pub(super) fn show_repair(&mut self, repair: &Repair, now: Now) {
+        let mut gone = std::mem::take(&mut self.repair);
+        let mut show = |name: &'static str, label: &'static str, of: &str, value: f64| {
+            let key = (name, of.to_owned());
+            let series = gone.remove(&key).unwrap_or_else(|| gauge!(name, label => of.to_owned()));
+            series.set(value);
+            self.repair.insert(key, series);
+        };
+        for peer in &repair.peers {
+            if let Some(clean) = peer.clean() {
+                let age = now.mono.since(clean).as_secs_f64();
+                show("kvorum_sync_clean_age_seconds", "peer", &peer.node.to_string(), age);
+            }
+        }
+        for keyspace in &repair.keyspaces {
+            show("kvorum_tombstones", "keyspace", &keyspace.name, keyspace.tombstones as f64);
+            if let Some(gc_horizon_ms) = keyspace.gc_horizon_ms {
+                let age = now.wall_ms.saturating_sub(gc_horizon_ms) as f64 / 1000.0;
+                show("kvorum_gc_horizon_age_seconds", "keyspace", &keyspace.name, age);
+                show("kvorum_floor_age_seconds", "keyspace", &keyspace.name, age);
+            }
+        }
+        for series in gone.values() {
+            series.set(0.0);
         }
     }
 
@@ -205,23 +239,4 @@ fn describe_repair() {
         "Age of the tombstone GC horizon of a keyspace on this node"
     );
     describe_gauge!("kvorum_tombstones", "Tombstones of a keyspace on this node");
-}
-
-/// An age that is not known yet has no series, so that it raises no alarm.
-pub(super) fn show_repair(repair: &Repair, now: Now) {
-    for peer in &repair.peers {
-        if let Some(clean) = peer.clean() {
-            let age = now.mono.since(clean).as_secs_f64();
-            gauge!("kvorum_sync_clean_age_seconds", "peer" => peer.node.to_string()).set(age);
-        }
-    }
-    for keyspace in &repair.keyspaces {
-        let name = || keyspace.name.clone();
-        gauge!("kvorum_tombstones", "keyspace" => name()).set(keyspace.tombstones as f64);
-        if let Some(gc_horizon_ms) = keyspace.gc_horizon_ms {
-            let age = now.wall_ms.saturating_sub(gc_horizon_ms) as f64 / 1000.0;
-            gauge!("kvorum_gc_horizon_age_seconds", "keyspace" => name()).set(age);
-            gauge!("kvorum_floor_age_seconds", "keyspace" => name()).set(age);
-        }
-    }
 }

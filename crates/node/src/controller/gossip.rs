@@ -18,6 +18,7 @@ use kvorum_cluster::membership::{
     Addresses, Effect, Gossip, HealthReport, Incarnation, MemberState, Options as Own, Path,
     Refusal, View, fingerprint,
 };
+use kvorum_control::Metadata;
 use kvorum_core::{Mono, NodeId};
 use tokio::net::UdpSocket;
 use tokio::sync::Notify;
@@ -90,11 +91,11 @@ impl GossipTask {
 
     /// This node serves in a cluster of these nodes, as the `start`th process of its log: from now
     /// on it takes part.
-    pub(crate) fn open(&self, nodes: &[NodeId], start: u32) {
+    pub(crate) fn open(&self, nodes: &[NodeId], founders: &[NodeId], start: u32) {
         let own = Own {
             me: self.options.id,
             nodes: nodes.to_vec(),
-            cluster: fingerprint(&self.options.cluster, nodes),
+            cluster: fingerprint(&self.options.cluster, founders),
             incarnation: Incarnation::of_start(start),
             process: self.links.node().process,
             secret: self.options.cluster_secret.clone(),
@@ -105,6 +106,18 @@ impl GossipTask {
         self.metrics.show(|state| gossip.count(state));
         self.gossip.replace(Some(gossip));
         self.opened.notify_one();
+    }
+
+    /// Follows the list of members.
+    pub(crate) fn follow(&self, metadata: &Metadata) {
+        if let Some(gossip) = self.gossip.borrow_mut().as_mut() {
+            gossip.set_nodes(
+                metadata.layout.nodes(),
+                metadata.nodes.keys().copied(),
+                self.clock.mono(),
+            );
+            self.metrics.show(|state| gossip.count(state));
+        }
     }
 
     /// Tells the others that this node leaves, and takes no more part.

@@ -122,7 +122,7 @@ impl Reports {
 
     /// Catches up with the shard's total of records sent to other replicas.
     pub(super) fn set_sent_records(&mut self, total: u64) {
-        self.attempts.increment(total - self.sent_records);
+        self.attempts.increment(total.saturating_sub(self.sent_records));
         self.sent_records = total;
     }
 

@@ -8,19 +8,22 @@ use std::time::Duration;
 
 use kvorum_cluster::gateway::ClusterReport;
 use kvorum_cluster::membership::{HealthReport, Load, MemberState};
+use kvorum_control::ClusterState;
 use kvorum_core::{
     Hlc, Keyspace, Layout, Mode, Mono, NodeId, Now, PartitionId, SLOTS, Slot, Store as _,
 };
 use kvorum_replication::Report;
-use kvorum_shard::Stats;
+use kvorum_shard::{In, Stats};
 use kvorum_storage::{EngineKind, Store};
 
 use super::bootstrap::Bootstrap;
 use super::gauges::{self, Gauges};
 use super::gossip::GossipTask;
 use super::huge_pages::HugePages;
+use super::moves::MoveGauges;
 use super::process_stats::{self, CpuMeter};
 use super::repairs::Repairs;
+use super::replicas::{self, Roles};
 use crate::announcement::Announcement;
 use crate::clock::Clock;
 use crate::handle::Shared;
@@ -59,6 +62,8 @@ pub(super) struct StatusPublisher {
     pages: HugePages,
     repairs: Repairs,
     gauges: Gauges,
+    moves: MoveGauges,
+    roles: Roles,
 }
 
 impl StatusPublisher {
@@ -87,6 +92,8 @@ impl StatusPublisher {
             pages: HugePages::small(),
             repairs: Repairs::new(),
             gauges: Gauges::new(),
+            moves: MoveGauges::new(),
+            roles: Roles::default(),
         }
     }
 
@@ -116,20 +123,22 @@ impl StatusPublisher {
         repair.keyspaces = self.gc_progress(host, shard);
         repair.scrub_bytes_per_second = store.scrub_bytes_per_second;
         repair.scrubbed = store.scrubbed;
-        gauges::show_repair(&repair, self.shared.cluster_time(self.clock.now()));
+        self.gauges.show_repair(&repair, self.shared.cluster_time(self.clock.now()));
         // After a failed read nothing is published: the end of the turn reports the error.
         let Some(quarantined) = self.quarantined(host) else { return };
         repair.quarantined = quarantined;
         let gateways = self.gateways(self.clock.now());
         self.gauges.show_gateways(gateways.len());
+        let layout = host.shard().map(|shard| &**shard.layout());
         let leaders =
-            shard.groups.leaders.iter().filter_map(|(id, leader)| Some((*id, (*leader)?)));
+            layout.map(|layout| self.roles.leaders(known.id, layout, shard)).unwrap_or_default();
+        let rebuilding = host.shard().map(|shard| self.roles.rebuilding(known.id, shard));
         let status = Status {
             id: known.id,
             serving: condition.serving,
-            nodes: self.nodes(host, shard),
+            nodes: self.nodes(host, shard, &leaders),
             gateways,
-            replication_factor: self.bootstrap.borrow().replication(),
+            replication_factor: layout.map_or(0, replicas::replication),
             started_s: known.started_s,
             keys,
             key_counts,
@@ -138,8 +147,8 @@ impl StatusPublisher {
             index_bytes: store.index_bytes,
             index_limit_bytes: known.index_limit_bytes,
             pending_requests: shard.pending_requests,
-            leaders: leaders.collect(),
-            rebuilding: Vec::new(),
+            leaders,
+            rebuilding: rebuilding.unwrap_or_default(),
             repair,
             activity: host.recorder().activity(),
             encryption: host.store().key_status(),
@@ -147,6 +156,16 @@ impl StatusPublisher {
         };
         gauges::show_health(&status, host.shard().map(|shard| &**shard.layout()));
         self.shared.publish(status);
+    }
+
+    /// Publishes the metadata and the reports. True if they change a leader or the health.
+    pub(super) fn publish_cluster(&mut self, cluster: ClusterState) -> bool {
+        let before = std::mem::replace(&mut self.roles, Roles::reported(&cluster));
+        if self.shared.cluster().is_none() {
+            self.moves.show(&cluster, self.clock.mono());
+        }
+        self.shared.publish_cluster(cluster);
+        before != self.roles
     }
 
     pub(super) const fn heartbeat(&mut self) {
@@ -171,6 +190,10 @@ impl StatusPublisher {
     fn measure(&mut self, host: &mut Host, span: Duration, disk_slow: bool) {
         let waited = host.recorder().take_longest_wait();
         let store = host.store().stats();
+        report_capacity(host, self.clock.now());
+        if let Some(cluster) = self.shared.cluster() {
+            self.moves.show(&cluster, self.clock.mono());
+        }
         let disk = store.disk_bytes.saturating_add(store.free_bytes).max(1);
         let percent = store.disk_bytes.saturating_mul(100) / disk;
         let ahead_ms = host.shard().and_then(kvorum_shard::Shard::clock_offset_ms);
@@ -212,16 +235,13 @@ impl StatusPublisher {
     /// Gossips the last measurements together with the present state of the replicas.
     fn gossip_health(&mut self, host: &Host, condition: &Condition) {
         let Some(shard) = host.shard() else { return };
-        let (layout, rebuilding) = (shard.layout(), shard.rebuilding());
-        let held = layout.partitions_on(self.links.node().me).enumerate();
-        let positions = held.filter(|(_, one)| rebuilding.contains(one)).map(|(at, _)| at);
         let count = condition.rebuilding;
         let measured = self.health.unwrap_or_default();
         let health = HealthReport {
-            layout: layout.version(),
+            layout: shard.layout().version(),
             serving: !condition.leaving,
             rebuilding: count > 0,
-            rebuilding_replicas: positions.collect(),
+
             load: Load { rebuilding: count as u64, ..measured.load },
             ..measured
         };
@@ -270,12 +290,17 @@ impl StatusPublisher {
         eventual.map(progress).collect()
     }
 
-    fn nodes(&self, host: &Host, shard: &Stats) -> Vec<NodeStatus> {
+    fn nodes(
+        &self,
+        host: &Host,
+        shard: &Stats,
+        leaders: &[(PartitionId, NodeId)],
+    ) -> Vec<NodeStatus> {
         let LocalNode { me, gateway, .. } = *self.links.node();
         let bootstrap = self.bootstrap.borrow();
         let mut nodes = Vec::new();
         if !gateway {
-            nodes.push(self.myself(self.clock.now(), leads(host, shard, me)));
+            nodes.push(self.myself(self.clock.now(), leads(host, leaders, me)));
         }
         for (id, liveness) in self.links.liveness() {
             let heard = if gateway { self.links.view(id) } else { None };
@@ -290,7 +315,7 @@ impl StatusPublisher {
                 pulse: view.health,
                 heartbeat: view.heartbeat,
                 last_seen_s: view.seen_ms / 1000,
-                leads: leads(host, shard, id),
+                leads: leads(host, leaders, id),
                 waiting: waiting(shard, id),
             });
         }
@@ -338,6 +363,17 @@ impl StatusPublisher {
     }
 }
 
+/// Tells the control plane how much this node stores, and has room for.
+pub(super) fn report_capacity(host: &mut Host, now: Now) {
+    let store = host.store().stats();
+    let total = match binding_limit(&store) {
+        0 => store.disk_bytes.saturating_add(store.free_bytes),
+        limit => limit,
+    };
+    let free_bytes = if store.disk_full { 0 } else { total.saturating_sub(store.live_bytes) };
+    host.step(now, In::Capacity { used_bytes: store.live_bytes, free_bytes });
+}
+
 fn key_counts(host: &Host) -> Vec<KeyCount> {
     let Some(shard) = host.shard() else { return Vec::new() };
     let last = Slot::new(SLOTS - 1).unwrap_or_default();
@@ -361,12 +397,12 @@ fn gc_horizon(store: &Store, layout: &Layout, keyspace: &Keyspace, stats: &Stats
 }
 
 /// The number of partitions of each strong keyspace that a node leads.
-fn leads(host: &Host, shard: &Stats, node: NodeId) -> Vec<Led> {
+fn leads(host: &Host, leaders: &[(PartitionId, NodeId)], node: NodeId) -> Vec<Led> {
     let keyspaces = host.shard().into_iter().flat_map(|shard| shard.layout().keyspaces());
     let strong = keyspaces.filter(|keyspace| keyspace.mode == Mode::Strong);
     let led = |keyspace: &Keyspace| {
-        let theirs = shard.groups.leaders.iter().filter(|(partition, leader)| {
-            partition.placement == keyspace.placement && *leader == Some(node)
+        let theirs = leaders.iter().filter(|(partition, leader)| {
+            partition.placement == keyspace.placement && *leader == node
         });
         Led { keyspace: keyspace.name.clone(), partitions: theirs.count() }
     };

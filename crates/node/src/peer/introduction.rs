@@ -28,6 +28,8 @@ use crate::options::{Advertised, PeerAddress};
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The size limit of a Hello in bytes: unauthenticated clients can send any number of them.
 const LONGEST: usize = 64 << 10;
+/// The size limit of a response, which may carry the metadata.
+const LONGEST_RESPONSE: usize = 32 << 20;
 /// The longest name of a node, and of its host.
 const LONGEST_NAME: usize = 63;
 const LONGEST_HOST: usize = 255;
@@ -80,7 +82,8 @@ impl Introduction for IntroductionService {
             return Err(Status::permission_denied(reason));
         }
         let said = said.without_command_unless(remote.as_ref().is_some_and(Remote::is_trusted));
-        let answer = self.node.greet(said).await.map_err(Status::unavailable)?;
+        let from = remote.as_ref().and_then(Remote::address).map(|address| address.ip());
+        let answer = self.node.greet(said, from).await.map_err(Status::unavailable)?;
         Ok(Response::new(answer.into()))
     }
 }
@@ -110,7 +113,8 @@ async fn attempt(
     let endpoint = Endpoint::from_shared(uri(&to.host, to.port));
     let endpoint = endpoint.map_err(|error| describe(&error))?.connect_timeout(TIMEOUT);
     let (channel, proof) = channel::open(&endpoint, guard, gate).await?;
-    let answer = IntroductionClient::new(channel).hello(wire::Announcement::from(ours)).await;
+    let mut client = IntroductionClient::new(channel).max_decoding_message_size(LONGEST_RESPONSE);
+    let answer = client.hello(wire::Announcement::from(ours)).await;
     let said = answer.map_err(|status| status.message().to_owned())?.into_inner();
     let said = Announcement::try_from(said)?;
     guard.check_node(&proof, &said.name)?;

@@ -195,12 +195,22 @@ impl Links {
         self.clock.mono()
     }
 
-    /// From now on streams with these peers are taken: this node serves.
-    pub(crate) fn open(&self, peers: &[NodeId]) {
-        self.open.set(true);
-        for &peer in peers {
+    /// Accepts streams with these members, and disconnects nodes that are no longer among them.
+    pub(crate) fn open(&self, members: &[NodeId]) {
+        let was_open = self.open.replace(true);
+        for &peer in members.iter().filter(|id| **id != self.node.me) {
             self.meet(peer);
-            self.wake_connector(peer);
+            if !was_open {
+                self.wake_connector(peer);
+            }
+        }
+        for (id, _) in
+            self.liveness().into_iter().filter(|(id, _)| members.binary_search(id).is_err())
+        {
+            self.lose(id, None, "it was removed from the cluster");
+            if let Some(peer) = self.peers.borrow_mut().remove(&id) {
+                peer.metrics.retire();
+            }
         }
     }
 

@@ -75,6 +75,7 @@ impl World {
             weight: 1,
             zone: String::new(),
             join: Vec::new(),
+            requires_auth: false,
             admits_peers: true,
             evict_after: Duration::ZERO,
             feature_levels: kvorum_core::format::FEATURE_LEVELS,

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kvorum_control::Metadata;
 use kvorum_core::{NodeId, ReadError};
 use kvorum_storage::Store;
 
@@ -17,6 +18,8 @@ pub(super) struct Addresses {
     known: BTreeMap<NodeId, (String, Advertised)>,
     /// Those that have changed since they were written.
     unwritten: BTreeSet<NodeId>,
+    /// Those that were announced to this process.
+    fresh: BTreeSet<NodeId>,
 }
 
 impl Addresses {
@@ -38,6 +41,7 @@ impl Addresses {
 
     /// Notes what a node says of itself.
     pub(super) fn note(&mut self, id: NodeId, said: &Announcement) {
+        self.fresh.insert(id);
         let new = (said.name.clone(), said.advertised.clone());
         if self.known.get(&id) != Some(&new) {
             self.known.insert(id, new);
@@ -67,20 +71,59 @@ impl Addresses {
         }
     }
 
-    /// The name and the addresses of a node. Of one that was never met they are the name it has
-    /// unless it is given another one, and the address in the list of peers.
-    pub(super) fn of(&self, id: NodeId, peers: &[PeerAddress]) -> (String, Advertised) {
-        let listed = || {
-            let peer = peers.iter().find(|peer| peer.id == Some(id));
+    /// The name and the addresses of a node. Those of one that was never met come from the list of peers
+    /// or the metadata.
+    pub(super) fn of(
+        &self,
+        id: NodeId,
+        peers: &[PeerAddress],
+        metadata: Option<&Metadata>,
+    ) -> (String, Advertised) {
+        self.known.get(&id).cloned().unwrap_or_else(|| {
+            let peer = listed(id, peers).or_else(|| registered(id, metadata?));
             let advertised = peer.map(|peer| Advertised {
-                host: peer.host.clone(),
+                host: peer.host,
                 grpc_port: peer.port,
                 ..Advertised::default()
             });
-            (format!("node-{id}"), advertised.unwrap_or_default())
-        };
-        self.known.get(&id).cloned().unwrap_or_else(listed)
+            let name = metadata
+                .and_then(|metadata| Some(metadata.nodes.get(&id)?.info.name.clone()))
+                .filter(|name| !name.is_empty());
+            (name.unwrap_or_else(|| format!("node-{id}")), advertised.unwrap_or_default())
+        })
     }
+
+    /// The addresses at which to try a node. One that the list of peers covers is never sought at a stored
+    /// address: a cluster restored elsewhere would disturb its original.
+    pub(super) fn candidates(
+        &self,
+        id: NodeId,
+        peers: &[PeerAddress],
+        covered: bool,
+        metadata: Option<&Metadata>,
+    ) -> Vec<PeerAddress> {
+        let listed = listed(id, peers);
+        let stored = listed.is_none() && !covered;
+        let announced = self.known.get(&id).filter(|_| stored || self.fresh.contains(&id));
+        let announced = announced.map(|(_, said)| PeerAddress {
+            id: Some(id),
+            host: said.host.clone(),
+            port: said.grpc_port,
+        });
+        let registered = metadata.filter(|_| stored).and_then(|metadata| registered(id, metadata));
+        let mut all: Vec<_> = [listed, announced, registered].into_iter().flatten().collect();
+        all.dedup();
+        all
+    }
+}
+
+fn listed(id: NodeId, peers: &[PeerAddress]) -> Option<PeerAddress> {
+    peers.iter().find(|peer| peer.id == Some(id)).cloned()
+}
+
+fn registered(id: NodeId, metadata: &Metadata) -> Option<PeerAddress> {
+    let address = PeerAddress::parse_list(&metadata.nodes.get(&id)?.info.address).ok()?.pop()?;
+    Some(PeerAddress { id: Some(id), ..address })
 }
 
 /// The key of a node's record.

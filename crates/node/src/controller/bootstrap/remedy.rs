@@ -1,40 +1,64 @@
-//! Suggests the settings that match a refused data directory.
+//! Compares the settings with the data directory, and suggests those that match it.
 
 use kvorum_cluster::bootstrap::Membership;
-use kvorum_core::NodeId;
+use kvorum_control::Metadata;
+use kvorum_core::{KeyspaceId, Layout};
 
-use super::addresses::Addresses;
-use crate::options::Options;
-use crate::start_error::Remedy;
+use crate::controller::replicas;
+use crate::options::{Options, PeerAddress};
+use crate::start_error::{Refusal, Remedy};
 
-/// The fix for a data directory whose cluster, node id or peers differ from the settings; `None` if
-/// they agree.
-pub(super) fn for_directory(
-    options: &Options,
-    found: &Membership,
-    addresses: &Addresses,
-) -> Option<Remedy> {
+/// The fix for a data directory whose cluster or node id differs from the settings.
+pub(super) fn for_directory(options: &Options, found: &Membership) -> Option<Remedy> {
     if found.cluster != options.cluster {
         return Some(Remedy::set("start it in that cluster", "cluster", &found.cluster));
     }
-    if found.node != options.id {
-        return Some(Remedy::set("start it with its own node id", "node_num", &found.node));
+    (found.node != options.id)
+        .then(|| Remedy::set("start it with its own node id", "node_num", &found.node))
+}
+
+/// Refuses a list of peers that names nodes which never were members: editing it adds no node.
+pub(super) fn check_peers(peers: &[PeerAddress], metadata: &Metadata) -> Result<(), Refusal> {
+    let is_member = |peer: &&PeerAddress| peer.id.is_none_or(|id| metadata.nodes.contains_key(&id));
+    let advice = "add nodes with --join";
+    if let Some(stranger) = peers.iter().find(|peer| !is_member(peer)) {
+        let members: Vec<String> =
+            peers.iter().filter(is_member).map(ToString::to_string).collect();
+        let reason = format!(
+            "the list of peers has {stranger}, which is not a member of the cluster; {advice}"
+        );
+        return Err(Refusal::from(reason).with(Remedy::set(
+            "list only members",
+            "peers",
+            &members.join(","),
+        )));
     }
-    let nodes = found.bootstrapped.layout.nodes();
-    let mut listed: Vec<NodeId> = options.peers.iter().filter_map(|peer| peer.id).collect();
-    listed.push(options.id);
-    listed.sort_unstable();
-    listed.dedup();
-    if listed == nodes {
-        return None;
+    let (listed, count) = (peers.len(), metadata.nodes.len());
+    if listed <= count {
+        return Ok(());
     }
-    let address = |&id: &NodeId| {
-        let grpc = match id == options.id {
-            true => options.advertised.grpc(),
-            false => addresses.of(id, &options.peers).1.grpc(),
-        };
-        (!grpc.is_empty()).then(|| format!("{id}={grpc}"))
-    };
-    let peers: Option<Vec<String>> = nodes.iter().map(address).collect();
-    Some(Remedy::set("start it with its original peers", "peers", &peers?.join(",")))
+    Err(format!("the cluster has {count} nodes, but the list of peers has {listed}; {advice}")
+        .into())
+}
+
+/// The bootstrap-only settings that differ from a layout.
+pub(super) fn differing(options: &Options, layout: &Layout) -> Vec<String> {
+    let mut texts = Vec::new();
+    let replication = replicas::replication(layout);
+    if let Some(asked) =
+        options.replication_factor.filter(|asked| usize::from(*asked) != replication)
+    {
+        texts.push(format!("a replication factor of {asked}; the cluster has {replication}"));
+    }
+    let mode = layout.keyspace(KeyspaceId::DEFAULT).map(|keyspace| keyspace.mode);
+    if let Some(asked) = options.default_mode.filter(|asked| Some(*asked) != mode) {
+        texts.push(format!("a keyspace `default` that is {asked}; the cluster's is not"));
+    }
+    let partitions = layout.partitions(KeyspaceId::DEFAULT).count();
+    if let Some(asked) =
+        options.default_partitions.filter(|asked| usize::from(*asked) != partitions)
+    {
+        texts.push(format!("default_partitions is {asked}; `default` has {partitions}"));
+    }
+    texts
 }

@@ -1,0 +1,107 @@
+//! The joining side of `--join`: obtains this node's id and the metadata from a member.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kvorum_cluster::bootstrap::{Greeting, JoinRequest, JoinResponse, Membership};
+use kvorum_core::NodeId;
+
+use crate::announcement::Announcement;
+use crate::guard::Guard;
+use crate::options::{Options, PeerAddress};
+use crate::peer::introduce;
+use crate::start_error::StartError;
+
+/// The pause between two rounds over the seeds.
+const RETRY: Duration = Duration::from_millis(300);
+
+/// The answer of a seed, and its addresses.
+pub(crate) struct Joined {
+    pub(crate) response: JoinResponse,
+    pub(crate) seed: Announcement,
+}
+
+/// Gives a node without a configured id the one that the cluster has assigned.
+pub(crate) fn assume_id(options: &mut Options, id: NodeId) {
+    if is_named_by_id(options) {
+        options.name = format!("node-{id}");
+    }
+    options.id = id;
+}
+
+/// With TLS the name is that of the certificate.
+fn is_named_by_id(options: &Options) -> bool {
+    options.id_is_default && options.tls.is_none() && options.name == format!("node-{}", options.id)
+}
+
+pub(crate) fn request(
+    options: &Options,
+    nonce: u64,
+    log_id: u128,
+    membership: Option<Membership>,
+) -> JoinRequest {
+    JoinRequest {
+        cluster: options.cluster.clone(),
+        node: (!options.id_is_default || membership.is_some()).then_some(options.id),
+        name: if is_named_by_id(options) { String::new() } else { options.name.clone() },
+        nonce,
+        log_id,
+        zone: options.zone.clone(),
+        weight: options.weight,
+        requires_auth: options.requires_auth,
+        bootstrapped: membership.map(|own| own.bootstrapped),
+    }
+}
+
+/// Asks the seeds until one accepts, and passes each new obstacle to `waiting`. A member asks only
+/// once, to notice a seed of another cluster, and gets `None`.
+///
+/// # Errors
+/// [`StartError::Refused`] with the seed's reason.
+pub(crate) async fn run(
+    options: &Options,
+    ourselves: Announcement,
+    request: JoinRequest,
+    waiting: impl Fn(String),
+) -> Result<Option<Joined>, StartError> {
+    let (is_member, guard) = (request.bootstrapped.is_some(), Guard::of(options));
+    let ours = Announcement { body: Greeting::Join(Box::new(request)).encode(), ..ourselves };
+    let mut obstacles = BTreeMap::new();
+    loop {
+        for (index, seed) in options.join.iter().enumerate() {
+            match ask(seed, ours.clone(), &guard).await {
+                Ok(_) if is_member => return Ok(None),
+                Ok(joined) => {
+                    let JoinResponse { node, notes, .. } = &joined.response;
+                    tracing::info!("joined the cluster as node {node} through {seed}. {notes}");
+                    return Ok(Some(joined));
+                }
+                Err(StartError::Refused(why)) => {
+                    return Err(StartError::refused(format!("cannot join through {seed}: {why}")));
+                }
+                Err(StartError::Failed(why)) => {
+                    if !is_member && obstacles.insert(index, why.clone()).as_ref() != Some(&why) {
+                        waiting(format!("waiting to join through {seed}: {why}"));
+                    }
+                }
+            }
+        }
+        if is_member {
+            return Ok(None);
+        }
+        tokio::time::sleep(RETRY).await;
+    }
+}
+
+async fn ask(seed: &PeerAddress, ours: Announcement, guard: &Guard) -> Result<Joined, StartError> {
+    let seed = introduce(seed, ours, guard, None).await.map_err(StartError::Failed)?;
+    Err(match Greeting::decode(seed.body.clone()) {
+        Ok(Greeting::Joined(response)) => return Ok(Joined { response, seed }),
+        Ok(Greeting::Refused(refusal)) if refusal.kind.is_fatal() => {
+            StartError::refused(refusal.reason)
+        }
+        Ok(Greeting::Refused(refusal)) => StartError::Failed(refusal.reason),
+        Ok(_) => StartError::Failed("unexpected response".to_owned()),
+        Err(error) => StartError::Failed(error.to_string()),
+    })
+}
