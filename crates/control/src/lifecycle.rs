@@ -14,7 +14,7 @@ use crate::view::ClusterView;
 
 /// The replication factor that a small cluster grows to.
 const DEFAULT_REPLICATION: u8 = 3;
-/// After this long, a node that is down loses its metadata vote and the moves towards it.
+/// After this long, a node that is down loses its metadata vote, and moves go on without it.
 const FAILED_AFTER: Duration = Duration::from_secs(30);
 /// How long a removal waits for its node to reconnect and hand over writes that only it holds.
 const REMOVAL_GRACE: Duration = Duration::from_secs(5);

@@ -26,12 +26,15 @@ pub(crate) fn advance(
     let mut ended = BTreeSet::new();
     for (partition, old) in running(draft) {
         let health = Health::new(view, partition, &old);
-        // A target, also that of an aborted move, is given up sooner than a source.
+        // The targets, also those of an aborted move, are newer than every current replica.
         let is_target =
             |node| old.current.iter().all(|&member| old.since(member) < old.since(node));
         let given_up = |node| {
+            // A source may hold the only copy of a write at level ONE.
+            let hands_over = old.leaving.contains(&node) && !is_target(node);
             abandoned.contains(&node)
-                || is_target(node) && (failed.contains(&node) || health.is_out_of_space(node))
+                || failed.contains(&node) && !hands_over
+                || is_target(node) && health.is_out_of_space(node)
         };
         let new = match draft.mode(partition.placement) {
             Mode::Strong => health.is_done().then(|| completed(&old)),
@@ -61,6 +64,7 @@ pub(crate) fn redirect(draft: &mut Draft, view: &ClusterView) {
         };
         if old.next.iter().filter(|node| !target.contains(node)).any(hinders)
             && draft.mode(partition.placement) == Mode::Strong
+            && draft.parent(partition.placement).is_none()
         {
             draft.assign(partition, towards(&old, target, draft.version()));
         }
@@ -88,11 +92,7 @@ pub(crate) fn start(draft: &mut Draft, view: &ClusterView) {
         let splitting = draft.parent(placement).is_some()
             || draft.metadata.layout.placement(placement).is_none();
         let yields = !repair && draft.metadata.splits.contains_key(&placement);
-        // It would only take up the throttle: its barriers wait for every replica.
-        let stalls = mode == Mode::Eventual
-            && !repair
-            && assignment.hosts().any(|node| draft.is_active(node) && !view.reaches(node));
-        if !splitting && !stalls && !yields && health.obstacle(mode, target).is_none() {
+        if !splitting && !yields && health.obstacle(mode, target).is_none() {
             let drain = assignment.current.iter().any(|&node| !draft.is_active(node));
             // By number before placement, so that all keyspaces make progress.
             let rank = (!repair, !drain, health.healthy(&assignment.current), partition.number);
@@ -132,18 +132,28 @@ pub(crate) fn towards(old: &Assignment, target: &[NodeId], version: u64) -> Assi
     new
 }
 
-/// Ends a strong move.
+/// Ends a strong move. The fence tells replicas that these are not the initial voters, and that
+/// no recovery is pending.
 pub(crate) fn completed(old: &Assignment) -> Assignment {
     Assignment {
         version: old.version,
+        fence: old.version,
         forced: old.forced,
         ..reduced_to(old, old.target().to_vec())
     }
 }
 
-/// Makes one node the only voter of a strong partition.
+/// Makes one node the only voter of a strong partition. This is a move, whose end stops the node
+/// from forcing again.
 pub(crate) fn forced(old: &Assignment, node: NodeId, version: u64) -> Assignment {
-    let mut new = Assignment { version, forced: version, ..reduced_to(old, vec![node]) };
+    let mut new = Assignment {
+        version,
+        next: vec![node],
+        stage: MoveStage::Joint,
+        fence: old.fence,
+        forced: version,
+        ..reduced_to(old, vec![node])
+    };
     if !old.is_on(node) {
         new.joined = vec![(node, version)];
     }

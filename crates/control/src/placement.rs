@@ -80,9 +80,12 @@ fn demands(draft: &Draft, view: &ClusterView, failed: &BTreeSet<NodeId>, id: u16
             assignment.current.contains(&node)
                 || draft.is_active(node) && !failed.contains(&node) && !health.is_out_of_space(node)
         });
+        let mut fallback: Vec<NodeId> = assignment.hosts().collect();
+        fallback.sort_by_key(|node| (!view.reaches(*node), !assignment.current.contains(node)));
         Demand {
             partition,
             start,
+            fallback,
             assignment: assignment.clone(),
             size: active.max(assignment.current.len()).min(placement.replication.into()),
             bytes: health.estimated_bytes(&draft.metadata.layout, placement),

@@ -160,7 +160,10 @@ fn check_departure(draft: &Draft, view: &ClusterView, node: NodeId) -> Outcome<(
         let (name, replication) = (&keyspace.name, placement.replication);
         let held =
             || draft.assignments(keyspace.placement).filter(|(_, one)| one.current.contains(&node));
-        let needed = held().next().is_some() || draft.is_active(node) && view.reaches(node);
+        // A node that died before it got a replica may go, unless a drain counts on it.
+        let outnumbered = placement.partitions.iter().any(|one| one.current.len() > left);
+        let needed =
+            held().next().is_some() || draft.is_active(node) && (view.reaches(node) || outnumbered);
         if needed && left < replication.into() {
             refuse!(
                 "without node {node} the cluster has {}, below the replication factor \

@@ -55,7 +55,7 @@ pub(super) fn recover(draft: &mut Draft, view: &ClusterView) -> Outcome<Vec<Loss
                 let next: Vec<NodeId> =
                     [best].into_iter().chain(others).take(assignment.target().len()).collect();
                 // The planner regrows these: voters to an odd number, children after their split.
-                let later = splitting || partition == PartitionId::METADATA || next.len() == 1;
+                let later = splitting || partition == PartitionId::METADATA;
                 Some(if later { alone } else { moves::towards(&alone, &next, version) })
             }
             Mode::Strong => Some(without_unreachable(
@@ -135,6 +135,8 @@ fn without_unreachable(
     for set in [&mut new.current, &mut new.next, &mut new.leaving] {
         set.retain(|&node| view.reaches(node));
     }
+    // A replica without state must not mistake the rest for the initial voters.
+    new.fence = new.fence.max(1);
     new.joined.retain(|&(node, _)| view.reaches(node));
     if splitting {
         Assignment { version, ..new }
@@ -191,7 +193,8 @@ impl Survey<'_> {
 
     /// A strong assignment, with its move ended if only the metadata has missed the end.
     fn settled(&self, partition: PartitionId, assignment: &Assignment) -> Assignment {
-        let done = Health::new(self.view, partition, assignment).is_done();
+        let done = assignment.stage != MoveStage::Stable
+            && Health::new(self.view, partition, assignment).is_done();
         if done { moves::completed(assignment) } else { assignment.clone() }
     }
 

@@ -26,6 +26,8 @@ pub(super) struct Demand {
     pub(super) assignment: Assignment,
     /// The nodes that the search starts from.
     pub(super) start: Vec<NodeId>,
+    /// The replicas that stay if no node can replace them, best first.
+    pub(super) fallback: Vec<NodeId>,
     /// The number of replicas.
     pub(super) size: usize,
     pub(super) bytes: u64,
@@ -315,12 +317,10 @@ impl<'a> Balancer<'a> {
 impl ReplicaSet<'_> {
     /// The members. Nodes that should leave stay if the set would otherwise shrink.
     fn target(&self) -> Vec<NodeId> {
-        let assignment = &self.demand.assignment;
+        let least = self.demand.size.min(self.demand.assignment.current.len());
         let mut target: Vec<NodeId> = self.members.iter().map(|site| site.node).collect();
-        for &node in assignment.current.iter().chain(&assignment.next) {
-            if target.len() < self.demand.size.min(assignment.current.len())
-                && !target.contains(&node)
-            {
+        for &node in &self.demand.fallback {
+            if target.len() < least && !target.contains(&node) {
                 target.push(node);
             }
         }

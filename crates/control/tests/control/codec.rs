@@ -1,0 +1,37 @@
+//! The stored and the wire formats.
+
+use bytes::Bytes;
+use kvorum_control::{Metadata, NodeReport};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::cluster::{Cluster, bootstrap, id};
+
+#[test]
+fn genesis_and_its_encoding_never_change() {
+    let encoded: Vec<Bytes> =
+        (1..=8).map(|nodes| Metadata::genesis(&bootstrap(nodes, 16)).encode()).collect();
+    assert_eq!(xxh3_64(&encoded.concat()), 3_717_957_383_246_994_998);
+}
+
+#[test]
+fn truncated_or_newer_metadata_is_refused_and_no_damage_panics() {
+    let mut cluster = Cluster::new(3, 16);
+    cluster.join();
+    cluster.wait(1);
+    let encoded = cluster.metadata.encode();
+    for at in 0..encoded.len() {
+        assert!(Metadata::decode(encoded.slice(..at)).is_err());
+        for flip in [3, 0xff] {
+            let mut damaged = encoded.to_vec();
+            damaged[at] ^= flip;
+            assert_ne!(Metadata::decode(damaged.into()).as_ref(), Ok(&*cluster.metadata));
+        }
+    }
+}
+
+#[test]
+fn a_report_may_end_with_the_fields_of_a_later_release() {
+    let report = &Cluster::new(3, 16).view().reports[&id(1)];
+    let extended = [&report.encode()[..], b"more"].concat();
+    assert_eq!(NodeReport::decode(extended.into()).unwrap(), **report);
+}

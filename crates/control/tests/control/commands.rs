@@ -1,0 +1,151 @@
+//! Refusals, repeats and plans.
+
+use bytes::Bytes;
+use kvorum_control::{Command, KeyspaceSpec, NodeInfo};
+use kvorum_core::{Consistency, Keyspace, KeyspaceId, Layout, Mode};
+
+use crate::cluster::{Cluster, bootstrap, id, info, spec, split};
+
+#[test]
+fn impossible_requests_are_refused_with_the_reason() {
+    let mut cluster = Cluster::new(3, 16);
+    cluster.node(2).max_commit_bytes = 64 << 10;
+    let none = KeyspaceSpec::default;
+    let create = |name: &str, spec| Command::CreateKeyspace(name.into(), spec);
+    let alter = |spec| Command::AlterKeyspace("default".into(), spec);
+    for (command, reason) in [
+        (Command::Drain(id(1)), "below the replication factor 3"),
+        (Command::Remove(id(1)), "below the replication factor 3"),
+        (Command::Replace(id(1), None), "--join"),
+        (Command::Replace(id(1), Some(id(1))), "itself"),
+        (Command::Drain(id(9)), "no node 9"),
+        (Command::Join(Some(id(2)), info(9)), "already in use"),
+        (Command::Join(Some(id(9)), info(2)), "as node 2"),
+        (Command::Join(Some(id(1 << 19)), info(9)), "524287"),
+        (Command::Join(None, NodeInfo { log_id: 9, ..info(2) }), "another address"),
+        (Command::Join(None, NodeInfo { feature_levels: (2, 3), ..info(9) }), "feature level 1"),
+        (create("", none()), "name"),
+        (create("a/b", none()), "name"),
+        (create("_metadata", none()), "name"),
+        (create(&"a".repeat(65), none()), "name"),
+        (create("default", spec(Mode::Eventual, 3, 16)), "already exists"),
+        (create("a", spec(Mode::Strong, 4, 1)), "needs 4 active nodes"),
+        (create("a", spec(Mode::Strong, 0, 1)), "between 1 and 7"),
+        (create("a", spec(Mode::Strong, 3, 0)), "power of two"),
+        (create("a", spec(Mode::Eventual, 3, 1024)), "segment_size"),
+        (create("a", KeyspaceSpec { database: Some(Some(0)), ..none() }), "belongs to"),
+        (Command::CreateDatabase(16), "between 0 and 15"),
+        (alter(spec(Mode::Eventual, 3, 16)), "keyspace create"),
+        (alter(spec(Mode::Strong, 3, 32)), "keyspace split"),
+        (alter(KeyspaceSpec { read: Some(Consistency::One), ..none() }), "lease"),
+        (alter(KeyspaceSpec { database: Some(None), ..none() }), "database 0"),
+        (split(8), "merged"),
+        (split(512), "1 to 256"),
+        (Command::DropKeyspace("default".into()), "cannot be dropped"),
+        (Command::DropKeyspace("_metadata".into()), "no keyspace"),
+        (Command::SetAccess { expected: Bytes::new(), new: vec![0; 30_000].into() }, "limit"),
+    ] {
+        cluster.refuses(&command, reason);
+    }
+}
+
+#[test]
+fn a_repeated_command_changes_nothing() {
+    let mut cluster = Cluster::new(6, 1);
+    for command in [
+        Command::CreateKeyspace("db2".into(), spec(Mode::Eventual, 2, 16)),
+        Command::CreateDatabase(2),
+        Command::AlterKeyspace("db2".into(), spec(Mode::Eventual, 3, 16)),
+        split(16),
+        Command::Drain(id(1)),
+        Command::Undrain(id(1)),
+        Command::Remove(id(2)),
+        Command::Replace(id(3), None),
+        Command::SetAccess { expected: Bytes::new(), new: "users".into() },
+        Command::Join(None, info(7)),
+    ] {
+        let before = cluster.metadata.version();
+        for _ in 0..2 {
+            assert_eq!(cluster.run(&command).metadata.version(), before + 1, "{command:?}");
+        }
+        cluster.wait(20);
+        assert_eq!(cluster.metadata.version(), cluster.run(&command).metadata.version());
+    }
+    assert_eq!(cluster.metadata.layout.database(2).unwrap().name, "db2-2");
+    let stale = Command::SetAccess { expected: Bytes::new(), new: "others".into() };
+    assert_eq!(cluster.run(&stale).metadata.access, "users");
+    cluster.refuses(&Command::Join(None, info(2)), "was removed");
+    cluster.refuses(&Command::Join(Some(id(2)), info(9)), "never reused");
+}
+
+#[test]
+fn a_dead_node_without_replicas_can_be_removed_unless_a_drain_needs_it() {
+    let mut cluster = Cluster::new(4, 1);
+    cluster.run(&Command::Drain(id(1)));
+    cluster.down.insert(4);
+    cluster.refuses(&Command::Remove(id(4)), "replication factor");
+
+    let mut cluster = Cluster::new(1, 1);
+    cluster.join();
+    cluster.wait(1);
+    cluster.down.insert(2);
+    cluster.run(&Command::Remove(id(2)));
+    cluster.settle();
+    assert_eq!(cluster.metadata.layout.nodes(), [id(1)]);
+}
+
+#[test]
+fn a_new_keyspace_avoids_nodes_that_are_down_if_it_can() {
+    for nodes in [3, 4] {
+        let mut cluster = Cluster::new(nodes, 1);
+        cluster.down.insert(nodes);
+        cluster.run(&Command::CreateDatabase(2));
+        assert_eq!([1, 2, 3].map(|node| cluster.count("db2", node)), [1; 3]);
+        assert_ne!(cluster.sets("db2")[0][0], nodes);
+    }
+}
+
+#[test]
+fn the_plan_of_a_split_shows_what_it_weakens_and_what_moves() {
+    let mut cluster = Cluster::new(4, 1);
+    cluster.node(1).cross_slot = vec![(KeyspaceId::DEFAULT, 40), (KeyspaceId(9), 1)];
+    cluster.node(2).cross_slot = vec![(KeyspaceId::DEFAULT, 2)];
+    let plan = cluster.run(&split(8));
+    let notes = plan.notes.join("\n");
+    assert!(notes.contains("CROSSSLOT") && notes.contains(": 42"), "{notes}");
+    assert_eq!(plan.moves.iter().map(|one| one.bytes).sum::<u64>(), 750);
+}
+
+#[test]
+fn dropping_a_keyspace_keeps_the_partitions_that_another_shares() {
+    let mut parts = bootstrap(3, 16).to_parts();
+    parts.keyspaces[0].mode = Mode::Eventual;
+    let other = Keyspace {
+        id: KeyspaceId(2),
+        name: "e".into(),
+        database: None,
+        ..parts.keyspaces[0].clone()
+    };
+    parts.keyspaces.push(other);
+    let mut cluster = Cluster::with(&Layout::from_parts(parts).unwrap(), None);
+    cluster.run(&split(32));
+    assert_eq!(cluster.sets("e").len(), 32);
+    cluster.run(&Command::DropKeyspace("e".into()));
+    assert_eq!((cluster.metadata.layout.keyspaces().len(), cluster.sets("default").len()), (1, 32));
+}
+
+#[test]
+fn the_feature_level_rises_only_by_command_and_when_every_node_supports_it() {
+    let mut cluster = Cluster::new(3, 1);
+    assert_eq!(cluster.run(&Command::Upgrade).metadata.feature_level, 1);
+    cluster.node(1).info.feature_levels = (1, 3);
+    cluster.node(2).info.feature_levels = (1, 2);
+    cluster.refuses(&Command::Upgrade, "node 3 supports no");
+    cluster.node(3).info.feature_levels = (1, 2);
+    cluster.settle();
+    cluster.down.insert(3);
+    cluster.refuses(&Command::Upgrade, "node 3 is down");
+    cluster.down.clear();
+    assert_eq!(cluster.run(&Command::Upgrade).metadata.feature_level, 2);
+    cluster.refuses(&Command::Join(None, info(4)), "upgrade the node");
+}

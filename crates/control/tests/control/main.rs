@@ -1,0 +1,9 @@
+//! The control plane against a fake cluster.
+#![cfg(test)]
+
+mod cluster;
+mod codec;
+mod commands;
+mod placement;
+mod reconciler;
+mod recovery;

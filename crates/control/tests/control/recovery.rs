@@ -1,0 +1,99 @@
+//! Recovery from a lost majority.
+
+use kvorum_control::{Command, NodeState, Reconciler};
+use kvorum_core::{Mode, PartitionId};
+
+use crate::cluster::{Cluster, FIRST, id, spec, split};
+
+#[test]
+fn nothing_is_recovered_while_every_majority_stands() {
+    let mut cluster = Cluster::new(3, 16);
+    cluster.down.insert(1);
+    let version = cluster.metadata.version();
+    let plan = cluster.run(&Command::Recover);
+    assert_eq!(plan.metadata.version(), version);
+    assert!(plan.notes[0].contains("nothing to recover"));
+}
+
+#[test]
+fn the_survivors_continue_and_regrow_with_a_replacement() {
+    let mut cluster = Cluster::new(5, 16);
+    cluster.create("e", spec(Mode::Eventual, 3, 16));
+    cluster.down.extend([1, 2, 3]);
+    cluster.refuses(&Command::Remove(id(1)), "cluster recover");
+    let plan = cluster.run(&Command::Recover);
+    assert_eq!((plan.losses[0].partition, plan.losses[0].sources.len()), (FIRST, 0));
+    assert_eq!((plan.metadata.epoch(), cluster.node_state(1)), (1, NodeState::Removed));
+    assert_eq!(plan.metadata.survivors, [(id(4), 4), (id(5), 5)]);
+    let pending = |cluster: &Cluster| {
+        let group = cluster.assignment(PartitionId::METADATA);
+        group.fence < group.forced
+    };
+    assert!(pending(&cluster));
+    cluster.settle();
+    assert!(!pending(&cluster));
+    cluster.join();
+    cluster.settle();
+    assert_eq!(
+        [4, 5, 6].map(|node| cluster.metadata.layout.partitions_on(id(node)).count()),
+        [33; 3]
+    );
+}
+
+#[test]
+fn the_complete_replica_with_the_newest_log_wins_and_the_others_start_afresh() {
+    for (states, best) in [
+        ([(false, 5, 1), (true, 9, 9), (true, 0, 0)], 1),
+        ([(true, 5, 9), (true, 9, 1), (true, 0, 0)], 2),
+        ([(true, 0, 9), (true, 0, 1), (false, 0, 0)], 1),
+    ] {
+        let mut cluster = Cluster::new(3, 1);
+        cluster.edit = Box::new(move |node, _, replica| {
+            (replica.rebuilding, replica.progress.last.1, replica.keys) = states[node as usize - 1];
+            replica.leads = None;
+        });
+        assert_eq!(cluster.run(&Command::Recover).losses[0].sources, [id(best)]);
+        let (new, version) = (cluster.assignment(FIRST), cluster.metadata.version());
+        assert_eq!((&new.current[..], new.forced), (&[id(best)][..], version));
+        assert_eq!((new.since(id(best)), new.since(id(3))), (0, version));
+    }
+}
+
+#[test]
+fn a_move_is_recovered_if_either_set_has_lost_its_majority() {
+    for down in [[1, 2], [2, 4]] {
+        let mut cluster = Cluster::new(4, 1);
+        cluster.run(&Command::Drain(id(1)));
+        cluster.wait(1);
+        cluster.down.extend(down);
+        cluster.run(&Command::Recover);
+        assert_eq!(cluster.assignment(FIRST).forced, cluster.metadata.version());
+        cluster.settle();
+        assert_eq!(cluster.replicas(FIRST).len(), 2);
+    }
+}
+
+#[test]
+fn uninitialized_children_continue_on_the_survivor_of_their_parent() {
+    let mut cluster = Cluster::new(3, 1);
+    cluster.run(&split(2));
+    cluster.edit = Box::new(|node, partition, replica| {
+        if partition.placement == 1 || node != 2 {
+            (replica.rebuilding, replica.progress.last, replica.leads) = (true, (0, 0), None);
+        }
+    });
+    cluster.run(&Command::Recover);
+    assert!(cluster.metadata.layout.assignments().all(|(_, one)| one.hosts().eq([id(2)])));
+}
+
+#[test]
+fn a_sole_voter_is_restored_once_and_only_with_the_reports_of_all_members() {
+    let mut cluster = Cluster::new(2, 1);
+    cluster.down.insert(2);
+    assert_eq!(Reconciler::restore_sole_voter(&cluster.metadata, &cluster.view()), None);
+    cluster.down.clear();
+    cluster.metadata =
+        Reconciler::restore_sole_voter(&cluster.metadata, &cluster.view()).unwrap().into();
+    assert_eq!(cluster.assignment(PartitionId::METADATA).forced, cluster.metadata.version());
+    assert_eq!(Reconciler::restore_sole_voter(&cluster.metadata, &cluster.view()), None);
+}
