@@ -80,6 +80,8 @@ pub struct Led {
 /// The keys of one keyspace on one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeyCount {
+    /// Its Redis database number.
+    pub database: Option<u16>,
     /// Live keys.
     pub keys: u64,
     /// Those of them that have an expiry.

@@ -1,7 +1,8 @@
-//! CONFIG, TIME and the commands of cluster mode.
+//! CONFIG and TIME.
 
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
+use crate::database::DATABASES;
 use crate::error::ErrorReply;
 use crate::glob;
 
@@ -14,19 +15,19 @@ pub(crate) fn time(call: &mut Call<'_, '_>) -> Handled {
     Ok(Step::Replied)
 }
 
-/// The commands of cluster mode, on a listener that forwards every key.
-pub(crate) fn cluster_disabled(_: &mut Call<'_, '_>) -> Handled {
-    Err(ErrorReply::err("This instance has cluster support disabled"))
-}
-
 /// What `CONFIG GET` tells: the settings of redis-server that clients ask for, with the values
 /// that describe this server.
 fn parameters(call: &Call<'_, '_>) -> [(&'static str, String); 12] {
-    let databases = call.calls.node().layout().map_or(1, |layout| layout.keyspaces().len());
+    let layout = call.calls.node().layout();
+    let numbers = layout
+        .iter()
+        .flat_map(|layout| layout.keyspaces())
+        .filter_map(|keyspace| keyspace.database);
+    let databases = u32::from(numbers.fold(DATABASES - 1, u16::max)) + 1;
     [
         ("appendfsync", "always".to_owned()),
         ("appendonly", "yes".to_owned()),
-        ("cluster-enabled", "no".to_owned()),
+        ("cluster-enabled", if call.server.cluster { "yes" } else { "no" }.to_owned()),
         ("databases", databases.to_string()),
         ("maxmemory", "0".to_owned()),
         ("maxmemory-policy", "noeviction".to_owned()),

@@ -1,15 +1,19 @@
 //! The context and result of a command handler.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use kvorum_core::{Op, limits};
 
 use crate::arg::Arg;
 use crate::client::Client;
 use crate::encoder::Encoder;
-use crate::error::ErrorReply;
+use crate::error::{ErrorReply, layout_unknown};
 use crate::queue::{Calls, Job, Late, Render};
 use crate::server::Server;
+use crate::slot_set::SlotSet;
 use crate::table::Command;
+use crate::topology::Topology;
 
 /// The context of a handler.
 pub(crate) struct Call<'a, 'p> {
@@ -27,6 +31,8 @@ pub(crate) struct Call<'a, 'p> {
     pub(crate) calls: Calls<'a, 'p>,
     /// The longest value, in bytes.
     pub(crate) max_value: usize,
+    /// Other commands of the connection are pending or have arrived.
+    pub(crate) pipelined: bool,
 }
 
 /// The outcome of a command. A handler that returns an error has written no reply.
@@ -93,6 +99,31 @@ impl Call<'_, '_> {
     pub(crate) fn one(&mut self, op: Op, render: Render) -> Handled {
         self.calls.submit(self.client.aim(self.calls.node()), op, 0);
         Ok(Step::One(render))
+    }
+
+    /// Fails unless this is the cluster port.
+    pub(crate) fn require_cluster(&self) -> Result<(), ErrorReply> {
+        if self.server.cluster {
+            Ok(())
+        } else {
+            Err(ErrorReply::err("This instance has cluster support disabled"))
+        }
+    }
+
+    /// The topology of the selected keyspace, on the cluster port.
+    pub(crate) fn topology(&self) -> Result<Arc<Topology>, ErrorReply> {
+        self.require_cluster()?;
+        self.server.topology(self.client.keyspace, self.calls.node()).ok_or_else(layout_unknown)
+    }
+
+    /// The slots that a command on the whole database visits; with `own`, the cluster port limits
+    /// them to this node's.
+    pub(crate) fn slots(&self, own: bool) -> Result<SlotSet, ErrorReply> {
+        if self.client.is_unassigned() {
+            self.calls.check_unassigned()?;
+            return Ok(SlotSet::default());
+        }
+        Ok(if own && self.server.cluster { self.topology()?.own_slots() } else { SlotSet::all() })
     }
 
     /// Replies with a short text.

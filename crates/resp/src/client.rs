@@ -1,12 +1,14 @@
 //! Per-connection settings: keyspace, consistency, protocol version, name.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kvorum_core::{Consistency, KeyspaceId, Mode};
+use kvorum_core::{Consistency, Error, KeyspaceId, Layout, Mode, Slot};
 use kvorum_node::NodeView;
 
 use crate::arg::Arg;
 use crate::clients::Entry;
+use crate::database::{Selection, unassigned_number};
 use crate::error::ErrorReply;
 use crate::queue::Target;
 use crate::transactions::{Transaction, Watched};
@@ -25,7 +27,10 @@ pub(crate) enum Replies {
 
 /// The settings of one connection.
 pub(crate) struct Client {
-    /// The keyspace of its commands.
+    selection: Selection,
+    /// The selection no longer resolves, and `keyspace` must not be used.
+    orphaned: bool,
+    /// The keyspace of its commands, or the placeholder of an unassigned database.
     pub(crate) keyspace: KeyspaceId,
     /// The consistency of its reads, if it chose one.
     pub(crate) read: Option<Consistency>,
@@ -41,6 +46,8 @@ pub(crate) struct Client {
     pub(crate) watched: Vec<Watched>,
     /// How many replicas had acknowledged its last write when that was answered.
     pub(crate) last_acked: usize,
+    /// The slots whose last command was answered with MOVED.
+    pub(crate) redirected: BTreeSet<Slot>,
     /// How it appears in `CLIENT LIST`.
     pub(crate) entry: Arc<Entry>,
 }
@@ -49,6 +56,8 @@ impl Client {
     /// The settings of a new connection.
     pub(crate) const fn new(entry: Arc<Entry>) -> Client {
         Client {
+            selection: Selection::Number(0),
+            orphaned: false,
             keyspace: KeyspaceId::DEFAULT,
             read: None,
             write: None,
@@ -57,6 +66,7 @@ impl Client {
             transaction: None,
             watched: Vec::new(),
             last_acked: 0,
+            redirected: BTreeSet::new(),
             entry,
         }
     }
@@ -84,7 +94,7 @@ impl Client {
     pub(crate) fn is_strong(&self, node: &dyn NodeView) -> bool {
         let layout = node.layout();
         let own = layout.as_ref().and_then(|layout| layout.keyspace(self.keyspace));
-        own.is_some_and(|own| own.mode == Mode::Strong)
+        own.map_or(self.is_unassigned(), |own| own.mode == Mode::Strong)
     }
 
     /// Where its commands run.
@@ -94,19 +104,30 @@ impl Client {
         Target { keyspace: self.keyspace, read, write: self.write }
     }
 
-    /// Selects a keyspace by number: 0 is `default`, the others follow in the order of their ids.
+    /// Whether the selected database has no keyspace yet.
+    pub(crate) fn is_unassigned(&self) -> bool {
+        unassigned_number(self.keyspace).is_some()
+    }
+
+    /// The error of its data commands, if what it selected no longer exists.
+    pub(crate) fn missing_keyspace(&self) -> Option<Error> {
+        self.orphaned.then(|| {
+            Error::NoKeyspace(match &self.selection {
+                Selection::Number(number) => format!("db{number}"),
+                Selection::Name(name) => name.clone(),
+            })
+        })
+    }
+
+    /// Selects a database.
     ///
     /// # Errors
-    /// redis-server's text for a number that is not in use.
+    /// redis-server's text for a number that is neither assigned nor below 16.
     pub(crate) fn select(&mut self, number: i64, node: &dyn NodeView) -> Result<(), ErrorReply> {
-        self.keyspace = match number {
-            0 => KeyspaceId::DEFAULT,
-            _ => {
-                numbered(number, node).ok_or_else(|| ErrorReply::err("DB index is out of range"))?
-            }
-        };
-        self.entry.edit(|profile| profile.database = number);
-        Ok(())
+        let selection = u16::try_from(number).ok().map(Selection::Number);
+        selection
+            .and_then(|selection| self.switch(selection, node))
+            .ok_or_else(|| ErrorReply::err("DB index is out of range"))
     }
 
     /// Selects a keyspace by name.
@@ -118,23 +139,31 @@ impl Client {
         name: &str,
         node: &dyn NodeView,
     ) -> Result<(), ErrorReply> {
-        let (number, keyspace) = named(name, node)
-            .ok_or_else(|| kvorum_core::Error::NoKeyspace(name.to_owned()))
-            .map_err(ErrorReply::from)?;
-        self.keyspace = keyspace;
-        self.entry.edit(|profile| profile.database = number);
-        Ok(())
+        self.switch(Selection::Name(name.to_owned()), node)
+            .ok_or_else(|| Error::NoKeyspace(name.to_owned()).into())
     }
-}
 
-fn numbered(number: i64, node: &dyn NodeView) -> Option<KeyspaceId> {
-    let layout = node.layout()?;
-    let keyspace = layout.keyspaces().get(usize::try_from(number).ok()?)?;
-    Some(keyspace.id)
-}
+    /// Resolves its selection in a new layout.
+    pub(crate) fn follow(&mut self, layout: Option<&Layout>) {
+        let keyspace = self.selection.resolve(layout);
+        (self.orphaned, self.keyspace) = (keyspace.is_none(), keyspace.unwrap_or(self.keyspace));
+        let number = match self.selection {
+            Selection::Number(number) => Some(number),
+            Selection::Name(_) => {
+                layout.and_then(|layout| layout.keyspace(self.keyspace)?.database)
+            }
+        };
+        self.entry.edit(|profile| profile.database = number.map_or(-1, i64::from));
+        if let Some(layout) = layout {
+            self.watched.iter_mut().for_each(|watched| watched.follow(layout));
+        }
+    }
 
-fn named(name: &str, node: &dyn NodeView) -> Option<(i64, KeyspaceId)> {
-    let layout = node.layout()?;
-    let mut numbered = (0..).zip(layout.keyspaces());
-    numbered.find(|(_, ks)| ks.name == name).map(|(number, ks)| (number, ks.id))
+    fn switch(&mut self, selection: Selection, node: &dyn NodeView) -> Option<()> {
+        let layout = node.layout();
+        selection.resolve(layout.as_deref())?;
+        self.selection = selection;
+        self.follow(layout.as_deref());
+        Some(())
+    }
 }

@@ -19,7 +19,7 @@ pub(crate) struct Profile {
     pub(crate) library_version: Arg,
     /// Its user.
     pub(crate) user: Arg,
-    /// The number of its keyspace.
+    /// The number of its database; -1 for a keyspace without one.
     pub(crate) database: i64,
     /// The version of the protocol it speaks.
     pub(crate) protocol: i64,

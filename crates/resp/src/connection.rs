@@ -5,8 +5,9 @@ use kvorum_core::Consistency;
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
 use crate::client::{Client, Replies};
+use crate::database::name_of;
 use crate::encoder::Version;
-use crate::error::ErrorReply;
+use crate::error::{ErrorReply, layout_unknown};
 use crate::queue::Finish;
 
 /// The version of redis-server whose behaviour clients may expect; they look at it to decide
@@ -38,6 +39,7 @@ pub(crate) fn quit(call: &mut Call<'_, '_>) -> Handled {
 /// `RESET`
 pub(crate) fn reset(call: &mut Call<'_, '_>) -> Handled {
     call.client.reset();
+    call.client.follow(call.calls.node().layout().as_deref());
     call.calls.principal.leave();
     call.reply.version = Version::Resp2;
     call.simple("RESET")
@@ -116,15 +118,21 @@ pub(crate) fn by_any_replica<const MAY: bool>(call: &mut Call<'_, '_>) -> Handle
 fn tell_consistency(call: &mut Call<'_, '_>) -> Handled {
     let Client { keyspace, write, .. } = &*call.client;
     let read = call.client.aim(call.calls.node()).read;
-    let layout = call.calls.node().layout().ok_or_else(super::scan::layout_unknown)?;
-    let own = layout.keyspace(*keyspace).ok_or_else(super::scan::layout_unknown)?;
+    if let Some(error) = call.client.missing_keyspace() {
+        return Err(error.into());
+    }
+    let layout = call.calls.node().layout().ok_or_else(layout_unknown)?;
+    let name = name_of(*keyspace, Some(&layout)).ok_or_else(layout_unknown)?;
+    let own = layout.keyspace(*keyspace);
+    let defaults =
+        own.map_or((Consistency::Quorum, Consistency::Quorum), |own| (own.read, own.write));
     call.reply.map(3);
     call.reply.bulk(b"keyspace");
-    call.reply.bulk(own.name.as_bytes());
+    call.reply.bulk(name.as_bytes());
     call.reply.bulk(b"read");
-    call.reply.bulk(read.unwrap_or(own.read).to_string().as_bytes());
+    call.reply.bulk(read.unwrap_or(defaults.0).to_string().as_bytes());
     call.reply.bulk(b"write");
-    call.reply.bulk(write.unwrap_or(own.write).to_string().as_bytes());
+    call.reply.bulk(write.unwrap_or(defaults.1).to_string().as_bytes());
     Ok(Step::Replied)
 }
 

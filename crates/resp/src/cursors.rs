@@ -5,23 +5,28 @@
 //! same hash, so any node can resume a scan by searching the slot for that key. A bounded cache
 //! saves the search on the node that issued the cursor. Cursors stay below 2^53 because some clients
 //! keep them in a floating-point number.
+//!
+//! A scan on the cluster port keeps the slots that the node had at its start, so a change of masters
+//! makes it miss nothing. They are cached with the cursor; without them it continues over all slots.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use kvorum_core::{Cursor, KeyspaceId, Slot};
 use sha2::{Digest, Sha256};
 
+use crate::slot_set::SlotSet;
+
 /// Bits of an id.
 const ID_BITS: u32 = 39;
 /// The most resume points kept.
 const MAX_POINTS: usize = 4096;
-/// The most bytes their keys may take.
+/// The most bytes their keys and slots may take.
 const MAX_BYTES: usize = 4 << 20;
 
 /// The cursors that a node has issued recently.
 #[derive(Default)]
 pub(crate) struct Cursors {
-    points: BTreeMap<(KeyspaceId, u64), Cursor>,
+    points: BTreeMap<(KeyspaceId, u64), (Cursor, SlotSet)>,
     /// Oldest first.
     order: VecDeque<(KeyspaceId, u64)>,
     bytes: usize,
@@ -30,7 +35,7 @@ pub(crate) struct Cursors {
 /// Where a scan resumes.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Resume {
-    At(Cursor),
+    At(Cursor, SlotSet),
     /// After the key of this slot that has this [`key_id`].
     Search(Slot, u64),
 }
@@ -43,19 +48,35 @@ pub(crate) fn key_id(key: &[u8]) -> u64 {
 
 impl Cursors {
     /// The cursor that resumes after a key of a slot, or at the start of the slot.
-    pub(crate) fn issue(&mut self, keyspace: KeyspaceId, slot: Slot, after: Option<&[u8]>) -> u64 {
+    pub(crate) fn issue(
+        &mut self,
+        keyspace: KeyspaceId,
+        slot: Slot,
+        after: Option<&[u8]>,
+        slots: &SlotSet,
+    ) -> u64 {
         let start = u64::from(slot.get()) << ID_BITS;
-        let Some(key) = after else { return start };
-        let (number, place) = (start | key_id(key), Cursor::after(slot, key));
-        self.bytes += place.key.len();
-        match self.points.insert((keyspace, number), place) {
-            Some(replaced) => self.bytes -= replaced.key.len(),
+        let id = match (slots.is_all(), after) {
+            (true, None) => return start,
+            (true, Some(key)) => key_id(key),
+            (false, _) => {
+                let bounds = slots.ranges().iter().flat_map(|range| [*range.start(), *range.end()]);
+                let mut bytes: Vec<u8> = bounds.flat_map(u16::to_be_bytes).collect();
+                bytes.extend_from_slice(after.unwrap_or_default());
+                key_id(&bytes)
+            }
+        };
+        let place = after.map_or(Cursor::start_of(slot), |key| Cursor::after(slot, key));
+        let (number, point) = (start | id, (place, slots.clone()));
+        self.bytes += weight(&point);
+        match self.points.insert((keyspace, number), point) {
+            Some(replaced) => self.bytes -= weight(&replaced),
             None => self.order.push_back((keyspace, number)),
         }
         while self.order.len() > MAX_POINTS || self.bytes > MAX_BYTES {
             let Some(oldest) = self.order.pop_front() else { break };
-            if let Some(place) = self.points.remove(&oldest) {
-                self.bytes -= place.key.len();
+            if let Some(point) = self.points.remove(&oldest) {
+                self.bytes -= weight(&point);
             }
         }
         number
@@ -65,11 +86,15 @@ impl Cursors {
     pub(crate) fn resume(&self, keyspace: KeyspaceId, number: u64) -> Option<Resume> {
         let slot = Slot::new(u16::try_from(number >> ID_BITS).ok()?)?;
         Some(match (self.points.get(&(keyspace, number)), number & ((1 << ID_BITS) - 1)) {
-            (Some(place), _) => Resume::At(place.clone()),
-            (None, 0) => Resume::At(Cursor::start_of(slot)),
+            (Some((place, slots)), _) => Resume::At(place.clone(), slots.clone()),
+            (None, 0) => Resume::At(Cursor::start_of(slot), SlotSet::all()),
             (None, id) => Resume::Search(slot, id),
         })
     }
+}
+
+fn weight((place, slots): &(Cursor, SlotSet)) -> usize {
+    place.key.len() + size_of_val(slots.ranges())
 }
 
 #[cfg(test)]
@@ -86,21 +111,24 @@ mod tests {
     fn a_cursor_resumes_after_its_key_or_at_the_start_of_its_slot() {
         let mut cursors = Cursors::default();
         for slot in [slot(0), slot(16383)] {
-            let number = cursors.issue(KEYSPACE, slot, Some(b"k"));
+            let number = cursors.issue(KEYSPACE, slot, Some(b"k"), &SlotSet::all());
             assert!((1..1 << 53).contains(&number));
             assert_eq!(
                 cursors.resume(KEYSPACE, number),
-                Some(Resume::At(Cursor::after(slot, b"k")))
+                Some(Resume::At(Cursor::after(slot, b"k"), SlotSet::all()))
             );
-            let number = cursors.issue(KEYSPACE, slot, None);
-            assert_eq!(cursors.resume(KEYSPACE, number), Some(Resume::At(Cursor::start_of(slot))));
+            let number = cursors.issue(KEYSPACE, slot, None, &SlotSet::all());
+            assert_eq!(
+                cursors.resume(KEYSPACE, number),
+                Some(Resume::At(Cursor::start_of(slot), SlotSet::all()))
+            );
         }
     }
 
     #[test]
     fn unknown_cursors_are_searched_for_and_impossible_ones_are_refused() {
         let mut cursors = Cursors::default();
-        let number = cursors.issue(KEYSPACE, slot(7), Some(b"key"));
+        let number = cursors.issue(KEYSPACE, slot(7), Some(b"key"), &SlotSet::all());
         let search = Some(Resume::Search(slot(7), key_id(b"key")));
         assert_eq!(cursors.resume(KeyspaceId(9), number), search);
         assert_eq!(Cursors::default().resume(KEYSPACE, number), search);
@@ -111,14 +139,14 @@ mod tests {
     #[test]
     fn the_cache_stays_bounded_and_evicts_the_oldest() {
         let mut cursors = Cursors::default();
-        let first = cursors.issue(KEYSPACE, slot(1), Some(b"first"));
+        let first = cursors.issue(KEYSPACE, slot(1), Some(b"first"), &SlotSet::all());
         for n in 0..MAX_POINTS {
-            cursors.issue(KEYSPACE, slot(2), Some(format!("{n}").as_bytes()));
+            cursors.issue(KEYSPACE, slot(2), Some(format!("{n}").as_bytes()), &SlotSet::all());
         }
         assert!(matches!(cursors.resume(KEYSPACE, first), Some(Resume::Search(..))));
         assert!(cursors.order.len() <= MAX_POINTS && cursors.points.len() <= MAX_POINTS);
         for n in 0..2 * MAX_BYTES / 4096 {
-            cursors.issue(KEYSPACE, slot(3), Some(format!("{n:4096}").as_bytes()));
+            cursors.issue(KEYSPACE, slot(3), Some(format!("{n:4096}").as_bytes()), &SlotSet::all());
         }
         assert!(cursors.bytes <= MAX_BYTES);
     }

@@ -1,13 +1,15 @@
 //! DBSIZE: the sum of the live keys of every partition, each counted by one of its replicas.
 
+use std::sync::Arc;
 use std::vec;
 
-use kvorum_core::{Op, Outcome, PartitionId, Reply};
+use kvorum_core::{Layout, Op, Outcome, PartitionId, Reply};
 
 use crate::call::{Call, Handled, Step};
-use crate::error::ErrorReply;
+use crate::error::{ErrorReply, layout_unknown};
 use crate::queue::{Calls, Finish, Job, Target};
-use crate::scan::layout_unknown;
+use crate::scan::after_split;
+use crate::slot_set::SlotSet;
 use crate::strings::unexpected;
 
 /// Partitions that are counted at the same time.
@@ -16,19 +18,19 @@ const WINDOW: usize = 256;
 /// `DBSIZE`
 pub(crate) fn dbsize(call: &mut Call<'_, '_>) -> Handled {
     let layout = call.calls.node().layout().ok_or_else(layout_unknown)?;
-    let partitions: Vec<PartitionId> = layout.partitions(call.client.keyspace).collect();
-    let partitions = partitions.into_iter();
-    let aim = call.client.aim(call.calls.node());
-    let mut size = Size { aim, partitions, open: 0, keys: 0, failure: None };
-    size.submit(&mut call.calls);
+    let (aim, slots) = (call.client.aim(call.calls.node()), call.slots(true)?);
+    let size = Size::start(aim, layout, slots, &mut call.calls);
     if size.open == 0 {
-        return Err(layout_unknown());
+        call.reply.count(0);
+        return Ok(Step::Replied);
     }
     Ok(Step::Standalone(Box::new(size)))
 }
 
 struct Size {
     aim: Target,
+    layout: Arc<Layout>,
+    slots: SlotSet,
     partitions: vec::IntoIter<PartitionId>,
     open: usize,
     keys: u64,
@@ -36,6 +38,17 @@ struct Size {
 }
 
 impl Size {
+    fn start(aim: Target, layout: Arc<Layout>, slots: SlotSet, calls: &mut Calls<'_, '_>) -> Size {
+        let counted = |partition: &PartitionId| {
+            layout.slots(*partition).is_some_and(|range| slots.contains(*range.start()))
+        };
+        let partitions =
+            Vec::from_iter(layout.partitions(aim.keyspace).filter(counted)).into_iter();
+        let mut size = Size { aim, layout, slots, partitions, open: 0, keys: 0, failure: None };
+        size.submit(calls);
+        size
+    }
+
     fn submit(&mut self, calls: &mut Calls<'_, '_>) {
         while self.open < WINDOW && self.failure.is_none() {
             let Some(partition) = self.partitions.next() else { break };
@@ -54,6 +67,12 @@ impl Job for Size {
             Err(error) => self.failure = Some(ErrorReply::from(error)),
         }
         self.submit(calls);
+        if self.open == 0
+            && self.failure.is_some()
+            && let Some(layout) = after_split(&self.layout, self.aim.keyspace, calls)
+        {
+            *self = Size::start(self.aim, layout, self.slots.clone(), calls);
+        }
         self.open == 0
     }
 

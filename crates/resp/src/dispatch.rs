@@ -7,7 +7,7 @@ use crate::call::{Call, Handled, Step};
 use crate::error::ErrorReply;
 use crate::parser::{self, Rejection};
 use crate::table::{COMMANDS, Command, Run, index_of};
-use crate::{introspection, permission, plan, strong_only, transactions};
+use crate::{introspection, permission, plan, redirect, strong_only, transactions};
 
 /// Bytes of an unknown command that its error repeats.
 const EXCERPT: usize = 128;
@@ -97,13 +97,26 @@ pub(crate) fn handle(call: &mut Call<'_, '_>) -> Handled {
         let error = ErrorReply::arity(call.command.name);
         return Err(call.client.spoil(error));
     }
-    if let Err(error) = permission::check(call) {
+    if let Err(error) = admit(call) {
         return Err(call.client.spoil(error));
     }
     if call.client.transaction.is_some() && !transactions::passes(call.command) {
         return transactions::queue(call);
     }
     execute(call)
+}
+
+/// Checks that the user may run the command, and that it can run here.
+fn admit(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
+    permission::check(call)?;
+    // EXEC checks for itself, because it must end the transaction.
+    if let Some(error) = call.client.missing_keyspace()
+        && call.command.touches_data()
+        && call.command.name != "exec"
+    {
+        return Err(error.into());
+    }
+    if call.server.cluster { redirect::check(call) } else { Ok(()) }
 }
 
 /// Executes a command that is not to be queued.

@@ -16,7 +16,7 @@ pub(crate) struct ErrorReply {
 }
 
 /// Every code this front end answers with.
-pub(crate) const CODES: [&str; 17] = [
+pub(crate) const CODES: [&str; 18] = [
     "ERR",
     "EXECABORT",
     "NOPROTO",
@@ -25,6 +25,7 @@ pub(crate) const CODES: [&str; 17] = [
     "NOPERM",
     "NOTSTRONG",
     "CROSSSLOT",
+    "MOVED",
     "UNAVAILABLE",
     "TIMEOUT",
     "OVERLOAD",
@@ -56,6 +57,11 @@ impl ErrorReply {
     pub(crate) fn arity(command: &str) -> ErrorReply {
         ErrorReply::err(format!("wrong number of arguments for '{command}' command"))
     }
+}
+
+/// The reply of a command that needs the layout before the node knows its cluster.
+pub(crate) fn layout_unknown() -> ErrorReply {
+    ErrorReply::from(Error::NotServing("it does not know the layout of its cluster yet".into()))
 }
 
 /// The status table. The text always says whether anything was executed.

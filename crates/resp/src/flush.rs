@@ -4,14 +4,14 @@
 use std::sync::Arc;
 
 use kvorum_core::{
-    Consistency, Cursor, Executed, KeyspaceId, Layout, Mode, Op, Outcome, Reply, ScanLimit, Slot,
-    Want,
+    Consistency, Cursor, Error, Executed, KeyspaceId, Layout, Mode, Op, Outcome, PartitionId,
+    Reply, SLOTS, ScanLimit, Slot, Want,
 };
 
 use crate::call::{Call, Handled, Step};
-use crate::error::ErrorReply;
+use crate::error::{ErrorReply, layout_unknown};
 use crate::queue::{Calls, Finish, Job, Target};
-use crate::scan::{behind, layout_unknown};
+use crate::scan::behind;
 use crate::strings::unexpected;
 
 /// Partitions that are emptied at the same time.
@@ -24,14 +24,21 @@ const PAGE_BYTES: usize = 256 << 10;
 /// `FLUSHDB [ASYNC | SYNC]`: empties the selected keyspace. Both forms answer when it is done.
 pub(crate) fn flushdb(call: &mut Call<'_, '_>) -> Handled {
     let layout = check(call)?;
+    if call.client.is_unassigned() {
+        call.calls.check_unassigned()?;
+    }
     let keyspaces = vec![call.client.keyspace];
     start(call, layout, keyspaces)
 }
 
-/// `FLUSHALL [ASYNC | SYNC]`: empties every keyspace.
+/// `FLUSHALL [ASYNC | SYNC]`: empties the selected keyspace and all that have a database number.
 pub(crate) fn flushall(call: &mut Call<'_, '_>) -> Handled {
     let layout = check(call)?;
-    let keyspaces = layout.keyspaces().iter().map(|keyspace| keyspace.id).collect();
+    let databases = layout
+        .keyspaces()
+        .iter()
+        .filter(|one| one.database.is_some() || one.id == call.client.keyspace);
+    let keyspaces = databases.map(|keyspace| keyspace.id).collect();
     start(call, layout, keyspaces)
 }
 
@@ -46,12 +53,11 @@ fn check(call: &Call<'_, '_>) -> Result<Arc<Layout>, ErrorReply> {
 }
 
 fn start(call: &mut Call<'_, '_>, layout: Arc<Layout>, keyspaces: Vec<KeyspaceId>) -> Handled {
+    let whole = |keyspace| Range { keyspace, from: Cursor::start_of(Slot::default()), end: SLOTS };
     let mut flush = Flush {
         layout,
         write: call.client.write,
-        rest: keyspaces.into_iter(),
-        keyspace: KeyspaceId::DEFAULT,
-        next: None,
+        rest: keyspaces.into_iter().rev().map(whole).collect(),
         lanes: Vec::new(),
         open: 0,
         deleted: 0,
@@ -59,20 +65,28 @@ fn start(call: &mut Call<'_, '_>, layout: Arc<Layout>, keyspaces: Vec<KeyspaceId
         failure: None,
     };
     for lane in 0..LANES {
-        flush.lanes.push(Lane { keyspace: KeyspaceId::DEFAULT, then: None, open: 0 });
+        flush.lanes.push(Lane { keyspace: KeyspaceId::DEFAULT, sent: None, open: 0 });
         flush.advance(lane, &mut call.calls);
     }
     if flush.open == 0 {
-        return Err(layout_unknown());
+        return call.simple("OK");
     }
     Ok(Step::Standalone(Box::new(flush)))
+}
+
+/// Keys that remain to be deleted.
+struct Range {
+    keyspace: KeyspaceId,
+    from: Cursor,
+    /// The first slot after them.
+    end: u16,
 }
 
 /// Empties one partition after the other.
 struct Lane {
     keyspace: KeyspaceId,
-    /// Where its partition goes on when the deletions of this page are done.
-    then: Option<Cursor>,
+    /// The partition that it is emptying, and what is left of it.
+    sent: Option<(PartitionId, Range)>,
     /// Deletions of this page without an answer.
     open: usize,
 }
@@ -81,11 +95,8 @@ struct Lane {
 struct Flush {
     layout: Arc<Layout>,
     write: Option<Consistency>,
-    /// Keyspaces not begun yet.
-    rest: std::vec::IntoIter<KeyspaceId>,
-    /// The keyspace whose partitions are being given to lanes, and the first one not given yet.
-    keyspace: KeyspaceId,
-    next: Option<Slot>,
+    /// The ranges that no lane has taken, the next one last.
+    rest: Vec<Range>,
     lanes: Vec<Lane>,
     open: usize,
     /// Keys of eventual keyspaces that were deleted.
@@ -96,17 +107,30 @@ struct Flush {
 }
 
 impl Flush {
-    /// Where a new partition begins; nothing when all are given to lanes.
-    fn next_partition(&mut self) -> Option<(KeyspaceId, Cursor)> {
-        let slot = match self.next.take() {
-            Some(slot) => slot,
-            None => {
-                self.keyspace = self.rest.next()?;
-                Slot::new(0)?
+    /// Takes the first partition of the next range.
+    fn next_partition(&mut self) -> Option<(PartitionId, Range)> {
+        loop {
+            let Range { keyspace, from, mut end } = self.rest.pop()?;
+            let Some(partition) = self.layout.partition_of(keyspace, from.slot) else { continue };
+            if let Some(next) =
+                behind(&self.layout, keyspace, from.slot).filter(|next| next.slot.get() < end)
+            {
+                let end = std::mem::replace(&mut end, next.slot.get());
+                self.rest.push(Range { keyspace, from: next, end });
             }
+            return Some((partition, Range { keyspace, from, end }));
+        }
+    }
+
+    /// Whether the partition of a lane's scan or flush has been replaced; adopts the new layout.
+    fn was_split(&mut self, lane: usize, calls: &Calls<'_, '_>) -> bool {
+        let (Some(Lane { sent: Some((partition, range)), open: 0, .. }), Some(layout)) =
+            (self.lanes.get(lane), calls.node().layout())
+        else {
+            return false;
         };
-        self.next = behind(&self.layout, self.keyspace, slot).map(|place| place.slot);
-        Some((self.keyspace, Cursor::start_of(slot)))
+        self.layout = layout;
+        self.layout.partition_of(range.keyspace, range.from.slot) != Some(*partition)
     }
 
     /// Continues a lane's partition, or starts a new one.
@@ -114,11 +138,11 @@ impl Flush {
         if self.failure.is_some() {
             return;
         }
-        let then = self.lanes.get_mut(lane).and_then(|own| Some((own.keyspace, own.then.take()?)));
-        let Some((keyspace, from)) = then.or_else(|| self.next_partition()) else { return };
-        let Some(partition) = self.layout.partition_of(keyspace, from.slot) else { return };
+        self.rest.extend(self.lanes.get_mut(lane).and_then(|own| Some(own.sent.take()?.1)));
+        let Some((partition, range)) = self.next_partition() else { return };
+        let (keyspace, from) = (range.keyspace, range.from.clone());
         if let Some(own) = self.lanes.get_mut(lane) {
-            own.keyspace = keyspace;
+            (own.keyspace, own.sent) = (keyspace, Some((partition, range)));
         }
         if self.is_strong(keyspace) {
             return self.submit(lane, keyspace, Op::Flush { partition }, calls);
@@ -150,7 +174,11 @@ impl Flush {
         };
         let Some(own) = self.lanes.get_mut(lane) else { return };
         let keyspace = own.keyspace;
-        own.then = then;
+        own.sent = own
+            .sent
+            .take()
+            .zip(then)
+            .map(|((partition, range), from)| (partition, Range { from, ..range }));
         own.open = items.len();
         if items.is_empty() {
             return self.advance(lane, calls);
@@ -161,13 +189,14 @@ impl Flush {
     }
 
     fn deleted(&mut self, lane: usize, calls: &mut Calls<'_, '_>) {
-        if self.lanes.get(lane).is_some_and(|own| self.is_strong(own.keyspace)) {
-            self.flushed += 1;
-            return self.advance(lane, calls);
-        }
-        self.deleted += 1;
         let Some(own) = self.lanes.get_mut(lane) else { return };
-        own.open = own.open.saturating_sub(1);
+        if own.open == 0 {
+            self.flushed += 1;
+            own.sent = None;
+        } else {
+            self.deleted += 1;
+            own.open -= 1;
+        }
         if own.open == 0 {
             self.advance(lane, calls);
         }
@@ -181,6 +210,9 @@ impl Job for Flush {
         match outcome {
             Ok(Reply::Written { .. }) => self.deleted(lane, calls),
             Ok(reply) => self.page(lane, reply, calls),
+            Err(error) if error == Error::STALE_LAYOUT && self.was_split(lane, calls) => {
+                self.advance(lane, calls);
+            }
             // An unknown outcome must not hide behind a "nothing was executed".
             Err(error) if error.executed() == Executed::Unknown => {
                 self.failure = Some(ErrorReply::from(error));

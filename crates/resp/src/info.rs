@@ -1,5 +1,6 @@
 //! INFO: node statistics under redis-server's section and field names.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use kvorum_core::NodeId;
@@ -71,7 +72,7 @@ fn server(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {
     let uptime_s = (facts.wall_ms / 1000).saturating_sub(facts.status.started_s);
     write!(out, "redis_version:{REDIS_VERSION}\r\n")?;
     write!(out, "kvorum_version:{}\r\n", env!("CARGO_PKG_VERSION"))?;
-    write!(out, "redis_mode:standalone\r\n")?;
+    write!(out, "redis_mode:{}\r\n", facts.server.mode())?;
     write!(out, "os:{} {}\r\n", std::env::consts::OS, std::env::consts::ARCH)?;
     write!(out, "arch_bits:{}\r\n", usize::BITS)?;
     write!(out, "process_id:{}\r\n", std::process::id())?;
@@ -154,14 +155,16 @@ fn error_stats(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {
     Ok(())
 }
 
-fn cluster(_: &Facts<'_>, out: &mut String) -> std::fmt::Result {
-    write!(out, "cluster_enabled:0\r\n")
+fn cluster(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {
+    write!(out, "cluster_enabled:{}\r\n", u8::from(facts.server.cluster))
 }
 
 /// The keys on this node, by database; DBSIZE counts those of the whole cluster.
 fn keyspace(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {
-    let databases = facts.status.key_counts.iter().enumerate();
-    for (db, KeyCount { keys, expiring }) in databases.filter(|(_, count)| count.keys > 0) {
+    let used = facts.status.key_counts.iter().filter(|count| count.keys > 0);
+    let databases: BTreeMap<_, _> =
+        used.filter_map(|count| Some((count.database?, count))).collect();
+    for (db, KeyCount { keys, expiring, .. }) in databases {
         write!(out, "db{db}:keys={keys},expires={expiring},avg_ttl=0\r\n")?;
     }
     Ok(())

@@ -173,8 +173,12 @@ fn describe(command: &Command, reply: &mut Encoder) {
     for category in categories {
         reply.simple(category);
     }
-    // Tips and key specifications: the key positions above say everything.
-    reply.array(0);
+    let tips = tips(command);
+    reply.array(tips.len());
+    for tip in tips {
+        reply.bulk(tip.as_bytes());
+    }
+    // Key specifications: the key positions above say everything.
     reply.array(0);
     match command.run {
         Run::Subcommands(subcommands) => {
@@ -184,6 +188,22 @@ fn describe(command: &Command, reply: &mut Encoder) {
             }
         }
         _ => reply.array(0),
+    }
+}
+
+/// How a cluster client sends a command to several nodes and combines their replies.
+fn tips(command: &Command) -> &'static [&'static str] {
+    match command.name {
+        "dbsize" => &["request_policy:all_shards", "response_policy:agg_sum"],
+        "flushdb" | "flushall" => &["request_policy:all_shards", "response_policy:all_succeeded"],
+        "keys" | "randomkey" => &["request_policy:all_shards"],
+        "scan" => &["request_policy:special"],
+        "mget" => &["request_policy:multi_shard"],
+        "mset" => &["request_policy:multi_shard", "response_policy:all_succeeded"],
+        "del" | "unlink" | "exists" | "touch" => {
+            &["request_policy:multi_shard", "response_policy:agg_sum"]
+        }
+        _ => &[],
     }
 }
 

@@ -5,7 +5,8 @@
 //!
 //! 1. [`parser`] reads it, skipping what is too large, and [`dispatch`] finds its row in
 //!    the [`table`];
-//! 2. [`permission`] asks whether its user ([`principal`]) may run it;
+//! 2. [`permission`] asks whether its user ([`principal`]) may run it, and on the cluster port
+//!    [`redirect`] whether this node should;
 //! 3. its handler ([`strings`], [`multi_key`], [`scan`], …) checks it and submits calls, or replies; or
 //!    it has a [`plan`], one transaction ([`counters`], [`read_modify_write`], [`expiry`], [`bits`]), which
 //!    is submitted or, after MULTI, kept for EXEC ([`transactions`]);
@@ -30,9 +31,11 @@ mod bits;
 mod call;
 mod client;
 mod clients;
+mod cluster;
 mod connection;
 mod counters;
 mod cursors;
+mod database;
 mod dbsize;
 mod debug;
 mod dispatch;
@@ -55,16 +58,20 @@ mod plan;
 mod principal;
 mod queue;
 mod read_modify_write;
+mod redirect;
 mod reply_budget;
 mod scan;
 mod scheduler;
 mod server;
 mod session;
+mod slot_set;
 mod slow_log;
 mod strings;
 mod strong_only;
 mod table;
+mod topology;
 mod transactions;
+mod unassigned;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -81,7 +88,13 @@ pub const NAME: &str = "resp";
 /// A recorder of metrics must be installed before: the handles of the counters are made once.
 #[must_use]
 pub fn protocol(port: u16, authenticator: Authenticator) -> impl Protocol {
-    Resp { server: Arc::new(server::Server::new(port, authenticator)) }
+    Resp { server: Arc::new(server::Server::new(port, false, authenticator)) }
+}
+
+/// The same for cluster-aware clients: it publishes a Redis Cluster topology and redirects.
+#[must_use]
+pub fn cluster_protocol(port: u16, authenticator: Authenticator) -> impl Protocol {
+    Resp { server: Arc::new(server::Server::new(port, true, authenticator)) }
 }
 
 struct Resp {
@@ -90,7 +103,7 @@ struct Resp {
 
 impl Protocol for Resp {
     fn name(&self) -> &'static str {
-        NAME
+        if self.server.cluster { "resp_cluster" } else { NAME }
     }
 
     fn refusal(&self) -> &'static [u8] {

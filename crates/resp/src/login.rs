@@ -92,7 +92,7 @@ pub(crate) fn hello(call: &mut Call<'_, '_>) -> Handled {
             Err(ErrorReply { code: "NOAUTH", text: text.into() })
         }
         None => {
-            answer.say(call.reply, call.client);
+            answer.say(call.reply, call.client, call.server.mode());
             Ok(Step::Replied)
         }
     }
@@ -126,7 +126,7 @@ fn log_in(call: &mut Call<'_, '_>, shown: LoginArgs, answer: Answer) -> Handled 
         select(keyspace.as_deref(), call.client, call.calls.node())?;
         call.calls.principal.enter(login, generation).map_err(|full| ErrorReply::from(&full))?;
         note_user(call.client, call.calls.principal.name());
-        answer.say(call.reply, call.client);
+        answer.say(call.reply, call.client, call.server.mode());
         return Ok(Step::Replied);
     }
     let found = Arc::new(OnceLock::new());
@@ -176,19 +176,21 @@ impl Job for PendingLogin {
     fn reply(self: Box<Self>, finish: &mut Finish<'_>) -> Result<(), ErrorReply> {
         let login = match self.found.get() {
             Some(Ok(login)) => login.clone(),
-            Some(Err(error @ Error::Overloaded { .. })) => return Err(ErrorReply::from(error)),
+            Some(Err(error @ (Error::Overloaded { .. } | Error::NotServing(_)))) => {
+                return Err(ErrorReply::from(error));
+            }
             Some(Err(_)) | None => return Err(wrong_password()),
         };
         select(self.keyspace.as_deref(), finish.client, finish.node)?;
         finish.principal.enter(login, self.generation).map_err(|full| ErrorReply::from(&full))?;
         note_user(finish.client, finish.principal.name());
-        self.answer.say(finish.out, finish.client);
+        self.answer.say(finish.out, finish.client, finish.server.mode());
         Ok(())
     }
 }
 
 impl Answer {
-    fn say(self, out: &mut Encoder, client: &Client) {
+    fn say(self, out: &mut Encoder, client: &Client, mode: &str) {
         let Answer::Greeting { version, name } = self else { return out.simple("OK") };
         if let Some(version) = version {
             out.version = version;
@@ -200,11 +202,11 @@ impl Answer {
                 profile.name = name;
             }
         });
-        greet(out, client.entry.id);
+        greet(out, client.entry.id, mode);
     }
 }
 
-fn greet(reply: &mut Encoder, id: u64) {
+fn greet(reply: &mut Encoder, id: u64, mode: &str) {
     reply.map(7);
     reply.bulk(b"server");
     reply.bulk(b"redis");
@@ -215,7 +217,7 @@ fn greet(reply: &mut Encoder, id: u64) {
     reply.bulk(b"id");
     reply.count(id);
     reply.bulk(b"mode");
-    reply.bulk(b"standalone");
+    reply.bulk(mode.as_bytes());
     reply.bulk(b"role");
     reply.bulk(b"master");
     reply.bulk(b"modules");

@@ -1,7 +1,7 @@
 //! Commands on several keys: MGET, MSET, DEL, EXISTS.
 //!
 //! A command is one transaction if its keyspace allows one over its keys. Otherwise, or if the
-//! transaction is refused for its size, each key is a separate operation.
+//! transaction is refused for its size or after a split, each key is a separate operation.
 
 use std::vec;
 
@@ -156,7 +156,7 @@ impl MultiKey {
         Txn { then, atomic: true, ..Txn::default() }
     }
 
-    /// Takes the outcome of the transaction. Returns false if it was too large, and so had no effect.
+    /// Takes the outcome of the transaction. Returns false if it must be repeated key by key.
     fn complete(&mut self, outcome: Outcome<Reply>) -> bool {
         match outcome {
             Ok(Reply::Txn(answer)) if answer.first_refusal().is_some() => return false,
@@ -167,6 +167,7 @@ impl MultiKey {
                 }
             }
             Ok(other) => self.failure = Some(Failure::Unexpected(unexpected(&other))),
+            Err(Error::CrossSlot) => return false,
             Err(Error::Invalid(_)) if self.kind.writes() => return false,
             Err(error) => self.fail(error),
         }

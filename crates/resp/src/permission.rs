@@ -11,7 +11,6 @@ use crate::table::{Command, Keys, Run};
 
 /// What a command needs. One that touches no keys and is not named here is for administrators.
 fn need(command: &Command) -> Privilege {
-    let touches_data = ["readonly", "write"].iter().any(|flag| command.flags.contains(flag));
     match (command.name, command.group) {
         ("auth" | "hello" | "quit" | "reset", _) => Privilege::Nothing,
         ("info", _) => Privilege::Metrics,
@@ -21,7 +20,9 @@ fn need(command: &Command) -> Privilege {
         ("time" | "acl|whoami" | "acl|cat", _) => Privilege::User,
         (name, _) if name.starts_with("command") => Privilege::User,
         (_, "connection" | "transactions" | "cluster") => Privilege::User,
-        _ if touches_data || matches!(command.run, Run::Subcommands(_)) => Privilege::User,
+        _ if command.touches_data() || matches!(command.run, Run::Subcommands(_)) => {
+            Privilege::User
+        }
         _ => Privilege::Admin,
     }
 }
@@ -39,7 +40,7 @@ pub(crate) fn check(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
         return Ok(());
     }
     if principal.is_stranger() {
-        return Err(no_login());
+        return Err(principal.suspension().map_or_else(no_login, ErrorReply::from));
     }
     if principal.authorize(need, command.name).is_err() || !may_flush(call) {
         let text = format!(

@@ -199,6 +199,11 @@ impl Call<'_, '_> {
 
     /// Whether transactions in the selected keyspace are limited to one slot.
     pub(crate) fn is_sharded(&self) -> bool {
-        self.calls.node().layout().is_none_or(|layout| layout.is_sharded(self.client.keyspace))
+        self.server.cluster
+            || self
+                .calls
+                .node()
+                .layout()
+                .is_none_or(|layout| layout.is_sharded(self.client.keyspace))
     }
 }

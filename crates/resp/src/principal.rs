@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_auth::{AddressLimit, Authenticator, ConnectionPermit, Login, Privilege};
-use kvorum_core::{Identity, Item, KeyspaceId, Now, Op, Outcome, Verbs, Want};
+use kvorum_core::{Error, Identity, Item, KeyspaceId, Now, Op, Outcome, Verbs, Want};
 use kvorum_node::{NodeView, OffloadedTask};
+
+use crate::database::{name_of, unassigned_number};
 
 /// The user of a connection.
 pub(crate) struct Principal {
@@ -18,6 +20,8 @@ pub(crate) struct Principal {
     /// How many requests its address may still make, if that is limited.
     pace: Option<AddressLimit>,
     login: Login,
+    /// The user of its certificate, while logins are suspended.
+    certified: Option<Arc<str>>,
     /// It has not said who it is although it must.
     stranger: bool,
     /// It has logged in at least once.
@@ -45,6 +49,7 @@ impl Principal {
             address,
             pace: authenticator.address_limit(address),
             login,
+            certified,
             stranger,
             welcomed: !stranger,
             generation,
@@ -52,12 +57,14 @@ impl Principal {
             keyspace: (KeyspaceId::LOCAL, String::new()),
             authenticator,
         };
-        if let Some(login) = certified.and_then(|user| principal.authenticator.by_name(&user).ok())
-        {
-            // A user with too many connections stays an unauthenticated client here, and is told when logging in.
-            let _ = principal.enter(login, generation);
-        }
+        principal.log_in_by_certificate();
         principal
+    }
+
+    /// Why the user of its certificate cannot be logged in yet.
+    pub(crate) fn suspension(&self) -> Option<Error> {
+        self.certified.as_ref()?;
+        self.authenticator.suspension().map(|why| Error::NotServing(why.into()))
     }
 
     /// Whether it must log in before anything else.
@@ -92,7 +99,7 @@ impl Principal {
             self.place =
                 own.map(|own| own.connect().ok_or_else(|| own.exceeded(what))).transpose()?;
         }
-        self.generation = generation;
+        (self.generation, self.certified) = (generation, None);
         (self.login, self.stranger, self.welcomed) = (login, false, true);
         Ok(())
     }
@@ -105,6 +112,7 @@ impl Principal {
 
     /// Takes over what has changed about its user since the last turn.
     pub(crate) fn renew(&mut self) {
+        self.log_in_by_certificate();
         let generation = self.authenticator.generation();
         if self.generation == generation || self.stranger {
             return;
@@ -182,12 +190,26 @@ impl Principal {
         keys.all(|key| permissions.allow(&self.keyspace.1, key, verbs))
     }
 
+    fn log_in_by_certificate(&mut self) {
+        let Some(user) = self.certified.take_if(|_| self.authenticator.suspension().is_none())
+        else {
+            return;
+        };
+        let generation = self.authenticator.generation();
+        if let Ok(login) = self.authenticator.by_name(&user) {
+            // A user with too many connections stays unauthenticated, and is told when logging in.
+            let _ = self.enter(login, generation);
+        }
+    }
+
     /// Finds out how a keyspace is called, unless it is the one it used last.
     fn look_up(&mut self, keyspace: KeyspaceId, node: &dyn NodeView) {
-        if self.keyspace.0 != keyspace {
-            let layout = node.layout();
-            let known = layout.as_ref().and_then(|layout| layout.keyspace(keyspace));
-            self.keyspace = (keyspace, known.map(|own| own.name.clone()).unwrap_or_default());
+        if self.keyspace.0 != keyspace
+            || self.keyspace.1.is_empty()
+            || unassigned_number(keyspace).is_some()
+        {
+            let name = name_of(keyspace, node.layout().as_deref());
+            self.keyspace = (keyspace, name.unwrap_or_default());
         }
     }
 }

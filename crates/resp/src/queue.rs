@@ -10,11 +10,13 @@ use kvorum_core::{Consistency, KeyspaceId, Mono, Now, Op, Outcome, Reply, Reques
 use kvorum_node::{CallId, NodeView, Port};
 
 use crate::client::Client;
+use crate::database::unassigned_number;
 use crate::encoder::{Encoder, Version};
 use crate::error::ErrorReply;
 use crate::principal::Principal;
 use crate::scheduler::{Owner, Scheduler, value_bytes};
 use crate::server::Server;
+use crate::unassigned::{Unassigned, read_empty};
 
 /// The most bytes of values or keys that one reply holds.
 pub(crate) const MAX_REPLY: usize = 32 << 20;
@@ -112,6 +114,7 @@ pub(crate) struct Calls<'a, 'p> {
     pub(crate) principal: &'a mut Principal,
     port: &'a mut Port<'p>,
     scheduler: &'a mut Scheduler,
+    unassigned: &'a mut Unassigned,
     entry: u64,
     now: Now,
 }
@@ -119,11 +122,21 @@ pub(crate) struct Calls<'a, 'p> {
 impl Calls<'_, '_> {
     /// Submits an operation; the job gets the answer with `part`. What the user may not do is
     /// answered as soon as the command waits.
-    pub(crate) fn submit(&mut self, aim: Target, mut op: Op, part: u32) {
+    pub(crate) fn submit(&mut self, mut aim: Target, mut op: Op, part: u32) {
         let node = self.port.node();
         let owner = Owner { command: self.entry, part };
+        if let Some(created) = unassigned_number(aim.keyspace)
+            .and_then(|number| Some(node.layout()?.database(number)?.id))
+        {
+            aim.keyspace = created;
+        }
         if let Err(error) = self.principal.admit(aim.keyspace, &mut op, self.now, node) {
-            self.scheduler.refuse(owner, error);
+            return self.scheduler.finish(owner, Err(error));
+        }
+        if let Some(number) = unassigned_number(aim.keyspace) {
+            if let Err(error) = self.submit_unassigned(number, owner, op) {
+                self.scheduler.finish(owner, Err(error));
+            }
             return;
         }
         let consistency = if op.is_write() { aim.write } else { aim.read };
@@ -137,6 +150,23 @@ impl Calls<'_, '_> {
             deadline: self.now.mono,
         };
         self.scheduler.push(owner, request, node);
+    }
+
+    fn submit_unassigned(&mut self, number: u16, owner: Owner, op: Op) -> Outcome<()> {
+        self.check_unassigned()?;
+        if !op.is_write() {
+            self.scheduler.finish(owner, Ok(read_empty(&op)));
+            return Ok(());
+        }
+        if !self.unassigned.is_waiting() {
+            self.principal.note_administration(&format!("create database {number}"));
+        }
+        self.unassigned.create(number, (owner, op), self.port.node())
+    }
+
+    /// Fails if a database that is unassigned on this node may exist elsewhere.
+    pub(crate) fn check_unassigned(&self) -> Outcome<()> {
+        self.unassigned.check()
     }
 
     /// Whether the user may do this with all these keys of a keyspace.
@@ -167,6 +197,7 @@ pub(crate) struct Queue {
     /// The number of the first entry; numbers count the commands that ever waited.
     first: u64,
     pub(crate) scheduler: Scheduler,
+    pub(crate) unassigned: Unassigned,
     weight: usize,
     reply_bytes: usize,
     barriers: usize,
@@ -206,7 +237,34 @@ impl Queue {
         principal: &'a mut Principal,
     ) -> Calls<'a, 'p> {
         let entry = self.next();
-        Calls { principal, port, scheduler: &mut self.scheduler, entry, now }
+        Calls {
+            principal,
+            port,
+            scheduler: &mut self.scheduler,
+            unassigned: &mut self.unassigned,
+            entry,
+            now,
+        }
+    }
+
+    /// Submits or fails the writes that waited for the creation of their database.
+    pub(crate) fn resubmit(
+        &mut self,
+        writes: Vec<(Owner, Op)>,
+        aim: &Outcome<Target>,
+        port: &mut Port<'_>,
+        principal: &mut Principal,
+    ) {
+        let now = port.node().now();
+        let mut calls = self.calls(port, now, principal);
+        for (owner, op) in writes {
+            calls.entry = owner.command;
+            match aim {
+                Ok(aim) => calls.submit(*aim, op, owner.part),
+                Err(error) => calls.scheduler.finish(owner, Err(error.clone())),
+            }
+        }
+        self.hand_outcomes(port, principal);
     }
 
     /// Adds a command.
@@ -266,9 +324,10 @@ impl Queue {
             Work::Ready(_) | Work::Late(_) => {}
             Work::One(_, place) => *place = Some(outcome),
             Work::MultiKey(job, done) => {
-                let scheduler = &mut self.scheduler;
+                let (scheduler, unassigned) = (&mut self.scheduler, &mut self.unassigned);
                 let now = port.node().now();
-                let mut calls = Calls { principal, port, scheduler, entry: command, now };
+                let mut calls =
+                    Calls { principal, port, scheduler, unassigned, entry: command, now };
                 *done = job.answer(part, outcome, &mut calls);
                 bytes = bytes.max(job.key_bytes());
             }

@@ -13,15 +13,20 @@ use kvorum_core::{
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
 use crate::cursors::{Resume, key_id};
-use crate::error::ErrorReply;
+use crate::encoder::Encoder;
+use crate::error::{ErrorReply, layout_unknown};
 use crate::glob;
 use crate::queue::{Calls, Finish, Job, MAX_REPLY, Target};
+use crate::server::Server;
+use crate::slot_set::SlotSet;
 use crate::strings::unexpected;
 
 /// Keys that are examined when no COUNT is given, as in redis-server.
 const DEFAULT_COUNT: usize = 10;
 /// The largest COUNT; larger ones are taken as this.
 const MAX_COUNT: usize = 10_000;
+/// Keys per page in the scan of one slot. The last page runs past its end.
+const SLOT_PAGE: usize = 256;
 /// Bytes of keys in one page of a partition.
 const PAGE_BYTES: usize = 1 << 20;
 /// A reply of SCAN ends once it holds this many bytes of keys.
@@ -44,6 +49,14 @@ pub(crate) fn scan(call: &mut Call<'_, '_>) -> Handled {
         call.reply.array(0);
         return Ok(Step::Replied);
     }
+    let resume = match resume {
+        Resume::At(place, _)
+            if place == Cursor::start_of(Slot::default()) || call.client.is_unassigned() =>
+        {
+            Resume::At(place, call.slots(true)?)
+        }
+        resume => resume,
+    };
     begin(call, Purpose::Page, resume, options)
 }
 
@@ -51,7 +64,12 @@ pub(crate) fn scan(call: &mut Call<'_, '_>) -> Handled {
 pub(crate) fn keys(call: &mut Call<'_, '_>) -> Handled {
     let pattern = Some(checked_pattern(call.args.get(1))?);
     let options = Options { pattern, count: MAX_COUNT, nothing_matches: false };
-    begin(call, Purpose::All, Resume::At(Cursor::start_of(Slot::default())), options)
+    begin(
+        call,
+        Purpose::First(usize::MAX),
+        Resume::At(Cursor::start_of(Slot::default()), call.slots(true)?),
+        options,
+    )
 }
 
 /// `RANDOMKEY`: a key from the first page behind a slot that nobody can guess, so that every key
@@ -60,15 +78,31 @@ pub(crate) fn randomkey(call: &mut Call<'_, '_>) -> Handled {
     let random = RandomState::new().hash_one(call.calls.now().mono.0);
     let slot = u16::try_from(random % u64::from(SLOTS)).ok().and_then(Slot::new);
     let options = Options { pattern: None, count: DEFAULT_COUNT, nothing_matches: false };
-    let place = Cursor::start_of(slot.unwrap_or_default());
-    begin(call, Purpose::One { random, wrapped: false }, Resume::At(place), options)
+    let slots = call.slots(true)?;
+    let place = slots
+        .seek(Cursor::start_of(slot.unwrap_or_default()))
+        .unwrap_or(Cursor::start_of(Slot::default()));
+    begin(call, Purpose::One { random, wrapped: false }, Resume::At(place, slots), options)
+}
+
+/// Lists up to `limit` keys of one of this node's slots, or counts them all.
+pub(crate) fn one_slot(call: &mut Call<'_, '_>, slot: Slot, limit: Option<usize>) -> Handled {
+    let mut slots = SlotSet::default();
+    if call.slots(true)?.contains(slot) {
+        slots.push(slot..=slot);
+    }
+    let options = Options { pattern: None, count: SLOT_PAGE, nothing_matches: false };
+    let purpose = limit.map_or(Purpose::Count, Purpose::First);
+    begin(call, purpose, Resume::At(Cursor::start_of(slot), slots), options)
 }
 
 fn begin(call: &mut Call<'_, '_>, purpose: Purpose, resume: Resume, options: Options) -> Handled {
     let layout = call.calls.node().layout().ok_or_else(layout_unknown)?;
-    let (place, search) = match resume {
-        Resume::At(place) => (place, None),
-        Resume::Search(slot, id) => (Cursor::start_of(slot), Some(Search { id, skipped: 0 })),
+    let (place, slots, search) = match resume {
+        Resume::At(place, slots) => (place, slots, None),
+        Resume::Search(slot, id) => {
+            (Cursor::start_of(slot), call.slots(false)?, Some(Search { id, skipped: 0 }))
+        }
     };
     let mut scan = Scan {
         aim: call.client.aim(call.calls.node()),
@@ -78,7 +112,8 @@ fn begin(call: &mut Call<'_, '_>, purpose: Purpose, resume: Resume, options: Opt
         began: call.calls.now().mono,
         window: 1,
         first_slot: place.slot,
-        place: Some(place),
+        place: slots.seek(place),
+        slots,
         search,
         last: None,
         bytes: 0,
@@ -90,7 +125,8 @@ fn begin(call: &mut Call<'_, '_>, purpose: Purpose, resume: Resume, options: Opt
     };
     scan.submit(&mut call.calls);
     if scan.open == 0 {
-        return Err(layout_unknown());
+        scan.render(call.server, call.reply)?;
+        return Ok(Step::Replied);
     }
     Ok(Step::Standalone(Box::new(scan)))
 }
@@ -103,9 +139,15 @@ fn resume(call: &Call<'_, '_>) -> Option<Resume> {
     call.server.cursors().resume(call.client.keyspace, number)
 }
 
-/// The reply of a command that needs the layout before the node knows its cluster.
-pub(crate) fn layout_unknown() -> ErrorReply {
-    ErrorReply::from(Error::NotServing("it does not know the layout of its cluster yet".into()))
+/// The node's layout, if the keyspace has been split since `layout`.
+pub(crate) fn after_split(
+    layout: &Layout,
+    keyspace: KeyspaceId,
+    calls: &Calls<'_, '_>,
+) -> Option<Arc<Layout>> {
+    let current = calls.node().layout()?;
+    (current.keyspace(keyspace)?.placement != layout.keyspace(keyspace)?.placement)
+        .then_some(current)
 }
 
 /// The place where the slots behind those of a partition begin.
@@ -127,8 +169,10 @@ fn checked_pattern(pattern: Option<&Arg>) -> Result<Bytes, ErrorReply> {
 enum Purpose {
     /// Some of the keys, and a cursor for the others.
     Page,
-    /// All keys, or an error.
-    All,
+    /// All keys up to a limit, or an error.
+    First(usize),
+    /// The number of keys.
+    Count,
     /// One key, chosen by a random number; whether the walk has begun again at the first slot.
     One { random: u64, wrapped: bool },
 }
@@ -186,6 +230,7 @@ struct Scan {
     aim: Target,
     purpose: Purpose,
     layout: Arc<Layout>,
+    slots: SlotSet,
     options: Options,
     began: Mono,
     window: usize,
@@ -211,7 +256,7 @@ impl Scan {
         let items = match (&self.search, &self.purpose) {
             (Some(search), _) => search.skipped.max(DEFAULT_COUNT),
             (None, Purpose::Page) => self.options.count.saturating_sub(self.examined).max(1),
-            (None, Purpose::All | Purpose::One { .. }) => self.options.count,
+            (None, _) => self.options.count,
         };
         let prefix = self.options.prefix();
         let mut next = self.place.clone();
@@ -225,7 +270,8 @@ impl Scan {
             calls.submit(self.aim, op, part);
             part += 1;
             self.open += 1;
-            next = behind(&self.layout, self.aim.keyspace, slot);
+            next = behind(&self.layout, self.aim.keyspace, slot)
+                .and_then(|next| self.slots.seek(next));
         }
         self.round.clear();
         self.round.resize_with(self.open, || None);
@@ -259,19 +305,25 @@ impl Scan {
     }
 
     /// Takes over the pages of a round, up to the first partition that is not finished or failed.
-    fn gather(&mut self) {
+    fn gather(&mut self, calls: &Calls<'_, '_>) {
         for outcome in std::mem::take(&mut self.round) {
             let Some(from) = &self.place else { return };
             match outcome {
                 Some(Ok(Reply::Page(items, next))) if self.search.is_some() => {
                     return self.search(&items, next);
                 }
-                Some(Ok(Reply::Page(items, next))) => {
+                Some(Ok(Reply::Page(mut items, next))) => {
+                    items.truncate(
+                        items.partition_point(|item| self.slots.contains(Slot::of(&item.key))),
+                    );
                     self.last = items.last().map(|item| item.key.clone()).or(self.last.take());
                     self.examined += items.len();
                     let finished = next.is_none();
                     let behind = || behind(&self.layout, self.aim.keyspace, from.slot);
-                    self.place = next.or_else(behind);
+                    self.place = next.or_else(behind).and_then(|next| self.slots.seek(next));
+                    if matches!(self.purpose, Purpose::Count) {
+                        items.clear();
+                    }
                     let keys = items.into_iter().map(|item| item.key);
                     let before = self.keys.len();
                     self.keys.extend(keys.filter(|key| self.options.matches(key)));
@@ -294,6 +346,10 @@ impl Scan {
                     return;
                 }
                 Some(Err(error)) => {
+                    if let Some(layout) = after_split(&self.layout, self.aim.keyspace, calls) {
+                        self.layout = layout;
+                        return;
+                    }
                     // What was found is worth more than the error, which comes back with the
                     // cursor if it lasts.
                     if self.examined == 0 || !matches!(self.purpose, Purpose::Page) {
@@ -305,6 +361,42 @@ impl Scan {
                 None => return,
             }
         }
+    }
+
+    fn render(mut self, server: &Server, out: &mut Encoder) -> Result<(), ErrorReply> {
+        if let Some(failure) = self.failure {
+            return Err(failure);
+        }
+        match self.purpose {
+            Purpose::Page => {
+                let mut cursors = server.cursors();
+                let number = self.place.map_or(0, |Cursor { slot, .. }| {
+                    let after = self.last.as_deref().filter(|key| Slot::of(key) == slot);
+                    cursors.issue(self.aim.keyspace, slot, after, &self.slots)
+                });
+                out.array(2);
+                out.bulk(number.to_string().as_bytes());
+            }
+            Purpose::First(limit) => self.keys.truncate(limit),
+            Purpose::Count => {
+                out.count(self.examined as u64);
+                return Ok(());
+            }
+            Purpose::One { random, .. } => {
+                let at = random.checked_rem(self.keys.len() as u64);
+                let at = at.and_then(|at| usize::try_from(at).ok());
+                match at.and_then(|at| self.keys.get(at)) {
+                    Some(key) => out.bulk(key),
+                    None => out.null(),
+                }
+                return Ok(());
+            }
+        }
+        out.array(self.keys.len());
+        for key in &self.keys {
+            out.bulk(key);
+        }
+        Ok(())
     }
 }
 
@@ -321,15 +413,16 @@ impl Job for Scan {
         if self.search.is_some() {
             self.began = calls.now().mono;
         }
-        self.gather();
+        self.gather(calls);
         let timed_out = calls.now().mono.since(self.began) > TIMEOUT && self.has_advanced();
         let full = self.page_is_full();
         let enough = match &mut self.purpose {
             Purpose::Page => self.examined >= self.options.count || timed_out || full,
-            Purpose::All => false,
+            Purpose::First(limit) => self.keys.len() >= *limit,
+            Purpose::Count => false,
             Purpose::One { wrapped, .. } => {
                 if self.place.is_none() && !std::mem::replace(wrapped, true) {
-                    self.place = Some(Cursor::start_of(Slot::default()));
+                    self.place = self.slots.seek(Cursor::start_of(Slot::default()));
                 }
                 !self.keys.is_empty()
             }
@@ -346,34 +439,6 @@ impl Job for Scan {
     }
 
     fn reply(self: Box<Self>, finish: &mut Finish<'_>) -> Result<(), ErrorReply> {
-        if let Some(failure) = self.failure {
-            return Err(failure);
-        }
-        match self.purpose {
-            Purpose::Page => {
-                let mut cursors = finish.server.cursors();
-                let number = self.place.map_or(0, |Cursor { slot, .. }| {
-                    let after = self.last.as_deref().filter(|key| Slot::of(key) == slot);
-                    cursors.issue(self.aim.keyspace, slot, after)
-                });
-                finish.out.array(2);
-                finish.out.bulk(number.to_string().as_bytes());
-            }
-            Purpose::All => {}
-            Purpose::One { random, .. } => {
-                let at = random.checked_rem(self.keys.len() as u64);
-                let at = at.and_then(|at| usize::try_from(at).ok());
-                match at.and_then(|at| self.keys.get(at)) {
-                    Some(key) => finish.out.bulk(key),
-                    None => finish.out.null(),
-                }
-                return Ok(());
-            }
-        }
-        finish.out.array(self.keys.len());
-        for key in &self.keys {
-            finish.out.bulk(key);
-        }
-        Ok(())
+        self.render(finish.server, finish.out)
     }
 }

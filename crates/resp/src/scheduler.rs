@@ -5,6 +5,9 @@
 //!
 //! A request that the shard refuses for overload is retried after a backoff, and no later request
 //! starts before it.
+//!
+//! After a split, the lanes start nothing until their requests in flight are answered. What they still
+//! hold then enters new lanes, again in command order.
 
 mod backoff;
 mod context;
@@ -15,19 +18,15 @@ mod unbatched;
 
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use kvorum_core::limits::MAX_BATCH_OPS;
-use kvorum_core::{
-    Error, KeyspaceId, Layout, Mode, Op, Outcome, PartitionId, Reply, Request, Slot,
-};
+use kvorum_core::{Error, KeyspaceId, Layout, Mode, Op, Outcome, Reply, Request, Slot};
 use kvorum_node::{CallId, NodeView, Port};
 
 use self::context::Context;
 pub(crate) use self::context::Owner;
-use self::lanes::Lanes;
+use self::lanes::{Lanes, first_key};
 #[cfg(test)]
 pub(crate) use self::read_window::MAX_VALUES;
 pub(crate) use self::read_window::value_bytes;
@@ -52,20 +51,16 @@ pub(crate) struct Scheduler {
     lanes: Lanes,
     unbatched: Unbatched,
     context: Context,
-    /// The routing of the keyspace used last.
-    routing: Option<(KeyspaceId, Routing)>,
+    /// The keyspace used last, and its number of partitions if it is strong.
+    routing: Option<(KeyspaceId, Option<usize>)>,
+    /// The lanes are those of a placement that was split.
+    split: bool,
 }
 
 /// How a request travels.
 enum Path {
-    Lane(Owner, PartitionId),
+    Lane(Owner),
     Unbatched(Task),
-}
-
-enum Routing {
-    Eventual,
-    Unsharded(PartitionId),
-    Sharded(Arc<Layout>),
 }
 
 impl Scheduler {
@@ -77,16 +72,16 @@ impl Scheduler {
 
     /// Queues a request. Its deadline is set when it starts.
     pub(crate) fn push(&mut self, owner: Owner, request: Request, node: &dyn NodeView) {
-        // An MGET that is too large for a transaction reads again key by key, ahead of later commands.
+        // A command whose transaction was refused runs again key by key, ahead of later commands.
         let follow_up = owner.command < self.newest_command;
         self.newest_command = self.newest_command.max(owner.command);
         let key = first_key(&request.op);
-        if let Some(partition) = key.and_then(|key| self.lane_of(request.keyspace, key, node)) {
+        if let Some(partitions) = key.and_then(|_| self.partitions(request.keyspace, node)) {
             if follow_up || (self.waiting.is_empty() && self.lanes_accept(&request)) {
-                self.lanes.push(owner, partition, request);
+                self.lanes.push(owner, partitions, request);
             } else {
                 self.trailing_puts.clear();
-                self.waiting.push_back((Path::Lane(owner, partition), request));
+                self.waiting.push_back((Path::Lane(owner), request));
             }
             return;
         }
@@ -110,16 +105,31 @@ impl Scheduler {
         self.waiting.push_back((Path::Unbatched(Task::new(owner, &request.op, hash)), request));
     }
 
-    /// Fails a request without sending it.
-    pub(crate) fn refuse(&mut self, owner: Owner, error: Error) {
-        self.context.finish(owner, 0, Err(error));
+    /// Answers a request without sending it.
+    pub(crate) fn finish(&mut self, owner: Owner, outcome: Outcome<Reply>) {
+        self.context.finish(owner, 0, outcome);
+    }
+
+    /// Adopts a new layout.
+    pub(crate) fn follow(&mut self, layout: &Layout) {
+        self.routing = None;
+        self.split |= self.lanes.were_split(layout);
     }
 
     /// Starts what may start. While `congested`, too many replies are buffered behind the oldest
     /// command, so little more starts than that needs.
     pub(crate) fn dispatch(&mut self, congested: bool, port: &mut Port<'_>) {
-        if self.context.backoff.pause().is_some() || (congested && self.has_in_flight()) {
+        if self.context.backoff.pause().is_some()
+            || ((congested || self.split) && self.has_in_flight())
+        {
             return;
+        }
+        if std::mem::take(&mut self.split) {
+            self.trailing_puts.clear();
+            for (owner, request) in std::mem::take(&mut self.lanes).into_unsent().into_iter().rev()
+            {
+                self.waiting.push_front((Path::Lane(owner), request));
+            }
         }
         self.context.window.update(port.node().client_buffers_are_full(), congested);
         self.unbatched.retry(&mut self.context, port);
@@ -128,7 +138,14 @@ impl Scheduler {
         {
             self.dispatched = self.dispatched.wrapping_add(1);
             match path {
-                Path::Lane(owner, partition) => self.lanes.push(owner, partition, request),
+                Path::Lane(owner) => {
+                    let partitions = self.partitions(request.keyspace, port.node()).unwrap_or(1);
+                    if partitions > 1 && spans_slots(&request.op) {
+                        // Its command replans before any later request starts.
+                        return self.finish(owner, Err(Error::CrossSlot));
+                    }
+                    self.lanes.push(owner, partitions, request);
+                }
                 Path::Unbatched(task) => {
                     if let Some(hash) = task.written_key() {
                         self.trailing_puts.remove(&hash);
@@ -190,38 +207,19 @@ impl Scheduler {
         self.unbatched.unanswered() == 0 && self.lanes.accepts(request)
     }
 
-    /// The partition of a key, if its keyspace is strong.
-    fn lane_of(
-        &mut self,
-        keyspace: KeyspaceId,
-        key: &[u8],
-        node: &dyn NodeView,
-    ) -> Option<PartitionId> {
-        if self.routing.as_ref().is_none_or(|(cached, _)| *cached != keyspace) {
+    /// The number of partitions of a keyspace, if it is strong.
+    fn partitions(&mut self, keyspace: KeyspaceId, node: &dyn NodeView) -> Option<usize> {
+        if self.routing.is_none_or(|(cached, _)| cached != keyspace) {
             let layout = node.layout()?;
-            let mut partitions = layout.partitions(keyspace);
-            let routing =
-                match (layout.keyspace(keyspace)?.mode, partitions.next(), partitions.next()) {
-                    (Mode::Eventual, ..) => Routing::Eventual,
-                    (Mode::Strong, Some(only), None) => Routing::Unsharded(only),
-                    (Mode::Strong, ..) => Routing::Sharded(layout),
-                };
-            self.routing = Some((keyspace, routing));
+            let strong = layout.keyspace(keyspace)?.mode == Mode::Strong;
+            self.routing = Some((keyspace, strong.then(|| layout.partitions(keyspace).count())));
         }
-        match &self.routing.as_ref()?.1 {
-            Routing::Eventual => None,
-            Routing::Unsharded(partition) => Some(*partition),
-            Routing::Sharded(layout) => layout.partition_of(keyspace, Slot::of(key)),
-        }
+        self.routing?.1
     }
 }
 
-fn first_key(op: &Op) -> Option<&Bytes> {
-    match op {
-        Op::Get { key, .. } | Op::Put { key, .. } | Op::Delete { key } => Some(key),
-        Op::Txn(txn) => txn.then.first().map(|step| &step.key).or_else(|| txn.keys().next()),
-        Op::Scan { .. } | Op::Count { .. } | Op::Flush { .. } | Op::Batch(_) => None,
-    }
+fn spans_slots(op: &Op) -> bool {
+    matches!(op, Op::Txn(txn) if !txn.keys().map(|key| Slot::of(key)).is_sorted_by(|a, b| a == b))
 }
 
 /// Whether `later` leaves nothing of `earlier`, and is acknowledged on the same terms.

@@ -5,6 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kvorum_auth::Authenticator;
+use kvorum_core::KeyspaceId;
+use kvorum_node::NodeView;
 use metrics::{Counter, Gauge, Histogram};
 use tokio::sync::Semaphore;
 
@@ -12,11 +14,14 @@ use crate::clients::Clients;
 use crate::cursors::Cursors;
 use crate::error::CODES;
 use crate::table::COMMANDS;
+use crate::topology::{Topologies, Topology};
 
-/// The common state of all connections.
+/// The common state of all connections of a port.
 pub(crate) struct Server {
     /// The port the node listens on.
     pub(crate) port: u16,
+    /// Whether the port speaks the Redis Cluster protocol.
+    pub(crate) cluster: bool,
     /// The open connections.
     pub(crate) clients: Clients,
     /// Counters.
@@ -27,15 +32,18 @@ pub(crate) struct Server {
     /// Without one such exception, half-built replies could wait for each other forever.
     pub(crate) large_reply: Arc<Semaphore>,
     cursors: Mutex<Cursors>,
+    topologies: Mutex<Topologies>,
     /// The number of the newest slow request that SLOWLOG RESET has let go.
     slow_log_reset: AtomicU64,
 }
 
 impl Server {
     /// The state of a node that listens on `port`.
-    pub(crate) fn new(port: u16, authenticator: Authenticator) -> Server {
+    pub(crate) fn new(port: u16, cluster: bool, authenticator: Authenticator) -> Server {
         Server {
             port,
+            cluster,
+            topologies: Mutex::default(),
             clients: Clients::default(),
             meters: Meters::new(),
             authenticator,
@@ -53,6 +61,20 @@ impl Server {
     /// Tells no more of the slow requests up to this number.
     pub(crate) fn reset_slow_log(&self, newest: u64) {
         self.slow_log_reset.store(newest, Ordering::Relaxed);
+    }
+
+    /// redis-server's name of the mode.
+    pub(crate) const fn mode(&self) -> &'static str {
+        if self.cluster { "cluster" } else { "standalone" }
+    }
+
+    /// The topology of a keyspace; `None` before the node knows its cluster.
+    pub(crate) fn topology(
+        &self,
+        keyspace: KeyspaceId,
+        node: &dyn NodeView,
+    ) -> Option<Arc<Topology>> {
+        self.topologies.lock().unwrap_or_else(PoisonError::into_inner).get(keyspace, node)
     }
 
     /// Where scans go on.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use kvorum_auth::LOGIN_TIMEOUT;
-use kvorum_core::{Now, Outcome, Reply};
+use kvorum_core::{Error, Now, Outcome, Reply};
 use kvorum_node::{CallId, Flow, NodeView, OffloadedTask, Port};
 
 use crate::arg::Arg;
@@ -19,9 +19,11 @@ use crate::error::ErrorReply;
 use crate::parser::{self, Parser};
 use crate::permission::no_login;
 use crate::principal::Principal;
-use crate::queue::{Entry, Finish, Queue, Work};
+use crate::queue::{Entry, Finish, Queue, Target, Work};
 use crate::reply_budget::ReplyBudget;
 use crate::server::Server;
+use crate::table::Command;
+use crate::unassigned::Waiting;
 
 /// Bytes of requests that may wait for answers.
 const MAX_PENDING: usize = 1 << 20;
@@ -53,10 +55,13 @@ pub(crate) struct Session {
     offloaded_task: Option<OffloadedTaskKind>,
     /// No more commands are executed; the connection ends when the waiting ones are answered.
     closing: bool,
+    /// The version of the layout that `client` and the scheduler follow.
+    layout_version: u64,
 }
 
 enum OffloadedTaskKind {
     Login,
+    Metadata,
     Backoff,
     MemoryPoll,
 }
@@ -85,12 +90,14 @@ impl Session {
             backlog: Backlog::default(),
             offloaded_task: None,
             closing: false,
+            layout_version: 0,
         }
     }
 
     /// Whether enough is pending, so that further commands wait.
     fn is_full(&self) -> bool {
         self.queue.has_barrier()
+            || self.queue.unassigned.is_waiting()
             || self.queue.scheduler.is_full()
             || self.queue.weight() >= MAX_PENDING
             || self.output_is_full()
@@ -100,15 +107,66 @@ impl Session {
         self.out.len() >= self.budget.output_limit()
     }
 
+    fn follow_layout(&mut self, node: &dyn NodeView) {
+        if let Some(layout) = node.layout().filter(|layout| layout.version() != self.layout_version)
+        {
+            self.layout_version = layout.version();
+            self.client.follow(Some(&layout));
+            self.queue.scheduler.follow(&layout);
+        }
+    }
+
+    /// Whether a command must not miss a database that another node has just created.
+    fn needs_metadata(&self, command: &Command, node: &dyn NodeView) -> bool {
+        let affected = if command.name == "flushall" {
+            node.cluster().is_some()
+        } else {
+            self.client.is_unassigned() && command.touches_data()
+        };
+        affected && !self.principal.is_stranger()
+    }
+
+    /// Continues with what waited for the control plane.
+    fn resume_with_metadata(&mut self, port: &mut Port<'_>) {
+        let node = port.node();
+        self.follow_layout(node);
+        match self.queue.unassigned.finish() {
+            Some((Waiting::Command(command), _)) if !self.closing => {
+                let (now, max_value) = (node.now(), node.max_value());
+                self.run(
+                    command,
+                    Arrival { now, max_value, followed: true, confirmed: true },
+                    port,
+                );
+            }
+            Some((Waiting::Writes(number, writes), created)) => {
+                let aim = created.and_then(|()| {
+                    let keyspace =
+                        node.layout().and_then(|layout| Some(layout.database(number)?.id));
+                    let keyspace =
+                        keyspace.ok_or_else(|| Error::NoKeyspace(format!("db{number}")))?;
+                    Ok(Target { keyspace, ..self.client.aim(node) })
+                });
+                self.queue.resubmit(writes, &aim, port, &mut self.principal);
+            }
+            _ => {}
+        }
+    }
+
     /// Executes the complete commands of `input` as far as there is room.
     fn execute(&mut self, input: &mut BytesMut, port: &mut Port<'_>) {
         self.principal.renew();
+        self.follow_layout(port.node());
         let first = self.queue.next();
         let (now, max_value) = (port.node().now(), port.node().max_value());
         while !self.closing && !self.is_full() {
             let longest = if self.principal.is_stranger() { STRANGER_ARGUMENT } else { max_value };
             match self.parser.next(input, longest) {
-                Ok(Some(command)) => self.run(command, max_value, now, port),
+                Ok(Some(command)) => {
+                    let (followed, confirmed) =
+                        (!input.is_empty(), self.queue.unassigned.is_confirmed());
+                    self.run(command, Arrival { now, max_value, followed, confirmed }, port);
+                }
                 Ok(None) if self.principal.is_stranger() && self.holds_too_much(input) => {
                     self.fail(&ErrorReply::err("Protocol error: unauthenticated multibulk length"));
                     self.closing = true;
@@ -135,6 +193,15 @@ impl Session {
 
     /// Encodes finished replies, executes the backlog and starts calls, as far as there is room.
     fn advance(&mut self, port: &mut Port<'_>) -> Flow {
+        self.advance_once(port);
+        // After a split, the scheduler itself refuses transactions that span slots.
+        while self.queue.hand_outcomes(port, &mut self.principal) {
+            self.advance_once(port);
+        }
+        if self.closing && self.queue.is_empty() { Flow::Close } else { Flow::Continue }
+    }
+
+    fn advance_once(&mut self, port: &mut Port<'_>) {
         self.budget.update(port.node().client_buffers_are_full(), !self.principal.is_stranger());
         self.write_replies(port.node());
         let mut input = BytesMut::new();
@@ -146,19 +213,19 @@ impl Session {
         if self.budget.may_grow(unencoded, self.out.len(), &self.server.large_reply) {
             self.queue.scheduler.dispatch(unencoded >= MAX_UNENCODED, port);
         }
-        if self.closing && self.queue.is_empty() { Flow::Close } else { Flow::Continue }
     }
 
-    fn run(
-        &mut self,
-        mut parsed: parser::Command,
-        max_value: usize,
-        now: Now,
-        port: &mut Port<'_>,
-    ) {
+    fn run(&mut self, mut parsed: parser::Command, arrival: Arrival, port: &mut Port<'_>) {
         if parsed.args.first().is_some_and(is_browser) {
             self.closing = true;
             return;
+        }
+        let Arrival { now, max_value, followed, confirmed } = arrival;
+        let found = lookup(&parsed.args);
+        if !confirmed
+            && found.command.as_ref().is_ok_and(|command| self.needs_metadata(command, port.node()))
+        {
+            return self.queue.unassigned.confirm(parsed, port.node());
         }
         let weight = parsed.args.iter().map(|arg| arg.len() + size_of::<Arg>()).sum::<usize>();
         let skipped = self.client.replies == Replies::SkipNext;
@@ -167,7 +234,6 @@ impl Session {
         if skipped {
             self.client.replies = Replies::On;
         }
-        let found = lookup(&parsed.args);
         self.server.meters.command(found.index);
         let reply = if direct { &mut self.out } else { &mut self.aside };
         reply.version = self.version;
@@ -180,7 +246,16 @@ impl Session {
             (Ok(command), None) => {
                 let calls = self.queue.calls(port, now, &mut self.principal);
                 let (args, client, server) = (&mut *parsed.args, &mut self.client, &*self.server);
-                handle(&mut Call { command, args, client, server, reply, calls, max_value })
+                handle(&mut Call {
+                    command,
+                    args,
+                    client,
+                    server,
+                    reply,
+                    calls,
+                    max_value,
+                    pipelined: followed || !direct,
+                })
             }
         };
         // HELLO and RESET change the version for all replies behind them.
@@ -277,7 +352,11 @@ impl Session {
             Work::One(_, None) => Ok(()),
             Work::MultiKey(job, _) => job.reply(&mut finish),
         };
-        if let Err(error) = written {
+        if let Err(mut error) = written {
+            if server.cluster && error.code == "UNAVAILABLE" {
+                // The code that cluster clients retry.
+                error.code = "CLUSTERDOWN";
+            }
             server.meters.error(error.code);
             out.error(error.code, &error.text);
         }
@@ -294,6 +373,17 @@ impl Session {
     }
 }
 
+/// The circumstances in which a command is executed.
+#[derive(Clone, Copy)]
+struct Arrival {
+    now: Now,
+    max_value: usize,
+    /// More input follows it.
+    followed: bool,
+    /// The metadata was read after it arrived.
+    confirmed: bool,
+}
+
 /// The treatment of a command's reply.
 #[derive(Clone, Copy)]
 struct ReplyHandling {
@@ -307,6 +397,7 @@ struct ReplyHandling {
 
 impl kvorum_node::Session for Session {
     fn receive(&mut self, input: &mut BytesMut, port: &mut Port<'_>) -> Flow {
+        self.queue.unassigned.invalidate();
         if self.backlog.is_empty() {
             self.execute(input, port);
         }
@@ -317,6 +408,7 @@ impl kvorum_node::Session for Session {
     }
 
     fn complete(&mut self, call: CallId, outcome: Outcome<Reply>, port: &mut Port<'_>) -> Flow {
+        self.follow_layout(port.node());
         self.queue.answer(call, outcome, port, &mut self.principal);
         self.advance(port)
     }
@@ -361,6 +453,10 @@ impl kvorum_node::Session for Session {
         if self.offloaded_task.is_some() {
             return None;
         }
+        if let Some(task) = self.queue.unassigned.take_task() {
+            self.offloaded_task = Some(OffloadedTaskKind::Metadata);
+            return Some(task);
+        }
         let sleep =
             |pause| -> OffloadedTask { Box::pin(async move { tokio::time::sleep(pause).await }) };
         let (kind, offloaded_task) =
@@ -378,6 +474,7 @@ impl kvorum_node::Session for Session {
     fn offloaded_task_done(&mut self, port: &mut Port<'_>) -> Flow {
         match self.offloaded_task.take() {
             Some(OffloadedTaskKind::Login) => self.queue.offloaded_task_done(),
+            Some(OffloadedTaskKind::Metadata) => self.resume_with_metadata(port),
             Some(OffloadedTaskKind::Backoff) => self.queue.scheduler.resume(),
             Some(OffloadedTaskKind::MemoryPoll) | None => {}
         }

@@ -4,6 +4,7 @@
 use kvorum_core::Mode;
 
 use crate::call::Call;
+use crate::database::DATABASES;
 use crate::error::ErrorReply;
 
 /// Refuses a command with the advice that stands in the table.
@@ -37,15 +38,18 @@ fn not_strong(call: &Call<'_, '_>, how: &str, advice: &str) -> ErrorReply {
     ErrorReply { code: "NOTSTRONG", text: text.into() }
 }
 
-/// The command that selects a strong keyspace, or why there is none.
+/// The command that selects a strong keyspace.
 pub(crate) fn selection(call: &Call<'_, '_>) -> String {
-    let layout = call.calls.node().layout();
-    let mut keyspaces = layout.iter().flat_map(|layout| layout.keyspaces()).enumerate();
-    let strong = keyspaces.find(|(_, keyspace)| keyspace.mode == Mode::Strong);
-    strong.map_or_else(
-        || "this cluster has none (bootstrap one with default_mode=strong); ".to_owned(),
-        |(number, strong)| {
-            format!("SELECT {number} selects the strong keyspace {}; otherwise ", strong.name)
-        },
-    )
+    let Some(layout) = call.calls.node().layout() else { return String::new() };
+    let strong = layout.keyspaces().iter().filter(|keyspace| keyspace.mode == Mode::Strong);
+    let existing = strong.filter_map(|keyspace| Some((keyspace.database?, &keyspace.name))).min();
+    match (existing, (0..DATABASES).find(|number| layout.database(*number).is_none())) {
+        (Some((number, name)), _) => {
+            format!("SELECT {number} selects the strong keyspace {name}; otherwise ")
+        }
+        (None, Some(number)) => {
+            format!("SELECT {number} selects a new strong keyspace; otherwise ")
+        }
+        (None, None) => "create one with kvorum keyspace create; otherwise ".to_owned(),
+    }
 }

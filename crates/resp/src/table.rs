@@ -86,6 +86,11 @@ impl Command {
         self.flags.contains(&"write") || self.name == "exec"
     }
 
+    /// Whether it reads or writes keys.
+    pub(crate) fn touches_data(&self) -> bool {
+        self.writes() || self.flags.contains(&"readonly") || self.name == "watch"
+    }
+
     /// The name without that of the parent.
     pub(crate) fn short_name(&self) -> &'static str {
         self.name.split_once('|').map_or(self.name, |(_, name)| name)

@@ -9,9 +9,12 @@
 //! are what redis-server 7.0.15 answers, word for word.
 
 mod batches;
+mod cluster;
+mod databases;
 mod layouts;
 mod pipelines;
 mod scans;
+mod splits;
 mod users;
 mod world;
 
@@ -65,6 +68,27 @@ impl Connection {
         }
     }
 
+    /// Sends commands, and serves all calls and requests to the control plane. Line ends in the replies
+    /// become spaces.
+    fn say(&mut self, lines: &str, world: &World) -> String {
+        self.receive(format!("{lines}\r\n").as_bytes(), world);
+        let mut written = self.settle(world);
+        while let Some(task) = self.session.offloaded_task() {
+            tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()
+                .unwrap()
+                .block_on(task);
+            self.session.offloaded_task_done(&mut Port::new(
+                world,
+                &mut self.next_call,
+                &mut self.calls,
+            ));
+            written.extend(self.settle(world));
+        }
+        String::from_utf8(written).unwrap().trim_end().replace("\r\n", " ")
+    }
+
     /// Answers until nothing is left to be answered or written.
     fn settle(&mut self, world: &World) -> Vec<u8> {
         let mut written = Vec::new();
@@ -81,6 +105,10 @@ impl Connection {
             self.closed |= self.session.written(&mut port) == Flow::Close;
         }
     }
+}
+
+fn connect() -> Connection {
+    Connection::open(&mut protocol(6379, Authenticator::open()))
 }
 
 /// Sends everything at once and returns all replies, escaped.

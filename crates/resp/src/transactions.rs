@@ -8,11 +8,12 @@
 
 use bytes::Bytes;
 use kvorum_core::{
-    Action, Answer, Compare, Condition, Done, Error, KeyspaceId, Op, Outcome, Output, Reply, Slot,
-    Step as TxnStep, Txn, limits,
+    Action, Answer, Compare, Condition, Done, Error, KeyspaceId, Layout, Op, Outcome, Output,
+    Reply, Slot, Step as TxnStep, Txn, limits,
 };
 
 use crate::call::{Call, Handled, Step};
+use crate::database::unassigned_number;
 use crate::dispatch;
 use crate::error::ErrorReply;
 use crate::plan::{Plan, RenderTxn, incomplete, note_write, written};
@@ -54,6 +55,17 @@ pub(crate) struct Watched {
     keyspace: KeyspaceId,
     /// Holds until the key changes.
     unchanged: Compare,
+}
+
+impl Watched {
+    /// Follows an unassigned database to the keyspace that was created for it.
+    pub(crate) fn follow(&mut self, layout: &Layout) {
+        if let Some(created) =
+            unassigned_number(self.keyspace).and_then(|number| layout.database(number))
+        {
+            self.keyspace = created.id;
+        }
+    }
 }
 
 /// Whether a command does in a transaction what it does elsewhere.
@@ -164,6 +176,9 @@ pub(crate) fn exec(call: &mut Call<'_, '_>) -> Handled {
     let transaction = call.client.transaction.take();
     let transaction = transaction.ok_or_else(|| ErrorReply::err("EXEC without MULTI"))?;
     let watched = std::mem::take(&mut call.client.watched);
+    if let Some(error) = call.client.missing_keyspace() {
+        return Err(error.into());
+    }
     if !call.is_strong() {
         let text = format!(
             "Transaction discarded because of previous errors: a transaction needs a strong \
@@ -318,11 +333,18 @@ pub(crate) fn watch(call: &mut Call<'_, '_>) -> Handled {
         call.calls.submit(aim, Op::Txn(txn), part);
     }
     let open = keys.len();
-    Ok(Step::Standalone(Box::new(Watch { keys, unchanged: Vec::new(), open, failure: None })))
+    Ok(Step::Standalone(Box::new(Watch {
+        keyspace: aim.keyspace,
+        keys,
+        unchanged: Vec::new(),
+        open,
+        failure: None,
+    })))
 }
 
 /// A WATCH while it asks for the versions of its keys.
 struct Watch {
+    keyspace: KeyspaceId,
     keys: Vec<Bytes>,
     unchanged: Vec<Compare>,
     open: usize,
@@ -358,7 +380,7 @@ impl Job for Watch {
         if let Some(failure) = self.failure {
             return Err(failure);
         }
-        let keyspace = finish.client.keyspace;
+        let keyspace = self.keyspace;
         let watched = self.unchanged.into_iter().map(|unchanged| Watched { keyspace, unchanged });
         finish.client.watched.extend(watched);
         finish.out.simple("OK");

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use kvorum_auth::Authenticator;
 use kvorum_config::{Config, ConfigError, DEFAULT_KEYSPACE, TokenSecret};
-use kvorum_core::Error;
+use kvorum_core::{Error, Identity};
 use kvorum_node::{
     Incoming, ListenerKind, Node, Options, Protocol, Refusal, Remedy, Serving, StartError,
     introduction_service,
@@ -169,8 +169,6 @@ impl Server {
         let Loaded { tls, authenticator, traces } = Loaded::read(config)?;
         authenticator.suspend(users::LOADING);
         let endpoints = Endpoints::of(config, tls.is_some());
-        let resp = kvorum_resp::protocol(config.resp_address().port(), authenticator.clone());
-        let resp: Box<dyn Protocol> = Box::new(resp);
         let tracer = traces.as_ref().map(|traces| traces.tracer().clone());
         let per_address = config.users().per_address(limit);
         let options = Options {
@@ -180,7 +178,8 @@ impl Server {
             tracer: tracer.clone(),
             ..config.node_options()
         };
-        let node = Node::start(options, vec![(config.resp_address(), resp)]).await?;
+        let node = Node::start(options, redis_listeners(config, &authenticator)).await?;
+        audit_joins(&node, authenticator.clone());
         let signals = Signals::receive()?;
         let data =
             Data::new(Arc::new(node.clone()), config.compat_keyspace()).limited_by(&authenticator);
@@ -303,10 +302,35 @@ impl Bound {
         // The node binds these itself, on its own thread and with its data open; a busy one is
         // found here, before.
         drop(listen::bind(config.resp_address(), "resp_port").await?);
+        if let Some(address) = config.resp_cluster_address() {
+            drop(listen::bind(address, "resp_cluster_port").await?);
+        }
         drop(listen::bind(config.peer_address(), "peer_port").await?);
         drop(listen::bind_udp(config.gossip_address(), "gossip_port").await?);
         Ok(Bound { grpc, http, json })
     }
+}
+
+/// The Redis port and, if it is set, the Redis Cluster port.
+fn redis_listeners(
+    config: &Config,
+    authenticator: &Authenticator,
+) -> Vec<(SocketAddr, Box<dyn Protocol>)> {
+    let address = config.resp_address();
+    let plain: Box<dyn Protocol> =
+        Box::new(kvorum_resp::protocol(address.port(), authenticator.clone()));
+    let mut listeners = vec![(address, plain)];
+    if let Some(address) = config.resp_cluster_address() {
+        let cluster = kvorum_resp::cluster_protocol(address.port(), authenticator.clone());
+        listeners.push((address, Box::new(cluster)));
+    }
+    listeners
+}
+
+fn audit_joins(node: &Node, authenticator: Authenticator) {
+    node.audit_joins(move |from, detail| {
+        authenticator.administered(&Identity::ANONYMOUS, from, &detail)
+    });
 }
 
 /// A port cannot be had, perhaps because this very node runs already.

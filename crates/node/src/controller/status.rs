@@ -378,6 +378,7 @@ fn key_counts(host: &Host) -> Vec<KeyCount> {
     let Some(shard) = host.shard() else { return Vec::new() };
     let last = Slot::new(SLOTS - 1).unwrap_or_default();
     let count = |keyspace: &Keyspace| KeyCount {
+        database: keyspace.database,
         keys: host.store().live(keyspace.id, Slot::default(), last),
         expiring: host.store().expiring(keyspace.id),
     };

@@ -146,6 +146,11 @@ impl Lane {
         finished
     }
 
+    /// The operations of a lane with nothing in flight.
+    pub(super) fn into_unsent(self) -> impl Iterator<Item = (Owner, Op, Option<Consistency>)> {
+        self.tasks.into_iter().zip(self.unsent).map(|(task, op)| (task.owner, op, task.consistency))
+    }
+
     /// Prepares an empty lane for reuse.
     pub(super) fn reset(&mut self) {
         self.tasks.shrink_to(IDLE_CAPACITY);

@@ -3,7 +3,10 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use kvorum_core::{Identity, KeyspaceId, Outcome, PartitionId, Reply, Request};
+use bytes::Bytes;
+use kvorum_core::{
+    Consistency, Identity, KeyspaceId, Layout, Mono, Op, Outcome, Reply, Request, SLOTS, Slot,
+};
 use kvorum_node::{CallId, Port};
 
 use super::backoff::timeout;
@@ -15,8 +18,10 @@ use super::lane::Lane;
 pub(super) struct Lanes {
     /// The keyspace and the user, while any operation is unanswered.
     scope: Option<(KeyspaceId, Identity)>,
-    /// The partition of each lane in use.
-    partitions: Vec<PartitionId>,
+    /// How many partitions the keyspace had when the first operation was queued.
+    partition_count: usize,
+    /// The partition number of each lane in use.
+    partitions: Vec<usize>,
     lanes: Vec<Lane>,
     /// Indices of the lanes that can start a request. The oldest command goes first, because the
     /// replies of all others are buffered until it is answered.
@@ -42,9 +47,32 @@ impl Lanes {
         })
     }
 
+    /// Whether their keyspace has more partitions in a new layout.
+    pub(super) fn were_split(&self, layout: &Layout) -> bool {
+        self.scope.as_ref().is_some_and(|(keyspace, _)| {
+            layout.partitions(*keyspace).count() > self.partition_count
+        })
+    }
+
+    /// All requests in command order. None may be in flight.
+    pub(super) fn into_unsent(self) -> Vec<(Owner, Request)> {
+        let Some(scope) = self.scope else { return Vec::new() };
+        let unsent = self.lanes.into_iter().flat_map(Lane::into_unsent);
+        let mut requests: Vec<_> =
+            unsent.map(|(owner, op, level)| (owner, request(&scope, op, level, Mono(0)))).collect();
+        requests.sort_by_key(|(owner, _)| *owner);
+        requests
+    }
+
     /// Queues a request that it [accepts](Lanes::accepts), or the follow-up of one just answered.
-    pub(super) fn push(&mut self, owner: Owner, partition: PartitionId, request: Request) {
-        self.scope.get_or_insert((request.keyspace, request.identity));
+    pub(super) fn push(&mut self, owner: Owner, partition_count: usize, request: Request) {
+        if self.scope.is_none() {
+            self.scope = Some((request.keyspace, request.identity));
+            self.partition_count = partition_count;
+        }
+        let key = first_key(&request.op).filter(|_| self.partition_count > 1);
+        let slot = key.map_or(0, |key| usize::from(Slot::of(key).get()));
+        let partition = slot * self.partition_count / usize::from(SLOTS);
         let index =
             self.partitions.iter().position(|used| *used == partition).unwrap_or_else(|| {
                 self.partitions.push(partition);
@@ -62,17 +90,10 @@ impl Lanes {
     /// Starts a request in the next ready lane; false if there is none or it must wait.
     pub(super) fn start_next(&mut self, context: &mut Context, port: &mut Port<'_>) -> bool {
         let lane = self.ready.peek().and_then(|Reverse((_, index))| self.lanes.get_mut(*index));
-        let (Some(lane), Some((keyspace, identity))) = (lane, &self.scope) else { return false };
+        let (Some(lane), Some(scope)) = (lane, &self.scope) else { return false };
         let started = lane.start(&mut context.window, |op, consistency| {
-            port.submit(Request {
-                identity: identity.clone(),
-                keyspace: *keyspace,
-                deadline: port.node().now().mono + timeout(&op),
-                op,
-                consistency,
-                min_version: None,
-                key: None,
-            })
+            let deadline = port.node().now().mono + timeout(&op);
+            port.submit(request(scope, op, consistency, deadline))
         });
         if started {
             self.ready.pop();
@@ -103,4 +124,23 @@ impl Lanes {
             self.lanes.truncate(1);
         }
     }
+}
+
+/// The key by which an operation is routed.
+pub(super) fn first_key(op: &Op) -> Option<&Bytes> {
+    match op {
+        Op::Get { key, .. } | Op::Put { key, .. } | Op::Delete { key } => Some(key),
+        Op::Txn(txn) => txn.then.first().map(|step| &step.key).or_else(|| txn.keys().next()),
+        Op::Scan { .. } | Op::Count { .. } | Op::Flush { .. } | Op::Batch(_) => None,
+    }
+}
+
+fn request(
+    scope: &(KeyspaceId, Identity),
+    op: Op,
+    consistency: Option<Consistency>,
+    deadline: Mono,
+) -> Request {
+    let (keyspace, identity) = scope.clone();
+    Request { identity, keyspace, op, consistency, min_version: None, key: None, deadline }
 }

@@ -145,7 +145,7 @@ pub(super) const DATA: &[Command] = &[
         ("server", &["readonly", "fast"]),
         Keys::None,
         Run::Handler(dbsize::dbsize),
-        "Counts the keys of the keyspace in the whole cluster.",
+        "Counts the keys of the keyspace; on the cluster port, those of this node's slots.",
     ),
     row(
         ("flushdb", -1),
@@ -159,7 +159,7 @@ pub(super) const DATA: &[Command] = &[
         FLUSH,
         Keys::None,
         Run::Handler(flush::flushall),
-        "Deletes all keys of all keyspaces.",
+        "Deletes all keys of all databases.",
     ),
     row(
         ("incr", 2),

@@ -1,7 +1,7 @@
 //! The rows of the commands about connections, servers and transactions.
 
 use super::{Command, Keys, Kind, Run, row, subcommands};
-use crate::{admin, connection, info, login, transactions};
+use crate::{admin, cluster, connection, info, login, transactions};
 
 const TRANSACTION: Kind = ("transactions", &["noscript", "loading", "stale", "fast"]);
 const CONNECTION: Kind = ("connection", &["noscript", "loading", "stale", "fast"]);
@@ -9,7 +9,6 @@ pub(super) const CLIENT: Kind = ("connection", &["noscript", "loading", "stale"]
 pub(super) const SERVER: Kind = ("server", &["loading", "stale"]);
 pub(super) const ADMIN: Kind = ("server", &["admin", "noscript", "loading", "stale"]);
 pub(super) const CLUSTER: Kind = ("cluster", &["loading", "stale", "fast"]);
-const OFF: Run = Run::Handler(admin::cluster_disabled);
 
 /// Commands that name no key, or keep others for later.
 pub(super) const OTHER: &[Command] = &[
@@ -40,7 +39,7 @@ pub(super) const OTHER: &[Command] = &[
         CONNECTION,
         Keys::None,
         Run::Handler(connection::select),
-        "Selects a keyspace: 0 is default; where it exists, 1 is eventual.",
+        "Selects a database; the first write to an unassigned one creates its keyspace.",
     ),
     row(
         ("reset", 1),
@@ -132,7 +131,7 @@ pub(super) const OTHER: &[Command] = &[
         CLUSTER,
         Keys::None,
         Run::Subcommands(subcommands::OF_CLUSTER),
-        "Belongs to cluster mode, which this listener does not speak.",
+        "Describes the topology, on the cluster port.",
     ),
     row(
         ("readonly", 1),
@@ -148,7 +147,7 @@ pub(super) const OTHER: &[Command] = &[
         Run::Handler(connection::by_any_replica::<false>),
         "Undoes READONLY.",
     ),
-    row(("asking", 1), CLUSTER, Keys::None, OFF, "Belongs to cluster mode."),
+    row(("asking", 1), CLUSTER, Keys::None, Run::Handler(cluster::asking), "Has no effect here."),
     row(
         ("multi", 1),
         TRANSACTION,

@@ -4,7 +4,9 @@ use super::other::{ADMIN, CLIENT, CLUSTER, SERVER};
 use super::{Command, Keys, Kind, Run};
 use crate::call::{Call, Handled};
 use crate::plan::Planned;
-use crate::{acl, admin, connection, debug, introspection, slow_log};
+use crate::{acl, admin, cluster, connection, debug, introspection, slow_log};
+
+const SLOT_KEYS: Kind = ("cluster", &["readonly"]);
 
 const fn sub(
     (name, arity): (&'static str, i8),
@@ -98,17 +100,14 @@ pub(super) const OF_SLOWLOG: &[Command] = &[
 
 /// Those of CLUSTER.
 pub(super) const OF_CLUSTER: &[Command] = &[
-    sub(("cluster|info", 2), CLUSTER, admin::cluster_disabled, "Belongs to cluster mode."),
-    sub(("cluster|slots", 2), CLUSTER, admin::cluster_disabled, "Belongs to cluster mode."),
-    sub(("cluster|shards", 2), CLUSTER, admin::cluster_disabled, "Belongs to cluster mode."),
-    sub(("cluster|nodes", 2), CLUSTER, admin::cluster_disabled, "Belongs to cluster mode."),
-    sub(("cluster|myid", 2), CLUSTER, admin::cluster_disabled, "Belongs to cluster mode."),
-    sub(("cluster|keyslot", 3), CLUSTER, admin::cluster_disabled, "Belongs to cluster mode."),
-    sub(("cluster|links", 2), CLUSTER, admin::cluster_disabled, "Belongs to cluster mode."),
-    sub(
-        ("cluster|countkeysinslot", 3),
-        CLUSTER,
-        admin::cluster_disabled,
-        "Belongs to cluster mode.",
-    ),
+    sub(("cluster|info", 2), CLUSTER, cluster::info, "Summarizes the cluster."),
+    sub(("cluster|slots", 2), CLUSTER, cluster::slots, "Maps slot ranges to nodes."),
+    sub(("cluster|shards", 2), CLUSTER, cluster::shards, "Lists masters, slots and replicas."),
+    sub(("cluster|nodes", 2), CLUSTER, cluster::nodes, "Describes all nodes."),
+    sub(("cluster|replicas", 3), CLUSTER, cluster::replicas, "Describes a master's replicas."),
+    sub(("cluster|myid", 2), CLUSTER, cluster::myid, "Returns the id of this node."),
+    sub(("cluster|keyslot", 3), CLUSTER, cluster::keyslot, "Returns the slot of a key."),
+    sub(("cluster|links", 2), CLUSTER, cluster::links, "Lists nothing: there is no bus."),
+    sub(("cluster|countkeysinslot", 3), SLOT_KEYS, cluster::count_keys, "Counts a slot's keys."),
+    sub(("cluster|getkeysinslot", 4), SLOT_KEYS, cluster::get_keys, "Lists a slot's keys."),
 ];

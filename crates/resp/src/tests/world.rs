@@ -6,12 +6,16 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_core::layout::Placement;
+use kvorum_control::{ClusterState, Command, Metadata, Plan};
+use kvorum_core::layout::{LayoutParts, Placement};
 use kvorum_core::{
     Consistency, Cursor, Error, Executed, Expiry, Header, Hlc, Item, Keyspace, KeyspaceId, Layout,
-    Mode, Mono, NodeId, Now, Op, Outcome, Reply, Request, SLOTS, Slot, ValueType, Version, Writer,
+    Mode, Mono, NodeId, Now, Op, Outcome, PartitionId, Reply, Request, SLOTS, Slot, ValueType,
+    Version, Writer,
 };
-use kvorum_node::{Activity, EngineKind, NodeView, Serving, SlowRequest, Status};
+use kvorum_node::{
+    Activity, EngineKind, NodeStatus, NodeView, PendingPlan, Serving, SlowRequest, Status,
+};
 use kvorum_replication::raft::Solo;
 
 /// 2027-01-15T08:00:00Z.
@@ -26,12 +30,19 @@ pub(super) struct World {
     layout: RefCell<Option<Arc<Layout>>>,
     pub(super) max_value: Cell<usize>,
     data: RefCell<BTreeMap<(KeyspaceId, Slot, Bytes), Stored>>,
-    /// The keys of `default`, which is strong, in the real state machine.
-    strong: RefCell<Solo>,
+    /// The strong keyspaces, in the real state machine.
+    strong: RefCell<BTreeMap<KeyspaceId, Solo>>,
     /// The error with which the operations of a kind fail, and after how many that succeed.
     failure: RefCell<Option<(String, usize, Error)>>,
     /// The requests seen, newest last.
     pub(super) seen: RefCell<Vec<Request>>,
+    /// The requests to the control plane.
+    pub(super) administered: RefCell<Vec<Command>>,
+    /// A committed layout that this node learns of only by asking.
+    committed: RefCell<Option<Arc<Layout>>>,
+    pub(super) cluster: RefCell<Option<Arc<ClusterState>>>,
+    pub(super) nodes: RefCell<Vec<NodeStatus>>,
+    pub(super) me: Cell<u32>,
 }
 
 impl World {
@@ -44,6 +55,11 @@ impl World {
             strong: RefCell::default(),
             failure: RefCell::default(),
             seen: RefCell::default(),
+            administered: RefCell::default(),
+            committed: RefCell::default(),
+            cluster: RefCell::default(),
+            nodes: RefCell::default(),
+            me: Cell::new(1),
         }
     }
 
@@ -53,7 +69,7 @@ impl World {
         match *words {
             ["advance", ms] => self.elapsed_ms.set(self.elapsed_ms.get() + number::<u64>(ms)),
             ["forget", "layout"] => *self.layout.borrow_mut() = None,
-            ["unshard"] => *self.layout.borrow_mut() = Some(Arc::new(layout(1))),
+            ["unshard"] => self.repartition(1),
             ["max_value", bytes] => self.max_value.set(number(bytes)),
             ["heal"] => *self.failure.borrow_mut() = None,
             ["fail", op, "with", error, "after", count] => {
@@ -64,13 +80,49 @@ impl World {
         }
     }
 
+    pub(super) fn edit_layout(&self, edit: impl FnOnce(&mut LayoutParts)) {
+        let mut parts = self.layout().unwrap().to_parts();
+        parts.version += 1;
+        edit(&mut parts);
+        self.layout.replace(Some(Arc::new(Layout::from_parts(parts).unwrap())));
+    }
+
+    /// Gives all keyspaces a new placement, as a split does.
+    pub(super) fn repartition(&self, partitions: usize) {
+        self.edit_layout(|parts| {
+            let id = add_placement(parts, partitions);
+            parts.keyspaces.iter_mut().for_each(|keyspace| keyspace.placement = id);
+        });
+    }
+
+    /// Hides the layout changes of `act` until the metadata is read.
+    pub(super) fn on_another_node(&self, act: impl FnOnce()) {
+        let before = self.layout();
+        act();
+        self.committed.replace(self.layout.replace(before));
+    }
+
+    fn create_database(&self, number: u16) {
+        self.edit_layout(|parts| {
+            let placement = add_placement(parts, 1);
+            let (id, name) = (KeyspaceId(100 + u32::from(placement)), format!("db{number}"));
+            parts.keyspaces.push(Keyspace {
+                id,
+                name,
+                placement,
+                database: Some(number),
+                ..parts.keyspaces[0]
+            });
+        });
+    }
+
     pub(super) fn run(&self, request: &Request) -> Outcome<Reply> {
         self.seen.borrow_mut().push(request.clone());
-        let request = &Request { op: self.before_failure(&request.op)?, ..request.clone() };
+        let request = &Request { op: self.before_failure(request)?, ..request.clone() };
         let keyspace = request.keyspace;
         let wall_ms = self.now().wall_ms;
-        if keyspace == KeyspaceId::DEFAULT {
-            let layout = self.layout.borrow().clone().unwrap();
+        let layout = self.layout().unwrap();
+        if layout.keyspace(keyspace).unwrap().mode == Mode::Strong {
             let slots = match &request.op {
                 Op::Scan { partition, .. } | Op::Count { partition } | Op::Flush { partition } => {
                     layout.slots(*partition)
@@ -78,7 +130,12 @@ impl World {
                 _ => None,
             };
             let slots = slots.unwrap_or(Slot::default()..=Slot::new(SLOTS - 1).unwrap());
-            return self.strong.borrow_mut().run(request, &slots, wall_ms);
+            return self
+                .strong
+                .borrow_mut()
+                .entry(keyspace)
+                .or_default()
+                .run(request, &slots, wall_ms);
         }
         match &request.op {
             Op::Get { key, .. } => Ok(self.get(keyspace, key, wall_ms)),
@@ -98,12 +155,10 @@ impl World {
                 Ok(written(live(old.as_ref(), wall_ms)))
             }
             Op::Scan { partition, from, prefix, limit, .. } => {
-                let layout = self.layout.borrow().clone().unwrap();
                 let last = *layout.slots(*partition).unwrap().end();
                 Ok(self.page(keyspace, from, last, prefix, limit.items))
             }
             Op::Count { partition } => {
-                let layout = self.layout.borrow().clone().unwrap();
                 let slots = layout.slots(*partition).unwrap();
                 let data = self.data.borrow();
                 let inside = data.iter().filter(|((of, slot, _), stored)| {
@@ -116,21 +171,44 @@ impl World {
     }
 
     /// The part of an operation that comes before the first refusal or injected failure.
-    fn before_failure(&self, op: &Op) -> Outcome<Op> {
+    fn before_failure(&self, request: &Request) -> Outcome<Op> {
+        let (op, mut routed) = (&request.op, None);
         for (at, part) in op.parts().iter().enumerate() {
-            if let Err(error) = self.check_slots(part).and_then(|()| self.fail(part)) {
+            if let Err(error) =
+                self.route(request.keyspace, part, &mut routed).and_then(|()| self.fail(part))
+            {
                 return if at == 0 { Err(error) } else { Ok(Op::Batch(op.parts()[..at].into())) };
             }
         }
         Ok(op.clone())
     }
 
-    /// The shard's rule for transactions.
-    fn check_slots(&self, op: &Op) -> Outcome<()> {
-        let Op::Txn(txn) = op else { return Ok(()) };
-        let sharded = self.layout().is_some_and(|layout| layout.is_sharded(KeyspaceId::DEFAULT));
-        let one_slot = txn.keys().map(|key| Slot::of(key)).is_sorted_by(|a, b| a == b);
-        if sharded && !one_slot { Err(Error::CrossSlot) } else { Ok(()) }
+    /// The shard's routing: the first operation of a batch decides its partition.
+    fn route(
+        &self,
+        keyspace: KeyspaceId,
+        op: &Op,
+        routed: &mut Option<PartitionId>,
+    ) -> Outcome<()> {
+        let Some(layout) = self.layout() else { return Ok(()) };
+        let slots: Vec<Slot> = match op {
+            Op::Get { key, .. } | Op::Put { key, .. } | Op::Delete { key } => vec![Slot::of(key)],
+            Op::Txn(txn) => txn.keys().map(|key| Slot::of(key)).collect(),
+            Op::Scan { partition, .. } | Op::Count { partition } | Op::Flush { partition } => {
+                *routed = Some(*partition);
+                vec![*layout.slots(*partition).unwrap().start()]
+            }
+            Op::Batch(_) => panic!("batches do not nest"),
+        };
+        if layout.is_sharded(keyspace) && slots.iter().any(|slot| *slot != slots[0]) {
+            return Err(Error::CrossSlot);
+        }
+        let partition = layout.partition_of(keyspace, slots[0]).unwrap();
+        if *routed.get_or_insert(partition) == partition {
+            Ok(())
+        } else {
+            Err(Error::STALE_LAYOUT)
+        }
     }
 
     fn fail(&self, op: &Op) -> Outcome<()> {
@@ -194,9 +272,10 @@ impl NodeView for World {
 
     fn status(&self) -> Arc<Status> {
         Arc::new(Status {
-            id: NodeId::new(1).unwrap(),
+            id: NodeId::new(self.me.get()).unwrap(),
             serving: Serving::Yes,
-            nodes: Vec::new(),
+            nodes: self.nodes.borrow().clone(),
+            rebuilding: Vec::new(),
             gateways: Vec::new(),
             replication_factor: 3,
             started_s: BEGINNING_MS / 1000 - 100,
@@ -213,6 +292,26 @@ impl NodeView for World {
             encryption: None,
             certificate_until_s: None,
         })
+    }
+
+    fn cluster(&self) -> Option<Arc<ClusterState>> {
+        self.cluster.borrow().clone()
+    }
+
+    fn administer(&self, command: Command, _: bool) -> PendingPlan {
+        self.administered.borrow_mut().push(command.clone());
+        let kind = if command == Command::Read { "confirm" } else { "create" };
+        if let Some((.., error)) = self.failure.borrow().clone().filter(|failure| failure.0 == kind)
+        {
+            return Box::pin(async { Err(error) });
+        }
+        self.layout.replace(self.committed.take().or(self.layout()));
+        if let Command::CreateDatabase(number) = command {
+            self.create_database(number);
+        }
+        let metadata = Arc::new(Metadata::genesis(&layout(1)));
+        let (moves, losses, notes) = Default::default();
+        Box::pin(async { Ok(Plan { metadata, node: None, moves, losses, notes }) })
     }
 
     fn max_value(&self) -> usize {
@@ -281,6 +380,12 @@ fn item(key: &Bytes, (value, expire_ms): &Stored) -> Item {
         value_len: u32::try_from(value.len()).unwrap(),
     };
     Item { key: key.clone(), header, value: value.clone() }
+}
+
+fn add_placement(parts: &mut LayoutParts, partitions: usize) -> u16 {
+    let id = u16::try_from(parts.version).unwrap();
+    parts.placements.insert(id, Placement::new(vec![parts.nodes.clone(); partitions]).unwrap());
+    id
 }
 
 fn layout(partitions: usize) -> Layout {

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_core::{
-    Consistency, Cursor, Identity, Item, KeyspaceId, Layout, Op, Outcome, PartitionId, Reply,
-    Request, ScanLimit, Slot, Want,
+    Consistency, Cursor, Error, Identity, Item, KeyspaceId, Layout, Mono, Op, Outcome, PartitionId,
+    Reply, Request, ScanLimit, Slot, Want,
 };
 
 use super::{Data, answer, checked_timeout};
@@ -54,8 +54,27 @@ impl Data {
     /// # Errors
     /// Those of the operation, if any partition of the page cannot be read.
     pub async fn scan(&self, identity: &Identity, scan: &Scan) -> Outcome<ScanPage> {
-        let (layout, keyspace) = self.keyspace(&scan.keyspace)?;
+        let (mut layout, keyspace) = self.keyspace(&scan.keyspace)?;
         let deadline = self.backend.now().mono + checked_timeout(scan.timeout)?;
+        loop {
+            let page = self.scan_in(identity, scan, &layout, keyspace, deadline).await;
+            if page != Err(Error::STALE_LAYOUT) || self.layout()?.version() == layout.version() {
+                return page;
+            }
+            // The keyspace was split. A cursor names a slot, so it stays valid.
+            layout = self.layout()?;
+            layout.keyspace(keyspace).ok_or_else(|| Error::NoKeyspace(scan.keyspace.clone()))?;
+        }
+    }
+
+    async fn scan_in(
+        &self,
+        identity: &Identity,
+        scan: &Scan,
+        layout: &Layout,
+        keyspace: KeyspaceId,
+        deadline: Mono,
+    ) -> Outcome<ScanPage> {
         let mut page = PageBuilder::new(scan.limit);
         let mut from = scan.from.clone().or_else(|| Slot::new(0).map(Cursor::start_of));
         let max_window = match scan.want {
@@ -64,7 +83,7 @@ impl Data {
         };
         let mut window = 1;
         while let Some(start) = from {
-            let (parts, behind) = partitions_from(&layout, keyspace, &start, window);
+            let (parts, behind) = partitions_from(layout, keyspace, &start, window);
             let request = |(partition, from): (PartitionId, Cursor)| Request {
                 identity: identity.clone(),
                 keyspace,

@@ -1,0 +1,35 @@
+//! MOVED and CROSSSLOT on the cluster port.
+//!
+//! Only a command that arrives alone is redirected; pipelines and transactions are forwarded. Clients
+//! either fail a partly redirected pipeline or repeat its commands out of order. For the same reason,
+//! the commands that follow a redirect for their slot are redirected too.
+
+use kvorum_core::Slot;
+
+use crate::call::Call;
+use crate::error::ErrorReply;
+
+/// Lets a command pass if this node serves it.
+pub(crate) fn check(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
+    let keys = call.args.iter().enumerate().filter(|(index, _)| call.command.is_key(*index));
+    let mut slots = keys.map(|(_, key)| Slot::of(key.as_slice()));
+    let Some(slot) = slots.next() else { return Ok(()) };
+    if slots.any(|other| other != slot) {
+        let text = "Keys in request don't hash to the same slot";
+        return Err(ErrorReply { code: "CROSSSLOT", text: text.into() });
+    }
+    let client = &mut *call.client;
+    let follows_redirect = client.redirected.remove(&slot);
+    let in_transaction = client.transaction.is_some() || !client.watched.is_empty();
+    if client.is_unassigned() || (!follows_redirect && (call.pipelined || in_transaction)) {
+        return Ok(());
+    }
+    let any_replica = client.by_any_replica && !call.command.writes();
+    let Some(topology) = call.server.topology(client.keyspace, call.calls.node()) else {
+        return Ok(());
+    };
+    let Some(master) = topology.redirect(slot, any_replica) else { return Ok(()) };
+    client.redirected.insert(slot);
+    let text = format!("{} {}:{}", slot.get(), master.host, master.port);
+    Err(ErrorReply { code: "MOVED", text: text.into() })
+}
