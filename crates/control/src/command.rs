@@ -22,7 +22,7 @@ use crate::view::ClusterView;
 /// A change of the metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Changes nothing, and returns the committed metadata.
+    /// Changes nothing, and returns only the committed metadata.
     Read,
     /// Adds a node under the given or the next free id. A repeat with the same log id changes nothing.
     Join(Option<NodeId>, NodeInfo),
@@ -69,13 +69,15 @@ pub fn apply(
     policy: &Policy,
     command: &Command,
 ) -> Outcome<Plan> {
+    if *command == Command::Read {
+        let metadata = Arc::clone(metadata);
+        return Ok(Plan { metadata, node: None, moves: vec![], losses: vec![], notes: vec![] });
+    }
     let mut draft = Draft::new(metadata);
     let size_before = draft.peak_bytes();
     let (mut node, mut losses) = (None, Vec::new());
-    let places = !matches!(
-        command,
-        Command::Read | Command::Join(..) | Command::Upgrade | Command::SetAccess { .. }
-    );
+    let places =
+        !matches!(command, Command::Join(..) | Command::Upgrade | Command::SetAccess { .. });
     if places && *command != Command::Recover {
         // A script may run this right after a join, before the reconciler has reacted.
         lifecycle::raise_replication(&mut draft, policy);

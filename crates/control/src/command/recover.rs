@@ -28,6 +28,15 @@ pub(super) fn recover(draft: &mut Draft, view: &ClusterView) -> Outcome<Vec<Loss
         let why = format!("node {node} runs another metadata version; try again");
         return Err(Error::NotServing(why.into()));
     }
+    for (node, _) in old.members().filter(|(node, _)| !view.reaches(*node)) {
+        if let Some((peer, _)) =
+            view.reports.iter().find(|(_, one)| !one.unreachable.contains(&node))
+        {
+            let why =
+                format!("node {node} is still connected to node {peer}; stop it or try again");
+            return Err(Error::NotServing(why.into()));
+        }
+    }
     let Some((&spare, _)) = view.reports.iter().max_by_key(|(_, report)| report.free_bytes) else {
         refuse!("no member of the cluster is reachable");
     };
@@ -136,7 +145,9 @@ fn without_unreachable(
         set.retain(|&node| view.reaches(node));
     }
     // A replica without state must not mistake the rest for the initial voters.
-    new.fence = new.fence.max(1);
+    if new.current != old.current {
+        new.fence = version;
+    }
     new.joined.retain(|&(node, _)| view.reaches(node));
     if splitting {
         Assignment { version, ..new }

@@ -1,6 +1,6 @@
 //! Recovery from a lost majority.
 
-use kvorum_control::{Command, NodeState, Reconciler};
+use kvorum_control::{Command, NodeState, Reconciler, apply};
 use kvorum_core::{Mode, PartitionId};
 
 use crate::cluster::{Cluster, FIRST, id, spec, split};
@@ -13,6 +13,16 @@ fn nothing_is_recovered_while_every_majority_stands() {
     let plan = cluster.run(&Command::Recover);
     assert_eq!(plan.metadata.version(), version);
     assert!(plan.notes[0].contains("nothing to recover"));
+}
+
+#[test]
+fn a_node_that_a_survivor_still_reaches_is_not_removed() {
+    let mut cluster = Cluster::new(3, 1);
+    cluster.down.insert(1);
+    let mut view = cluster.view();
+    view.reports.remove(&id(2));
+    let error = apply(&cluster.metadata, &view, &cluster.policy, &Command::Recover).unwrap_err();
+    assert!(error.to_string().contains("node 2 is still connected"), "{error}");
 }
 
 #[test]
