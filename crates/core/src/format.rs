@@ -33,9 +33,9 @@ pub const MEMBERSHIP: Format = Format { name: "membership record", oldest: 3, cu
 /// How far the logs of the peers were durable.
 pub const WATERMARKS: Format = Format { name: "watermark record", oldest: 1, current: 1 };
 /// The payload of a Raft entry: commands up to version 3, then effects. Replicated.
-pub const RAFT_ENTRY: Format = Format { name: "Raft entry", oldest: 2, current: 4 };
+pub const RAFT_ENTRY: Format = Format { name: "Raft entry", oldest: 2, current: 5 };
 /// The applied index and membership of a Raft replica.
-pub const RAFT_STATE: Format = Format { name: "Raft state record", oldest: 1, current: 1 };
+pub const RAFT_STATE: Format = Format { name: "Raft state record", oldest: 1, current: 2 };
 /// Node sessions and their cached replies; version 1 is the legacy dedup ring. Replicated.
 pub const RAFT_SESSIONS: Format = Format { name: "Raft session record", oldest: 1, current: 2 };
 /// Cached replies by idempotency key. Replicated.
@@ -115,7 +115,7 @@ mod tests {
         (2, 2, &[2, 1, 1], &[2, 1, 1, 3, 1, 1, 1, 1, 1]),
         (3, 3, &[3, 1, 1], &[2, 1, 1, 3, 1, 1, 1, 1, 1]),
         (4, 4, &[4, 2, 1], &[4, 2, 1, 3, 1, 1, 1, 1, 1]),
-        (5, 5, &[4, 2, 1, 1, 1], &[4, 2, 1, 4, 1, 1, 1, 1, 1, 1]),
+        (5, 5, &[5, 2, 1, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
     ];
 
     #[test]

@@ -9,7 +9,7 @@ use raft::eraftpb::Entry;
 
 use crate::raft::log::Payload;
 use crate::raft::message::Shortage;
-use crate::raft::options::Limits;
+use crate::raft::options::{Limits, Options};
 
 /// An entry is budgeted in this many parts: one for earlier requests, one for dedup records, and
 /// the rest for a last write of maximum size.
@@ -46,6 +46,7 @@ pub(crate) fn admit_effects(
     bytes: usize,
     entry: usize,
     in_flight: InFlight,
+    options: &Options,
     store: &dyn Store,
 ) -> Result<(), Error> {
     let most = (max_entry(store) / PARTS * (PARTS - 2)).saturating_sub(STATE);
@@ -54,6 +55,9 @@ pub(crate) fn admit_effects(
             "the operation may write {bytes} bytes at once; this node's segment_size has room \
              for {most}"
         )));
+    }
+    if options.is_metadata() {
+        return Ok(());
     }
     if let Some(shortage) = in_flight.shortage.filter(|shortage| intent <= shortage.intent) {
         return Err(Error::no_room(shortage.reason));

@@ -138,6 +138,10 @@ impl Applier {
                 }
                 Payload::Membership => {
                     consensus.change_members(entry)?;
+                    if consensus.log().state().is_sealed() {
+                        // The children change the data without pre-images.
+                        sender.invalidate();
+                    }
                     Hlc::default()
                 }
                 Payload::NoOp => Hlc::default(),

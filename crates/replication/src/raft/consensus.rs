@@ -6,12 +6,15 @@
 use bytes::Bytes;
 use kvorum_core::{Change, NodeId};
 use protobuf::Message as _;
-use raft::eraftpb::{ConfChangeV2, Entry, EntryType, HardState, Message, MessageType};
+use raft::eraftpb::{
+    ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry, EntryType, HardState, Message,
+    MessageType,
+};
 use raft::{Config, Progress, RawNode, SnapshotStatus, StateRole, Storage};
 
 use crate::raft::error::Corrupted;
 use crate::raft::id::ReplicaId;
-use crate::raft::log::{Log, Position};
+use crate::raft::log::{Log, Milestone, Position};
 use crate::raft::message::{RaftMessage, encode_all};
 use crate::raft::options::Limits;
 use crate::raft::random::SplitMix;
@@ -58,6 +61,8 @@ pub(crate) struct Consensus {
     held_back: bool,
     /// Ticks until a leader that has resigned campaigns again.
     resigned_ticks: usize,
+    /// The index of the last configuration entry applied since the start.
+    conf_index: u64,
 }
 
 impl Consensus {
@@ -90,10 +95,25 @@ impl Consensus {
         let node = node.map_err(|_| Corrupted("the log does not fit its configuration"))?;
         let election_ticks = limits.election_ticks;
         let drawn = (u64::MAX, StateRole::Follower);
-        let mut consensus =
-            Consensus { node, random, election_ticks, drawn, held_back: false, resigned_ticks: 0 };
+        let mut consensus = Consensus {
+            node,
+            random,
+            election_ticks,
+            drawn,
+            held_back: false,
+            resigned_ticks: 0,
+            conf_index: 0,
+        };
+        consensus.commit_implied();
         consensus.draw_timeout();
         Ok(consensus)
+    }
+
+    /// The commit index is not stored, and a replica must not campaign two configurations behind its log.
+    pub(crate) fn commit_implied(&mut self) {
+        if let Some(Position { term, index }) = self.log().implied_commit() {
+            self.node.raft.raft_log.maybe_commit(index, term);
+        }
     }
 
     /// Takes a message of another replica.
@@ -129,7 +149,9 @@ impl Consensus {
             // Vote requests leave only once the log is durable, so this cannot answer one.
             MessageType::MsgRequestVoteResponse if log.persisted < last => return Ok(()),
             // Whoever lacks the data cannot lead.
-            MessageType::MsgTimeoutNow if !self.may_lead() => return Ok(()),
+            MessageType::MsgTimeoutNow if !self.may_lead() || self.would_win_unsynced() => {
+                return Ok(());
+            }
             _ => {}
         }
         // What the library refuses, an old message or one it has no use for, changes nothing.
@@ -189,14 +211,19 @@ impl Consensus {
         self.draw_timeout();
     }
 
-    /// A replica that needs nobody's vote but its own leads at once, which the library allows only
-    /// when all of its log is durable.
     fn may_campaign(&self) -> bool {
-        if self.resigned_ticks > 0 {
-            return false;
-        }
+        self.resigned_ticks == 0 && !self.would_win_unsynced()
+    }
+
+    /// A sole voter wins at once, which the library allows only when all of its log is durable.
+    fn would_win_unsynced(&self) -> bool {
         let log = &self.node.raft.raft_log;
-        log.persisted == log.last_index() || !self.node.raft.prs().is_singleton()
+        log.persisted < log.last_index() && self.log().state().voters().all(|id| id == self.id())
+    }
+
+    /// This replica's Raft id.
+    pub(crate) fn id(&self) -> u64 {
+        self.node.raft.id
     }
 
     fn may_lead(&self) -> bool {
@@ -407,6 +434,11 @@ impl Consensus {
         others.filter_map(|(id, progress)| Some((node(*id)?, progress.matched))).collect()
     }
 
+    /// The other voters and their match indexes.
+    pub(crate) fn other_voters(&self) -> impl Iterator<Item = (NodeId, u64)> {
+        self.others().into_iter().filter(|(node, _)| self.log().state().has_voter_on(*node))
+    }
+
     /// The replication progress of a member.
     pub(crate) fn progress(&self, replica: u64) -> Option<&Progress> {
         self.node.raft.prs().get(replica)
@@ -510,19 +542,59 @@ impl Consensus {
     /// # Errors
     /// [`Corrupted`] if it is malformed.
     pub(crate) fn change_members(&mut self, entry: &Entry) -> Result<(), Corrupted> {
+        if entry.index <= self.log().state().forced_index {
+            return Ok(());
+        }
         let mut change = ConfChangeV2::default();
         let known = entry.get_entry_type() == EntryType::EntryConfChangeV2;
         if !known || change.merge_from_bytes(&entry.data).is_err() {
             return Err(Corrupted("cannot decode a membership change"));
         }
         let conf = self.node.apply_conf_change(&change);
-        let conf = conf.map_err(|_| Corrupted("invalid membership change"))?;
-        self.log_mut().set_members(conf);
+        let mut conf = conf.map_err(|_| Corrupted("invalid membership change"))?;
+        // The library lists members in hash order.
+        for members in [&mut conf.voters, &mut conf.learners, &mut conf.voters_outgoing] {
+            members.sort_unstable();
+        }
+        self.log_mut().set_members(conf, Milestone::decode(change.context)?);
+        self.conf_index = entry.index;
+        if !self.node.raft.promotable() && self.node.raft.state != StateRole::Follower {
+            // It was elected while its removal was in flight. The library would go on and panic.
+            self.resign();
+        }
         Ok(())
     }
 
-    /// Proposes a membership change. It is dropped while another one is in flight.
-    pub(crate) fn propose_members(&mut self, change: ConfChangeV2) {
+    /// Whether it leads and no configuration change is in flight.
+    pub(crate) fn may_change_members(&self) -> bool {
+        self.takes_proposals()
+            && self.can_confirm()
+            && !self.node.raft.has_pending_conf()
+            && self.log().state().conf.voters_outgoing.is_empty()
+    }
+
+    /// Whether a member knows the current configuration. If not, it would ignore a transfer.
+    pub(crate) fn knows_members(&self, progress: &Progress) -> bool {
+        progress.committed_index >= self.conf_index && !self.node.raft.has_pending_conf()
+    }
+
+    /// Proposes a configuration entry. Several changes go through a joint configuration.
+    pub(crate) fn propose_members(
+        &mut self,
+        changes: &[(ConfChangeType, u64)],
+        milestone: Milestone,
+    ) {
+        // The library takes an empty list for the end of a joint configuration.
+        let unchanged = [(ConfChangeType::AddNode, self.id())];
+        let single = |&(change_type, node_id)| ConfChangeSingle {
+            change_type,
+            node_id,
+            ..ConfChangeSingle::default()
+        };
+        let changes =
+            if changes.is_empty() { &unchanged } else { changes }.iter().map(single).collect();
+        let change =
+            ConfChangeV2 { changes, context: milestone.encode(), ..ConfChangeV2::default() };
         let _ = self.node.propose_conf_change(Vec::new(), change);
     }
 

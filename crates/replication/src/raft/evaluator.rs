@@ -18,11 +18,12 @@ use crate::raft::admission::{
     InFlight, admit_effects, batch_bytes, check_size, entry_bytes, reply_room,
 };
 use crate::raft::dedup::{
-    Clients, CommandPosition, DedupScan, Sessions, client_reply_bytes, fingerprint, kind,
+    Clients, CommandPosition, DedupScan, Inherited, Sessions, client_reply_bytes, fingerprint, kind,
 };
 use crate::raft::error::Corrupted;
 use crate::raft::log::{LogKeys, PAGE, Payload, State, TimeOffset};
 use crate::raft::options::Options;
+use crate::raft::split::own_prefix;
 use crate::wire::reply::{put_batch_reply, put_reply};
 
 /// The replies of reads before a write are logged with it. Beyond this size the batch ends instead.
@@ -39,6 +40,7 @@ pub(crate) struct Evaluator {
     overlay: Overlay,
     sessions: Sessions,
     clients: Clients,
+    inherited: Inherited,
     /// The dedup records that are not loaded yet.
     loading: Option<DedupScan>,
     /// Corrupt dedup records that peers may restore, and the end of the wait for that.
@@ -66,6 +68,7 @@ impl Evaluator {
             overlay: Overlay::default(),
             sessions: Sessions::default(),
             clients: Clients::new(options.limits.client_sessions),
+            inherited: Inherited::new(state, options),
             loading: (!options.forgets_sessions())
                 .then(|| DedupScan::new(LogKeys::of(options), state.applied)),
             unreadable: Vec::new(),
@@ -79,6 +82,9 @@ impl Evaluator {
     /// Loads some more dedup records.
     pub(crate) fn load(&mut self, store: &mut dyn Store) -> Result<(), Corrupted> {
         for _ in 0..LOAD_PAGES {
+            if self.inherited.load(store)? {
+                continue;
+            }
             let page = self.loading.as_mut().and_then(|scan| scan.next_page(PAGE, store));
             let Some((kind, page)) = page else {
                 self.loading = None;
@@ -150,6 +156,7 @@ impl Evaluator {
         if options.ignores_overlay() {
             self.overlay = Overlay::default();
         }
+        self.inherited.expire(time_ms);
         self.sessions.begin(index, stamp);
         self.sessions.collect(entry_bytes(&options.limits, store), options, &mut self.overlay);
         if std::mem::take(&mut self.has_legacy_ring) {
@@ -197,11 +204,19 @@ impl Evaluator {
         let EntryContext { options, majority, .. } = *entry;
         let key =
             request.key.as_deref().map(|key| (*key, fingerprint(request.keyspace, &request.op)));
-        let cached =
-            id.and_then(|id| self.sessions.duplicate(id, self.applied, options)).or_else(|| {
-                let (key, print) = key?;
-                self.clients.answer(key, print, majority).unwrap_or(Some(Err(Error::SessionLost)))
-            });
+        let by_id = id.and_then(|id| {
+            self.inherited.duplicate(
+                self.sessions.duplicate(id, self.applied, options),
+                id,
+                options,
+            )
+        });
+        let cached = by_id.or_else(|| {
+            let (key, print) = key?;
+            let own = self.clients.answer(key, print, majority);
+            own.unwrap_or(Some(Err(Error::SessionLost)))
+                .or_else(|| self.inherited.answer(key, print, majority, ctx.store))
+        });
         if let Some(mut outcome) = cached.filter(|_| !options.applies_twice()) {
             if options.rereads_on_retry()
                 && let (Op::Batch(ops), Ok(Reply::Batch(replies))) = (&request.op, &mut outcome)
@@ -212,13 +227,16 @@ impl Evaluator {
             }
             return Ok(outcome);
         }
-        if id.is_some_and(|id| self.sessions.is_fenced(id)) && !options.ignores_epoch() {
+        if id.is_some_and(|id| self.sessions.is_fenced(id) || self.inherited.is_fenced(id))
+            && !options.ignores_epoch()
+        {
             // A node that still waits for it retries with its current epoch.
             return Err(Error::NotLeader { leader: Some(ctx.me) }.into());
         }
+        let ops = own_prefix(&request.op, options)?;
         let (at, before) = (self.next, self.overlay.weight());
         let reply = match &request.op {
-            Op::Batch(ops) => Reply::Batch(self.run_batch(request.keyspace, ops, entry, ctx)?),
+            Op::Batch(_) => Reply::Batch(self.run_batch(request.keyspace, ops, entry, ctx)?),
             op => self.run(request.keyspace, op, entry, ctx)?,
         };
         if options.forgets_no_op_replies() && self.overlay.weight() == before {
@@ -316,6 +334,7 @@ impl Evaluator {
                 bytes,
                 self.weight() + reply.weight(),
                 entry.in_flight,
+                entry.options,
                 ctx.store,
             )
             .inspect_err(|_| self.overlay.roll_back(savepoint))?;

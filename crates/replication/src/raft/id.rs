@@ -24,6 +24,11 @@ impl ReplicaId {
         Some(ReplicaId { node, generation: u32::try_from(raft >> 32).ok()? })
     }
 
+    /// The node of a Raft id.
+    pub(crate) fn node_of(raft: u64) -> Option<NodeId> {
+        ReplicaId::from_raft(raft).map(ReplicaId::node)
+    }
+
     /// The Raft id; never zero.
     pub(crate) fn raft(self) -> u64 {
         u64::from(self.generation) << 32 | u64::from(self.node.get())

@@ -51,8 +51,9 @@
 //!
 //! Applied entries are compacted away. A follower that still needs them gets a *snapshot* of the
 //! partition, in chunks, and resumes from the log. A replica that has lost durable state could vote
-//! twice or help elect a leader that lacks committed entries, so it rejoins under a new id. That is
-//! the only membership change: the nodes of a group are fixed.
+//! twice or help elect a leader that lacks committed entries, so it rejoins under a new id. The
+//! target of a move joins the same way: as a *learner* without a vote, promoted once it has caught
+//! up. While several voters change, decisions need a majority of both sets (*joint consensus*).
 //!
 //! # Layout
 //!
@@ -66,7 +67,8 @@
 //! | `proposals` | writes awaiting a reply |
 //! | `evaluator`, `apply` | turns requests into effects; writes committed effects to the store |
 //! | `legacy` | executes the command entries of older releases |
-//! | `read`, `snapshot`, `leadership`, `flow`, `membership` | the protocols around the log |
+//! | `membership`, `split` | moves, replacements and splits |
+//! | `read`, `snapshot`, `leadership`, `flow` | the protocols around the log |
 //! | `repair` | recovery of corrupt values and entries |
 //! | `consensus` | raft-rs, guarded against panics |
 //! | `message`, `dedup`, `admission` | wire format, reply cache, space checks |
@@ -103,6 +105,7 @@ mod snapshot;
 #[cfg(any(test, feature = "testing"))]
 mod solo;
 mod space;
+mod split;
 #[cfg(test)]
 mod tests;
 
@@ -112,3 +115,4 @@ pub use options::{Limits, Options};
 pub use replica::Replica;
 #[cfg(feature = "testing")]
 pub use solo::Solo;
+pub use split::teardown;

@@ -113,12 +113,45 @@ pub enum Mutation {
     /// Keep no history of deletions for WATCH.
     #[cfg(any(test, feature = "mutations"))]
     ForgetDeletions,
+    /// Let a leader carry out an assignment that is older than the logged one.
+    #[cfg(any(test, feature = "mutations"))]
+    FollowStaleLayout,
+    /// Promote a learner that has no snapshot yet.
+    #[cfg(any(test, feature = "mutations"))]
+    PromoteEarly,
+    /// Admit a replica that its node will tear down, because the layout has added the node anew.
+    #[cfg(any(test, feature = "mutations"))]
+    AdmitFormerReplica,
+    /// Take the current replicas for the initial voters, even after a move.
+    #[cfg(any(test, feature = "mutations"))]
+    InventVoters,
+    /// Repeat a forced recovery after losing the disk.
+    #[cfg(any(test, feature = "mutations"))]
+    ForceAgain,
+    /// Keep the replica id and the term in a forced recovery, so that old members still reach it.
+    #[cfg(any(test, feature = "mutations"))]
+    ForceWithOldId,
+    /// Let a parent answer reads after its split entry.
+    #[cfg(any(test, feature = "mutations"))]
+    ReadAfterSplit,
+    /// Let a child answer while its parent's leader may hold a lease.
+    #[cfg(any(test, feature = "mutations"))]
+    NoWaitForParentLease,
+    /// Ignore the parent's dedup records in a child.
+    #[cfg(any(test, feature = "mutations"))]
+    ForgetParentSessions,
+    /// Send snapshots of a sealed parent, whose data its children have changed.
+    #[cfg(any(test, feature = "mutations"))]
+    SnapshotAfterSplit,
+    /// Let a child execute operations on its siblings' slots.
+    #[cfg(any(test, feature = "mutations"))]
+    ExecuteForeignSlots,
 }
 
 #[cfg(any(test, feature = "mutations"))]
 impl Mutation {
     /// Every mutation.
-    pub const ALL: [Mutation; 36] = [
+    pub const ALL: [Mutation; 47] = [
         Mutation::PromiseBeforeDurable,
         Mutation::ReadWithoutRound,
         Mutation::KeepIdentity,
@@ -155,5 +188,16 @@ impl Mutation {
         Mutation::IgnoreEpoch,
         Mutation::RereadOnRetry,
         Mutation::ForgetDeletions,
+        Mutation::FollowStaleLayout,
+        Mutation::PromoteEarly,
+        Mutation::AdmitFormerReplica,
+        Mutation::InventVoters,
+        Mutation::ForceAgain,
+        Mutation::ForceWithOldId,
+        Mutation::ReadAfterSplit,
+        Mutation::NoWaitForParentLease,
+        Mutation::ForgetParentSessions,
+        Mutation::SnapshotAfterSplit,
+        Mutation::ExecuteForeignSlots,
     ];
 }

@@ -3,7 +3,8 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use kvorum_core::{KeyspaceId, NodeId, PartitionId, SLOTS, ScanLimit, Slot};
+use kvorum_core::layout::Assignment;
+use kvorum_core::{KeyspaceId, Layout, NodeId, PartitionId, SLOTS, ScanLimit, Slot};
 
 use crate::questions::questions;
 use crate::raft::mutation::Mutation;
@@ -11,20 +12,82 @@ use crate::raft::mutation::Mutation;
 /// The configuration of one replica.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The partition.
-    pub partition: PartitionId,
-    /// Its slots.
-    pub slots: RangeInclusive<Slot>,
-    /// The keyspaces whose keys it holds.
-    pub keyspaces: Vec<KeyspaceId>,
-    /// The nodes that hold it; the first one leads if it can.
-    pub members: Vec<NodeId>,
-    /// Randomness for election timeouts, different on each node.
-    pub seed: u64,
-    /// Timeouts and size limits.
-    pub limits: Limits,
-    /// A deliberate fault, to prove that tests notice it; nothing in a server.
-    pub mutation: Option<Mutation>,
+    pub(super) partition: PartitionId,
+    pub(super) slots: RangeInclusive<Slot>,
+    pub(super) keyspaces: Vec<KeyspaceId>,
+    /// The assignment in this node's layout, which may be stale. The log decides who votes.
+    pub(super) assignment: Assignment,
+    /// All its hosts, the preferred leader first.
+    pub(super) members: Vec<NodeId>,
+    /// The partition was created by a split.
+    pub(super) is_child: bool,
+    /// The partition that it was split from, while this node hosts that.
+    pub(super) parent: Option<Parent>,
+    /// The number of its children, once the layout has split it.
+    pub(super) children: Option<usize>,
+    /// The cluster is past its bootstrap, so clients may be waiting for a new group's election.
+    pub(super) campaigns_at_once: bool,
+    pub(super) seed: u64,
+    pub(super) limits: Limits,
+    pub(super) mutation: Option<Mutation>,
+}
+
+/// The local replica of a partition that is being split.
+#[derive(Clone, Debug)]
+pub(crate) struct Parent {
+    pub(super) partition: PartitionId,
+    pub(super) slots: RangeInclusive<Slot>,
+    /// Its [`Assignment::since`].
+    pub(super) since: u64,
+}
+
+impl Options {
+    /// The options of node `me`'s replica; `None` if the layout has no such partition. The `seed` must
+    /// differ between nodes and between starts. A `mutation` is a deliberate fault for tests.
+    #[must_use]
+    pub fn new(
+        layout: &Layout,
+        partition: PartitionId,
+        me: NodeId,
+        seed: u64,
+        limits: Limits,
+        mutation: Option<Mutation>,
+    ) -> Option<Options> {
+        let placement = layout.placement(partition.placement)?;
+        let assignment = layout.assignment(partition)?.clone();
+        let mut members = assignment.target().to_vec();
+        members.extend(assignment.hosts().filter(|node| !assignment.target().contains(node)));
+        let count = placement.partitions.len();
+        let parent = placement.parent.and_then(|placement| {
+            let number = usize::from(partition.number)
+                * layout.placement(placement)?.partitions.len()
+                / count;
+            let partition = PartitionId { placement, number: number.try_into().ok()? };
+            let since = layout.assignment(partition).filter(|one| one.is_on(me))?.since(me);
+            Some(Parent { partition, slots: layout.slots(partition)?, since })
+        });
+        let keyspaces = || layout.keyspaces_on(partition.placement);
+        let split = keyspaces().find(|keyspace| keyspace.placement != partition.placement);
+        Some(Options {
+            partition,
+            slots: layout.slots(partition)?,
+            keyspaces: keyspaces().map(|keyspace| keyspace.id).collect(),
+            assignment,
+            members,
+            is_child: placement.parent.is_some(),
+            parent,
+            children: split.map(|keyspace| (layout.partitions(keyspace.id).count() / count).max(1)),
+            campaigns_at_once: layout.version() > 1,
+            seed,
+            limits,
+            mutation,
+        })
+    }
+
+    /// The metadata group is exempt from space checks and rate limits: a full cluster is fixed through it.
+    pub(super) fn is_metadata(&self) -> bool {
+        self.partition == PartitionId::METADATA
+    }
 }
 
 /// Timeouts and size limits.
@@ -150,4 +213,15 @@ questions! {
     ignores_epoch asks IgnoreEpoch;
     rereads_on_retry asks RereadOnRetry;
     forgets_deletions asks ForgetDeletions;
+    follows_stale_layout asks FollowStaleLayout;
+    promotes_early asks PromoteEarly;
+    admits_former_replicas asks AdmitFormerReplica;
+    invents_voters asks InventVoters;
+    forces_again asks ForceAgain;
+    forces_with_old_id asks ForceWithOldId;
+    reads_after_split asks ReadAfterSplit;
+    ignores_parent_lease asks NoWaitForParentLease;
+    forgets_parent_sessions asks ForgetParentSessions;
+    snapshots_after_split asks SnapshotAfterSplit;
+    executes_foreign_slots asks ExecuteForeignSlots;
 }

@@ -10,7 +10,7 @@ use crate::raft::apply::Applier;
 use crate::raft::consensus::Consensus;
 use crate::raft::error::Corrupted;
 use crate::raft::evaluator::{EntryContext, Evaluator};
-use crate::raft::log::{LogKeys, Position};
+use crate::raft::log::{LogKeys, Milestone, Position};
 use crate::raft::message::Shortage;
 use crate::raft::options::Options;
 use crate::raft::read::PendingRead;
@@ -160,6 +160,12 @@ impl Proposals {
         options: &Options,
         ctx: &mut Context<'_>,
     ) -> Result<(), Corrupted> {
+        if consensus.log().state().is_sealed() {
+            for ticket in self.take_queued() {
+                ctx.out.reply(ticket, Err(Error::STALE_LAYOUT));
+            }
+            return Ok(());
+        }
         let drops = options.keeps_dropped_effects() && consensus.leads();
         if !consensus.takes_proposals() && !drops {
             for ticket in self.take_queued() {
@@ -181,8 +187,12 @@ impl Proposals {
         if applier.is_done() {
             evaluator.release(state);
         }
+        let splits = options.children.is_some() && consensus.may_change_members();
+        // A last entry trims the reply cache.
+        self.renews |= splits;
         // An entry costs every replica a sync, so a few writes wait for the one in flight.
-        let gathers = self.gathers_until(ctx.now.mono).is_some()
+        let gathers = !splits
+            && self.gathers_until(ctx.now.mono).is_some()
             && self.queued_bytes < options.limits.entry_bytes / 8;
         while self.has_work()
             && evaluator.is_ready()
@@ -205,7 +215,12 @@ impl Proposals {
                 }
             }
         }
-        self.evaluator = Some(evaluator);
+        if splits && !self.has_work() {
+            // No effects follow: the next evaluator would start after this entry is applied.
+            consensus.propose_members(&[], Milestone::Split);
+        } else {
+            self.evaluator = Some(evaluator);
+        }
         Ok(())
     }
 

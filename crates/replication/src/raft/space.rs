@@ -81,7 +81,7 @@ impl FollowerSpace {
         if self.reports.is_empty() {
             return None;
         }
-        let up = consensus.others().into_iter().filter(|(node, _)| ctx.peers.is_up(*node));
+        let up = consensus.other_voters().filter(|(node, _)| ctx.peers.is_up(*node));
         let mut shortages: Vec<_> =
             up.map(|(node, _)| self.reports.get(&node).map(|(shortage, _)| *shortage)).collect();
         shortages
@@ -104,7 +104,10 @@ impl FollowerSpace {
                 self.blocked.insert(node, unchanged.copied().unwrap_or((matched, now)));
             }
         }
-        if self.stalled(now).count() >= consensus.majority() {
+        let is_stalled = |(node, _): &(NodeId, u64)| {
+            self.blocked.get(node).is_some_and(|(_, at)| now.since(*at) >= STALLED_AFTER)
+        };
+        if consensus.other_voters().filter(is_stalled).count() >= consensus.majority() {
             consensus.resign();
             self.blocked.clear();
         }

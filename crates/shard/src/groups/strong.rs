@@ -12,17 +12,12 @@ pub(super) fn create(
     layout: &Layout,
     partition: PartitionId,
 ) -> Option<Box<dyn Group + Send>> {
-    let keyspaces = layout.keyspaces_on(partition.placement);
     let place = u64::from(partition.placement) << 16 | u64::from(partition.number);
-    Some(Box::new(raft::Replica::new(raft::Options {
-        partition,
-        slots: layout.slots(partition)?,
-        keyspaces: keyspaces.map(|keyspace| keyspace.id).collect(),
-        members: layout.replicas(partition).to_vec(),
-        seed: options.seed ^ place.wrapping_mul(0x9e37_79b9_7f4a_7c15),
-        limits: options.raft.for_slots(&layout.slots(partition)?),
-        mutation: options.raft_mutation,
-    })))
+    let seed = options.seed ^ place.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let limits = options.raft.for_slots(&layout.slots(partition)?);
+    let options =
+        raft::Options::new(layout, partition, options.me, seed, limits, options.raft_mutation)?;
+    Some(Box::new(raft::Replica::new(options)))
 }
 
 /// The changes that remove the state of a replica that `layout` has dropped, split or replaced. They
@@ -30,10 +25,10 @@ pub(super) fn create(
 /// the slots that this node no longer hosts.
 #[allow(dead_code)]
 pub(super) fn teardown(
-    _options: &Options,
-    _old: &Hosted,
-    _layout: &Layout,
-    _store: &mut dyn Store,
+    options: &Options,
+    old: &Hosted,
+    layout: &Layout,
+    store: &mut dyn Store,
 ) -> Vec<Change> {
-    Vec::new()
+    raft::teardown(old.partition, &old.slots, old.keyspace, (options.me, old.since), layout, store)
 }

@@ -26,7 +26,7 @@ const MOST_BYTES: usize = 8 << 20;
 /// How many writes a session keeps.
 const WRITES: usize = 16;
 /// How long a session is kept, in milliseconds of the log's time.
-const KEPT_MS: u64 = 60 * 60 * 1000;
+pub(super) const KEPT_MS: u64 = 60 * 60 * 1000;
 /// How many sessions are forgotten at once: each is a change of the store.
 const AT_ONCE: usize = 8;
 /// Bytes of a session, and of one of its writes, beside answers.
@@ -93,7 +93,7 @@ impl Clients {
     /// Adds the effects that persist the dirty sessions.
     pub(crate) fn emit(&mut self, keys: LogKeys, overlay: &mut Overlay) {
         for (client, session) in self.changed() {
-            let key = [&keys.key(kind::CLIENT, None)[..], &client.to_be_bytes()].concat();
+            let key = session_key(keys, client);
             if let Some(session) = session {
                 let version = command_version(session.used.0, session.used.1);
                 overlay.emit(put_record(keys, &key, version, &session.encode()));
@@ -114,15 +114,9 @@ impl Clients {
         fingerprint: u64,
         majority: usize,
     ) -> Result<Option<Outcome<Reply>>, WireError> {
-        let Some(session) = self.sessions.get(&key.client) else { return Ok(None) };
-        match session.writes.get(&key.seq) {
-            Some(write) if write.fingerprint != fingerprint => Ok(Some(Err(Error::KeyReused))),
-            Some(write) => write.cached.outcome(write.stamp, write.ordinal, majority).map(Some),
-            None if session.forgotten.is_some_and(|last| key.seq <= last) => {
-                Ok(Some(Err(Error::SessionLost)))
-            }
-            None => Ok(None),
-        }
+        self.sessions
+            .get(&key.client)
+            .map_or(Ok(None), |session| session.answer(key, fingerprint, majority))
     }
 
     /// Caches a reply of up to `most` bytes and evicts old sessions.
@@ -198,6 +192,23 @@ impl Clients {
 }
 
 impl Session {
+    /// See [`Clients::answer`].
+    pub(super) fn answer(
+        &self,
+        key: IdempotencyKey,
+        fingerprint: u64,
+        majority: usize,
+    ) -> Result<Option<Outcome<Reply>>, WireError> {
+        match self.writes.get(&key.seq) {
+            Some(write) if write.fingerprint != fingerprint => Ok(Some(Err(Error::KeyReused))),
+            Some(write) => write.cached.outcome(write.stamp, write.ordinal, majority).map(Some),
+            None if self.forgotten.is_some_and(|last| key.seq <= last) => {
+                Ok(Some(Err(Error::SessionLost)))
+            }
+            None => Ok(None),
+        }
+    }
+
     fn weight(&self) -> usize {
         OVERHEAD + self.writes.values().map(|write| OVERHEAD + write.cached.len()).sum::<usize>()
     }
@@ -243,6 +254,10 @@ impl Session {
         }
         Ok(session)
     }
+}
+
+pub(super) fn session_key(keys: LogKeys, client: u128) -> Vec<u8> {
+    [&keys.key(kind::CLIENT, None)[..], &client.to_be_bytes()].concat()
 }
 
 /// The longest reply that a session caches. All of them together must fit into an entry.

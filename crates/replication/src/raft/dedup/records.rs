@@ -5,7 +5,7 @@ use kvorum_core::{
     ValueType, Version, Want,
 };
 
-use crate::raft::log::LogKeys;
+use crate::raft::log::{Ancestor, Lineage, LogKeys};
 
 /// The kind byte of each record's key.
 pub(crate) mod kind {
@@ -29,6 +29,11 @@ impl DedupScan {
     /// A scan that does not chase the replies of entries after `applied`.
     pub(crate) const fn new(keys: LogKeys, applied: u64) -> DedupScan {
         DedupScan { keys, kinds: &kind::ALL, from: None, applied }
+    }
+
+    /// A scan of a sealed group's node sessions and their replies.
+    pub(super) const fn of_sessions(keys: LogKeys) -> DedupScan {
+        DedupScan { keys, kinds: &[kind::REPLIES, kind::SESSION], from: None, applied: u64::MAX }
     }
 
     /// The next records, which have one kind; `None` at the end.
@@ -76,14 +81,15 @@ pub(super) fn suffix<const N: usize>(key: &[u8]) -> Option<[u8; N]> {
 
 /// The changes that delete all dedup records.
 pub(crate) fn dedup_removal(keys: LogKeys) -> [Change; 4] {
-    kind::ALL.map(|kind| {
-        let (from, to) = (keys.key(kind, None), keys.key(kind + 1, None));
-        Change::Remove { keyspace: KeyspaceId::RAFT, slot: keys.slot, from, to }
-    })
+    kind::ALL.map(|kind| keys.remove_kind(kind))
 }
 
-/// Whether a record has a dedup key of this group.
-pub(crate) fn is_dedup_record(keys: LogKeys, record: &Record) -> bool {
-    let of_kind = |kind: &u8| record.key.starts_with(&keys.key(*kind, None));
-    record.keyspace == KeyspaceId::RAFT && record.slot == keys.slot && kind::ALL.iter().any(of_kind)
+/// Whether a record has a dedup key of this group or of an ancestor.
+pub(crate) fn is_dedup_record(keys: LogKeys, lineage: &Lineage, record: &Record) -> bool {
+    lineage.ancestors.iter().map(Ancestor::keys).chain([keys]).any(|keys| {
+        let of_kind = |kind: &u8| record.key.starts_with(&keys.key(*kind, None));
+        record.keyspace == KeyspaceId::RAFT
+            && record.slot == keys.slot
+            && kind::ALL.iter().any(of_kind)
+    })
 }

@@ -174,12 +174,27 @@ impl Sessions {
     /// Deletes the replies that are acknowledged, overdue or over the limit, with about `budget`
     /// bytes of effects.
     pub(crate) fn collect(&mut self, budget: usize, options: &Options, overlay: &mut Overlay) {
-        let (keys, time_ms) = (LogKeys::of(options), self.open.stamp.wall_ms());
-        let limit = options.limits.reply_cache_bytes;
-        if self.bytes < self.retained + COLLECT_BYTES.min(limit / 16) && !self.has_garbage(time_ms)
+        let (keys, limit) = (LogKeys::of(options), options.limits.reply_cache_bytes);
+        if let Some(children) = options.children {
+            // Every child loads what is left.
+            self.collect_to(limit, budget / 2, keys, overlay);
+            self.collect_to(limit / children, budget / 2, keys, overlay);
+        } else if self.bytes >= self.retained + COLLECT_BYTES.min(limit / 16)
+            || self.has_garbage(self.open.stamp.wall_ms())
         {
+            self.collect_to(limit, budget, keys, overlay);
+        } else {
             return;
         }
+        self.evict_session(keys, overlay);
+        if self.evicted > Hlc::default() {
+            let (key, value) = (keys.key(kind::SESSION, None), encode(&[self.evicted.0]));
+            overlay.emit(put_record(keys, &key, command_version(self.open.stamp, 0), &value));
+        }
+    }
+
+    fn collect_to(&mut self, limit: usize, budget: usize, keys: LogKeys, overlay: &mut Overlay) {
+        let time_ms = self.open.stamp.wall_ms();
         let (mut runs, mut extends) = (Vec::<(u64, u64)>::new(), false);
         self.entries.retain(|entry| {
             let acknowledged = |span: &Span| {
@@ -211,11 +226,6 @@ impl Sessions {
         for (from, to) in &runs {
             let [from, to] = &[*from, *to].map(|index| keys.key(kind::REPLIES, Some(index)));
             overlay.emit(keys.op(BatchOpKind::DeleteRange { from, to }));
-        }
-        self.evict_session(keys, overlay);
-        if self.evicted > Hlc::default() {
-            let (key, value) = (keys.key(kind::SESSION, None), encode(&[self.evicted.0]));
-            overlay.emit(put_record(keys, &key, command_version(self.open.stamp, 0), &value));
         }
     }
 

@@ -28,11 +28,17 @@ const CALM_TICKS: u64 = 1280;
 /// Ticks between the campaigns of successive members after the leader is lost.
 const SUCCESSION_TICKS: u32 = 1;
 
+/// Campaigns of the preferred replica right after it opens. The others open at about the same time.
+const OPENING_CAMPAIGNS: u8 = 5;
+
 /// Decides when this replica campaigns early and when it transfers leadership.
 #[derive(Debug, Default)]
 pub(crate) struct Balancer {
     /// The time to campaign, unless there is a leader by then.
     campaign: Option<Mono>,
+    /// How often that campaign is repeated.
+    repeats: u8,
+    election: Election,
     /// Writes were rejected for lack of space, which another replica may have.
     disk_full: bool,
     /// The node is reluctant to lead, or is leaving.
@@ -44,7 +50,37 @@ pub(crate) struct Balancer {
     offered: bool,
 }
 
+#[derive(Debug, Default, PartialEq, Eq)]
+enum Election {
+    /// No leader was seen since the start; only the preferred replica campaigns early.
+    #[default]
+    First,
+    Normal,
+    /// The leader and the majority are lost. The early campaign is repeated when a majority is back.
+    AwaitsMajority,
+}
+
 impl Balancer {
+    pub(crate) fn new(options: &Options, ctx: &Context<'_>) -> Balancer {
+        if options.campaigns_at_once
+            && options.assignment.current.first() == Some(&ctx.me)
+            && ctx.leader_preference == LeaderPreference::Willing
+        {
+            return Balancer {
+                campaign: Some(ctx.now.mono),
+                repeats: OPENING_CAMPAIGNS - 1,
+                ..Balancer::default()
+            };
+        }
+        Balancer::default()
+    }
+
+    /// Adopts new members or a new preferred leader.
+    pub(crate) fn reconfigure(&mut self, options: &Options) {
+        self.offered = false;
+        self.members.retain(|node, _| options.members.contains(node));
+    }
+
     pub(crate) const fn deadline(&self) -> Option<Mono> {
         self.campaign
     }
@@ -62,9 +98,17 @@ impl Balancer {
         self.disk_full |= matches!(error, Error::DiskFull { .. } | Error::IndexFull { .. });
     }
 
-    pub(crate) fn campaign_if_due(&mut self, consensus: &mut Consensus, now: Mono) {
+    pub(crate) fn campaign_if_due(
+        &mut self,
+        consensus: &mut Consensus,
+        options: &Options,
+        now: Mono,
+    ) {
         if self.campaign.take_if(|at| *at <= now).is_some() && consensus.leader().is_none() {
             consensus.campaign();
+            if let Some(repeats) = self.repeats.checked_sub(1) {
+                (self.campaign, self.repeats) = (Some(now + options.limits.tick / 5), repeats);
+            }
         }
     }
 
@@ -92,7 +136,8 @@ impl Balancer {
         let timeout_ticks = options.limits.election_ticks.saturating_sub(1);
         for &node in &options.members {
             if node != ctx.me && ctx.peers.is_up(node) {
-                let expected = consensus.leads() || leader == Some(node);
+                let expected = consensus.leads() && consensus.log().state().has_voter_on(node)
+                    || leader == Some(node);
                 self.members.entry(node).or_default().tick(expected, timeout_ticks, ctx.now.mono);
             }
         }
@@ -103,7 +148,18 @@ impl Balancer {
     }
 
     /// Schedules a campaign. Members are staggered to avoid split votes, reluctant ones last.
-    pub(crate) fn leader_lost(&mut self, options: &Options, ctx: &Context<'_>) {
+    pub(crate) fn leader_lost(
+        &mut self,
+        consensus: &Consensus,
+        options: &Options,
+        ctx: &Context<'_>,
+    ) {
+        self.repeats = 0;
+        self.election = if reaches_majority(consensus, ctx) {
+            Election::Normal
+        } else {
+            Election::AwaitsMajority
+        };
         let reachable = options.members.iter().filter(|&&node| ctx.peers.is_up(node));
         let mut order: Vec<NodeId> = reachable.copied().collect();
         order.sort_by_key(|&node| leader_preference_of(node, ctx));
@@ -121,6 +177,15 @@ impl Balancer {
         options: &Options,
         ctx: &mut Context<'_>,
     ) {
+        if consensus.leader().is_some() {
+            self.election = Election::Normal;
+        } else if !reaches_majority(consensus, ctx) {
+            if self.election == Election::Normal {
+                self.election = Election::AwaitsMajority;
+            }
+        } else if self.election == Election::AwaitsMajority {
+            self.leader_lost(consensus, options, ctx);
+        }
         let full = self.disk_full;
         let least = if full { LeaderPreference::Reluctant } else { LeaderPreference::Willing };
         match ctx.leader_preference.max(least) {
@@ -150,13 +215,16 @@ impl Balancer {
             self.transfers = 0;
         }
         let Some(&preferred) = options.members.first() else { return };
+        // A transfer would abort the snapshots of a move, and a stale layout names a stale preference.
+        let lineage = &consensus.log().state().lineage;
+        let at_rest = [lineage.version, lineage.done] == [options.assignment.version; 2];
         if preferred == ctx.me {
-            let up = options.members.iter().filter(|&&node| ctx.peers.is_up(node)).count();
             let due = ticks.is_multiple_of(PREFERRED_TICKS);
-            if due && consensus.leader().is_none() && up >= consensus.majority() {
+            if due && consensus.leader().is_none() && reaches_majority(consensus, ctx) {
                 consensus.campaign();
             }
         } else if ticks.is_multiple_of(TRANSFER_TICKS)
+            && at_rest
             && ctx.peers.is_up(preferred)
             && ctx.peers.leader_preference(preferred) == LeaderPreference::Willing
             && (self.is_stable(preferred, ctx.now.mono) || options.skips_hold_down())
@@ -195,6 +263,11 @@ impl Balancer {
             try_transfer(consensus, node, ctx);
         }
     }
+}
+
+fn reaches_majority(consensus: &Consensus, ctx: &Context<'_>) -> bool {
+    1 + consensus.other_voters().filter(|(node, _)| ctx.peers.is_up(*node)).count()
+        >= consensus.majority()
 }
 
 fn try_transfer(consensus: &mut Consensus, to: NodeId, ctx: &mut Context<'_>) -> bool {

@@ -7,5 +7,4 @@ mod transfer;
 
 pub(crate) use self::balancer::Balancer;
 pub(crate) use self::ticker::Ticker;
-#[cfg(test)]
 pub(crate) use self::transfer::transfer_leadership;

@@ -36,5 +36,5 @@ fn is_caught_up(consensus: &Consensus, replica: u64) -> bool {
         ProgressState::Snapshot => None,
     };
     let enough = |p: &Progress| lacks_at_most(p).is_some_and(|most| p.matched + most >= last);
-    consensus.progress(replica).is_some_and(enough)
+    consensus.progress(replica).is_some_and(|p| enough(p) && consensus.knows_members(p))
 }

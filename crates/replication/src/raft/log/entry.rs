@@ -3,7 +3,8 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use kvorum_core::codec::{get_bytes, get_flag, get_varint, put_size, put_varint};
 use kvorum_core::format::{RAFT_ENTRY, UnknownFormat};
-use raft::eraftpb::{Entry, EntryType};
+use protobuf::Message as _;
+use raft::eraftpb::{ConfChangeV2, Entry, EntryType};
 
 use crate::wire::WireError;
 
@@ -32,7 +33,10 @@ pub(crate) fn put_entry_header(out: &mut BytesMut, entry: &Entry) {
 pub(crate) fn check_entry(entry: &Entry) -> Result<(), UnknownFormat> {
     match entry.get_entry_type() {
         EntryType::EntryNormal => RAFT_ENTRY.check_record(&entry.data),
-        EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => Ok(()),
+        EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => {
+            ConfChangeV2::parse_from_bytes(&entry.data)
+                .map_or(Ok(()), |change| RAFT_ENTRY.check_record(&change.context))
+        }
     }
 }
 

@@ -14,6 +14,8 @@
 //! | `n` | a node's session, by session id | the timestamp of its last change |
 //! | `r` | legacy dedup ring: applied index and recent replies | applied index and commands |
 
+use std::ops::RangeInclusive;
+
 use bytes::{BufMut, Bytes, BytesMut};
 use kvorum_core::{
     BatchOp, BatchOpKind, Change, Cursor, KeyspaceId, Page, PartitionId, Record, ScanLimit, Slot,
@@ -36,8 +38,12 @@ impl LogKeys {
     /// Length of a key up to and including its kind.
     pub(crate) const PREFIX: usize = 5;
 
-    pub(crate) fn of(options: &Options) -> LogKeys {
-        LogKeys { slot: *options.slots.start(), partition: options.partition }
+    pub(crate) const fn new(partition: PartitionId, slots: &RangeInclusive<Slot>) -> LogKeys {
+        LogKeys { slot: *slots.start(), partition }
+    }
+
+    pub(crate) const fn of(options: &Options) -> LogKeys {
+        LogKeys::new(options.partition, &options.slots)
     }
 
     pub(crate) fn key(self, kind: u8, index: Option<u64>) -> Bytes {
@@ -83,6 +89,17 @@ impl LogKeys {
         let prefix = self.key(kind, None);
         let from = from.unwrap_or_else(|| Cursor { slot: self.slot, key: prefix.clone() });
         store.page(KeyspaceId::RAFT, &from, self.slot, &prefix, limit, want)
+    }
+
+    /// Removes all records of one kind.
+    pub(crate) fn remove_kind(self, kind: u8) -> Change {
+        let (from, to) = (self.key(kind, None), self.key(kind + 1, None));
+        Change::Remove { keyspace: KeyspaceId::RAFT, slot: self.slot, from, to }
+    }
+
+    /// Removes the replica's own records, the state last. Dedup records stay: children may share them.
+    pub(crate) fn remove_replica(self) -> [Change; 5] {
+        b"aehrs".map(|kind| self.remove_kind(kind))
     }
 
     /// Removes the entries `from..to`.

@@ -46,7 +46,7 @@ impl Payload {
         match input.try_get_u8().ok() {
             None => Ok(Payload::NoOp),
             Some(2 | 3) => Ok(Payload::Legacy(input)),
-            Some(4) => {
+            Some(4 | 5) => {
                 let stamp = Hlc(input.try_get_u64_le()?);
                 Ok(Payload::Effects { stamp, batch: WriteBatch::decode(input)? })
             }

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kvorum_core::Hlc;
 use kvorum_core::codec::{get_flag, get_size, get_varint, put_flag, put_size, put_varint};
+use kvorum_core::{Hlc, NodeId};
 use raft::eraftpb::ConfState;
 
+use super::lineage::Lineage;
 use crate::raft::id::ReplicaId;
 use crate::wire::WireError;
 
@@ -31,12 +32,30 @@ pub(crate) struct State {
     pub(crate) incomplete: bool,
     /// Which of this node's replicas of the group this is.
     pub(crate) generation: u32,
+    pub(crate) lineage: Lineage,
+    /// Configuration entries up to this index precede a forced recovery and are void.
+    pub(crate) forced_index: u64,
+    /// Term and applied index of the replica that this one replaces, whose data is still stored.
+    pub(crate) replaced: (u64, u64),
 }
 
 impl State {
     /// The time of the log, in milliseconds since 1970.
     pub(crate) const fn time_ms(&self) -> u64 {
         self.clock.wall_ms()
+    }
+
+    pub(crate) const fn is_sealed(&self) -> bool {
+        self.lineage.sealed.is_some()
+    }
+
+    /// The Raft ids of the voters; in a joint configuration, some appear twice.
+    pub(crate) fn voters(&self) -> impl Iterator<Item = u64> {
+        self.conf.voters.iter().chain(&self.conf.voters_outgoing).copied()
+    }
+
+    pub(crate) fn has_voter_on(&self, node: NodeId) -> bool {
+        self.voters().any(|id| ReplicaId::node_of(id) == Some(node))
     }
 
     /// Advances the clock for the next entry: by at least one, and to at least `stamp`.
@@ -55,16 +74,21 @@ impl State {
         put_flag(&mut out, self.incomplete);
         put_varint(&mut out, self.generation.into());
         put_members(&mut out, &self.conf);
+        self.lineage.encode(&mut out);
+        for number in [self.forced_index, self.replaced.0, self.replaced.1] {
+            put_varint(&mut out, number);
+        }
         out.freeze()
     }
 
     /// # Errors
     /// [`WireError`] if the input is no state.
     pub(crate) fn decode(input: &mut Bytes) -> Result<State, WireError> {
-        if input.try_get_u8()? != FORMAT {
+        let format = input.try_get_u8()?;
+        if !(1..=FORMAT).contains(&format) {
             return Err(WireError("unknown format of a replica's state"));
         }
-        Ok(State {
+        let mut state = State {
             applied: get_varint(input)?,
             ordinal: get_ordinal(input)?,
             clock: Hlc(get_varint(input)?),
@@ -74,7 +98,14 @@ impl State {
             generation: u32::try_from(get_varint(input)?)
                 .map_err(|_| WireError("no such generation"))?,
             conf: get_members(input)?,
-        })
+            ..State::default()
+        };
+        if format > 1 {
+            state.lineage = Lineage::decode(input)?;
+            state.forced_index = get_varint(input)?;
+            state.replaced = (get_varint(input)?, get_varint(input)?);
+        }
+        Ok(state)
     }
 }
 

@@ -5,12 +5,13 @@ use std::collections::{BTreeSet, VecDeque};
 use bytes::{Bytes, BytesMut};
 use kvorum_core::codec::{get_varint, put_varint};
 use kvorum_core::{Change, Cursor, Hlc, KeyspaceId, Store, Version, Want, Writer, mirror};
-use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
+use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 
 use super::clock::LogClock;
 use super::entry::{Position, get_entry, put_entry_header};
 use super::keys::{LogKeys, PAGE};
+use super::lineage::Milestone;
 use super::payload::Payload;
 use super::state::State;
 use crate::Context;
@@ -74,8 +75,42 @@ impl Log {
         self.state.ordinal = 0;
     }
 
-    pub(crate) fn set_members(&mut self, conf: ConfState) {
+    /// Applies a configuration entry.
+    pub(crate) fn set_members(&mut self, conf: ConfState, milestone: Option<Milestone>) {
         self.state.conf = conf;
+        if let Some(milestone) = milestone {
+            self.state.lineage.apply(milestone, self.state.clock);
+        }
+    }
+
+    /// The last configuration entry but one. It is committed, or no leader had proposed the next.
+    pub(crate) fn implied_commit(&self) -> Option<Position> {
+        let changes =
+            self.entries.iter().filter(|entry| entry.get_entry_type() != EntryType::EntryNormal);
+        changes.rev().nth(1).map(|entry| Position { term: entry.term, index: entry.index })
+    }
+
+    /// Changes the state other than by applying an entry. The changes must be committed together.
+    pub(crate) fn amend(&mut self, edit: impl FnOnce(&mut State), out: &mut Vec<Change>) {
+        edit(&mut self.state);
+        // The new record may have the version of the old one.
+        out.push(self.keys.remove_kind(b's'));
+        out.extend(self.state_record());
+    }
+
+    /// The stored term.
+    pub(crate) const fn current_term(&self) -> u64 {
+        self.hard.term
+    }
+
+    /// The term of the last applied entry.
+    pub(crate) fn applied_term(&self) -> u64 {
+        self.term(self.state.applied).unwrap_or(0)
+    }
+
+    /// Moves to a higher term, without a vote.
+    pub(crate) fn raise_term(&mut self, term: u64, out: &mut Vec<Change>) {
+        self.set_hard(&HardState { term, commit: self.hard.commit, ..HardState::default() }, out);
     }
 
     /// Records that a snapshot is about to overwrite the data. Returns the change to persist.
@@ -84,18 +119,12 @@ impl Log {
         self.state_record()
     }
 
-    /// Reads the state record. A new group has none and starts with `voters`.
+    /// Reads the state record. An initial replica has none until it applies an entry.
     pub(crate) fn load_state(
         keys: LogKeys,
-        voters: &[u64],
         store: &mut dyn Store,
-    ) -> Result<State, Corrupted> {
-        if let Some((_, mut value)) = read(store, keys, b's')? {
-            return Ok(State::decode(&mut value)?);
-        }
-        let mut state = State::default();
-        state.conf.voters = voters.to_vec();
-        Ok(state)
+    ) -> Result<Option<State>, Corrupted> {
+        Ok(read(store, keys, b's')?.map(|(_, mut value)| State::decode(&mut value)).transpose()?)
     }
 
     /// Reads the log; a new one if there is none.
@@ -126,16 +155,14 @@ impl Log {
         Ok(log)
     }
 
-    /// The empty log of a replacement replica, which is not yet a member. The changes to persist go
-    /// to `out`.
-    pub(crate) fn replacement(keys: LogKeys, generation: u32, out: &mut Vec<Change>) -> Log {
-        let mut log = Log::empty(keys);
-        log.state.incomplete = true;
-        log.state.generation = generation;
-        let (from, to) = (keys.key(0, None), keys.key(u8::MAX, None));
-        out.push(Change::Remove { keyspace: KeyspaceId::RAFT, slot: keys.slot, from, to });
-        out.extend(log.state_record());
-        log
+    /// The changes that replace a stored replica by one with this state and no entries. The state
+    /// record comes last, so they need not be atomic if there was none.
+    pub(crate) fn create(keys: LogKeys, state: State) -> Vec<Change> {
+        let mut changes = Vec::from(keys.remove_replica());
+        let mut log = Log { state, ..Log::empty(keys) };
+        log.raise_term(log.state.compacted_term, &mut changes);
+        changes.extend(log.state_record());
+        changes
     }
 
     fn empty(keys: LogKeys) -> Log {

@@ -12,7 +12,6 @@ use crate::{Context, Message};
 const COMMIT_BYTES: usize = 1 << 20;
 
 /// A queue of store writes, and of the effects that must wait until those are durable.
-#[derive(Default)]
 pub(crate) struct LogWriter {
     queue: VecDeque<Task>,
     /// The LSN of the last commit.
@@ -28,9 +27,9 @@ enum Task {
 }
 
 impl LogWriter {
-    /// The writer of a replacement replica, whose initial state was committed at `written`.
-    pub(crate) const fn resume(written: Lsn, incarnation: u64) -> LogWriter {
-        LogWriter { queue: VecDeque::new(), written: Some(written), incarnation }
+    /// The writer of a replica whose initial state, if new, was committed at `written`.
+    pub(crate) const fn resume(written: Option<Lsn>, incarnation: u64) -> LogWriter {
+        LogWriter { queue: VecDeque::new(), written, incarnation }
     }
 
     pub(crate) const fn written(&self) -> Option<Lsn> {

@@ -10,7 +10,7 @@ use kvorum_core::{Header, Hlc, KeyspaceId, Record};
 use raft::eraftpb::ConfState;
 
 use super::digest::RangeDigest;
-use crate::raft::log::{Position, get_members, put_members};
+use crate::raft::log::{Lineage, Position, get_members, put_members};
 use crate::wire::WireError;
 
 /// Snapshot metadata, repeated in every chunk.
@@ -27,6 +27,7 @@ pub(crate) struct SnapshotMeta {
     pub(crate) clock: Hlc,
     /// The members at that position.
     pub(crate) conf: ConfState,
+    pub(crate) lineage: Lineage,
 }
 
 impl SnapshotMeta {
@@ -124,11 +125,12 @@ impl Chunk {
     }
 
     pub(crate) fn encode(&self, out: &mut BytesMut) {
-        let SnapshotMeta { position, term, attempt, clock, conf } = &self.meta;
+        let SnapshotMeta { position, term, attempt, clock, conf, lineage } = &self.meta;
         for number in [position.index, position.term, *term, *attempt, clock.0, self.number] {
             put_varint(out, number);
         }
         put_members(out, conf);
+        lineage.encode(out);
         put_optional(out, self.to.as_ref(), put_full_key);
         let items = match &self.content {
             Content::Records(items) => items,
@@ -153,7 +155,7 @@ impl Chunk {
         let (term, attempt) = (get_varint(input)?, get_varint(input)?);
         let clock = Hlc(get_varint(input)?);
         let number = get_varint(input)?;
-        let conf = get_members(input)?;
+        let (conf, lineage) = (get_members(input)?, Lineage::decode(input)?);
         let to = get_optional(input, get_full_key)?;
         let content = if get_flag(input)? {
             Content::RangeDigest(RangeDigest::decode(input)?)
@@ -167,7 +169,7 @@ impl Chunk {
         };
         let position = Position { term: at, index };
         Ok(Chunk {
-            meta: SnapshotMeta { position, term, attempt, clock, conf },
+            meta: SnapshotMeta { position, term, attempt, clock, conf, lineage },
             number,
             to,
             content,

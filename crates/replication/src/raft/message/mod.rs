@@ -7,9 +7,10 @@
 //!                            | request snapshot | context bytes | count | entries
 //! 16    snapshot chunk       see `chunk`
 //! 17    chunk ack            attempt | number | status u8
-//! 18    join                 generation u32 | complete u8
+//! 18    join                 generation u32 | complete u8 | since
 //! 19    read index request   number
 //! 20    read index response  number | term | leads u8 | index | commit
+//! 21    sealed               log clock of the split entry
 //! 24    log repair           see `repair`
 //! 32    space report         short u8 | intent u8 | disk u8
 //! ```
@@ -29,7 +30,7 @@ use kvorum_core::codec::{
     get_bytes, get_flag, get_optional, get_size, get_varint, put_bytes, put_flag, put_optional,
     put_size, put_varint,
 };
-use kvorum_core::{Intent, NodeId, Refused};
+use kvorum_core::{Hlc, Intent, NodeId, Refused};
 use raft::eraftpb::{Message, MessageType};
 
 pub(crate) use self::chunk::{
@@ -63,6 +64,7 @@ const CHUNK_ACK: u8 = 17;
 const JOIN: u8 = 18;
 const READ_INDEX_REQUEST: u8 = 19;
 const READ_INDEX_RESPONSE: u8 = 20;
+const SEALED: u8 = 21;
 const REPAIR: u8 = 24;
 const SPACE: u8 = 32;
 
@@ -76,6 +78,8 @@ pub(crate) enum RaftMessage {
     Chunk(Chunk),
     ChunkAck(ChunkAck),
     Join(Join),
+    /// The group has split, so the receiver will get no snapshot of it.
+    Sealed(Hlc),
     Repair(RepairMessage),
     /// A follower is short of space, or no longer.
     Space(Option<Shortage>),
@@ -92,12 +96,14 @@ pub(crate) struct Shortage {
     pub(crate) reason: Refused,
 }
 
-/// A request to join the group in place of the node's previous replica.
+/// A request to become a learner, and then a voter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Join {
     pub(crate) generation: u32,
     /// It has a snapshot.
     pub(crate) complete: bool,
+    /// The layout version at which the sender's node was added.
+    pub(crate) since: u64,
 }
 
 /// The leader's response to a follower's read index request.
@@ -162,6 +168,11 @@ impl RaftMessage {
                 out.put_u8(JOIN);
                 out.put_u32_le(join.generation);
                 put_flag(&mut out, join.complete);
+                put_varint(&mut out, join.since);
+            }
+            RaftMessage::Sealed(clock) => {
+                out.put_u8(SEALED);
+                put_varint(&mut out, clock.0);
             }
             RaftMessage::ReadIndexRequest(number) => {
                 out.put_u8(READ_INDEX_REQUEST);
@@ -212,8 +223,13 @@ impl RaftMessage {
             SPACE => RaftMessage::Space(get_optional(&mut input, get_shortage)?),
             JOIN => {
                 let generation = input.try_get_u32_le()?;
-                RaftMessage::Join(Join { generation, complete: get_flag(&mut input)? })
+                RaftMessage::Join(Join {
+                    generation,
+                    complete: get_flag(&mut input)?,
+                    since: get_varint(&mut input)?,
+                })
             }
+            SEALED => RaftMessage::Sealed(Hlc(get_varint(&mut input)?)),
             READ_INDEX_REQUEST => RaftMessage::ReadIndexRequest(get_varint(&mut input)?),
             READ_INDEX_RESPONSE => {
                 let (number, term) = (get_varint(&mut input)?, get_varint(&mut input)?);
@@ -393,7 +409,7 @@ mod tests {
     #[test]
     fn a_message_comes_out_as_it_went_in_and_not_if_it_is_cut() {
         let ack = ChunkAck { attempt: 300, number: 2, status: ChunkStatus::Differs };
-        let join = Join { generation: 7, complete: false };
+        let join = Join { generation: 7, complete: false, since: 300 };
         let response = |read_index| {
             RaftMessage::ReadIndexResponse(ReadIndexResponse {
                 number: 1 << 40,
@@ -406,6 +422,7 @@ mod tests {
             [RaftMessage::Raft(message()), RaftMessage::ChunkAck(ack), RaftMessage::Join(join)];
         for sent in encoded.into_iter().chain([
             RaftMessage::ReadIndexRequest(u64::MAX),
+            RaftMessage::Sealed(Hlc(1 << 50)),
             response(None),
             read_index,
         ]) {

@@ -48,7 +48,11 @@ impl Reads {
         let first = SplitMix::new(options.seed ^ now.0).between(1, 1 << 31);
         Reads {
             queue: ReadQueue::new((first as u64) << 24),
-            lease: Lease::new(log.last() > 0, now),
+            // A child's log starts after one entry, so it waits out its parent's lease.
+            lease: Lease::new(
+                log.last() > 0 && !(options.is_child && options.ignores_parent_lease()),
+                now,
+            ),
             withheld: BTreeMap::new(),
             owed: BTreeMap::new(),
         }
@@ -320,7 +324,13 @@ pub(crate) fn serve_reads(
     let clock = own_clock.unwrap_or(consensus.log().state().clock);
     let leader = consensus.leader();
     let (now_ms, offset) = (consensus.log().clock_ms(ctx), consensus.log().clock().offset());
+    let sealed = consensus.log().state().is_sealed() && !options.reads_after_split();
     for mut read in reads {
+        if sealed {
+            // The parent's read index says nothing about the children's writes.
+            ctx.out.reply(read.ticket, Err(Error::STALE_LAYOUT));
+            continue;
+        }
         // Entries applied since its arrival may have lowered the estimate of log time.
         read.arrived_ms = read.arrived_ms.min(now_ms);
         let wall_ms = read.arrived_ms;

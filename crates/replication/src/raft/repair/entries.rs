@@ -68,8 +68,14 @@ impl EntryRepair {
         if options.members.len() > 1 && ctx.now.mono < since + TIMEOUT {
             return Vec::new();
         }
-        let salvaged: Vec<Entry> =
-            log.damaged().filter_map(|at| log.salvage(at.index, ctx.store)).collect();
+        // A forced recovery accepts the loss of an entry that has no other copy.
+        let void = |Position { term, index }| {
+            (index <= log.state().forced_index).then(|| Entry { term, index, ..Entry::default() })
+        };
+        let salvaged: Vec<Entry> = log
+            .damaged()
+            .filter_map(|at| log.salvage(at.index, ctx.store).or_else(|| void(at)))
+            .collect();
         if salvaged.is_empty() && first.index <= self.compacted {
             writer.write_atomic(log.mark_incomplete().into());
         }

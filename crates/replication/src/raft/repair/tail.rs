@@ -15,7 +15,8 @@ use raft::eraftpb::{Message, MessageType};
 
 use crate::Context;
 use crate::raft::consensus::Consensus;
-use crate::raft::log::Position;
+use crate::raft::id::ReplicaId;
+use crate::raft::log::{Position, State};
 use crate::raft::message::{MAX_NUMBER, RepairMessage};
 use crate::raft::options::Options;
 
@@ -25,7 +26,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(crate) struct TailGuard {
     until: Mono,
-    answered: BTreeSet<NodeId>,
+    /// The voters that have not answered.
+    peers: BTreeSet<NodeId>,
+    /// The number of answers still missing.
     needed: usize,
     term: u64,
     /// Term and index.
@@ -34,29 +37,30 @@ pub(crate) struct TailGuard {
 
 impl TailGuard {
     /// `None` if the log's end is certain, or there is no peer to ask.
-    pub(crate) fn new(options: &Options, ctx: &Context<'_>) -> Option<TailGuard> {
-        let members = options.members.len();
-        let in_doubt = members > 1 && ctx.store.has_ambiguous_tail() && !options.trusts_tail();
+    pub(crate) fn new(state: &State, options: &Options, ctx: &Context<'_>) -> Option<TailGuard> {
+        let mut peers: BTreeSet<NodeId> = state.voters().filter_map(ReplicaId::node_of).collect();
+        let mut voters = state.conf.voters.len();
+        if voters == 0 {
+            // It awaits a snapshot, so only the layout knows the voters.
+            peers.extend(&options.assignment.current);
+            voters = peers.len();
+        }
+        peers.remove(&ctx.me);
+        let in_doubt =
+            !peers.is_empty() && ctx.store.has_ambiguous_tail() && !options.trusts_tail();
         in_doubt.then(|| TailGuard {
             until: ctx.now.mono + TIMEOUT,
-            answered: BTreeSet::new(),
-            needed: members - members / 2,
+            needed: peers.len() + 1 - (voters / 2).max(1),
+            peers,
             term: 0,
             last: (0, 0),
         })
     }
 
     /// Asks the peers that have not answered. Returns false once the guard has expired.
-    pub(crate) fn tick(
-        &self,
-        consensus: &mut Consensus,
-        options: &Options,
-        ctx: &mut Context<'_>,
-    ) -> bool {
-        for &node in &options.members {
-            if node != ctx.me && !self.answered.contains(&node) {
-                ctx.out.send(node, RepairMessage::TailRequest.into());
-            }
+    pub(crate) fn tick(&self, consensus: &mut Consensus, ctx: &mut Context<'_>) -> bool {
+        for &node in &self.peers {
+            ctx.out.send(node, RepairMessage::TailRequest.into());
         }
         let active = ctx.now.mono < self.until;
         consensus.hold_back(active && !self.supports(consensus.term() + 1, consensus.last()));
@@ -71,7 +75,8 @@ impl TailGuard {
         term: u64,
         last: Position,
     ) {
-        if term <= MAX_NUMBER && self.answered.len() < self.needed && self.answered.insert(from) {
+        if term <= MAX_NUMBER && self.needed > 0 && self.peers.remove(&from) {
+            self.needed -= 1;
             self.term = self.term.max(term);
             self.last = self.last.max((last.term, last.index));
             consensus.observe_term(term);
@@ -87,8 +92,6 @@ impl TailGuard {
     }
 
     fn supports(&self, term: u64, last: Position) -> bool {
-        self.answered.len() >= self.needed
-            && term > self.term
-            && (last.term, last.index) >= self.last
+        self.needed == 0 && term > self.term && (last.term, last.index) >= self.last
     }
 }

@@ -2,13 +2,15 @@
 //!
 //! A held request has had no effect, so it simply starts again when its fetch ends.
 
+use std::collections::BTreeSet;
+
 use kvorum_commands::FullKey;
 use kvorum_core::{
     Change, Error, Executed, KeyspaceId, Mono, NodeId, ReadError, Request, RequestId, Slot,
 };
 
 use crate::raft::dedup::is_dedup_record;
-use crate::raft::log::LogKeys;
+use crate::raft::log::{Lineage, LogKeys};
 use crate::raft::options::Options;
 use crate::value_repair::{Fetched, ValueRepair};
 use crate::{Context, Found, Message, OpId, Ticket};
@@ -21,6 +23,8 @@ pub(crate) struct ValueFetcher {
     repair: ValueRepair,
     held: Vec<(OpId, Blocked)>,
     held_bytes: usize,
+    /// The slots in which corruption was reported.
+    suspects: BTreeSet<(KeyspaceId, Slot)>,
 }
 
 /// A request that met a corrupt value.
@@ -36,7 +40,18 @@ impl ValueFetcher {
     pub(crate) fn new(options: &Options) -> ValueFetcher {
         let peers = if options.fetches_no_values() { &[] } else { options.members.as_slice() };
         let repair = ValueRepair::new(peers, options.repairs_with_any_version());
-        ValueFetcher { repair, held: Vec::new(), held_bytes: 0 }
+        ValueFetcher { repair, held: Vec::new(), held_bytes: 0, suspects: BTreeSet::new() }
+    }
+
+    /// Starts over with other peers.
+    pub(crate) fn reconfigure(&mut self, options: &Options, ctx: &mut Context<'_>) {
+        let old = std::mem::replace(self, ValueFetcher::new(options));
+        for (keyspace, slot) in old.suspects {
+            self.suspect(keyspace, slot, ctx.now.mono);
+        }
+        for (_, blocked) in old.held {
+            self.hold(blocked, options, ctx);
+        }
     }
 
     pub(crate) const fn wake(&self) -> Option<Mono> {
@@ -48,6 +63,7 @@ impl ValueFetcher {
     }
 
     pub(crate) fn suspect(&mut self, keyspace: KeyspaceId, slot: Slot, now: Mono) {
+        self.suspects.insert((keyspace, slot));
         self.repair.suspect(keyspace, slot, now);
     }
 
@@ -69,9 +85,14 @@ impl ValueFetcher {
     }
 
     /// Advances the fetches. Fails the requests for lost values and returns those to start again.
-    pub(crate) fn advance(&mut self, options: &Options, ctx: &mut Context<'_>) -> Vec<Blocked> {
+    pub(crate) fn advance(
+        &mut self,
+        lineage: &Lineage,
+        options: &Options,
+        ctx: &mut Context<'_>,
+    ) -> Vec<Blocked> {
         let ended = self.repair.advance(ctx, |record| {
-            !record.keyspace.is_local() || is_dedup_record(LogKeys::of(options), record)
+            !record.keyspace.is_local() || is_dedup_record(LogKeys::of(options), lineage, record)
         });
         let mut resumed = Vec::new();
         if ended.is_empty() {

@@ -1,22 +1,19 @@
 //! Replica lifecycle: recovery on first use, normal operation, and replacement after data loss.
 
+mod opening;
+mod recovery;
 mod running;
 
-use std::time::Duration;
+use kvorum_core::layout::ReplicaProgress;
+use kvorum_core::{Error, Hlc, Layout, Mono};
 
-use kvorum_core::{Change, Error, Hlc, Mono};
-
-use self::running::Running;
 #[cfg(test)]
-pub(crate) use self::running::recover;
+pub(crate) use self::opening::recover;
+use self::opening::{Opening, Task};
+use self::running::Running;
 use crate::raft::error::Corrupted;
-use crate::raft::log::{Log, LogKeys, LogWriter};
 use crate::raft::options::Options;
-use crate::raft::random::SplitMix;
 use crate::{Context, Event, Group, Input, Leadership, Report};
-
-/// How long a replica waits for room in the store's frame.
-const RETRY: Duration = Duration::from_millis(1);
 
 /// One replica of a Raft group.
 pub struct Replica {
@@ -25,47 +22,36 @@ pub struct Replica {
 }
 
 enum Stage {
-    /// The log has not been read yet.
-    New,
+    Opening(Opening),
     Running(Box<Running>),
     /// A commit exceeds what this store can ever take. The replica keeps its data and stays silent,
     /// like one that is down, until the node restarts with a larger `segment_size`.
     Halted,
-    /// Durable state is lost. The replica must neither vote nor answer, or a leader could be
-    /// elected that lacks committed entries. It is replaced as soon as the store's frame has room.
-    Lost {
-        again: Mono,
-        /// The incarnation of the replacement.
-        incarnation: u64,
-        log: Box<Log>,
-        changes: Vec<Change>,
-    },
 }
 
 impl Replica {
     /// A replica that reads its log when it is first asked to do something.
     #[must_use]
     pub const fn new(options: Options) -> Replica {
-        Replica { options, stage: Stage::New }
+        Replica { options, stage: Stage::Opening(Opening::new(Task::Resume, 0, Mono(0))) }
     }
 
-    /// Reads the log, if that has not been done.
+    /// Starts the replica if it is not running and can.
     fn start(&mut self, ctx: &mut Context<'_>) {
-        if matches!(self.stage, Stage::New) {
-            match Running::start(&self.options, ctx) {
-                Ok(running) => self.stage = Stage::Running(Box::new(running)),
-                Err(corrupted) => self.corrupted(corrupted, ctx),
-            }
+        let Stage::Opening(opening) = &mut self.stage else { return };
+        let Some(opened) = opening.advance(&self.options, ctx).transpose() else { return };
+        match opened.and_then(|(log, writer)| Running::new(log, writer, &self.options, ctx)) {
+            Ok(running) => self.stage = Stage::Running(Box::new(running)),
+            Err(corrupted) => self.corrupted(corrupted, ctx),
         }
     }
 
     /// Tells the replicas that this node has had since its start apart.
-    #[cfg(test)]
     pub(crate) fn incarnation(&self) -> u64 {
         match &self.stage {
-            Stage::New | Stage::Halted => 0,
+            Stage::Halted => 0,
             Stage::Running(running) => running.incarnation(),
-            Stage::Lost { incarnation, .. } => *incarnation,
+            Stage::Opening(opening) => opening.incarnation(),
         }
     }
 
@@ -87,51 +73,24 @@ impl Replica {
     fn corrupted(&mut self, Corrupted(reason): Corrupted, ctx: &mut Context<'_>) {
         ctx.out.count(Event::Corrupt);
         ctx.out.gave_up(reason);
-        self.lose(ctx);
+        self.reopen(Task::Replace, ctx);
     }
 
-    /// Stops this replica and prepares its replacement.
-    fn lose(&mut self, ctx: &mut Context<'_>) {
-        let mut incarnation = 0;
+    /// Stops this replica. Writes that it has only queued were never acknowledged.
+    fn reopen(&mut self, task: Task, ctx: &mut Context<'_>) {
+        let mut incarnation = self.incarnation();
         if let Stage::Running(running) = &mut self.stage {
             running.abandon(ctx);
-            incarnation = running.incarnation() + 1;
-        } else if let Stage::Lost { incarnation: lost, .. } = &self.stage {
-            incarnation = *lost;
+            incarnation += 1;
         }
-        // The seed is new at every start, so this generation has not been there before.
-        let mut random = SplitMix::new(self.options.seed ^ ctx.now.mono.0);
-        let generation = u32::try_from(random.between(1, u32::MAX as usize)).unwrap_or(1);
-        let generation = if self.options.keeps_identity() { 0 } else { generation };
-        let mut changes = Vec::new();
-        let log = Box::new(Log::replacement(LogKeys::of(&self.options), generation, &mut changes));
-        self.stage = Stage::Lost { again: ctx.now.mono, incarnation, log, changes };
-    }
-
-    fn replace(&mut self, ctx: &mut Context<'_>) {
-        let Stage::Lost { again, incarnation, log, changes } = &mut self.stage else { return };
-        let Ok(lsn) = ctx.store.commit(changes) else {
-            *again = ctx.now.mono + RETRY;
-            return;
-        };
-        let writer = LogWriter::resume(lsn, *incarnation);
-        match Running::new(Log::clone(log), writer, &self.options, ctx) {
-            Ok(running) => {
-                self.stage = Stage::Running(Box::new(running));
-            }
-            Err(Corrupted(reason)) => {
-                *again = ctx.now.mono + RETRY;
-                ctx.out.count(Event::Corrupt);
-                ctx.out.gave_up(reason);
-            }
-        }
+        self.stage = Stage::Opening(Opening::new(task, incarnation, ctx.now.mono));
     }
 }
 
 impl Group for Replica {
     fn handle(&mut self, ctx: &mut Context<'_>, input: Input) {
         if matches!(input, Input::Rebuild) {
-            return self.lose(ctx);
+            return self.reopen(Task::Replace, ctx);
         }
         self.start(ctx);
         let result = match (&mut self.stage, input) {
@@ -149,7 +108,17 @@ impl Group for Replica {
 
     fn end_of_turn(&mut self, ctx: &mut Context<'_>) {
         self.start(ctx);
-        self.replace(ctx);
+        if let Stage::Running(running) = &self.stage
+            && recovery::is_due(
+                running.consensus().log().state(),
+                running.mover(),
+                &self.options,
+                ctx.me,
+            )
+        {
+            self.reopen(Task::Force, ctx);
+            self.start(ctx);
+        }
         let Stage::Running(running) = &mut self.stage else { return };
         if let Err(corrupted) = running.end_of_turn(&self.options, ctx) {
             self.corrupted(corrupted, ctx);
@@ -160,6 +129,35 @@ impl Group for Replica {
         }
     }
 
+    fn reconfigure(&mut self, ctx: &mut Context<'_>, layout: &Layout) {
+        let Options { partition, seed, limits, mutation, .. } = self.options;
+        let Some(options) = Options::new(layout, partition, ctx.me, seed, limits, mutation) else {
+            return;
+        };
+        // A child must notice its parent before the layout drops it.
+        self.start(ctx);
+        self.options = options;
+        if let Stage::Running(running) = &mut self.stage {
+            running.reconfigure(&self.options, ctx);
+        }
+    }
+
+    fn progress(&self) -> ReplicaProgress {
+        let consensus = match &self.stage {
+            Stage::Running(running) => running.consensus(),
+            Stage::Opening(opening) => {
+                return ReplicaProgress { done: 0, last: opening.position() };
+            }
+            Stage::Halted => return ReplicaProgress::default(),
+        };
+        let (state, last) = (consensus.log().state(), consensus.last());
+        let retired = state.is_sealed() && self.options.children.is_some();
+        ReplicaProgress {
+            done: if retired { self.options.assignment.version } else { state.lineage.done },
+            last: state.replaced.max((last.term, last.index)),
+        }
+    }
+
     fn gathers(&self) -> bool {
         true
     }
@@ -167,26 +165,29 @@ impl Group for Replica {
     fn reached(&self) -> Hlc {
         match &self.stage {
             Stage::Running(running) => running.consensus().log().state().clock,
-            Stage::New | Stage::Halted | Stage::Lost { .. } => Hlc::default(),
+            Stage::Opening(_) | Stage::Halted => Hlc::default(),
         }
     }
 
     fn next_deadline(&self) -> Option<Mono> {
         match &self.stage {
-            Stage::New => Some(Mono(0)),
             Stage::Halted => None,
             Stage::Running(running) => Some(running.wake()),
-            Stage::Lost { again, .. } => Some(*again),
+            Stage::Opening(opening) => Some(opening.deadline()),
         }
     }
 
     fn is_rebuilding(&self) -> bool {
         match &self.stage {
-            Stage::New => false,
+            Stage::Opening(opening) => {
+                !opening.is_resuming()
+                    || self.options.is_child
+                    || self.options.assignment.version > 0
+            }
             Stage::Running(running) => {
                 !running.is_member() || running.consensus().log().damaged().next().is_some()
             }
-            Stage::Halted | Stage::Lost { .. } => true,
+            Stage::Halted => true,
         }
     }
 
@@ -202,7 +203,7 @@ impl Group for Replica {
                     log_bytes: log.bytes(),
                 }
             }
-            Stage::New | Stage::Halted | Stage::Lost { .. } => Leadership::default(),
+            Stage::Opening(_) | Stage::Halted => Leadership::default(),
         })
     }
 }

@@ -5,20 +5,21 @@
 //! peer.
 
 use bytes::Bytes;
-use kvorum_core::{Consistency, Error, Executed, Mono, NodeId, Refused, Request, RequestId, Store};
+use kvorum_core::{
+    Consistency, Error, Executed, Hlc, Mono, NodeId, Op, Refused, Request, RequestId,
+};
 use raft::eraftpb::Entry;
 
 use crate::pace::KeptLog;
 use crate::raft::apply::Applier;
 use crate::raft::consensus::{Consensus, Ready};
+use crate::raft::dedup::{dedup_removal, has_expired};
 use crate::raft::error::Corrupted;
 use crate::raft::expiry::Sweep;
 use crate::raft::flow::AppendQueues;
-use crate::raft::id::ReplicaId;
 use crate::raft::leadership::{Balancer, Ticker};
-use crate::raft::legacy::recover_applied;
 use crate::raft::log::{Log, LogKeys, LogWriter, compact};
-use crate::raft::membership::{Membership, handle_join};
+use crate::raft::membership::{Membership, Mover};
 use crate::raft::message::{RaftMessage, RepairMessage};
 use crate::raft::options::Options;
 use crate::raft::proposals::Proposals;
@@ -27,6 +28,7 @@ use crate::raft::read::{PendingRead, Reads, serve_reads};
 use crate::raft::repair::{Blocked, EntryRepair, TailGuard, ValueFetcher, answer_fetch};
 use crate::raft::snapshot::{SnapshotReceiver, SnapshotSender, has_preimages, preimage_removal};
 use crate::raft::space::{FollowerSpace, SpaceReporter};
+use crate::raft::split::own_prefix;
 use crate::{Context, Event, Input, Message, Ticket};
 
 /// A replica that knows its term, its vote and the extent of its log.
@@ -42,6 +44,7 @@ pub(crate) struct Running {
     entry_repair: EntryRepair,
     tail_guard: Option<TailGuard>,
     membership: Membership,
+    mover: Mover,
     appends: AppendQueues,
     balancer: Balancer,
     ticker: Ticker,
@@ -57,19 +60,20 @@ pub(crate) struct Running {
     gathering: Option<Mono>,
     /// This group's share of the node's memory budget for log entries.
     kept_log: KeptLog,
+    /// How many of the oldest ancestors have had their dedup records removed.
+    expired_ancestors: usize,
     stuck: bool,
 }
 
 impl Running {
-    /// Recovers from the store.
-    ///
-    /// # Errors
-    /// [`Corrupted`] if something of it is lost.
-    pub(crate) fn start(options: &Options, ctx: &mut Context<'_>) -> Result<Running, Corrupted> {
-        let initial = |node: &NodeId| ReplicaId::new(*node, 0).raft();
-        let voters: Vec<u64> = options.members.iter().map(initial).collect();
-        let mut log = recover(LogKeys::of(options), &voters, ctx.store)?;
-        let (mut writer, mut changes) = (LogWriter::default(), Vec::new());
+    /// Starts from a log; fails if raft-rs rejects it.
+    pub(crate) fn new(
+        mut log: Log,
+        mut writer: LogWriter,
+        options: &Options,
+        ctx: &mut Context<'_>,
+    ) -> Result<Running, Corrupted> {
+        let mut changes = Vec::new();
         log.drop_damaged(&mut changes);
         if !changes.is_empty() {
             writer.write_atomic(changes);
@@ -77,24 +81,15 @@ impl Running {
         if options.skips_damaged_entries() {
             log.ignore_damage();
         }
-        let mut running = Running::new(log, writer, options, ctx)?;
-        running.tail_guard = TailGuard::new(options, ctx);
-        running.consensus.hold_back(running.tail_guard.is_some());
-        Ok(running)
-    }
-
-    /// Starts from a log; fails if raft-rs rejects it.
-    pub(crate) fn new(
-        log: Log,
-        mut writer: LogWriter,
-        options: &Options,
-        ctx: &mut Context<'_>,
-    ) -> Result<Running, Corrupted> {
+        // A joiner's new id has never voted.
+        let is_new = writer.written().is_some() && log.state().incomplete;
+        let tail_guard = TailGuard::new(log.state(), options, ctx).filter(|_| !is_new);
         let mut random = SplitMix::new(options.seed);
         let membership = Membership::new(ctx.me, log.state());
         let applier = Applier::new(log.state(), options);
         let reads = Reads::new(&log, options, ctx.now.mono);
-        let consensus = Consensus::new(membership.id(), log, &options.limits, random.fork())?;
+        let mut consensus = Consensus::new(membership.id(), log, &options.limits, random.fork())?;
+        consensus.hold_back(tail_guard.is_some());
         let keys = LogKeys::of(options);
         if has_preimages(keys, ctx.store) {
             writer.write_atomic(vec![preimage_removal(keys)]);
@@ -109,10 +104,11 @@ impl Running {
             receiver: SnapshotReceiver::default(),
             fetcher: ValueFetcher::new(options),
             entry_repair: EntryRepair::default(),
-            tail_guard: None,
+            tail_guard,
             membership,
+            mover: Mover::default(),
             appends: AppendQueues::default(),
-            balancer: Balancer::default(),
+            balancer: Balancer::new(options, ctx),
             ticker: Ticker::new(&options.limits, ctx.now.mono),
             sweep: Sweep::default(),
             space: SpaceReporter::default(),
@@ -122,12 +118,24 @@ impl Running {
             retry: None,
             gathering: None,
             kept_log: ctx.pace.kept_logs.group(),
+            expired_ancestors: 0,
             stuck: false,
         })
     }
 
     pub(crate) const fn consensus(&self) -> &Consensus {
         &self.consensus
+    }
+
+    pub(crate) const fn mover(&self) -> &Mover {
+        &self.mover
+    }
+
+    /// Adopts a new assignment.
+    pub(crate) fn reconfigure(&mut self, options: &Options, ctx: &mut Context<'_>) {
+        self.fetcher.reconfigure(options, ctx);
+        self.balancer.reconfigure(options);
+        self.mover.reconfigure();
     }
 
     pub(crate) const fn incarnation(&self) -> u64 {
@@ -151,6 +159,7 @@ impl Running {
             self.fetcher.wake(),
             self.balancer.deadline(),
             self.sweep.deadline(),
+            self.sender.deadline(),
             self.reads.lease().silent_until(),
         ];
         others.into_iter().flatten().fold(self.ticker.deadline(self.is_idle()), Mono::min)
@@ -200,7 +209,7 @@ impl Running {
             Input::PeerLost(node) => {
                 self.balancer.peer_lost(node, ctx);
                 if self.consensus.lost(node) {
-                    self.balancer.leader_lost(options, ctx);
+                    self.balancer.leader_lost(&self.consensus, options, ctx);
                 }
             }
             // Timers ran above, `Replica` handles rebuilds, and the rest is for leaderless groups.
@@ -215,10 +224,14 @@ impl Running {
         options: &Options,
         ctx: &mut Context<'_>,
         ticket: Ticket,
-        request: Request,
+        mut request: Request,
         request_id: Option<RequestId>,
     ) {
         let reads = !request.op.is_write();
+        let is_split = options.children.is_some() || self.consensus.log().state().is_sealed();
+        if is_split && !(reads && options.reads_after_split()) {
+            return ctx.out.reply(ticket, Err(Error::STALE_LAYOUT));
+        }
         let follows = reads
             && !self.is_incomplete()
             && request.consistency.is_some_and(Consistency::by_any_replica);
@@ -228,6 +241,13 @@ impl Running {
             return;
         }
         if reads {
+            match own_prefix(&request.op, options) {
+                Ok(ops) if ops.len() < request.op.parts().len() => {
+                    request.op = Op::Batch(ops.into());
+                }
+                Ok(_) => {}
+                Err(error) => return ctx.out.reply(ticket, Err(error)),
+            }
             let arrived_ms = self.consensus.log().clock_ms(ctx);
             self.reads.push(PendingRead { ticket, request, arrived_ms });
             return;
@@ -250,7 +270,9 @@ impl Running {
             Ok(RaftMessage::Raft(message)) if self.receiver.is_active() && is_append(&message) => {
                 Ok(())
             }
-            Ok(RaftMessage::Raft(message)) if !self.space.admit(ctx, from, &message) => {
+            Ok(RaftMessage::Raft(message))
+                if !options.is_metadata() && !self.space.admit(ctx, from, &message) =>
+            {
                 ctx.out.count(Event::Shed);
                 Ok(())
             }
@@ -294,7 +316,16 @@ impl Running {
                 Ok(())
             }
             Ok(RaftMessage::Join(join)) => {
-                handle_join(&mut self.consensus, from, join);
+                if let Some(clock) = self.consensus.log().state().lineage.sealed
+                    && !join.complete
+                {
+                    ctx.out.send(from, Message::Raft(RaftMessage::Sealed(clock).encode()));
+                }
+                self.mover.on_join(&mut self.consensus, options, from, join);
+                Ok(())
+            }
+            Ok(RaftMessage::Sealed(clock)) => {
+                self.seal(clock, options, ctx);
                 Ok(())
             }
             Err(_) => {
@@ -302,6 +333,27 @@ impl Running {
                 Ok(())
             }
         }
+    }
+
+    /// Seals this replica without the split entry, so that its children can fetch their own snapshots.
+    fn seal(&mut self, clock: Hlc, options: &Options, ctx: &mut Context<'_>) {
+        let state = self.consensus.log().state();
+        // A sole voter needs no snapshot: the sender is from before a recovery.
+        if state.is_sealed()
+            || options.children.is_none()
+            || self.consensus.leads()
+            || state.conf.voters == [self.consensus.id()]
+        {
+            return;
+        }
+        self.abandon(ctx);
+        self.receiver = SnapshotReceiver::default();
+        let mut changes = Vec::new();
+        self.consensus.log_mut().amend(
+            |state| (state.incomplete, state.lineage.sealed) = (true, Some(clock)),
+            &mut changes,
+        );
+        self.writer.write_atomic(changes);
     }
 
     fn repair_message(&mut self, ctx: &mut Context<'_>, from: NodeId, message: RepairMessage) {
@@ -334,6 +386,7 @@ impl Running {
         let Some(change) = self.consensus.log_mut().restore(&entry) else { return false };
         self.writer.write_atomic(vec![change]);
         self.applier.restore(entry);
+        self.consensus.commit_implied();
         true
     }
 
@@ -350,14 +403,17 @@ impl Running {
             self.consensus.commit_by_count();
         }
         self.update_clock(options, ctx);
-        for Blocked { ticket, request, id, .. } in self.fetcher.advance(options, ctx) {
+        for Blocked { ticket, request, id, .. } in
+            self.fetcher.advance(&self.consensus.log().state().lineage, options, ctx)
+        {
             self.request(options, ctx, ticket, request, id);
         }
         self.reads.grant_stale(options, ctx.system_now());
         self.observe_leader(options, ctx);
         self.reads.begin_reads(&mut self.consensus, options, ctx);
         self.proposals.set_shortage(self.follower_space.quorum_shortage(&self.consensus, ctx));
-        let ready = self.applier.is_done() && !self.proposals.is_expiring();
+        let ready =
+            self.applier.is_done() && !self.proposals.is_expiring() && options.children.is_none();
         if let Some(keys) = self.sweep.run(&self.consensus, ready, options, ctx) {
             self.proposals.expire(keys);
         }
@@ -396,7 +452,7 @@ impl Running {
         if let Some(error) = self.proposals.take_rejection() {
             self.balancer.write_rejected(&error);
         }
-        self.sender.start(&self.consensus, self.applier.is_done(), options, ctx);
+        self.sender.start(&mut self.consensus, self.applier.is_done(), options, ctx);
         self.membership.update(&self.consensus, self.writer.written(), ctx);
         let resume = self.appends.flush(self.consensus.leads(), ctx);
         self.retry = self.retry.or(resume);
@@ -503,6 +559,7 @@ impl Running {
         self.consensus =
             Consensus::new(self.membership.id(), log, &options.limits, self.random.fork())?;
         self.writer.next_incarnation();
+        self.expired_ancestors = 0;
         ctx.out.count(Event::SnapshotReceived);
         self.reads.lease_mut().received(ctx.now.mono);
         for (ticket, executed) in self.proposals.take_all() {
@@ -516,7 +573,7 @@ impl Running {
         self.reads.lease_mut().end_silence_if_due(now);
         self.retry.take_if(|at| *at <= now);
         self.gathering.take_if(|at| *at <= now);
-        self.balancer.campaign_if_due(&mut self.consensus, now);
+        self.balancer.campaign_if_due(&mut self.consensus, options, now);
         if !self.ticker.is_due(now) {
             return;
         }
@@ -537,7 +594,7 @@ impl Running {
         } else {
             self.consensus.postpone_election();
         }
-        self.tail_guard.take_if(|guard| !guard.tick(&mut self.consensus, options, ctx));
+        self.tail_guard.take_if(|guard| !guard.tick(&mut self.consensus, ctx));
         for entry in
             self.entry_repair.tick(self.consensus.log_mut(), &mut self.writer, options, ctx)
         {
@@ -551,6 +608,8 @@ impl Running {
         self.receiver.tick(self.consensus.term(), now);
         self.sender.tick(&mut self.consensus, &mut self.writer, ctx);
         self.membership.join(&self.consensus, self.writer.written(), ticks, options, ctx);
+        self.mover.tick(&mut self.consensus, options, ctx);
+        self.expire_ancestor();
         self.follower_space.tick(&mut self.consensus, now);
         self.compact_log(options, ctx);
         self.proposals.tick(self.consensus.log().clock_ms(ctx));
@@ -567,6 +626,16 @@ impl Running {
         }
         for (ticket, executed) in self.proposals.take_overdue(now) {
             ctx.out.reply(ticket, Err(Error::Timeout { need, acked: 0, executed }));
+        }
+    }
+
+    /// Removes the dedup records of the oldest ancestor once they have expired.
+    fn expire_ancestor(&mut self) {
+        let state = self.consensus.log().state();
+        let oldest = state.lineage.ancestors.iter().rev().nth(self.expired_ancestors);
+        if let Some(ancestor) = oldest.filter(|one| has_expired(one, state.time_ms())) {
+            self.writer.write_atomic(dedup_removal(ancestor.keys()).into());
+            self.expired_ancestors += 1;
         }
     }
 
@@ -618,6 +687,7 @@ impl Running {
             && self.proposals.is_empty()
             && self.reads.is_idle()
             && self.fetcher.is_idle()
+            && self.mover.is_idle()
     }
 
     /// Whether this replica is sending a snapshot or waiting for one.
@@ -639,17 +709,6 @@ impl Running {
         let (last, committed) = self.consensus.last_and_committed();
         last == committed || self.reads.lease().last_noted() == Some(last)
     }
-}
-
-/// Reads a replica's records.
-pub(crate) fn recover(
-    keys: LogKeys,
-    voters: &[u64],
-    store: &mut dyn Store,
-) -> Result<Log, Corrupted> {
-    let mut state = Log::load_state(keys, voters, store)?;
-    recover_applied(keys, &mut state, store)?;
-    Log::load(keys, state, store)
 }
 
 /// Whether a message could change the log.

@@ -186,8 +186,7 @@ fn weight((_, _, key): &FullKey, old: Option<&Record>) -> usize {
 
 /// The change that deletes all of a group's spilled pre-images.
 pub(crate) fn preimage_removal(keys: LogKeys) -> Change {
-    let (from, to) = (keys.key(KIND, None), keys.key(KIND + 1, None));
-    Change::Remove { keyspace: KeyspaceId::RAFT, slot: keys.slot, from, to }
+    keys.remove_kind(KIND)
 }
 
 /// Whether the store has pre-images left over from before a restart.

@@ -48,7 +48,7 @@ impl SnapshotReceiver {
     ) -> Option<Log> {
         let meta = &chunk.meta;
         let leads = consensus.leader() == Some(from) && consensus.term() == meta.term;
-        if !leads || consensus.leads() {
+        if !leads || consensus.leads() || consensus.log().state().is_sealed() {
             return None;
         }
         if !is_valid(&chunk, options) {
@@ -124,7 +124,7 @@ impl SnapshotReceiver {
                         return self.abort_malformed(ctx);
                     }
                     let mut changes = range.replace(records, options, ctx.store);
-                    if !has_room_for(&changes, ctx.store) {
+                    if !has_room_for(&changes, ctx.store) && !options.is_metadata() {
                         // What fills the store may have been deleted since. The snapshot goes on to
                         // remove all such keys, so that the next one can fit.
                         changes.retain(|change| !matches!(change, Change::Put(_)));
@@ -192,6 +192,8 @@ fn install(consensus: &Consensus, writer: &mut LogWriter, meta: &SnapshotMeta) -
         incomplete: false,
         generation: log.state().generation,
         conf: meta.conf.clone(),
+        lineage: meta.lineage.clone(),
+        ..State::default()
     };
     log.replace(state, &mut changes);
     // The new state counts only with everything before it, so it goes in one step.
@@ -213,7 +215,7 @@ fn acknowledge(writer: &mut LogWriter, to: NodeId, ack: ChunkAck) {
 /// Whether a leader could have sent this chunk. Its records are stored as they are, and an invalid
 /// configuration would make raft-rs panic.
 fn is_valid(chunk: &Chunk, options: &Options) -> bool {
-    let SnapshotMeta { position, term, conf, .. } = &chunk.meta;
+    let SnapshotMeta { position, term, conf, lineage, .. } = &chunk.meta;
     let numbers = 0 < position.term && position.term <= *term && 0 < position.index;
     let bounded = *term <= MAX_NUMBER && position.index <= MAX_NUMBER;
     let ours = |item: &Record| {
@@ -221,6 +223,6 @@ fn is_valid(chunk: &Chunk, options: &Options) -> bool {
             && options.slots.contains(&item.slot)
             && (1..=kvorum_core::limits::MAX_KEY).contains(&item.key.len())
     };
-    let ours = |item: &Record| ours(item) || is_dedup_record(LogKeys::of(options), item);
+    let ours = |item: &Record| ours(item) || is_dedup_record(LogKeys::of(options), lineage, item);
     numbers && bounded && is_valid_conf(conf) && chunk.records().iter().all(ours)
 }

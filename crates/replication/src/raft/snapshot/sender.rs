@@ -11,9 +11,9 @@ use kvorum_core::{
 };
 
 use super::preimage::{Preimages, Spill};
-use crate::pace::Permit;
+use crate::pace::{Grant, Permit};
 use crate::raft::consensus::Consensus;
-use crate::raft::dedup::DedupScan;
+use crate::raft::dedup::{DedupScan, has_expired};
 use crate::raft::error::Corrupted;
 use crate::raft::log::{LogKeys, LogWriter};
 use crate::raft::message::{
@@ -28,6 +28,9 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Interval for resending an unacknowledged chunk.
 const RESEND_AFTER: Duration = Duration::from_secs(1);
+
+/// Records are read and sent in bulk, so this many cost the rate limiter as much as one repair.
+const RECORDS_PER_ITEM: usize = 8;
 
 /// Sends snapshots to the followers that need one, one follower at a time.
 #[derive(Debug, Default)]
@@ -53,6 +56,11 @@ impl SnapshotSender {
 
     pub(crate) const fn is_active(&self) -> bool {
         self.stream.is_some()
+    }
+
+    /// When the rate limit admits the next chunk.
+    pub(crate) fn deadline(&self) -> Option<Mono> {
+        self.stream.as_ref()?.not_before
     }
 
     /// Saves the pre-images of keys that are about to change. Returns false if the change must wait
@@ -87,10 +95,10 @@ impl SnapshotSender {
         sent.into_iter().chain(self.installed.map(|(_, index)| index)).min()
     }
 
-    /// Begins to send a snapshot to a replica that needs one, if none is being sent.
+    /// Continues a throttled snapshot, or begins one for a replica that needs it.
     pub(crate) fn start(
         &mut self,
-        consensus: &Consensus,
+        consensus: &mut Consensus,
         all_applied: bool,
         options: &Options,
         ctx: &mut Context<'_>,
@@ -100,17 +108,38 @@ impl SnapshotSender {
         if !consensus.leads() {
             self.behind.clear();
         }
+        if let Some(stream) = &mut self.stream {
+            // The log is retained until the snapshot ends, so heavy writes lift the limit.
+            stream.throttled &= consensus.log().bytes() <= options.limits.lagging_log_bytes / 8;
+            if stream.not_before.take_if(|at| *at <= ctx.now.mono).is_some() {
+                self.send_chunk(ctx);
+            }
+        }
         if self.stream.is_some() || !settled || self.behind.is_empty() {
             return;
         }
+        if let Some(clock) =
+            consensus.log().state().lineage.sealed.filter(|_| !options.snapshots_after_split())
+        {
+            for to in std::mem::take(&mut self.behind) {
+                ctx.out.send(to, Message::Raft(RaftMessage::Sealed(clock).encode()));
+                consensus.report_snapshot(to, false);
+            }
+            return;
+        }
+        self.behind.retain(|node| !consensus.replicas_on(*node).is_empty());
         let Some(position) = consensus.applied_position() else { return };
-        let Some(permit) = ctx.pace.copies.permit() else { return };
+        let permit = ctx.pace.copies.permit();
+        if permit.is_none() && !options.is_metadata() {
+            return;
+        }
         let Some(to) = self.behind.pop_first() else { return };
         let state = consensus.log().state();
         let (clock, conf) = (state.clock, state.conf.clone());
         self.attempts += 1;
         let (term, attempt) = (consensus.term(), self.attempts);
-        let meta = SnapshotMeta { position, term, attempt, clock, conf };
+        let meta =
+            SnapshotMeta { position, term, attempt, clock, conf, lineage: state.lineage.clone() };
         let timeout = ctx.now.mono + TIMEOUT;
         self.stream = Some(Stream::new(to, meta, permit, options, timeout));
         self.send_chunk(ctx);
@@ -155,7 +184,7 @@ impl SnapshotSender {
         // The chunk or its acknowledgement may have been lost.
         stream.due |= stream.sent + RESEND_AFTER <= now;
         let leads = consensus.leads() && consensus.term() == stream.meta.term;
-        if !leads || stream.timeout <= now {
+        if !leads || consensus.replicas_on(stream.to).is_empty() || stream.timeout <= now {
             self.finish(consensus, writer, false);
         }
         self.send_chunk(ctx);
@@ -180,10 +209,27 @@ impl SnapshotSender {
         if !ctx.peers.is_up(stream.to) || !ctx.peers.has_room(stream.to) {
             return;
         }
+        // The receiver gives up on a silent sender, so the limit delays a chunk only so long.
+        let (charged, latest) =
+            (stream.throttled && stream.current.is_none(), stream.sent + RESEND_AFTER);
+        if charged
+            && ctx.now.mono < latest
+            && let Grant::NotBefore(at) = ctx.pace.background.take(ctx.now.mono, 0, 0)
+        {
+            stream.not_before = Some(at.min(latest));
+            return;
+        }
         let Ok(chunk) = stream.chunk(ctx.store) else {
             stream.invalid = true;
             return;
         };
+        if let Some(records) = stream.current.as_ref().filter(|_| charged).map(Chunk::records) {
+            ctx.pace.background.correct(
+                0,
+                records.len() / RECORDS_PER_ITEM,
+                records.iter().map(Record::weight).sum(),
+            );
+        }
         stream.due = false;
         stream.sent = ctx.now.mono;
         ctx.out.send(stream.to, Message::Raft(RaftMessage::Chunk(chunk).encode()));
@@ -197,7 +243,10 @@ struct Stream {
     meta: SnapshotMeta,
     /// Only so many snapshots leave a node at once.
     #[allow(dead_code, reason = "it counts as long as it is held")]
-    permit: Permit,
+    permit: Option<Permit>,
+    /// It serves a move, and is subject to the background rate limit.
+    throttled: bool,
+    not_before: Option<Mono>,
     /// A chunk has yet to be sent.
     due: bool,
     /// When the last one left.
@@ -210,7 +259,7 @@ struct Stream {
     may_overlap: bool,
     /// Sent before the data. They need no pre-images: only a leader reads them, after it has applied
     /// every later change.
-    dedup: Option<DedupScan>,
+    dedup: Vec<DedupScan>,
     keyspaces: Vec<KeyspaceId>,
     first_slot: Slot,
     last_slot: Slot,
@@ -232,7 +281,7 @@ impl Stream {
     fn new(
         to: NodeId,
         meta: SnapshotMeta,
-        permit: Permit,
+        permit: Option<Permit>,
         options: &Options,
         timeout: Mono,
     ) -> Stream {
@@ -242,17 +291,24 @@ impl Stream {
         // Pre-images are in this order too.
         keyspaces.sort_unstable();
         let preimages = Preimages::new(LogKeys::of(options), &meta, options.limits.preimage_bytes);
+        let ancestors =
+            meta.lineage.ancestors.iter().filter(|one| !has_expired(one, meta.clock.wall_ms()));
+        let scans = ancestors
+            .map(|one| DedupScan::new(one.keys(), u64::MAX))
+            .chain([DedupScan::new(LogKeys::of(options), index)]);
+        let dedup = scans.filter(|_| !options.loses_sessions_in_snapshot()).collect();
         Stream {
             to,
             meta,
             permit,
+            throttled: !options.assignment.current.contains(&to) && !options.is_metadata(),
+            not_before: None,
             due: true,
             sent: Mono(0),
             current: None,
             digest_only: false,
             may_overlap: true,
-            dedup: (!options.loses_sessions_in_snapshot())
-                .then(|| DedupScan::new(LogKeys::of(options), index)),
+            dedup,
             cursor: keyspaces.first().map(|keyspace| (*keyspace, start)),
             keyspaces,
             first_slot: *options.slots.start(),
@@ -387,7 +443,7 @@ impl Stream {
     fn next_dedup_records(&mut self, store: &mut dyn Store) -> Vec<Record> {
         // Even a tiny partition has hundreds, so only their bytes limit a chunk.
         let limit = ScanLimit { items: self.limit.bytes.div_ceil(Change::OVERHEAD), ..self.limit };
-        let page = self.dedup.as_mut().and_then(|scan| scan.next_page(limit, store));
+        let page = self.dedup.iter_mut().find_map(|scan| scan.next_page(limit, store));
         let (_, page) = page.unwrap_or_default();
         page.into_iter().map(or_placeholder).collect()
     }

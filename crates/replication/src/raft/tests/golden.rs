@@ -156,6 +156,7 @@ fn describe(message: &RaftMessage) -> Option<String> {
         }
         RaftMessage::ChunkAck(ack) => format!("chunk {} {:?}", ack.number, ack.status),
         RaftMessage::Repair(message) => format!("{message:?}"),
+        RaftMessage::Sealed(_) => "sealed".to_owned(),
         RaftMessage::Join(_) => "join".to_owned(),
         RaftMessage::Space(_) => "space report".to_owned(),
         RaftMessage::ReadIndexRequest(_) => "read index request".to_owned(),

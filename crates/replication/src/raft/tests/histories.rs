@@ -515,6 +515,17 @@ fn every_broken_rule_is_noticed() {
         Mutation::KeepTimeOffset,
         Mutation::GrantTtlWhileBehind,
         Mutation::ForgetDeletions,
+        Mutation::FollowStaleLayout,
+        Mutation::PromoteEarly,
+        Mutation::AdmitFormerReplica,
+        Mutation::InventVoters,
+        Mutation::ForceAgain,
+        Mutation::ForceWithOldId,
+        Mutation::ReadAfterSplit,
+        Mutation::NoWaitForParentLease,
+        Mutation::ForgetParentSessions,
+        Mutation::SnapshotAfterSplit,
+        Mutation::ExecuteForeignSlots,
     ];
     for mutation in Mutation::ALL.into_iter().filter(|mutation| !told.contains(mutation)) {
         assert!(seeds_until_noticed(mutation, 200).is_some(), "{mutation:?}");

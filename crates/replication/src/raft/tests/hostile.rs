@@ -168,7 +168,7 @@ fn a_leader_is_elected_on_disks_that_are_slower_than_the_preferred_one_waits() {
 #[test]
 fn an_old_wish_to_join_does_not_replace_a_replica_that_answers() {
     let mut world = led();
-    let join = RaftMessage::Join(Join { generation: 77, complete: false });
+    let join = RaftMessage::Join(Join { generation: 77, complete: false, since: 0 });
     let before = world.last(node(1));
     world.deliver(node(3), node(1), &join);
     world.run(Duration::from_secs(2));

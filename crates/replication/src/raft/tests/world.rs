@@ -3,15 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use kvorum_core::layout::Placement;
 use kvorum_core::{
-    Consistency, Hlc, HybridClock, Identity, KeyspaceId, Lsn, Mono, NodeId, Now, Op, Outcome,
-    PartitionId, Reply, Request, RequestId, Slot, Store, Writer,
+    Consistency, Hlc, HybridClock, Identity, Keyspace, KeyspaceId, Layout, Lsn, Mode, Mono, NodeId,
+    Now, Op, Outcome, PartitionId, Reply, Request, RequestId, Slot, Store, Writer,
 };
 
 use raft::eraftpb::EntryType;
 use raft::{GetEntriesContext, Storage};
 
-use super::super::log::LogKeys;
+use super::super::log::{LogKeys, State};
 use super::super::message::RaftMessage;
 use super::super::random::SplitMix;
 use super::super::replica::recover;
@@ -174,15 +175,16 @@ impl World {
 
     fn start(&mut self, node: NodeId, store: MemoryStore) {
         let starts = self.nodes.get(&node).map_or(1, |node| node.starts + 1);
-        let replica = Replica::new(Options {
-            partition: PARTITION,
-            slots: Slot::new(0).unwrap()..=Slot::new(16383).unwrap(),
-            keyspaces: vec![KEYSPACE],
-            members: self.members.clone(),
-            seed: self.seed ^ u64::from(node.get()) << 32 ^ starts << 48,
-            limits: self.limits,
-            mutation: self.mutation,
-        });
+        let seed = self.seed ^ u64::from(node.get()) << 32 ^ starts << 48;
+        let options = Options::new(
+            &bootstrap(&self.members),
+            PARTITION,
+            node,
+            seed,
+            self.limits,
+            self.mutation,
+        );
+        let replica = Replica::new(options.unwrap());
         let clock = HybridClock::new(Writer::new(node, 1), Hlc::default());
         let held = Vec::new();
         let node_state = Node { replica, store, held, clock, alive: true, syncing: None, starts };
@@ -524,7 +526,7 @@ impl World {
     pub(super) fn last(&mut self, node: NodeId) -> (u64, u64) {
         let keys = LogKeys { slot: Slot::new(0).unwrap(), partition: PARTITION };
         let store = &mut self.nodes.get_mut(&node).unwrap().store;
-        let log = recover(keys, &[], store).unwrap();
+        let log = recover(keys, State::default, store).unwrap();
         (log.term(log.last()).unwrap(), log.last())
     }
 
@@ -537,7 +539,7 @@ impl World {
     pub(super) fn changes_of_members(&mut self, node: NodeId) -> usize {
         let keys = LogKeys { slot: Slot::new(0).unwrap(), partition: PARTITION };
         let store = &mut self.nodes.get_mut(&node).unwrap().store;
-        let log = recover(keys, &[], store).unwrap();
+        let log = recover(keys, State::default, store).unwrap();
         let (first, end) = (log.first_index().unwrap(), log.last() + 1);
         let entries = log.entries(first, end, None, GetEntriesContext::empty(false)).unwrap();
         entries.iter().filter(|e| e.get_entry_type() != EntryType::EntryNormal).count()
@@ -620,6 +622,22 @@ impl World {
         }
         last.unwrap_or(Err(kvorum_core::Error::NotLeader { leader: None }))
     }
+}
+
+/// A layout with one unsharded keyspace on these nodes.
+pub(super) fn bootstrap(members: &[NodeId]) -> Layout {
+    let keyspace = Keyspace {
+        id: KEYSPACE,
+        name: "strong".into(),
+        mode: Mode::Strong,
+        placement: 0,
+        database: None,
+        read: Consistency::Lease,
+        write: Consistency::Quorum,
+    };
+    let placement = Placement::new(vec![members.to_vec()]).unwrap();
+    Layout::new(1, (1..=9).filter_map(NodeId::new).collect(), vec![keyspace], vec![placement])
+        .unwrap()
 }
 
 /// The message in a message.

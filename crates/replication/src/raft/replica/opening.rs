@@ -1,0 +1,196 @@
+//! Decides what a replica starts from: its stored log, the initial voters, its parent, or nothing.
+
+use std::time::Duration;
+
+use kvorum_core::{Change, Lsn, Mono, NodeId, Store};
+use raft::eraftpb::ConfState;
+
+use super::recovery;
+use crate::Context;
+use crate::raft::error::Corrupted;
+use crate::raft::id::ReplicaId;
+use crate::raft::legacy::recover_applied;
+use crate::raft::log::{Log, LogKeys, LogWriter, State};
+use crate::raft::options::{Options, Parent};
+use crate::raft::random::SplitMix;
+use crate::raft::split::child_state;
+
+/// How long a replica waits for room in the store's frame.
+const RETRY: Duration = Duration::from_millis(1);
+
+/// A replica that is not running yet. It neither votes nor answers.
+#[derive(Debug)]
+pub(super) struct Opening {
+    task: Task,
+    incarnation: u64,
+    again: Mono,
+    written: Option<Lsn>,
+    /// The unsealed parent that it waits for, and that one's applied index.
+    awaited: Option<(Parent, u64)>,
+}
+
+/// What must be committed before the log is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Task {
+    Resume,
+    /// Durable state is lost. Under its old id, the replica could elect a leader that lacks committed entries.
+    Replace,
+    /// A forced recovery.
+    Force,
+}
+
+impl Opening {
+    pub(super) const fn new(task: Task, incarnation: u64, again: Mono) -> Opening {
+        Opening { task, incarnation, again, written: None, awaited: None }
+    }
+
+    pub(super) const fn incarnation(&self) -> u64 {
+        self.incarnation
+    }
+
+    pub(super) const fn deadline(&self) -> Mono {
+        self.again
+    }
+
+    /// Whether it may simply resume from an intact log.
+    pub(super) fn is_resuming(&self) -> bool {
+        self.task == Task::Resume && self.awaited.is_none() && self.written.is_none()
+    }
+
+    /// Ranks a waiting child below those that have started.
+    pub(super) fn position(&self) -> (u64, u64) {
+        (0, self.awaited.as_ref().map_or(0, |(_, applied)| *applied))
+    }
+
+    /// Returns the log to run on, or `None` to be called again at the deadline.
+    pub(super) fn advance(
+        &mut self,
+        options: &Options,
+        ctx: &mut Context<'_>,
+    ) -> Result<Option<(Log, LogWriter)>, Corrupted> {
+        let keys = LogKeys::of(options);
+        let joins = options.is_child || options.assignment.since(ctx.me) > 0;
+        if joins
+            && Log::load_state(keys, ctx.store) == Ok(None)
+            && self.initialize(options, ctx).is_none()
+        {
+            return Ok(None);
+        }
+        self.awaited = None;
+        let initial = || initial_state(options);
+        if self.task != Task::Resume {
+            let (log, id) = (recover(keys, initial, ctx.store), self.new_id(options, ctx));
+            let changes = match self.task {
+                Task::Force => recovery::force(log?, id, options, ctx.store),
+                _ => replace(log.ok(), id, options),
+            };
+            if self.commit(&changes, ctx).is_none() {
+                return Ok(None);
+            }
+            self.task = Task::Resume;
+        }
+        let log = recover(keys, initial, ctx.store)?;
+        if self.written.is_some()
+            && log
+                .state()
+                .voters()
+                .any(|id| id == ReplicaId::new(ctx.me, log.state().generation).raft())
+        {
+            ctx.out.rebuilt(self.written);
+        }
+        Ok(Some((log, LogWriter::resume(self.written, self.incarnation))))
+    }
+
+    /// Gives a stateless replica its parent's state, or makes it a joiner. `None` if it must wait.
+    fn initialize(&mut self, options: &Options, ctx: &mut Context<'_>) -> Option<()> {
+        let awaited = self.awaited.as_ref().map(|(parent, _)| parent);
+        let Some(parent) = options.parent.as_ref().or(awaited).cloned() else {
+            self.task = Task::Replace;
+            return Some(());
+        };
+        let stored = Log::load_state(LogKeys::new(parent.partition, &parent.slots), ctx.store);
+        // The teardown of a dropped parent initializes the children and then removes its state.
+        let is_dropped = options.parent.is_none();
+        match stored {
+            Ok(None) if is_dropped => self.task = Task::Replace,
+            Ok(Some(state)) if state.is_sealed() && !is_dropped => {
+                // After a data loss, the parent's id is unused only if it was sealed since.
+                if parent.since == options.assignment.since(ctx.me)
+                    && (self.task == Task::Resume || self.awaited.is_some())
+                {
+                    let state = child_state(parent.partition, &parent.slots, &state);
+                    self.commit(&Log::create(LogKeys::of(options), state), ctx)?;
+                    self.task = Task::Resume;
+                } else {
+                    self.task = Task::Replace;
+                }
+            }
+            stored => {
+                self.awaited =
+                    Some((parent, stored.ok().flatten().map_or(0, |state| state.applied)));
+                self.again = ctx.now.mono + options.limits.tick / 2;
+                return None;
+            }
+        }
+        Some(())
+    }
+
+    fn commit(&mut self, changes: &[Change], ctx: &mut Context<'_>) -> Option<()> {
+        self.again = ctx.now.mono + RETRY;
+        self.written = Some(ctx.store.commit(changes).ok()?);
+        Some(())
+    }
+
+    fn new_id(&self, options: &Options, ctx: &Context<'_>) -> ReplicaId {
+        // The seed is new at every start, so this generation has not been there before.
+        let mut random =
+            SplitMix::new(options.seed ^ ctx.now.mono.0 ^ self.incarnation.rotate_right(8));
+        let generation = u32::try_from(random.between(1, u32::MAX as usize)).unwrap_or(1);
+        ReplicaId::new(ctx.me, if options.keeps_identity() { 0 } else { generation })
+    }
+}
+
+/// Reads a replica's records.
+pub(crate) fn recover(
+    keys: LogKeys,
+    initial: impl FnOnce() -> State,
+    store: &mut dyn Store,
+) -> Result<Log, Corrupted> {
+    let mut state = Log::load_state(keys, store)?.unwrap_or_else(initial);
+    recover_applied(keys, &mut state, store)?;
+    Log::load(keys, state, store)
+}
+
+/// The state of an initial member that has applied nothing. After a move the layout no longer names
+/// the initial voters, so the member keeps its vote but needs a snapshot.
+fn initial_state(options: &Options) -> State {
+    let (assignment, mut state) = (&options.assignment, State::default());
+    state.incomplete = assignment.fence.max(assignment.forced) > 0 && !options.invents_voters();
+    if !state.incomplete {
+        let initial = |node: &NodeId| ReplicaId::new(*node, 0).raft();
+        state.conf.voters = assignment.current.iter().map(initial).collect();
+    }
+    state
+}
+
+/// The atomic changes that turn the `old` replica into a joiner. Its data stays until a snapshot replaces it.
+fn replace(old: Option<Log>, id: ReplicaId, options: &Options) -> Vec<Change> {
+    let mut state = State { incomplete: true, generation: id.generation(), ..State::default() };
+    let Some(mut old) = old else { return Log::create(LogKeys::of(options), state) };
+    if recovery::is_survivor(options, id.node()) {
+        // No other replica may have its entries.
+        let mut changes = Vec::new();
+        old.amend(
+            |kept| {
+                (kept.incomplete, kept.generation, kept.conf) =
+                    (true, id.generation(), ConfState::default());
+            },
+            &mut changes,
+        );
+        return changes;
+    }
+    state.replaced = old.state().replaced.max((old.applied_term(), old.state().applied));
+    state.lineage.ancestors.clone_from(&old.state().lineage.ancestors);
+    state.lineage.sealed = old.state().lineage.sealed;
+    Log::create(LogKeys::of(options), state)
+}
