@@ -73,7 +73,7 @@ pub(crate) async fn run(
                 Ok(_) if is_member => return Ok(None),
                 Ok(joined) => {
                     let JoinResponse { node, notes, .. } = &joined.response;
-                    tracing::info!("joined the cluster as node {node} through {seed}. {notes}");
+                    tracing::info!("joined the cluster as node {node} through {seed}{notes}");
                     return Ok(Some(joined));
                 }
                 Err(StartError::Refused(why)) => {

@@ -44,7 +44,7 @@ pub struct JoinResponse {
     pub node: NodeId,
     /// Metadata in which it is a member.
     pub metadata: Arc<Metadata>,
-    /// Consequences and advice, for its log.
+    /// Consequences and advice, to append to its log line.
     pub notes: String,
 }
 

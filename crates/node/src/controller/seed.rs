@@ -38,7 +38,7 @@ pub(super) async fn answer(
         Ok(response) => {
             if bootstrapped.is_none() {
                 let detail = format!("node {} at {address} joined the cluster", response.node);
-                tracing::info!("[CLUSTER] {detail}. {}", response.notes);
+                tracing::info!("[CLUSTER] {detail}{}", response.notes);
                 audit(detail);
             }
             Greeting::Joined(response)
@@ -92,5 +92,5 @@ fn with_advice(mut notes: Vec<String>, cluster: &ClusterState) -> String {
     if notes.is_empty() {
         notes = cluster.summary().advice;
     }
-    notes.join(" ")
+    notes.iter().flat_map(|note| ["; ", note]).collect()
 }

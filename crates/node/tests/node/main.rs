@@ -7,6 +7,7 @@ mod bootstrap;
 mod cluster;
 mod formats;
 mod gateways;
+mod membership;
 mod replication;
 mod sessions;
 mod world;

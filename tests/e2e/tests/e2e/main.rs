@@ -32,6 +32,7 @@ mod keyspaces;
 mod layouts;
 mod leaders;
 mod linearizability;
+mod membership;
 mod partial_faults;
 mod partitions;
 mod pipeline_order;

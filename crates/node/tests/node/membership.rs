@@ -1,0 +1,107 @@
+//! Joins and rolling upgrades.
+
+use kvorum_control::Command;
+use kvorum_core::{Error, NodeId};
+use kvorum_node::{Node, NodeView, Options, Serving, StartError};
+
+use crate::world::{Running, TIMEOUT, World, eventually};
+
+/// The options of a node that is alone, or joins through `seed`.
+fn unlisted(world: &World, id: u32, seed: Option<usize>) -> Options {
+    let options = world.options(id);
+    let join = seed.map(|seed| options.peers[seed - 1].clone()).into_iter().collect();
+    Options { peers: Vec::new(), join, default_mode: None, ..options }
+}
+
+async fn start(world: &World, options: Options) -> Running {
+    world.start_with(options, Vec::new()).await.unwrap()
+}
+
+async fn refusal(options: Options) -> String {
+    let run = async { Node::start(options, Vec::new()).await?.ended().await };
+    let ended = tokio::time::timeout(TIMEOUT, run).await.unwrap();
+    let Err(StartError::Refused(refusal)) = ended else { panic!("{ended:?}") };
+    refusal.reason
+}
+
+#[tokio::test]
+async fn a_node_waits_for_its_seed_and_can_be_stopped_meanwhile() {
+    let world = World::new(2);
+    let waiting = start(&world, unlisted(&world, 2, Some(1))).await;
+    assert!(matches!(waiting.put("a", "1").await, Err(Error::NotServing(_))));
+    waiting.stop().await;
+    let second = start(&world, unlisted(&world, 2, Some(1))).await;
+    eventually("it says why it waits", async || matches!(&second.node.status().serving, Serving::No(why) if why.contains("to join"))).await;
+    let first = start(&world, unlisted(&world, 1, None)).await;
+    second.connected(2).await;
+    eventually("it serves", async || second.put("a", "1").await.is_ok()).await;
+    second.stop().await;
+    first.stop().await;
+}
+
+#[tokio::test]
+async fn a_join_cannot_bypass_authentication() {
+    let world = World::new(2);
+    for (admits_peers, advice) in [(false, "cluster_secret"), (true, "auth=required")] {
+        let first = start(
+            &world,
+            Options { admits_peers, requires_auth: true, ..unlisted(&world, 1, None) },
+        )
+        .await;
+        first.connected(1).await;
+        assert!(refusal(unlisted(&world, 2, Some(1))).await.contains(advice));
+        assert_eq!(first.node.layout().unwrap().nodes(), [NodeId::FIRST]);
+        first.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn the_feature_level_rises_once_all_nodes_support_it_and_then_locks_out_old_releases() {
+    let world = World::new(4);
+    let release = |id, highest| {
+        let mut options = Options { feature_levels: (1, highest), ..world.options(id) };
+        options.peers.truncate(3);
+        options
+    };
+    let level = |node: &Running| node.node.cluster().unwrap().metadata.feature_level;
+    let mut nodes = Vec::new();
+    for id in 1..=3 {
+        nodes.push(start(&world, release(id, 1)).await);
+    }
+    for id in 1..=3 {
+        for node in &nodes {
+            node.connected(3).await;
+        }
+        eventually("the upgrade is decided", async || {
+            matches!(
+                nodes[0].node.administer(Command::Upgrade, false).await,
+                Ok(_) | Err(Error::Invalid(_))
+            )
+        })
+        .await;
+        assert_eq!(level(&nodes[0]), 1);
+        eventually("mixed releases serve", async || nodes[0].put("a", "1").await.is_ok()).await;
+        nodes.remove(0).stop().await;
+        nodes.push(start(&world, release(id, 2)).await);
+    }
+    eventually("the level rises", async || {
+        nodes[0].node.administer(Command::Upgrade, false).await.is_ok()
+            && nodes.iter().all(|node| node.node.cluster().is_some() && level(node) == 2)
+    })
+    .await;
+
+    nodes.remove(2).stop().await;
+    let joiner = |feature_levels| Options { feature_levels, ..unlisted(&world, 4, Some(1)) };
+    for options in
+        [release(3, 1), Options { gateway: true, ..release(4, 1) }, joiner((1, 1)), joiner((3, 4))]
+    {
+        let reason = refusal(options).await;
+        assert!(reason.contains("has feature level 2"), "{reason}");
+    }
+    nodes.push(start(&world, release(3, 2)).await);
+    nodes[2].connected(3).await;
+    assert_eq!(nodes[2].get("a").await.unwrap().unwrap(), "1");
+    for node in nodes {
+        node.stop().await;
+    }
+}
