@@ -612,7 +612,8 @@ impl Controller {
 
     /// Publishes the status, the gauges and the health report.
     pub(crate) fn publish_status(&mut self, host: &mut Host) {
-        let stats = host.shard().map(Shard::stats).unwrap_or_default();
+        let mut stats = host.shard().map(Shard::stats).unwrap_or_default();
+        stats.rebuilding = host.shard().map_or(0, replicas::left_to_rebuild);
         let leaving = self.shutdown.is_leaving();
         let condition = Condition {
             serving: self.readiness.assess(host.shard(), &stats, leaving, self.clock.mono()),

@@ -212,12 +212,28 @@ fn a_process_that_repeats_a_start_number_is_heard() {
         let mut world = settled(3, seed);
         let start = world.kill(id(3));
         world.start(id(3), start);
-        let health =
-            HealthReport { rebuilding_replicas: (0..5).collect(), ..HealthReport::default() };
+        let health = HealthReport { rebuilding: true, ..HealthReport::default() };
         world.gossip(id(3)).set_health_report(health);
         let heard =
             |world: &World| [1, 2].map(|by| world.health(id(by), id(3))) == [Some(health); 2];
         assert!(world.until(seconds(5), heard).is_some(), "seed {seed}");
+    }
+}
+
+#[test]
+fn removed_nodes_do_not_count_towards_the_majority_that_calls_a_node_down() {
+    for seed in 0..SEEDS {
+        let (mut world, members) = (settled(5, seed), [1, 2, 3].map(id));
+        for node in [3, 4, 5] {
+            world.kill(id(node));
+        }
+        let now = world.now;
+        for node in [1, 2] {
+            world.gossip(id(node)).set_nodes(&members, (1..=5).map(id), now);
+        }
+        let down = |world: &World| world.state(id(1), id(3)) == MemberState::Down;
+        assert!(world.until(seconds(15), down).is_some(), "seed {seed}");
+        assert_eq!(world.gossip(id(1)).view(id(4)), None);
     }
 }
 

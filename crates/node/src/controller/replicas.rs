@@ -51,17 +51,28 @@ impl Roles {
         leaders.into_iter().filter_map(|(id, leader)| Some((id, leader?))).collect()
     }
 
-    /// The replicas that have lost data. The children of a running split only wait for their parent.
+    /// The replicas that have lost data.
     pub(super) fn rebuilding(&self, me: NodeId, shard: &Shard) -> Vec<(PartitionId, NodeId)> {
         let (layout, visible) = (shard.layout(), placements(shard.layout()));
-        let parent = |id: &PartitionId| layout.placement(layout.placement(id.placement)?.parent?);
         let others = self.rebuilding.iter().copied().filter(|(_, node)| *node != me);
         let mut all: Vec<_> =
             others.chain(shard.rebuilding().into_iter().map(|id| (id, me))).collect();
-        all.retain(|(id, _)| visible.contains(&id.placement) && parent(id).is_none());
+        all.retain(|(id, _)| visible.contains(&id.placement) && !is_splitting(layout, *id));
         all.sort_unstable();
         all
     }
+}
+
+/// The partitions that this node has left to rebuild. The metadata group counts only as the last one.
+pub(super) fn left_to_rebuild(shard: &Shard) -> usize {
+    let mut left = shard.rebuilding();
+    left.retain(|id| !is_splitting(shard.layout(), *id));
+    left.iter().filter(|id| **id != PartitionId::METADATA).count().max(left.len().min(1))
+}
+
+/// The children of a running split wait for their parent on all nodes at once, and have lost nothing.
+fn is_splitting(layout: &Layout, partition: PartitionId) -> bool {
+    layout.placement(partition.placement).and_then(|own| layout.placement(own.parent?)).is_some()
 }
 
 fn placements(layout: &Layout) -> BTreeSet<u16> {

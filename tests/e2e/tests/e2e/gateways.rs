@@ -166,13 +166,13 @@ fn everybody_says_what_a_gateway_is_and_counts_it_nowhere() {
 }
 
 #[test]
-fn a_gateway_needs_all_nodes_in_its_list_and_belongs_in_none() {
+fn a_gateway_needs_one_node_in_its_list_and_belongs_in_none() {
     let cluster = Cluster::start();
     let mut short = cluster.gateway(1);
     short.set_flag("peers", &format!("127.0.0.1:{}", cluster.node(2).ports().grpc));
-    let refusal = short.refuse();
-    assert_eq!(refusal.code, Some(78), "{refusal:?}");
-    assert!(refusal.sentence.contains("names 1 of the 3 nodes"), "{refusal:?}");
+    short.start();
+    until("it finds the other nodes", || (short.sees() == 3).then_some(()));
+    short.stop();
     short.set_flag("peers", "");
     assert!(short.refuse().sentence.contains("needs the nodes of its cluster"));
 

@@ -195,6 +195,7 @@ fn recover(cluster: &mut Cluster) {
         (cluster.node(3).metric("kvorum_quorum_lost_partitions") > 0.0).then_some(())
     });
     cluster.cli(3, &RECOVER);
+    cluster.cli(3, &["cluster", "wait"]);
     cluster.await_whole();
     on_keys(cluster.node(1), 2, "GET", "old");
     on_keys(cluster.node(2), 2, "SET", "new");
