@@ -121,6 +121,9 @@ fn await_writes(node: &Node) {
         assert!(!answer.error().is_some_and(|error| error.starts_with("CLOCKSKEW")), "{answer:?}");
         answer.is_ok().then_some(())
     });
+    until("every partition has a leader", || {
+        node.resp().say(&["DBSIZE"]).error().is_none().then_some(())
+    });
 }
 
 fn await_expiry(client: &mut Resp, key: &str) {
