@@ -12,6 +12,7 @@ pub mod failover;
 pub mod footprint;
 mod generator;
 mod load;
+pub mod moves;
 mod nodes;
 mod page;
 pub mod peers;

@@ -15,6 +15,7 @@ cargo xtask COMMAND
   bench [--rounds N] [--scale X]
                   measure a cluster beside redis-server and write docs/benchmarks.md
   bench failover  kill leaders, measure how long writes stand still, and write its section there
+  bench moves     add and kill a node, measure what the moves cost, and write its section there
   bench convergence [--scale X]
                   measure what it costs to keep replicas equal, and how soon they are after a node
                   was away, and write its section there
@@ -51,6 +52,7 @@ fn main() -> Result<ExitCode> {
             done(std::io::stdout().write_all(USAGE.as_bytes()).map_err(Into::into))
         }
         ["tidy"] => run_tidy(),
+        ["bench", "moves"] => done(bench::moves::run(root()?)),
         ["bench", "failover"] => done(bench::failover::run(root()?)),
         ["bench", "convergence", rest @ ..] => {
             done(bench::convergence::run(root()?, bench::Options::parse(rest)?.scale))

@@ -76,6 +76,10 @@ pub struct Options {
     /// Operations in flight per client.
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=4096))]
     pipeline: u32,
+    /// Operations per second of all clients together [default: as many as possible]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    rate: Option<u32>,
+
     /// Value size in bytes.
     #[arg(long, default_value_t = 100, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(0..=i64::from(LARGEST_VALUE)))]
     value_size: u32,
@@ -260,6 +264,9 @@ fn measure(
         remaining: AtomicI64::new(options.operations.map_or(i64::MAX, i64::from)),
         ended: AtomicU64::new(0),
         measure_from: began + warm_up,
+        began,
+        rate: options.rate,
+        scheduled: AtomicU64::new(0),
     });
     runtime.block_on(async {
         let mut tasks = JoinSet::new();

@@ -111,7 +111,7 @@ fn memory(processes: &[u32]) -> Result<f64> {
 }
 
 /// The resident memory that `/proc/PID/status` tells (proc(5)), in bytes.
-fn resident(status: &str) -> Option<f64> {
+pub(super) fn resident(status: &str) -> Option<f64> {
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
     let kib: f64 = line.split_whitespace().next()?.parse().ok()?;
     Some(kib * 1024.0)

@@ -60,10 +60,14 @@ impl Generator {
         self.with("duration", format_args!("{}ms", time.as_millis().max(1)))
     }
 
-    /// Only writes or only reads, without preloading keys, which would count as server CPU time.
-    pub(super) fn single_command(mut self, writes: bool) -> Generator {
+    pub(super) fn without_preload(mut self) -> Generator {
         self.0.arg("--no-load");
-        self.with("workload", if writes { "put" } else { "get" })
+        self
+    }
+
+    /// Only writes or only reads, without preloading keys, which would count as server CPU time.
+    pub(super) fn single_command(self, writes: bool) -> Generator {
+        self.without_preload().with("workload", if writes { "put" } else { "get" })
     }
 
     /// Writes every key once: a read workload preloads them.

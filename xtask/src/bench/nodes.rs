@@ -12,7 +12,7 @@ use anyhow::{Context, Result, ensure};
 use crate::http;
 use crate::server;
 
-/// How many nodes there are.
+/// How many nodes bootstrap the cluster. The node with this number joins it if it is started.
 pub(super) const NODES: usize = 3;
 /// How long a node may take to serve.
 const START_LIMIT: Duration = Duration::from_secs(60);
@@ -21,10 +21,10 @@ const START_LIMIT: Duration = Duration::from_secs(60);
 pub(super) struct Nodes {
     binary: PathBuf,
     folder: PathBuf,
-    ports: [Ports; NODES],
+    ports: [Ports; NODES + 1],
     /// Settings by the names they have in the environment; of the next starts.
     settings: BTreeMap<&'static str, String>,
-    children: [Option<Child>; NODES],
+    children: [Option<Child>; NODES + 1],
 }
 
 /// Where a node listens.
@@ -39,7 +39,7 @@ struct Ports {
 impl Nodes {
     /// Nodes that are not running, with their data in a folder of their own.
     pub(super) fn new(root: &Path, folder: &Path) -> Result<Nodes> {
-        let first = server::free_block(4 * NODES as u16)?;
+        let first = server::free_block(4 * (NODES as u16 + 1))?;
         let of = |node: u16| {
             let resp = first + 4 * node;
             Ports { resp, grpc: resp + 1, http: resp + 2, peer: resp + 3 }
@@ -48,7 +48,7 @@ impl Nodes {
         Ok(Nodes {
             binary: server::binary(root)?,
             folder: folder.to_owned(),
-            ports: [of(0), of(1), of(2)],
+            ports: [of(0), of(1), of(2), of(3)],
             settings: BTreeMap::new(),
             children: Default::default(),
         })
@@ -68,18 +68,18 @@ impl Nodes {
 
     /// Stops those that run.
     pub(super) fn stop_all(&mut self) -> Result<()> {
-        (0..NODES).try_for_each(|node| self.stop(node))
+        (0..=NODES).try_for_each(|node| self.stop(node))
     }
 
     /// Starts a node, unless it runs.
     pub(super) fn start(&mut self, node: usize) -> Result<()> {
-        let ports = self.ports(node)?;
+        let (ports, seed) = (self.ports(node)?, self.endpoint()?);
         let place = self.children.get_mut(node).context("there is such a node")?;
         if place.is_some() {
             return Ok(());
         }
         let peers: Vec<String> = (1..)
-            .zip(&self.ports)
+            .zip(self.ports.iter().take(NODES))
             .map(|(id, ports)| format!("{id}=127.0.0.1:{}", ports.grpc))
             .collect();
         let log = File::options()
@@ -88,7 +88,11 @@ impl Nodes {
             .open(self.folder.join(format!("node{}.log", node + 1)))?;
         let mut command = Command::new(&self.binary);
         command.args(["server", "--node-num", &(node + 1).to_string()]);
-        command.args(["--peers", &peers.join(",")]);
+        if node < NODES {
+            command.args(["--peers", &peers.join(",")]);
+        } else {
+            command.args(["--join", &seed]);
+        }
         command.args(["--resp-port", &ports.resp.to_string()]);
         command.args(["--grpc-port", &ports.grpc.to_string()]);
         command.args(["--http-port", &ports.http.to_string()]);
@@ -132,6 +136,33 @@ impl Nodes {
         Ok(())
     }
 
+    /// Kills a node as `kill -9` does.
+    pub(super) fn kill(&mut self, node: usize) -> Result<()> {
+        let mut child =
+            self.children.get_mut(node).and_then(Option::take).context("the node runs")?;
+        child.kill()?;
+        child.wait()?;
+        Ok(())
+    }
+
+    /// Waits until no replica is missing or left to move.
+    pub(super) fn await_settled(&self) -> Result<()> {
+        let output = Command::new(&self.binary)
+            .args(["cluster", "wait", "--timeout=10m", "--endpoint", &self.endpoint()?])
+            .output()?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        Ok(())
+    }
+
+    fn endpoint(&self) -> Result<String> {
+        Ok(format!("127.0.0.1:{}", self.ports(0)?.grpc))
+    }
+
+    /// The sum of all series of a metric on one node.
+    pub(super) fn metric_of(&self, node: usize, name: &str) -> Result<f64> {
+        Ok(total(&self.get(node, "/metrics")?, name))
+    }
+
     fn ports(&self, node: usize) -> Result<Ports> {
         self.ports.get(node).copied().context("there is such a node")
     }
@@ -149,7 +180,7 @@ impl Nodes {
     /// The sum of all series of a metric on all nodes that run.
     pub(super) fn metric(&self, name: &str) -> Result<f64> {
         let running = |node: &usize| self.children.get(*node).is_some_and(Option::is_some);
-        let of = |node| Ok(total(&self.get(node, "/metrics")?, name));
+        let of = |node| self.metric_of(node, name);
         (0..NODES).filter(running).map(of).sum()
     }
 

@@ -27,11 +27,31 @@ pub struct RunState {
     pub ended: AtomicU64,
     /// What began before this is not recorded.
     pub measure_from: Instant,
+    /// The start of the run.
+    pub began: Instant,
+    /// The limit of operations per second.
+    pub rate: Option<u32>,
+    /// How many operations have been given a start time under that limit.
+    pub scheduled: AtomicU64,
 }
 
 impl RunState {
     fn goes_on(&self) -> bool {
         self.running.load(Ordering::Relaxed) && self.remaining.load(Ordering::Relaxed) > 0
+    }
+
+    /// Waits until the rate allows `count` more operations. False if the run ends first.
+    async fn pace(&self, count: usize) -> bool {
+        let Some(rate) = self.rate else { return true };
+        let due = self.began
+            + Duration::from_secs(self.scheduled.fetch_add(count as u64, Ordering::Relaxed)) / rate;
+        while let Some(left) = due.checked_duration_since(Instant::now()) {
+            if !self.running.load(Ordering::Relaxed) {
+                return false;
+            }
+            tokio::time::sleep(left.min(Duration::from_millis(100))).await;
+        }
+        true
     }
 
     /// Takes up to `wanted` operations out of what remains.
@@ -62,6 +82,9 @@ pub async fn run(
             continue;
         };
         let count = run_state.take(pipeline);
+        if !run_state.pace(count).await {
+            break;
+        }
         let operations: Vec<Operation> = (0..count).map(|_| generator.next()).collect();
         let mut batch = Batch { operations: &operations, recorder: &mut recorder, run_state };
         if batch.run(transport, value).await.is_err() {
