@@ -8,6 +8,8 @@ other.
 
     registers.py --redis 6379 6380 6381 --seconds 20 --output history.jsonl
 
+The clients end early when history.jsonl.stop appears.
+
 Of an operation that was refused ("nothing was executed") there is no line. One whose outcome is not
 known has no "ended" and tells nothing. A key is used for some operations and then never again, as
 the search for an order takes the longer, the longer a history is.
@@ -15,6 +17,7 @@ the search for an order takes the longer, the longer a history is.
 
 import argparse
 import json
+import os
 import random
 import sys
 import threading
@@ -108,7 +111,7 @@ class Client(threading.Thread):
 
     def work(self):
         """Does one thing after the other until the end."""
-        while time.monotonic() < self.end:
+        while time.monotonic() < self.end and not os.path.exists(f"{self.history.file.name}.stop"):
             node = self.chance.choice(self.nodes)
             try:
                 # Makes the connection, so that a node that is down is not an unknown outcome.

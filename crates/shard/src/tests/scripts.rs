@@ -86,11 +86,13 @@ fn requests_that_make_no_sense_are_answered_at_once() {
         scan(16, 0, 1),
         scan(1, 0, 1),
         scan(0, 0, 0),
-        Op::Count { partition },
+        Op::Count { partition: PartitionId { placement: 0, number: 16 } },
     ] {
         let ticket = world.submit(id(1), request(op, deadline));
         assert!(matches!(world.answer(ticket), Some(Err(Error::Invalid(_)))));
     }
+    let replaced = world.submit(id(1), request(Op::Count { partition }, deadline));
+    assert_eq!(world.answer(replaced), Some(Err(Error::STALE_LAYOUT)));
     for keyspace in [KeyspaceId::LOCAL, KeyspaceId(9)] {
         let ticket = world.submit(id(1), Request { keyspace, ..request(get("k"), deadline) });
         assert!(matches!(world.answer(ticket), Some(Err(Error::NoKeyspace(_)))));

@@ -8,7 +8,7 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
-use kvorum_e2e::{Cluster, Plan, Process, on_both_layouts};
+use kvorum_e2e::{Cluster, Plan, Process, on_both_layouts, until};
 use kvorum_replication::linearizability::{Act, Operation, is_linearizable};
 use serde_json::Value;
 
@@ -159,6 +159,22 @@ fn start_clients(python: &str, cluster: &Cluster, seconds: u64, output: &Path) -
     command.arg("--output").arg(output).arg("--redis");
     command.args(cluster.resp_ports().iter().map(u16::to_string));
     Process::start(&mut command)
+}
+
+/// Checks the history of redis-py clients that run on the present nodes during `changes`.
+pub fn assert_linearizable_during(cluster: &mut Cluster, changes: impl FnOnce(&mut Cluster)) {
+    let Some(python) = python() else {
+        eprintln!("no history is checked: pip install -r tests/e2e/clients/requirements.txt");
+        return changes(cluster);
+    };
+    let output = cluster.scratch().join("history.jsonl");
+    let mut clients = start_clients(&python, cluster, 3600, &output);
+    changes(cluster);
+    std::fs::write(output.with_extension("jsonl.stop"), "").expect("a file");
+    assert!(until("the clients end", || clients.ended()).success());
+    let history = parse(&std::fs::read_to_string(&output).expect("a history"));
+    assert!(history.values().flatten().count() > 500, "too few operations");
+    judge(&history);
 }
 
 #[test]

@@ -1,0 +1,106 @@
+//! A cluster under load grows, splits, shrinks and heals.
+
+use std::sync::mpsc::{self, TryRecvError};
+use std::thread;
+use std::time::Duration;
+
+use kvorum_client::Options;
+use kvorum_e2e::{Cluster, Layout, Load, Rpc, http, run_with, until};
+
+use crate::keyspaces::Keyspace;
+use crate::linearizability::assert_linearizable_during;
+
+/// The node that stays up. The others that bootstrap the cluster are killed.
+const SURVIVOR: u32 = 3;
+
+#[test]
+fn a_strong_keyspace_grows_splits_shrinks_and_heals_under_load() {
+    let mut cluster = Keyspace::Strong(Layout::Unsharded).plan().with("evict_after", "10s").start();
+    assert_linearizable_during(&mut cluster, |cluster| {
+        under_load(cluster, 16, |client, count| {
+            assert_eq!(client.increment("counter", 1).expect("no request fails"), count)
+        });
+    });
+}
+
+#[test]
+fn an_eventual_keyspace_grows_splits_shrinks_and_heals_under_load() {
+    let mut cluster = Keyspace::Eventual.plan().with("evict_after", "10s").start();
+    under_load(&mut cluster, 512, |client, count| {
+        let (key, value) = (format!("key{}", count % 100), count.to_string());
+        // The client leaves a write of unknown outcome to its caller, who may repeat a put.
+        client
+            .put(&key, &*value)
+            .or_else(|_| client.put(&key, &*value))
+            .expect("no write fails twice");
+        assert_eq!(client.get(&key).expect("no read fails").expect("it was written").value, value);
+    });
+}
+
+/// Reshapes the cluster while Redis clients keep a ledger and the Rust client repeats `request`.
+fn under_load(cluster: &mut Cluster, partitions: usize, request: fn(&Rpc, i64)) {
+    let mut options =
+        Options::new(cluster.nodes().iter().map(|node| format!("127.0.0.1:{}", node.ports().grpc)));
+    (options.timeout, options.retries_per_ten) = (Duration::from_secs(20), 10);
+    let (running, stopped) = mpsc::channel::<()>();
+    let requests = thread::spawn(move || {
+        let client = Rpc::of(options);
+        for count in (1..).take_while(|_| stopped.try_recv() == Err(TryRecvError::Empty)) {
+            request(&client, count);
+        }
+    });
+    let load = Load::start(&cluster.resp_ports());
+    reshape(cluster, partitions, &load);
+    drop(running);
+    requests.join().expect("every request succeeded");
+    load.stop().verify(&[SURVIVOR, 4, 5].map(|id| cluster.node(id).ports().resp));
+}
+
+fn reshape(cluster: &mut Cluster, partitions: usize, load: &Load) {
+    load.await_progress(500);
+    cluster.join();
+    cluster.join();
+    run(
+        cluster,
+        &["keyspace", "split", "default", "--partitions", &partitions.to_string(), "--yes"],
+    );
+    assert_spread(cluster, partitions, &[1, 2, 3, 4, 5]);
+    load.await_progress(200);
+
+    run(cluster, &["cluster", "drain", "4", "--yes"]);
+    assert_spread(cluster, partitions, &[1, 2, 3, 5]);
+    until("the drained node holds no key", || {
+        (cluster.node(4).rpc().status().ok()?.keys == 0).then_some(())
+    });
+    load.await_progress(200);
+
+    cluster.node_mut(1).kill();
+    until("the death is noticed", || (cluster.node(SURVIVOR).sees() == 4).then_some(()));
+    assert_spread(cluster, partitions, &[2, 3, 5]);
+    run(cluster, &["cluster", "can-stop", "2"]);
+    cluster.node_mut(2).kill();
+    load.await_progress(500);
+}
+
+fn run(cluster: &Cluster, arguments: &[&str]) {
+    let endpoint = format!("127.0.0.1:{}", cluster.node(SURVIVOR).ports().grpc);
+    let (code, output) = run_with(arguments, &[("KVORUM_ENDPOINT", &endpoint)], "");
+    assert_eq!(code, 0, "{arguments:?}: {output}");
+}
+
+/// Once the cluster has settled, these nodes hold three replicas of each partition in even shares.
+fn assert_spread(cluster: &Cluster, partitions: usize, nodes: &[u32]) {
+    run(cluster, &["cluster", "wait", "--timeout", "180s"]);
+    let layout = http::get(cluster.node(SURVIVOR).ports().http, "/v1/layout").unwrap().json();
+    let replicas = || {
+        layout["partitions"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .flat_map(|one| one["replicas"].as_array().unwrap())
+    };
+    let counts: Vec<usize> =
+        nodes.iter().map(|id| replicas().filter(|node| *node == id).count()).collect();
+    assert_eq!((replicas().count(), counts.iter().sum()), (3 * partitions, 3 * partitions));
+    assert!(counts.iter().max().unwrap() - counts.iter().min().unwrap() <= 1, "{counts:?}");
+}
