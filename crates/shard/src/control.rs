@@ -47,6 +47,8 @@ pub(crate) struct Control {
     /// An update that this node started by itself is unfinished.
     updating: bool,
     answers: Vec<Answer>,
+    /// Set only by the simulator.
+    delayed: bool,
     deadline: Mono,
 }
 
@@ -79,6 +81,7 @@ impl Control {
             leading: None,
             updating: false,
             answers: Vec::new(),
+            delayed: false,
             deadline: Mono(0),
         }
     }
@@ -211,7 +214,7 @@ impl Control {
 
     fn schedule(&mut self, now: Mono) {
         let deadlines = [
-            (!self.copy.is_current()).then_some(now + RETRY),
+            (!self.copy.is_current() && !self.delayed).then_some(now + RETRY),
             self.reporter
                 .deadline()
                 .filter(|_| !self.copy.is_gateway())
@@ -234,6 +237,12 @@ impl Shard {
             metadata: Arc::clone(control.copy.running()),
             view: control.exchange.view().clone(),
         })
+    }
+
+    /// A fault for the simulator: newer metadata is not adopted while this is set.
+    #[cfg(feature = "mutations")]
+    pub fn delay_metadata(&mut self, delayed: bool) {
+        self.notify_control(|control| control.delayed = delayed);
     }
 
     /// Passes an event to the control plane, which runs at the end of the turn.
@@ -291,8 +300,11 @@ impl Shard {
 
     /// Switches to the newest metadata, as far as the log has room. Returns whether anything changed.
     pub(crate) fn adopt_metadata(&mut self, turn: &mut Turn<'_>) -> bool {
-        let next =
-            self.control.as_mut().and_then(|control| control.copy.begin(&self.options, turn.store));
+        let next = self
+            .control
+            .as_mut()
+            .filter(|control| !control.delayed || control.is_opening())
+            .and_then(|control| control.copy.begin(&self.options, turn.store));
         if let Some(metadata) = &next {
             self.notify_control(|control| control.exchange.on_metadata(metadata));
             self.time.set_nodes(&self.options, &timekeepers(metadata));
@@ -341,7 +353,12 @@ impl Shard {
             control.release_answers(turn);
         }
         control.schedule(now);
-        if let Some(request) = request {
+        if let Some(mut request) = request {
+            if let Op::Txn(txn) = &mut request.op
+                && self.options.writes_metadata_blindly()
+            {
+                txn.compare.clear();
+            }
             self.submit(Origin::Client(CONTROL_TICKET), request, None, turn);
         }
     }

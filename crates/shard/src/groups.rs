@@ -279,7 +279,9 @@ pub(crate) fn teardown(
             Mode::Strong => strong::teardown(options, old, layout, store),
             Mode::Eventual => eventual::teardown(options, old, layout, store),
         });
-        changes.extend(old.clear_unhosted(layout, options.me));
+        if !options.keeps_moved_data() {
+            changes.extend(old.clear_unhosted(layout, options.me));
+        }
     }
     changes
 }

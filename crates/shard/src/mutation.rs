@@ -48,12 +48,18 @@ pub enum Mutation {
     /// Keep the session's epoch after abandoning a write.
     #[cfg(any(test, feature = "mutations"))]
     KeepEpoch,
+    /// Keep the keys of a partition that has moved away.
+    #[cfg(any(test, feature = "mutations"))]
+    KeepMovedData,
+    /// Write the metadata without comparing its version.
+    #[cfg(any(test, feature = "mutations"))]
+    BlindMetadataWrite,
 }
 
 #[cfg(any(test, feature = "mutations"))]
 impl Mutation {
     /// Every mutation.
-    pub const ALL: [Mutation; 13] = [
+    pub const ALL: [Mutation; 15] = [
         Mutation::TrustSuspectClock,
         Mutation::FollowOwnClock,
         Mutation::TrustClockAtStart,
@@ -67,6 +73,8 @@ impl Mutation {
         Mutation::ResendAsNew,
         Mutation::AcknowledgeIncomplete,
         Mutation::KeepEpoch,
+        Mutation::KeepMovedData,
+        Mutation::BlindMetadataWrite,
     ];
 }
 
@@ -97,4 +105,6 @@ questions! {
     resends_as_new asks ResendAsNew;
     acknowledges_incomplete asks AcknowledgeIncomplete;
     keeps_epoch asks KeepEpoch;
+    keeps_moved_data asks KeepMovedData;
+    writes_metadata_blindly asks BlindMetadataWrite;
 }

@@ -102,6 +102,10 @@ impl LocalCopy {
         let hosted = self.hosted.get_or_insert_with(|| {
             Hosted::load(store).unwrap_or_else(|| Hosted::of(&self.bootstrap, options.me))
         });
+        // A node that a recovery has excluded may hold writes that no survivor has.
+        if !next.layout.nodes().contains(&options.me) {
+            hosted.clear();
+        }
         self.teardown = Some(groups::teardown(options, hosted, &next.layout, store).into());
         (self.running, self.offered) = (Arc::clone(&next), None);
         Some(next)
