@@ -36,7 +36,6 @@ impl Reporter {
     pub(super) fn new(info: NodeInfo) -> Reporter {
         Reporter {
             last: Arc::new(NodeReport { info, ..NodeReport::default() }),
-            capacity: (0, u64::MAX >> 16),
             ..Reporter::default()
         }
     }
@@ -78,6 +77,7 @@ impl Reporter {
         self.polled = now;
         let mut report = NodeReport {
             version: layout.version(),
+            max_commit_bytes: store.max_commit_bytes() as u64,
             info: self.last.info.clone(),
             unreachable: layout
                 .nodes()

@@ -42,6 +42,7 @@ mod reference;
 mod refusals;
 mod release;
 mod repair;
+mod reshaping;
 mod security;
 mod settings;
 mod space;
