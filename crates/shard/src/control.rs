@@ -151,7 +151,7 @@ impl Control {
                     self.answers.push(Answer { ticket, plan, timeout });
                 }
                 (Update::Admin { ticket, .. }, outcome) => {
-                    turn.out.push(Out::Admin { ticket, outcome: outcome.map(Box::new) })
+                    turn.out.push(Out::Admin { ticket, outcome: outcome.map(Box::new) });
                 }
                 (Update::Confirm, Ok(plan)) => self.loss.confirm(plan.metadata.version()),
                 (Update::Confirm | Update::Reconcile { .. }, _) => {}
@@ -265,7 +265,7 @@ impl Shard {
             None => Err(Error::invalid("the layout of this node is fixed")),
             Some(_) if command != Command::Recover => {
                 return self.notify_control(|control| {
-                    control.updates.push(Update::Admin { ticket, command, dry_run }, now)
+                    control.updates.push(Update::Admin { ticket, command, dry_run }, now);
                 });
             }
             Some(control) if control.copy.is_gateway() => {

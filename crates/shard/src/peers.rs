@@ -48,7 +48,7 @@ impl Shard {
             let weight = envelope.weight();
             match envelope {
                 Envelope::Control(message) => {
-                    self.notify_control(|control| control.on_message(from, message))
+                    self.notify_control(|control| control.on_message(from, message));
                 }
                 Envelope::Clock(message) => self.on_clock_message(from, message, turn),
                 Envelope::Group { partition, mut message } => {

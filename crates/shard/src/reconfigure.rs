@@ -76,14 +76,10 @@ impl Shard {
         }
     }
 
-    pub(crate) fn await_layout(&mut self, pending: Pending, request: Request, turn: &Turn<'_>) {
-        let stage = Stage::Resting { until: turn.now.mono + LAYOUT_DELAY };
-        self.requests.insert(Pending {
-            stage,
-            hops: 0,
-            request: Some(Box::new(request)),
-            ..pending
-        });
+    pub(crate) fn await_layout(&mut self, mut pending: Pending, request: Request, turn: &Turn<'_>) {
+        pending.stage = Stage::Resting { until: turn.now.mono + LAYOUT_DELAY };
+        (pending.hops, pending.request) = (0, Some(Box::new(request)));
+        self.requests.insert(pending);
     }
 
     /// Sends a request again, by the current layout.

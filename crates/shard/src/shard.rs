@@ -172,10 +172,10 @@ impl Shard {
                 self.adopt_metadata(turn);
             }
             In::Admin { ticket, command, dry_run } => {
-                self.administer(ticket, command, dry_run, turn)
+                self.administer(ticket, command, dry_run, turn);
             }
             In::Capacity { used_bytes, free_bytes } => {
-                self.notify_control(|control| control.set_capacity(used_bytes, free_bytes))
+                self.notify_control(|control| control.set_capacity(used_bytes, free_bytes));
             }
             In::DataLost => {
                 self.notify_control(Control::on_data_loss);
@@ -444,7 +444,7 @@ impl Shard {
         match outcome {
             // A peer that misses a keyspace may only be behind; this node's layout decides.
             Err(error) if error == Error::STALE_LAYOUT || matches!(error, Error::NoKeyspace(_)) => {
-                self.retry_stale(pending, turn)
+                self.retry_stale(pending, turn);
             }
             Err(error) if Shard::must_seek(&pending, &error) => self.not_led(pending, error, turn),
             Err(error) if Shard::may_go_elsewhere(&pending, &error) => {

@@ -1,6 +1,7 @@
 //! Whole shards with real groups, over a store and a network in memory.
 
 mod bulk;
+mod control;
 mod corpora;
 mod gateways;
 mod leaders;

@@ -15,7 +15,8 @@ pub struct Assignment {
     pub leaving: Vec<NodeId>,
     /// The progress of the move.
     pub stage: MoveStage,
-    /// Eventual replicas refuse coordinators whose assignment is older than this version.
+    /// Eventual replicas refuse coordinators whose assignment is older than this version. Of a strong
+    /// partition: the version of the last completed move.
     pub fence: u64,
     /// The layout version at which each node was added. Initial replicas are not listed.
     pub joined: Vec<(NodeId, u64)>,

@@ -7,7 +7,7 @@ use kvorum_core::{Action, Error, Executed, Op, Reply, Step, Txn};
 use kvorum_replication::Ticket;
 
 use super::world::{TIMEOUT, World, get, id, key_in, put};
-use super::{bulk, relay, sessions, time};
+use super::{bulk, control, relay, sessions, time};
 use crate::links::{Links, Received};
 use crate::wire::Envelope;
 use crate::{Class, In, Mutation, Options, Out};
@@ -27,6 +27,8 @@ fn keeps(rule: Mutation, broken: Option<Mutation>) -> bool {
         Mutation::IgnoreWaiting => does_nothing_that_waited_too_long(broken),
         Mutation::ResendAsNew => executes_nothing_twice(broken),
         Mutation::AcknowledgeIncomplete => sessions::acknowledges_only_answered_writes(broken),
+        Mutation::KeepMovedData => control::frees_the_source_of_a_move(broken),
+        Mutation::BlindMetadataWrite => control::keeps_concurrent_commands(broken),
         Mutation::KeepEpoch => sessions::fences_abandoned_writes(broken),
     }
 }

@@ -18,7 +18,7 @@ fn a_strong_keyspace_grows_splits_shrinks_and_heals_under_load() {
     let mut cluster = Keyspace::Strong(Layout::Unsharded).plan().with("evict_after", "10s").start();
     assert_linearizable_during(&mut cluster, |cluster| {
         under_load(cluster, 16, |client, count| {
-            assert_eq!(client.increment("counter", 1).expect("no request fails"), count)
+            assert_eq!(client.increment("counter", 1).expect("no request fails"), count);
         });
     });
 }
