@@ -1,12 +1,16 @@
 //! The stages of an eventual partition's move, and its recovery from a lost majority.
-#![allow(dead_code)]
+//!
+//! The protocol is described in `docs/design/0023-eventual-moves.md`.
+//!
+//! **Invariant:** every barrier counts quorums of reports, so a wrongly abandoned node costs no write
+//! that a quorum has acknowledged.
 
 use kvorum_core::layout::{Assignment, MoveStage};
 use kvorum_core::{NodeId, PartitionId};
 
-use crate::view::ClusterView;
+use crate::view::{ClusterView, ReplicaReport};
 
-/// The next stage of a move, once the barrier of the present one holds.
+/// The next stage of a move once its barrier holds, or its rollback.
 pub(crate) fn advance(
     partition: PartitionId,
     assignment: &Assignment,
@@ -14,52 +18,168 @@ pub(crate) fn advance(
     abandoned: &dyn Fn(NodeId) -> bool,
     version: u64,
 ) -> Option<Assignment> {
-    let done = |node: NodeId| {
-        let replica = view.reports.get(&node).and_then(|report| report.replicas.get(&partition));
-        replica.is_some_and(|replica| replica.progress.done >= assignment.version)
-    };
-    if !assignment.hosts().all(|node| abandoned(node) || done(node)) {
-        return None;
-    }
+    let replicas = Replicas { partition, assignment, view };
     let mut new = Assignment { version, ..assignment.clone() };
-    let lost = assignment.next.iter().any(|node| abandoned(*node) && !new.current.contains(node));
     match assignment.stage {
         MoveStage::Stable => return None,
-        MoveStage::Joint | MoveStage::CatchUp if lost => settle(&mut new, &assignment.current),
+        MoveStage::Cleanup => {
+            if replicas.have_handed_over(abandoned) {
+                (new.stage, new.leaving) = (MoveStage::Stable, Vec::new());
+            } else {
+                new.leaving.retain(|node| !abandoned(*node) || view.reaches(*node));
+                if new.leaving == assignment.leaving {
+                    return None;
+                }
+                if assignment.forced == assignment.version {
+                    new.forced = version;
+                }
+            }
+            if is_merging(assignment) {
+                new.fence = version;
+            }
+        }
+        // Every acknowledged write is on the current set too, so the targets hand nothing over.
+        _ if replicas.must_roll_back(abandoned) => {
+            (new.stage, new.next, new.leaving) = (MoveStage::Stable, Vec::new(), Vec::new());
+        }
+        _ if !replicas.pass_barrier(abandoned) => return None,
         MoveStage::Joint => (new.stage, new.fence) = (MoveStage::CatchUp, assignment.version),
         MoveStage::CatchUp => new.stage = MoveStage::Swap,
         MoveStage::Swap => (new.stage, new.fence) = (MoveStage::Fenced, assignment.version),
-        MoveStage::Fenced => settle(&mut new, &assignment.next),
-        MoveStage::Cleanup => {
-            (new.stage, new.leaving) = (MoveStage::Stable, Vec::new());
-            new.joined.retain(|(node, _)| assignment.current.contains(node));
+        MoveStage::Fenced => {
+            new.current = std::mem::take(&mut new.next);
+            new.leaving = assignment.hosts().filter(|node| !new.current.contains(node)).collect();
+            new.stage = if new.leaving.is_empty() { MoveStage::Stable } else { MoveStage::Cleanup };
         }
     }
-    Some(new)
-}
-
-fn settle(assignment: &mut Assignment, members: &[NodeId]) {
-    assignment.leaving = assignment.hosts().filter(|node| !members.contains(node)).collect();
-    (assignment.current, assignment.next) = (members.to_vec(), Vec::new());
-    assignment.stage = MoveStage::Cleanup;
+    Some(without_former_hosts(new))
 }
 
 /// The assignment that continues with the nodes in `view`; `None` if it needs no change.
+///
+/// A write may survive on a single node, so the survivors first merge their data.
 pub(crate) fn recover(
-    _partition: PartitionId,
+    partition: PartitionId,
     assignment: &Assignment,
     view: &ClusterView,
     spare: NodeId,
     version: u64,
 ) -> Option<Assignment> {
-    let survives = |node: &NodeId| view.reports.contains_key(node);
-    if assignment.hosts().all(|node| survives(&node)) {
+    let replicas = Replicas { partition, assignment, view };
+    let Assignment { current, next, leaving, stage, .. } = assignment;
+    let covers = |set: &[NodeId]| {
+        let need = if is_merging(assignment) { set.len() } else { set.len().div_ceil(2) };
+        count(set, |node| replicas.is_intact(node)) >= need.max(1)
+    };
+    if covers(current) && assignment.hosts().all(|node| view.reaches(node)) {
         return None;
     }
-    let mut new = Assignment::initial(assignment.hosts().filter(survives).collect());
-    new.joined = assignment.joined.iter().copied().filter(|(node, _)| survives(node)).collect();
-    if new.current.is_empty() {
-        (new.current, new.joined) = (vec![spare], vec![(spare, version)]);
+    let complete = Some(current)
+        .filter(|set| covers(set))
+        .or(Some(next).filter(|set| *stage >= MoveStage::Swap && covers(set)));
+    let survivors = |set: &Vec<NodeId>| -> Vec<NodeId> {
+        set.iter().copied().filter(|node| view.reaches(*node)).collect()
+    };
+    let sets = complete.into_iter().chain([current, next, leaving]);
+    let (current, joined) = match sets.map(survivors).find(|set| !set.is_empty()) {
+        Some(set) => (set, assignment.joined.clone()),
+        None => (vec![spare], vec![(spare, version)]),
+    };
+    let leaves = |node: &NodeId| view.reaches(*node) && !current.contains(node);
+    Some(without_former_hosts(Assignment {
+        version,
+        leaving: assignment.hosts().filter(leaves).collect(),
+        current,
+        next: Vec::new(),
+        stage: MoveStage::Cleanup,
+        fence: version,
+        joined,
+        forced: if complete.is_some() { assignment.forced } else { version },
+    }))
+}
+
+/// The reports of one partition's replicas.
+struct Replicas<'a> {
+    partition: PartitionId,
+    assignment: &'a Assignment,
+    view: &'a ClusterView,
+}
+
+impl Replicas<'_> {
+    fn pass_barrier(&self, abandoned: &dyn Fn(NodeId) -> bool) -> bool {
+        let Assignment { current, next, stage, .. } = self.assignment;
+        // Half of an even set is enough, but then one lost disk removes the fence.
+        let fenced = is_majority(current, |node| self.has_adopted(node))
+            || 2 * count(current, |node| self.has_adopted(node)) == current.len()
+                && current.iter().all(|&node| self.has_adopted(node) || abandoned(node));
+        let ready = |node| match stage {
+            MoveStage::Joint => self.has_adopted(node),
+            _ => self.is_done(node) && self.is_intact(node),
+        };
+        fenced
+            && is_majority(next, ready)
+            && self.targets().all(|node| ready(node) || abandoned(node))
     }
-    Some(Assignment { version, fence: version, forced: version, ..new })
+
+    /// Whether a target is given up, or the next set alone makes the partition unavailable.
+    fn must_roll_back(&self, abandoned: &dyn Fn(NodeId) -> bool) -> bool {
+        let Assignment { current, next, stage, .. } = self.assignment;
+        let caught_up = *stage >= MoveStage::Swap;
+        let counts = |node| if caught_up { self.is_intact(node) } else { self.view.reaches(node) };
+        let target_lost = self.targets().any(abandoned);
+        if is_majority(current, counts) {
+            target_lost || !is_majority(next, counts)
+        } else {
+            target_lost && !(caught_up && is_majority(next, counts))
+        }
+    }
+
+    fn have_handed_over(&self, abandoned: &dyn Fn(NodeId) -> bool) -> bool {
+        let Assignment { current, leaving, .. } = self.assignment;
+        let done = |node| self.is_done(node) && self.is_intact(node);
+        let received = if is_merging(self.assignment) {
+            is_majority(current, done) && current.iter().all(|&node| done(node) || abandoned(node))
+        } else {
+            leaving.is_empty() || is_majority(current, done)
+        };
+        received && leaving.iter().all(|&node| self.is_done(node) || abandoned(node))
+    }
+
+    fn targets(&self) -> impl Iterator<Item = NodeId> {
+        self.assignment.next.iter().copied().filter(|node| !self.assignment.current.contains(node))
+    }
+
+    fn has_adopted(&self, node: NodeId) -> bool {
+        self.view.reports.get(&node).is_some_and(|report| report.version >= self.assignment.version)
+    }
+
+    fn is_done(&self, node: NodeId) -> bool {
+        self.report(node).is_some_and(|replica| replica.progress.done >= self.assignment.version)
+    }
+
+    fn is_intact(&self, node: NodeId) -> bool {
+        self.report(node).is_some_and(|replica| !replica.rebuilding)
+    }
+
+    fn report(&self, node: NodeId) -> Option<&ReplicaReport> {
+        self.view.reports.get(&node)?.replicas.get(&self.partition)
+    }
+}
+
+/// Whether the survivors of a recovery are merging their data.
+fn is_merging(assignment: &Assignment) -> bool {
+    assignment.stage == MoveStage::Cleanup && assignment.fence == assignment.version
+}
+
+fn without_former_hosts(assignment: Assignment) -> Assignment {
+    let joined = assignment.joined.iter().copied().filter(|(node, _)| assignment.is_on(*node));
+    Assignment { joined: joined.collect(), ..assignment }
+}
+
+fn count(set: &[NodeId], test: impl Fn(NodeId) -> bool) -> usize {
+    set.iter().filter(|node| test(**node)).count()
+}
+
+fn is_majority(set: &[NodeId], test: impl Fn(NodeId) -> bool) -> bool {
+    2 * count(set, test) > set.len()
 }

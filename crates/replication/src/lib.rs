@@ -35,5 +35,4 @@ pub use group::{
     Context, Effect, Event, Group, Input, LeaderPreference, Leadership, Outbox, Peers, Root, Ticket,
 };
 pub use message::{Found, Message, OpId, PageItem, ScannedPage, Status, WriteKind};
-pub use quorum::Quorum;
 pub use report::Report;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_core::{Cursor, Header, Hlc, KeyspaceId, Record, ScanLimit, Slot, Version, Want};
 
-use crate::leaderless::{HorizonMessage, SyncMessage};
+use crate::leaderless::{CatchUpMessage, HorizonMessage, SyncMessage};
 
 /// Identifies a coordinator's pending operation within its group. Never reused, even after a
 /// restart, when old responses may still arrive. A re-stamped write gets a new id, so responses to
@@ -25,6 +25,8 @@ pub enum Message {
     Write {
         /// The operation to answer.
         op: OpId,
+        /// The version of the sender's assignment, which the receiver checks against its fence.
+        epoch: u64,
         /// The record.
         record: Record,
         /// The origin of the write.
@@ -43,6 +45,8 @@ pub enum Message {
     Read {
         /// The operation to answer.
         op: OpId,
+        /// The version of the sender's assignment, which the receiver checks against its fence.
+        epoch: u64,
         /// The keyspace.
         keyspace: KeyspaceId,
         /// The slot of the key.
@@ -54,7 +58,7 @@ pub enum Message {
         /// How long the coordinator still waits.
         timeout: Duration,
     },
-    /// The answer to [`Message::Read`].
+    /// The answer to [`Message::Read`]; with [`Found::NotReplica`] also to [`Message::Scan`].
     Held {
         /// The operation answered.
         op: OpId,
@@ -65,6 +69,8 @@ pub enum Message {
     Scan {
         /// The operation to answer.
         op: OpId,
+        /// The version of the sender's assignment, which the receiver checks against its fence.
+        epoch: u64,
         /// The keyspace.
         keyspace: KeyspaceId,
         /// The start of the page.
@@ -101,17 +107,30 @@ pub enum Message {
         /// The question or the answer.
         body: HorizonMessage,
     },
+    /// A request or response of a replica's catch-up during a move.
+    CatchUp {
+        /// The id that pairs request and response.
+        op: OpId,
+        /// The version of the sender's assignment.
+        epoch: u64,
+        /// The request or response.
+        body: CatchUpMessage,
+    },
     /// A message of a Raft group, which only such a group can read.
     Raft(Bytes),
 }
 
 impl Message {
+    /// The epoch of a read that counts in no quorum, and so passes every fence.
+    pub(crate) const ANY_EPOCH: u64 = u64::MAX;
+
     /// Whether the receiver must do something for the sender, and not only learn something.
     #[must_use]
     pub const fn asks(&self) -> bool {
         match self {
             Message::Write { .. } | Message::Read { .. } | Message::Scan { .. } => true,
             Message::Sync { body, .. } => body.asks(),
+            Message::CatchUp { body, .. } => body.asks(),
             Message::Horizon { body, .. } => body.asks(),
             Message::Written { .. }
             | Message::Held { .. }
@@ -132,6 +151,7 @@ impl Message {
             | Message::Scanned { .. }
             | Message::Sync { .. }
             | Message::Horizon { .. }
+            | Message::CatchUp { .. }
             | Message::Raft(_) => {}
         }
     }
@@ -169,7 +189,7 @@ pub enum Status {
     IndexFull,
     /// Refused: too much work.
     Overloaded,
-    /// Refused: the receiver does not hold this partition.
+    /// Refused: the receiver does not hold this partition in the sender's epoch.
     NotReplica,
 }
 
@@ -190,7 +210,7 @@ pub enum Found {
     Corrupt(Header),
     /// No answer: the replica is rebuilding.
     Rebuilding,
-    /// No answer: the receiver does not hold this partition.
+    /// No answer: the receiver does not hold this partition in the sender's epoch.
     NotReplica,
 }
 

@@ -1,36 +1,32 @@
-//! Quorum counting over a replica set.
+//! Quorum counting over a replica set, or over two during a move.
 
 use kvorum_core::NodeId;
 use kvorum_core::layout::Placement;
 
 /// Tracks each member's response: counted, not counted, or never coming.
 #[derive(Clone, Debug)]
-pub struct Quorum {
+pub(crate) struct Quorum {
     size: usize,
-    need: usize,
+    rule: Rule,
     yes: MemberSet,
     no: MemberSet,
     lost: MemberSet,
 }
 
 impl Quorum {
-    /// The most members a set can have; layouts enforce it.
-    pub const MAX_MEMBERS: usize = Placement::MAX_REPLICAS;
-
-    /// Nobody out of `size` members has answered yet; `need` must.
-    #[must_use]
-    pub const fn new(size: usize, need: usize) -> Quorum {
+    /// Nobody out of `size` members has answered yet; those of `rule` must.
+    pub(crate) const fn new(size: usize, rule: Rule) -> Quorum {
         let none = MemberSet::EMPTY;
-        Quorum { size, need, yes: none, no: none, lost: none }
+        Quorum { size, rule, yes: none, no: none, lost: none }
     }
 
     /// Notes that a member's answer counts.
-    pub fn accept(&mut self, members: &[NodeId], node: NodeId) {
+    pub(crate) fn accept(&mut self, members: &[NodeId], node: NodeId) {
         self.yes.insert(members, node);
     }
 
     /// Notes that a member has answered, but not so that it counts.
-    pub fn refuse(&mut self, members: &[NodeId], node: NodeId) {
+    pub(crate) fn refuse(&mut self, members: &[NodeId], node: NodeId) {
         self.no.insert(members, node);
     }
 
@@ -38,7 +34,7 @@ impl Quorum {
     ///
     /// What it has answered counts no more: it may come back with an empty disk, and rebuild that
     /// from the others before they have stored what it acknowledged.
-    pub fn lose(&mut self, members: &[NodeId], node: NodeId) {
+    pub(crate) fn lose(&mut self, members: &[NodeId], node: NodeId) {
         self.yes.remove(members, node);
         self.give_up(members, node);
     }
@@ -48,43 +44,86 @@ impl Quorum {
         self.lost.insert(members, node);
     }
 
-    /// How many answers count.
-    #[must_use]
-    pub const fn accepted(&self) -> usize {
-        self.yes.len()
+    /// Notes that a member which has refused is asked again.
+    pub(crate) fn ask_again(&mut self, members: &[NodeId], node: NodeId) {
+        self.no.remove(members, node);
+    }
+
+    /// The members whose answers count.
+    pub(crate) const fn accepted(&self) -> MemberSet {
+        self.yes
     }
 
     /// How many members have been asked and may still answer.
-    #[must_use]
-    pub const fn outstanding(&self) -> usize {
+    pub(crate) const fn outstanding(&self) -> usize {
         self.size.saturating_sub(self.yes.union(self.no).union(self.lost).len())
     }
 
-    /// How many answers are needed.
-    #[must_use]
-    pub const fn need(&self) -> usize {
-        self.need
+    /// How many answers count and how many are needed; see [`Rule::tally`].
+    pub(crate) const fn tally(&self) -> (usize, usize) {
+        self.rule.tally(self.yes)
     }
 
     /// Whether enough answers count.
-    #[must_use]
-    pub const fn reached(&self) -> bool {
-        self.accepted() >= self.need
+    pub(crate) const fn reached(&self) -> bool {
+        self.rule.is_met(self.yes)
     }
 
     /// Whether the answers that count and those still to come are too few.
-    #[must_use]
-    pub const fn impossible(&self) -> bool {
-        self.accepted() + self.outstanding() < self.need
+    pub(crate) const fn impossible(&self) -> bool {
+        !self.rule.is_met(MemberSet(self.yes.0 | !self.no.union(self.lost).0))
     }
 }
 
+/// A joint quorum: a number of members from the current set, and a number from the next.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Rule([(MemberSet, u8); 2]);
+
+impl Rule {
+    /// Needs `need(size)` members of each set that is not empty.
+    pub(crate) fn new(sets: [MemberSet; 2], need: impl Fn(usize) -> usize) -> Rule {
+        Rule(sets.map(|set| (set, u8::try_from(need(set.len()).min(set.len())).unwrap_or(u8::MAX))))
+    }
+
+    pub(crate) const fn is_met(self, by: MemberSet) -> bool {
+        let (have, need) = self.tally(by);
+        have >= need
+    }
+
+    /// How many of `by` count and how many are needed: in the current set, unless only the next one
+    /// falls short.
+    pub(crate) const fn tally(self, by: MemberSet) -> (usize, usize) {
+        let [(current, need), (next, next_need)] = self.0;
+        let current = (MemberSet(current.0 & by.0).len(), need as usize);
+        let next = (MemberSet(next.0 & by.0).len(), next_need as usize);
+        if current.0 >= current.1 && next.0 < next.1 { next } else { current }
+    }
+
+    /// The members of the first set that `by` leaves short; those of both if it meets the rule.
+    pub(crate) fn candidates(self, by: MemberSet) -> MemberSet {
+        let mut sets = self.0.into_iter();
+        let short = sets.find(|(set, need)| MemberSet(set.0 & by.0).len() < usize::from(*need));
+        short.map_or(self.members(), |(set, _)| set)
+    }
+
+    /// The members of both sets.
+    pub(crate) const fn members(self) -> MemberSet {
+        self.0[0].0.union(self.0[1].0)
+    }
+}
+
+const _: () = assert!(2 * Placement::MAX_REPLICAS <= u16::BITS as usize, "two sets must fit");
+
 /// A set of members, by their position in the list of all.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct MemberSet(u8);
+pub(crate) struct MemberSet(u16);
 
 impl MemberSet {
     pub(crate) const EMPTY: MemberSet = MemberSet(0);
+
+    pub(crate) fn of(members: &[NodeId], nodes: impl IntoIterator<Item = NodeId>) -> MemberSet {
+        MemberSet(nodes.into_iter().fold(0, |set, node| set | Self::bit(members, node)))
+    }
 
     pub(crate) fn insert(&mut self, members: &[NodeId], node: NodeId) {
         self.0 |= Self::bit(members, node);
@@ -106,14 +145,14 @@ impl MemberSet {
         self.0.count_ones() as usize
     }
 
-    const fn union(self, other: MemberSet) -> MemberSet {
+    pub(crate) const fn union(self, other: MemberSet) -> MemberSet {
         MemberSet(self.0 | other.0)
     }
 
     /// The bit of a member; none for a stranger, whose answers therefore never count.
-    fn bit(members: &[NodeId], node: NodeId) -> u8 {
+    fn bit(members: &[NodeId], node: NodeId) -> u16 {
         let at = members.iter().position(|&member| member == node);
-        at.and_then(|at| u32::try_from(at).ok()).and_then(|at| 1u8.checked_shl(at)).unwrap_or(0)
+        at.and_then(|at| u32::try_from(at).ok()).and_then(|at| 1u16.checked_shl(at)).unwrap_or(0)
     }
 }
 
@@ -126,13 +165,23 @@ mod tests {
     }
 
     #[test]
+    fn a_joint_quorum_needs_both_of_two_disjoint_sets_of_the_largest_size() {
+        let members: Vec<NodeId> = (1..=16).filter_map(NodeId::new).collect();
+        let mut quorum = Quorum::new(16, Rule::new([MemberSet(0xff), MemberSet(0xff00)], |_| 5));
+        members[..12].iter().for_each(|node| quorum.accept(&members, *node));
+        assert_eq!(quorum.tally(), (4, 5));
+        quorum.accept(&members, members[15]);
+        assert!(quorum.reached());
+    }
+
+    #[test]
     fn answers_of_strangers_and_repeated_answers_do_not_count() {
         let members = members();
-        let mut quorum = Quorum::new(3, 2);
+        let mut quorum = Quorum::new(3, Rule::new([MemberSet(0b111), MemberSet::EMPTY], |_| 2));
         quorum.accept(&members, members[0]);
         quorum.accept(&members, members[0]);
         quorum.accept(&members, NodeId::new(9).unwrap());
-        assert_eq!(quorum.accepted(), 1);
+        assert_eq!(quorum.accepted().len(), 1);
         assert!(!quorum.reached());
         quorum.accept(&members, members[2]);
         assert!(quorum.reached());
@@ -141,7 +190,7 @@ mod tests {
     #[test]
     fn a_quorum_is_impossible_once_too_few_members_are_left() {
         let members = members();
-        let mut quorum = Quorum::new(3, 2);
+        let mut quorum = Quorum::new(3, Rule::new([MemberSet(0b111), MemberSet::EMPTY], |_| 2));
         quorum.refuse(&members, members[0]);
         assert!(!quorum.impossible());
         quorum.lose(&members, members[1]);
@@ -150,6 +199,6 @@ mod tests {
         quorum.accept(&members, members[1]);
         assert!(!quorum.impossible(), "an answer may still come after all");
         quorum.lose(&members, members[1]);
-        assert_eq!(quorum.accepted(), 0);
+        assert_eq!(quorum.accepted().len(), 0);
     }
 }

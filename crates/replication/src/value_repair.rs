@@ -81,6 +81,10 @@ impl ValueRepair {
         }
     }
 
+    pub(crate) fn set_members(&mut self, members: Vec<NodeId>) {
+        self.members = members;
+    }
+
     /// The time at which [`ValueRepair::advance`] has work.
     pub(crate) const fn wake(&self) -> Option<Mono> {
         self.wake
@@ -208,8 +212,18 @@ impl Fetch {
             self.resend = (now + RESEND.max(now.since(self.started))).min(self.started + TIMEOUT);
             for &node in self.candidates.iter().filter(|node| ctx.peers.is_up(**node)) {
                 let ((keyspace, slot, key), want) = (self.key.clone(), Want::Value);
-                ctx.out
-                    .send(node, Message::Read { op, keyspace, slot, key, want, timeout: TIMEOUT });
+                ctx.out.send(
+                    node,
+                    Message::Read {
+                        op,
+                        epoch: Message::ANY_EPOCH,
+                        keyspace,
+                        slot,
+                        key,
+                        want,
+                        timeout: TIMEOUT,
+                    },
+                );
             }
         }
         None

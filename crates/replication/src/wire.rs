@@ -7,15 +7,16 @@
 //!
 //! | kind | message | fields |
 //! |---|---|---|
-//! | 1 | Write | write kind u8 (0 client, 1 repair), timeout, place, head, key bytes, value bytes unless a tombstone |
+//! | 1 | Write | epoch varint, write kind u8 (0 client, 1 repair), timeout, place, head, key bytes, value bytes unless a tombstone |
 //! | 2 | Written | status u8, for Superseded the version, for Late a reading |
-//! | 3 | Read | want u8, timeout, place, key bytes |
+//! | 3 | Read | epoch varint, want u8, timeout, place, key bytes |
 //! | 4 | Held | found u8, for Absent the GC horizon, header as it applies, for Record as many bytes of value as the header says |
-//! | 5 | Scan | want u8, timeout, place, from bytes, prefix bytes, items varint, bytes varint |
+//! | 5 | Scan | epoch varint, want u8, timeout, place, from bytes, prefix bytes, items varint, bytes varint |
 //! | 6 | Scanned | 0; or 1, next (0; or 1, slot u16, key bytes), GC horizon, write fence, count varint, items |
 //! | 7 | Raft | bytes |
 //! | 8 | Sync | step varint, message (`sync`) |
 //! | 9 | Horizon | message (`horizon`) |
+//! | 10 | CatchUp | epoch varint, message (`catch_up`) |
 //!
 //! A head is `flags u8 | version | [tag u32] | [expiry u64]` with the flags 1 tombstone, 2 tag
 //! present, 4 expiry present. A header is a head and the varint length of the value. An item is
@@ -23,9 +24,11 @@
 //!
 //! The field encodings are in [`kvorum_core::codec`].
 
+mod catch_up;
 mod decode;
 mod encode;
 mod horizon;
+mod page;
 pub mod reply;
 mod sync;
 #[cfg(test)]
@@ -47,6 +50,7 @@ mod kind {
     pub(super) const RAFT: u8 = 7;
     pub(super) const SYNC: u8 = 8;
     pub(super) const HORIZON: u8 = 9;
+    pub(super) const CATCH_UP: u8 = 10;
 }
 
 /// What became of a write.

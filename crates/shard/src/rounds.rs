@@ -101,10 +101,13 @@ impl Rounds {
         self.peers.remove(&node);
     }
 
-    /// Whatever is in flight must not be taken for what is there from now on.
+    /// Discards the rounds in flight, and repeats them soon.
     pub(crate) fn forget(&mut self) {
         self.epoch += 1;
-        self.peers.values_mut().for_each(|peer| peer.asked.clear());
+        for peer in self.peers.values_mut().filter(|peer| !peer.asked.is_empty()) {
+            peer.asked.clear();
+            peer.next = Some(peer.began + LATER);
+        }
     }
 
     /// Rounds with these nodes begin at once.
@@ -195,12 +198,14 @@ impl Shard {
     /// The leaderless partitions that this node and another one hold, and their roots.
     fn roots_with(&self, node: NodeId, turn: &Turn<'_>) -> Vec<(PartitionId, Option<Root>)> {
         let layout = self.layout();
-        let shared = layout.partitions_on(self.options.me);
-        let shared = shared.filter(|partition| layout.replicas(*partition).contains(&node));
-        let strong = layout.keyspaces().iter().filter(|ks| ks.mode == Mode::Strong);
-        let strong: Vec<u16> = strong.map(|keyspace| keyspace.placement).collect();
-        let shared = shared.filter(|partition| !strong.contains(&partition.placement));
-        shared.map(|partition| (partition, self.root(partition, turn))).collect()
+        let eventual = layout.keyspaces().iter().filter(|ks| ks.mode == Mode::Eventual);
+        let eventual: Vec<u16> = eventual.map(|keyspace| keyspace.placement).collect();
+        let shared = layout.assignments().filter(|(partition, one)| {
+            eventual.contains(&partition.placement)
+                && one.current.contains(&node)
+                && one.current.contains(&self.options.me)
+        });
+        shared.map(|(partition, _)| (partition, self.root(partition, turn))).collect()
     }
 
     fn root(&self, partition: PartitionId, turn: &Turn<'_>) -> Option<Root> {

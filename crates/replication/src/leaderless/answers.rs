@@ -5,6 +5,7 @@ use kvorum_core::{Header, Hlc, Mono, NodeId, Version};
 
 use super::Options;
 use crate::Found;
+use crate::quorum::MemberSet;
 
 /// The responses to one read, per member.
 #[derive(Debug)]
@@ -101,6 +102,16 @@ impl Answers {
             MemberState::Told { held, .. } => Some((*node, held)),
             _ => None,
         })
+    }
+
+    /// The members that have answered.
+    pub(super) fn answered(&self, options: &Options) -> MemberSet {
+        options.set(self.told().map(|(node, _)| node))
+    }
+
+    /// The members that have been asked and not answered.
+    pub(super) fn expected(&self, options: &Options) -> MemberSet {
+        options.set(self.awaited().map(|(node, _)| node))
     }
 
     /// The newest header anybody holds.

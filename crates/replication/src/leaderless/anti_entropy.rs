@@ -117,7 +117,7 @@ fn newest(ctx: &mut Context<'_>) -> Result<Lsn, Refused> {
 
 impl AntiEntropy {
     pub(super) fn new(options: &Options) -> AntiEntropy {
-        let mut members = options.members.clone();
+        let mut members = options.assignment.current.clone();
         members.sort_unstable();
         let peer = |node| Peer {
             node,
@@ -237,12 +237,12 @@ impl AntiEntropy {
         }
     }
 
-    /// This replica is to be rebuilt: nothing can be compared with what it holds.
-    pub(super) fn abandon(&mut self, at: &mut SyncContext<'_, '_>) {
+    /// Ends all sessions.
+    pub(super) fn abandon(&mut self, at: &mut SyncContext<'_, '_>, reason: &'static str) {
         for peer in &mut self.peers {
             (peer.answering, peer.wanted, peer.rest) = (None, false, None);
             if peer.session.is_some() {
-                peer.after(at, Flow::Failed("this replica needs a rebuild"));
+                peer.after(at, Flow::Failed(reason));
             }
         }
     }

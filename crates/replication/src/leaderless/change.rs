@@ -27,7 +27,7 @@ impl Change {
         consistency: Consistency,
     ) -> Outcome<Write> {
         let slot = at.options.slot_of(self.keyspace, &self.key)?;
-        at.require(consistency.required(at.options.members.len()))?;
+        at.require(at.options.quorum(consistency))?;
         if at.ctx.clock_suspect && matches!(self.expiry, Expiry::After(_)) {
             return Err(Error::ClockSkew { executed: Executed::No });
         }

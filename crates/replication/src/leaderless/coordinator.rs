@@ -3,6 +3,7 @@
 use kvorum_core::{Error, Executed, Mono, NodeId, Outcome, Reply};
 
 use super::Options;
+use crate::quorum::{MemberSet, Rule};
 use crate::{Context, Message, OpId, Ticket};
 
 /// The client request behind an operation.
@@ -20,7 +21,7 @@ pub(super) enum Progress {
     Wait,
     /// The client has its answer.
     Done,
-    /// A write has a new version and must be sent under a new operation id.
+    /// A write has a new version or epoch and must be sent under a new operation id.
     SendAgain,
 }
 
@@ -29,6 +30,8 @@ pub(super) struct Coordinator<'a, 'c> {
     pub(super) options: &'a Options,
     /// The local replica answers nothing now.
     pub(super) rebuilding: bool,
+    /// A member has refused the operation's epoch.
+    pub(super) fenced: bool,
     /// The operation.
     pub(super) op: OpId,
     pub(super) ctx: &'a mut Context<'c>,
@@ -45,21 +48,31 @@ impl Coordinator<'_, '_> {
         self.is_up(node) && self.ctx.peers.has_room(node)
     }
 
-    /// Fails fast, before anything is sent, if fewer than `need` members can be asked.
+    /// Fails fast, before anything is sent, if no quorum can be asked.
     ///
     /// # Errors
     /// [`Error::Unavailable`] or [`Error::Overloaded`], both not executed.
-    pub(super) fn require(&self, need: usize) -> Outcome<()> {
+    pub(super) fn require(&self, rule: Rule) -> Outcome<()> {
         let members = || self.options.members.iter().copied();
-        let live = members().filter(|&node| self.is_up(node)).count();
+        if rule.is_met(self.options.set(members().filter(|&node| self.can_ask(node)))) {
+            return Ok(());
+        }
+        let (live, need) = rule.tally(self.options.set(members().filter(|&node| self.is_up(node))));
         if live < need {
             return Err(Error::Unavailable { need, live });
         }
-        if members().filter(|&node| self.can_ask(node)).count() < need {
-            let executed = Executed::No;
-            return Err(Error::Overloaded { what: "the queue to a replica", executed });
-        }
-        Ok(())
+        Err(Error::Overloaded { what: "the queue to a replica", executed: Executed::No })
+    }
+
+    /// The first of the `free` members that brings those `engaged` closer to a quorum.
+    pub(super) fn choose(
+        &self,
+        rule: Rule,
+        engaged: MemberSet,
+        mut free: impl Iterator<Item = NodeId>,
+    ) -> Option<NodeId> {
+        let candidates = rule.candidates(engaged);
+        free.find(|&node| candidates.contains(&self.options.members, node) && self.can_ask(node))
     }
 
     /// The members in the order in which they are asked, each with an empty seat: this node
@@ -73,6 +86,11 @@ impl Coordinator<'_, '_> {
             let mine_first = (one != me).cmp(&(other != me));
             mine_first.then_with(|| pace.compare(queue(*one), queue(*other), now.mono))
         });
+        if self.options.is_moving() {
+            // Members of both sets count twice, and a target may lack the key.
+            let leaves = |node| node != *me && !self.options.assignment.next.contains(&node);
+            seats.sort_by_key(|(node, _)| (!self.options.is_current(*node), leaves(*node)));
+        }
         seats
     }
 
@@ -82,6 +100,12 @@ impl Coordinator<'_, '_> {
 
     /// Answers the client, which ends the operation.
     pub(super) fn reply(&mut self, client: Client, outcome: Outcome<Reply>) -> Progress {
+        let outcome = match outcome {
+            Err(Error::Unavailable { .. } | Error::Corrupt { .. }) if self.fenced => {
+                Err(Error::STALE_LAYOUT)
+            }
+            outcome => outcome,
+        };
         self.ctx.out.reply(client.ticket, outcome);
         Progress::Done
     }

@@ -19,7 +19,7 @@
 //! **Invariant:** a target's hints across all partitions of the node stay within `hint_keys` and
 //! `hint_bytes`, and those in flight within `hints_in_flight`.
 
-mod dirty;
+pub(super) mod dirty;
 mod target;
 
 pub(super) use self::target::Replay;
@@ -47,30 +47,28 @@ pub(super) struct Missed {
 }
 
 /// One replica's hints for the other members.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Hints {
-    /// One per other member, once [`Hints::open`] was called.
+    /// One per other member, once [`Hints::set_members`] was called.
     targets: Vec<Target>,
-    open: bool,
     /// When one of them wants to be woken.
     wake: Option<Mono>,
 }
 
 impl Hints {
-    /// Nothing is remembered yet, and never will be if the options say so.
-    pub(super) const fn new(options: &Options) -> Hints {
-        Hints { targets: Vec::new(), open: !options.limits.hints, wake: None }
-    }
-
-    /// Reads what a former incarnation has left. Must be called before anything else; again does
-    /// nothing.
-    pub(super) fn open(&mut self, options: &Options, ctx: &mut Context<'_>) {
-        if std::mem::replace(&mut self.open, true) {
-            return;
+    /// Loads the dirty slots of new members, and forgets former ones.
+    pub(super) fn set_members(&mut self, options: &Options, ctx: &mut Context<'_>) {
+        for former in
+            self.targets.extract_if(.., |target| !options.members.contains(&target.node()))
+        {
+            former.close(ctx);
         }
-        let me = ctx.me;
-        let others = options.members.iter().copied().filter(|node| *node != me);
-        self.targets = others.map(|node| Target::open(options, ctx, node)).collect();
+        for &node in options.members.iter().filter(|_| options.limits.hints) {
+            if node != ctx.me && self.targets.iter().all(|target| target.node() != node) {
+                self.targets.push(Target::open(options, ctx, node));
+            }
+        }
+        self.set_wake();
     }
 
     /// When [`Hints::advance`] is wanted.

@@ -19,7 +19,7 @@
 
 mod message;
 mod round;
-mod watermarks;
+pub(super) mod watermarks;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -133,7 +133,7 @@ impl Horizon {
     }
 
     /// Loads the stored state; must be called first. Returns whether the replica is incomplete: its
-    /// write fence is unknown, or a rebuild was interrupted.
+    /// write fence is unknown, a rebuild was interrupted, or it joins empty.
     pub(super) fn load(&mut self, options: &Options, ctx: &mut Context<'_>) -> bool {
         if std::mem::replace(&mut self.loaded, true) {
             return false;
@@ -147,6 +147,7 @@ impl Horizon {
             Ok(None) => {
                 let (hlc, writer) = (ctx.clock.latest(), ctx.clock.writer());
                 self.wanted.incarnation = Version { hlc, writer };
+                self.wanted.incomplete = options.assignment.since(ctx.me) != 0;
             }
             Err(_) => self.wanted.incomplete = true,
         }
@@ -183,6 +184,17 @@ impl Horizon {
     pub(super) fn clean_with(&mut self, peer: NodeId, through: Hlc) {
         let known = self.clean.entry(peer).or_default();
         *known = through.max(*known);
+    }
+
+    /// Whether the replica lacks data: it is being rebuilt, or has joined and not caught up.
+    pub(super) const fn is_incomplete(&self) -> bool {
+        self.wanted.incomplete
+    }
+
+    /// Rounds and comparisons hold for one assignment only.
+    pub(super) fn begin_epoch(&mut self) {
+        self.clean.clear();
+        self.round = None;
     }
 
     /// The connection to a member was lost.
@@ -255,7 +267,12 @@ impl Horizon {
             HorizonMessage::Ask => {
                 let Watermarks { incarnation, fence, .. } = self.durable;
                 let with = self.clean.iter().map(|(node, through)| (*node, *through)).collect();
-                send(ctx, from, op, HorizonMessage::Clean { incarnation, fence, with });
+                send(
+                    ctx,
+                    from,
+                    op,
+                    HorizonMessage::Clean { epoch: options.epoch(), incarnation, fence, with },
+                );
             }
             HorizonMessage::Commit { horizon, incarnations } => {
                 self.commit(options, ctx.me, horizon, &incarnations);
@@ -401,7 +418,7 @@ impl Horizon {
             false => options.members.clone(),
         };
         let horizon = if early { early_horizon(ctx.now) } else { options.lagging(ctx.now.wall_ms) };
-        let able = first && !ctx.clock_suspect && !self.wanted.incomplete;
+        let able = first && !options.is_moving() && !ctx.clock_suspect && !self.wanted.incomplete;
         let useful = horizon > self.wanted.fence
             && (early || self.is_half_done() || options.holds_purgeable(ctx.store));
         if !able || !useful || !members.iter().all(|node| ctx.peers.is_up(*node)) {

@@ -7,7 +7,7 @@
 //! (`serve`), so replicas that have seen the same records hold the same data, in any delivery
 //! order. Read repair (`repair`), hinted handoff (`hint`) and `anti_entropy` make replicas
 //! converge, `rebuild` restores one that lost data, and `horizon` and `purge` collect tombstones,
-//! early if `pressure` asks for it.
+//! early if `pressure` asks for it. During a move, quorums are joint and replicas `catch_up`.
 //!
 //! Guarantees with reads and writes at QUORUM: a read returns a version not older than any write
 //! acknowledged, and any read finished, before it began; a write that begins after another was
@@ -16,17 +16,20 @@
 //!
 //! **Invariant:** a replica never serves or counts a record that is not yet durable.
 //!
-//! **Invariant:** a rebuilding replica answers no reads and counts in no quorum.
+//! **Invariant:** a rebuilding replica answers no reads and counts in no quorum. The target of
+//! a move counts in the next set while it catches up, since the current set is needed too.
 //!
 //! **Invariant:** everything pending belongs to a client's request, which the shard bounds, or to
-//! the one rebuild; nothing a peer sends makes a replica keep state.
+//! the one rebuild or catch-up; nothing a peer sends makes a replica keep state.
 
 mod answers;
 pub(crate) mod anti_entropy;
+mod catch_up;
 mod change;
 mod coordinator;
 mod hint;
 mod horizon;
+mod ingest;
 mod leftovers;
 mod limits;
 mod mutation;
@@ -42,15 +45,18 @@ mod repair;
 mod replica;
 mod scan;
 mod serve;
+mod teardown;
 mod write;
 
 #[cfg(test)]
 mod tests;
 
 pub use anti_entropy::SyncMessage;
+pub use catch_up::{CatchUpMessage, Difference, SlotSpan};
 pub use horizon::HorizonMessage;
 pub use limits::Limits;
 pub use mutation::Mutation;
 pub use options::Options;
 pub use replica::Replica;
 pub use serve::PAGE;
+pub use teardown::teardown;

@@ -96,12 +96,30 @@ pub enum Mutation {
     /// Under pressure, drop values that only the local clock considers expired.
     #[cfg(any(test, feature = "mutations"))]
     DropValuesByOwnClock,
+    /// Serve coordinators from before a move while its targets catch up.
+    #[cfg(any(test, feature = "mutations"))]
+    NoJointFence,
+    /// Serve coordinators from before `Swap` while a move ends.
+    #[cfg(any(test, feature = "mutations"))]
+    NoSwapFence,
+    /// Count only the current set during a move.
+    #[cfg(any(test, feature = "mutations"))]
+    NoJointQuorum,
+    /// End a catch-up after its first source.
+    #[cfg(any(test, feature = "mutations"))]
+    CatchUpFromOneSource,
+    /// Drop a leaving replica without fetching what only it holds.
+    #[cfg(any(test, feature = "mutations"))]
+    SkipHandOver,
+    /// Let a proposer with an outdated replica set raise the GC horizon.
+    #[cfg(any(test, feature = "mutations"))]
+    CollectAcrossEpochs,
 }
 
 #[cfg(any(test, feature = "mutations"))]
 impl Mutation {
     /// Every mutation.
-    pub const ALL: [Mutation; 29] = [
+    pub const ALL: [Mutation; 35] = [
         Mutation::RevealBeforeDurable,
         Mutation::CountSupersededInFirstAttempt,
         Mutation::CountLateAcks,
@@ -131,6 +149,12 @@ impl Mutation {
         Mutation::IgnorePressure,
         Mutation::FenceWithoutDrain,
         Mutation::DropValuesByOwnClock,
+        Mutation::NoJointFence,
+        Mutation::NoSwapFence,
+        Mutation::NoJointQuorum,
+        Mutation::CatchUpFromOneSource,
+        Mutation::SkipHandOver,
+        Mutation::CollectAcrossEpochs,
     ];
 }
 
@@ -163,6 +187,12 @@ questions! {
     ignores_pressure asks IgnorePressure;
     fences_without_draining asks FenceWithoutDrain;
     drops_values_by_own_clock asks DropValuesByOwnClock;
+    ignores_joint_fence asks NoJointFence;
+    ignores_swap_fence asks NoSwapFence;
+    ignores_next_set asks NoJointQuorum;
+    catches_up_from_one asks CatchUpFromOneSource;
+    skips_hand_over asks SkipHandOver;
+    collects_across_epochs asks CollectAcrossEpochs;
 }
 
 /// Ids of a write's earlier attempts, kept only for the mutation that counts stale responses.

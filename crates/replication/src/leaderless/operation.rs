@@ -1,12 +1,95 @@
-//! Dispatch over the kinds of coordinated operation.
+//! Dispatch over the kinds of coordinated operation, and their retries across epochs.
 
-use kvorum_core::{Mono, NodeId};
+use std::sync::Arc;
+use std::time::Duration;
 
+use kvorum_core::{Error, Mono, NodeId};
+
+use super::Options;
 use super::coordinator::{Coordinator, Progress};
+use super::hint::Missed;
 use super::read::Read;
 use super::scan::Scan;
 use super::write::Write;
-use crate::{Found, ScannedPage, Status};
+use crate::{Context, Found, OpId, ScannedPage, Status};
+
+/// The first pause before a write whose epoch was refused is retried. It grows with the time waited.
+const RETRY: Duration = Duration::from_millis(2);
+/// How long an operation waits for the other members after one has refused its epoch.
+const PATIENCE: Duration = Duration::from_millis(250);
+
+/// An operation with the assignment under which it counts its quorum.
+#[derive(Debug)]
+pub(super) struct Pinned {
+    options: Arc<Options>,
+    operation: Operation,
+    /// When a member first refused its epoch, and when to retry.
+    refused: Option<(Mono, Mono)>,
+}
+
+impl Pinned {
+    pub(super) fn new(options: &Arc<Options>, operation: Operation) -> Pinned {
+        Pinned { options: Arc::clone(options), operation, refused: None }
+    }
+
+    /// When it wants to be woken.
+    pub(super) fn wake(&self) -> Mono {
+        let wake = self.operation.wake();
+        self.refused.map_or(wake, |(_, retry)| retry.min(wake))
+    }
+
+    /// Takes a step. `epoch` is the replica's present one.
+    pub(super) fn step(
+        &mut self,
+        ctx: &mut Context<'_>,
+        op: OpId,
+        epoch: u64,
+        rebuilding: bool,
+        step: Step,
+    ) -> Progress {
+        let now = ctx.now.mono;
+        if matches!(step, Step::Written(_, Status::NotReplica) | Step::Held(_, Found::NotReplica)) {
+            self.refused.get_or_insert((now, now + RETRY));
+        }
+        let at = &mut Coordinator {
+            options: &self.options,
+            rebuilding,
+            fenced: self.refused.is_some(),
+            op,
+            ctx,
+        };
+        let retries = matches!(step, Step::Wake) && now < self.operation.wake();
+        let Some((since, retry)) = self.refused.as_mut().filter(|_| retries) else {
+            return self.operation.step(at, step);
+        };
+        let waited = now.since(*since);
+        *retry = now + RETRY.max(waited / 2);
+        let (outdated, patient) = (epoch != self.options.epoch(), waited < PATIENCE);
+        match &mut self.operation {
+            Operation::Write(write) if outdated && patient && write.is_in_flight() => {
+                Progress::Wait
+            }
+            Operation::Write(write) => write.retry(at, outdated),
+            _ if patient => Progress::Wait,
+            Operation::Read(read) => at.reply(read.client(), Err(Error::STALE_LAYOUT)),
+            Operation::Scan(scan) => at.reply(scan.client(), Err(Error::STALE_LAYOUT)),
+        }
+    }
+
+    /// Begins a write's next attempt, under `options`.
+    pub(super) fn send_again(&mut self, options: &Arc<Options>, at: &mut Coordinator<'_, '_>) {
+        (self.options, self.refused) = (Arc::clone(options), None);
+        if let Operation::Write(write) = &mut self.operation {
+            write.send_again(at);
+        }
+    }
+
+    /// The members that may not hold what it wrote.
+    pub(super) fn missed(&self, me: NodeId) -> Option<Missed> {
+        let Operation::Write(write) = &self.operation else { return None };
+        write.missed(&self.options, me)
+    }
+}
 
 /// An operation that waits for answers.
 #[derive(Debug)]
@@ -27,7 +110,7 @@ pub(super) enum Step {
 
 impl Operation {
     /// When it wants to be woken.
-    pub(super) fn wake(&self) -> Mono {
+    fn wake(&self) -> Mono {
         match self {
             Operation::Write(write) => write.wake(),
             Operation::Read(read) => read.wake(),
@@ -36,7 +119,7 @@ impl Operation {
     }
 
     /// Takes a step.
-    pub(super) fn step(&mut self, at: &mut Coordinator<'_, '_>, step: Step) -> Progress {
+    fn step(&mut self, at: &mut Coordinator<'_, '_>, step: Step) -> Progress {
         match (self, step) {
             (Operation::Write(write), Step::Written(from, status)) => {
                 write.on_answer(at, from, status)
@@ -50,7 +133,9 @@ impl Operation {
             (Operation::Read(read), Step::Lost(node)) => read.on_lost(at, node),
             (Operation::Read(read), Step::Wake) => read.on_wake(at),
             (Operation::Scan(scan), Step::Scanned(from, page)) => scan.on_page(at, from, page),
-            (Operation::Scan(scan), Step::Lost(node)) => scan.on_lost(at, node),
+            (Operation::Scan(scan), Step::Lost(node) | Step::Held(node, Found::NotReplica)) => {
+                scan.on_lost(at, node)
+            }
             (Operation::Scan(scan), Step::Wake) => scan.on_wake(at),
             // Only a faulty peer answers a question with the answer to another.
             (Operation::Write(_), Step::Held(..) | Step::Scanned(..))

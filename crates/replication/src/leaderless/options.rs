@@ -2,34 +2,113 @@
 
 use std::ops::RangeInclusive;
 
+use kvorum_core::layout::{Assignment, MoveStage};
 use kvorum_core::{
-    Consistency, Error, Hlc, KeyspaceId, NodeId, Outcome, PartitionId, SLOTS, Slot, Store,
+    Consistency, Error, Hlc, KeyspaceId, Layout, NodeId, Outcome, PartitionId, SLOTS, Slot, Store,
 };
 
 use super::{Limits, Mutation};
+use crate::quorum::{MemberSet, Rule};
 
-/// The identity and settings of a replica.
+/// The identity and settings of a replica under one layout.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The partition.
-    pub partition: PartitionId,
+    pub(super) partition: PartitionId,
     /// Its slots.
-    pub slots: RangeInclusive<Slot>,
-    /// The replicas, preferred first; this node is one of them. A layout allows at most
-    /// [`Quorum::MAX_MEMBERS`](crate::Quorum::MAX_MEMBERS).
-    pub members: Vec<NodeId>,
+    pub(super) slots: RangeInclusive<Slot>,
+    /// Its replicas, of which this node is one, and the state of their move.
+    pub(super) assignment: Assignment,
+    /// The current replicas, preferred first, then the targets of a move.
+    pub(super) members: Vec<NodeId>,
+    /// The current and the next set, as positions in `members`.
+    sets: [MemberSet; 2],
     /// The keyspaces of the placement, with their default consistency of reads and writes.
-    pub keyspaces: Vec<(KeyspaceId, Consistency, Consistency)>,
+    pub(super) keyspaces: Vec<(KeyspaceId, Consistency, Consistency)>,
     /// How long it waits and what it keeps.
-    pub limits: Limits,
+    pub(super) limits: Limits,
     /// A deliberate fault, to prove that tests notice it; nothing in a server.
-    pub mutation: Option<Mutation>,
+    pub(super) mutation: Option<Mutation>,
 }
 
 impl Options {
-    /// How many members are more than half.
-    pub(super) const fn majority(&self) -> usize {
-        Consistency::Quorum.required(self.members.len())
+    /// The options of a partition's replicas; `None` if the layout has no such partition.
+    #[must_use]
+    pub fn new(
+        layout: &Layout,
+        partition: PartitionId,
+        limits: Limits,
+        mutation: Option<Mutation>,
+    ) -> Option<Options> {
+        let assignment = layout.assignment(partition)?.clone();
+        let members: Vec<NodeId> =
+            assignment.hosts().filter(|node| !assignment.leaving.contains(node)).collect();
+        let sets = [&assignment.current, &assignment.next]
+            .map(|set| MemberSet::of(&members, set.iter().copied()));
+        let keyspaces =
+            layout.keyspaces_on(partition.placement).map(|ks| (ks.id, ks.read, ks.write)).collect();
+        let slots = layout.slots(partition)?;
+        Some(Options { partition, slots, assignment, members, sets, keyspaces, limits, mutation })
+    }
+
+    /// The version of the assignment.
+    pub(super) const fn epoch(&self) -> u64 {
+        self.assignment.version
+    }
+
+    /// Whether a request of this epoch is served. A later one may be meant for a new replica that
+    /// replaces this one, or rely on a fence that is not here yet.
+    pub(super) fn admits(&self, epoch: u64) -> bool {
+        let unfenced = match self.assignment.stage {
+            MoveStage::Joint | MoveStage::CatchUp | MoveStage::Swap => self.ignores_joint_fence(),
+            MoveStage::Fenced | MoveStage::Cleanup | MoveStage::Stable => self.ignores_swap_fence(),
+        };
+        (epoch >= self.assignment.fence || unfenced) && epoch <= self.epoch()
+    }
+
+    pub(super) fn is_moving(&self) -> bool {
+        self.assignment.stage != MoveStage::Stable
+    }
+
+    /// Whether the survivors of a recovery are merging their data.
+    pub(super) fn is_merging(&self) -> bool {
+        self.assignment.stage == MoveStage::Cleanup && self.assignment.fence == self.epoch()
+    }
+
+    pub(super) fn is_current(&self, node: NodeId) -> bool {
+        self.assignment.current.contains(&node)
+    }
+
+    /// Whether a node is the target of a move and not expected to be complete yet.
+    pub(super) fn is_joining(&self, node: NodeId) -> bool {
+        self.assignment.stage < MoveStage::Swap && !self.is_current(node)
+    }
+
+    /// The quorum of a write, and of a read that must be monotonic.
+    pub(super) fn quorum(&self, consistency: Consistency) -> Rule {
+        self.rule(consistency, !self.ignores_next_set())
+    }
+
+    /// The quorum of a read that does not wait for repairs, so that only complete replicas help.
+    pub(super) fn complete_quorum(&self, consistency: Consistency) -> Rule {
+        self.rule(
+            consistency,
+            self.assignment.stage >= MoveStage::Swap && consistency != Consistency::One,
+        )
+    }
+
+    fn rule(&self, consistency: Consistency, joint: bool) -> Rule {
+        let [current, next] = self.sets;
+        // Until survivors have merged, an acknowledged write may be on only one of them.
+        let all = self.is_merging() && consistency != Consistency::One;
+        Rule::new([current, if joint { next } else { MemberSet::EMPTY }], |size| {
+            if all { size } else { consistency.required(size) }
+        })
+    }
+
+    /// The members among `nodes`.
+    pub(super) fn set(&self, nodes: impl IntoIterator<Item = NodeId>) -> MemberSet {
+        MemberSet::of(&self.members, nodes)
     }
 
     /// How many partitions of this size a keyspace has.

@@ -18,6 +18,12 @@ pub(super) struct OpIds {
 impl OpIds {
     const COUNTER_BITS: u32 = 52;
 
+    /// Avoids the ids of an earlier replica of the same partition in this process. `since` is the layout
+    /// version that added this one.
+    pub(super) const fn starting_at(since: u64) -> OpIds {
+        OpIds { count: (since % 2048) << (Self::COUNTER_BITS - 12) }
+    }
+
     /// An id never handed out before.
     pub(super) fn next(&mut self, writer: Writer) -> OpId {
         self.count += 1;

@@ -20,6 +20,7 @@ use kvorum_core::{
 use super::answers::{Answers, Fetch, MemberState};
 use super::coordinator::{Client, Coordinator, Progress};
 use super::repair::{self, Repair};
+use crate::quorum::{MemberSet, Rule};
 use crate::{Event, Found, Message, Status};
 
 /// The parameters of a read.
@@ -39,8 +40,8 @@ pub(super) struct Query {
 pub(super) struct Read {
     client: Client,
     question: Query,
-    /// How many members must tell what they hold.
-    need: usize,
+    /// Which members must tell what they hold.
+    rule: Rule,
     answers: Answers,
     /// When one more member may be asked, if the budget allows it.
     hedge: Option<Mono>,
@@ -58,19 +59,25 @@ impl Read {
         client: Client,
         question: Query,
     ) -> Outcome<Read> {
-        let need = question.consistency.required(at.options.members.len());
-        at.require(need)?;
+        let rule = match question.consistency {
+            Consistency::One => at.options.complete_quorum(Consistency::One),
+            level => at.options.quorum(level),
+        };
+        at.require(rule)?;
         let answers = Answers::new(at.seats(|| MemberState::Free));
-        let mut read = Read { client, question, need, answers, hedge: None, repair: None };
+        let mut read = Read { client, question, rule, answers, hedge: None, repair: None };
         let mut want = read.question.want;
-        for _ in 0..need {
-            read.ask_next(at, want);
+        while !rule.is_met(read.engaged(at)) && read.ask_next(at, want) {
             want = Want::Header;
         }
         // The slowest of those asked has time for all but its slowest answers.
         let spans = read.answers.awaited().map(|(node, _)| at.ctx.pace.hedge_after(node));
         read.hedge = spans.max().map(|span| at.ctx.now.mono + span);
         Ok(read)
+    }
+
+    pub(super) const fn client(&self) -> Client {
+        self.client
     }
 
     /// When the read wants to be woken.
@@ -116,8 +123,8 @@ impl Read {
     /// The client waits no longer, or the members are slow.
     pub(super) fn on_wake(&mut self, at: &mut Coordinator<'_, '_>) -> Progress {
         if at.ctx.now.mono >= self.client.deadline {
-            let acked = self.answers.told().count().min(self.need);
-            let error = Error::Timeout { need: self.need, acked, executed: Executed::No };
+            let (acked, need) = self.rule.tally(self.answers.answered(at.options));
+            let error = Error::Timeout { need, acked: acked.min(need), executed: Executed::No };
             return at.reply(self.client, Err(error));
         }
         if self.hedge.take().is_some() {
@@ -145,13 +152,13 @@ impl Read {
         if self.repair.is_some() {
             return self.advance_repair(at);
         }
-        let told = self.answers.told().count();
-        if told < self.need {
-            return self.replace_lost(at, told);
+        let (told, need) = self.rule.tally(self.answers.answered(at.options));
+        if told < need {
+            return self.replace_lost(at);
         }
         let newest = self.answers.newest();
         if !self.is_new_enough(newest) {
-            let error = Error::Unavailable { need: self.need, live: 0 };
+            let error = Error::Unavailable { need, live: 0 };
             return self.ask_one_more(at, self.question.want, error);
         }
         let Some(header) = newest else {
@@ -177,11 +184,11 @@ impl Read {
     }
 
     /// Asks as many members as are still missing; fails if there are no more.
-    fn replace_lost(&mut self, at: &mut Coordinator<'_, '_>, told: usize) -> Progress {
-        while told + self.answers.outstanding() < self.need {
+    fn replace_lost(&mut self, at: &mut Coordinator<'_, '_>) -> Progress {
+        while !self.rule.is_met(self.engaged(at)) {
             if !self.ask_next(at, self.question.want) {
-                let live = told + self.answers.outstanding();
-                return at.reply(self.client, Err(Error::Unavailable { need: self.need, live }));
+                let (live, need) = self.rule.tally(self.engaged(at));
+                return at.reply(self.client, Err(Error::Unavailable { need, live }));
             }
             at.ctx.pace.retry_budget.owe();
         }
@@ -220,9 +227,10 @@ impl Read {
         at.ctx.out.count(Event::ReadRepair);
         let record = repair::record(&self.question, header, value.clone());
         let told = self.answers.told();
-        let holders = told.filter(|(_, held)| held.shows(&header)).count();
+        let holders =
+            at.options.set(told.filter(|(_, held)| held.shows(&header)).map(|(node, _)| node));
         let waits = self.question.consistency != Consistency::One
-            && holders < at.options.majority()
+            && !at.options.quorum(Consistency::Quorum).is_met(holders)
             && !at.options.repairs_without_waiting();
         if !waits {
             let timeout = self.client.deadline.since(at.ctx.now.mono);
@@ -238,13 +246,13 @@ impl Read {
     fn advance_repair(&mut self, at: &mut Coordinator<'_, '_>) -> Progress {
         let Some(repair) = &mut self.repair else { return Progress::Wait };
         repair.push(at, &self.answers, self.client.deadline.since(at.ctx.now.mono));
-        let need = at.options.majority();
-        let live = repair.held();
+        let majority = at.options.quorum(Consistency::Quorum);
+        let (live, need) = majority.tally(repair.held());
         if live >= need {
             let (header, value) = (repair.record.header(), repair.record.value.clone());
             return self.answer(at, header, value.unwrap_or_default());
         }
-        if live + repair.outstanding() + self.answers.outstanding() >= need {
+        if majority.is_met(repair.expected().union(self.answers.expected(at.options))) {
             return Progress::Wait;
         }
         self.ask_one_more(at, Want::Header, Error::Unavailable { need, live })
@@ -263,9 +271,14 @@ impl Read {
         at.reply(self.client, Ok(reply))
     }
 
+    /// The members that have answered or may still answer.
+    fn engaged(&self, at: &Coordinator<'_, '_>) -> MemberSet {
+        self.answers.answered(at.options).union(self.answers.expected(at.options))
+    }
+
     /// Asks the next member that can be asked; tells whether there was one.
     fn ask_next(&mut self, at: &mut Coordinator<'_, '_>, want: Want) -> bool {
-        let next = self.answers.free().find(|&node| at.can_ask(node));
+        let next = at.choose(self.rule, self.engaged(at), self.answers.free());
         if let Some(node) = next {
             self.ask(at, node, want);
         }
@@ -277,7 +290,15 @@ impl Read {
         let Query { keyspace, slot, key, .. } = &self.question;
         let (op, key) = (at.op, key.clone());
         let timeout = self.client.deadline.since(at.ctx.now.mono);
-        let message = Message::Read { op, keyspace: *keyspace, slot: *slot, key, want, timeout };
+        let message = Message::Read {
+            op,
+            epoch: at.options.epoch(),
+            keyspace: *keyspace,
+            slot: *slot,
+            key,
+            want,
+            timeout,
+        };
         at.send(node, message);
     }
 }

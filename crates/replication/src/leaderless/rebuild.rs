@@ -22,16 +22,14 @@
 //! **Invariant:** a record that a source cannot read is stored as corrupt, never skipped. Value
 //! repair then fetches it from any member that has it.
 
-mod ingest;
-
 use std::cmp::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_core::{Cursor, Hlc, Lsn, Mono, NodeId, Want};
 
-use self::ingest::{Stop, copy};
 use super::horizon::Horizon;
+use super::ingest::{Stop, copy};
 use super::leftovers::KeyRange;
 use super::pending::OpIds;
 use super::serve::PAGE;
@@ -105,7 +103,7 @@ impl Rebuild {
         let others = options.members.iter().copied().filter(|&node| node != me);
         Rebuild {
             sources: others.map(|node| Source::new(options, node)).collect(),
-            cover: options.members.len() - options.majority() + 1,
+            cover: options.members.len().div_ceil(2),
             knows: options.rebuilds_without_horizon(),
             last: None,
             wake: None,
@@ -357,6 +355,7 @@ impl Source {
         self.state = State::Asked { op, until: ctx.now.mono + PAGE_TIMEOUT };
         let message = Message::Scan {
             op,
+            epoch: options.epoch(),
             keyspace,
             from: self.from.clone(),
             prefix: Bytes::new(),

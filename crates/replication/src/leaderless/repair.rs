@@ -45,7 +45,7 @@ impl Repair {
                 self.sent.insert(members, node);
                 self.outstanding.insert(members, node);
                 let op = at.op;
-                at.send(node, push(op, self.record.clone(), timeout));
+                at.send(node, push(at.options, op, self.record.clone(), timeout));
             }
         }
     }
@@ -76,14 +76,14 @@ impl Repair {
         self.outstanding.remove(&options.members, node);
     }
 
-    /// How many members hold the record.
-    pub(super) const fn held(&self) -> usize {
-        self.held.len()
+    /// The members that hold the record.
+    pub(super) const fn held(&self) -> MemberSet {
+        self.held
     }
 
-    /// How many more may yet confirm that they do.
-    pub(super) const fn outstanding(&self) -> usize {
-        self.outstanding.len()
+    /// Those, and the members that may yet confirm it.
+    pub(super) const fn expected(&self) -> MemberSet {
+        self.held.union(self.outstanding)
     }
 }
 
@@ -96,13 +96,13 @@ pub(super) fn push_and_forget(
 ) {
     for (node, held) in answers.told() {
         if !held.shows(&record.header()) && at.can_ask(node) {
-            at.send(node, push(OpId::NONE, record.clone(), timeout));
+            at.send(node, push(at.options, OpId::NONE, record.clone(), timeout));
         }
     }
 }
 
-fn push(op: OpId, record: Record, timeout: Duration) -> Message {
-    Message::Write { op, record, kind: WriteKind::Repair, timeout }
+fn push(options: &Options, op: OpId, record: Record, timeout: Duration) -> Message {
+    Message::Write { op, epoch: options.epoch(), record, kind: WriteKind::Repair, timeout }
 }
 
 /// The record that a header and a value make.

@@ -1,16 +1,21 @@
 //! One replica of a leaderless partition, and the coordinator of the requests it is given.
 
+use std::sync::Arc;
+
+use kvorum_core::layout::ReplicaProgress;
 use kvorum_core::{
-    Error, Executed, Expiry, Hlc, KeyspaceId, Mono, NodeId, Op, Outcome, Reply, Request, Store,
+    Error, Executed, Expiry, Hlc, KeyspaceId, Layout, Lsn, Mono, NodeId, Op, Outcome, Reply,
+    Request, Store,
 };
 
 use super::anti_entropy::{self, AntiEntropy, SyncContext, SyncMessage};
+use super::catch_up::{self, CatchUp};
 use super::change::Change;
 use super::coordinator::{Client, Coordinator, Progress};
 use super::hint::{Hints, Replay};
 use super::horizon::{Horizon, request_early_round};
 use super::mutation::DeadIds;
-use super::operation::{Operation, Step};
+use super::operation::{Operation, Pinned, Step};
 use super::options::not_here;
 use super::pending::{OpIds, Pending};
 use super::pressure::Probe;
@@ -21,15 +26,19 @@ use super::scan::{Range, Scan};
 use super::serve::{PageRequest, Server};
 use super::{HorizonMessage, Options};
 use crate::value_repair::ValueRepair;
-use crate::{Context, Event, Group, Input, Message, OpId, Root, ScannedPage, Ticket};
+use crate::{
+    Context, Event, Found, Group, Input, Message, OpId, Root, ScannedPage, Status, Ticket,
+};
 
 /// One replica of a leaderless partition.
 #[derive(Debug)]
 pub struct Replica {
-    options: Options,
+    options: Arc<Options>,
     ids: OpIds,
-    pending: Pending<Operation>,
+    pending: Pending<Pinned>,
     rebuild: Option<Rebuild>,
+    /// Takes the place of `rebuild` during a move.
+    catch_up: Option<CatchUp>,
     repair: ValueRepair,
     horizon: Horizon,
     hints: Hints,
@@ -37,6 +46,8 @@ pub struct Replica {
     purge: Purge,
     probe: Probe,
     dead: DeadIds,
+    /// This node is in neither replica set.
+    leaving: bool,
     /// When anything but an operation wants to be woken, or earlier; nothing until what is stored of it has
     /// been read. Most inputs concern operations alone, and need not look at the rest.
     upkeep: Option<Mono>,
@@ -48,16 +59,18 @@ impl Replica {
     pub fn new(options: Options) -> Replica {
         Replica {
             repair: ValueRepair::new(&options.members, false),
-            hints: Hints::new(&options),
+            hints: Hints::default(),
             sync: AntiEntropy::new(&options),
-            options,
+            options: Arc::new(options),
             ids: OpIds::default(),
             pending: Pending::default(),
             rebuild: None,
+            catch_up: None,
             horizon: Horizon::default(),
             purge: Purge::default(),
             probe: Probe::default(),
             dead: DeadIds::default(),
+            leaving: false,
             upkeep: None,
         }
     }
@@ -83,14 +96,14 @@ impl Replica {
         };
         let Some(consistency) = consistency.or(default) else { return Err(not_here()) };
         if deadline <= ctx.now.mono {
-            let need = consistency.required(self.options.members.len());
+            let need = consistency.required(self.options.assignment.current.len());
             return Err(Error::Timeout { need, acked: 0, executed: Executed::No });
         }
         let client = Client { ticket, deadline };
         ctx.pace.retry_budget.begin(!op.is_write());
         let id = self.ids.next(ctx.clock.writer());
-        let rebuilding = self.rebuild.is_some();
-        let mut at = Coordinator { options: &self.options, rebuilding, op: id, ctx };
+        let rebuilding = self.is_rebuilding();
+        let mut at = Coordinator { options: &self.options, rebuilding, fenced: false, op: id, ctx };
         let operation = match op {
             Op::Get { key, want } => {
                 let slot = self.options.slot_of(keyspace, &key)?;
@@ -118,6 +131,7 @@ impl Replica {
             Op::Flush { .. } => return Err(Error::NotStrong("a range delete")),
             Op::Batch(_) => return Err(Error::NotStrong("an ordered batch")),
         };
+        let operation = Pinned::new(&self.options, operation);
         self.pending.insert(id, operation.wake(), operation);
         Ok(())
     }
@@ -135,7 +149,7 @@ impl Replica {
     }
 
     fn count(&self, ctx: &mut Context<'_>, ticket: Ticket, keyspace: KeyspaceId) -> Outcome<()> {
-        if self.rebuild.is_some() {
+        if self.is_rebuilding() {
             return Err(Error::NotServing("this replica is being rebuilt".into()));
         }
         let (first, last) = (*self.options.slots.start(), *self.options.slots.end());
@@ -145,7 +159,10 @@ impl Replica {
     }
 
     fn message(&mut self, ctx: &mut Context<'_>, from: NodeId, message: Message) {
-        let rebuilding = self.rebuild.is_some();
+        if let Some(refusal) = self.fence(&message) {
+            return ctx.out.send(from, refusal);
+        }
+        let rebuilding = self.is_rebuilding() && !self.options.is_joining(ctx.me);
         let blind = self.rebuild.as_ref().is_some_and(|rebuild| !rebuild.knows());
         let (options, horizon) = (&self.options, &self.horizon);
         let mut server = Server { options, rebuilding, blind, horizon, ctx };
@@ -185,6 +202,9 @@ impl Replica {
             Message::Held { op, found } if self.repair.awaits(op) => {
                 self.repair.on_held(ctx, from, op, found);
             }
+            Message::Held { op, found: Found::NotReplica } if !self.pending.has(op) => {
+                self.scanned(ctx, from, op, None);
+            }
             Message::Held { op, found } => self.step(ctx, op, Step::Held(from, found)),
             Message::Scanned { op, page } => self.scanned(ctx, from, op, page),
             Message::Sync { session, step, body } => {
@@ -192,8 +212,32 @@ impl Replica {
                 self.sync_message(ctx, from, (session, step), body);
             }
             Message::Horizon { op, body } => self.horizon_message(ctx, (from, op), body),
+            Message::CatchUp { op, epoch, body } if body.asks() => {
+                catch_up::serve(options, horizon, ctx, (from, op), epoch, body);
+            }
+            Message::CatchUp { op, body, .. } => {
+                if let Some(catch_up) = &mut self.catch_up {
+                    catch_up.on_response(options, ctx, &mut self.horizon, (from, op), body);
+                }
+                self.advance_catch_up(ctx);
+            }
             // The sender takes this partition for one of a strong keyspace.
             Message::Raft(_) => {}
+        }
+    }
+
+    /// The refusal of a request whose epoch is not served. A leaving replica serves none.
+    fn fence(&self, message: &Message) -> Option<Message> {
+        let refuses = |epoch| !self.options.admits(epoch) || self.leaving;
+        match *message {
+            Message::Read { epoch: Message::ANY_EPOCH, .. } => None,
+            Message::Write { op, epoch, .. } if refuses(epoch) => {
+                Some(Message::Written { op, status: Status::NotReplica })
+            }
+            Message::Read { op, epoch, .. } | Message::Scan { op, epoch, .. } if refuses(epoch) => {
+                Some(Message::Held { op, found: Found::NotReplica })
+            }
+            _ => None,
         }
     }
 
@@ -226,7 +270,7 @@ impl Replica {
         }
         let expedites = matches!(body, HorizonMessage::Expedite(_));
         self.horizon.take(&self.options, ctx, &mut self.ids, (from, op), body);
-        if expedites && self.rebuild.is_none() {
+        if expedites && !self.is_rebuilding() {
             self.synced(ctx, AntiEntropy::expedite);
         }
     }
@@ -237,9 +281,8 @@ impl Replica {
             ctx.out.count(Event::LateAck);
             return;
         };
-        let rebuilding = self.rebuild.is_some();
-        let mut at = Coordinator { options: &self.options, rebuilding, op: id, ctx };
-        let progress = operation.step(&mut at, step);
+        let progress =
+            operation.step(ctx, id, self.options.epoch(), self.horizon.is_incomplete(), step);
         let wake = operation.wake();
         match progress {
             Progress::Wait => self.pending.wake_at(id, wake),
@@ -250,8 +293,8 @@ impl Replica {
 
     /// Ends an operation, and remembers who has missed what it wrote.
     fn finish(&mut self, ctx: &mut Context<'_>, id: OpId) {
-        let Some(Operation::Write(write)) = self.pending.remove(id) else { return };
-        if let Some(missed) = write.missed(&self.options, ctx.me) {
+        if let Some(missed) = self.pending.remove(id).and_then(|operation| operation.missed(ctx.me))
+        {
             self.hints.missed(&self.options, ctx, &missed);
             self.upkeep = self.upkeep.into_iter().chain(self.hints.wake()).min();
         }
@@ -259,8 +302,8 @@ impl Replica {
 
     /// The hints, and what they may use.
     fn replay<'a, 'c>(&'a mut self, ctx: &'a mut Context<'c>) -> (&'a mut Hints, Replay<'a, 'c>) {
-        let Replica { options, hints, ids, rebuild, .. } = self;
-        (hints, Replay { options, rebuilding: rebuild.is_some(), ids, ctx })
+        let Replica { options, hints, ids, horizon, .. } = self;
+        (hints, Replay { options, rebuilding: horizon.is_incomplete(), ids, ctx })
     }
 
     /// Sends a write under a new id, so that answers to the former attempt count no more.
@@ -268,10 +311,11 @@ impl Replica {
         let Some(mut operation) = self.pending.remove(former) else { return };
         let id = self.ids.next(ctx.clock.writer());
         self.dead.bury(&self.options, former, id);
-        if let Operation::Write(write) = &mut operation {
-            let rebuilding = self.rebuild.is_some();
-            write.send(&mut Coordinator { options: &self.options, rebuilding, op: id, ctx });
-        }
+        let (options, rebuilding) = (&self.options, self.is_rebuilding());
+        operation.send_again(
+            options,
+            &mut Coordinator { options, rebuilding, fenced: false, op: id, ctx },
+        );
         self.pending.insert(id, operation.wake(), operation);
     }
 
@@ -283,7 +327,7 @@ impl Replica {
         place: (OpId, u32),
         body: SyncMessage,
     ) {
-        if self.rebuild.is_none() {
+        if !self.is_rebuilding() {
             self.synced(ctx, |sync, at| sync.on_message(at, from, place, body));
         } else if body.asks() {
             anti_entropy::decline(ctx, from, place);
@@ -308,7 +352,11 @@ impl Replica {
         if let Some(rebuild) = &mut self.rebuild {
             rebuild.on_lost(node);
         }
+        if let Some(catch_up) = &mut self.catch_up {
+            catch_up.on_lost(node);
+        }
         self.synced(ctx, |sync, at| sync.lost(at, node));
+        self.advance_catch_up(ctx);
         self.advance_rebuild(ctx);
     }
 
@@ -321,9 +369,10 @@ impl Replica {
         self.repair.advance(ctx, |_| true);
         self.synced(ctx, AntiEntropy::on_wake);
         self.advance_rebuild(ctx);
+        self.advance_catch_up(ctx);
         self.horizon.advance(&self.options, ctx, &mut self.ids);
         self.purge.advance(&self.options, ctx, self.horizon.horizon());
-        let paused = self.rebuild.is_some() || self.purge.wake().is_some();
+        let paused = self.is_rebuilding() || self.purge.wake().is_some();
         if self.probe.advance(&self.options, ctx, paused) {
             request_early_round(&self.options, ctx);
         }
@@ -340,7 +389,7 @@ impl Replica {
             Input::Request { .. } => false,
             Input::Message { message, .. } => match message {
                 Message::Write { .. } | Message::Read { .. } => false,
-                Message::Held { op, .. } => self.repair.awaits(*op),
+                Message::Held { op, .. } => self.repair.awaits(*op) || self.rebuild.is_some(),
                 Message::Written { op, .. } => !self.concerns_operation(*op),
                 _ => true,
             },
@@ -363,6 +412,7 @@ impl Replica {
             self.repair.wake(),
             self.probe.wake(),
             rebuild,
+            self.catch_up.as_ref().map(CatchUp::wake),
         ];
         self.upkeep = Some(wakes.into_iter().flatten().fold(self.horizon.wake(), Mono::min));
     }
@@ -372,21 +422,61 @@ impl Replica {
         self.horizon.begin_rebuild(ctx);
         self.purge.stop();
         self.probe.resume();
-        self.synced(ctx, AntiEntropy::abandon);
-        self.rebuild = Some(Rebuild::new(&self.options, ctx.me));
+        self.synced(ctx, |sync, at| sync.abandon(at, "this replica needs a rebuild"));
+        self.begin_stage(ctx);
+    }
+
+    /// Loads the stored state.
+    fn open(&mut self, ctx: &mut Context<'_>) {
+        self.ids = OpIds::starting_at(self.options.assignment.since(ctx.me));
+        self.leaving = self.options.assignment.leaving.contains(&ctx.me);
+        self.hints.set_members(&self.options, ctx);
+        if self.horizon.load(&self.options, ctx) {
+            self.begin_rebuild(ctx);
+        } else {
+            self.begin_stage(ctx);
+        }
+    }
+
+    /// Starts to copy what the assignment and the state of the data call for.
+    fn begin_stage(&mut self, ctx: &mut Context<'_>) {
+        let (options, incomplete) = (&self.options, self.is_rebuilding());
+        (self.rebuild, self.catch_up) = match options.is_moving() {
+            true => (None, CatchUp::new(options, ctx.me, incomplete)),
+            false => (incomplete.then(|| Rebuild::new(options, ctx.me)), None),
+        };
         self.advance_rebuild(ctx);
+        self.advance_catch_up(ctx);
+    }
+
+    fn advance_catch_up(&mut self, ctx: &mut Context<'_>) {
+        let Some(catch_up) = &mut self.catch_up else { return };
+        if !catch_up.advance(&self.options, ctx, &mut self.ids) {
+            return;
+        }
+        if !self.is_rebuilding() {
+            self.catch_up = None;
+        } else if self.end_rebuild(ctx, None) && !self.options.assignment.leaving.is_empty() {
+            // The hand-over is still to be done.
+            self.begin_stage(ctx);
+        }
+    }
+
+    /// Marks the replica as complete. False if the log has no room for that.
+    fn end_rebuild(&mut self, ctx: &mut Context<'_>, after: Option<Lsn>) -> bool {
+        let Some(marked) = self.horizon.end_rebuild(&self.options, ctx) else { return false };
+        (self.rebuild, self.catch_up) = (None, None);
+        self.purge.begin(&self.options, ctx.now.mono);
+        ctx.out.rebuilt(after.max(Some(marked)));
+        true
     }
 
     fn advance_rebuild(&mut self, ctx: &mut Context<'_>) {
         let Some(rebuild) = &mut self.rebuild else { return };
         let settled = self.horizon.refused();
         let rebuilding = rebuild.advance(&self.options, ctx, settled, &mut self.ids);
-        if let Rebuilding::Over(after) = rebuilding
-            && let Some(said) = self.horizon.end_rebuild(&self.options, ctx)
-        {
-            self.rebuild = None;
-            self.purge.begin(&self.options, ctx.now.mono);
-            ctx.out.rebuilt(after.max(Some(said)));
+        if let Rebuilding::Over(after) = rebuilding {
+            self.end_rebuild(ctx, after);
         }
     }
 }
@@ -395,10 +485,7 @@ impl Group for Replica {
     fn handle(&mut self, ctx: &mut Context<'_>, input: Input) {
         let opens = self.upkeep.is_none();
         if opens {
-            self.hints.open(&self.options, ctx);
-            if self.horizon.load(&self.options, ctx) {
-                self.begin_rebuild(ctx);
-            }
+            self.open(ctx);
         }
         let tends = opens || self.concerns_upkeep(&input);
         match input {
@@ -411,12 +498,12 @@ impl Group for Replica {
             Input::PeerLost(node) => self.peer_lost(ctx, node),
             Input::Deadline => self.wake(ctx),
             Input::Durable(number) => {
-                if self.horizon.became_durable(ctx, number) && self.rebuild.is_none() {
+                if self.horizon.became_durable(ctx, number) && !self.is_rebuilding() {
                     ctx.pace.overdraft.release(self.options.partition);
                     self.purge.begin(&self.options, ctx.now.mono);
                 }
             }
-            Input::Compared { with, taken, equal } if self.rebuild.is_none() => {
+            Input::Compared { with, taken, equal } if !self.is_rebuilding() => {
                 self.synced(ctx, |sync, at| sync.compared(at, with, taken, equal));
             }
             Input::Compared { .. } => {}
@@ -425,6 +512,39 @@ impl Group for Replica {
         }
         if tends {
             self.tend(ctx);
+        }
+    }
+
+    fn reconfigure(&mut self, ctx: &mut Context<'_>, layout: &Layout) {
+        let Options { partition, limits, mutation, .. } = *self.options;
+        let Some(options) = Options::new(layout, partition, limits, mutation) else { return };
+        let old = std::mem::replace(&mut self.options, Arc::new(options));
+        self.repair.set_members(self.options.assignment.hosts().collect());
+        let current = &self.options.assignment.current;
+        if current.len() != old.assignment.current.len()
+            || !current.iter().all(|node| old.is_current(*node))
+        {
+            self.synced(ctx, |sync, at| sync.abandon(at, "the replica set has changed"));
+            self.sync = AntiEntropy::new(&self.options);
+        }
+        if self.upkeep.is_none() {
+            self.open(ctx);
+        } else if self.options.epoch() != old.epoch() {
+            self.leaving = self.options.assignment.leaving.contains(&ctx.me);
+            self.hints.set_members(&self.options, ctx);
+            self.horizon.begin_epoch();
+            self.probe.resume();
+            self.begin_stage(ctx);
+        }
+        self.tend(ctx);
+    }
+
+    fn progress(&self) -> ReplicaProgress {
+        let draining = self.leaving && self.pending.oldest().is_some();
+        let done = self.upkeep.is_some() && self.catch_up.is_none() && !draining;
+        ReplicaProgress {
+            done: if done { self.options.epoch() } else { 0 },
+            ..ReplicaProgress::default()
         }
     }
 
@@ -439,11 +559,11 @@ impl Group for Replica {
     }
 
     fn is_rebuilding(&self) -> bool {
-        self.rebuild.is_some()
+        self.horizon.is_incomplete()
     }
 
     fn root(&self, store: &dyn Store) -> Option<Root> {
-        let whole = self.rebuild.is_none();
+        let whole = !self.is_rebuilding();
         whole.then(|| anti_entropy::root(&self.options, &self.horizon, store))
     }
 }

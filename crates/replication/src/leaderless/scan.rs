@@ -16,6 +16,7 @@ use kvorum_core::{
 
 use super::coordinator::{Client, Coordinator, Progress};
 use super::serve::PAGE;
+use crate::quorum::{MemberSet, Rule};
 use crate::{Message, PageItem, ScannedPage};
 
 /// The parameters of a scan.
@@ -34,7 +35,7 @@ pub(super) struct Range {
 pub(super) struct Scan {
     client: Client,
     range: Range,
-    need: usize,
+    rule: Rule,
     seats: Vec<(NodeId, MemberState)>,
 }
 
@@ -65,16 +66,18 @@ impl Scan {
         client: Client,
         mut range: Range,
     ) -> Outcome<Scan> {
-        let need = range.consistency.required(at.options.members.len());
-        at.require(need)?;
+        let rule = at.options.complete_quorum(range.consistency);
+        at.require(rule)?;
         range.limit.items = range.limit.items.clamp(1, PAGE.items);
         range.limit.bytes = range.limit.bytes.min(PAGE.bytes);
         let seats = at.seats(|| MemberState::Free);
-        let mut scan = Scan { client, range, need, seats };
-        for _ in 0..need {
-            scan.ask_next(at);
-        }
+        let mut scan = Scan { client, range, rule, seats };
+        while !rule.is_met(scan.engaged(at)) && scan.ask_next(at) {}
         Ok(scan)
+    }
+
+    pub(super) const fn client(&self) -> Client {
+        self.client
     }
 
     /// When the scan wants to be woken.
@@ -109,22 +112,19 @@ impl Scan {
 
     /// The client waits no longer.
     pub(super) fn on_wake(&self, at: &mut Coordinator<'_, '_>) -> Progress {
-        let (need, acked) = (self.need, self.pages().count());
+        let (acked, need) = self.rule.tally(self.answered(at));
         at.reply(self.client, Err(Error::Timeout { need, acked, executed: Executed::No }))
     }
 
     fn advance(&mut self, at: &mut Coordinator<'_, '_>) -> Progress {
-        let told = self.pages().count();
-        let asked = |(_, seat): &&(NodeId, MemberState)| matches!(seat, MemberState::Asked);
-        let mut expected = told + self.seats.iter().filter(asked).count();
-        while expected < self.need {
+        while !self.rule.is_met(self.engaged(at)) {
             if !self.ask_next(at) {
-                let error = Error::Unavailable { need: self.need, live: expected };
-                return at.reply(self.client, Err(error));
+                let (live, need) = self.rule.tally(self.engaged(at));
+                return at.reply(self.client, Err(Error::Unavailable { need, live }));
             }
-            expected += 1;
         }
-        if told < self.need {
+        let told = self.answered(at);
+        if !self.rule.is_met(told) {
             return Progress::Wait;
         }
         let expired = |Newest { header, .. }: &Newest| {
@@ -135,7 +135,7 @@ impl Scan {
         }
         match self.merge(at.ctx.now.wall_ms) {
             Ok((items, next)) => at.reply(self.client, Ok(Reply::Page(items, next))),
-            Err(Corrupted) if expected > told || self.ask_next(at) => Progress::Wait,
+            Err(Corrupted) if self.engaged(at) != told || self.ask_next(at) => Progress::Wait,
             Err(Corrupted) => at.reply(self.client, Err(Error::Corrupt { executed: Executed::No })),
         }
     }
@@ -197,20 +197,32 @@ impl Scan {
         })
     }
 
+    fn nodes(&self, test: fn(&MemberState) -> bool) -> impl Iterator<Item = NodeId> {
+        self.seats.iter().filter(move |(_, seat)| test(seat)).map(|(node, _)| *node)
+    }
+
+    fn answered(&self, at: &Coordinator<'_, '_>) -> MemberSet {
+        at.options.set(self.nodes(|seat| matches!(seat, MemberState::Told(_))))
+    }
+
+    fn engaged(&self, at: &Coordinator<'_, '_>) -> MemberSet {
+        at.options.set(self.nodes(|seat| matches!(seat, MemberState::Asked | MemberState::Told(_))))
+    }
+
     fn seat(&mut self, node: NodeId) -> Option<&mut MemberState> {
         self.seats.iter_mut().find(|(member, _)| *member == node).map(|(_, seat)| seat)
     }
 
     /// Asks the next member that can be asked; tells whether there was one.
     fn ask_next(&mut self, at: &mut Coordinator<'_, '_>) -> bool {
-        let mut seats = self.seats.iter_mut();
-        let free =
-            seats.find(|(node, seat)| matches!(seat, MemberState::Free) && at.can_ask(*node));
-        let Some((node, seat)) = free else { return false };
+        let free = self.nodes(|seat| matches!(seat, MemberState::Free));
+        let Some(node) = at.choose(self.rule, self.engaged(at), free) else { return false };
+        let Some(seat) = self.seat(node) else { return false };
         *seat = MemberState::Asked;
         let Range { keyspace, ref from, ref prefix, limit, want, .. } = self.range;
         let message = Message::Scan {
             op: at.op,
+            epoch: at.options.epoch(),
             keyspace,
             from: from.clone(),
             prefix: prefix.clone(),
@@ -218,7 +230,7 @@ impl Scan {
             want,
             timeout: self.client.deadline.since(at.ctx.now.mono),
         };
-        at.send(*node, message);
+        at.send(node, message);
         true
     }
 }

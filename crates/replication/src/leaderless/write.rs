@@ -13,6 +13,8 @@
 //! A write rejected as late, at or below a replica's write fence, is re-stamped above that fence.
 //! This applies at ONE too, since no replica holds it.
 //!
+//! A write whose epoch is refused is sent again with the same version, once the layouts agree.
+//!
 //! After the client is answered, the write keeps its key until the last member responds or the
 //! deadline passes, to learn which members need a hint.
 
@@ -23,8 +25,8 @@ use super::Options;
 use super::coordinator::{Client, Coordinator, Progress};
 use super::hint::Missed;
 use crate::pace::Lingering;
-use crate::quorum::MemberSet;
-use crate::{Event, Message, Quorum, Status, WriteKind};
+use crate::quorum::{MemberSet, Quorum};
+use crate::{Event, Message, Status, WriteKind};
 
 /// A write that waits for answers.
 #[derive(Debug)]
@@ -44,6 +46,10 @@ pub(super) struct Write {
     overtaken: Option<Hlc>,
     /// A replica whose answer counts held a live value before.
     was_live: bool,
+    /// Replicas may hold this very write, so their answers no longer tell `was_live`.
+    repeated: bool,
+    /// Members that refused the epoch of this attempt.
+    fenced: MemberSet,
     /// The first refusal that gives a reason.
     refusal: Option<Status>,
     /// Members that need not be sent this attempt any more: they hold it, or something newer.
@@ -76,12 +82,14 @@ impl Write {
             consistency,
             record,
             attempt: Attempt::First,
-            votes: Quorum::new(size, consistency.required(size)),
+            votes: Quorum::new(size, options.quorum(consistency)),
             compared: MemberSet::EMPTY,
             may_hold: MemberSet::EMPTY,
             former_may_be_held: false,
             overtaken: None,
             was_live: false,
+            repeated: false,
+            fenced: MemberSet::EMPTY,
             refusal: None,
             settled: MemberSet::EMPTY,
             not_sent: MemberSet::EMPTY,
@@ -97,19 +105,56 @@ impl Write {
 
     /// Sends the write to every member that can take it.
     pub(super) fn send(&mut self, at: &mut Coordinator<'_, '_>) {
+        for &node in &at.options.members {
+            self.send_to(at, node);
+        }
+    }
+
+    /// Begins another attempt, under the coordinator's present assignment.
+    pub(super) fn send_again(&mut self, at: &mut Coordinator<'_, '_>) {
+        self.votes = Quorum::new(at.options.members.len(), at.options.quorum(self.consistency));
+        self.former_may_be_held |= !self.may_hold.is_empty();
+        [self.compared, self.may_hold, self.settled, self.not_sent, self.fenced] =
+            [MemberSet::EMPTY; 5];
+        self.overtaken = None;
+        self.send(at);
+    }
+
+    /// Whether a member may still answer.
+    pub(super) const fn is_in_flight(&self) -> bool {
+        self.votes.outstanding() > 0
+    }
+
+    /// Retries after a refused epoch: everywhere if the epoch is `outdated`, else with the members that
+    /// refused, which may have been behind.
+    pub(super) fn retry(&mut self, at: &mut Coordinator<'_, '_>, outdated: bool) -> Progress {
+        if self.answered {
+            return Progress::Done;
+        }
+        if outdated {
+            self.repeated |= !self.votes.accepted().is_empty();
+            return Progress::SendAgain;
+        }
+        let (members, fenced) = (&at.options.members, std::mem::take(&mut self.fenced));
+        for &node in members.iter().filter(|node| fenced.contains(members, **node)) {
+            self.votes.ask_again(members, node);
+            self.send_to(at, node);
+        }
+        self.decide(at)
+    }
+
+    fn send_to(&mut self, at: &mut Coordinator<'_, '_>, node: NodeId) {
         let members = &at.options.members;
-        let timeout = self.client.deadline.since(at.ctx.now.mono);
-        for &node in members {
-            // A rebuilding replica stores writes too, this node's own included.
-            if at.ctx.peers.is_up(node) && at.ctx.peers.has_room(node) {
-                self.may_hold.insert(members, node);
-                let (op, record, kind) = (at.op, self.record.clone(), WriteKind::Client);
-                at.send(node, Message::Write { op, record, kind, timeout });
-            } else {
-                self.votes.lose(members, node);
-                self.not_sent.insert(members, node);
-                at.ctx.out.count(Event::UnderReplicated);
-            }
+        // A rebuilding replica stores writes too, this node's own included.
+        if at.ctx.peers.is_up(node) && at.ctx.peers.has_room(node) {
+            self.may_hold.insert(members, node);
+            let (op, record, kind) = (at.op, self.record.clone(), WriteKind::Client);
+            let timeout = self.client.deadline.since(at.ctx.now.mono);
+            at.send(node, Message::Write { op, epoch: at.options.epoch(), record, kind, timeout });
+        } else {
+            self.votes.lose(members, node);
+            self.not_sent.insert(members, node);
+            at.ctx.out.count(Event::UnderReplicated);
         }
     }
 
@@ -123,7 +168,7 @@ impl Write {
         let members = &at.options.members;
         match status {
             Status::Applied { was_live } => {
-                self.was_live |= was_live;
+                self.was_live |= was_live && !self.repeated;
                 self.votes.accept(members, from);
             }
             Status::Superseded(version) => {
@@ -148,7 +193,11 @@ impl Write {
             | Status::NotReplica => {
                 self.may_hold.remove(members, from);
                 self.votes.refuse(members, from);
-                self.refusal = self.refusal.or(Some(status).filter(|s| *s != Status::NotReplica));
+                if status == Status::NotReplica {
+                    self.fenced.insert(members, from);
+                } else {
+                    self.refusal = self.refusal.or(Some(status));
+                }
             }
         }
         if compares(status) {
@@ -224,7 +273,7 @@ impl Write {
             return if self.votes.outstanding() > 0 { Progress::Wait } else { Progress::Done };
         }
         if self.votes.reached() {
-            let (version, acked) = (self.record.version, self.votes.accepted());
+            let (version, acked) = (self.record.version, self.votes.tally().0);
             let written = Reply::Written { version, acked, was_live: self.was_live };
             return self.reply(at, Ok(written));
         }
@@ -234,13 +283,17 @@ impl Write {
         if let (Attempt::First, Some(above)) = (self.attempt, self.overtaken) {
             // Only the answers of a majority contain the newest version a majority acknowledged. At
             // consistency ONE only write fences can be in the way.
-            let enough = at.options.majority().min(self.votes.need());
-            if self.compared.len() >= enough {
+            let enough = if self.consistency == Consistency::All {
+                Consistency::Quorum
+            } else {
+                self.consistency
+            };
+            if at.options.quorum(enough).is_met(self.compared) {
                 self.stamp_again(at, above);
                 return Progress::SendAgain;
             }
         }
-        if self.votes.outstanding() > 0 {
+        if self.is_in_flight() || !self.fenced.is_empty() {
             return Progress::Wait;
         }
         let failure = self.failure();
@@ -248,19 +301,12 @@ impl Write {
     }
 
     fn stamp_again(&mut self, at: &mut Coordinator<'_, '_>, above: Hlc) {
-        let Coordinator { options, ctx, .. } = at;
+        let ctx = &mut *at.ctx;
         ctx.clock.observe(above);
         ctx.out.count(Event::Restamp);
         ctx.pace.retry_budget.owe();
         self.record.version = ctx.clock.tick(ctx.now.wall_ms);
         self.attempt = Attempt::Second;
-        self.votes = Quorum::new(options.members.len(), self.votes.need());
-        self.compared = MemberSet::EMPTY;
-        self.former_may_be_held = !self.may_hold.is_empty();
-        self.may_hold = MemberSet::EMPTY;
-        self.settled = MemberSet::EMPTY;
-        self.not_sent = MemberSet::EMPTY;
-        self.overtaken = None;
     }
 
     /// The error once success is impossible and nobody is left to answer.
@@ -277,7 +323,8 @@ impl Write {
     }
 
     const fn timeout(&self, executed: Executed) -> Error {
-        Error::Timeout { need: self.votes.need(), acked: self.votes.accepted(), executed }
+        let (acked, need) = self.votes.tally();
+        Error::Timeout { need, acked, executed }
     }
 }
 
@@ -295,7 +342,7 @@ const fn compares(status: Status) -> bool {
     }
 }
 
-/// Whether a replica that answers so holds the write or something newer, or need not hold it.
+/// Whether a replica that answers so holds the write or something newer.
 const fn settles(status: Status) -> bool {
-    matches!(status, Status::Applied { .. } | Status::Superseded(_) | Status::NotReplica)
+    matches!(status, Status::Applied { .. } | Status::Superseded(_))
 }

@@ -2,14 +2,15 @@
 
 use bytes::{Buf, Bytes};
 use kvorum_core::codec::{
-    get_bytes, get_cursor, get_duration, get_flag, get_head, get_header, get_hlc, get_optional,
-    get_size, get_slice, get_slot, get_varint, get_version, get_want,
+    get_bytes, get_duration, get_flag, get_head, get_header, get_hlc, get_optional, get_size,
+    get_slice, get_slot, get_varint, get_version, get_want,
 };
 use kvorum_core::{Cursor, Header, KeyspaceId, Record, ScanLimit, Slot};
 
 use super::horizon::get_message;
-use super::{WireError, found, kind, status, sync};
-use crate::{Found, Message, OpId, PageItem, ScannedPage, Status, WriteKind};
+use super::page::get_page;
+use super::{WireError, catch_up, found, kind, status, sync};
+use crate::{Found, Message, OpId, Status, WriteKind};
 
 /// Takes one message off the front of `input`; keys and values are slices of it.
 ///
@@ -25,19 +26,21 @@ pub fn decode(input: &mut Bytes) -> Result<Message, WireError> {
         kind::WRITE => write(input, op),
         kind::WRITTEN => Ok(Message::Written { op, status: status(input)? }),
         kind::READ => {
+            let epoch = get_varint(input)?;
             let (want, timeout) = (get_want(input)?, get_duration(input)?);
             let (keyspace, slot) = place(input)?;
             let key = get_bytes(input)?;
-            Ok(Message::Read { op, keyspace, slot, key, want, timeout })
+            Ok(Message::Read { op, epoch, keyspace, slot, key, want, timeout })
         }
         kind::HELD => Ok(Message::Held { op, found: found(input)? }),
         kind::SCAN => {
+            let epoch = get_varint(input)?;
             let (want, timeout) = (get_want(input)?, get_duration(input)?);
             let (keyspace, slot) = place(input)?;
             let from = Cursor { slot, key: get_bytes(input)? };
             let prefix = get_bytes(input)?;
             let limit = ScanLimit { items: get_size(input)?, bytes: get_size(input)? };
-            Ok(Message::Scan { op, keyspace, from, prefix, limit, want, timeout })
+            Ok(Message::Scan { op, epoch, keyspace, from, prefix, limit, want, timeout })
         }
         kind::SYNC => {
             let step = u32::try_from(get_varint(input)?);
@@ -45,19 +48,25 @@ pub fn decode(input: &mut Bytes) -> Result<Message, WireError> {
             Ok(Message::Sync { session: op, step, body: sync::get_message(input)? })
         }
         kind::SCANNED => {
-            let page = get_optional(input, page)?;
+            let page = get_optional(input, get_page)?;
             Ok(Message::Scanned { op, page })
         }
+        kind::CATCH_UP => Ok(Message::CatchUp {
+            op,
+            epoch: get_varint(input)?,
+            body: catch_up::get_message(input)?,
+        }),
         kind::HORIZON => Ok(Message::Horizon { op, body: get_message(input)? }),
         _ => Err(WireError("unknown kind of message")),
     }
 }
 
 fn write(input: &mut Bytes, op: OpId) -> Result<Message, WireError> {
+    let epoch = get_varint(input)?;
     let kind = if get_flag(input)? { WriteKind::Repair } else { WriteKind::Client };
     let timeout = get_duration(input)?;
     let record = record(input)?;
-    Ok(Message::Write { op, record, kind, timeout })
+    Ok(Message::Write { op, epoch, record, kind, timeout })
 }
 
 /// Takes what [`encode::put_record`](super::encode::put_record) has appended.
@@ -98,26 +107,6 @@ fn found(input: &mut Bytes) -> Result<Found, WireError> {
         found::NOT_REPLICA => Found::NotReplica,
         _ => return Err(WireError("unknown read response")),
     })
-}
-
-fn page(input: &mut Bytes) -> Result<ScannedPage, WireError> {
-    let next = get_optional(input, get_cursor)?;
-    let (horizon, fence) = (get_hlc(input)?, get_hlc(input)?);
-    // The count is untrusted, so nothing is preallocated.
-    let count = get_varint(input)?;
-    let mut items = Vec::new();
-    for _ in 0..count {
-        items.push(item(input)?);
-    }
-    Ok(ScannedPage { items, next, horizon, fence })
-}
-
-fn item(input: &mut Bytes) -> Result<PageItem, WireError> {
-    let slot = get_slot(input)?;
-    let key = get_bytes(input)?;
-    let header = get_header(input)?;
-    let value = get_optional(input, |input| get_slice(input, header.value_len.into()))?;
-    Ok(PageItem { slot, key, header, value })
 }
 
 fn place(input: &mut Bytes) -> Result<(KeyspaceId, Slot), WireError> {

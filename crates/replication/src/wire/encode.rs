@@ -2,14 +2,15 @@
 
 use bytes::{BufMut, BytesMut};
 use kvorum_core::codec::{
-    put_bytes, put_cursor, put_duration, put_flag, put_head, put_header, put_hlc, put_optional,
-    put_size, put_slot, put_varint, put_version, put_want,
+    put_bytes, put_duration, put_head, put_header, put_hlc, put_optional, put_size, put_slot,
+    put_varint, put_version, put_want,
 };
-use kvorum_core::{Header, KeyspaceId, Record, Slot};
+use kvorum_core::{KeyspaceId, Record, Slot};
 
 use super::horizon::put_message;
-use super::{found, kind, status, sync};
-use crate::{Found, Message, OpId, PageItem, Status, WriteKind};
+use super::page::{of_value, put_page};
+use super::{catch_up, found, kind, status, sync};
+use crate::{Found, Message, OpId, Status, WriteKind};
 
 /// Appends a message.
 pub fn encode(message: &Message, out: &mut BytesMut) {
@@ -22,8 +23,9 @@ pub fn encode(message: &Message, out: &mut BytesMut) {
             begin(out, kind::HORIZON, *op);
             put_message(out, body);
         }
-        Message::Write { op, record, kind, timeout } => {
+        Message::Write { op, epoch, record, kind, timeout } => {
             begin(out, kind::WRITE, *op);
+            put_varint(out, *epoch);
             out.put_u8(match kind {
                 WriteKind::Client => 0,
                 WriteKind::Repair => 1,
@@ -35,8 +37,9 @@ pub fn encode(message: &Message, out: &mut BytesMut) {
             begin(out, kind::WRITTEN, *op);
             put_status(out, *status);
         }
-        Message::Read { op, keyspace, slot, key, want, timeout } => {
+        Message::Read { op, epoch, keyspace, slot, key, want, timeout } => {
             begin(out, kind::READ, *op);
+            put_varint(out, *epoch);
             put_want(out, *want);
             put_duration(out, *timeout);
             put_place(out, *keyspace, *slot);
@@ -46,8 +49,9 @@ pub fn encode(message: &Message, out: &mut BytesMut) {
             begin(out, kind::HELD, *op);
             put_found(out, found);
         }
-        Message::Scan { op, keyspace, from, prefix, limit, want, timeout } => {
+        Message::Scan { op, epoch, keyspace, from, prefix, limit, want, timeout } => {
             begin(out, kind::SCAN, *op);
+            put_varint(out, *epoch);
             put_want(out, *want);
             put_duration(out, *timeout);
             put_place(out, *keyspace, from.slot);
@@ -63,15 +67,12 @@ pub fn encode(message: &Message, out: &mut BytesMut) {
         }
         Message::Scanned { op, page } => {
             begin(out, kind::SCANNED, *op);
-            let Some(page) = page else { return put_flag(out, false) };
-            put_flag(out, true);
-            put_optional(out, page.next.as_ref(), put_cursor);
-            put_hlc(out, page.horizon);
-            put_hlc(out, page.fence);
-            put_size(out, page.items.len());
-            for item in &page.items {
-                put_item(out, item);
-            }
+            put_optional(out, page.as_ref(), put_page);
+        }
+        Message::CatchUp { op, epoch, body } => {
+            begin(out, kind::CATCH_UP, *op);
+            put_varint(out, *epoch);
+            catch_up::put_message(out, body);
         }
     }
 }
@@ -123,27 +124,6 @@ fn put_found(out: &mut BytesMut, found: &Found) {
         Found::Rebuilding => out.put_u8(found::REBUILDING),
         Found::NotReplica => out.put_u8(found::NOT_REPLICA),
     }
-}
-
-fn put_item(out: &mut BytesMut, item: &PageItem) {
-    put_slot(out, item.slot);
-    put_bytes(out, &item.key);
-    match &item.value {
-        None => {
-            put_header(out, &item.header);
-            put_flag(out, false);
-        }
-        Some(value) => {
-            put_header(out, &of_value(&item.header, value));
-            put_flag(out, true);
-            out.put_slice(value);
-        }
-    }
-}
-
-/// The header with the length the value really has, by which it will be taken off the input.
-fn of_value(header: &Header, value: &[u8]) -> Header {
-    Header { value_len: u32::try_from(value.len()).unwrap_or(u32::MAX), ..*header }
 }
 
 /// Place, head, key, and value unless it is a tombstone.

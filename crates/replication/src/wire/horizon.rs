@@ -5,7 +5,7 @@
 //! | 1 | Propose | reading |
 //! | 2 | Fenced | incarnation |
 //! | 3 | Ask | |
-//! | 4 | Clean | incarnation, write fence, members |
+//! | 4 | Clean | epoch u64, incarnation, write fence, members |
 //! | 5 | Commit | GC horizon, members |
 //! | 6 | Compare | GC horizon |
 //! | 7 | Told | GC horizon, write fence |
@@ -52,8 +52,9 @@ pub(super) fn put_message(out: &mut BytesMut, body: &HorizonMessage) {
             put_version(out, *incarnation);
         }
         HorizonMessage::Ask => out.put_u8(kind::ASK),
-        HorizonMessage::Clean { incarnation, fence, with } => {
+        HorizonMessage::Clean { epoch, incarnation, fence, with } => {
             out.put_u8(kind::CLEAN);
+            out.put_u64_le(*epoch);
             put_version(out, *incarnation);
             put_hlc(out, *fence);
             put_members(out, with, |out, through| put_hlc(out, *through));
@@ -96,6 +97,7 @@ pub(super) fn get_message(input: &mut Bytes) -> Result<HorizonMessage, WireError
         kind::FENCED => HorizonMessage::Fenced { incarnation: get_version(input)? },
         kind::ASK => HorizonMessage::Ask,
         kind::CLEAN => HorizonMessage::Clean {
+            epoch: input.try_get_u64_le()?,
             incarnation: get_version(input)?,
             fence: get_hlc(input)?,
             with: get_members(input, get_hlc)?,

@@ -10,10 +10,10 @@ use kvorum_core::{
 use proptest::prelude::*;
 
 use super::*;
-use crate::leaderless::HorizonMessage;
 use crate::leaderless::anti_entropy::{
     Bucket, Decline, Item, Listing, Opening, Ranges, SyncMessage, SyncResult, Unequal, Unmatched,
 };
+use crate::leaderless::{CatchUpMessage, Difference, HorizonMessage, SlotSpan};
 use crate::{Found, Message, OpId, PageItem, ScannedPage, Status, WriteKind};
 
 fn some_bytes() -> impl Strategy<Value = Bytes> {
@@ -201,6 +201,7 @@ fn horizon_message() -> impl Strategy<Value = HorizonMessage> {
         version().prop_map(|incarnation| HorizonMessage::Fenced { incarnation }),
         Just(HorizonMessage::Ask),
         (version(), reading(), with).prop_map(|(incarnation, fence, with)| HorizonMessage::Clean {
+            epoch: !fence.0,
             incarnation,
             fence,
             with
@@ -217,6 +218,23 @@ fn horizon_message() -> impl Strategy<Value = HorizonMessage> {
     ]
 }
 
+fn catch_up_message() -> impl Strategy<Value = CatchUpMessage> {
+    let (keyspace, hashes) = (KeyspaceId(7), any::<Vec<u64>>);
+    let span = (prop::collection::vec(slot(), 0..9), cursor(), prop::option::of(cursor()))
+        .prop_map(move |(slots, from, to)| Box::new(SlotSpan { keyspace, slots, from, to }));
+    prop_oneof![
+        (slot(), slot(), any::<u64>()).prop_map(move |(first, last, sum)| {
+            CatchUpMessage::Compare { keyspace, slots: first..=last, sum }
+        }),
+        (span, hashes()).prop_map(|(span, known)| CatchUpMessage::Fetch { span, known }),
+        (any::<bool>(), page(), hashes()).prop_map(|(complete, page, hashes)| {
+            CatchUpMessage::Difference(Box::new(Difference { complete, page, hashes }))
+        }),
+        Just(CatchUpMessage::OtherEpoch),
+        Just(CatchUpMessage::Rebuilding),
+    ]
+}
+
 fn message() -> impl Strategy<Value = Message> {
     let op = || any::<u64>().prop_map(OpId);
     let timeout = || any::<u64>().prop_map(Duration::from_micros);
@@ -227,6 +245,7 @@ fn message() -> impl Strategy<Value = Message> {
     let page = prop::option::of(page());
     prop_oneof![
         (op(), record(), kind, timeout()).prop_map(|(op, record, kind, timeout)| Message::Write {
+            epoch: !op.0,
             op,
             record,
             kind,
@@ -235,6 +254,7 @@ fn message() -> impl Strategy<Value = Message> {
         (op(), status()).prop_map(|(op, status)| Message::Written { op, status }),
         (op(), keyspace(), slot(), some_bytes(), want(), timeout()).prop_map(
             |(op, keyspace, slot, key, want, timeout)| Message::Read {
+                epoch: !op.0,
                 op,
                 keyspace,
                 slot,
@@ -246,6 +266,7 @@ fn message() -> impl Strategy<Value = Message> {
         (op(), found()).prop_map(|(op, found)| Message::Held { op, found }),
         (op(), keyspace(), cursor(), some_bytes(), limit, want(), timeout()).prop_map(
             |(op, keyspace, from, prefix, limit, want, timeout)| Message::Scan {
+                epoch: !op.0,
                 op,
                 keyspace,
                 from,
@@ -259,6 +280,11 @@ fn message() -> impl Strategy<Value = Message> {
         (op(), any::<u32>(), sync_message()).prop_map(|(session, step, body)| Message::Sync {
             session,
             step,
+            body
+        }),
+        (op(), catch_up_message()).prop_map(|(op, body)| Message::CatchUp {
+            op,
+            epoch: !op.0,
             body
         }),
         (op(), horizon_message()).prop_map(|(op, body)| Message::Horizon { op, body }),
@@ -325,8 +351,11 @@ fn a_write_of_a_small_record_costs_little_more_than_its_bytes() {
     };
     let timeout = Duration::from_secs(2);
     let mut out = BytesMut::new();
-    encode(&Message::Write { op: OpId(1), record, kind: WriteKind::Client, timeout }, &mut out);
-    assert_eq!(out.len(), 1 + 8 + 1 + 3 + 6 + 13 + (1 + 3) + (1 + 5));
+    encode(
+        &Message::Write { op: OpId(1), epoch: 0, record, kind: WriteKind::Client, timeout },
+        &mut out,
+    );
+    assert_eq!(out.len(), 1 + 8 + 1 + 1 + 3 + 6 + 13 + (1 + 3) + (1 + 5));
     out.clear();
     encode(&Message::Written { op: OpId(1), status: Status::Rebuilding }, &mut out);
     assert_eq!(out.len(), 10);

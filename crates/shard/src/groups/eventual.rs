@@ -1,9 +1,9 @@
 //! Creation and teardown of eventual replicas.
 
-use kvorum_core::{Change, Layout, PartitionId, Store};
+use kvorum_core::{Change, Layout, PartitionId, Slot, Store};
 use kvorum_replication::{Group, leaderless};
 
-use super::hosted::Hosted;
+use super::hosted::{Hosted, survives};
 use crate::Options;
 
 /// The leaderless replica of a partition.
@@ -12,26 +12,36 @@ pub(super) fn create(
     layout: &Layout,
     partition: PartitionId,
 ) -> Option<Box<dyn Group + Send>> {
-    let keyspaces = layout.keyspaces_on(partition.placement);
-    Some(Box::new(leaderless::Replica::new(leaderless::Options {
-        partition,
-        slots: layout.slots(partition)?,
-        members: layout.replicas(partition).to_vec(),
-        keyspaces: keyspaces.map(|ks| (ks.id, ks.read, ks.write)).collect(),
-        limits: options.leaderless,
-        mutation: options.mutation,
-    })))
+    let options =
+        leaderless::Options::new(layout, partition, options.leaderless, options.mutation)?;
+    Some(Box::new(leaderless::Replica::new(options)))
 }
 
 /// The changes that remove the state of a replica that `layout` has dropped, split or replaced. They
 /// are committed in order but not atomically, and computed again after a crash. The caller clears
 /// the slots that this node no longer hosts.
-#[allow(dead_code)]
 pub(super) fn teardown(
-    _options: &Options,
-    _old: &Hosted,
-    _layout: &Layout,
-    _store: &mut dyn Store,
+    options: &Options,
+    old: &Hosted,
+    layout: &Layout,
+    store: &mut dyn Store,
 ) -> Vec<Change> {
-    Vec::new()
+    let keyspace = old.keyspace;
+    let (mut changes, mut children) = (Vec::new(), Vec::new());
+    let mut next = Some(*old.slots.start());
+    while let Some(first) = next.filter(|slot| old.slots.contains(slot))
+        && let Some(partition) = layout.partition_of(keyspace, first)
+        && let Some(slots) = layout.slots(partition)
+    {
+        let last = *slots.end();
+        if survives(layout, partition, options.me, old.since) {
+            children.push((partition, slots));
+        } else if layout.assignment(partition).is_some_and(|one| one.is_on(options.me)) {
+            // Removed and added again: the others may have purged tombstones in between.
+            changes.push(Change::Clear { keyspace, first, last });
+        }
+        next = Slot::new(last.get() + 1);
+    }
+    changes.extend(leaderless::teardown(store, old.partition, &children));
+    changes
 }

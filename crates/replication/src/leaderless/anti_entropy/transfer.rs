@@ -187,7 +187,9 @@ impl Transfer {
         let op = at.ids.next(at.ctx.clock.writer());
         self.sent.insert(op, (record.header(), Chunk::of(&record.key)));
         let (kind, timeout) = (WriteKind::Repair, at.options.limits.session_timeout);
-        at.ctx.out.send(to, Message::Write { op, record, kind, timeout });
+        at.ctx
+            .out
+            .send(to, Message::Write { op, epoch: at.options.epoch(), record, kind, timeout });
     }
 
     /// Takes the other replica's answer to a record.

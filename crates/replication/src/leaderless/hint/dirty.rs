@@ -11,9 +11,11 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kvorum_core::{
-    Change, Hlc, KeyspaceId, Mono, NodeId, PartitionId, Record, Slot, Store, ValueType, Version,
-    Writer,
+    Change, Cursor, Hlc, KeyspaceId, Mono, NodeId, PartitionId, Record, Slot, Store, ValueType,
+    Version, Want, Writer,
 };
+
+use crate::leaderless::serve::PAGE;
 
 /// The record is not written more often than this.
 const SAVE_EVERY: Duration = Duration::from_millis(100);
@@ -41,8 +43,7 @@ impl DirtySlots {
         slots: &RangeInclusive<Slot>,
         node: NodeId,
     ) -> DirtySlots {
-        let PartitionId { placement, number } = partition;
-        let key = Bytes::from(format!("dirty/{placement}/{number}/{node}"));
+        let key = Bytes::from(format!("{}{node}", prefix(partition)));
         let found = match store.value(KeyspaceId::LOCAL, Slot::default(), &key) {
             Ok(None) => Vec::new(),
             Ok(Some((_, value))) => decode(value).unwrap_or_else(|| all(slots)),
@@ -112,6 +113,17 @@ impl DirtySlots {
         self.save_at = written.err().map(|_| now + SAVE_EVERY);
     }
 
+    /// Removes the record. If the frame is full, it stays until the replica's teardown.
+    pub(super) fn discard(self, store: &mut dyn Store) {
+        if store.header(KeyspaceId::LOCAL, Slot::default(), &self.key).is_some() {
+            let _ = store.commit_unawaited(&[Change::remove(
+                KeyspaceId::LOCAL,
+                Slot::default(),
+                self.key,
+            )]);
+        }
+    }
+
     /// Takes it that the record was written.
     pub(super) const fn forget_to_save(&mut self) {
         self.save_at = None;
@@ -140,6 +152,36 @@ impl DirtySlots {
         value.put_slice(&bits);
         value.freeze()
     }
+}
+
+/// The changes that remove a partition's records, after copying them for the children of its split.
+/// A child ignores the slots of its siblings.
+pub(in super::super) fn teardown(
+    store: &mut dyn Store,
+    partition: PartitionId,
+    children: &[(PartitionId, RangeInclusive<Slot>)],
+) -> Vec<Change> {
+    let (keyspace, slot, from) =
+        (KeyspaceId::LOCAL, Slot::default(), Bytes::from(prefix(partition)));
+    let page =
+        store.page(keyspace, &Cursor { slot, key: from.clone() }, slot, &from, PAGE, Want::Value);
+    let mut changes = Vec::new();
+    for (record, _) in page.items {
+        let marked = record.value.clone().and_then(decode);
+        let node = record.key.slice(from.len()..);
+        for (child, slots) in children {
+            if marked.as_ref().is_none_or(|marked| marked.iter().any(|slot| slots.contains(slot))) {
+                let key = [prefix(*child).as_bytes(), &node].concat().into();
+                changes.push(Change::Put(Record { key, ..record.clone() }));
+            }
+        }
+        changes.push(Change::remove(keyspace, slot, record.key));
+    }
+    changes
+}
+
+fn prefix(PartitionId { placement, number }: PartitionId) -> String {
+    format!("dirty/{placement}/{number}/")
 }
 
 fn decode(mut value: Bytes) -> Option<Vec<Slot>> {

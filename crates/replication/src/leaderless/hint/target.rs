@@ -113,6 +113,11 @@ impl Target {
         }
     }
 
+    /// Drops the hints for a node that is no member any more.
+    pub(super) fn close(self, ctx: &mut Context<'_>) {
+        self.dirty.discard(ctx.store);
+    }
+
     pub(super) const fn node(&self) -> NodeId {
         self.node
     }
@@ -182,11 +187,8 @@ impl Target {
                 self.refused = None;
                 self.taken(&key, ctx);
             }
-            Status::NotReplica => {
-                ctx.out.count(Event::HintDropped);
-                self.forget(&key, ctx);
-            }
-            Status::Rebuilding
+            Status::NotReplica
+            | Status::Rebuilding
             | Status::ClockSkew
             | Status::DiskFull
             | Status::IndexFull
@@ -369,7 +371,13 @@ impl Target {
             value: (!header.tombstone).then_some(value),
         };
         let op = replay.ids.next(ctx.clock.writer());
-        let message = Message::Write { op, record, kind: WriteKind::Repair, timeout: TIMEOUT };
+        let message = Message::Write {
+            op,
+            epoch: replay.options.epoch(),
+            record,
+            kind: WriteKind::Repair,
+            timeout: TIMEOUT,
+        };
         ctx.out.send_after(pending, self.node, message);
         if replay.options.drops_hints_when_sent() {
             return self.forget(&key, ctx);

@@ -24,6 +24,8 @@ pub enum HorizonMessage {
     Ask,
     /// The answer to [`HorizonMessage::Ask`].
     Clean {
+        /// The version of its assignment.
+        epoch: u64,
         /// The incarnation of the replica's data.
         incarnation: Version,
         /// Its write fence.

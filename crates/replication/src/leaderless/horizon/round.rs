@@ -14,6 +14,8 @@
 //! An *early* round proposes a horizon only a moment in the past. So that its fence rejects no write
 //! in flight, every member first drains the operations that it coordinates.
 //!
+//! No round runs during a move, and all members must have the proposer's assignment.
+//!
 //! Round state is volatile: an abandoned round has only raised write fences.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -140,7 +142,13 @@ impl Round {
             (Kind::Fence, HorizonMessage::Fenced { incarnation }) => {
                 self.incarnations.insert(from, incarnation);
             }
-            (Kind::Clean | Kind::Confirm, HorizonMessage::Clean { incarnation, fence, with }) => {
+            (
+                Kind::Clean | Kind::Confirm,
+                HorizonMessage::Clean { epoch, incarnation, fence, with },
+            ) => {
+                if epoch != options.epoch() && !options.collects_across_epochs() {
+                    return Step::End;
+                }
                 let same =
                     self.incarnations.get(&from) == Some(&incarnation) && fence >= self.horizon;
                 if !same && !options.ignores_incarnations() {

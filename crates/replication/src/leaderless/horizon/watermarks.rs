@@ -13,8 +13,8 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kvorum_core::codec::{get_hlc, get_version, put_hlc, put_version};
 use kvorum_core::{
-    Hlc, KeyspaceId, Lsn, PartitionId, ReadError, Record, Refused, Slot, Store, ValueType, Version,
-    Writer, mirror,
+    Change, Hlc, KeyspaceId, Lsn, PartitionId, ReadError, Record, Refused, Slot, Store, ValueType,
+    Version, Writer, mirror,
 };
 
 const FORMAT: u8 = kvorum_core::format::GC_HORIZON.current;
@@ -62,13 +62,18 @@ impl Watermarks {
         store: &mut dyn Store,
         partition: PartitionId,
     ) -> Result<Lsn, Refused> {
+        let changes = self.changes(store, partition);
+        store.commit(&changes)
+    }
+
+    fn changes(&self, store: &dyn Store, partition: PartitionId) -> [Change; 2] {
         let (keyspace, slot, key) = (KeyspaceId::LOCAL, Slot::default(), key(partition));
         let stored = store.header(keyspace, slot, &key);
         // Versions of local records only count.
         let hlc = stored.map_or(Hlc(1), |stored| stored.header.version.hlc.next());
         let version = Version { hlc, writer: Writer::default() };
         let value = Some(self.encode());
-        store.commit(&mirror::changes(Record {
+        mirror::changes(Record {
             keyspace,
             slot,
             key,
@@ -77,7 +82,7 @@ impl Watermarks {
             tag: 0,
             expire_ms: 0,
             value,
-        }))
+        })
     }
 
     fn encode(&self) -> Bytes {
@@ -101,6 +106,25 @@ impl Watermarks {
         let sound = input.is_empty() && horizon <= fence;
         sound.then_some(Watermarks { horizon, fence, incarnation, incomplete })
     }
+}
+
+/// The changes that copy a partition's record for a child of its split.
+pub(in super::super) fn inherit(
+    store: &mut dyn Store,
+    parent: PartitionId,
+    child: PartitionId,
+) -> impl Iterator<Item = Change> + use<> {
+    let unknown = Watermarks { incomplete: true, ..Watermarks::default() };
+    let marks = Watermarks::read(store, parent).unwrap_or(Some(unknown));
+    marks.map(|marks| marks.changes(store, child)).into_iter().flatten()
+}
+
+/// The removal of a partition's record and its mirror.
+pub(in super::super) fn removal(partition: PartitionId) -> Change {
+    let from = key(partition);
+    // The mirror's suffix begins with `/`, which sorts before the digits of other partitions.
+    let to = [&from[..], b"0"].concat().into();
+    Change::Remove { keyspace: KeyspaceId::LOCAL, slot: Slot::default(), from, to }
 }
 
 fn key(partition: PartitionId) -> Bytes {

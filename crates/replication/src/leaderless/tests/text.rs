@@ -3,8 +3,8 @@
 use kvorum_core::{Cursor, Header, Hlc, Item, Outcome, Record, Reply, Version, Want};
 
 use super::world::BEGINNING;
-use crate::leaderless::HorizonMessage;
 use crate::leaderless::anti_entropy::{Bucket, SyncMessage, Unmatched};
+use crate::leaderless::{CatchUpMessage, HorizonMessage};
 use crate::{Found, Message, OpId, PageItem, Report, Status, WriteKind};
 
 pub(super) fn message(message: &Message) -> String {
@@ -36,7 +36,18 @@ pub(super) fn message(message: &Message) -> String {
             format!("session {}.{step} {}", operation(*session), sync_message(body))
         }
         Message::Horizon { op, body } => format!("{} {}", operation(*op), horizon(body)),
+        Message::CatchUp { op, body, .. } => format!("{} {}", operation(*op), catch_up(body)),
         Message::Raft(body) => format!("{} bytes of Raft", body.len()),
+    }
+}
+
+fn catch_up(body: &CatchUpMessage) -> String {
+    match body {
+        CatchUpMessage::Difference(difference) => {
+            let items: Vec<String> = difference.page.items.iter().map(page_item).collect();
+            format!("difference [{}]", items.join(", "))
+        }
+        body => format!("{body:?}"),
     }
 }
 
@@ -96,7 +107,7 @@ fn horizon(body: &HorizonMessage) -> String {
         HorizonMessage::Drained => "drained".to_owned(),
         HorizonMessage::Expedite(at) => format!("expedite {}", reading(*at)),
         HorizonMessage::Ask => "clean with whom?".to_owned(),
-        HorizonMessage::Clean { incarnation, fence, with } => {
+        HorizonMessage::Clean { incarnation, fence, with, .. } => {
             let with = with.iter().map(|(node, through)| format!("n{node} {}", reading(*through)));
             let with = members(with.collect::<Vec<_>>().join(", "));
             format!(

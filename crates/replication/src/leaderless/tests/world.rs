@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_core::layout::{Assignment, Placement};
 use kvorum_core::{
-    Change, Consistency, Cursor, Header, Hlc, HybridClock, Identity, KeyspaceId, Lsn, Mono, NodeId,
-    Now, Op, Outcome, PartitionId, Record, Reply, Request, SLOTS, ScanLimit, Slot, Store,
-    ValueType, Version, Want, Writer,
+    Change, Consistency, Cursor, Header, Hlc, HybridClock, Identity, Keyspace, KeyspaceId, Layout,
+    Lsn, Mode, Mono, NodeId, Now, Op, Outcome, PartitionId, Record, Reply, Request, SLOTS,
+    ScanLimit, Slot, Store, ValueType, Version, Want, Writer,
 };
 
 use super::text;
@@ -38,7 +39,8 @@ pub(super) struct Node {
     pub(super) wiped: bool,
     /// Copies of it were corrupted, and may be repaired below the GC horizon.
     pub(super) corrupted: bool,
-    replica: Replica,
+    pub(super) replica: Replica,
+    layout: Layout,
     pace: Pace,
     starts: u32,
     /// Effects that wait for the log.
@@ -134,6 +136,7 @@ impl World {
             mutation,
             tickets: 0,
         };
+        let initial = layout(Assignment::initial((1..=count).map(id).collect()));
         for n in 1..=count {
             world.nodes.push(Node {
                 store: MemoryStore::default(),
@@ -143,7 +146,8 @@ impl World {
                 rebuilding: false,
                 wiped: false,
                 corrupted: false,
-                replica: Replica::new(options(count, limits, mutation)),
+                replica: replica(&initial, limits, mutation),
+                layout: initial.clone(),
                 pace: Pace::default(),
                 starts: 1,
                 held: VecDeque::new(),
@@ -371,7 +375,7 @@ impl World {
             value,
         };
         let (op, kind, timeout) = (crate::OpId::NONE, WriteKind::Repair, TIMEOUT);
-        let message = Message::Write { op, record, kind, timeout };
+        let message = Message::Write { op, epoch: 0, record, kind, timeout };
         self.flights.push(Flight { from, to, message });
     }
 
@@ -493,7 +497,7 @@ impl World {
 
     /// A node starts again; if it finds its disk blank, it rebuilds.
     pub(super) fn start(&mut self, node: NodeId) {
-        let (limits, mutation, count) = (self.limits, self.mutation, self.nodes.len());
+        let (limits, mutation) = (self.limits, self.mutation);
         // A node that has lost its log learns from its peers how far its clock had come.
         let known = self.nodes.iter().map(|node| node.clock.latest()).max().unwrap_or_default();
         let at = self.node(node);
@@ -503,11 +507,26 @@ impl World {
         let highest = if at.wiped { known } else { at.store.highest() };
         at.wiped = false;
         at.clock = HybridClock::new(Writer::new(node, at.starts), highest);
-        at.replica = Replica::new(options(count, limits, mutation));
+        at.replica = replica(&at.layout, limits, mutation);
         at.pace = Pace::default();
         if at.rebuilding {
             self.input(node, Input::Rebuild);
         }
+    }
+
+    /// A node adopts an assignment. If that adds it, it starts an empty replica.
+    pub(super) fn assign(&mut self, node: NodeId, assignment: &Assignment) {
+        let (layout, limits, mutation) = (layout(assignment.clone()), self.limits, self.mutation);
+        let at = self.node(node);
+        let old = std::mem::replace(&mut at.layout, layout.clone());
+        if old.assignment(PARTITION).unwrap().since(node) != assignment.since(node) {
+            (at.store, at.replica, at.rebuilding) =
+                (MemoryStore::default(), replica(&layout, limits, mutation), true);
+        }
+        let mut out = Outbox::default();
+        self.with_context(node, &mut out, |replica, ctx| replica.reconfigure(ctx, &layout));
+        self.node(node).held.extend(std::iter::from_fn(|| Some((Lsn(0), out.pop()?))));
+        self.sync(node);
     }
 
     /// Blanks the disk of a dead node.
@@ -578,15 +597,23 @@ impl World {
     }
 }
 
-fn options(count: usize, limits: Limits, mutation: Option<Mutation>) -> Options {
-    Options {
-        partition: PARTITION,
-        slots: Slot::default()..=Slot::new(SLOTS - 1).unwrap(),
-        members: (1..=count).map(id).collect(),
-        keyspaces: vec![(KeyspaceId::DEFAULT, Consistency::Quorum, Consistency::Quorum)],
-        limits,
-        mutation,
-    }
+fn layout(assignment: Assignment) -> Layout {
+    let keyspace = Keyspace {
+        id: KeyspaceId::DEFAULT,
+        name: "default".to_owned(),
+        mode: Mode::Eventual,
+        placement: 0,
+        database: None,
+        read: Consistency::Quorum,
+        write: Consistency::Quorum,
+    };
+    let (version, nodes) = (assignment.version, assignment.hosts().collect());
+    let placement = Placement { partitions: vec![assignment], replication: 3, parent: None };
+    Layout::new(version, nodes, vec![keyspace], vec![placement]).unwrap()
+}
+
+fn replica(layout: &Layout, limits: Limits, mutation: Option<Mutation>) -> Replica {
+    Replica::new(Options::new(layout, PARTITION, limits, mutation).unwrap())
 }
 
 fn pair(one: NodeId, other: NodeId) -> (NodeId, NodeId) {

@@ -1,6 +1,6 @@
-//! Stores the pages received during a rebuild.
+//! Stores the pages received during a rebuild or catch-up.
 
-use kvorum_core::{Cursor, Hlc, KeyspaceId, Lsn, Record, Refused, Version};
+use kvorum_core::{Change, Cursor, Hlc, Intent, KeyspaceId, Lsn, Record, Refused, Version};
 
 use crate::leaderless::Options;
 use crate::leaderless::leftovers::take_out;
@@ -56,7 +56,7 @@ pub(super) fn copy(
             Some(value) => Record::with_header(keyspace, slot, key, &header, value),
             None => Record::lost(keyspace, slot, key, &header),
         };
-        let lsn = ctx.store.put(record).map_err(|refused| match refused {
+        let lsn = put(options, ctx, record).map_err(|refused| match refused {
             Refused::FrameFull => Stop::FrameFull(place),
             Refused::DiskFull | Refused::IndexFull | Refused::TooLarge => Stop::NoSpace(place),
         })?;
@@ -64,4 +64,17 @@ pub(super) fn copy(
         *last = (*last).max(Some(lsn));
     }
     Ok(())
+}
+
+/// A full member may use the headroom of replicated writes for a move, which is how it regains space.
+fn put(options: &Options, ctx: &mut Context<'_>, record: Record) -> Result<Lsn, Refused> {
+    match ctx.store.put(record.clone()) {
+        Err(Refused::DiskFull | Refused::IndexFull)
+            if options.is_moving() && options.is_current(ctx.me) =>
+        {
+            ctx.store.room_for(Intent::Append, 1, record.weight())?;
+            ctx.store.commit(&[Change::Put(record)])
+        }
+        written => written,
+    }
 }
