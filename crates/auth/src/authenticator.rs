@@ -52,6 +52,8 @@ const MAX_CACHED_TOKENS: usize = 10_000;
 const NEW_KEY_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a login waits for a starting node to load the cluster's users.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(4);
+/// The same while it has no cluster to load them from, so that clients learn why before they time out.
+const NO_CLUSTER_TIMEOUT: Duration = Duration::from_millis(200);
 /// How often a change of users is tried while concurrent changes win.
 const CHANGE_ATTEMPTS: usize = 32;
 
@@ -99,7 +101,7 @@ struct Inner {
     /// Unset without a cluster; changes are then kept in memory and in the file.
     store: OnceLock<Box<dyn AccessStore>>,
     /// Why logins are suspended, if they are.
-    suspended: watch::Sender<Option<String>>,
+    suspended: watch::Sender<Option<Suspension>>,
     /// The file has edits to commit.
     edited: Notify,
     /// Serializes this node's changes of users.
@@ -120,6 +122,13 @@ struct Inner {
     started: Instant,
     addresses: Option<AddressLimits>,
     audit: Option<Audit>,
+}
+
+#[derive(Debug)]
+struct Suspension {
+    reason: String,
+    /// Whether it ends within seconds.
+    brief: bool,
 }
 
 /// The reason for a failed login, for the audit log.
@@ -280,8 +289,7 @@ impl Authenticator {
             return Ok(self.unauthenticated());
         }
         if !matches!(credentials, Credentials::None) && self.suspension().is_some() {
-            let _ = tokio::time::timeout(LOAD_TIMEOUT, self.resumed()).await;
-            self.check_resumed()?;
+            self.await_users().await?;
         }
         let (user, found) = match credentials {
             Credentials::None => {
@@ -691,11 +699,18 @@ impl Authenticator {
 
 /// Replication of users.
 impl Authenticator {
-    /// Refuses logins until [`Authenticator::resume`], because the users known here may be outdated.
+    /// Delays logins until [`Authenticator::resume`], because the users known here may be outdated.
     pub fn suspend(&self, reason: &str) {
         if self.is_required() {
-            self.0.suspended.send_replace(Some(reason.to_owned()));
+            self.0
+                .suspended
+                .send_replace(Some(Suspension { reason: reason.to_owned(), brief: true }));
         }
+    }
+
+    /// Like [`Authenticator::suspend`], but logins fail with the reason instead of waiting.
+    pub fn suspend_indefinitely(&self, reason: String) {
+        self.0.suspended.send_replace(Some(Suspension { reason, brief: false }));
     }
 
     /// Accepts logins again.
@@ -707,7 +722,7 @@ impl Authenticator {
     /// Why logins are suspended, if they are.
     #[must_use]
     pub fn suspension(&self) -> Option<String> {
-        self.0.suspended.borrow().clone()
+        self.0.suspended.borrow().as_ref().map(|suspension| suspension.reason.clone())
     }
 
     /// Waits until logins are not suspended.
@@ -716,7 +731,12 @@ impl Authenticator {
         let _ = self.0.suspended.subscribe().wait_for(Option::is_none).await;
     }
 
-    fn check_resumed(&self) -> Outcome<()> {
+    async fn await_users(&self) -> Outcome<()> {
+        let mut suspended = self.0.suspended.subscribe();
+        let brief = suspended.wait_for(|state| state.as_ref().is_none_or(|state| state.brief));
+        if tokio::time::timeout(NO_CLUSTER_TIMEOUT, brief).await.is_ok() {
+            let _ = tokio::time::timeout(LOAD_TIMEOUT, self.resumed()).await;
+        }
         self.suspension().map_or(Ok(()), |reason| Err(Error::NotServing(reason.into())))
     }
 

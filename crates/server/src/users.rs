@@ -43,7 +43,8 @@ async fn follow(node: &Node, authenticator: &Authenticator) -> Outcome<()> {
     let mut changes = node.metadata_changes();
     while changes.borrow().is_none() {
         // Nobody can log in to ask for the status, so the refusal carries it. `/readyz` shows it too.
-        authenticator.suspend(node.status().serving.unready_reason().as_deref().unwrap_or(LOADING));
+        let reason = node.status().serving.unready_reason();
+        authenticator.suspend_indefinitely(reason.unwrap_or_else(|| LOADING.to_owned()));
         sleep(RETRY).await;
     }
     authenticator.suspend(LOADING);

@@ -12,7 +12,7 @@ const SETTINGS: [(&str, &str); 3] =
     [("auth", "required"), ("jwt_secret", SECRET), ("cluster_secret", SECRET)];
 
 /// Three nodes, each with its own copy of a file in which `ann` and `bob` have the password `old`.
-fn start() -> Cluster {
+fn prepare() -> Cluster {
     let plan = SETTINGS.iter().fold(Plan::nodes(3), |plan, (name, value)| plan.with(name, value));
     let mut cluster = plan.prepare();
     edit(cluster.node(1), "user add ann --role admin", "old");
@@ -22,8 +22,13 @@ fn start() -> Cluster {
         let path = file(node);
         fs::write(&path, &text).unwrap();
         node.set("users_file", path.to_str().unwrap());
-        node.start();
     }
+    cluster
+}
+
+fn start() -> Cluster {
+    let mut cluster = prepare();
+    cluster.nodes_mut().iter_mut().for_each(Node::start);
     cluster.nodes_mut().iter_mut().for_each(Node::await_whole);
     cluster
 }
@@ -183,4 +188,19 @@ fn concurrent_changes_through_all_nodes_are_all_kept() {
         };
         until("the node has every user", || (count() == 2 + 3 * 4 * 2).then_some(()));
     }
+}
+
+#[test]
+fn a_node_without_its_cluster_does_not_trust_its_file_and_says_what_it_waits_for() {
+    let mut cluster = prepare();
+    cluster.node_mut(1).start();
+    let node = cluster.node(1);
+    let token = edit(node, "token issue ann", "");
+    until("status gives the reason", || {
+        let (_, text) =
+            run_with(&["status", "--endpoint", &node.endpoint()], &[("KVORUM_TOKEN", &token)], "");
+        text.contains("waiting for node 2, node 3").then_some(())
+    });
+    let answer = node.resp().say(&["AUTH", "ann", "old"]);
+    assert!(answer.error().unwrap().contains("not serving"), "{answer:?}");
 }
