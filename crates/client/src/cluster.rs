@@ -25,7 +25,7 @@ pub struct ClusterStatus {
     pub waiting_for: Vec<String>,
     /// Partitions with a replica that is unreachable or rebuilding.
     pub under_replicated: u64,
-    /// Strong keyspaces that are splitting or have a partition without a leader.
+    /// Keyspaces that are splitting or have a strong partition without a leader.
     pub unready_keyspaces: Vec<String>,
     /// All nodes, including removed ones.
     pub nodes: Vec<Member>,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
-use kvorum_client::{Client, ClusterStatus, Error, NodeInfo, NodeStatus, PartitionHealth, Waiting};
+use kvorum_client::{Client, Error, NodeInfo, NodeStatus, PartitionHealth, Waiting};
 use kvorum_server::diagnosis::{self, NodeObservation, Problem};
 use serde_json::json;
 
@@ -76,7 +76,7 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
     let gateways = runtime.block_on(gateways::all(&client)).map_err(Failure::from)?;
     let problems = problems(&rows);
     // A node that waits for its peers has no metadata yet; its row says so.
-    let cluster = runtime.block_on(cluster_status(&client));
+    let cluster = runtime.block_on(nodes::cluster_status(&client));
     match options.target.output {
         Format::Text => {
             output::line(&(text(&rows, &problems) + &gateways::text(&gateways)))?;
@@ -106,7 +106,7 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
 /// # Errors
 /// If no node answers.
 pub async fn ask_all(client: &Client) -> Result<Vec<Row>, Error> {
-    let members = cluster_status(client).await.unwrap_or_default().nodes;
+    let members = nodes::cluster_status(client).await.unwrap_or_default().nodes;
     let mut rows = Vec::new();
     for (node, its_client) in nodes::each(client).await? {
         let answer = match its_client {
@@ -120,18 +120,6 @@ pub async fn ask_all(client: &Client) -> Result<Vec<Row>, Error> {
         });
     }
     Ok(rows)
-}
-
-/// The answer of the first endpoint that has metadata. Retries would only delay the table.
-async fn cluster_status(client: &Client) -> Option<ClusterStatus> {
-    for endpoint in &client.options().endpoints {
-        let mut options = client.options().clone();
-        (options.endpoints, options.retries_per_ten) = (vec![endpoint.clone()], 0);
-        if let Ok(status) = Client::new(options).ok()?.cluster_status(false).await {
-            return Some(status);
-        }
-    }
-    None
 }
 
 /// What is wrong, as the admin UI says it too.

@@ -71,7 +71,7 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
 
 async fn repair(options: &Options, client: &Client) -> anyhow::Result<Outcome> {
     let (keyspace, deadline) = (options.keyspace.as_deref(), Instant::now() + options.wait);
-    let all = nodes::each(client).await.map_err(Failure::from)?;
+    let all = nodes::in_service(client).await.map_err(Failure::from)?;
     let ids: Vec<u32> = all.iter().map(|(node, _)| node.id).collect();
     if let Some(peer) = options.peer.filter(|peer| !ids.contains(peer)) {
         return Err(WrongUsage(format!("there is no node {peer}; the nodes are {ids:?}")).into());

@@ -50,7 +50,7 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
 /// Asks every node.
 async fn ask_all(client: &Client, keyspace: Option<&str>) -> Result<Vec<NodeReply>, Error> {
     let mut all = Vec::new();
-    for (node, its_client) in nodes::each(client).await? {
+    for (node, its_client) in nodes::in_service(client).await? {
         let answer = match its_client {
             Some(its_client) => Some(its_client.repair_status(keyspace, 0).await),
             None => None,

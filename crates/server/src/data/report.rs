@@ -27,7 +27,7 @@ pub struct ClusterStatus {
     pub waiting_for: Vec<String>,
     /// Partitions with a replica that is unreachable or rebuilding.
     pub under_replicated: u64,
-    /// Strong keyspaces that are splitting or have a partition without a leader.
+    /// Keyspaces that are splitting or have a strong partition without a leader.
     pub unready_keyspaces: Vec<String>,
     /// All nodes, including removed ones.
     pub nodes: Vec<Member>,
@@ -167,8 +167,9 @@ pub(super) fn is_ready(state: &ClusterState, keyspace: &Keyspace) -> bool {
     let layout = &state.metadata.layout;
     let parent = layout.placement(keyspace.placement).and_then(|own| layout.placement(own.parent?));
     let has_leader = |partition| state.view.leader(partition).is_some();
-    keyspace.mode == Mode::Eventual
-        || (parent.is_none() && layout.partitions(keyspace.id).all(has_leader))
+    parent.is_none()
+        && !state.metadata.splits.contains_key(&keyspace.placement)
+        && (keyspace.mode == Mode::Eventual || layout.partitions(keyspace.id).all(has_leader))
 }
 
 /// See [`Member::vacant`].

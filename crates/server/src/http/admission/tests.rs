@@ -125,3 +125,36 @@ async fn a_page_that_asks_for_passwords_itself_is_told_of_tokens_only() {
     assert_eq!(schemes(&[]).await, ["Basic realm=\"kvorum\"", "Bearer"]);
     assert_eq!(schemes(&[("x-requested-with", "XMLHttpRequest")]).await, ["Bearer"]);
 }
+
+#[tokio::test]
+async fn cluster_commands_need_an_administrator_and_their_refusals_are_audited() {
+    let world = World::new();
+    let page = Page::with_users(&world.authenticator);
+    let commands = [
+        ("POST", "/v1/cluster/nodes/2/drain", "", "drain node 2"),
+        ("POST", "/v1/cluster/nodes/2/undrain", "", "undrain node 2"),
+        ("POST", "/v1/cluster/nodes/2/remove", "", "remove node 2"),
+        ("POST", "/v1/cluster/nodes/2/replace", "", "replace node 2"),
+        ("POST", "/v1/cluster/rebalance?dry_run=true", "", "rebalance (dry run)"),
+        ("POST", "/rebalance", r#"{"node":"n"}"#, "rebalance: "),
+        ("POST", "/v1/cluster/upgrade", "", "upgrade: "),
+        ("POST", "/v1/cluster/recover", "", "needs accept_data_loss"),
+        ("POST", "/v1/keyspaces", r#"{"name":"a"}"#, "create keyspace a"),
+        ("PATCH", "/v1/keyspaces/a", r#"{"rf":2}"#, "alter keyspace a rf=2"),
+        ("POST", "/v1/keyspaces/a/split", r#"{"partitions":2}"#, "split keyspace a"),
+        ("DELETE", "/v1/keyspaces/a", "", "drop keyspace a"),
+    ];
+    for (method, uri, body, _) in commands {
+        for user in ["ann", "admin"] {
+            let login = basic(user, "password");
+            let answer = page.send(method, uri, &[("authorization", &login)], body).await;
+            assert_eq!(answer.status == StatusCode::FORBIDDEN, user == "ann", "{user}: {uri}");
+        }
+    }
+    drop(page);
+    let log = world.record();
+    assert_eq!(log.matches("\"ann\"").count(), commands.len(), "{log}");
+    for (.., entry) in commands {
+        assert!(log.contains(entry), "{entry}: {log}");
+    }
+}
