@@ -114,3 +114,40 @@ fn nodes_are_killed_paused_and_cut_off_and_all_is_healed() {
     session.dev.end_input();
     assert_eq!(session.dev.wait().0.code(), Some(0), "the end of its input ends the cluster");
 }
+
+#[test]
+fn a_cluster_that_was_resized_restarts_from_its_directory() {
+    let directory = tempfile::tempdir().unwrap();
+    let flags = "--auto-ports --base-port-offset 11500 --console --no-showcase --secure --data-dir";
+    let flags: Vec<&str> = flags.split(' ').chain(directory.path().to_str()).collect();
+    let command = |ready: &Value, line: &str| {
+        let text = |value: &Value| value.as_str().unwrap().to_owned();
+        let mut words: Vec<String> = line.split(' ').map(str::to_owned).collect();
+        words.push(format!("--endpoint={}", text(&ready["nodes"][2]["grpc"])));
+        words.extend(
+            ["ca", "cert", "key"].map(|it| format!("--tls-{it}={}", text(&ready["tls"][it]))),
+        );
+        let words: Vec<&str> = words.iter().map(String::as_str).chain(["--timeout=30s"]).collect();
+        let (code, document) = run(words[0], &words[1..]);
+        assert_eq!(code, 0, "{line}");
+        document
+    };
+    let mut dev = Dev::start(&flags);
+    let ready = dev.event("ready");
+    assert_eq!(command(&ready, "keyspace list")["keyspaces"].as_array().unwrap().len(), 1);
+    command(&ready, "put k v");
+    dev.command("add");
+    assert_eq!(dev.event("added")["node"], 4);
+    command(&ready, "cluster wait");
+    dev.command("drain 1");
+    dev.event("drained");
+    command(&ready, "cluster remove 1 --yes");
+    dev.event("removed");
+    dev.end_input();
+    assert_eq!(dev.wait().0.code(), Some(0));
+
+    let dev = Dev::start(&flags);
+    let ready = dev.event("ready");
+    assert_eq!([0, 1, 2].map(|at| DevNode::of(&ready["nodes"][at]).id), [2, 3, 4]);
+    assert_eq!(command(&ready, "get k")["value"], "v");
+}

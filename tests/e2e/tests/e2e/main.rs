@@ -9,6 +9,7 @@
     reason = "all of this is tests, also the functions that are called by several"
 )]
 
+mod administration;
 mod advice;
 mod bad_input;
 mod clocks;

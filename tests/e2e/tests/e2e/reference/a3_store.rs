@@ -194,7 +194,12 @@ fn operation() -> Vec<Row> {
             "tests/e2e/tests/e2e/leaders.rs",
             "a_restart_of_one_node_after_the_other_under_load_fails_no_operation",
         ),
-        not_yet("More nodes for more load", "a cluster keeps the nodes with which it was born"),
+        tested(
+            "More nodes for more load",
+            "`kvorum server --join`, `kvorum keyspace split`",
+            "tests/e2e/tests/e2e/administration.rs",
+            "a_node_joins_takes_its_share_and_another_one_leaves",
+        ),
     ]
 }
 

@@ -56,14 +56,17 @@ pub fn system() -> System {
             "tests/e2e/tests/e2e/repair.rs",
             "a_repair_that_is_asked_for_makes_the_copies_equal_and_its_events_are_told",
         ),
-        not_yet(
+        tested(
             "The data of a worker that stays dead is copied to others",
-            "a node that comes back gets what it missed, and one with an empty disk all it should have; \
-             nobody takes its place",
+            "`evict_after`",
+            "tests/e2e/tests/e2e/administration.rs",
+            "a_dead_node_is_evicted_and_the_cluster_is_healthy_again",
         ),
-        not_yet(
+        tested(
             "Data is moved on demand",
-            "`POST /rebalance` answers 501, because a cluster keeps its layout",
+            "`POST /rebalance`; `kvorum cluster rebalance` and `drain`",
+            "tests/e2e/tests/e2e/administration.rs",
+            "replicas_move_on_demand_and_stay_in_distinct_zones",
         ),
         tried(
             "Logs that a collector can parse",

@@ -8,7 +8,7 @@ use kvorum_e2e::{http, until};
 use serde_json::{Value, json};
 
 use super::world::{World, json_port};
-use super::{System, not_yet, tested, tried};
+use super::{System, tested, tried};
 
 pub fn system() -> System {
     let rows = vec![
@@ -71,9 +71,11 @@ pub fn system() -> System {
             "`GET /metrics`: `request_count_total`, `storage_size`",
             requests_and_keys_are_counted,
         ),
-        not_yet(
+        tested(
             "Nodes join and leave the group",
-            "a cluster keeps the nodes with which it was born",
+            "`kvorum server --join`, `kvorum cluster remove`",
+            "tests/e2e/tests/e2e/administration.rs",
+            "a_node_joins_takes_its_share_and_another_one_leaves",
         ),
     ];
     let about = "Raft, a load balancer, tokens and encryption, in Python; JSON over TCP.";

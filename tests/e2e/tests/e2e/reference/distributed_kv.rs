@@ -7,7 +7,7 @@ use serde_json::json;
 use tonic::Code;
 
 use super::world::{World, grpc, wait};
-use super::{System, not_yet, tested, tried};
+use super::{System, tested, tried};
 
 pub fn system() -> System {
     let rows = vec![
@@ -40,11 +40,16 @@ pub fn system() -> System {
         ),
         tested(
             "Consistent hashing: another node moves few keys",
-            "the placement, which is computed when a cluster is born",
+            "an explicit placement that is planned to move few replicas",
             "crates/cluster/src/placement/tests.rs",
             "a_new_node_moves_little_more_than_its_own_share",
         ),
-        not_yet("Nodes come and go", "a cluster keeps the nodes with which it was born"),
+        tested(
+            "Nodes come and go",
+            "`kvorum server --join`, `kvorum cluster remove`",
+            "tests/e2e/tests/e2e/administration.rs",
+            "a_node_joins_takes_its_share_and_another_one_leaves",
+        ),
         tested(
             "A write-ahead log that is replayed after a crash",
             "the log is the store",

@@ -16,7 +16,13 @@ pub fn system() -> System {
             "tests/e2e/tests/e2e/tls.rs",
             "every_client_reaches_a_cluster_with_certificates",
         ),
-        not_yet("Zones and regions", "the placement knows neither"),
+        tested(
+            "Zones",
+            "`zone`",
+            "tests/e2e/tests/e2e/administration.rs",
+            "replicas_move_on_demand_and_stay_in_distinct_zones",
+        ),
+        not_yet("Regions", "there are no per-region replica counts or local quorums"),
     ];
     let about = "What their documents name as goals, beyond what they have built.";
     System { name: "Goals of several of them", about, rows }
