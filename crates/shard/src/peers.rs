@@ -224,8 +224,9 @@ impl Shard {
 fn not_a_replica(request: &Message) -> Option<Message> {
     match *request {
         Message::Write { op, .. } => Some(Message::Written { op, status: Status::NotReplica }),
-        Message::Read { op, .. } => Some(Message::Held { op, found: Found::NotReplica }),
-        Message::Scan { op, .. } => Some(Message::Scanned { op, page: None }),
+        Message::Read { op, .. } | Message::Scan { op, .. } => {
+            Some(Message::Held { op, found: Found::NotReplica })
+        }
         _ => None,
     }
 }

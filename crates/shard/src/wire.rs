@@ -244,6 +244,7 @@ fn payload(message: &Message) -> usize {
         Message::Read { key, .. } => key.len(),
         Message::Held { found: Found::Record(_, value), .. } => value.len(),
         Message::Sync { body, .. } => body.weight(),
+        Message::CatchUp { body, .. } => body.weight(),
         Message::Scan { from, prefix, .. } => from.key.len() + prefix.len(),
         Message::Scanned { page: Some(page), .. } => page
             .items

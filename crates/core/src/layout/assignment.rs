@@ -30,11 +30,11 @@ pub enum MoveStage {
     /// No move.
     #[default]
     Stable,
-    /// Writes need a quorum of both sets; reads use the current one.
+    /// Reads and writes need a quorum of both sets.
     Joint,
     /// Coordinators from before `Joint` are fenced, and the next set copies from the current one.
     CatchUp,
-    /// Reads use the next set.
+    /// The next set has caught up, and scans use both sets.
     Swap,
     /// Coordinators from before `Swap` are fenced.
     Fenced,

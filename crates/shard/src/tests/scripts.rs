@@ -405,6 +405,7 @@ fn a_peer_that_takes_no_answers_gets_none_made() {
     world.connect(id(1), id(2));
     let partition = layout(3, 1).partition_of(KeyspaceId::DEFAULT, Slot::of(b"k")).unwrap();
     let read = Message::Read {
+        epoch: 0,
         op: OpId(1),
         keyspace: KeyspaceId::DEFAULT,
         slot: Slot::of(b"k"),
