@@ -17,8 +17,8 @@ const PLANNED: Column<Move>[] = [
 
 const RUNNING: Column<Move>[] = [
   ...PLANNED,
-  { name: "Stage", cell: (move) => (move.blocked ? <span class="warning">blocked: {move.blocked}</span> : move.stage.replace("_", "-")) },
   { name: "Copied", cell: (move) => <progress aria-label="Copied" max={move.bytes || 1} value={move.copied_bytes} /> },
+  { name: "Stage", cell: (move) => (move.blocked ? <span class="warning">blocked: {move.blocked}</span> : move.stage.replace("_", "-")) },
 ];
 
 /** Blocked moves come first, and queued ones last. */

@@ -126,6 +126,8 @@ export class Cluster {
   async kill(id) {
     const child = this.#processes.get(id);
     this.#processes.delete(id);
+    // A removed node exits by itself.
+    if (child.exitCode !== null || child.signalCode !== null) return;
     const ended = new Promise((resolve) => child.once("exit", resolve));
     child.kill("SIGKILL");
     await ended;

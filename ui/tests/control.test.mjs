@@ -79,6 +79,8 @@ test("a keyspace is dropped only after its name is typed", async () => {
   await confirm("Drop");
   await page.getByRole("row", { name: /^orders/ }).waitFor({ state: "detached" });
   assert.equal(await orders(), undefined);
+  await page.goto(cluster.ui(1, "keys?ks=orders&key=k"));
+  await page.getByText("There is no keyspace orders.").waitFor();
 });
 
 test("a drain below the replication factor is refused with the reason", async () => {

@@ -20,11 +20,13 @@ interface Listed {
 
 export function Keys({ keyspaces }: { keyspaces: Keyspace[] }) {
   const { parameters } = useRoute();
-  const keyspace = keyspaces.find((one) => one.name === parameters.get("ks")) ?? keyspaces[0];
+  const wanted = parameters.get("ks");
+  // No fallback for a dropped keyspace: an open key would turn into its namesake in another one.
+  const keyspace = wanted ? keyspaces.find((one) => one.name === wanted) : keyspaces[0];
   const prefix = parameters.get("prefix") ?? "";
   const opened = parameters.get("key");
   const creating = parameters.has("new");
-  if (!keyspace) return <Empty>There is no keyspace yet.</Empty>;
+  if (!keyspace) return <Empty>There is no keyspace {wanted || "yet"}.</Empty>;
   const address = (more: Record<string, string | undefined>) => to("keys", { ks: keyspace.name, prefix, ...more });
   return (
     <div class={`keys${opened || creating ? " opened" : ""}`}>
