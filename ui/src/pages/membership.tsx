@@ -60,10 +60,10 @@ export function Membership({ admin }: { admin: boolean }) {
         <h2>Moves</h2>
         {admin && button("Rebalance", "the cluster", "/v1/cluster/rebalance")}
       </div>
+      {data.moves.length > 0 && <Moves moves={data.moves} />}
       <div class="muted">
         {data.settled ? "Every partition is in place and fully replicated." : data.waiting_for.map((reason) => <Sentence key={reason} text={reason} />)}
       </div>
-      {data.moves.length > 0 && <Moves moves={data.moves} />}
       {data.advice.map((advice) => <div key={advice} class="notice"><Sentence text={advice} /></div>)}
       {command && <Confirm {...command} irreversible={command.action === "Remove"} onDone={done} onClose={() => setCommand(undefined)} />}
     </>
