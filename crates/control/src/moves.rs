@@ -26,12 +26,10 @@ pub(crate) fn advance(
     let mut ended = BTreeSet::new();
     for (partition, old) in running(draft) {
         let health = Health::new(view, partition, &old);
-        // The targets, also those of an aborted move, are newer than every current replica.
-        let is_target =
-            |node| old.current.iter().all(|&member| old.since(member) < old.since(node));
+        let is_target = |node| health.added(&old.next).any(|target| target == node);
         let given_up = |node| {
             // A source may hold the only copy of a write at level ONE.
-            let hands_over = old.leaving.contains(&node) && !is_target(node);
+            let hands_over = old.leaving.contains(&node);
             abandoned.contains(&node)
                 || failed.contains(&node) && !hands_over
                 || is_target(node) && health.is_out_of_space(node)

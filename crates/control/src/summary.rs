@@ -132,10 +132,17 @@ impl ClusterState {
         let sharded = layout.keyspaces().iter().any(|keyspace| layout.is_sharded(keyspace.id));
         let reports = hosts.iter().filter_map(|node| self.view.reports.get(node));
         let suspected: BTreeSet<&NodeId> = reports.flat_map(|report| &report.unreachable).collect();
+        let targets = layout.assignments().flat_map(|(partition, one)| {
+            self.metadata.targets.get(&partition).map_or(one.target(), Vec::as_slice)
+        });
+        let staying: BTreeSet<&NodeId> = targets.collect();
         let reasons = self.metadata.members().filter_map(|(node, record)| {
             let is_host = hosts.contains(&node);
             let why = match (record.state, self.view.reports.get(&node)) {
                 (NodeState::Joining, _) | (NodeState::Evicted, Some(_)) => "is joining",
+                (NodeState::Draining | NodeState::Removing, _) if staying.contains(&node) => {
+                    "has replicas that no other node can take; start or add a node, or undrain it"
+                }
                 (NodeState::Removing, _) => "is being removed",
                 (NodeState::Draining, _) if is_host => "is draining",
                 (NodeState::Active, None) if is_host || sharded => "is down",
@@ -200,7 +207,7 @@ impl ClusterState {
         };
         let obstacle = health
             .obstacle(mode, to)
-            .or_else(|| assignment.hosts().find(awaited).map(Obstacle::Down));
+            .or_else(|| assignment.leaving.iter().copied().find(awaited).map(Obstacle::Down));
         let blocked = obstacle.map(|obstacle| obstacle.to_string());
         Some(MoveStatus { planned, stage, copied_bytes, blocked })
     }

@@ -123,6 +123,7 @@ fn the_only_spare_node_replaces_a_dead_replica_before_a_draining_one() {
     cluster.down.extend([1, 5, 6]);
     cluster.wait(5);
     assert_eq!(cluster.replicas(FIRST), [2, 3, 4]);
+    assert!(cluster.state().summary().waiting_for.concat().contains("node 2 has replicas that no"));
 }
 
 #[test]
@@ -200,7 +201,7 @@ fn a_stop_must_leave_a_quorum_of_both_sets_and_of_the_metadata_group() {
 
 proptest! {
     #[test]
-    fn any_history_settles_once_all_nodes_run(
+    fn any_history_settles_once_enough_nodes_run(
         nodes in 1u32..7,
         history in proptest::collection::vec((0u8..18, 0u32..600, 0u32..3), 1..30),
     ) {
@@ -210,6 +211,14 @@ proptest! {
             cluster.wait(pause);
         }
         cluster.down.clear();
+        // The nodes that a drain counted on may have died and been removed since.
+        let sets = cluster.metadata.layout.assignments();
+        let widest = sets.map(|(_, one)| one.current.len().max(one.next.len())).max().unwrap();
+        let gone = [NodeState::Draining, NodeState::Removing, NodeState::Removed];
+        let left = cluster.metadata.nodes.values().filter(|one| !gone.contains(&one.state)).count();
+        for _ in left..widest {
+            cluster.join();
+        }
         cluster.settle();
         assert_eq!(cluster.replicas(PartitionId::METADATA).len() % 2, 1);
         assert!(cluster.metadata.successors.is_empty());
