@@ -14,6 +14,7 @@ mod strong;
 mod written;
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use kvorum_core::{Consistency, Mono, Version};
 
@@ -83,18 +84,35 @@ pub fn check(history: &History, circumstances: RunFacts) -> Vec<Violation> {
         operations.sort_by_key(|operation| operation.invoked);
         note(written::reads_return_what_was_written(operations, circumstances));
         let removals = Removals::of(operations, circumstances);
-        let ordered =
-            |earlier, later, property| ordered(operations, (earlier, later), property, &removals);
-        note(ordered(acknowledged, told, Property::ReadsSeeAcknowledgedWrites));
-        note(ordered(deleted, shown, Property::DeletesStayDeleted));
-        note(written::unlisted_keys_are_gone(operations, acknowledged));
-        note(ordered(repaired, repaired, Property::ReadsNeverGoBack));
         note(tokens_are_honoured(operations, &removals));
-        note(later_writes_win(operations));
-        let is_lost = history.is_lost(*key);
-        note(nothing_is_lost(operations, circumstances, &removals, is_lost));
+        for epoch in history.epochs(*key) {
+            let weakened: Vec<_> =
+                operations.iter().map(|operation| within(&epoch, operation)).collect();
+            let operations: &[&Operation] = &weakened.iter().collect::<Vec<_>>();
+            let ordered = |earlier, later, property| {
+                ordered(operations, (earlier, later), property, &removals)
+            };
+            note(ordered(acknowledged, told, Property::ReadsSeeAcknowledgedWrites));
+            note(ordered(deleted, shown, Property::DeletesStayDeleted));
+            note(written::unlisted_keys_are_gone(operations, acknowledged));
+            note(ordered(repaired, repaired, Property::ReadsNeverGoBack));
+            note(later_writes_win(operations));
+            let is_lost = history.is_lost(*key);
+            note(nothing_is_lost(operations, circumstances, &removals, is_lost));
+        }
     }
     found.into_values().collect()
+}
+
+/// Quorums of different recovery epochs need not intersect, so an operation outside the epoch
+/// promises no more than one at `ONE`.
+fn within(epoch: &RangeInclusive<Mono>, operation: &Operation) -> Operation {
+    let inside = epoch.contains(&operation.invoked)
+        && operation.completed.is_none_or(|(at, _)| epoch.contains(&at));
+    Operation {
+        consistency: if inside { operation.consistency } else { Consistency::One },
+        ..*operation
+    }
 }
 
 /// Extracts the version that an operation observed, and the time, if any.

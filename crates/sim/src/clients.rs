@@ -15,6 +15,7 @@ use kvorum_replication::Ticket;
 use scans::Page;
 
 use crate::history::{Completion, History, Kind, Operation, Written};
+use crate::recovery::Recovery;
 use crate::rng::Rng;
 use crate::settings::Settings;
 use crate::values;
@@ -63,7 +64,8 @@ enum Question {
     /// The operation of this number in the history, and how much a read wants.
     Key(usize, Want),
     Page(Page),
-    Count(PartitionId),
+    /// A count, and the number of keys in its partition.
+    Count(PartitionId, usize),
 }
 
 /// A client request on one key.
@@ -102,10 +104,29 @@ impl Clients {
         }
     }
 
+    /// Follows a change of the layout.
+    pub fn set_layout(&mut self, layout: Arc<Layout>) {
+        self.layout = layout;
+    }
+
+    /// Notes which keys a recovery may have rolled back.
+    pub fn roll_back(&mut self, recovery: &Recovery) {
+        for key in 0..self.keys.len() {
+            if recovery.may_lose(KeyspaceId::DEFAULT, self.slot_of(key)) {
+                self.history.roll_back(key, recovery.at());
+            }
+        }
+    }
+
     /// The name of a key.
     #[must_use]
     pub fn name(&self, key: usize) -> &[u8] {
         self.keys.get(key).map_or(b"", |name| name)
+    }
+
+    /// The slots of all keys, in order.
+    pub fn slots(&self) -> BTreeSet<Slot> {
+        self.keys.iter().map(|key| Slot::of(key)).collect()
     }
 
     /// How many keys there are.
@@ -125,7 +146,7 @@ impl Clients {
         match newest.kind {
             Kind::Put(written) => {
                 let len = usize::try_from(written.len.min(64)).unwrap_or(0);
-                Some(values::bytes(written.number).take(len).collect())
+                Some(values::generate(written.number, len))
             }
             _ => None,
         }
@@ -246,9 +267,9 @@ impl Clients {
                 }
                 return Some(pending.client);
             }
-            Question::Count(partition) => {
+            Question::Count(partition, keys) => {
                 if let Ok(Reply::Count(count)) = outcome {
-                    self.check_count(*partition, *count);
+                    self.check_count(*partition, *keys, *count);
                 }
                 return Some(pending.client);
             }
@@ -279,7 +300,7 @@ impl Clients {
                 Question::Key(number, _) => {
                     free.extend(self.finish(number, now, Completion::Failed(Executed::Unknown)));
                 }
-                Question::Page(_) | Question::Count(_) => free.push(pending.client),
+                Question::Page(_) | Question::Count(..) => free.push(pending.client),
             }
         }
         free

@@ -13,7 +13,7 @@ use kvorum_storage::{Disk as _, MasterKey, SimDisk};
 
 use crate::rng::Rng;
 use crate::script::{EVENTUAL, STRONG};
-use crate::settings::{Faults, Settings};
+use crate::settings::Settings;
 use crate::trace::Trace;
 use crate::world::World;
 
@@ -77,7 +77,8 @@ fn settings(seed: u64) -> Settings {
     (settings.nodes, settings.replicas, settings.partitions) = (3, NODES, partitions);
     (settings.strong.replicas, settings.strong.partitions) = (NODES, partitions);
     (settings.clients, settings.strong.clients, settings.skew_ms) = (0, 0, 0);
-    (settings.faults, settings.scripted, settings.sync_micros) = (Faults::default(), true, 2_000);
+    (settings.scripted, settings.sync_micros) = (true, 2_000);
+    settings.disable_faults();
     // Most trials then have a checkpoint, and damage on either side of it.
     settings.storage.checkpoint_min_bytes /= 8;
     if seed & 4 != 0 {

@@ -1,6 +1,7 @@
 //! The client history of a run: requests and responses.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use kvorum_core::{Consistency, Executed, Mono, Version};
 
@@ -87,6 +88,8 @@ pub struct History {
     operations: Vec<Operation>,
     /// Keys whose newest version is lost for good.
     lost: BTreeSet<usize>,
+    /// The keys whose earlier writes a recovery may have lost, and its time.
+    rollbacks: BTreeSet<(usize, Mono)>,
 }
 
 impl History {
@@ -112,6 +115,18 @@ impl History {
     #[must_use]
     pub fn is_lost(&self, key: usize) -> bool {
         self.lost.contains(&key)
+    }
+
+    /// A recovery has named the partition of a key as lost.
+    pub fn roll_back(&mut self, key: usize, at: Mono) {
+        self.rollbacks.insert((key, at));
+    }
+
+    /// The periods between the rollbacks of a key; the whole run if there was none.
+    pub fn epochs(&self, key: usize) -> impl Iterator<Item = RangeInclusive<Mono>> {
+        let (first, last) = (Mono(0), Mono(u64::MAX));
+        let cuts = self.rollbacks.range((key, first)..=(key, last)).map(|(_, at)| *at);
+        [first].into_iter().chain(cuts.clone()).zip(cuts.chain([last])).map(|(from, to)| from..=to)
     }
 
     /// All operations.

@@ -4,10 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kvorum_cluster::bootstrap::Refusal;
+use kvorum_control::{Metadata, NodeInfo};
+use kvorum_core::format::FEATURE_LEVELS;
 use kvorum_core::{Hlc, Layout, Lsn, Mono, NodeId, Now};
+use kvorum_shard::Shard;
 use kvorum_storage::{OpenError, Recovery, Seed, SimDisk, Store, Survival};
 
-use crate::node::{Maintenance, Node};
+use crate::node::{Config, Maintenance, Node};
 use crate::rng::Rng;
 use crate::settings::{Cache, Settings};
 
@@ -48,6 +51,10 @@ pub struct Host {
     pub harmed: bool,
     /// The node cannot serve any more, which is a violation.
     pub unfit: bool,
+    /// The node is dead or removed. Clients do not use it, and nothing restarts it.
+    pub retired: bool,
+    /// The metadata that the running process has adopted.
+    pub metadata: Option<Arc<Metadata>>,
     cache: Cache,
     rng: Rng,
 }
@@ -92,9 +99,16 @@ impl Host {
             clean: BTreeMap::new(),
             harmed: false,
             unfit: false,
+            retired: false,
+            metadata: None,
             cache: settings.cache,
             rng,
         }
+    }
+
+    /// The shard, if the node serves.
+    pub fn shard(&self) -> Option<&Shard> {
+        self.node.as_ref()?.shard.as_ref()
     }
 
     /// The present as this machine's clocks show it.
@@ -115,7 +129,7 @@ impl Host {
     /// The node cannot start.
     pub fn start(
         &mut self,
-        layout: &Layout,
+        proposal: Arc<Layout>,
         settings: &Settings,
         mono: Mono,
         interrupted: Option<u64>,
@@ -137,8 +151,22 @@ impl Host {
         options.me = self.id;
         options.seed = self.rng.any();
         let (now, nonce) = (self.now(mono), self.rng.any());
-        let room = settings.storage.segment_bytes as usize / 6;
-        self.node = Some(Node::new(store, recovery, options, layout, room, now, nonce)?);
+        let info = NodeInfo {
+            name: format!("node-{}", self.id),
+            address: format!("node-{}:7100", self.id),
+            zone: self
+                .id
+                .get()
+                .checked_rem(settings.zones)
+                .map(|zone| format!("zone-{zone}"))
+                .unwrap_or_default(),
+            weight: 1,
+            log_id: recovery.log_id,
+            feature_levels: FEATURE_LEVELS,
+        };
+        let frame_room = settings.storage.segment_bytes as usize / 6;
+        let config = Config { shard: options, info, policy: settings.policy, proposal, frame_room };
+        self.node = Some(Node::new(store, recovery, config, now, nonce)?);
         Ok(recovery)
     }
 
@@ -189,7 +217,7 @@ impl Host {
         } else {
             self.disk.kill();
         }
-        self.paused = false;
+        (self.paused, self.metadata) = (false, None);
     }
 
     /// Lets the first few calls of a job reach the disk: a frame takes two (write and sync),

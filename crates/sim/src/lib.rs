@@ -9,13 +9,16 @@
 pub mod checkers;
 mod clients;
 pub mod corruption;
+mod coverage;
 pub mod history;
 mod host;
 pub mod mutations;
 mod nemesis;
 mod network;
 mod node;
+mod operator;
 mod property;
+mod recovery;
 pub mod rng;
 pub mod scenarios;
 mod script;
@@ -26,5 +29,6 @@ pub mod trace;
 mod values;
 mod world;
 
+pub use coverage::Coverage;
 pub use seed::run_seed;
 pub use world::Outcome;

@@ -14,7 +14,7 @@ use kvorum_sim::checkers::Property;
 use kvorum_sim::mutations::Mutation;
 use kvorum_sim::scenarios::{PROOFS, Scenario};
 use kvorum_sim::trace::Trace;
-use kvorum_sim::{Outcome, run_seed};
+use kvorum_sim::{Coverage, Outcome, run_seed};
 
 /// Simulates clusters of kvorum nodes under faults, and checks what their clients see.
 #[derive(Debug, Parser)]
@@ -59,6 +59,7 @@ struct Totals {
     /// Operations of the strong keyspace that succeeded, and all.
     strong: (usize, usize),
     faults: usize,
+    coverage: Coverage,
     failures: Vec<String>,
     /// Of each property, how many seeds violated it, and the first violation.
     violated: BTreeMap<Property, (u64, String)>,
@@ -152,6 +153,7 @@ impl Totals {
         self.strong.0 += outcome.strong.0;
         self.strong.1 += outcome.strong.1;
         self.faults += outcome.faults;
+        self.coverage.add(&outcome.coverage);
         for violation in outcome.violations {
             let text = format!("seed {seed}: {violation}\n  {}", replay(arguments, seed));
             let first = || (0, text.clone());
@@ -208,6 +210,13 @@ fn report(arguments: &Arguments, totals: &Totals, took: Duration) -> ExitCode {
         totals.strong.0,
         totals.failures.len(),
     );
+    println!("{}", totals.coverage);
+    let is_plain = arguments.scenario.is_none() && arguments.mutation.is_none();
+    if is_plain && totals.seeds >= 100 && arguments.seconds >= 60 && !totals.coverage.is_complete()
+    {
+        println!("so many seeds must cover every kind of change");
+        return ExitCode::FAILURE;
+    }
     let as_wanted = totals.failures.is_empty() != arguments.mutation.is_some();
     if as_wanted { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

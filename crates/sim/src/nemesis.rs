@@ -4,6 +4,7 @@ mod disks;
 mod leaders;
 mod links;
 
+use kvorum_shard::In;
 use kvorum_storage::SimDisk;
 
 use crate::rng::Rng;
@@ -50,6 +51,8 @@ enum Fault {
     /// Power fails in the middle of a piece of background work.
     PowerCutAtWork,
     Pause,
+    /// A node stays connected, but adopts no new metadata.
+    Lag,
     CutOneWay,
     Isolate,
     /// A node is cut off, and only the others know.
@@ -112,6 +115,11 @@ impl Nemesis {
         self.touched_disks
     }
 
+    /// Whether the faults have ended.
+    pub const fn is_stopped(&self) -> bool {
+        self.stopped
+    }
+
     /// No more faults.
     pub fn stop(&mut self) {
         self.stopped = true;
@@ -148,12 +156,13 @@ impl World {
 
     fn possible_faults(&self) -> Vec<Fault> {
         let allowed = self.settings.faults;
-        let groups: [(bool, &[Fault]); 11] = [
+        let groups: [(bool, &[Fault]); 12] = [
+            (self.settings.changes.lag, &[Fault::Lag; 2]),
             (
                 allowed.kills,
                 &[Fault::Kill, Fault::Kill, Fault::KillAll, Fault::Leave, Fault::Leave],
             ),
-            (allowed.absences, &[Fault::Absence]),
+            (allowed.absences || self.settings.changes.evictions, &[Fault::Absence]),
             (allowed.power, POWER_CUTS),
             (
                 allowed.kills && allowed.power,
@@ -194,6 +203,7 @@ impl World {
                 self.nemesis.awaited_work = Some(self.nemesis.rng.between(0, 20));
             }
             Fault::Pause => self.pause(host),
+            Fault::Lag => self.lag(host),
             Fault::CutOneWay => self.cut_one_way(host, other),
             Fault::CutLink => self.cut_link(host, other),
             Fault::Flap => self.flap(host, 4),
@@ -298,6 +308,20 @@ impl World {
     fn power_cut_soon(&mut self, host: Option<usize>) {
         let wait = self.nemesis.rng.between(1_000, 200_000);
         self.after(wait, Event::PowerCut { host });
+    }
+
+    fn lag(&mut self, host: usize) {
+        self.delay_metadata(host, true);
+        let lasts = self.nemesis.rng.between(200_000, 10_000_000);
+        self.after(lasts, Event::EndLag { host });
+    }
+
+    /// Keeps a running node from adopting new metadata, or lets it again.
+    pub(crate) fn delay_metadata(&mut self, host: usize, delayed: bool) {
+        if let Some(shard) = self.host(host).and_then(|host| host.node.as_mut()?.shard.as_mut()) {
+            shard.delay_metadata(delayed);
+        }
+        self.push(host, In::Deadline);
     }
 
     fn pause(&mut self, host: usize) {

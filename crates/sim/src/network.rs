@@ -61,6 +61,7 @@ pub struct Network {
     stragglers: u64,
     /// Bytes per second of each stream, if limited.
     bandwidth: Option<u64>,
+    sent_bytes: usize,
 }
 
 impl Network {
@@ -76,7 +77,18 @@ impl Network {
         let low = rng.between(20, 500);
         let high = low + rng.between(100, 20_000);
         let stragglers = if rng.permille(300) { rng.between(5, 150) } else { 5 };
-        Network { links, rng, delay: (low, high), stragglers, bandwidth: None }
+        Network { links, rng, delay: (low, high), stragglers, bandwidth: None, sent_bytes: 0 }
+    }
+
+    /// Adds the links of a node to all with lower ids.
+    pub fn add(&mut self, node: NodeId) {
+        let others = (1..node.get()).filter_map(NodeId::new);
+        self.links.extend(others.map(|other| ((other, node), Link::default())));
+    }
+
+    /// The size of all frames so far.
+    pub const fn sent_bytes(&self) -> usize {
+        self.sent_bytes
     }
 
     /// The pairs of nodes, in order.
@@ -92,6 +104,7 @@ impl Network {
 
     /// When a packet sent now arrives, and a second time when a copy of it does.
     pub fn arrivals(&mut self, now: Mono, packet: &Packet) -> (Mono, Option<Mono>) {
+        self.sent_bytes += packet.body.len();
         let straggles = self.rng.permille(self.stragglers);
         let slow = if straggles { self.rng.between(0, 200_000) } else { 0 };
         let delay = self.rng.between(self.delay.0, self.delay.1) + slow;

@@ -3,18 +3,16 @@
 mod hints;
 mod inputs;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_cluster::bootstrap::{
     Bootstrap, Candidate, Decision, Hello, MEMBERSHIP_KEY, Persisted, Refusal, WATERMARKS_KEY,
 };
-use kvorum_core::{
-    Hlc, KeyspaceId, Layout, Lsn, NodeId, Now, PartitionId, Record, Slot, Store as _, ValueType,
-    Version, Writer, mirror,
-};
-use kvorum_shard::{In, Options, Out, Shard};
+use kvorum_control::{METADATA_KEY, Metadata, NodeInfo, Policy};
+use kvorum_core::{Hlc, Layout, Lsn, NodeId, Now, mirror};
+use kvorum_shard::{ControlOptions, In, Options, Out, Shard};
 use kvorum_storage::{Fatal, Recovery, Store, SyncJob, Work, WorkDone};
 
 use self::inputs::{cost, not_serving};
@@ -25,6 +23,20 @@ pub enum Maintenance {
     Begun(Work),
     /// All of it has; the node does not know yet.
     Ended(WorkDone),
+}
+
+/// The settings of one process.
+pub struct Config {
+    /// Those of its shard.
+    pub shard: Options,
+    /// What it reports about itself.
+    pub info: NodeInfo,
+    /// Those of the control plane.
+    pub policy: Policy,
+    /// The layout that the first nodes bootstrap.
+    pub proposal: Arc<Layout>,
+    /// How many bytes of records one turn may write.
+    pub frame_room: usize,
 }
 
 /// A running node.
@@ -47,13 +59,15 @@ pub struct Node {
     pub news: u64,
     nonce: u64,
     recovery: Recovery,
-    options: Options,
+    config: Config,
     bootstrap: Bootstrap,
+    /// Set while a blank node waits to be admitted. It meets no peer until then.
+    joining: Option<Candidate>,
     /// The membership on its way to the disk.
     writing: Option<(Bytes, Lsn)>,
-    rebuilding: BTreeSet<PartitionId>,
-    /// How many bytes of records one turn may write, and about how many it has written.
-    frame_room: usize,
+    /// The shard rebuilds all replicas after a data loss.
+    restoring: bool,
+    /// About how many bytes of records this turn has written.
     filled: usize,
     /// How far the log was durable at the last tick.
     settled: Lsn,
@@ -73,16 +87,13 @@ impl Node {
     pub fn new(
         mut store: Store,
         recovery: Recovery,
-        options: Options,
-        layout: &Layout,
-        frame_room: usize,
+        config: Config,
         now: Now,
         nonce: u64,
     ) -> Result<Node, Refusal> {
         let mut corrupted = recovery.corruption.is_some();
-        let mut read = |key| match mirror::read(&mut store, KeyspaceId::LOCAL, Slot::default(), key)
-        {
-            Ok(found) => found.map(|(_, value)| value),
+        let mut read = |key| match mirror::get_local(&mut store, key) {
+            Ok(found) => found,
             Err(_) => {
                 corrupted = true;
                 None
@@ -90,9 +101,10 @@ impl Node {
         };
         let persisted =
             Persisted { membership: read(MEMBERSHIP_KEY), watermarks: read(WATERMARKS_KEY) };
+        let metadata = read(METADATA_KEY).and_then(|bytes| Metadata::decode(bytes).ok());
         let candidate = Candidate {
             cluster: "simulated".to_owned(),
-            node: options.me,
+            node: config.shard.me,
             nonce,
             log_id: recovery.log_id,
             start: recovery.start,
@@ -100,7 +112,14 @@ impl Node {
             highest: recovery.highest,
             corrupted,
         };
-        let bootstrap = Bootstrap::new(candidate, layout.clone(), persisted, now.mono)?;
+        let joins =
+            persisted.membership.is_none() && !config.proposal.nodes().contains(&candidate.node);
+        let joining = joins.then(|| candidate.clone());
+        let mut bootstrap =
+            Bootstrap::new(candidate, Layout::clone(&config.proposal), persisted, now.mono)?;
+        if let Some(metadata) = metadata {
+            bootstrap.adopt(&Arc::new(metadata));
+        }
         Ok(Node {
             store,
             shard: None,
@@ -112,11 +131,11 @@ impl Node {
             news: 0,
             nonce,
             recovery,
-            options,
+            config,
+            joining,
             bootstrap,
             writing: None,
-            rebuilding: BTreeSet::new(),
-            frame_room,
+            restoring: false,
             filled: 0,
             settled: Lsn::default(),
         })
@@ -128,10 +147,32 @@ impl Node {
         self.recovery.log_id
     }
 
+    /// What the node asks to join with, until it is admitted.
+    pub fn join_request(&self) -> Option<NodeInfo> {
+        self.joining.as_ref().map(|_| self.config.info.clone())
+    }
+
+    /// A member has answered the join request.
+    pub fn admit(&mut self, metadata: Arc<Metadata>, now: Now) {
+        if let Some(candidate) = self.joining.take() {
+            self.bootstrap = Bootstrap::joining(candidate, metadata, now.mono);
+        }
+    }
+
+    /// The shard has adopted a version.
+    pub fn adopt(&mut self, metadata: &Arc<Metadata>) {
+        self.bootstrap.adopt(metadata);
+    }
+
+    /// Whether the node dials another one.
+    pub fn knows(&self, peer: NodeId) -> bool {
+        self.bootstrap.nodes().contains(&peer)
+    }
+
     /// Whether the node serves, and holds all it should.
     #[must_use]
     pub fn is_whole(&self) -> bool {
-        self.shard.is_some() && self.rebuilding.is_empty()
+        self.shard.is_some() && !self.restoring
     }
 
     /// Whether the node rebuilds a partition, for whatever reason, or serves none.
@@ -155,9 +196,9 @@ impl Node {
 
     /// What this node says of itself to another one.
     #[must_use]
-    pub fn hello(&self, to: NodeId) -> Hello {
+    pub fn hello(&self, to: NodeId) -> Option<Hello> {
         let clock = self.shard.as_ref().map_or(self.recovery.highest, Shard::clock);
-        self.bootstrap.hello(Some(to), self.store.durable(), clock)
+        self.joining.is_none().then(|| self.bootstrap.hello(Some(to), self.store.durable(), clock))
     }
 
     /// Takes the introduction of another node.
@@ -165,7 +206,14 @@ impl Node {
     /// # Errors
     /// This node will not work with that one.
     pub fn receive(&mut self, hello: &Hello, now: Now) -> Result<(), Refusal> {
-        self.bootstrap.receive(hello, now.mono)
+        let known = self.bootstrap.metadata().map(|metadata| metadata.version());
+        let received = self.bootstrap.receive(hello, now.mono);
+        if let Some(newer) =
+            self.bootstrap.metadata().filter(|metadata| Some(metadata.version()) > known)
+        {
+            self.inbox.push_back(In::Metadata(Arc::clone(newer)));
+        }
+        received
     }
 
     /// Another node refused this one.
@@ -225,16 +273,8 @@ impl Node {
                         self.note(MEMBERSHIP_KEY, record.clone()).map(|lsn| (record, lsn));
                 }
             }
-            Decision::Serve => self.serve(now, Hlc::default()),
-            Decision::Rebuild { clock_above, .. } => {
-                self.serve(now, clock_above);
-                if self.shard.is_some() && self.rebuilding.is_empty() {
-                    let all = self.bootstrap.layout().partitions_on(self.options.me);
-                    self.rebuilding = all.collect();
-                    let partitions = self.rebuilding.iter().copied().collect();
-                    self.inbox.push_back(In::Rebuild(partitions));
-                }
-            }
+            Decision::Serve => self.serve(now, Hlc::default(), false),
+            Decision::Rebuild { clock_above, .. } => self.serve(now, clock_above, true),
             Decision::Refuse(refusal) if refusal.kind.is_fatal() => return Err(refusal),
             Decision::Refuse(_) => {}
         }
@@ -242,42 +282,38 @@ impl Node {
     }
 
     fn note(&mut self, key: &'static [u8], value: Bytes) -> Option<Lsn> {
-        let slot = Slot::default();
-        let stored = self.store.header(KeyspaceId::LOCAL, slot, key);
-        let hlc = stored.map_or(Hlc(1), |stored| stored.header.version.hlc.next());
-        let record = Record {
-            keyspace: KeyspaceId::LOCAL,
-            slot,
-            key: Bytes::from_static(key),
-            version: Version { hlc, writer: Writer::default() },
-            value_type: ValueType::STRING,
-            tag: 0,
-            expire_ms: 0,
-            value: Some(value),
-        };
-        self.store.commit(&mirror::changes(record)).ok()
+        mirror::put_local(&mut self.store, key, value).ok()
     }
 
-    fn serve(&mut self, now: Now, clock_above: Hlc) {
+    fn serve(&mut self, now: Now, clock_above: Hlc, data_lost: bool) {
         if let Some(membership) = self.bootstrap.membership() {
             self.store.seed_digests(membership.bootstrapped.digest_seed);
         }
         if let Some(shard) = &mut self.shard {
             shard.observe(clock_above);
+            if data_lost && !std::mem::replace(&mut self.restoring, true) {
+                self.inbox.push_front(In::DataLost);
+            }
             return;
         }
         let Some(clock) = self.bootstrap.clock(now.wall_ms) else { return };
-        let layout = Arc::new(self.bootstrap.layout().clone());
-        self.shard = Some(Shard::new(self.options.clone(), layout, clock));
+        let Some(metadata) = self.bootstrap.metadata().cloned() else { return };
+        let control = ControlOptions {
+            info: self.config.info.clone(),
+            policy: self.config.policy,
+            data_lost,
+            bootstrap: Arc::new(self.bootstrap.layout().clone()),
+        };
+        self.shard = Some(Shard::with_control(self.config.shard.clone(), control, metadata, clock));
+        self.restoring = data_lost;
         self.inbox.push_front(In::Durable(self.store.durable()));
     }
 
-    /// A partition has been rebuilt, durably.
-    pub fn rebuilt(&mut self, partition: PartitionId) {
-        if self.rebuilding.remove(&partition) && self.rebuilding.is_empty() {
-            self.store.rebuilt();
-            self.bootstrap.rebuilt();
-        }
+    /// All replicas have been rebuilt after a data loss, durably.
+    pub fn restored(&mut self) {
+        self.restoring = false;
+        self.store.rebuilt();
+        self.bootstrap.rebuilt();
     }
 
     /// Runs a turn: what the inbox holds, as far as the open frame of the log has room for what it
@@ -291,7 +327,7 @@ impl Node {
         };
         while let Some(input) = self.inbox.front() {
             let cost = cost(input);
-            if cost > 0 && self.filled > 0 && self.filled + cost > self.frame_room {
+            if cost > 0 && self.filled > 0 && self.filled + cost > self.config.frame_room {
                 break;
             }
             self.filled += cost;
@@ -306,7 +342,7 @@ impl Node {
     /// Whether a turn would find something to do.
     #[must_use]
     pub fn has_input(&self) -> bool {
-        let fits = |input| self.filled == 0 || self.filled + cost(input) <= self.frame_room;
+        let fits = |input| self.filled == 0 || self.filled + cost(input) <= self.config.frame_room;
         self.inbox.front().is_some_and(fits)
     }
 

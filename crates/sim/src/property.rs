@@ -69,11 +69,15 @@ pub enum Property {
     IntactCopyIsServed,
     /// A4: the space of deleted and expired values can be used again within seconds.
     SpaceIsReclaimed,
+    /// C1: after healing, the layout reaches its target, and nodes store only their own partitions.
+    ClusterSettles,
+    /// C2: one metadata version has one content, and no process adopts an older one.
+    MetadataIsConsistent,
 }
 
 impl Property {
     /// Every property.
-    pub const ALL: [Property; 23] = [
+    pub const ALL: [Property; 25] = [
         Property::DurableIsRecovered,
         Property::NoAcknowledgedWriteLost,
         Property::ReplicasConverge,
@@ -97,6 +101,8 @@ impl Property {
         Property::LeadershipIsStable,
         Property::IntactCopyIsServed,
         Property::SpaceIsReclaimed,
+        Property::ClusterSettles,
+        Property::MetadataIsConsistent,
     ];
 
     /// Its number.
@@ -126,6 +132,8 @@ impl Property {
             Property::LeadershipIsStable => "A2",
             Property::IntactCopyIsServed => "A3",
             Property::SpaceIsReclaimed => "A4",
+            Property::ClusterSettles => "C1",
+            Property::MetadataIsConsistent => "C2",
         }
     }
 }
@@ -156,6 +164,8 @@ impl fmt::Display for Property {
             Property::LeadershipIsStable => "leadership is stable",
             Property::IntactCopyIsServed => "an intact copy is served and repairs the others",
             Property::SpaceIsReclaimed => "space is reclaimed",
+            Property::ClusterSettles => "the cluster settles",
+            Property::MetadataIsConsistent => "metadata is consistent",
         };
         write!(f, "{} {text}", self.number())
     }

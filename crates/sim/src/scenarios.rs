@@ -6,7 +6,9 @@
 
 mod clocks;
 mod disks;
+mod layouts;
 mod network;
+mod scaling;
 mod tombstones;
 mod writes;
 
@@ -19,13 +21,14 @@ use kvorum_shard::Mutation as Shard;
 
 use crate::mutations::Mutation;
 use crate::property::Property::{
-    self, AvailableDuringFault as A1, ExpiryFollowsTrueTime as T1, IncrementsCountOnce as S3,
-    IntactCopyIsServed as A3, LeadershipIsStable as A2, PipelinesAreOrdered as S6,
-    RecoversAfterHealing as E10, ReplicasConverge as E2, RetriesGetTheirReply as S7,
-    SpaceIsReclaimed as A4, StrongIsLinearizable as S1,
+    self, AvailableDuringFault as A1, ClusterSettles as C1, ExpiryFollowsTrueTime as T1,
+    IncrementsCountOnce as S3, IntactCopyIsServed as A3, LeadershipIsStable as A2,
+    MetadataIsConsistent as C2, PipelinesAreOrdered as S6, RecoversAfterHealing as E10,
+    ReplicasConverge as E2, RetriesGetTheirReply as S7, SpaceIsReclaimed as A4,
+    StrongIsLinearizable as S1,
 };
 use crate::property::Violation;
-use crate::settings::{Cache, Faults, Settings};
+use crate::settings::{Cache, Settings};
 use crate::trace::Trace;
 use crate::world::{Outcome, World};
 
@@ -78,6 +81,26 @@ pub enum Scenario {
     FailedTransfer,
     /// A key is read as expired, and all nodes restart with their clocks set back.
     ExpiryBeforeCrash,
+    /// Data is served while the metadata group has no quorum.
+    NoMetadataQuorum,
+    /// Moves and splits without faults fail no request.
+    OnlineChanges,
+    /// A single node grows to three.
+    OneToThree,
+    /// A join sends little more than the new node's share.
+    JoinCost,
+    /// Fifty nodes converge after a join and after the loss of a zone.
+    FiftyNodes,
+    /// Two of three disks are wiped, and the cluster is recovered.
+    TwoDisksLost,
+    /// All nodes change the metadata at once.
+    ConcurrentCommands,
+    /// A coordinator writes by the layout from before a move.
+    StaleCoordinator,
+    /// A move starts from replicas that have each missed a write.
+    DivergentSources,
+    /// A node that lags in metadata reads from the parent of a split.
+    ReadAfterSplit,
 }
 
 /// Each scenario with a mutation that it catches, and the properties that are then violated.
@@ -117,6 +140,8 @@ pub const PROOFS: &[(Scenario, Mutation, &[Property])] = &[
     (Scenario::AbandonedWrite, Mutation::Shard(Shard::KeepEpoch), &[S6]),
     (Scenario::AbandonedWrite, Mutation::Shard(Shard::AcknowledgeIncomplete), &[S7]),
     (Scenario::WatchAbsent, Mutation::Raft(Raft::ForgetDeletions), &[S1]),
+    (Scenario::OnlineChanges, Mutation::Shard(Shard::KeepMovedData), &[C1]),
+    (Scenario::ConcurrentCommands, Mutation::Shard(Shard::BlindMetadataWrite), &[C2]),
 ];
 
 impl Scenario {
@@ -133,7 +158,8 @@ impl Scenario {
         let mut settings = Settings::draw(seed, Duration::ZERO);
         (settings.nodes, settings.replicas, settings.strong.replicas) = (3, 3, 3);
         (settings.clients, settings.keys, settings.partitions) = (0, 2, 2);
-        (settings.cache, settings.faults) = (Cache::Protected, Faults::default());
+        settings.cache = Cache::Protected;
+        settings.disable_faults();
         (settings.strong.clients, settings.strong.objects) = (0, 0);
         settings.strong.partitions = if seed % 2 == 1 { 1 } else { 8 };
         self.configure(&mut settings);
@@ -141,7 +167,8 @@ impl Scenario {
         let mut world = World::new(seed, settings, trace)?;
         world.begin();
         self.play(&mut world)?;
-        Ok(world.finish(0))
+        // That script checks its own end state, in which a zone stays down.
+        Ok(if self == Scenario::FiftyNodes { world.judge() } else { world.finish(0) })
     }
 
     /// Overrides the settings that the script depends on.
@@ -156,6 +183,13 @@ impl Scenario {
             Scenario::RetryAfterSnapshot => writes::compact_eagerly(settings),
             Scenario::DeposedLeader => settings.nodes = 5,
             Scenario::LateAttempt => settings.shard.raft.reply_cache_bytes = 2 << 10,
+            Scenario::NoMetadataQuorum => scaling::configure(settings, 5, 16),
+            Scenario::OnlineChanges => scaling::configure(settings, 3, 1),
+            Scenario::OneToThree => scaling::configure(settings, 1, settings.strong.partitions),
+            Scenario::JoinCost => scaling::configure(settings, 3, 16),
+            Scenario::FiftyNodes => scaling::configure_large(settings),
+            Scenario::StaleCoordinator => layouts::configure(settings, 1),
+            Scenario::DivergentSources => layouts::configure(settings, 3),
             _ => {}
         }
     }
@@ -188,9 +222,20 @@ impl Scenario {
             Scenario::RetryAfterSnapshot => writes::retry_after_snapshot,
             Scenario::FailedTransfer => writes::failed_transfer,
             Scenario::ExpiryBeforeCrash => writes::expiry_before_crash,
+            Scenario::ReadAfterSplit => writes::read_after_split,
+            Scenario::StaleCoordinator => layouts::stale_coordinator,
+            Scenario::DivergentSources => layouts::divergent_sources,
+            Scenario::NoMetadataQuorum => scaling::no_metadata_quorum,
+            Scenario::OnlineChanges => scaling::online_changes,
+            Scenario::OneToThree => scaling::one_to_three,
+            Scenario::JoinCost => scaling::join_cost,
+            Scenario::FiftyNodes => scaling::fifty_nodes,
+            Scenario::TwoDisksLost => scaling::two_disks_lost,
+            Scenario::ConcurrentCommands => scaling::concurrent_commands,
         };
         if world.settings.scripted {
-            // The first elections and leadership transfers.
+            // The first elections, moves and leadership transfers.
+            world.settle()?;
             world.pass_ms(6_000)?;
         }
         if let Err(error) = script(world) {

@@ -15,6 +15,8 @@ use crate::{strong, trace};
 pub(crate) const EVENTUAL: KeyspaceId = KeyspaceId(4);
 /// A strong keyspace that only scripts use.
 pub(crate) const STRONG: KeyspaceId = KeyspaceId(5);
+/// The names of these two.
+pub(crate) const NAMES: [&str; 2] = ["script-eventual", "script-strong"];
 /// How long a scenario waits for something that must come.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The tickets of scripts are numbered from here on.
@@ -40,6 +42,11 @@ pub(crate) struct Calls {
 }
 
 impl Calls {
+    /// Whether a request has been answered without an error.
+    pub(crate) fn succeeded(&self, ticket: Ticket) -> bool {
+        matches!(self.outcomes.get(&ticket), Some(Some(Ok(_))))
+    }
+
     /// Keeps an outcome if the script waits for it.
     pub(crate) fn answer(&mut self, ticket: Ticket, outcome: Outcome<Reply>) {
         self.outcomes.entry(ticket).and_modify(|known| *known = Some(outcome));
@@ -69,11 +76,11 @@ impl World {
 
     /// Whether all nodes hold all they should, and are connected.
     pub(crate) fn is_complete(&self) -> bool {
-        self.hosts.iter().all(|host| {
+        self.members().all(|host| {
             let Some(node) = host.node.as_ref().filter(|node| node.is_whole()) else {
                 return false;
             };
-            let mut others = self.hosts.iter().map(|other| other.id).filter(|id| *id != host.id);
+            let mut others = self.members().map(|other| other.id).filter(|id| *id != host.id);
             node.shard.as_ref().is_some_and(|shard| others.all(|id| shard.is_up(id)))
         })
     }
@@ -131,11 +138,30 @@ impl World {
         self.outcome(ticket)
     }
 
-    /// Waits for a partition's leader. Returns its host and the two that come after it.
+    /// Waits for a partition's leader. Returns its host and two other replicas.
     pub(crate) fn roles(&mut self, partition: Option<PartitionId>) -> anyhow::Result<[usize; 3]> {
         let partition = partition.context("there is no such partition")?;
         self.wait("there is a leader", |world| world.leader(partition).is_some())?;
         let leader = self.leader(partition).context("there is no leader")?;
-        Ok([0, 1, 2].map(|offset| (leader + offset) % self.hosts.len()))
+        let replicas = self.replica_hosts(partition);
+        let mut ring = replicas
+            .into_iter()
+            .cycle()
+            .take(2 * self.hosts.len() + 2)
+            .skip_while(|host| *host != leader);
+        Ok(std::array::from_fn(|_| ring.next().unwrap_or(leader)))
+    }
+
+    /// The hosts of a partition's current replicas.
+    pub(crate) fn replica_hosts(&self, partition: PartitionId) -> Vec<usize> {
+        self.layout.replicas(partition).iter().map(|id| self.host_of(*id)).collect()
+    }
+
+    /// The first member that is none of these.
+    pub(crate) fn outsider(&self, hosts: &[usize]) -> anyhow::Result<usize> {
+        self.member_indexes()
+            .into_iter()
+            .find(|host| !hosts.contains(host))
+            .context("there is no other node")
     }
 }

@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
+use kvorum_control::Command;
+
 use crate::mutations::Mutation;
 use crate::rng::Rng;
 use crate::scenarios::Scenario;
+use crate::script;
 use crate::settings::Settings;
 use crate::trace::Trace;
 use crate::world::{Outcome, World};
@@ -41,6 +44,9 @@ pub fn run_seed(
     world.begin();
     if let Some(scenario) = opening {
         scenario.play(&mut world)?;
+        for name in script::NAMES {
+            world.command(0, Command::DropKeyspace(name.to_owned()));
+        }
     }
     let end = end.max(world.now + duration / 3);
     Ok(world.run_until(end))

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use kvorum_control::Policy;
 use kvorum_core::NodeId;
 use kvorum_replication::{leaderless, raft};
 
@@ -12,7 +13,7 @@ use crate::rng::Rng;
 pub struct Settings {
     /// How long clients and faults go on, in virtual time.
     pub duration: Duration,
-    /// How many nodes there are.
+    /// How many nodes bootstrap the cluster.
     pub nodes: u32,
     /// How many of them hold a partition.
     pub replicas: usize,
@@ -41,8 +42,16 @@ pub struct Settings {
     pub strong: Strong,
     /// Which kinds of faults may happen.
     pub faults: Faults,
+    /// Which changes the operator makes.
+    pub changes: Changes,
+    /// The settings of the control plane.
+    pub policy: Policy,
+    /// The number of zones, which nodes are assigned to in turn; zero for none.
+    pub zones: u32,
     /// Whether there are two more keyspaces, for a scenario's own requests.
     pub scripted: bool,
+    /// Their number of partitions, if not that of the clients' keyspaces.
+    pub script_partitions: Option<usize>,
 }
 
 /// Settings of the strong keyspace and its clients.
@@ -89,6 +98,27 @@ pub struct Faults {
     pub scattered_rot: bool,
     /// Disks fill up.
     pub space: bool,
+}
+
+/// The changes of the cluster that are enabled in a run.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Changes {
+    /// Nodes join, and are drained and removed.
+    pub nodes: bool,
+    /// Nodes are down for longer than `evict_after`.
+    pub evictions: bool,
+    /// Nodes die and are replaced.
+    pub replacements: bool,
+    /// Replication factors change.
+    pub replication: bool,
+    /// Keyspaces are split.
+    pub splits: bool,
+    /// Keyspaces are created and dropped.
+    pub keyspaces: bool,
+    /// A majority dies, and the cluster is recovered.
+    pub recoveries: bool,
+    /// Connected nodes adopt new metadata late.
+    pub lag: bool,
 }
 
 /// The fate of unsynced writes in a power failure.
@@ -144,11 +174,18 @@ impl Settings {
             _ => rng.between(240, 10_000),
         };
         let storage = Settings::storage(&mut rng);
+        let changes = Changes::draw(seed, replicas, faults);
         Settings {
+            changes,
+            policy: Policy {
+                evict_after: Duration::from_secs(if changes.evictions { 10 } else { 0 }),
+                replication_factor: u8::try_from(replicas).ok(),
+            },
+            zones: if changes.nodes && extra.permille(300) { 3 } else { 0 },
             duration,
             nodes,
             replicas,
-            partitions: 1 << rng.between(0, 4),
+            partitions: changes.eventual_partitions(1 << rng.between(0, 4)),
             clients: usize::try_from(rng.between(2, 12)).unwrap_or(2),
             keys: usize::try_from(keys).unwrap_or(1),
             think_micros: if crowded { 30_000 } else { 100_000 },
@@ -165,7 +202,20 @@ impl Settings {
             strong: Strong::draw(seed, nodes, replicas),
             faults,
             scripted: false,
+            script_partitions: None,
         }
+    }
+
+    /// Turns off random faults and changes, for a scripted run.
+    pub(crate) fn disable_faults(&mut self) {
+        (self.faults, self.changes, self.zones) = (Faults::default(), Changes::default(), 0);
+        self.policy = Policy { replication_factor: Some(3), ..Policy::SERVER };
+    }
+
+    /// The lowest replication factor that tolerates the enabled faults.
+    pub(crate) const fn min_replication(&self) -> u8 {
+        let Faults { disks, scattered_rot, minority_clock, .. } = self.faults;
+        if disks || scattered_rot || minority_clock || self.changes.replacements { 3 } else { 1 }
     }
 
     /// How long tombstones and expired values are kept at least, in milliseconds. Lack of space
@@ -284,6 +334,37 @@ impl Settings {
             limits.max_uncommitted_bytes = 2 * limits.max_write_bytes as u64;
         }
         limits
+    }
+}
+
+impl Changes {
+    /// Avoids two and four partitions, which a join would split into 256 and make the seed slow.
+    pub(crate) const fn eventual_partitions(self, wanted: usize) -> usize {
+        let grows = self.nodes || self.evictions || self.replacements || self.recoveries;
+        match wanted {
+            2 if grows => 1,
+            4 if grows => 8,
+            _ => wanted,
+        }
+    }
+
+    /// A quarter of the seeds keep their layout.
+    fn draw(seed: u64, replicas: usize, faults: Faults) -> Changes {
+        let mut rng = Rng::new(seed ^ 0x6d6f_7665);
+        if rng.permille(250) {
+            return Changes::default();
+        }
+        // Scattered rot leaves single intact copies, and a wrong clock needs a majority against it.
+        Changes {
+            nodes: rng.permille(750),
+            evictions: rng.permille(400),
+            replacements: rng.permille(400) && replicas > 1 && !faults.scattered_rot,
+            replication: rng.permille(500),
+            splits: rng.permille(600),
+            keyspaces: rng.permille(400),
+            recoveries: rng.permille(500) && !faults.scattered_rot && !faults.minority_clock,
+            lag: rng.permille(500),
+        }
     }
 }
 

@@ -10,6 +10,7 @@ pub mod object;
 mod workload;
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -23,6 +24,7 @@ use workload::{NUMBERS, Workload};
 
 use crate::clients::DEADLINE;
 use crate::property::{Property, Violation};
+use crate::recovery::Recovery;
 use crate::rng::Rng;
 use crate::settings::Settings;
 use crate::values;
@@ -52,6 +54,8 @@ pub struct Operation {
     pub batch: Option<Ticket>,
     /// It belongs to the final check.
     pub final_check: bool,
+    /// It was answered after a recovery that may have rolled its object back.
+    pub after_rollback: bool,
 }
 
 impl Operation {
@@ -65,6 +69,7 @@ impl Operation {
             completed: None,
             batch: None,
             final_check: false,
+            after_rollback: false,
         }
     }
 
@@ -88,6 +93,10 @@ pub enum Completion {
 struct Object {
     /// It is one number that only grows.
     counts: bool,
+    /// Its keys have different slots, which only an unsharded keyspace allows.
+    cross_slot: bool,
+    /// The time of the first recovery since its creation. Only the final check uses it afterwards.
+    retired: Option<Mono>,
     uses: usize,
     unsure: usize,
 }
@@ -116,8 +125,8 @@ struct Connection {
 pub struct Strong {
     /// What they asked and were told, in the order in which they began.
     history: Vec<Operation>,
-    /// Each flush, as an operation on any one object of its partition.
-    flushes: BTreeMap<Ticket, Operation>,
+    /// Each flush, with the slots of its partition.
+    flushes: BTreeMap<Ticket, (RangeInclusive<Slot>, Operation)>,
     /// Replies that are wrong in any history.
     violations: Vec<Violation>,
     rng: Rng,
@@ -165,12 +174,32 @@ impl Strong {
     }
 
     /// All operations. A flush appears once for each object of its partition.
-    pub fn history(&self) -> Vec<Operation> {
-        let flushes = self.flushes.values().flat_map(|flush| {
-            let hit = |object: &usize| self.partition(*object) == self.partition(flush.object);
-            (0..self.objects()).filter(hit).map(|object| Operation { object, ..flush.clone() })
+    pub fn history(&self, recoveries: &[Recovery]) -> Vec<Operation> {
+        let flushes = self.flushes.values().flat_map(|(slots, flush)| {
+            (0..self.objects()).filter_map(|object| {
+                let hit = (0..object::KEYS).filter(|at| slots.contains(&self.slot(object, *at)));
+                let asked = Invocation::always(&hit.map(TxnStep::Delete).collect::<Vec<_>>());
+                asked.is_write().then(|| Operation { object, asked, ..flush.clone() })
+            })
         });
-        self.history.iter().cloned().chain(flushes).collect()
+        let mark = |operation: Operation| {
+            let after_rollback =
+                recoveries.iter().any(|recovery| self.follows_rollback(&operation, recovery));
+            Operation { after_rollback, ..operation }
+        };
+        self.history.iter().cloned().chain(flushes).map(mark).collect()
+    }
+
+    /// Follows a change of the layout.
+    pub fn set_layout(&mut self, layout: Arc<Layout>) {
+        self.layout = layout;
+    }
+
+    /// Moves all clients to new objects, whose histories a recovery cannot excuse.
+    pub fn retire_objects(&mut self, now: Mono) {
+        for object in &mut self.objects {
+            object.retired.get_or_insert(now);
+        }
     }
 
     /// The replies that are wrong in any history.
@@ -188,7 +217,7 @@ impl Strong {
 
     /// The partition of an object.
     pub fn partition(&self, object: usize) -> Option<PartitionId> {
-        self.layout.partition_of(KEYSPACE, Slot::of(&self.key(object, 0)))
+        self.layout.partition_of(KEYSPACE, self.slot(object, 0))
     }
 
     /// The partition of one of the objects in use.
@@ -198,7 +227,8 @@ impl Strong {
 
     /// Adds an object, and returns its number.
     pub fn create(&mut self, counts: bool) -> usize {
-        self.objects.push(Object { counts, ..Object::default() });
+        let cross_slot = !self.layout.is_sharded(KEYSPACE);
+        self.objects.push(Object { counts, cross_slot, ..Object::default() });
         self.objects.len() - 1
     }
 
@@ -215,10 +245,12 @@ impl Strong {
             self.used.splice(place..=place, [object]);
         }
         let flushes = self.flushes.len() < self.settings.flushes && self.rng.permille(4);
-        if let Some(partition) = self.partition(object).filter(|_| flushes) {
+        if let Some(partition) = self.partition(object).filter(|_| flushes)
+            && let Some(slots) = self.layout.slots(partition)
+        {
             let ticket = self.enter(Pending { client: Some(client), host, numbers: Vec::new() });
-            let asked = Invocation::always(&[TxnStep::Delete(0), TxnStep::Delete(1)]);
-            self.flushes.insert(ticket, Operation::new(object, asked, now));
+            self.flushes
+                .insert(ticket, (slots, Operation::new(object, Invocation::always(&[]), now)));
             return (host, ticket, request(Op::Flush { partition }, None, now));
         }
         let asked = self.workload.question(object, self.is_counter(object));
@@ -243,6 +275,7 @@ impl Strong {
             (true, false) => {
                 Invocation::plain(TxnStep::Put(1, self.workload.value(false)), Want::Value)
             }
+            (false, _) if self.is_split(object) => Invocation::always(&[TxnStep::Read(0)]),
             (false, _) => Invocation::always(&[TxnStep::Read(0), TxnStep::Read(1)]),
         };
         self.submit(
@@ -301,7 +334,7 @@ impl Strong {
     /// Takes an answer. Returns the client that may go on, if it was still waiting for it.
     pub fn answer(&mut self, ticket: Ticket, now: Mono, outcome: &Outcome<Reply>) -> Option<usize> {
         let Pending { client, numbers, .. } = self.pending.remove(&ticket)?;
-        if let Some(flush) = self.flushes.get_mut(&ticket) {
+        if let Some((_, flush)) = self.flushes.get_mut(&ticket) {
             let ending = match outcome {
                 Ok(_) => Completion::Response(Response { held: true, steps: Vec::new() }),
                 Err(error) => Completion::Failed(error.executed()),
@@ -397,7 +430,30 @@ impl Strong {
     }
 
     fn is_spent(&self, object: usize) -> bool {
-        self.objects.get(object).is_some_and(|state| state.uses >= USES || state.unsure >= UNSURE)
+        self.objects.get(object).is_some_and(|state| {
+            state.uses >= USES || state.unsure >= UNSURE || state.retired.is_some()
+        }) || self.is_split(object)
+    }
+
+    fn is_cross_slot(&self, object: usize) -> bool {
+        self.objects.get(object).is_some_and(|object| object.cross_slot)
+    }
+
+    /// Whether a split has ended transactions on both keys.
+    fn is_split(&self, object: usize) -> bool {
+        self.is_cross_slot(object) && self.layout.is_sharded(KEYSPACE)
+    }
+
+    fn follows_rollback(&self, operation: &Operation, recovery: &Recovery) -> bool {
+        let retired = self.objects.get(operation.object).and_then(|object| object.retired);
+        retired.is_some_and(|at| at <= recovery.at())
+            && matches!(operation.completed, Some((at, Completion::Response(_))) if at >= recovery.at())
+            && (0..object::KEYS)
+                .any(|at| recovery.may_lose(KEYSPACE, self.slot(operation.object, at)))
+    }
+
+    fn slot(&self, object: usize, at: usize) -> Slot {
+        Slot::of(&self.key(object, at))
     }
 
     fn op(&self, operation: &Operation) -> Op {
@@ -406,9 +462,9 @@ impl Strong {
 
     /// The keys of an object share a slot only where they must.
     fn key(&self, object: usize, at: usize) -> Bytes {
-        match self.settings.partitions {
-            1 => format!("{object}:{at}").into(),
-            _ => format!("{{{object}}}:{at}").into(),
+        match self.is_cross_slot(object) {
+            true => format!("{object}:{at}").into(),
+            false => format!("{{{object}}}:{at}").into(),
         }
     }
 }

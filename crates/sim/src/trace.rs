@@ -37,13 +37,16 @@ impl Trace {
         self.line.clear();
         // Writing to a string cannot fail.
         let _ = write!(self.line, "{:>12} {}", at.0, event());
-        for byte in self.line.bytes() {
-            self.digest = (self.digest ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
-        }
+        self.digest = self.line.bytes().map(u64::from).fold(self.digest, fnv);
         if let Some(text) = &mut self.text {
             // The reader of a trace may go away; the run does not depend on it.
             let _ = writeln!(text, "{}", self.line);
         }
+    }
+
+    /// Adds an event that is too frequent to print to the digest.
+    pub const fn mix(&mut self, event: u64) {
+        self.digest = fnv(self.digest, event);
     }
 
     /// What identifies the run so far.
@@ -51,6 +54,10 @@ impl Trace {
     pub const fn digest(&self) -> u64 {
         self.digest
     }
+}
+
+const fn fnv(digest: u64, input: u64) -> u64 {
+    (digest ^ input).wrapping_mul(0x0000_0100_0000_01b3)
 }
 
 /// A request without the bytes of its value, which its tag and its length stand for.

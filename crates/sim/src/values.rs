@@ -50,8 +50,7 @@ pub(crate) fn put(key: Bytes, written: Written) -> Op {
 
 /// The bytes of a value.
 pub(crate) fn whole(written: Written) -> Bytes {
-    let len = usize::try_from(written.len).unwrap_or(0);
-    bytes(written.number).take(len).collect::<Vec<u8>>().into()
+    generate(written.number, written.len as usize).into()
 }
 
 /// When a value expires.
@@ -79,19 +78,23 @@ pub(crate) fn seen(item: &Item, want: Want) -> Seen {
 /// The number a value carries, if all its bytes and its tag are those of that number.
 fn decode(value: &[u8], tagged: u32) -> u64 {
     let number = value.first_chunk::<8>().map_or(0, |head| u64::from_le_bytes(*head));
-    let same = value.iter().copied().eq(bytes(number).take(value.len()));
+    let same = value == generate(number, value.len());
     if same && tagged == tag(number) { number } else { Seen::GARBLED }
 }
 
 /// The number, then bytes that follow from it: a multiplicative generator with the multiplier of
 /// Steele and Vigna, "Computationally easy, spectrally good multipliers" (2021).
-pub(crate) fn bytes(number: u64) -> impl Iterator<Item = u8> {
-    let mut state = number.wrapping_mul(2) + 1;
-    let padding = std::iter::repeat_with(move || {
+pub(crate) fn generate(number: u64, len: usize) -> Vec<u8> {
+    let mut words = vec![[0; 8]; len.div_ceil(8)];
+    let (mut next, mut state) = (number, number.wrapping_mul(2) + 1);
+    for word in &mut words {
+        *word = next.to_le_bytes();
         state = state.wrapping_mul(0xd134_2543_de82_ef95);
-        state.to_le_bytes().into_iter().skip(4)
-    });
-    number.to_le_bytes().into_iter().chain(padding.flatten())
+        next = state ^ state >> 32;
+    }
+    let mut bytes = words.into_flattened();
+    bytes.truncate(len);
+    bytes
 }
 
 /// The client's own integer that a value is stored with.
@@ -105,7 +108,7 @@ mod tests {
 
     #[test]
     fn every_flipped_bit_of_a_value_is_noticed() {
-        let good: Vec<u8> = bytes(77).take(40).collect();
+        let good: Vec<u8> = generate(77, 40);
         assert_eq!(decode(&good, tag(77)), 77);
         for bit in 0..good.len() * 8 {
             let mut bad = good.clone();

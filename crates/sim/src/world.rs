@@ -4,7 +4,9 @@ mod final_check;
 mod horizons;
 mod lifecycle;
 mod links;
+mod metadata;
 mod replicas;
+mod settled;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,11 +16,14 @@ use kvorum_core::{Consistency, Keyspace, KeyspaceId, Layout, Mode, Mono, NodeId,
 use kvorum_shard::In;
 
 use self::horizons::Horizons;
+use self::metadata::Versions;
 use crate::checkers::{self, Property, RunFacts, Violation};
 use crate::clients::Clients;
+use crate::coverage::Coverage;
 use crate::host::{EPOCH_MS, Host};
 use crate::nemesis::Nemesis;
 use crate::network::{Network, Packet};
+use crate::operator::Operator;
 use crate::rng::Rng;
 use crate::script::{self, Calls};
 use crate::settings::Settings;
@@ -29,8 +34,6 @@ use crate::trace::{self, Trace};
 const TICK: u64 = 100_000;
 /// How long a node is silent before its connections are given up.
 const SILENCE: Duration = Duration::from_millis(1500);
-/// How long the world is left alone before the final check.
-const SETTLE: Duration = Duration::from_secs(20);
 
 /// A scheduled event.
 #[derive(Debug)]
@@ -67,19 +70,17 @@ pub(crate) enum Event {
     HealClock { host: usize },
     /// A node is cut off for a while, `times` times.
     Flap { host: usize, times: u64 },
+    /// The end of a fault: a node adopts new metadata again.
+    EndLag { host: usize },
+    /// The operator's next action.
+    Operate,
     /// A script stops waiting.
     Wake,
-    /// All faults end.
-    Heal,
-    /// The final check at everything.
-    Look,
     /// The final check at a key.
     LookAt { key: usize },
     /// The last write to an object of the strong keyspace, or the final check at it; again, if the
     /// one before it failed.
     LookAtStrong { object: usize, write: bool, earlier: usize },
-    /// The run ends.
-    End,
 }
 
 /// The result of a run.
@@ -93,6 +94,8 @@ pub struct Outcome {
     pub strong: (usize, usize),
     /// Faults injected.
     pub faults: usize,
+    /// The changes of the cluster.
+    pub coverage: Coverage,
     /// Identifies the course of events: equal seeds give equal traces.
     pub trace: u64,
 }
@@ -100,7 +103,11 @@ pub struct Outcome {
 /// One run.
 pub struct World {
     pub(crate) settings: Settings,
+    /// The newest layout that any node has adopted.
     pub(crate) layout: Arc<Layout>,
+    pub(crate) versions: Versions,
+    pub(crate) operator: Operator,
+    bootstrap: Arc<Layout>,
     pub(crate) now: Mono,
     pub(crate) hosts: Vec<Host>,
     pub(crate) network: Network,
@@ -122,7 +129,6 @@ pub struct World {
     clock_error_ms: u64,
     /// See [`RunFacts::time_unknown`].
     time_unknown: bool,
-    ended: bool,
 }
 
 impl World {
@@ -143,6 +149,9 @@ impl World {
         let strong = Strong::new(&settings, Arc::clone(&layout), rng.fork());
         Ok(World {
             settings,
+            versions: Versions::new(&layout),
+            operator: Operator::new(rng.fork()),
+            bootstrap: Arc::clone(&layout),
             layout,
             now: begin,
             hosts,
@@ -161,13 +170,13 @@ impl World {
             violations: BTreeMap::new(),
             clock_error_ms: 0,
             time_unknown: false,
-            ended: false,
         })
     }
 
     /// Injects random faults until `end`, then checks the run.
     pub(crate) fn run_until(mut self, end: Mono) -> Outcome {
         self.after(3_000_000, Event::Fault);
+        self.after(2_000_000, Event::Operate);
         let left = end.0.saturating_sub(self.now.0);
         self.finish(left)
     }
@@ -191,17 +200,26 @@ impl World {
         let Some(((at, _), event)) = self.events.pop_first() else { return false };
         self.now = at;
         self.happen(event);
-        !self.ended
+        true
+    }
+
+    /// Lets some time go by.
+    pub(crate) fn run_for(&mut self, time: Duration) {
+        let end = self.now + time;
+        self.at(end, Event::Wake);
+        while self.now < end && self.step() {}
     }
 
     /// Ends all faults after some microseconds, takes the final check, and checks what the clients saw.
     pub(crate) fn finish(mut self, after: u64) -> Outcome {
-        self.after(after, Event::Heal);
-        while self.step() {}
+        self.run_for(Duration::from_micros(after));
+        self.heal();
+        self.final_check();
         self.judge()
     }
 
-    fn judge(mut self) -> Outcome {
+    /// Checks what the clients saw.
+    pub(crate) fn judge(mut self) -> Outcome {
         self.watch_clocks();
         // A node that cannot use its own clock learns the time only to within the allowed skew.
         let clock_error_ms =
@@ -220,8 +238,10 @@ impl World {
         for Violation { property, details } in self.strong.take_violations() {
             self.violated(property, details);
         }
+        let recoveries = self.operator.recoveries();
+        recoveries.iter().for_each(|recovery| self.clients.roll_back(recovery));
         let history = &self.clients.history;
-        let strong = checkers::check_strong(&self.strong.history(), circumstances);
+        let strong = checkers::check_strong(&self.strong.history(recoveries), circumstances);
         for violation in checkers::check(history, circumstances).into_iter().chain(strong) {
             self.violations.entry(violation.property).or_insert(violation);
         }
@@ -230,6 +250,7 @@ impl World {
             operations: (history.succeeded(), history.operations().len()),
             strong: self.strong.counts(),
             faults: self.nemesis.injected(),
+            coverage: self.versions.coverage(),
             trace: self.trace.digest(),
         }
     }
@@ -261,14 +282,13 @@ impl World {
             Event::HealLink(one, other) => self.heal_link(one, other),
             Event::HealClock { host } => self.jump_clock(host, 0),
             Event::Flap { host, times } => self.flap(host, times),
+            Event::EndLag { host } => self.delay_metadata(host, false),
+            Event::Operate => self.operate(),
             Event::Wake => {}
-            Event::Heal => self.heal(),
-            Event::Look => self.look(),
             Event::LookAt { key } => self.look_at(key),
             Event::LookAtStrong { object, write, earlier } => {
                 self.look_at_strong(object, write, earlier);
             }
-            Event::End => self.end(),
         }
     }
 
@@ -277,7 +297,27 @@ impl World {
     }
 
     pub(crate) fn host_of(&self, id: NodeId) -> usize {
-        self.hosts.iter().position(|host| host.id == id).unwrap_or(usize::MAX)
+        self.hosts.binary_search_by_key(&id, |host| host.id).unwrap_or(usize::MAX)
+    }
+
+    /// The hosts that are not retired.
+    pub(crate) fn members(&self) -> impl Iterator<Item = &Host> + Clone {
+        self.hosts.iter().filter(|host| !host.retired)
+    }
+
+    /// The indexes of [`World::members`].
+    pub(crate) fn member_indexes(&self) -> Vec<usize> {
+        self.members().map(|host| self.host_of(host.id)).collect()
+    }
+
+    /// Starts a blank node that asks to join.
+    pub(crate) fn add_host(&mut self) {
+        let Some(id) = self.hosts.last().and_then(|last| NodeId::new(last.id.get() + 1)) else {
+            return;
+        };
+        self.hosts.push(Host::new(id, &self.settings, self.rng.fork()));
+        self.network.add(id);
+        self.start(self.host_of(id));
     }
 
     /// The host, if it runs that incarnation.
@@ -291,7 +331,7 @@ impl World {
             return None;
         }
         let host = self.rng.index(self.hosts.len());
-        let up = self.hosts.get(host).is_some_and(|host| host.node.is_some());
+        let up = self.hosts.get(host).is_some_and(|host| host.node.is_some() && !host.retired);
         if !up {
             let wait = self.rng.between(1_000, 50_000);
             self.after(wait, again);
@@ -332,6 +372,7 @@ impl World {
         for host in 0..self.hosts.len() {
             self.tick_node(host);
         }
+        self.request_joins();
         self.look_at_nodes();
         self.watch_horizons();
         self.after(TICK, Event::Tick);
@@ -341,12 +382,12 @@ impl World {
     pub(crate) fn watch_clocks(&mut self) {
         let errors = self.hosts.iter().map(|host| host.clock_error_ms(self.now));
         self.clock_error_ms = errors.fold(self.clock_error_ms, u64::max);
-        let mut shards = self.hosts.iter().filter_map(|host| host.node.as_ref()?.shard.as_ref());
+        let mut shards = self.hosts.iter().filter_map(Host::shard);
         self.time_unknown |= self.hosts.iter().any(|host| host.jump_ms != 0)
             && shards.any(|shard| !shard.is_clock_synchronized());
     }
 
-    /// Ends all faults; the final check comes when everything has settled.
+    /// Ends all faults.
     fn heal(&mut self) {
         self.network.heal();
         for host in 0..self.hosts.len() {
@@ -357,13 +398,13 @@ impl World {
             }
             self.start(host);
             self.push(host, In::SlowDisk(false));
+            self.delay_metadata(host, false);
             self.wake(host);
             self.write_log(host);
         }
         self.release();
         self.trace.note(self.now, || "healed".to_owned());
         self.nemesis.stop();
-        self.after(u64::try_from(SETTLE.as_micros()).unwrap_or(0), Event::Look);
     }
 }
 
@@ -389,13 +430,19 @@ fn layout(settings: &Settings, ids: &[NodeId]) -> anyhow::Result<Layout> {
         keyspace(KeyspaceId::DEFAULT, "default", Mode::Eventual, 0),
         keyspace(strong::KEYSPACE, "strong", Mode::Strong, 1),
     ];
-    if settings.scripted {
-        keyspaces.push(keyspace(script::EVENTUAL, "script-eventual", Mode::Eventual, 0));
-        keyspaces.push(keyspace(script::STRONG, "script-strong", Mode::Strong, 1));
-    }
-    let placements = vec![
-        placement(settings.partitions, settings.replicas)?,
-        placement(settings.strong.partitions, settings.strong.replicas)?,
+    let shapes = [
+        (settings.partitions, settings.replicas),
+        (settings.strong.partitions, settings.strong.replicas),
     ];
+    let mut placements =
+        Vec::from(shapes.map(|(partitions, replicas)| placement(partitions, replicas)));
+    if settings.scripted {
+        keyspaces.push(keyspace(script::EVENTUAL, script::NAMES[0], Mode::Eventual, 2));
+        keyspaces.push(keyspace(script::STRONG, script::NAMES[1], Mode::Strong, 3));
+        placements.extend(shapes.map(|(partitions, replicas)| {
+            placement(settings.script_partitions.unwrap_or(partitions), replicas)
+        }));
+    }
+    let placements = placements.into_iter().collect::<Result<_, _>>()?;
     Ok(Layout::new(1, ids.to_vec(), keyspaces, placements)?)
 }

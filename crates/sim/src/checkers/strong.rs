@@ -33,6 +33,14 @@ pub(super) fn check(history: &[Operation], world: RunFacts) -> Vec<Violation> {
         objects.entry(operation.object).or_default().push(operation);
     }
     for operations in objects.values() {
+        note(Property::NotExecutedNeverShows, refused_never_shows(operations));
+        note(Property::StrongRecoversAfterHealing, final_check_succeeds(operations));
+        let mut until_rollback: Vec<Operation> = operations.iter().copied().cloned().collect();
+        for operation in until_rollback.iter_mut().filter(|operation| operation.after_rollback) {
+            operation.completed = None;
+        }
+        let operations: &[&Operation] = &until_rollback.iter().collect::<Vec<_>>();
+
         let (old, new): (Vec<&Operation>, Vec<&Operation>) =
             operations.iter().partition(|operation| may_be_old(operation).is_some());
         if !is_linearizable(events(&new, world)) {
@@ -40,9 +48,7 @@ pub(super) fn check(history: &[Operation], world: RunFacts) -> Vec<Violation> {
         } else {
             note(Property::AnswersAreNotTooOld, none_is_too_old(&old, &new, world));
         }
-        note(Property::NotExecutedNeverShows, refused_never_shows(operations));
         note(Property::IncrementsCountOnce, increments_count_once(operations));
-        note(Property::StrongRecoversAfterHealing, final_check_succeeds(operations));
     }
     found.into_values().collect()
 }

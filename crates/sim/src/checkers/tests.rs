@@ -225,3 +225,16 @@ fn concurrent_operations_may_see_either() {
     let history = [put(1, 1, 50, 10), missing(None, 2, 3), get(1, 10, 4, 5)];
     assert_eq!(markers(&history, 200), []);
 }
+
+#[test]
+fn a_recovery_excuses_only_earlier_writes_to_the_keys_that_it_names() {
+    let is_clean = |key, at| {
+        let mut history = History::default();
+        history.invoke(put(1, 10, 20, 10));
+        history.invoke(missing(None, 30, 40));
+        history.roll_back(key, Mono(at));
+        check(&history, circumstances(100)).is_empty()
+    };
+    assert!(is_clean(0, 25));
+    assert!(!is_clean(1, 25) && !is_clean(0, 5) && !is_clean(0, 45));
+}

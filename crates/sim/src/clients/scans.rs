@@ -13,7 +13,8 @@ use crate::values;
 /// A page of a scan.
 #[derive(Debug)]
 pub(super) struct Page {
-    pub(super) partition: PartitionId,
+    /// The last slot of its partition.
+    last: Slot,
     from: Cursor,
     prefix: Bytes,
     want: Want,
@@ -44,7 +45,8 @@ impl Clients {
         let limit = ScanLimit { items, bytes };
         let want = if self.rng.permille(200) { Want::Header } else { Want::Value };
         let op = Op::Scan { partition, from: from.clone(), prefix: prefix.clone(), limit, want };
-        let page = Page { partition, from, prefix, want };
+        let last = self.layout.slots(partition).map_or(from.slot, |slots| *slots.end());
+        let page = Page { last, from, prefix, want };
         let ticket = self.enter(client, host, now, consistency, Question::Page(page));
         (ticket, request(op, consistency, now))
     }
@@ -58,7 +60,8 @@ impl Clients {
         key: usize,
     ) -> (Ticket, Request) {
         let partition = self.partition_of(key);
-        let ticket = self.enter(client, host, now, consistency, Question::Count(partition));
+        let keys = (0..self.keys.len()).filter(|&key| self.partition_of(key) == partition).count();
+        let ticket = self.enter(client, host, now, consistency, Question::Count(partition, keys));
         (ticket, request(Op::Count { partition }, consistency, now))
     }
 
@@ -75,8 +78,7 @@ impl Clients {
         let places: Vec<Cursor> = items.iter().map(place).collect();
         let known = |item: &Item| self.keys.contains(&item.key);
         let within = |at: &Cursor| {
-            let here = self.layout.partition_of(KeyspaceId::DEFAULT, at.slot);
-            here == Some(page.partition)
+            at.slot <= page.last
                 && *at >= page.from
                 && next.is_none_or(|next| at < next)
                 && at.key.starts_with(&page.prefix)
@@ -114,8 +116,7 @@ impl Clients {
         }
     }
 
-    pub(super) fn check_count(&mut self, partition: PartitionId, count: u64) {
-        let keys = (0..self.keys.len()).filter(|&key| self.partition_of(key) == partition).count();
+    pub(super) fn check_count(&mut self, partition: PartitionId, keys: usize, count: u64) {
         if count > keys as u64 {
             self.nonsense.push(format!("{partition:?} counts {count} keys of {keys}"));
         }

@@ -28,11 +28,34 @@ impl World {
     /// Whether a disk may be harmed: only while every node is complete and no other disk is
     /// rotten, since what two of three replicas have lost cannot be restored.
     fn may_harm(&self, host: usize) -> bool {
-        if self.nemesis.rotten.is_some_and(|rotten| rotten != host) {
-            return false;
+        self.may_destroy(&[host]) && self.all_are_whole() && self.is_redundant()
+    }
+
+    /// Whether the disks of all other members are known to be intact.
+    pub(crate) fn may_destroy(&self, hosts: &[usize]) -> bool {
+        self.nemesis.rotten.is_none_or(|rotten| hosts.contains(&rotten))
+            && self.dead_member().is_none()
+            && (self.members().all(|host| !host.harmed) || self.all_are_whole())
+    }
+
+    /// Whether every partition tolerates the loss of a replica.
+    pub(crate) fn is_redundant(&self) -> bool {
+        self.layout.assignments().all(|(_, one)| one.current.len().min(one.target().len()) >= 3)
+    }
+
+    /// Stops a node for good.
+    pub(crate) fn destroy(&mut self, host: usize) {
+        self.trace.note(self.now, || format!("host {host} dies"));
+        self.nemesis.touched_disks = true;
+        self.nemesis.rotten.take_if(|rotten| *rotten == host);
+        self.crash(host, true);
+        if let Some(target) = self.host(host) {
+            target.retired = true;
         }
-        let whole = |node: &Node| node.is_whole();
-        self.hosts.iter().all(|host| !host.paused && host.node.as_ref().is_some_and(whole))
+    }
+
+    fn all_are_whole(&self) -> bool {
+        self.members().all(|host| !host.paused && host.node.as_ref().is_some_and(Node::is_whole))
     }
 
     fn harm(&mut self, host: usize) {
@@ -83,7 +106,9 @@ impl World {
             let values =
                 [self.clients.a_written_value(&mut rng), self.strong.a_written_value(&mut rng)];
             for value in values.iter().flatten().filter(|value| value.len() >= UNIQUE) {
-                let host = value.first().map_or(0, |byte| usize::from(*byte) % self.hosts.len());
+                let host = value
+                    .first()
+                    .map_or(0, |byte| usize::from(*byte) % self.settings.nodes as usize);
                 self.damage(host, &[value]);
             }
         }

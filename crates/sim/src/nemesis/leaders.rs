@@ -8,8 +8,9 @@ use crate::world::{Event, World};
 impl World {
     /// The target of the next fault: half of the time, the leader of a partition in use.
     pub(super) fn victim(&mut self) -> usize {
+        let members = self.member_indexes();
         let rng = &mut self.nemesis.rng;
-        let any = rng.index(self.hosts.len());
+        let any = rng.pick(&members).copied().unwrap_or_default();
         let partition = self.strong.busy_partition(rng).filter(|_| rng.permille(500));
         partition.and_then(|partition| self.leader(partition)).unwrap_or(any)
     }

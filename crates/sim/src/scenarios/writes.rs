@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use kvorum_control::Command;
 use kvorum_core::{Consistency, Reply, Want, limits};
 use kvorum_replication::Ticket;
 use kvorum_shard::In;
@@ -13,9 +14,9 @@ use crate::clients::DEADLINE;
 use crate::history::Written;
 use crate::script::require;
 use crate::settings::Settings;
-use crate::strong::Operation;
 use crate::strong::object::Invocation;
 use crate::strong::object::TxnStep::{self, Add, Delete, Put, Read, Watch};
+use crate::strong::{self, Operation};
 use crate::world::World;
 
 /// The length of a large value, in bytes.
@@ -26,7 +27,7 @@ const LONG: Duration = Duration::from_secs(10);
 /// No reply may show the lost write, neither under the old lease nor to its retry in a later term.
 pub(super) fn deposed_leader(world: &mut World) -> anyhow::Result<()> {
     let (object, [leader, follower, third]) = Object::new(world, false)?;
-    let origin = (third + 1) % world.hosts.len();
+    let origin = world.outsider(&[leader, follower, third])?;
     object.call(world, origin, plain(Put(0, value(1))))?;
     world.cut_link(leader, follower);
     world.cut_link(leader, third);
@@ -116,7 +117,7 @@ pub(super) fn compact_eagerly(settings: &mut Settings) {
 /// The requesting node is cut off until a replica that missed the write leads.
 pub(super) fn retry_after_snapshot(world: &mut World) -> anyhow::Result<()> {
     let (object, [leader, follower, third]) = Object::new(world, true)?;
-    let origin = (third + 1) % world.hosts.len();
+    let origin = world.outsider(&[leader, follower, third])?;
     object.call(world, origin, add())?;
     world.crash(third, false);
     world.cut_one_way(leader, origin);
@@ -261,6 +262,29 @@ pub(super) fn watch_absent(world: &mut World) -> anyhow::Result<()> {
         require!(StrongIsLinearizable, held || round > 0, "the watch of an untouched key failed");
     }
     Ok(())
+}
+
+/// A follower has applied the split entry but not the layout, so it still routes reads to the parent.
+pub(super) fn read_after_split(world: &mut World) -> anyhow::Result<()> {
+    let (object, [leader, follower, _]) = Object::new(world, false)?;
+    object.call(world, leader, plain(Put(0, value(1))))?;
+    world.delay_metadata(follower, true);
+    world.administer(leader, Command::SplitKeyspace("strong".to_owned(), 16))?;
+    world.wait("the keyspace is split", |world| {
+        world.layout.partitions(strong::KEYSPACE).count() == 16
+    })?;
+    world.pass_ms(500)?;
+    object.call(world, leader, plain(Put(0, value(2))))?;
+    world.pass_ms(1)?;
+    let read = Operation {
+        level: Some(Consistency::Follower),
+        ..Operation::new(object.0, plain(Read(0)), world.now)
+    };
+    let request = world.strong.submit(None, read, follower);
+    let ticket = world.dispatch(follower, request, LONG);
+    world.pass_ms(1_000)?;
+    world.delay_metadata(follower, false);
+    expect_reply(world, ticket)
 }
 
 /// An object that only the script uses.

@@ -1,16 +1,20 @@
 //! The final check: after all faults have healed, every node serves and no data is lost.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use kvorum_core::KeyspaceId;
+use kvorum_control::NodeState;
+use kvorum_core::Mode;
 use kvorum_shard::In;
 
 use super::{Event, World};
-use crate::checkers::Property;
+use crate::checkers::{Property, Violation};
 use crate::host::Host;
 use crate::node::Node;
-use crate::{strong, trace};
+use crate::trace;
 
+/// How long the world is left alone before the final check.
+const SETTLE: Duration = Duration::from_secs(20);
 /// How often clients try one of the last operations on a strong object.
 const LOOKS: usize = 3;
 /// How long after one try the next one comes, in microseconds: longer than an operation may take.
@@ -18,14 +22,31 @@ const LOOK_MICROS: u64 = 1_000_000;
 
 impl World {
     /// The final check: everything serves, and nothing is lost.
-    pub(super) fn look(&mut self) {
+    pub(super) fn final_check(&mut self) {
+        // A dead member is a fault that lasts until the operator has removed it.
+        let repaired = self.await_cluster(|world| {
+            let dead = world.dead_member()?;
+            Some(format!("dead node {dead} stays a member: {:?}", world.unsettled()))
+        });
+        self.run_for(SETTLE);
+        self.look();
+        if let Err(Violation { property, details }) =
+            repaired.and_then(|()| self.settle()).and_then(|()| self.check_scratch_keyspace())
+        {
+            self.violated(property, details);
+        }
+        self.end();
+    }
+
+    fn look(&mut self) {
         self.healed = Some(self.now);
         let whole = |host: &Host| host.node.as_ref().is_some_and(Node::is_whole);
-        if let Some(host) = self.hosts.iter().find(|host| !whole(host)) {
+        let lacking = self.members().find(|host| !whole(host));
+        if let Some(host) = lacking {
             let details = format!("node {} does not serve all it holds", host.id);
             self.violated(Property::RecoversAfterHealing, details);
         }
-        self.incomplete = (0..self.hosts.len()).collect();
+        self.incomplete = self.member_indexes().into_iter().collect();
         // One after the other: all at once would be more than a short queue holds.
         let (keys, objects) = (self.clients.keys(), self.strong.objects());
         for (key, wait) in (0..keys).zip((0..).step_by(10_000)) {
@@ -38,14 +59,14 @@ impl World {
             self.after(wait, look(true));
             self.after(writing + wait, look(false));
         }
-        self.after(all + writing + keys.max(objects) as u64 * 10_000, Event::End);
+        self.run_for(Duration::from_micros(all + writing + keys.max(objects) as u64 * 10_000));
     }
 
     /// Looks whether nodes hold all they should. Not once and at the same time at all of them: what a
     /// disk has lost may be found at any moment, and the partition is rebuilt then.
     pub(super) fn look_at_nodes(&mut self) {
         let hosts = &self.hosts;
-        let rebuilds = |host: &Host| host.node.as_ref().is_none_or(Node::rebuilds);
+        let rebuilds = |host: &Host| !host.retired && host.node.as_ref().is_none_or(Node::rebuilds);
         self.incomplete.retain(|&host| hosts.get(host).is_some_and(rebuilds));
         let hinting = |host: &Host| Some((host.id, host.node.as_ref()?.too_many_hints()?));
         if let Some((id, what)) = hosts.iter().find_map(hinting) {
@@ -54,7 +75,8 @@ impl World {
     }
 
     pub(super) fn look_at(&mut self, key: usize) {
-        let host = self.rng.index(self.hosts.len());
+        let turn = self.rng.index(self.hosts.len());
+        let host = self.lasting_member(turn);
         let (ticket, request) = self.clients.look(key, host, self.now);
         self.push(host, In::Request { ticket, request });
     }
@@ -66,7 +88,7 @@ impl World {
             return;
         }
         // Each node in turn, and another one for the read than for the write.
-        let host = (object + usize::from(!write) + earlier) % self.hosts.len().max(1);
+        let host = self.lasting_member(object + usize::from(!write) + earlier);
         let (ticket, request) = self.strong.look(object, host, write, self.now);
         self.trace.note(self.now, || {
             let request = trace::request(&request);
@@ -79,24 +101,36 @@ impl World {
         self.push(host, In::Request { ticket, request });
     }
 
+    /// The members in turn, except those that stop once they are drained.
+    pub(crate) fn lasting_member(&self, turn: usize) -> usize {
+        let nodes = &self.versions.newest().nodes;
+        let lasting = self.members().filter(|host| {
+            nodes.get(&host.id).is_none_or(|node| node.state != NodeState::Removing)
+        });
+        lasting.cycle().nth(turn).map_or(0, |host| self.host_of(host.id))
+    }
+
     /// The end: no node has been rebuilding all the time, and all replicas of a partition hold the
     /// same.
-    pub(super) fn end(&mut self) {
-        self.ended = true;
+    fn end(&mut self) {
         let incomplete = self.incomplete.first().and_then(|host| self.hosts.get(*host));
         if let Some(id) = incomplete.map(|host| host.id) {
             let details = format!("node {id} goes on rebuilding a partition");
             self.violated(Property::RecoversAfterHealing, details);
         }
-        if let Err(details) = self.compare_replicas(strong::KEYSPACE, &BTreeSet::new()) {
-            self.violated(Property::StrongRecoversAfterHealing, details);
+        for keyspace in self.layout.keyspaces().to_vec() {
+            if keyspace.mode == Mode::Strong {
+                if let Err(details) = self.compare_replicas(keyspace.id, &BTreeSet::new()) {
+                    self.violated(Property::StrongRecoversAfterHealing, details);
+                }
+                continue;
+            }
+            let lost = self.lost_keys(keyspace.id);
+            let sums = self.recompute_sums(keyspace.id);
+            if let Err(details) = sums.and_then(|()| self.compare_replicas(keyspace.id, &lost)) {
+                self.violated(Property::ReplicasConverge, details);
+            }
+            self.clients.lose(&lost);
         }
-        let eventual = KeyspaceId::DEFAULT;
-        let lost = self.lost_keys(eventual);
-        let sums = self.recompute_sums(eventual);
-        if let Err(details) = sums.and_then(|()| self.compare_replicas(eventual, &lost)) {
-            self.violated(Property::ReplicasConverge, details);
-        }
-        self.clients.lose(&lost);
     }
 }

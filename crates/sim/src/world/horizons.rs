@@ -1,11 +1,11 @@
 //! Checks that GC horizons are monotonic and that no record appears at or below them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use kvorum_core::{
-    Cursor, Hlc, KeyspaceId, Lsn, Mono, PartitionId, Record, ScanLimit, Slot, Store as _, Version,
-    Want,
+    Cursor, Hlc, KeyspaceId, Layout, Lsn, Mono, PartitionId, Record, ScanLimit, Slot, Store as _,
+    Version, Want,
 };
 
 use super::World;
@@ -25,8 +25,8 @@ pub(super) struct Horizons {
 /// An observation of one replica.
 #[derive(Debug)]
 struct Seen {
-    /// The incarnation of the log it was seen in.
-    log_id: u128,
+    /// Its log id, and the versions at which it was added and last recovered.
+    incarnation: (u128, u64, u64),
     horizon: Hlc,
     /// What it held at or below its GC horizon, but for what may be removed.
     settled: BTreeMap<SlotKey, Version>,
@@ -52,42 +52,71 @@ impl World {
             return;
         }
         self.horizons.next = Mono(self.now.0 + EVERY);
-        let partitions: Vec<PartitionId> = self.layout.partitions(KeyspaceId::DEFAULT).collect();
+        let used = self.clients.slots();
         for host in 0..self.hosts.len() {
-            for partition in &partitions {
-                if let Err(details) = self.watch_horizon(host, *partition) {
+            let Some(metadata) = self.hosts.get(host).and_then(|host| host.metadata.clone()) else {
+                continue;
+            };
+            for partition in metadata.layout.partitions(KeyspaceId::DEFAULT) {
+                if let Err(details) = self.watch_horizon(host, &metadata.layout, &used, partition) {
                     self.violated(Property::HorizonsHold, details);
                 }
             }
         }
     }
 
-    fn watch_horizon(&mut self, host: usize, partition: PartitionId) -> Result<(), String> {
-        let Some(slots) = self.layout.slots(partition) else { return Ok(()) };
-        let Some(node) = self.hosts.get_mut(host).and_then(|host| host.node.as_mut()) else {
+    fn watch_horizon(
+        &mut self,
+        host: usize,
+        layout: &Layout,
+        used: &BTreeSet<Slot>,
+        partition: PartitionId,
+    ) -> Result<(), String> {
+        let Some((slots, assignment)) = layout.slots(partition).zip(layout.assignment(partition))
+        else {
             return Ok(());
         };
-        // What is rebuilt gets what is settled from the others.
-        let whole = node.is_whole();
+        let Some((id, node)) =
+            self.hosts.get_mut(host).and_then(|host| Some((host.id, host.node.as_mut()?)))
+        else {
+            return Ok(());
+        };
+        // A rebuilding replica or the target of a move gets what is settled from the others.
+        let whole = node.is_whole() && assignment.current.contains(&id);
         let horizon = node.shard.as_ref().and_then(|shard| shard.horizon(partition));
         let Some(horizon) = horizon.filter(|_| whole) else {
             self.horizons.seen.remove(&(host, partition));
             return Ok(());
         };
-        let (from, keyspace) = (Cursor::start_of(*slots.start()), KeyspaceId::DEFAULT);
-        let page = node.store.page(keyspace, &from, *slots.end(), b"", EVERYTHING, Want::Header);
+        let items = used.range(slots).flat_map(|&slot| {
+            node.store
+                .page(
+                    KeyspaceId::DEFAULT,
+                    &Cursor::start_of(slot),
+                    slot,
+                    b"",
+                    EVERYTHING,
+                    Want::Header,
+                )
+                .items
+        });
         // What may be removed is gone for good when that is durable; until then a crash brings it
         // back.
-        let settled = page.items.into_iter().filter(|(_, stored)| {
+        let settled = items.filter(|(_, stored)| {
             let header = stored.header;
             header.version.hlc <= horizon && !header.may_be_purged(horizon)
         });
         let place = |record: Record| (record.slot, record.key);
         let settled =
             settled.map(|(record, stored)| (place(record), stored.header.version)).collect();
-        let mut now = Seen { log_id: node.log_id(), horizon, settled, fading: Vec::new() };
+        let mut now = Seen {
+            incarnation: (node.log_id(), assignment.since(id), assignment.forced),
+            horizon,
+            settled,
+            fading: Vec::new(),
+        };
         let before = self.horizons.seen.get(&(host, partition));
-        let before = before.filter(|before| before.log_id == now.log_id);
+        let before = before.filter(|before| before.incarnation == now.incarnation);
         let result = before.map_or(Ok(()), |before| {
             now.remember(before, node.store.newest(), node.store.durable());
             now.follows(before)

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use kvorum_cluster::bootstrap::RefusalKind;
+use kvorum_control::Metadata;
 use kvorum_core::{Mono, Reply};
 use kvorum_replication::Report;
 use kvorum_shard::{In, Out, Shard};
@@ -50,7 +52,7 @@ impl World {
             return;
         }
         let out = node.turn(now);
-        self.trace.note(mono, || format!("node {id} turn: {} effects", out.len()));
+        self.trace.mix(mono.0 ^ u64::from(id.get()) << 40 ^ (out.len() as u64) << 48);
         for effect in out {
             self.effect(host, effect);
         }
@@ -93,8 +95,14 @@ impl World {
             }
             Out::Rebuilt(partition) => {
                 self.trace.note(self.now, || format!("host {host} rebuilt {partition:?}"));
+            }
+            Out::Metadata(metadata) => self.adopted(host, &metadata),
+            Out::Admin { ticket, outcome } => self.command_answered(ticket, outcome),
+            Out::ViewChanged => {}
+            Out::Restored => {
+                self.trace.note(self.now, || format!("host {host} is restored"));
                 if let Some(node) = self.host(host).and_then(|host| host.node.as_mut()) {
-                    node.rebuilt(partition);
+                    node.restored();
                 }
                 self.advance(host);
             }
@@ -171,14 +179,14 @@ impl World {
 
     /// Starts the node of a host.
     pub(crate) fn start(&mut self, host: usize) {
-        let (layout, settings) = (Arc::clone(&self.layout), self.settings.clone());
+        let (layout, settings) = (Arc::clone(&self.bootstrap), self.settings.clone());
         let now = self.now;
         let interrupted = self.nemesis.interruption(&self.settings);
         let Some(target) = self.hosts.get_mut(host) else { return };
-        if target.node.is_some() || target.unfit {
+        if target.node.is_some() || target.unfit || target.retired {
             return;
         }
-        match target.start(&layout, &settings, now, interrupted.map(|(calls, _)| calls)) {
+        match target.start(layout, &settings, now, interrupted.map(|(calls, _)| calls)) {
             Ok(recovery) => {
                 if target.jump_ms != 0 {
                     self.clock_error_ms = self.clock_error_ms.max(SAMPLING_ERROR_MS);
@@ -205,6 +213,25 @@ impl World {
         }
     }
 
+    /// Hands a blank node the metadata that lists it.
+    pub(crate) fn admit(&mut self, host: usize, metadata: Arc<Metadata>) {
+        let Some(target) = self.hosts.get_mut(host) else { return };
+        let now = target.now(self.now);
+        if let Some(node) = &mut target.node {
+            node.admit(metadata, now);
+        }
+    }
+
+    /// Starts a removed node once more.
+    pub(crate) fn revive(&mut self, host: usize) {
+        let Some(target) = self.host(host).filter(|target| target.retired) else { return };
+        target.retired = false;
+        self.start(host);
+        if let Some(target) = self.host(host) {
+            target.retired = true;
+        }
+    }
+
     /// A node cannot go on, which no schedule of faults may lead to. It stays down.
     fn unfit(&mut self, host: usize, why: &str) {
         self.violated(Property::RecoversAfterHealing, format!("host {host} must not serve: {why}"));
@@ -221,7 +248,10 @@ impl World {
         let now = target.now(mono);
         let Some(node) = &mut target.node else { return };
         if let Err(refusal) = node.advance(now) {
-            self.unfit(host, &refusal.to_string());
+            match target.retired && refusal.kind == RefusalKind::Removed {
+                true => self.crash(host, false),
+                false => self.unfit(host, &refusal.to_string()),
+            }
             return;
         }
         if let Some(reason) = node.rebuilds_because().filter(|_| !target.harmed) {

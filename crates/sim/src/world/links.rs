@@ -63,7 +63,7 @@ impl World {
         let Some(link) = self.network.link(a, b) else { return };
         let healthy = link.is_whole() && a_runs && b_runs && a_acts && b_acts;
         if link.is_closed() {
-            if healthy && self.rng.permille(300) {
+            if healthy && (self.dials(a, b) || self.dials(b, a)) && self.rng.permille(300) {
                 self.connect(a, b);
             }
             return;
@@ -83,6 +83,13 @@ impl World {
                 }
             }
         }
+    }
+
+    fn dials(&self, from: NodeId, to: NodeId) -> bool {
+        self.hosts
+            .get(self.host_of(from))
+            .and_then(|host| host.node.as_ref())
+            .is_some_and(|node| node.knows(to))
     }
 
     /// Introduces two nodes to each other. Returns whether they will work together.
@@ -105,7 +112,7 @@ impl World {
     }
 
     pub(super) fn hello(&self, from: NodeId, to: NodeId) -> Option<Hello> {
-        self.hosts.get(self.host_of(from))?.node.as_ref().map(|node| node.hello(to))
+        self.hosts.get(self.host_of(from))?.node.as_ref()?.hello(to)
     }
 
     pub(super) fn receive(&mut self, id: NodeId, hello: &Hello) -> Result<(), Refusal> {

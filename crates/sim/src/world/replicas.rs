@@ -22,7 +22,7 @@ impl World {
         let mut newest: BTreeMap<Vec<u8>, (Version, bool)> = BTreeMap::new();
         for partition in partitions {
             for (key, header, value) in
-                self.members(keyspace, partition).into_iter().flat_map(|m| m.1)
+                self.copies(keyspace, partition).into_iter().flat_map(|m| m.1)
             {
                 let (version, is_readable) = newest.entry(key).or_insert((header.version, false));
                 if header.version > *version {
@@ -38,11 +38,7 @@ impl World {
             .collect()
     }
 
-    fn members(
-        &mut self,
-        keyspace: KeyspaceId,
-        partition: PartitionId,
-    ) -> Vec<(NodeId, Vec<Held>)> {
+    fn copies(&mut self, keyspace: KeyspaceId, partition: PartitionId) -> Vec<(NodeId, Vec<Held>)> {
         let members = self.layout.replicas(partition).to_vec();
         let held = |node| Some((node, self.held(node, keyspace, partition)?));
         members.into_iter().filter_map(held).collect()
@@ -59,7 +55,7 @@ impl World {
     ) -> Result<(), String> {
         let partitions: Vec<PartitionId> = self.layout.partitions(keyspace).collect();
         for partition in partitions {
-            let mut held = self.members(keyspace, partition);
+            let mut held = self.copies(keyspace, partition);
             for (_, held) in &mut held {
                 held.retain(|(key, ..)| !lost.contains(key));
             }

@@ -179,3 +179,12 @@ fn a_watch_may_fail_spuriously_but_must_notice_a_short_lived_value() {
     assert_eq!(violated(&touched(false)), []);
     assert_eq!(violated(&touched(true)), [S1]);
 }
+
+#[test]
+fn a_rollback_excuses_neither_earlier_reads_nor_refused_writes() {
+    let late = |seen| Operation { after_rollback: true, ..read(seen, 300) };
+    assert_eq!(violated(&[put(7, 0, 100, done(false)), late(None)]), []);
+    assert_eq!(violated(&[put(7, 0, 100, done(false)), read(None, 200), late(None)]), [S1]);
+    let refused = put(7, 0, 100, Completion::Failed(Executed::No));
+    assert_eq!(violated(&[refused, late(Some(7))]), [Property::NotExecutedNeverShows]);
+}

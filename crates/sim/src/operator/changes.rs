@@ -1,0 +1,118 @@
+//! Random changes of the cluster. Many are impossible, and the control plane must refuse those.
+
+use std::sync::Arc;
+
+use kvorum_control::{Command, KeyspaceSpec, NodeState};
+use kvorum_core::{Mode, NodeId};
+
+use super::scratch;
+use crate::world::World;
+
+/// These keep a seed quick.
+const MAX_MEMBERS: usize = 5;
+const MAX_PARTITIONS: usize = 16;
+
+#[derive(Clone, Copy, Debug)]
+enum Change {
+    Join,
+    Drain,
+    Undrain,
+    Remove,
+    Rebalance,
+    Revive,
+    LoseNode,
+    LoseMajority,
+    Replication,
+    Split,
+    Create,
+    Drop,
+}
+
+impl World {
+    pub(super) fn change_cluster(&mut self) {
+        use Change::{
+            Create, Drain, Drop, Join, LoseMajority, LoseNode, Rebalance, Remove, Replication,
+            Revive, Split, Undrain,
+        };
+        let allowed = self.settings.changes;
+        let groups: [(bool, &[Change]); 8] = [
+            (allowed.nodes, &[Join, Join, Drain, Drain, Undrain, Remove, Rebalance]),
+            (allowed.evictions && self.members().count() <= self.settings.replicas, &[Join; 8]),
+            (self.hosts.iter().any(|host| host.retired), &[Revive]),
+            (allowed.replacements, &[LoseNode]),
+            (allowed.recoveries && self.versions.newest().epoch() < 2, &[LoseMajority]),
+            (allowed.replication, &[Replication; 3]),
+            (allowed.splits, &[Split; 3]),
+            (allowed.keyspaces, &[Create, Drop]),
+        ];
+        let changes: Vec<_> =
+            groups.iter().filter(|(may, _)| *may).flat_map(|(_, changes)| *changes).collect();
+        match self.operator.rng.pick(&changes) {
+            Some(Join) if self.members().count() < MAX_MEMBERS => self.add_host(),
+            Some(Revive) => self.revive_one(),
+            Some(LoseNode) => self.lose_node(),
+            Some(LoseMajority) => self.lose_majority(),
+            change => {
+                if let Some(command) = change.and_then(|change| self.draw_command(**change)) {
+                    let via = self.any_server();
+                    self.command(via, command);
+                }
+            }
+        }
+    }
+
+    fn draw_command(&mut self, change: Change) -> Option<Command> {
+        let (metadata, rng) = (Arc::clone(self.versions.newest()), &mut self.operator.rng);
+        let layout = &metadata.layout;
+        let (node, keyspace) = (*rng.pick(layout.nodes())?, rng.pick(layout.keyspaces())?);
+        let name = keyspace.name.clone();
+        let replication = rng
+            .pick(&[1, 2, 3, 3, 4, 5])
+            .map(|factor| self.settings.min_replication().max(*factor));
+        let spec = KeyspaceSpec { replication, ..KeyspaceSpec::default() };
+        let count = |mode, wanted: usize| {
+            let wanted = if mode == Mode::Eventual {
+                self.settings.changes.eventual_partitions(wanted)
+            } else {
+                wanted
+            };
+            u16::try_from(wanted.min(MAX_PARTITIONS)).ok()
+        };
+        Some(match change {
+            Change::Drain => Command::Drain(node),
+            Change::Undrain => {
+                let is_draining = |id: &&NodeId| {
+                    metadata.nodes.get(id).is_some_and(|node| node.state == NodeState::Draining)
+                };
+                Command::Undrain(*layout.nodes().iter().find(is_draining)?)
+            }
+            Change::Remove => Command::Remove(node),
+            Change::Rebalance => Command::Rebalance,
+            Change::Replication => Command::AlterKeyspace(name, spec),
+            Change::Split => {
+                let partitions = layout.partitions(keyspace.id).count() << rng.between(1, 2);
+                Command::SplitKeyspace(name, count(keyspace.mode, partitions)?)
+            }
+            Change::Create => {
+                let mode = rng.pick(&[Mode::Eventual, Mode::Strong]).copied();
+                Command::CreateKeyspace(
+                    scratch::NAME.to_owned(),
+                    KeyspaceSpec { mode, partitions: count(mode?, 1 << rng.index(3)), ..spec },
+                )
+            }
+            Change::Drop => Command::DropKeyspace(scratch::NAME.to_owned()),
+            Change::Join | Change::Revive | Change::LoseNode | Change::LoseMajority => return None,
+        })
+    }
+
+    /// One at a time: old members that return together would form a cluster of their own.
+    fn revive_one(&mut self) {
+        let retired: Vec<_> = self.hosts.iter().filter(|host| host.retired).collect();
+        if retired.iter().all(|host| host.node.is_none())
+            && self.members().all(|host| host.metadata.is_some())
+            && let Some(host) = self.operator.rng.pick(&retired)
+        {
+            self.revive(self.host_of(host.id));
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! Nodes that die, and the operator's response: replacement, removal or recovery.
+
+use kvorum_control::{Command, NodeState, Plan};
+use kvorum_core::{NodeId, PartitionId};
+
+use super::Purpose;
+use crate::host::Host;
+use crate::recovery::Recovery;
+use crate::world::World;
+
+/// What is done about dead members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Repair {
+    Remove,
+    Replace(Option<NodeId>),
+    Recover,
+}
+
+impl World {
+    /// A node that is gone for good, and that some member still counts on.
+    pub(crate) fn dead_member(&self) -> Option<NodeId> {
+        let layouts = self
+            .members()
+            .filter_map(|host| Some(&host.metadata.as_ref()?.layout))
+            .chain([&self.layout]);
+        let mut retired = self.hosts.iter().filter(|host| host.retired).map(|host| host.id);
+        retired.find(|id| layouts.clone().any(|layout| layout.nodes().contains(id)))
+    }
+
+    /// A node dies that every partition can spare.
+    pub(super) fn lose_node(&mut self) {
+        let host = self.any_server();
+        if host >= self.hosts.len() || !self.may_destroy(&[host]) || !self.is_redundant() {
+            return;
+        }
+        self.destroy(host);
+        self.add_host();
+        let repairs = [
+            Repair::Remove,
+            Repair::Replace(None),
+            Repair::Replace(self.hosts.last().map(|host| host.id)),
+        ];
+        self.operator.repair = self.operator.rng.pick(&repairs).copied().unwrap_or(Repair::Remove);
+    }
+
+    /// So many replicas of one partition die that it has no quorum.
+    pub(super) fn lose_majority(&mut self) {
+        let partitions: Vec<PartitionId> = self.layout.assignments().map(|(id, _)| id).collect();
+        let Some(partition) = self.operator.rng.pick(&partitions) else { return };
+        let mut victims: Vec<_> =
+            self.layout.replicas(*partition).iter().map(|id| self.host_of(*id)).collect();
+        for _ in 0..victims.len() / 2 {
+            victims.swap_remove(self.operator.rng.index(victims.len()));
+        }
+        let survives = |id: &NodeId| !victims.contains(&self.host_of(*id));
+        let nodes = &self.versions.newest().nodes;
+        if nodes.iter().any(|(id, node)| node.state == NodeState::Active && survives(id))
+            && self.may_destroy(&victims)
+        {
+            victims.into_iter().for_each(|host| self.destroy(host));
+            self.operator.repair = Repair::Recover;
+        }
+    }
+
+    pub(super) fn repair(&mut self, dead: NodeId) {
+        let command = match self.operator.repair {
+            // The chosen node may be down or evicted by now.
+            Repair::Replace(by) => {
+                Command::Replace(dead, by.filter(|_| !self.nemesis.is_stopped()))
+            }
+            Repair::Remove => Command::Remove(dead),
+            Repair::Recover => return self.plan_recovery(dead),
+        };
+        self.replenish();
+        let via = self.any_server();
+        self.command(via, command);
+    }
+
+    fn plan_recovery(&mut self, dead: NodeId) {
+        let version = |host: &&Host| host.metadata.as_ref().map(|metadata| metadata.version());
+        let newest = self.members().max_by_key(version).filter(|host| !host.paused);
+        if let Some(host) = newest
+            && host
+                .metadata
+                .as_ref()
+                .is_some_and(|metadata| metadata.layout.nodes().contains(&dead))
+        {
+            let via = self.host_of(host.id);
+            self.delay_metadata(via, false);
+            self.send_command(via, Command::Recover, Purpose::PlanRecovery { via });
+        }
+    }
+
+    /// Agrees to a plan that removes all dead nodes, and no other that has served.
+    pub(super) fn confirm_recovery(&mut self, via: usize, plan: Box<Plan>) {
+        let known = self.hosts.get(via).and_then(|host| host.metadata.as_ref());
+        if known.is_none_or(|known| known.epoch() == plan.metadata.epoch()) {
+            // A move has saved the majority.
+            if let Some(dead) = self.dead_member() {
+                self.command(via, Command::Remove(dead));
+            }
+            return self.replenish();
+        }
+        let nodes = &self.versions.newest().nodes;
+        let is_right = |host: &Host| match plan.metadata.layout.nodes().contains(&host.id) {
+            true => !host.retired,
+            false => {
+                host.retired
+                    || !plan.metadata.nodes.contains_key(&host.id)
+                    || nodes.get(&host.id).is_none_or(|node| node.state == NodeState::Joining)
+            }
+        };
+        if self.hosts.iter().all(is_right) {
+            self.versions.forget_from(plan.metadata.epoch());
+            self.operator.confirmed = Some(plan);
+            self.send_command(via, Command::Recover, Purpose::Recover);
+        }
+    }
+
+    /// The first node has adopted a recovery. Those that it left out are stopped and replaced.
+    pub(crate) fn recovered(&mut self) {
+        let Some(plan) = self.operator.confirmed.take() else { return };
+        self.operator.recoveries.push(Recovery::new(self.now, &plan));
+        self.strong.retire_objects(self.now);
+        let gone =
+            self.hosts.iter().map(|host| host.id).filter(|id| !self.layout.nodes().contains(id));
+        for id in gone.collect::<Vec<_>>() {
+            self.destroy(self.host_of(id));
+        }
+        self.replenish();
+    }
+
+    /// Adds as many nodes as the highest replication factor needs.
+    fn replenish(&mut self) {
+        let factors =
+            self.layout.keyspaces().iter().filter_map(|keyspace| {
+                Some(self.layout.placement(keyspace.placement)?.replication)
+            });
+        let leaves =
+            |host: &Host| {
+                self.versions.newest().nodes.get(&host.id).is_some_and(|node| {
+                    matches!(node.state, NodeState::Draining | NodeState::Removing)
+                })
+            };
+        let active = self.members().filter(|host| !leaves(host)).count();
+        (active..factors.max().unwrap_or_default().into()).for_each(|_| self.add_host());
+    }
+
+    /// The executed plan replaces the dry run.
+    pub(super) fn amend_recovery(&mut self, plan: &Plan) {
+        if plan.metadata.epoch() == self.versions.newest().epoch()
+            && let Some(last) = self.operator.recoveries.last_mut()
+        {
+            *last = Recovery::new(last.at(), plan);
+        }
+    }
+}

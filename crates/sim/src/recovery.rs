@@ -1,0 +1,34 @@
+//! The losses that a recovery from a lost majority has announced. The checkers excuse no others.
+
+use std::ops::RangeInclusive;
+
+use kvorum_control::Plan;
+use kvorum_core::{KeyspaceId, Mono, Slot};
+
+/// One recovery.
+#[derive(Debug)]
+pub struct Recovery {
+    at: Mono,
+    losses: Vec<(KeyspaceId, RangeInclusive<Slot>)>,
+}
+
+impl Recovery {
+    /// A plan that took effect at a time.
+    pub fn new(at: Mono, plan: &Plan) -> Recovery {
+        let layout = &plan.metadata.layout;
+        let losses = plan.losses.iter().filter_map(|loss| {
+            Some((layout.keyspace_named(&loss.keyspace)?.id, layout.slots(loss.partition)?))
+        });
+        Recovery { at, losses: losses.collect() }
+    }
+
+    /// When the first node adopted it.
+    pub const fn at(&self) -> Mono {
+        self.at
+    }
+
+    /// Whether the plan names the partition of a slot.
+    pub fn may_lose(&self, keyspace: KeyspaceId, slot: Slot) -> bool {
+        self.losses.iter().any(|(id, slots)| *id == keyspace && slots.contains(&slot))
+    }
+}
