@@ -142,6 +142,7 @@ pub const PROOFS: &[(Scenario, Mutation, &[Property])] = &[
     (Scenario::WatchAbsent, Mutation::Raft(Raft::ForgetDeletions), &[S1]),
     (Scenario::OnlineChanges, Mutation::Shard(Shard::KeepMovedData), &[C1]),
     (Scenario::ConcurrentCommands, Mutation::Shard(Shard::BlindMetadataWrite), &[C2]),
+    (Scenario::ReadAfterSplit, Mutation::Raft(Raft::ReadAfterSplit), &[S1]),
 ];
 
 impl Scenario {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use kvorum_control::{Command, KeyspaceSpec};
 use kvorum_core::{Executed, KeyspaceId, NodeId, PartitionId, Slot, limits};
 use kvorum_storage::SimDisk;
@@ -42,8 +42,10 @@ pub(super) fn configure_large(settings: &mut Settings) {
 
 /// Two of three voters die and all other nodes restart. Partitions with a majority are served.
 pub(super) fn no_metadata_quorum(world: &mut World) -> anyhow::Result<()> {
-    let [leader, follower, third] = world.roles(Some(PartitionId::METADATA))?;
-    let (dead, mut living) = ([leader, follower], world.member_indexes());
+    let [first, second, third] = world.replica_hosts(PartitionId::METADATA)[..] else {
+        bail!("there are not three voters")
+    };
+    let (dead, mut living) = ([first, second], world.member_indexes());
     living.iter().for_each(|host| world.crash(*host, true));
     living.retain(|host| !dead.contains(host));
     living.iter().for_each(|host| world.start(*host));

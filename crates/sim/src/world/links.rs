@@ -123,11 +123,13 @@ impl World {
         target.node.as_mut().map_or(Ok(()), |node| node.receive(hello, now))
     }
 
-    /// Connects two nodes that have met and serve.
+    /// Connects two nodes that have met, and whose shards list both as members.
     pub(super) fn connect(&mut self, a: NodeId, b: NodeId) {
         let serves = |world: &World, id| {
             let host = world.hosts.get(world.host_of(id));
-            host.and_then(|host| host.node.as_ref()).is_some_and(|node| node.shard.is_some())
+            host.and_then(|host| host.metadata.as_ref()).is_some_and(|metadata| {
+                [a, b].iter().all(|id| metadata.layout.nodes().contains(id))
+            })
         };
         if !self.introduce(a, b) || !serves(self, a) || !serves(self, b) {
             return;
