@@ -98,7 +98,13 @@ pub fn check(history: &History, circumstances: RunFacts) -> Vec<Violation> {
             note(ordered(repaired, repaired, Property::ReadsNeverGoBack));
             note(later_writes_win(operations));
             let is_lost = history.is_lost(*key);
-            note(nothing_is_lost(operations, circumstances, &removals, is_lost));
+            let disks_kept = circumstances.disks_kept && !history.is_abandoned(*key);
+            note(nothing_is_lost(
+                operations,
+                RunFacts { disks_kept, ..circumstances },
+                &removals,
+                is_lost,
+            ));
         }
     }
     found.into_values().collect()

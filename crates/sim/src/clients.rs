@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_core::layout::MoveStage;
 use kvorum_core::{
     Consistency, Cursor, Executed, Identity, KeyspaceId, Layout, Mono, Op, Outcome, PartitionId,
     Reply, Request, Slot, Version, Want,
@@ -106,6 +107,17 @@ impl Clients {
 
     /// Follows a change of the layout.
     pub fn set_layout(&mut self, layout: Arc<Layout>) {
+        for key in 0..self.keys.len() {
+            let partition = self.partition_of(key);
+            // A handover ends the stage. Within it, only abandoned nodes leave the list.
+            if let Some((old, new)) =
+                self.layout.assignment(partition).zip(layout.assignment(partition))
+                && new.stage == MoveStage::Cleanup
+                && new.leaving.len() < old.leaving.len()
+            {
+                self.history.abandon(key);
+            }
+        }
         self.layout = layout;
     }
 

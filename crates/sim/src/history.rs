@@ -88,6 +88,8 @@ pub struct History {
     operations: Vec<Operation>,
     /// Keys whose newest version is lost for good.
     lost: BTreeSet<usize>,
+    /// Keys of which an unreachable replica was dropped without a handover.
+    abandoned: BTreeSet<usize>,
     /// The keys whose earlier writes a recovery may have lost, and its time.
     rollbacks: BTreeSet<(usize, Mono)>,
 }
@@ -115,6 +117,17 @@ impl History {
     #[must_use]
     pub fn is_lost(&self, key: usize) -> bool {
         self.lost.contains(&key)
+    }
+
+    /// A move has given up on an unreachable replica of a key, which is like losing its disk.
+    pub fn abandon(&mut self, key: usize) {
+        self.abandoned.insert(key);
+    }
+
+    /// Whether writes that only one replica had may be lost that way.
+    #[must_use]
+    pub fn is_abandoned(&self, key: usize) -> bool {
+        self.abandoned.contains(&key)
     }
 
     /// A recovery has named the partition of a key as lost.

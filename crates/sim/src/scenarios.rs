@@ -23,9 +23,9 @@ use crate::mutations::Mutation;
 use crate::property::Property::{
     self, AvailableDuringFault as A1, ClusterSettles as C1, ExpiryFollowsTrueTime as T1,
     IncrementsCountOnce as S3, IntactCopyIsServed as A3, LeadershipIsStable as A2,
-    MetadataIsConsistent as C2, PipelinesAreOrdered as S6, RecoversAfterHealing as E10,
-    ReplicasConverge as E2, RetriesGetTheirReply as S7, SpaceIsReclaimed as A4,
-    StrongIsLinearizable as S1,
+    MetadataIsConsistent as C2, PipelinesAreOrdered as S6, ReadsSeeAcknowledgedWrites as E3,
+    RecoversAfterHealing as E10, ReplicasConverge as E2, RetriesGetTheirReply as S7,
+    SpaceIsReclaimed as A4, StrongIsLinearizable as S1,
 };
 use crate::property::Violation;
 use crate::settings::{Cache, Settings};
@@ -96,7 +96,9 @@ pub enum Scenario {
     /// All nodes change the metadata at once.
     ConcurrentCommands,
     /// A coordinator writes by the layout from before a move.
-    StaleCoordinator,
+    StaleWriter,
+    /// A coordinator reads from the old replicas after a move.
+    StaleReader,
     /// A move starts from replicas that have each missed a write.
     DivergentSources,
     /// A node that lags in metadata reads from the parent of a split.
@@ -142,6 +144,9 @@ pub const PROOFS: &[(Scenario, Mutation, &[Property])] = &[
     (Scenario::WatchAbsent, Mutation::Raft(Raft::ForgetDeletions), &[S1]),
     (Scenario::OnlineChanges, Mutation::Shard(Shard::KeepMovedData), &[C1]),
     (Scenario::ConcurrentCommands, Mutation::Shard(Shard::BlindMetadataWrite), &[C2]),
+    (Scenario::StaleWriter, Mutation::Leaderless(Eventual::NoJointFence), &[E3]),
+    (Scenario::StaleReader, Mutation::Leaderless(Eventual::NoSwapFence), &[E3]),
+    (Scenario::DivergentSources, Mutation::Leaderless(Eventual::CatchUpFromOneSource), &[E3]),
     (Scenario::ReadAfterSplit, Mutation::Raft(Raft::ReadAfterSplit), &[S1]),
 ];
 
@@ -189,8 +194,8 @@ impl Scenario {
             Scenario::OneToThree => scaling::configure(settings, 1, settings.strong.partitions),
             Scenario::JoinCost => scaling::configure(settings, 3, 16),
             Scenario::FiftyNodes => scaling::configure_large(settings),
-            Scenario::StaleCoordinator => layouts::configure(settings, 1),
-            Scenario::DivergentSources => layouts::configure(settings, 3),
+            Scenario::StaleWriter | Scenario::StaleReader => layouts::configure(settings, 4, 3),
+            Scenario::DivergentSources => layouts::configure(settings, 5, 5),
             _ => {}
         }
     }
@@ -224,7 +229,8 @@ impl Scenario {
             Scenario::FailedTransfer => writes::failed_transfer,
             Scenario::ExpiryBeforeCrash => writes::expiry_before_crash,
             Scenario::ReadAfterSplit => writes::read_after_split,
-            Scenario::StaleCoordinator => layouts::stale_coordinator,
+            Scenario::StaleWriter => layouts::stale_writer,
+            Scenario::StaleReader => layouts::stale_reader,
             Scenario::DivergentSources => layouts::divergent_sources,
             Scenario::NoMetadataQuorum => scaling::no_metadata_quorum,
             Scenario::OnlineChanges => scaling::online_changes,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kvorum_cluster::bootstrap::RefusalKind;
-use kvorum_control::{Metadata, NodeState};
+use kvorum_control::Metadata;
 use kvorum_core::{Mono, Reply};
 use kvorum_replication::Report;
 use kvorum_shard::{In, Out, Shard};
@@ -118,8 +118,7 @@ impl World {
             }
             Out::Count(event) => self.trace.note(self.now, || format!("host {host}: {event:?}")),
             // Its frames may share a turn with its removal.
-            Out::BadFrame { from, .. }
-                if self.versions.newest().state(from) == NodeState::Removed => {}
+            Out::BadFrame { from, .. } if !self.layout.nodes().contains(&from) => {}
             Out::BadFrame { from, reason } => {
                 let details = format!("host {host} got a bad frame from {from}: {reason}");
                 self.violated(Property::RecoversAfterHealing, details);
