@@ -1,8 +1,12 @@
 //! A connection that stays with one node and fails over to the members that it has learned of.
 
 use std::collections::VecDeque;
+use std::time::{Duration, Instant};
 
 use kvorum_client::{Change, Client, ClusterStatus, Error, Options, Plan};
+
+const RETRY_FOR: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The connection of one command.
 pub struct Session {
@@ -23,12 +27,12 @@ impl Session {
     /// Plans a change on the first node that can.
     pub async fn plan(&mut self, change: &Change) -> Result<Plan, Error> {
         for _ in 0..self.others.len() {
-            match self.client.plan(change).await {
+            match retrying(|| self.client.plan(change)).await {
                 Err(Error::Unavailable { .. }) => self.fail_over(),
                 outcome => return outcome,
             }
         }
-        self.client.plan(change).await
+        retrying(|| self.client.plan(change)).await
     }
 
     /// Commits a change on the node that planned it: a recovery depends on which nodes that one reaches.
@@ -37,7 +41,7 @@ impl Session {
         if let Ok(status) = self.client.cluster_status(false).await {
             self.learn(&status);
         }
-        self.client.apply(change).await
+        retrying(|| self.client.apply(change)).await
     }
 
     /// The status according to the committed metadata. After an error the next call asks another node.
@@ -65,6 +69,23 @@ impl Session {
         if let Ok(client) = Client::new(options) {
             self.client = client;
             self.others.extend(previous);
+        }
+    }
+}
+
+/// Retries while the node is starting, or the reports of the nodes disagree just after a failure.
+async fn retrying<F: Future<Output = Result<Plan, Error>>>(
+    call: impl Fn() -> F,
+) -> Result<Plan, Error> {
+    let started = Instant::now();
+    loop {
+        match call().await {
+            Err(Error::Unavailable { code, .. })
+                if code == "NOTSERVING" && started.elapsed() < RETRY_FOR =>
+            {
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+            outcome => return outcome,
         }
     }
 }
