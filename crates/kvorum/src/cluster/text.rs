@@ -13,7 +13,9 @@ const MAX_MOVES: usize = 10;
 pub fn plan(plan: &Plan) -> String {
     let mut lines = plan.notes.clone();
     lines.extend(losses(&plan.losses));
-    lines.extend(moves(&plan.moves));
+    // A recovery also lists the partitions that stay on their survivors.
+    let real: Vec<Move> = plan.moves.iter().filter(|one| one.from != one.to).cloned().collect();
+    lines.extend(moves(&real));
     if lines.is_empty() { "no replica has to move".to_owned() } else { lines.join("\n") }
 }
 
