@@ -183,3 +183,86 @@ fn count(set: &[NodeId], test: impl Fn(NodeId) -> bool) -> usize {
 fn is_majority(set: &[NodeId], test: impl Fn(NodeId) -> bool) -> bool {
     2 * count(set, test) > set.len()
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::view::NodeReport;
+
+    const PARTITION: PartitionId = PartitionId { placement: 0, number: 0 };
+
+    fn ids(nodes: &[u32]) -> Vec<NodeId> {
+        nodes.iter().copied().filter_map(NodeId::new).collect()
+    }
+
+    /// Node 4 replaces node 3.
+    fn moving(stage: MoveStage) -> Assignment {
+        Assignment {
+            version: 5,
+            stage,
+            next: ids(&[1, 2, 4]),
+            ..Assignment::initial(ids(&[1, 2, 3]))
+        }
+    }
+
+    /// The nodes that have done their work, and those that are behind and incomplete.
+    fn view(done: &[u32], behind: &[u32]) -> ClusterView {
+        let report = |node: NodeId| {
+            let rebuilding = behind.contains(&node.get());
+            let version = if rebuilding { 0 } else { u64::MAX };
+            let mut replica = ReplicaReport { rebuilding, ..ReplicaReport::default() };
+            replica.progress.done = version;
+            let replicas = [(PARTITION, replica)].into();
+            (node, Arc::new(NodeReport { version, replicas, ..NodeReport::default() }))
+        };
+        ClusterView { reports: ids(&[done, behind].concat()).into_iter().map(report).collect() }
+    }
+
+    fn step(old: &Assignment, view: &ClusterView, abandoned: &[u32]) -> Option<Assignment> {
+        advance(PARTITION, old, view, &|node| abandoned.contains(&node.get()), old.version + 1)
+    }
+
+    #[test]
+    fn a_move_sets_both_fences_and_waits_for_a_dead_source_only_to_hand_over() {
+        let view = view(&[1, 2, 4], &[]);
+        let stages: Vec<_> =
+            std::iter::successors(Some(moving(MoveStage::Joint)), |old| step(old, &view, &[]))
+                .collect();
+        assert_eq!(stages.iter().map(|one| one.fence).collect::<Vec<_>>(), [0, 5, 5, 7, 7]);
+        assert_eq!(stages[4].leaving, ids(&[3]));
+        assert_eq!(step(&stages[4], &view, &[3]).unwrap().stage, MoveStage::Stable);
+    }
+
+    #[test]
+    fn no_barrier_passes_without_a_fenced_majority_whoever_is_abandoned() {
+        for stage in [MoveStage::Joint, MoveStage::CatchUp, MoveStage::Swap, MoveStage::Fenced] {
+            assert_eq!(step(&moving(stage), &view(&[1, 4], &[2]), &[2, 3]), None);
+            assert_eq!(step(&moving(stage), &view(&[1, 2, 3], &[4]), &[]), None);
+        }
+    }
+
+    #[test]
+    fn a_lost_target_or_an_unavailable_next_set_rolls_the_move_back() {
+        let back = Some(Assignment { version: 6, ..Assignment::initial(ids(&[1, 2, 3])) });
+        for stage in [MoveStage::Joint, MoveStage::Fenced] {
+            assert_eq!(step(&moving(stage), &view(&[1, 2, 3], &[]), &[4]), back);
+            assert_eq!(step(&moving(stage), &view(&[1, 3], &[]), &[]), back);
+        }
+    }
+
+    #[test]
+    fn recovery_keeps_every_survivor_and_forces_only_if_writes_may_be_lost() {
+        let run = |stage, view: ClusterView| {
+            let new = recover(PARTITION, &moving(stage), &view, ids(&[7])[0], 9).unwrap();
+            assert!(is_merging(&new));
+            (new.hosts().collect::<Vec<_>>(), new.forced)
+        };
+        assert_eq!(run(MoveStage::Joint, view(&[1, 2], &[])), (ids(&[1, 2]), 0));
+        assert_eq!(run(MoveStage::Swap, view(&[1, 4], &[])), (ids(&[1, 4]), 0));
+        assert_eq!(run(MoveStage::CatchUp, view(&[1], &[4])), (ids(&[1, 4]), 9));
+        assert_eq!(run(MoveStage::Joint, view(&[1], &[2, 3, 4])), (ids(&[1, 2, 3, 4]), 9));
+        assert_eq!(run(MoveStage::Joint, view(&[7], &[])), (ids(&[7]), 9));
+    }
+}

@@ -1,6 +1,7 @@
 //! Several replicas with stores in memory, under scripts and under random schedules.
 
 mod histories;
+mod moves;
 mod pressure;
 mod scripts;
 mod sync;

@@ -4,7 +4,8 @@
 //! members or four, two writes. The checker (stateright) tries every order of everything that can
 //! happen, so what it does not find does not exist within these bounds. `horizon` covers tombstone
 //! GC (`docs/design/0008-convergence.md`), `restamp` why the later write wins and reads never go
-//! back (`docs/design/0003-quorums-and-restamping.md`).
+//! back (`docs/design/0003-quorums-and-restamping.md`), and `moves` the change of a replica set
+//! (`docs/design/0023-eventual-moves.md`).
 //!
 //! How to read one: `state.rs` defines the state, `rules.rs` the transitions, a function per step,
 //! and their parent module the properties. Messages are kept nowhere: what may arrive late may
@@ -29,6 +30,7 @@
 #![allow(clippy::expect_used, clippy::indexing_slicing, clippy::panic, clippy::print_stdout)]
 
 mod horizon;
+mod moves;
 mod restamp;
 
 use std::collections::BTreeSet;

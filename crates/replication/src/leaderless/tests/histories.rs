@@ -106,7 +106,7 @@ fn every_mutation_is_noticed() {
         Mutation::FenceWithoutDrain,
         Mutation::DropValuesByOwnClock,
     ];
-    for mutation in Mutation::ALL.into_iter().filter(|mutation| !silent.contains(mutation)) {
+    for mutation in super::moves::other_mutations().filter(|mutation| !silent.contains(mutation)) {
         let begin = match mutation {
             Mutation::DropHintWhenSent | Mutation::HintOnlyWhoWasNotSent => History::of_writes,
             _ => History::new,

@@ -66,7 +66,7 @@ fn the_scripts_tell_what_happens() {
 fn leaving_out_a_rule_spoils_a_script() {
     let scripts: Vec<String> =
         scripts().iter().map(|path| fs::read_to_string(path).unwrap()).collect();
-    for mutation in Mutation::ALL {
+    for mutation in super::moves::other_mutations() {
         let spoils = |script: &String| run(script, Some(mutation)) != *script;
         assert!(scripts.iter().any(spoils), "{mutation:?} goes unnoticed");
     }
