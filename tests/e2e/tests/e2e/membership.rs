@@ -179,12 +179,24 @@ fn copies_taken_one_node_at_a_time_are_restored_on_other_ports_beside_the_origin
     let (mut original, mut restored) = (both_modes().start(), both_modes().prepare());
     on_keys(original.node(3), 2, "SET", "old");
     for id in 1..=3 {
+        if id == 3 {
+            await_watermarks(original.node(3));
+        }
         original.node_mut(id).stop();
         copy(original.node(id).data_dir(), restored.node(id).data_dir());
         original.start_all();
     }
     recover(&mut restored);
     on_keys(original.node(1), 2, "GET", "old");
+}
+
+/// Waits until a node has stored its peers' restarts, which it does within five ticks of a write. Its
+/// own heartbeat counts ticks, and may lag by six.
+fn await_watermarks(node: &Node) {
+    on_keys(node, 2, "SET", "old");
+    let ticks = || node.says_of(node.id())["heartbeat"].as_u64().unwrap();
+    let stored = ticks() + 15;
+    until("the watermarks are stored", || (ticks() >= stored).then_some(()));
 }
 
 /// Starts a cluster in which only node 3 is intact, recovers it, and checks that it serves again.
