@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use kvorum_control::Command;
 use kvorum_core::{Mode, PartitionId};
 use proptest::prelude::{ProptestConfig, proptest};
+use proptest::test_runner::RngSeed;
 
 use crate::cluster::{Cluster, FIRST, id, spec};
 
@@ -131,7 +132,7 @@ fn fifty_nodes_heal_a_lost_zone_and_use_it_again() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
     fn every_node_is_within_one_replica_of_its_weighted_share(

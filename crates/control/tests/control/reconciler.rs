@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use kvorum_control::{Command, KeyspaceSpec, NodeState};
 use kvorum_core::{Mode, PartitionId};
-use proptest::prelude::proptest;
+use proptest::prelude::{ProptestConfig, proptest};
+use proptest::test_runner::RngSeed;
 
 use crate::cluster::{Cluster, FIRST, bootstrap, id, spec, split};
 
@@ -200,6 +201,8 @@ fn a_stop_must_leave_a_quorum_of_both_sets_and_of_the_metadata_group() {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
     #[test]
     fn any_history_settles_once_enough_nodes_run(
         nodes in 1u32..7,
