@@ -80,6 +80,7 @@ impl NodeView for World {
             index_limit_bytes: 1 << 30,
             pending_requests: 0,
             leaders: Vec::new(),
+            rebuilding: Vec::new(),
             repair: Default::default(),
             activity: Activity::default(),
             encryption: None,

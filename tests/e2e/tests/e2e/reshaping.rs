@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use kvorum_client::Options;
-use kvorum_e2e::{Cluster, Layout, Load, Rpc, http, run_with, until};
+use kvorum_e2e::{Cluster, Layout, Load, Rpc, http, until};
 
 use crate::keyspaces::Keyspace;
 use crate::linearizability::assert_linearizable_during;
@@ -60,14 +60,22 @@ fn reshape(cluster: &mut Cluster, partitions: usize, load: &Load) {
     load.await_progress(500);
     cluster.join();
     cluster.join();
-    run(
-        cluster,
-        &["keyspace", "split", "default", "--partitions", &partitions.to_string(), "--yes"],
+    cluster.cli(
+        SURVIVOR,
+        &[
+            "keyspace",
+            "split",
+            "default",
+            "--partitions",
+            &partitions.to_string(),
+            "--yes",
+            "--timeout=3m",
+        ],
     );
     assert_spread(cluster, partitions, &[1, 2, 3, 4, 5]);
     load.await_progress(200);
 
-    run(cluster, &["cluster", "drain", "4", "--yes"]);
+    cluster.cli(SURVIVOR, &["cluster", "drain", "4", "--yes", "--timeout=3m"]);
     assert_spread(cluster, partitions, &[1, 2, 3, 5]);
     until("the drained node holds no key", || {
         (cluster.node(4).rpc().status().ok()?.keys == 0).then_some(())
@@ -77,20 +85,14 @@ fn reshape(cluster: &mut Cluster, partitions: usize, load: &Load) {
     cluster.node_mut(1).kill();
     until("the death is noticed", || (cluster.node(SURVIVOR).sees() == 4).then_some(()));
     assert_spread(cluster, partitions, &[2, 3, 5]);
-    run(cluster, &["cluster", "can-stop", "2"]);
+    cluster.cli(SURVIVOR, &["cluster", "can-stop", "2"]);
     cluster.node_mut(2).kill();
     load.await_progress(500);
 }
 
-fn run(cluster: &Cluster, arguments: &[&str]) {
-    let endpoint = format!("127.0.0.1:{}", cluster.node(SURVIVOR).ports().grpc);
-    let (code, output) = run_with(arguments, &[("KVORUM_ENDPOINT", &endpoint)], "");
-    assert_eq!(code, 0, "{arguments:?}: {output}");
-}
-
 /// Once the cluster has settled, these nodes hold three replicas of each partition in even shares.
 fn assert_spread(cluster: &Cluster, partitions: usize, nodes: &[u32]) {
-    run(cluster, &["cluster", "wait", "--timeout", "180s"]);
+    cluster.cli(SURVIVOR, &["cluster", "wait", "--timeout", "180s"]);
     let layout = http::get(cluster.node(SURVIVOR).ports().http, "/v1/layout").unwrap().json();
     let replicas = || {
         layout["partitions"]

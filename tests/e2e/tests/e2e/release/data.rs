@@ -139,6 +139,25 @@ fn the_index_table_of_log_format_4_opens() {
 }
 
 #[test]
+fn log_format_5_opens_with_its_metadata_and_split() {
+    opens_whole("log-5/data/log");
+}
+
+#[test]
+fn a_cluster_of_b5e232b_grows_and_drains_a_founder() {
+    let (mut cluster, manifest) = unpack("b5e232b/data/log");
+    cluster.start_all();
+    let joiner = cluster.joiner(1);
+    for (name, value) in manifest["settings"].as_object().unwrap() {
+        joiner.set(name, value.as_str().unwrap());
+    }
+    cluster.start_all();
+    cluster.cli(2, &["cluster", "drain", "1", "--yes", "--timeout=3m"]);
+    cluster.cli(2, &["cluster", "wait", "--timeout=1m"]);
+    assert_whole(&cluster, &manifest);
+}
+
+#[test]
 fn a_segment_of_an_unknown_version_stops_the_node_and_changes_no_byte() {
     let (cluster, _) = unpack("b5e232b/data/log");
     let segment = oldest_segment(cluster.node(1).data_dir());
