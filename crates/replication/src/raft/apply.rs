@@ -85,9 +85,6 @@ impl Applier {
                 self.prepare(consensus, sender, sweep, store, options)?;
                 self.changes.extend(consensus.log().state_record());
             }
-            if !sender.save_preimages(&self.changes, store) {
-                return Ok(Some(Refused::FrameFull));
-            }
             if let Err(refused) = store.commit_unawaited(&self.changes) {
                 return Ok(Some(refused));
             }
@@ -121,6 +118,7 @@ impl Applier {
                     }
                     self.legacy = None;
                     sweep.record(&batch);
+                    sender.record(&batch, options);
                     if !options.forgets_deletions() {
                         self.deletions.record(&batch);
                     }
@@ -132,14 +130,14 @@ impl Applier {
                     stamp
                 }
                 Payload::Legacy(commands) => {
-                    // They read dedup records, of which a snapshot keeps no pre-images.
+                    // A snapshot cannot forward commands.
                     sender.invalidate();
                     return self.prepare_legacy(commands, consensus, store, options);
                 }
                 Payload::Membership => {
                     consensus.change_members(entry)?;
                     if consensus.log().state().is_sealed() {
-                        // The children change the data without pre-images.
+                        // From now on the children change the data.
                         sender.invalidate();
                     }
                     Hlc::default()

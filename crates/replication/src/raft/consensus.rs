@@ -10,7 +10,7 @@ use raft::eraftpb::{
     ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry, EntryType, HardState, Message,
     MessageType,
 };
-use raft::{Config, Progress, RawNode, SnapshotStatus, StateRole, Storage};
+use raft::{Config, Progress, ProgressState, RawNode, SnapshotStatus, StateRole, Storage};
 
 use crate::raft::error::Corrupted;
 use crate::raft::id::ReplicaId;
@@ -362,10 +362,16 @@ impl Consensus {
         position.index >= log.committed && (position.index >= log.last_index() || !agrees)
     }
 
-    /// Reports that a snapshot succeeded or failed.
-    pub(crate) fn report_snapshot(&mut self, to: NodeId, complete: bool) {
-        let status = if complete { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
+    /// Reports that a snapshot was installed at an index, or has failed.
+    pub(crate) fn report_snapshot(&mut self, to: NodeId, installed: Option<u64>) {
+        let status = installed.map_or(SnapshotStatus::Failure, |_| SnapshotStatus::Finish);
         for replica in self.replicas_on(to) {
+            if let Some((progress, index)) =
+                self.node.raft.mut_prs().get_mut(replica).zip(installed)
+            {
+                // The library would resume at the index at which it asked for the snapshot.
+                progress.become_snapshot(index);
+            }
             self.node.report_snapshot(replica, status);
         }
     }
@@ -432,6 +438,16 @@ impl Consensus {
         let others = self.node.raft.prs().iter().filter(|(id, _)| **id != self.node.raft.id);
         let node = |id: u64| ReplicaId::from_raft(id).map(ReplicaId::node);
         others.filter_map(|(id, progress)| Some((node(*id)?, progress.matched))).collect()
+    }
+
+    /// As [`Self::others`], without those that wait for a snapshot and so need no entries yet.
+    pub(crate) fn log_followers(&self) -> Vec<(NodeId, u64)> {
+        let others = self.node.raft.prs().iter().filter(|(id, progress)| {
+            **id != self.id() && progress.state != ProgressState::Snapshot
+        });
+        others
+            .filter_map(|(id, progress)| Some((ReplicaId::node_of(*id)?, progress.matched)))
+            .collect()
     }
 
     /// The other voters and their match indexes.

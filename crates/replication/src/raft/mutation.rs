@@ -113,6 +113,9 @@ pub enum Mutation {
     /// Keep no history of deletions for WATCH.
     #[cfg(any(test, feature = "mutations"))]
     ForgetDeletions,
+    /// Do not forward the writes that happen during a snapshot.
+    #[cfg(any(test, feature = "mutations"))]
+    SkipSnapshotEffects,
     /// Let a leader carry out an assignment that is older than the logged one.
     #[cfg(any(test, feature = "mutations"))]
     FollowStaleLayout,
@@ -151,7 +154,7 @@ pub enum Mutation {
 #[cfg(any(test, feature = "mutations"))]
 impl Mutation {
     /// Every mutation.
-    pub const ALL: [Mutation; 47] = [
+    pub const ALL: [Mutation; 48] = [
         Mutation::PromiseBeforeDurable,
         Mutation::ReadWithoutRound,
         Mutation::KeepIdentity,
@@ -188,6 +191,7 @@ impl Mutation {
         Mutation::IgnoreEpoch,
         Mutation::RereadOnRetry,
         Mutation::ForgetDeletions,
+        Mutation::SkipSnapshotEffects,
         Mutation::FollowStaleLayout,
         Mutation::PromoteEarly,
         Mutation::AdmitFormerReplica,

@@ -122,16 +122,16 @@ pub struct Limits {
     /// Bytes of applied entries that are kept for replicas that fell behind. Whoever is further
     /// behind gets a snapshot.
     pub kept_log_bytes: usize,
-    /// Bytes of applied entries that a leader keeps for a replica that is up and has not got them,
-    /// or is getting a snapshot. In memory, so this is the price of a follower that lags.
+    /// Bytes of applied entries that a leader keeps for a replica that is up and has not got them.
+    /// In memory, so this is the price of a follower that lags.
     pub lagging_log_bytes: usize,
     /// Bytes of entries that all groups of a node keep together before each keeps no more than
     /// [`Limits::kept_log_bytes`], whoever lags.
     pub node_log_bytes: usize,
     /// How many entries are dropped at once, unless they are large: each time costs a write.
     pub least_dropped: u64,
-    /// Bytes of snapshot pre-images held in memory before they spill to the store.
-    pub preimage_bytes: usize,
+    /// Bytes of effects that wait for a snapshot's next chunk; beyond that it is aborted.
+    pub snapshot_backlog_bytes: usize,
     /// The size of a snapshot chunk.
     pub piece: ScanLimit,
 }
@@ -154,7 +154,7 @@ impl Limits {
         lagging_log_bytes: 32 << 20,
         node_log_bytes: 256 << 20,
         least_dropped: 64,
-        preimage_bytes: 16 << 20,
+        snapshot_backlog_bytes: 64 << 20,
         piece: ScanLimit { items: 2048, bytes: 256 << 10 },
     };
 
@@ -213,6 +213,7 @@ questions! {
     ignores_epoch asks IgnoreEpoch;
     rereads_on_retry asks RereadOnRetry;
     forgets_deletions asks ForgetDeletions;
+    skips_snapshot_effects asks SkipSnapshotEffects;
     follows_stale_layout asks FollowStaleLayout;
     promotes_early asks PromoteEarly;
     admits_former_replicas asks AdmitFormerReplica;

@@ -1,5 +1,6 @@
 //! Tests of a whole Raft group in a seeded simulation.
 
+mod cluster;
 mod corruption;
 mod dedup;
 mod evaluation;
@@ -12,9 +13,12 @@ mod leases;
 mod legacy;
 mod linear;
 mod log_time;
+mod moves;
+mod recovery;
 mod replacement;
 mod scripts;
 mod snapshots;
 mod space;
+mod splits;
 mod transactions;
 mod world;

@@ -9,7 +9,7 @@
 //! | `h` | hard state: term and vote | a counter |
 //! | `s` | start of the log, members, and the applied index | applied index and commands |
 //! | `c` | cached replies of a client session, by session id | that of its last write |
-//! | `a` | pre-image for an outgoing snapshot | constant |
+//! | `a` | legacy snapshot pre-image, removed at startup | constant |
 //! | `d` | cached replies of an entry, by index | the entry's timestamp |
 //! | `n` | a node's session, by session id | the timestamp of its last change |
 //! | `r` | legacy dedup ring: applied index and recent replies | applied index and commands |

@@ -6,14 +6,14 @@ use kvorum_core::codec::{
     get_bytes, get_flag, get_header, get_optional, get_size, get_slot, get_varint, put_bytes,
     put_flag, put_header, put_optional, put_size, put_slot, put_varint,
 };
-use kvorum_core::{Header, Hlc, KeyspaceId, Record};
+use kvorum_core::{Header, Hlc, KeyspaceId, Record, WriteBatch};
 use raft::eraftpb::ConfState;
 
 use super::digest::RangeDigest;
 use crate::raft::log::{Lineage, Position, get_members, put_members};
 use crate::wire::WireError;
 
-/// Snapshot metadata, repeated in every chunk.
+/// The leader's applied state when it built a chunk. That of the last chunk is installed.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct SnapshotMeta {
     /// The last entry that the snapshot includes.
@@ -46,6 +46,8 @@ pub(crate) struct Chunk {
     /// The exclusive end of the range, which starts where the previous chunk ended; `None` in the
     /// last chunk.
     pub(crate) to: Option<FullKey>,
+    /// The effects applied since the previous chunk, for the keys before this range.
+    pub(crate) effects: Vec<WriteBatch>,
     pub(crate) content: Content,
 }
 
@@ -113,7 +115,13 @@ impl Chunk {
             Content::RangeDigest(_) => &[],
         };
         let content = Content::RangeDigest(RangeDigest::of(records.iter(), self.meta.seed()));
-        Chunk { meta: self.meta.clone(), number: self.number, to: self.to.clone(), content }
+        Chunk {
+            meta: self.meta.clone(),
+            number: self.number,
+            to: self.to.clone(),
+            effects: self.effects.clone(),
+            content,
+        }
     }
 
     /// Its records, if it is sent with them.
@@ -132,6 +140,10 @@ impl Chunk {
         put_members(out, conf);
         lineage.encode(out);
         put_optional(out, self.to.as_ref(), put_full_key);
+        put_size(out, self.effects.len());
+        for batch in &self.effects {
+            put_bytes(out, batch.bytes());
+        }
         let items = match &self.content {
             Content::Records(items) => items,
             Content::RangeDigest(digest) => {
@@ -157,6 +169,10 @@ impl Chunk {
         let number = get_varint(input)?;
         let (conf, lineage) = (get_members(input)?, Lineage::decode(input)?);
         let to = get_optional(input, get_full_key)?;
+        let mut effects = Vec::new();
+        for _ in 0..get_size(input)? {
+            effects.push(WriteBatch::decode(get_bytes(input)?)?);
+        }
         let content = if get_flag(input)? {
             Content::RangeDigest(RangeDigest::decode(input)?)
         } else {
@@ -172,6 +188,7 @@ impl Chunk {
             meta: SnapshotMeta { position, term, attempt, clock, conf, lineage },
             number,
             to,
+            effects,
             content,
         })
     }
@@ -188,7 +205,7 @@ fn get_full_key(input: &mut Bytes) -> Result<FullKey, WireError> {
 }
 
 /// A record from its parts.
-pub(crate) fn record_at((keyspace, slot, key): &FullKey, header: &Header, value: Bytes) -> Record {
+fn record_at((keyspace, slot, key): &FullKey, header: &Header, value: Bytes) -> Record {
     Record {
         keyspace: *keyspace,
         slot: *slot,

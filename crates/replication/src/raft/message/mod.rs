@@ -33,9 +33,7 @@ use kvorum_core::codec::{
 use kvorum_core::{Hlc, Intent, NodeId, Refused};
 use raft::eraftpb::{Message, MessageType};
 
-pub(crate) use self::chunk::{
-    Chunk, ChunkAck, ChunkStatus, Content, SnapshotMeta, full_key, record_at,
-};
+pub(crate) use self::chunk::{Chunk, ChunkAck, ChunkStatus, Content, SnapshotMeta, full_key};
 pub(crate) use self::digest::{RangeDigest, RangeHasher};
 pub(crate) use self::repair::RepairMessage;
 use crate::raft::id::ReplicaId;

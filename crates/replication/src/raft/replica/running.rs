@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use kvorum_core::{
-    Consistency, Error, Executed, Hlc, Mono, NodeId, Op, Refused, Request, RequestId,
+    Consistency, Error, Executed, Hlc, Mono, NodeId, Op, Refused, Request, RequestId, Want,
 };
 use raft::eraftpb::Entry;
 
@@ -18,7 +18,7 @@ use crate::raft::error::Corrupted;
 use crate::raft::expiry::Sweep;
 use crate::raft::flow::AppendQueues;
 use crate::raft::leadership::{Balancer, Ticker};
-use crate::raft::log::{Log, LogKeys, LogWriter, compact};
+use crate::raft::log::{Log, LogKeys, LogWriter, PAGE, compact};
 use crate::raft::membership::{Membership, Mover};
 use crate::raft::message::{RaftMessage, RepairMessage};
 use crate::raft::options::Options;
@@ -26,7 +26,7 @@ use crate::raft::proposals::Proposals;
 use crate::raft::random::SplitMix;
 use crate::raft::read::{PendingRead, Reads, serve_reads};
 use crate::raft::repair::{Blocked, EntryRepair, TailGuard, ValueFetcher, answer_fetch};
-use crate::raft::snapshot::{SnapshotReceiver, SnapshotSender, has_preimages, preimage_removal};
+use crate::raft::snapshot::{SnapshotReceiver, SnapshotSender};
 use crate::raft::space::{FollowerSpace, SpaceReporter};
 use crate::raft::split::own_prefix;
 use crate::{Context, Event, Input, Message, Ticket};
@@ -91,8 +91,9 @@ impl Running {
         let mut consensus = Consensus::new(membership.id(), log, &options.limits, random.fork())?;
         consensus.hold_back(tail_guard.is_some());
         let keys = LogKeys::of(options);
-        if has_preimages(keys, ctx.store) {
-            writer.write_atomic(vec![preimage_removal(keys)]);
+        // An older release may have left the pre-images of a snapshot.
+        if !keys.page(b'a', None, PAGE, Want::Header, ctx.store).items.is_empty() {
+            writer.write_atomic(vec![keys.remove_kind(b'a')]);
         }
         Ok(Running {
             consensus,
@@ -304,7 +305,7 @@ impl Running {
                 installed.map_or(Ok(()), |installed| self.restart(installed, options, ctx))
             }
             Ok(RaftMessage::ChunkAck(ack)) => {
-                self.sender.on_ack(&mut self.consensus, &mut self.writer, ctx, from, ack);
+                self.sender.on_ack(&mut self.consensus, ctx, from, ack);
                 Ok(())
             }
             Ok(RaftMessage::Repair(message)) => {
@@ -452,7 +453,7 @@ impl Running {
         if let Some(error) = self.proposals.take_rejection() {
             self.balancer.write_rejected(&error);
         }
-        self.sender.start(&mut self.consensus, self.applier.is_done(), options, ctx);
+        self.sender.send(&mut self.consensus, self.applier.is_done(), options, ctx);
         self.membership.update(&self.consensus, self.writer.written(), ctx);
         let resume = self.appends.flush(self.consensus.leads(), ctx);
         self.retry = self.retry.or(resume);
@@ -517,7 +518,7 @@ impl Running {
             ctx.store,
             options,
         )?;
-        self.sender.abort_if_invalid(&mut self.consensus, &mut self.writer);
+        self.sender.abort_if_invalid(&mut self.consensus);
         Ok(refused)
     }
 
@@ -606,7 +607,7 @@ impl Running {
             self.proposals.renew();
         }
         self.receiver.tick(self.consensus.term(), now);
-        self.sender.tick(&mut self.consensus, &mut self.writer, ctx);
+        self.sender.tick(&mut self.consensus, now);
         self.membership.join(&self.consensus, self.writer.written(), ticks, options, ctx);
         self.mover.tick(&mut self.consensus, options, ctx);
         self.expire_ancestor();
@@ -642,7 +643,7 @@ impl Running {
     fn compact_log(&mut self, options: &Options, ctx: &Context<'_>) {
         if self.applier.is_done() && !self.is_incomplete() {
             let pinned = self.sender.pinned_index(&self.consensus, ctx);
-            let followers = self.consensus.leads().then(|| self.consensus.others());
+            let followers = self.consensus.leads().then(|| self.consensus.log_followers());
             let (log, mut changes) = (self.consensus.log_mut(), Vec::new());
             compact(log, followers, &options.limits, ctx, pinned, &mut changes);
             // Without the entry that stalls it, a follower is sent a snapshot.

@@ -1,8 +1,9 @@
 //! Snapshot transfer and snapshot install, for a replica that needs compacted entries.
 //!
-//! The leader streams the partition as of one log position, one chunk at a time, resending a chunk
-//! until it is acknowledged. It keeps applying entries meanwhile, and saves the [`preimage`] of any
-//! unsent key before changing it.
+//! The leader streams the partition one chunk at a time, resending a chunk until it is acknowledged.
+//! It keeps applying entries meanwhile. Each chunk carries their effects, which bring the ranges sent
+//! before up to date, and then the next range as it is now. So the snapshot's position follows the
+//! log, and neither old values nor old entries are retained, however long the transfer takes.
 //!
 //! Each chunk replaces a key range on the receiver. Until the last one the receiver holds a
 //! mixture, so it marks itself incomplete and neither leads nor applies. Its log and vote are
@@ -13,11 +14,9 @@
 //! records only on a mismatch. After an interrupted snapshot, any leader thus sends only the ranges
 //! that differ.
 
-mod preimage;
 mod range;
 mod receiver;
 mod sender;
 
-pub(crate) use self::preimage::{has_preimages, preimage_removal};
 pub(crate) use self::receiver::SnapshotReceiver;
 pub(crate) use self::sender::SnapshotSender;

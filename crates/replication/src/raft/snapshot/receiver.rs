@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use kvorum_commands::FullKey;
-use kvorum_core::{Change, Intent, KeyspaceId, Mono, NodeId, Record, Store};
+use kvorum_core::{Change, Intent, KeyspaceId, Mono, NodeId, Record, Store, WriteBatch};
 
 use super::range::KeyRange;
 use super::sender::TIMEOUT;
@@ -65,7 +66,7 @@ impl SnapshotReceiver {
             acknowledge(writer, from, ChunkAck { attempt, number, status: ChunkStatus::Complete });
             return None;
         }
-        let begun = self.stream.iter().any(|stream| stream.from == from && stream.meta == *meta);
+        let begun = self.stream.iter().any(|stream| stream.is_of(from, meta));
         if number == 0 && !begun {
             if ctx.now.mono < self.not_before || !consensus.may_be_replaced_at(meta.position) {
                 return None;
@@ -95,7 +96,7 @@ impl SnapshotReceiver {
         from: NodeId,
         chunk: Chunk,
     ) -> Option<ChunkStatus> {
-        let same = |stream: &&mut Stream| stream.from == from && stream.meta == chunk.meta;
+        let same = |stream: &&mut Stream| stream.is_of(from, &chunk.meta);
         let Some(stream) = self.stream.as_mut().filter(same) else {
             return Some(ChunkStatus::Unknown);
         };
@@ -110,7 +111,7 @@ impl SnapshotReceiver {
             if range.goes_back() {
                 return self.abort_malformed(ctx);
             }
-            let changes = match chunk.content {
+            let replacement = match chunk.content {
                 Content::RangeDigest(digest)
                     if !range.holds(digest, meta.seed(), options, ctx.store) =>
                 {
@@ -123,19 +124,20 @@ impl SnapshotReceiver {
                     if !records.iter().all(belongs) {
                         return self.abort_malformed(ctx);
                     }
-                    let mut changes = range.replace(records, options, ctx.store);
-                    if !has_room_for(&changes, ctx.store) && !options.is_metadata() {
-                        // What fills the store may have been deleted since. The snapshot goes on to
-                        // remove all such keys, so that the next one can fit.
-                        changes.retain(|change| !matches!(change, Change::Put(_)));
-                        if !has_room_for(&changes, ctx.store) {
-                            return None;
-                        }
-                        stream.partial_since.get_or_insert(ctx.now.mono);
-                    }
-                    changes
+                    range.replace(records, options, ctx.store)
                 }
             };
+            let mut changes = catch_up(chunk.effects, &range.from);
+            changes.extend(replacement);
+            if !changes.is_empty() && !options.is_metadata() && !has_room_for(&changes, ctx.store) {
+                // What fills the store may have been deleted since. The snapshot goes on to remove all
+                // such keys, so that the next one can fit.
+                changes.retain(|change| !matches!(change, Change::Put(_)));
+                if !has_room_for(&changes, ctx.store) {
+                    return None;
+                }
+                stream.partial_since.get_or_insert(ctx.now.mono);
+            }
             stream.next += 1;
             stream.reached = range.to.unwrap_or(range.from);
             writer.write(changes, ctx.store);
@@ -177,6 +179,27 @@ struct Stream {
     partial_since: Option<Mono>,
 }
 
+impl Stream {
+    fn is_of(&self, from: NodeId, meta: &SnapshotMeta) -> bool {
+        (self.from, self.meta.term, self.meta.attempt) == (from, meta.term, meta.attempt)
+    }
+}
+
+/// The changes that apply effects to the dedup records and to the keys before `end`.
+fn catch_up(effects: Vec<WriteBatch>, end: &FullKey) -> Vec<Change> {
+    let all = effects
+        .into_iter()
+        .flat_map(|batch| Change::Apply { slot: end.1, key: Bytes::new(), batch }.flatten());
+    all.filter(|change| match change {
+        Change::Put(Record { keyspace, slot, key, .. })
+        | Change::Remove { keyspace, slot, from: key, .. } => {
+            keyspace.is_local() || (*keyspace, *slot, key) < (end.0, end.1, &end.2)
+        }
+        _ => false,
+    })
+    .collect()
+}
+
 /// Queues the switch to the snapshot's state and returns the new log.
 fn install(consensus: &Consensus, writer: &mut LogWriter, meta: &SnapshotMeta) -> Log {
     let mut log = consensus.log().clone();
@@ -204,7 +227,8 @@ fn install(consensus: &Consensus, writer: &mut LogWriter, meta: &SnapshotMeta) -
 fn has_room_for(changes: &[Change], store: &dyn Store) -> bool {
     let is_value = |change| matches!(change, &Change::Put(Record { keyspace, .. }) if keyspace != KeyspaceId::RAFT);
     let intent = if changes.iter().any(is_value) { Intent::Append } else { Intent::Delete };
-    store.room_for(intent, 1, changes.iter().map(Change::weight).sum()).is_ok()
+    let bytes: usize = changes.iter().map(Change::weight).sum();
+    store.room_for(intent, 1 + bytes / store.max_commit_bytes(), bytes).is_ok()
 }
 
 /// Acknowledges a chunk once it is durable.

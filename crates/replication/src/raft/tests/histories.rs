@@ -84,8 +84,6 @@ impl Run {
             world.limits.lagging_log_bytes = 0;
             world.limits.least_dropped = 1;
             world.limits.piece.items = 1;
-            // All that is set aside for that goes to the store.
-            world.limits.preimage_bytes = 0;
         }
         world.loss = [0, 0, 2, 10][world.random.between(0, 4)];
         for id in (1..=3).map(node) {
@@ -515,6 +513,7 @@ fn every_broken_rule_is_noticed() {
         Mutation::KeepTimeOffset,
         Mutation::GrantTtlWhileBehind,
         Mutation::ForgetDeletions,
+        Mutation::SkipSnapshotEffects,
         Mutation::FollowStaleLayout,
         Mutation::PromoteEarly,
         Mutation::AdmitFormerReplica,

@@ -208,3 +208,16 @@ fn followers_on_a_busy_machine_wait_longer_for_their_leader_but_not_for_ever() {
     }
     assert!(world.leader(node(2)).is_some_and(|leader| leader != node(1)));
 }
+
+#[test]
+fn a_survivor_campaigns_as_soon_as_a_majority_is_back() {
+    for seed in 0..10 {
+        let mut world = led(seed);
+        world.crash(node(3));
+        world.crash(node(1));
+        world.run(Duration::from_millis(200));
+        world.restart(node(3));
+        world.run(Duration::from_millis(300));
+        assert_eq!(world.some_leader(), Some(node(2)), "seed {seed}");
+    }
+}

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use kvorum_core::{Expiry, NodeId, Op, Reply, Want};
+use kvorum_core::{Change, Expiry, NodeId, Op, Reply, Slot, Store, Version, Want};
 
-use super::world::{KEYSPACE, World, stored};
+use super::world::{KEYSPACE, PARTITION, World, stored};
 use crate::Event;
+use crate::raft::Mutation;
+use crate::raft::log::LogKeys;
 
 fn node(id: u32) -> NodeId {
     NodeId::new(id).unwrap()
@@ -31,7 +33,6 @@ fn forgetful(seed: u64) -> World {
     world.limits.lagging_log_bytes = 0;
     world.limits.least_dropped = 1;
     world.limits.piece.items = 10;
-    world.limits.preimage_bytes = 500;
     world.crash_all();
     world
 }
@@ -208,7 +209,6 @@ fn a_chunk_of_a_snapshot_stays_small_whatever_is_deleted_meanwhile() {
     while world.count(node(3)) < 20 {
         world.run(Duration::from_millis(1));
     }
-    // Everything that has not been sent is set aside at once, and deleted.
     for n in 0..300 {
         world.ask(node(1), Op::Delete { key: format!("k{n}").into() }, Duration::from_secs(1));
     }
@@ -229,41 +229,40 @@ fn change_meanwhile(world: &mut World) {
             _ => world.ask(node(1), put(&format!("other{n}"), "new"), timeout),
         };
     }
-    while !world.has_preimages(node(1)) {
-        world.run(Duration::from_millis(1));
-        assert_eq!(world.counted(Event::SnapshotSent), 0, "nothing was set aside in the store");
-    }
-}
-
-#[test]
-fn preimages_spill_to_the_store() {
-    let mut world = forgetful(26);
-    // Whoever has got a snapshot gets the entries behind it, not another snapshot.
-    world.limits.lagging_log_bytes = 1 << 20;
-    world.crash_all();
-    leave_behind(&mut world, 300);
-    change_meanwhile(&mut world);
     world.run(Duration::from_secs(5));
-    assert_eq!(world.counted(Event::SnapshotSent), 1);
-    assert!(!world.has_preimages(node(1)));
-    assert_eq!(world.largest_chunk, 10);
-    for n in 0..300 {
-        let expected =
-            [Some(b"new".to_vec()), None, Some(n.to_string().into_bytes())][n % 3].clone();
-        assert_eq!(stored(&mut world, format!("k{n}").as_bytes()), vec![expected; 3], "k{n}");
-    }
-    assert!((1..=3).all(|id| world.count(node(id)) == 300));
 }
 
 #[test]
-fn preimages_are_deleted_on_restart() {
-    let mut world = behind(27, 300);
-    change_meanwhile(&mut world);
-    // Until it is durable.
-    world.run(Duration::from_millis(10));
-    world.crash(node(1));
-    assert!(world.has_preimages(node(1)));
-    world.restart(node(1));
-    world.run(Duration::from_secs(15));
-    assert!(!world.has_preimages(node(1)));
+fn a_snapshot_carries_the_writes_that_happen_meanwhile() {
+    let converges = |mutation, chunk_bytes, backlog_bytes| {
+        let mut world = World::without_rule(26, 3, mutation);
+        world.limits = forgetful(26).limits;
+        (world.limits.piece.bytes, world.limits.snapshot_backlog_bytes) =
+            (chunk_bytes, backlog_bytes);
+        world.crash_all();
+        leave_behind(&mut world, 300);
+        change_meanwhile(&mut world);
+        assert_eq!(world.counted(Event::SnapshotSent), 1);
+        assert_eq!(world.largest_chunk, 10);
+        (1..=3).all(|id| world.count(node(id)) == 300)
+            && (0..300).all(|n| {
+                let expected =
+                    [Some(b"new".to_vec()), None, Some(n.to_string().into_bytes())][n % 3].clone();
+                stored(&mut world, format!("k{n}").as_bytes()) == vec![expected; 3]
+            })
+    };
+    assert!(converges(None, 1 << 20, 1 << 20));
+    assert!(converges(None, 200, 1 << 20), "the effects need chunks of their own");
+    assert!(converges(None, 200, 1000), "the backlog overflows");
+    assert!(!converges(Some(Mutation::SkipSnapshotEffects), 1 << 20, 1 << 20));
+}
+
+#[test]
+fn the_preimages_of_an_older_release_are_deleted_on_restart() {
+    let mut world = World::new(27, 1);
+    let keys = LogKeys { slot: Slot::default(), partition: PARTITION };
+    let record = keys.record(keys.key(b'a', Some(1)), Version::default(), "old".into());
+    world.nodes.get_mut(&node(1)).unwrap().store.commit(&[Change::Put(record.clone())]).unwrap();
+    world.run(Duration::from_secs(1));
+    assert_eq!(world.nodes[&node(1)].store.header(record.keyspace, record.slot, &record.key), None);
 }

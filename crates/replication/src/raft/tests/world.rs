@@ -16,7 +16,6 @@ use super::super::log::{LogKeys, State};
 use super::super::message::RaftMessage;
 use super::super::random::SplitMix;
 use super::super::replica::recover;
-use super::super::snapshot::has_preimages;
 use super::super::{Limits, Mutation, Options, Replica};
 use crate::memory_store::MemoryStore;
 use crate::pace::Pace;
@@ -543,12 +542,6 @@ impl World {
         let (first, end) = (log.first_index().unwrap(), log.last() + 1);
         let entries = log.entries(first, end, None, GetEntriesContext::empty(false)).unwrap();
         entries.iter().filter(|e| e.get_entry_type() != EntryType::EntryNormal).count()
-    }
-
-    /// Whether a node's store holds pre-images for a snapshot.
-    pub(super) fn has_preimages(&mut self, node: NodeId) -> bool {
-        let keys = LogKeys { slot: Slot::new(0).unwrap(), partition: PARTITION };
-        has_preimages(keys, &mut self.nodes.get_mut(&node).unwrap().store)
     }
 
     /// Corrupts everything that a node holds of its log.

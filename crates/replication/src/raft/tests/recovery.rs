@@ -1,0 +1,160 @@
+//! Forced recovery after the loss of a majority.
+
+use kvorum_core::{Change, Hlc, PartitionId, Record, Reply, Slot, Store};
+
+use super::cluster::{Cluster, catches};
+use super::world::{KEYSPACE, PARTITION, WALL_MS};
+use crate::Group;
+use crate::memory_store::MemoryStore;
+use crate::raft::Mutation;
+
+/// Only node 3 is left. It does not know that its last entry is committed.
+fn survivor(mutation: Option<Mutation>) -> Cluster {
+    let mut cluster = Cluster::filled(&[1, 2, 3], mutation);
+    cluster.crash(1);
+    cluster.crash(2);
+    cluster
+}
+
+#[test]
+fn the_survivor_keeps_its_whole_log_whenever_it_crashes() {
+    for ms in [0, 5, 10, 15, 30, 200, 300, 400, 500, 600] {
+        let mut cluster = survivor(None);
+        cluster.force(PARTITION, &[3, 4, 5]);
+        cluster.run(ms);
+        cluster.crash(3);
+        cluster.start(3);
+        cluster.finish_move(PARTITION);
+        cluster.crash(3);
+        assert!(cluster.reads_all("old"), "{ms} ms");
+    }
+}
+
+#[test]
+fn configuration_entries_from_before_the_recovery_are_void() {
+    for ms in (0..700).step_by(15) {
+        let mut cluster = Cluster::filled(&[1, 2, 3], None);
+        cluster.begin_move(PARTITION, &[1, 2, 4]);
+        cluster.run(ms);
+        for id in [1, 2, 4] {
+            cluster.crash(id);
+        }
+        cluster.force(PARTITION, &[3]);
+        cluster.finish_move(PARTITION);
+        assert!(cluster.reads("k19", "old"), "{ms} ms");
+    }
+}
+
+#[test]
+fn a_rebuilding_replica_recovers_from_its_store_and_versions_keep_rising() {
+    let mut cluster = Cluster::filled(&[1, 2, 3], None);
+    cluster.run(1000);
+    let mut image = cluster.host(3).store.clone();
+    let (slot, ahead) = (Slot::of(b"k0"), Hlc::from_wall_ms(WALL_MS + 100_000));
+    let mut header = image.header(KEYSPACE, slot, b"k0").unwrap().header;
+    header.version.hlc = ahead;
+    image
+        .commit(&[Change::Put(Record::with_header(
+            KEYSPACE,
+            slot,
+            "k0".into(),
+            &header,
+            "old".into(),
+        ))])
+        .unwrap();
+    cluster.restore(3, image);
+    for id in [1, 2] {
+        cluster.restore(id, MemoryStore::default());
+    }
+    cluster.run(1000);
+    assert_eq!(
+        [1, 3].map(|id| cluster.hosts[&id].groups[&PARTITION].progress().last),
+        [(0, 0), (1, 21)]
+    );
+    cluster.force(PARTITION, &[3, 1, 2]);
+    cluster.finish_move(PARTITION);
+    cluster.crash(3);
+    assert!(cluster.reads_all("old"));
+    assert!(
+        matches!(cluster.write("k0", "new"), Ok(Reply::Written { version, .. }) if version.hlc > ahead)
+    );
+}
+
+#[test]
+fn a_survivor_that_is_rebuilt_again_keeps_what_it_has_acknowledged() {
+    let mut cluster = survivor(None);
+    cluster.force(PARTITION, &[3]);
+    cluster.fill("new");
+    cluster.crash(3);
+    let image = cluster.host(3).store.clone();
+    cluster.restore(3, image);
+    assert!(cluster.reads_all("new"));
+}
+
+#[test]
+fn a_survivor_that_loses_its_disk_later_does_not_start_an_empty_group() {
+    for target in [&[3][..], &[3, 4, 5]] {
+        catches(Mutation::ForceAgain, |mutation| {
+            let mut cluster = survivor(mutation);
+            cluster.force(PARTITION, target);
+            assert!(cluster.until(|cluster| cluster.is_done(PARTITION)));
+            if target == [3] {
+                cluster.finish_move(PARTITION);
+            }
+            cluster.restore(3, MemoryStore::default());
+            cluster.run(3000);
+            if target == [3] {
+                cluster.leader(PARTITION).is_none()
+            } else {
+                cluster.reads_all("old")
+                    && cluster.hosts[&3].store.header(KEYSPACE, Slot::of(b"k0"), b"k0").is_some()
+            }
+        });
+    }
+}
+
+#[test]
+fn old_members_do_not_disturb_the_recovered_group() {
+    catches(Mutation::ForceWithOldId, |mutation| {
+        let mut cluster = Cluster::filled(&[1, 2, 3], mutation);
+        cluster.isolated.extend([1, 2]);
+        cluster.stale.extend([1, 2]);
+        cluster.force(PARTITION, &[3]);
+        cluster.finish_move(PARTITION);
+        cluster.fill("new");
+        for _ in 0..4 {
+            for id in [1, 2] {
+                cluster.crash(id);
+                cluster.start(id);
+            }
+            cluster.run(1000);
+        }
+        cluster.isolated.clear();
+        cluster.run(3000);
+        cluster.reads_all("new")
+    });
+}
+
+#[test]
+fn children_recover_at_any_point_of_their_split() {
+    for (ms, keeps_parent) in
+        [0, 5, 15, 30, 100].into_iter().flat_map(|ms| [(ms, true), (ms, false)])
+    {
+        let mut cluster = Cluster::filled(&[1, 2, 3], None);
+        cluster.run(500);
+        cluster.split();
+        cluster.run(ms);
+        cluster.crash(1);
+        cluster.crash(2);
+        if keeps_parent {
+            cluster.force(PARTITION, &[3]);
+        } else {
+            cluster.drop_parent();
+        }
+        for number in 0..2 {
+            cluster.force(PartitionId { placement: 1, number }, &[3]);
+        }
+        assert!(cluster.reads_all("old"), "{ms} ms, {keeps_parent}");
+        cluster.fill("new");
+    }
+}
