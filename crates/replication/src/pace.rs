@@ -49,6 +49,8 @@ pub struct Pace {
     pub kept_logs: KeptLogs,
     /// The partitions whose repairs may exceed the limits of a full store.
     pub overdraft: Overdraft,
+    /// When this process opened its first Raft group.
+    pub(crate) raft_start: Option<Mono>,
     /// By node id. Few, so a search is cheaper than a table.
     latencies: Vec<(NodeId, Latency)>,
 }

@@ -104,7 +104,6 @@ impl Consensus {
             resigned_ticks: 0,
             conf_index: 0,
         };
-        consensus.commit_implied();
         consensus.draw_timeout();
         Ok(consensus)
     }

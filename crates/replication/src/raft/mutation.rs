@@ -113,6 +113,9 @@ pub enum Mutation {
     /// Keep no history of deletions for WATCH.
     #[cfg(any(test, feature = "mutations"))]
     ForgetDeletions,
+    /// Restart with a configuration that is two entries behind the log.
+    #[cfg(any(test, feature = "mutations"))]
+    ForgetImpliedCommit,
     /// Do not forward the writes that happen during a snapshot.
     #[cfg(any(test, feature = "mutations"))]
     SkipSnapshotEffects,
@@ -154,7 +157,7 @@ pub enum Mutation {
 #[cfg(any(test, feature = "mutations"))]
 impl Mutation {
     /// Every mutation.
-    pub const ALL: [Mutation; 48] = [
+    pub const ALL: [Mutation; 49] = [
         Mutation::PromiseBeforeDurable,
         Mutation::ReadWithoutRound,
         Mutation::KeepIdentity,
@@ -191,6 +194,7 @@ impl Mutation {
         Mutation::IgnoreEpoch,
         Mutation::RereadOnRetry,
         Mutation::ForgetDeletions,
+        Mutation::ForgetImpliedCommit,
         Mutation::SkipSnapshotEffects,
         Mutation::FollowStaleLayout,
         Mutation::PromoteEarly,

@@ -213,6 +213,7 @@ questions! {
     ignores_epoch asks IgnoreEpoch;
     rereads_on_retry asks RereadOnRetry;
     forgets_deletions asks ForgetDeletions;
+    forgets_implied_commit asks ForgetImpliedCommit;
     skips_snapshot_effects asks SkipSnapshotEffects;
     follows_stale_layout asks FollowStaleLayout;
     promotes_early asks PromoteEarly;

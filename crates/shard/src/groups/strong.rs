@@ -23,7 +23,6 @@ pub(super) fn create(
 /// The changes that remove the state of a replica that `layout` has dropped, split or replaced. They
 /// are committed in order but not atomically, and computed again after a crash. The caller clears
 /// the slots that this node no longer hosts.
-#[allow(dead_code)]
 pub(super) fn teardown(
     options: &Options,
     old: &Hosted,

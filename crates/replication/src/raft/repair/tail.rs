@@ -37,7 +37,11 @@ pub(crate) struct TailGuard {
 
 impl TailGuard {
     /// `None` if the log's end is certain, or there is no peer to ask.
-    pub(crate) fn new(state: &State, options: &Options, ctx: &Context<'_>) -> Option<TailGuard> {
+    pub(crate) fn new(
+        state: &State,
+        options: &Options,
+        ctx: &mut Context<'_>,
+    ) -> Option<TailGuard> {
         let mut peers: BTreeSet<NodeId> = state.voters().filter_map(ReplicaId::node_of).collect();
         let mut voters = state.conf.voters.len();
         if voters == 0 {
@@ -46,10 +50,14 @@ impl TailGuard {
             voters = peers.len();
         }
         peers.remove(&ctx.me);
-        let in_doubt =
-            !peers.is_empty() && ctx.store.has_ambiguous_tail() && !options.trusts_tail();
+        // The doubt dates from the restart, also for a group that opens later.
+        let until = *ctx.pace.raft_start.get_or_insert(ctx.now.mono) + TIMEOUT;
+        let in_doubt = ctx.now.mono < until
+            && !peers.is_empty()
+            && ctx.store.has_ambiguous_tail()
+            && !options.trusts_tail();
         in_doubt.then(|| TailGuard {
-            until: ctx.now.mono + TIMEOUT,
+            until,
             needed: peers.len() + 1 - (voters / 2).max(1),
             peers,
             term: 0,

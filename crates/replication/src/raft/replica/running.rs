@@ -89,6 +89,9 @@ impl Running {
         let applier = Applier::new(log.state(), options);
         let reads = Reads::new(&log, options, ctx.now.mono);
         let mut consensus = Consensus::new(membership.id(), log, &options.limits, random.fork())?;
+        if !options.forgets_implied_commit() {
+            consensus.commit_implied();
+        }
         consensus.hold_back(tail_guard.is_some());
         let keys = LogKeys::of(options);
         // An older release may have left the pre-images of a snapshot.

@@ -110,7 +110,7 @@ impl Cluster {
 
     pub(super) fn crash(&mut self, id: u32) {
         let host = self.host(id);
-        host.up = false;
+        (host.up, host.pace.raft_start) = (false, None);
         host.store.crash();
         host.groups.clear();
         host.inputs.clear();

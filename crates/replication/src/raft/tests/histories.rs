@@ -513,6 +513,7 @@ fn every_broken_rule_is_noticed() {
         Mutation::KeepTimeOffset,
         Mutation::GrantTtlWhileBehind,
         Mutation::ForgetDeletions,
+        Mutation::ForgetImpliedCommit,
         Mutation::SkipSnapshotEffects,
         Mutation::FollowStaleLayout,
         Mutation::PromoteEarly,

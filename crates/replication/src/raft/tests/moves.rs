@@ -2,13 +2,18 @@
 
 use std::time::Duration;
 
+use kvorum_core::NodeId;
+use protobuf::Message as _;
+use raft::eraftpb::{ConfChangeSingle, ConfChangeV2, Entry, EntryType, Message, MessageType};
+
 use super::cluster::{Cluster, catches, put, request};
-use super::world::PARTITION;
-use crate::Group;
+use super::world::{PARTITION, World};
 use crate::pace::{BackgroundLimits, Pace};
 use crate::raft::Mutation;
 use crate::raft::log::{Log, LogKeys};
+use crate::raft::message::RaftMessage;
 use crate::raft::random::SplitMix;
+use crate::{Event, Group};
 
 fn throttle(cluster: &mut Cluster, id: u32, rate: u64) {
     cluster.host(id).pace =
@@ -155,6 +160,45 @@ fn an_initial_member_that_starts_after_a_move_learns_the_real_voters() {
         let [one, late] =
             [1, 3].map(|id| Log::load_state(keys, &mut cluster.host(id).store).unwrap().unwrap());
         one.conf == late.conf && late.generation == 0
+    });
+}
+
+#[test]
+fn a_restarted_replica_is_not_elected_by_voters_that_are_two_changes_old() {
+    catches(Mutation::ForgetImpliedCommit, |mutation| {
+        let mut world = World::without_rule(1, 3, mutation);
+        let [leader, follower] = [1, 2].map(|id| NodeId::new(id).unwrap());
+        let add = |index, node_id| {
+            let changes = vec![ConfChangeSingle { node_id, ..ConfChangeSingle::default() }].into();
+            let data = ConfChangeV2 { changes, ..ConfChangeV2::default() }
+                .write_to_bytes()
+                .unwrap()
+                .into();
+            Entry {
+                entry_type: EntryType::EntryConfChangeV2,
+                term: 1,
+                index,
+                data,
+                ..Entry::default()
+            }
+        };
+        // The entries become durable, the commit index does not. Nodes 1, 4 and 5 are a majority now.
+        let entries = vec![add(1, 4), add(2, 5)].into();
+        let append = Message {
+            msg_type: MessageType::MsgAppend,
+            from: 1,
+            to: 2,
+            term: 1,
+            entries,
+            ..Message::default()
+        };
+        world.crash(leader);
+        world.deliver(leader, follower, &RaftMessage::Raft(append));
+        world.run(Duration::from_millis(10));
+        world.crash(follower);
+        world.restart(follower);
+        world.run(Duration::from_secs(5));
+        world.counted(Event::Elected) == 0
     });
 }
 

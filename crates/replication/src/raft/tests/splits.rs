@@ -41,6 +41,21 @@ fn children_serve_after_one_lease_without_copying_data() {
 }
 
 #[test]
+fn a_torn_frame_long_ago_does_not_delay_the_children() {
+    let mut cluster = Cluster::filled(&[1, 2, 3], None);
+    cluster.crash(2);
+    let store = &mut cluster.host(2).store;
+    store.drop_tail(store.last());
+    cluster.start(2);
+    cluster.run(11_000);
+    cluster.crash(3);
+    cluster.split();
+    let start = cluster.now;
+    cluster.write("a", "new").unwrap();
+    assert!(cluster.now.since(start) < Duration::from_millis(700));
+}
+
+#[test]
 fn a_split_survives_a_power_cut_at_any_step() {
     for ms in (0..120).step_by(5) {
         let mut cluster = Cluster::filled(&[1, 2, 3], None);

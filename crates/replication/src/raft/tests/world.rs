@@ -174,6 +174,7 @@ impl World {
 
     fn start(&mut self, node: NodeId, store: MemoryStore) {
         let starts = self.nodes.get(&node).map_or(1, |node| node.starts + 1);
+        self.pace.raft_start = None;
         let seed = self.seed ^ u64::from(node.get()) << 32 ^ starts << 48;
         let options = Options::new(
             &bootstrap(&self.members),
