@@ -147,6 +147,13 @@ impl Consensus {
             }
             // Vote requests leave only once the log is durable, so this cannot answer one.
             MessageType::MsgRequestVoteResponse if log.persisted < last => return Ok(()),
+            // The sender has no leader either and would grant a pre-vote, so ours was lost.
+            MessageType::MsgRequestPreVote
+                if self.node.raft.state == StateRole::PreCandidate
+                    && !log.is_up_to_date(message.index, message.log_term) =>
+            {
+                self.campaign();
+            }
             // Whoever lacks the data cannot lead.
             MessageType::MsgTimeoutNow if !self.may_lead() || self.would_win_unsynced() => {
                 return Ok(());
