@@ -201,7 +201,7 @@ mod tests {
 
     #[test]
     fn a_node_that_does_not_exist_is_wrong_usage() {
-        assert!(choose(nodes(), Some(3), false).unwrap_err().to_string().contains("1 to 2"));
+        assert!(choose(nodes(), Some(3), false).unwrap_err().to_string().contains("are 1, 2"));
         assert!(choose(None, Some(1), false).is_err());
     }
 }
