@@ -329,7 +329,7 @@ fn redis_listeners(
 
 fn audit_joins(node: &Node, authenticator: Authenticator) {
     node.audit_joins(move |from, detail| {
-        authenticator.administered(&Identity::ANONYMOUS, from, &detail)
+        authenticator.administered(&Identity::ANONYMOUS, from, &detail);
     });
 }
 
