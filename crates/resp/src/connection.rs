@@ -125,7 +125,7 @@ fn tell_consistency(call: &mut Call<'_, '_>) -> Handled {
     let name = name_of(*keyspace, Some(&layout)).ok_or_else(layout_unknown)?;
     let own = layout.keyspace(*keyspace);
     let defaults =
-        own.map_or((Consistency::Quorum, Consistency::Quorum), |own| (own.read, own.write));
+        own.map_or((Consistency::Lease, Consistency::Quorum), |own| (own.read, own.write));
     call.reply.map(3);
     call.reply.bulk(b"keyspace");
     call.reply.bulk(name.as_bytes());

@@ -193,6 +193,7 @@ fn the_first_write_through_any_node_creates_a_database() {
         })
     };
     let mut racers = connect("3");
+    let levels = racers[0].say(&["KV.CONSISTENCY"]);
     assert!(!cluster.cli(1, &["keyspace", "list"]).contains("db3"));
     thread::scope(|scope| {
         for resp in &mut racers {
@@ -200,6 +201,7 @@ fn the_first_write_through_any_node_creates_a_database() {
         }
     });
     assert_eq!(racers[0].say(&["INCR", "n"]), Answer::Integer(4));
+    assert_eq!(racers[0].say(&["KV.CONSISTENCY"]), levels);
     for (writer, database) in ["13", "14", "15"].into_iter().enumerate() {
         let mut all = connect(database);
         assert_eq!(all[writer].say(&["INCR", "n"]), Answer::Integer(1));
