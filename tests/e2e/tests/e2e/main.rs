@@ -39,6 +39,7 @@ mod partitions;
 mod pipeline_order;
 mod pipelines;
 mod protocols;
+mod redis_clients;
 mod reference;
 mod refusals;
 mod release;

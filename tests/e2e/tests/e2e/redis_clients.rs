@@ -97,8 +97,8 @@ fn check(cluster: &Cluster, clients: &mut [Client], after: &str) {
     }
 }
 
-fn clients_follow_the_layout(keyspace: Keyspace, partitions: &str) {
-    let mut cluster = keyspace.plan().with("default_partitions", partitions).prepare();
+fn clients_follow_the_layout(plan: Plan, split_into: &str) {
+    let mut cluster = plan.prepare();
     cluster.nodes_mut().iter_mut().for_each(open_cluster_port);
     cluster.start_all();
     let clients = ["cluster.py", "cluster.cjs"].map(|name| Client::start(name, &cluster));
@@ -118,23 +118,23 @@ fn clients_follow_the_layout(keyspace: Keyspace, partitions: &str) {
     cluster.node_mut(victim).start();
     cluster.await_whole();
     cluster.cli(2, &["cluster", "wait"]);
-    cluster.cli(2, &["keyspace", "split", "default", "--partitions", "32", "--yes"]);
+    cluster.cli(2, &["keyspace", "split", "default", "--partitions", split_into, "--yes"]);
     check(&cluster, clients, "a split");
 }
 
 #[test]
 fn cluster_clients_follow_an_unsharded_keyspace() {
-    clients_follow_the_layout(Keyspace::Strong(Layout::Unsharded), "1");
+    clients_follow_the_layout(Plan::nodes(3).layout(Layout::Unsharded), "8");
 }
 
 #[test]
 fn cluster_clients_follow_a_sharded_keyspace() {
-    clients_follow_the_layout(Keyspace::Strong(Layout::Sharded), "4");
+    clients_follow_the_layout(Plan::nodes(3).with("default_partitions", "4"), "32");
 }
 
 #[test]
 fn cluster_clients_follow_an_eventual_keyspace() {
-    clients_follow_the_layout(Keyspace::Eventual, "4");
+    clients_follow_the_layout(Keyspace::Eventual.plan(), "512");
 }
 
 #[test]
