@@ -192,7 +192,7 @@ impl Scenario {
             Scenario::NoMetadataQuorum => scaling::configure(settings, 5, 16),
             Scenario::OnlineChanges => scaling::configure(settings, 3, 1),
             Scenario::OneToThree => scaling::configure(settings, 1, settings.strong.partitions),
-            Scenario::JoinCost => scaling::configure(settings, 3, 16),
+            Scenario::JoinCost => scaling::configure_join(settings),
             Scenario::FiftyNodes => scaling::configure_large(settings),
             Scenario::StaleWriter | Scenario::StaleReader => layouts::configure(settings, 4, 3),
             Scenario::DivergentSources => layouts::configure(settings, 5, 5),

@@ -5,7 +5,8 @@ use std::time::Duration;
 use anyhow::Context as _;
 use kvorum_control::{Command, KeyspaceSpec};
 use kvorum_core::layout::MoveStage;
-use kvorum_core::{NodeId, PartitionId};
+use kvorum_core::{Cursor, NodeId, Op, Outcome, PartitionId, Reply, ScanLimit, Slot, Want};
+use kvorum_shard::In;
 
 use super::scaling;
 use crate::script::{EVENTUAL, NAMES, require};
@@ -16,6 +17,7 @@ use crate::world::World;
 /// The hosts between which a replica moves.
 const LEAVING: usize = 2;
 const TARGET: usize = 3;
+const PROBE: Probe = Probe::new(0, 20, 0);
 
 /// One eventual partition that nothing repairs in the background.
 pub(super) fn configure(settings: &mut Settings, nodes: u32, replicas: usize) {
@@ -32,16 +34,33 @@ pub(super) fn stale_writer(world: &mut World) -> anyhow::Result<()> {
     // The move stays in this stage.
     world.delay_metadata(TARGET, true);
     world.pass_ms(200)?;
-    write_then_read(world, [LEAVING, 0], [1, TARGET])
+    let written = call_without(world, LEAVING, [1, TARGET], PROBE.put())?;
+    world.delay_metadata(TARGET, false);
+    await_stage(world, MoveStage::Cleanup)?;
+    world.pass_ms(200)?;
+    let read = call_without(world, 1, [0, LEAVING], PROBE.get())?;
+    require!(ReadsSeeAcknowledgedWrites, written.is_err() || PROBE.is_in(&read), "{read:?}");
+    converge(world)
 }
 
-/// A replica that has missed the end of its move reads from one other.
+/// A replica that has missed the end of its move scans with one other.
 pub(super) fn stale_reader(world: &mut World) -> anyhow::Result<()> {
     drain_until(world, MoveStage::Swap)?;
     world.delay_metadata(LEAVING, true);
     await_stage(world, MoveStage::Cleanup)?;
     world.pass_ms(200)?;
-    write_then_read(world, [1, TARGET], [LEAVING, 0])
+    call_without(world, 1, [0, LEAVING], PROBE.put())??;
+    let scan = Op::Scan {
+        partition: partition(world)?,
+        from: Cursor::start_of(Slot::of(&PROBE.key())),
+        prefix: PROBE.key(),
+        limit: ScanLimit { items: 8, bytes: 1 << 10 },
+        want: Want::Value,
+    };
+    let page = call_without(world, LEAVING, [1, TARGET], scan)?;
+    let missed = matches!(&page, Ok(Reply::Page(items, _)) if items.is_empty());
+    require!(ReadsSeeAcknowledgedWrites, !missed, "{page:?}");
+    converge(world)
 }
 
 /// Each pair of five replicas misses a write, and then one replica becomes the only one.
@@ -59,15 +78,16 @@ pub(super) fn divergent_sources(world: &mut World) -> anyhow::Result<()> {
     }
     world.settle()?;
     world.command(3, replication(1));
-    await_stage(world, MoveStage::Fenced)?;
-    // The cleanup would hand over what is missing.
-    (0..5).for_each(|host| world.delay_metadata(host, true));
-    let reader = world
-        .layout
-        .assignment(partition(world)?)
-        .and_then(|one| one.next.first())
-        .context("the move has no target")?;
-    let reader = world.host_of(*reader);
+    await_stage(world, MoveStage::Cleanup)?;
+    let reader = world.replica_hosts(partition(world)?).pop().context("there is no replica")?;
+    world.wait("the replica has adopted the stage", |world| {
+        world
+            .hosts
+            .get(reader)
+            .is_some_and(|host| host.metadata.as_ref() == Some(world.versions.newest()))
+    })?;
+    // The leaving replicas would hand over what is missing.
+    world.isolate(reader);
     for probe in probes {
         let read = world.call(reader, EVENTUAL, probe.get())?;
         require!(ReadsSeeAcknowledgedWrites, probe.is_in(&read), "{probe:?}: {read:?}");
@@ -75,23 +95,25 @@ pub(super) fn divergent_sources(world: &mut World) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Splits the network in two. Either request may fail, but the read must not miss an acknowledged write.
-fn write_then_read(
+/// Cuts a coordinator off from two hosts, which decides its quorum.
+fn call_without(
     world: &mut World,
-    writers: [usize; 2],
-    readers: [usize; 2],
-) -> anyhow::Result<()> {
-    for writer in writers {
-        readers.into_iter().for_each(|reader| world.cut_link(writer, reader));
-    }
-    let probe = Probe::new(0, 20, 0);
-    let written = world.call(writers[0], EVENTUAL, probe.put())?;
-    let read = world.call(readers[0], EVENTUAL, probe.get())?;
-    require!(
-        ReadsSeeAcknowledgedWrites,
-        written.is_err() || read.is_err() || probe.is_in(&read),
-        "{read:?}"
-    );
+    host: usize,
+    others: [usize; 2],
+    op: Op,
+) -> anyhow::Result<Outcome<Reply>> {
+    others.into_iter().for_each(|other| world.cut_link(host, other));
+    let ticket = world.send(host, EVENTUAL, op, Duration::from_millis(600));
+    world.outcome(ticket)
+}
+
+/// Ends the move, and stands in for anti-entropy.
+fn converge(world: &mut World) -> anyhow::Result<()> {
+    world.heal_network();
+    world.delay_metadata(LEAVING, false);
+    world.pass_ms(3_000)?;
+    world.settle()?;
+    (0..world.hosts.len()).for_each(|host| world.push(host, In::CompareNow(Vec::new())));
     Ok(())
 }
 

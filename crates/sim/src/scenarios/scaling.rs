@@ -34,6 +34,12 @@ pub(super) fn configure(settings: &mut Settings, nodes: u32, partitions: usize) 
     settings.storage.scrub_bytes_per_second = 0;
 }
 
+/// Log frames hold many pages of a copy, as those of a server do.
+pub(super) fn configure_join(settings: &mut Settings) {
+    configure(settings, 3, 16);
+    settings.resize_segments(8 << 20);
+}
+
 pub(super) fn configure_large(settings: &mut Settings) {
     configure(settings, 49, 128);
     settings.resize_segments(1 << 20);

@@ -6,7 +6,7 @@ use kvorum_cluster::bootstrap::RefusalKind;
 use kvorum_control::Metadata;
 use kvorum_core::{Mono, Reply};
 use kvorum_replication::Report;
-use kvorum_shard::{In, Out, Shard};
+use kvorum_shard::{Class, In, Out, Shard};
 use kvorum_storage::OpenError;
 
 use super::{Event, World};
@@ -85,6 +85,11 @@ impl World {
                 let Some(link) = self.network.link(from, to) else { return };
                 if !link.is_open(from < to) {
                     return;
+                }
+                if class == Class::Bulk {
+                    self.trace.note(self.now, || {
+                        format!("node {from} sends {} bytes to {to}", frame.len())
+                    });
                 }
                 let packet = Packet { from, to, epoch: link.epoch, class, body: frame };
                 let (at, copy) = self.network.arrivals(self.now, &packet);
