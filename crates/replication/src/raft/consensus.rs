@@ -139,6 +139,10 @@ impl Consensus {
             MessageType::MsgAppend if self.contradicts(&message.entries) => {
                 return Err(Corrupted("the leader's log contradicts what was committed here"));
             }
+            // It needs a snapshot anyway. An uncompacted log would bring the same data first.
+            MessageType::MsgAppend if last == 0 && self.log().state().incomplete => {
+                self.node.raft.pending_request_snapshot = 1;
+            }
             // No replica has more than its leader has sent.
             MessageType::MsgAppendResponse
                 if message.index.max(message.request_snapshot) > last =>
