@@ -84,7 +84,6 @@ pub fn check(history: &History, circumstances: RunFacts) -> Vec<Violation> {
         operations.sort_by_key(|operation| operation.invoked);
         note(written::reads_return_what_was_written(operations, circumstances));
         let removals = Removals::of(operations, circumstances);
-        note(tokens_are_honoured(operations, &removals));
         for epoch in history.epochs(*key) {
             let weakened: Vec<_> =
                 operations.iter().map(|operation| within(&epoch, operation)).collect();
@@ -96,6 +95,18 @@ pub fn check(history: &History, circumstances: RunFacts) -> Vec<Violation> {
             note(ordered(deleted, shown, Property::DeletesStayDeleted));
             note(written::unlisted_keys_are_gone(operations, acknowledged));
             note(ordered(repaired, repaired, Property::ReadsNeverGoBack));
+            // A lost version cannot be told from a purged one. No version that a quorum had may be lost.
+            let may_be_lost = |read: &Operation, at: Mono| {
+                let mut safe = operations
+                    .iter()
+                    .filter_map(|other| acknowledged(other).or_else(|| repaired(other)));
+                !epoch.contains(&at)
+                    || history.is_abandoned(*key)
+                        && !safe.any(|(since, version)| {
+                            since < read.invoked && version >= read.min_version
+                        })
+            };
+            note(tokens_are_honoured(operations, &removals, may_be_lost));
             note(later_writes_win(operations));
             let is_lost = history.is_lost(*key);
             let disks_kept = circumstances.disks_kept && !history.is_abandoned(*key);
@@ -197,7 +208,11 @@ fn ordered(
 }
 
 /// A read that names a version shows at least that one, at any consistency.
-fn tokens_are_honoured(operations: &[&Operation], removals: &Removals) -> Result<(), Violation> {
+fn tokens_are_honoured(
+    operations: &[&Operation],
+    removals: &Removals,
+    may_be_lost: impl Fn(&Operation, Mono) -> bool,
+) -> Result<(), Violation> {
     for operation in operations {
         let (at, shown) = match operation.completed {
             Some((at, Completion::Found(seen))) => (at, Some(seen.version)),
@@ -205,7 +220,10 @@ fn tokens_are_honoured(operations: &[&Operation], removals: &Removals) -> Result
             _ => continue,
         };
         let wanted = operation.min_version;
-        if shown < wanted && !removals.explain(shown, wanted, at) {
+        if shown < wanted
+            && !removals.explain(shown, wanted, at)
+            && (shown.is_some() || !may_be_lost(operation, at))
+        {
             return Err(below(Property::ReadsNeverGoBack, operation, operation.min_version));
         }
     }

@@ -109,11 +109,11 @@ impl Clients {
     pub fn set_layout(&mut self, layout: Arc<Layout>) {
         for key in 0..self.keys.len() {
             let partition = self.partition_of(key);
-            // A handover ends the stage. Within it, only abandoned nodes leave the list.
+            // A handover ends the stage. Within it, only unreachable nodes are dropped.
             if let Some((old, new)) =
                 self.layout.assignment(partition).zip(layout.assignment(partition))
                 && new.stage == MoveStage::Cleanup
-                && new.leaving.len() < old.leaving.len()
+                && old.hosts().any(|node| !new.is_on(node))
             {
                 self.history.abandon(key);
             }

@@ -119,7 +119,7 @@ impl History {
         self.lost.contains(&key)
     }
 
-    /// A move has given up on an unreachable replica of a key, which is like losing its disk.
+    /// A move or recovery has given up on an unreachable replica of a key, which is like losing its disk.
     pub fn abandon(&mut self, key: usize) {
         self.abandoned.insert(key);
     }

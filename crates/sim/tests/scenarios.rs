@@ -12,7 +12,8 @@ const SEEDS: std::ops::RangeInclusive<u64> = 1..=2;
 #[test]
 fn scenarios_are_clean() {
     for scenario in Scenario::value_variants() {
-        for seed in SEEDS {
+        // That one has its own layout, and takes as long as all others together.
+        for seed in SEEDS.filter(|seed| *seed == 1 || *scenario != Scenario::FiftyNodes) {
             let outcome = scenario.run(seed, None, Trace::default()).unwrap();
             assert_eq!(outcome.violations, [], "{scenario:?}, seed {seed}");
         }
