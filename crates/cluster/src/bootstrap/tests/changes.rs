@@ -64,7 +64,7 @@ fn a_repeated_join_gets_the_same_id_until_that_is_removed() {
     let node = joined(seed, 4);
     assert_eq!(seed.check_join(&request, NOW), Ok(Some(id(4))));
     seed.adopt(&grown(3, |metadata| {
-        metadata.nodes.get_mut(&id(4)).unwrap().state = NodeState::Removed
+        metadata.nodes.get_mut(&id(4)).unwrap().state = NodeState::Removed;
     }));
     assert_eq!(seed.check_join(&request, NOW).unwrap_err().kind, RefusalKind::Removed);
     assert_eq!(kind(seed.receive(&hello(&node, 1), NOW)), RefusalKind::Removed);
@@ -74,7 +74,7 @@ fn a_repeated_join_gets_the_same_id_until_that_is_removed() {
 fn a_log_that_a_recovery_left_out_stops_and_cannot_harm_the_survivors() {
     let [mut first, mut second, mut old]: [Bootstrap; 3] = cluster().try_into().unwrap();
     first.adopt(&grown(RECOVERED, |metadata| {
-        metadata.survivors = vec![(id(1), 1), (id(2), 2), (id(3), 33)]
+        metadata.survivors = vec![(id(1), 1), (id(2), 2), (id(3), 33)];
     }));
     first.receive(&hello(&second, 1), NOW).unwrap();
     second.receive(&hello(&first, 2), NOW).unwrap();
