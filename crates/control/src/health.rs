@@ -129,7 +129,7 @@ impl fmt::Display for Obstacle {
             Obstacle::NoQuorum => f.write_str("the partition has no quorum"),
             Obstacle::NoLeader => f.write_str("the partition has no leader"),
             Obstacle::Down(node) => write!(f, "node {node} is down"),
-            Obstacle::Full(node) => write!(f, "node {node} has no disk space"),
+            Obstacle::Full(node) => write!(f, "node {node} has no disk space or index memory"),
         }
     }
 }

@@ -76,7 +76,17 @@ impl ClusterState {
                 summary.waiting_for.push("the metadata leader is planning".to_owned());
             }
         }
-        if self.metadata.nodes_in(&[NodeState::Active, NodeState::Evicted]).count() == 2 {
+        let nodes = self.metadata.nodes_in(&[NodeState::Active, NodeState::Evicted]).count();
+        let placements =
+            layout.keyspaces().iter().filter_map(|one| layout.placement(one.placement));
+        let replication = placements.map(|one| usize::from(one.replication)).max().unwrap_or(0);
+        if self.metadata.epoch() > 0 && nodes < replication {
+            summary.advice.push(format!(
+                "the cluster has fewer nodes than its replication factor {replication}; add {} with \
+                 `kvorum server --join`",
+                counted(replication - nodes, "node")
+            ));
+        } else if nodes == 2 {
             summary.advice.push(
                 "two nodes cannot keep a majority when one fails; add a third with `kvorum server \
                  --join`"
@@ -94,6 +104,7 @@ impl ClusterState {
         if !self.metadata.nodes.contains_key(&node) {
             return Err(format!("there is no node {node}"));
         }
+        let is_full = |node| self.view.reports.get(&node).is_some_and(|one| one.is_full());
         for (keyspace, partition, assignment) in self.metadata.partitions() {
             if !assignment.is_on(node) {
                 continue;
@@ -107,10 +118,13 @@ impl ClusterState {
                 .into_iter()
                 .filter(|set| set.contains(&node))
             {
-                let left =
-                    set.iter().filter(|&&other| other != node && health.is_healthy(other)).count();
+                let others = || {
+                    set.iter().copied().filter(|&other| other != node && health.is_healthy(other))
+                };
+                let left = others().count();
                 let need = match (set.len(), keyspace.read, keyspace.write) {
                     (2, Consistency::One, Consistency::One) => 1,
+                    (all, Consistency::All, _) | (all, _, Consistency::All) => all,
                     _ => majority(set),
                 };
                 if left < need {
@@ -118,6 +132,16 @@ impl ClusterState {
                         (describe(keyspace, partition), counted(left, "healthy replica"));
                     return Err(format!(
                         "without node {node}, {what} has {left}; its quorum is {need}"
+                    ));
+                }
+                // A node that is full itself takes no writes either, and may need a restart to grow.
+                if let Some(full) = others().find(|&other| is_full(other))
+                    && !is_full(node)
+                    && others().filter(|&other| !is_full(other)).count() < need
+                {
+                    let what = describe(keyspace, partition);
+                    return Err(format!(
+                        "without node {node}, {what} needs node {full}, which is full"
                     ));
                 }
             }

@@ -97,6 +97,11 @@ impl NodeReport {
         NodeReport::get(&mut bytes)
     }
 
+    /// Whether it refuses new data, or is about to.
+    pub(crate) const fn is_full(&self) -> bool {
+        self.used_bytes > 0 && self.free_bytes == 0
+    }
+
     /// The bytes that it can take and still keep `reserve_percent` of its capacity free; none if it
     /// has less than that reserve.
     pub(crate) fn room(&self, reserve_percent: u64) -> Option<u64> {

@@ -114,7 +114,8 @@ pub async fn ask_all(client: &Client) -> Result<Vec<Row>, Error> {
             None => None,
         };
         let vacant = members.iter().any(|member| member.id == node.id && member.vacant);
-        rows.push(match answer {
+        // Another node may have taken over the address.
+        rows.push(match answer.filter(|(status, _)| status.id == node.id) {
             Some((status, partitions)) => Row { node, status: Some(status), partitions, vacant },
             None => Row { vacant, ..Row::new(node, None) },
         });

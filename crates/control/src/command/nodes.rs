@@ -56,6 +56,14 @@ pub(super) fn join(
     if let Some((other, _)) = rival.filter(|_| !info.address.is_empty()) {
         refuse!("node {other} is running at {:?}; advertise another address", info.address);
     }
+    let name = if info.name.is_empty() { format!("node-{node}") } else { info.name.clone() };
+    let namesake = draft.metadata.members().find(|(_, record)| record.info.name == name);
+    if let Some((other, _)) = namesake.filter(|(_, record)| record.state != NodeState::Removing) {
+        refuse!(
+            "node {other} already has the name {name:?}; set another name, or node_num={other} if \
+             this is that node with a new disk"
+        );
+    }
     draft.metadata.nodes.insert(node, NodeRecord { state: NodeState::Joining, info: info.clone() });
     Ok(node)
 }
@@ -160,6 +168,15 @@ fn check_departure(draft: &Draft, view: &ClusterView, node: NodeId) -> Outcome<(
         let (name, replication) = (&keyspace.name, placement.replication);
         let held =
             || draft.assignments(keyspace.placement).filter(|(_, one)| one.current.contains(&node));
+        let lost = held().find(|&(partition, one)| {
+            !Health::new(view, partition, one).has_sources(keyspace.mode)
+        });
+        if let Some((PartitionId { number, .. }, _)) = lost.filter(|_| !view.reaches(node)) {
+            refuse!(
+                "node {node} is down and partition {number} of keyspace {name} has no quorum to \
+                 copy from; start its nodes, or run `kvorum cluster recover --accept-data-loss`"
+            );
+        }
         // A node that died before it got a replica may go, unless a drain counts on it.
         let outnumbered = placement.partitions.iter().any(|one| one.current.len() > left);
         let needed =
@@ -170,15 +187,6 @@ fn check_departure(draft: &Draft, view: &ClusterView, node: NodeId) -> Outcome<(
                  {replication} of keyspace {name}; first add a node with `kvorum server --join`, \
                  or lower the factor with `kvorum keyspace alter {name}`",
                 counted(left, "active node")
-            );
-        }
-        let lost = held().find(|&(partition, one)| {
-            !Health::new(view, partition, one).has_sources(keyspace.mode)
-        });
-        if let Some((PartitionId { number, .. }, _)) = lost.filter(|_| !view.reaches(node)) {
-            refuse!(
-                "node {node} is down and partition {number} of keyspace {name} has no quorum to \
-                 copy from; start its nodes, or run `kvorum cluster recover --accept-data-loss`"
             );
         }
     }

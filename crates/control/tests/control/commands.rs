@@ -149,3 +149,15 @@ fn the_feature_level_rises_only_by_command_and_when_every_node_supports_it() {
     assert_eq!(cluster.run(&Command::Upgrade).metadata.feature_level, 2);
     cluster.refuses(&Command::Join(None, info(4)), "upgrade the node");
 }
+
+#[test]
+fn a_stop_is_unsafe_if_it_leaves_writes_to_a_full_node_or_they_need_all_replicas() {
+    let mut cluster = Cluster::new(3, 1);
+    let all = KeyspaceSpec { write: Some(Consistency::All), ..spec(Mode::Eventual, 3, 1) };
+    cluster.node(2).used_bytes = 1;
+    assert!(cluster.state().can_stop(id(1)).unwrap_err().contains("node 2, which is full"));
+    assert_eq!(cluster.state().can_stop(id(2)), Ok(()));
+    cluster.node(2).used_bytes = 0;
+    cluster.create("all", all);
+    assert!(cluster.state().can_stop(id(1)).unwrap_err().contains("its quorum is 3"));
+}

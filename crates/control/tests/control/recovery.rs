@@ -42,8 +42,10 @@ fn the_survivors_continue_and_regrow_with_a_replacement() {
     assert!(pending(&cluster));
     cluster.settle();
     assert!(!pending(&cluster));
+    assert!(cluster.state().summary().advice.concat().contains("add 1 node with"));
     cluster.join();
     cluster.settle();
+    assert!(!cluster.state().summary().advice.concat().contains("--join"));
     assert_eq!(
         [4, 5, 6].map(|node| cluster.metadata.layout.partitions_on(id(node)).count()),
         [33; 3]
@@ -106,4 +108,11 @@ fn a_sole_voter_is_restored_once_and_only_with_the_reports_of_all_members() {
         Reconciler::restore_sole_voter(&cluster.metadata, &cluster.view()).unwrap().into();
     assert_eq!(cluster.assignment(PartitionId::METADATA).forced, cluster.metadata.version());
     assert_eq!(Reconciler::restore_sole_voter(&cluster.metadata, &cluster.view()), None);
+}
+
+#[test]
+fn a_removal_without_a_quorum_advises_recovery_before_more_nodes() {
+    let mut cluster = Cluster::new(2, 1);
+    cluster.down.insert(2);
+    cluster.refuses(&Command::Remove(id(2)), "cluster recover");
 }

@@ -127,7 +127,7 @@ impl fmt::Display for Goal<'_> {
         match self {
             Goal::Settled => f.write_str("the cluster is settled"),
             Goal::Balanced => f.write_str("all moves are complete"),
-            Goal::Recovered => f.write_str("the cluster is recovered"),
+            Goal::Recovered => f.write_str("every partition has its quorum"),
             Goal::Drained(id) => write!(f, "node {id} is drained and can be stopped"),
             Goal::Removed(id) => write!(f, "node {id} is removed"),
             Goal::Ready(name) => write!(f, "keyspace {name} is ready"),
