@@ -510,7 +510,15 @@ impl Bootstrap {
             self.metadata.as_ref().filter(|ours| hello.version <= ours.version())
         {
             if hello.bootstrapped.is_some() {
-                check_survivor(metadata, other, hello.mark.log_id, hello.epoch)?;
+                // An exclusion is permanent, and only a member knows that the sender is of its cluster.
+                let kind = if self.membership.is_some() {
+                    RefusalKind::Removed
+                } else {
+                    RefusalKind::Behind
+                };
+                check_survivor(metadata, other, hello.mark.log_id, hello.epoch)
+                    .and(check_not_removed(metadata, other))
+                    .map_err(|refusal| Refusal { kind, ..refusal })?;
             }
             check_not_removed(metadata, other)?;
         }

@@ -217,8 +217,8 @@ pub(crate) static SETTINGS: [Setting; 42] = [
     Setting {
         name: "join",
         compat: &[],
-        help: "The gRPC address of a member of the cluster to join, or a list of them. Not needed \
-               once this node is a member, and ignored if `peers` names this node.",
+        help: "The gRPC address of a member of the cluster to join, or a list of them. Keep it for \
+               restarts, which succeed without that member. Ignored if `peers` names this node.",
         default: "",
         switch: false,
         apply: |config, text| config.parse_peers(text).map(|seeds| config.join = seeds),

@@ -75,7 +75,17 @@ impl Config {
         let Some(files) = self.certificate_files()? else { return Ok(None) };
         let open = if self.has_others() { NodeTls::open } else { NodeTls::open_standalone };
         let tls = open(files, &self.cluster, &self.name());
-        tls.map(Some).map_err(|error| ConfigError::together(error.to_string()))
+        let unnamed =
+            !self.seeds().is_empty() && self.name.is_none() && self.is_default("node_num");
+        tls.map(Some).map_err(|error| {
+            let why = error.to_string();
+            ConfigError::together(match why.split_once(", and this is ").filter(|_| unnamed) {
+                Some((holder, _)) => {
+                    format!("{holder}: to join with it, set name and cluster to match")
+                }
+                None => why,
+            })
+        })
     }
 
     /// Where the certificate of the node lies; `None` without TLS.

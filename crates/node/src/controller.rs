@@ -10,6 +10,7 @@ mod connector;
 mod gauges;
 mod gossip;
 mod huge_pages;
+mod index_room;
 mod moves;
 mod process_stats;
 mod quarantine;
@@ -279,7 +280,7 @@ impl Controller {
             now,
             Shard::with_control(self.shard_options.clone(), control, metadata, clock),
         );
-        status::report_capacity(host, now);
+        self.status.report_capacity(host, now);
         self.readiness.bootstrapped(now.mono);
         self.publish_cluster(host);
         let nodes = layout.nodes().len();
@@ -614,9 +615,9 @@ impl Controller {
     pub(crate) fn publish_status(&mut self, host: &mut Host) {
         let mut stats = host.shard().map(Shard::stats).unwrap_or_default();
         stats.rebuilding = host.shard().map_or(0, replicas::left_to_rebuild);
-        let leaving = self.shutdown.is_leaving();
+        let (me, leaving) = (self.links.node().me, self.shutdown.is_leaving());
         let condition = Condition {
-            serving: self.readiness.assess(host.shard(), &stats, leaving, self.clock.mono()),
+            serving: self.readiness.assess(me, host.shard(), &stats, leaving, self.clock.mono()),
             leaving,
             rebuilding: self.readiness.partitions_to_rebuild(&stats),
             disk_slow: self.disk.is_slow(),

@@ -49,12 +49,14 @@ pub(crate) fn request(
         zone: options.zone.clone(),
         weight: options.weight,
         requires_auth: options.requires_auth,
+        segment_bytes: options.segment_bytes,
         bootstrapped: membership.map(|own| own.bootstrapped),
     }
 }
 
 /// Asks the seeds until one accepts, and passes each new obstacle to `waiting`. A member asks only
-/// once, to notice a seed of another cluster, and gets `None`.
+/// once, to notice a seed of another cluster, and gets `None`. That stops only a node which never
+/// joined: the seed of any other may have left, and its address been reused.
 ///
 /// # Errors
 /// [`StartError::Refused`] with the seed's reason.
@@ -65,6 +67,10 @@ pub(crate) async fn run(
     waiting: impl Fn(String),
 ) -> Result<Option<Joined>, StartError> {
     let (is_member, guard) = (request.bootstrapped.is_some(), Guard::of(options));
+    let has_joined = request
+        .bootstrapped
+        .as_ref()
+        .is_some_and(|record| record.log_of(options.id) != Some(request.log_id));
     let ours = Announcement { body: Greeting::Join(Box::new(request)).encode(), ..ourselves };
     let mut obstacles = BTreeMap::new();
     loop {
@@ -73,8 +79,15 @@ pub(crate) async fn run(
                 Ok(_) if is_member => return Ok(None),
                 Ok(joined) => {
                     let JoinResponse { node, notes, .. } = &joined.response;
-                    tracing::info!("joined the cluster as node {node} through {seed}{notes}");
+                    tracing::info!(
+                        "[CLUSTER] joined the cluster as node {node} through {seed}{notes}"
+                    );
                     return Ok(Some(joined));
+                }
+                Err(StartError::Refused(why)) if has_joined => {
+                    tracing::warn!(
+                        "[CLUSTER] staying in this node's cluster, and ignoring the seed {seed}: {why}"
+                    );
                 }
                 Err(StartError::Refused(why)) => {
                     return Err(StartError::refused(format!("cannot join through {seed}: {why}")));

@@ -39,6 +39,7 @@ mod protocol;
 mod quarantine;
 mod random;
 mod recorder;
+mod removal;
 mod repair;
 mod shard_loop;
 mod slab;

@@ -38,7 +38,7 @@ use crate::recorder::Recorder;
 use crate::shard_loop::ShardLoop;
 use crate::start_error::{Refusal, Remedy, StartError};
 use crate::status::{Serving, Status};
-use crate::{listener, local};
+use crate::{listener, local, removal};
 
 /// The exit code after a fatal error of the disk (`EX_IOERR` of sysexits.h).
 const EXIT_IO: i32 = 74;
@@ -316,6 +316,7 @@ async fn open_store(options: &Options) -> Result<(Store, Recovery), StartError> 
     if options.gateway {
         return open_in_memory();
     }
+    removal::check(&options.data_dir)?;
     let path = options.data_dir.join(STORE_DIRECTORY);
     let master_keys = match &options.master_key {
         Some(source) => source.read().await.map_err(StartError::refused)?,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use kvorum_auth::Authenticator;
 use kvorum_config::{Config, ConfigError, DEFAULT_KEYSPACE, TokenSecret};
-use kvorum_core::{Error, Identity};
+use kvorum_core::{Error, Identity, KeyspaceId};
 use kvorum_node::{
     Incoming, ListenerKind, Node, Options, Protocol, Refusal, Remedy, Serving, StartError,
     introduction_service,
@@ -352,6 +352,12 @@ async fn ready(data: &Data, authenticator: &Authenticator) -> Result<(), ServerE
     authenticator.resumed().await;
     let name = data.compat_keyspace();
     match data.keyspace(name) {
+        Err(Error::NoKeyspace(_)) if has_dropped_keyspace(data) => {
+            tracing::warn!(
+                "compat_keyspace {name:?} does not exist: the compatibility APIs fail until it is created"
+            );
+            Ok(())
+        }
         Err(Error::NoKeyspace(_)) => {
             let why =
                 format!("compat_keyspace is {name:?}, which is not a keyspace of this cluster");
@@ -361,6 +367,14 @@ async fn ready(data: &Data, authenticator: &Authenticator) -> Result<(), ServerE
         }
         _ => Ok(()),
     }
+}
+
+/// Whether a missing keyspace may have been dropped, rather than misspelt. Ids are never reused.
+fn has_dropped_keyspace(data: &Data) -> bool {
+    data.local_state().is_ok_and(|cluster| {
+        let mut ids = (KeyspaceId::DEFAULT.0..cluster.metadata.next_keyspace).map(KeyspaceId);
+        ids.any(|id| cluster.metadata.layout.keyspace(id).is_none())
+    })
 }
 
 async fn replicate_users(

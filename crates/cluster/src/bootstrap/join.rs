@@ -31,6 +31,8 @@ pub struct JoinRequest {
     pub weight: u32,
     /// Whether it requires its clients to authenticate.
     pub requires_auth: bool,
+    /// Its segment size, which limits the commits that it can store.
+    pub segment_bytes: u64,
     /// The cluster that it already belongs to. The request then only checks that this is the same.
     pub bootstrapped: Option<BootstrapRecord>,
 }
@@ -58,6 +60,7 @@ impl JoinRequest {
         put_text(out, &self.zone);
         out.put_u32_le(self.weight);
         put_flag(out, self.requires_auth);
+        out.put_u64_le(self.segment_bytes);
         put_optional(out, self.bootstrapped.as_ref(), |out, record| record.put(out));
     }
 
@@ -71,6 +74,7 @@ impl JoinRequest {
             zone: label(reader)?,
             weight: reader.u32()?,
             requires_auth: reader.flag()?,
+            segment_bytes: reader.u64()?,
             bootstrapped: reader.optional(BootstrapRecord::take)?,
         })
     }

@@ -2,7 +2,9 @@
 //! the membership and watermarks, and decides when to serve.
 
 mod addresses;
+mod joiner;
 mod remedy;
+mod strangers;
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -21,11 +23,12 @@ use kvorum_storage::{Recovery, Store};
 
 use crate::announcement::Announcement;
 use crate::join::Joined;
-use crate::local;
 use crate::options::{Advertised, Options, PeerAddress};
 use crate::start_error::{self, StartError};
+use crate::{local, removal};
 
 use self::addresses::Addresses;
+use self::strangers::Strangers;
 
 /// The bootstrap state of this node, shared by the controller, its connectors and gossip.
 #[derive(Debug)]
@@ -36,6 +39,7 @@ pub(crate) struct Bootstrap {
     peers: Vec<PeerAddress>,
     stage: Stage,
     addresses: Addresses,
+    strangers: Strangers,
     /// The membership that is on its way to the disk, and the LSN of its record.
     writing: Option<(Bytes, Lsn)>,
     /// The newest metadata version that a member has announced.
@@ -132,6 +136,7 @@ impl Bootstrap {
             peers: options.peers.clone(),
             stage: Stage::Learning,
             addresses,
+            strangers: Strangers::default(),
             writing: None,
             announced_version: 0,
             rebuilds: 0,
@@ -313,6 +318,9 @@ impl Bootstrap {
                 Step::Wait(format!("waiting for node {}", missing.join(", node ")))
             }
             Decision::Refuse(refusal) if refusal.kind == RefusalKind::Removed => {
+                if core.membership().is_some() {
+                    removal::mark(&self.options.data_dir);
+                }
                 Step::Excluded(StartError::refused(refusal.reason))
             }
             Decision::Refuse(refusal) if refusal.kind.is_fatal() => {
@@ -491,15 +499,12 @@ impl Bootstrap {
                 reason: "it has no cluster yet".to_owned(),
             });
         };
-        let node = core.check_join(request, now)?;
+        let node = request.node.or_else(|| joiner::predecessor(core.metadata()?, said, request));
+        let node = core.check_join(&JoinRequest { node, ..request.clone() }, now)?;
         if request.bootstrapped.is_some() {
             return Ok(node);
         }
-        if self.options.requires_auth && !request.requires_auth {
-            let reason = "the cluster requires authentication: start this node with auth=required; it \
-                          receives the users from the cluster";
-            return Err(Refusal { kind: RefusalKind::OtherSettings, reason: reason.to_owned() });
-        }
+        joiner::check_settings(&self.options, request)?;
         self.check_release(said.feature_levels).map(|()| node)
     }
 
@@ -544,7 +549,8 @@ impl Bootstrap {
                     RefusalKind::Removed => by_peer,
                     RefusalKind::Duplicate | RefusalKind::Busy | RefusalKind::OtherRelease => true,
                     // A stranger may have taken over an address that is not configured.
-                    _ => self.peers.contains(from) || self.is_gateway(),
+                    _ if !self.peers.contains(from) => self.is_gateway(),
+                    kind => !kind.is_fatal() || self.yields_to_stranger(from),
                 };
                 if concerns_me {
                     self.note_refusal(refusal.clone());
@@ -565,6 +571,15 @@ impl Bootstrap {
             self.know_if_all_are_learned(now);
         }
         Ok(met)
+    }
+
+    /// Notes a stranger at a listed address. True if this node is the one that is out of place.
+    fn yields_to_stranger(&mut self, at: &PeerAddress) -> bool {
+        let Stage::Known(core) = &self.stage else { return true };
+        self.strangers.note(at);
+        core.membership()
+            .and(core.metadata())
+            .is_none_or(|own| self.strangers.prevent_majority(own))
     }
 
     fn note_refusal(&mut self, refusal: Refusal) {

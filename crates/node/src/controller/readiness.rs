@@ -5,13 +5,17 @@
 
 use std::time::Duration;
 
-use kvorum_core::{Error, Mono};
+use kvorum_control::NodeState;
+use kvorum_core::{Error, Mono, NodeId};
 use kvorum_shard::{Shard, Stats};
 
 use crate::status::Serving;
 
 /// After this long a node says that it serves even if it sees no majority of the nodes.
 const ALONE: Duration = Duration::from_secs(5);
+
+const UNREACHED: &str = "no member has connected to this new node: check that they can reach its \
+                         advertise_host, grpc_port and peer_port";
 
 /// The inputs of readiness that the shard does not know.
 #[derive(Default)]
@@ -28,6 +32,8 @@ pub(super) struct Readiness {
     bootstrapped: Option<Mono>,
     /// A majority of the nodes was connected once, or the wait for it timed out.
     connected: bool,
+    /// The wait timed out for a node that has joined but never been connected.
+    unreached: bool,
 }
 
 impl Readiness {
@@ -79,17 +85,20 @@ impl Readiness {
 
     pub(super) fn assess(
         &mut self,
+        me: NodeId,
         shard: Option<&Shard>,
         stats: &Stats,
         leaving: bool,
         now: Mono,
     ) -> Serving {
         let (connected, rebuilding) =
-            (self.has_connected(shard, now), self.partitions_to_rebuild(stats));
+            (self.has_connected(me, shard, now), self.partitions_to_rebuild(stats));
         if leaving {
             Serving::No("stopping".to_owned())
         } else if shard.is_none() {
             Serving::No(self.waiting.clone())
+        } else if self.unreached {
+            Serving::No(UNREACHED.to_owned())
         } else if !connected {
             Serving::No("connecting to the other nodes".to_owned())
         } else if !self.opened {
@@ -105,12 +114,21 @@ impl Readiness {
 
     /// Whether this node has been connected to a majority since its start. Until then it accepts
     /// requests but can answer few of them, so it is not ready.
-    fn has_connected(&mut self, shard: Option<&Shard>, now: Mono) -> bool {
+    fn has_connected(&mut self, me: NodeId, shard: Option<&Shard>, now: Mono) -> bool {
         if let (false, Some(shard), Some(since)) = (self.connected, shard, self.bootstrapped) {
             let nodes = shard.layout().nodes();
             let up = nodes.iter().filter(|node| shard.is_up(**node)).count();
-            let waited = now.since(since);
-            self.connected = up > nodes.len() / 2 || waited > ALONE;
+            let (majority, timed_out) = (up > nodes.len() / 2, now.since(since) > ALONE);
+            let state = || Some(shard.cluster()?.metadata.nodes.get(&me)?.state);
+            let unreached = timed_out
+                && !majority
+                && up <= 1
+                && (self.unreached || state() == Some(NodeState::Joining));
+            if unreached && !self.unreached {
+                tracing::warn!("[CLUSTER] {UNREACHED}");
+            }
+            self.unreached = unreached;
+            self.connected = majority || timed_out && !unreached;
         }
         self.connected
     }

@@ -20,6 +20,7 @@ use super::bootstrap::Bootstrap;
 use super::gauges::{self, Gauges};
 use super::gossip::GossipTask;
 use super::huge_pages::HugePages;
+use super::index_room::{self, IndexRoom};
 use super::moves::MoveGauges;
 use super::process_stats::{self, CpuMeter};
 use super::repairs::Repairs;
@@ -60,6 +61,7 @@ pub(super) struct StatusPublisher {
     health: Option<HealthReport>,
     cpu: CpuMeter,
     pages: HugePages,
+    index_room: IndexRoom,
     repairs: Repairs,
     gauges: Gauges,
     moves: MoveGauges,
@@ -90,6 +92,7 @@ impl StatusPublisher {
             health: None,
             cpu: CpuMeter::default(),
             pages: HugePages::small(),
+            index_room: IndexRoom::default(),
             repairs: Repairs::new(),
             gauges: Gauges::new(),
             moves: MoveGauges::new(),
@@ -190,7 +193,7 @@ impl StatusPublisher {
     fn measure(&mut self, host: &mut Host, span: Duration, disk_slow: bool) {
         let waited = host.recorder().take_longest_wait();
         let store = host.store().stats();
-        report_capacity(host, self.clock.now());
+        self.report_capacity(host, self.clock.now());
         if let Some(cluster) = self.shared.cluster() {
             self.moves.show(&cluster, self.clock.mono());
         }
@@ -223,13 +226,23 @@ impl StatusPublisher {
             clock_ahead_ms: ahead_ms.map(|ms| i32::try_from(ms).unwrap_or(i32::MAX)),
             disk_full: store.disk_full,
             disk_slow,
-            // Raft entries come and go, so a full index hovers just below its limit.
-            index_full: known.engine == EngineKind::Log
-                && store.index_bytes >= store.index_limit_bytes - store.index_limit_bytes / 32,
+            index_full: known.engine == EngineKind::Log && index_room::headroom(&store) == 0,
             load,
             ..HealthReport::default()
         };
         self.health = Some(health);
+    }
+
+    /// Tells the control plane how much this node stores, and has room for.
+    pub(super) fn report_capacity(&mut self, host: &mut Host, now: Now) {
+        let store = host.store().stats();
+        let capacity = if store.disk_full { 0 } else { host.store().capacity_bytes() };
+        let mut free_bytes = capacity.saturating_sub(store.live_bytes);
+        // The memory of the other engines is only a write buffer.
+        if self.shared.status().engine == EngineKind::Log {
+            free_bytes = free_bytes.min(self.index_room.estimate(&store));
+        }
+        host.step(now, In::Capacity { used_bytes: store.live_bytes, free_bytes });
     }
 
     /// Gossips the last measurements together with the present state of the replicas.
@@ -361,17 +374,6 @@ impl StatusPublisher {
             waiting: PendingHints::default(),
         }
     }
-}
-
-/// Tells the control plane how much this node stores, and has room for.
-pub(super) fn report_capacity(host: &mut Host, now: Now) {
-    let store = host.store().stats();
-    let total = match binding_limit(&store) {
-        0 => store.disk_bytes.saturating_add(store.free_bytes),
-        limit => limit,
-    };
-    let free_bytes = if store.disk_full { 0 } else { total.saturating_sub(store.live_bytes) };
-    host.step(now, In::Capacity { used_bytes: store.live_bytes, free_bytes });
 }
 
 fn key_counts(host: &Host) -> Vec<KeyCount> {

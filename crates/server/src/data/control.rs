@@ -81,7 +81,7 @@ impl Data {
         self.backend.cluster().is_some_and(|state| report::is_vacant(&state, node))
     }
 
-    fn local_state(&self) -> Outcome<Arc<ClusterState>> {
+    pub(crate) fn local_state(&self) -> Outcome<Arc<ClusterState>> {
         let waiting = || Error::NotServing("waiting for the metadata of the cluster".into());
         self.backend.cluster().ok_or_else(waiting)
     }

@@ -246,6 +246,16 @@ impl Store {
         Some(Task::Free { name: self.space.spares.pop()?, spare: None })
     }
 
+    /// An estimate of the live bytes that fit before the disk is full: the segments beside the spares
+    /// and checkpoints, less an eighth for padding and dead records.
+    #[must_use]
+    pub fn capacity_bytes(&self) -> u64 {
+        let log =
+            self.allocatable().saturating_add(self.used_bytes() - self.space.checkpoint_bytes);
+        let segments = (log / self.segment_bytes()).saturating_sub(self.reserved() + 1);
+        segments * self.usable_bytes() / 8 * 7
+    }
+
     /// How many spare segments values leave alone.
     fn reserved(&self) -> u64 {
         let for_deletes = FOR_DELETES.max(self.segments.len() as u64 / LOG_PER_DELETES);

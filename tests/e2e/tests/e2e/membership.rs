@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use kvorum_e2e::resp::Resp;
-use kvorum_e2e::{Cluster, Node, Plan, Refusal, until};
+use kvorum_e2e::{Cluster, Node, Plan, Refusal, kvorum, until};
 
 const RECOVER: [&str; 4] = ["cluster", "recover", "--accept-data-loss", "--yes"];
 
@@ -81,11 +81,16 @@ fn a_single_node_grows_and_all_restart_with_their_original_settings() {
     on_keys(cluster.node(3), 1, "GET", "old");
     cluster.start_all();
 
-    cluster.node_mut(2).kill();
-    cluster.node(2).wipe();
-    cluster.node_mut(2).set_flag("node_num", "2");
-    cluster.start_all();
-    assert!(cluster.node(2).log().contains("have been rebuilt"));
+    for numbered in [false, true] {
+        cluster.cli(1, &["cluster", "wait"]);
+        cluster.node_mut(2).kill();
+        cluster.node(2).wipe();
+        if numbered {
+            cluster.node_mut(2).set_flag("node_num", "2");
+        }
+        cluster.start_all();
+        assert!(cluster.node(2).log().contains("have been rebuilt"));
+    }
     cluster.node_mut(1).kill();
     on_keys(cluster.node(2), 1, "GET", "old");
     on_keys(cluster.node(2), 1, "SET", "new");
@@ -112,6 +117,14 @@ fn joins_are_audited_and_impossible_ones_change_nothing() {
     foreign.await_whole();
     foreign.stop();
     assert_refused(&joining(foreign), "another cluster");
+    let mut small = cluster.stranger(9, "");
+    small.set_flag("max_value", "1KiB");
+    small.set_flag("segment_size", "256KiB");
+    assert_refused(&joining(small), "set segment_size");
+    cluster.cli(1, &["cluster", "wait"]);
+    let mut namesake = cluster.stranger(10, "");
+    namesake.set_flag("name", "node-2");
+    assert_refused(&joining(namesake), "already has the name");
     assert!(!cluster.node(1).log().contains("is joining"));
 
     cluster.joiner(1).unset_flag("node_num");
@@ -155,6 +168,93 @@ fn a_stopped_node_and_gateways_find_the_cluster_after_all_nodes_that_they_knew_h
 }
 
 #[test]
+fn members_restart_although_another_cluster_has_the_address_of_a_removed_founder() {
+    let mut cluster = Plan::nodes(2).with("replication_factor", "1").start();
+    on_keys(cluster.node(1), 1, "SET", "old");
+    cluster.joiner(1);
+    cluster.start_all();
+    cluster.cli(2, &["cluster", "remove", "1", "--yes"]);
+    cluster.cli(2, &["cluster", "wait"]);
+    let reused = cluster.node_mut(1);
+    assert_refused(&reused.refused(), "was removed from");
+    reused.wipe();
+    reused.unset_flag("peers");
+    reused.start();
+    reused.await_whole();
+    let unnumbered = [1, 2].map(|id| cluster.node(id).endpoint()).join(",");
+    cluster.node_mut(2).set_flag("peers", &unnumbered);
+    for id in [2, 3] {
+        cluster.node_mut(id).stop();
+    }
+    for (id, warning) in [(2, "different clusters"), (3, "ignoring the seed")] {
+        cluster.node_mut(id).start();
+        until(warning, || cluster.node(id).log().contains(warning).then_some(()));
+    }
+    for id in [2, 3] {
+        on_keys(cluster.node(id), 1, "GET", "old");
+    }
+}
+
+#[test]
+fn a_joiner_that_the_members_cannot_reach_is_not_ready_and_says_why() {
+    let mut cluster = Plan::nodes(1).start();
+    let joiner = cluster.joiner(1);
+    joiner.set_flag("advertise_host", "127.0.0.2");
+    joiner.start();
+    until("it warns", || joiner.log().contains("no member has connected").then_some(()));
+    assert!(!joiner.is_whole());
+    joiner.kill();
+    joiner.unset_flag("advertise_host");
+    cluster.start_all();
+}
+
+#[test]
+fn a_joiner_with_a_certificate_is_told_to_set_its_name() {
+    let mut cluster = Plan::nodes(1).prepare();
+    let dir = cluster.scratch().join("secrets");
+    let made =
+        Command::new(kvorum()).args(["secrets", "--dir"]).arg(&dir).args(["127.0.0.1"; 3]).output();
+    assert!(made.unwrap().status.success());
+    let joiner = cluster.joiner(1);
+    joiner.unset_flag("node_num");
+    for (flag, file) in
+        [("tls_ca", "ca.crt"), ("tls_cert", "node-2.crt"), ("tls_key", "node-2.key")]
+    {
+        joiner.set_flag(flag, dir.join(file).to_str().unwrap());
+    }
+    assert_refused(&joiner.refuse(), "set name");
+}
+
+#[test]
+fn a_node_restarts_although_its_compat_keyspace_was_dropped() {
+    let mut cluster =
+        Plan::nodes(1).with("showcase", "true").with("compat_keyspace", "eventual").start();
+    cluster.cli(1, &["keyspace", "drop", "eventual", "--yes"]);
+    cluster.stop_all();
+    cluster.start_all();
+    until("it warns", || cluster.node(1).log().contains("compatibility APIs fail").then_some(()));
+    on_keys(cluster.node(1), 1, "SET", "new");
+}
+
+#[test]
+fn a_rebalance_leaves_a_small_node_room_for_writes() {
+    let plan = Plan::nodes(1).with("replication_factor", "1").with("default_mode", "eventual");
+    let mut cluster = plan.with("max_value", "16KiB").with("segment_size", "256KiB").start();
+    let (mut resp, value) = (cluster.node(1).resp(), "v".repeat(16_000));
+    for key in 0..400 {
+        until("a write", || resp.say(&["SET", &key.to_string(), &value]).is_ok().then_some(()));
+    }
+    cluster.stop_all();
+    // A restart measures the size at once.
+    cluster.start_all();
+    cluster.joiner(1).set_flag("max_disk", "4MiB");
+    cluster.start_all();
+    cluster.cli(1, &["cluster", "wait", "--timeout", "60s"]);
+    until("it has a share", || (cluster.node(2).metric("kvorum_keys") > 0.0).then_some(()));
+    on_keys(cluster.node(2), 1, "SET", "new");
+}
+
+#[test]
 fn a_cluster_that_lost_two_disks_recovers_and_refuses_one_that_returns() {
     let mut cluster = both_modes().start();
     on_keys(cluster.node(3), 2, "SET", "old");
@@ -172,6 +272,10 @@ fn a_cluster_that_lost_two_disks_recovers_and_refuses_one_that_returns() {
     assert_refused(&cluster.node(1).refuse(), "by a recovery");
     on_keys(cluster.node(3), 2, "GET", "new");
     assert!(!cluster.node(3).log().contains("are being rebuilt"));
+    for id in [2, 3] {
+        cluster.node_mut(id).kill();
+    }
+    assert_refused(&cluster.node(1).refuse(), "was removed from");
 }
 
 #[test]

@@ -95,3 +95,9 @@ fn the_watermark_of_a_previous_node_at_an_address_causes_no_rebuild() {
     all[1].receive(&misaddressed, NOW).unwrap();
     assert_eq!(all[1].decide(NOW), Decision::Serve);
 }
+
+#[test]
+fn a_node_that_is_not_a_member_yet_excludes_nobody() {
+    let mut blank = Bootstrap::joining(bootstrap(4, 4).me, grown(RECOVERED, |_| {}), NOW);
+    assert_eq!(kind(blank.receive(&hello(&cluster()[0], 4), NOW)), RefusalKind::Behind);
+}
