@@ -124,13 +124,18 @@ impl Replicas<'_> {
     /// Whether a target is given up, or the next set alone makes the partition unavailable.
     fn must_roll_back(&self, abandoned: &dyn Fn(NodeId) -> bool) -> bool {
         let Assignment { current, next, stage, .. } = self.assignment;
+        // A target may hold the only complete copy.
+        if 2 * count(current, |node| self.is_intact(node)) < current.len() {
+            return false;
+        }
         let caught_up = *stage >= MoveStage::Swap;
         let counts = |node| if caught_up { self.is_intact(node) } else { self.view.reaches(node) };
         let target_lost = self.targets().any(abandoned);
         if is_majority(current, counts) {
             target_lost || !is_majority(next, counts)
         } else {
-            target_lost && !(caught_up && is_majority(next, counts))
+            (target_lost || !is_majority(next, |node| !abandoned(node)))
+                && !(caught_up && is_majority(next, counts))
         }
     }
 
@@ -140,7 +145,10 @@ impl Replicas<'_> {
         let received = if is_merging(self.assignment) {
             is_majority(current, done) && current.iter().all(|&node| done(node) || abandoned(node))
         } else {
-            leaving.is_empty() || is_majority(current, done)
+            leaving.is_empty()
+                || is_majority(current, done)
+                || 2 * count(current, done) == current.len()
+                    && current.iter().all(|&node| done(node) || abandoned(node))
         };
         received && leaving.iter().all(|&node| self.is_done(node) || abandoned(node))
     }
@@ -167,7 +175,7 @@ impl Replicas<'_> {
 }
 
 /// Whether the survivors of a recovery are merging their data.
-fn is_merging(assignment: &Assignment) -> bool {
+pub(crate) fn is_merging(assignment: &Assignment) -> bool {
     assignment.stage == MoveStage::Cleanup && assignment.fence == assignment.version
 }
 
@@ -249,6 +257,29 @@ mod tests {
         for stage in [MoveStage::Joint, MoveStage::Fenced] {
             assert_eq!(step(&moving(stage), &view(&[1, 2, 3], &[]), &[4]), back);
             assert_eq!(step(&moving(stage), &view(&[1, 3], &[]), &[]), back);
+        }
+    }
+
+    #[test]
+    fn a_rollback_never_drops_the_only_complete_copy() {
+        let old = Assignment { current: ids(&[1]), next: ids(&[4]), ..moving(MoveStage::Swap) };
+        assert_eq!(step(&old, &view(&[], &[1]), &[4]), None);
+    }
+
+    #[test]
+    fn a_move_of_two_replicas_ends_when_the_retained_one_is_abandoned() {
+        let copying =
+            Assignment { current: ids(&[1, 2]), next: ids(&[1, 4]), ..moving(MoveStage::CatchUp) };
+        let cleaning = Assignment {
+            current: ids(&[1, 4]),
+            next: Vec::new(),
+            leaving: ids(&[2]),
+            ..moving(MoveStage::Cleanup)
+        };
+        for old in [copying, cleaning] {
+            assert_eq!(step(&old, &view(&[2, 4], &[]), &[]), None);
+            let new = step(&old, &view(&[2, 4], &[]), &[1]).unwrap();
+            assert_eq!((new.stage, new.current), (MoveStage::Stable, old.current));
         }
     }
 

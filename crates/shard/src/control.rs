@@ -276,7 +276,17 @@ impl Shard {
             }
         };
         match outcome {
-            // A recovery has no quorum to commit to. It spreads from this node's copy.
+            // While the group has its majority, a recovery must not overwrite a concurrent change.
+            Ok(plan)
+                if !dry_run
+                    && keeps_voters(&plan.metadata)
+                    && plan.metadata.version() > self.layout.version() =>
+            {
+                self.notify_control(|control| {
+                    control.updates.push(Update::Admin { ticket, command, dry_run }, now);
+                })
+            }
+            // Otherwise it has no quorum to commit to. It spreads from this node's copy.
             Ok(plan) if !dry_run => self.notify_control(|control| {
                 control.offer(Arc::clone(&plan.metadata));
                 control.answers.push(Answer { ticket, plan, timeout: now + SPREAD_TIMEOUT });
@@ -400,6 +410,14 @@ impl Shard {
             control.offer(Arc::new(restored));
         }
     }
+}
+
+/// Whether a version leaves the metadata group unforced.
+fn keeps_voters(metadata: &Metadata) -> bool {
+    metadata
+        .layout
+        .assignment(PartitionId::METADATA)
+        .is_some_and(|group| group.forced != metadata.version())
 }
 
 /// The nodes whose clocks define cluster time. A drained or evicted node may be gone for good.

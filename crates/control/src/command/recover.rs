@@ -195,6 +195,12 @@ impl Survey<'_> {
         let unproven = mode == Mode::Strong
             && assignment.stage != MoveStage::Stable
             && health.leader().is_none();
+        // The merge after an earlier recovery needs every survivor.
+        if eventual::is_merging(assignment)
+            && !assignment.current.iter().all(|&node| self.view.reaches(node))
+        {
+            return false;
+        }
         let reads_next = matches!(assignment.stage, MoveStage::Swap | MoveStage::Fenced);
         health.has_majority(&assignment.current)
             && mostly(assignment.target(), &|node| self.view.reaches(node))
@@ -214,10 +220,12 @@ impl Survey<'_> {
         let health = self.health(partition)?;
         let best = health.replicas().max_by_key(|(_, one)| {
             let complete = !one.rebuilding && one.progress.last.1 > 0;
-            (complete, one.progress.last, one.leads, one.keys)
+            // Positions are sampled at different times, so a follower may seem ahead of its leader.
+            let (term, index) = one.progress.last;
+            (complete, term, one.leads, index, one.keys)
         });
         // A child that no survivor has initialized follows its parent, whose log will do that.
-        let initialized = best.is_some_and(|(_, one)| !one.rebuilding || one.progress.last.1 > 0);
+        let initialized = best.is_some_and(|(_, one)| !one.rebuilding || one.progress.last.0 > 0);
         match self.parent(partition) {
             Some(parent) if !initialized => self.best(parent),
             _ => best.map(|(node, _)| node),

@@ -195,6 +195,8 @@ impl CatchUp {
         if settled && !restores {
             page.items.retain(|item| item.header.version.hlc > own);
         }
+        let may_be_purged =
+            !source.complete && page.items.iter().any(|item| item.header.version.hlc <= own);
         let leftovers = if restores { own } else { Hlc::default() };
         source.pause = Duration::ZERO;
         source.not_before =
@@ -203,6 +205,10 @@ impl CatchUp {
                 Err(Stop::FrameFull(_)) => now + MIN_PAUSE,
                 Err(Stop::NoSpace(_)) => now + MAX_PAUSE,
             };
+        // Only a later pass over a complete source removes such records again.
+        for source in self.sources.iter_mut().filter(|source| may_be_purged && source.complete) {
+            source.pass = Pass::new(options);
+        }
     }
 
     /// The connection to a node is lost. Its pass resumes where it was.

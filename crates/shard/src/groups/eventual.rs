@@ -36,9 +36,15 @@ pub(super) fn teardown(
         let last = *slots.end();
         if survives(layout, partition, options.me, old.since) {
             children.push((partition, slots));
-        } else if layout.assignment(partition).is_some_and(|one| one.is_on(options.me)) {
-            // Removed and added again: the others may have purged tombstones in between.
-            changes.push(Change::Clear { keyspace, first, last });
+        } else {
+            if partition != old.partition {
+                // An interrupted teardown may have made it a child already.
+                changes.extend(leaderless::teardown(store, partition, &[]));
+            }
+            if layout.assignment(partition).is_some_and(|one| one.is_on(options.me)) {
+                // Removed and added again: the others may have purged tombstones in between.
+                changes.push(Change::Clear { keyspace, first, last });
+            }
         }
         next = Slot::new(last.get() + 1);
     }

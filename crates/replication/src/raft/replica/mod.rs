@@ -185,7 +185,10 @@ impl Group for Replica {
                     || self.options.assignment.version > 0
             }
             Stage::Running(running) => {
-                !running.is_member() || running.consensus().log().damaged().next().is_some()
+                let log = running.consensus().log();
+                !running.is_member()
+                    || log.damaged().next().is_some()
+                    || log.state().is_sealed() && log.state().incomplete
             }
             Stage::Halted => true,
         }
