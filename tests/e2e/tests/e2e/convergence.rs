@@ -111,8 +111,8 @@ fn what_is_deleted_is_forgotten_by_all_nodes_and_an_old_disk_does_not_bring_it_b
     with_each(port, 0..KEYS, &["SET", "old"]);
     let old = await_equal(&cluster, BY_HINTS, NOTHING);
     let image = take_image(&mut cluster);
-    with_each(port, deleted(), &["DEL"]);
     with_each(port, lasting(), &["SET", "new"]);
+    with_each(port, deleted(), &["DEL"]);
     await_tombstones(&cluster, deleted().count() as u64);
     await_tombstones(&cluster, 0);
     verify(&cluster);
