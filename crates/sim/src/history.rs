@@ -139,7 +139,9 @@ impl History {
     pub fn epochs(&self, key: usize) -> impl Iterator<Item = RangeInclusive<Mono>> {
         let (first, last) = (Mono(0), Mono(u64::MAX));
         let cuts = self.rollbacks.range((key, first)..=(key, last)).map(|(_, at)| *at);
-        [first].into_iter().chain(cuts.clone()).zip(cuts.chain([last])).map(|(from, to)| from..=to)
+        // The turn that adopts a recovery already answers waiting reads from the survivors.
+        let ends = cuts.clone().map(|at| Mono(at.0.saturating_sub(1))).chain([last]);
+        [first].into_iter().chain(cuts).zip(ends).map(|(from, to)| from..=to)
     }
 
     /// All operations.

@@ -146,9 +146,10 @@ impl World {
         (active..factors.max().unwrap_or_default().into()).for_each(|_| self.add_host());
     }
 
-    /// The executed plan replaces the dry run.
+    /// The executed plan replaces the dry run, unless it is a repeat that found nothing left.
     pub(super) fn amend_recovery(&mut self, plan: &Plan) {
         if plan.metadata.epoch() == self.versions.newest().epoch()
+            && !plan.losses.is_empty()
             && let Some(last) = self.operator.recoveries.last_mut()
         {
             *last = Recovery::new(last.at(), plan);

@@ -29,6 +29,9 @@ impl World {
             Some(format!("dead node {dead} stays a member: {:?}", world.unsettled()))
         });
         self.run_for(SETTLE);
+        if self.set_divided_clocks() {
+            self.run_for(SETTLE);
+        }
         self.look();
         if let Err(Violation { property, details }) =
             repaired.and_then(|()| self.settle()).and_then(|()| self.check_scratch_keyspace())
@@ -36,6 +39,22 @@ impl World {
             self.violated(property, details);
         }
         self.end();
+    }
+
+    /// Clocks of which no majority agrees are a fault that lasts until the operator sets them. An even
+    /// number of nodes has no median to fall back on. Returns whether they were set.
+    fn set_divided_clocks(&mut self) -> bool {
+        let clocks = || self.members().map(|host| host.clock_error_ms(self.now));
+        let divided = clocks().any(|error_ms| 2 * error_ms > kvorum_core::limits::MAX_SKEW_MS)
+            && !self
+                .members()
+                .filter_map(Host::shard)
+                .any(kvorum_shard::Shard::is_clock_synchronized);
+        if divided {
+            self.watch_clocks();
+            self.hosts.iter_mut().for_each(|host| (host.offset_ms, host.drift_ppm) = (0, 0));
+        }
+        divided
     }
 
     fn look(&mut self) {
