@@ -4,7 +4,7 @@ use std::sync::mpsc::{self, TryRecvError};
 use std::thread;
 use std::time::Duration;
 
-use kvorum_client::Options;
+use kvorum_client::{Error, Options};
 use kvorum_e2e::{Cluster, Layout, Load, Rpc, http, until};
 
 use crate::keyspaces::Keyspace;
@@ -29,10 +29,10 @@ fn an_eventual_keyspace_grows_splits_shrinks_and_heals_under_load() {
     under_load(&mut cluster, 512, |client, count| {
         let (key, value) = (format!("key{}", count % 100), count.to_string());
         // The client leaves a write of unknown outcome to its caller, who may repeat a put.
-        client
-            .put(&key, &*value)
-            .or_else(|_| client.put(&key, &*value))
-            .expect("no write fails twice");
+        until("the put is acknowledged", || match client.put(&key, &*value) {
+            Err(Error::Unknown { .. }) => None,
+            result => Some(result.expect("no write is refused")),
+        });
         assert_eq!(client.get(&key).expect("no read fails").expect("it was written").value, value);
     });
 }
