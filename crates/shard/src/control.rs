@@ -284,7 +284,7 @@ impl Shard {
             {
                 self.notify_control(|control| {
                     control.updates.push(Update::Admin { ticket, command, dry_run }, now);
-                })
+                });
             }
             // Otherwise it has no quorum to commit to. It spreads from this node's copy.
             Ok(plan) if !dry_run => self.notify_control(|control| {
