@@ -22,8 +22,11 @@ fn increment(keys: &[&'static str]) -> Request {
     request(Op::Txn(Txn { compare: Vec::new(), then, otherwise: Vec::new(), atomic: false }))
 }
 
+/// Whether all replicas of the newest placement are complete. A sealed parent is never refilled.
 fn is_healthy(cluster: &Cluster) -> bool {
-    cluster.hosts.values().flat_map(|host| host.groups.values()).all(|one| !one.is_rebuilding())
+    let groups = || cluster.hosts.values().flat_map(|host| &host.groups);
+    let newest = groups().map(|(id, _)| id.placement).max();
+    groups().all(|(id, one)| Some(id.placement) != newest || !one.is_rebuilding())
 }
 
 #[test]
@@ -159,6 +162,8 @@ fn a_node_may_skip_two_splits_or_lose_its_disk_during_one() {
     cluster.restore(2, MemoryStore::default());
     cluster.step();
     assert!(cluster.until(is_healthy));
+    // A recovery must not count the empty parent towards the children's majority.
+    assert!(cluster.hosts[&2].groups.values().any(|one| one.is_rebuilding()));
     cluster.crash(1);
     assert!(cluster.reads_all("second"));
 }
