@@ -279,6 +279,7 @@ pub fn every_error() -> Vec<Error> {
         Error::NotServing("starting".into()),
         Error::NotLeader { leader: None },
         Error::CrossSlot,
+        Error::WrongType(ValueType::HASH),
         Error::SessionLost,
         Error::KeyReused,
         Error::Unauthenticated("who are you".into()),
@@ -303,6 +304,7 @@ pub fn every_error() -> Vec<Error> {
         | Error::NotServing(_)
         | Error::NotLeader { .. }
         | Error::CrossSlot
+        | Error::WrongType(_)
         | Error::SessionLost
         | Error::KeyReused
         | Error::Unauthenticated(_)

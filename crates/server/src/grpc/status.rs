@@ -17,7 +17,7 @@ pub const fn code(error: &Error) -> Code {
     match error {
         Error::Invalid(_) | Error::CrossSlot | Error::KeyReused => Code::InvalidArgument,
         Error::NoKeyspace(_) => Code::NotFound,
-        Error::NotStrong(_) => Code::FailedPrecondition,
+        Error::NotStrong(_) | Error::WrongType(_) => Code::FailedPrecondition,
         Error::Unauthenticated(_) => Code::Unauthenticated,
         Error::Forbidden(_) => Code::PermissionDenied,
         Error::Unavailable { .. } | Error::NotServing(_) | Error::NotLeader { .. } => {

@@ -17,7 +17,7 @@ pub const fn status(error: &Error) -> StatusCode {
     match error {
         Error::Invalid(_) | Error::CrossSlot => StatusCode::BAD_REQUEST,
         Error::NoKeyspace(_) => StatusCode::NOT_FOUND,
-        Error::NotStrong(_) => StatusCode::CONFLICT,
+        Error::NotStrong(_) | Error::WrongType(_) => StatusCode::CONFLICT,
         Error::KeyReused => StatusCode::UNPROCESSABLE_ENTITY,
         Error::Unauthenticated(_) => StatusCode::UNAUTHORIZED,
         Error::Forbidden(_) => StatusCode::FORBIDDEN,
