@@ -2,8 +2,9 @@
 //! the command's version and time.
 
 use bytes::Bytes;
-use kvorum_core::{Action, Expiry, ExpiryIs, Header, Output, Refusal, ValueType, Version};
+use kvorum_core::{Action, Expiry, ExpiryIs, Header, Item, Output, Refusal, ValueType, Version};
 
+use crate::args::parse_integer;
 use crate::decimal;
 
 /// A value and its header.
@@ -11,6 +12,22 @@ use crate::decimal;
 pub(crate) struct Value {
     pub(crate) header: Header,
     pub(crate) bytes: Bytes,
+}
+
+impl Value {
+    /// A record without a tag or an expiry.
+    pub(crate) fn new(version: Version, value_type: ValueType, bytes: Bytes) -> Value {
+        let value_len = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
+        let header =
+            Header { version, tombstone: false, value_type, tag: 0, expire_ms: 0, value_len };
+        Value { header, bytes }
+    }
+
+    /// The item that a client sees, which hides the metadata of a collection.
+    pub(crate) fn into_item(self, key: Bytes) -> Item {
+        let value = if self.header.value_type.is_collection() { Bytes::new() } else { self.bytes };
+        Item { key, header: self.header, value }
+    }
 }
 
 /// The write and the output of an action.
@@ -40,17 +57,19 @@ pub(crate) struct ActionContext {
 }
 
 impl ActionContext {
-    /// Evaluates an action. [`Action::Copy`] and [`Action::Txn`] involve several keys and change
-    /// nothing here.
+    /// Evaluates an action. Those that involve several keys change nothing here.
     ///
     /// # Errors
     /// [`Refusal`] if the value does not allow it, or there is no room for the result.
     pub(crate) fn outcome(self, action: &Action, old: Option<&Value>) -> Result<Effect, Refusal> {
         let bytes = old.map(|old| &old.bytes[..]);
         let (write, output) = match action {
-            Action::Read | Action::Watch | Action::Copy { .. } | Action::Txn(_) => {
-                (Write::Nothing, Output::Done)
-            }
+            Action::Read
+            | Action::Watch
+            | Action::Copy { .. }
+            | Action::Txn(_)
+            | Action::Command(_)
+            | Action::Unblock(_) => (Write::Nothing, Output::Done),
             Action::Delete => (Write::Remove, Output::Done),
             Action::Put { value, expiry, tag } => {
                 let kept = old.map_or(0, |old| old.header.expire_ms);
@@ -134,8 +153,7 @@ impl ActionContext {
         };
         match old.filter(wanted) {
             Some(old) => {
-                let write = self.put(old.bytes.clone(), old.header.tag, expire_ms);
-                (write, Output::Integer(1))
+                (self.put_like(&old.header, old.bytes.clone(), expire_ms), Output::Integer(1))
             }
             None => (Write::Nothing, Output::Integer(0)),
         }
@@ -160,8 +178,17 @@ impl ActionContext {
         Write::Put(self.value(bytes, tag, expire_ms))
     }
 
+    /// As [`Self::put`], with the type and tag of another value.
+    pub(crate) fn put_like(self, other: &Header, bytes: Bytes, expire_ms: u64) -> Write {
+        let mut write = self.put(bytes, other.tag, expire_ms);
+        if let Write::Put(value) = &mut write {
+            value.header.value_type = other.value_type;
+        }
+        write
+    }
+
     /// A value; nothing is stored if it has expired already.
-    pub(crate) fn put(self, bytes: Bytes, tag: u32, expire_ms: u64) -> Write {
+    fn put(self, bytes: Bytes, tag: u32, expire_ms: u64) -> Write {
         if expire_ms != 0 && expire_ms <= self.time_ms {
             return Write::Remove;
         }
@@ -169,19 +196,8 @@ impl ActionContext {
     }
 
     fn value(self, bytes: Bytes, tag: u32, expire_ms: u64) -> Value {
-        let value_len = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
-        let version = self.version;
-        Value {
-            header: Header {
-                version,
-                tombstone: false,
-                value_type: ValueType::STRING,
-                tag,
-                expire_ms,
-                value_len,
-            },
-            bytes,
-        }
+        let Value { header, bytes } = Value::new(self.version, ValueType::STRING, bytes);
+        Value { header: Header { tag, expire_ms, ..header }, bytes }
     }
 
     fn expire_ms(self, expiry: Expiry) -> u64 {
@@ -210,7 +226,9 @@ pub(crate) const fn builds_on_value(action: &Action) -> bool {
         | Action::Delete
         | Action::Put { .. }
         | Action::Copy { .. }
-        | Action::Txn(_) => false,
+        | Action::Txn(_)
+        | Action::Command(_)
+        | Action::Unblock(_) => false,
     }
 }
 
@@ -220,9 +238,7 @@ fn length(len: usize) -> Output {
 
 /// A decimal integer exactly as it would be written: redis-server reads no others.
 fn integer(bytes: &[u8]) -> Result<i64, Refusal> {
-    let text = std::str::from_utf8(bytes).map_err(|_| Refusal::NotAnInteger)?;
-    let number: i64 = text.parse().map_err(|_| Refusal::NotAnInteger)?;
-    if number.to_string() == text { Ok(number) } else { Err(Refusal::NotAnInteger) }
+    parse_integer(bytes).ok_or(Refusal::NotAnInteger)
 }
 
 #[cfg(test)]

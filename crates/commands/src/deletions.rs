@@ -36,9 +36,12 @@ impl Deletions {
 
     /// Records the effects of a committed entry.
     pub fn record(&mut self, effects: &WriteBatch) {
-        for BatchOp { keyspace, kind, .. } in effects.ops().filter(|op| !op.keyspace.is_local()) {
+        let is_key = |op: &BatchOp<'_>| !op.keyspace.is_local() && !op.keyspace.holds_pages();
+        for BatchOp { keyspace, kind, .. } in effects.ops().filter(is_key) {
             match kind {
-                BatchOpKind::Put { header, .. } => self.newest_put = header.version,
+                BatchOpKind::Put { header, .. } => {
+                    self.newest_put = self.newest_put.max(header.version)
+                }
                 BatchOpKind::Delete { key, version, .. } => self.insert(keyspace, key, version),
                 BatchOpKind::DeleteRange { .. } | BatchOpKind::Clear { .. } => {
                     self.horizon = self.horizon.max(self.newest_put);

@@ -4,13 +4,17 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use kvorum_core::{
-    Action, Answer, Compare, Condition, Done, Error, Executed, Hlc, Intent, Item, KeyspaceId, Op,
-    Output, Refusal, Reply, Slot, Step, Store, Txn, Version, Want, Writer, limits,
+    Action, Answer, Compare, Condition, Done, Error, Header, Hlc, Intent, KeyspaceId, Op, Output,
+    Refusal, Reply, Slot, Step, Store, Txn, ValueType, Version, Want, Writer, limits,
 };
 
 use crate::action::{ActionContext, Effect, Value, Write, builds_on_value};
 use crate::deletions::Deletions;
-use crate::overlay::{CorruptValue, FullKey, Overlay};
+use crate::error::CommandError;
+use crate::meter::Meter;
+use crate::overlay::{FullKey, Overlay};
+use crate::runtime::Environment;
+use crate::{collection, db};
 
 /// The state and parameters with which an operation is evaluated.
 pub struct Evaluation<'a> {
@@ -28,26 +32,10 @@ pub struct Evaluation<'a> {
     pub max_bytes: usize,
     /// The number of acknowledgements reported in the reply.
     pub majority: usize,
-}
-
-/// Why an operation was not executed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum CommandError {
-    /// It needs a value that is unreadable on this replica.
-    #[error(transparent)]
-    Corrupt(#[from] CorruptValue),
-    /// The client gets this error.
-    #[error(transparent)]
-    Refused(#[from] Error),
-}
-
-impl From<CommandError> for Error {
-    fn from(error: CommandError) -> Error {
-        match error {
-            CommandError::Corrupt(_) => Error::Corrupt { executed: Executed::No },
-            CommandError::Refused(error) => error,
-        }
-    }
+    /// For a read, the time at which it arrived, which may be later than log time; else zero.
+    pub wall_ms: u64,
+    /// What interpreted commands need.
+    pub environment: Environment<'a>,
 }
 
 impl Evaluation<'_> {
@@ -60,20 +48,20 @@ impl Evaluation<'_> {
             Op::Txn(txn) => return Ok(Reply::Txn(self.txn(keyspace, txn)?)),
             Op::Get { key, want } => {
                 let found = self.get(keyspace, key, *want == Want::Value)?;
-                let item =
-                    |Value { header, bytes }| Item { key: key.clone(), header, value: bytes };
-                return Ok(found.map(item).map_or(Reply::Missing(None), Reply::Found));
+                let item = found.map(|value| value.into_item(key.clone()));
+                return Ok(item.map_or(Reply::Missing(None), Reply::Found));
             }
             Op::Put { key, value, expiry, tag } => {
                 let action = Action::Put { value: value.clone(), expiry: Some(*expiry), tag: *tag };
-                self.step(keyspace, &Step::new(key.clone(), action), &mut self.budget())?.existed
+                let step = Step::new(key.clone(), action);
+                self.step(keyspace, &step, Position::default(), &mut self.budget())?.existed
             }
             Op::Delete { key } => {
-                self.step(keyspace, &Step::new(key.clone(), Action::Delete), &mut self.budget())?
-                    .existed
+                let step = Step::new(key.clone(), Action::Delete);
+                self.step(keyspace, &step, Position::default(), &mut self.budget())?.existed
             }
             Op::Flush { .. } => {
-                self.overlay.flush(keyspace, self.slots, self.version);
+                self.flush(keyspace);
                 false
             }
             Op::Scan { .. } | Op::Count { .. } | Op::Batch(_) => {
@@ -83,26 +71,48 @@ impl Evaluation<'_> {
         Ok(Reply::Written { version: self.version, acked: self.majority, was_live })
     }
 
-    pub(crate) fn txn(&mut self, keyspace: KeyspaceId, txn: &Txn) -> Result<Answer, CorruptValue> {
+    pub(crate) fn txn(&mut self, keyspace: KeyspaceId, txn: &Txn) -> Result<Answer, CommandError> {
         let savepoint = self.overlay.savepoint();
-        self.within(keyspace, txn, &mut self.budget())
-            .inspect_err(|_| self.overlay.roll_back(savepoint))
+        let mut budget = self.budget();
+        let answer = self.within(keyspace, txn, &mut budget);
+        if let Some(meter) = budget.meter {
+            self.environment.runtime.charge(self.environment.now, meter.elapsed());
+        }
+        answer.inspect_err(|_| self.overlay.roll_back(savepoint))
+    }
+
+    pub(crate) fn flush(&mut self, keyspace: KeyspaceId) {
+        let stamp = self.version.hlc;
+        if self.overlay.count(self.store, keyspace.pages(), self.slots) > 0 {
+            self.overlay.flush(keyspace.pages(), self.slots, stamp);
+        }
+        self.overlay.flush(keyspace, self.slots, stamp);
     }
 
     const fn budget(&self) -> Budget {
-        Budget { write: self.max_bytes, returned: 0 }
+        Budget { write: self.max_bytes, returned: 0, meter: None, scripts: Vec::new() }
     }
 
-    const fn time_ms(&self) -> u64 {
+    pub(crate) const fn time_ms(&self) -> u64 {
         self.version.hlc.wall_ms()
     }
 
-    fn within(
+    /// Whether a value has not expired.
+    pub(crate) const fn is_live(&self, header: &Header) -> Result<bool, CommandError> {
+        let live = header.live_at(self.time_ms());
+        if live && !header.live_at(self.wall_ms) {
+            Err(CommandError::LogTimeBehind)
+        } else {
+            Ok(live)
+        }
+    }
+
+    pub(crate) fn within(
         &mut self,
         keyspace: KeyspaceId,
         txn: &Txn,
         budget: &mut Budget,
-    ) -> Result<Answer, CorruptValue> {
+    ) -> Result<Answer, CommandError> {
         let mut held = true;
         for compare in &txn.compare {
             held = held && self.holds(keyspace, compare)?;
@@ -110,8 +120,13 @@ impl Evaluation<'_> {
         let steps = if held { &txn.then } else { &txn.otherwise };
         let savepoint = self.overlay.savepoint();
         let mut answer = Answer { held, steps: Vec::with_capacity(steps.len()) };
-        for step in steps {
-            let done = self.step(keyspace, step, budget)?;
+        for (index, step) in steps.iter().enumerate() {
+            let done = self.step(
+                keyspace,
+                step,
+                Position { next: steps.get(index + 1), atomic: txn.atomic },
+                budget,
+            )?;
             let failed = txn.atomic && done.refusal().is_some();
             answer.steps.push(done);
             if failed {
@@ -127,7 +142,7 @@ impl Evaluation<'_> {
         Ok(answer)
     }
 
-    fn holds(&mut self, keyspace: KeyspaceId, compare: &Compare) -> Result<bool, CorruptValue> {
+    fn holds(&mut self, keyspace: KeyspaceId, compare: &Compare) -> Result<bool, CommandError> {
         let value = matches!(compare.condition, Condition::Value(_));
         let found = self.get(keyspace, &compare.key, value)?;
         let header = found.as_ref().map(|value| value.header);
@@ -140,7 +155,9 @@ impl Evaluation<'_> {
             }
             Condition::Present => found.is_some(),
             Condition::Version(version) => header.is_some_and(|h| h.version == *version),
-            Condition::Value(value) => found.is_some_and(|f| f.bytes == *value),
+            Condition::Value(value) => {
+                found.is_some_and(|f| !f.header.value_type.is_collection() && f.bytes == *value)
+            }
             Condition::TagBelow(tag) => header.is_none_or(|h| h.tag < *tag),
         })
     }
@@ -149,13 +166,29 @@ impl Evaluation<'_> {
         &mut self,
         keyspace: KeyspaceId,
         step: &Step,
+        position: Position<'_>,
         budget: &mut Budget,
-    ) -> Result<Done, CorruptValue> {
-        if let Action::Txn(inner) = &step.action {
-            let answer = self.within(keyspace, inner, budget)?;
-            let output = Output::Txn(Box::new(answer));
-            return Ok(Done { existed: false, previous: None, version: None, output });
-        }
+    ) -> Result<Done, CommandError> {
+        let (version, output) = match &step.action {
+            Action::Txn(inner) => {
+                (None, Output::Txn(Box::new(self.within(keyspace, inner, budget)?)))
+            }
+            Action::Command(command) => {
+                let reply = db::interpret(self, keyspace, &step.key, command, budget)?;
+                (command.writes.then_some(self.version), Output::Command(Box::new(reply)))
+            }
+            _ => return self.key_step(keyspace, step, position, budget),
+        };
+        Ok(Done { existed: false, previous: None, version, output })
+    }
+
+    fn key_step(
+        &mut self,
+        keyspace: KeyspaceId,
+        step: &Step,
+        Position { next, atomic }: Position<'_>,
+        budget: &mut Budget,
+    ) -> Result<Done, CommandError> {
         let needed = step.previous || builds_on_value(&step.action);
         let key = full_key(keyspace, &step.key);
         let stored = self.stored(&key, needed)?;
@@ -167,9 +200,19 @@ impl Evaluation<'_> {
             version.get_or_insert(self.version);
         }
         let previous = before.as_ref().filter(|_| step.previous);
-        let after = match previous.map_or(Ok(()), |value| budget.charge(value.bytes.len())) {
-            Ok(()) => self.after(keyspace, &step.action, before.as_ref(), budget)?,
-            Err(refusal) => Err(refusal),
+        let is_collection =
+            before.as_ref().is_some_and(|value| value.header.value_type.is_collection());
+        let admitted = match is_collection {
+            true if needs_string(step, atomic) => Err(Refusal::WrongType),
+            true => Ok(()),
+            false => previous.map_or(Ok(()), |value| budget.charge(value.bytes.len())),
+        };
+        let after = match (admitted, &step.action) {
+            (Ok(()), Action::Copy { from }) => {
+                self.copy(full_key(keyspace, from), &key, next, budget)?
+            }
+            (Ok(()), action) => self.context(budget).outcome(action, before.as_ref()),
+            (Err(refusal), _) => Err(refusal),
         };
         let output = match after {
             Err(refusal) => Output::Refused(refusal),
@@ -177,7 +220,7 @@ impl Evaluation<'_> {
             Ok(Effect { write: Write::Remove, output }) => {
                 // What has expired is removed as well, so that it is no longer counted.
                 if let Some(old) = old {
-                    self.overlay.delete(key, &old, self.version.hlc);
+                    collection::delete(self.overlay, self.store, key, &old, self.version);
                 }
                 version = None;
                 output
@@ -185,6 +228,9 @@ impl Evaluation<'_> {
             Ok(Effect { write: Write::Put(value), output }) => {
                 budget.write = budget.write.saturating_sub(value.bytes.len());
                 version = Some(self.version);
+                if let Some(old) = old.filter(|_| !matches!(step.action, Action::Expire { .. })) {
+                    collection::discard(self.overlay, self.store, &key, &old, self.version);
+                }
                 self.overlay.put(
                     key,
                     value,
@@ -193,31 +239,43 @@ impl Evaluation<'_> {
                 output
             }
         };
-        let key = &step.key;
-        let item = |Value { header, bytes }| Item { key: key.clone(), header, value: bytes };
+        let item = |value: Value| value.into_item(step.key.clone());
         let refused = output == Output::Refused(Refusal::AnswerTooLong);
-        let previous = before.filter(|_| step.previous && !refused).map(item);
+        let tells_type = is_collection && step.action == Action::Read;
+        let previous = before.filter(|_| step.previous && !refused || tells_type).map(item);
         Ok(Done { existed, previous, version, output })
     }
 
-    /// Evaluates an action, including a copy from another key.
-    fn after(
+    const fn context(&self, budget: &Budget) -> ActionContext {
+        ActionContext { version: self.version, time_ms: self.time_ms(), budget: budget.write }
+    }
+
+    /// The value that a copy gives to `to`. The `next` step tells whether it is a move.
+    fn copy(
         &mut self,
-        keyspace: KeyspaceId,
-        action: &Action,
-        before: Option<&Value>,
-        budget: &Budget,
-    ) -> Result<Result<Effect, Refusal>, CorruptValue> {
-        let context =
-            ActionContext { version: self.version, time_ms: self.time_ms(), budget: budget.write };
-        let Action::Copy { from } = action else { return Ok(context.outcome(action, before)) };
-        let Some(source) = self.get(keyspace, from, true)? else {
+        from: FullKey,
+        to: &FullKey,
+        next: Option<&Step>,
+        budget: &mut Budget,
+    ) -> Result<Result<Effect, Refusal>, CommandError> {
+        let Some(Value { header, mut bytes }) = self.get(from.0, &from.2, true)? else {
             return Ok(Err(Refusal::NoSuchKey));
         };
-        if source.bytes.len() > budget.write {
+        if bytes.len() > budget.write {
             return Ok(Err(Refusal::TooLong));
         }
-        let write = context.put(source.bytes, source.header.tag, source.header.expire_ms);
+        if header.value_type.is_collection() {
+            let is_move =
+                next.is_some_and(|next| *next == Step::new(from.2.clone(), Action::Delete));
+            if is_move && from.1 == to.1 && from != *to {
+                // The pages change hands, so the deletion must not find a collection.
+                let empty = Value::new(self.version, ValueType::STRING, Bytes::new());
+                self.overlay.put_deferred(from, empty, Intent::Value, false);
+            } else {
+                bytes = collection::copy(self, &from, bytes, to.1, budget)?;
+            }
+        }
+        let write = self.context(budget).put_like(&header, bytes, header.expire_ms);
         Ok(Ok(Effect { write, output: Output::Done }))
     }
 
@@ -227,17 +285,29 @@ impl Evaluation<'_> {
         keyspace: KeyspaceId,
         key: &Bytes,
         bytes: bool,
-    ) -> Result<Option<Value>, CorruptValue> {
+    ) -> Result<Option<Value>, CommandError> {
         let stored = self.stored(&full_key(keyspace, key), bytes)?;
         Ok(stored.filter(|value| value.header.live_at(self.time_ms())))
     }
 
     /// As [`Self::get`], but including an expired value.
-    fn stored(&mut self, key: &FullKey, bytes: bool) -> Result<Option<Value>, CorruptValue> {
-        if bytes {
-            return self.overlay.value(self.store, key, self.version.hlc.wall_ms());
+    pub(crate) fn stored(
+        &mut self,
+        key: &FullKey,
+        bytes: bool,
+    ) -> Result<Option<Value>, CommandError> {
+        let time_ms = self.time_ms();
+        let stored = match bytes {
+            true => self.overlay.value(self.store, key, time_ms)?,
+            false => self
+                .overlay
+                .header(self.store, key)
+                .map(|header| Value { header, bytes: Bytes::new() }),
+        };
+        if let Some(value) = &stored {
+            self.is_live(&value.header)?;
         }
-        Ok(self.overlay.header(self.store, key).map(|header| Value { header, bytes: Bytes::new() }))
+        Ok(stored)
     }
 }
 
@@ -245,13 +315,40 @@ fn full_key(keyspace: KeyspaceId, key: &Bytes) -> FullKey {
     (keyspace, Slot::of(key), key.clone())
 }
 
-/// The value bytes that a command may still write, and those it has returned.
-struct Budget {
+/// The place of a step in its transaction.
+#[derive(Clone, Copy, Default)]
+struct Position<'t> {
+    next: Option<&'t Step>,
+    atomic: bool,
+}
+
+/// Whether a step makes no sense on a collection.
+const fn needs_string(step: &Step, atomic: bool) -> bool {
+    match step.action {
+        Action::Read | Action::Watch => step.previous && atomic,
+        Action::Expire { .. } => step.previous,
+        _ => step.previous || builds_on_value(&step.action),
+    }
+}
+
+/// What the steps of one operation share.
+pub(crate) struct Budget {
+    /// The value bytes that they may still write.
     write: usize,
-    returned: usize,
+    /// The value bytes that they have returned.
+    pub(crate) returned: usize,
+    /// Starts with the first step that works on a collection or runs a script.
+    meter: Option<Meter>,
+    /// The SHA-1 and source of the scripts that they have carried.
+    pub(crate) scripts: Vec<(Bytes, Bytes)>,
 }
 
 impl Budget {
+    pub(crate) fn meter(&mut self, evaluation: &Evaluation<'_>) -> &mut Meter {
+        let stopwatch = evaluation.environment.runtime.stopwatch;
+        self.meter.get_or_insert_with(|| Meter::start(stopwatch, evaluation.overlay.weight()))
+    }
+
     /// Counts bytes towards the reply limit, from which the first value is exempt.
     fn charge(&mut self, bytes: usize) -> Result<(), Refusal> {
         if self.returned > 0 && self.returned + bytes > limits::MAX_TXN_ANSWER {

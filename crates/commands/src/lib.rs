@@ -4,17 +4,41 @@
 //! unapplied writes, and replicates the effects. A [`Reader`] answers reads from the store alone.
 //! This crate has no log or peers, and does not deduplicate requests.
 //!
+//! Each Redis data command is a [`Spec`] that yields a [`Plan`]: a transaction and the rendering of
+//! its answer. The front end, MULTI and `redis.call` all run that plan. String commands consist of
+//! ordinary steps; the others are one step that the leader interprets against `collection`s.
+//!
 //! **Invariant:** evaluation never writes to the store. Raft entries of formats 2 and 3 hold
 //! commands that every replica evaluates, so the results of those commands must not change.
 
 mod action;
+mod args;
+mod collection;
+mod db;
 mod decimal;
 mod deletions;
+mod error;
 mod evaluate;
+mod key_spec;
+mod meter;
 mod overlay;
+mod plan;
 mod reader;
+mod redis;
+mod runtime;
+mod spec;
+mod time_offset;
 
+pub use args::parse_integer;
+pub use collection::{GARBAGE, expire, pages_of_garbage};
 pub use deletions::Deletions;
-pub use evaluate::{CommandError, Evaluation, command_version};
+pub use error::{CommandError, ErrorReply};
+pub use evaluate::{Evaluation, command_version};
+pub use key_spec::{BeginSearch, FindKeys, KeySpec};
 pub use overlay::{CorruptValue, FullKey, Overlay, Savepoint};
+pub use plan::{Invocation, Plan, Render};
 pub use reader::{ReadError, Reader, ends_batch};
+pub use redis::{BlockingTimeout, blocking_timeout, find, specs, transaction};
+pub use runtime::{Environment, Runtime};
+pub use spec::{Run, Spec};
+pub use time_offset::TimeOffset;

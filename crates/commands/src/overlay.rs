@@ -1,17 +1,24 @@
 //! The overlay: writes that are evaluated but not applied, layered over the store.
+//!
+//! The records of collections are written back: only their last state in an entry is logged, so
+//! commands on one collection share the cost of its metadata and inner pages.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use bytes::{Bytes, BytesMut};
 use kvorum_core::{
-    BatchOp, BatchOpKind, Header, Hlc, Intent, KeyspaceId, ReadError, Slot, Store, Version,
+    BatchOp, BatchOpKind, Change, Cursor, Header, Hlc, Intent, KeyspaceId, ReadError, ScanLimit,
+    Slot, Store, Version, Want,
 };
 
 use crate::action::Value;
 
 /// A larger effect buffer is freed instead of reused.
 const REUSED_BYTES: usize = 512 << 10;
+
+/// The stored keys that one call of [`Overlay::list`] examines.
+const LIST_PAGE: ScanLimit = ScanLimit { items: 256, bytes: 256 << 10 };
 
 /// A key with its keyspace and slot, ordered as the store scans them.
 pub type FullKey = (KeyspaceId, Slot, Bytes);
@@ -21,12 +28,18 @@ pub type FullKey = (KeyspaceId, Slot, Bytes);
 pub struct Overlay {
     writes: BTreeMap<FullKey, Write>,
     /// Flushes, oldest first. Each hides the store and all earlier writes.
-    flushes: Vec<(KeyspaceId, Version)>,
+    flushes: Vec<Flush>,
+    /// The number of flushes so far.
+    sequence: u64,
     /// The timestamp of the newest write.
     newest: Hlc,
     effects: BytesMut,
     weight: usize,
     undo: Vec<Undo>,
+    /// Some writes of the open entry may be deferred.
+    has_deferred: bool,
+    /// The number of collections created; with the entry's timestamp it makes their ids.
+    created: u32,
 }
 
 /// A state that [`Overlay::roll_back`] can restore until the effects are taken.
@@ -56,6 +69,17 @@ struct Write {
     stamp: Hlc,
     /// The version of the value that was stored or removed.
     version: Version,
+    /// It is logged at the end of the entry, unless it is replaced before.
+    deferred: bool,
+    /// The number of flushes before it.
+    sequence: u64,
+}
+
+#[derive(Debug)]
+struct Flush {
+    keyspace: KeyspaceId,
+    stamp: Hlc,
+    sequence: u64,
 }
 
 #[derive(Debug)]
@@ -63,6 +87,8 @@ struct Undo {
     key: FullKey,
     replaced: Option<Write>,
     intent: Intent,
+    /// Blocked commands may be waiting for this write.
+    wakes: bool,
 }
 
 impl Overlay {
@@ -80,6 +106,9 @@ impl Overlay {
 
     /// Moves the effects to `out`, encoded as a write batch. They stay visible until released.
     pub fn take_effects(&mut self, out: &mut Vec<u8>) {
+        if std::mem::take(&mut self.has_deferred) {
+            self.write_back();
+        }
         out.extend_from_slice(&self.effects);
         self.effects.clear();
         if self.effects.capacity() > REUSED_BYTES {
@@ -96,7 +125,7 @@ impl Overlay {
         } else {
             self.writes.retain(|_, write| write.stamp > applied);
         }
-        self.flushes.retain(|(_, version)| version.hlc > applied);
+        self.flushes.retain(|flush| flush.stamp > applied);
     }
 
     /// The current state.
@@ -130,11 +159,75 @@ impl Overlay {
         (intents.min().unwrap_or(Intent::Delete), self.weight - savepoint.weight)
     }
 
-    /// Deletes a key if it has expired at the entry stamped `stamp`.
-    pub fn expire(&mut self, store: &dyn Store, key: FullKey, stamp: Hlc) {
-        if let Some(old) = self.header(store, &key).filter(|old| !old.live_at(stamp.wall_ms())) {
-            self.delete(key, &old, stamp);
+    /// The keys written since a savepoint that may unblock a command; `None` after a flush.
+    #[must_use]
+    pub fn signals_since(&self, savepoint: Savepoint) -> Option<impl Iterator<Item = &Bytes>> {
+        let writes = self.undo.iter().skip(savepoint.undo).filter(|undo| undo.wakes);
+        (self.flushes.len() == savepoint.flushes).then(|| writes.map(|undo| &undo.key.2))
+    }
+
+    /// Whether a key has a record, expired or not.
+    #[must_use]
+    pub fn contains(&self, store: &dyn Store, key: &FullKey) -> bool {
+        self.header(store, key).is_some()
+    }
+
+    /// Drops the undo records since a savepoint that only restore a deferred write of `version`.
+    /// Savepoints taken since that operation began must not be used afterwards.
+    pub(crate) fn squash(&mut self, savepoint: Savepoint, version: Version) {
+        let is_own = |write: &Write| write.deferred && write.version == version;
+        let redundant = |undo: &mut Undo| !undo.wakes && undo.replaced.as_ref().is_some_and(is_own);
+        self.undo.extract_if(savepoint.undo.., redundant).for_each(drop);
+    }
+
+    /// A number that no other collection of this entry gets.
+    pub(crate) const fn next_collection(&mut self) -> u32 {
+        self.created = self.created.wrapping_add(1);
+        self.created
+    }
+
+    /// Some keys with a prefix, expired or not, in order from `from` to slot `last`, and where to go
+    /// on.
+    pub(crate) fn list(
+        &self,
+        store: &mut dyn Store,
+        keyspace: KeyspaceId,
+        (from, last): (&Cursor, Slot),
+        prefix: &[u8],
+    ) -> (BTreeMap<FullKey, Header>, Option<Cursor>) {
+        let page = store.page(keyspace, from, last, prefix, LIST_PAGE, Want::Header);
+        let stored =
+            page.items.into_iter().map(|(r, stored)| ((keyspace, r.slot, r.key), stored.header));
+        let mut keys: BTreeMap<_, _> = stored.filter(|(key, _)| self.find(key).is_none()).collect();
+        let is_before_next = |(_, slot, key): &FullKey| {
+            page.next.as_ref().is_none_or(|next| (*slot, key) < (next.slot, &next.key))
+        };
+        let written =
+            self.writes.range((keyspace, from.slot, from.key.clone())..).map(|(key, _)| key);
+        for key in
+            written.take_while(|key| key.0 == keyspace && key.1 <= last && is_before_next(key))
+        {
+            if let Some(value) = self.find(key).flatten().filter(|_| key.2.starts_with(prefix)) {
+                keys.insert(key.clone(), value.header);
+            }
         }
+        (keys, page.next)
+    }
+
+    /// The number of keys in these slots; expired ones may count.
+    pub(crate) fn count(
+        &self,
+        store: &dyn Store,
+        keyspace: KeyspaceId,
+        slots: &RangeInclusive<Slot>,
+    ) -> u64 {
+        let flushed = self.flushes.iter().any(|flush| flush.keyspace == keyspace);
+        let stored = if flushed { 0 } else { store.live(keyspace, *slots.start(), *slots.end()) };
+        self.writes.keys().filter(|key| key.0 == keyspace).fold(stored, |count, key| {
+            let was_counted = !flushed && store.header(key.0, key.1, &key.2).is_some();
+            (count + u64::from(self.find(key).flatten().is_some()))
+                .saturating_sub(was_counted.into())
+        })
     }
 
     /// The header of a key's value, expired or not.
@@ -174,39 +267,91 @@ impl Overlay {
         let kind = BatchOpKind::Put { key: &key.2, header: value.header, value: &value.bytes };
         self.emit(BatchOp { keyspace: key.0, slot: key.1, kind });
         let version = value.header.version;
-        self.insert(key, Write { value: Some(value), stamp: version.hlc, version }, intent);
+        let write = Write {
+            value: Some(value),
+            stamp: version.hlc,
+            version,
+            deferred: false,
+            sequence: self.sequence,
+        };
+        self.insert(key, write, intent, true);
+    }
+
+    /// As [`Overlay::put`], but logged only if the entry does not write the key again.
+    pub(crate) fn put_deferred(&mut self, key: FullKey, value: Value, intent: Intent, wakes: bool) {
+        let (version, len, overhead) =
+            (value.header.version, value.bytes.len(), 2 * key.2.len() + Change::OVERHEAD + 1);
+        let write = Write {
+            value: Some(value),
+            stamp: version.hlc,
+            version,
+            deferred: true,
+            sequence: self.sequence,
+        };
+        self.has_deferred = true;
+        self.insert(key, write, intent, wakes);
+        let replaced = self.undo.last().and_then(|undo| undo.replaced.as_ref());
+        self.weight += match replaced.filter(|old| old.deferred).and_then(|old| old.value.as_ref())
+        {
+            Some(old) => len.saturating_sub(old.bytes.len()),
+            None => len + overhead,
+        };
+    }
+
+    fn write_back(&mut self) {
+        for Undo { key, .. } in &self.undo {
+            let Some(write) = self.writes.get_mut(key).filter(|write| write.deferred) else {
+                continue;
+            };
+            write.deferred = false;
+            let version = write.version;
+            let flushed = self
+                .flushes
+                .iter()
+                .any(|flush| flush.keyspace == key.0 && flush.sequence > write.sequence);
+            let kind = match write.value.as_ref().filter(|_| !flushed) {
+                Some(value) => {
+                    BatchOpKind::Put { key: &key.2, header: value.header, value: &value.bytes }
+                }
+                // WATCH must learn that the key has existed.
+                None => BatchOpKind::Delete { key: &key.2, version, expired: false },
+            };
+            BatchOp { keyspace: key.0, slot: key.1, kind }.encode(&mut self.effects);
+        }
     }
 
     pub(crate) fn delete(&mut self, key: FullKey, old: &Header, stamp: Hlc) {
         let (version, expired) = (old.version, !old.live_at(stamp.wall_ms()));
         let kind = BatchOpKind::Delete { key: &key.2, version, expired };
         self.emit(BatchOp { keyspace: key.0, slot: key.1, kind });
-        self.insert(key, Write { value: None, stamp, version }, Intent::Delete);
+        self.insert(
+            key,
+            Write { value: None, stamp, version, deferred: false, sequence: self.sequence },
+            Intent::Delete,
+            true,
+        );
     }
 
     /// Deletes all keys of a keyspace. `slots` are all slots of the partition.
-    pub(crate) fn flush(
-        &mut self,
-        keyspace: KeyspaceId,
-        slots: &RangeInclusive<Slot>,
-        version: Version,
-    ) {
+    pub(crate) fn flush(&mut self, keyspace: KeyspaceId, slots: &RangeInclusive<Slot>, stamp: Hlc) {
         let kind = BatchOpKind::Clear { last: *slots.end() };
         self.emit(BatchOp { keyspace, slot: *slots.start(), kind });
-        self.flushes.push((keyspace, version));
+        self.sequence += 1;
+        self.flushes.push(Flush { keyspace, stamp, sequence: self.sequence });
     }
 
-    fn insert(&mut self, key: FullKey, write: Write, intent: Intent) {
+    fn insert(&mut self, key: FullKey, write: Write, intent: Intent, wakes: bool) {
         self.newest = write.stamp;
+        let wakes = wakes && !key.0.holds_pages();
         let replaced = self.writes.insert(key.clone(), write);
-        self.undo.push(Undo { key, replaced, intent });
+        self.undo.push(Undo { key, replaced, intent, wakes });
     }
 
     /// `None` if the store decides; `Some(None)` if the key is deleted.
     fn find(&self, key: &FullKey) -> Option<Option<&Value>> {
-        let flushed = self.flushes.iter().rfind(|(keyspace, _)| *keyspace == key.0);
+        let flushed = self.flushes.iter().rfind(|flush| flush.keyspace == key.0);
         match self.writes.get(key) {
-            Some(write) if flushed.is_none_or(|(_, at)| *at < write.version) => {
+            Some(write) if flushed.is_none_or(|flush| flush.sequence <= write.sequence) => {
                 Some(write.value.as_ref())
             }
             _ => flushed.map(|_| None),

@@ -4,13 +4,16 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use kvorum_core::{
-    Answer, Cursor, Error, Header, Hlc, Item, KeyspaceId, Op, Outcome, Refusal, Reply, ScanLimit,
-    Slot, Store, Txn, Want, limits,
+    Answer, Cursor, Error, Header, Hlc, KeyspaceId, Op, Outcome, Refusal, Reply, ScanLimit, Slot,
+    Store, Txn, Want, limits,
 };
 
+use crate::action::Value;
 use crate::deletions::Deletions;
+use crate::error::CommandError;
 use crate::evaluate::{Evaluation, command_version};
 use crate::overlay::{CorruptValue, Overlay};
+use crate::runtime::Environment;
 
 /// The most that one page of a scan may hold, whatever is asked.
 const PAGE: ScanLimit = ScanLimit { items: 4096, bytes: 1 << 20 };
@@ -27,6 +30,8 @@ pub struct Reader<'a> {
     pub clock: Hlc,
     /// The time of the leader's clock when the read arrived.
     pub wall_ms: u64,
+    /// What interpreted commands need.
+    pub environment: Environment<'a>,
 }
 
 /// The reason a read cannot be answered now.
@@ -54,7 +59,7 @@ impl Reader<'_> {
                 let (first, last) = (*self.slots.start(), *self.slots.end());
                 Ok(Ok(Reply::Count(self.store.live(keyspace, first, last))))
             }
-            Op::Txn(txn) => self.txn(keyspace, txn).map(Ok),
+            Op::Txn(txn) => self.txn(keyspace, txn),
             Op::Batch(ops) => self.batch(keyspace, ops),
             Op::Put { .. } | Op::Delete { .. } | Op::Flush { .. } => {
                 Ok(Err(Error::invalid("this is not a read")))
@@ -62,12 +67,7 @@ impl Reader<'_> {
         }
     }
 
-    fn txn(&mut self, keyspace: KeyspaceId, txn: &Txn) -> Result<Reply, ReadError> {
-        for key in txn.keys() {
-            if let Some(stored) = self.store.header(keyspace, Slot::of(key), key) {
-                self.visible(&stored.header)?;
-            }
-        }
+    fn txn(&mut self, keyspace: KeyspaceId, txn: &Txn) -> Result<Outcome<Reply>, ReadError> {
         let mut evaluation = Evaluation {
             store: self.store,
             overlay: &mut Overlay::default(),
@@ -76,8 +76,15 @@ impl Reader<'_> {
             version: command_version(self.clock, u32::MAX),
             max_bytes: 0,
             majority: 0,
+            wall_ms: self.wall_ms,
+            environment: Environment { runtime: self.environment.runtime, ..self.environment },
         };
-        evaluation.txn(keyspace, txn).map(Reply::Txn).map_err(ReadError::Corrupted)
+        match evaluation.txn(keyspace, txn) {
+            Ok(answer) => Ok(Ok(Reply::Txn(answer))),
+            Err(CommandError::Refused(error)) => Ok(Err(error)),
+            Err(CommandError::LogTimeBehind) => Err(ReadError::LogTimeBehind),
+            Err(CommandError::Corrupt(value)) => Err(ReadError::Corrupted(value)),
+        }
     }
 
     /// Answers reads up to the reply limit, or to the first that cannot be answered now.
@@ -91,7 +98,10 @@ impl Reader<'_> {
             };
             bytes += reply.weight();
             replies.push(reply);
-            if ends_batch(&replies, bytes) {
+            let Environment { runtime, now, .. } = &self.environment;
+            if ends_batch(&replies, bytes)
+                || op.has_commands() && runtime.throttled_until(*now).is_some()
+            {
                 break;
             }
         }
@@ -116,9 +126,9 @@ impl Reader<'_> {
             Want::Value => self.store.value(keyspace, slot, key),
         };
         match found {
-            Ok(Some((stored, value))) if self.visible(&stored.header)? => {
-                Ok(Ok(Reply::Found(Item { key: key.clone(), header: stored.header, value })))
-            }
+            Ok(Some((stored, value))) if self.visible(&stored.header)? => Ok(Ok(Reply::Found(
+                Value { header: stored.header, bytes: value }.into_item(key.clone()),
+            ))),
             Err(kvorum_core::ReadError::Corrupt(header)) if self.visible(&header)? => {
                 let key = (keyspace, slot, key.clone());
                 Err(ReadError::Corrupted(CorruptValue { key, version: header.version }))
@@ -147,8 +157,8 @@ impl Reader<'_> {
                 let (key, version) = ((keyspace, record.slot, record.key), record.version);
                 return Err(ReadError::Corrupted(CorruptValue { key, version }));
             }
-            let value = record.value.unwrap_or_default();
-            items.push(Item { key: record.key, header: stored.header, value });
+            let bytes = record.value.unwrap_or_default();
+            items.push(Value { header: stored.header, bytes }.into_item(record.key));
         }
         Ok(Ok(Reply::Page(items, page.next)))
     }

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use crate::{NodeId, Refused};
+use crate::{NodeId, Refused, ValueType};
 
 /// Whether a failed request may have taken effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -38,6 +38,9 @@ pub enum Error {
     /// The keys of a request that is one step lie in different slots.
     #[error("the keys of one transaction must lie in one slot; use hash tags such as {{user}}:1")]
     CrossSlot,
+    /// The operation needs a string, and the key holds this type.
+    #[error("the key holds a {}, not a string; use the Redis protocol for it", .0.name())]
+    WrongType(ValueType),
     /// Too few replicas are reachable: nothing was sent. Try again when more nodes are up.
     #[error("{live} of the {need} replicas needed are reachable; nothing was executed")]
     Unavailable {
@@ -169,6 +172,7 @@ impl Error {
             | Error::NoKeyspace(_)
             | Error::NotStrong(_)
             | Error::CrossSlot
+            | Error::WrongType(_)
             | Error::Unavailable { .. }
             | Error::NotServing(_)
             | Error::NotLeader { .. }
@@ -222,6 +226,7 @@ impl Error {
             Error::NoKeyspace(_) => "NOKEYSPACE",
             Error::NotStrong(_) => "NOTSTRONG",
             Error::CrossSlot => "CROSSSLOT",
+            Error::WrongType(_) => "WRONGTYPE",
             Error::Unavailable { .. } => "UNAVAILABLE",
             Error::Timeout { .. } => "TIMEOUT",
             Error::Overloaded { .. } => "OVERLOAD",

@@ -21,7 +21,7 @@ pub struct Format {
 }
 
 /// Log segments. This is also the version of the data directory as a whole.
-pub const SEGMENT: Format = Format { name: "log segment", oldest: 1, current: 6 };
+pub const SEGMENT: Format = Format { name: "log segment", oldest: 1, current: 7 };
 /// Checkpoints of the index: odd versions are plain, even ones encrypted.
 pub const CHECKPOINT: Format = Format { name: "checkpoint", oldest: 1, current: 4 };
 /// The index table of an on-disk engine.
@@ -36,10 +36,13 @@ pub const WATERMARKS: Format = Format { name: "watermark record", oldest: 1, cur
 pub const RAFT_ENTRY: Format = Format { name: "Raft entry", oldest: 2, current: 5 };
 /// The applied index and membership of a Raft replica.
 pub const RAFT_STATE: Format = Format { name: "Raft state record", oldest: 1, current: 2 };
-/// Node sessions and their cached replies; version 1 is the legacy dedup ring. Replicated.
-pub const RAFT_SESSIONS: Format = Format { name: "Raft session record", oldest: 1, current: 2 };
-/// Cached replies by idempotency key. Replicated.
-pub const RAFT_CLIENTS: Format = Format { name: "Raft client record", oldest: 1, current: 1 };
+/// Node sessions and their cached replies; version 1 is the legacy dedup ring. Version 3 is written
+/// only for replies that need [`COLLECTIONS_LEVEL`]. Replicated.
+pub const RAFT_SESSIONS: Format = Format { name: "Raft session record", oldest: 1, current: 3 };
+/// Cached replies by idempotency key; version 2 as version 3 of the sessions. Replicated.
+pub const RAFT_CLIENTS: Format = Format { name: "Raft client record", oldest: 1, current: 2 };
+/// The metadata of a collection, which also stands for its pages. Replicated.
+pub const COLLECTION: Format = Format { name: "collection", oldest: 1, current: 1 };
 /// The GC horizon and write fence of an eventual partition.
 pub const GC_HORIZON: Format = Format { name: "GC horizon record", oldest: 1, current: 1 };
 /// The slots in which a peer may have missed writes.
@@ -57,10 +60,13 @@ pub const QUARANTINE: Format = Format { name: "quarantine record", oldest: 1, cu
 pub const PEER_PROTOCOL: u16 = 5;
 
 /// The lowest and highest feature level that this release supports.
-pub const FEATURE_LEVELS: (u16, u16) = (1, 2);
+pub const FEATURE_LEVELS: (u16, u16) = (1, 3);
 
 /// The feature level of regions: metadata version 2 and the local consistency levels.
 pub const REGIONS_LEVEL: u16 = 2;
+
+/// The feature level of collections, scripts and pub/sub.
+pub const COLLECTIONS_LEVEL: u16 = 3;
 
 impl Format {
     /// Checks that this release reads a version.
@@ -99,7 +105,8 @@ pub struct UnknownFormat {
 mod tests {
     use super::*;
 
-    const REPLICATED: [Format; 5] = [RAFT_ENTRY, RAFT_SESSIONS, RAFT_CLIENTS, METADATA, ACCESS];
+    const REPLICATED: [Format; 6] =
+        [RAFT_ENTRY, RAFT_SESSIONS, RAFT_CLIENTS, METADATA, ACCESS, COLLECTION];
     const LOCAL: [Format; 10] = [
         CHECKPOINT,
         INDEX_TABLE,
@@ -120,6 +127,7 @@ mod tests {
         (4, 4, &[4, 2, 1], &[4, 2, 1, 3, 1, 1, 1, 1, 1]),
         (5, 5, &[5, 2, 1, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (6, 5, &[5, 2, 1, 2, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
+        (7, 5, &[5, 3, 2, 2, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
     ];
 
     #[test]

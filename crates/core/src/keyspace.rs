@@ -25,6 +25,32 @@ impl KeyspaceId {
     /// The cluster's metadata: a strong keyspace that no client can name.
     pub const METADATA: KeyspaceId = KeyspaceId(u32::MAX - 2);
 
+    const PAGES: u32 = 1 << 31;
+
+    /// The companion that holds the pages of this keyspace's collections, in the slots of their
+    /// keys. It is replicated with its owner, and no client can name it.
+    #[must_use]
+    pub const fn pages(self) -> KeyspaceId {
+        KeyspaceId(self.0 | Self::PAGES)
+    }
+
+    /// Whether this is the [companion](KeyspaceId::pages) of a keyspace.
+    #[must_use]
+    pub const fn holds_pages(self) -> bool {
+        self.0 & Self::PAGES != 0 && self.0 < Self::METADATA.0
+    }
+
+    /// The keyspace of a companion; any other is its own.
+    #[must_use]
+    pub const fn owner(self) -> KeyspaceId {
+        if self.holds_pages() { KeyspaceId(self.0 & !Self::PAGES) } else { self }
+    }
+
+    /// This keyspace and its companion, if it can have one.
+    pub fn with_pages(self) -> impl Iterator<Item = KeyspaceId> {
+        std::iter::once(self).chain(Some(self.pages()).filter(|pages| *pages != self))
+    }
+
     /// Whether the keyspace belongs to one node alone. Its records are never replicated as records
     /// and never served to a client, no layout names it, and their versions only tell them apart:
     /// they are no clock readings.

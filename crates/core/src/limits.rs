@@ -12,6 +12,13 @@ pub const DEFAULT_MAX_VALUE: usize = 1 << 20;
 pub const HARD_MAX_VALUE: usize = 16 << 20;
 /// The most comparisons and steps a transaction has together.
 pub const MAX_TXN_OPS: usize = 1024;
+/// The same between MULTI and EXEC.
+pub const MAX_EXEC_OPS: usize = 64 << 10;
+/// The largest reply of the Redis commands of one request, by [`Frame::weight`](crate::Frame::weight).
+pub const MAX_COMMAND_REPLY: usize = 16 << 20;
+/// How long one request may occupy the leader with scripts and collections. It must be short enough
+/// that followers miss no heartbeat.
+pub const MAX_EVALUATION: Duration = Duration::from_millis(300);
 /// The most bytes of values that the answer to a transaction tells; one value is told whatever its
 /// length.
 pub const MAX_TXN_ANSWER: usize = 8 << 20;

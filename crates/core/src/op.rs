@@ -89,6 +89,12 @@ impl Op {
         }
     }
 
+    /// Whether it holds a [`Command`](crate::Command), which may take long to evaluate.
+    #[must_use]
+    pub fn has_commands(&self) -> bool {
+        self.parts().iter().any(|op| matches!(op, Op::Txn(txn) if txn.has_commands()))
+    }
+
     /// Whether it gives a value an expiry time.
     #[must_use]
     pub fn sets_expiry(&self) -> bool {
@@ -165,7 +171,7 @@ pub struct Item {
     pub key: Bytes,
     /// Version, expiry, length, tag.
     pub header: Header,
-    /// The value; empty when only the header was wanted.
+    /// The value; empty when only the header was wanted, or the key holds a collection.
     pub value: Bytes,
 }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::{Action, Cursor, Error, Item, Op, Outcome, Slot, Step, Txn, Want};
+use crate::{Access, Action, CHANNELS, Cursor, Error, Item, Op, Outcome, Slot, Step, Txn, Want};
 
 /// A set of operation kinds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,6 +45,18 @@ impl Verbs {
     pub fn named(name: &str) -> Option<Verbs> {
         let at = Verbs::NAMES.iter().position(|known| *known == name)?;
         Some(Verbs(1 << at))
+    }
+
+    /// One bit for each of [`Verbs::NAMES`].
+    #[must_use]
+    pub const fn bits(self) -> u8 {
+        self.0
+    }
+
+    /// The inverse of [`Verbs::bits`]; unknown bits are dropped.
+    #[must_use]
+    pub const fn from_bits(bits: u8) -> Verbs {
+        Verbs(bits & Verbs::ALL.0)
     }
 
     /// These and `other`.
@@ -201,7 +213,10 @@ impl Permissions {
             Op::Get { key, .. } => self.allow(keyspace, key, Verbs::READ),
             Op::Put { key, .. } => self.allow(keyspace, key, Verbs::WRITE),
             Op::Delete { key } => self.allow(keyspace, key, Verbs::DELETE),
-            Op::Txn(txn) => self.allow_txn(keyspace, txn),
+            Op::Txn(txn) => {
+                self.attach(keyspace, txn, &mut None);
+                self.allow_txn(keyspace, txn)
+            }
             Op::Flush { .. } => self.all_of(keyspace, Verbs::SCAN | Verbs::DELETE),
             Op::Batch(ops) => {
                 return Arc::make_mut(ops)
@@ -237,14 +252,43 @@ impl Permissions {
         })
     }
 
-    fn allow_txn(&self, keyspace: &str, txn: &Txn) -> bool {
+    /// Sends these permissions along with each command, which may touch keys it does not declare.
+    fn attach(&self, keyspace: &str, txn: &mut Txn, access: &mut Option<Arc<Access>>) {
+        for step in txn.then.iter_mut().chain(&mut txn.otherwise) {
+            match &mut step.action {
+                Action::Txn(inner) => self.attach(keyspace, inner, access),
+                Action::Command(command) => {
+                    let access = access.get_or_insert_with(|| Arc::new(self.access(keyspace)));
+                    Arc::make_mut(command).access = Some(Arc::clone(access));
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn access(&self, keyspace: &str) -> Access {
+        let relevant = |grant: &&Grant| grant.covers(keyspace) || grant.covers(CHANNELS);
+        let permissions = Permissions::new(self.grants.iter().filter(relevant).cloned().collect());
+        Access { keyspace: keyspace.to_owned(), permissions }
+    }
+
+    /// Whether all comparisons and steps of a transaction are allowed.
+    #[must_use]
+    pub fn allow_txn(&self, keyspace: &str, txn: &Txn) -> bool {
         let together = if is_conditional(txn) { Verbs::TXN } else { Verbs::NONE };
         let compared = txn.compare.iter().map(|compare| (&compare.key, Verbs::READ));
-        let mut compared = compared.chain(txn.then.iter().chain(&txn.otherwise).map(needed));
+        let steps = txn.then.iter().chain(&txn.otherwise);
+        // The key of a command's step may only route it.
+        let steps = steps.filter(|step| !matches!(step.action, Action::Command(_)));
+        let mut compared = compared.chain(steps.map(needed));
         compared.all(|(key, verbs)| self.allow(keyspace, key, verbs | together))
             && txn.then.iter().chain(&txn.otherwise).all(|step| match &step.action {
                 Action::Copy { from } => self.allow(keyspace, from, Verbs::READ),
                 Action::Txn(inner) => self.allow_txn(keyspace, inner),
+                Action::Command(command) => {
+                    let mut keys = command.keys.iter();
+                    keys.all(|(key, verbs)| self.allow(keyspace, key, *verbs | together))
+                }
                 _ => true,
             })
     }
@@ -273,7 +317,7 @@ fn needed(step: &Step) -> (&Bytes, Verbs) {
         Action::Put { expiry: Some(_), .. } => Verbs::WRITE,
         Action::Delete => Verbs::DELETE,
         // The transaction says itself what it needs.
-        Action::Txn(_) => Verbs::NONE,
+        Action::Txn(_) | Action::Command(_) | Action::Unblock(_) => Verbs::NONE,
         _ => BUILDS,
     };
     (&step.key, if step.previous { verbs | Verbs::READ } else { verbs })

@@ -11,8 +11,38 @@ pub struct ValueType(pub u8);
 impl ValueType {
     /// A byte string; also the type of tombstones and of records in formats without a type.
     pub const STRING: ValueType = ValueType(0);
+    /// A Redis hash. The value of a collection is its metadata, which no client sees.
+    pub const HASH: ValueType = ValueType(1);
+    /// A Redis list.
+    pub const LIST: ValueType = ValueType(2);
+    /// A Redis set.
+    pub const SET: ValueType = ValueType(3);
+    /// A Redis sorted set.
+    pub const ZSET: ValueType = ValueType(4);
+    /// A Redis stream.
+    pub const STREAM: ValueType = ValueType(5);
 
+    const NAMES: [&'static str; 6] = ["string", "hash", "list", "set", "zset", "stream"];
     const LOST: u8 = 0x80;
+
+    /// Its name, as TYPE returns it.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        Self::NAMES.get(usize::from(self.intact().0)).unwrap_or(&"unknown")
+    }
+
+    /// The type with a name, in any case.
+    #[must_use]
+    pub fn named(name: &[u8]) -> Option<ValueType> {
+        let mut types = (0..).map(ValueType).zip(Self::NAMES);
+        types.find(|(_, known)| known.as_bytes().eq_ignore_ascii_case(name)).map(|(one, _)| one)
+    }
+
+    /// Whether it is anything but a string.
+    #[must_use]
+    pub const fn is_collection(self) -> bool {
+        self.intact().0 != Self::STRING.0
+    }
 
     /// Marks a placeholder for a value that could not be read: zeros of the same length. A store
     /// indexes it as corrupt, under the unmarked type.

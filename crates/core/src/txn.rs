@@ -4,10 +4,12 @@
 //! one with a comparison, MULTI/EXEC one with many steps. The form is etcd's: if all comparisons
 //! hold, the steps of `then` run, else those of `otherwise`.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use crate::limits::{MAX_STRONG_WRITE, MAX_TXN_ANSWER};
-use crate::{Expiry, Item, Version};
+use crate::{Command, CommandReply, Expiry, Item, Version, WaiterId};
 
 /// A transaction. In a sharded keyspace its keys must share a slot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -38,12 +40,15 @@ impl Txn {
     pub fn keys(&self) -> Box<dyn Iterator<Item = &Bytes> + '_> {
         let compared = self.compare.iter().map(|compare| &compare.key);
         let steps = self.steps().flat_map(|step| {
-            let (from, inner) = match &step.action {
-                Action::Copy { from } => (Some(from), None),
-                Action::Txn(inner) => (None, Some(inner.keys())),
-                _ => (None, None),
+            let (from, inner, declared) = match &step.action {
+                Action::Copy { from } => (Some(from), None, &[][..]),
+                Action::Txn(inner) => (None, Some(inner.keys()), &[][..]),
+                Action::Command(command) => (None, None, &command.keys[..]),
+                _ => (None, None, &[][..]),
             };
-            std::iter::once(&step.key).chain(from).chain(inner.into_iter().flatten())
+            let declared = declared.iter().map(|(key, _)| key).filter(|key| **key != step.key);
+            let own = std::iter::once(&step.key).chain(from).chain(declared);
+            own.chain(inner.into_iter().flatten())
         });
         Box::new(compared.chain(steps))
     }
@@ -54,6 +59,7 @@ impl Txn {
         self.steps().any(|step| match &step.action {
             Action::Read | Action::Watch => false,
             Action::Txn(inner) => inner.is_write(),
+            Action::Command(command) => command.writes,
             _ => true,
         })
     }
@@ -66,6 +72,7 @@ impl Txn {
                 *expiry != Expiry::Never
             }
             Action::Txn(inner) => inner.sets_expiry(),
+            Action::Command(command) => command.writes && command.script.is_some(),
             _ => false,
         };
         self.steps().any(sets)
@@ -93,6 +100,22 @@ impl Txn {
     #[must_use]
     pub fn depth(&self) -> usize {
         1 + self.inner().map(Txn::depth).max().unwrap_or(0)
+    }
+
+    /// The command that is its only step.
+    #[must_use]
+    pub fn command(&self) -> Option<&Arc<Command>> {
+        match (&*self.compare, &*self.then) {
+            ([], [Step { action: Action::Command(command), .. }]) => Some(command),
+            _ => None,
+        }
+    }
+
+    /// Whether any of its steps is a [`Command`].
+    #[must_use]
+    pub fn has_commands(&self) -> bool {
+        self.steps().any(|step| matches!(step.action, Action::Command(_)))
+            || self.inner().any(Txn::has_commands)
     }
 
     fn steps(&self) -> impl Iterator<Item = &Step> {
@@ -209,13 +232,19 @@ pub enum Action {
         /// Preconditions on the current expiry; nothing changes unless all hold.
         only: Vec<ExpiryIs>,
     },
-    /// Takes over the value, the expiry and the tag of another key. Refused if it has none.
+    /// Takes over the value, the expiry and the tag of another key. Refused if it has none. Followed
+    /// by the deletion of that key, it moves a collection within a slot in constant time.
     Copy {
         /// The other key.
         from: Bytes,
     },
     /// Another transaction, with comparisons of its own. The key of the step is one of its keys.
     Txn(Box<Txn>),
+    /// A command that the leader interprets. The key of the step is its first key.
+    Command(Arc<Command>),
+    /// Ends the wait of a blocked command, which then replies as on timeout. The key of the step is
+    /// that of the command. It must be alone in its request.
+    Unblock(WaiterId),
 }
 
 /// A precondition of [`Action::Expire`] on the current expiry.
@@ -242,8 +271,10 @@ impl Action {
             | Action::SetRange { bytes: value, .. } => value.len(),
             Action::Copy { from } => from.len(),
             Action::Txn(inner) => inner.weight(),
+            Action::Command(command) => command.weight(),
             Action::Read
             | Action::Watch
+            | Action::Unblock(_)
             | Action::Delete
             | Action::Add(_)
             | Action::SetBit { .. }
@@ -268,6 +299,7 @@ impl Answer {
         let weights = self.steps.iter().map(|done| match &done.output {
             Output::Txn(inner) => inner.weight(),
             Output::Value(value) => value.len(),
+            Output::Command(reply) => reply.weight(),
             Output::Done | Output::Integer(_) | Output::Refused(_) => 0,
         });
         let previous = self.steps.iter().filter_map(|done| done.previous.as_ref());
@@ -289,7 +321,7 @@ impl Done {
         match &self.output {
             Output::Refused(refusal) => Some(*refusal),
             Output::Txn(inner) => inner.first_refusal().map(|(_, refusal)| refusal),
-            Output::Done | Output::Integer(_) | Output::Value(_) => None,
+            Output::Done | Output::Integer(_) | Output::Value(_) | Output::Command(_) => None,
         }
     }
 }
@@ -299,7 +331,8 @@ impl Done {
 pub struct Done {
     /// Whether the key had a value before.
     pub existed: bool,
-    /// The previous item, if it was requested and existed.
+    /// The previous item, if it was requested and existed. A collection has an empty value, and
+    /// [`Action::Read`] always returns it; an atomic transaction refuses to read its value.
     pub previous: Option<Item>,
     /// The version of the key now; nothing if it has no value.
     pub version: Option<Version>,
@@ -320,6 +353,8 @@ pub enum Output {
     Value(Bytes),
     /// The answer of [`Action::Txn`].
     Txn(Box<Answer>),
+    /// The result of [`Action::Command`].
+    Command(Box<CommandReply>),
     /// It was not done, because what is stored does not allow it; the other steps were.
     Refused(Refusal),
 }
@@ -351,4 +386,7 @@ pub enum Refusal {
          this one is not told and nothing was done to it"
     )]
     AnswerTooLong,
+    /// The step needs a string, and the key holds a collection.
+    #[error("the key holds a collection, not a string")]
+    WrongType,
 }

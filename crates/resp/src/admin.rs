@@ -4,7 +4,7 @@ use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
 use crate::database::DATABASES;
 use crate::error::ErrorReply;
-use crate::glob;
+use kvorum_core::glob;
 
 /// `TIME`: the wall clock of this node, in milliseconds' precision.
 pub(crate) fn time(call: &mut Call<'_, '_>) -> Handled {

@@ -4,7 +4,7 @@ use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
 use crate::encoder::Encoder;
 use crate::error::ErrorReply;
-use crate::glob;
+use kvorum_core::glob;
 use crate::table::{COMMANDS, Command, Keys, Run, find, index_of};
 
 /// `COMMAND`

@@ -45,7 +45,7 @@ mod expiry;
 mod flush;
 #[cfg(test)]
 mod fuzzing;
-mod glob;
+
 mod info;
 mod inline;
 mod introspection;

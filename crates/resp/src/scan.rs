@@ -15,7 +15,7 @@ use crate::call::{Call, Handled, Step};
 use crate::cursors::{Resume, key_id};
 use crate::encoder::Encoder;
 use crate::error::{ErrorReply, layout_unknown};
-use crate::glob;
+use kvorum_core::glob;
 use crate::queue::{Calls, Finish, Job, MAX_REPLY, Target};
 use crate::server::Server;
 use crate::slot_set::SlotSet;

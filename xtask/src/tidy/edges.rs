@@ -14,7 +14,8 @@ const ALLOWED: &[Row] = &[
     ("kvorum-storage", &["kvorum-core"]),
     ("kvorum-engines", &["kvorum-storage"]),
     ("kvorum-control", &["kvorum-core"]),
-    ("kvorum-commands", &["kvorum-core"]),
+    ("kvorum-script", &["kvorum-core"]),
+    ("kvorum-commands", &["kvorum-core", "kvorum-script"]),
     ("kvorum-replication", &["kvorum-core", "kvorum-commands"]),
     ("kvorum-cluster", &["kvorum-core", "kvorum-control"]),
     ("kvorum-proto", &["kvorum-core"]),
@@ -36,11 +37,22 @@ const ALLOWED: &[Row] = &[
     ),
     ("kvorum-auth", &["kvorum-core", "kvorum-tls"]),
     ("kvorum-config", &["kvorum-core", "kvorum-node", "kvorum-auth", "kvorum-tls"]),
-    ("kvorum-resp", &["kvorum-core", "kvorum-control", "kvorum-node", "kvorum-auth"]),
+    (
+        "kvorum-resp",
+        &[
+            "kvorum-core",
+            "kvorum-commands",
+            "kvorum-script",
+            "kvorum-control",
+            "kvorum-node",
+            "kvorum-auth",
+        ],
+    ),
     (
         "kvorum-server",
         &[
             "kvorum-core",
+            "kvorum-commands",
             "kvorum-control",
             "kvorum-proto",
             "kvorum-node",
@@ -66,6 +78,8 @@ const ALLOWED: &[Row] = &[
         "kvorum-sim",
         &[
             "kvorum-core",
+            "kvorum-commands",
+            "kvorum-script",
             "kvorum-control",
             "kvorum-storage",
             "kvorum-replication",
@@ -81,6 +95,7 @@ const ALLOWED: &[Row] = &[
         "kvorum-fuzz",
         &[
             "kvorum-core",
+            "kvorum-script",
             "kvorum-storage",
             "kvorum-replication",
             "kvorum-cluster",

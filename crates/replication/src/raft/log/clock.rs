@@ -2,8 +2,9 @@
 //!
 //! **Invariant:** log time outruns the monotonic clock only to catch up with cluster time.
 
+use kvorum_commands::TimeOffset;
+use kvorum_core::Mono;
 use kvorum_core::limits::MAX_SKEW_MS;
-use kvorum_core::{Action, Answer, Expiry, Item, Mono, Op, Output, Reply, Txn};
 
 use crate::Context;
 use crate::raft::options::Options;
@@ -62,74 +63,5 @@ impl LogClock {
     /// Whether an entry is due just to record the time.
     pub(crate) const fn needs_entry(&self) -> bool {
         self.offset.0 > 0 && self.time_ms.saturating_sub(self.applied_ms) >= PERSIST_INTERVAL_MS
-    }
-}
-
-/// Log time minus cluster time, in milliseconds.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct TimeOffset(u64);
-
-impl TimeOffset {
-    /// A put or transaction with its absolute times in log time; nothing if it is the same.
-    #[inline]
-    pub(crate) fn translate_op(self, op: &Op) -> Option<Op> {
-        let mut op = (self.0 > 0 && op.sets_expiry()).then(|| op.clone())?;
-        match &mut op {
-            Op::Put { expiry, .. } => self.translate_expiry(expiry),
-            Op::Txn(txn) => self.translate_txn(txn),
-            _ => {}
-        }
-        Some(op)
-    }
-
-    /// Converts the expiry times of a reply to cluster time.
-    #[inline]
-    pub(crate) fn translate_reply(self, reply: &mut Reply) {
-        if self.0 == 0 {
-            return;
-        }
-        match reply {
-            Reply::Found(item) => self.translate_item(item),
-            Reply::Page(items, _) => items.iter_mut().for_each(|item| self.translate_item(item)),
-            Reply::Txn(answer) => self.translate_answer(answer),
-            Reply::Batch(replies) => replies.iter_mut().for_each(|one| self.translate_reply(one)),
-            Reply::Missing(_) | Reply::Written { .. } | Reply::Count(_) => {}
-        }
-    }
-
-    fn translate_txn(self, txn: &mut Txn) {
-        for step in txn.then.iter_mut().chain(&mut txn.otherwise) {
-            match &mut step.action {
-                Action::Put { expiry: Some(expiry), .. } | Action::Expire { expiry, .. } => {
-                    self.translate_expiry(expiry);
-                }
-                Action::Txn(inner) => self.translate_txn(inner),
-                _ => {}
-            }
-        }
-    }
-
-    const fn translate_expiry(self, expiry: &mut Expiry) {
-        if let Expiry::At(time_ms) = expiry {
-            *time_ms = time_ms.saturating_add(self.0);
-        }
-    }
-
-    fn translate_answer(self, answer: &mut Answer) {
-        for done in &mut answer.steps {
-            if let Some(item) = &mut done.previous {
-                self.translate_item(item);
-            }
-            if let Output::Txn(inner) = &mut done.output {
-                self.translate_answer(inner);
-            }
-        }
-    }
-
-    fn translate_item(self, item: &mut Item) {
-        // Zero means never.
-        if item.header.expire_ms > 0 {
-            item.header.expire_ms = item.header.expire_ms.saturating_sub(self.0).max(1);
-        }
     }
 }

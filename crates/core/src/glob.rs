@@ -1,11 +1,12 @@
-//! Patterns of SCAN, CONFIG GET and COMMAND LIST, as redis-server matches them.
+//! Glob patterns of SCAN, PSUBSCRIBE and CONFIG GET, as redis-server matches them.
 
 /// Whether `text` as a whole matches `pattern`: `*`, `?`, `[a-z]`, `[^a-z]`, and a backslash
 /// before a byte that is meant as itself.
 ///
 /// Takes time proportional to the product of the lengths at most: a star is only ever retried for
 /// the last one seen, because an earlier one could not do better.
-pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
+#[must_use]
+pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut pattern, mut text) = (pattern, text);
     let mut last_star: Option<(&[u8], &[u8])> = None;
     loop {
@@ -73,7 +74,8 @@ fn match_class(class: &[u8], byte: u8) -> Option<&[u8]> {
 }
 
 /// The bytes with which everything that matches begins.
-pub(crate) fn literal_prefix(pattern: &[u8]) -> &[u8] {
+#[must_use]
+pub fn literal_prefix(pattern: &[u8]) -> &[u8] {
     let special = pattern.iter().position(|byte| b"*?[\\".contains(byte));
     pattern.get(..special.unwrap_or(pattern.len())).unwrap_or_default()
 }

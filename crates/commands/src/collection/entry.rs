@@ -1,0 +1,158 @@
+//! The content of a page: a sequence of entries, each a key cell and a value cell.
+//!
+//! ```text
+//! inline cell:   2 * length varint | bytes
+//! overflow cell: 2 * length + 1 varint | page number varint
+//! ```
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use kvorum_core::codec::DecodeError;
+
+use super::pages::Pager;
+use crate::error::Result;
+
+/// A longer key or value gets a page of its own, so that its neighbours' changes do not rewrite it.
+const MAX_INLINE: usize = 128;
+
+pub(super) const MALFORMED: DecodeError = DecodeError("a page is missing or truncated");
+
+/// A key and its value. A type that needs only one of them leaves the other empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Element {
+    pub(crate) key: Bytes,
+    pub(crate) value: Bytes,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Cell<'p> {
+    Inline(&'p [u8]),
+    Overflow { page: u64, len: usize },
+}
+
+/// An element as it lies in a page.
+#[derive(Clone)]
+pub(super) struct Entry<'p> {
+    pub(super) key: Cell<'p>,
+    pub(super) value: Cell<'p>,
+    /// Its bytes in the page.
+    pub(super) span: Range<usize>,
+}
+
+/// The entries of a page. Checksums rule out truncation, which would only end them early.
+pub(super) fn entries(page: &[u8]) -> impl Iterator<Item = Entry<'_>> + Clone {
+    let mut rest = page;
+    std::iter::from_fn(move || {
+        let start = page.len() - rest.len();
+        let (key, value) = (Cell::take(&mut rest)?, Cell::take(&mut rest)?);
+        Some(Entry { key, value, span: start..page.len() - rest.len() })
+    })
+}
+
+/// A copy of a page with a span replaced.
+pub(super) fn spliced(page: &[u8], span: Range<usize>, with: &[u8]) -> Bytes {
+    let (before, after) = (page.get(..span.start), page.get(span.end..));
+    [before.unwrap_or_default(), with, after.unwrap_or_default()].concat().into()
+}
+
+impl<'p> Cell<'p> {
+    #[inline]
+    fn take(input: &mut &'p [u8]) -> Option<Cell<'p>> {
+        let head = take_varint(input)?;
+        let len = usize::try_from(head / 2).ok()?;
+        if head % 2 == 1 {
+            return Some(Cell::Overflow { page: take_varint(input)?, len });
+        }
+        input.split_off(..len).map(Cell::Inline)
+    }
+
+    /// The cell for new bytes.
+    pub(super) fn store(bytes: &'p Bytes, pager: &mut Pager<'_, '_, '_>) -> Cell<'p> {
+        match bytes.len() {
+            0..=MAX_INLINE => Cell::Inline(bytes),
+            len => Cell::Overflow { page: pager.allocate(bytes.clone()), len },
+        }
+    }
+
+    pub(super) fn put(self, out: &mut Vec<u8>) {
+        match self {
+            Cell::Inline(bytes) => {
+                put_varint(out, 2 * bytes.len() as u64);
+                out.extend_from_slice(bytes);
+            }
+            Cell::Overflow { page, len } => {
+                put_varint(out, 2 * len as u64 + 1);
+                put_varint(out, page);
+            }
+        }
+    }
+
+    pub(super) const fn len(self) -> usize {
+        match self {
+            Cell::Inline(bytes) => bytes.len(),
+            Cell::Overflow { len, .. } => len,
+        }
+    }
+
+    /// Its bytes, given the page that it lies in.
+    pub(super) fn load(self, within: &Bytes, pager: &mut Pager<'_, '_, '_>) -> Result<Bytes> {
+        match self {
+            Cell::Inline(bytes) => Ok(within.slice_ref(bytes)),
+            Cell::Overflow { page, len } => {
+                Ok(Some(pager.read(page)?).filter(|bytes| bytes.len() == len).ok_or(MALFORMED)?)
+            }
+        }
+    }
+
+    /// Applies a function to its bytes.
+    pub(super) fn with<T>(
+        self,
+        pager: &mut Pager<'_, '_, '_>,
+        f: impl FnOnce(&[u8]) -> T,
+    ) -> Result<T> {
+        match self {
+            Cell::Inline(bytes) => Ok(f(bytes)),
+            Cell::Overflow { .. } => Ok(f(&self.load(&Bytes::new(), pager)?)),
+        }
+    }
+
+    pub(super) fn free(self, pager: &mut Pager<'_, '_, '_>) {
+        if let Cell::Overflow { page, len } = self {
+            pager.free(page, len);
+        }
+    }
+}
+
+impl Entry<'_> {
+    pub(super) fn load(&self, within: &Bytes, pager: &mut Pager<'_, '_, '_>) -> Result<Element> {
+        pager.db.reserve(size_of::<Element>())?;
+        Ok(Element { key: self.key.load(within, pager)?, value: self.value.load(within, pager)? })
+    }
+
+    pub(super) fn free(&self, pager: &mut Pager<'_, '_, '_>) {
+        self.key.free(pager);
+        self.value.free(pager);
+    }
+}
+
+#[inline]
+pub(super) fn take_varint(input: &mut &[u8]) -> Option<u64> {
+    let mut number = 0;
+    for shift in (0..u64::BITS).step_by(7) {
+        let byte = *input.split_off_first()?;
+        number |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(number);
+        }
+    }
+    None
+}
+
+pub(super) fn put_varint(out: &mut Vec<u8>, mut number: u64) {
+    while number >= 0x80 {
+        out.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    out.push(number as u8);
+}

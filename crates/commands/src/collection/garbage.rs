@@ -1,0 +1,70 @@
+//! Deletion in constant time: a marker hands a collection's pages to the leader's expiry sweep.
+//!
+//! A marker is an empty, already expired record with the key `0 | id` in the companion keyspace.
+
+use bytes::Bytes;
+use kvorum_core::{Cursor, Header, Intent, Store, ValueType, Version};
+
+use super::Collection;
+use super::pages::PAGE;
+use crate::action::Value;
+use crate::overlay::{FullKey, Overlay};
+
+/// The key prefix of the markers.
+pub const GARBAGE: &[u8] = &[0];
+
+/// The key prefix of the pages that a marker stands for.
+#[must_use]
+pub fn pages_of_garbage(marker: &[u8]) -> Option<Bytes> {
+    Some([PAGE, marker.strip_prefix(GARBAGE)?].concat().into())
+}
+
+/// Deletes a key that the sweep has found, if that is still due: an expired value, a page under a
+/// marker, or a marker without pages.
+pub fn expire(overlay: &mut Overlay, store: &mut dyn Store, key: FullKey, version: Version) {
+    let Some(old) = overlay.header(store, &key) else { return };
+    let is_due = match pages_of_garbage(&key.2) {
+        _ if !key.0.holds_pages() => !old.live_at(version.hlc.wall_ms()),
+        Some(prefix) => {
+            let from = Cursor { slot: key.1, key: prefix.clone() };
+            let (pages, next) = overlay.list(store, key.0, (&from, key.1), &prefix);
+            pages.is_empty() && next.is_none()
+        }
+        None => true,
+    };
+    if is_due {
+        delete(overlay, store, key, &old, version);
+    }
+}
+
+/// Deletes a key of any type.
+pub(crate) fn delete(
+    overlay: &mut Overlay,
+    store: &mut dyn Store,
+    key: FullKey,
+    old: &Header,
+    version: Version,
+) {
+    discard(overlay, store, &key, old, version);
+    overlay.delete(key, old, version.hlc);
+}
+
+/// Gives up the pages of a value that is about to be replaced. If its metadata is unreadable they
+/// leak, which is better than a key that cannot be deleted.
+pub(crate) fn discard(
+    overlay: &mut Overlay,
+    store: &mut dyn Store,
+    key: &FullKey,
+    old: &Header,
+    version: Version,
+) {
+    if old.value_type.is_collection()
+        && let Ok(Some(metadata)) = overlay.value(store, key, 0)
+        && let Ok(Collection { pages, .. }) = Collection::decode(key.clone(), metadata)
+        && pages.any()
+    {
+        let mut marker = Value::new(version, ValueType::STRING, Bytes::new());
+        marker.header.expire_ms = 1;
+        overlay.put((key.0.pages(), key.1, pages.id().key(GARBAGE, &[])), marker, Intent::Delete);
+    }
+}

@@ -1,0 +1,278 @@
+//! A hash table in pages, by linear hashing (Litwin, 1980): it grows and shrinks one bucket at a
+//! time, and a lookup reads one page. A small one is packed into the metadata, in insertion order.
+//!
+//! ```text
+//! root: length varint | buckets varint | packed entries, or: seed varint | entry bytes varint
+//! ```
+
+use std::collections::BTreeMap;
+
+use bytes::{Bytes, BytesMut};
+use kvorum_core::codec::{DecodeError, get_bytes, get_varint, put_bytes, put_varint};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::entry::{Cell, Element, Entry, entries, spliced};
+use super::pages::Pager;
+use crate::error::Result;
+
+/// The limits of a packed map. The first is Redis's for a listpack.
+const PACKED_ENTRIES: u64 = 128;
+const PACKED_BYTES: u64 = 4096;
+/// The average size of a bucket at which one is split; at a quarter of it, two are merged.
+const BUCKET_BYTES: u64 = 384;
+/// The page number of bucket 0.
+const FIRST_BUCKET: u64 = 1 << 63;
+
+/// The part of a map that is in the metadata.
+#[derive(Default)]
+pub(super) struct MapRoot {
+    len: u64,
+    /// Zero while it is packed.
+    buckets: u64,
+    packed: Bytes,
+    seed: u64,
+    bytes: u64,
+}
+
+impl MapRoot {
+    pub(super) fn decode(input: &mut Bytes) -> Result<MapRoot, DecodeError> {
+        let mut root =
+            MapRoot { len: get_varint(input)?, buckets: get_varint(input)?, ..MapRoot::default() };
+        if root.is_packed() {
+            root.packed = get_bytes(input)?;
+            root.bytes = root.packed.len() as u64;
+        } else {
+            (root.seed, root.bytes) = (get_varint(input)?, get_varint(input)?);
+        }
+        Ok(root)
+    }
+
+    pub(super) fn encode(&self, out: &mut BytesMut) {
+        put_varint(out, self.len);
+        put_varint(out, self.buckets);
+        if self.is_packed() {
+            put_bytes(out, &self.packed);
+        } else {
+            put_varint(out, self.seed);
+            put_varint(out, self.bytes);
+        }
+    }
+
+    pub(super) const fn len(&self) -> u64 {
+        self.len
+    }
+
+    pub(super) const fn is_packed(&self) -> bool {
+        self.buckets == 0
+    }
+
+    pub(super) const fn root_bytes(&self) -> usize {
+        self.packed.len()
+    }
+
+    fn hash(&self, key: &[u8]) -> u32 {
+        xxh3_64_with_seed(key, self.seed) as u32
+    }
+
+    /// The bucket of a hash, and how many of its low bits select that bucket.
+    fn bucket(&self, hash: u32) -> (u64, u32) {
+        let Some(level) = self.buckets.checked_ilog2() else { return (0, 0) };
+        let (round, hash) = (1 << level, u64::from(hash));
+        let is_split = hash % round < self.buckets - round;
+        if is_split { (hash % (2 * round), level + 1) } else { (hash % round, level) }
+    }
+}
+
+/// The map of an open collection.
+pub(crate) struct Map<'c, 'e, 'a> {
+    root: &'c mut MapRoot,
+    pager: Pager<'c, 'e, 'a>,
+}
+
+impl<'c, 'e, 'a> Map<'c, 'e, 'a> {
+    pub(super) const fn new(root: &'c mut MapRoot, pager: Pager<'c, 'e, 'a>) -> Self {
+        Map { root, pager }
+    }
+
+    pub(crate) fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>> {
+        let (_, page) = self.bucket_of(key)?;
+        self.find(&page, key)?.map(|entry| entry.value.load(&page, &mut self.pager)).transpose()
+    }
+
+    pub(crate) fn contains(&mut self, key: &[u8]) -> Result<bool> {
+        let (_, page) = self.bucket_of(key)?;
+        Ok(self.find(&page, key)?.is_some())
+    }
+
+    /// Sets the value of a key. Returns whether the key is new.
+    pub(crate) fn insert(&mut self, key: &Bytes, value: &Bytes) -> Result<bool> {
+        let (bucket, page) = self.bucket_of(key)?;
+        let old = self.find(&page, key)?;
+        let mut entry = Vec::with_capacity(300);
+        match &old {
+            Some(old) => {
+                old.value.free(&mut self.pager);
+                old.key.put(&mut entry);
+            }
+            None => Cell::store(key, &mut self.pager).put(&mut entry),
+        }
+        Cell::store(value, &mut self.pager).put(&mut entry);
+        let is_new = old.is_none();
+        self.root.len += u64::from(is_new);
+        self.replace(bucket, &page, old.map_or(page.len()..page.len(), |old| old.span), &entry)?;
+        Ok(is_new)
+    }
+
+    /// Returns whether the key was there.
+    pub(crate) fn remove(&mut self, key: &[u8]) -> Result<bool> {
+        let (bucket, page) = self.bucket_of(key)?;
+        let Some(old) = self.find(&page, key)? else { return Ok(false) };
+        old.free(&mut self.pager);
+        self.root.len -= 1;
+        self.replace(bucket, &page, old.span, &[])?;
+        Ok(true)
+    }
+
+    /// Whole buckets from a cursor on, until there are `count` elements, and the next cursor. Zero
+    /// is the start and the end. As in Redis, buckets are visited in the order of the reversed
+    /// hash, so that resizing between two calls hides no element.
+    pub(crate) fn scan(&mut self, cursor: u64, count: u64) -> Result<(Vec<Element>, u64)> {
+        let (mut position, mut elements) = (cursor as u32, Vec::new());
+        loop {
+            let (bucket, bits) = self.root.bucket(position.reverse_bits());
+            let page = self.read(bucket)?;
+            for entry in entries(&page) {
+                elements.push(entry.load(&page, &mut self.pager)?);
+            }
+            position = (position | u32::MAX.unbounded_shr(bits)).wrapping_add(1);
+            if position == 0 || elements.len() as u64 >= count {
+                return Ok((elements, position.into()));
+            }
+        }
+    }
+
+    pub(crate) fn all(&mut self) -> Result<Vec<Element>> {
+        Ok(self.scan(0, u64::MAX)?.0)
+    }
+
+    /// Random elements as SRANDMEMBER picks them: up to `count` different ones, or for a negative
+    /// count exactly so many with repetitions.
+    pub(crate) fn sample(&mut self, count: i64) -> Result<Vec<Element>> {
+        let (wanted, len) = (count.unsigned_abs(), self.root.len);
+        if len == 0 || count >= 0 && wanted >= len {
+            return self.all();
+        }
+        if count < 0 {
+            return (0..wanted).map(|_| self.random()).collect();
+        }
+        if wanted > len / 8 {
+            let mut all = self.all()?;
+            let picks = (0..wanted).map(|taken| self.pager.db.random(len - taken) as usize);
+            return Ok(picks
+                .map_while(|at| (at < all.len()).then(|| all.swap_remove(at)))
+                .collect());
+        }
+        let mut picked = BTreeMap::new();
+        while (picked.len() as u64) < wanted {
+            let Element { key, value } = self.random()?;
+            picked.insert((self.root.hash(&key), key), value);
+        }
+        Ok(picked.into_iter().map(|((_, key), value)| Element { key, value }).collect())
+    }
+
+    /// Rejection sampling over buckets of a nominal capacity, which few exceed.
+    fn random(&mut self) -> Result<Element> {
+        let (len, buckets) = (self.root.len, self.root.buckets.max(1));
+        let capacity = len.min(3 * len / buckets + 8);
+        loop {
+            let bucket = self.pager.db.random(buckets);
+            let page = self.read(bucket)?;
+            let index = self.pager.db.random(capacity.max(entries(&page).count() as u64));
+            if let Some(entry) = entries(&page).nth(index as usize) {
+                self.pager.db.reserve(entry.key.len() + entry.value.len())?;
+                return entry.load(&page, &mut self.pager);
+            }
+        }
+    }
+
+    fn bucket_of(&mut self, key: &[u8]) -> Result<(u64, Bytes)> {
+        let bucket =
+            if self.root.is_packed() { 0 } else { self.root.bucket(self.root.hash(key)).0 };
+        Ok((bucket, self.read(bucket)?))
+    }
+
+    fn read(&mut self, bucket: u64) -> Result<Bytes> {
+        if self.root.is_packed() {
+            self.pager.db.work(self.root.packed.len())?;
+            return Ok(self.root.packed.clone());
+        }
+        self.pager.read(FIRST_BUCKET + bucket)
+    }
+
+    fn find<'p>(&mut self, page: &'p [u8], key: &[u8]) -> Result<Option<Entry<'p>>> {
+        for entry in entries(page).filter(|entry| entry.key.len() == key.len()) {
+            if entry.key.with(&mut self.pager, |stored| stored == key)? {
+                return Ok(Some(entry));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Replaces a span of a bucket, and resizes the table.
+    fn replace(
+        &mut self,
+        bucket: u64,
+        page: &[u8],
+        span: std::ops::Range<usize>,
+        with: &[u8],
+    ) -> Result<()> {
+        self.root.bytes = (self.root.bytes + with.len() as u64).saturating_sub(span.len() as u64);
+        let page = spliced(page, span, with);
+        if self.root.is_packed() {
+            if self.root.len <= PACKED_ENTRIES && self.root.bytes <= PACKED_BYTES {
+                self.root.packed = page;
+                return Ok(());
+            }
+            (self.root.buckets, self.root.packed) = (1, Bytes::new());
+            self.root.seed = self.pager.db.random(1 << 28);
+        }
+        self.pager.write(FIRST_BUCKET + bucket, page);
+        while self.root.bytes > self.root.buckets * BUCKET_BYTES {
+            self.split()?;
+        }
+        while self.root.buckets > 1 && self.root.bytes < self.root.buckets * BUCKET_BYTES / 4 {
+            self.merge()?;
+        }
+        Ok(())
+    }
+
+    fn split(&mut self) -> Result<()> {
+        let new = self.root.buckets;
+        let old = buddy(new);
+        let page = self.read(old)?;
+        self.root.buckets += 1;
+        let (mut stays, mut moves) = (Vec::new(), Vec::new());
+        for entry in entries(&page) {
+            let hash = entry.key.with(&mut self.pager, |key| self.root.hash(key))?;
+            let half = if self.root.bucket(hash).0 == new { &mut moves } else { &mut stays };
+            half.extend_from_slice(page.get(entry.span).unwrap_or_default());
+        }
+        self.pager.write(FIRST_BUCKET + old, stays.into());
+        self.pager.write(FIRST_BUCKET + new, moves.into());
+        Ok(())
+    }
+
+    fn merge(&mut self) -> Result<()> {
+        let last = self.root.buckets - 1;
+        let merged = [self.read(buddy(last))?, self.read(last)?].concat();
+        self.pager.write(FIRST_BUCKET + buddy(last), merged.into());
+        self.pager.write(FIRST_BUCKET + last, Bytes::new());
+        self.root.buckets = last;
+        Ok(())
+    }
+}
+
+/// The bucket that another one, which is not the first, is split from.
+const fn buddy(bucket: u64) -> u64 {
+    bucket - (1 << bucket.ilog2())
+}

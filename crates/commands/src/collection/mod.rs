@@ -1,0 +1,188 @@
+//! The storage of hashes, lists, sets, sorted sets and streams.
+//!
+//! A collection is a metadata record under its key, plus [pages](pages) in the same slot of the
+//! [companion keyspace](kvorum_core::KeyspaceId::pages). It has a hash table ([`Map`]) and two
+//! counted B+trees ([`Tree`]), of which each type uses what it needs. Their roots are in the
+//! metadata, so a small collection is one record.
+//!
+//! ```text
+//! metadata: format u8 | id 12 bytes | next page | stored bytes | map | tree | tree | extra
+//! ```
+//!
+//! **Invariant:** every change rewrites the metadata, so its version is that of the whole
+//! collection, and pages are reachable from exactly one metadata record or garbage marker.
+
+mod entry;
+mod garbage;
+mod map;
+mod pages;
+#[cfg(test)]
+mod tests;
+mod tree;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use kvorum_core::codec::{DecodeError, Reader};
+use kvorum_core::format::COLLECTION;
+use kvorum_core::{Cursor, Header, Intent, Slot, ValueType};
+
+pub(crate) use self::entry::Element;
+pub use self::garbage::{GARBAGE, expire, pages_of_garbage};
+pub(crate) use self::garbage::{delete, discard};
+pub(crate) use self::map::Map;
+use self::map::MapRoot;
+pub(crate) use self::pages::read_page;
+use self::pages::{CollectionId, Pager, Pages};
+pub(crate) use self::tree::Tree;
+use self::tree::TreeRoot;
+use crate::action::Value;
+use crate::db::Db;
+use crate::error::CommandError;
+use crate::evaluate::{Budget, Evaluation};
+use crate::overlay::FullKey;
+
+/// An open collection, which buffers its changes until [`Db::save`].
+pub(crate) struct Collection {
+    key: FullKey,
+    value_type: ValueType,
+    /// The record that it was read from.
+    header: Option<Header>,
+    pages: Pages,
+    map: MapRoot,
+    trees: [TreeRoot; 2],
+    /// A few bytes for the type's own use.
+    pub(crate) extra: Bytes,
+    /// Whether saving it retries the commands blocked on its key. A stream sets this where needed.
+    pub(crate) wakes: bool,
+}
+
+impl Collection {
+    pub(crate) fn new(
+        key: FullKey,
+        value_type: ValueType,
+        evaluation: &mut Evaluation<'_>,
+    ) -> Collection {
+        let pages = Pages::new(&key, CollectionId::next(evaluation));
+        let (map, trees, extra) = Default::default();
+        Collection { key, value_type, header: None, pages, map, trees, extra, wakes: true }
+    }
+
+    pub(crate) fn decode(
+        key: FullKey,
+        Value { header, bytes }: Value,
+    ) -> Result<Collection, DecodeError> {
+        let mut input = Reader(bytes);
+        COLLECTION.check(input.u8()?.into()).map_err(|_| DecodeError("unknown format version"))?;
+        let input = &mut input.0;
+        Ok(Collection {
+            pages: Pages::decode(&key, input)?,
+            map: MapRoot::decode(input)?,
+            trees: [TreeRoot::decode(input)?, TreeRoot::decode(input)?],
+            extra: std::mem::take(input),
+            key,
+            value_type: header.value_type,
+            header: Some(header),
+            wakes: header.value_type != ValueType::STREAM,
+        })
+    }
+
+    pub(crate) fn key(&self) -> &Bytes {
+        &self.key.2
+    }
+
+    /// The number of elements: those of the map, or else of the first tree.
+    pub(crate) const fn len(&self) -> u64 {
+        if self.map.len() > 0 { self.map.len() } else { self.trees[0].len() }
+    }
+
+    /// Whether its map is packed into the metadata, in insertion order.
+    pub(crate) const fn is_packed(&self) -> bool {
+        self.map.is_packed()
+    }
+
+    /// Bytes of its records on one replica, with their overhead in the log.
+    pub(crate) fn stored_bytes(&self) -> u64 {
+        self.pages.stored_bytes() + self.header.map_or(0, |header| header.value_len.into())
+    }
+
+    pub(crate) fn map<'c, 'e, 'a>(&'c mut self, db: &'c mut Db<'e, 'a>) -> Map<'c, 'e, 'a> {
+        Map::new(&mut self.map, Pager::new(&mut self.pages, db))
+    }
+
+    /// The tree of the elements.
+    pub(crate) fn tree<'c, 'e, 'a>(&'c mut self, db: &'c mut Db<'e, 'a>) -> Tree<'c, 'e, 'a> {
+        Tree::new(&mut self.trees[0], Pager::new(&mut self.pages, db))
+    }
+
+    /// The second tree, for the consumer groups of a stream.
+    pub(crate) fn groups<'c, 'e, 'a>(&'c mut self, db: &'c mut Db<'e, 'a>) -> Tree<'c, 'e, 'a> {
+        Tree::new(&mut self.trees[1], Pager::new(&mut self.pages, db))
+    }
+
+    pub(crate) fn save(self, evaluation: &mut Evaluation<'_>) {
+        let Evaluation { overlay, store, version, .. } = evaluation;
+        let old = self.header.or_else(|| overlay.header(*store, &self.key));
+        if self.len() == 0 && self.value_type != ValueType::STREAM {
+            if let Some(old) = old {
+                delete(overlay, *store, self.key, &old, *version);
+            }
+            return;
+        }
+        if let Some(old) = old.filter(|_| self.header.is_none()) {
+            discard(overlay, *store, &self.key, &old, *version);
+        }
+        let mut value = Value::new(*version, self.value_type, self.encode());
+        if let Some(header) = self.header {
+            (value.header.tag, value.header.expire_ms) = (header.tag, header.expire_ms);
+        }
+        self.pages.save(overlay, *version);
+        let intent = if old.is_some() { Intent::Value } else { Intent::NewKey };
+        overlay.put_deferred(self.key, value, intent, self.wakes);
+    }
+
+    fn encode(&self) -> Bytes {
+        let roots =
+            self.trees.iter().map(TreeRoot::root_bytes).sum::<usize>() + self.map.root_bytes();
+        let mut out = BytesMut::with_capacity(64 + roots + self.extra.len());
+        out.put_u8(COLLECTION.current);
+        self.pages.encode(&mut out);
+        self.map.encode(&mut out);
+        self.trees.iter().for_each(|tree| tree.encode(&mut out));
+        out.put_slice(&self.extra);
+        out.freeze()
+    }
+}
+
+/// Copies the pages of a collection to a slot, and returns the metadata of the copy.
+pub(crate) fn copy(
+    evaluation: &mut Evaluation<'_>,
+    from: &FullKey,
+    metadata: Bytes,
+    slot: Slot,
+    budget: &mut Budget,
+) -> Result<Bytes, CommandError> {
+    let version = evaluation.version;
+    let mut copy =
+        Collection::decode(from.clone(), Value::new(version, ValueType::STRING, metadata))?;
+    let (source, id) = (copy.pages.id().page_prefix(), CollectionId::next(evaluation));
+    copy.pages.rename(id);
+    let mut next = copy.pages.any().then(|| Cursor { slot: from.1, key: source.clone() });
+    while let Some(cursor) = next {
+        let keys;
+        (keys, next) =
+            evaluation.overlay.list(evaluation.store, from.0.pages(), (&cursor, from.1), &source);
+        for key in keys.into_keys() {
+            let page = read_page(evaluation, &key)?.unwrap_or_default();
+            budget.meter(evaluation).work(page.len() + 1000)?;
+            let name = [&id.page_prefix(), key.2.get(source.len()..).unwrap_or_default()].concat();
+            let value = Value::new(version, ValueType::STRING, page);
+            evaluation.overlay.put_deferred(
+                (key.0, slot, name.into()),
+                value,
+                Intent::NewKey,
+                false,
+            );
+            budget.meter(evaluation).check_effects(evaluation.overlay.weight())?;
+        }
+    }
+    Ok(copy.encode())
+}

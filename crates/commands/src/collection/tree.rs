@@ -1,0 +1,318 @@
+//! A counted B+tree in pages: a sequence with access by position in O(log n). A type that keeps it
+//! sorted can also search it by key, which yields ranks.
+//!
+//! ```text
+//! root:        length varint | height varint | entries
+//! inner entry: key cell of the child's first element | inline cell: count varint | page varint
+//! ```
+//!
+//! **Invariant:** an inner key is that of a present element, which owns its overflow page.
+
+use std::ops::Range;
+
+use bytes::{Bytes, BytesMut};
+use kvorum_core::codec::{self, DecodeError, get_bytes, get_varint, put_bytes};
+
+use super::entry::{Cell, Element, Entry, MALFORMED, entries, put_varint, spliced, take_varint};
+use super::pages::Pager;
+use crate::error::Result;
+
+/// A larger page is split; one below a quarter of this is merged with a neighbour.
+const PAGE_BYTES: usize = 1024;
+/// The elements that [`Tree::visit`] reads at a time.
+const VISIT_STEP: u64 = 64;
+
+/// The part of a tree that is in the metadata.
+#[derive(Default)]
+pub(super) struct TreeRoot {
+    len: u64,
+    /// Zero if the root holds the elements.
+    height: u64,
+    page: Bytes,
+}
+
+impl TreeRoot {
+    pub(super) fn decode(input: &mut Bytes) -> Result<TreeRoot, DecodeError> {
+        Ok(TreeRoot {
+            len: get_varint(input)?,
+            height: get_varint(input)?,
+            page: get_bytes(input)?,
+        })
+    }
+
+    pub(super) fn encode(&self, out: &mut BytesMut) {
+        codec::put_varint(out, self.len);
+        codec::put_varint(out, self.height);
+        put_bytes(out, &self.page);
+    }
+
+    pub(super) const fn len(&self) -> u64 {
+        self.len
+    }
+
+    pub(super) const fn root_bytes(&self) -> usize {
+        self.page.len()
+    }
+}
+
+/// A tree of an open collection.
+pub(crate) struct Tree<'c, 'e, 'a> {
+    root: &'c mut TreeRoot,
+    pager: Pager<'c, 'e, 'a>,
+}
+
+/// An entry of an inner page.
+struct Child<'p> {
+    entry: Entry<'p>,
+    page: u64,
+    /// The positions of its elements within the inner page.
+    positions: Range<u64>,
+}
+
+impl<'c, 'e, 'a> Tree<'c, 'e, 'a> {
+    pub(super) const fn new(root: &'c mut TreeRoot, pager: Pager<'c, 'e, 'a>) -> Self {
+        Tree { root, pager }
+    }
+
+    pub(crate) const fn len(&self) -> u64 {
+        self.root.len
+    }
+
+    pub(crate) fn at(&mut self, position: u64) -> Result<Option<Element>> {
+        Ok(self.range(position..position.saturating_add(1))?.pop())
+    }
+
+    /// The elements at these positions, as far as they exist.
+    pub(crate) fn range(&mut self, positions: Range<u64>) -> Result<Vec<Element>> {
+        let mut elements = Vec::new();
+        self.collect(&self.root.page.clone(), self.root.height, positions, &mut elements)?;
+        Ok(elements)
+    }
+
+    /// Passes elements with their positions to `visit`, until it returns false.
+    pub(crate) fn visit(
+        &mut self,
+        mut positions: Range<u64>,
+        reverse: bool,
+        mut visit: impl FnMut(u64, Element) -> bool,
+    ) -> Result<()> {
+        positions.end = positions.end.min(self.len());
+        while !positions.is_empty() {
+            let count = VISIT_STEP.min(positions.end - positions.start);
+            let start = if reverse { positions.end - count } else { positions.start };
+            let mut step: Vec<_> = (start..).zip(self.range(start..start + count)?).collect();
+            if reverse {
+                step.reverse();
+                positions.end -= count;
+            } else {
+                positions.start += count;
+            }
+            if !step.into_iter().all(|(position, element)| visit(position, element)) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// The number of leading elements whose key `is_before`, which must hold for a prefix of them.
+    pub(crate) fn partition_point(&mut self, is_before: impl Fn(&[u8]) -> bool) -> Result<u64> {
+        let (mut page, mut position) = (self.root.page.clone(), 0);
+        for _ in 0..self.root.height {
+            let children: Vec<_> = children(&page).collect();
+            let before = self.search(&children, |child| child.entry.key, &is_before)?;
+            let Some(child) = before.checked_sub(1).and_then(|last| children.get(last)) else {
+                return Ok(position);
+            };
+            position += child.positions.start;
+            page = self.read(child.page)?;
+        }
+        let keys: Vec<_> = entries(&page).map(|entry| entry.key).collect();
+        Ok(position + self.search(&keys, |key| *key, &is_before)? as u64)
+    }
+
+    /// In a sorted tree, the position that a key has or would have, and its value.
+    pub(crate) fn find(&mut self, key: &[u8]) -> Result<(u64, Option<Bytes>)> {
+        let position = self.partition_point(|stored| stored < key)?;
+        Ok((position, self.at(position)?.filter(|found| found.key == key).map(|found| found.value)))
+    }
+
+    /// Replaces the elements at these positions; an empty range inserts before its start.
+    pub(crate) fn splice(&mut self, positions: Range<u64>, elements: &[Element]) -> Result<()> {
+        let end = positions.end.min(self.len());
+        let positions = positions.start.min(end)..end;
+        let mut inserted = Vec::new();
+        for Element { key, value } in elements {
+            Cell::store(key, &mut self.pager).put(&mut inserted);
+            Cell::store(value, &mut self.pager).put(&mut inserted);
+        }
+        self.pager.db.work(inserted.len() + self.root.page.len())?;
+        self.root.len = self.len() - (end - positions.start) + elements.len() as u64;
+        let mut page =
+            self.edit(&self.root.page.clone(), self.root.height, positions, &inserted)?;
+        while page.len() > PAGE_BYTES {
+            page = self.distribute(&page, self.root.height, &[]).into();
+            self.root.height += 1;
+        }
+        while self.root.height > 0 && children(&page).nth(1).is_none() {
+            let only = children(&page).next().map(|child| child.page);
+            page = only.map_or(Ok(Bytes::new()), |number| self.read(number))?;
+            only.inspect(|number| self.pager.write(*number, Bytes::new()));
+            self.root.height -= 1;
+        }
+        self.root.page = page;
+        Ok(())
+    }
+
+    fn read(&mut self, number: u64) -> Result<Bytes> {
+        Ok(Some(self.pager.read(number)?).filter(|page| !page.is_empty()).ok_or(MALFORMED)?)
+    }
+
+    fn search<'p, T>(
+        &mut self,
+        items: &[T],
+        key: impl Fn(&T) -> Cell<'p>,
+        is_before: &impl Fn(&[u8]) -> bool,
+    ) -> Result<usize> {
+        let mut failure = None;
+        let point = items.partition_point(|item| {
+            key(item).with(&mut self.pager, is_before).unwrap_or_else(|fault| {
+                failure = Some(fault);
+                false
+            })
+        });
+        failure.map_or(Ok(point), Err)
+    }
+
+    fn collect(
+        &mut self,
+        page: &Bytes,
+        height: u64,
+        wanted: Range<u64>,
+        out: &mut Vec<Element>,
+    ) -> Result<()> {
+        if height == 0 {
+            for (_, entry) in
+                (0..wanted.end).zip(entries(page)).filter(|(at, _)| *at >= wanted.start)
+            {
+                out.push(entry.load(page, &mut self.pager)?);
+            }
+            return Ok(());
+        }
+        for child in children(page).take_while(|child| child.positions.start < wanted.end) {
+            if child.positions.end > wanted.start {
+                let page = self.read(child.page)?;
+                self.collect(&page, height - 1, child.within(&wanted), out)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The entries of a page after a splice, which may be too many or none.
+    fn edit(
+        &mut self,
+        page: &[u8],
+        height: u64,
+        removed: Range<u64>,
+        mut inserted: &[u8],
+    ) -> Result<Bytes> {
+        if height == 0 {
+            let mut span = 0..0;
+            for (position, entry) in (0..removed.end).zip(entries(page)) {
+                span.end = entry.span.end;
+                if position < removed.start {
+                    span.start = span.end;
+                } else {
+                    entry.free(&mut self.pager);
+                }
+            }
+            return Ok(spliced(page, span, inserted));
+        }
+        let all: Vec<_> = children(page).collect();
+        let last = all.len().checked_sub(1).ok_or(MALFORMED)?;
+        let mut first = all.partition_point(|child| child.positions.end <= removed.start).min(last);
+        let mut end =
+            all.partition_point(|child| child.positions.start < removed.end).max(first + 1);
+        let mut content = Vec::new();
+        for child in all.get(first..end).unwrap_or_default() {
+            let page = self.read(child.page)?;
+            let inserted = std::mem::take(&mut inserted);
+            content.extend_from_slice(&self.edit(
+                &page,
+                height - 1,
+                child.within(&removed),
+                inserted,
+            )?);
+        }
+        if (1..PAGE_BYTES / 4).contains(&content.len()) {
+            if let Some(right) = all.get(end) {
+                content.extend_from_slice(&self.read(right.page)?);
+                end += 1;
+            } else if let Some(left) = first.checked_sub(1).and_then(|left| all.get(left)) {
+                content.splice(..0, self.read(left.page)?);
+                first -= 1;
+            }
+        }
+        let old = all.get(first..end).unwrap_or_default();
+        let (from, to) = old.first().zip(old.last()).ok_or(MALFORMED)?;
+        let new = self.distribute(&content.into(), height - 1, old);
+        Ok(spliced(page, from.entry.span.start..to.entry.span.end, &new))
+    }
+
+    /// Writes entries of a height to pages, reusing or deleting the `old` ones. Returns the inner
+    /// entries for them.
+    fn distribute(&mut self, content: &Bytes, height: u64, old: &[Child<'_>]) -> Vec<u8> {
+        let pages = if content.len() <= PAGE_BYTES {
+            1
+        } else {
+            content.len().div_ceil(PAGE_BYTES * 3 / 4)
+        };
+        let (target, mut old) = (content.len() / pages, old.iter().map(|child| child.page));
+        let (mut inner, mut first, mut count) = (Vec::new(), None, 0);
+        for entry in entries(content) {
+            let (key, start) = *first.get_or_insert((entry.key, entry.span.start));
+            count += if height == 0 { 1 } else { link(&entry).0 };
+            if entry.span.end - start < target && entry.span.end < content.len() {
+                continue;
+            }
+            let page = content.slice(start..entry.span.end);
+            let number = match old.next() {
+                Some(number) => {
+                    self.pager.write(number, page);
+                    number
+                }
+                None => self.pager.allocate(page),
+            };
+            let mut link = Vec::with_capacity(16);
+            put_varint(&mut link, std::mem::take(&mut count));
+            put_varint(&mut link, number);
+            key.put(&mut inner);
+            Cell::Inline(&link).put(&mut inner);
+            first = None;
+        }
+        old.for_each(|number| self.pager.write(number, Bytes::new()));
+        inner
+    }
+}
+
+impl Child<'_> {
+    /// The part of a range that lies in this child, counted from its start.
+    fn within(&self, range: &Range<u64>) -> Range<u64> {
+        let Range { start, end } = self.positions;
+        range.start.clamp(start, end) - start..range.end.clamp(start, end) - start
+    }
+}
+
+fn children(page: &[u8]) -> impl Iterator<Item = Child<'_>> {
+    let mut end = 0;
+    entries(page).map(move |entry| {
+        let (count, page) = link(&entry);
+        end += count;
+        Child { entry, page, positions: end - count..end }
+    })
+}
+
+/// The count and page number in an inner entry. Page 0 does not exist.
+fn link(entry: &Entry<'_>) -> (u64, u64) {
+    let Cell::Inline(mut bytes) = entry.value else { return (0, 0) };
+    take_varint(&mut bytes).zip(take_varint(&mut bytes)).unwrap_or_default()
+}

@@ -1,0 +1,276 @@
+//! The keyspace as an interpreted command sees it.
+
+use bytes::Bytes;
+use kvorum_core::{
+    Command, CommandReply, Cursor, Frame, Header, KeyspaceId, Publication, SLOTS, Slot, ValueType,
+    Verbs, glob, limits,
+};
+
+use crate::action::Value;
+use crate::args::Args;
+use crate::collection::{self, Collection};
+use crate::error::{CommandError, ErrorReply, Fault, Result, fail};
+use crate::evaluate::{Budget, Evaluation};
+use crate::meter::{Meter, exceeded};
+use crate::overlay::FullKey;
+use crate::redis;
+use crate::spec::Run;
+
+/// The largest product of the lengths of a pattern and a text; one match cannot be interrupted.
+const MAX_MATCH: usize = 1 << 26;
+
+/// The context of an interpreted command.
+pub struct Db<'e, 'a> {
+    pub(crate) evaluation: &'e mut Evaluation<'a>,
+    pub(crate) budget: &'e mut Budget,
+    pub(crate) keyspace: KeyspaceId,
+    pub(crate) command: &'e Command,
+    /// In a sharded keyspace, the only slot that it may touch.
+    pub(crate) slot: Option<Slot>,
+    pub(crate) published: Vec<Publication>,
+    blocked: Option<Vec<Bytes>>,
+}
+
+/// Runs a command as the step with this key.
+pub(crate) fn interpret(
+    evaluation: &mut Evaluation<'_>,
+    keyspace: KeyspaceId,
+    key: &[u8],
+    command: &Command,
+    budget: &mut Budget,
+) -> Result<CommandReply, CommandError> {
+    let slots = evaluation.slots;
+    let slot = (slots.end().get() - slots.start().get() + 1 < SLOTS).then(|| Slot::of(key));
+    let mut db =
+        Db { evaluation, budget, keyspace, command, slot, published: Vec::new(), blocked: None };
+    let frame = db.run()?;
+    let reply = CommandReply {
+        frame,
+        blocked: db.blocked.take(),
+        published: std::mem::take(&mut db.published),
+    };
+    db.meter().reply(reply.weight())?;
+    Ok(reply)
+}
+
+impl<'a> Db<'_, 'a> {
+    /// Runs a command of a script, with the script's slot and publications.
+    pub(crate) fn nested(&mut self, command: &Command) -> Result<Frame, CommandError> {
+        let Db { keyspace, slot, .. } = *self;
+        let (evaluation, budget): (&mut Evaluation<'a>, _) = (self.evaluation, &mut *self.budget);
+        let mut db = Db {
+            evaluation,
+            budget,
+            keyspace,
+            command,
+            slot,
+            published: Vec::new(),
+            blocked: None,
+        };
+        let frame = db.run()?;
+        self.published.append(&mut db.published);
+        Ok(frame)
+    }
+
+    fn run(&mut self) -> Result<Frame, CommandError> {
+        self.meter().next_command()?;
+        let args = &self.command.args;
+        let spec = redis::find(args).filter(|spec| spec.takes(args.len()));
+        let Some(Run::Interpret(run)) = spec.map(|spec| spec.run) else {
+            return Ok(ErrorReply::err("unknown command or wrong number of arguments").into());
+        };
+        let savepoint = self.evaluation.overlay.savepoint();
+        match run(self, Args(args)) {
+            Ok(frame) => {
+                self.evaluation.overlay.squash(savepoint, self.evaluation.version);
+                self.check_effects().map(|()| frame)
+            }
+            Err(Fault::Reply(error)) => {
+                self.evaluation.overlay.roll_back(savepoint);
+                Ok(error.into())
+            }
+            Err(Fault::Abort(error)) => Err(error),
+        }
+    }
+
+    /// Cluster time, in milliseconds since 1970. It stands still during an operation.
+    pub(crate) fn now_ms(&self) -> u64 {
+        let log_ms = self.evaluation.time_ms().max(self.evaluation.wall_ms);
+        log_ms.saturating_sub(self.evaluation.environment.offset.0)
+    }
+
+    /// A uniformly random number below `bound`, or zero.
+    pub(crate) fn random(&mut self, bound: u64) -> u64 {
+        let seed = self.evaluation.version.hlc.0;
+        self.evaluation.environment.runtime.random(seed).checked_rem(bound).unwrap_or(0)
+    }
+
+    /// Counts computation against the time limit, in units of about a nanosecond. Reads count
+    /// by themselves.
+    pub(crate) fn work(&mut self, units: usize) -> Result<()> {
+        Ok(self.meter().work(units)?)
+    }
+
+    /// Counts memory that the command is about to allocate, such as a reply with repetitions.
+    pub(crate) fn reserve(&mut self, bytes: usize) -> Result<()> {
+        Ok(self.meter().read(bytes)?)
+    }
+
+    /// Whether a text matches a glob pattern.
+    pub(crate) fn matches(&mut self, pattern: &[u8], text: &[u8]) -> Result<bool> {
+        let cost = pattern.len().saturating_mul(text.len());
+        if cost > MAX_MATCH {
+            return Err(exceeded("matches a long pattern against a long element").into());
+        }
+        self.work(cost)?;
+        Ok(glob::matches(pattern, text))
+    }
+
+    /// Says that the command would block. Returns `timeout_reply`, which a client that does not
+    /// wait gets. `args` are the words to retry it with.
+    pub(crate) fn block(&mut self, args: Vec<Bytes>, timeout_reply: Frame) -> Frame {
+        self.blocked = Some(args);
+        timeout_reply
+    }
+
+    /// Whether the command has blocked before and is being tried again.
+    pub(crate) const fn is_woken(&self) -> bool {
+        self.evaluation.environment.woken
+    }
+
+    /// The header of a key that has not expired.
+    pub(crate) fn header(&mut self, key: &Bytes) -> Result<Option<Header>> {
+        Ok(self.live(key, false)?.map(|(_, value)| value.header))
+    }
+
+    /// The value of a key if it is a string.
+    pub(crate) fn string(&mut self, key: &Bytes) -> Result<Option<Bytes>> {
+        let found = self.live(key, true)?.map(|(_, value)| value);
+        Ok(found.filter(|value| !value.header.value_type.is_collection()).map(|value| value.bytes))
+    }
+
+    /// Opens a collection; WRONGTYPE if the key holds something else.
+    pub(crate) fn open(
+        &mut self,
+        key: &Bytes,
+        value_type: ValueType,
+    ) -> Result<Option<Collection>> {
+        match self.live(key, true)? {
+            None => Ok(None),
+            Some((key, value)) if value.header.value_type == value_type => {
+                Ok(Some(Collection::decode(key, value)?))
+            }
+            Some(_) => Err(ErrorReply::wrong_type().into()),
+        }
+    }
+
+    /// As [`Db::open`], for a key that the command may block on.
+    pub(crate) fn open_awaited(
+        &mut self,
+        key: &Bytes,
+        value_type: ValueType,
+    ) -> Result<Option<Collection>> {
+        if self.is_woken() && self.header(key)?.is_none_or(|found| found.value_type != value_type) {
+            return Ok(None);
+        }
+        self.open(key, value_type)
+    }
+
+    /// An empty collection without an expiry. Saving it replaces whatever the key holds.
+    pub(crate) fn create(&mut self, key: &Bytes, value_type: ValueType) -> Result<Collection> {
+        Ok(Collection::new(self.locate(key)?, value_type, self.evaluation))
+    }
+
+    pub(crate) fn open_or_create(
+        &mut self,
+        key: &Bytes,
+        value_type: ValueType,
+    ) -> Result<Collection> {
+        match self.open(key, value_type)? {
+            Some(collection) => Ok(collection),
+            None => self.create(key, value_type),
+        }
+    }
+
+    /// Stores a changed collection; until then its changes are invisible, also to [`Db::open`]. An
+    /// empty one is deleted, unless it is a stream.
+    pub(crate) fn save(&mut self, collection: Collection) -> Result<()> {
+        self.check_write(collection.key())?;
+        collection.save(self.evaluation);
+        Ok(self.check_effects()?)
+    }
+
+    /// Whether the user may do this to a key, or with an empty one to all keys.
+    pub(crate) fn may(&self, key: &[u8], verbs: Verbs) -> bool {
+        let access = self.command.access.as_deref();
+        access.is_none_or(|access| access.permissions.allow(&access.keyspace, key, verbs))
+    }
+
+    /// Some live keys with a prefix that the user may list, from a cursor on, and where to go on.
+    pub(crate) fn list(
+        &mut self,
+        from: &Cursor,
+        prefix: &[u8],
+    ) -> Result<(Vec<(FullKey, Header)>, Option<Cursor>)> {
+        let Evaluation { overlay, store, slots, .. } = &mut *self.evaluation;
+        let (keys, next) = overlay.list(*store, self.keyspace, (from, *slots.end()), prefix);
+        let mut live = Vec::with_capacity(keys.len());
+        for (key, header) in keys {
+            self.meter().read(key.2.len() + 128)?;
+            if self.evaluation.is_live(&header)? && self.may(&key.2, Verbs::SCAN) {
+                live.push((key, header));
+            }
+        }
+        Ok((live, next))
+    }
+
+    /// Reads a page of a collection.
+    pub(crate) fn page(&mut self, key: &FullKey) -> Result<Option<Bytes>> {
+        let page = collection::read_page(self.evaluation, key)?;
+        self.meter().read(page.as_ref().map_or(0, Bytes::len) + 64)?;
+        Ok(page)
+    }
+
+    pub(crate) fn meter(&mut self) -> &mut Meter {
+        self.budget.meter(self.evaluation)
+    }
+
+    pub(crate) fn check_effects(&mut self) -> Result<(), CommandError> {
+        let weight = self.evaluation.overlay.weight();
+        self.meter().check_effects(weight)
+    }
+
+    /// The full key, if the command may touch its slot.
+    pub(crate) fn locate(&self, key: &Bytes) -> Result<FullKey> {
+        let slot = Slot::of(key);
+        if self.slot.is_some_and(|own| own != slot) {
+            return fail(
+                "Script attempted to access a non local key: in a sharded keyspace, all keys of a \
+                 command or script must lie in the slot of its first key",
+            );
+        }
+        Ok((self.keyspace, slot, key.clone()))
+    }
+
+    fn live(&mut self, key: &Bytes, bytes: bool) -> Result<Option<(FullKey, Value)>> {
+        // A user who may only write can still add to a collection that the command declares.
+        let is_target =
+            || self.command.keys.iter().any(|(own, verbs)| own == key && *verbs == Verbs::WRITE);
+        if !self.may(key, Verbs::READ) && !is_target() {
+            return Err(ErrorReply::no_key().into());
+        }
+        let key = self.locate(key)?;
+        let value = self.evaluation.stored(&key, bytes)?;
+        self.meter().read(value.as_ref().map_or(0, |value| value.bytes.len()) + 64)?;
+        let time_ms = self.evaluation.time_ms();
+        Ok(value.filter(|value| value.header.live_at(time_ms)).map(|value| (key, value)))
+    }
+
+    fn check_write(&self, key: &[u8]) -> Result<()> {
+        limits::check_key(key).map_err(|error| ErrorReply::invalid(&error))?;
+        if !self.command.writes {
+            return fail("a read-only command tried to write");
+        }
+        if self.may(key, Verbs::WRITE) { Ok(()) } else { Err(ErrorReply::no_key().into()) }
+    }
+}

@@ -1,0 +1,5 @@
+//! Hash commands.
+
+use crate::spec::Spec;
+
+pub(super) const SPECS: &[Spec] = &[];

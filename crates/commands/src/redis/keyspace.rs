@@ -1,0 +1,5 @@
+//! x.
+
+use crate::spec::Spec;
+
+pub(super) const SPECS: &[Spec] = &[];

@@ -1,0 +1,5 @@
+//! List commands.
+
+use crate::spec::Spec;
+
+pub(super) const SPECS: &[Spec] = &[];

@@ -1,0 +1,81 @@
+//! The Redis data commands, one module for each family.
+
+mod blocking;
+mod hash;
+mod keyspace;
+mod list;
+mod object;
+mod scan;
+mod script;
+mod server;
+mod set;
+mod sort;
+mod sorted_set;
+mod stream;
+mod string;
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use kvorum_core::{Txn, limits};
+
+pub use self::blocking::{BlockingTimeout, blocking_timeout};
+use crate::args::is;
+use crate::error::ErrorReply;
+use crate::plan::Invocation;
+use crate::spec::{Run, Spec};
+
+const FAMILIES: &[&[Spec]] = &[
+    string::SPECS,
+    hash::SPECS,
+    list::SPECS,
+    set::SPECS,
+    sorted_set::SPECS,
+    stream::SPECS,
+    sort::SPECS,
+    keyspace::SPECS,
+    object::SPECS,
+    script::SPECS,
+    server::SPECS,
+];
+
+/// The commands by [`name_key`].
+static INDEX: LazyLock<BTreeMap<(u128, usize), &Spec>> =
+    LazyLock::new(|| specs().map(|spec| (name_key(spec.name.as_bytes()), spec)).collect());
+
+/// All commands, without their subcommands.
+pub fn specs() -> impl Iterator<Item = &'static Spec> {
+    FAMILIES.iter().copied().flatten()
+}
+
+/// The command or subcommand that these words name; the parent if the subcommand is unknown.
+#[must_use]
+pub fn find(args: &[Bytes]) -> Option<&'static Spec> {
+    let name = args.first()?;
+    let spec = *INDEX.get(&name_key(name)).filter(|spec| is(name, spec.name))?;
+    let (Run::Subcommands(subcommands), Some(word)) = (spec.run, args.get(1)) else {
+        return Some(spec);
+    };
+    let is_named = |own: &&Spec| own.name.split_once('|').is_some_and(|(_, name)| is(word, name));
+    Some(subcommands.iter().find(is_named).unwrap_or(spec))
+}
+
+/// The transaction of a command, for callers that render its answer themselves.
+///
+/// # Errors
+/// The command is unknown or its arguments are invalid.
+pub fn transaction(args: Vec<Bytes>) -> Result<Txn, ErrorReply> {
+    let spec = find(&args).ok_or_else(|| ErrorReply::err("unknown command"))?;
+    if !spec.takes(args.len()) {
+        return Err(ErrorReply::arity(spec.name));
+    }
+    Ok(spec.plan(Invocation { args, now_ms: 0, max_value: limits::HARD_MAX_VALUE })?.txn)
+}
+
+/// The first 16 bytes of a name in lower case, and its length: cheaper to compare than text.
+fn name_key(name: &[u8]) -> (u128, usize) {
+    let start =
+        name.iter().take(16).fold(0, |key, byte| key << 8 | u128::from(byte.to_ascii_lowercase()));
+    (start, name.len())
+}

@@ -1,0 +1,5 @@
+//! OBJECT and MEMORY.
+
+use crate::spec::Spec;
+
+pub(super) const SPECS: &[Spec] = &[];

@@ -1,0 +1,5 @@
+//! Set commands.
+
+use crate::spec::Spec;
+
+pub(super) const SPECS: &[Spec] = &[];

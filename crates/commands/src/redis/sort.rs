@@ -1,0 +1,5 @@
+//! SORT.
+
+use crate::spec::Spec;
+
+pub(super) const SPECS: &[Spec] = &[];

@@ -1,0 +1,5 @@
+//! Sorted set commands.
+
+use crate::spec::Spec;
+
+pub(super) const SPECS: &[Spec] = &[];

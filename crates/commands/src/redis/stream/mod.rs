@@ -1,0 +1,5 @@
+//! Stream commands.
+
+use crate::spec::Spec;
+
+pub(super) const SPECS: &[Spec] = &[];

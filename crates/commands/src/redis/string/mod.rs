@@ -1,0 +1,5 @@
+//! String commands.
+
+use crate::spec::Spec;
+
+pub(super) const SPECS: &[Spec] = &[];

@@ -1,0 +1,89 @@
+//! What interpreted commands need from their node: the Lua state, limits and a share of its time.
+
+use std::time::Duration;
+
+use kvorum_core::{Mono, limits};
+use kvorum_script::Interpreter;
+
+use crate::time_offset::TimeOffset;
+
+/// How much evaluation a node may run ahead of its share before further commands wait.
+const BURST: Duration = Duration::from_millis(50);
+
+/// The state that all partitions of a node share.
+#[derive(Debug)]
+pub struct Runtime {
+    /// A monotonic clock that also runs within a turn. Without it, scripts are limited by their
+    /// instructions and nothing is throttled, so evaluation is deterministic.
+    pub stopwatch: Option<fn() -> Duration>,
+    /// The longest value that a script may pass to a command, in bytes.
+    pub max_value: usize,
+    /// Absent while it runs a script.
+    pub(crate) interpreter: Option<Interpreter>,
+    /// When the time spent so far is paid off.
+    paid_at: Mono,
+    random: u64,
+}
+
+/// The circumstances of one evaluation.
+pub struct Environment<'a> {
+    /// The node's state.
+    pub runtime: &'a mut Runtime,
+    /// The start of the turn.
+    pub now: Mono,
+    /// Converts between log time and cluster time.
+    pub offset: TimeOffset,
+    /// The number of subscribers of a channel, or of a shard channel.
+    pub receivers: &'a dyn Fn(&[u8], bool) -> u64,
+    /// The command has been waiting, so a key of another type does not end its wait.
+    pub woken: bool,
+}
+
+impl<'a> Environment<'a> {
+    /// An environment without subscribers or a time offset.
+    pub fn new(runtime: &'a mut Runtime) -> Environment<'a> {
+        let (now, offset) = Default::default();
+        Environment { runtime, now, offset, receivers: &|_, _| 0, woken: false }
+    }
+}
+
+impl Default for Runtime {
+    fn default() -> Runtime {
+        let max_value = limits::DEFAULT_MAX_VALUE;
+        Runtime { stopwatch: None, max_value, interpreter: None, paid_at: Mono(0), random: 0 }
+    }
+}
+
+impl Runtime {
+    /// The time until which interpreted commands must wait. They get two thirds of the thread at
+    /// most, so a series of slow ones leaves time for heartbeats.
+    #[must_use]
+    pub fn throttled_until(&self, now: Mono) -> Option<Mono> {
+        let excess = self.paid_at.since(now).saturating_sub(BURST);
+        (!excess.is_zero()).then(|| now + excess)
+    }
+
+    pub(crate) fn charge(&mut self, now: Mono, spent: Duration) {
+        self.paid_at = self.paid_at.max(now) + spent + spent / 2;
+    }
+
+    pub(crate) fn random(&mut self, seed: u64) -> u64 {
+        self.random = self.random.wrapping_add(1);
+        xxhash_rust::xxh3::xxh3_64_with_seed(&self.random.to_le_bytes(), seed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_command_is_followed_by_a_pause() {
+        let (mut runtime, ms) = (Runtime::default(), |ms| Mono(0) + Duration::from_millis(ms));
+        runtime.charge(ms(1000), Duration::from_millis(20));
+        assert_eq!(runtime.throttled_until(ms(1000)), None);
+        runtime.charge(ms(1000), Duration::from_millis(300));
+        assert_eq!(runtime.throttled_until(ms(1320)), Some(ms(1430)));
+        assert_eq!(runtime.throttled_until(ms(1430)), None);
+    }
+}
