@@ -1,0 +1,238 @@
+//! XREAD and XREADGROUP.
+
+use bytes::Bytes;
+use kvorum_core::{Frame, ValueType};
+
+use super::groups::{Group, Pending};
+use super::id::Id;
+use super::reply::{array, no_key_or_group};
+use super::store::Stream;
+use crate::args::{Args, integer, is, parse_integer};
+use crate::db::Db;
+use crate::error::{ErrorReply, Result, fail, syntax};
+
+/// The COUNT of a command that has blocked, unless one is given.
+const WOKEN_COUNT: u64 = 1000;
+
+pub(super) fn xread(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    let request = Request::parse(db, args, false)?;
+    let (mut streams, mut positions) = (Vec::new(), Vec::new());
+    for (key, word) in request.streams() {
+        let collection = db.open_awaited(key, ValueType::STREAM)?;
+        let stream = collection.map(|collection| Stream::new(db, collection)).transpose()?;
+        let after = match &**word {
+            b"$" => stream.as_ref().map_or(Id::MIN, |stream| stream.summary.last_id),
+            b">" => {
+                return fail(
+                    "The > ID can be specified only when calling XREADGROUP using the GROUP \
+                     <group> <consumer> option.",
+                );
+            }
+            word => Id::parse(word)?,
+        };
+        positions.push(after);
+        let Some(mut stream) = stream else { continue };
+        let entries = stream.oldest(after.successors(), request.count)?;
+        if !entries.is_empty() {
+            streams.push((Frame::Bulk(key.clone()), array(entries)));
+            if db.is_woken() {
+                break;
+            }
+        }
+    }
+    Ok(request.reply(db, streams, || {
+        let before_ids = args.0.iter().take(args.len() - positions.len()).cloned();
+        before_ids.chain(positions.iter().map(|id| id.to_string().into())).collect()
+    }))
+}
+
+pub(super) fn xreadgroup(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    let request = Request::parse(db, args, true)?;
+    let Some((name, consumer)) = request.group else {
+        return fail("Missing GROUP option for XREADGROUP");
+    };
+    let mut streams = Vec::new();
+    // An error in a later stream undoes the deliveries from the earlier ones.
+    for (key, word) in request.streams() {
+        let (mut stream, mut group) = open_group(db, key, name)?;
+        let after = match &**word {
+            b"$" => {
+                return fail(
+                    "The $ ID is meaningless in the context of XREADGROUP: you want to read the \
+                     history of this consumer by specifying a proper ID, or use the > ID to get \
+                     new messages. The $ ID would just return an empty result set.",
+                );
+            }
+            // Redis treats the greatest id as the same.
+            b">" => Id::MAX,
+            word => Id::parse(word)?,
+        };
+        let entries = match after {
+            Id::MAX => deliver_new(&mut stream, &mut group, consumer, &request)?,
+            _ => Some(deliver_again(&mut stream, &group, consumer, after, request.count)?),
+        };
+        stream.save()?;
+        streams.extend(entries.map(|entries| (Frame::Bulk(key.clone()), entries)));
+        if db.is_woken() && !streams.is_empty() {
+            break;
+        }
+    }
+    Ok(request.reply(db, streams, || args.0.to_vec()))
+}
+
+fn open_group<'d, 'e, 'a>(
+    db: &'d mut Db<'e, 'a>,
+    key: &Bytes,
+    name: &Bytes,
+) -> Result<(Stream<'d, 'e, 'a>, Group)> {
+    if !db.is_woken() {
+        return Stream::open_group(db, key, name)?
+            .ok_or_else(|| no_key_or_group(key, name, " in XREADGROUP with GROUP option"));
+    }
+    let collection = db.open_awaited(key, ValueType::STREAM)?;
+    let no_key = ErrorReply::new("UNBLOCKED", "the stream key no longer exists");
+    let mut stream = Stream::new(db, collection.ok_or(no_key)?)?;
+    let text = "the consumer group this client was blocked on no longer exists";
+    let group = stream.groups().group(name)?.ok_or_else(|| ErrorReply::new("NOGROUP", text))?;
+    Ok((stream, group))
+}
+
+/// Delivers the entries that the group has not read yet, if there are any.
+fn deliver_new(
+    stream: &mut Stream<'_, '_, '_>,
+    group: &mut Group,
+    consumer: &Bytes,
+    request: &Request<'_>,
+) -> Result<Option<Frame>> {
+    let entries = stream.oldest(group.last_delivered.successors(), request.count)?;
+    if entries.is_empty() {
+        return Ok(None);
+    }
+    let ids: Vec<_> = entries.iter().map(|entry| entry.id).collect();
+    for &id in &ids {
+        group.entries_read = stream.summary.advance(group.entries_read, id);
+        group.last_delivered = id;
+    }
+    let (now_ms, mut groups) = (stream.now_ms(), stream.groups());
+    groups.update(group)?;
+    let owner = groups.touch_consumer(group, consumer, now_ms)?;
+    if !request.no_ack {
+        groups.deliver(group, owner, &ids, now_ms)?;
+    }
+    Ok(Some(array(entries)))
+}
+
+/// Delivers a consumer's pending entries. A deleted one has null for its fields.
+fn deliver_again(
+    stream: &mut Stream<'_, '_, '_>,
+    group: &Group,
+    consumer: &Bytes,
+    after: Id,
+    count: u64,
+) -> Result<Frame> {
+    let now_ms = stream.now_ms();
+    let pel = group.pel_of(stream.groups().touch_consumer(group, consumer, now_ms)?);
+    let (history, mut entries) =
+        (stream.groups().select(&pel, after.successors(), count, |_| true)?, Vec::new());
+    for pending in history {
+        let Some(entry) = stream.entry(pending.id)? else {
+            entries.push(Frame::Array(vec![pending.id.into(), Frame::NullArray]));
+            continue;
+        };
+        let deliveries = pending.deliveries.saturating_add(1);
+        stream.groups().assign(group, &Pending { delivered_ms: now_ms, deliveries, ..pending })?;
+        entries.push(entry.into());
+    }
+    Ok(Frame::Array(entries))
+}
+
+/// The arguments of either command.
+#[derive(Default)]
+struct Request<'w> {
+    /// The names of the group and the consumer.
+    group: Option<(&'w Bytes, &'w Bytes)>,
+    count: u64,
+    blocks: bool,
+    no_ack: bool,
+    keys: &'w [Bytes],
+    ids: &'w [Bytes],
+}
+
+impl<'w> Request<'w> {
+    fn parse(db: &Db<'_, '_>, args: Args<'w>, grouped: bool) -> Result<Request<'w>> {
+        let (mut request, mut words) = (Request::default(), args.rest(1));
+        let only_grouped = |option: &str| match grouped {
+            true => Ok(()),
+            false => fail(format!(
+                "The {option} option is only supported by XREADGROUP. You called XREAD instead."
+            )),
+        };
+        let streams = loop {
+            words = match words {
+                [word, timeout, rest @ ..] if is(word, "BLOCK") => {
+                    check_timeout(db, args.at(0), timeout)?;
+                    request.blocks = true;
+                    rest
+                }
+                [word, count, rest @ ..] if is(word, "COUNT") => {
+                    request.count = integer(count)?.try_into().unwrap_or(0);
+                    rest
+                }
+                [word, group, consumer, rest @ ..] if is(word, "GROUP") => {
+                    only_grouped("GROUP")?;
+                    request.group = Some((group, consumer));
+                    rest
+                }
+                [word, rest @ ..] if is(word, "NOACK") => {
+                    only_grouped("NOACK")?;
+                    request.no_ack = true;
+                    rest
+                }
+                [word, rest @ ..] if is(word, "STREAMS") && !rest.is_empty() => break rest,
+                _ => return syntax(),
+            };
+        };
+        (request.keys, request.ids) = streams.split_at(streams.len() / 2);
+        if request.keys.len() != request.ids.len() {
+            return fail(
+                "Unbalanced XREAD list of streams: for each stream key an ID or '$' must be \
+                 specified.",
+            );
+        }
+        if request.count == 0 {
+            request.count = if db.is_woken() { WOKEN_COUNT } else { u64::MAX };
+        }
+        Ok(request)
+    }
+
+    /// Each key with its id.
+    fn streams(&self) -> impl Iterator<Item = (&'w Bytes, &'w Bytes)> + use<'w> {
+        self.keys.iter().zip(self.ids)
+    }
+
+    /// Returns the entries by stream, or blocks if there are none, to be tried with `retry`.
+    fn reply(
+        &self,
+        db: &mut Db<'_, '_>,
+        streams: Vec<(Frame, Frame)>,
+        retry: impl FnOnce() -> Vec<Bytes>,
+    ) -> Frame {
+        match streams.is_empty() {
+            false => Frame::Keyed(streams),
+            true if self.blocks => db.block(retry(), Frame::NullArray),
+            true => Frame::NullArray,
+        }
+    }
+}
+
+fn check_timeout(db: &Db<'_, '_>, command: &[u8], timeout: &[u8]) -> Result<()> {
+    if db.in_script() {
+        let command = String::from_utf8_lossy(command);
+        return fail(format!("{command} command is not allowed with BLOCK option from scripts"));
+    }
+    match parse_integer(timeout) {
+        None => fail("timeout is not an integer or out of range"),
+        Some(..0) => fail("timeout is negative"),
+        Some(_) => Ok(()),
+    }
+}
