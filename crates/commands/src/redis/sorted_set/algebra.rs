@@ -1,0 +1,169 @@
+//! Union, intersection and difference of sets and sorted sets, computed from their maps.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use kvorum_core::ValueType;
+
+use super::layout::{Member, decode_score};
+use crate::collection::Collection;
+use crate::db::Db;
+use crate::error::Result;
+
+/// The work of one access to the members gathered in memory, besides comparing the name.
+const ACCESS_WORK: usize = 200;
+/// The members that an intersection reads at a time, so that a limit ends it early.
+const STEP: u64 = 64;
+
+/// How operands are combined.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::redis) enum Operation {
+    Union,
+    Intersection,
+    /// The first operand without the others.
+    Difference,
+}
+
+/// A set or sorted set, if its key exists, and the factor of its scores.
+pub(in crate::redis) struct Operand {
+    set: Option<Collection>,
+    pub(super) weight: f64,
+}
+
+/// How the scores of a member in several operands become one.
+#[derive(Clone, Copy)]
+pub(in crate::redis) enum Aggregate {
+    Sum,
+    Min,
+    Max,
+}
+
+impl Operation {
+    /// The resulting members, in no particular order.
+    pub(in crate::redis) fn apply(
+        self,
+        db: &mut Db<'_, '_>,
+        operands: Vec<Operand>,
+        aggregate: Aggregate,
+    ) -> Result<Vec<Member>> {
+        let scores = match self {
+            Operation::Intersection => return intersection(db, operands, aggregate, usize::MAX),
+            Operation::Union => union(db, operands, aggregate)?,
+            Operation::Difference => difference(db, operands)?,
+        };
+        Ok(scores.into_iter().map(|(name, score)| Member { name, score }).collect())
+    }
+}
+
+/// The size of an intersection, up to a limit unless that is zero.
+pub(in crate::redis) fn intersection_size(
+    db: &mut Db<'_, '_>,
+    operands: Vec<Operand>,
+    limit: u64,
+) -> Result<usize> {
+    let limit = usize::try_from(limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
+    Ok(intersection(db, operands, Aggregate::Sum, limit)?.len())
+}
+
+impl Operand {
+    pub(in crate::redis) fn open(
+        db: &mut Db<'_, '_>,
+        key: &Bytes,
+        value_type: ValueType,
+    ) -> Result<Operand> {
+        db.reserve(size_of::<Operand>())?;
+        Ok(Operand { set: db.open(key, value_type)?, weight: 1.0 })
+    }
+}
+
+impl Aggregate {
+    fn apply(self, total: f64, score: f64) -> f64 {
+        match self {
+            Aggregate::Sum => zero_if_nan(total + score),
+            Aggregate::Min if score < total => score,
+            Aggregate::Max if score > total => score,
+            Aggregate::Min | Aggregate::Max => total,
+        }
+    }
+}
+
+fn union(
+    db: &mut Db<'_, '_>,
+    operands: Vec<Operand>,
+    aggregate: Aggregate,
+) -> Result<BTreeMap<Bytes, f64>> {
+    let mut scores = BTreeMap::new();
+    for (mut set, weight) in smallest_first(operands) {
+        for Member { name, score } in set.map(db).all()?.into_iter().map(Member::from) {
+            db.work(ACCESS_WORK + name.len())?;
+            let score = zero_if_nan(score * weight);
+            let add = |total: &mut f64| *total = aggregate.apply(*total, score);
+            scores.entry(name).and_modify(add).or_insert(score);
+        }
+    }
+    Ok(scores)
+}
+
+fn intersection(
+    db: &mut Db<'_, '_>,
+    operands: Vec<Operand>,
+    aggregate: Aggregate,
+    limit: usize,
+) -> Result<Vec<Member>> {
+    let (mut members, mut cursor) = (Vec::new(), 0);
+    if operands.iter().any(|operand| operand.set.is_none()) {
+        return Ok(members);
+    }
+    let mut sets = smallest_first(operands);
+    let Some(((smallest, weight), others)) = sets.split_first_mut() else { return Ok(members) };
+    loop {
+        let elements;
+        (elements, cursor) = smallest.map(db).scan(cursor, STEP)?;
+        'members: for Member { name, score } in elements.into_iter().map(Member::from) {
+            let mut score = zero_if_nan(score * *weight);
+            for (other, weight) in &mut *others {
+                let Some(value) = other.map(db).get(&name)? else { continue 'members };
+                score = aggregate.apply(score, decode_score(&value) * *weight);
+            }
+            members.push(Member { name, score });
+        }
+        if cursor == 0 || members.len() >= limit {
+            members.truncate(limit);
+            return Ok(members);
+        }
+    }
+}
+
+fn difference(db: &mut Db<'_, '_>, mut operands: Vec<Operand>) -> Result<BTreeMap<Bytes, f64>> {
+    let others = operands.split_off(operands.len().min(1));
+    let mut scores = union(db, operands, Aggregate::Sum)?;
+    for mut other in others.into_iter().filter_map(|operand| operand.set) {
+        // Going through the smaller side keeps the total linear in the size of the operands.
+        let mut common = Vec::new();
+        if other.len() < scores.len() as u64 {
+            common.extend(other.map(db).all()?.into_iter().map(|element| element.key));
+        } else {
+            for name in scores.keys() {
+                common.extend(other.map(db).contains(name)?.then(|| name.clone()));
+            }
+        }
+        for name in common {
+            db.work(ACCESS_WORK + name.len())?;
+            scores.remove(&name);
+        }
+    }
+    Ok(scores)
+}
+
+/// The existing operands with their weights. Redis adds scores in this order, which decides how
+/// their sum is rounded.
+fn smallest_first(operands: Vec<Operand>) -> Vec<(Collection, f64)> {
+    let mut sets: Vec<_> =
+        operands.into_iter().filter_map(|Operand { set, weight }| Some((set?, weight))).collect();
+    sets.sort_by_key(|(set, _)| set.len());
+    sets
+}
+
+const fn zero_if_nan(score: f64) -> f64 {
+    if score.is_nan() { 0.0 } else { score }
+}

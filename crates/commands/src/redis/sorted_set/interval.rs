@@ -1,0 +1,101 @@
+//! Intervals of ranks, scores and names, and the ranks that they select.
+
+use std::ops::Range;
+
+use super::layout::SortedSet;
+use crate::args::{index_range, integer};
+use crate::db::Db;
+use crate::error::{ErrorReply, Result};
+
+/// What the ends of an interval are compared with.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum By {
+    Rank,
+    Score,
+    /// Names. As in Redis, the result is unspecified unless they ascend with the scores.
+    Lex,
+}
+
+/// A contiguous part of a sorted set.
+pub(super) enum Interval<'a> {
+    /// Inclusive indexes; negative ones count from the end.
+    Ranks(i64, i64),
+    Between(Cut<'a>, Cut<'a>),
+}
+
+/// A place between two members. With `after` it follows those equal to its value.
+#[derive(Clone, Copy)]
+pub(super) enum Cut<'a> {
+    Start,
+    End,
+    Score { score: f64, after: bool },
+    Name { name: &'a [u8], after: bool },
+}
+
+impl<'a> Interval<'a> {
+    /// Parses the two ends, which with `reverse` are given from the highest member down.
+    pub(super) fn parse(by: By, from: &'a [u8], to: &'a [u8], reverse: bool) -> Result<Self> {
+        let (min, max) = if reverse { (to, from) } else { (from, to) };
+        let (cuts, error) = match by {
+            By::Rank => {
+                let index = |word| integer(word).map(|index| if reverse { !index } else { index });
+                return Ok(Interval::Ranks(index(min)?, index(max)?));
+            }
+            By::Score => {
+                (Cut::score(min, false).zip(Cut::score(max, true)), "min or max is not a float")
+            }
+            By::Lex => (
+                Cut::name(min, false).zip(Cut::name(max, true)),
+                "min or max not valid string range item",
+            ),
+        };
+        let (min, max) = cuts.ok_or_else(|| ErrorReply::err(error))?;
+        Ok(Interval::Between(min, max))
+    }
+
+    pub(super) fn ranks(&self, db: &mut Db<'_, '_>, set: &mut SortedSet) -> Result<Range<u64>> {
+        match *self {
+            Interval::Ranks(start, end) => Ok(index_range(start, end, set.len())),
+            Interval::Between(min, max) => {
+                let start = min.rank(db, set)?;
+                Ok(start..max.rank(db, set)?.max(start))
+            }
+        }
+    }
+}
+
+impl<'a> Cut<'a> {
+    /// Bounds are laxer than scores: they may be empty, start with spaces or overflow.
+    fn score(word: &[u8], is_max: bool) -> Option<Cut<'a>> {
+        let (text, after) = word.strip_prefix(b"(").map_or((word, is_max), |text| (text, !is_max));
+        let score: f64 = match text {
+            [] => 0.0,
+            _ => std::str::from_utf8(text.trim_ascii_start()).ok()?.parse().ok()?,
+        };
+        (!score.is_nan()).then_some(Cut::Score { score, after })
+    }
+
+    const fn name(word: &'a [u8], is_max: bool) -> Option<Cut<'a>> {
+        match word {
+            b"-" => Some(Cut::Start),
+            b"+" => Some(Cut::End),
+            [b'[', name @ ..] => Some(Cut::Name { name, after: is_max }),
+            [b'(', name @ ..] => Some(Cut::Name { name, after: !is_max }),
+            _ => None,
+        }
+    }
+
+    /// The number of members before it.
+    fn rank(self, db: &mut Db<'_, '_>, set: &mut SortedSet) -> Result<u64> {
+        match self {
+            Cut::Start | Cut::Score { score: f64::NEG_INFINITY, after: false } => Ok(0),
+            Cut::End | Cut::Score { score: f64::INFINITY, after: true } => Ok(set.len()),
+            Cut::Score { score, after } => {
+                set.partition_point(db, |own, _| own < score || after && own == score)
+            }
+            Cut::Name { name, after } => {
+                set.partition_point(db, |_, own| own < name || after && own == name)
+            }
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! Commands on individual members of a sorted set.
+
+use bytes::Bytes;
+use kvorum_core::{Frame, ValueType, format_double};
+
+use super::layout::{Member, SortedSet};
+use crate::args::{Args, is, parse_double};
+use crate::db::Db;
+use crate::error::{ErrorReply, Result, fail, syntax};
+use crate::redis::scan;
+
+/// The options of ZADD.
+#[derive(Clone, Copy, Default)]
+struct AddOptions {
+    only_new: bool,
+    only_existing: bool,
+    only_greater: bool,
+    only_less: bool,
+    count_changed: bool,
+    increment: bool,
+}
+
+impl AddOptions {
+    /// Takes the leading options.
+    fn take(mut self, words: &mut &[Bytes]) -> Result<AddOptions> {
+        while let Some((word, rest)) = words.split_first() {
+            *match word {
+                _ if is(word, "NX") => &mut self.only_new,
+                _ if is(word, "XX") => &mut self.only_existing,
+                _ if is(word, "GT") => &mut self.only_greater,
+                _ if is(word, "LT") => &mut self.only_less,
+                _ if is(word, "CH") => &mut self.count_changed,
+                _ if is(word, "INCR") => &mut self.increment,
+                _ => break,
+            } = true;
+            *words = rest;
+        }
+        if words.is_empty() || words.len() % 2 == 1 {
+            return syntax();
+        }
+        if self.only_new && self.only_existing {
+            return fail("XX and NX options at the same time are not compatible");
+        }
+        if u8::from(self.only_new) + u8::from(self.only_greater) + u8::from(self.only_less) > 1 {
+            return fail("GT, LT, and/or NX options at the same time are not compatible");
+        }
+        if self.increment && words.len() > 2 {
+            return fail("INCR option supports a single increment-element pair");
+        }
+        Ok(self)
+    }
+
+    /// The score that a member gets, unless a condition fails.
+    fn new_score(self, old: Option<f64>, given: f64) -> Result<Option<f64>> {
+        let Some(old) = old else { return Ok((!self.only_existing).then_some(given)) };
+        if self.only_new {
+            return Ok(None);
+        }
+        let score = if self.increment { old + given } else { given };
+        if score.is_nan() {
+            return fail("resulting score is not a number (NaN)");
+        }
+        let is_refused = self.only_greater && score <= old || self.only_less && score >= old;
+        Ok((!is_refused).then_some(score))
+    }
+}
+
+pub(super) fn zadd(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    add(db, args, AddOptions::default())
+}
+
+pub(super) fn zincrby(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    add(db, args, AddOptions { increment: true, ..AddOptions::default() })
+}
+
+fn add(db: &mut Db<'_, '_>, args: Args<'_>, options: AddOptions) -> Result<Frame> {
+    let mut words = args.rest(2);
+    let options = options.take(&mut words)?;
+    let scores: Option<Vec<_>> = words.iter().step_by(2).map(|word| parse_double(word)).collect();
+    let scores = scores.ok_or_else(|| ErrorReply::err("value is not a valid float"))?;
+    let mut set = SortedSet::open_or_create(db, args.at(1))?;
+    let (len, mut changed, mut last) = (set.len(), 0, None);
+    for (name, given) in words.iter().skip(1).step_by(2).zip(scores) {
+        let old = set.score(db, name)?;
+        last = options.new_score(old, given)?;
+        if let Some(score) = last.filter(|_| last != old) {
+            set.put(db, name, old, score)?;
+            changed += 1;
+        }
+    }
+    let counted = if options.count_changed { changed } else { set.len() - len };
+    if changed > 0 {
+        set.save(db)?;
+    }
+    Ok(if options.increment { score_reply(last) } else { Frame::count(counted) })
+}
+
+pub(super) fn zrem(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    let Some(mut set) = SortedSet::open(db, args.at(1))? else { return Ok(Frame::Integer(0)) };
+    let mut removed = 0;
+    for name in args.rest(2) {
+        removed += i64::from(set.remove(db, name)?);
+    }
+    if removed > 0 {
+        set.save(db)?;
+    }
+    Ok(Frame::Integer(removed))
+}
+
+pub(super) fn zcard(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    Ok(Frame::count(SortedSet::open(db, args.at(1))?.map_or(0, |set| set.len())))
+}
+
+pub(super) fn zscore(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    let Some(mut set) = SortedSet::open(db, args.at(1))? else { return Ok(Frame::Null) };
+    set.score(db, args.at(2)).map(score_reply)
+}
+
+pub(super) fn zmscore(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    let mut set = SortedSet::open(db, args.at(1))?;
+    let score = |name: &Bytes| set.as_mut().map_or(Ok(None), |set| set.score(db, name));
+    let scores = args.rest(2).iter().map(score).map(|score| score.map(score_reply));
+    scores.collect::<Result<_>>().map(Frame::Array)
+}
+
+pub(super) fn zrank<const REVERSE: bool>(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    let Some(mut set) = SortedSet::open(db, args.at(1))? else { return Ok(Frame::Null) };
+    let Some(rank) = set.rank(db, args.at(2))? else { return Ok(Frame::Null) };
+    Ok(Frame::count(if REVERSE { set.len() - 1 - rank } else { rank }))
+}
+
+pub(super) fn zrandmember(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    let Some((count, options)) = args.rest(2).split_first() else {
+        let Some(mut set) = SortedSet::open(db, args.at(1))? else { return Ok(Frame::Null) };
+        return Ok(Frame::optional(set.sample(db, -1)?.pop().map(|member| member.name)));
+    };
+    let count = sample_count(count)?;
+    let with_scores = match options {
+        [] => false,
+        [word] if is(word, "WITHSCORES") => true,
+        _ => return syntax(),
+    };
+    if with_scores && count.abs() > i64::MAX / 2 {
+        return fail("value is out of range");
+    }
+    let members = SortedSet::open(db, args.at(1))?.map(|mut set| set.sample(db, count));
+    Member::reply(db, members.transpose()?.unwrap_or_default(), with_scores)
+}
+
+/// The count of SRANDMEMBER and ZRANDMEMBER.
+pub(in crate::redis) fn sample_count(word: &[u8]) -> Result<i64> {
+    match crate::args::integer(word)? {
+        i64::MIN => {
+            fail(format!("value is out of range, value must between -{0} and {0}", i64::MAX))
+        }
+        count => Ok(count),
+    }
+}
+
+/// A small sorted set is returned whole and in order, as by Redis.
+pub(super) fn zscan(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    fn render(Member { name, score }: Member, items: &mut Vec<Frame>) {
+        items.extend([Frame::Bulk(name), Frame::Bulk(format_double(score, 17).into())]);
+    }
+    scan::cursor(args.at(2))?;
+    let Some(mut set) = SortedSet::open(db, args.at(1))?.filter(SortedSet::is_small) else {
+        return scan::scan_map(db, args, ValueType::ZSET, |one, items| render(one.into(), items));
+    };
+    let (options, mut items) = (scan::Options::parse(args.rest(3), false)?, Vec::new());
+    for member in set.range(db, 0..set.len())? {
+        if options.matches(db, &member.name)? {
+            render(member, &mut items);
+        }
+    }
+    Ok(scan::reply(0, items))
+}
+
+fn score_reply(score: Option<f64>) -> Frame {
+    score.map_or(Frame::Null, Frame::double)
+}
