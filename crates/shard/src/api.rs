@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_control::{Command, Metadata, NodeInfo, Plan, Policy};
 use kvorum_core::{
-    Hlc, KeyspaceId, Layout, Lsn, Mono, NodeId, Outcome, PartitionId, Reply, Request, Slot,
+    Hlc, KeyspaceId, Layout, Lsn, Mono, NodeId, Outcome, PartitionId, Reply, Request, Slot, limits,
 };
 use kvorum_replication::pace::{BackgroundLimits, PendingHints};
 use kvorum_replication::{Event, Report, Ticket, leaderless, raft};
@@ -54,6 +54,10 @@ pub struct Options {
     pub raft: raft::Limits,
     /// A deliberate fault of those; nothing in a server.
     pub raft_mutation: Option<raft::Mutation>,
+    /// A monotonic clock that limits the evaluation of scripts. Without one, their work is counted.
+    pub stopwatch: Option<fn() -> Duration>,
+    /// The longest value that a command may store, in bytes.
+    pub max_value: usize,
 }
 
 impl Options {
@@ -78,6 +82,8 @@ impl Options {
             leaderless: leaderless::Limits::SERVER,
             raft: raft::Limits::SERVER,
             raft_mutation: None,
+            stopwatch: None,
+            max_value: limits::DEFAULT_MAX_VALUE,
         }
     }
 }

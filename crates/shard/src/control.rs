@@ -104,6 +104,10 @@ impl Control {
         self.deadline
     }
 
+    pub(crate) fn feature_level(&self) -> u16 {
+        self.copy.running().feature_level
+    }
+
     pub(crate) const fn is_opening(&self) -> bool {
         self.copy.is_opening()
     }

@@ -4,6 +4,7 @@ use kvorum_core::{Lsn, PartitionId};
 use kvorum_replication::{Context, Effect as Wanted, Event, Group, Input, Message};
 
 use crate::Out;
+use crate::brokering::PeerView;
 use crate::control::Control;
 use crate::held::Effect;
 use crate::shard::{Shard, Turn};
@@ -41,7 +42,7 @@ impl Shard {
             leader_preference,
             clock: &mut self.clock,
             store: turn.store,
-            peers: &self.links,
+            peers: &PeerView { links: &self.links, broker: &self.broker },
             pace: &mut self.pace,
             out: &mut self.outbox,
         };

@@ -14,6 +14,8 @@
 
 mod admission;
 mod api;
+mod broker;
+mod brokering;
 mod clock_sync;
 mod control;
 mod effects;
@@ -44,6 +46,10 @@ mod wire;
 mod tests;
 
 pub use api::{Class, ControlOptions, GroupStats, In, Options, Out, Stats};
+pub use broker::{
+    Broker, BrokerStats, Delivery, MAX_CHANNEL, MAX_MAILBOX, MAX_SUBSCRIPTIONS, Subscriber, Topic,
+    TopicKind,
+};
 pub use frame::messages;
 pub use mutation::Mutation;
 pub use rounds::Comparison;

@@ -25,6 +25,8 @@ use crate::{Class, Options, Out};
 const ACK_FRAMES: usize = 64;
 /// ... or after this part of `max_peer_bytes`.
 const ACK_SHARE: usize = 8;
+/// The broker stops at this part of `max_peer_bytes`, which is enough to be acknowledged.
+const BROKER_SHARE: usize = ACK_SHARE / 2;
 /// Where answers stop too, in units of `max_peer_bytes`.
 const CHOKED: usize = 2;
 
@@ -170,6 +172,18 @@ impl Links {
         lane.is_some_and(|lane| lane.unacknowledged_bytes + lane.open.len() < limit)
     }
 
+    /// Whether the bulk class takes so little of a node's window that the broker may add to it.
+    pub(crate) fn has_bulk_room(&self, node: NodeId) -> bool {
+        let limit = self.max_peer_bytes / BROKER_SHARE;
+        let lane = self.link(node).map(|link| link.lane(Class::Bulk));
+        lane.is_some_and(|lane| lane.unacknowledged_bytes + lane.open.len() < limit)
+    }
+
+    /// The nodes that have a link.
+    pub(crate) fn connected(&self) -> impl Iterator<Item = NodeId> {
+        self.links.iter().map(|link| link.node)
+    }
+
     /// Bytes in flight to each connected node.
     pub(crate) fn in_flight(&self) -> Vec<(NodeId, usize)> {
         self.links.iter().map(|link| (link.node, link.in_flight())).collect()
@@ -184,7 +198,9 @@ impl Links {
         out: &mut Vec<Out>,
     ) -> Option<FramePosition> {
         let weight = envelope.weight();
-        let mut class = if weight > self.bulk_bytes { Class::Bulk } else { Class::Data };
+        // The broker's messages keep their order, and delay no heartbeat.
+        let is_bulk = weight > self.bulk_bytes || matches!(envelope, Envelope::Broker(_));
+        let mut class = if is_bulk { Class::Bulk } else { Class::Data };
         if !envelope.is_ordered() {
             return self.push_on(class, to, envelope, weight, out);
         }

@@ -50,6 +50,7 @@ impl Shard {
                 Envelope::Control(message) => {
                     self.notify_control(|control| control.on_message(from, message));
                 }
+                Envelope::Broker(message) => self.on_broker_message(from, message),
                 Envelope::Clock(message) => self.on_clock_message(from, message, turn),
                 Envelope::Group { partition, mut message } => {
                     message.age(waited);
@@ -200,6 +201,7 @@ impl Shard {
             }
         }
         let was_up = self.links.down(node);
+        self.broker.on_link(node, false);
         self.rounds.down(node);
         self.notify_control(|control| control.on_link(node, false));
         self.pace.forget(node);
@@ -212,8 +214,11 @@ impl Shard {
         for (origin, error) in failed {
             self.answer(origin, Err(error), turn);
         }
-        if was_up && self.is_member(node) {
-            for group in self.groups.pending() {
+        if was_up {
+            // Strong groups drop the blocked commands of a gateway.
+            let groups =
+                if self.is_member(node) { self.groups.pending() } else { self.groups.strong() };
+            for group in groups {
                 self.handle(group, Input::PeerLost(node), 0, turn);
             }
         }

@@ -23,7 +23,7 @@ use crate::rounds::Rounds;
 use crate::shedding::Shedding;
 use crate::time::{ClusterClock, DelayedRequest, DelayedRequests};
 use crate::wire::{Envelope, queue};
-use crate::{ControlOptions, GroupStats, In, Options, Out, Stats};
+use crate::{Broker, ControlOptions, GroupStats, In, Options, Out, Stats};
 
 /// The state of one node's data path.
 #[derive(Debug)]
@@ -50,6 +50,7 @@ pub struct Shard {
     pub(crate) leaders: Leaders,
     pub(crate) relays: Relays,
     pub(crate) rounds: Rounds,
+    pub(crate) broker: Broker,
     pub(crate) outbox: Outbox,
     /// Lists that are empty between steps and only keep their memory.
     pub(crate) decoded: Vec<Envelope>,
@@ -112,6 +113,9 @@ impl Shard {
         let Options { max_wait, overload_interval, seed, background, .. } = options;
         let rounds = Rounds::new(options.me, options.anti_entropy_interval, seed);
         let time = ClusterClock::new(&options, layout.nodes());
+        let mut pace = Pace::new(background);
+        pace.runtime.stopwatch = options.stopwatch;
+        pace.runtime.max_value = options.max_value;
         Shard {
             options,
             layout,
@@ -126,12 +130,13 @@ impl Shard {
             links,
             requests: Requests::default(),
             held: Held::default(),
-            pace: Pace::new(background),
+            pace,
             shedding: Shedding::new(max_wait, overload_interval, seed),
             local: VecDeque::new(),
             leaders: Leaders::default(),
             relays: Relays::default(),
             rounds,
+            broker: Broker::default(),
             outbox: Outbox::default(),
             decoded: Vec::new(),
             released: Vec::new(),
@@ -159,6 +164,7 @@ impl Shard {
             In::PeerUp(node) => {
                 self.disconnect(node, turn);
                 self.links.up(node);
+                self.broker.on_link(node, true);
                 self.leaders.connected(node);
                 self.notify_control(|control| control.on_link(node, true));
                 if self.is_member(node) {
@@ -253,6 +259,7 @@ impl Shard {
             self.drive(group, 0, turn, |group, context| group.end_of_turn(context));
             self.tell_locally(turn);
         }
+        self.run_broker(turn);
         self.links.flush(out);
         self.held.end_of_turn();
         self.requests.replied_bytes = 0;
@@ -270,6 +277,7 @@ impl Shard {
             self.control.as_ref().map(|control| control.deadline()),
             self.time.next_deadline(),
             self.delayed.deadline(),
+            self.broker.next_deadline(),
         ];
         deadlines.into_iter().flatten().min()
     }
@@ -471,7 +479,7 @@ impl Shard {
     }
 
     pub(crate) fn answer(&mut self, origin: Origin, outcome: Outcome<Reply>, turn: &mut Turn<'_>) {
-        if let Ok(reply @ (Reply::Found(_) | Reply::Batch(_))) = &outcome {
+        if let Ok(reply @ (Reply::Found(_) | Reply::Txn(_) | Reply::Batch(_))) = &outcome {
             self.requests.replied_bytes += reply.weight();
         }
         match origin {
@@ -491,6 +499,9 @@ impl Shard {
         if ticket == CONTROL_TICKET {
             self.notify_control(|control| control.on_reply(outcome));
         } else {
+            if let Ok(reply) = &outcome {
+                self.publish_from(reply);
+            }
             turn.out.push(Out::Reply { ticket, outcome });
         }
     }
@@ -523,7 +534,7 @@ impl Shard {
             let owns = |partition: &PartitionId| {
                 layout.slots(*partition).is_some_and(|slots| slots.contains(&slot))
                     && layout.keyspaces_on(partition.placement).any(|owner| {
-                        owner.id == keyspace
+                        owner.id == keyspace.owner()
                             || (keyspace == KeyspaceId::RAFT && owner.mode == Mode::Strong)
                     })
             };

@@ -14,6 +14,7 @@
 //! | 7 | barrier | sequence number varint |
 //! | 16 | clock | a [`ClockMessage`] |
 //! | 17 | control | a [`ControlMessage`] |
+//! | 18 | broker | a [`BrokerMessage`]; only from the feature level of collections on |
 //!
 //! Byte strings, optional fields, time spans and sizes are written as in the messages
 //! ([`kvorum_core::codec`]).
@@ -25,17 +26,19 @@ use kvorum_core::codec::{
     get_bytes, get_duration, get_optional, get_size, get_slice, get_varint, put_bytes,
     put_duration, put_optional, put_size, put_varint,
 };
-use kvorum_core::{Done, Hlc, NodeId, Outcome, PartitionId, Reply, Request, RequestId};
+use kvorum_core::{Hlc, NodeId, Outcome, PartitionId, Reply, Request, RequestId};
 use kvorum_replication::wire::{self, WireError};
 use kvorum_replication::{Found, Message, Ticket, raft};
 
 use crate::rounds::Run;
 use crate::time::ClockMessage;
 
+mod broker;
 mod control;
 mod outcome;
 mod request;
 
+pub(crate) use broker::{BrokerMessage, Position, StreamItem};
 pub(crate) use control::ControlMessage;
 pub(crate) use outcome::queue;
 
@@ -52,6 +55,8 @@ pub(crate) enum Envelope {
     Clock(ClockMessage),
     /// Metadata or a node report.
     Control(ControlMessage),
+    /// Pub/sub and the script cache.
+    Broker(BrokerMessage),
     /// A message between two replicas of a partition.
     Group {
         /// The partition.
@@ -114,6 +119,7 @@ impl Envelope {
             + match self {
                 Envelope::Clock(_) => 0,
                 Envelope::Control(message) => message.weight(),
+                Envelope::Broker(message) => message.weight(),
                 Envelope::Group { message, .. } => payload(message),
                 Envelope::Forward { request, .. } => request.op.weight(),
                 Envelope::Unreachable { .. } | Envelope::Barrier { .. } => 0,
@@ -132,6 +138,9 @@ impl Envelope {
             Envelope::Forward { .. }
                 | Envelope::Clock(ClockMessage::Probe { .. })
                 | Envelope::Control(ControlMessage::Version(_) | ControlMessage::Pull)
+                | Envelope::Broker(
+                    BrokerMessage::Restart | BrokerMessage::Direct(_) | BrokerMessage::Relay { .. }
+                )
         )
     }
 
@@ -145,6 +154,10 @@ impl Envelope {
         match self {
             Envelope::Control(message) => {
                 out.put_u8(17);
+                message.encode(out);
+            }
+            Envelope::Broker(message) => {
+                out.put_u8(18);
                 message.encode(out);
             }
             Envelope::Clock(message) => {
@@ -206,6 +219,7 @@ impl Envelope {
     /// [`WireError`] if the bytes are not an envelope.
     pub(crate) fn decode(input: &mut Bytes) -> Result<Envelope, WireError> {
         match input.try_get_u8()? {
+            18 => BrokerMessage::decode(input).map(Envelope::Broker),
             17 => ControlMessage::decode(input).map(Envelope::Control),
             16 => ClockMessage::decode(input).map(Envelope::Clock),
             1 => Ok(Envelope::Group {
@@ -264,10 +278,7 @@ fn reply_weight(reply: &Reply) -> usize {
         Reply::Page(items, _) => {
             items.iter().map(|item| ENVELOPE_OVERHEAD + item.key.len() + item.value.len()).sum()
         }
-        Reply::Txn(answer) => {
-            let previous = |done: &Done| done.previous.as_ref().map_or(0, |p| p.value.len());
-            answer.steps.iter().map(|done| ENVELOPE_OVERHEAD + previous(done)).sum()
-        }
+        Reply::Txn(answer) => ENVELOPE_OVERHEAD * answer.steps.len() + answer.weight(),
         Reply::Batch(replies) => {
             replies.iter().map(|reply| ENVELOPE_OVERHEAD + reply_weight(reply)).sum()
         }

@@ -123,9 +123,9 @@ impl World {
 
     /// Starts a gateway before the cluster, and connects it to all.
     pub(super) fn add_gateway(&mut self) -> NodeId {
-        let members = self.nodes.len();
+        let last = self.nodes.len();
         let layout = Arc::clone(self.node(id(1)).shard.layout());
-        let gateway = id(members + 1);
+        let gateway = id(last + 1);
         let clock_sync_interval = self.node(id(1)).shard.options.clock_sync_interval;
         let options = Options { clock_sync_interval, ..Options::new(gateway) };
         let clock = HybridClock::new(Writer::new(gateway, 0), Hlc::default());

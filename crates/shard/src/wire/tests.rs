@@ -179,7 +179,49 @@ fn envelope() -> impl Strategy<Value = Envelope> {
         any::<u64>().prop_map(|id| Envelope::Unreachable { id: Ticket(id) }),
         any::<u64>().prop_map(|seq| Envelope::Barrier { seq }),
         clock_message().prop_map(Envelope::Clock),
+        broker_message().prop_map(Envelope::Broker),
     ]
+}
+
+fn broker_message() -> impl Strategy<Value = BrokerMessage> {
+    let node = || (1..1000_u32).prop_filter_map("in range", NodeId::new);
+    prop_oneof![
+        Just(BrokerMessage::Restart),
+        collection::btree_set(node(), 0..4).prop_map(BrokerMessage::Neighbors),
+        stream_item().prop_map(BrokerMessage::Direct),
+        (node(), stream_item()).prop_map(|(to, item)| BrokerMessage::Relay { to, item }),
+        (node(), stream_item()).prop_map(|(from, item)| BrokerMessage::Relayed { from, item }),
+    ]
+}
+
+fn stream_item() -> impl Strategy<Value = StreamItem> {
+    (any::<[u64; 3]>(), bytes(), bytes(), any::<bool>(), 0..9).prop_map(|(n, a, b, flag, kind)| {
+        let position = Position { epoch: n[0], version: n[1], bytes: n[2] };
+        let (sha, topic_kind) = ([n[1] as u8; 40], crate::TopicKind::ALL[n[1] as usize % 3]);
+        match kind {
+            0 => StreamItem::Open { process: n[0], epoch: n[1] },
+            1 => {
+                let topic = crate::Topic { kind: topic_kind, name: a };
+                StreamItem::Count { topic, count: n[0] as u32 }
+            }
+            2 => StreamItem::Publish(kvorum_core::Publication {
+                channel: a,
+                message: b,
+                sharded: flag,
+            }),
+            3 => StreamItem::Sync(position),
+            4 => StreamItem::Synced(position),
+            5 => StreamItem::Script(crate::broker::Script {
+                sha,
+                source: a,
+                loaded: flag,
+                cached_ms: n[0],
+            }),
+            6 => StreamItem::Flush { up_to_ms: n[0] },
+            7 => StreamItem::Offer { flushed_ms: n[0] },
+            _ => StreamItem::Cached(vec![sha; a.len() % 3]),
+        }
+    })
 }
 
 fn clock_message() -> impl Strategy<Value = ClockMessage> {

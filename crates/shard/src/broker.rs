@@ -1,0 +1,322 @@
+//! Pub/sub and the script cache: soft state that every node and gateway shares with all the others.
+//!
+//! Nothing here is logged. Each process streams its subscription counts, messages and scripts to
+//! each peer ([`mesh`]), starting over whenever the route changes. So a publisher's node knows where
+//! a message is wanted, and by how many.
+//!
+//! **Invariant:** the messages of one process reach a subscriber in order and at most once.
+
+mod mesh;
+mod scripts;
+mod subscribers;
+mod topics;
+
+use std::cell::RefCell;
+use std::collections::{BTreeSet, VecDeque};
+use std::rc::Rc;
+use std::task::Waker;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kvorum_core::{Mono, NodeId, Now, Publication, limits};
+
+use self::mesh::Mesh;
+use self::scripts::Scripts;
+pub(crate) use self::scripts::{Script, Sha};
+use self::subscribers::Subscribers;
+pub use self::subscribers::{Delivery, MAX_MAILBOX};
+pub use self::topics::{MAX_SUBSCRIPTIONS, Topic, TopicKind};
+use crate::wire::{BrokerMessage, StreamItem};
+
+/// The longest channel name or pattern, in bytes.
+pub const MAX_CHANNEL: usize = limits::MAX_KEY;
+/// How long a confirmation waits for a peer. One that misses it is not waited for until it answers.
+pub(crate) const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A handle to the broker of one process. Sessions call it between the steps of the shard, which
+/// carries its traffic.
+#[derive(Clone, Debug, Default)]
+pub struct Broker(Rc<RefCell<State>>);
+
+#[derive(Debug, Default)]
+struct State {
+    subscribers: Subscribers,
+    scripts: Scripts,
+    mesh: Mesh,
+    confirmations: VecDeque<Confirmation>,
+    published: u64,
+}
+
+/// A caller that waits until the peers have acknowledged a version.
+#[derive(Debug)]
+struct Confirmation {
+    version: u64,
+    /// Set at the end of the turn.
+    deadline: Option<Mono>,
+    waker: Waker,
+}
+
+/// Statistics of one process.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BrokerStats {
+    /// Subscriptions of its clients.
+    pub subscriptions: usize,
+    /// Messages that its clients have published.
+    pub published: u64,
+    /// Messages dropped because the queue to a peer was full.
+    pub dropped: u64,
+    /// Cached scripts.
+    pub scripts: usize,
+    /// Their size.
+    pub script_bytes: usize,
+}
+
+impl Broker {
+    /// Registers a client. `waker` is woken when its mailbox stops being empty, or overflows.
+    #[must_use]
+    pub fn subscriber(&self, waker: Waker) -> Subscriber {
+        Subscriber { id: self.0.borrow_mut().subscribers.open(waker), broker: self.clone() }
+    }
+
+    /// Sends a message to its subscribers in the whole cluster, and returns their number.
+    pub fn publish(&self, publication: &Publication) -> u64 {
+        if publication.channel.len() > MAX_CHANNEL {
+            return 0;
+        }
+        let state = &mut *self.0.borrow_mut();
+        state.published += 1;
+        state.subscribers.deliver(publication) + state.mesh.publish(publication)
+    }
+
+    /// What [`Broker::publish`] would return.
+    #[must_use]
+    pub fn receivers(&self, channel: &[u8], sharded: bool) -> u64 {
+        if channel.len() > MAX_CHANNEL {
+            return 0;
+        }
+        let state = self.0.borrow();
+        let remote = state.mesh.tables().map(|table| table.receivers(channel, sharded));
+        remote.sum::<u64>() + state.subscribers.receivers(channel, sharded)
+    }
+
+    /// The number of subscribers of exactly this topic in the cluster.
+    #[must_use]
+    pub fn subscribers(&self, topic: &Topic) -> u64 {
+        let state = self.0.borrow();
+        let remote = state.mesh.tables().filter_map(|table| table.get(topic));
+        remote.sum::<u64>() + state.subscribers.count(topic)
+    }
+
+    /// The names of one kind that have a subscriber in the cluster.
+    #[must_use]
+    pub fn names(&self, kind: TopicKind) -> BTreeSet<Bytes> {
+        let state = self.0.borrow();
+        let remote = state.mesh.tables().flat_map(|table| table.of(kind).keys());
+        remote.chain(state.subscribers.table().of(kind).keys()).cloned().collect()
+    }
+
+    /// How many names of one kind have a subscriber on this process.
+    #[must_use]
+    pub fn local_names(&self, kind: TopicKind) -> usize {
+        self.0.borrow().subscribers.table().of(kind).len()
+    }
+
+    /// Whether a publisher should [confirm](Broker::confirm) first, because a peer's subscriptions
+    /// are still arriving or too many messages are in flight to it.
+    #[must_use]
+    pub fn is_busy(&self) -> bool {
+        self.0.borrow().mesh.is_busy()
+    }
+
+    /// Wakes `waker` once the peers have processed everything so far, or after a timeout. Returns
+    /// false, and does not wake it, if there is nobody to wait for.
+    #[must_use]
+    pub fn confirm(&self, waker: &Waker) -> bool {
+        let state = &mut *self.0.borrow_mut();
+        let version = state.mesh.next_version();
+        let waits = !state.mesh.has_confirmed(version);
+        if waits {
+            let confirmation = Confirmation { version, deadline: None, waker: waker.clone() };
+            state.confirmations.push_back(confirmation);
+        }
+        waits
+    }
+
+    /// The source of a cached script, by its SHA-1 in lower-case hex.
+    #[must_use]
+    pub fn script(&self, sha: &[u8]) -> Option<Bytes> {
+        self.0.borrow_mut().scripts.get(&Sha::try_from(sha).ok()?)
+    }
+
+    /// Caches a script everywhere. One that is `loaded` (SCRIPT LOAD) is evicted after all others.
+    pub fn cache_script(&self, sha: &[u8], source: &[u8], loaded: bool, now: Now) {
+        let state = &mut *self.0.borrow_mut();
+        let Ok(sha) = Sha::try_from(sha) else { return };
+        if !loaded && state.scripts.get(&sha).is_some() {
+            return;
+        }
+        let script = state.scripts.add(sha, source, loaded, now.wall_ms);
+        state.mesh.broadcast(&StreamItem::Script(script));
+    }
+
+    /// Empties the script cache everywhere.
+    pub fn flush_scripts(&self, now: Now) {
+        let state = &mut *self.0.borrow_mut();
+        let up_to_ms = state.scripts.flush(now.wall_ms);
+        state.mesh.broadcast(&StreamItem::Flush { up_to_ms });
+    }
+
+    /// Statistics for metrics and INFO.
+    #[must_use]
+    pub fn stats(&self) -> BrokerStats {
+        let state = self.0.borrow();
+        let (scripts, script_bytes) = state.scripts.size();
+        BrokerStats {
+            subscriptions: state.subscribers.subscriptions(),
+            published: state.published,
+            dropped: state.mesh.dropped(),
+            scripts,
+            script_bytes,
+        }
+    }
+
+    /// Whether something was queued for a peer since the last turn of the shard.
+    #[must_use]
+    pub fn needs_turn(&self) -> bool {
+        self.0.borrow().mesh.has_news()
+    }
+
+    /// Whether it exchanges messages with peers.
+    pub(crate) fn is_started(&self) -> bool {
+        self.0.borrow().mesh.is_started()
+    }
+
+    /// Starts the exchange with the connected peers, or starts it over if `relays` has changed.
+    pub(crate) fn start(
+        &self,
+        me: NodeId,
+        process: u64,
+        relays: bool,
+        connected: impl Iterator<Item = NodeId>,
+    ) {
+        self.0.borrow_mut().mesh.start(me, process, relays, connected);
+    }
+
+    /// A link has come up or is lost.
+    pub(crate) fn on_link(&self, node: NodeId, up: bool) {
+        self.0.borrow_mut().mesh.on_link(node, up);
+    }
+
+    /// Takes a message from a connected peer.
+    pub(crate) fn receive(&self, link: NodeId, message: BrokerMessage) {
+        let state = &mut *self.0.borrow_mut();
+        let Some((path, item)) = state.mesh.receive(link, message) else { return };
+        match item {
+            StreamItem::Publish(publication) => {
+                state.subscribers.deliver(&publication);
+            }
+            StreamItem::Script(script) => state.scripts.insert(script),
+            StreamItem::Flush { up_to_ms } => state.scripts.flush_up_to(up_to_ms),
+            StreamItem::Offer { flushed_ms } => {
+                state.scripts.flush_up_to(flushed_ms);
+                state.mesh.answer(path, StreamItem::Cached(state.scripts.inventory()));
+            }
+            StreamItem::Cached(theirs) => {
+                for script in state.scripts.missing_from(&theirs) {
+                    state.mesh.send(path.peer, StreamItem::Script(script));
+                }
+            }
+            // The mesh has consumed these.
+            StreamItem::Open { .. }
+            | StreamItem::Count { .. }
+            | StreamItem::Sync(_)
+            | StreamItem::Synced(_) => {}
+        }
+    }
+
+    /// Opens new streams, ends the confirmations that are due, and offers `send` the queued
+    /// messages of each link until it refuses one.
+    pub(crate) fn end_of_turn(&self, now: Mono, send: impl FnMut(NodeId, &BrokerMessage) -> bool) {
+        let State { subscribers, scripts, mesh, confirmations, .. } = &mut *self.0.borrow_mut();
+        for peer in mesh.reroute() {
+            for (topic, count) in subscribers.counts() {
+                mesh.send(peer, StreamItem::Count { topic, count });
+            }
+            mesh.send(peer, StreamItem::Offer { flushed_ms: scripts.flushed_ms() });
+        }
+        for new in confirmations.iter_mut().rev().take_while(|one| one.deadline.is_none()) {
+            new.deadline = Some(now + CONFIRM_TIMEOUT);
+        }
+        while let Some(done) = confirmations
+            .pop_front_if(|one| one.deadline <= Some(now) || mesh.has_confirmed(one.version))
+        {
+            mesh.stop_waiting(done.version);
+            done.waker.wake();
+        }
+        mesh.flush(send);
+    }
+
+    /// When the oldest confirmation times out.
+    pub(crate) fn next_deadline(&self) -> Option<Mono> {
+        self.0.borrow().confirmations.front()?.deadline
+    }
+}
+
+/// One client's subscriptions and mailbox. Dropping it ends them.
+#[derive(Debug)]
+pub struct Subscriber {
+    broker: Broker,
+    id: u64,
+}
+
+impl Subscriber {
+    /// Whether subscribing to these topics stays within [`MAX_SUBSCRIPTIONS`].
+    #[must_use]
+    pub fn has_room(&self, topics: &[Topic]) -> bool {
+        self.broker.0.borrow().subscribers.has_room(self.id, topics)
+    }
+
+    /// Subscribes to a topic. False if it has done so before, or there is no room.
+    pub fn subscribe(&self, topic: &Topic) -> bool {
+        self.change(topic, Subscribers::add)
+    }
+
+    /// Ends a subscription. False if there is none.
+    pub fn unsubscribe(&self, topic: &Topic) -> bool {
+        self.change(topic, Subscribers::remove)
+    }
+
+    /// Its subscriptions.
+    #[must_use]
+    pub fn topics(&self) -> Vec<Topic> {
+        self.broker.0.borrow().subscribers.topics(self.id)
+    }
+
+    /// Takes the oldest message of its mailbox.
+    #[must_use]
+    pub fn next_message(&self) -> Option<Delivery> {
+        self.broker.0.borrow_mut().subscribers.pop(self.id)
+    }
+
+    /// The bytes in its mailbox; `None` once it has exceeded [`MAX_MAILBOX`] and lost messages.
+    #[must_use]
+    pub fn backlog(&self) -> Option<usize> {
+        self.broker.0.borrow().subscribers.backlog(self.id)
+    }
+
+    fn change(&self, topic: &Topic, act: fn(&mut Subscribers, u64, &Topic) -> Option<u32>) -> bool {
+        let state = &mut *self.broker.0.borrow_mut();
+        let Some(count) = act(&mut state.subscribers, self.id, topic) else { return false };
+        state.mesh.broadcast(&StreamItem::Count { topic: topic.detached(), count });
+        true
+    }
+}
+
+impl Drop for Subscriber {
+    fn drop(&mut self) {
+        for topic in self.topics() {
+            self.unsubscribe(&topic);
+        }
+        self.broker.0.borrow_mut().subscribers.close(self.id);
+    }
+}

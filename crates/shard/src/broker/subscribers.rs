@@ -1,0 +1,181 @@
+//! The subscribers on this process, and their mailboxes.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::rc::Rc;
+use std::task::Waker;
+
+use bytes::Bytes;
+use kvorum_core::Publication;
+
+use super::topics::{MAX_SUBSCRIPTIONS, Table, Topic, TopicKind};
+
+/// Bytes of messages that may wait for one subscriber: the hard limit of Redis.
+pub const MAX_MAILBOX: usize = 32 << 20;
+/// An empty mailbox keeps memory for this many messages.
+const IDLE_CAPACITY: usize = 64;
+
+/// A message for one subscription.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Delivery {
+    /// The pattern that matched, unless the subscription names the channel.
+    pub pattern: Option<Bytes>,
+    /// The message, shared by all mailboxes.
+    pub publication: Rc<Publication>,
+}
+
+impl Delivery {
+    fn weight(&self) -> usize {
+        size_of::<Delivery>() + self.publication.weight()
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Subscribers {
+    table: Table<BTreeSet<u64>>,
+    clients: BTreeMap<u64, Client>,
+    opened: u64,
+    subscriptions: usize,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+struct Client {
+    topics: BTreeSet<Topic>,
+    mailbox: VecDeque<Delivery>,
+    /// `None` after an overflow.
+    bytes: Option<usize>,
+    waker: Waker,
+}
+
+impl Subscribers {
+    pub(super) fn open(&mut self, waker: Waker) -> u64 {
+        self.opened += 1;
+        let client =
+            Client { topics: BTreeSet::new(), mailbox: VecDeque::new(), bytes: Some(0), waker };
+        self.clients.insert(self.opened, client);
+        self.opened
+    }
+
+    /// Removes a client that has no subscriptions.
+    pub(super) fn close(&mut self, id: u64) {
+        self.clients.remove(&id);
+    }
+
+    pub(super) fn has_room(&self, id: u64, topics: &[Topic]) -> bool {
+        let new = topics.iter().filter(|topic| !self.has(id, topic));
+        self.bytes + new.map(Topic::weight).sum::<usize>() <= MAX_SUBSCRIPTIONS
+    }
+
+    /// Returns the topic's new number of subscribers, if it has changed.
+    pub(super) fn add(&mut self, id: u64, topic: &Topic) -> Option<u32> {
+        let topic = self.has_room(id, std::slice::from_ref(topic)).then(|| topic.detached())?;
+        self.clients.get_mut(&id)?.topics.insert(topic.clone()).then_some(())?;
+        self.subscriptions += 1;
+        self.bytes += topic.weight();
+        let ids = self.table.of_mut(topic.kind).entry(topic.name).or_default();
+        ids.insert(id);
+        Some(count(ids))
+    }
+
+    /// Returns the topic's new number of subscribers, if it has changed.
+    pub(super) fn remove(&mut self, id: u64, topic: &Topic) -> Option<u32> {
+        self.clients.get_mut(&id)?.topics.take(topic)?;
+        self.subscriptions -= 1;
+        self.bytes -= topic.weight();
+        let names = self.table.of_mut(topic.kind);
+        let ids = names.get_mut(&topic.name)?;
+        ids.remove(&id);
+        let left = count(ids);
+        if left == 0 {
+            names.remove(&topic.name);
+        }
+        Some(left)
+    }
+
+    /// Puts a message in the mailboxes of its subscribers, and returns their number.
+    pub(super) fn deliver(&mut self, publication: &Publication) -> u64 {
+        let Publication { channel, message, sharded } = publication;
+        let (mut copy, mut receivers) = (None, 0);
+        for (pattern, ids) in self.table.matching(channel, *sharded) {
+            // A slice would keep a whole frame or read buffer alive.
+            let publication = copy.get_or_insert_with(|| {
+                let [channel, message] = [channel, message].map(|one| Bytes::copy_from_slice(one));
+                Rc::new(Publication { channel, message, sharded: *sharded })
+            });
+            receivers += u64::from(count(ids));
+            for id in ids {
+                if let Some(client) = self.clients.get_mut(id) {
+                    let (pattern, publication) = (pattern.cloned(), Rc::clone(publication));
+                    client.push(Delivery { pattern, publication });
+                }
+            }
+        }
+        receivers
+    }
+
+    pub(super) fn pop(&mut self, id: u64) -> Option<Delivery> {
+        let client = self.clients.get_mut(&id)?;
+        let delivery = client.mailbox.pop_front()?;
+        client.bytes = client.bytes.map(|bytes| bytes - delivery.weight());
+        if client.mailbox.is_empty() {
+            client.mailbox.shrink_to(IDLE_CAPACITY);
+        }
+        Some(delivery)
+    }
+
+    pub(super) fn backlog(&self, id: u64) -> Option<usize> {
+        self.clients.get(&id)?.bytes
+    }
+
+    fn has(&self, id: u64, topic: &Topic) -> bool {
+        self.clients.get(&id).is_some_and(|client| client.topics.contains(topic))
+    }
+
+    pub(super) fn topics(&self, id: u64) -> Vec<Topic> {
+        self.clients.get(&id).into_iter().flat_map(|client| &client.topics).cloned().collect()
+    }
+
+    pub(super) fn receivers(&self, channel: &[u8], sharded: bool) -> u64 {
+        self.table.matching(channel, sharded).map(|(_, ids)| u64::from(count(ids))).sum()
+    }
+
+    pub(super) fn count(&self, topic: &Topic) -> u64 {
+        self.table.get(topic).map_or(0, count).into()
+    }
+
+    /// Every topic with its number of subscribers.
+    pub(super) fn counts(&self) -> impl Iterator<Item = (Topic, u32)> {
+        TopicKind::ALL.into_iter().flat_map(|kind| {
+            let names = self.table.of(kind).iter();
+            names.map(move |(name, ids)| (Topic { kind, name: name.clone() }, count(ids)))
+        })
+    }
+
+    pub(super) const fn table(&self) -> &Table<BTreeSet<u64>> {
+        &self.table
+    }
+
+    pub(super) const fn subscriptions(&self) -> usize {
+        self.subscriptions
+    }
+}
+
+impl Client {
+    fn push(&mut self, delivery: Delivery) {
+        let Some(before) = self.bytes else { return };
+        self.bytes = Some(before + delivery.weight()).filter(|bytes| *bytes <= MAX_MAILBOX);
+        if self.bytes.is_some() {
+            self.mailbox.push_back(delivery);
+        } else {
+            self.mailbox = VecDeque::new();
+        }
+        // Each further mebibyte wakes it too, so that it can give up when memory is short.
+        if before == 0 || self.bytes.is_none_or(|bytes| bytes >> 20 != before >> 20) {
+            self.waker.wake_by_ref();
+        }
+    }
+}
+
+fn count(ids: &BTreeSet<u64>) -> u32 {
+    u32::try_from(ids.len()).unwrap_or(u32::MAX)
+}

@@ -1,0 +1,100 @@
+//! Connects the [`Broker`] to the shard's links, groups and replies.
+
+use kvorum_core::format::COLLECTIONS_LEVEL;
+use kvorum_core::{Answer, NodeId, Output, Reply};
+use kvorum_replication::{LeaderPreference, Peers};
+
+use crate::Broker;
+use crate::links::Links;
+use crate::shard::{Shard, Turn};
+use crate::wire::{BrokerMessage, Envelope};
+
+impl Shard {
+    /// The handle through which sessions publish, subscribe and cache scripts.
+    #[must_use]
+    pub const fn broker(&self) -> &Broker {
+        &self.broker
+    }
+
+    /// Replaces the broker with one that sessions already use. Call it before the first step.
+    #[must_use]
+    pub fn with_broker(mut self, broker: Broker) -> Shard {
+        self.broker = broker;
+        self
+    }
+
+    /// Takes a peer's message, which proves the feature level even if this node has not learned it.
+    pub(crate) fn on_broker_message(&self, from: NodeId, message: BrokerMessage) {
+        self.start_broker();
+        self.broker.receive(from, message);
+    }
+
+    /// Moves the broker's messages to the links, as far as they have room.
+    pub(crate) fn run_broker(&mut self, turn: &mut Turn<'_>) {
+        let level = self.control.as_ref().map_or(0, |control| control.feature_level());
+        if level < COLLECTIONS_LEVEL && !self.broker.is_started() {
+            return;
+        }
+        self.start_broker();
+        self.broker.end_of_turn(turn.now.mono, |to, message| {
+            self.links.has_bulk_room(to)
+                && self.links.push(to, &Envelope::Broker(message.clone()), turn.out).is_some()
+        });
+    }
+
+    pub(crate) fn start_broker(&self) {
+        let (me, process) = (self.options.me, self.options.seed);
+        self.broker.start(me, process, self.is_member(me), self.links.connected());
+    }
+
+    /// Delivers the messages that the scripts and transactions of a request have published.
+    pub(crate) fn publish_from(&self, reply: &Reply) {
+        match reply {
+            Reply::Txn(answer) => self.publish_steps(answer),
+            Reply::Batch(replies) => replies.iter().for_each(|reply| self.publish_from(reply)),
+            _ => {}
+        }
+    }
+
+    fn publish_steps(&self, answer: &Answer) {
+        for done in &answer.steps {
+            match &done.output {
+                Output::Txn(inner) => self.publish_steps(inner),
+                Output::Command(reply) => {
+                    for publication in &reply.published {
+                        self.broker.publish(publication);
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+/// What groups know of the other processes.
+pub(crate) struct PeerView<'a> {
+    pub(crate) links: &'a Links,
+    pub(crate) broker: &'a Broker,
+}
+
+impl Peers for PeerView<'_> {
+    fn is_up(&self, node: NodeId) -> bool {
+        self.links.is_up(node)
+    }
+
+    fn has_room(&self, node: NodeId) -> bool {
+        self.links.has_room(node)
+    }
+
+    fn queue(&self, node: NodeId) -> usize {
+        self.links.queue(node)
+    }
+
+    fn leader_preference(&self, node: NodeId) -> LeaderPreference {
+        self.links.leader_preference(node)
+    }
+
+    fn receivers(&self, channel: &[u8], sharded: bool) -> u64 {
+        self.broker.receivers(channel, sharded)
+    }
+}

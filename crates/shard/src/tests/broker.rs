@@ -1,0 +1,300 @@
+//! Pub/sub and the script cache across three nodes and two gateways.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Wake, Waker};
+
+use bytes::Bytes;
+use kvorum_core::{NodeId, Publication};
+use proptest::collection::vec;
+use proptest::prelude::{ProptestConfig, proptest};
+
+use super::world::{World, id};
+use crate::broker::CONFIRM_TIMEOUT;
+use crate::{Broker, Class, MAX_MAILBOX, MAX_SUBSCRIPTIONS, Subscriber, Topic, TopicKind};
+
+const ALL: std::ops::RangeInclusive<usize> = 1..=5;
+
+#[derive(Default)]
+struct Flag(AtomicBool);
+
+impl Wake for Flag {
+    fn wake(self: Arc<Self>) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Flag {
+    fn is_set(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+fn topic(kind: TopicKind, name: &str) -> Topic {
+    Topic { kind, name: name.to_owned().into() }
+}
+
+fn sha(number: usize) -> Vec<u8> {
+    format!("{number:040x}").into_bytes()
+}
+
+fn messages(subscriber: &Subscriber) -> Vec<Bytes> {
+    let deliveries = std::iter::from_fn(|| subscriber.next_message());
+    deliveries.map(|delivery| delivery.publication.message.clone()).collect()
+}
+
+/// Only node 1 has learned the feature level; the others infer it.
+fn cluster() -> World {
+    let mut world = World::new(3, |_| {});
+    world.add_gateway();
+    world.add_gateway();
+    world.node(id(1)).shard.start_broker();
+    world.end_turn(id(1));
+    world.settle();
+    world
+}
+
+impl World {
+    fn broker(&mut self, node: usize) -> Broker {
+        self.node(id(node)).shard.broker().clone()
+    }
+
+    fn confirmation(&mut self, node: usize) -> Arc<Flag> {
+        let flag = Arc::new(Flag::default());
+        let waker = Waker::from(Arc::clone(&flag));
+        if !self.broker(node).confirm(&waker) {
+            waker.wake();
+        }
+        self.end_turn(id(node));
+        flag
+    }
+
+    /// Delivers no more frames than the confirmation needs.
+    fn confirm(&mut self, node: usize) {
+        let flag = self.confirmation(node);
+        while !flag.is_set() {
+            let streams: Vec<_> = self.streams.keys().copied().collect();
+            assert!(streams.into_iter().any(|stream| self.deliver(stream)), "not confirmed");
+        }
+    }
+
+    fn subscribe(&mut self, node: usize, kind: TopicKind, name: &str) -> Subscriber {
+        let subscriber = self.broker(node).subscriber(Waker::noop().clone());
+        assert!(subscriber.subscribe(&topic(kind, name)));
+        self.confirm(node);
+        subscriber
+    }
+
+    fn publish(&mut self, node: usize, channel: &str, message: impl Into<Bytes>) -> u64 {
+        let (channel, message) = (channel.to_owned().into(), message.into());
+        let count = self.broker(node).publish(&Publication { channel, message, sharded: false });
+        self.end_turn(id(node));
+        count
+    }
+
+    fn cache(&mut self, node: usize, number: usize, source: &[u8], loaded: bool) {
+        let now = self.clocks(id(node));
+        self.broker(node).cache_script(&sha(number), source, loaded, now);
+        self.confirm(node);
+    }
+
+    fn knowing(&mut self, number: usize) -> Vec<usize> {
+        ALL.filter(|node| self.broker(*node).script(&sha(number)).is_some()).collect()
+    }
+
+    fn links_of(node: usize) -> Vec<NodeId> {
+        ALL.filter(|other| *other != node && node.min(*other) <= 3).map(id).collect()
+    }
+
+    fn senders(&self) -> BTreeSet<(NodeId, NodeId)> {
+        let busy = self.streams.iter().filter(|(_, frames)| !frames.is_empty());
+        busy.map(|((from, to, _), _)| (*from, *to)).collect()
+    }
+}
+
+#[test]
+fn nothing_is_sent_below_the_feature_level() {
+    let mut world = World::new(3, |_| {});
+    world.settle();
+    let _subscriber = world.subscribe(1, TopicKind::Channel, "a");
+    world.cache(1, 1, b"return 1", true);
+    assert_eq!(world.publish(1, "a", "m"), 1);
+    assert_eq!(world.senders(), BTreeSet::new());
+}
+
+#[test]
+fn a_confirmed_subscription_gets_the_next_message_from_anywhere() {
+    for (at, from) in ALL.flat_map(|at| ALL.map(move |from| (at, from))) {
+        let mut world = cluster();
+        let subscriber = world.subscribe(at, TopicKind::Channel, "a");
+        assert_eq!(world.publish(from, "a", "m"), 1, "from {from} to {at}");
+        world.settle();
+        assert_eq!(messages(&subscriber), ["m"]);
+        drop(subscriber);
+        world.confirm(at);
+        assert_eq!(world.publish(from, "a", "m"), 0);
+    }
+}
+
+#[test]
+fn counts_are_cluster_wide_and_messages_go_only_where_wanted() {
+    let mut world = cluster();
+    let _subscribers = [
+        world.subscribe(2, TopicKind::Channel, "ab"),
+        world.subscribe(2, TopicKind::Channel, "ab"),
+        world.subscribe(5, TopicKind::Pattern, "a*"),
+        world.subscribe(3, TopicKind::Shard, "ab"),
+    ];
+    world.settle();
+    for broker in ALL.map(|node| world.broker(node)) {
+        assert_eq!((broker.receivers(b"ab", false), broker.receivers(b"ab", true)), (3, 1));
+        assert_eq!(broker.subscribers(&topic(TopicKind::Channel, "ab")), 2);
+        assert_eq!(broker.names(TopicKind::Pattern), ["a*".into()].into());
+    }
+    assert_eq!(world.publish(1, "ab", "m"), 3);
+    assert_eq!(world.senders(), [(id(1), id(2)), (id(1), id(5))].into());
+}
+
+#[test]
+fn a_silent_peer_delays_one_confirmation() {
+    let mut world = cluster();
+    let first = world.confirmation(1);
+    for node in [2, 4, 5] {
+        assert!(world.deliver((id(1), id(node), Class::Bulk)));
+        assert!(world.deliver((id(node), id(1), Class::Bulk)));
+    }
+    world.pass(CONFIRM_TIMEOUT / 2);
+    assert!(!first.is_set());
+    world.pass(CONFIRM_TIMEOUT / 2);
+    assert!(first.is_set());
+    let second = world.confirmation(1);
+    for node in [2, 4, 5] {
+        world.deliver((id(1), id(node), Class::Bulk));
+        world.deliver((id(node), id(1), Class::Bulk));
+    }
+    assert!(second.is_set());
+}
+
+#[test]
+fn a_burst_makes_publishers_wait_and_arrives_whole_and_in_order() {
+    let mut world = cluster();
+    let subscriber = world.subscribe(5, TopicKind::Channel, "a");
+    let sent: Vec<Bytes> =
+        (0..20).map(|n| vec![n; if n % 2 == 0 { 1 << 20 } else { 1 }].into()).collect();
+    assert!(!world.broker(4).is_busy());
+    for message in &sent {
+        assert_eq!(world.publish(4, "a", message.clone()), 1);
+    }
+    assert!(world.broker(4).is_busy());
+    world.confirm(4);
+    assert!(!world.broker(4).is_busy());
+    assert!(messages(&subscriber) == sent);
+}
+
+#[test]
+fn the_queue_to_a_peer_that_reads_nothing_is_bounded() {
+    let mut world = cluster();
+    let subscriber = world.subscribe(2, TopicKind::Channel, "a");
+    let large = Bytes::from(vec![0; 1 << 20]);
+    let accepted: u64 = (0..100).map(|_| world.publish(1, "a", large.clone())).sum();
+    assert_eq!((accepted, world.broker(1).stats().dropped), (66, 34));
+    // Scripts cannot be dropped, so the link starts over.
+    let now = world.clocks(id(1));
+    (0..200).for_each(|_| world.broker(1).cache_script(&sha(1), &large, true, now));
+    world.end_turn(id(1));
+    world.settle();
+    assert_eq!(world.knowing(1), [1, 2, 3, 4, 5]);
+    assert_eq!(messages(&subscriber).len(), 2);
+    assert_eq!(world.publish(1, "a", "m"), 1);
+}
+
+#[test]
+fn mailboxes_and_the_subscription_table_are_bounded() {
+    let mut world = World::new(1, |_| {});
+    let [slow, fast] = [(); 2].map(|()| world.subscribe(1, TopicKind::Channel, "a"));
+    for _ in 0..MAX_MAILBOX >> 20 {
+        assert!(slow.backlog().is_some());
+        world.publish(1, "a", vec![0; 1 << 20]);
+        assert_eq!(messages(&fast).len(), 1);
+    }
+    assert_eq!((slow.backlog(), slow.next_message(), fast.backlog()), (None, None, Some(0)));
+    let long = |number: usize| topic(TopicKind::Channel, &format!("{number:03840}"));
+    let added = (0..).take_while(|number| fast.subscribe(&long(*number))).count();
+    assert_eq!(added, MAX_SUBSCRIPTIONS / 4096 - 1);
+    drop(fast);
+    assert!(slow.subscribe(&long(0)));
+}
+
+#[test]
+fn scripts_reach_everyone_and_a_flush_outlasts_an_absence() {
+    let mut world = cluster();
+    world.cache(4, 1, b"return 1", true);
+    assert_eq!(world.knowing(1), [1, 2, 3, 4, 5]);
+    World::links_of(3).into_iter().for_each(|other| world.disconnect(id(3), other));
+    let now = world.clocks(id(5));
+    world.broker(5).flush_scripts(now);
+    world.confirm(5);
+    world.cache(1, 2, b"return 2", false);
+    assert_eq!((world.knowing(1), world.knowing(2)), (vec![3], vec![1, 2, 4, 5]));
+    World::links_of(3).into_iter().for_each(|other| world.connect(id(3), other));
+    world.settle();
+    assert_eq!((world.knowing(1), world.knowing(2)), (vec![], vec![1, 2, 3, 4, 5]));
+    world.restart_blank(id(2));
+    world.settle();
+    assert_eq!(world.broker(2).script(&sha(2)).unwrap(), "return 2");
+}
+
+#[test]
+fn unused_scripts_of_eval_are_evicted_first() {
+    let (mut world, large) = (World::new(1, |_| {}), vec![b' '; 1 << 20]);
+    for number in 0..40 {
+        world.cache(1, number, &large, number == 0);
+        assert!(number < 1 || world.broker(1).script(&sha(1)).is_some());
+    }
+    let cached = (0..40).filter(|number| world.broker(1).script(&sha(*number)).is_some());
+    assert!(cached.eq([0, 1].into_iter().chain(11..40)));
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn link_failures_never_reorder_or_repeat_and_all_converges(
+        events in vec((0..8, 1..=3_usize, ALL), 0..200),
+    ) {
+        let mut world = cluster();
+        let subscribers: Vec<_> = ALL.map(|at| world.subscribe(at, TopicKind::Channel, "a")).collect();
+        let (mut cut, mut extra) = (BTreeSet::new(), Vec::new());
+        for (number, (event, a, b)) in (0_u8..).zip(events) {
+            match event {
+                0 if a < b && cut.insert((a, b)) => world.disconnect(id(a), id(b)),
+                1 if cut.remove(&(a, b)) => world.connect(id(a), id(b)),
+                2 | 3 => drop(world.publish(b, "a", vec![b as u8, number])),
+                4 => {
+                    let subscriber = world.broker(b).subscriber(Waker::noop().clone());
+                    subscriber.subscribe(&topic(TopicKind::Channel, "b"));
+                    extra.push(subscriber);
+                    world.end_turn(id(b));
+                }
+                5 | 6 => while world.deliver((id(b), id(a), Class::Bulk)) {},
+                _ => while world.deliver((id(a), id(b), Class::Bulk)) {},
+            }
+        }
+        // Whoever reaches node 1 reaches everyone.
+        cut.iter().filter(|(a, _)| *a == 1).for_each(|(a, b)| world.connect(id(*a), id(*b)));
+        world.settle();
+        for from in ALL {
+            assert!(!world.broker(from).is_busy());
+            assert_eq!(world.broker(from).receivers(b"b", false), extra.len() as u64);
+            assert_eq!(world.publish(from, "a", vec![from as u8, u8::MAX]), 5);
+        }
+        world.settle();
+        for received in subscribers.iter().map(messages) {
+            for from in ALL {
+                let own = received.iter().filter(|one| one[0] == from as u8).map(|one| one[1]);
+                assert!(own.clone().is_sorted_by(|a, b| a < b) && own.max() == Some(u8::MAX));
+            }
+        }
+    }
+}
