@@ -1,5 +1,6 @@
 //! The clocks of the machine, read in one place.
 
+use std::sync::LazyLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use kvorum_core::{Mono, Now};
@@ -51,6 +52,12 @@ impl Clock {
         // Timers overflow on distant deadlines. The cap moves with the present, so it never passes.
         self.origin + Duration::from_micros(at.min(self.mono() + YEAR).0)
     }
+}
+
+/// The monotonic time since the first call.
+pub(crate) fn stopwatch() -> Duration {
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    START.elapsed()
 }
 
 fn wall_ms() -> u64 {

@@ -12,19 +12,20 @@ mod input;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use kvorum_control::{ClusterState, Command};
 use kvorum_core::{Layout, Now, Outcome, Reply, Request};
+use kvorum_shard::Broker;
 use tokio::io::{AsyncReadExt, copy, sink};
 use tokio::net::TcpStream;
-use tokio::net::tcp::OwnedReadHalf;
-use tokio::sync::Notify;
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::time::{Instant, timeout};
 
 use self::budget::{Budget, DISCONNECT_TIMEOUT, Eviction, RECHECK, Share};
-use self::connection::{Connection, State};
+use self::connection::{Connection, Signal, State};
 use self::input::{Input, KEPT_BYTES, READ_BYTES, next_chunk};
 use crate::client_tls::{ClientTls, Decrypted};
 use crate::handle::Node;
@@ -52,6 +53,7 @@ struct View {
     node: Node,
     now: Cell<Now>,
     budget: Budget,
+    broker: Broker,
 }
 
 impl NodeView for View {
@@ -79,15 +81,25 @@ impl NodeView for View {
         self.node.administer(command, dry_run)
     }
 
+    fn broker(&self) -> Option<&Broker> {
+        Some(&self.broker)
+    }
+
     fn client_buffers_are_full(&self) -> bool {
         self.budget.is_full()
     }
 }
 
 impl Connections {
-    pub(crate) fn new(node: Node, inbox: Rc<Inbox>, buffer_limit: usize) -> Connections {
+    pub(crate) fn new(
+        node: Node,
+        inbox: Rc<Inbox>,
+        broker: Broker,
+        buffer_limit: usize,
+    ) -> Connections {
+        let budget = Budget::new(buffer_limit);
         Connections {
-            view: View { now: Cell::new(node.now()), node, budget: Budget::new(buffer_limit) },
+            view: View { now: Cell::new(node.now()), node, budget, broker },
             inbox,
             open: RefCell::new(Slab::new()),
             dirty: RefCell::default(),
@@ -105,8 +117,11 @@ impl Connections {
         &self,
         stream: TcpStream,
         seal: Option<ClientTls>,
-        session: Box<dyn Session>,
+        mut session: Box<dyn Session>,
     ) {
+        let Ok(local) = stream.local_addr() else { return };
+        let wake = Arc::<Signal>::default();
+        session.attach(Waker::from(Arc::clone(&wake)), local);
         let (mut reader, writer) = stream.into_split();
         let state = State {
             session,
@@ -119,18 +134,16 @@ impl Connections {
             blocked: false,
             paused: false,
             ended: false,
+            disconnected: false,
             closing: false,
             broken: false,
         };
-        let connection = Rc::new(Connection {
-            id: Cell::new(0),
-            writer,
-            wake: Notify::new(),
-            state: RefCell::new(state),
-        });
+        let connection =
+            Rc::new(Connection { id: Cell::new(0), writer, wake, state: RefCell::new(state) });
         let id = self.open.borrow_mut().insert(Rc::clone(&connection));
         connection.id.set(id);
         self.drive(&connection, &mut reader).await;
+        self.disconnect(&connection);
         self.open.borrow_mut().remove(id);
         self.view.budget.update(&mut connection.state.borrow_mut().share, 0);
         if let Some(seal) = &mut connection.state.borrow_mut().seal {
@@ -138,6 +151,7 @@ impl Connections {
         }
         let overflowed = connection.state.borrow().share.overflowed;
         drop(connection);
+        self.run_broker();
         if overflowed {
             // Closing while the client still sends would reset the connection and lose its replies.
             let _ = timeout(DISCONNECT_TIMEOUT, copy(&mut reader, &mut sink())).await;
@@ -154,13 +168,20 @@ impl Connections {
         }
         while let Some(wait) = connection.wait(&self.view.budget) {
             self.inbox.capacity().await;
+            let may_miss_eof = !wait.read && !connection.state.borrow().disconnected;
             let arrived = input.room(connection.is_sealed(), chunk);
             let time_limit = connection.state.borrow().session.timeout();
             offloaded_task =
                 offloaded_task.or_else(|| connection.state.borrow_mut().offloaded_task.take());
             tokio::select! {
                 biased;
-                () = connection.wake.notified() => {}
+                () = connection.wake.task.notified() => {
+                    if connection.wake.take_session() {
+                        self.set_now(self.view.node.now());
+                        self.enter(connection, |session, port| session.woken(port));
+                        self.write(connection);
+                    }
+                }
                 ready = connection.writer.writable(), if wait.write => match ready {
                     Ok(()) => self.resume_writing(connection),
                     Err(_) => connection.state.borrow_mut().broken = true,
@@ -182,6 +203,7 @@ impl Connections {
                     drop(state);
                     self.write(connection);
                 }
+                () = hangup(&connection.writer), if may_miss_eof => self.disconnect(connection),
                 () = recheck(), if wait.throttled => self.resume_writing(connection),
                 () = lose(time_limit, begun), if time_limit.is_some() => {
                     connection.state.borrow_mut().broken = true;
@@ -190,6 +212,25 @@ impl Connections {
             if wait.throttled && self.view.budget.is_full() {
                 self.evict_if_stalled(connection);
             }
+            if connection.state.borrow().ended {
+                self.disconnect(connection);
+            }
+        }
+    }
+
+    /// Tells a session that its client is gone, unless it knows.
+    fn disconnect(&self, connection: &Connection) {
+        if !std::mem::replace(&mut connection.state.borrow_mut().disconnected, true) {
+            self.set_now(self.view.node.now());
+            self.run(connection, |session, port| session.disconnected(port));
+            self.write(connection);
+        }
+    }
+
+    /// Has the shard loop take a turn if a session has given the broker something to send.
+    fn run_broker(&self) {
+        if self.view.broker.needs_turn() && self.inbox.is_empty() {
+            self.inbox.push(Arrival::Broker);
         }
     }
 
@@ -264,31 +305,41 @@ impl Connections {
         }
     }
 
-    /// Runs a session and takes the calls it submits.
+    /// Runs a session, unless it has ended.
     fn enter(
         &self,
         connection: &Connection,
         run: impl FnOnce(&mut dyn Session, &mut Port<'_>) -> Flow,
     ) {
-        let mut state = connection.state.borrow_mut();
-        if state.closing {
-            return;
+        if !connection.state.borrow().closing {
+            self.run(connection, run);
         }
+    }
+
+    /// Runs a session and takes the calls it submits.
+    fn run(
+        &self,
+        connection: &Connection,
+        run: impl FnOnce(&mut dyn Session, &mut Port<'_>) -> Flow,
+    ) {
+        let mut state = connection.state.borrow_mut();
         let State { session, next_call, .. } = &mut *state;
         let mut calls = self.calls.borrow_mut();
         let flow = run(&mut **session, &mut Port::new(&self.view, next_call, &mut calls));
         let offloaded_task = session.offloaded_task();
-        state.closing = flow == Flow::Close;
+        state.closing |= flow != Flow::Continue;
+        state.broken |= flow == Flow::Abort;
         state.account(&self.view.budget);
         state.unanswered += calls.len() + usize::from(offloaded_task.is_some());
         if offloaded_task.is_some() {
             state.offloaded_task = offloaded_task;
-            connection.wake.notify_one();
+            connection.wake.task.notify_one();
         }
         let connection = connection.id.get();
         for (call, request) in calls.drain(..) {
             self.inbox.push(Arrival::Call { connection, call, request });
         }
+        self.run_broker();
     }
 
     /// Writes once to every connection that has output since the last time.
@@ -326,7 +377,7 @@ impl Connections {
         }
         state.blocked = state.has_output();
         if state.blocked || state.paused || state.ended || state.closing || state.broken {
-            connection.wake.notify_one();
+            connection.wake.task.notify_one();
         }
     }
 
@@ -339,7 +390,7 @@ impl Connections {
     pub(crate) fn close_all(&self) {
         for connection in self.open.borrow().iter() {
             connection.state.borrow_mut().ended = true;
-            connection.wake.notify_one();
+            connection.wake.task.notify_one();
         }
     }
 }
@@ -348,6 +399,18 @@ async fn execute(offloaded_task: &mut Option<OffloadedTask>) {
     if let Some(offloaded_task) = offloaded_task {
         offloaded_task.await;
     }
+}
+
+/// Waits for the client's EOF without reading what precedes it.
+async fn hangup(writer: &OwnedWriteHalf) {
+    // Of tokio's interests, only this one is woken by the end of input but not by data.
+    #[cfg(target_os = "linux")]
+    if writer.ready(tokio::io::Interest::PRIORITY).await.is_ok_and(|ready| ready.is_read_closed()) {
+        return;
+    }
+    #[cfg(not(target_os = "linux"))]
+    let _ = writer;
+    std::future::pending().await
 }
 
 /// A function of its own, so that the timer is created only when it is awaited.

@@ -655,6 +655,8 @@ fn shard_options(node: &Options, seed: u64) -> kvorum_shard::Options {
     let leaderless = &mut options.leaderless;
     (leaderless.hints, leaderless.gc_lag, leaderless.gc_interval) =
         (hinted_handoff, gc_lag, gc_interval);
+    options.stopwatch = Some(crate::clock::stopwatch);
+    options.max_value = node.max_value;
     options.anti_entropy_interval = anti_entropy_interval;
     options.background.ceiling = node.background_bytes_per_second;
     options.background.floor = options.background.floor.min(options.background.ceiling);

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use kvorum_core::{Error, Executed, Lsn, Now, Outcome, Version};
 use kvorum_replication::leaderless::quarantine::Discarded;
-use kvorum_shard::{In, Out, Shard};
+use kvorum_shard::{Broker, In, Out, Shard};
 use kvorum_storage::{Fatal, Store, SyncDone};
 
 use crate::recorder::Recorder;
@@ -13,6 +13,8 @@ use crate::recorder::Recorder;
 pub(crate) struct Host {
     /// `None` until bootstrap is complete.
     shard: Option<Shard>,
+    /// Sessions use it before there is a shard.
+    broker: Broker,
     store: Store,
     outputs: Vec<Out>,
     durable: Lsn,
@@ -20,13 +22,13 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    pub(crate) fn new(store: Store, recorder: Recorder) -> Host {
-        Host { shard: None, durable: store.durable(), store, outputs: Vec::new(), recorder }
+    pub(crate) fn new(store: Store, broker: Broker, recorder: Recorder) -> Host {
+        Host { shard: None, broker, durable: store.durable(), store, outputs: Vec::new(), recorder }
     }
 
     /// Installs the shard once the cluster is known.
     pub(crate) fn install(&mut self, now: Now, shard: Shard) {
-        self.shard = Some(shard);
+        self.shard = Some(shard.with_broker(self.broker.clone()));
         self.step(now, In::Durable(self.durable));
     }
 
@@ -106,6 +108,10 @@ impl Host {
 
     pub(crate) const fn shard_mut(&mut self) -> Option<&mut Shard> {
         self.shard.as_mut()
+    }
+
+    pub(crate) const fn broker(&self) -> &Broker {
+        &self.broker
     }
 
     pub(crate) const fn store(&self) -> &Store {

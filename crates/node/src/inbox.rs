@@ -68,6 +68,8 @@ pub(crate) enum Arrival {
     Durable(Lsn),
     /// A piece of background work is done.
     Worked(WorkDone),
+    /// The broker has something to send, which the end of the turn does.
+    Broker,
     /// The periodic timer, every [`TICK`].
     Tick,
     /// A message for the controller.

@@ -61,6 +61,10 @@ pub use kvorum_replication::leaderless::quarantine::{Cause, Entry as Quarantined
 pub use guard::{Guard, Proof, Remote};
 pub use incoming::{Connection, Incoming, Permit};
 pub use keys::{KeyChange, MasterKeySource};
+pub use kvorum_shard::{
+    Broker, BrokerStats, Delivery, MAX_CHANNEL, MAX_MAILBOX, MAX_SUBSCRIPTIONS, Subscriber, Topic,
+    TopicKind,
+};
 pub use kvorum_storage::{EngineKind, KeyId, KeyStatus, MasterKey};
 pub use kvorum_tls::{Files, ListenerKind, NodeTls};
 pub use options::{Advertised, Convergence, Options, PeerAddress, WalSync};

@@ -7,11 +7,13 @@
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use kvorum_control::{ClusterState, Command, Plan};
-use kvorum_core::{Layout, Now, Outcome, Reply, Request};
+use kvorum_core::{Layout, NodeId, Now, Outcome, Reply, Request};
+use kvorum_shard::Broker;
 
 use crate::status::Status;
 
@@ -26,6 +28,9 @@ pub trait Protocol: Send + 'static {
     /// A session for a new connection. `user` is whom the client's certificate is for, if it has
     /// shown one.
     fn open(&mut self, client: SocketAddr, user: Option<Arc<str>>) -> Box<dyn Session>;
+
+    /// Periodic work, about once a second.
+    fn tick(&mut self) {}
 }
 
 /// Work that a session awaits off the shard thread, such as verifying a password.
@@ -36,6 +41,21 @@ pub type PendingPlan = Pin<Box<dyn Future<Output = Outcome<Plan>> + Send>>;
 
 /// The state of one connection.
 pub trait Session {
+    /// The first call. Waking `waker`, from any thread, leads to [`Session::woken`]. `local` is the
+    /// address that the client has connected to.
+    fn attach(&mut self, _waker: Waker, _local: SocketAddr) {}
+
+    /// Tells that the waker of [`Session::attach`] was woken; may submit calls.
+    fn woken(&mut self, _port: &mut Port<'_>) -> Flow {
+        Flow::Continue
+    }
+
+    /// Tells, exactly once, that the client has stopped sending or the connection ends. May submit
+    /// calls, which are answered only while the connection lasts.
+    fn disconnected(&mut self, _port: &mut Port<'_>) -> Flow {
+        Flow::Continue
+    }
+
     /// Takes what has arrived so far, consumes the complete commands of it, and submits their
     /// calls. What is left in `input` is offered again together with the next bytes; a session
     /// that holds complete commands back keeps them itself and goes on in [`Session::complete`].
@@ -96,6 +116,8 @@ pub enum Flow {
     Continue,
     /// It is closed as soon as the output has been written.
     Close,
+    /// It is closed at once, and unwritten output is discarded.
+    Abort,
 }
 
 /// Identifies a call within its session.
@@ -125,6 +147,28 @@ pub trait NodeView {
     /// metadata. The caller checks permissions.
     fn administer(&self, _command: Command, _dry_run: bool) -> PendingPlan {
         Box::pin(async { Err(kvorum_core::Error::NotServing("it has no control plane".into())) })
+    }
+
+    /// The id of this node or gateway.
+    fn id(&self) -> NodeId {
+        self.status().id
+    }
+
+    /// Pub/sub and the script cache; only on the shard thread.
+    fn broker(&self) -> Option<&Broker> {
+        None
+    }
+
+    /// The source of a cached script, by its SHA-1 in lower-case hex.
+    fn script(&self, sha: &[u8]) -> Option<Bytes> {
+        self.broker()?.script(sha)
+    }
+
+    /// Caches the script of an EVAL here, and soon on the other nodes.
+    fn cache_script(&self, sha: Bytes, source: Bytes) {
+        if let Some(broker) = self.broker() {
+            broker.cache_script(&sha, &source, false, self.now());
+        }
     }
 
     /// Whether all connections together buffer more than the client buffer limit.

@@ -41,7 +41,7 @@ use crate::inbox::{Arrival, Inbox, SyncDone};
 use crate::options::Options;
 use crate::peer::Links;
 use crate::recorder::RequestSummary;
-use crate::telemetry::{EventMetrics, TurnMetrics, seconds};
+use crate::telemetry::{BrokerMetrics, EventMetrics, TurnMetrics, seconds};
 use crate::traces::SpanContext;
 
 /// How long a stopping node waits for pending requests.
@@ -64,6 +64,7 @@ pub(crate) struct ShardLoop {
     sent: bool,
     metrics: TurnMetrics,
     events: EventMetrics,
+    broker_metrics: BrokerMetrics,
 }
 
 impl ShardLoop {
@@ -99,6 +100,7 @@ impl ShardLoop {
             sent: false,
             metrics: TurnMetrics::new(),
             events: EventMetrics::new(),
+            broker_metrics: BrokerMetrics::new(),
         })
     }
 
@@ -209,7 +211,9 @@ impl ShardLoop {
             }
             Arrival::Durable(lsn) => self.host.step(now, In::Durable(lsn)),
             Arrival::Worked(done) => self.host.store_mut().work_done(done),
+            Arrival::Broker => {}
             Arrival::Tick => {
+                self.broker_metrics.record(self.host.broker().stats());
                 self.controller.tick(&mut self.host, now);
                 self.sync_on_tick()?;
             }

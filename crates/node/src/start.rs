@@ -14,6 +14,7 @@ use kvorum_cluster::bootstrap::Membership;
 use kvorum_cluster::gateway;
 use kvorum_core::Error;
 use kvorum_engines::{Fjall, Redb, Sqlite};
+use kvorum_shard::Broker;
 use kvorum_storage::{EngineKind, MemDisk, OpenEngine, OpenError, RealDisk, Recovery, Seed, Store};
 use kvorum_tls::ListenerKind;
 use tokio::net::{TcpListener, UdpSocket};
@@ -163,8 +164,13 @@ async fn prepare(
     let inbox = Rc::new(Inbox::default());
     spawn_local(Rc::clone(&inbox).forward_commands(taken));
     spawn_local(Rc::clone(&inbox).generate_ticks(clock));
-    let connections =
-        Rc::new(Connections::new(node.clone(), Rc::clone(&inbox), options.client_buffer_bytes));
+    let broker = Broker::default();
+    let connections = Rc::new(Connections::new(
+        node.clone(),
+        Rc::clone(&inbox),
+        broker.clone(),
+        options.client_buffer_bytes,
+    ));
     for (incoming, protocol) in listeners {
         spawn_local(listener::accept(incoming, protocol, Rc::clone(&connections)));
     }
@@ -176,7 +182,7 @@ async fn prepare(
     let ourselves = announcement(&options, peer_address.port(), gossip_port);
     let controller =
         Controller::start(&options, &shared, &inbox, &links, bootstrap, ourselves, socket);
-    let host = Host::new(store, Recorder::new(process, options.tracer.clone()));
+    let host = Host::new(store, broker, Recorder::new(process, options.tracer.clone()));
     let shard_loop = ShardLoop::new(&options, shared, inbox, connections, links, host, controller)
         .map_err(|error| StartError::Failed(format!("cannot start a thread: {error}")))?;
     Ok(report(ready, Ok(node)).then_some(shard_loop))

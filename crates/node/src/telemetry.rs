@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use kvorum_core::NodeId;
 use kvorum_replication::Event;
+use kvorum_shard::BrokerStats;
 use metrics::{
     Counter, Gauge, Histogram, counter, describe_counter, describe_gauge, describe_histogram,
     gauge, histogram,
@@ -44,6 +45,39 @@ impl TurnMetrics {
             sync: histogram!("kvorum_wal_sync_seconds"),
             sync_records: histogram!("kvorum_wal_sync_records"),
         }
+    }
+}
+
+/// The metrics of pub/sub and the script cache.
+pub(crate) struct BrokerMetrics {
+    subscriptions: Gauge,
+    published: Counter,
+    dropped: Counter,
+    script_bytes: Gauge,
+}
+
+impl BrokerMetrics {
+    pub(crate) fn new() -> BrokerMetrics {
+        describe_gauge!("kvorum_pubsub_subscriptions", "Subscriptions of this node's clients");
+        describe_counter!("kvorum_pubsub_published_total", "Messages published through this node");
+        describe_counter!(
+            "kvorum_pubsub_dropped_total",
+            "Messages dropped because the queue to a peer was full"
+        );
+        describe_gauge!("kvorum_script_cache_bytes", "Size of the cached Lua scripts");
+        BrokerMetrics {
+            subscriptions: gauge!("kvorum_pubsub_subscriptions"),
+            published: counter!("kvorum_pubsub_published_total"),
+            dropped: counter!("kvorum_pubsub_dropped_total"),
+            script_bytes: gauge!("kvorum_script_cache_bytes"),
+        }
+    }
+
+    pub(crate) fn record(&self, stats: BrokerStats) {
+        self.subscriptions.set(stats.subscriptions as f64);
+        self.published.absolute(stats.published);
+        self.dropped.absolute(stats.dropped);
+        self.script_bytes.set(stats.script_bytes as f64);
     }
 }
 

@@ -2,6 +2,9 @@
 
 use std::cell::{Cell, RefCell};
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Wake;
 
 use bytes::Buf;
 use tokio::net::tcp::OwnedWriteHalf;
@@ -19,9 +22,29 @@ const PENDING_BYTES: usize = 1 << 20;
 pub(super) struct Connection {
     pub(super) id: Cell<u64>,
     pub(super) writer: OwnedWriteHalf,
-    /// Tells the task to look at the state again.
-    pub(super) wake: Notify,
+    pub(super) wake: Arc<Signal>,
     pub(super) state: RefCell<State>,
+}
+
+/// Tells a connection's task to look at the state again. As a waker, it has the session run too.
+#[derive(Default)]
+pub(super) struct Signal {
+    pub(super) task: Notify,
+    session: AtomicBool,
+}
+
+impl Signal {
+    /// Whether the session was woken since the last call.
+    pub(super) fn take_session(&self) -> bool {
+        self.session.swap(false, Ordering::AcqRel)
+    }
+}
+
+impl Wake for Signal {
+    fn wake(self: Arc<Self>) {
+        self.session.store(true, Ordering::Release);
+        self.task.notify_one();
+    }
 }
 
 pub(super) struct State {
@@ -42,6 +65,8 @@ pub(super) struct State {
     pub(super) paused: bool,
     /// The client sends nothing more.
     pub(super) ended: bool,
+    /// [`Session::disconnected`] was called.
+    pub(super) disconnected: bool,
     /// The session wants to be closed when its output is written.
     pub(super) closing: bool,
     /// The connection is of no use any more.

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -12,13 +13,16 @@ use tokio::net::TcpStream;
 
 use crate::world::{Running, World, eventually};
 
-/// Lines: `put KEY VALUE`, `get KEY`, `big N` (N bytes of answer), `quit`.
+/// Lines: `put KEY VALUE`, `get KEY`, `big N` (N bytes of answer), `quit`, `wake`, `stall` (reads
+/// no more until the client is gone).
 struct Toy;
 
 #[derive(Default)]
 struct ToySession {
     output: BytesMut,
     pending: usize,
+    stalled: bool,
+    waker: Option<Waker>,
 }
 
 impl Protocol for Toy {
@@ -36,6 +40,23 @@ impl Protocol for Toy {
 }
 
 impl Session for ToySession {
+    fn attach(&mut self, waker: Waker, _: SocketAddr) {
+        self.waker = Some(waker);
+    }
+
+    fn woken(&mut self, _: &mut Port<'_>) -> Flow {
+        self.output.extend_from_slice(b"woken\n");
+        Flow::Continue
+    }
+
+    fn disconnected(&mut self, _: &mut Port<'_>) -> Flow {
+        if !self.stalled {
+            return Flow::Continue;
+        }
+        self.output.extend_from_slice(b"gone\n");
+        Flow::Close
+    }
+
     fn receive(&mut self, input: &mut BytesMut, port: &mut Port<'_>) -> Flow {
         while let Some(end) = input.iter().position(|&byte| byte == b'\n') {
             let line = String::from_utf8(input.split_to(end + 1).to_vec()).unwrap();
@@ -52,6 +73,15 @@ impl Session for ToySession {
                 }
                 ["big", len] => {
                     self.output.resize(self.output.len() + len.parse::<usize>().unwrap(), b'x');
+                    continue;
+                }
+                ["wake"] => {
+                    let waker = self.waker.clone().unwrap();
+                    std::thread::spawn(move || waker.wake());
+                    continue;
+                }
+                ["stall"] => {
+                    self.stalled = true;
                     continue;
                 }
                 ["quit"] => {
@@ -96,7 +126,7 @@ impl Session for ToySession {
     }
 
     fn pending_bytes(&self) -> usize {
-        self.pending * 100
+        if self.stalled { usize::MAX } else { self.pending * 100 }
     }
 }
 
@@ -126,6 +156,22 @@ async fn a_session_gets_every_answer_even_after_its_client_has_finished_sending(
     assert_eq!(heard, "0 written\n");
     let heard = talk(address, "get a\nput b 2\nget a\nquit\n").await;
     assert!(heard.ends_with("bye\n"), "{heard}");
+    node.stop().await;
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_session_that_does_not_read_is_woken_and_learns_that_its_client_is_gone() {
+    let world = World::new(1);
+    let (node, address) = toy_node(&world).await;
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    stream.write_all(b"stall\nwake\n").await.unwrap();
+    let mut heard = vec![0; 6];
+    stream.read_exact(&mut heard).await.unwrap();
+    stream.write_all(b"unread\n").await.unwrap();
+    stream.shutdown().await.unwrap();
+    stream.read_to_end(&mut heard).await.ok();
+    assert_eq!(heard, b"woken\ngone\n");
     node.stop().await;
 }
 
