@@ -81,6 +81,12 @@ pub fn parse_integer(text: &[u8]) -> Option<i64> {
 /// A double other than NaN. Infinity must be spelled out, and underflow to zero is an error.
 pub(crate) fn parse_double(text: &[u8]) -> Option<f64> {
     let text = std::str::from_utf8(text).ok()?;
+    if let Some((sign @ ("" | "+" | "-"), digits)) = text.split_once("0x") {
+        return i64::from_str_radix(&format!("{sign}0{digits}"), 16)
+            .ok()
+            .filter(|_| !digits.is_empty())
+            .map(|n| n as f64);
+    }
     let number: f64 = text.parse().ok().filter(|number: &f64| !number.is_nan())?;
     let mantissa = text.split(['e', 'E']).next()?;
     let has_digits = || mantissa.contains(|c| ('1'..='9').contains(&c));

@@ -29,6 +29,7 @@ pub struct Db<'e, 'a> {
     pub(crate) slot: Option<Slot>,
     pub(crate) published: Vec<Publication>,
     blocked: Option<Vec<Bytes>>,
+    in_script: bool,
 }
 
 /// Runs a command as the step with this key.
@@ -41,15 +42,23 @@ pub(crate) fn interpret(
 ) -> Result<CommandReply, CommandError> {
     let slots = evaluation.slots;
     let slot = (slots.end().get() - slots.start().get() + 1 < SLOTS).then(|| Slot::of(key));
-    let mut db =
-        Db { evaluation, budget, keyspace, command, slot, published: Vec::new(), blocked: None };
+    let mut db = Db {
+        evaluation,
+        budget,
+        keyspace,
+        command,
+        slot,
+        published: Vec::new(),
+        blocked: None,
+        in_script: false,
+    };
     let frame = db.run()?;
     let reply = CommandReply {
         frame,
         blocked: db.blocked.take(),
         published: std::mem::take(&mut db.published),
     };
-    db.meter().reply(reply.weight())?;
+    db.meter().reply(reply.frame.weight())?;
     Ok(reply)
 }
 
@@ -66,6 +75,7 @@ impl<'a> Db<'_, 'a> {
             slot,
             published: Vec::new(),
             blocked: None,
+            in_script: true,
         };
         let frame = db.run()?;
         self.published.append(&mut db.published);
@@ -136,6 +146,11 @@ impl<'a> Db<'_, 'a> {
     /// Whether the command has blocked before and is being tried again.
     pub(crate) const fn is_woken(&self) -> bool {
         self.evaluation.environment.woken
+    }
+
+    /// Whether a script has called the command.
+    pub(crate) const fn in_script(&self) -> bool {
+        self.in_script
     }
 
     /// The header of a key that has not expired.

@@ -23,6 +23,8 @@ pub enum BeginSearch {
     Index(usize),
     /// After the first occurrence of a keyword from an index on.
     Keyword(&'static str, usize),
+    /// Where the command's own parser finds it; "unknown" in COMMAND.
+    Parsed(fn(&[&[u8]]) -> Option<usize>),
 }
 
 /// The extent of a [`KeySpec`].
@@ -92,20 +94,37 @@ impl KeySpec {
         range.step_by(step)
     }
 
-    /// Its keys, each with the permissions that it needs.
-    pub(crate) fn keys(&self, words: &[Bytes]) -> impl Iterator<Item = (Bytes, Verbs)> {
-        let verbs = match self.flags {
+    /// The permissions that its keys need.
+    #[must_use]
+    pub fn verbs(&self) -> Verbs {
+        match self.flags {
             ["RO", ..] => Verbs::READ,
             ["RM", ..] => Verbs::DELETE,
             [_, "access", ..] => Verbs::READ | Verbs::WRITE | Verbs::TXN,
             _ => Verbs::WRITE,
-        };
+        }
+    }
+
+    /// Its keys, each with the permissions that it needs.
+    pub(crate) fn keys(&self, words: &[Bytes]) -> impl Iterator<Item = (Bytes, Verbs)> {
+        let verbs = self.verbs();
         self.indexes(words).filter_map(move |index| Some((words.get(index)?.clone(), verbs)))
     }
 
     fn locate(&self, words: &[impl AsRef<[u8]>]) -> Option<(std::ops::Range<usize>, usize)> {
         let first = match self.begin {
             BeginSearch::Index(index) => index,
+            BeginSearch::Parsed(find) => {
+                find(&words.iter().map(AsRef::as_ref).collect::<Vec<_>>())?
+            }
+            BeginSearch::Keyword("STREAMS", _) => {
+                // A group or consumer may be named like the keyword.
+                let mut index = 1;
+                while !is(words.get(index)?.as_ref(), "STREAMS") {
+                    index += if is(words.get(index)?.as_ref(), "GROUP") { 3 } else { 1 };
+                }
+                index + 1
+            }
             BeginSearch::Keyword(keyword, from) => {
                 from + 1 + words.get(from..)?.iter().position(|word| is(word.as_ref(), keyword))?
             }

@@ -18,6 +18,7 @@ mod db;
 mod decimal;
 mod deletions;
 mod error;
+mod error_codes;
 mod evaluate;
 mod key_spec;
 mod meter;
@@ -27,6 +28,8 @@ mod reader;
 mod redis;
 mod runtime;
 mod spec;
+#[cfg(test)]
+mod testing;
 mod time_offset;
 
 pub use args::parse_integer;
@@ -38,7 +41,8 @@ pub use key_spec::{BeginSearch, FindKeys, KeySpec};
 pub use overlay::{CorruptValue, FullKey, Overlay, Savepoint};
 pub use plan::{Invocation, Plan, Render};
 pub use reader::{ReadError, Reader, ends_batch};
-pub use redis::{BlockingTimeout, blocking_timeout, find, specs, transaction};
+pub use redis::{BlockingTimeout, blocking_timeout, find, specs, string_encoding, transaction};
+pub use redis::{SetOptions, TimeUnit, time_to_live};
 pub use runtime::{Environment, Runtime};
 pub use spec::{Run, Spec};
 pub use time_offset::TimeOffset;

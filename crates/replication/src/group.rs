@@ -152,6 +152,11 @@ pub trait Peers {
     fn leader_preference(&self, _node: NodeId) -> LeaderPreference {
         LeaderPreference::Willing
     }
+
+    /// How many subscriptions in the cluster match a channel, or a shard channel.
+    fn receivers(&self, _channel: &[u8], _sharded: bool) -> u64 {
+        0
+    }
 }
 
 /// Identifies a client request to the driver that submitted it.

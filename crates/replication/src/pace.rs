@@ -16,6 +16,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use kvorum_commands::Runtime;
 use kvorum_core::{Mono, NodeId, ScanLimit};
 
 pub use background::{Background, BackgroundLimits, Grant};
@@ -50,6 +51,8 @@ pub struct Pace {
     pub kept_logs: KeptLogs,
     /// The partitions whose repairs may exceed the limits of a full store.
     pub overdraft: Overdraft,
+    /// The Lua state, and the time that interpreted commands have taken.
+    pub runtime: Runtime,
     /// When this process opened its first Raft group.
     pub(crate) raft_start: Option<Mono>,
     /// By node id. Few, so a search is cheaper than a table.

@@ -25,6 +25,7 @@
 //! The field encodings are in [`kvorum_core::codec`].
 
 mod catch_up;
+mod command;
 mod decode;
 mod encode;
 mod horizon;

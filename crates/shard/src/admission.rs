@@ -168,8 +168,8 @@ fn of_key(layout: &Layout, keyspace: &Keyspace, key: &[u8]) -> Result<PartitionI
 
 /// In a sharded keyspace all keys of a transaction lie in one slot, so that no split can part them.
 fn of_txn(layout: &Layout, keyspace: &Keyspace, txn: &Txn) -> Result<PartitionId, Error> {
-    if txn.operations() > limits::MAX_TXN_OPS {
-        let text = format!("a transaction has at most {} operations", limits::MAX_TXN_OPS);
+    if txn.operations() > limits::MAX_EXEC_OPS {
+        let text = format!("a transaction has at most {} operations", limits::MAX_EXEC_OPS);
         return Err(Error::invalid(text));
     }
     if txn.depth() > Txn::MAX_DEPTH {

@@ -1,1 +1,229 @@
-//! Model-based tests of the map and the tree.
+//! Model-based tests of the map and the tree, and of the life cycle of pages.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use kvorum_core::{Frame, Hlc, KeyspaceId};
+use proptest::prelude::{Strategy, any, prop, proptest};
+use proptest::test_runner::Config;
+
+use super::{GARBAGE, expire, pages_of_garbage};
+use crate::command_version;
+use crate::testing::{Client, text};
+
+/// Short, near the inline limit, or in an overflow page.
+fn word(number: u32) -> String {
+    format!("{number:0width$}", width = [1, 1, 40, 128, 129, 700][number as usize % 6])
+}
+
+fn pages(client: &Client) -> Vec<Bytes> {
+    client
+        .store
+        .records
+        .keys()
+        .filter(|key| key.0 == KeyspaceId::DEFAULT.pages())
+        .map(|key| key.2.clone())
+        .collect()
+}
+
+/// Does what the sweep does.
+fn collect_garbage(client: &mut Client) {
+    let markers: Vec<Bytes> =
+        pages(client).iter().filter_map(|key| pages_of_garbage(key)).collect();
+    let is_garbage = |key: &Bytes| {
+        key.starts_with(GARBAGE) || markers.iter().any(|prefix| key.starts_with(prefix))
+    };
+    for key in client
+        .store
+        .records
+        .keys()
+        .rev()
+        .filter(|key| is_garbage(&key.2))
+        .cloned()
+        .collect::<Vec<_>>()
+    {
+        expire(&mut client.overlay, &mut client.store, key, command_version(Hlc(1), 0));
+    }
+    client.apply();
+}
+
+/// MEMORY USAGE adds up exactly the stored records, so no page has leaked.
+fn assert_no_leak(client: &mut Client, key: &str) {
+    client.apply();
+    collect_garbage(client);
+    let records = client.store.records.values();
+    let stored: usize = records.map(|record| 64 + record.value.as_ref().unwrap().len()).sum();
+    let expected = if stored == 0 { "nil".to_owned() } else { (stored + key.len()).to_string() };
+    assert_eq!(client.run(&format!("MEMORY USAGE {key}")), expected);
+}
+
+fn steps() -> impl Strategy<Value = Vec<(u8, u32, u32, bool)>> {
+    prop::collection::vec((0..8_u8, 0..3000_u32, 1..600_u32, any::<bool>()), 1..60)
+}
+
+proptest! {
+    #![proptest_config(Config { cases: 32, failure_persistence: None, ..Config::default() })]
+
+    #[test]
+    fn a_list_behaves_like_a_vector(steps in steps()) {
+        let (mut client, mut model) = (Client::default(), Vec::<String>::new());
+        for (kind, at, count, gathers) in steps {
+            client.gathers = gathers;
+            let words: Vec<String> = (at..at + count).map(word).collect();
+            let (index, count) = (at as usize % model.len().max(1), (count as usize).min(model.len()));
+            match kind {
+                0 | 1 => {
+                    client.run(&format!("RPUSH l {}", words.join(" ")));
+                    model.extend(words);
+                }
+                2 => {
+                    client.run(&format!("LPUSH l {}", words.join(" ")));
+                    model.splice(..0, words.into_iter().rev());
+                }
+                _ if model.is_empty() => {}
+                3 => {
+                    let popped: Vec<String> = model.drain(..count).collect();
+                    assert_eq!(client.run(&format!("LPOP l {count}")), format!("[{}]", popped.join(" ")));
+                }
+                4 => {
+                    client.run(&format!("LTRIM l {} -{count}", index / 8));
+                    model.truncate(model.len() + 1 - count);
+                    model.drain(..(index / 8).min(model.len()));
+                }
+                5 => {
+                    client.run(&format!("LSET l {index} {}", words[0]));
+                    model[index].clone_from(&words[0]);
+                }
+                6 => {
+                    client.run(&format!("LINSERT l BEFORE {} {}", model[index], words[0]));
+                    model.insert(model.iter().position(|one| *one == model[index]).unwrap(), words[0].clone());
+                }
+                _ => {
+                    let removed = model[index].clone();
+                    client.run(&format!("LREM l 0 {removed}"));
+                    model.retain(|one| *one != removed);
+                }
+            }
+            assert_eq!(client.run("LLEN l"), model.len().to_string());
+        }
+        assert_eq!(client.run("LRANGE l 0 -1"), format!("[{}]", model.join(" ")));
+        assert_no_leak(&mut client, "l");
+    }
+
+    #[test]
+    fn a_hash_behaves_like_a_map_and_a_scan_misses_nothing_that_stays(steps in steps()) {
+        let (mut client, mut model) = (Client::default(), BTreeMap::new());
+        let (mut cursor, mut unseen) = ("0".to_owned(), BTreeSet::new());
+        for (kind, at, count, gathers) in steps {
+            client.gathers = gathers;
+            if kind < 3 {
+                let pairs: Vec<_> = (at..at + count).map(|n| (word(n), word(n / 7 + count))).collect();
+                let added = pairs.iter().filter(|(f, v)| model.insert(f.clone(), v.clone()).is_none()).count();
+                let words: Vec<_> = pairs.into_iter().map(|(f, v)| format!("{f} {v}")).collect();
+                assert_eq!(client.run(&format!("HSET h {}", words.join(" "))), added.to_string());
+            } else {
+                let fields: Vec<_> = (at / 2..at / 2 + 3 * count).map(word).collect();
+                let removed = fields.iter().filter(|field| model.remove(*field).is_some()).count();
+                assert_eq!(client.run(&format!("HDEL h {}", fields.join(" "))), removed.to_string());
+                unseen.retain(|field| model.contains_key(field));
+            }
+            if cursor == "0" {
+                unseen = model.keys().cloned().collect();
+            }
+            let Frame::Array(reply) = client.call(["HSCAN", "h", &cursor, "COUNT", "200"]) else { panic!() };
+            let Frame::Array(items) = &reply[1] else { panic!() };
+            for pair in items.chunks(2) {
+                assert_eq!(model.get(&text(&pair[0])), Some(&text(&pair[1])));
+                unseen.remove(&text(&pair[0]));
+            }
+            cursor = text(&reply[0]);
+            assert!(cursor != "0" || unseen.is_empty());
+        }
+        let Frame::Map(all) = client.call(["HGETALL", "h"]) else { panic!() };
+        assert_eq!(all.len(), model.len());
+        assert_eq!(all.iter().map(|(f, v)| (text(f), text(v))).collect::<BTreeMap<_, _>>(), model);
+        assert_no_leak(&mut client, "h");
+    }
+}
+
+fn fill(client: &mut Client, command: &str, count: u32, words: impl Fn(u32) -> String) {
+    for start in (0..count).step_by(1000) {
+        client.run(&format!(
+            "{command} {}",
+            (start..start + 1000).map(&words).collect::<Vec<_>>().join(" ")
+        ));
+    }
+}
+
+#[test]
+fn one_element_costs_a_few_pages_whatever_the_size() {
+    let mut client = Client::default();
+    fill(&mut client, "RPUSH l", 100_000, |n| format!("element:{n}"));
+    fill(&mut client, "HSET h", 100_000, |n| format!("field:{n} value"));
+    fill(&mut client, "ZADD z", 100_000, |n| format!("{n} member:{n}"));
+    client.gathers = true;
+    for line in [
+        "LINDEX l 50000",
+        "LSET l 777 x",
+        "LPOP l",
+        "HSET h f v",
+        "ZADD z 5 m",
+        "ZRANK z member:70000",
+        "DEL z",
+    ] {
+        client.store.reads = 0;
+        assert!(!client.run(line).starts_with('-'), "{line}");
+        let (reads, written) = (client.store.reads, client.apply());
+        assert!(reads <= 8 && written <= 6 << 10, "{line}: {reads} reads, {written} bytes");
+    }
+}
+
+#[test]
+fn an_entry_logs_only_the_last_state_of_a_page() {
+    let mut client = Client::default();
+    client.gathers = true;
+    for number in 0..100 {
+        client.run(&format!("RPUSH l {number}"));
+    }
+    assert!(client.apply() < 600);
+}
+
+#[test]
+fn every_way_of_losing_a_collection_frees_its_pages() {
+    for line in [
+        "DEL l",
+        "SET l x",
+        "PEXPIREAT l 1",
+        "RENAME s l",
+        "COPY s l REPLACE",
+        "LTRIM l 1 0",
+        "SORT none STORE l",
+        "FLUSHDB",
+    ] {
+        let mut client = Client::default();
+        client.now_ms = 1000;
+        client.run("SET s x");
+        fill(&mut client, "RPUSH l", 1000, word);
+        assert!(!client.run(line).starts_with('-'), "{line}");
+        collect_garbage(&mut client);
+        assert_eq!(pages(&client), Vec::<Bytes>::new(), "{line}");
+    }
+}
+
+#[test]
+fn a_copy_is_independent_and_a_rename_within_a_slot_moves_no_page() {
+    let mut client = Client::default();
+    fill(&mut client, "RPUSH {a}1", 1000, word);
+    let (all, before) = (client.run("LRANGE {a}1 0 -1"), pages(&client));
+    client.check(&[
+        ("EXPIRE {a}1 100", "1"),
+        ("RENAME {a}1 {a}2", "OK"),
+        ("TTL {a}2", "100"),
+        ("EXISTS {a}1", "0"),
+    ]);
+    assert_eq!(pages(&client), before);
+    client.gathers = true;
+    client.check(&[("COPY {a}2 {a}3", "1"), ("LTRIM {a}2 1 0", "OK"), ("RENAME {a}3 b", "OK")]);
+    assert_no_leak(&mut client, "b");
+    assert_eq!(client.run("LRANGE b 0 -1"), all);
+}

@@ -1,5 +1,210 @@
-//! Hash commands.
+//! Hash commands. A hash is the map of its collection.
 
-use crate::spec::Spec;
+use bytes::Bytes;
+use kvorum_core::{Frame, Refusal, ValueType};
 
-pub(super) const SPECS: &[Spec] = &[];
+use super::scan::scan_map;
+use crate::args::{Args, is, parse_integer};
+use crate::collection::{Element, Map};
+use crate::db::Db;
+use crate::decimal;
+use crate::error::{ErrorReply, Result, fail, syntax};
+use crate::spec::{Kind, Spec, first, row};
+
+const WRITE: Kind = ("hash", &["write", "denyoom", "fast"]);
+const DELETE: Kind = ("hash", &["write", "fast"]);
+const LOOKUP: Kind = ("hash", &["readonly", "fast"]);
+const READ: Kind = ("hash", &["readonly"]);
+
+pub(super) const SPECS: &[Spec] = &[
+    row(("hset", -4), WRITE, first::UPDATE, hset, "Sets fields of a hash."),
+    row(("hmset", -4), WRITE, first::UPDATE, hmset, "Sets fields of a hash, and answers OK."),
+    row(("hsetnx", 4), WRITE, first::INSERT, hsetnx, "Sets a field if it does not exist."),
+    row(("hincrby", 4), WRITE, first::MODIFY, hincrby, "Adds an integer to a field."),
+    row(("hincrbyfloat", 4), WRITE, first::MODIFY, hincrbyfloat, "Adds a decimal to a field."),
+    row(("hdel", -3), DELETE, first::REMOVE, hdel, "Deletes fields of a hash."),
+    row(("hget", 3), LOOKUP, first::READ, hget, "Returns the value of a field."),
+    row(("hmget", -3), LOOKUP, first::READ, hmget, "Returns the values of several fields."),
+    row(("hexists", 3), LOOKUP, first::INSPECT, hexists, "Tells whether a field exists."),
+    row(("hstrlen", 3), LOOKUP, first::INSPECT, hstrlen, "Returns the length of a field's value."),
+    row(("hlen", 2), LOOKUP, first::INSPECT, hlen, "Returns the number of fields."),
+    row(("hgetall", 2), READ, first::READ, hgetall, "Returns all fields and values."),
+    row(("hkeys", 2), READ, first::READ, hkeys, "Returns all fields."),
+    row(("hvals", 2), READ, first::READ, hvals, "Returns all values."),
+    row(("hrandfield", -2), READ, first::READ, hrandfield, "Returns random fields."),
+    row(("hscan", -3), READ, first::READ, hscan, "Iterates over fields and values."),
+];
+
+fn hset(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    set_fields(db, args, "hset").map(Frame::Integer)
+}
+
+fn hmset(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    set_fields(db, args, "hmset").map(|_| Frame::OK)
+}
+
+fn set_fields(db: &mut Db<'_, '_>, args: Args<'_>, name: &str) -> Result<i64> {
+    let (pairs, []) = args.rest(2).as_chunks() else { return Err(ErrorReply::arity(name).into()) };
+    let (mut hash, mut added) = (db.open_or_create(args.at(1), ValueType::HASH)?, 0);
+    for [field, value] in pairs {
+        added += i64::from(hash.map(db).insert(field, value)?);
+    }
+    db.save(hash).map(|()| added)
+}
+
+fn hsetnx(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    let mut hash = db.open_or_create(args.at(1), ValueType::HASH)?;
+    if hash.map(db).contains(args.at(2))? {
+        return Ok(Frame::Integer(0));
+    }
+    hash.map(db).insert(args.at(2), args.at(3))?;
+    db.save(hash).map(|()| Frame::Integer(1))
+}
+
+fn hincrby(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    let by = args.integer(3)?;
+    let mut hash = db.open_or_create(args.at(1), ValueType::HASH)?;
+    let old = hash.map(db).get(args.at(2))?.map_or(Some(0), |old| parse_integer(&old));
+    let Some(old) = old else { return fail("hash value is not an integer") };
+    let Some(sum) = old.checked_add(by) else { return fail(Refusal::Overflow.to_string()) };
+    hash.map(db).insert(args.at(2), &sum.to_string().into())?;
+    db.save(hash).map(|()| Frame::Integer(sum))
+}
+
+fn hincrbyfloat(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    match decimal::add(None, args.at(3)) {
+        Ok(_) => {}
+        Err(Refusal::NotFinite) => return fail("value is NaN or Infinity"),
+        Err(refusal) => return fail(refusal.to_string()),
+    }
+    let mut hash = db.open_or_create(args.at(1), ValueType::HASH)?;
+    let sum = match decimal::add(hash.map(db).get(args.at(2))?.as_deref(), args.at(3)) {
+        Ok(sum) => sum,
+        Err(Refusal::NotANumber) => return fail("hash value is not a float"),
+        Err(refusal) => return fail(refusal.to_string()),
+    };
+    hash.map(db).insert(args.at(2), &sum)?;
+    db.save(hash).map(|()| Frame::Bulk(sum))
+}
+
+fn hdel(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    let Some(mut hash) = db.open(args.at(1), ValueType::HASH)? else {
+        return Ok(Frame::Integer(0));
+    };
+    let mut removed = 0;
+    for field in args.rest(2) {
+        removed += i64::from(hash.map(db).remove(field)?);
+    }
+    if removed > 0 {
+        db.save(hash)?;
+    }
+    Ok(Frame::Integer(removed))
+}
+
+/// Reads a hash; a missing key is an empty one.
+fn read<T>(
+    db: &mut Db<'_, '_>,
+    args: Args<'_>,
+    read: impl FnOnce(Map<'_, '_, '_>) -> Result<T>,
+) -> Result<T> {
+    read(db.open_or_create(args.at(1), ValueType::HASH)?.map(db))
+}
+
+fn hget(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    read(db, args, |mut map| map.get(args.at(2))).map(Frame::optional)
+}
+
+fn hmget(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    read(db, args, |mut map| {
+        let values = args.rest(2).iter().map(|field| map.get(field).map(Frame::optional));
+        values.collect::<Result<_>>().map(Frame::Array)
+    })
+}
+
+fn hexists(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    read(db, args, |mut map| map.contains(args.at(2))).map(Frame::count)
+}
+
+fn hstrlen(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    let value = read(db, args, |mut map| map.get(args.at(2)))?;
+    Ok(Frame::count(value.as_ref().map_or(0, Bytes::len)))
+}
+
+fn hlen(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    Ok(Frame::count(db.open(args.at(1), ValueType::HASH)?.map_or(0, |hash| hash.len())))
+}
+
+fn hgetall(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    Ok(Frame::Map(pairs(read(db, args, |mut map| map.all())?)))
+}
+
+fn hkeys(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    Ok(Frame::bulks(read(db, args, |mut map| map.all())?.into_iter().map(|field| field.key)))
+}
+
+fn hvals(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    Ok(Frame::bulks(read(db, args, |mut map| map.all())?.into_iter().map(|field| field.value)))
+}
+
+fn hrandfield(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    if args.len() == 2 {
+        let field = read(db, args, |mut map| map.sample(1))?.pop();
+        return Ok(Frame::optional(field.map(|field| field.key)));
+    }
+    let count = args.integer(2)?;
+    if count == i64::MIN {
+        return fail(format!(
+            "value is out of range, value must between {} and {}",
+            -i64::MAX,
+            i64::MAX
+        ));
+    }
+    match args.rest(3) {
+        [] => Ok(Frame::bulks(
+            read(db, args, |mut map| map.sample(count))?.into_iter().map(|field| field.key),
+        )),
+        [word] if is(word, "WITHVALUES") && count.abs() > i64::MAX / 2 => {
+            fail("value is out of range")
+        }
+        [word] if is(word, "WITHVALUES") => {
+            Ok(Frame::Pairs(pairs(read(db, args, |mut map| map.sample(count))?)))
+        }
+        _ => syntax(),
+    }
+}
+
+fn hscan(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    scan_map(db, args, ValueType::HASH, |Element { key, value }, out| {
+        out.extend([key, value].map(Frame::Bulk))
+    })
+}
+
+fn pairs(fields: Vec<Element>) -> Vec<(Frame, Frame)> {
+    fields
+        .into_iter()
+        .map(|Element { key, value }| (Frame::Bulk(key), Frame::Bulk(value)))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::Client;
+
+    #[test]
+    fn a_small_hash_keeps_insertion_order_and_disappears_with_its_last_field() {
+        Client::default().check(&[
+            ("HSET h b 1 a 2 b 3", "2"),
+            ("HSETNX h a 9", "0"),
+            ("HINCRBY h c -4", "-4"),
+            ("HINCRBYFLOAT h a 0.1", "2.1"),
+            ("HINCRBY h a 1", "-ERR hash value is not an integer"),
+            ("HGETALL h", "[b 3 a 2.1 c -4]"),
+            ("HMGET h c x", "[-4 nil]"),
+            ("HSCAN h 0 MATCH [ab]", "[0 [b 3 a 2.1]]"),
+            ("HSET h a 1 b", "-ERR wrong number of arguments for 'hset' command"),
+            ("LPUSH h x", "-WRONGTYPE Operation against a key holding the wrong kind of value"),
+            ("HDEL h a b c x", "3"),
+            ("LPUSH h x", "1"),
+        ]);
+    }
+}

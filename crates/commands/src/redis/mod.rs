@@ -21,6 +21,8 @@ use bytes::Bytes;
 use kvorum_core::{Txn, limits};
 
 pub use self::blocking::{BlockingTimeout, blocking_timeout};
+pub use self::object::string_encoding;
+pub use self::string::{SetOptions, TimeUnit, time_to_live};
 use crate::args::is;
 use crate::error::ErrorReply;
 use crate::plan::Invocation;

@@ -1,5 +1,99 @@
-//! OBJECT and MEMORY.
+//! OBJECT and MEMORY USAGE.
 
-use crate::spec::Spec;
+use kvorum_core::{Change, Frame, ValueType};
 
-pub(super) const SPECS: &[Spec] = &[];
+use crate::args::{Args, integer, is, parse_integer};
+use crate::db::Db;
+use crate::error::{Result, fail, syntax};
+use crate::key_spec::KeySpec;
+use crate::spec::{Kind, Run, Spec, row};
+
+const OBJECT: Kind = ("generic", &["readonly"]);
+const MEMORY: Kind = ("server", &["readonly"]);
+const KEY: &[KeySpec] = &[KeySpec::at(2, KeySpec::INSPECT)];
+
+pub(super) const SPECS: &[Spec] = &[
+    Spec::new(("object", -2), OBJECT, &[], Run::Subcommands(OF_OBJECT), "Inspects a value."),
+    Spec::new(("memory", -2), MEMORY, &[], Run::Subcommands(OF_MEMORY), "Reports sizes."),
+];
+
+const OF_OBJECT: &[Spec] = &[
+    row(("object|encoding", 3), OBJECT, KEY, encoding, "Returns the closest encoding of Redis."),
+    row(("object|refcount", 3), OBJECT, KEY, refcount, "Returns 1: values are not shared."),
+    row(("object|idletime", 3), OBJECT, KEY, idletime, "Returns the seconds since the last write."),
+    row(("object|freq", 3), OBJECT, KEY, freq, "Fails: accesses are not counted."),
+];
+
+const OF_MEMORY: &[Spec] =
+    &[row(("memory|usage", -3), MEMORY, KEY, usage, "Returns a key's bytes on one replica.")];
+
+/// The encoding that redis-server would choose for a new string.
+#[must_use]
+pub fn string_encoding(value: &[u8]) -> &'static str {
+    match value.len() {
+        _ if parse_integer(value).is_some() => "int",
+        0..=44 => "embstr",
+        _ => "raw",
+    }
+}
+
+fn encoding(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    let Some(header) = db.header(args.at(2))? else { return Ok(Frame::Null) };
+    if let Some(value) = db.string(args.at(2))? {
+        return Ok(Frame::text(string_encoding(&value)));
+    }
+    let mut collection = db.open_or_create(args.at(2), header.value_type)?;
+    Ok(Frame::text(match (header.value_type, collection.is_packed()) {
+        (ValueType::LIST, _) => "quicklist",
+        (ValueType::STREAM, _) => "stream",
+        (ValueType::HASH | ValueType::ZSET, true) => "listpack",
+        (ValueType::ZSET, false) => "skiplist",
+        (_, true)
+            if collection
+                .map(db)
+                .all()?
+                .iter()
+                .all(|member| parse_integer(&member.key).is_some()) =>
+        {
+            "intset"
+        }
+        _ => "hashtable",
+    }))
+}
+
+fn refcount(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    Ok(db.header(args.at(2))?.map_or(Frame::Null, |_| Frame::Integer(1)))
+}
+
+fn idletime(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    let Some(header) = db.header(args.at(2))? else { return Ok(Frame::Null) };
+    let written_ms =
+        header.version.hlc.wall_ms().saturating_sub(db.evaluation.environment.offset.0);
+    Ok(Frame::count(db.now_ms().saturating_sub(written_ms) / 1000))
+}
+
+fn freq(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    if db.header(args.at(2))?.is_none() {
+        return Ok(Frame::Null);
+    }
+    fail(
+        "An LFU maxmemory policy is not selected, access frequency not tracked. Please note that \
+         when switching between policies at runtime LRU and LFU data will take some time to adjust.",
+    )
+}
+
+fn usage(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    for option in args.rest(3).chunks(2) {
+        match option {
+            [word, samples] if is(word, "SAMPLES") && integer(samples)? >= 0 => {}
+            _ => return syntax(),
+        }
+    }
+    let key = args.at(2);
+    let Some(header) = db.header(key)? else { return Ok(Frame::Null) };
+    let value = match header.value_type {
+        ValueType::STRING => header.value_len.into(),
+        value_type => db.open_or_create(key, value_type)?.stored_bytes(),
+    };
+    Ok(Frame::count(value + (key.len() + Change::OVERHEAD) as u64))
+}

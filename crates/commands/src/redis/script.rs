@@ -1,5 +1,175 @@
-//! x.
+//! EVAL and `redis.call`. A script that hits a limit is discarded whole; one that raises an error
+//! keeps its earlier writes, as in Redis.
 
-use crate::spec::Spec;
+use std::sync::Arc;
 
-pub(super) const SPECS: &[Spec] = &[];
+use bytes::Bytes;
+use kvorum_core::{Action, Frame, Refusal, Txn, Verbs};
+use kvorum_script::{Aborted, Host, MAX_MEMORY, Script};
+
+use crate::args::{Args, is};
+use crate::db::Db;
+use crate::error::{CommandError, ErrorReply, Fault, Result, fail};
+use crate::key_spec::KeySpec;
+use crate::meter::{exceeded, too_slow};
+use crate::plan::{Invocation, Plan};
+use crate::spec::{Kind, Run, Spec, row};
+
+const WRITE: Kind =
+    ("scripting", &["noscript", "stale", "skip_monitor", "may_replicate", "no_mandatory_keys"]);
+const READ: Kind =
+    ("scripting", &["readonly", "noscript", "stale", "skip_monitor", "no_mandatory_keys"]);
+const WRITTEN: &[KeySpec] = &[KeySpec::counted(2, KeySpec::MODIFY)];
+const READ_KEYS: &[KeySpec] = &[KeySpec::counted(2, KeySpec::READ)];
+
+pub(super) const SPECS: &[Spec] = &[
+    row(("eval", -3), WRITE, WRITTEN, eval, "Runs a Lua script."),
+    row(("evalsha", -3), WRITE, WRITTEN, evalsha, "Runs a loaded Lua script."),
+    row(("eval_ro", -3), READ, READ_KEYS, eval, "Runs a Lua script that only reads."),
+    row(("evalsha_ro", -3), READ, READ_KEYS, evalsha, "Runs a loaded script that only reads."),
+];
+
+/// Commands of the front end, which a script is told exist.
+const NOT_IN_SCRIPTS: &str = "acl asking auth client cluster command config debug discard exec \
+    flushall function hello info multi psubscribe pubsub punsubscribe quit readonly readwrite reset \
+    script select slowlog ssubscribe subscribe sunsubscribe unsubscribe unwatch wait watch";
+
+fn eval(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    run(db, args, kvorum_script::sha1(args.at(1)).as_bytes(), Some(args.at(1)))
+}
+
+fn evalsha(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    let (sha, scripts) = (args.at(1), &mut db.budget.scripts);
+    scripts.extend(db.command.script.clone().map(|source| (sha.clone(), source)));
+    let source = scripts.iter().rfind(|(known, _)| known == sha).map(|(_, source)| source.clone());
+    run(db, args, sha, source.as_ref())
+}
+
+fn run(db: &mut Db<'_, '_>, args: Args<'_>, sha: &[u8], source: Option<&Bytes>) -> Result<Frame> {
+    let Ok(count) = usize::try_from(args.integer(2)?) else {
+        return fail("Number of keys can't be negative");
+    };
+    let Some((keys, args)) = args.rest(3).split_at_checked(count) else {
+        return fail("Number of keys can't be greater than number of args");
+    };
+    let source = source
+        .ok_or_else(|| ErrorReply::new("NOSCRIPT", "No matching script. Please use EVAL."))?;
+    let flags = match kvorum_script::flags(source) {
+        Ok(flags) => flags,
+        Err(error) => return Ok(Frame::Error(error.into())),
+    };
+    if !db.command.writes && !flags.no_writes && source.starts_with(b"#!") {
+        return fail("Can not execute a script with write flag using *_ro command.");
+    }
+    // The interpreter may not read the clock during a short script, and MULTI can hold many.
+    db.work(usize::MAX)?;
+    let mut interpreter = db.evaluation.environment.runtime.interpreter.take().unwrap_or_default();
+    interpreter.set_seed(db.random(u64::MAX));
+    let overdue = db.meter().overdue();
+    let mut host = Caller { writes: db.command.writes && !flags.no_writes, db, abort: None };
+    let result = interpreter.run(Script { sha, source, keys, args }, &mut host, overdue);
+    host.db.evaluation.environment.runtime.interpreter = Some(interpreter);
+    result.map_err(|aborted| {
+        Fault::Abort(host.abort.unwrap_or_else(|| match aborted {
+            Aborted::Memory => exceeded(format!("allocates more than {MAX_MEMORY} bytes")),
+            Aborted::Time | Aborted::ByHost => too_slow(),
+        }))
+    })
+}
+
+/// Runs the commands of a script.
+struct Caller<'d, 'e, 'a> {
+    db: &'d mut Db<'e, 'a>,
+    writes: bool,
+    abort: Option<CommandError>,
+}
+
+impl Host for Caller<'_, '_, '_> {
+    fn call(&mut self, args: Vec<Bytes>) -> Option<Frame> {
+        match self.plan(args).map_err(Fault::from).and_then(|plan| self.execute(plan)) {
+            Ok(frame) => Some(frame),
+            Err(Fault::Reply(error)) => Some(error.into()),
+            Err(Fault::Abort(error)) => {
+                self.abort = Some(error);
+                None
+            }
+        }
+    }
+
+    fn may_call(&mut self, args: Vec<Bytes>) -> Option<bool> {
+        super::find(&args)?;
+        Some(self.plan(args).err().is_none_or(|error| error.code != "NOPERM"))
+    }
+}
+
+impl Caller<'_, '_, '_> {
+    fn plan(&self, args: Vec<Bytes>) -> Result<Plan, ErrorReply> {
+        let not_allowed = || ErrorReply::err("This Redis command is not allowed from script");
+        let name = Args(&args).at(0);
+        let spec = match super::find(&args) {
+            Some(spec) if !matches!(spec.run, Run::Subcommands(_)) => spec,
+            None if NOT_IN_SCRIPTS.split(' ').any(|known| is(name, known)) => {
+                return Err(not_allowed());
+            }
+            _ => return Err(ErrorReply::err("Unknown Redis command called from script")),
+        };
+        if !spec.takes(args.len()) {
+            return Err(ErrorReply::err("Wrong number of args calling Redis command from script"));
+        }
+        if spec.has("noscript") {
+            return Err(not_allowed());
+        }
+        if !self.writes && spec.writes() {
+            return Err(ErrorReply::err("Write commands are not allowed from read-only scripts."));
+        }
+        let (now_ms, max_value) =
+            (self.db.now_ms(), self.db.evaluation.environment.runtime.max_value);
+        let plan = spec.plan(Invocation { args, now_ms, max_value })?;
+        if let Some(access) = &self.db.command.access {
+            // Whatever a script writes may depend on what it has read.
+            let may_combine = || keys(&plan.txn).all(|key| self.db.may(key, Verbs::TXN));
+            if !access.permissions.allow_txn(&access.keyspace, &plan.txn)
+                || spec.writes() && !may_combine()
+            {
+                return Err(ErrorReply::no_key());
+            }
+        }
+        Ok(plan)
+    }
+
+    fn execute(&mut self, Plan { mut txn, render }: Plan) -> Result<Frame> {
+        let db = &mut *self.db;
+        if db.slot.is_some() {
+            keys(&txn).try_for_each(|key| db.locate(key).map(drop))?;
+        }
+        if txn.command().is_some()
+            && let Some(Action::Command(mut command)) = txn.then.pop().map(|step| step.action)
+        {
+            Arc::make_mut(&mut command).access.clone_from(&db.command.access);
+            return Ok(db.nested(&command)?);
+        }
+        db.meter().next_command()?;
+        let offset = db.evaluation.environment.offset;
+        offset.translate_txn(&mut txn);
+        // Values go to the script, not into the reply.
+        let returned = std::mem::take(&mut db.budget.returned);
+        let mut answer = db.evaluation.within(db.keyspace, &txn, db.budget)?;
+        db.budget.returned = returned;
+        if let Some((_, Refusal::TooLong)) = answer.first_refusal() {
+            return Err(exceeded("writes more string bytes than one request may").into());
+        }
+        db.check_effects()?;
+        db.work(txn.weight() + answer.weight() + 500 * txn.operations())?;
+        offset.translate_answer(&mut answer);
+        Ok(render(answer, db.now_ms())?)
+    }
+}
+
+/// The keys of a transaction, without one that only routes it.
+fn keys(txn: &Txn) -> impl Iterator<Item = &Bytes> {
+    let is_keyless = txn.command().is_some_and(|command| command.keys.is_empty());
+    txn.keys().filter(move |_| !is_keyless)
+}
+
+#[cfg(test)]
+mod tests;

@@ -4,6 +4,7 @@
 //! commit or the free space. A follower without room drops entries, as if the network had lost
 //! them, and the leader resends them.
 
+use kvorum_commands::GARBAGE;
 use kvorum_core::{BatchOp, BatchOpKind, Change, Error, Intent, KeyspaceId, Op, Refused, Store};
 use raft::eraftpb::Entry;
 
@@ -112,7 +113,9 @@ fn weight(entry: &Entry) -> usize {
 
 fn has_values(entry: &Entry) -> bool {
     let is_value = |op: BatchOp<'_>| {
-        op.keyspace != KeyspaceId::RAFT && matches!(op.kind, BatchOpKind::Put { .. })
+        let is_marker = |key: &[u8]| op.keyspace.holds_pages() && key.starts_with(GARBAGE);
+        op.keyspace != KeyspaceId::RAFT
+            && matches!(op.kind, BatchOpKind::Put { key, .. } if !is_marker(key))
     };
     match Payload::decode(entry) {
         Ok(Payload::Effects { batch, .. }) => batch.ops().any(is_value),

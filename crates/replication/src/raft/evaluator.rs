@@ -5,12 +5,14 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use kvorum_commands::{
-    CommandError, Deletions, Evaluation, FullKey, Overlay, command_version, ends_batch,
+    CommandError, Deletions, Environment, Evaluation, FullKey, Overlay, TimeOffset,
+    command_version, ends_batch, expire,
 };
 use kvorum_core::{
-    BatchOpKind, Change, Error, Executed, Hlc, KeyspaceId, Mono, Op, Outcome, Reply, Request,
-    RequestId, Store,
+    Answer, BatchOpKind, Change, CommandReply, Done, Error, Executed, Frame, Hlc, IdempotencyKey,
+    KeyspaceId, Mono, Op, Outcome, Output, Reply, RequestId, Store,
 };
 
 use crate::Context;
@@ -21,10 +23,11 @@ use crate::raft::dedup::{
     Clients, CommandPosition, DedupScan, Inherited, Sessions, client_reply_bytes, fingerprint, kind,
 };
 use crate::raft::error::Corrupted;
-use crate::raft::log::{LogKeys, PAGE, Payload, State, TimeOffset};
+use crate::raft::log::{LogKeys, PAGE, Payload, State};
 use crate::raft::options::Options;
 use crate::raft::split::own_prefix;
-use crate::wire::reply::{put_batch_reply, put_reply};
+use crate::raft::waiters::{QueuedWrite, Waiters};
+use crate::wire::reply::{needs_collections, put_batch_reply, put_reply};
 
 /// The replies of reads before a write are logged with it. Beyond this size the batch ends instead.
 const MAX_LOGGED_READS: usize = 4 << 10;
@@ -59,6 +62,23 @@ pub(crate) struct EntryContext<'a> {
     pub(crate) in_flight: InFlight,
     pub(crate) majority: usize,
     pub(crate) offset: TimeOffset,
+    /// Is told of the keys that are written.
+    pub(crate) waiters: &'a mut Waiters,
+    /// The kind of the request that is evaluated next.
+    pub(crate) attempt: Attempt,
+}
+
+/// Why a request is evaluated.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Attempt {
+    /// It has arrived.
+    First,
+    /// It has arrived as a further round of a blocked command.
+    Renewal,
+    /// It has arrived after its command was unblocked, and must not be executed.
+    Unblocked,
+    /// It is blocked, and one of its keys was written.
+    Retry,
 }
 
 impl Evaluator {
@@ -184,40 +204,33 @@ impl Evaluator {
         Payload::encode(self.next.stamp, &mut self.overlay)
     }
 
-    /// Deletes a key if it has expired.
-    pub(crate) fn expire(&mut self, key: FullKey, store: &dyn Store) {
-        self.overlay.expire(store, key, self.next.stamp);
+    /// Deletes a key that the sweep has found, if that is still due.
+    pub(crate) fn expire(&mut self, key: FullKey, store: &mut dyn Store) {
+        expire(&mut self.overlay, store, key, command_version(self.next.stamp, self.next.ordinal));
+    }
+
+    /// Whether a key has a value, expired or not.
+    pub(crate) fn contains(&self, key: &FullKey, store: &dyn Store) -> bool {
+        self.overlay.contains(store, key)
     }
 
     /// Adds a request to the open entry. The outcome may depend on uncommitted writes, so it must
-    /// wait until the entry commits.
+    /// wait until the entry commits. `None` means that the request blocks and was not executed.
     ///
     /// # Errors
     /// Nothing was executed, and the client may be told at once.
     pub(crate) fn evaluate(
         &mut self,
-        request: &Request,
-        id: Option<&RequestId>,
-        entry: &EntryContext<'_>,
+        write: &QueuedWrite,
+        entry: &mut EntryContext<'_>,
         ctx: &mut Context<'_>,
-    ) -> Result<Outcome<Reply>, CommandError> {
-        let EntryContext { options, majority, .. } = *entry;
+    ) -> Result<Option<Outcome<Reply>>, CommandError> {
+        let (QueuedWrite { request, id, .. }, options) = (write, entry.options);
         let key =
             request.key.as_deref().map(|key| (*key, fingerprint(request.keyspace, &request.op)));
-        let by_id = id.and_then(|id| {
-            self.inherited.duplicate(
-                self.sessions.duplicate(id, self.applied, options),
-                id,
-                options,
-            )
-        });
-        let cached = by_id.or_else(|| {
-            let (key, print) = key?;
-            let own = self.clients.answer(key, print, majority);
-            own.unwrap_or(Some(Err(Error::SessionLost)))
-                .or_else(|| self.inherited.answer(key, print, majority, ctx.store))
-        });
-        if let Some(mut outcome) = cached.filter(|_| !options.applies_twice()) {
+        // A waiter has passed this check, and any other attempt would have replaced it.
+        let cached = (entry.attempt != Attempt::Retry).then(|| self.cached(*id, key, entry, ctx));
+        if let Some(mut outcome) = cached.flatten().filter(|_| !options.applies_twice()) {
             if options.rereads_on_retry()
                 && let (Op::Batch(ops), Ok(Reply::Batch(replies))) = (&request.op, &mut outcome)
             {
@@ -225,37 +238,90 @@ impl Evaluator {
                     *reply = self.run(request.keyspace, op, entry, ctx)?;
                 }
             }
-            return Ok(outcome);
+            return Ok(Some(outcome));
         }
-        if id.is_some_and(|id| self.sessions.is_fenced(id) || self.inherited.is_fenced(id))
+        if id.is_some_and(|id| self.sessions.is_fenced(&id) || self.inherited.is_fenced(&id))
             && !options.ignores_epoch()
         {
             // A node that still waits for it retries with its current epoch.
             return Err(Error::NotLeader { leader: Some(ctx.me) }.into());
         }
         let ops = own_prefix(&request.op, options)?;
-        let (at, before) = (self.next, self.overlay.weight());
+        let (at, before, savepoint) = (self.next, self.overlay.weight(), self.overlay.savepoint());
         let reply = match &request.op {
+            _ if entry.attempt == Attempt::Unblocked => return Ok(None),
             Op::Batch(_) => Reply::Batch(self.run_batch(request.keyspace, ops, entry, ctx)?),
             op => self.run(request.keyspace, op, entry, ctx)?,
         };
+        if let (Some((command, _)), Some(args)) = (write.blocking(), blocked_args(&reply)) {
+            if entry.attempt == Attempt::Retry {
+                self.overlay.roll_back(savepoint);
+                return Ok(None);
+            }
+            // Its node must learn new arguments first, or a failover would lose them.
+            if command.args == args {
+                return Ok(None);
+            }
+        }
         if options.forgets_no_op_replies() && self.overlay.weight() == before {
-            return Ok(Ok(reply));
+            return Ok(Some(Ok(reply)));
         }
         if let Some((key, print)) = key {
             self.clients.remember(at, key, print, &reply, client_reply_bytes(&options.limits));
         }
-        if let Some(id) = id {
-            self.sessions.remember(id, reply_room(self.weight(), ctx.store), |out| {
-                match (&request.op, &reply) {
-                    (Op::Batch(ops), Reply::Batch(replies)) => {
-                        put_batch_reply(out, to_last_write(ops, replies));
-                    }
-                    _ => put_reply(out, &reply),
+        self.remember(write, &reply, ctx.store);
+        Ok(Some(Ok(reply)))
+    }
+
+    /// Answers a round that has ended without being served. The reply is cached like that of a
+    /// write, so that a delayed attempt is not executed after all.
+    pub(crate) fn time_out(&mut self, write: &QueuedWrite, store: &dyn Store) -> Reply {
+        let blocked = write.blocking().map(|(command, _)| command.args.clone());
+        let reply = CommandReply { frame: Frame::NullArray, blocked, published: Vec::new() };
+        let output = Output::Command(Box::new(reply));
+        let done = Done { existed: false, previous: None, version: None, output };
+        let reply = Reply::Txn(Answer { held: true, steps: vec![done] });
+        self.remember(write, &reply, store);
+        reply
+    }
+
+    /// The outcome of an earlier attempt.
+    fn cached(
+        &mut self,
+        id: Option<RequestId>,
+        key: Option<(IdempotencyKey, u64)>,
+        entry: &EntryContext<'_>,
+        ctx: &mut Context<'_>,
+    ) -> Option<Outcome<Reply>> {
+        let EntryContext { options, majority, .. } = *entry;
+        let by_id = id.and_then(|id| {
+            self.inherited.duplicate(
+                self.sessions.duplicate(&id, self.applied, options),
+                &id,
+                options,
+            )
+        });
+        by_id.or_else(|| {
+            let (key, print) = key?;
+            let own = self.clients.answer(key, print, majority);
+            own.unwrap_or(Some(Err(Error::SessionLost)))
+                .or_else(|| self.inherited.answer(key, print, majority, ctx.store))
+        })
+    }
+
+    fn remember(&mut self, write: &QueuedWrite, reply: &Reply, store: &dyn Store) {
+        let Some(id) = &write.id else { return };
+        self.sessions.remember(id, reply_room(self.weight(), store), |out| {
+            match (&write.request.op, reply) {
+                (Op::Batch(ops), Reply::Batch(replies)) => {
+                    put_batch_reply(out, to_last_write(ops, replies))
                 }
-            });
+                _ => put_reply(out, reply),
+            }
+        });
+        if needs_collections(reply) {
+            self.sessions.raise_format();
         }
-        Ok(Ok(reply))
     }
 
     /// Evaluates a prefix of a batch; fails only if the first operation does.
@@ -263,7 +329,7 @@ impl Evaluator {
         &mut self,
         keyspace: KeyspaceId,
         ops: &[Op],
-        entry: &EntryContext<'_>,
+        entry: &mut EntryContext<'_>,
         ctx: &mut Context<'_>,
     ) -> Result<Vec<Reply>, CommandError> {
         let most = batch_bytes(&entry.options.limits, ctx.store);
@@ -288,7 +354,10 @@ impl Evaluator {
                 break;
             }
             replies.push(reply);
-            if ends_batch(&replies, bytes) {
+            // As in Redis, blocked clients are served before the next command of a pipeline.
+            let yields = entry.waiters.has_work()
+                || op.has_commands() && ctx.pace.runtime.throttled_until(ctx.now.mono).is_some();
+            if yields || ends_batch(&replies, bytes) {
                 break;
             }
         }
@@ -300,7 +369,7 @@ impl Evaluator {
         &mut self,
         keyspace: KeyspaceId,
         op: &Op,
-        entry: &EntryContext<'_>,
+        entry: &mut EntryContext<'_>,
         ctx: &mut Context<'_>,
     ) -> Result<Reply, CommandError> {
         if ctx.clock_suspect && op.sets_expiry() && !entry.options.grants_ttl_while_behind() {
@@ -314,6 +383,7 @@ impl Evaluator {
         }
         check_size(op, &entry.options.limits)?;
         let savepoint = self.overlay.savepoint();
+        let peers = ctx.peers;
         let mut evaluation = Evaluation {
             store: ctx.store,
             overlay: &mut self.overlay,
@@ -322,6 +392,14 @@ impl Evaluator {
             version: command_version(self.next.stamp, self.next.ordinal),
             max_bytes: entry.options.limits.max_write_bytes,
             majority: entry.majority,
+            wall_ms: 0,
+            environment: Environment {
+                runtime: &mut ctx.pace.runtime,
+                now: ctx.now.mono,
+                offset: entry.offset,
+                receivers: &|channel, sharded| peers.receivers(channel, sharded),
+                woken: entry.attempt != Attempt::First,
+            },
         };
         let translated = entry.offset.translate_op(op);
         let mut reply = evaluation.run(keyspace, translated.as_ref().unwrap_or(op))?;
@@ -338,10 +416,20 @@ impl Evaluator {
                 ctx.store,
             )
             .inspect_err(|_| self.overlay.roll_back(savepoint))?;
+            if !entry.waiters.is_empty() && blocked_args(&reply).is_none() {
+                entry.waiters.signal(self.overlay.signals_since(savepoint));
+            }
         }
         self.next.ordinal += 1;
         Ok(reply)
     }
+}
+
+/// The next arguments of a lone command that would block.
+pub(crate) fn blocked_args(reply: &Reply) -> Option<&[Bytes]> {
+    let Reply::Txn(answer) = reply else { return None };
+    let [Done { output: Output::Command(reply), .. }] = &*answer.steps else { return None };
+    reply.blocked.as_deref()
 }
 
 /// The replies of a batch that must be cached. A repeated read could see the batch's later writes,

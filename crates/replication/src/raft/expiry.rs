@@ -2,11 +2,13 @@
 //!
 //! The leader tracks the earliest expiry of each slot, scans the slots that are due and proposes
 //! deletes. Evaluation checks each key again, since an unapplied write may have replaced the value.
+//! The pages of a deleted collection go the same way, found by their garbage marker.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use kvorum_commands::FullKey;
+use bytes::Bytes;
+use kvorum_commands::{FullKey, GARBAGE, pages_of_garbage};
 use kvorum_core::{
     BatchOpKind, Cursor, Intent, KeyspaceId, Mono, ScanLimit, Slot, Store, Want, WriteBatch,
 };
@@ -36,9 +38,24 @@ pub(crate) struct Sweep {
     expiries: BTreeMap<(KeyspaceId, Slot), u64>,
     /// A lower bound on all of them.
     earliest_ms: u64,
-    /// The slots to scan.
-    due: VecDeque<(KeyspaceId, Cursor)>,
+    due: VecDeque<Scan>,
     next: Mono,
+}
+
+/// The rest of a slot that is due.
+#[derive(Debug)]
+struct Scan {
+    keyspace: KeyspaceId,
+    from: Cursor,
+    /// In a companion keyspace: that of the markers, or of the pages that one stands for.
+    prefix: Bytes,
+}
+
+impl Scan {
+    fn of((keyspace, slot): (KeyspaceId, Slot)) -> Scan {
+        let prefix = Bytes::from_static(if keyspace.holds_pages() { GARBAGE } else { b"" });
+        Scan { keyspace, from: Cursor::start_of(slot), prefix }
+    }
 }
 
 impl Sweep {
@@ -86,7 +103,7 @@ impl Sweep {
         let time_ms = consensus.log().clock_ms(ctx);
         if self.due.is_empty() && self.earliest_ms <= time_ms {
             let due = self.expiries.extract_if(.., |_, at| *at <= time_ms);
-            self.due.extend(due.map(|((keyspace, slot), _)| (keyspace, Cursor::start_of(slot))));
+            self.due.extend(due.map(|(slot, _)| Scan::of(slot)));
             self.earliest_ms = self.expiries.values().copied().min().unwrap_or(u64::MAX);
         }
         // The deletes of a step must fit into the reserve, however small the segments are.
@@ -118,7 +135,7 @@ impl Sweep {
             let mut from = Some(*options.slots.start());
             while let Some(slot) = from.and_then(|from| store.next_purgeable(keyspace, from, last))
             {
-                self.due.push_back((keyspace, Cursor::start_of(slot)));
+                self.due.push_back(Scan::of((keyspace, slot)));
                 from = Slot::new(slot.get() + 1).filter(|next| *next <= last);
             }
         }
@@ -134,21 +151,27 @@ impl Sweep {
         let (mut expired, mut examined) = (Vec::new(), 0);
         while left.items > 0
             && left.bytes > 0
-            && let Some((keyspace, from)) = self.due.pop_front()
+            && let Some(Scan { keyspace, from, prefix }) = self.due.pop_front()
         {
             let slot = from.slot;
             if store.next_purgeable(keyspace, slot, slot).is_none() {
                 continue;
             }
-            let page = store.page(keyspace, &from, slot, b"", left, Want::Header);
+            let page = store.page(keyspace, &from, slot, &prefix, left, Want::Header);
+            let is_garbage = keyspace.holds_pages() && prefix != GARBAGE;
             examined += page.items.len();
-            left.items = left.items.saturating_sub(page.items.len());
+            left.items = left.items.saturating_sub(page.items.len().max(1));
             let mut earliest_ms = u64::MAX;
             for (record, _) in page.items {
                 left.bytes = left.bytes.saturating_sub(record.key.len());
+                if let Some(prefix) =
+                    pages_of_garbage(&record.key).filter(|_| keyspace.holds_pages())
+                {
+                    self.due.push_back(Scan { keyspace, from: Cursor::start_of(slot), prefix });
+                }
                 if record.expire_ms > time_ms {
                     earliest_ms = earliest_ms.min(record.expire_ms);
-                } else if record.expire_ms != 0 {
+                } else if record.expire_ms != 0 || is_garbage {
                     earliest_ms = earliest_ms.min(time_ms + RECHECK_MS);
                     expired.push((keyspace, slot, record.key));
                 }
@@ -157,7 +180,7 @@ impl Sweep {
                 self.schedule(keyspace, slot, earliest_ms);
             }
             if let Some(next) = page.next {
-                self.due.push_front((keyspace, next));
+                self.due.push_front(Scan { keyspace, from: next, prefix });
             }
         }
         (expired, examined)

@@ -65,7 +65,9 @@
 //! | `replica` | lifecycle, and the order of work in a turn |
 //! | `expiry` | removal of expired values |
 //! | `proposals` | writes awaiting a reply |
+//! | `blocking` | the evaluation of commands that may block |
 //! | `evaluator`, `apply` | turns requests into effects; writes committed effects to the store |
+//! | `waiters` | the queues of blocked commands |
 //! | `legacy` | executes the command entries of older releases |
 //! | `membership`, `split` | moves, replacements and splits |
 //! | `read`, `snapshot`, `leadership`, `flow` | the protocols around the log |
@@ -79,6 +81,7 @@
 
 mod admission;
 mod apply;
+mod blocking;
 mod consensus;
 mod dedup;
 mod error;
@@ -108,6 +111,7 @@ mod space;
 mod split;
 #[cfg(test)]
 mod tests;
+mod waiters;
 
 pub use message::is_ordered;
 pub use mutation::Mutation;

@@ -14,6 +14,7 @@ use crate::raft::mutation::Mutation;
 pub struct Options {
     pub(super) partition: PartitionId,
     pub(super) slots: RangeInclusive<Slot>,
+    /// Its keyspaces and their companions.
     pub(super) keyspaces: Vec<KeyspaceId>,
     /// The assignment in this node's layout, which may be stale. The log decides who votes.
     pub(super) assignment: Assignment,
@@ -77,7 +78,7 @@ impl Options {
         Some(Options {
             partition,
             slots: layout.slots(partition)?,
-            keyspaces: keyspaces().map(|keyspace| keyspace.id).collect(),
+            keyspaces: keyspaces().flat_map(|keyspace| keyspace.id.with_pages()).collect(),
             assignment,
             members,
             in_leader_region,

@@ -7,14 +7,16 @@ use kvorum_core::{Change, Error, Executed, Mono, NodeId, Outcome, Reply, Request
 
 use crate::raft::admission::{InFlight, entry_bytes};
 use crate::raft::apply::Applier;
+use crate::raft::blocking::{self, Evaluated};
 use crate::raft::consensus::Consensus;
 use crate::raft::error::Corrupted;
-use crate::raft::evaluator::{EntryContext, Evaluator};
+use crate::raft::evaluator::{Attempt, EntryContext, Evaluator};
 use crate::raft::log::{LogKeys, Milestone, Position};
 use crate::raft::message::Shortage;
 use crate::raft::options::Options;
 use crate::raft::read::PendingRead;
 use crate::raft::repair::Blocked;
+use crate::raft::waiters::{QueuedWrite, Waiters};
 use crate::{Context, Event, Outbox, Ticket};
 
 /// The queue an [`Error::Overloaded`] names.
@@ -26,6 +28,11 @@ pub(crate) struct Proposals {
     evaluator: Option<Box<Evaluator>>,
     queued: VecDeque<QueuedWrite>,
     queued_bytes: usize,
+    waiters: Waiters,
+    /// Until when interpreted commands wait, because earlier ones have been slow.
+    throttled: Option<Mono>,
+    /// Throttled writes and reads take turns.
+    writes_first: bool,
     /// One page of keys to delete if they are still expired.
     expired: Vec<FullKey>,
     /// Reads that need log time to advance.
@@ -44,15 +51,6 @@ pub(crate) struct Proposals {
     rejection: Option<Error>,
     /// The writes of this turn that met a corrupt value.
     blocked: Vec<Blocked>,
-}
-
-/// A write that is not evaluated yet.
-#[derive(Debug)]
-struct QueuedWrite {
-    ticket: Ticket,
-    request: Request,
-    id: Option<RequestId>,
-    bytes: usize,
 }
 
 /// An entry in flight, with the requests that wait for it.
@@ -89,6 +87,23 @@ impl Proposals {
     /// The time up to which queued work may wait for the entries in flight.
     pub(crate) fn gathers_until(&self, now: Mono) -> Option<Mono> {
         (now < self.window && !self.proposed.is_empty() && self.has_work()).then_some(self.window)
+    }
+
+    /// When a blocked or throttled command is due.
+    pub(crate) fn deadline(&self) -> Option<Mono> {
+        self.waiters.deadline().into_iter().chain(self.throttled).min()
+    }
+
+    /// Whether interpreted reads must let throttled writes go first.
+    pub(crate) const fn goes_first(&self) -> bool {
+        self.throttled.is_some() && self.writes_first
+    }
+
+    /// Drops the blocked commands of a node, so that nothing is popped for clients that died with it.
+    pub(crate) fn peer_lost(&mut self, node: NodeId, out: &mut Outbox) {
+        for ticket in self.waiters.take_of(node) {
+            out.reply(ticket, Err(Error::NotLeader { leader: None }));
+        }
     }
 
     /// Entries in flight.
@@ -160,6 +175,9 @@ impl Proposals {
         options: &Options,
         ctx: &mut Context<'_>,
     ) -> Result<(), Corrupted> {
+        self.waiters.advance(ctx.now.mono);
+        // If the pause is over, the next contended turn belongs to the other side.
+        self.writes_first ^= self.throttled.take().is_some_and(|until| until <= ctx.now.mono);
         if consensus.log().state().is_sealed() {
             for ticket in self.take_queued() {
                 ctx.out.reply(ticket, Err(Error::STALE_LAYOUT));
@@ -197,6 +215,7 @@ impl Proposals {
         while self.has_work()
             && evaluator.is_ready()
             && !gathers
+            && self.throttled.is_none()
             && (self.proposed_bytes as u64) < options.limits.max_uncommitted_bytes
         {
             let built =
@@ -253,13 +272,15 @@ impl Proposals {
             shortage: self.shortage,
         };
         let (majority, offset) = (consensus.majority(), consensus.log().clock().offset());
-        let entry = EntryContext { options, deletions, in_flight, majority, offset };
+        let (waiters, attempt) = (&mut std::mem::take(&mut self.waiters), Attempt::First);
+        let entry =
+            &mut EntryContext { options, deletions, in_flight, majority, offset, waiters, attempt };
         let (mut replies, mut reply_bytes) = (Vec::with_capacity(self.queued.len().min(256)), 0);
         while evaluator.weight() + reply_bytes < most
-            && let Some(QueuedWrite { ticket, request, id, bytes }) = self.queued.pop_front()
+            && let Some((write, outcome)) = self.evaluate_next(evaluator, entry, ctx)
         {
-            self.queued_bytes -= bytes;
-            match evaluator.evaluate(&request, id.as_ref(), &entry, ctx) {
+            let QueuedWrite { ticket, request, id, .. } = write;
+            match outcome {
                 Ok(outcome) if options.replies_before_commit() && !evaluator.has_effects() => {
                     ctx.out.reply(ticket, outcome);
                     self.renews = true;
@@ -276,9 +297,44 @@ impl Proposals {
                 }
             }
         }
+        self.waiters = std::mem::take(entry.waiters);
         let awaited = std::mem::take(&mut self.renews) || !replies.is_empty() || !reads.is_empty();
         let bytes = evaluator.weight() + reply_bytes;
         (awaited || evaluator.has_effects()).then_some(Proposed { position, replies, reads, bytes })
+    }
+
+    /// Evaluates requests until one has an outcome. Blocked commands that are due go first.
+    fn evaluate_next(
+        &mut self,
+        evaluator: &mut Evaluator,
+        entry: &mut EntryContext<'_>,
+        ctx: &mut Context<'_>,
+    ) -> Option<Evaluated> {
+        loop {
+            if let Some(write) = entry.waiters.next_ended() {
+                let reply = evaluator.time_out(&write, ctx.store);
+                return Some((write, Ok(Ok(reply))));
+            }
+            let is_slow = |write: &QueuedWrite| write.request.op.has_commands();
+            self.throttled =
+                ctx.pace.runtime.throttled_until(ctx.now.mono).filter(|_| {
+                    entry.waiters.has_work() || self.queued.front().is_some_and(is_slow)
+                });
+            if self.throttled.is_some() {
+                return None;
+            }
+            let evaluated = match entry.waiters.next_retry() {
+                Some(retry) => blocking::retry(retry, evaluator, entry, ctx),
+                None => {
+                    let write = self.queued.pop_front()?;
+                    self.queued_bytes -= write.bytes;
+                    blocking::arrive(write, evaluator, entry, ctx)
+                }
+            };
+            if evaluated.is_some() {
+                return evaluated;
+            }
+        }
     }
 
     /// Answers the writes of applied entries. Returns the reads that waited for them.
@@ -341,6 +397,9 @@ impl Proposals {
         if !options.keeps_overlay() {
             self.evaluator = None;
         }
+        for ticket in self.waiters.take_all() {
+            out.reply(ticket, Err(Error::NotLeader { leader }));
+        }
         if options.refuses_proposed() {
             for (ticket, _) in self.take_all() {
                 out.reply(ticket, Err(Error::NotLeader { leader }));
@@ -350,19 +409,24 @@ impl Proposals {
 
     /// Takes all requests, and whether they may have been executed.
     pub(crate) fn take_all(&mut self) -> Vec<(Ticket, Executed)> {
-        let all = self.take_overdue(Mono(u64::MAX));
+        let mut all = self.take_overdue(Mono(u64::MAX));
+        all.extend(self.waiters.take_all().map(|ticket| (ticket, Executed::No)));
         *self = Proposals::default();
         all
     }
 
     fn has_work(&self) -> bool {
-        self.renews || !self.queued.is_empty() || !self.late.is_empty() || self.is_expiring()
+        self.renews
+            || !self.queued.is_empty()
+            || !self.late.is_empty()
+            || self.is_expiring()
+            || self.waiters.has_work()
     }
 
     fn take_queued(&mut self) -> impl Iterator<Item = Ticket> {
         (self.renews, self.queued_bytes) = (false, 0);
         self.expired.clear();
-        let writes = self.queued.drain(..).map(|write| write.ticket);
+        let writes = self.queued.drain(..).map(|write| write.ticket).chain(self.waiters.take_all());
         writes.chain(self.late.drain(..).map(|read| read.ticket))
     }
 }

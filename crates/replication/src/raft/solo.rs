@@ -3,7 +3,9 @@
 
 use std::ops::RangeInclusive;
 
-use kvorum_commands::{Deletions, Evaluation, Overlay, Reader, command_version, ends_batch};
+use kvorum_commands::{
+    Deletions, Environment, Evaluation, Overlay, Reader, Runtime, command_version, ends_batch,
+};
 use kvorum_core::{
     Change, Error, Hlc, KeyspaceId, Op, Outcome, Reply, Request, SLOTS, Slot, Store, WriteBatch,
 };
@@ -17,12 +19,18 @@ pub struct Solo {
     store: MemoryStore,
     deletions: Deletions,
     clock: Hlc,
+    runtime: Runtime,
 }
 
 impl Default for Solo {
     fn default() -> Solo {
         let deletions = Deletions::new(Hlc::default(), Limits::SERVER.deletions, 0);
-        Solo { store: MemoryStore::default(), deletions, clock: Hlc::default() }
+        Solo {
+            store: MemoryStore::default(),
+            deletions,
+            clock: Hlc::default(),
+            runtime: Runtime::default(),
+        }
     }
 }
 
@@ -73,10 +81,17 @@ impl Solo {
                 return Err(Error::CrossSlot);
             }
         }
-        let Solo { store, deletions, clock } = self;
+        let Solo { store, deletions, clock, runtime } = self;
+        let environment = Environment::new(runtime);
         if !op.is_write() {
-            let mut reader =
-                Reader { store, slots, deletions, clock: *clock, wall_ms: clock.wall_ms() };
+            let mut reader = Reader {
+                store,
+                slots,
+                deletions,
+                clock: *clock,
+                wall_ms: clock.wall_ms(),
+                environment,
+            };
             return reader
                 .answer(keyspace, op)
                 .map_err(|error| Error::invalid(format!("{error:?}")))?;
@@ -84,9 +99,18 @@ impl Solo {
         *clock = clock.next();
         let (overlay, mut effects) = (&mut Overlay::default(), Vec::new());
         let (version, max_bytes) = (command_version(*clock, 0), Limits::SERVER.max_write_bytes);
-        let reply =
-            Evaluation { store, overlay, deletions, slots, version, max_bytes, majority: 2 }
-                .run(keyspace, op)?;
+        let reply = Evaluation {
+            store,
+            overlay,
+            deletions,
+            slots,
+            version,
+            max_bytes,
+            majority: 2,
+            wall_ms: 0,
+            environment,
+        }
+        .run(keyspace, op)?;
         overlay.take_effects(&mut effects);
         let batch = WriteBatch::decode(effects.into()).map_err(|error| Error::invalid(error.0))?;
         deletions.record(&batch);

@@ -1,11 +1,12 @@
 //! Wire format of replies: a kind byte and its fields. Also stored, in the Raft reply cache.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kvorum_core::Reply;
 use kvorum_core::codec::{
     get_cursor, get_flag, get_optional, get_size, get_version, put_cursor, put_flag, put_optional,
     put_size, put_version,
 };
+
+use kvorum_core::{Answer, Output, Refusal, Reply};
 
 use super::WireError;
 use super::txn::{get_answer, get_item, put_answer, put_item};
@@ -60,6 +61,21 @@ pub fn get_reply(input: &mut Bytes) -> Result<Reply, WireError> {
     }
     input.advance(1);
     (0..get_size(input)?).map(|_| get_single(input)).collect::<Result<_, _>>().map(Reply::Batch)
+}
+
+/// Whether only releases with collections can decode a reply.
+pub(crate) fn needs_collections(reply: &Reply) -> bool {
+    fn of_answer(answer: &Answer) -> bool {
+        answer.steps.iter().any(|done| match &done.output {
+            Output::Txn(inner) => of_answer(inner),
+            output => matches!(output, Output::Command(_) | Output::Refused(Refusal::WrongType)),
+        })
+    }
+    match reply {
+        Reply::Txn(answer) => of_answer(answer),
+        Reply::Batch(replies) => replies.iter().any(needs_collections),
+        _ => false,
+    }
 }
 
 /// Appends the reply to a batch.

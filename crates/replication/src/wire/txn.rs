@@ -15,6 +15,9 @@ use kvorum_core::{
 };
 
 use super::WireError;
+use super::command::{
+    get_command, get_command_reply, get_waiter, put_command, put_command_reply, put_waiter,
+};
 
 const TOO_DEEP: WireError = WireError("transactions lie too deep in each other");
 
@@ -173,6 +176,14 @@ fn put_action(out: &mut BytesMut, action: &Action) {
             out.put_u8(if inner.atomic { 12 } else { 11 });
             put_txn(out, inner);
         }
+        Action::Command(command) => {
+            out.put_u8(14);
+            put_command(out, command);
+        }
+        Action::Unblock(waiter) => {
+            out.put_u8(15);
+            put_waiter(out, *waiter);
+        }
     }
 }
 
@@ -202,6 +213,8 @@ fn get_action(input: &mut Bytes, depth: usize) -> Result<Action, WireError> {
         11 => Ok(Action::Txn(Box::new(txn_within(input, depth)?))),
         12 => Ok(Action::Txn(Box::new(Txn { atomic: true, ..txn_within(input, depth)? }))),
         13 => Ok(Action::Watch),
+        14 => Ok(Action::Command(get_command(input)?.into())),
+        15 => Ok(Action::Unblock(get_waiter(input)?)),
         _ => Err(WireError("unknown step")),
     }
 }
@@ -211,7 +224,7 @@ const EXPIRIES: [ExpiryIs; 4] =
     [ExpiryIs::Absent, ExpiryIs::Present, ExpiryIs::Earlier, ExpiryIs::Later];
 
 /// What steps refuse, each at the place that is its number on the wire.
-const REFUSALS: [Refusal; 7] = [
+const REFUSALS: [Refusal; 8] = [
     Refusal::NotAnInteger,
     Refusal::Overflow,
     Refusal::TooLong,
@@ -219,6 +232,7 @@ const REFUSALS: [Refusal; 7] = [
     Refusal::NotFinite,
     Refusal::NoSuchKey,
     Refusal::AnswerTooLong,
+    Refusal::WrongType,
 ];
 
 /// The place of a value in the list of all of its type.
@@ -257,6 +271,10 @@ pub fn put_answer(out: &mut BytesMut, answer: &Answer) {
                 out.put_u8(5);
                 put_answer(out, inner);
             }
+            Output::Command(reply) => {
+                out.put_u8(6);
+                put_command_reply(out, reply);
+            }
         }
     }
 }
@@ -282,6 +300,7 @@ fn answer_within(input: &mut Bytes, depth: usize) -> Result<Answer, WireError> {
             3 => Output::Refused(numbered(&REFUSALS, input, "unknown refusal")?),
             4 => Output::Value(get_bytes(input)?),
             5 => Output::Txn(Box::new(answer_within(input, depth)?)),
+            6 => Output::Command(Box::new(get_command_reply(input)?)),
             _ => return Err(WireError("unknown output of a step")),
         };
         answer.steps.push(Done { existed, previous, version, output });

@@ -49,7 +49,9 @@ impl Hosted {
                 .map_or(end, |slots| end.min(*slots.end()));
             if !partition.and_then(|one| layout.assignment(one)).is_some_and(|one| one.is_on(node))
             {
-                changes.push(Change::Clear { keyspace, first, last });
+                let cleared =
+                    keyspace.with_pages().take(if self.mode == Mode::Strong { 2 } else { 1 });
+                changes.extend(cleared.map(|keyspace| Change::Clear { keyspace, first, last }));
             }
             next = Slot::new(last.get() + 1);
         }

@@ -2,7 +2,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kvorum_core::codec::{get_flag, get_size, put_flag, put_size};
-use kvorum_core::{Error, Executed, NodeId, Outcome, Reply};
+use kvorum_core::{Error, Executed, NodeId, Outcome, Reply, ValueType};
 use kvorum_replication::wire::WireError;
 use kvorum_replication::wire::reply::{get_reply, put_reply};
 
@@ -24,7 +24,7 @@ pub(crate) mod queue {
 
 /// Texts of errors are static on every node, so only known ones can be told apart again: this
 /// crate's and those of the groups.
-const KNOWN_QUEUES: [&str; 8] = [
+const KNOWN_QUEUES: [&str; 9] = [
     queue::PENDING,
     queue::PEER,
     queue::TURN,
@@ -33,6 +33,7 @@ const KNOWN_QUEUES: [&str; 8] = [
     "the queue to a replica",
     "a replica",
     "the log of the partition",
+    "the queue of blocked commands",
 ];
 const SOME_OPERATION: &str = "this operation";
 
@@ -96,6 +97,7 @@ fn encode_error(error: &Error, out: &mut BytesMut) {
             out.put_u32_le(leader.map_or(0, NodeId::get));
         }
         Error::CrossSlot => out.put_u8(14),
+        Error::WrongType(found) => out.put_slice(&[19, found.0]),
         Error::SessionLost => out.put_u8(15),
         Error::KeyReused => out.put_u8(16),
         Error::Unauthenticated(text) => {
@@ -136,6 +138,7 @@ fn decode_error(input: &mut Bytes) -> Result<Error, WireError> {
         16 => Error::KeyReused,
         17 => Error::Unauthenticated(get_text(input)?.into()),
         18 => Error::Forbidden(get_text(input)?),
+        19 => Error::WrongType(ValueType(input.try_get_u8()?)),
         _ => return Err(WireError("unknown error")),
     })
 }

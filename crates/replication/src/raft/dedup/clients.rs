@@ -10,6 +10,7 @@ use kvorum_commands::{Overlay, command_version};
 use kvorum_core::codec::{
     get_optional, get_size, get_varint, put_bytes, put_optional, put_size, put_varint,
 };
+use kvorum_core::format::RAFT_CLIENTS;
 use kvorum_core::{Error, Hlc, IdempotencyKey, KeyspaceId, Op, Outcome, Reply, Version};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -34,7 +35,7 @@ const OVERHEAD: usize = 64;
 /// Bytes that a change of the store takes beside the session.
 const CHANGE: usize = 128;
 
-const FORMAT: u8 = kvorum_core::format::RAFT_CLIENTS.current;
+const BASE_FORMAT: u8 = 1;
 
 /// The sessions of clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -216,7 +217,8 @@ impl Session {
     /// The value of its record.
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(self.weight());
-        out.put_u8(FORMAT);
+        let is_newer = self.writes.values().any(|write| write.cached.needs_collections());
+        out.put_u8(if is_newer { RAFT_CLIENTS.current } else { BASE_FORMAT });
         put_varint(&mut out, self.used.0.0);
         put_varint(&mut out, self.used.1.into());
         put_optional(&mut out, self.forgotten, put_varint);
@@ -236,7 +238,7 @@ impl Session {
     /// [`WireError`] if the value is no session.
     pub(crate) fn decode(mut value: Bytes) -> Result<Session, WireError> {
         let input = &mut value;
-        if input.try_get_u8()? != FORMAT {
+        if RAFT_CLIENTS.check(input.try_get_u8()?.into()).is_err() {
             return Err(WireError("unknown format of a session"));
         }
         let mut session = Session {

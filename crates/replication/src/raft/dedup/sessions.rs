@@ -26,6 +26,8 @@ use crate::raft::options::Options;
 use crate::wire::WireError;
 use crate::wire::reply::get_reply;
 
+/// The format that the previous release reads. Only a reply that needs more raises it.
+const BASE_FORMAT: u8 = 2;
 /// Beyond this many sessions, idle ones are evicted.
 const MAX_SESSIONS: usize = 1024;
 /// Upper bound on the bytes of a record or a range delete, besides replies.
@@ -128,7 +130,7 @@ impl Sessions {
         let out = &mut self.open.record;
         if out.is_empty() {
             out.reserve(512);
-            out.put_u8(RAFT_SESSIONS.current);
+            out.put_u8(BASE_FORMAT);
         }
         out.put_u64_le(key);
         put_varint(out, id.seq);
@@ -138,6 +140,13 @@ impl Sessions {
         match u32::try_from(out.len() - start) {
             Ok(len) if len as usize <= room => set_u32(out, start - 4, len),
             _ => out.truncate(start),
+        }
+    }
+
+    /// Marks the open entry's record as unreadable for releases without collections.
+    pub(crate) fn raise_format(&mut self) {
+        if let Some(format) = self.open.record.first_mut() {
+            *format = RAFT_SESSIONS.current;
         }
     }
 
@@ -321,7 +330,7 @@ fn mark(dirty: &mut Vec<u64>, session: u64) {
 }
 
 fn encode(numbers: &[u64]) -> BytesMut {
-    let mut out = BytesMut::from(&[RAFT_SESSIONS.current][..]);
+    let mut out = BytesMut::from(&[BASE_FORMAT][..]);
     for number in numbers {
         put_varint(&mut out, *number);
     }

@@ -7,7 +7,7 @@ mod payload;
 mod window;
 
 use bytes::Bytes;
-use kvorum_commands::{Deletions, Evaluation, Overlay, command_version};
+use kvorum_commands::{Deletions, Environment, Evaluation, Overlay, Runtime, command_version};
 use kvorum_core::{Hlc, Store, Want, WriteBatch};
 
 use self::payload::Payload;
@@ -62,7 +62,7 @@ impl Legacy {
         let (keys, majority, log) =
             (LogKeys::of(options), consensus.majority(), consensus.log_mut());
         let (slots, max_bytes) = (&options.slots, options.limits.max_write_bytes);
-        let overlay = &mut Overlay::default();
+        let (overlay, runtime) = (&mut Overlay::default(), &mut Runtime::default());
         log.begin_entry(Hlc::from_wall_ms(time_ms));
         let (index, stamp) = (log.state().applied + 1, log.state().clock);
         // No-ops and membership changes slide the window too.
@@ -87,9 +87,19 @@ impl Legacy {
                 continue;
             }
             let version = command_version(stamp, ordinal);
-            let reply =
-                Evaluation { store, overlay, deletions, slots, version, max_bytes, majority }
-                    .run(command.keyspace, &command.operation)?;
+            let (wall_ms, environment) = (0, Environment::new(runtime));
+            let reply = Evaluation {
+                store,
+                overlay,
+                deletions,
+                slots,
+                version,
+                max_bytes,
+                majority,
+                wall_ms,
+                environment,
+            }
+            .run(command.keyspace, &command.operation)?;
             let at = CommandPosition { index, stamp, ordinal };
             if let Some(id) = &command.request_id {
                 self.window.remember(at, id, &reply, (max_bytes / 4).min(64 << 10));

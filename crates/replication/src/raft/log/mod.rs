@@ -14,7 +14,6 @@ mod state;
 mod storage;
 mod writer;
 
-pub(crate) use self::clock::TimeOffset;
 pub(crate) use self::compaction::compact;
 pub(crate) use self::entry::{Position, check_entry, get_entry, put_entry};
 pub(crate) use self::keys::{LogKeys, PAGE};

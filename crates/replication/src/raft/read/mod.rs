@@ -16,7 +16,7 @@ mod queue;
 
 use std::collections::BTreeMap;
 
-use kvorum_commands::{CorruptValue, Deletions, ReadError, Reader};
+use kvorum_commands::{CorruptValue, Deletions, Environment, ReadError, Reader};
 use kvorum_core::{Error, Hlc, Mono, NodeId, Now};
 
 use self::lease::Lease;
@@ -310,13 +310,14 @@ impl Reads {
 }
 
 /// Answers reads from the applied state. Those that need log time to advance go to `defer`.
-/// Returns those that met a corrupt value.
+/// Returns those that met a corrupt value, and leaves those in `reads` that are throttled, or that
+/// `yield_to_writes`.
 pub(crate) fn serve_reads(
     consensus: &Consensus,
     deletions: &Deletions,
     options: &Options,
     ctx: &mut Context<'_>,
-    reads: Vec<PendingRead>,
+    (reads, yield_to_writes): (&mut Vec<PendingRead>, bool),
     mut defer: impl FnMut(PendingRead),
 ) -> Vec<Blocked> {
     let mut blocked = Vec::new();
@@ -325,7 +326,14 @@ pub(crate) fn serve_reads(
     let leader = consensus.leader();
     let (now_ms, offset) = (consensus.log().clock_ms(ctx), consensus.log().clock().offset());
     let sealed = consensus.log().state().is_sealed() && !options.reads_after_split();
-    for mut read in reads {
+    for mut read in std::mem::take(reads) {
+        let (runtime, now) = (&mut ctx.pace.runtime, ctx.now.mono);
+        if (yield_to_writes || runtime.throttled_until(now).is_some())
+            && read.request.op.has_commands()
+        {
+            reads.push(read);
+            continue;
+        }
         if sealed {
             // The parent's read index says nothing about the children's writes.
             ctx.out.reply(read.ticket, Err(Error::STALE_LAYOUT));
@@ -334,8 +342,15 @@ pub(crate) fn serve_reads(
         // Entries applied since its arrival may have lowered the estimate of log time.
         read.arrived_ms = read.arrived_ms.min(now_ms);
         let wall_ms = read.arrived_ms;
-        let mut reader =
-            Reader { store: ctx.store, slots: &options.slots, deletions, clock, wall_ms };
+        let environment = Environment { now, offset, ..Environment::new(runtime) };
+        let mut reader = Reader {
+            store: ctx.store,
+            slots: &options.slots,
+            deletions,
+            clock,
+            wall_ms,
+            environment,
+        };
         match reader.answer(read.request.keyspace, &read.request.op) {
             Ok(mut outcome) => {
                 if let Ok(reply) = &mut outcome {

@@ -160,6 +160,7 @@ impl Running {
         let others = [
             self.retry,
             self.gathering,
+            self.proposals.deadline(),
             self.fetcher.wake(),
             self.balancer.deadline(),
             self.sweep.deadline(),
@@ -211,6 +212,7 @@ impl Running {
                 }
             }
             Input::PeerLost(node) => {
+                self.proposals.peer_lost(node, ctx.out);
                 self.balancer.peer_lost(node, ctx);
                 if self.consensus.lost(node) {
                     self.balancer.leader_lost(&self.consensus, options, ctx);
@@ -543,10 +545,16 @@ impl Running {
         }
         let mut ready = self.reads.take_ready(self.consensus.log().state().applied);
         ready.append(&mut reads);
+        let reads = (&mut ready, self.proposals.goes_first());
         let blocked =
-            serve_reads(&self.consensus, self.applier.deletions(), options, ctx, ready, |read| {
+            serve_reads(&self.consensus, self.applier.deletions(), options, ctx, reads, |read| {
                 self.proposals.push_deferred_read(read);
             });
+        for read in ready {
+            let now = ctx.now.mono;
+            self.retry = Some(ctx.pace.runtime.throttled_until(now).unwrap_or(now));
+            self.reads.push(read);
+        }
         for read in blocked {
             self.fetcher.hold(read, options, ctx);
         }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_commands::FullKey;
 use kvorum_core::{
-    BatchOp, BatchOpKind, Change, Cursor, Mono, NodeId, Record, ScanLimit, Store, Stored, Want,
-    WriteBatch,
+    BatchOp, BatchOpKind, Change, Cursor, KeyspaceId, Mono, NodeId, Record, ScanLimit, Store,
+    Stored, Want, WriteBatch,
 };
 
 use super::range::KeyRange;
@@ -375,7 +375,15 @@ impl Stream {
             Want::Value,
         );
         self.cursor = page.next.map(|next| (keyspace, next.slot, next.key)).or_else(|| {
-            let next = options.keyspaces.iter().filter(|next| **next > keyspace).min()?;
+            // A receiver without collections knows no companion, which is then empty.
+            let (first, last) = (*options.slots.start(), *options.slots.end());
+            let is_sent =
+                |next: KeyspaceId| !next.holds_pages() || store.live(next, first, last) > 0;
+            let next = options
+                .keyspaces
+                .iter()
+                .filter(|next| **next > keyspace && is_sent(**next))
+                .min()?;
             Some((*next, *options.slots.start(), Bytes::new()))
         });
         page.items.into_iter().map(or_placeholder).collect()

@@ -1,0 +1,45 @@
+//! The Redis error codes and texts of request errors.
+
+use kvorum_core::{Error, Executed};
+
+use crate::error::ErrorReply;
+
+/// The status table. The text always says whether anything was executed.
+impl From<&Error> for ErrorReply {
+    fn from(error: &Error) -> ErrorReply {
+        let code = match error {
+            Error::Invalid(_) | Error::KeyReused => "ERR",
+            Error::NoKeyspace(_) => "NOKEYSPACE",
+            Error::NotStrong(_) => "NOTSTRONG",
+            Error::CrossSlot => "CROSSSLOT",
+            Error::Unavailable { .. }
+            | Error::NotLeader { .. }
+            | Error::CoordinatorLost { executed: Executed::No } => "UNAVAILABLE",
+            Error::Timeout { .. }
+            | Error::CoordinatorLost { executed: Executed::Unknown }
+            | Error::SessionLost => "TIMEOUT",
+            Error::Overloaded { .. } => "OVERLOAD",
+            Error::DiskFull { .. } => "DISKFULL",
+            Error::IndexFull { .. } => "INDEXFULL",
+            Error::ClockSkew { .. } => "CLOCKSKEW",
+            Error::Corrupt { .. } => "CORRUPT",
+            Error::NotServing(_) => "CLUSTERDOWN",
+            Error::Unauthenticated(_) => "NOAUTH",
+            Error::Forbidden(_) => return ErrorReply::no_key(),
+            Error::WrongType(_) => return ErrorReply::wrong_type(),
+        };
+        let text = match error {
+            Error::Invalid(_) | Error::NoKeyspace(_) | Error::NotStrong(_) | Error::CrossSlot => {
+                format!("{error}; nothing was executed")
+            }
+            _ => error.to_string(),
+        };
+        ErrorReply { code, text: text.into() }
+    }
+}
+
+impl From<Error> for ErrorReply {
+    fn from(error: Error) -> ErrorReply {
+        ErrorReply::from(&error)
+    }
+}

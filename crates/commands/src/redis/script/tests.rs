@@ -1,0 +1,78 @@
+//! What a script may do to the keyspace.
+
+use kvorum_core::{Access, Grant, Permissions, Verbs};
+
+use crate::testing::{Client, text};
+
+#[test]
+fn an_error_keeps_earlier_writes_and_a_limit_discards_them() {
+    let mut client = Client::default();
+    let reply = client.eval("redis.call('rpush', 'l', 'a') redis.call('incr', 'l')");
+    assert!(reply.starts_with("-WRONGTYPE"), "{reply}");
+    for endless in [
+        "while true do end",
+        "local t = {} for i = 1, 1e9 do t[i] = string.rep('x', 1e5) .. i end",
+        "local s = string.rep('x', 1e6) for i = 1, 1e9 do redis.pcall('set', i, s) end",
+        "local s = string.rep('x', 1e6) for i = 1, 1e9 do redis.pcall('rpush', 'l', s) end",
+        "local s = string.rep('x', 1e6) for i = 1, 1e9 do redis.pcall('publish', 'c', s) end",
+    ] {
+        let reply = client.eval(&format!("redis.call('rpush', 'l', 'b') {endless}"));
+        assert!(reply.ends_with("nothing was executed"), "{reply}");
+        client.check(&[("LRANGE l 0 -1", "[a]"), ("DBSIZE", "1")]);
+    }
+}
+
+#[test]
+fn a_script_reaches_only_the_keys_and_channels_of_its_user() {
+    let mut client = Client::default();
+    client.check(&[("SET secret 1", "OK"), ("RPUSH own:l ecret", "1")]);
+    let verbs = Verbs::READ | Verbs::WRITE | Verbs::DELETE | Verbs::SCAN | Verbs::TXN;
+    let permissions =
+        Permissions::new(vec![Grant { keyspaces: "k".into(), prefix: "own:".into(), verbs }]);
+    client.access = Some(Access { keyspace: "k".to_owned(), permissions });
+    for call in [
+        "'get', 'secret'",
+        "'del', 'secret'",
+        "'hset', 'other', 'f', 'v'",
+        "'copy', 'secret', 'own:copy'",
+        "'rpoplpush', 'own:l', 'other'",
+        "'sort', 'own:l', 'by', 'nosort', 'get', 's*'",
+        "'flushdb'",
+        "'dbsize'",
+        "'publish', 'own:c', 'm'",
+    ] {
+        let reply = client.eval(&format!("return redis.call({call})"));
+        assert!(reply.starts_with("-NOPERM") || reply.contains("denied"), "{call}: {reply}");
+    }
+    assert_eq!(client.eval("return redis.call('keys', '*')"), "[own:l]");
+    assert_eq!(client.eval("return redis.call('incr', 'own:n')"), "1");
+}
+
+#[test]
+fn in_a_sharded_keyspace_undeclared_keys_must_share_the_slot() {
+    let mut client = Client::default();
+    client.sharded = true;
+    let mut run = |command: &str, key: &str| {
+        text(&client.call([
+            "eval",
+            "return redis.call(ARGV[1], ARGV[2], 1)",
+            "1",
+            "{a}",
+            command,
+            key,
+        ]))
+    };
+    for command in ["incrby", "rpush"] {
+        assert_eq!(run(command, &format!("{{a}}{command}")), "1");
+        assert!(run(command, "b").contains("non local key"));
+    }
+}
+
+#[test]
+fn a_read_only_script_neither_writes_nor_publishes() {
+    for call in ["'set', 'k', 1", "'sadd', 'k', 1", "'publish', 'c', 1"] {
+        let reply =
+            text(&Client::default().call(["eval_ro", &format!("return redis.call({call})"), "0"]));
+        assert!(reply.starts_with("-ERR Write commands are not allowed"), "{reply}");
+    }
+}

@@ -1,0 +1,241 @@
+//! A client for tests, on an in-memory store.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use kvorum_core::digest::Seed;
+use kvorum_core::{
+    Access, Action, Change, Cursor, Error, Frame, Hlc, Intent, KeyspaceId, Lsn, Page, ReadError,
+    Record, Refused, SLOTS, ScanLimit, Slot, Store, Stored, Want, WriteBatch, limits,
+};
+
+use crate::{
+    Deletions, Environment, ErrorReply, Evaluation, FullKey, Invocation, Overlay, Runtime,
+    command_version, find,
+};
+
+/// Runs commands as a leader does, each in an entry of its own unless `gathers`.
+#[derive(Default)]
+pub(crate) struct Client {
+    pub(crate) now_ms: u64,
+    /// Effects stay in the overlay until [`Client::apply`].
+    pub(crate) gathers: bool,
+    pub(crate) sharded: bool,
+    pub(crate) access: Option<Access>,
+    pub(crate) store: Records,
+    pub(crate) overlay: Overlay,
+    pub(crate) runtime: Runtime,
+    stamp: Hlc,
+    ordinal: u32,
+}
+
+impl Client {
+    /// Runs a line of words and returns the [`text`] of the reply.
+    pub(crate) fn run(&mut self, line: &str) -> String {
+        text(&self.call(line.split_whitespace()))
+    }
+
+    /// Runs each line and compares its reply.
+    #[track_caller]
+    pub(crate) fn check(&mut self, dialogue: &[(&str, &str)]) {
+        for (line, expected) in dialogue {
+            assert_eq!(self.run(line), *expected, "{line}");
+        }
+    }
+
+    /// EVAL without declared keys.
+    pub(crate) fn eval(&mut self, source: &str) -> String {
+        text(&self.call(["eval", source, "0"]))
+    }
+
+    pub(crate) fn call(&mut self, words: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Frame {
+        let args = words.into_iter().map(|word| Bytes::copy_from_slice(word.as_ref())).collect();
+        let reply = self.evaluate(args).unwrap_or_else(Frame::from);
+        if !self.gathers {
+            self.apply();
+        }
+        reply
+    }
+
+    /// Ends the entry, and returns its bytes.
+    pub(crate) fn apply(&mut self) -> usize {
+        let (weight, mut effects) = (self.overlay.weight(), Vec::new());
+        self.overlay.take_effects(&mut effects);
+        let batch = WriteBatch::decode(effects.into()).unwrap();
+        assert!(batch.weight() <= weight, "the overlay's weight is an upper bound");
+        let bytes = batch.bytes().len();
+        self.store
+            .commit(&[Change::Apply { slot: Slot::default(), key: Bytes::new(), batch }])
+            .unwrap();
+        self.overlay.release(self.stamp);
+        self.ordinal = 0;
+        bytes
+    }
+
+    fn evaluate(&mut self, args: Vec<Bytes>) -> Result<Frame, ErrorReply> {
+        let spec = find(&args).unwrap();
+        if !spec.takes(args.len()) {
+            return Err(ErrorReply::arity(spec.name));
+        }
+        let (now_ms, max_value) = (self.now_ms, limits::DEFAULT_MAX_VALUE);
+        let mut plan = spec.plan(Invocation { args, now_ms, max_value })?;
+        for step in &mut plan.txn.then {
+            if let Action::Command(command) = &mut step.action {
+                std::sync::Arc::make_mut(command).access = self.access.clone().map(Into::into);
+            }
+        }
+        if self.ordinal == 0 {
+            self.stamp = self.stamp.next().max(Hlc::from_wall_ms(now_ms));
+        }
+        self.ordinal += 1;
+        let answer = Evaluation {
+            store: &mut self.store,
+            overlay: &mut self.overlay,
+            deletions: &Deletions::new(Hlc(0), 1, 0),
+            slots: &(Slot::default()..=Slot::new(SLOTS - 1 - u16::from(self.sharded)).unwrap()),
+            version: command_version(self.stamp, self.ordinal),
+            max_bytes: limits::MAX_STRONG_WRITE,
+            majority: 1,
+            wall_ms: 0,
+            environment: Environment::new(&mut self.runtime),
+        }
+        .txn(KeyspaceId::DEFAULT, &plan.txn);
+        (plan.render)(answer.map_err(|error| ErrorReply::invalid(&Error::from(error)))?, now_ms)
+    }
+}
+
+/// A reply as in RESP2, compactly: `[a 1 nil [b]]`. An error begins with a minus.
+pub(crate) fn text(frame: &Frame) -> String {
+    let list = |items: Vec<String>| format!("[{}]", items.join(" "));
+    match frame {
+        Frame::Null | Frame::NullArray => "nil".to_owned(),
+        Frame::Integer(number) => number.to_string(),
+        Frame::Boolean(flag) => u8::from(*flag).to_string(),
+        Frame::Error(bytes) => format!("-{}", String::from_utf8_lossy(bytes)),
+        Frame::Simple(bytes)
+        | Frame::Bulk(bytes)
+        | Frame::Double(bytes)
+        | Frame::BigNumber(bytes)
+        | Frame::Verbatim(bytes) => String::from_utf8_lossy(bytes).into_owned(),
+        Frame::Array(items) | Frame::Set(items) => list(items.iter().map(text).collect()),
+        Frame::Map(pairs) | Frame::Pairs(pairs) => {
+            list(pairs.iter().flat_map(|(a, b)| [text(a), text(b)]).collect())
+        }
+        Frame::Keyed(pairs) => {
+            list(pairs.iter().map(|(a, b)| list(vec![text(a), text(b)])).collect())
+        }
+    }
+}
+
+/// As much of a store as evaluation uses.
+#[derive(Default)]
+pub(crate) struct Records {
+    pub(crate) records: BTreeMap<FullKey, Record>,
+    pub(crate) reads: usize,
+}
+
+fn stored(record: &Record) -> Stored {
+    Stored { header: record.header(), pending: None, corrupt: false }
+}
+
+impl Store for Records {
+    fn header(&self, keyspace: KeyspaceId, slot: Slot, key: &[u8]) -> Option<Stored> {
+        self.records.get(&(keyspace, slot, Bytes::copy_from_slice(key))).map(stored)
+    }
+
+    fn value(
+        &mut self,
+        keyspace: KeyspaceId,
+        slot: Slot,
+        key: &[u8],
+    ) -> Result<Option<(Stored, Bytes)>, ReadError> {
+        self.reads += 1;
+        let record = self.records.get(&(keyspace, slot, Bytes::copy_from_slice(key)));
+        Ok(record.map(|record| (stored(record), record.value.clone().unwrap())))
+    }
+
+    fn page(
+        &mut self,
+        keyspace: KeyspaceId,
+        from: &Cursor,
+        last: Slot,
+        prefix: &[u8],
+        limit: ScanLimit,
+        _: Want,
+    ) -> Page {
+        let rest =
+            self.records.range((keyspace, from.slot, from.key.clone())..).map(|(_, record)| record);
+        let mut rest = rest
+            .take_while(|r| r.keyspace == keyspace && r.slot <= last)
+            .filter(|r| r.key.starts_with(prefix));
+        let items = rest
+            .by_ref()
+            .take(limit.items)
+            .map(|record| (record.clone(), stored(record)))
+            .collect();
+        Page {
+            items,
+            next: rest.next().map(|record| Cursor { slot: record.slot, key: record.key.clone() }),
+        }
+    }
+
+    fn live(&self, keyspace: KeyspaceId, _: Slot, _: Slot) -> u64 {
+        self.records.keys().filter(|key| key.0 == keyspace).count() as u64
+    }
+
+    fn commit(&mut self, changes: &[Change]) -> Result<Lsn, Refused> {
+        for change in changes.iter().flat_map(Change::flatten) {
+            match change {
+                Change::Put(record) => drop(
+                    self.records.insert((record.keyspace, record.slot, record.key.clone()), record),
+                ),
+                Change::Remove { keyspace, slot, from, .. } => {
+                    drop(self.records.remove(&(keyspace, slot, from)))
+                }
+                Change::Clear { keyspace, .. } => self.records.retain(|key, _| key.0 != keyspace),
+                Change::Stage { .. } | Change::Apply { .. } => unreachable!(),
+            }
+        }
+        Ok(Lsn(0))
+    }
+
+    fn tombstones(&self, _: KeyspaceId, _: Slot, _: Slot) -> u64 {
+        unreachable!()
+    }
+
+    fn next_purgeable(&self, _: KeyspaceId, _: Slot, _: Slot) -> Option<Slot> {
+        unreachable!()
+    }
+
+    fn digest_seed(&self) -> Seed {
+        unreachable!()
+    }
+
+    fn sum(&self, _: KeyspaceId, _: Slot, _: Slot) -> u64 {
+        unreachable!()
+    }
+
+    fn bucket_bits(&self, _: KeyspaceId, _: Slot) -> u8 {
+        unreachable!()
+    }
+
+    fn bucket_sums(&self, _: KeyspaceId, _: Slot, _: u8) -> Vec<u64> {
+        unreachable!()
+    }
+
+    fn put(&mut self, _: Record) -> Result<Lsn, Refused> {
+        unreachable!()
+    }
+
+    fn commit_unawaited(&mut self, _: &[Change]) -> Result<Lsn, Refused> {
+        unreachable!()
+    }
+
+    fn max_commit_bytes(&self) -> usize {
+        unreachable!()
+    }
+
+    fn room_for(&self, _: Intent, _: usize, _: usize) -> Result<(), Refused> {
+        unreachable!()
+    }
+}

@@ -1,0 +1,81 @@
+//! Takes a write through the evaluator and, if it blocks, in and out of the queues of waiters.
+
+use bytes::Bytes;
+use kvorum_commands::CommandError;
+use kvorum_core::{Error, Executed, Outcome, Reply, Slot, WaiterId};
+
+use crate::Context;
+use crate::raft::evaluator::{Attempt, EntryContext, Evaluator, blocked_args};
+use crate::raft::waiters::{Arrival, QueuedWrite};
+
+/// A write with the result of [`Evaluator::evaluate`].
+pub(crate) type Evaluated = (QueuedWrite, Result<Outcome<Reply>, CommandError>);
+
+/// Evaluates a write that has arrived; `None` if it now waits.
+pub(crate) fn arrive(
+    write: QueuedWrite,
+    evaluator: &mut Evaluator,
+    entry: &mut EntryContext<'_>,
+    ctx: &mut Context<'_>,
+) -> Option<Evaluated> {
+    entry.attempt = Attempt::First;
+    if let Some(waiter) = write.unblocks() {
+        entry.waiters.unblock(waiter, ctx.now.mono);
+    }
+    let waiter = write.blocking().map(|(_, wait)| wait.waiter);
+    if let Some(waiter) = waiter {
+        let (arrival, replaced) = entry.waiters.arrive(waiter, ctx.now.mono);
+        if let Some(replaced) = replaced {
+            // This attempt may be executed in its place.
+            ctx.out.reply(
+                replaced.ticket,
+                Err(Error::CoordinatorLost { executed: Executed::Unknown }),
+            );
+        }
+        entry.attempt = match arrival {
+            Arrival::New => Attempt::First,
+            Arrival::Returning => Attempt::Renewal,
+            Arrival::Unblocked => Attempt::Unblocked,
+        };
+    }
+    if let Some(result) = evaluator.evaluate(&write, entry, ctx).transpose() {
+        if let (Some(waiter), Ok(Ok(reply))) = (waiter, &result)
+            && blocked_args(reply).is_none()
+        {
+            entry.waiters.finish(waiter);
+        }
+        return Some((write, result));
+    }
+    if entry.attempt == Attempt::Unblocked {
+        entry.waiters.end(write);
+    } else if entry.waiters.bytes() < entry.options.limits.max_queued_bytes {
+        entry.waiters.park(write, ctx.now);
+    } else {
+        let what = "the queue of blocked commands";
+        return Some((write, Err(Error::Overloaded { what, executed: Executed::No }.into())));
+    }
+    None
+}
+
+/// Evaluates a blocked command whose `key` was written; `None` if it goes on waiting.
+pub(crate) fn retry(
+    (waiter, key, write): (WaiterId, Bytes, QueuedWrite),
+    evaluator: &mut Evaluator,
+    entry: &mut EntryContext<'_>,
+    ctx: &mut Context<'_>,
+) -> Option<Evaluated> {
+    entry.attempt = Attempt::Retry;
+    let Some(result) = evaluator.evaluate(&write, entry, ctx).transpose() else {
+        let gone = !evaluator.contains(&(write.request.keyspace, Slot::of(&key), key), ctx.store);
+        entry.waiters.keep(waiter, write, gone);
+        return None;
+    };
+    match result {
+        // It comes back after a repair, or with its node's current epoch.
+        Err(CommandError::Corrupt(_) | CommandError::Refused(Error::NotLeader { .. })) => {
+            entry.waiters.take_round(waiter, ctx.now.mono);
+        }
+        _ => entry.waiters.finish(waiter),
+    }
+    Some((write, result))
+}

@@ -1,0 +1,263 @@
+//! The leader's queues of blocked commands, first come, first served.
+//!
+//! A blocked command is a write that has not been executed yet. It is tried again directly after a
+//! write to one of its keys, in the same entry. Only memory holds it: on a change of leader its node
+//! sends it again, and its arrival time restores its place.
+//!
+//! **Invariant:** a command is not executed after its round has ended or it was unblocked.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kvorum_core::{
+    Action, Command, Mono, NodeId, Now, Op, Request, RequestId, Step, Wait, WaiterId,
+};
+
+use crate::Ticket;
+
+/// How long a waiter keeps its place between two rounds.
+const RENEWAL: Duration = Duration::from_millis(500);
+/// A waiter younger than this is ordered by its arrival here, which no clock error affects.
+const FRESH_MS: u64 = 100;
+/// Bytes that a waiter, and each of its places, takes besides its request.
+const OVERHEAD: usize = 256;
+
+/// A write that is not executed yet.
+#[derive(Debug)]
+pub(crate) struct QueuedWrite {
+    pub(crate) ticket: Ticket,
+    pub(crate) request: Request,
+    pub(crate) id: Option<RequestId>,
+    pub(crate) bytes: usize,
+}
+
+impl QueuedWrite {
+    /// Its command, if it may block.
+    pub(crate) fn blocking(&self) -> Option<(&Command, Wait)> {
+        let Op::Txn(txn) = &self.request.op else { return None };
+        txn.command().and_then(|command| Some((&**command, command.wait?)))
+    }
+
+    /// The waiter that it unblocks.
+    pub(crate) fn unblocks(&self) -> Option<WaiterId> {
+        let Op::Txn(txn) = &self.request.op else { return None };
+        let [Step { action: Action::Unblock(waiter), .. }] = *txn.then else { return None };
+        Some(waiter)
+    }
+}
+
+/// Arrival time in milliseconds, and a tie-breaker.
+type Place = (u64, u64);
+
+/// The blocked commands of one partition.
+#[derive(Debug, Default)]
+pub(crate) struct Waiters {
+    waiters: BTreeMap<WaiterId, Waiter>,
+    queues: BTreeMap<Bytes, BTreeMap<Place, WaiterId>>,
+    timers: BTreeSet<(Mono, WaiterId)>,
+    /// Written keys whose waiters are due a retry, each with the last place tried.
+    ready: VecDeque<(Bytes, Option<Place>)>,
+    /// Rounds that are over and need their reply.
+    ended: VecDeque<QueuedWrite>,
+    arrivals: u64,
+    bytes: usize,
+}
+
+#[derive(Debug, Default)]
+struct Waiter {
+    place: Place,
+    /// None once it is unblocked; it then only stops a round that is still on its way.
+    keys: Vec<Bytes>,
+    /// Absent between two rounds.
+    write: Option<QueuedWrite>,
+    until: Mono,
+    /// Others wait behind its absent round.
+    holds_up: bool,
+    bytes: usize,
+}
+
+/// What is known of the waiter of an arriving round.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Arrival {
+    New,
+    Returning,
+    Unblocked,
+}
+
+impl Waiters {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.queues.is_empty()
+    }
+
+    pub(crate) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn has_work(&self) -> bool {
+        !self.ready.is_empty() || !self.ended.is_empty()
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Mono> {
+        self.timers.first().map(|(until, _)| *until)
+    }
+
+    /// Notes written keys; `None` stands for all.
+    pub(crate) fn signal<'k>(&mut self, keys: Option<impl Iterator<Item = &'k Bytes>>) {
+        let Some(keys) = keys else {
+            return self.ready = self.queues.keys().map(|key| (key.clone(), None)).collect();
+        };
+        for key in keys.filter(|key| self.queues.contains_key(*key)) {
+            if self.ready.back().is_none_or(|(last, tried)| last != key || tried.is_some()) {
+                self.ready.push_back((key.clone(), None));
+            }
+        }
+    }
+
+    /// Announces a round. Returns an earlier attempt, which it replaces.
+    pub(crate) fn arrive(&mut self, id: WaiterId, now: Mono) -> (Arrival, Option<QueuedWrite>) {
+        match self.waiters.get(&id) {
+            None => (Arrival::New, None),
+            Some(waiter) if waiter.keys.is_empty() => (Arrival::Unblocked, None),
+            Some(_) => (Arrival::Returning, self.take_round(id, now)),
+        }
+    }
+
+    /// Lets a round wait.
+    pub(crate) fn park(&mut self, write: QueuedWrite, now: Now) {
+        let Some((command, wait)) = write.blocking() else { return };
+        let left = write.request.deadline.since(now.mono).saturating_sub(Wait::GRACE);
+        let until = now.mono + left.min(wait.duration).min(Wait::ROUND);
+        let keys: Vec<Bytes> = command.keys.iter().map(|(key, _)| key.clone()).collect();
+        let is_fresh = now.wall_ms.saturating_sub(wait.since_ms) < FRESH_MS;
+        self.arrivals += 1;
+        let place = match self.remove(wait.waiter) {
+            Some(earlier) => earlier.place,
+            None => (if is_fresh { now.wall_ms } else { wait.since_ms }, self.arrivals),
+        };
+        let bytes = write.bytes + OVERHEAD * (1 + keys.len());
+        self.insert(
+            wait.waiter,
+            Waiter { place, keys, write: Some(write), until, holds_up: false, bytes },
+        );
+    }
+
+    /// Ends the rounds whose time is up.
+    pub(crate) fn advance(&mut self, now: Mono) {
+        while let Some(&(_, id)) = self.timers.first().filter(|(until, _)| *until <= now) {
+            let write = self.take_round(id, now);
+            if !write.as_ref().and_then(QueuedWrite::blocking).is_some_and(|(_, wait)| wait.renews)
+            {
+                self.remove(id);
+            }
+            self.ended.extend(write);
+        }
+    }
+
+    /// Ends a wait for good.
+    pub(crate) fn unblock(&mut self, id: WaiterId, now: Mono) {
+        let write = self.remove(id).and_then(|waiter| waiter.write);
+        if write.is_none() {
+            let until = now + Wait::ROUND + Wait::GRACE;
+            self.insert(id, Waiter { until, bytes: OVERHEAD, ..Waiter::default() });
+        }
+        self.ended.extend(write);
+    }
+
+    /// Ends a round that has not waited.
+    pub(crate) fn end(&mut self, write: QueuedWrite) {
+        self.ended.push_back(write);
+    }
+
+    pub(crate) fn next_ended(&mut self) -> Option<QueuedWrite> {
+        self.ended.pop_front()
+    }
+
+    /// The next command to retry, and the key that is ready. [`Self::keep`], [`Self::take_round`]
+    /// or [`Self::finish`] must follow.
+    pub(crate) fn next_retry(&mut self) -> Option<(WaiterId, Bytes, QueuedWrite)> {
+        loop {
+            let (key, tried) = self.ready.front_mut()?;
+            let after = (tried.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+            if let Some((place, id)) =
+                self.queues.get(key).and_then(|queue| queue.range(after).next())
+                && let Some(waiter) = self.waiters.get_mut(id)
+            {
+                if let Some(write) = waiter.write.take() {
+                    *tried = Some(*place);
+                    return Some((*id, key.clone(), write));
+                }
+                waiter.holds_up = true;
+            }
+            self.ready.pop_front();
+        }
+    }
+
+    /// Takes back a command that still blocks. If its key is `gone`, so do those behind it.
+    pub(crate) fn keep(&mut self, id: WaiterId, write: QueuedWrite, gone: bool) {
+        if let Some(waiter) = self.waiters.get_mut(&id) {
+            waiter.write = Some(write);
+        }
+        self.ready.pop_front_if(|_| gone);
+    }
+
+    /// Forgets a waiter that has been served.
+    pub(crate) fn finish(&mut self, id: WaiterId) {
+        self.remove(id);
+    }
+
+    /// Takes a waiter's round, and keeps its place for the next.
+    pub(crate) fn take_round(&mut self, id: WaiterId, now: Mono) -> Option<QueuedWrite> {
+        let waiter = self.waiters.get_mut(&id)?;
+        self.timers.remove(&(waiter.until, id));
+        waiter.until = now + RENEWAL;
+        self.timers.insert((waiter.until, id));
+        waiter.write.take()
+    }
+
+    /// Forgets the waiters of a node, whose clients may be gone with it.
+    pub(crate) fn take_of(&mut self, node: NodeId) -> Vec<Ticket> {
+        let all = WaiterId { node, number: 0 }..=WaiterId { node, number: u64::MAX };
+        let waiting = self.waiters.range(all).filter(|(_, waiter)| !waiter.keys.is_empty());
+        let ids: Vec<WaiterId> = waiting.map(|(id, _)| *id).collect();
+        ids.into_iter().filter_map(|id| Some(self.remove(id)?.write?.ticket)).collect()
+    }
+
+    /// Forgets all waiters.
+    pub(crate) fn take_all(&mut self) -> impl Iterator<Item = Ticket> + use<> {
+        let Waiters { waiters, ended, .. } = std::mem::take(self);
+        waiters
+            .into_values()
+            .filter_map(|waiter| waiter.write)
+            .chain(ended)
+            .map(|write| write.ticket)
+    }
+
+    fn insert(&mut self, id: WaiterId, waiter: Waiter) {
+        for key in &waiter.keys {
+            self.queues.entry(key.clone()).or_default().insert(waiter.place, id);
+        }
+        self.timers.insert((waiter.until, id));
+        self.bytes += waiter.bytes;
+        self.waiters.insert(id, waiter);
+    }
+
+    fn remove(&mut self, id: WaiterId) -> Option<Waiter> {
+        let waiter = self.waiters.remove(&id)?;
+        self.timers.remove(&(waiter.until, id));
+        self.bytes -= waiter.bytes;
+        for key in &waiter.keys {
+            if let Some(queue) = self.queues.get_mut(key)
+                && queue.remove(&waiter.place).is_some()
+                && queue.is_empty()
+            {
+                self.queues.remove(key);
+            }
+        }
+        if waiter.holds_up {
+            self.signal(Some(waiter.keys.iter()));
+        }
+        Some(waiter)
+    }
+}

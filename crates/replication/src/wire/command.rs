@@ -1,0 +1,133 @@
+//! Wire format of interpreted commands and their replies. Replies are also stored, in the Raft
+//! reply cache.
+//!
+//! ```text
+//! command: words | (key | verbs u8)* | writes u8 | [script] | [keyspace | grant*] | [wait]
+//! reply:   frame | [words] | (channel | message | sharded u8)*
+//! ```
+
+use std::sync::Arc;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use kvorum_core::codec::{
+    get_bytes, get_duration, get_flag, get_optional, get_size, put_bytes, put_duration, put_flag,
+    put_optional, put_size,
+};
+use kvorum_core::{
+    Access, Command, CommandReply, Frame, Grant, NodeId, Permissions, Publication, Verbs, Wait,
+    WaiterId,
+};
+
+use super::WireError;
+
+pub(super) fn put_command(out: &mut BytesMut, command: &Command) {
+    put_words(out, &command.args);
+    put_all(out, &command.keys, |out, (key, verbs)| {
+        put_bytes(out, key);
+        out.put_u8(verbs.bits());
+    });
+    put_flag(out, command.writes);
+    put_optional(out, command.script.as_deref(), put_bytes);
+    put_optional(out, command.access.as_deref(), |out, access| {
+        put_bytes(out, access.keyspace.as_bytes());
+        put_all(out, access.permissions.grants(), |out, grant| {
+            put_bytes(out, grant.keyspaces.as_bytes());
+            put_bytes(out, &grant.prefix);
+            out.put_u8(grant.verbs.bits());
+        });
+    });
+    put_optional(out, command.wait, |out, wait| {
+        put_waiter(out, wait.waiter);
+        out.put_u64_le(wait.since_ms);
+        put_duration(out, wait.duration);
+        put_flag(out, wait.renews);
+    });
+}
+
+pub(super) fn get_command(input: &mut Bytes) -> Result<Command, WireError> {
+    Ok(Command {
+        args: get_all(input, get_bytes)?,
+        keys: get_all(input, |input| Ok((get_bytes(input)?, get_verbs(input)?)))?,
+        writes: get_flag(input)?,
+        script: get_optional(input, get_bytes)?,
+        access: get_optional(input, get_access)?.map(Arc::new),
+        wait: get_optional(input, |input| {
+            Ok(Wait {
+                waiter: get_waiter(input)?,
+                since_ms: input.try_get_u64_le()?,
+                duration: get_duration(input)?,
+                renews: get_flag(input)?,
+            })
+        })?,
+    })
+}
+
+pub(super) fn put_waiter(out: &mut BytesMut, waiter: WaiterId) {
+    out.put_u32_le(waiter.node.get());
+    out.put_u64_le(waiter.number);
+}
+
+pub(super) fn get_waiter(input: &mut Bytes) -> Result<WaiterId, WireError> {
+    let node = NodeId::new(input.try_get_u32_le()?).ok_or(WireError("invalid node of a waiter"))?;
+    Ok(WaiterId { node, number: input.try_get_u64_le()? })
+}
+
+pub(super) fn put_command_reply(out: &mut BytesMut, reply: &CommandReply) {
+    reply.frame.encode(out);
+    put_optional(out, reply.blocked.as_deref(), put_words);
+    put_all(out, &reply.published, |out, publication| {
+        put_bytes(out, &publication.channel);
+        put_bytes(out, &publication.message);
+        put_flag(out, publication.sharded);
+    });
+}
+
+pub(super) fn get_command_reply(input: &mut Bytes) -> Result<CommandReply, WireError> {
+    Ok(CommandReply {
+        frame: Frame::decode(input)?,
+        blocked: get_optional(input, |input| get_all(input, get_bytes))?,
+        published: get_all(input, |input| {
+            Ok(Publication {
+                channel: get_bytes(input)?,
+                message: get_bytes(input)?,
+                sharded: get_flag(input)?,
+            })
+        })?,
+    })
+}
+
+fn get_access(input: &mut Bytes) -> Result<Access, WireError> {
+    let keyspace = get_name(input)?;
+    let grants = get_all(input, |input| {
+        Ok(Grant {
+            keyspaces: get_name(input)?.into(),
+            prefix: get_bytes(input)?,
+            verbs: get_verbs(input)?,
+        })
+    })?;
+    Ok(Access { keyspace, permissions: Permissions::new(grants) })
+}
+
+fn get_name(input: &mut Bytes) -> Result<String, WireError> {
+    String::from_utf8(get_bytes(input)?.into()).map_err(|_| WireError("a name is not UTF-8"))
+}
+
+fn get_verbs(input: &mut Bytes) -> Result<Verbs, WireError> {
+    Ok(Verbs::from_bits(input.try_get_u8()?))
+}
+
+fn put_words(out: &mut BytesMut, words: &[Bytes]) {
+    put_all(out, words, |out, word| put_bytes(out, word));
+}
+
+fn put_all<T>(out: &mut BytesMut, items: &[T], put: impl Fn(&mut BytesMut, &T)) {
+    put_size(out, items.len());
+    items.iter().for_each(|item| put(out, item));
+}
+
+fn get_all<T>(
+    input: &mut Bytes,
+    get: impl Fn(&mut Bytes) -> Result<T, WireError>,
+) -> Result<Vec<T>, WireError> {
+    (0..get_size(input)?).map(|_| get(input)).collect()
+}
