@@ -298,3 +298,72 @@ fn names(elements: Vec<Element>) -> Vec<Bytes> {
 fn set_reply(members: Vec<Bytes>) -> Frame {
     Frame::Set(members.into_iter().map(Frame::Bulk).collect())
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::Client;
+
+    fn numbers(numbers: impl Iterator<Item = i32>) -> String {
+        numbers.map(|number| number.to_string()).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn members_are_added_moved_and_popped() {
+        Client::default().check(&[
+            ("SADD s a b a", "2"),
+            ("SMISMEMBER s a c", "[1 0]"),
+            ("SET text 1", "OK"),
+            ("SMOVE missing text a", "0"),
+            (
+                "SMOVE s text a",
+                "-WRONGTYPE Operation against a key holding the wrong kind of value",
+            ),
+            ("SMOVE s s a", "1"),
+            ("SMOVE s t a", "1"),
+            ("SRANDMEMBER t -3", "[a a a]"),
+            ("SRANDMEMBER t 3", "[a]"),
+            ("SSCAN t 0", "[0 [a]]"),
+            ("SPOP s 1 2", "-ERR syntax error"),
+            ("SPOP s", "b"),
+            ("SPOP s", "nil"),
+            ("SREM t a b", "1"),
+            ("EXISTS s t", "0"),
+        ]);
+    }
+
+    #[test]
+    fn integers_are_listed_in_ascending_order() {
+        let all = format!("[{}]", numbers(-12..500));
+        Client::default().check(&[
+            (&format!("SADD s {}", numbers((-12..500).rev())), "512"),
+            ("SMEMBERS s", &all),
+            ("SUNION s missing", &all),
+            ("SSCAN s 0 COUNT 1", &format!("[0 {all}]")),
+            ("SPOP s 9223372036854775807", &all),
+        ]);
+    }
+
+    #[test]
+    fn large_sets_are_combined() {
+        let mut client = Client::default();
+        client.check(&[
+            (&format!("SADD a {}", numbers(0..1000)), "1000"),
+            (&format!("SADD b {}", numbers(3..2000)), "1997"),
+            ("SDIFF a missing b", "[0 1 2]"),
+            ("SINTER a missing", "[]"),
+            ("SINTERCARD 2 b a", "997"),
+            ("SINTERCARD 2 b a LIMIT 100", "100"),
+            ("SINTERCARD 3 b a", "-ERR Number of keys can't be greater than number of args"),
+            ("SINTERCARD 1 a LIMIT -1", "-ERR LIMIT can't be negative"),
+            ("SDIFFSTORE c b a", "1000"),
+            ("SUNIONSTORE a a c", "2000"),
+            ("SDIFFSTORE c b a", "0"),
+            ("EXISTS c", "0"),
+        ]);
+        let popped = client.run("SPOP a 30");
+        client.check(&[
+            ("SCARD a", "1970"),
+            (&format!("SADD a {}", popped.trim_matches(['[', ']'])), "30"),
+        ]);
+    }
+}

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::layout::SortedSet;
-use crate::args::{index_range, integer};
+use crate::args::{index_range, integer, parse_double};
 use crate::db::Db;
 use crate::error::{ErrorReply, Result};
 
@@ -68,9 +68,10 @@ impl<'a> Cut<'a> {
     /// Bounds are laxer than scores: they may be empty, start with spaces or overflow.
     fn score(word: &[u8], is_max: bool) -> Option<Cut<'a>> {
         let (text, after) = word.strip_prefix(b"(").map_or((word, is_max), |text| (text, !is_max));
-        let score: f64 = match text {
-            [] => 0.0,
-            _ => std::str::from_utf8(text.trim_ascii_start()).ok()?.parse().ok()?,
+        let score = match parse_double(text.trim_ascii_start()) {
+            Some(score) => score,
+            None if text.is_empty() => 0.0,
+            None => std::str::from_utf8(text.trim_ascii_start()).ok()?.parse().ok()?,
         };
         (!score.is_nan()).then_some(Cut::Score { score, after })
     }

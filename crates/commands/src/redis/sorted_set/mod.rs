@@ -7,6 +7,8 @@ mod layout;
 mod member;
 mod pop;
 mod range;
+#[cfg(test)]
+mod tests;
 
 pub(super) use self::algebra::{Aggregate, Operand, Operation, intersection_size};
 pub(super) use self::combine::cardinality_limit;
