@@ -4,7 +4,7 @@
 //! are varints.
 //!
 //! ```text
-//! extra:           first id | last id | max deleted id | entries added | block length | last number
+//! extra:           first id | last id | max deleted id | entries added | block len | last number
 //!
 //! first tree       key                       value
 //! entry            id                        count | (length | field or value)...
@@ -24,7 +24,7 @@
 //! Trimming with `~` removes whole blocks, so that most capped XADDs only append. A block is what a
 //! node of Redis holds by default: 100 entries, or fewer if so many like the newest exceed 4 KiB.
 //!
-//! **Invariant:** an id is in a group's PEL exactly if it is in the PEL of the consumer named there.
+//! **Invariant:** an id is in a group's PEL exactly if it is in the PEL of its consumer.
 
 mod claim;
 mod groups;
@@ -35,6 +35,8 @@ mod read;
 mod reply;
 mod store;
 mod summary;
+#[cfg(test)]
+mod tests;
 mod write;
 mod xgroup;
 mod xinfo;
