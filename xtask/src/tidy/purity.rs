@@ -38,6 +38,12 @@ const PURE_CRATES: &[PureCrate] = &[
         libraries: &["bytes", "thiserror", "xxhash-rust"],
     },
     PureCrate {
+        package: "kvorum-script",
+        folder: "crates/script",
+        // Lua's `io` and `os` are not loaded, and `math.random` is replaced.
+        libraries: &["bytes", "memchr", "mlua", "rmp", "sha1", "thiserror"],
+    },
+    PureCrate {
         package: "kvorum-control",
         folder: "crates/control",
         libraries: &["bytes", "thiserror", "xxhash-rust"],

@@ -1,0 +1,154 @@
+//! The Lua sandbox of EVAL: Lua 5.1 with the environment of Redis 7.0.
+//!
+//! **Invariant:** a script reaches nothing but its arguments and its [`Host`], and leaves nothing
+//! that a later script can use.
+//!
+//! **Invariant:** a script that exceeds its time or memory is [`Aborted`] and cannot catch that.
+
+mod compiler;
+mod failure;
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod fuzzing;
+mod library;
+mod meter;
+mod native;
+mod redis;
+mod reply;
+mod sandbox;
+mod shebang;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kvorum_core::Frame;
+use mlua::{Lua, LuaOptions, StdLib};
+use sha1::{Digest, Sha1};
+
+use crate::compiler::Compiler;
+use crate::meter::Meter;
+use crate::sandbox::Sandbox;
+
+/// Runs scripts, and caches them in compiled form.
+#[derive(Default)]
+pub struct Interpreter {
+    sandbox: Option<Box<Sandbox>>,
+    seed: i32,
+}
+
+/// One invocation.
+#[derive(Clone, Copy, Debug)]
+pub struct Script<'a> {
+    /// [`sha1`] of the source: the key of the compiled script.
+    pub sha: &'a [u8],
+    /// The source, with or without a shebang line.
+    pub source: &'a [u8],
+    /// `KEYS`
+    pub keys: &'a [Bytes],
+    /// `ARGV`
+    pub args: &'a [Bytes],
+}
+
+/// The database as a script sees it.
+pub trait Host {
+    /// Executes a command. Its errors are frames; `None` aborts the script, past any `pcall`.
+    fn call(&mut self, args: Vec<Bytes>) -> Option<Frame>;
+
+    /// `redis.acl_check_cmd`: whether the caller may run a command; `None` if there is no such one.
+    fn may_call(&mut self, args: Vec<Bytes>) -> Option<bool>;
+}
+
+/// Tells whether a script's time is up. It is cheap to ask.
+pub type Overdue = Box<dyn Fn() -> bool + Send + Sync>;
+
+/// Why a script was stopped. The caller discards its writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Aborted {
+    /// [`Host::call`] asked for it.
+    ByHost,
+    /// It ran too long.
+    Time,
+    /// It exceeded [`MAX_MEMORY`].
+    Memory,
+}
+
+/// The flags of a shebang line.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Flags {
+    /// `no-writes`
+    pub no_writes: bool,
+}
+
+/// Bytes that a script may allocate.
+pub const MAX_MEMORY: usize = 64 << 20;
+
+/// Bytes of a script's source.
+pub const MAX_SOURCE: usize = 1 << 20;
+
+impl Interpreter {
+    /// Runs a script. A compile or run-time error is a [`Frame::Error`]. Without `overdue`, a fixed
+    /// number of instructions is the time limit.
+    ///
+    /// # Errors
+    /// [`Aborted`] if it exceeds a limit or the host stops it.
+    pub fn run(
+        &mut self,
+        script: Script<'_>,
+        host: &mut dyn Host,
+        overdue: Option<Overdue>,
+    ) -> Result<Frame, Aborted> {
+        let sandbox = match self.sandbox.take() {
+            Some(sandbox) => sandbox,
+            None => Box::new(Sandbox::new().map_err(|_| Aborted::Memory)?),
+        };
+        let reply = sandbox.run(script, host, overdue, self.seed)?;
+        if matches!(sandbox.clean_up(), Ok(true)) {
+            self.sandbox = Some(sandbox);
+        }
+        Ok(reply)
+    }
+
+    /// Sets the seed with which `math.random` begins each later run. The default is 0.
+    pub fn set_seed(&mut self, seed: u64) {
+        self.seed = (seed ^ (seed >> 32)) as i32;
+    }
+}
+
+impl fmt::Debug for Interpreter {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Interpreter").finish_non_exhaustive()
+    }
+}
+
+/// The SHA-1 of a source in lower-case hex.
+pub fn sha1(source: &[u8]) -> String {
+    let nibbles = Sha1::digest(source).into_iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    nibbles.filter_map(|nibble| char::from_digit(nibble.into(), 16)).collect()
+}
+
+/// Parses the shebang line.
+///
+/// # Errors
+/// A whole reply such as `ERR …`.
+pub fn flags(source: &[u8]) -> Result<Flags, String> {
+    shebang::split(source).map(|(flags, _)| flags)
+}
+
+/// Checks that a source compiles.
+///
+/// # Errors
+/// A whole reply such as `ERR …`.
+pub fn check(source: &[u8]) -> Result<(), String> {
+    let compile = || {
+        let lua = Lua::new_with(StdLib::NONE, LuaOptions::new())?;
+        lua.gc_stop();
+        let meter = Arc::new(Meter::default());
+        meter.start(&lua, None)?;
+        Compiler::new(&lua)?.script(&lua, &meter, source).map(|compiled| compiled.map(drop))
+    };
+    compile().unwrap_or_else(|_| {
+        Err("ERR Error compiling script (new function): the script is too complex".to_owned())
+    })
+}

@@ -1,0 +1,164 @@
+//! A Lua state with Redis's environment and the scripts compiled in it.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kvorum_core::Frame;
+use mlua::{Function, Lua, LuaOptions, MultiValue, Result, StdLib, Table, Value};
+
+use crate::compiler::Compiler;
+use crate::failure::{self, OUT_OF_MEMORY, PRELUDE, one_line};
+use crate::library::{self, Settings};
+use crate::meter::Meter;
+use crate::native::{Call, Library};
+use crate::redis::Redis;
+use crate::reply::{self, Fields};
+use crate::{Aborted, Host, Overdue, Script};
+
+/// Bytes of compiled scripts, and whatever else outlives a run, above which the state is discarded.
+const MAX_RESIDENT: usize = 4 << 20;
+
+/// A state in which scripts run one after another.
+pub struct Sandbox {
+    meter: Arc<Meter>,
+    compiler: Compiler,
+    /// Compiled scripts by SHA.
+    cache: Table,
+    /// The global variables, of which scripts have a read-only view.
+    globals: Table,
+    xpcall: Function,
+    uncaught: Function,
+    redis: Redis,
+    settings: Settings,
+    fields: Fields,
+    lua: Lua,
+}
+
+impl Sandbox {
+    /// Builds the environment.
+    pub fn new() -> Result<Sandbox> {
+        let libraries = StdLib::STRING | StdLib::TABLE | StdLib::MATH;
+        let lua = Lua::new_with(libraries, LuaOptions::new())?;
+        lua.gc_stop();
+        let meter = Arc::new(Meter::default());
+        let compiler = Compiler::new(&lua)?;
+        let globals = Library::new(&lua, &meter, lua.globals());
+        let xpcall = globals.table().raw_get("xpcall")?;
+
+        // What only the prelude may call.
+        let native = Library::new(&lua, &meter, lua.create_table()?);
+        native.add("caught", failure::caught)?;
+        let settings = library::install(&globals, &native, compiler.clone())?;
+        let redis = Redis::install(&globals.child("redis")?)?;
+
+        let prelude = lua.load(include_str!("prelude.lua")).set_name(PRELUDE);
+        let environment: Table = prelude.call((globals.table(), native.table()))?;
+        let (globals, uncaught) = (globals.table().clone(), message_handler(&lua, &meter)?);
+        lua.set_globals(environment)?;
+        let (cache, fields) = (lua.create_table()?, Fields::new(&lua)?);
+        Ok(Sandbox {
+            meter,
+            compiler,
+            cache,
+            globals,
+            xpcall,
+            uncaught,
+            redis,
+            settings,
+            fields,
+            lua,
+        })
+    }
+
+    /// Runs a script. After an abort the state must not be used again.
+    pub fn run(
+        &self,
+        script: Script<'_>,
+        host: &mut dyn Host,
+        overdue: Option<Overdue>,
+        seed: i32,
+    ) -> std::result::Result<Frame, Aborted> {
+        self.settings.reset(seed);
+        let reply = self.meter.start(&self.lua, overdue).and_then(|()| self.execute(script, host));
+        match (self.meter.finish(), reply) {
+            (Some(reason), _) => Err(reason),
+            (None, Ok(reply)) => Ok(reply),
+            (None, Err(mlua::Error::MemoryError(_))) => Err(Aborted::Memory),
+            (None, Err(error)) => Ok(error_reply(format!("ERR {error}").as_bytes())),
+        }
+    }
+
+    /// Frees what the last run has left, and tells whether the state is small enough to keep.
+    pub fn clean_up(&self) -> Result<bool> {
+        self.meter.relax(&self.lua)?;
+        self.globals.raw_set("KEYS", false)?;
+        self.globals.raw_set("ARGV", false)?;
+        let heap = self.lua.used_memory();
+        if heap <= 2 * MAX_RESIDENT && !self.meter.is_collection_due(heap) {
+            return Ok(true);
+        }
+        self.meter.collect(&self.lua);
+        Ok(self.lua.used_memory() <= MAX_RESIDENT)
+    }
+
+    fn execute(&self, script: Script<'_>, host: &mut dyn Host) -> Result<Frame> {
+        let (lua, meter) = (&self.lua, &self.meter);
+        let call = Call::new(lua, meter, "eval", MultiValue::new());
+        let sha = call.string(script.sha)?;
+        let function = match self.cache.raw_get(&sha)? {
+            Value::Function(function) => function,
+            _ => match self.compiler.script(lua, meter, script.source)? {
+                Ok(function) => self.cache.raw_set(sha, &function).map(|()| function)?,
+                Err(reply) => return Ok(Frame::Error(reply.into())),
+            },
+        };
+        self.globals.raw_set("KEYS", sequence(&call, script.keys)?)?;
+        self.globals.raw_set("ARGV", sequence(&call, script.args)?)?;
+
+        let host = RefCell::new(host);
+        let (succeeded, result): (bool, Value) = lua.scope(|scope| {
+            self.redis.connect(scope, meter, &host)?;
+            meter.tick(lua, 0)?;
+            meter.enforce(lua)?;
+            let outcome = self.xpcall.call((&function, &self.uncaught));
+            meter.relax(lua)?;
+            outcome
+        })?;
+        match result {
+            _ if succeeded => reply::from_lua(&call, &self.fields, self.redis.resp3(), &result),
+            Value::Table(parts) => {
+                let mut text = parts.raw_get::<mlua::LuaString>(1)?.as_bytes().to_vec();
+                if let Some(position) = parts.raw_get::<Option<String>>(2)? {
+                    let parts = [b" script: ", script.sha, b", on ", position.as_bytes(), b"."];
+                    text.extend(parts.concat());
+                }
+                Ok(error_reply(&text))
+            }
+            Value::String(text) if text.as_bytes() == OUT_OF_MEMORY => {
+                Err(meter.abort(Aborted::Memory))
+            }
+            _ => Ok(error_reply(b"ERR error in error handling")),
+        }
+    }
+}
+
+/// It returns nil instead of failing, because Lua would call it again for its own error.
+fn message_handler(lua: &Lua, meter: &Arc<Meter>) -> Result<Function> {
+    let meter = Arc::clone(meter);
+    lua.create_function(move |lua, args| {
+        Ok(Call::new(lua, &meter, "error", args).run(failure::uncaught).unwrap_or_default())
+    })
+}
+
+fn sequence(call: &Call<'_>, items: &[Bytes]) -> Result<Table> {
+    let table = call.new_table(items.len())?;
+    for (index, item) in (1..).zip(items) {
+        table.raw_seti(index, call.string(item)?)?;
+    }
+    Ok(table)
+}
+
+fn error_reply(text: &[u8]) -> Frame {
+    Frame::Error(one_line(text).into())
+}
