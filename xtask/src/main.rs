@@ -14,6 +14,8 @@ cargo xtask COMMAND
   tidy            check the rules of STYLE.md; one line per violation, exit 1 if there is any
   bench [--rounds N] [--scale X]
                   measure a cluster beside redis-server and write docs/benchmarks.md
+  bench collections [--rounds N] [--scale X]
+                  measure HSET, LPUSH, SADD and ZADD beside SET, and write their section there
   bench failover  kill leaders, measure how long writes stand still, and write its section there
   bench moves     add and kill a node, measure what the moves cost, and write its section there
   bench convergence [--scale X]
@@ -43,8 +45,8 @@ cargo xtask COMMAND
                   start a cluster and Prometheus (Debian: prometheus), and fail if a query of the
                   dashboard or a rule finds nothing
   redis-suite [UNIT …]
-                  run the cases of redis-server's own test suite that are about strings against a
-                  cluster; exit 1 if one fails that docs/redis-compat.md does not list
+                  run redis-server's own test suite against a cluster; exit 1 unless exactly the
+                  cases that docs/redis-compat.md lists fail
 ";
 
 fn main() -> Result<ExitCode> {
@@ -55,6 +57,9 @@ fn main() -> Result<ExitCode> {
             done(std::io::stdout().write_all(USAGE.as_bytes()).map_err(Into::into))
         }
         ["tidy"] => run_tidy(),
+        ["bench", "collections", rest @ ..] => {
+            done(bench::collections::run(root()?, &bench::Options::parse(rest)?))
+        }
         ["bench", "moves"] => done(bench::moves::run(root()?)),
         ["bench", "failover"] => done(bench::failover::run(root()?)),
         ["bench", "convergence", rest @ ..] => {

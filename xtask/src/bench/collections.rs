@@ -1,0 +1,154 @@
+//! Measures what adding an element costs, beside a SET and by the size of the collection.
+
+use std::fmt::Write as _;
+use std::io::{BufRead, BufReader, Write as _};
+use std::net::{Ipv4Addr, TcpStream};
+use std::path::Path;
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+
+use super::load::{KEYS, VALUE_BYTES, median};
+use super::{Options, section};
+use crate::server::Server;
+
+const CLIENTS: usize = 50;
+const SMALL: u64 = 1000;
+const LARGE: u64 = 1_000_000;
+/// The requests of one measurement, and the pipeline depths.
+const REQUESTS: u64 = 40_000;
+const DEPTHS: [usize; 2] = [1, 16];
+/// The elements that a small collection gets before the next takes its turn.
+const PER_SMALL: u64 = 200;
+
+/// Measures, and writes a section of `docs/benchmarks.md` below `root`.
+///
+/// # Errors
+/// If a node does not start or a request fails.
+pub fn run(root: &Path, options: &Options) -> Result<()> {
+    section::measure(root, "Collections", |scratch| {
+        let mut text = format!(
+            "`cargo xtask bench collections`, `dist` build, three nodes, unsharded, through node 1. {CLIENTS} clients add new \
+             elements to one collection: values of {VALUE_BYTES} bytes, members of 16, random scores. A small collection \
+             grows by {PER_SMALL} elements before the next is taken. CPU is relative to SETs on {KEYS} keys in the same \
+             round; medians of {} rounds.\n\n\
+             | command | pipelining | SET, CPU | 1,000 elements, times SET | 1,000,000, times SET | 1,000,000, times 1,000 |\n\
+             |---|--:|--:|--:|--:|--:|\n",
+            options.rounds
+        );
+        for command in ["HSET", "LPUSH", "SADD", "ZADD"] {
+            let server = Server::cluster(root, &scratch.join(command), &[])?;
+            for (depth, [set, small, large, growth]) in
+                DEPTHS.iter().zip(measure(&server, command, options)?)
+            {
+                writeln!(
+                    text,
+                    "| {command} | {depth} | {set:.1} | {small:.2} | {large:.2} | {growth:.2} |"
+                )?;
+            }
+        }
+        Ok(text)
+    })
+}
+
+/// The figures of a row, for each depth.
+fn measure(server: &Server, command: &str, options: &Options) -> Result<Vec<[f64; 4]>> {
+    let mut clients = Clients::connect(server.port)?;
+    let large = (LARGE as f64 * options.scale) as u64;
+    for first in (0..large).step_by(SMALL as usize) {
+        clients.send(1, [add(command, "large", first..first + SMALL)])?;
+    }
+    let (mut next, mut rows) = (large, Vec::new());
+    for depth in DEPTHS {
+        let mut rounds = Vec::new();
+        for _ in 0..options.rounds {
+            let numbers = next..next + REQUESTS;
+            next = numbers.end;
+            let small_key = |number: u64| format!("small:{}", number / PER_SMALL);
+            for number in numbers.clone().step_by(PER_SMALL as usize) {
+                clients.send(1, [add(command, &small_key(number), 0..SMALL)])?;
+            }
+            let mut cpu = |request: &dyn Fn(u64) -> Vec<u8>| -> Result<f64> {
+                let requests: Vec<_> = numbers.clone().map(request).collect();
+                // Lets the log compaction after the previous step finish.
+                thread::sleep(Duration::from_millis(500));
+                let before = server.cpu_seconds()?;
+                clients.send(depth, requests)?;
+                Ok((server.cpu_seconds()? - before) * 1e6 / REQUESTS as f64)
+            };
+            let set = cpu(&|n| {
+                encode(&["SET".to_owned(), member(scramble(n) % u64::from(KEYS)), value()])
+            })?;
+            let small = cpu(&|n| add(command, &small_key(n), n..n + 1))?;
+            let large = cpu(&|n| add(command, "large", n..n + 1))?;
+            rounds.push([set, small / set, large / set, large / small]);
+        }
+        let column =
+            |at: usize| median(rounds.iter().filter_map(|round| round.get(at)).copied().collect());
+        rows.push([0, 1, 2, 3].map(|at| column(at).unwrap_or(f64::NAN)));
+    }
+    Ok(rows)
+}
+
+/// The request that adds the elements with these numbers.
+fn add(command: &str, key: &str, numbers: std::ops::Range<u64>) -> Vec<u8> {
+    let mut words = vec![command.to_owned(), key.to_owned()];
+    for number in numbers {
+        match command {
+            "HSET" => words.extend([member(number), value()]),
+            "LPUSH" => words.push(value()),
+            "ZADD" => {
+                words.extend([(scramble(number) % 1_000_000_000).to_string(), member(number)])
+            }
+            _ => words.push(member(number)),
+        }
+    }
+    encode(&words)
+}
+
+fn member(number: u64) -> String {
+    format!("key:{number:012}")
+}
+
+fn value() -> String {
+    "x".repeat(VALUE_BYTES as usize)
+}
+
+const fn scramble(number: u64) -> u64 {
+    number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16
+}
+
+fn encode(words: &[String]) -> Vec<u8> {
+    let bulks = words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len()));
+    format!("*{}\r\n{}", words.len(), bulks.collect::<String>()).into_bytes()
+}
+
+/// Connections that each keep one pipeline in flight.
+struct Clients(Vec<(BufReader<TcpStream>, usize)>);
+
+impl Clients {
+    fn connect(port: u16) -> Result<Clients> {
+        let connect = |_| -> Result<_> {
+            let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
+            stream.set_nodelay(true)?;
+            Ok((BufReader::new(stream), 0))
+        };
+        (0..CLIENTS).map(connect).collect::<Result<_>>().map(Clients)
+    }
+
+    /// Sends requests whose replies are one line, and waits for all of them.
+    fn send(&mut self, depth: usize, requests: impl AsRef<[Vec<u8>]>) -> Result<()> {
+        let pipelines = requests.as_ref().chunks(depth).chain([&[][..]; CLIENTS]);
+        for (pipeline, client) in pipelines.zip((0..CLIENTS).cycle()) {
+            let (stream, pending) = self.0.get_mut(client).context("no such client")?;
+            for _ in 0..std::mem::replace(pending, pipeline.len()) {
+                let mut line = String::new();
+                stream.read_line(&mut line)?;
+                ensure!(line.starts_with(['+', ':']), "a request failed: {line}");
+            }
+            stream.get_mut().write_all(&pipeline.concat())?;
+        }
+        Ok(())
+    }
+}
