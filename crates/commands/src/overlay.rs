@@ -172,12 +172,12 @@ impl Overlay {
         self.header(store, key).is_some()
     }
 
-    /// Drops the undo records since a savepoint that only restore a deferred write of `version`.
-    /// Savepoints taken since that operation began must not be used afterwards.
+    /// Frees the states that the operation of `version` has itself replaced since a savepoint. From
+    /// then on it can only be rolled back whole.
     pub(crate) fn squash(&mut self, savepoint: Savepoint, version: Version) {
-        let is_own = |write: &Write| write.deferred && write.version == version;
-        let redundant = |undo: &mut Undo| !undo.wakes && undo.replaced.as_ref().is_some_and(is_own);
-        self.undo.extract_if(savepoint.undo.., redundant).for_each(drop);
+        for undo in self.undo.iter_mut().skip(savepoint.undo) {
+            undo.replaced.take_if(|write| write.deferred && write.version == version);
+        }
     }
 
     /// A number that no other collection of this entry gets.

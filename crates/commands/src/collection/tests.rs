@@ -33,18 +33,15 @@ fn collect_garbage(client: &mut Client) {
     let is_garbage = |key: &Bytes| {
         key.starts_with(GARBAGE) || markers.iter().any(|prefix| key.starts_with(prefix))
     };
-    for key in client
-        .store
-        .records
-        .keys()
-        .rev()
-        .filter(|key| is_garbage(&key.2))
-        .cloned()
-        .collect::<Vec<_>>()
-    {
-        expire(&mut client.overlay, &mut client.store, key, command_version(Hlc(1), 0));
+    let keys: Vec<_> =
+        client.store.records.keys().filter(|key| is_garbage(&key.2)).cloned().collect();
+    // A marker stays while it has pages, so it takes a second pass.
+    for _ in 0..2 {
+        for key in keys.iter().cloned() {
+            expire(&mut client.overlay, &mut client.store, key, command_version(Hlc(1), 0));
+        }
+        client.apply();
     }
-    client.apply();
 }
 
 /// MEMORY USAGE adds up exactly the stored records, so no page has leaked.
@@ -213,6 +210,7 @@ fn every_way_of_losing_a_collection_frees_its_pages() {
 #[test]
 fn a_copy_is_independent_and_a_rename_within_a_slot_moves_no_page() {
     let mut client = Client::default();
+    client.now_ms = 1_800_000_000_000;
     fill(&mut client, "RPUSH {a}1", 1000, word);
     let (all, before) = (client.run("LRANGE {a}1 0 -1"), pages(&client));
     client.check(&[

@@ -32,7 +32,11 @@ fn check(db: &Db<'_, '_>, verbs: Verbs) -> Result<()> {
     if db.slot.is_some() {
         return fail("in a sharded keyspace this command is not allowed in scripts or MULTI");
     }
-    if db.may(b"", verbs) { Ok(()) } else { Err(ErrorReply::no_key().into()) }
+    if verbs == Verbs::NONE || db.may(b"", verbs) {
+        Ok(())
+    } else {
+        Err(ErrorReply::no_key().into())
+    }
 }
 
 /// The matching keys of whole slots from `first` on, until `count` are examined, and the next slot.
