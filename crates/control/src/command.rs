@@ -49,6 +49,8 @@ pub enum Command {
     DropKeyspace(String),
     /// Raises the feature level to the highest that all nodes support.
     Upgrade,
+    /// Raises the feature level to that of collections, scripts and pub/sub.
+    EnableCollections,
     /// Replaces [`Metadata::access`] if it is unchanged; [`Plan::metadata`] shows the outcome.
     SetAccess {
         /// The value that was edited.
@@ -77,8 +79,13 @@ pub fn apply(
     let mut draft = Draft::new(metadata);
     let size_before = draft.peak_bytes();
     let (mut node, mut losses) = (None, Vec::new());
-    let places =
-        !matches!(command, Command::Join(..) | Command::Upgrade | Command::SetAccess { .. });
+    let places = !matches!(
+        command,
+        Command::Join(..)
+            | Command::Upgrade
+            | Command::EnableCollections
+            | Command::SetAccess { .. }
+    );
     if places && *command != Command::Recover {
         // A script may run this right after a join, before the reconciler has reacted.
         lifecycle::raise_replication(&mut draft, policy);
@@ -97,6 +104,7 @@ pub fn apply(
         Command::SplitKeyspace(name, count) => keyspaces::split(&mut draft, view, name, *count)?,
         Command::DropKeyspace(name) => keyspaces::remove(&mut draft, name)?,
         Command::Upgrade => nodes::upgrade(&mut draft, view)?,
+        Command::EnableCollections => nodes::enable_collections(&mut draft, view)?,
         Command::SetAccess { expected, new } => {
             if metadata.access == *expected {
                 draft.metadata.access = new.clone();

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use kvorum_core::format::REGIONS_LEVEL;
 use kvorum_core::{Mono, NodeId};
 
 use crate::draft::Draft;
@@ -119,7 +120,7 @@ pub(crate) fn raise_replication(draft: &mut Draft, policy: &Policy) {
 pub(crate) fn adopt_reports(draft: &mut Draft, view: &ClusterView) {
     if view.reports.values().any(|report| !report.info.region.is_empty()) {
         // Otherwise the regions wait for the end of a rolling upgrade.
-        let _ = regions::enable(draft, view);
+        let _ = raise_level(draft, view, REGIONS_LEVEL);
     }
     let mut grown = false;
     for (node, report) in &view.reports {
@@ -147,4 +148,25 @@ pub(crate) fn finish_removals(draft: &mut Draft) {
             draft.metadata.targets.retain(|_, target| !target.contains(&node));
         }
     }
+}
+
+/// Raises the feature level for a feature's first use. A node that is down counts with its
+/// recorded release.
+///
+/// # Errors
+/// A member that is not known to support the level.
+pub(crate) fn raise_level(draft: &mut Draft, view: &ClusterView, level: u16) -> Result<(), NodeId> {
+    if draft.metadata.feature_level >= level {
+        return Ok(());
+    }
+    let outdated = draft.metadata.members().find(|(node, record)| {
+        let info = view.reports.get(node).map_or(&record.info, |report| &report.info);
+        info.feature_levels.1 < level
+    });
+    if let Some((node, _)) = outdated {
+        return Err(node);
+    }
+    draft.metadata.feature_level = level;
+    draft.note(format!("the feature level rises to {level}; this cannot be undone"));
+    Ok(())
 }

@@ -3,33 +3,12 @@
 //! **Invariant:** only an operator gives up on a region. Its nodes may be cut off and still
 //! acknowledge writes, so no timeout evicts them or completes a move without them.
 
-use kvorum_core::format::REGIONS_LEVEL;
 use kvorum_core::layout::{Assignment, Regions};
 use kvorum_core::{Mode, NodeId};
 
 use crate::draft::{Draft, same_set};
 use crate::health::Health;
 use crate::view::ClusterView;
-
-/// Raises the feature level to that of regions.
-///
-/// # Errors
-/// A member that is not known to support it.
-pub(crate) fn enable(draft: &mut Draft, view: &ClusterView) -> Result<(), NodeId> {
-    if draft.metadata.feature_level >= REGIONS_LEVEL {
-        return Ok(());
-    }
-    let outdated = draft.metadata.members().find(|(node, record)| {
-        let info = view.reports.get(node).map_or(&record.info, |report| &report.info);
-        info.feature_levels.1 < REGIONS_LEVEL
-    });
-    if let Some((node, _)) = outdated {
-        return Err(node);
-    }
-    draft.metadata.feature_level = REGIONS_LEVEL;
-    draft.note(format!("the feature level rises to {REGIONS_LEVEL}; this cannot be undone"));
-    Ok(())
-}
 
 /// The replicas in one region before and after a move.
 pub(crate) struct LocalMove {

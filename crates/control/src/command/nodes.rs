@@ -1,9 +1,11 @@
 //! Commands on nodes.
 
+use kvorum_core::format::COLLECTIONS_LEVEL;
 use kvorum_core::{NodeId, Outcome, PartitionId};
 
 use crate::draft::{Draft, refuse};
 use crate::health::Health;
+use crate::lifecycle::raise_level;
 use crate::metadata::{NodeInfo, NodeRecord, NodeState};
 use crate::plan::counted;
 use crate::view::ClusterView;
@@ -151,6 +153,16 @@ pub(super) fn upgrade(draft: &mut Draft, view: &ClusterView) -> Outcome<()> {
     }
     draft.metadata.feature_level = common;
     draft.note(format!("the feature level rises from {level} to {common}; this cannot be undone"));
+    Ok(())
+}
+
+pub(super) fn enable_collections(draft: &mut Draft, view: &ClusterView) -> Outcome<()> {
+    if let Err(node) = raise_level(draft, view, COLLECTIONS_LEVEL) {
+        refuse!(
+            "node {node} is not known to support collections, scripts and pub/sub; start, upgrade \
+             or remove it"
+        );
+    }
     Ok(())
 }
 

@@ -1,12 +1,13 @@
 //! Validation of the region settings of a keyspace.
 
+use kvorum_core::format::REGIONS_LEVEL;
 use kvorum_core::layout::{Placement, RegionPolicy};
 use kvorum_core::{Mode, Outcome};
 
 use super::KeyspaceSpec;
 use crate::draft::{Draft, refuse};
+use crate::lifecycle::raise_level;
 use crate::plan::counted;
-use crate::regions;
 use crate::view::ClusterView;
 
 /// The policy that a spec makes of the present one.
@@ -27,7 +28,7 @@ pub(super) fn check(
 ) -> Outcome<Option<u8>> {
     let local = spec.read.into_iter().chain(spec.write).any(|level| level.is_local());
     if (local || *new != RegionPolicy::default())
-        && let Err(node) = regions::enable(draft, view)
+        && let Err(node) = raise_level(draft, view, REGIONS_LEVEL)
     {
         refuse!("node {node} is not known to support regions; start, upgrade or remove it");
     }
