@@ -143,6 +143,11 @@ pub trait NodeView {
         None
     }
 
+    /// The cluster's feature level, as far as this node knows.
+    fn feature_level(&self) -> u16 {
+        self.cluster().map_or(0, |cluster| cluster.metadata.feature_level)
+    }
+
     /// Executes an administrative command, or only plans it. On success this node runs the new
     /// metadata. The caller checks permissions.
     fn administer(&self, _command: Command, _dry_run: bool) -> PendingPlan {

@@ -8,8 +8,27 @@ use crate::error::ErrorReply;
 use crate::introspection::{categories, every_command};
 
 /// redis-server's categories, as far as commands here have them.
-const CATEGORIES: [&str; 9] =
-    ["keyspace", "read", "write", "string", "connection", "transaction", "admin", "fast", "slow"];
+const CATEGORIES: [&str; 19] = [
+    "keyspace",
+    "read",
+    "write",
+    "set",
+    "sortedset",
+    "list",
+    "hash",
+    "string",
+    "bitmap",
+    "stream",
+    "pubsub",
+    "admin",
+    "fast",
+    "slow",
+    "blocking",
+    "dangerous",
+    "connection",
+    "transaction",
+    "scripting",
+];
 
 /// `ACL WHOAMI`
 pub(crate) fn whoami(call: &mut Call<'_, '_>) -> Handled {

@@ -1,10 +1,12 @@
 //! CONFIG and TIME.
 
+use kvorum_core::glob;
+
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
 use crate::database::DATABASES;
 use crate::error::ErrorReply;
-use kvorum_core::glob;
+use crate::tunables::{Tunables, parse_value};
 
 /// `TIME`: the wall clock of this node, in milliseconds' precision.
 pub(crate) fn time(call: &mut Call<'_, '_>) -> Handled {
@@ -43,6 +45,7 @@ fn parameters(call: &Call<'_, '_>) -> [(&'static str, String); 12] {
 /// `CONFIG GET pattern [pattern …]`
 pub(crate) fn config_get(call: &mut Call<'_, '_>) -> Handled {
     let mut found = Vec::from(parameters(call));
+    found.extend(call.server.tunables().values());
     let wanted = |name: &str| {
         let name = name.as_bytes();
         let matches = |pattern: &Arg| glob::matches(&pattern.as_slice().to_ascii_lowercase(), name);
@@ -57,27 +60,37 @@ pub(crate) fn config_get(call: &mut Call<'_, '_>) -> Handled {
     Ok(Step::Replied)
 }
 
-/// `CONFIG SET parameter value [parameter value …]`: nothing can be changed this way, but a client
-/// may ask for what is so already.
+/// `CONFIG SET parameter value [parameter value …]`: only [`Tunables`] can be changed this way, but
+/// a client may ask for what is so already.
 pub(crate) fn config_set(call: &mut Call<'_, '_>) -> Handled {
     if !call.args.len().is_multiple_of(2) {
         return Err(ErrorReply::syntax());
     }
-    let known = parameters(call);
+    let (known, mut changes) = (parameters(call), Vec::new());
     for pair in call.args_from(2).chunks(2) {
         let [name, value] = pair else { return Err(ErrorReply::syntax()) };
         let text = name.text();
+        let failed = |why| {
+            ErrorReply::err(format!(
+                "CONFIG SET failed (possibly related to argument '{text}') - {why}"
+            ))
+        };
+        if let Some(tunable) = Tunables::find(&text) {
+            let value = parse_value(&value.text());
+            let value =
+                value.ok_or_else(|| failed("argument couldn't be parsed into an integer"))?;
+            changes.push((tunable, value));
+            continue;
+        }
         let Some((_, present)) = known.iter().find(|(parameter, _)| name.is(parameter)) else {
             let what = "Unknown option or number of arguments for CONFIG SET";
             return Err(ErrorReply::err(format!("{what} - '{text}'")));
         };
         if !value.is(present) {
-            return Err(ErrorReply::err(format!(
-                "CONFIG SET failed (possibly related to argument '{text}') - can't set immutable \
-                 config"
-            )));
+            return Err(failed("can't set immutable config"));
         }
     }
+    changes.into_iter().for_each(|(name, value)| call.server.tunables().set(name, value));
     call.simple("OK")
 }
 

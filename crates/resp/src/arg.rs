@@ -3,6 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
+use kvorum_commands::parse_integer;
 
 /// Bytes an argument holds without an allocation: command names, options and numbers fit.
 const SHORT: usize = 38;
@@ -79,48 +80,15 @@ impl PartialEq for Arg {
     }
 }
 
-/// Reads a decimal number as strictly as redis-server does (its `string2ll`).
-pub(crate) fn parse_integer(text: &[u8]) -> Option<i64> {
-    let (negative, digits) = match text.split_first()? {
-        (b'-', digits) => (true, digits),
-        _ => (false, text),
-    };
-    match digits {
-        [b'0'] => return (!negative).then_some(0),
-        [b'1'..=b'9', ..] => {}
-        _ => return None,
+impl AsRef<[u8]> for Arg {
+    fn as_ref(&self) -> &[u8] {
+        self.as_slice()
     }
-    digits.iter().try_fold(0_i64, |number, &digit| {
-        let digit = i64::from(digit.is_ascii_digit().then(|| digit - b'0')?);
-        let number = number.checked_mul(10)?;
-        if negative { number.checked_sub(digit) } else { number.checked_add(digit) }
-    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn integers_are_read_as_strictly_as_redis_does() {
-        for (text, number) in [
-            ("0", Some(0)),
-            ("-1", Some(-1)),
-            ("9223372036854775807", Some(i64::MAX)),
-            ("-9223372036854775808", Some(i64::MIN)),
-            ("9223372036854775808", None),
-            ("", None),
-            ("-", None),
-            ("-0", None),
-            ("01", None),
-            ("+1", None),
-            (" 1", None),
-            ("1 ", None),
-            ("1e3", None),
-        ] {
-            assert_eq!(parse_integer(text.as_bytes()), number, "{text:?}");
-        }
-    }
 
     #[test]
     fn arguments_of_every_length_keep_their_bytes() {

@@ -52,6 +52,10 @@ pub(crate) enum Step {
     Standalone(Box<dyn Job>),
     /// The reply depends on the commands before.
     Late(Late),
+    /// The job makes no calls, and replies once the commands before it have.
+    InTurn(Box<dyn Job>),
+    /// Nothing was executed: the command runs again once the feature level is raised.
+    NeedsCollections,
 }
 
 /// The result of a handler.

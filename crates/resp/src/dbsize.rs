@@ -6,11 +6,10 @@ use std::vec;
 use kvorum_core::{Layout, Op, Outcome, PartitionId, Reply};
 
 use crate::call::{Call, Handled, Step};
-use crate::error::{ErrorReply, layout_unknown};
+use crate::error::{ErrorReply, layout_unknown, unexpected};
 use crate::queue::{Calls, Finish, Job, Target};
 use crate::scan::after_split;
 use crate::slot_set::SlotSet;
-use crate::strings::unexpected;
 
 /// Partitions that are counted at the same time.
 const WINDOW: usize = 256;

@@ -1,67 +1,8 @@
-//! OBJECT, DEBUG and FUNCTION, as far as Redis test suites need them.
+//! DEBUG and FUNCTION, as far as Redis test suites need them.
 
-use kvorum_core::{Action, Item, Step as TxnStep};
-
-use crate::arg::parse_integer;
 use crate::call::{Call, Handled, Step};
 use crate::encoder::{Encoder, Version};
 use crate::error::ErrorReply;
-use crate::plan::{Plan, Planned, refused};
-use crate::queue::Finish;
-
-/// The longest value that redis-server keeps beside its header.
-const EMBEDDED: usize = 44;
-/// The longest value that redis-server looks at as a number.
-const NUMBER: usize = 20;
-
-/// `OBJECT ENCODING key`: the encoding that redis-server would choose for a new value.
-pub(crate) fn encoding(call: &mut Call<'_, '_>) -> Planned {
-    Plan::read(call.key(2)?, |item, finish| {
-        match item {
-            Some(Item { value, .. }) if value.len() <= NUMBER && parse_integer(value).is_some() => {
-                finish.out.bulk(b"int");
-            }
-            Some(item) if item.value.len() <= EMBEDDED => finish.out.bulk(b"embstr"),
-            Some(_) => finish.out.bulk(b"raw"),
-            None => finish.out.null(),
-        }
-        Ok(())
-    })
-}
-
-/// `OBJECT REFCOUNT key`: values are not shared.
-pub(crate) fn refcount(call: &mut Call<'_, '_>) -> Planned {
-    if_present(call, |finish| {
-        finish.out.integer(1);
-        Ok(())
-    })
-}
-
-/// `OBJECT FREQ key`
-pub(crate) fn freq(call: &mut Call<'_, '_>) -> Planned {
-    if_present(call, |_| {
-        Err(ErrorReply::err(
-            "An LFU maxmemory policy is not selected, access frequency not tracked. Please note \
-             that when switching between policies at runtime LRU and LFU data will take some time \
-             to adjust.",
-        ))
-    })
-}
-
-fn if_present(
-    call: &mut Call<'_, '_>,
-    say: fn(&mut Finish<'_>) -> Result<(), ErrorReply>,
-) -> Planned {
-    let key = call.key(2)?;
-    Plan::step(TxnStep::new(key, Action::Read), move |done, finish| {
-        refused(done)?;
-        if done.existed {
-            return say(finish);
-        }
-        finish.out.null();
-        Ok(())
-    })
-}
 
 /// `FUNCTION FLUSH [ASYNC | SYNC]`: there are no functions.
 pub(crate) fn function_flush(call: &mut Call<'_, '_>) -> Handled {

@@ -4,6 +4,7 @@ use kvorum_core::{Error, limits};
 
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
+use crate::client::Client;
 use crate::error::ErrorReply;
 use crate::parser::{self, Rejection};
 use crate::table::{COMMANDS, Command, Run, index_of};
@@ -100,10 +101,42 @@ pub(crate) fn handle(call: &mut Call<'_, '_>) -> Handled {
     if let Err(error) = admit(call) {
         return Err(call.client.spoil(error));
     }
+    if needs_collections(call) {
+        match call.calls.has_collections() {
+            Ok(true) => {}
+            Ok(false) => return Ok(Step::NeedsCollections),
+            // OBJECT works on strings in every release.
+            Err(_)
+                if call.client.transaction.is_none()
+                    && call.command.name.starts_with("object|") => {}
+            Err(error) => return Err(call.client.spoil(error.into())),
+        }
+    }
     if call.client.transaction.is_some() && !transactions::passes(call.command) {
         return transactions::queue(call);
     }
     execute(call)
+}
+
+/// Whether a command must not start before the earlier ones have replied.
+pub(crate) fn must_wait(command: &Command, client: &Client) -> bool {
+    command.blocks && client.transaction.is_none()
+}
+
+/// Whether nodes of older releases would not understand what a command sends.
+fn needs_collections(call: &Call<'_, '_>) -> bool {
+    let command = call.command;
+    let interpreted = match &call.client.transaction {
+        None => {
+            command.is_interpreted()
+                && (matches!(command.run, Run::Strong) || command.name.starts_with("object|"))
+        }
+        Some(_) if transactions::passes(command) || transactions::is_said_at_once(command) => false,
+        Some(transaction) => {
+            command.is_interpreted() || transaction.outgrows_older_releases(call.args.len())
+        }
+    };
+    if interpreted { call.is_strong() } else { matches!(command.group, "pubsub" | "scripting") }
 }
 
 /// Checks that the user may run the command, and that it can run here.
@@ -122,18 +155,9 @@ fn admit(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
 /// Executes a command that is not to be queued.
 pub(crate) fn execute(call: &mut Call<'_, '_>) -> Handled {
     match call.command.run {
-        Run::Handler(handler) | Run::Data(handler, _) => handler(call),
-        Run::Read(plan) => {
-            let plan = plan(call)?;
-            plan::submit(call, plan)
-        }
-        Run::Strong(plan, advice) => {
-            if !call.is_strong() {
-                return Err(strong_only::command(call, advice));
-            }
-            let plan = plan(call)?;
-            plan::submit(call, plan)
-        }
+        Run::Handler(handler) => handler(call),
+        Run::Strong if !call.is_strong() => Err(strong_only::command(call)),
+        Run::Read | Run::Strong => plan::run(call),
         Run::Subcommands(subcommands) if call.args.len() > 1 => {
             introspection::help(call.command, subcommands, call.reply);
             Ok(Step::Replied)

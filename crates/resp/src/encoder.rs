@@ -1,6 +1,7 @@
 //! Writes replies in RESP2 or RESP3 (Redis serialization protocol specification).
 
 use bytes::{BufMut, Bytes, BytesMut};
+use kvorum_core::Frame;
 
 /// The version of the protocol a client speaks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -46,6 +47,36 @@ impl Encoder {
         self.buffer.put_slice(reply);
     }
 
+    /// A reply from `kvorum_commands`. Line ends in a status or an error become spaces.
+    pub(crate) fn frame(&mut self, frame: &Frame) {
+        let resp3 = self.version == Version::Resp3;
+        match frame {
+            Frame::Null => self.null(),
+            Frame::NullArray => self.null_array(),
+            Frame::Simple(text) => self.line(b'+', text),
+            Frame::Error(text) => self.line(b'-', text),
+            Frame::Integer(number) => self.integer(*number),
+            Frame::Boolean(yes) => self.boolean(*yes),
+            Frame::Double(text) if resp3 => self.line(b',', text),
+            Frame::BigNumber(digits) if resp3 => self.line(b'(', digits),
+            Frame::Bulk(bytes) | Frame::Double(bytes) | Frame::BigNumber(bytes) => self.bulk(bytes),
+            Frame::Verbatim(text) if resp3 => {
+                self.length(b'=', text.len());
+                self.buffer.put_slice(text);
+                self.line_end();
+            }
+            Frame::Verbatim(text) => self.bulk(text.get("txt:".len()..).unwrap_or_default()),
+            Frame::Array(items) | Frame::Set(items) => {
+                let is_set = resp3 && matches!(frame, Frame::Set(_));
+                self.length(if is_set { b'~' } else { b'*' }, items.len());
+                items.iter().for_each(|item| self.frame(item));
+            }
+            Frame::Map(pairs) => self.pairs(pairs, false),
+            Frame::Pairs(pairs) => self.pairs(pairs, resp3),
+            Frame::Keyed(pairs) => self.pairs(pairs, !resp3),
+        }
+    }
+
     /// A short text such as `OK`, without line ends.
     pub(crate) fn simple(&mut self, text: &str) {
         self.buffer.put_u8(b'+');
@@ -57,11 +88,7 @@ impl Encoder {
     pub(crate) fn error(&mut self, code: &str, text: &str) {
         self.buffer.put_u8(b'-');
         self.buffer.put_slice(code.as_bytes());
-        self.buffer.put_u8(b' ');
-        for byte in text.bytes() {
-            self.buffer.put_u8(if matches!(byte, b'\r' | b'\n') { b' ' } else { byte });
-        }
-        self.line_end();
+        self.line(b' ', text);
     }
 
     /// An integer.
@@ -171,9 +198,26 @@ impl Encoder {
         self.buffer.split().freeze()
     }
 
-    fn line(&mut self, kind: u8, text: &str) {
+    /// An array of pairs, or else a map.
+    fn pairs(&mut self, pairs: &[(Frame, Frame)], nested: bool) {
+        if nested {
+            self.array(pairs.len())
+        } else {
+            self.map(pairs.len())
+        }
+        for (key, value) in pairs {
+            if nested {
+                self.array(2);
+            }
+            self.frame(key);
+            self.frame(value);
+        }
+    }
+
+    fn line(&mut self, kind: u8, text: impl AsRef<[u8]>) {
+        let on_one_line = |&byte: &u8| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte };
         self.buffer.put_u8(kind);
-        self.buffer.put_slice(text.as_bytes());
+        self.buffer.extend(text.as_ref().iter().map(on_one_line));
         self.line_end();
     }
 
@@ -243,5 +287,24 @@ mod tests {
     fn an_error_stays_on_one_line() {
         let text = written(Version::Resp2, |out| out.error("ERR", "a\r\nb"));
         assert_eq!(text, r"-ERR a  b\r\n");
+        let frame = Frame::Array(vec![Frame::simple("a\r\n+b"), Frame::Error("E\n-x".into())]);
+        assert_eq!(written(Version::Resp3, |out| out.frame(&frame)), r"*2\r\n+a  +b\r\n-E -x\r\n");
+    }
+
+    #[test]
+    fn frames_take_the_shape_of_each_version() {
+        let pairs = || vec![(Frame::Boolean(true), Frame::double(0.5))];
+        for (frame, resp2, resp3) in [
+            (Frame::Map(pairs()), "*2 :1 $3 0.5", "%1 #t ,0.5"),
+            (Frame::Pairs(pairs()), "*2 :1 $3 0.5", "*1 *2 #t ,0.5"),
+            (Frame::Keyed(pairs()), "*1 *2 :1 $3 0.5", "%1 #t ,0.5"),
+            (Frame::Set(vec![Frame::BigNumber("7".into())]), "*1 $1 7", "~1 (7"),
+            (Frame::Verbatim("txt:a".into()), "$1 a", "=5 txt:a"),
+        ] {
+            for (version, expected) in [(Version::Resp2, resp2), (Version::Resp3, resp3)] {
+                let text = written(version, |out| out.frame(&frame)).replace(r"\r\n", " ");
+                assert_eq!(text.trim_end(), expected);
+            }
+        }
     }
 }

@@ -1,22 +1,10 @@
-//! Error replies: the one place where kvorum's errors become codes and texts of this protocol.
+//! The error codes of this front end. `kvorum_commands` maps request errors to them.
 
-use std::borrow::Cow;
-
-use kvorum_core::{Error, Executed};
-
-use crate::permission::no_key;
-
-/// An error as a client sees it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ErrorReply {
-    /// The first word, in capitals: what programs look at.
-    pub(crate) code: &'static str,
-    /// The rest, for people.
-    pub(crate) text: Cow<'static, str>,
-}
+pub(crate) use kvorum_commands::ErrorReply;
+use kvorum_core::{Error, Reply};
 
 /// Every code this front end answers with.
-pub(crate) const CODES: [&str; 18] = [
+pub(crate) const CODES: [&str; 24] = [
     "ERR",
     "EXECABORT",
     "NOPROTO",
@@ -35,76 +23,29 @@ pub(crate) const CODES: [&str; 18] = [
     "CORRUPT",
     "CLUSTERDOWN",
     "NOKEYSPACE",
+    "WRONGTYPE",
+    "NOSCRIPT",
+    "NOGROUP",
+    "BUSYGROUP",
+    "UNBLOCKED",
+    "NOTBUSY",
 ];
-
-impl ErrorReply {
-    /// An error with the code `ERR`.
-    pub(crate) fn err(text: impl Into<Cow<'static, str>>) -> ErrorReply {
-        ErrorReply { code: "ERR", text: text.into() }
-    }
-
-    /// redis-server's text for options that cannot be understood.
-    pub(crate) fn syntax() -> ErrorReply {
-        ErrorReply::err("syntax error")
-    }
-
-    /// redis-server's text for something that should be a number.
-    pub(crate) fn not_an_integer() -> ErrorReply {
-        ErrorReply::err("value is not an integer or out of range")
-    }
-
-    /// redis-server's text for a number of arguments that does not fit.
-    pub(crate) fn arity(command: &str) -> ErrorReply {
-        ErrorReply::err(format!("wrong number of arguments for '{command}' command"))
-    }
-}
 
 /// The reply of a command that needs the layout before the node knows its cluster.
 pub(crate) fn layout_unknown() -> ErrorReply {
     ErrorReply::from(Error::NotServing("it does not know the layout of its cluster yet".into()))
 }
 
-/// The status table. The text always says whether anything was executed.
-impl From<&Error> for ErrorReply {
-    fn from(error: &Error) -> ErrorReply {
-        let code = match error {
-            Error::Invalid(_) | Error::KeyReused => "ERR",
-            Error::NoKeyspace(_) => "NOKEYSPACE",
-            Error::NotStrong(_) => "NOTSTRONG",
-            Error::CrossSlot => "CROSSSLOT",
-            Error::Unavailable { .. }
-            | Error::NotLeader { .. }
-            | Error::CoordinatorLost { executed: Executed::No } => "UNAVAILABLE",
-            Error::Timeout { .. }
-            | Error::CoordinatorLost { executed: Executed::Unknown }
-            | Error::SessionLost => "TIMEOUT",
-            Error::Overloaded { .. } => "OVERLOAD",
-            Error::DiskFull { .. } => "DISKFULL",
-            Error::IndexFull { .. } => "INDEXFULL",
-            Error::ClockSkew { .. } => "CLOCKSKEW",
-            Error::Corrupt { .. } => "CORRUPT",
-            Error::NotServing(_) => "CLUSTERDOWN",
-            Error::Unauthenticated(_) => "NOAUTH",
-            Error::Forbidden(_) => return no_key(),
-        };
-        let text = match error {
-            Error::Invalid(_) | Error::NoKeyspace(_) | Error::NotStrong(_) | Error::CrossSlot => {
-                format!("{error}; nothing was executed")
-            }
-            _ => error.to_string(),
-        };
-        ErrorReply { code, text: text.into() }
-    }
-}
-
-impl From<Error> for ErrorReply {
-    fn from(error: Error) -> ErrorReply {
-        ErrorReply::from(&error)
-    }
+/// The node's answer does not fit the request, which is a bug.
+pub(crate) fn unexpected(reply: &Reply) -> ErrorReply {
+    tracing::error!(?reply, "the node answered with a reply of another operation");
+    ErrorReply::incomplete()
 }
 
 #[cfg(test)]
 mod tests {
+    use kvorum_core::Executed;
+
     use super::*;
 
     /// One error of every kind and outcome, with the code it must be answered with. The match in

@@ -9,10 +9,9 @@ use kvorum_core::{
 };
 
 use crate::call::{Call, Handled, Step};
-use crate::error::{ErrorReply, layout_unknown};
+use crate::error::{ErrorReply, layout_unknown, unexpected};
 use crate::queue::{Calls, Finish, Job, Target};
 use crate::scan::behind;
-use crate::strings::unexpected;
 
 /// Partitions that are emptied at the same time.
 const LANES: usize = 8;

@@ -1,16 +1,19 @@
 //! COMMAND: introspection of the command table.
 
+use kvorum_commands::{BeginSearch, FindKeys, KeySpec};
+use kvorum_core::{Frame, glob};
+
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
+use crate::dispatch::lookup;
 use crate::encoder::Encoder;
 use crate::error::ErrorReply;
-use kvorum_core::glob;
-use crate::table::{COMMANDS, Command, Keys, Run, find, index_of};
+use crate::table::{COMMANDS, Command, Run, find};
 
 /// `COMMAND`
 pub(crate) fn all(call: &mut Call<'_, '_>) -> Handled {
     call.reply.array(COMMANDS.len());
-    for command in COMMANDS {
+    for command in COMMANDS.iter() {
         describe(command, call.reply);
     }
     Ok(Step::Replied)
@@ -71,7 +74,7 @@ pub(crate) fn list(call: &mut Call<'_, '_>) -> Handled {
         [filter, by, _] if filter.is("FILTERBY") && known(by) => {}
         _ => return Err(ErrorReply::syntax()),
     }
-    let names: Vec<&str> = COMMANDS.iter().filter(wanted).map(|command| command.name).collect();
+    let names: Vec<&str> = every_command().filter(wanted).map(|command| command.name).collect();
     call.reply.array(names.len());
     for name in names {
         call.reply.bulk(name.as_bytes());
@@ -79,27 +82,37 @@ pub(crate) fn list(call: &mut Call<'_, '_>) -> Handled {
     Ok(Step::Replied)
 }
 
-/// `COMMAND GETKEYS command [argument …]`
+/// `COMMAND GETKEYS command [argument …]` and `COMMAND GETKEYSANDFLAGS`
 pub(crate) fn get_keys(call: &mut Call<'_, '_>) -> Handled {
     let words = call.args.get(2..).unwrap_or_default();
-    let name = words.first().map_or(&[][..], Arg::as_slice);
-    let index = index_of(name).and_then(|index| COMMANDS.get(index));
-    let command = index.ok_or_else(|| ErrorReply::err("Invalid command specified"))?;
+    let command =
+        lookup(words).command.map_err(|_| ErrorReply::err("Invalid command specified"))?;
+    let specs = || command.keys.iter().filter(|spec| !spec.flags.contains(&"not_key"));
+    if specs().next().is_none() {
+        return Err(ErrorReply::err("The command has no key arguments"));
+    }
     if !command.takes(words.len()) {
         return Err(ErrorReply::err("Invalid number of arguments specified for command"));
     }
-    let keys: Vec<&Arg> = match command.keys {
-        Keys::None => {
-            return Err(ErrorReply::err("The command has no key arguments"));
-        }
-        Keys::First => words.iter().skip(1).take(1).collect(),
-        Keys::Second => words.iter().skip(2).take(1).collect(),
-        Keys::Pair => words.iter().skip(1).take(2).collect(),
-        Keys::Every(step) => words.iter().skip(1).step_by(step).collect(),
-    };
+    let keys = specs().flat_map(|spec| spec.indexes(words).map(|at| (at, spec.flags)));
+    let keys: Vec<_> = keys.filter_map(|(at, flags)| Some((words.get(at)?, flags))).collect();
+    if keys.is_empty() && !command.is_script() {
+        return Err(ErrorReply::err("Invalid arguments specified for command"));
+    }
     call.reply.array(keys.len());
-    for key in keys {
+    for (key, flags) in keys {
+        if call.command.name == "command|getkeys" {
+            call.reply.bulk(key.as_slice());
+            continue;
+        }
+        let flags = match command.name {
+            "set" if words.iter().skip(3).any(|word| word.is("GET")) => KeySpec::MODIFY,
+            "set" => KeySpec::OVERWRITE,
+            _ => flags.strip_suffix(&["variable_flags"]).unwrap_or(flags),
+        };
+        call.reply.array(2);
         call.reply.bulk(key.as_slice());
+        call.reply.frame(&statuses(flags.iter().copied()));
     }
     Ok(Step::Replied)
 }
@@ -128,67 +141,125 @@ fn named(name: &[u8]) -> Option<(&'static Command, Option<&'static Command>)> {
     Some((own, Some(parent)))
 }
 
-/// The commands, without their subcommands.
+/// The commands and their subcommands.
 pub(crate) fn every_command() -> impl Iterator<Item = &'static Command> {
-    COMMANDS.iter()
+    COMMANDS.iter().flat_map(|command| std::iter::once(command).chain(subcommands(command)))
 }
 
-/// The access categories of a command, from its flags.
+const fn subcommands(command: &Command) -> &'static [Command] {
+    match command.run {
+        Run::Subcommands(subcommands) => subcommands,
+        _ => &[],
+    }
+}
+
+/// The ACL categories of a command, in redis-server's order.
 pub(crate) fn categories(command: &Command) -> impl Iterator<Item = &'static str> {
+    let (name, group) = (command.name, command.group);
     let has = |flag: &str| command.flags.contains(&flag);
+    let sorts = name.starts_with("sort");
+    let whole = matches!(name, "flushdb" | "flushall" | "keys");
     let candidates = [
-        (has("readonly"), "@read"),
+        ((group == "generic" && !sorts) || whole || name == "dbsize", "@keyspace"),
+        (has("readonly") && group != "scripting", "@read"),
         (has("write"), "@write"),
+        (group == "set" || sorts, "@set"),
+        (group.starts_with("sorted") || sorts, "@sortedset"),
+        (group == "list" || sorts, "@list"),
+        (group == "hash", "@hash"),
+        (group == "string", "@string"),
+        (group == "bitmap", "@bitmap"),
+        (group == "stream", "@stream"),
+        (group == "pubsub", "@pubsub"),
+        (has("admin"), "@admin"),
         (has("fast"), "@fast"),
         (!has("fast"), "@slow"),
-        (has("admin"), "@admin"),
-        (command.group == "string", "@string"),
-        (command.group == "generic", "@keyspace"),
-        (command.group == "connection", "@connection"),
-        (command.group == "transactions", "@transaction"),
+        (has("blocking"), "@blocking"),
+        (has("admin") || sorts || whole || name == "info", "@dangerous"),
+        (group == "connection", "@connection"),
+        (group == "transactions", "@transaction"),
+        (group == "scripting", "@scripting"),
     ];
     candidates.into_iter().filter_map(|(applies, name)| applies.then_some(name))
 }
 
-fn describe(command: &Command, reply: &mut Encoder) {
-    let (first, last, step) = match command.keys {
-        Keys::None => (0, 0, 0),
-        Keys::First => (1, 1, 1),
-        Keys::Second => (2, 2, 1),
-        Keys::Pair => (1, 2, 1),
-        Keys::Every(step) => (1, -1, i64::try_from(step).unwrap_or(1)),
+/// The first key, the last key and the step, and whether there are keys beyond them.
+fn key_range(specs: &[KeySpec]) -> ([i64; 3], bool) {
+    let (mut range, mut movable) = ([0; 3], false);
+    for spec in specs {
+        let (BeginSearch::Index(first), FindKeys::Range { last, step, .. }) =
+            (spec.begin, spec.find)
+        else {
+            movable = true;
+            continue;
+        };
+        let (first, last, step) = (first as i64, last as i64, step as i64);
+        let last = if last < 0 { last } else { first + last };
+        match range {
+            [0, ..] => range = [first, last, step],
+            [start, end, 1] if end + 1 == first && step == 1 => range = [start, last, 1],
+            _ => movable = true,
+        }
+    }
+    (range, movable)
+}
+
+fn key_spec(spec: &KeySpec) -> Frame {
+    let map = |fields: Vec<(&'static str, Frame)>| {
+        Frame::Map(fields.into_iter().map(|(name, value)| (Frame::text(name), value)).collect())
     };
+    let typed = |name, fields| map(vec![("type", Frame::text(name)), ("spec", map(fields))]);
+    let begin = match spec.begin {
+        BeginSearch::Index(index) => Some(typed("index", vec![("index", Frame::count(index))])),
+        BeginSearch::Keyword(word, from) => Some(typed(
+            "keyword",
+            vec![("keyword", Frame::text(word)), ("startfrom", Frame::count(from))],
+        )),
+        BeginSearch::Parsed(_) => None,
+    };
+    let numbers = |fields: [(&'static str, i64); 3]| {
+        fields.map(|(name, number)| (name, Frame::Integer(number))).into()
+    };
+    let find = match spec.find {
+        _ if begin.is_none() => typed("unknown", Vec::new()),
+        FindKeys::Range { last, step, limit } => typed(
+            "range",
+            numbers([("lastkey", last as i64), ("keystep", step as i64), ("limit", limit as i64)]),
+        ),
+        FindKeys::Counted => {
+            typed("keynum", numbers([("keynumidx", 0), ("firstkey", 1), ("keystep", 1)]))
+        }
+    };
+    map(vec![
+        ("flags", statuses(spec.flags.iter().copied())),
+        ("begin_search", begin.unwrap_or_else(|| typed("unknown", Vec::new()))),
+        ("find_keys", find),
+    ])
+}
+
+fn statuses(names: impl Iterator<Item = &'static str>) -> Frame {
+    Frame::Set(names.map(Frame::simple).collect())
+}
+
+fn describe(command: &Command, reply: &mut Encoder) {
+    let (range, movable) = key_range(command.keys);
     reply.array(10);
     reply.bulk(command.name.as_bytes());
     reply.integer(i64::from(command.arity));
-    reply.set(command.flags.len());
-    for flag in command.flags {
-        reply.simple(flag);
-    }
-    reply.integer(first);
-    reply.integer(last);
-    reply.integer(step);
-    let categories: Vec<&str> = categories(command).collect();
-    reply.set(categories.len());
-    for category in categories {
-        reply.simple(category);
-    }
+    // redis-server hides `may_replicate`.
+    let flags = command.flags.iter().copied();
+    let flags = flags.filter(|flag| !matches!(*flag, "may_replicate" | "movablekeys"));
+    reply.frame(&statuses(flags.chain(movable.then_some("movablekeys"))));
+    range.into_iter().for_each(|number| reply.integer(number));
+    reply.frame(&statuses(categories(command)));
     let tips = tips(command);
     reply.array(tips.len());
     for tip in tips {
         reply.bulk(tip.as_bytes());
     }
-    // Key specifications: the key positions above say everything.
-    reply.array(0);
-    match command.run {
-        Run::Subcommands(subcommands) => {
-            reply.array(subcommands.len());
-            for subcommand in subcommands {
-                describe(subcommand, reply);
-            }
-        }
-        _ => reply.array(0),
-    }
+    reply.frame(&Frame::Set(command.keys.iter().map(key_spec).collect()));
+    reply.array(subcommands(command).len());
+    subcommands(command).iter().for_each(|subcommand| describe(subcommand, reply));
 }
 
 /// How a cluster client sends a command to several nodes and combines their replies.
@@ -197,6 +268,9 @@ fn tips(command: &Command) -> &'static [&'static str] {
         "dbsize" => &["request_policy:all_shards", "response_policy:agg_sum"],
         "flushdb" | "flushall" => &["request_policy:all_shards", "response_policy:all_succeeded"],
         "keys" | "randomkey" => &["request_policy:all_shards"],
+        "script|load" | "script|flush" => {
+            &["request_policy:all_nodes", "response_policy:all_succeeded"]
+        }
         "scan" => &["request_policy:special"],
         "mget" => &["request_policy:multi_shard"],
         "mset" => &["request_policy:multi_shard", "response_policy:all_succeeded"],
@@ -208,10 +282,7 @@ fn tips(command: &Command) -> &'static [&'static str] {
 }
 
 fn document(command: &Command, parent: Option<&Command>, reply: &mut Encoder) {
-    let subcommands = match command.run {
-        Run::Subcommands(subcommands) => subcommands,
-        _ => &[],
-    };
+    let subcommands = subcommands(command);
     let group = parent.map_or(command.group, |parent| parent.group);
     reply.bulk(command.name.as_bytes());
     reply.map(if subcommands.is_empty() { 3 } else { 4 });

@@ -8,8 +8,8 @@
 //! 2. [`permission`] asks whether its user ([`principal`]) may run it, and on the cluster port
 //!    [`redirect`] whether this node should;
 //! 3. its handler ([`strings`], [`multi_key`], [`scan`], …) checks it and submits calls, or replies; or
-//!    it has a [`plan`], one transaction ([`counters`], [`read_modify_write`], [`expiry`], [`bits`]), which
-//!    is submitted or, after MULTI, kept for EXEC ([`transactions`]);
+//!    it has a [`plan`] from `kvorum_commands`, one transaction, which is submitted, repeated while
+//!    it blocks ([`blocking`]) or, after MULTI, kept for EXEC ([`transactions`]);
 //! 4. [`scheduler`] starts its calls when they cannot overtake earlier ones, and [`queue`] keeps it
 //!    until they are answered and all commands before it have replied;
 //! 5. [`encoder`] writes the reply.
@@ -27,13 +27,13 @@ mod acl;
 mod admin;
 mod arg;
 mod backlog;
-mod bits;
+mod blocking;
 mod call;
 mod client;
 mod clients;
 mod cluster;
 mod connection;
-mod counters;
+mod control_plane;
 mod cursors;
 mod database;
 mod dbsize;
@@ -41,7 +41,7 @@ mod debug;
 mod dispatch;
 mod encoder;
 mod error;
-mod expiry;
+mod eval;
 mod flush;
 #[cfg(test)]
 mod fuzzing;
@@ -49,15 +49,14 @@ mod fuzzing;
 mod info;
 mod inline;
 mod introspection;
-mod lcs;
 mod login;
 mod multi_key;
+mod object;
 mod parser;
 mod permission;
 mod plan;
 mod principal;
 mod queue;
-mod read_modify_write;
 mod redirect;
 mod reply_budget;
 mod scan;
@@ -71,7 +70,7 @@ mod strong_only;
 mod table;
 mod topology;
 mod transactions;
-mod unassigned;
+mod tunables;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

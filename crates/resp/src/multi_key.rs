@@ -7,17 +7,15 @@ use std::vec;
 
 use bytes::Bytes;
 use kvorum_core::{
-    Action, Answer, Change, Error, Executed, Expiry, Op, Outcome, Reply, Slot, Step as TxnStep,
-    Txn, Want, limits,
+    Action, Answer, Change, Error, Executed, Expiry, Item, Op, Outcome, Reply, Slot,
+    Step as TxnStep, Txn, Want, limits,
 };
 
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
-use crate::error::ErrorReply;
+use crate::error::{ErrorReply, unexpected};
 use crate::plan;
 use crate::queue::{Calls, Finish, Job, MAX_REPLY, Target};
-use crate::read_modify_write::put_of;
-use crate::strings::unexpected;
 
 /// A transaction that logs this many bytes fits even the smallest `segment_size`.
 const ALWAYS_FITS: usize = 24 << 10;
@@ -150,10 +148,14 @@ impl MultiKey {
                 Kind::Get => TxnStep::read(key),
                 Kind::Exists => TxnStep::new(key, Action::Read),
                 Kind::Delete => TxnStep::new(key, Action::Delete),
-                Kind::Set => TxnStep::new(key, put_of(args.get(1)?.clone(), Expiry::Never)),
+                Kind::Set => {
+                    let (value, expiry) = (args.get(1)?.clone(), Some(Expiry::Never));
+                    TxnStep::new(key, Action::Put { value, expiry, tag: 0 })
+                }
             })
         }));
-        Txn { then, atomic: true, ..Txn::default() }
+        // `atomic` rolls writes back, and would refuse to read a collection.
+        Txn { then, atomic: self.kind.writes(), ..Txn::default() }
     }
 
     /// Takes the outcome of the transaction. Returns false if it must be repeated key by key.
@@ -163,7 +165,7 @@ impl MultiKey {
             Ok(Reply::Txn(Answer { steps, .. })) if steps.len() == self.keys => {
                 self.live = steps.iter().filter(|done| done.existed).count() as u64;
                 for (value, done) in self.values.iter_mut().zip(steps) {
-                    *value = done.previous.map(|item| item.value);
+                    *value = done.previous.and_then(string);
                 }
             }
             Ok(other) => self.failure = Some(Failure::Unexpected(unexpected(&other))),
@@ -208,7 +210,7 @@ impl MultiKey {
                 }
                 let place = usize::try_from(part).ok().and_then(|at| self.values.get_mut(at));
                 if let Some(place) = place {
-                    *place = Some(item.value);
+                    *place = string(item);
                 }
             }
             (Kind::Exists, Reply::Found(_)) => self.live += 1,
@@ -258,6 +260,11 @@ impl MultiKey {
             }
         }
     }
+}
+
+/// MGET takes a collection for an absent key.
+fn string(item: Item) -> Option<Bytes> {
+    (!item.header.value_type.is_collection()).then_some(item.value)
 }
 
 impl Job for MultiKey {

@@ -7,8 +7,9 @@
 //! connection stays usable.
 
 use bytes::{Buf, BytesMut};
+use kvorum_commands::parse_integer;
 
-use super::arg::{Arg, parse_integer};
+use super::arg::Arg;
 use super::inline;
 
 /// The longest line of an inline command, in bytes.

@@ -2,12 +2,13 @@
 //! omission here grants no access.
 
 use kvorum_auth::Privilege;
+use kvorum_commands::{FindKeys, KeySpec};
 use kvorum_core::Verbs;
 
 use crate::arg::Arg;
 use crate::call::Call;
 use crate::error::ErrorReply;
-use crate::table::{Command, Keys, Run};
+use crate::table::{Command, Run};
 
 /// What a command needs. One that touches no keys and is not named here is for administrators.
 fn need(command: &Command) -> Privilege {
@@ -72,26 +73,25 @@ fn may_flush(call: &mut Call<'_, '_>) -> bool {
     }
 }
 
-/// A command on several keys is several requests: it begins only if all of them are allowed.
+/// Checks keys ahead of their requests where a command has several requests, or may raise the
+/// feature level or fill the script cache.
 fn check_keys(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
-    let Keys::Every(step) = call.command.keys else { return Ok(()) };
-    let verbs = match call.command.name {
-        "del" | "unlink" => Verbs::DELETE,
-        _ if call.command.writes() => Verbs::WRITE,
-        _ => Verbs::READ,
-    };
-    let keys = call.args.iter().skip(1).step_by(step).map(Arg::as_slice);
-    if call.calls.allow(call.client.keyspace, verbs, keys) { Ok(()) } else { Err(no_key()) }
+    let command = call.command;
+    let is_variadic = |keys: &&KeySpec| matches!(keys.find, FindKeys::Range { last: ..0, .. });
+    let checked = command.keys.iter().filter(|keys| command.is_interpreted() || is_variadic(keys));
+    for spec in checked.filter(|keys| !keys.flags.contains(&"not_key")) {
+        let keys = spec.indexes(call.args).filter_map(|at| call.args.get(at)).map(Arg::as_slice);
+        if !call.calls.allow(call.client.keyspace, spec.verbs(), keys) {
+            let principal = &*call.calls.principal;
+            let what = format!("user {} may not {} this key", principal.name(), command.name);
+            principal.authenticator.refused(principal.identity(), Some(principal.address()), &what);
+            return Err(ErrorReply::no_key());
+        }
+    }
+    Ok(())
 }
 
 /// redis-server's text for a client that has to log in first.
 pub(crate) fn no_login() -> ErrorReply {
     ErrorReply { code: "NOAUTH", text: "Authentication required.".into() }
-}
-
-/// redis-server's text for a key that is not the user's.
-pub(crate) fn no_key() -> ErrorReply {
-    let text = "this user has no permissions to access one of the keys used as arguments; nothing \
-                was executed";
-    ErrorReply { code: "NOPERM", text: text.into() }
 }

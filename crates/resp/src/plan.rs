@@ -1,92 +1,67 @@
-//! Command plans: a transaction, and the function that renders its reply.
+//! Runs the plan of a data command: a transaction, and the function that renders its reply.
 //!
 //! Alone, the transaction of a command is one request. Between MULTI and EXEC the transactions of
 //! all commands become the steps of one, so every command has one meaning in both places.
 
 use bytes::Bytes;
+use kvorum_commands::{Invocation, Plan, Render, blocking_timeout};
 use kvorum_core::{
-    Answer, Compare, Condition, Done, Header, Item, Op, Outcome, Output, Refusal, Reply, Slot,
-    Step as TxnStep, Txn, Want,
+    Action, Answer, Done, Item, Op, Outcome, Output, Reply, Slot, Step as TxnStep, Txn, Want,
 };
 
+use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
-use crate::error::ErrorReply;
+use crate::error::{ErrorReply, unexpected};
 use crate::queue::{Calls, Finish, Job};
-use crate::strings::unexpected;
+use crate::{blocking, eval};
 
-/// Renders a command's reply from the result of its transaction.
-pub(crate) type RenderTxn = Box<dyn FnOnce(Answer, &mut Finish<'_>) -> Result<(), ErrorReply>>;
-
-/// A command's transaction and reply renderer.
-pub(crate) struct Plan {
-    pub(crate) txn: Txn,
-    pub(crate) say: RenderTxn,
-}
-
-/// A plan, or the error reply to an invalid command.
-pub(crate) type Planned = Result<Plan, ErrorReply>;
-
-impl Plan {
-    /// A command that is one step.
-    pub(crate) fn step(
-        step: TxnStep,
-        say: impl FnOnce(&Done, &mut Finish<'_>) -> Result<(), ErrorReply> + 'static,
-    ) -> Planned {
-        Plan::of(Txn::always(step), |answer, finish| {
-            let done = answer.steps.into_iter().next().ok_or_else(incomplete)?;
-            say(&done, finish)
-        })
+/// Plans and submits a command outside MULTI. The read of one value is a plain get, which every
+/// keyspace supports.
+pub(crate) fn run(call: &mut Call<'_, '_>) -> Handled {
+    let Plan { txn, render } = plan(call)?;
+    if let Some((spec, command)) = call.command.spec.zip(txn.command())
+        && let Some(timeout) = blocking_timeout(spec, &command.args)
+    {
+        return blocking::start(call, (**command).clone(), timeout);
     }
-
-    /// A command that reads a value.
-    pub(crate) fn read(
-        key: Bytes,
-        say: impl FnOnce(Option<&Item>, &mut Finish<'_>) -> Result<(), ErrorReply> + 'static,
-    ) -> Planned {
-        Plan::step(TxnStep::read(key), |done, finish| {
-            refused(done)?;
-            say(done.previous.as_ref(), finish)
-        })
-    }
-
-    /// A command that is a whole transaction.
-    pub(crate) fn of(
-        txn: Txn,
-        say: impl FnOnce(Answer, &mut Finish<'_>) -> Result<(), ErrorReply> + 'static,
-    ) -> Planned {
-        Ok(Plan { txn, say: Box::new(say) })
-    }
-
-    /// Whether it is one step and no condition.
-    pub(crate) fn is_one_step(&self) -> bool {
-        let Txn { compare, then, otherwise, .. } = &self.txn;
-        compare.is_empty() && then.len() == 1 && otherwise.is_empty()
-    }
-
-    /// The key of a plan that reads one value and nothing else.
-    fn only_read(&self) -> Option<&Bytes> {
-        match (&*self.txn.compare, &*self.txn.then) {
-            ([], [TxnStep { key, action: kvorum_core::Action::Read, previous: true }]) => Some(key),
-            _ => None,
+    let written = written(&txn);
+    let op = match (&*txn.compare, &*txn.then) {
+        ([], [TxnStep { key, action: Action::Read, previous: true }]) => {
+            Op::Get { key: key.clone(), want: Want::Value }
         }
-    }
-}
-
-/// Submits the transaction of a command that stands alone. What only reads one value is a plain
-/// read, which every keyspace has.
-pub(crate) fn submit(call: &mut Call<'_, '_>, plan: Plan) -> Handled {
-    let written = written(&plan.txn);
-    let op = match plan.only_read() {
-        Some(key) => Op::Get { key: key.clone(), want: Want::Value },
-        None => Op::Txn(plan.txn),
+        _ => Op::Txn(txn),
     };
     call.calls.submit(call.client.aim(call.calls.node()), op, 0);
-    Ok(Step::MultiKey(Box::new(Standalone { say: plan.say, written, outcome: None })))
+    Ok(Step::MultiKey(Box::new(Standalone { render, written, outcome: None })))
+}
+
+/// Takes the arguments of a command and plans it.
+pub(crate) fn plan(call: &mut Call<'_, '_>) -> Result<Plan, ErrorReply> {
+    let spec = call.command.spec.ok_or_else(ErrorReply::incomplete)?;
+    let name = spec.name.split_once('|').map_or(spec.name, |(parent, _)| parent);
+    let rest = call.args.iter_mut().skip(1).map(Arg::take);
+    let mut args: Vec<Bytes> = std::iter::once(name.into()).chain(rest).collect();
+    if call.command.is_script() {
+        return eval::plan(spec, args, call.calls.node());
+    }
+    if name == "copy" {
+        remove_own_database(&mut args, call.client.entry.profile().database);
+    }
+    spec.plan(Invocation { args, now_ms: call.calls.now().wall_ms, max_value: call.max_value })
+}
+
+/// Removes COPY's `DB number` options that name the selected database.
+fn remove_own_database(args: &mut Vec<Bytes>, database: i64) {
+    let number = database.to_string();
+    let is_own = |pair: &[Bytes]| matches!(pair, [word, named] if word.eq_ignore_ascii_case(b"DB") && *named == number);
+    while let Some(at) = args.windows(2).skip(3).position(is_own) {
+        args.drain(at + 3..at + 5);
+    }
 }
 
 /// A planned command outside MULTI.
 struct Standalone {
-    say: RenderTxn,
+    render: Render,
     /// The slot that it may change.
     written: Option<Slot>,
     outcome: Option<Outcome<Reply>>,
@@ -99,14 +74,15 @@ impl Job for Standalone {
     }
 
     fn reply(self: Box<Self>, finish: &mut Finish<'_>) -> Result<(), ErrorReply> {
-        let answer = match self.outcome.ok_or_else(incomplete)?? {
+        let answer = match self.outcome.ok_or_else(ErrorReply::incomplete)?? {
             Reply::Txn(answer) => answer,
             Reply::Found(item) => read(Some(item)),
             Reply::Missing(_) => read(None),
             other => return Err(unexpected(&other)),
         };
         note_write(self.written, finish);
-        (self.say)(answer, finish)
+        finish.frame(&(self.render)(answer, finish.node.now().wall_ms)?);
+        Ok(())
     }
 }
 
@@ -132,63 +108,6 @@ pub(crate) fn note_write(written: Option<Slot>, finish: &mut Finish<'_>) {
     if let Some(replicas) = replicas {
         finish.client.last_acked = replicas / 2 + 1;
     }
-}
-
-/// The answer has fewer steps than the transaction: a defect, told without guessing.
-pub(crate) fn incomplete() -> ErrorReply {
-    tracing::error!("the answer to a transaction is incomplete");
-    ErrorReply::err("internal error: the answer does not fit the command; the outcome is unknown")
-}
-
-/// Fails if a step was not done because of what is stored.
-pub(crate) fn refused(done: &Done) -> Result<(), ErrorReply> {
-    match done.output {
-        Output::Refused(Refusal::TooLong) => {
-            Err(ErrorReply::err("string exceeds maximum allowed size (proto-max-bulk-len)"))
-        }
-        Output::Refused(refusal) => Err(ErrorReply::err(refusal.to_string())),
-        _ => Ok(()),
-    }
-}
-
-/// Replies with the number that a step says.
-pub(crate) fn number(done: &Done, finish: &mut Finish<'_>) -> Result<(), ErrorReply> {
-    refused(done)?;
-    match done.output {
-        Output::Integer(number) => finish.out.integer(number),
-        _ => return Err(incomplete()),
-    }
-    Ok(())
-}
-
-/// Replies with the value there was before a step.
-pub(crate) fn previous(done: &Done, finish: &mut Finish<'_>) -> Result<(), ErrorReply> {
-    refused(done)?;
-    value(done.previous.as_ref(), finish);
-    Ok(())
-}
-
-/// Replies with a value, or that there is none.
-pub(crate) fn value(item: Option<&Item>, finish: &mut Finish<'_>) {
-    match item {
-        Some(item) => finish.out.bulk(&item.value),
-        None => finish.out.null(),
-    }
-}
-
-/// That a key has no value.
-pub(crate) const fn absent(key: Bytes) -> Compare {
-    Compare { key, condition: Condition::Absent }
-}
-
-/// That a key has a value.
-pub(crate) const fn present(key: Bytes) -> Compare {
-    Compare { key, condition: Condition::Present }
-}
-
-/// What is known of a value, if there is one.
-pub(crate) fn header(item: Option<&Item>) -> Option<&Header> {
-    item.map(|item| &item.header)
 }
 
 impl Call<'_, '_> {

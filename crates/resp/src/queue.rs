@@ -4,19 +4,22 @@
 //! [`Scheduler`] decides when each call starts.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_core::{Consistency, KeyspaceId, Mono, Now, Op, Outcome, Reply, Request, Verbs};
+use kvorum_commands::read_empty;
+use kvorum_core::{Consistency, Frame, KeyspaceId, Mono, Now, Op, Outcome, Reply, Request, Verbs};
 use kvorum_node::{CallId, NodeView, Port};
 
+use crate::blocking::{Blocked, Unblock};
 use crate::client::Client;
+use crate::control_plane::ControlPlane;
 use crate::database::unassigned_number;
 use crate::encoder::{Encoder, Version};
-use crate::error::ErrorReply;
+use crate::error::{CODES, ErrorReply};
 use crate::principal::Principal;
 use crate::scheduler::{Owner, Scheduler, value_bytes};
 use crate::server::Server;
-use crate::unassigned::{Unassigned, read_empty};
 
 /// The most bytes of values or keys that one reply holds.
 pub(crate) const MAX_REPLY: usize = 32 << 20;
@@ -41,6 +44,18 @@ pub(crate) struct Finish<'a> {
     pub(crate) client: &'a mut Client,
     /// The connection's user.
     pub(crate) principal: &'a mut Principal,
+}
+
+impl Finish<'_> {
+    /// Writes a reply, and counts it if it is an error. A script's own codes count as `ERR`.
+    pub(crate) fn frame(&mut self, frame: &Frame) {
+        if let Frame::Error(text) = frame {
+            let word = text.split(|byte| *byte == b' ').next();
+            let code = CODES.into_iter().find(|code| word == Some(code.as_bytes()));
+            self.server.meters.error(code.unwrap_or("ERR"));
+        }
+        self.out.frame(frame);
+    }
 }
 
 /// A command that makes several calls, at once or one after another.
@@ -112,9 +127,11 @@ impl Entry {
 pub(crate) struct Calls<'a, 'p> {
     /// On whose behalf they are made.
     pub(crate) principal: &'a mut Principal,
+    /// The state of a blocking command.
+    pub(crate) blocked: &'a mut Blocked,
     port: &'a mut Port<'p>,
     scheduler: &'a mut Scheduler,
-    unassigned: &'a mut Unassigned,
+    control: &'a mut ControlPlane,
     entry: u64,
     now: Now,
 }
@@ -155,18 +172,28 @@ impl Calls<'_, '_> {
     fn submit_unassigned(&mut self, number: u16, owner: Owner, op: Op) -> Outcome<()> {
         self.check_unassigned()?;
         if !op.is_write() {
-            self.scheduler.finish(owner, Ok(read_empty(&op)));
+            self.scheduler.finish(owner, read_empty(&op, self.now.wall_ms));
             return Ok(());
         }
-        if !self.unassigned.is_waiting() {
+        if !self.control.is_waiting() {
             self.principal.note_administration(&format!("create database {number}"));
         }
-        self.unassigned.create(number, (owner, op), self.port.node())
+        self.control.create(number, (owner, op), self.port.node())
     }
 
     /// Fails if a database that is unassigned on this node may exist elsewhere.
     pub(crate) fn check_unassigned(&self) -> Outcome<()> {
-        self.unassigned.check()
+        self.control.check()
+    }
+
+    /// Whether the feature level allows collections, or why it could not be raised.
+    pub(crate) fn has_collections(&mut self) -> Outcome<bool> {
+        self.control.has_collections(self.port.node())
+    }
+
+    /// Delays the start of the connection's next call.
+    pub(crate) fn pause(&mut self, pause: Duration) {
+        self.scheduler.pause(pause);
     }
 
     /// Whether the user may do this with all these keys of a keyspace.
@@ -197,7 +224,8 @@ pub(crate) struct Queue {
     /// The number of the first entry; numbers count the commands that ever waited.
     first: u64,
     pub(crate) scheduler: Scheduler,
-    pub(crate) unassigned: Unassigned,
+    pub(crate) control: ControlPlane,
+    pub(crate) blocked: Blocked,
     weight: usize,
     reply_bytes: usize,
     barriers: usize,
@@ -239,9 +267,10 @@ impl Queue {
         let entry = self.next();
         Calls {
             principal,
+            blocked: &mut self.blocked,
             port,
             scheduler: &mut self.scheduler,
-            unassigned: &mut self.unassigned,
+            control: &mut self.control,
             entry,
             now,
         }
@@ -277,9 +306,17 @@ impl Queue {
     /// Notes when the last command arrived, together with all commands since `first`.
     pub(crate) fn mark_arrival(&mut self, first: u64, arrived: Mono) {
         if self.next() > first
+            && !self.blocked.is_running()
             && let Some(last) = self.entries.back_mut()
         {
             last.arrived = Some(arrived);
+        }
+    }
+
+    /// Ends the wait of a blocking command.
+    pub(crate) fn unblock(&mut self, reason: Unblock, port: &mut Port<'_>) {
+        if let Some(op) = self.blocked.unblock(reason) {
+            self.scheduler.overtake(op, port);
         }
     }
 
@@ -324,10 +361,17 @@ impl Queue {
             Work::Ready(_) | Work::Late(_) => {}
             Work::One(_, place) => *place = Some(outcome),
             Work::MultiKey(job, done) => {
-                let (scheduler, unassigned) = (&mut self.scheduler, &mut self.unassigned);
+                let (scheduler, control) = (&mut self.scheduler, &mut self.control);
                 let now = port.node().now();
-                let mut calls =
-                    Calls { principal, port, scheduler, unassigned, entry: command, now };
+                let mut calls = Calls {
+                    principal,
+                    blocked: &mut self.blocked,
+                    port,
+                    scheduler,
+                    control,
+                    entry: command,
+                    now,
+                };
                 *done = job.answer(part, outcome, &mut calls);
                 bytes = bytes.max(job.key_bytes());
             }

@@ -11,8 +11,8 @@ use crate::error::ErrorReply;
 
 /// Lets a command pass if this node serves it.
 pub(crate) fn check(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
-    let keys = call.args.iter().enumerate().filter(|(index, _)| call.command.is_key(*index));
-    let mut slots = keys.map(|(_, key)| Slot::of(key.as_slice()));
+    let keys = call.command.keys.iter().flat_map(|keys| keys.indexes(call.args));
+    let mut slots = keys.filter_map(|at| call.args.get(at)).map(|key| Slot::of(key.as_slice()));
     let Some(slot) = slots.next() else { return Ok(()) };
     if slots.any(|other| other != slot) {
         let text = "Keys in request don't hash to the same slot";

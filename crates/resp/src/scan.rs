@@ -7,19 +7,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_core::limits::MAX_KEY;
 use kvorum_core::{
-    Cursor, Error, Item, KeyspaceId, Layout, Mono, Op, Outcome, Reply, SLOTS, ScanLimit, Slot, Want,
+    Cursor, Error, Item, KeyspaceId, Layout, Mono, Op, Outcome, Reply, SLOTS, ScanLimit, Slot,
+    ValueType, Want, glob,
 };
 
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
 use crate::cursors::{Resume, key_id};
 use crate::encoder::Encoder;
-use crate::error::{ErrorReply, layout_unknown};
-use kvorum_core::glob;
+use crate::error::{ErrorReply, layout_unknown, unexpected};
 use crate::queue::{Calls, Finish, Job, MAX_REPLY, Target};
 use crate::server::Server;
 use crate::slot_set::SlotSet;
-use crate::strings::unexpected;
 
 /// Keys that are examined when no COUNT is given, as in redis-server.
 const DEFAULT_COUNT: usize = 10;
@@ -43,7 +42,7 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) fn scan(call: &mut Call<'_, '_>) -> Handled {
     let resume = resume(call).ok_or_else(|| ErrorReply::err("invalid cursor"))?;
     let options = Options::read(call.args_from(2))?;
-    if options.nothing_matches {
+    if options.value_type == Some(None) {
         call.reply.array(2);
         call.reply.bulk(b"0");
         call.reply.array(0);
@@ -63,7 +62,7 @@ pub(crate) fn scan(call: &mut Call<'_, '_>) -> Handled {
 /// `KEYS pattern`
 pub(crate) fn keys(call: &mut Call<'_, '_>) -> Handled {
     let pattern = Some(checked_pattern(call.args.get(1))?);
-    let options = Options { pattern, count: MAX_COUNT, nothing_matches: false };
+    let options = Options { pattern, count: MAX_COUNT, value_type: None };
     begin(
         call,
         Purpose::First(usize::MAX),
@@ -77,7 +76,7 @@ pub(crate) fn keys(call: &mut Call<'_, '_>) -> Handled {
 pub(crate) fn randomkey(call: &mut Call<'_, '_>) -> Handled {
     let random = RandomState::new().hash_one(call.calls.now().mono.0);
     let slot = u16::try_from(random % u64::from(SLOTS)).ok().and_then(Slot::new);
-    let options = Options { pattern: None, count: DEFAULT_COUNT, nothing_matches: false };
+    let options = Options { pattern: None, count: DEFAULT_COUNT, value_type: None };
     let slots = call.slots(true)?;
     let place = slots
         .seek(Cursor::start_of(slot.unwrap_or_default()))
@@ -91,7 +90,7 @@ pub(crate) fn one_slot(call: &mut Call<'_, '_>, slot: Slot, limit: Option<usize>
     if call.slots(true)?.contains(slot) {
         slots.push(slot..=slot);
     }
-    let options = Options { pattern: None, count: SLOT_PAGE, nothing_matches: false };
+    let options = Options { pattern: None, count: SLOT_PAGE, value_type: None };
     let purpose = limit.map_or(Purpose::Count, Purpose::First);
     begin(call, purpose, Resume::At(Cursor::start_of(slot), slots), options)
 }
@@ -180,13 +179,14 @@ enum Purpose {
 struct Options {
     pattern: Option<Bytes>,
     count: usize,
-    /// The client asked for a type of value that does not exist here.
-    nothing_matches: bool,
+    /// The TYPE option; `Some(None)` for an unknown type, which no key has.
+    #[allow(clippy::option_option)]
+    value_type: Option<Option<ValueType>>,
 }
 
 impl Options {
     fn read(words: &[Arg]) -> Result<Options, ErrorReply> {
-        let mut options = Options { pattern: None, count: DEFAULT_COUNT, nothing_matches: false };
+        let mut options = Options { pattern: None, count: DEFAULT_COUNT, value_type: None };
         for pair in words.chunks(2) {
             let [word, value] = pair else { return Err(ErrorReply::syntax()) };
             if word.is("COUNT") {
@@ -196,7 +196,7 @@ impl Options {
             } else if word.is("MATCH") {
                 options.pattern = Some(checked_pattern(Some(value))?);
             } else if word.is("TYPE") {
-                options.nothing_matches = !value.is("string");
+                options.value_type = Some(ValueType::named(value.as_slice()));
             } else {
                 return Err(ErrorReply::syntax());
             }
@@ -204,8 +204,9 @@ impl Options {
         Ok(options)
     }
 
-    fn matches(&self, key: &[u8]) -> bool {
-        self.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern, key))
+    fn matches(&self, item: &Item) -> bool {
+        self.value_type.is_none_or(|wanted| wanted == Some(item.header.value_type))
+            && self.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern, &item.key))
     }
 
     fn prefix(&self) -> Bytes {
@@ -324,9 +325,9 @@ impl Scan {
                     if matches!(self.purpose, Purpose::Count) {
                         items.clear();
                     }
-                    let keys = items.into_iter().map(|item| item.key);
+                    items.retain(|item| self.options.matches(item));
                     let before = self.keys.len();
-                    self.keys.extend(keys.filter(|key| self.options.matches(key)));
+                    self.keys.extend(items.into_iter().map(|item| item.key));
                     let new = self.keys.iter().skip(before);
                     self.bytes += new.map(|key| key.len() + size_of::<Bytes>()).sum::<usize>();
                     if self.bytes > MAX_REPLY {

@@ -29,6 +29,7 @@ pub(crate) use self::context::Owner;
 use self::lanes::{Lanes, first_key};
 #[cfg(test)]
 pub(crate) use self::read_window::MAX_VALUES;
+use self::read_window::Values;
 pub(crate) use self::read_window::value_bytes;
 use self::unbatched::{ByKeyHash, Task, Unbatched};
 
@@ -107,7 +108,35 @@ impl Scheduler {
 
     /// Answers a request without sending it.
     pub(crate) fn finish(&mut self, owner: Owner, outcome: Outcome<Reply>) {
-        self.context.finish(owner, 0, outcome);
+        self.context.finish(owner, Values::NONE, outcome);
+    }
+
+    /// Sends an operation past the lanes, if they have a request in flight. Its answer is ignored.
+    pub(crate) fn overtake(&self, op: Op, port: &mut Port<'_>) {
+        self.lanes.overtake(op, port);
+    }
+
+    /// Fails the requests that wait for or in a lane, unless one is in flight.
+    pub(crate) fn cancel(&mut self) {
+        if self.has_in_flight() {
+            return;
+        }
+        let unsent = std::mem::take(&mut self.lanes).into_unsent();
+        let mut owners: Vec<Owner> = unsent.into_iter().map(|(owner, _)| owner).collect();
+        while let Some((Path::Lane(owner), _)) =
+            self.waiting.pop_front_if(|(path, _)| matches!(path, Path::Lane(_)))
+        {
+            self.dispatched = self.dispatched.wrapping_add(1);
+            owners.push(owner);
+        }
+        for owner in owners {
+            self.finish(owner, Err(Error::invalid("the request was cancelled")));
+        }
+    }
+
+    /// Starts nothing until a pause has passed.
+    pub(crate) const fn pause(&mut self, pause: Duration) {
+        self.context.backoff.start(pause);
     }
 
     /// Adopts a new layout.

@@ -15,6 +15,7 @@ use crate::cursors::Cursors;
 use crate::error::CODES;
 use crate::table::COMMANDS;
 use crate::topology::{Topologies, Topology};
+use crate::tunables::Tunables;
 
 /// The common state of all connections of a port.
 pub(crate) struct Server {
@@ -33,6 +34,7 @@ pub(crate) struct Server {
     pub(crate) large_reply: Arc<Semaphore>,
     cursors: Mutex<Cursors>,
     topologies: Mutex<Topologies>,
+    tunables: Mutex<Tunables>,
     /// The number of the newest slow request that SLOWLOG RESET has let go.
     slow_log_reset: AtomicU64,
 }
@@ -44,6 +46,7 @@ impl Server {
             port,
             cluster,
             topologies: Mutex::default(),
+            tunables: Mutex::default(),
             clients: Clients::default(),
             meters: Meters::new(),
             authenticator,
@@ -75,6 +78,11 @@ impl Server {
         node: &dyn NodeView,
     ) -> Option<Arc<Topology>> {
         self.topologies.lock().unwrap_or_else(PoisonError::into_inner).get(keyspace, node)
+    }
+
+    /// The values that CONFIG remembers.
+    pub(crate) fn tunables(&self) -> MutexGuard<'_, Tunables> {
+        self.tunables.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Where scans go on.

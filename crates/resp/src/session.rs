@@ -11,9 +11,11 @@ use kvorum_node::{CallId, Flow, NodeView, OffloadedTask, Port};
 
 use crate::arg::Arg;
 use crate::backlog::Backlog;
+use crate::blocking::Unblock;
 use crate::call::{Call, Handled, Step};
 use crate::client::{Client, Replies};
-use crate::dispatch::{handle, is_browser, lookup, rejected};
+use crate::control_plane::Waiting;
+use crate::dispatch::{handle, is_browser, lookup, must_wait, rejected};
 use crate::encoder::{Encoder, Version};
 use crate::error::ErrorReply;
 use crate::parser::{self, Parser};
@@ -23,7 +25,6 @@ use crate::queue::{Entry, Finish, Queue, Target, Work};
 use crate::reply_budget::ReplyBudget;
 use crate::server::Server;
 use crate::table::Command;
-use crate::unassigned::Waiting;
 
 /// Bytes of requests that may wait for answers.
 const MAX_PENDING: usize = 1 << 20;
@@ -51,6 +52,8 @@ pub(crate) struct Session {
     budget: ReplyBudget,
     /// Complete commands that wait because too much is pending, and what follows them.
     backlog: Backlog,
+    /// A command that starts once the earlier ones have replied.
+    held: Option<parser::Command>,
     /// The offloaded task that the driver is running.
     offloaded_task: Option<OffloadedTaskKind>,
     /// No more commands are executed; the connection ends when the waiting ones are answered.
@@ -88,16 +91,31 @@ impl Session {
             version: Version::default(),
             budget: ReplyBudget::default(),
             backlog: Backlog::default(),
+            held: None,
             offloaded_task: None,
             closing: false,
             layout_version: 0,
         }
     }
 
+    /// Whether a blocking command waits.
+    pub(crate) const fn is_blocked(&self) -> bool {
+        self.queue.blocked.waits()
+    }
+
+    /// Ends the wait of a blocking command, if there is one.
+    pub(crate) fn unblock(&mut self, reason: Unblock, port: &mut Port<'_>) -> Flow {
+        // As in redis-server, what a client pipelined behind the command dies with it.
+        self.closing |= reason == Unblock::Gone && self.queue.blocked.is_running();
+        self.queue.unblock(reason, port);
+        self.advance(port)
+    }
+
     /// Whether enough is pending, so that further commands wait.
     fn is_full(&self) -> bool {
         self.queue.has_barrier()
-            || self.queue.unassigned.is_waiting()
+            || self.held.is_some()
+            || self.queue.control.is_waiting()
             || self.queue.scheduler.is_full()
             || self.queue.weight() >= MAX_PENDING
             || self.output_is_full()
@@ -130,15 +148,9 @@ impl Session {
     fn resume_with_metadata(&mut self, port: &mut Port<'_>) {
         let node = port.node();
         self.follow_layout(node);
-        match self.queue.unassigned.finish() {
-            Some((Waiting::Command(command), _)) if !self.closing => {
-                let (now, max_value) = (node.now(), node.max_value());
-                self.run(
-                    command,
-                    Arrival { now, max_value, followed: true, confirmed: true },
-                    port,
-                );
-            }
+        match self.queue.control.finish() {
+            Some((Waiting::Command(command), _)) => self.resume(command, true, false, port),
+            Some((Waiting::Level(command), _)) => self.resume(command, true, true, port),
             Some((Waiting::Writes(number, writes), created)) => {
                 let aim = created.and_then(|()| {
                     let keyspace =
@@ -153,6 +165,20 @@ impl Session {
         }
     }
 
+    /// Runs a command that was held.
+    fn resume(
+        &mut self,
+        command: parser::Command,
+        confirmed: bool,
+        counted: bool,
+        port: &mut Port<'_>,
+    ) {
+        if !self.closing {
+            let (now, max_value) = (port.node().now(), port.node().max_value());
+            self.run(command, Arrival { now, max_value, followed: true, confirmed, counted }, port);
+        }
+    }
+
     /// Executes the complete commands of `input` as far as there is room.
     fn execute(&mut self, input: &mut BytesMut, port: &mut Port<'_>) {
         self.principal.renew();
@@ -164,8 +190,12 @@ impl Session {
             match self.parser.next(input, longest) {
                 Ok(Some(command)) => {
                     let (followed, confirmed) =
-                        (!input.is_empty(), self.queue.unassigned.is_confirmed());
-                    self.run(command, Arrival { now, max_value, followed, confirmed }, port);
+                        (!input.is_empty(), self.queue.control.is_confirmed());
+                    self.run(
+                        command,
+                        Arrival { now, max_value, followed, confirmed, counted: false },
+                        port,
+                    );
                 }
                 Ok(None) if self.principal.is_stranger() && self.holds_too_much(input) => {
                     self.fail(&ErrorReply::err("Protocol error: unauthenticated multibulk length"));
@@ -204,11 +234,19 @@ impl Session {
     fn advance_once(&mut self, port: &mut Port<'_>) {
         self.budget.update(port.node().client_buffers_are_full(), !self.principal.is_stranger());
         self.write_replies(port.node());
+        if let Some(command) = self.held.take_if(|_| self.queue.is_empty()) {
+            self.principal.renew();
+            self.follow_layout(port.node());
+            self.resume(command, self.queue.control.is_confirmed(), false, port);
+        }
         let mut input = BytesMut::new();
         while !self.is_full() && self.backlog.refill(&mut input) {
             self.execute(&mut input, port);
         }
         self.backlog.put_back(input);
+        if self.queue.blocked.is_ending() {
+            self.queue.scheduler.cancel();
+        }
         let unencoded = self.queue.reply_bytes();
         if self.budget.may_grow(unencoded, self.out.len(), &self.server.large_reply) {
             self.queue.scheduler.dispatch(unencoded >= MAX_UNENCODED, port);
@@ -220,12 +258,18 @@ impl Session {
             self.closing = true;
             return;
         }
-        let Arrival { now, max_value, followed, confirmed } = arrival;
+        let Arrival { now, max_value, followed, confirmed, counted } = arrival;
         let found = lookup(&parsed.args);
+        if !self.queue.is_empty()
+            && found.command.as_ref().is_ok_and(|command| must_wait(command, &self.client))
+        {
+            self.held = Some(parsed);
+            return;
+        }
         if !confirmed
             && found.command.as_ref().is_ok_and(|command| self.needs_metadata(command, port.node()))
         {
-            return self.queue.unassigned.confirm(parsed, port.node());
+            return self.queue.control.confirm(parsed, port.node());
         }
         let weight = parsed.args.iter().map(|arg| arg.len() + size_of::<Arg>()).sum::<usize>();
         let skipped = self.client.replies == Replies::SkipNext;
@@ -234,7 +278,9 @@ impl Session {
         if skipped {
             self.client.replies = Replies::On;
         }
-        self.server.meters.command(found.index);
+        if !counted {
+            self.server.meters.command(found.index);
+        }
         let reply = if direct { &mut self.out } else { &mut self.aside };
         reply.version = self.version;
         let handled = match (found.command, parsed.rejected) {
@@ -258,6 +304,12 @@ impl Session {
                 })
             }
         };
+        if matches!(handled, Ok(Step::NeedsCollections)) {
+            if skipped {
+                self.client.replies = Replies::SkipNext;
+            }
+            return self.queue.control.enable_collections(parsed, port.node());
+        }
         // HELLO and RESET change the version for all replies behind them.
         self.version = if direct { self.out.version } else { self.aside.version };
         let mute = skipped || self.client.replies == Replies::Off;
@@ -270,15 +322,12 @@ impl Session {
 
     fn step(&mut self, handled: Handled, reception: ReplyHandling, port: &Port<'_>) {
         match handled {
-            Ok(Step::Silent) => {}
+            Ok(Step::Silent | Step::NeedsCollections) => {}
             Ok(Step::One(render)) => self.push(Work::One(render, None), false, reception),
             Ok(Step::MultiKey(job)) => self.push(Work::MultiKey(job, false), false, reception),
             Ok(Step::Standalone(job)) => self.push(Work::MultiKey(job, false), true, reception),
-            Ok(Step::Late(late)) if self.queue.is_empty() => {
-                let entry = self.entry(Work::Late(late), false, reception);
-                self.write_reply(entry, port.node());
-            }
-            Ok(Step::Late(late)) => self.push(Work::Late(late), false, reception),
+            Ok(Step::Late(late)) => self.reply_in_turn(Work::Late(late), reception, port),
+            Ok(Step::InTurn(job)) => self.reply_in_turn(Work::MultiKey(job, true), reception, port),
             Ok(Step::Replied) => self.reply_written(reception),
             Ok(Step::Quit) => {
                 self.reply_written(reception);
@@ -286,6 +335,15 @@ impl Session {
             }
             Err(error) if reception.mute => self.server.meters.error(error.code),
             Err(error) => self.fail(&error),
+        }
+    }
+
+    fn reply_in_turn(&mut self, work: Work, reception: ReplyHandling, port: &Port<'_>) {
+        let entry = self.entry(work, false, reception);
+        if self.queue.is_empty() {
+            self.write_reply(entry, port.node());
+        } else {
+            self.queue.push(entry);
         }
     }
 
@@ -382,6 +440,8 @@ struct Arrival {
     followed: bool,
     /// The metadata was read after it arrived.
     confirmed: bool,
+    /// The statistics include it already.
+    counted: bool,
 }
 
 /// The treatment of a command's reply.
@@ -397,7 +457,7 @@ struct ReplyHandling {
 
 impl kvorum_node::Session for Session {
     fn receive(&mut self, input: &mut BytesMut, port: &mut Port<'_>) -> Flow {
-        self.queue.unassigned.invalidate();
+        self.queue.control.invalidate();
         if self.backlog.is_empty() {
             self.execute(input, port);
         }
@@ -411,6 +471,10 @@ impl kvorum_node::Session for Session {
         self.follow_layout(port.node());
         self.queue.answer(call, outcome, port, &mut self.principal);
         self.advance(port)
+    }
+
+    fn disconnected(&mut self, port: &mut Port<'_>) -> Flow {
+        self.unblock(Unblock::Gone, port)
     }
 
     fn output(&mut self) -> &mut BytesMut {
@@ -453,7 +517,7 @@ impl kvorum_node::Session for Session {
         if self.offloaded_task.is_some() {
             return None;
         }
-        if let Some(task) = self.queue.unassigned.take_task() {
+        if let Some(task) = self.queue.control.take_task() {
             self.offloaded_task = Some(OffloadedTaskKind::Metadata);
             return Some(task);
         }

@@ -7,8 +7,26 @@ use crate::call::Call;
 use crate::database::DATABASES;
 use crate::error::ErrorReply;
 
-/// Refuses a command with the advice that stands in the table.
-pub(crate) fn command(call: &Call<'_, '_>, advice: &str) -> ErrorReply {
+/// Refuses a command, with advice on what to use instead.
+pub(crate) fn command(call: &Call<'_, '_>) -> ErrorReply {
+    let advice = match (call.command.name, call.command.group) {
+        ("incr" | "decr" | "incrby" | "decrby" | "incrbyfloat", _) => {
+            "without atomicity use GET key and then SET key value, where no other client writes \
+             the key"
+        }
+        ("getdel", _) => "use GET key and then DEL key, where no other client writes the key",
+        ("getex", _) => "use GET key and then SET key value EX seconds",
+        ("setnx", _) => "without the condition SET key value works here",
+        ("msetnx", _) => "without the condition MSET key value works here",
+        ("expire" | "pexpire" | "expireat" | "pexpireat", _) => "use SET key value EX seconds",
+        ("persist", _) => "SET key value without EX stores a value that does not expire",
+        ("lcs", _) => "use GET of both keys and compare the values yourself",
+        ("watch", _) => "send the commands one by one (MSET writes several keys, each on its own)",
+        ("copy" | "rename" | "renamenx", _) | (_, "string" | "bitmap") => {
+            "use GET key and then SET key value, where no other client writes the key"
+        }
+        _ => "store strings with SET key value",
+    };
     not_strong(call, "", advice)
 }
 
@@ -29,7 +47,7 @@ pub(crate) fn in_transaction(call: &Call<'_, '_>) -> ErrorReply {
 }
 
 fn not_strong(call: &Call<'_, '_>, how: &str, advice: &str) -> ErrorReply {
-    let command = call.command.name.to_ascii_uppercase();
+    let command = call.command.name.to_ascii_uppercase().replace('|', " ");
     let text = format!(
         "{command}{how} needs a strong keyspace; this keyspace is eventual: {}{advice}; nothing \
          was executed",

@@ -8,8 +8,11 @@ mod subcommands;
 
 pub(crate) use index::{find, index_of};
 
+use std::sync::LazyLock;
+
+use kvorum_commands::{BeginSearch, FindKeys, KeySpec, Spec};
+
 use crate::call::{Call, Handled};
-use crate::plan::Planned;
 use data::DATA;
 use other::OTHER;
 
@@ -23,42 +26,28 @@ pub(crate) struct Command {
     /// redis-server's names of its properties.
     pub(crate) flags: &'static [&'static str],
     /// Which of its words are keys.
-    pub(crate) keys: Keys,
+    pub(crate) keys: &'static [KeySpec],
     /// The group it is documented in.
     pub(crate) group: &'static str,
     /// What it does, in one sentence.
     pub(crate) summary: &'static str,
     /// How it is executed.
     pub(crate) run: Run,
+    /// Its definition in `kvorum_commands`, which runs in MULTI whatever `run` is.
+    pub(crate) spec: Option<&'static Spec>,
+    /// Whether it has the flag `blocking`.
+    pub(crate) blocks: bool,
 }
 
-/// The positions of a command's keys.
-#[derive(Clone, Copy)]
-pub(crate) enum Keys {
-    /// None.
-    None,
-    /// The first argument.
-    First,
-    /// The second argument: the first one of a subcommand.
-    Second,
-    /// The first two arguments.
-    Pair,
-    /// All arguments, or every second one.
-    Every(usize),
-}
-
-/// The handler of a command.
+/// How a command is executed outside MULTI.
 #[derive(Clone, Copy)]
 pub(crate) enum Run {
     /// By a function.
     Handler(fn(&mut Call<'_, '_>) -> Handled),
-    /// By a function; between MULTI and EXEC as a part of the transaction.
-    Data(fn(&mut Call<'_, '_>) -> Handled, fn(&mut Call<'_, '_>) -> Planned),
-    /// As a transaction that only reads one key, which every keyspace can.
-    Read(fn(&mut Call<'_, '_>) -> Planned),
-    /// As a transaction in strong keyspaces: it reads, modifies and writes. The text says what to
-    /// do instead in others.
-    Strong(fn(&mut Call<'_, '_>) -> Planned, &'static str),
+    /// By its plan, which reads one string and works in every keyspace.
+    Read,
+    /// By its plan, which needs a strong keyspace.
+    Strong,
     /// By the subcommand that its first argument names.
     Subcommands(&'static [Command]),
 }
@@ -70,25 +59,39 @@ impl Command {
         if self.arity < 0 { words >= arity } else { words == arity }
     }
 
-    /// Whether the word at `index` is a key.
-    pub(crate) const fn is_key(&self, index: usize) -> bool {
-        match self.keys {
-            Keys::None => false,
-            Keys::First => index == 1,
-            Keys::Second => index == 2,
-            Keys::Pair => matches!(index, 1 | 2),
-            Keys::Every(step) => index > 0 && (index - 1).is_multiple_of(step),
-        }
+    /// Whether the word at `index` is a key, whatever the other words are.
+    pub(crate) fn is_key(&self, index: usize) -> bool {
+        self.keys.iter().any(|keys| match (keys.begin, keys.find) {
+            (BeginSearch::Index(first), FindKeys::Range { last, step, .. }) => {
+                index.checked_sub(first).is_some_and(|offset| {
+                    offset.is_multiple_of(step) && (last == -1 || offset.cast_signed() <= last)
+                })
+            }
+            _ => false,
+        })
+    }
+
+    /// Whether it is one of the EVAL family.
+    pub(crate) fn is_script(&self) -> bool {
+        self.name.starts_with("eval")
+    }
+
+    /// Whether its plan is a step that the leader interprets.
+    pub(crate) fn is_interpreted(&self) -> bool {
+        self.spec.is_some_and(|spec| matches!(spec.run, kvorum_commands::Run::Interpret(_)))
     }
 
     /// Whether it may change data.
     pub(crate) fn writes(&self) -> bool {
-        self.flags.contains(&"write") || self.name == "exec"
+        self.flags.contains(&"write") || matches!(self.name, "exec" | "eval" | "evalsha")
     }
 
     /// Whether it reads or writes keys.
     pub(crate) fn touches_data(&self) -> bool {
-        self.writes() || self.flags.contains(&"readonly") || self.name == "watch"
+        self.writes()
+            || self.flags.contains(&"readonly")
+            || self.name == "watch"
+            || self.is_script()
     }
 
     /// The name without that of the parent.
@@ -100,28 +103,36 @@ impl Command {
 const fn row(
     (name, arity): (&'static str, i8),
     (group, flags): (&'static str, &'static [&'static str]),
-    keys: Keys,
+    keys: &'static [KeySpec],
     run: Run,
     summary: &'static str,
 ) -> Command {
-    Command { name, arity, flags, keys, group, summary, run }
+    Command { name, arity, flags, keys, group, summary, run, spec: None, blocks: false }
 }
 
 type Kind = (&'static str, &'static [&'static str]);
 
-/// All commands.
-pub(crate) const COMMANDS: &[Command] = &all();
+/// All commands: the rows of this crate, and the other commands of `kvorum_commands`.
+pub(crate) static COMMANDS: LazyLock<Vec<Command>> = LazyLock::new(|| {
+    let own = || DATA.iter().chain(OTHER);
+    let derived = kvorum_commands::specs().filter(|spec| own().all(|row| row.name != spec.name));
+    let with_spec = |row: &Command| Command {
+        spec: kvorum_commands::specs().find(|spec| spec.name == row.name),
+        ..*row
+    };
+    derived.map(derive).chain(own().map(with_spec)).collect()
+});
 
-// Constant evaluation: an index out of range would not compile.
-#[allow(clippy::indexing_slicing)]
-const fn all() -> [Command; DATA.len() + OTHER.len()] {
-    let mut all = [DATA[0]; DATA.len() + OTHER.len()];
-    let mut at = 0;
-    while at < all.len() {
-        all[at] = if at < DATA.len() { DATA[at] } else { OTHER[at - DATA.len()] };
-        at += 1;
-    }
-    all
+fn derive(spec: &'static Spec) -> Command {
+    let Spec { name, arity, group, flags, keys, summary, run } = *spec;
+    let run = match run {
+        kvorum_commands::Run::Subcommands(own) => {
+            Run::Subcommands(own.iter().map(derive).collect::<Vec<_>>().leak())
+        }
+        _ => data::run(name),
+    };
+    let blocks = spec.has("blocking");
+    Command { name, arity, flags, keys, group, summary, run, spec: Some(spec), blocks }
 }
 
 #[cfg(test)]
@@ -131,18 +142,18 @@ mod tests {
     #[test]
     fn the_page_for_users_names_every_command_and_says_which_are_refused() {
         let page = include_str!("../../../docs/protocols.md");
-        for command in COMMANDS {
+        for command in COMMANDS.iter() {
             let name = format!("`{}`", command.name.to_uppercase());
             let line = page.lines().find(|line| line.starts_with('|') && line.contains(&name));
             let line = line.unwrap_or_else(|| panic!("{name} is missing in docs/protocols.md"));
             let strong = line.starts_with("| in strong keyspaces");
-            assert_eq!(strong, matches!(command.run, Run::Strong(..)), "{name}");
+            assert_eq!(strong, matches!(command.run, Run::Strong), "{name}");
         }
     }
 
     #[test]
     fn rows_are_consistent() {
-        for command in COMMANDS {
+        for command in COMMANDS.iter() {
             assert!(command.arity != 0 && command.summary.ends_with('.'), "{}", command.name);
             assert_eq!(command.name, command.name.to_lowercase());
             if let Run::Subcommands(subcommands) = command.run {

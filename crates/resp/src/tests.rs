@@ -23,10 +23,10 @@ use std::path::Path;
 
 use bytes::{BufMut, BytesMut};
 use kvorum_auth::Authenticator;
-use kvorum_core::{Consistency, Op, Request};
+use kvorum_core::{Consistency, Op, Request, glob};
 use kvorum_node::{CallId, Flow, Port, Protocol, Session};
 
-use crate::{glob, protocol};
+use crate::protocol;
 
 use world::World;
 

@@ -6,21 +6,23 @@
 //! commands one by one. Instead MULTI opens a transaction in which every command is refused, and
 //! EXEC reports it as discarded, as redis-server does after an error.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use bytes::Bytes;
+use kvorum_commands::{Plan, Render};
 use kvorum_core::{
-    Action, Answer, Compare, Condition, Done, Error, KeyspaceId, Layout, Op, Outcome, Output,
-    Reply, Slot, Step as TxnStep, Txn, limits,
+    Action, Answer, Compare, Condition, Done, Error, Frame, KeyspaceId, Layout, Op, Outcome,
+    Output, Reply, Slot, Step as TxnStep, Txn, limits,
 };
 
 use crate::call::{Call, Handled, Step};
 use crate::database::unassigned_number;
-use crate::dispatch;
-use crate::error::ErrorReply;
-use crate::plan::{Plan, RenderTxn, incomplete, note_write, written};
+use crate::error::{ErrorReply, unexpected};
+use crate::plan::{self, note_write, written};
 use crate::queue::{Calls, Finish, Job};
-use crate::strings::unexpected;
-use crate::strong_only;
-use crate::table::{Command, Run};
+use crate::table::Command;
+use crate::{dispatch, strong_only};
 
 /// Bytes of keys and values that a transaction may hold before EXEC.
 const MAX_QUEUED: usize = 8 << 20;
@@ -36,6 +38,8 @@ pub(crate) struct Transaction {
     /// Comparisons and steps.
     operations: usize,
     bytes: usize,
+    /// The scripts whose source an earlier step carries, and whether that step may write.
+    scripts: BTreeSet<(Bytes, bool)>,
     /// A command could not be queued: nothing will be executed.
     aborted: bool,
 }
@@ -74,7 +78,7 @@ pub(crate) fn passes(command: &Command) -> bool {
 }
 
 /// Whether a command touches no data and changes nothing, so that its reply can be made at once.
-fn is_said_at_once(command: &Command) -> bool {
+pub(crate) fn is_said_at_once(command: &Command) -> bool {
     matches!(
         command.name,
         "ping"
@@ -100,7 +104,9 @@ pub(crate) fn multi(call: &mut Call<'_, '_>) -> Handled {
 /// Keeps a command for EXEC.
 pub(crate) fn queue(call: &mut Call<'_, '_>) -> Handled {
     let (queued, sharded) = (understood(call), call.is_sharded());
-    let Some(transaction) = &mut call.client.transaction else { return Err(incomplete()) };
+    let Some(transaction) = &mut call.client.transaction else {
+        return Err(ErrorReply::incomplete());
+    };
     if let Err(error) = queued.and_then(|queued| transaction.add(queued, sharded)) {
         transaction.abort();
         return Err(error);
@@ -112,38 +118,51 @@ fn understood(call: &mut Call<'_, '_>) -> Result<Queued, ErrorReply> {
     if !call.is_strong() {
         return Err(strong_only::in_transaction(call));
     }
-    match call.command.run {
-        Run::Data(_, plan) | Run::Read(plan) | Run::Strong(plan, _) => {
-            Ok(plan(call).map_or_else(Queued::Wrong, Queued::Plan))
-        }
-        Run::Handler(_) if is_said_at_once(call.command) => {
-            let before = call.reply.take();
-            let handled = dispatch::execute(call);
-            let said = call.reply.take();
-            call.reply.encoded(&before);
-            Ok(handled.map_or_else(Queued::Wrong, |_| Queued::Said(said)))
-        }
-        Run::Handler(_) | Run::Subcommands(_) => {
-            Err(ErrorReply::err("Command not allowed inside a transaction"))
-        }
+    if is_said_at_once(call.command) {
+        let before = call.reply.take();
+        let handled = dispatch::execute(call);
+        let said = call.reply.take();
+        call.reply.encoded(&before);
+        return Ok(handled.map_or_else(Queued::Wrong, |_| Queued::Said(said)));
     }
+    if call.command.spec.is_none_or(|spec| matches!(spec.run, kvorum_commands::Run::Subcommands(_)))
+    {
+        return Err(ErrorReply::err("Command not allowed inside a transaction"));
+    }
+    Ok(plan::plan(call).map_or_else(Queued::Wrong, Queued::Plan))
+}
+
+/// Whether a transaction is one step without comparisons.
+fn is_one_step(txn: &Txn) -> bool {
+    txn.compare.is_empty() && txn.then.len() == 1 && txn.otherwise.is_empty()
+}
+
+/// Whether a step is a command that declares no keys, and so can run in any slot.
+fn is_keyless(step: &TxnStep) -> bool {
+    matches!(&step.action, Action::Command(command) if command.keys.is_empty())
 }
 
 impl Transaction {
-    fn add(&mut self, queued: Queued, sharded: bool) -> Result<(), ErrorReply> {
+    /// Whether a command of so many words may take it beyond the steps that older releases accept.
+    pub(crate) const fn outgrows_older_releases(&self, words: usize) -> bool {
+        self.operations + words > limits::MAX_TXN_OPS
+    }
+
+    fn add(&mut self, mut queued: Queued, sharded: bool) -> Result<(), ErrorReply> {
         let mut bytes = 64;
-        if let Queued::Plan(plan) = &queued {
-            let txn = &plan.txn;
+        if let Queued::Plan(Plan { txn, .. }) = &mut queued {
+            self.share_script(txn);
             let differs = |slot| *self.slot.get_or_insert(slot) != slot;
-            if sharded && txn.keys().map(|key| Slot::of(key)).any(differs) {
+            let has_keys = !txn.then.first().is_some_and(is_keyless);
+            if sharded && has_keys && txn.keys().map(|key| Slot::of(key)).any(differs) {
                 return Err(ErrorReply::from(Error::CrossSlot));
             }
             // What is more than a step becomes a transaction that is a step.
-            self.operations += txn.operations() + usize::from(!plan.is_one_step());
+            self.operations += txn.operations() + usize::from(!is_one_step(txn));
             bytes += txn.weight();
         }
         self.bytes += bytes;
-        let most = limits::MAX_TXN_OPS;
+        let most = limits::MAX_EXEC_OPS;
         if self.operations > most || self.queued.len() >= most {
             let text = format!(
                 "a transaction has at most {most} steps and comparisons; this command exceeds \
@@ -162,6 +181,17 @@ impl Transaction {
             self.queued.push(queued);
         }
         Ok(())
+    }
+
+    /// Removes the source of a script that an earlier step carries.
+    fn share_script(&mut self, txn: &mut Txn) {
+        if let [TxnStep { action: Action::Command(command), .. }] = &mut *txn.then
+            && let (Some(_), Some(sha), false) =
+                (&command.script, command.args.get(1), self.aborted)
+            && !self.scripts.insert((sha.clone(), command.writes))
+        {
+            Arc::make_mut(command).script = None;
+        }
     }
 
     /// Nothing of it will be executed.
@@ -203,16 +233,20 @@ pub(crate) fn exec(call: &mut Call<'_, '_>) -> Handled {
         parts.push(match queued {
             Queued::Said(said) => Part::Said(said),
             Queued::Wrong(error) => Part::Wrong(error),
-            Queued::Plan(plan) if plan.is_one_step() => {
+            Queued::Plan(plan) if is_one_step(&plan.txn) => {
                 txn.then.extend(plan.txn.then);
-                Part::Step(plan.say)
+                Part::Step(plan.render)
             }
-            Queued::Plan(Plan { txn: own, say }) => {
+            Queued::Plan(Plan { txn: own, render }) => {
                 let key = own.keys().next().cloned().unwrap_or_default();
                 txn.then.push(TxnStep::new(key, Action::Txn(Box::new(own))));
-                Part::Txn(say)
+                Part::Txn(render)
             }
         });
+    }
+    let steps = txn.then.iter().filter(|step| !is_keyless(step)).map(|step| &step.key);
+    if let Some(key) = steps.chain(txn.compare.iter().map(|compare| &compare.key)).next().cloned() {
+        txn.then.iter_mut().filter(|step| is_keyless(step)).for_each(|step| step.key = key.clone());
     }
     let Some(slot) = txn.keys().next().map(|key| Slot::of(key)) else {
         return say_at_once(parts, call);
@@ -231,8 +265,11 @@ fn say_at_once(parts: Vec<Part>, call: &mut Call<'_, '_>) -> Handled {
     for part in parts {
         match part {
             Part::Said(said) => call.reply.encoded(&said),
-            Part::Wrong(error) => call.reply.error(error.code, &error.text),
-            Part::Step(_) | Part::Txn(_) => return Err(incomplete()),
+            Part::Wrong(error) => {
+                call.server.meters.error(error.code);
+                call.reply.error(error.code, &error.text);
+            }
+            Part::Step(_) | Part::Txn(_) => return Err(ErrorReply::incomplete()),
         }
     }
     Ok(Step::Replied)
@@ -241,9 +278,9 @@ fn say_at_once(parts: Vec<Part>, call: &mut Call<'_, '_>) -> Handled {
 /// A command of a transaction that is executed.
 enum Part {
     /// It is the next step.
-    Step(RenderTxn),
+    Step(Render),
     /// It is a transaction, which is the next step.
-    Txn(RenderTxn),
+    Txn(Render),
     Said(Bytes),
     Wrong(ErrorReply),
 }
@@ -263,7 +300,7 @@ impl Job for Exec {
     }
 
     fn reply(self: Box<Self>, finish: &mut Finish<'_>) -> Result<(), ErrorReply> {
-        let Answer { held, steps } = match self.outcome.ok_or_else(incomplete)?? {
+        let Answer { held, steps } = match self.outcome.ok_or_else(ErrorReply::incomplete)?? {
             Reply::Txn(answer) => answer,
             other => return Err(unexpected(&other)),
         };
@@ -272,27 +309,25 @@ impl Job for Exec {
             return Ok(());
         }
         note_write(self.written, finish);
-        let mut steps = steps.into_iter();
+        let (mut steps, now_ms) = (steps.into_iter(), finish.node.now().wall_ms);
         finish.out.array(self.parts.len());
         for part in self.parts {
-            let said = match part {
+            let rendered = match part {
                 Part::Wrong(error) => Err(error),
                 Part::Said(said) => {
                     finish.out.encoded(&said);
-                    Ok(())
+                    continue;
                 }
-                Part::Step(say) => match steps.next() {
-                    Some(done) => say(Answer { held: true, steps: vec![done] }, finish),
-                    None => Err(incomplete()),
+                Part::Step(render) => match steps.next() {
+                    Some(done) => render(Answer { held: true, steps: vec![done] }, now_ms),
+                    None => Err(ErrorReply::incomplete()),
                 },
-                Part::Txn(say) => match steps.next().map(|done| done.output) {
-                    Some(Output::Txn(answer)) => say(*answer, finish),
-                    _ => Err(incomplete()),
+                Part::Txn(render) => match steps.next().map(|done| done.output) {
+                    Some(Output::Txn(answer)) => render(*answer, now_ms),
+                    _ => Err(ErrorReply::incomplete()),
                 },
             };
-            if let Err(error) = said {
-                finish.out.error(error.code, &error.text);
-            }
+            finish.frame(&rendered.unwrap_or_else(Frame::from));
         }
         Ok(())
     }
@@ -319,8 +354,7 @@ pub(crate) fn watch(call: &mut Call<'_, '_>) -> Handled {
         return Err(ErrorReply::err("WATCH inside MULTI is not allowed"));
     }
     if !call.is_strong() {
-        let advice = "send the commands one by one (MSET writes several keys, each on its own)";
-        return Err(strong_only::command(call, advice));
+        return Err(strong_only::command(call));
     }
     if call.client.watched.len() + call.args.len() > MAX_WATCHED {
         let text = format!("a connection watches at most {MAX_WATCHED} keys; none was added");
@@ -359,9 +393,9 @@ impl Watch {
         let condition = match *answer.steps {
             [Done { existed: true, version: Some(version), .. }] => Condition::Version(version),
             [Done { version: Some(position), .. }] => Condition::AbsentSince(position),
-            _ => return Err(incomplete()),
+            _ => return Err(ErrorReply::incomplete()),
         };
-        let key = self.keys.get(part as usize).ok_or_else(incomplete)?.clone();
+        let key = self.keys.get(part as usize).ok_or_else(ErrorReply::incomplete)?.clone();
         Ok(Compare { key, condition })
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kvorum_core::limits::{DEFAULT_DEADLINE, MAX_DEADLINE};
-use kvorum_core::{Error, Executed, Op, Outcome, Reply};
+use kvorum_core::{Action, Error, Executed, Op, Outcome, Reply, Step, Wait};
 
 /// The pause grows by this much with each round of retries in which nothing got through.
 const STEP: Duration = Duration::from_millis(10);
@@ -13,6 +13,14 @@ const BYTES_PER_SECOND: usize = 128 << 10;
 
 /// How long an operation may take.
 pub(super) fn timeout(op: &Op) -> Duration {
+    if let Op::Txn(txn) = op {
+        if let Some(wait) = txn.command().and_then(|command| command.wait) {
+            return wait.duration + Wait::GRACE;
+        }
+        if let [Step { action: Action::Unblock(_), .. }] = *txn.then {
+            return Wait::ROUND + Wait::GRACE;
+        }
+    }
     let transfer = Duration::from_secs((op.weight() / BYTES_PER_SECOND) as u64);
     (DEFAULT_DEADLINE + transfer).min(MAX_DEADLINE)
 }
@@ -37,6 +45,11 @@ impl Backoff {
         let retries = self.waited + self.pause <= timeout(op);
         self.paused |= retries;
         retries
+    }
+
+    /// Makes a pause due.
+    pub(super) const fn start(&mut self, pause: Duration) {
+        (self.paused, self.pause) = (true, pause);
     }
 
     /// The pause that is due, if any.

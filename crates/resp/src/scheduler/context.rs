@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use kvorum_core::{Outcome, Reply};
 
 use super::backoff::Backoff;
-use super::read_window::ReadWindow;
+use super::read_window::{ReadWindow, Values};
 
 /// The command that a request belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,7 +26,7 @@ pub(super) struct Context {
 
 impl Context {
     /// Records the final outcome of an operation that could return `values`.
-    pub(super) fn finish(&mut self, owner: Owner, values: usize, outcome: Outcome<Reply>) {
+    pub(super) fn finish(&mut self, owner: Owner, values: Values, outcome: Outcome<Reply>) {
         self.window.observe(values, &outcome);
         self.outcomes.push_back((owner, outcome));
     }

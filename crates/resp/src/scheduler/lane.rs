@@ -11,7 +11,7 @@ use kvorum_core::{Consistency, Op, Outcome, Reply};
 use kvorum_node::CallId;
 
 use super::context::{Context, Owner};
-use super::read_window::{ReadWindow, Reservation, values_of};
+use super::read_window::{ReadWindow, Reservation, Values, values_of};
 
 /// Bytes of keys and values in a batch. A larger operation travels alone.
 const MAX_BATCH_BYTES: usize = 1 << 20;
@@ -33,7 +33,7 @@ struct Task {
     owner: Owner,
     consistency: Option<Consistency>,
     is_write: bool,
-    values: usize,
+    values: Values,
 }
 
 struct InFlight {
@@ -127,7 +127,7 @@ impl Lane {
             Err(error) => {
                 for task in self.tasks.drain(..sent) {
                     let error = if task.is_write { error.clone() } else { error.for_read() };
-                    context.finish(task.owner, 0, Err(error));
+                    context.finish(task.owner, Values::NONE, Err(error));
                 }
                 // Small batches would each wait for their own timeout.
                 (sent, if error.is_specific_to_op() { 1 } else { MAX_BATCH_OPS })

@@ -102,6 +102,14 @@ impl Lanes {
         started
     }
 
+    /// Submits an operation at once, if a request is in flight.
+    pub(super) fn overtake(&self, op: Op, port: &mut Port<'_>) {
+        if let Some(scope) = self.scope.as_ref().filter(|_| self.has_in_flight()) {
+            let deadline = port.node().now().mono + timeout(&op);
+            port.submit(request(scope, op, None, deadline));
+        }
+    }
+
     /// Takes the outcome of a call.
     pub(super) fn complete(
         &mut self,

@@ -20,7 +20,7 @@ use kvorum_node::{CallId, Port};
 
 use super::backoff::timeout;
 use super::context::{Context, Owner};
-use super::read_window::{Reservation, values_of};
+use super::read_window::{Reservation, Values, values_of};
 
 /// The started requests of a connection.
 #[derive(Default)]
@@ -44,7 +44,7 @@ pub(super) struct Task {
     /// The hash of its key. A collision only makes a request wait.
     lock: Option<u64>,
     /// How many values its reply may hold.
-    values: usize,
+    values: Values,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -173,7 +173,7 @@ impl Unbatched {
             }
         }
         for owner in task.coalesced {
-            context.finish(owner, 0, outcome.clone());
+            context.finish(owner, Values::NONE, outcome.clone());
         }
         context.finish(task.owner, task.values, outcome);
     }

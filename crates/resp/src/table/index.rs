@@ -1,14 +1,16 @@
-//! A compile-time hash table of command names.
+//! A hash table of command names.
+
+use std::sync::LazyLock;
 
 use super::{COMMANDS, Command};
 
 /// Places of the index: a power of two, several times the number of commands.
-const PLACES: usize = 512;
+const PLACES: usize = 1024;
 /// An empty place.
-const NONE: u8 = u8::MAX;
+const NONE: u16 = u16::MAX;
 
 /// For each hash of a name the index of the command, found by linear probing.
-static INDEX: [u8; PLACES] = index();
+static INDEX: LazyLock<[u16; PLACES]> = LazyLock::new(index);
 
 /// FNV-1a over the name in lower case.
 const fn hash(name: &[u8]) -> usize {
@@ -21,27 +23,21 @@ const fn hash(name: &[u8]) -> usize {
     (hash ^ (hash >> 16)) as usize % PLACES
 }
 
-// Constant evaluation: an index out of range would not compile.
-#[allow(clippy::indexing_slicing)]
-const fn index() -> [u8; PLACES] {
+fn index() -> [u16; PLACES] {
     let mut places = [NONE; PLACES];
-    let mut at = 0;
-    while at < COMMANDS.len() {
-        let mut place = hash(COMMANDS[at].name.as_bytes());
-        while places[place] != NONE {
-            place = (place + 1) % PLACES;
+    for (at, command) in (0..).zip(COMMANDS.iter()) {
+        let (before, from) = places.split_at_mut(hash(command.name.as_bytes()));
+        if let Some(place) = from.iter_mut().chain(before).find(|place| **place == NONE) {
+            *place = at;
         }
-        places[place] = at as u8;
-        at += 1;
     }
     places
 }
 
 /// The index of the command with this name, in any case.
 pub(crate) fn index_of(name: &[u8]) -> Option<usize> {
-    let start = hash(name);
-    let places = INDEX.iter().skip(start).chain(INDEX.iter().take(start));
-    for &place in places.take_while(|&&place| place != NONE) {
+    let (before, from) = INDEX.split_at(hash(name));
+    for &place in from.iter().chain(before).take_while(|&&place| place != NONE) {
         let index = usize::from(place);
         if COMMANDS.get(index)?.name.as_bytes().eq_ignore_ascii_case(name) {
             return Some(index);
@@ -61,12 +57,12 @@ mod tests {
 
     #[test]
     fn every_command_is_found_by_its_name_in_any_case() {
-        assert!(COMMANDS.len() < usize::from(NONE));
+        assert!(COMMANDS.len() < PLACES / 2);
         for (index, command) in COMMANDS.iter().enumerate() {
             assert_eq!(index_of(command.name.as_bytes()), Some(index), "{}", command.name);
             assert_eq!(index_of(command.name.to_uppercase().as_bytes()), Some(index));
         }
-        for name in ["", "ge", "gets", "LPUSH", "get\0"] {
+        for name in ["", "ge", "gets", "PFADD", "get\0"] {
             assert_eq!(index_of(name.as_bytes()), None, "{name:?}");
         }
     }

@@ -1,42 +1,20 @@
 //! The rows of subcommands.
 
 use super::other::{ADMIN, CLIENT, CLUSTER, SERVER};
-use super::{Command, Keys, Kind, Run};
+use super::{Command, Kind, Run, row};
 use crate::call::{Call, Handled};
-use crate::plan::Planned;
 use crate::{acl, admin, cluster, connection, debug, introspection, slow_log};
 
 const SLOT_KEYS: Kind = ("cluster", &["readonly"]);
 
 const fn sub(
-    (name, arity): (&'static str, i8),
-    (group, flags): Kind,
+    name: (&'static str, i8),
+    kind: Kind,
     handler: fn(&mut Call<'_, '_>) -> Handled,
     summary: &'static str,
 ) -> Command {
-    let run = Run::Handler(handler);
-    Command { name, arity, flags, keys: Keys::None, group, summary, run }
+    row(name, kind, &[], Run::Handler(handler), summary)
 }
-
-const fn about_a_key(
-    (name, arity): (&'static str, i8),
-    plan: fn(&mut Call<'_, '_>) -> Planned,
-    summary: &'static str,
-) -> Command {
-    let (group, flags) = ("generic", &["readonly"]);
-    Command { name, arity, flags, keys: Keys::Second, group, summary, run: Run::Read(plan) }
-}
-
-/// Those of OBJECT.
-pub(super) const OF_OBJECT: &[Command] = &[
-    about_a_key(
-        ("object|encoding", 3),
-        debug::encoding,
-        "Returns how redis-server would keep the value.",
-    ),
-    about_a_key(("object|refcount", 3), debug::refcount, "Returns 1: values are not shared."),
-    about_a_key(("object|freq", 3), debug::freq, "Fails: accesses are not counted."),
-];
 
 /// Those of DEBUG.
 pub(super) const OF_DEBUG: &[Command] = &[
@@ -79,6 +57,12 @@ pub(super) const OF_COMMAND: &[Command] = &[
     sub(("command|count", 2), SERVER, introspection::count, "Counts the commands."),
     sub(("command|docs", -2), SERVER, introspection::docs, "Documents commands."),
     sub(("command|getkeys", -4), SERVER, introspection::get_keys, "Finds the keys in a command."),
+    sub(
+        ("command|getkeysandflags", -4),
+        SERVER,
+        introspection::get_keys,
+        "Also tells how they are used.",
+    ),
     sub(("command|info", -2), SERVER, introspection::info, "Describes commands."),
     sub(("command|list", -2), SERVER, introspection::list, "Lists the names of commands."),
 ];

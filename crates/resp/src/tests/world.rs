@@ -43,6 +43,7 @@ pub(super) struct World {
     pub(super) cluster: RefCell<Option<Arc<ClusterState>>>,
     pub(super) nodes: RefCell<Vec<NodeStatus>>,
     pub(super) me: Cell<u32>,
+    pub(super) feature_level: Cell<u16>,
 }
 
 impl World {
@@ -60,6 +61,7 @@ impl World {
             cluster: RefCell::default(),
             nodes: RefCell::default(),
             me: Cell::new(1),
+            feature_level: Cell::new(kvorum_core::format::COLLECTIONS_LEVEL),
         }
     }
 
@@ -296,6 +298,10 @@ impl NodeView for World {
 
     fn cluster(&self) -> Option<Arc<ClusterState>> {
         self.cluster.borrow().clone()
+    }
+
+    fn feature_level(&self) -> u16 {
+        self.feature_level.get()
     }
 
     fn administer(&self, command: Command, _: bool) -> PendingPlan {

@@ -1,12 +1,13 @@
 //! LCS: the longest common subsequence of two values (redis-server's `lcsCommand`).
 
 use bytes::Bytes;
-use kvorum_core::{Item, Step, Txn};
+use kvorum_core::{Frame, Step, Txn};
 
-use crate::call::Call;
+use super::parse::{args, key};
+use super::steps::{Planned, check, plan, string};
+use crate::args::{integer, is};
 use crate::error::ErrorReply;
-use crate::plan::{Plan, Planned, incomplete, refused};
-use crate::queue::Finish;
+use crate::plan::Invocation;
 
 /// The most cells the table may have: the product of the lengths, each with one added. It takes
 /// four bytes and a few nanoseconds per cell, and all other requests wait meanwhile.
@@ -26,37 +27,41 @@ struct Options {
 }
 
 /// `LCS key key [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]`
-pub(crate) fn lcs(call: &mut Call<'_, '_>) -> Planned {
-    let options = options(call)?;
-    let then = vec![Step::read(call.key(1)?), Step::read(call.key(2)?)];
-    Plan::of(Txn { then, ..Txn::default() }, move |answer, finish| {
-        answer.steps.iter().try_for_each(refused)?;
-        let mut values = answer.steps.into_iter().map(|done| text(done.previous));
-        let (Some(a), Some(b)) = (values.next(), values.next()) else { return Err(incomplete()) };
+pub(super) fn lcs(call: &Invocation) -> Planned {
+    // redis-server checks the types first.
+    let options = options(args(call).rest(3));
+    let then = vec![Step::read(key(call, 1)?), Step::read(key(call, 2)?)];
+    plan(Txn { then, ..Txn::default() }, move |answer| {
+        answer.steps.iter().try_for_each(check)?;
+        let mut values =
+            answer.steps.into_iter().map(|done| string(done).map(Option::unwrap_or_default));
+        let (Some(Ok(a)), Some(Ok(b))) = (values.next(), values.next()) else {
+            return Err(ErrorReply::err("The specified keys must contain string values"));
+        };
+        let options = options?;
         let table = Table::new(&a, &b).ok_or_else(|| {
             ErrorReply::err(format!(
                 "Insufficient memory for LCS: the product of both lengths, each with one added, is \
                  at most {MAX_CELLS}; use GET of both keys and compare the values yourself"
             ))
         })?;
-        say(&table, options, finish);
-        Ok(())
+        Ok(render(&table, options))
     })
 }
 
-fn options(call: &Call<'_, '_>) -> Result<Options, ErrorReply> {
+fn options(words: &[Bytes]) -> Result<Options, ErrorReply> {
     let mut options = Options { len: false, idx: false, with_match_len: false, min_match_len: 0 };
-    let mut words = call.args_from(3).iter();
+    let mut words = words.iter();
     while let Some(word) = words.next() {
-        if word.is("IDX") {
+        if is(word, "IDX") {
             options.idx = true;
-        } else if word.is("LEN") {
+        } else if is(word, "LEN") {
             options.len = true;
-        } else if word.is("WITHMATCHLEN") {
+        } else if is(word, "WITHMATCHLEN") {
             options.with_match_len = true;
-        } else if word.is("MINMATCHLEN") {
+        } else if is(word, "MINMATCHLEN") {
             let length = words.next().ok_or_else(ErrorReply::syntax)?;
-            let length = length.integer().ok_or_else(ErrorReply::not_an_integer)?;
+            let length = integer(length)?;
             options.min_match_len = usize::try_from(length).unwrap_or(0);
         } else {
             return Err(ErrorReply::syntax());
@@ -69,39 +74,28 @@ fn options(call: &Call<'_, '_>) -> Result<Options, ErrorReply> {
     Ok(options)
 }
 
-fn text(item: Option<Item>) -> Bytes {
-    item.map(|item| item.value).unwrap_or_default()
-}
-
-fn say(table: &Table<'_>, options: Options, finish: &mut Finish<'_>) {
-    let length = table.length();
+fn render(table: &Table<'_>, options: Options) -> Frame {
+    let length = Frame::count(table.length());
     if options.len {
-        return finish.out.count(length as u64);
+        return length;
     }
     let mut parts = table.parts();
     if !options.idx {
         // The parts come from the last to the first.
-        parts.reverse();
-        let bytes: Vec<u8> = parts.iter().flat_map(|part| table.bytes(part)).copied().collect();
-        return finish.out.bulk(&bytes);
+        return Frame::Bulk(
+            parts.iter().rev().flat_map(|part| table.bytes(part)).copied().collect(),
+        );
     }
     parts.retain(|part| part.len >= options.min_match_len);
-    finish.out.map(2);
-    finish.out.bulk(b"matches");
-    finish.out.array(parts.len());
-    for Part { a, b, len } in parts {
-        finish.out.array(2 + usize::from(options.with_match_len));
-        for start in [a, b] {
-            finish.out.array(2);
-            finish.out.count(start as u64);
-            finish.out.count((start + len - 1) as u64);
-        }
-        if options.with_match_len {
-            finish.out.count(len as u64);
-        }
-    }
-    finish.out.bulk(b"len");
-    finish.out.count(length as u64);
+    let matches = parts.into_iter().map(|Part { a, b, len }| {
+        let ends = |start| Frame::Array(vec![Frame::count(start), Frame::count(start + len - 1)]);
+        let length = options.with_match_len.then(|| Frame::count(len));
+        Frame::Array([ends(a), ends(b)].into_iter().chain(length).collect())
+    });
+    Frame::Map(vec![
+        (Frame::text("matches"), Frame::Array(matches.collect())),
+        (Frame::text("len"), length),
+    ])
 }
 
 /// A contiguous match in both strings.

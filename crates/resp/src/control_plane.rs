@@ -1,27 +1,24 @@
-//! Commands in a database that has no keyspace yet.
+//! Commands that wait for the control plane. The connection executes nothing else meanwhile.
 //!
-//! Another node may just have created it, so a command is held until the committed metadata has been
-//! read. One read serves all commands that arrived before it. If the number is still unassigned,
-//! reads find nothing, and writes wait while the keyspace is created. The connection executes
-//! nothing else during either wait.
+//! In a database that has no keyspace, a command is held until the committed metadata has been read,
+//! because another node may just have created it. One read serves all commands that arrived before
+//! it. If the number is still unassigned, reads find nothing, and writes wait for its creation.
+//!
+//! The first command on collections, scripts or channels is held until the feature level is raised.
 
 use std::sync::{Arc, OnceLock};
 
 use kvorum_control::Command;
-use kvorum_core::{
-    Action, Answer, Condition, Done, Error, Hlc, Op, Outcome, Output, Reply, Txn, Version, Writer,
-};
+use kvorum_core::format::COLLECTIONS_LEVEL;
+use kvorum_core::{Error, Op, Outcome};
 use kvorum_node::{NodeView, OffloadedTask};
 
 use crate::parser;
 use crate::scheduler::Owner;
 
-/// The position of an empty Raft log, from which WATCH counts.
-const BEFORE_FIRST_WRITE: Version = Version { hlc: Hlc(0), writer: Writer(u32::MAX) };
-
 /// A connection's requests to the control plane, and what waits for them.
 #[derive(Default)]
-pub(crate) struct Unassigned {
+pub(crate) struct ControlPlane {
     waiting: Option<Waiting>,
     task: Option<OffloadedTask>,
     outcome: Arc<OnceLock<Outcome<()>>>,
@@ -29,17 +26,21 @@ pub(crate) struct Unassigned {
     confirmed: bool,
     /// Why that read failed.
     failure: Option<Error>,
+    /// Whether the feature level allows collections. A failure lasts until more input arrives.
+    collections: Option<Outcome<()>>,
 }
 
 /// What waits for the control plane.
 pub(crate) enum Waiting {
     /// A command, for the committed metadata.
     Command(parser::Command),
+    /// A command, for the feature level.
+    Level(parser::Command),
     /// The writes of one command, for the creation of a database.
     Writes(u16, Vec<(Owner, Op)>),
 }
 
-impl Unassigned {
+impl ControlPlane {
     /// Whether further commands must wait.
     pub(crate) const fn is_waiting(&self) -> bool {
         self.waiting.is_some()
@@ -51,8 +52,22 @@ impl Unassigned {
     }
 
     /// Notes that input has arrived.
-    pub(crate) const fn invalidate(&mut self) {
+    pub(crate) fn invalidate(&mut self) {
         self.confirmed = false;
+        self.collections.take_if(|outcome| outcome.is_err());
+    }
+
+    /// Whether the feature level allows collections, or why it could not be raised.
+    pub(crate) fn has_collections(&mut self, node: &dyn NodeView) -> Outcome<bool> {
+        if self.collections != Some(Ok(())) && node.feature_level() >= COLLECTIONS_LEVEL {
+            self.collections = Some(Ok(()));
+        }
+        self.collections.clone().transpose().map(|raised| raised.is_some())
+    }
+
+    /// Holds a command until the feature level is raised.
+    pub(crate) fn enable_collections(&mut self, command: parser::Command, node: &dyn NodeView) {
+        self.start(Command::EnableCollections, Waiting::Level(command), node);
     }
 
     /// Fails if the metadata could not be read.
@@ -94,8 +109,10 @@ impl Unassigned {
     /// Releases what waited for the task, with the task's outcome.
     pub(crate) fn finish(&mut self) -> Option<(Waiting, Outcome<()>)> {
         let (outcome, waiting) = (self.outcome.get()?.clone(), self.waiting.take()?);
-        if let Waiting::Command(_) = waiting {
-            self.failure = outcome.clone().err();
+        match waiting {
+            Waiting::Command(_) => self.failure = outcome.clone().err(),
+            Waiting::Level(_) => self.collections = Some(outcome.clone()),
+            Waiting::Writes(..) => {}
         }
         Some((waiting, outcome))
     }
@@ -109,30 +126,4 @@ impl Unassigned {
             outcome.get_or_init(|| result);
         }));
     }
-}
-
-/// The reply of an empty keyspace to a read of keys.
-pub(crate) fn read_empty(op: &Op) -> Reply {
-    match op {
-        Op::Txn(txn) => Reply::Txn(evaluate_empty(txn)),
-        _ => Reply::Missing(None),
-    }
-}
-
-fn evaluate_empty(txn: &Txn) -> Answer {
-    let held = txn.compare.iter().all(|compare| match compare.condition {
-        Condition::Absent | Condition::AbsentSince(_) | Condition::TagBelow(_) => true,
-        Condition::Present | Condition::Version(_) | Condition::Value(_) => false,
-    });
-    let steps = if held { &txn.then } else { &txn.otherwise };
-    let steps = steps.iter().map(|step| Done {
-        existed: false,
-        previous: None,
-        version: matches!(step.action, Action::Watch).then_some(BEFORE_FIRST_WRITE),
-        output: match &step.action {
-            Action::Txn(inner) => Output::Txn(Box::new(evaluate_empty(inner))),
-            _ => Output::Done,
-        },
-    });
-    Answer { held, steps: steps.collect() }
 }

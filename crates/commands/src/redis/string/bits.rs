@@ -1,0 +1,153 @@
+//! Bitmap commands: SETBIT, GETBIT, BITCOUNT and BITPOS.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use kvorum_core::{Action, Frame, Step};
+
+use super::parse::{args, clamped, key, range};
+use super::steps::{Planned, output, read, step};
+use crate::args::{integer, is, parse_integer};
+use crate::error::ErrorReply;
+use crate::plan::Invocation;
+
+/// redis-server takes no bit of a value of more than 512 MiB.
+const MAX_OFFSET: u64 = 512 << 23;
+
+/// `SETBIT key offset bit`
+pub(super) fn setbit(call: &Invocation) -> Planned {
+    let offset = offset(args(call).at(2), 1)?;
+    let on = match parse_integer(args(call).at(3)) {
+        Some(0) => false,
+        Some(1) => true,
+        _ => return Err(ErrorReply::err("bit is not an integer or out of range")),
+    };
+    step(Step::new(key(call, 1)?, Action::SetBit { offset, on }), output)
+}
+
+/// `GETBIT key offset`
+pub(super) fn getbit(call: &Invocation) -> Planned {
+    let offset = offset(args(call).at(2), 1)?;
+    read(key(call, 1)?, move |value| {
+        Ok(Frame::Integer(bit(&value.unwrap_or_default(), offset).into()))
+    })
+}
+
+/// A bit offset, given in units of so many bits.
+pub(super) fn offset(word: &[u8], unit: u64) -> Result<u64, ErrorReply> {
+    let offset = parse_integer(word).and_then(|at| u64::try_from(at).ok()?.checked_mul(unit));
+    let offset = offset.filter(|&offset| offset < MAX_OFFSET);
+    offset.ok_or_else(|| ErrorReply::err("bit offset is not an integer or out of range"))
+}
+
+/// Whether a bit is set; those beyond the end are not.
+pub(super) fn bit(bytes: &[u8], offset: u64) -> bool {
+    let byte = usize::try_from(offset / 8).ok().and_then(|at| bytes.get(at));
+    byte.is_some_and(|byte| byte & (0x80 >> (offset % 8)) != 0)
+}
+
+/// `BITCOUNT key [start end [BYTE | BIT]]`
+pub(super) fn bitcount(call: &Invocation) -> Planned {
+    let span = match args(call).rest(2) {
+        [_] => Err(ErrorReply::syntax()),
+        words => Span::parse(words),
+    };
+    read(key(call, 1)?, |value| {
+        // redis-server looks at the options only if there is a value.
+        let Some(value) = value else { return Ok(Frame::Integer(0)) };
+        Ok(Frame::count(span?.bits(value.len(), range).map_or(0, |bits| count(&value, bits))))
+    })
+}
+
+/// `BITPOS key bit [start [end [BYTE | BIT]]]`
+pub(super) fn bitpos(call: &Invocation) -> Planned {
+    let on = match args(call).integer(2)? {
+        0 => false,
+        1 => true,
+        _ => return Err(ErrorReply::err("The bit argument must be 1 or 0.")),
+    };
+    let (span, has_end) = (Span::parse(args(call).rest(3)), call.args.len() > 4);
+    read(key(call, 1)?, move |value| {
+        let Some(value) = value else { return Ok(Frame::Integer(-i64::from(on))) };
+        // Without an end, the value counts as padded with zeros.
+        let found = span?.bits(value.len(), clamped).and_then(|bits| {
+            find(&value, bits.clone(), on).or((!on && !has_end).then_some(bits.end))
+        });
+        Ok(found.map_or(Frame::Integer(-1), Frame::count))
+    })
+}
+
+/// `[start [end [BYTE | BIT]]]`
+struct Span {
+    start: i64,
+    end: i64,
+    /// Bits per index.
+    unit: usize,
+}
+
+impl Span {
+    fn parse(words: &[Bytes]) -> Result<Span, ErrorReply> {
+        if words.len() > 3 {
+            return Err(ErrorReply::syntax());
+        }
+        let start = words.first().map_or(Ok(0), |word| integer(word))?;
+        let end = words.get(1).map_or(Ok(-1), |word| integer(word))?;
+        let unit = match words.get(2) {
+            Some(word) if is(word, "BIT") => 1,
+            Some(word) if !is(word, "BYTE") => return Err(ErrorReply::syntax()),
+            _ => 8,
+        };
+        Ok(Span { start, end, unit })
+    }
+
+    /// The bits that it selects of `len` bytes.
+    fn bits(
+        &self,
+        len: usize,
+        select: fn(i64, i64, usize) -> Option<Range<usize>>,
+    ) -> Option<Range<usize>> {
+        let range = select(self.start, self.end, len * 8 / self.unit)?;
+        Some(range.start * self.unit..range.end * self.unit)
+    }
+}
+
+/// The first of these bits that is `on`.
+fn find(bytes: &[u8], bits: Range<usize>, on: bool) -> Option<usize> {
+    let skipped = if on { 0 } else { 0xff };
+    let inside = bytes.iter().enumerate().take(bits.end.div_ceil(8)).skip(bits.start / 8);
+    let mut offsets =
+        inside.filter(|(_, byte)| **byte != skipped).flat_map(|(at, _)| at * 8..at * 8 + 8);
+    offsets.find(|at| bits.contains(at) && bit(bytes, *at as u64) == on)
+}
+
+/// How many of these bits are set.
+fn count(bytes: &[u8], bits: Range<usize>) -> u64 {
+    let (first, behind) = (bits.start / 8, bits.end.div_ceil(8));
+    let inside = bytes.get(first..behind).unwrap_or_default();
+    let whole: u64 = inside.iter().map(|byte| u64::from(byte.count_ones())).sum();
+    let before = inside.first().map_or(0, |byte| byte & !(0xff >> (bits.start % 8)));
+    let after =
+        inside.last().map_or(0, |byte| byte & ((1_u16 << (behind * 8 - bits.end)) - 1) as u8);
+    whole - u64::from(before.count_ones()) - u64::from(after.count_ones())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bits_are_counted_and_found_as_one_by_one() {
+        let bytes = [0b1010_1010, 0b1111_0000, 0b0000_1111];
+        let set = |bit: usize| bytes[bit / 8] & (0x80 >> (bit % 8)) != 0;
+        for start in 0..24 {
+            for end in start + 1..=24 {
+                let expected = (start..end).filter(|&bit| set(bit)).count() as u64;
+                assert_eq!(count(&bytes, start..end), expected, "{start}..{end}");
+                for on in [false, true] {
+                    let expected = (start..end).find(|&bit| set(bit) == on);
+                    assert_eq!(find(&bytes, start..end, on), expected, "{start}..{end}");
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,255 @@
+//! Blocking commands: a series of rounds, each of which the leader holds until it can serve it.
+//!
+//! **Invariant:** a blocking command is the only pending command of its connection, so each round
+//! is alone in its request.
+//!
+//! **Invariant:** no round starts once the client is known to be gone.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use kvorum_commands::{BlockingTimeout, Plan};
+use kvorum_core::{
+    Action, Command, Error, Executed, Frame, Mono, Op, Outcome, Output, Reply, Slot,
+    Step as TxnStep, Txn, Wait, WaiterId,
+};
+
+use crate::call::{Call, Handled, Step};
+use crate::error::{ErrorReply, unexpected};
+use crate::permission::no_login;
+use crate::plan::note_write;
+use crate::queue::{Calls, Finish, Job, Target};
+
+/// The pause after a round that failed, or that the leader did not hold.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// How long rounds may fail in a row before the client gets the error.
+const MAX_OUTAGE: Duration = Wait::GRACE;
+
+/// Why a wait ends early. The greater reason wins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Unblock {
+    /// `CLIENT UNBLOCK id TIMEOUT`
+    Timeout,
+    /// `CLIENT UNBLOCK id ERROR`
+    Error,
+    /// The client has disconnected.
+    Gone,
+}
+
+/// The state that a connection shares with its blocking command.
+#[derive(Default)]
+pub(crate) struct Blocked {
+    /// The waiter and the key of the running command.
+    running: Option<(WaiterId, Bytes)>,
+    /// It has sent a round that waits.
+    waits: bool,
+    /// [`Unblock::Gone`] outlasts the command.
+    unblock: Option<Unblock>,
+}
+
+impl Blocked {
+    pub(crate) const fn is_running(&self) -> bool {
+        self.running.is_some()
+    }
+
+    /// Whether the connection counts as blocked.
+    pub(crate) const fn waits(&self) -> bool {
+        self.waits && self.unblock.is_none()
+    }
+
+    /// Whether rounds that have not started must be cancelled.
+    pub(crate) const fn is_ending(&self) -> bool {
+        self.running.is_some() && self.unblock.is_some()
+    }
+
+    /// Notes a reason to stop, and returns the operation that ends a round on the leader.
+    pub(crate) fn unblock(&mut self, reason: Unblock) -> Option<Op> {
+        if self.running.is_some() || reason == Unblock::Gone {
+            self.unblock = self.unblock.max(Some(reason));
+        }
+        let (waiter, key) = self.running.clone().filter(|_| self.waits)?;
+        Some(Op::Txn(Txn::always(TxnStep::new(key, Action::Unblock(waiter)))))
+    }
+}
+
+/// Starts a command that may block.
+pub(crate) fn start(
+    call: &mut Call<'_, '_>,
+    command: Command,
+    timeout: BlockingTimeout,
+) -> Handled {
+    if call.calls.blocked.unblock.is_some() {
+        call.reply.error("UNBLOCKED", "the connection is closing; nothing was executed");
+        return Ok(Step::Quit);
+    }
+    let now = call.calls.now();
+    let key = command.keys.first().map_or(Command::NO_KEY, |(key, _)| key.clone());
+    let resolves_ids = call.command.name == "xread" && command.args.iter().any(|arg| arg == "$");
+    let mut job = Blocking {
+        aim: call.client.aim(call.calls.node()),
+        written: command.writes.then(|| Slot::of(&key)),
+        command,
+        waiter: WaiterId { node: call.calls.node().id(), number: next_waiter(now.wall_ms) },
+        since_ms: now.wall_ms,
+        began: now.mono,
+        timeout: match timeout {
+            BlockingTimeout::Forever => Duration::MAX,
+            BlockingTimeout::After(timeout) => timeout,
+        },
+        round_began: now.mono,
+        failing_since: None,
+        has_blocked: false,
+        reply: Ok(None),
+    };
+    call.calls.blocked.running = Some((job.waiter, key));
+    if resolves_ids {
+        // A round that is repeated after a failover would resolve `$` again and miss entries.
+        job.submit(job.command.clone(), &mut call.calls);
+    } else {
+        job.start_round(Duration::ZERO, &mut call.calls);
+    }
+    Ok(Step::Standalone(Box::new(job)))
+}
+
+/// Counting up from the time keeps numbers unique across restarts.
+fn next_waiter(wall_ms: u64) -> u64 {
+    static NEXT: AtomicU64 = AtomicU64::new(0);
+    NEXT.fetch_max(wall_ms << 16, Ordering::Relaxed);
+    NEXT.fetch_add(1, Ordering::Relaxed)
+}
+
+struct Blocking {
+    aim: Target,
+    written: Option<Slot>,
+    /// The command of the next round.
+    command: Command,
+    waiter: WaiterId,
+    since_ms: u64,
+    began: Mono,
+    timeout: Duration,
+    round_began: Mono,
+    failing_since: Option<Mono>,
+    has_blocked: bool,
+    /// A client that is gone gets none.
+    reply: Result<Option<Frame>, ErrorReply>,
+}
+
+impl Blocking {
+    fn remaining(&self, now: Mono) -> Duration {
+        self.timeout.saturating_sub(now.since(self.began))
+    }
+
+    fn start_round(&mut self, pause: Duration, calls: &mut Calls<'_, '_>) {
+        let pause = pause.min(self.remaining(calls.now().mono) / 2);
+        if !pause.is_zero() {
+            calls.pause(pause);
+        }
+        self.round_began = calls.now().mono + pause;
+        let remaining = self.remaining(self.round_began);
+        let wait = Wait {
+            waiter: self.waiter,
+            since_ms: self.since_ms,
+            duration: remaining.clamp(Duration::from_millis(1), Wait::ROUND),
+            renews: remaining > Wait::ROUND,
+        };
+        calls.blocked.waits = true;
+        self.submit(Command { wait: Some(wait), writes: true, ..self.command.clone() }, calls);
+    }
+
+    fn submit(&self, command: Command, calls: &mut Calls<'_, '_>) {
+        calls.submit(self.aim, Op::Txn(Plan::command(command).txn), 0);
+    }
+
+    /// Takes the outcome of a round. Returns the reply, or starts the next round.
+    fn advance(
+        &mut self,
+        outcome: Outcome<Reply>,
+        calls: &mut Calls<'_, '_>,
+    ) -> Result<Progress, ErrorReply> {
+        let now = calls.now().mono;
+        let timed_out = self.remaining(now).is_zero();
+        let pause = match outcome {
+            Ok(Reply::Txn(mut answer)) => {
+                let Some(Output::Command(reply)) = answer.steps.pop().map(|done| done.output)
+                else {
+                    return Err(ErrorReply::incomplete());
+                };
+                let Some(args) = reply.blocked else {
+                    return Ok(Progress::Done(Some(reply.frame)));
+                };
+                (self.command.args, self.failing_since, self.has_blocked) = (args, None, true);
+                let was_held = !calls.blocked.waits || now.since(self.round_began) >= RETRY_PAUSE;
+                if was_held { Duration::ZERO } else { RETRY_PAUSE }
+            }
+            Ok(other) => return Err(unexpected(&other)),
+            Err(error) => {
+                let error = if self.written.is_some() { error } else { error.for_read() };
+                let outage = now.since(*self.failing_since.get_or_insert(now));
+                let retries = self.is_transient(&error) && !timed_out && outage < MAX_OUTAGE;
+                if error.executed() == Executed::Unknown || !(retries || calls.blocked.is_ending())
+                {
+                    return Err(error.into());
+                }
+                if !calls.blocked.waits && !calls.blocked.is_ending() {
+                    calls.pause(RETRY_PAUSE);
+                    self.submit(self.command.clone(), calls);
+                    return Ok(Progress::Waiting);
+                }
+                RETRY_PAUSE
+            }
+        };
+        calls.principal.renew();
+        match calls.blocked.unblock {
+            Some(Unblock::Gone) => Ok(Progress::Done(None)),
+            Some(Unblock::Error) => {
+                Err(ErrorReply::new("UNBLOCKED", "client unblocked via CLIENT UNBLOCK"))
+            }
+            None if calls.principal.is_stranger() => Err(no_login()),
+            None if !timed_out => {
+                self.start_round(pause, calls);
+                Ok(Progress::Waiting)
+            }
+            None | Some(Unblock::Timeout) => Ok(Progress::Done(Some(Frame::NullArray))),
+        }
+    }
+
+    const fn is_transient(&self, error: &Error) -> bool {
+        match error {
+            Error::Unavailable { .. }
+            | Error::NotLeader { .. }
+            | Error::NotServing(_)
+            | Error::Timeout { .. }
+            | Error::CoordinatorLost { .. } => true,
+            // A rate limit refuses a new command, but does not end a wait.
+            Error::Overloaded { .. } => self.has_blocked,
+            _ => false,
+        }
+    }
+}
+
+enum Progress {
+    Waiting,
+    Done(Option<Frame>),
+}
+
+impl Job for Blocking {
+    fn answer(&mut self, _: u32, outcome: Outcome<Reply>, calls: &mut Calls<'_, '_>) -> bool {
+        self.reply = match self.advance(outcome, calls) {
+            Ok(Progress::Waiting) => return false,
+            Ok(Progress::Done(reply)) => Ok(reply),
+            Err(error) => Err(error),
+        };
+        let unblock = calls.blocked.unblock.filter(|reason| *reason == Unblock::Gone);
+        *calls.blocked = Blocked { unblock, ..Blocked::default() };
+        true
+    }
+
+    fn reply(self: Box<Self>, finish: &mut Finish<'_>) -> Result<(), ErrorReply> {
+        if let Some(frame) = self.reply? {
+            note_write(self.written, finish);
+            finish.frame(&frame);
+        }
+        Ok(())
+    }
+}

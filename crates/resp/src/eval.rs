@@ -1,0 +1,53 @@
+//! EVAL and EVALSHA: resolves a script in the node's cache, so that the leader needs no cache.
+
+use bytes::Bytes;
+use kvorum_commands::{Plan, Spec, parse_integer};
+use kvorum_core::Command;
+use kvorum_node::NodeView;
+
+use crate::error::ErrorReply;
+
+/// Characters of a SHA-1 in hex.
+const SHA_LEN: usize = 40;
+
+/// Plans `EVAL script numkeys [key …] [arg …]`, EVALSHA or one of their `_RO` forms.
+pub(crate) fn plan(
+    spec: &Spec,
+    mut args: Vec<Bytes>,
+    node: &dyn NodeView,
+) -> Result<Plan, ErrorReply> {
+    let [name, script, count, rest @ ..] = &mut *args else {
+        return Err(ErrorReply::arity(spec.name));
+    };
+    let by_sha = spec.name.starts_with("evalsha");
+    if by_sha && script.len() != SHA_LEN {
+        return Err(no_script());
+    }
+    match usize::try_from(parse_integer(count).ok_or_else(ErrorReply::not_an_integer)?) {
+        Err(_) => return Err(ErrorReply::err("Number of keys can't be negative")),
+        Ok(count) if count > rest.len() => {
+            return Err(ErrorReply::err("Number of keys can't be greater than number of args"));
+        }
+        Ok(_) => {}
+    }
+    let source = if by_sha {
+        *script = script.to_ascii_lowercase().into();
+        node.script(script).ok_or_else(no_script)?
+    } else {
+        let sha = Bytes::from(kvorum_script::sha1(script));
+        let source = std::mem::replace(script, sha.clone());
+        if node.script(&sha).is_none() {
+            kvorum_script::check(&source).map_err(|reply| {
+                ErrorReply::err(reply.strip_prefix("ERR ").unwrap_or(&reply).to_owned())
+            })?;
+            node.cache_script(sha, source.clone());
+        }
+        source
+    };
+    *name = if spec.name.ends_with("_ro") { "evalsha_ro" } else { "evalsha" }.into();
+    Ok(Plan::command(Command { script: Some(source), ..spec.command(args, node.max_value())? }))
+}
+
+fn no_script() -> ErrorReply {
+    ErrorReply::new("NOSCRIPT", "No matching script. Please use EVAL.")
+}
