@@ -3,7 +3,7 @@
 //! mlua raises the error of a Rust function as a userdata. Whatever catches errors passes them
 //! through [`caught`], so a script sees the string or table that it would see in Redis.
 
-use mlua::{Error, Lua, Result, Value};
+use mlua::{Error, Lua, LuaString, Result, Value};
 
 use crate::Aborted;
 use crate::native::{Call, c_string, tail, type_name};
@@ -42,7 +42,7 @@ pub fn caught(call: &Call<'_>) -> Result<Value> {
             Err(call.meter.abort(Aborted::Memory))
         }
         Value::String(text) => match without_prelude_position(&text.as_bytes()) {
-            Some(message) => call.string(&[prefix(call.lua, true).as_bytes(), message].concat()),
+            Some(message) => call.string(message),
             None => Ok(call.arg(1).clone()),
         },
         other => Ok(other.clone()),
@@ -53,6 +53,9 @@ pub fn caught(call: &Call<'_>) -> Result<Value> {
 /// the script's SHA belongs: the message, and the position if it is known.
 pub fn uncaught(call: &Call<'_>) -> Result<Value> {
     let error = caught(call)?;
+    let text = call.arg(1).as_string().map(LuaString::as_bytes);
+    let from_prelude = text.is_some_and(|text| without_prelude_position(&text).is_some());
+    let prefix = if from_prelude { prefix(call.lua, true) } else { String::new() };
     let (code, message) = match &error {
         Value::Table(table) => match call.coerce_bytes(&table.raw_get("err")?)? {
             Some(message) => ("", truncated(&message)),
@@ -65,7 +68,7 @@ pub fn uncaught(call: &Call<'_>) -> Result<Value> {
         },
     };
     let parts = call.new_table(2)?;
-    parts.raw_push(call.string(&[code.as_bytes(), &message].concat())?)?;
+    parts.raw_push(call.string(&[code.as_bytes(), prefix.as_bytes(), &message].concat())?)?;
     if let Some(Position { source, line, .. }) = position(call.lua, true) {
         parts.raw_push(format!("{source}:{line}"))?;
     }

@@ -1,9 +1,9 @@
--- Builds the environment of scripts: guards for Lua's C functions, the functions that call back into
--- a script, and read-only views of all that outlives a run.
+-- Builds the environment of scripts: guards for Lua's C functions, the functions that call back
+-- into a script, and read-only views of all that outlives a run.
 local globals, native = ...
 local string, table, coroutine = globals.string, globals.table, globals.coroutine
-local error, next, pairs, pcall, select, tonumber, type =
-  error, next, pairs, pcall, select, tonumber, type
+local error, next, pairs, select, tonumber, type = error, next, pairs, select, tonumber, type
+local pcall, xpcall = pcall, xpcall
 local rawget, rawset, setmetatable, unpack = rawget, rawset, setmetatable, unpack
 local caught, replace, search, shifting = native.caught, native.gsub, native.search, native.shifting
 local concat, sub = table.concat, string.sub
@@ -53,32 +53,44 @@ function globals.setmetatable(t, ...)
   return setmetatable(t, ...)
 end
 
--- Whatever catches an error shows it to `caught`, which raises it again if the run is aborted.
-local function after_catch(ok, ...)
-  if ok then return true, ... end
-  return false, caught((...))
+-- `pcall` and `xpcall` in C push their status without making room for it, so many results reach
+-- them as one table.
+local function bundle(...)
+  local count = select("#", ...)
+  if count < 16 then return false, ... end
+  return { count = count, ... }
 end
+
+local function call_bundled(body, ...) return bundle(body(...)) end
+
+-- Whatever catches an error shows it to `caught`, which raises it again if the run is aborted.
+local function unbundle(ok, first, ...)
+  if not ok then return false, caught(first) end
+  if first then return true, unpack(first, 1, first.count) end
+  return true, ...
+end
+
+local function try(body, ...) return unbundle(pcall(call_bundled, body, ...)) end
 
 local function after_pcall(ok, ...)
-  if ok then return true, ... end
-  local failure = caught((...))
-  if type(failure) == "table" and type(rawget(failure, "err")) == "string" then
-    failure = failure.err
+  local failure = ...
+  if not ok and type(failure) == "table" and type(rawget(failure, "err")) == "string" then
+    return false, failure.err
   end
-  return false, failure
+  return ok, ...
 end
 
-function globals.pcall(...) return after_pcall(pcall(...)) end
+function globals.pcall(...) return after_pcall(try(...)) end
 
 -- The handler runs after the stack is unwound: within a hook, Lua would run it without hooks.
 local function after_xpcall(handler, ok, ...)
   if ok then return true, ... end
-  local handled, result = after_catch(pcall(handler, caught((...))))
+  local handled, result = try(handler, ...)
   if handled then return false, result end
   return false, "error in error handling"
 end
 
-function globals.xpcall(body, handler) return after_xpcall(handler, pcall(body)) end
+function globals.xpcall(body, handler) return after_xpcall(handler, try(body)) end
 
 local create, resume, before_coroutine = coroutine.create, coroutine.resume, native.before_coroutine
 
@@ -87,13 +99,18 @@ local function new_coroutine(body)
   return create(body)
 end
 
+local function after_resume(ok, ...)
+  if ok then return true, ... end
+  return false, caught((...))
+end
+
 local function after_wrapped(ok, ...)
   if ok then return ... end
   error(caught((...)), 0)
 end
 
 coroutine.create = new_coroutine
-function coroutine.resume(...) return after_catch(resume(...)) end
+function coroutine.resume(...) return after_resume(resume(...)) end
 
 function coroutine.wrap(body)
   local thread = new_coroutine(body)
@@ -116,7 +133,7 @@ end
 
 function globals.load(reader, name)
   expect("function", reader, 1, "load")
-  local ok, source = after_catch(pcall(read_all, reader))
+  local ok, source = try(read_all, reader)
   if not ok then return nil, source end
   return loadstring(source, name or "=(load)")
 end
@@ -221,7 +238,11 @@ globals._G = freeze(globals)
 
 setmetatable(globals, {
   __index = function(_, name)
-    error("Script attempted to access nonexistent global variable '" .. text(name, 2, "index") .. "'", 2)
+    error("Script attempted to access nonexistent global variable '"
+      .. text(name, 2, "index") .. "'", 2)
   end,
 })
-return globals._G
+
+local function execute(script, handler) return xpcall(function() return (script()) end, handler) end
+
+return globals._G, execute

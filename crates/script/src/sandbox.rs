@@ -27,6 +27,7 @@ pub struct Sandbox {
     cache: Table,
     /// The global variables, of which scripts have a read-only view.
     globals: Table,
+    /// Like `xpcall`, with only the first result.
     xpcall: Function,
     uncaught: Function,
     redis: Redis,
@@ -44,7 +45,6 @@ impl Sandbox {
         let meter = Arc::new(Meter::default());
         let compiler = Compiler::new(&lua)?;
         let globals = Library::new(&lua, &meter, lua.globals());
-        let xpcall = globals.table().raw_get("xpcall")?;
 
         // What only the prelude may call.
         let native = Library::new(&lua, &meter, lua.create_table()?);
@@ -53,7 +53,7 @@ impl Sandbox {
         let redis = Redis::install(&globals.child("redis")?)?;
 
         let prelude = lua.load(include_str!("prelude.lua")).set_name(PRELUDE);
-        let environment: Table = prelude.call((globals.table(), native.table()))?;
+        let (environment, xpcall) = prelude.call((globals.table(), native.table()))?;
         let (globals, uncaught) = (globals.table().clone(), message_handler(&lua, &meter)?);
         lua.set_globals(environment)?;
         let (cache, fields) = (lua.create_table()?, Fields::new(&lua)?);

@@ -52,6 +52,17 @@ fn a_command_takes_thousands_of_arguments() {
 }
 
 #[test]
+fn any_number_of_results_passes_a_protected_call() {
+    let source = "
+        for n = 0, 50 do
+          local function f() return unpack({}, 1, n) end
+          local function check(...) assert(select('#', ...) == n + 1 and ...) end
+          check(pcall(f)) check(xpcall(f, error)) check(coroutine.resume(coroutine.create(f)))
+        end";
+    assert_eq!(Session::default().eval(source), "nil");
+}
+
+#[test]
 fn a_shebang_sets_flags_and_counts_as_a_line() {
     assert_eq!(flags(b"#!lua flags=allow-oom,no-writes\n"), Ok(Flags { no_writes: true }));
     assert_eq!(flags(b"#!lua flags=\n"), Ok(Flags::default()));
