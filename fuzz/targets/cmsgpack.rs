@@ -1,0 +1,4 @@
+//! MessagePack for `cmsgpack.unpack` in a script.
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| kvorum_script::fuzzing::cmsgpack(input));

@@ -1,0 +1,4 @@
+//! A format and data for `struct.unpack` in a script.
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| kvorum_script::fuzzing::structs(input));
