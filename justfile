@@ -65,6 +65,17 @@ bench-store *KEYS:
 redis-suite *ARGS:
     cargo xtask redis-suite {{ARGS}}
 
+# Compare the replies of redis-server 7.0 and a cluster to random commands.
+redis-differential SEEDS="100" FIRST="1":
+    KVORUM_E2E_SEEDS={{SEEDS}} KVORUM_E2E_SEED={{FIRST}} cargo test --release --package kvorum-e2e -- --nocapture differential::
+
+# Kill the leader while Celery, BullMQ and list consumers work (needs python3 and npm).
+failover JOBS="10000" KILLS="10":
+    tests/e2e/clients/install.sh target/clients
+    KVORUM_E2E_PYTHON="$PWD/target/clients/venv/bin/python" KVORUM_E2E_NODE_PATH="$PWD/target/clients/node_modules" \
+        KVORUM_E2E_JOBS={{JOBS}} KVORUM_E2E_KILLS={{KILLS}} \
+        cargo test --release --package kvorum-e2e -- --nocapture --test-threads 1 job_queues::failovers
+
 # Check k8s/ and infra/ without a Kubernetes and without AWS (needs kubectl, helm, terraform and python3).
 deploy-check:
     deploy/check.sh

@@ -8,37 +8,8 @@ use std::thread;
 use kvorum_e2e::resp::Answer;
 use kvorum_e2e::{Cluster, Layout, Node, Plan, Process, run_with, until};
 
+use crate::client_scripts::script;
 use crate::keyspaces::Keyspace;
-
-const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/clients");
-
-/// The command that runs a client script; `None` if its library is neither installed nor configured.
-fn script(name: &str) -> Option<Command> {
-    let is_python = name.ends_with(".py");
-    let variable = if is_python { "KVORUM_E2E_PYTHON" } else { "KVORUM_E2E_NODE_PATH" };
-    let configured = std::env::var(variable).ok();
-    let interpreter = || {
-        if is_python {
-            return Command::new(configured.as_deref().unwrap_or("python3"));
-        }
-        let mut node = Command::new("node");
-        node.envs(configured.iter().map(|path| ("NODE_PATH", path)));
-        node
-    };
-    let probe = if is_python {
-        ["-c", "import redis; assert redis.VERSION >= (6,)"]
-    } else {
-        ["-e", "require('ioredis')"]
-    };
-    if !interpreter().args(probe).output().is_ok_and(|output| output.status.success()) {
-        assert!(configured.is_none(), "{variable} lacks the library of {name}");
-        eprintln!("skipped {name}: set {variable} as .ci/run does");
-        return None;
-    }
-    let mut command = interpreter();
-    command.arg(format!("{SCRIPTS}/{name}"));
-    Some(command)
-}
 
 /// The output of redis-cli; `None` if it is not installed.
 fn redis_cli(words: &[&str]) -> Option<String> {
@@ -62,8 +33,8 @@ struct Client {
 }
 
 impl Client {
-    fn start(name: &str, cluster: &Cluster) -> Option<Client> {
-        let (mut command, output) = (script(name)?, cluster.scratch().join(name));
+    fn start(name: &str, library: &str, cluster: &Cluster) -> Option<Client> {
+        let (mut command, output) = (script(name, &[library])?, cluster.scratch().join(name));
         command.args(cluster.nodes().iter().map(cluster_port));
         Some(Client {
             process: Process::start(command.stdout(File::create(&output).unwrap())),
@@ -101,7 +72,8 @@ fn clients_follow_the_layout(plan: Plan, split_into: &str) {
     let mut cluster = plan.prepare();
     cluster.nodes_mut().iter_mut().for_each(open_cluster_port);
     cluster.start_all();
-    let clients = ["cluster.py", "cluster.cjs"].map(|name| Client::start(name, &cluster));
+    let clients = [("cluster.py", "redis"), ("cluster.cjs", "ioredis")]
+        .map(|(name, library)| Client::start(name, library, &cluster));
     let clients = &mut Vec::from_iter(clients.into_iter().flatten());
     check(&cluster, clients, "the start");
     let joiner = cluster.joiner(1);
@@ -181,7 +153,7 @@ fn the_cluster_port_requires_tls_and_a_login_and_audits_a_new_database() {
 #[test]
 fn the_first_write_through_any_node_creates_a_database() {
     let cluster = Cluster::start();
-    if let Some(mut ioredis) = script("database.cjs") {
+    if let Some(mut ioredis) = script("database.cjs", &["ioredis"]) {
         assert!(ioredis.arg(cluster.node(2).ports().resp.to_string()).status().unwrap().success());
     }
     let connect = |database| {

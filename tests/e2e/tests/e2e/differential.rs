@@ -1,0 +1,38 @@
+//! Random commands get the same replies from kvorum and from redis-server; see `differential/`.
+
+use std::process::{Command, Stdio};
+
+use kvorum_e2e::resp::Resp;
+use kvorum_e2e::{Cluster, PortBlock, Process, until};
+
+use crate::client_scripts::{is_installed, size, succeed};
+
+const MAIN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/differential/main.py");
+
+#[test]
+fn every_data_command_answers_as_redis_server_does() {
+    if !is_installed("redis-server") || !is_installed("python3") {
+        return;
+    }
+    let version = succeed(Command::new("redis-server").arg("--version"));
+    if !version.contains(" v=7.0.") {
+        return eprintln!("skipped: the reference is Redis 7.0, not {version}");
+    }
+    let (cluster, ports) = (Cluster::start(), PortBlock::take());
+    let port = ports.of(1).resp;
+    let mut redis = Command::new("redis-server");
+    redis.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--save", "", "--hz", "100"]);
+    // SORT ALPHA follows the locale.
+    redis.env("LC_ALL", "C").current_dir(cluster.scratch()).stdout(Stdio::null());
+    let _redis = Process::start(&mut redis);
+    until("redis-server listens", || Resp::connect(port).ok());
+    // Through a follower, commands and replies also pass the codec between nodes.
+    let [_, follower, _] = cluster.roles("key");
+    let report = succeed(Command::new("python3").args(["-B", MAIN]).args([
+        format!("--redis={port}"),
+        format!("--kvorum={}", cluster.node(follower).ports().resp),
+        format!("--seed={}", size("KVORUM_E2E_SEED", 1)),
+        format!("--seeds={}", size("KVORUM_E2E_SEEDS", 1)),
+    ]));
+    eprintln!("{report}");
+}
