@@ -3,7 +3,7 @@
 //! Client input is validated here (unknown consistency levels, malformed versions). The front end
 //! checks key and value lengths.
 
-use kvorum_core::{Consistency, Error, Expiry, Item, Op, Version, Want, limits};
+use kvorum_core::{Consistency, Error, Expiry, Item, Op, Refusal, Version, Want, limits};
 
 use crate::kvorum::v1;
 use v1::put_request::Expiry as WireExpiry;
@@ -116,6 +116,7 @@ impl From<Item> for v1::GetResponse {
             expires_at_ms: item.header.expire_ms,
             value_length: item.header.value_len,
             tag: item.header.tag,
+            r#type: item.header.value_type.name().to_owned(),
         }
     }
 }
@@ -129,6 +130,17 @@ impl From<Item> for v1::Item {
             expires_at_ms: item.header.expire_ms,
             value_length: item.header.value_len,
             tag: item.header.tag,
+            r#type: item.header.value_type.name().to_owned(),
+        }
+    }
+}
+
+impl From<Refusal> for v1::Failure {
+    fn from(refusal: Refusal) -> v1::Failure {
+        let invalid = v1::Failure::from(Error::invalid(refusal.to_string()));
+        match refusal {
+            Refusal::WrongType => v1::Failure { code: "WRONGTYPE".to_owned(), ..invalid },
+            _ => invalid,
         }
     }
 }

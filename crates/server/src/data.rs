@@ -5,6 +5,7 @@ mod answer;
 mod batch;
 mod budget;
 mod change;
+mod collection;
 mod compat;
 mod control;
 mod cursor;
@@ -38,6 +39,7 @@ use guard::Guard;
 pub use answer::{Lookup, Written};
 pub use budget::Reservation;
 pub use change::{Change, KeyspaceSettings};
+pub use collection::{CollectionPage, Contents, Element, Paging};
 pub use compat::{Stale, Text};
 pub use cursor::{decode_cursor, encode_cursor};
 pub use idempotency::ClientKey;
@@ -154,10 +156,12 @@ impl Data {
     /// Runs one operation.
     ///
     /// # Errors
-    /// Those of the operation, and [`Error::Invalid`] when a limit is crossed.
+    /// Those of the operation, [`Error::Invalid`] when a limit is crossed, and
+    /// [`Error::WrongType`] for a read of the value of a collection.
     pub async fn run(&self, identity: &Identity, call: Call) -> Outcome<Reply> {
-        let request = self.request(identity, call)?;
-        self.backend.run(request).await
+        let needs_string = answer::needs_string(&call.op);
+        let reply = self.backend.run(self.request(identity, call)?).await?;
+        if needs_string { answer::string_only(reply) } else { Ok(reply) }
     }
 
     /// The number of live keys of a keyspace: each partition as one of its replicas counts it.

@@ -10,6 +10,7 @@ mod app;
 mod batch;
 mod body;
 mod cluster;
+mod collections;
 mod compat;
 mod control;
 mod encryption;
@@ -125,6 +126,7 @@ fn every_route() -> Api {
     let sections = [
         keys::routes,
         list::routes,
+        collections::routes,
         batch::routes,
         cluster::routes,
         control::routes,

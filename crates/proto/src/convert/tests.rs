@@ -56,5 +56,6 @@ fn an_item_keeps_everything_it_knows() {
     assert_eq!((wire.tag, wire.expires_at_ms, wire.value_length), (3, 4, 1));
     let found = v1::GetResponse::from(item);
     assert!(found.found);
+    assert_eq!([&found.r#type, &wire.r#type], ["string"; 2]);
     assert_eq!(found.version, wire.version);
 }

@@ -10,9 +10,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use kvorum_core::layout::Placement;
 use kvorum_core::{
-    Consistency, Cursor, Error, Executed, Expiry, Header, HybridClock, Item, Keyspace, KeyspaceId,
-    Layout, Mode, Mono, NodeId, Now, Op, Outcome, Reply, Request, ScanLimit, Slot, ValueType,
-    Version, Want, Writer,
+    Consistency, Cursor, Error, Executed, Expiry, Frame, Header, HybridClock, Identity, Item,
+    Keyspace, KeyspaceId, Layout, Mode, Mono, NodeId, Now, Op, Outcome, Output, Reply, Request,
+    ScanLimit, Slot, ValueType, Version, Want, Writer,
 };
 use kvorum_node::{KeyChange, NodeView, QuarantinePage, Quarantined, Status};
 use kvorum_replication::raft::Solo;
@@ -88,6 +88,23 @@ impl Memory {
     /// Puts a record into quarantine.
     pub fn set_aside(&self, record: Quarantined) {
         lock(&self.quarantine).insert(record.header.version, record);
+    }
+
+    /// Runs a Redis command in `default`. Its words are separated by spaces.
+    pub fn command(&self, line: impl AsRef<[u8]>) {
+        let words = line.as_ref().split(|byte| *byte == b' ').map(Bytes::copy_from_slice);
+        let request = Request {
+            identity: Identity::ANONYMOUS,
+            keyspace: KeyspaceId::DEFAULT,
+            op: Op::Txn(kvorum_commands::transaction(words.collect()).unwrap()),
+            consistency: None,
+            min_version: None,
+            key: None,
+            deadline: Mono(u64::MAX),
+        };
+        let Ok(Reply::Txn(answer)) = self.answer_strong(&request) else { panic!("{request:?}") };
+        let Output::Command(reply) = &answer.steps[0].output else { panic!("{answer:?}") };
+        assert!(!matches!(reply.frame, Frame::Error(_)), "{reply:?}");
     }
 
     fn answer_strong(&self, request: &Request) -> Outcome<Reply> {

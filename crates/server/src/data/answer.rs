@@ -1,6 +1,6 @@
 //! Typed replies to reads and writes.
 
-use kvorum_core::{Error, Executed, Item, Outcome, Reply, Version};
+use kvorum_core::{Error, Executed, Item, Op, Outcome, Reply, Version, Want};
 
 /// The reply to a read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,6 +45,42 @@ impl TryFrom<Reply> for Written {
             _ => Err(lost(true)),
         }
     }
+}
+
+/// Whether an operation reads the value of a key, and so needs a string.
+pub const fn needs_string(op: &Op) -> bool {
+    matches!(op, Op::Get { want: Want::Value, .. })
+}
+
+/// Refuses a collection, which the shard returns with an empty value.
+///
+/// # Errors
+/// [`Error::WrongType`] if the reply found one.
+pub fn string_only(reply: Reply) -> Outcome<Reply> {
+    match &reply {
+        Reply::Found(item) if item.header.value_type.is_collection() => {
+            Err(Error::WrongType(item.header.value_type))
+        }
+        _ => Ok(reply),
+    }
+}
+
+/// Zeroes the length of each collection in a reply: it is that of internal metadata.
+pub fn without_metadata(mut reply: Reply) -> Reply {
+    let hide = |item: &mut Item| {
+        if item.header.value_type.is_collection() {
+            item.header.value_len = 0;
+        }
+    };
+    match &mut reply {
+        Reply::Found(item) => hide(item),
+        Reply::Page(items, _) => items.iter_mut().for_each(hide),
+        Reply::Txn(answer) => {
+            answer.steps.iter_mut().filter_map(|done| done.previous.as_mut()).for_each(hide);
+        }
+        _ => {}
+    }
+    reply
 }
 
 /// The error for an answer that never came or that belongs to another question.

@@ -3,7 +3,7 @@
 //! The size of a response is unknown until its values are read, and then the memory is spent. So a
 //! batch that could be large reads the lengths first, reserves memory, and fetches only what fits.
 
-use kvorum_core::{Error, Executed, Identity, Op, Outcome, Reply, Request, Want};
+use kvorum_core::{Error, Executed, Identity, Op, Outcome, Reply, Request};
 
 use super::guard::Authorized;
 use super::{Call, Data, Reservation, answer};
@@ -117,14 +117,15 @@ impl Data {
         }
         let replies = self.backend.run_authorized(distinct).await;
         let reply = |index: Outcome<usize>| replies.get(index?).ok_or(answer::lost(true))?.clone();
-        indexes.into_iter().map(reply).collect()
+        let checked = |(entry, reply): (&Entry, Outcome<Reply>)| {
+            if reads_value(entry) { reply.and_then(answer::string_only) } else { reply }
+        };
+        round.iter().zip(indexes.into_iter().map(reply)).map(checked).collect()
     }
 }
 
 fn reads_value(entry: &Entry) -> bool {
-    entry
-        .as_ref()
-        .is_ok_and(|entry| matches!(entry.request().op, Op::Get { want: Want::Value, .. }))
+    entry.as_ref().is_ok_and(|entry| answer::needs_string(&entry.request().op))
 }
 
 fn refuse_reads(entries: &mut [Entry], error: &Error) {

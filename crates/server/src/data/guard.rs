@@ -8,6 +8,7 @@ use std::sync::Arc;
 use kvorum_auth::Authenticator;
 use kvorum_core::{Error, Identity, NodeId, Op, Outcome, Reply, Request, Want};
 
+use super::answer::without_metadata;
 use crate::backend::Backend;
 
 /// A backend with authorization and rate limits. Clones share state.
@@ -65,7 +66,7 @@ impl Guard {
     /// Runs a read that one replica answers alone.
     pub async fn read_at(&self, node: NodeId, mut request: Request) -> Outcome<Reply> {
         self.admit(&mut request)?;
-        self.backend.read_at(node, request).await
+        self.backend.read_at(node, request).await.map(without_metadata)
     }
 
     /// Runs several requests at once; the answers are in the order of the requests.
@@ -97,7 +98,9 @@ impl Guard {
 
     /// Runs authorized requests at once; the answers are in their order.
     pub async fn run_authorized(&self, requests: Vec<Authorized>) -> Vec<Outcome<Reply>> {
-        self.backend.run_all(requests.into_iter().map(|request| request.0).collect()).await
+        let requests = requests.into_iter().map(|request| request.0).collect();
+        let replies = self.backend.run_all(requests).await;
+        replies.into_iter().map(|reply| reply.map(without_metadata)).collect()
     }
 
     /// Lets a request pass; what it may see, if that is limited.
@@ -129,7 +132,7 @@ fn visible(mut reply: Reply, sight: Option<&ScanFilter>) -> Reply {
         permissions.hide(keyspace, *want, items);
         *next = next.take().and_then(|next| permissions.past_hidden(keyspace, *want, next));
     }
-    reply
+    without_metadata(reply)
 }
 
 /// What the node tells that is no data.

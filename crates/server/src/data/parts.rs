@@ -3,8 +3,8 @@
 //!
 //! A part is read in two steps to bound memory: a keys-only scan collects and sorts its keys, then
 //! their values are read in batches. Both are ordinary coordinated reads, so without concurrent
-//! writes all nodes return the same. Keys and values that are not UTF-8 do not fit these messages
-//! and are omitted.
+//! writes all nodes return the same. Collections, and keys and values that are not UTF-8, do not
+//! fit these messages and are omitted.
 
 use bytes::Bytes;
 use kvorum_core::{Chunk, Error, Identity, Item, Op, Outcome, Want};
@@ -168,7 +168,7 @@ impl PartReader {
 
 /// The place of an item if its key is a text of this part.
 fn place_in(part: Part, item: &Item) -> Option<SizedKey> {
-    if !part.holds(&item.key) {
+    if !part.holds(&item.key) || item.header.value_type.is_collection() {
         return None;
     }
     // A text of its own: the key of the item keeps a whole page in memory.
@@ -178,6 +178,9 @@ fn place_in(part: Part, item: &Item) -> Option<SizedKey> {
 }
 
 fn pair(key: String, item: Item) -> Option<Pair> {
+    if item.header.value_type.is_collection() {
+        return None;
+    }
     let modified_at = i64::try_from(item.header.version.hlc.wall_ms()).unwrap_or(i64::MAX);
     let tag = item.header.tag;
     let value = String::from_utf8(item.value.into()).ok()?;

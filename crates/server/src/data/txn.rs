@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use kvorum_core::{
     Action, Answer, Condition, Done, Error, Expiry, Identity, Item, KeyspaceId, Layout, Mode, Op,
-    Outcome, Output, Refusal, Reply, Slot, Step, Txn, Version, limits,
+    Outcome, Output, Refusal, Reply, Slot, Step, Txn, ValueType, Version, limits,
 };
 
 use super::{Call, Data, answer};
@@ -24,9 +24,11 @@ pub enum StepResult {
     Read {
         /// The version of the value; `None` if there is none.
         version: Option<Version>,
-        /// The value, if it was asked for and there is one.
+        /// The value, if it was asked for and there is one; or the header of a collection.
         item: Option<Item>,
     },
+    /// A value was asked for, and the key holds a collection of this type.
+    WrongType(ValueType),
     /// A value was stored.
     Stored(Stored),
     /// Whether there was a value whose expiry could be changed.
@@ -97,8 +99,12 @@ impl Data {
         Ok(TxnOutcome { held, steps: results.collect() })
     }
 
-    /// Whether the keys and values of a transaction are within the limits.
+    /// Whether a transaction and its keys and values are within the limits.
     pub(super) fn check_txn(&self, txn: &Txn) -> Outcome<()> {
+        if txn.operations() > limits::MAX_TXN_OPS {
+            let text = format!("a transaction has at most {} operations", limits::MAX_TXN_OPS);
+            return Err(Error::invalid(text));
+        }
         txn.keys().try_for_each(|key| limits::check_key(key))?;
         let compared = txn.compare.iter().map(|compare| match &compare.condition {
             Condition::Value(value) => value.len(),
@@ -125,6 +131,7 @@ fn is_strong(layout: &Layout, keyspace: KeyspaceId) -> bool {
 #[derive(Clone, Copy)]
 enum Kind {
     Read,
+    Header,
     Store,
     Delete,
     Add,
@@ -133,7 +140,8 @@ enum Kind {
 
 const fn kind_of(step: &Step) -> Kind {
     match step.action {
-        Action::Read | Action::Watch => Kind::Read,
+        Action::Read | Action::Watch if step.previous => Kind::Read,
+        Action::Read | Action::Watch => Kind::Header,
         Action::Delete => Kind::Delete,
         Action::Add(_) => Kind::Add,
         Action::Expire { .. } => Kind::Expire,
@@ -143,9 +151,13 @@ const fn kind_of(step: &Step) -> Kind {
 
 fn result(kind: Kind, done: Done, acked: u32) -> StepResult {
     let stored = Stored { version: done.version, acked, was_live: done.existed };
+    let found = done.previous.as_ref().map_or(ValueType::STRING, |item| item.header.value_type);
     match (kind, done.output) {
         (_, Output::Refused(refusal)) => StepResult::Refused(refusal),
-        (Kind::Read, _) => StepResult::Read { version: done.version, item: done.previous },
+        (Kind::Read, _) if found.is_collection() => StepResult::WrongType(found),
+        (Kind::Read | Kind::Header, _) => {
+            StepResult::Read { version: done.version, item: done.previous }
+        }
         (Kind::Delete, _) => StepResult::Deleted(stored),
         (Kind::Add, Output::Integer(sum)) => StepResult::Added(sum, stored),
         (Kind::Expire, output) => StepResult::Expires(output == Output::Integer(1), stored),

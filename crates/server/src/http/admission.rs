@@ -61,6 +61,7 @@ pub(super) fn need(method: &Method, path: Option<&str>) -> Privilege {
         "/v1/repair" if method == Method::GET => Privilege::Metrics,
         "/v1/keyspaces/{ks}/keys/{key}"
         | "/v1/keyspaces/{ks}/keys"
+        | "/v1/keyspaces/{ks}/collections/{key}"
         | "/v1/keyspaces/{ks}/batch"
         | "/v1/keyspaces/{ks}/txn"
         | "/v1/keyspaces/{ks}/keys/{key}/replicas"

@@ -253,9 +253,12 @@ fn step(result: &StepResult) -> OperationResult<'_> {
         StepResult::Added(sum, done) => {
             OperationResult::Incremented { integer: *sum, written: done.into() }
         }
-        StepResult::Refused(refusal) => OperationResult::Failed {
-            error: Problem::from(Error::invalid(refusal.to_string())).body(),
-        },
+        StepResult::WrongType(found) => {
+            OperationResult::Failed { error: Problem::from(Error::WrongType(*found)).body() }
+        }
+        StepResult::Refused(refusal) => {
+            OperationResult::Failed { error: Problem::from(*refusal).body() }
+        }
     }
 }
 

@@ -39,6 +39,9 @@ pub struct Item<'a> {
     pub key_base64: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tag: Option<u32>,
+    /// Anything but a string is a collection, which has no value here and a length of zero.
+    #[schemars(with = "schema::ValueType")]
+    pub r#type: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -131,6 +134,50 @@ pub struct Page<'a> {
     /// Null on the last page.
     pub cursor: Option<String>,
     pub keys: Vec<Item<'a>>,
+}
+
+/// One page of a collection.
+#[derive(Serialize, JsonSchema)]
+pub struct Collection<'a> {
+    /// Null on the last page.
+    pub cursor: Option<&'a str>,
+    pub elements: Vec<Element<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires_at_ms: Option<u64>,
+    /// The number of elements in the whole collection.
+    pub size: u64,
+    #[schemars(with = "schema::ValueType")]
+    pub r#type: &'static str,
+    pub version: String,
+}
+
+/// An element of a collection. Bytes that are not UTF-8 are in the `_base64` field instead.
+#[derive(Default, Serialize, JsonSchema)]
+pub struct Element<'a> {
+    /// In a hash, and in the fields of a stream entry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub field: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<schema::Base64>")]
+    pub field_base64: Option<String>,
+    /// In a stream: the fields and values of the entry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fields: Option<Vec<Element<'a>>>,
+    /// In a stream.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id: Option<&'a str>,
+    /// In a list.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub index: Option<u64>,
+    /// In a sorted set: a decimal number, "inf" or "-inf".
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub score: Option<&'a str>,
+    /// The value, or the member of a set or sorted set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<schema::Base64>")]
+    pub value_base64: Option<String>,
 }
 
 /// The members and gateways of the cluster.
@@ -275,6 +322,8 @@ pub enum Replica {
     Found {
         found: bool,
         node: u32,
+        #[schemars(with = "schema::ValueType")]
+        r#type: &'static str,
         value_length: u32,
         version: String,
     },

@@ -48,7 +48,7 @@ const IF_NONE_MATCH_MEANS: &str =
     "Not over a value with one of these ETags, or over none with *; needs a strong keyspace.";
 
 pub fn routes(api: Api) -> Api {
-    let get = run_headers(Doc::new("Read a key: JSON, or raw bytes where Accept asks for them."))
+    let get = run_headers(Doc::new("Read a string: JSON, or raw bytes if Accept asks for them."))
         .header("X-Kvorum-Min-Version", "An answer older than this version is not accepted.")
         .header("If-Match", "412 unless the value has one of these ETags.")
         .header("If-None-Match", "304 if the value has one of these ETags.")
@@ -275,7 +275,7 @@ fn conditional_response(result: Option<&StepResult>) -> Result<Response, Problem
             let tag = stored.version.map(|version| [(ETAG, etag(version))]);
             Ok((tag, Json(body::Written::from(stored))).into_response())
         }
-        Some(StepResult::Refused(refusal)) => Err(Error::invalid(refusal.to_string()).into()),
+        Some(StepResult::Refused(refusal)) => Err((*refusal).into()),
         Some(StepResult::Read { version, .. }) => Err(Problem::precondition(*version)),
         _ => Err(Error::CoordinatorLost { executed: Executed::Unknown }.into()),
     }

@@ -54,7 +54,11 @@ async fn list(
     Ok(StreamedJson(json!(body::Page { cursor, keys })))
 }
 
-fn limit(query: &Query) -> Outcome<usize> {
+/// The parameter `limit` of a paged route.
+///
+/// # Errors
+/// [`Error::Invalid`] outside of its range.
+pub fn limit(query: &Query) -> Outcome<usize> {
     let limit = query.number("limit")?.unwrap_or(DEFAULT_LIMIT);
     let known = usize::try_from(limit).ok().filter(|_| (1..=MAX_LIMIT).contains(&limit));
     let wrong =

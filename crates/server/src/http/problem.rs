@@ -5,7 +5,7 @@ use axum::http::{HeaderValue, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use http::header::{CONTENT_TYPE, ETAG, RETRY_AFTER, WWW_AUTHENTICATE};
 use kvorum_auth::{Denied, EditError, UsersError};
-use kvorum_core::{Error, Executed, Version};
+use kvorum_core::{Error, Executed, Refusal, Version};
 use serde_json::{Value, json};
 
 use super::body;
@@ -65,6 +65,11 @@ impl Problem {
         Problem { version, ..problem }
     }
 
+    /// The key has another type than the request needs.
+    pub fn wrong_type(detail: impl Into<String>) -> Problem {
+        Problem::new(StatusCode::CONFLICT, "WRONGTYPE", detail)
+    }
+
     /// The status of the response.
     pub const fn status(&self) -> StatusCode {
         self.status
@@ -102,6 +107,15 @@ impl From<Error> for Problem {
             detail: error.to_string(),
             executed: error.executed(),
             version: None,
+        }
+    }
+}
+
+impl From<Refusal> for Problem {
+    fn from(refusal: Refusal) -> Problem {
+        match refusal {
+            Refusal::WrongType => Problem::wrong_type(refusal.to_string()),
+            _ => Error::invalid(refusal.to_string()).into(),
         }
     }
 }

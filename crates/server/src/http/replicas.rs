@@ -43,6 +43,7 @@ fn replica(held: &ReplicaState) -> body::Replica {
             node,
             found: true,
             version: item.header.version.to_string(),
+            r#type: item.header.value_type.name(),
             value_length: item.header.value_len,
         },
         Ok(Reply::Missing(version)) => {
@@ -89,6 +90,7 @@ mod tests {
         let replicas = page.get(&format!("{key}/replicas")).await.json()["replicas"].clone();
         let held = json!({
             "node": 1, "found": true, "version": version["version"], "value_length": 5,
+            "type": "string",
         });
         assert_eq!(replicas[0], held);
         assert_eq!(replicas[2], json!({ "node": 3, "error": "the node does not answer" }));

@@ -29,6 +29,7 @@ schemas! {
     Executed { "enum": ["no", "unknown"] }
     MemberState { "enum": ["alive", "suspect", "down"] }
     Mode { "enum": ["eventual", "strong"] }
+    ValueType { "enum": ["string", "hash", "list", "set", "zset", "stream"] }
     RequestKind { "enum": ["get", "put", "delete", "txn", "scan", "count"] }
     LogLevel { "enum": ["error", "warn", "info", "debug", "trace"] }
     LoginMethod { "enum": ["password", "token", "certificate"] }

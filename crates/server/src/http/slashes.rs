@@ -34,6 +34,9 @@ fn key_of(path: &str) -> Option<(&str, &str)> {
         return Some((key, ""));
     }
     let (_keyspace, rest) = path.strip_prefix("/v1/keyspaces/")?.split_once('/')?;
+    if let Some(key) = rest.strip_prefix("collections/") {
+        return Some((key, ""));
+    }
     let rest = rest.strip_prefix("keys/")?;
     Some(rest.strip_suffix(REPLICAS).map_or((rest, ""), |key| (key, REPLICAS)))
 }

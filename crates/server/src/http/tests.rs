@@ -104,7 +104,7 @@ async fn a_value_goes_in_raw_and_comes_out_as_json_or_raw() {
     let got = page.get(KEY).await;
     let expected = json!({
         "key": "k", "value": "hello", "version": version, "value_length": 5,
-        "expires_at_ms": WALL_MS + 9000,
+        "expires_at_ms": WALL_MS + 9000, "type": "string",
     });
     assert_eq!(got.json(), expected);
     let raw = [("Accept", "application/octet-stream")];

@@ -34,6 +34,7 @@ pub fn bytes(name: &str, text: Option<String>, base64: Option<String>) -> Outcom
 /// An item as an object.
 pub fn item(item: &Item, with_value: bool) -> body::Item<'_> {
     let (key, key_base64) = fields(Some(&item.key));
+    let with_value = with_value && !item.header.value_type.is_collection();
     let (value, value_base64) = fields(with_value.then_some(&item.value));
     body::Item {
         key,
@@ -41,6 +42,7 @@ pub fn item(item: &Item, with_value: bool) -> body::Item<'_> {
         value,
         value_base64,
         version: item.header.version.to_string(),
+        r#type: item.header.value_type.name(),
         value_length: item.header.value_len,
         expires_at_ms: Some(item.header.expire_ms).filter(|ms| *ms > 0),
         tag: Some(item.header.tag).filter(|tag| *tag > 0),

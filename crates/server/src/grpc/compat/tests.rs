@@ -90,6 +90,7 @@ async fn chunks_have_the_hashes_and_pairs_of_the_reference_system_in_both_modes(
             let op = Op::Put { key, value, expiry: Expiry::Never, tag: 0 };
             gate.data.run(&Identity::ANONYMOUS, Call::new(keyspace, op)).await.unwrap();
         }
+        memory.command("HSET collection f v");
         assert_eq!(chunk_hash(&service, 3).await.unwrap(), HASH_3, "{keyspace}");
         let pairs = range(&service, 3).await;
         let keys: Vec<&str> = pairs.iter().map(|pair| pair.key.as_str()).collect();

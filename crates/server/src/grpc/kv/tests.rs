@@ -63,6 +63,33 @@ async fn a_deleted_key_is_missing_and_shows_the_version_of_its_deletion() {
 }
 
 #[tokio::test]
+async fn a_header_has_the_type_and_the_value_of_a_collection_is_refused() {
+    use v1::operation_result::Kind;
+    let (memory, kv) = service();
+    memory.command("HSET {k}hash f v");
+    kv.put(Request::new(put("{k}string", "v"))).await.unwrap();
+    let refused = kv.get(Request::new(get("{k}hash"))).await.unwrap_err();
+    assert_eq!(refused.code(), Code::FailedPrecondition);
+    assert_eq!(refused.metadata().get("kvorum-code").unwrap(), "WRONGTYPE");
+
+    let header = |key| v1::GetRequest { header_only: true, ..get(key) };
+    let gets = [get("{k}hash"), header("{k}hash"), header("{k}string"), header("{k}none")];
+    let operations = gets.map(|get| v1::Operation { kind: Some(v1::operation::Kind::Get(get)) });
+    let batch = v1::BatchRequest { operations: operations.to_vec() };
+    let batch = kv.batch(Request::new(batch)).await.unwrap().into_inner();
+    let txn = v1::TxnRequest { success: operations.to_vec(), ..Default::default() };
+    let txn = kv.txn(Request::new(txn)).await.unwrap().into_inner();
+    for results in [batch.results, txn.results] {
+        let named = results.into_iter().map(|result| match result.kind {
+            Some(Kind::Get(found)) => found.r#type,
+            Some(Kind::Failure(failure)) => failure.code,
+            other => panic!("{other:?}"),
+        });
+        assert_eq!(named.collect::<Vec<_>>(), ["WRONGTYPE", "hash", "string", ""]);
+    }
+}
+
+#[tokio::test]
 async fn what_the_request_names_reaches_the_node() {
     let (memory, kv) = service();
     let request = v1::GetRequest {

@@ -1,7 +1,9 @@
 //! Protobuf conversions for `kvorum.v1.Kv/Txn`.
 
 use bytes::Bytes;
-use kvorum_core::{Action, Compare, Condition, Error, Expiry, Op, Outcome, Step, Txn, limits};
+use kvorum_core::{
+    Action, Compare, Condition, Error, Expiry, Op, Outcome, Step, Txn, ValueType, limits,
+};
 use kvorum_proto::convert::{self, wire_version};
 use kvorum_proto::kvorum::v1;
 use v1::compare::Condition as Asked;
@@ -105,6 +107,7 @@ fn answer(step: StepResult) -> RpcResult {
         StepResult::Read { version, item: None } => RpcResult::Get(v1::GetResponse {
             found: version.is_some(),
             version: wire_version(version),
+            r#type: version.map(|_| ValueType::STRING.name().to_owned()).unwrap_or_default(),
             ..Default::default()
         }),
         StepResult::Stored(Stored { version, acked, was_live }) => {
@@ -125,8 +128,7 @@ fn answer(step: StepResult) -> RpcResult {
             let version = wire_version(version);
             RpcResult::Expire(v1::ExpireResponse { found: was_live, version, acked })
         }
-        StepResult::Refused(refusal) => {
-            RpcResult::Failure(Error::invalid(refusal.to_string()).into())
-        }
+        StepResult::WrongType(found) => RpcResult::Failure(Error::WrongType(found).into()),
+        StepResult::Refused(refusal) => RpcResult::Failure(refusal.into()),
     }
 }

@@ -1,0 +1,88 @@
+//! `GET /v1/keyspaces/{ks}/collections/{key}`.
+
+use axum::extract::State;
+use axum::http::HeaderMap;
+use bytes::Bytes;
+use kvorum_core::{Op, ValueType, Want};
+use serde_json::json;
+
+use super::api::{Api, Doc, Verb};
+use super::app::{App, Caller};
+use super::keys::{RequestOptions, run_headers};
+use super::problem::Problem;
+use super::streamed::StreamedJson;
+use super::uri::{Path, Query};
+use super::{body, list, text};
+use crate::data::{CollectionPage, Contents, Element, Paging};
+
+pub fn routes(api: Api) -> Api {
+    let doc = Doc::new("The elements of a hash, list, set, sorted set or stream, page by page.")
+        .query(
+            "limit",
+            "Elements per page: 1 to 1000, 100 when absent. A hint for hashes and sets.",
+        )
+        .query("cursor", "The cursor of the previous page.")
+        .answers::<body::Collection<'_>>("application/json");
+    api.route(Verb::Get, "/v1/keyspaces/{ks}/collections/{key}", read, &run_headers(doc))
+}
+
+async fn read(
+    State(app): State<App>,
+    Caller(identity): Caller,
+    path: Path,
+    query: Query,
+    headers: HeaderMap,
+) -> Result<StreamedJson, Problem> {
+    query.only(&["limit", "cursor"])?;
+    let cursor = query.text("cursor")?.unwrap_or_default();
+    let paging = Paging { cursor: &cursor, limit: list::limit(&query)? };
+    let op = Op::Get { key: path.bytes("key"), want: Want::Header };
+    let call = RequestOptions::of(&headers)?.call(path.keyspace()?, op);
+    match app.data().collection(&identity, call, paging).await? {
+        Contents::Page(page) => Ok(StreamedJson(json!(collection(&page)))),
+        Contents::Missing(version) => Err(Problem::no_value(version)),
+        Contents::WrongType(ValueType::STRING) => {
+            Err(Problem::wrong_type("the key holds a string, not a collection"))
+        }
+        Contents::WrongType(other) => {
+            Err(Problem::wrong_type(format!("the key became a {} during the read", other.name())))
+        }
+    }
+}
+
+fn collection(page: &CollectionPage) -> body::Collection<'_> {
+    body::Collection {
+        cursor: page.cursor.as_deref(),
+        elements: page.elements.iter().map(element).collect(),
+        expires_at_ms: Some(page.header.expire_ms).filter(|ms| *ms > 0),
+        size: page.size,
+        r#type: page.header.value_type.name(),
+        version: page.header.version.to_string(),
+    }
+}
+
+fn element(element: &Element) -> body::Element<'_> {
+    match element {
+        Element::Field(field, value) => valued(Some(field), value),
+        Element::Indexed(index, value) => {
+            body::Element { index: Some(*index), ..valued(None, value) }
+        }
+        Element::Member(member) => valued(None, member),
+        Element::Scored(member, score) => {
+            body::Element { score: Some(score), ..valued(None, member) }
+        }
+        Element::Entry(id, fields) => {
+            let fields = fields.iter().map(|(field, value)| valued(Some(field), value)).collect();
+            body::Element { id: Some(id), fields: Some(fields), ..Default::default() }
+        }
+    }
+}
+
+fn valued<'a>(field: Option<&'a Bytes>, value: &'a Bytes) -> body::Element<'a> {
+    let (field, field_base64) = text::fields(field);
+    let (value, value_base64) = text::fields(Some(value));
+    body::Element { field, field_base64, value, value_base64, ..Default::default() }
+}
+
+#[cfg(test)]
+mod tests;
