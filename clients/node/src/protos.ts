@@ -39,6 +39,7 @@ export interface GetResponse {
   version: string;
   expiresAtMs: string;
   valueLength: number;
+  type: string;
 }
 
 export interface WireItem extends Omit<GetResponse, "found"> {

@@ -13,7 +13,7 @@ const END_OF_TIME_MS = 8.64e15;
 export class Item {
   constructor(
     readonly key: Buffer,
-    /** Empty when only the header was asked for. */
+    /** Empty when only the header was asked for, and for a collection. */
     readonly value: Buffer,
     /** Changes with every write of the key. Versions compare as strings: of two, the larger is the newer. */
     readonly version: string,
@@ -21,6 +21,8 @@ export class Item {
     readonly size: number,
     /** When the value stops being visible; never when absent. */
     readonly expiresAt: Date | undefined,
+    /** As Redis names it: `string`, or a collection: `hash`, `list`, `set`, `zset` or `stream`. */
+    readonly type: string = "string",
   ) {}
 
   /** The value as UTF-8. */
@@ -54,10 +56,10 @@ export function found(key: Data, answer: GetResponse): Item | undefined {
   return answer.found ? item({ ...answer, key: bytes(key) }) : undefined;
 }
 
-export function item({ key, value, version, valueLength, expiresAtMs }: WireItem): Item {
+export function item({ key, value, version, valueLength, expiresAtMs, type }: WireItem): Item {
   const ms = Number(expiresAtMs);
   const expiresAt = ms === 0 ? undefined : new Date(Math.min(ms, END_OF_TIME_MS));
-  return new Item(key, value, version, valueLength, expiresAt);
+  return new Item(key, value, version, valueLength, expiresAt, type || "string");
 }
 
 export function written({ version, acked, wasLive }: WrittenResponse): Written {

@@ -43,6 +43,19 @@ test("the README does what it says", async () => {
   assert.deepEqual(output.trimEnd().split("\n"), expected);
 });
 
+test("a collection reports its type, and is not read as a string", async (t) => {
+  const db = connect(t);
+  assert.equal(cluster.redis(1, "hset", "typed:1", "f", "v"), "1");
+  await assert.rejects(db.get("typed:1"), { code: "WRONGTYPE", executed: "no", message: /holds a hash/ });
+  await assert.rejects(db.incr("typed:1"), { code: "WRONGTYPE", executed: "no" });
+  const header = await db.get("typed:1", { headerOnly: true });
+  assert.deepEqual([header.type, header.size], ["hash", 0]);
+  assert.equal((await db.scan("typed:").next()).value.type, "hash");
+  await assert.rejects(db.cas("typed:1", undefined, "v"), { code: "WRONGTYPE", executed: "no" });
+  await db.put("typed:1", "v");
+  assert.equal((await db.get("typed:1")).type, "string");
+});
+
 test("the examples run, and end by themselves", async () => {
   const env = { KVORUM_ENDPOINT: addresses().join(",") };
   assert.match(await example("first.mjs", env), /^stored on [23] disks as version \S+\nhello\n$/);

@@ -103,6 +103,12 @@ class Cluster:
         """Where a node answers programs of the Raft reference system."""
         return self._ports[node]["legacy-json"]
 
+    def redis(self, node: int, command: str) -> bytes:
+        """The first line of the reply to an inline Redis command."""
+        with socket.create_connection(("127.0.0.1", self._ports[node]["resp"])) as connection:
+            connection.sendall(f"{command}\r\n".encode())
+            return connection.makefile("rb").readline().rstrip()
+
     def start(self, node: int) -> None:
         """Starts a process, and returns at once."""
         words = [

@@ -199,3 +199,16 @@ def test_a_read_takes_no_answer_older_than_the_version_it_names(cluster: Cluster
     later = client.put("another", "v").version
     with pytest.raises(Unavailable):
         client.get("seen", min_version=later)
+
+
+def test_a_collection_reports_its_type_and_is_not_read_as_a_string(cluster: Cluster, client: Client) -> None:
+    assert cluster.redis(1, "HSET typed:1 f v") == b":1"
+    for read in (client.get, client.incr):
+        with pytest.raises(InvalidRequest, match="WRONGTYPE"):
+            read("typed:1")
+    header = client.item("typed:1", header_only=True)
+    assert header is not None
+    assert (header.type, header.size) == ("hash", 0)
+    assert list(client.scan("typed:")) == [header]
+    assert client.cas("typed:1", "v") is None
+    assert client.delete("typed:1").was_live

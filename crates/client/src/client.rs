@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use kvorum_core::Executed;
+use kvorum_core::{Executed, ValueType};
 use kvorum_proto::convert;
 use kvorum_proto::kvorum::v1;
 use tonic::metadata::{Ascii, MetadataValue};
@@ -23,7 +23,7 @@ use crate::request_ids::{RequestId, RequestIds};
 use crate::retry::{RetryBudget, pause};
 use crate::types::{
     Found, NodeInfo, NodeStatus, PutOptions, Written, delete_written, found, node_info,
-    node_status, put_written,
+    node_status, put_written, value_type,
 };
 use crate::{Error, Locality, Options, Scan};
 
@@ -137,9 +137,9 @@ impl Client {
     /// The value of a key, if it has one.
     ///
     /// # Errors
-    /// [`Error`].
+    /// [`Error`]; one with the code `WRONGTYPE` if the key holds a collection.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Found>, Error> {
-        self.read(key.into(), false).await
+        Ok(self.read(key.into(), false).await?.map(|(found, _)| found))
     }
 
     /// What is known of a key's value without the value: version, length, expiry.
@@ -147,10 +147,25 @@ impl Client {
     /// # Errors
     /// [`Error`].
     pub async fn header(&self, key: impl Into<Bytes>) -> Result<Option<Found>, Error> {
+        Ok(self.header_with_type(key).await?.map(|(found, _)| found))
+    }
+
+    /// [`Client::header`] and the type of the key.
+    ///
+    /// # Errors
+    /// [`Error`].
+    pub async fn header_with_type(
+        &self,
+        key: impl Into<Bytes>,
+    ) -> Result<Option<(Found, ValueType)>, Error> {
         self.read(key.into(), true).await
     }
 
-    async fn read(&self, key: Bytes, header_only: bool) -> Result<Option<Found>, Error> {
+    async fn read(
+        &self,
+        key: Bytes,
+        header_only: bool,
+    ) -> Result<Option<(Found, ValueType)>, Error> {
         let answer = self
             .run(Effect::Reads, |attempt| {
                 let mut request = self.get_request(key.clone(), attempt.timeout_ms());
@@ -158,7 +173,8 @@ impl Client {
                 async move { attempt.kv().get(request).await }
             })
             .await?;
-        found(key, answer)
+        let value_type = value_type(&answer.r#type);
+        Ok(found(key, answer)?.map(|found| (found, value_type)))
     }
 
     /// Stores a value that never expires.

@@ -10,7 +10,7 @@ use tonic::Streaming;
 use crate::client::Client;
 use crate::error::Effect;
 use crate::types::{Found, item};
-use crate::{Error, Options};
+use crate::{Error, Options, ValueType};
 
 /// A scan in progress. If a node fails, it resumes on another after the last page: an unchanged
 /// item is returned exactly once.
@@ -23,7 +23,7 @@ pub struct Scan {
     remaining: Option<u32>,
     /// Where to go on; nothing before the first page.
     cursor: String,
-    items: VecDeque<Found>,
+    items: VecDeque<(Found, ValueType)>,
     stream: Option<Streaming<v1::ScanResponse>>,
     done: bool,
 }
@@ -56,13 +56,36 @@ impl Scan {
         self
     }
 
-    /// The next item; nothing at the end.
+    /// The next item; nothing at the end. Unless the scan is [`Scan::header_only`] it skips
+    /// collections, which have no value; [`Scan::next_with_type`] returns them too.
     ///
     /// # Errors
     /// [`Error`]. The scan may be asked again: it goes on where it was.
     pub async fn next(&mut self) -> Result<Option<Found>, Error> {
-        while self.items.is_empty() && !self.done {
-            self.fetch().await?;
+        Ok(self.take(self.header_only).await?.map(|(found, _)| found))
+    }
+
+    /// The next item of any type; nothing at the end. The value of a collection is empty.
+    ///
+    /// # Errors
+    /// As [`Scan::next`].
+    pub async fn next_with_type(&mut self) -> Result<Option<(Found, ValueType)>, Error> {
+        self.take(true).await
+    }
+
+    async fn take(&mut self, collections: bool) -> Result<Option<(Found, ValueType)>, Error> {
+        loop {
+            match self.items.front() {
+                None if !self.done => self.fetch().await?,
+                Some((_, value_type)) if value_type.is_collection() && !collections => {
+                    self.items.pop_front();
+                    // The node has counted it against the limit, so its stream would end early.
+                    if self.remaining.is_some() {
+                        self.stream = None;
+                    }
+                }
+                _ => break,
+            }
         }
         let item = self.items.pop_front();
         if let (Some(_), Some(remaining)) = (&item, &mut self.remaining) {

@@ -145,19 +145,14 @@ impl Client {
         let mut steps = txn.then.iter().chain(&txn.otherwise);
         let reads = steps.all(|step| matches!(step, Step::Get { .. }));
         let effect = if reads { Effect::Reads } else { Effect::Writes };
-        let answer = self
-            .run(effect, |attempt| {
-                let request = v1::TxnRequest {
-                    keyspace: self.options().keyspace.clone(),
-                    compares: txn.compare.iter().map(wire_compare).collect(),
-                    success: txn.then.iter().map(wire_step).collect(),
-                    failure: txn.otherwise.iter().map(wire_step).collect(),
-                    timeout_ms: attempt.timeout_ms(),
-                    atomic,
-                };
-                async move { attempt.kv().txn(attempt.request(request)).await }
-            })
-            .await?;
+        let request = v1::TxnRequest {
+            compares: txn.compare.iter().map(wire_compare).collect(),
+            success: txn.then.iter().map(wire_step).collect(),
+            failure: txn.otherwise.iter().map(wire_step).collect(),
+            atomic,
+            ..Default::default()
+        };
+        let answer = self.send_wire_txn(effect, &request).await?;
         let asked = if answer.succeeded { &txn.then } else { &txn.otherwise };
         if asked.len() != answer.results.len() {
             return Err(broken("the response and the transaction differ in their number of steps"));
@@ -166,15 +161,29 @@ impl Client {
         Ok(TxnOutcome { held: answer.succeeded, steps: steps.collect::<Result<_, _>>()? })
     }
 
+    async fn send_wire_txn(
+        &self,
+        effect: Effect,
+        txn: &v1::TxnRequest,
+    ) -> Result<v1::TxnResponse, Error> {
+        self.run(effect, |attempt| {
+            let (keyspace, timeout_ms) = (self.options().keyspace.clone(), attempt.timeout_ms());
+            let request = v1::TxnRequest { keyspace, timeout_ms, ..txn.clone() };
+            async move { attempt.kv().txn(attempt.request(request)).await }
+        })
+        .await
+    }
+
     /// Adds to the decimal integer that the value of a key is, and returns the sum. A missing value
     /// counts as zero.
     ///
     /// # Errors
-    /// [`Error`]; [`Error::Invalid`] if the value is no integer or the sum is too large.
+    /// [`Error`]; [`Error::Invalid`] if the value is no integer, the sum is too large, or the key
+    /// holds a collection (`WRONGTYPE`).
     pub async fn increment(&self, key: impl Into<Bytes>, by: i64) -> Result<i64, Error> {
-        match self.single(Vec::new(), Step::Increment { key: key.into(), by }).await?.1 {
+        match self.single(None, Step::Increment { key: key.into(), by }).await? {
             StepOutcome::Incremented { value, .. } => Ok(value),
-            other => Err(refused(other)),
+            _ => Err(mismatch()),
         }
     }
 
@@ -192,10 +201,10 @@ impl Client {
     ) -> Result<Result<Version, Option<Version>>, Error> {
         let (key, value) = (key.into(), value.into());
         let put = Step::Put { key: key.clone(), value, options };
-        match self.single(vec![(key, condition)], put).await? {
-            (true, StepOutcome::Stored { version, .. }) => Ok(Ok(version)),
-            (false, StepOutcome::Got(found)) => Ok(Err(found.map(|found| found.version))),
-            (_, other) => Err(refused(other)),
+        match self.single(Some((key, condition)), put).await? {
+            StepOutcome::Stored { version, .. } => Ok(Ok(version)),
+            StepOutcome::Got(found) => Ok(Err(found.map(|found| found.version))),
+            _ => Err(mismatch()),
         }
     }
 
@@ -209,32 +218,43 @@ impl Client {
         key: impl Into<Bytes>,
         ttl: Option<Duration>,
     ) -> Result<bool, Error> {
-        match self.single(Vec::new(), Step::Expire { key: key.into(), ttl }).await?.1 {
+        match self.single(None, Step::Expire { key: key.into(), ttl }).await? {
             StepOutcome::Expires { found } => Ok(found),
-            other => Err(refused(other)),
+            _ => Err(mismatch()),
         }
     }
 
-    /// Does a step if all conditions hold, else reads the first of their keys.
+    /// Writes if the condition holds, else reads the header of its key, which may have any type.
     async fn single(
         &self,
-        compare: Vec<(Bytes, Condition)>,
+        compare: Option<(Bytes, Condition)>,
         step: Step,
-    ) -> Result<(bool, StepOutcome), Error> {
-        let otherwise = compare.iter().take(1).map(|(key, _)| Step::Get { key: key.clone() });
-        let txn = Txn { otherwise: otherwise.collect(), compare, then: vec![step] };
-        let TxnOutcome { held, steps } = self.transact(&txn).await?;
-        let step = steps.into_iter().next();
-        step.map(|step| (held, step)).ok_or_else(|| broken("the response has no step"))
+    ) -> Result<StepOutcome, Error> {
+        let header = |(key, _): &(Bytes, Condition)| {
+            let get = v1::GetRequest { key: key.clone(), header_only: true, ..Default::default() };
+            v1::Operation { kind: Some(v1::operation::Kind::Get(get)) }
+        };
+        let request = v1::TxnRequest {
+            compares: compare.iter().map(wire_compare).collect(),
+            success: vec![wire_step(&step)],
+            failure: compare.iter().map(header).collect(),
+            ..Default::default()
+        };
+        let answer = self.send_wire_txn(Effect::Writes, &request).await?;
+        let result = answer.results.into_iter().next().ok_or_else(mismatch)?;
+        if let Some(v1::operation_result::Kind::Failure(failure)) = result.kind {
+            let message = format!("{}; nothing was executed", failure.message);
+            return Err(Error::of_code(failure.code, Some("no"), message, Effect::Writes));
+        }
+        match compare {
+            Some((key, _)) if !answer.succeeded => outcome(&Step::Get { key }, result),
+            _ => outcome(&step, result),
+        }
     }
 }
 
-/// The error of a request that is one step, and that was not done.
-fn refused(outcome: StepOutcome) -> Error {
-    match outcome {
-        StepOutcome::Refused(text) => Error::invalid(format!("{text}; nothing was executed")),
-        _ => broken("the result does not match the step"),
-    }
+fn mismatch() -> Error {
+    broken("the response does not match the transaction")
 }
 
 fn broken(text: &str) -> Error {
@@ -291,6 +311,6 @@ fn outcome(step: &Step, result: v1::OperationResult) -> Result<StepOutcome, Erro
         (Step::Expire { .. }, Some(Kind::Expire(answer))) => {
             StepOutcome::Expires { found: answer.found }
         }
-        _ => return Err(broken("the response does not match the transaction")),
+        _ => return Err(mismatch()),
     })
 }

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use kvorum_core::Version;
+use kvorum_core::{ValueType, Version};
 
 use kvorum_proto::kvorum::v1;
 
@@ -16,7 +16,7 @@ pub struct Found {
     pub key: Bytes,
     /// The value; empty when only its header was asked for.
     pub value: Bytes,
-    /// The length of the value in bytes.
+    /// The length of the value in bytes; zero for a collection.
     pub value_len: u32,
     /// Its version.
     pub version: Version,
@@ -210,14 +210,24 @@ pub(crate) fn found(key: Bytes, answer: v1::GetResponse) -> Result<Option<Found>
     }))
 }
 
-pub(crate) fn item(item: v1::Item) -> Result<Found, Error> {
-    Ok(Found {
+/// The type in an answer. Servers that predate collections send none, and later ones may have
+/// types that are collections with the name "unknown" here.
+pub(crate) fn value_type(name: &str) -> ValueType {
+    match name {
+        "" => ValueType::STRING,
+        _ => ValueType::named(name.as_bytes()).unwrap_or(ValueType(u8::MAX).intact()),
+    }
+}
+
+pub(crate) fn item(item: v1::Item) -> Result<(Found, ValueType), Error> {
+    let found = Found {
         key: item.key,
         value: item.value,
         value_len: item.value_length,
         version: version(&item.version)?,
         expires_at_ms: expiry(item.expires_at_ms),
-    })
+    };
+    Ok((found, value_type(&item.r#type)))
 }
 
 pub(crate) fn put_written(answer: &v1::PutResponse) -> Result<Written, Error> {
@@ -306,6 +316,12 @@ pub(crate) const fn expiry(ms: u64) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_type_is_a_string_and_an_unknown_one_is_not() {
+        assert_eq!([value_type(""), value_type("zset")], [ValueType::STRING, ValueType::ZSET]);
+        assert!(value_type("graph").is_collection());
+    }
 
     #[test]
     fn addresses_that_are_not_known_are_empty() {

@@ -12,7 +12,7 @@ use anyhow::{Context, ensure};
 use bytes::Bytes;
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
-use kvorum_client::HARD_MAX_VALUE;
+use kvorum_client::{HARD_MAX_VALUE, ValueType};
 
 use crate::duration;
 use crate::exit::{Exit, Failure};
@@ -92,7 +92,7 @@ Examples:
   kvorum scan --prefix user: --limit 20
   kvorum scan --keys-only | wc -l
 
-Results are ordered by slot, not by key.")]
+Results are ordered by slot, not by key. A collection shows its type in place of a value: (hash).")]
 pub struct ScanOptions {
     /// Only keys with this prefix.
     #[arg(long, default_value = "", value_name = "TEXT", value_parser = bytes())]
@@ -151,7 +151,9 @@ pub fn get(options: GetOptions) -> anyhow::Result<Exit> {
     answer::to_request(&access, async |client| {
         Ok(match client.get(key.clone()).await? {
             Some(found) if raw => Answer::raw(found.value),
-            Some(found) => Answer::done(found.value.to_vec(), answer::found(&found, true)),
+            Some(found) => {
+                Answer::done(found.value.to_vec(), answer::found(&found, ValueType::STRING, true))
+            }
             None => Answer::not_found(&key),
         })
     })
@@ -180,10 +182,13 @@ pub fn del(options: DelOptions) -> anyhow::Result<Exit> {
 pub fn exists(options: KeyOptions) -> anyhow::Result<Exit> {
     let KeyOptions { key, access } = options;
     answer::to_request(&access, async |client| {
-        Ok(match client.header(key.clone()).await? {
-            Some(found) => {
-                let text = format!("exists, {} bytes", found.value_len).into_bytes();
-                Answer::done(text, answer::found(&found, false))
+        Ok(match client.header_with_type(key.clone()).await? {
+            Some((found, value_type)) => {
+                let text = match value_type {
+                    ValueType::STRING => format!("exists, {} bytes", found.value_len),
+                    collection => format!("exists, a {}", collection.name()),
+                };
+                Answer::done(text.into_bytes(), answer::found(&found, value_type, false))
             }
             None => Answer::not_found(&key),
         })
@@ -218,14 +223,19 @@ pub fn scan(options: ScanOptions) -> anyhow::Result<Exit> {
     if keys_only {
         scan = scan.header_only();
     }
-    while let Some(found) = runtime.block_on(scan.next()).map_err(Failure::from)? {
+    while let Some((found, value_type)) =
+        runtime.block_on(scan.next_with_type()).map_err(Failure::from)?
+    {
         let mut text = output::field(&found.key);
         if !keys_only {
             text.push(b'\t');
-            text.extend(output::field(&found.value));
+            text.extend(match value_type {
+                ValueType::STRING => output::field(&found.value),
+                collection => format!("({})", collection.name()).into_bytes(),
+            });
         }
-        let printed =
-            Answer::done(text, answer::found(&found, !keys_only)).print(access.output())?;
+        let printed = Answer::done(text, answer::found(&found, value_type, !keys_only))
+            .print(access.output())?;
         if printed == Printed::Unread {
             break;
         }

@@ -16,13 +16,15 @@ class Item:
 
     key: bytes
     value: bytes
-    """Empty when only what is known of it was asked for."""
+    """Empty when only what is known of it was asked for, and for a collection."""
     version: str
     """Versions compare as texts: of two, the larger is the newer."""
     size: int
     """The length of the value in bytes."""
     expires_at: float | None
     """When it stops being visible, in seconds since 1970 as ``time.time()`` tells; never if None."""
+    type: str = "string"
+    """As Redis names it: ``"string"``, or a collection: hash, list, set, zset or stream."""
 
 
 @dataclass(frozen=True)

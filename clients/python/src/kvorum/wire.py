@@ -110,7 +110,7 @@ def effect_of(steps: Sequence[Step]) -> Effect:
 def item(key: bytes, found: v1.GetResponse | v1.Item) -> Item:
     """What was found under a key."""
     expires_at = found.expires_at_ms / 1000 if found.expires_at_ms else None
-    return Item(key, found.value, found.version, found.value_length, expires_at)
+    return Item(key, found.value, found.version, found.value_length, expires_at, found.type or "string")
 
 
 def written(answer: v1.PutResponse | v1.DeleteResponse) -> Written:

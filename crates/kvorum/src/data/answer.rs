@@ -3,7 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use kvorum_client::{Client, Error, Found, Version, Written};
+use kvorum_client::{Client, Error, Found, ValueType, Version, Written};
 use kvorum_server::escape;
 use serde_json::{Value, json};
 
@@ -112,16 +112,17 @@ pub fn with_key(key: &[u8], name: &str, value: impl Into<Value>) -> Value {
     document
 }
 
-/// The document of a value that was found.
-pub fn found(found: &Found, with_value: bool) -> Value {
+/// The document of a key that was found. A collection has neither a value nor a length.
+pub fn found(found: &Found, value_type: ValueType, with_value: bool) -> Value {
     let mut document = json!({
         "found": true,
         "version": found.version.to_string(),
-        "length": found.value_len,
+        "type": value_type.name(),
+        "length": (!value_type.is_collection()).then_some(found.value_len),
         "expires_at_ms": found.expires_at_ms,
     });
     insert_bytes(&mut document, "key", &found.key);
-    if with_value {
+    if with_value && !value_type.is_collection() {
         insert_bytes(&mut document, "value", &found.value);
     }
     document
@@ -154,8 +155,8 @@ mod tests {
 
     #[test]
     fn bytes_that_are_no_text_are_given_as_base64() {
-        assert_eq!(found(&item(b"k", None), true)["key"], "k");
-        let document = found(&item(b"\xff", None), false);
+        assert_eq!(found(&item(b"k", None), ValueType::STRING, true)["key"], "k");
+        let document = found(&item(b"\xff", None), ValueType::STRING, false);
         assert_eq!(document["key_base64"], "/w==");
         assert!(document.get("key").is_none() && document.get("value").is_none());
         assert_eq!(Answer::not_found(b"\xff").document["key_base64"], "/w==");

@@ -48,20 +48,22 @@ class GetRequest(_message.Message):
     def __init__(self, keyspace: _Optional[str] = ..., key: _Optional[bytes] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., min_version: _Optional[str] = ..., header_only: bool = ..., timeout_ms: _Optional[int] = ..., max_stale_ms: _Optional[int] = ...) -> None: ...
 
 class GetResponse(_message.Message):
-    __slots__ = ("found", "value", "version", "expires_at_ms", "value_length", "tag")
+    __slots__ = ("found", "value", "version", "expires_at_ms", "value_length", "tag", "type")
     FOUND_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     EXPIRES_AT_MS_FIELD_NUMBER: _ClassVar[int]
     VALUE_LENGTH_FIELD_NUMBER: _ClassVar[int]
     TAG_FIELD_NUMBER: _ClassVar[int]
+    TYPE_FIELD_NUMBER: _ClassVar[int]
     found: bool
     value: bytes
     version: str
     expires_at_ms: int
     value_length: int
     tag: int
-    def __init__(self, found: bool = ..., value: _Optional[bytes] = ..., version: _Optional[str] = ..., expires_at_ms: _Optional[int] = ..., value_length: _Optional[int] = ..., tag: _Optional[int] = ...) -> None: ...
+    type: str
+    def __init__(self, found: bool = ..., value: _Optional[bytes] = ..., version: _Optional[str] = ..., expires_at_ms: _Optional[int] = ..., value_length: _Optional[int] = ..., tag: _Optional[int] = ..., type: _Optional[str] = ...) -> None: ...
 
 class PutRequest(_message.Message):
     __slots__ = ("keyspace", "key", "value", "consistency", "timeout_ms", "ttl_ms", "expires_at_ms", "tag")
@@ -234,20 +236,22 @@ class ScanResponse(_message.Message):
     def __init__(self, items: _Optional[_Iterable[_Union[Item, _Mapping]]] = ..., cursor: _Optional[str] = ...) -> None: ...
 
 class Item(_message.Message):
-    __slots__ = ("key", "value", "version", "expires_at_ms", "value_length", "tag")
+    __slots__ = ("key", "value", "version", "expires_at_ms", "value_length", "tag", "type")
     KEY_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     EXPIRES_AT_MS_FIELD_NUMBER: _ClassVar[int]
     VALUE_LENGTH_FIELD_NUMBER: _ClassVar[int]
     TAG_FIELD_NUMBER: _ClassVar[int]
+    TYPE_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     value: bytes
     version: str
     expires_at_ms: int
     value_length: int
     tag: int
-    def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., version: _Optional[str] = ..., expires_at_ms: _Optional[int] = ..., value_length: _Optional[int] = ..., tag: _Optional[int] = ...) -> None: ...
+    type: str
+    def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., version: _Optional[str] = ..., expires_at_ms: _Optional[int] = ..., value_length: _Optional[int] = ..., tag: _Optional[int] = ..., type: _Optional[str] = ...) -> None: ...
 
 class TxnRequest(_message.Message):
     __slots__ = ("keyspace", "compares", "success", "failure", "timeout_ms", "atomic")
