@@ -246,7 +246,33 @@ export interface KeyText {
   key_base64?: string;
 }
 
+export type CollectionType = "hash" | "list" | "set" | "zset" | "stream";
+export type ValueType = "string" | CollectionType;
+
+/** Which fields it has depends on the type of its collection. */
+export interface Element {
+  field?: string;
+  field_base64?: string;
+  value?: string;
+  value_base64?: string;
+  index?: number;
+  score?: string;
+  id?: string;
+  fields?: Element[];
+}
+
+/** A page of a collection. */
+export interface Collection {
+  type: CollectionType;
+  version: string;
+  expires_at_ms?: number;
+  size: number;
+  elements: Element[];
+  cursor: string | null;
+}
+
 export interface Item extends KeyText {
+  type: ValueType;
   value?: string;
   value_base64?: string;
   version: string;
@@ -262,6 +288,7 @@ export interface Page {
 export interface Replica {
   node: number;
   found?: boolean;
+  type?: ValueType;
   version?: string | null;
   value_length?: number;
   error?: string;

@@ -3,7 +3,7 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 
-import type { Failure, Node, Problems } from "./api";
+import type { Failure, Node, Problems, ValueType } from "./api";
 
 export type Health = "good" | "warning" | "bad" | "unknown";
 
@@ -26,6 +26,10 @@ export function toneOf(nodes: Node[], { problems, partitions }: Problems): Healt
 
 export function Dot({ health }: { health: Health }) {
   return <i class={`dot ${health}`} aria-hidden="true" />;
+}
+
+export function Badge({ type }: { type: ValueType }) {
+  return <span class={`badge ${type}`}>{type}</span>;
 }
 
 export function Status({ node }: { node: Node }) {

@@ -29,6 +29,12 @@ export function to(page: string, parameters: Record<string, string | undefined> 
   return `#/${page}${query ? `?${query}` : ""}`;
 }
 
+/** Goes there without a new entry in the history. */
+export function replace(address: string): void {
+  history.replaceState(null, "", address);
+  window.dispatchEvent(new HashChangeEvent("hashchange"));
+}
+
 export function go(address: string): void {
   location.hash = address;
 }

@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { join } from "node:path";
+import { after, before } from "node:test";
 
 import { chromium } from "playwright-core";
 
@@ -21,6 +22,19 @@ export async function launch() {
 
 export async function close() {
   await browser?.close();
+}
+
+/** Runs a cluster and a browser around the tests of a file, and hands `ready` a page first. */
+export function withBrowser(cluster, ready) {
+  before(async () => {
+    await cluster.start();
+    await launch();
+    await ready(await open());
+  });
+  after(async () => {
+    await close();
+    await cluster.stop();
+  });
 }
 
 export async function open(options = {}) {

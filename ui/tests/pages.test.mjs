@@ -5,9 +5,9 @@
 
 import assert from "node:assert/strict";
 import { rmSync } from "node:fs";
-import { after, before, test } from "node:test";
+import { test } from "node:test";
 
-import { PATIENCE_MS, close, complaints, launch, onEveryScreen, open, shoot } from "./browser.mjs";
+import { PATIENCE_MS, complaints, onEveryScreen, open, shoot, withBrowser } from "./browser.mjs";
 import { Cluster, until } from "./cluster.mjs";
 
 const PAGES = ["", "nodes", "keyspaces", "keys", "keys?ks=default&key=user%253A1", "repair", "activity", "log"];
@@ -15,15 +15,8 @@ const PAGES = ["", "nodes", "keyspaces", "keys", "keys?ks=default&key=user%253A1
 const cluster = new Cluster(process.env.KVORUM_BIN ?? "kvorum");
 let page;
 
-before(async () => {
-  await cluster.start();
-  await launch();
-  page = await open();
-});
-
-after(async () => {
-  await close();
-  await cluster.stop();
+withBrowser(cluster, (opened) => {
+  page = opened;
 });
 
 test("the front door leads to an overview that says all is well", async () => {

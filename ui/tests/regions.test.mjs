@@ -1,9 +1,9 @@
 // Regions in a real browser, against a real cluster.
 
 import assert from "node:assert/strict";
-import { after, before, test } from "node:test";
+import { test } from "node:test";
 
-import { close, complaints, launch, onEveryScreen, open, shoot } from "./browser.mjs";
+import { complaints, onEveryScreen, shoot, withBrowser } from "./browser.mjs";
 import { Cluster, until } from "./cluster.mjs";
 
 const cluster = new Cluster(process.env.KVORUM_BIN ?? "kvorum");
@@ -24,16 +24,9 @@ async function confirm(action) {
   await page.getByRole("dialog").waitFor({ state: "detached" });
 }
 
-before(async () => {
-  await cluster.start();
+withBrowser(cluster, async (opened) => {
+  page = opened;
   await settled();
-  await launch();
-  page = await open();
-});
-
-after(async () => {
-  await close();
-  await cluster.stop();
 });
 
 test("nodes show their region and zone", async () => {

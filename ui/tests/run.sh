@@ -6,6 +6,7 @@ cd "$(dirname "$0")/.."
 : "${KVORUM_BIN:=$(realpath "${CARGO_TARGET_DIR:-../target}")/release/kvorum}"
 export KVORUM_BIN
 node --test tests/pages.test.mjs
+node --test tests/keys.test.mjs
 node --test tests/control.test.mjs
 node --test tests/regions.test.mjs
 exec node --test tests/users.test.mjs

@@ -1,19 +1,22 @@
 // One key: its value, who holds which version, and changing it without overwriting somebody else's change.
 
-import { useState } from "preact/hooks";
+import { useMemo, useState } from "preact/hooks";
 
-import { Failure, type Item, type Keyspace, type Replica, ask, get } from "../api";
+import { type Collection, Failure, type Item, type Keyspace, type Replica, ask, get } from "../api";
 import { asText, hexDump, inPath, ofJson, ofText, shown } from "../bytes";
 import { type Draft, draftHint, fromDraft, toDraft } from "../draft";
 import { dateTime, exact, many, span, stampedMs } from "../format";
-import { Choice, Dot, Sure, Trouble, useFocus } from "../parts";
+import { indented } from "../json";
+import { Badge, Choice, Dot, Sure, Trouble, useFocus } from "../parts";
 import { usePoll } from "../poll";
 import { go } from "../route";
+import { Elements } from "./collection";
 
 /** What is drawn of a long value. */
 const MOST_SHOWN = 256 * 1024;
 
 interface Stored {
+  type: "string";
   bytes: Uint8Array<ArrayBuffer>;
   version: string;
   expiresAtMs: number | null;
@@ -27,15 +30,19 @@ interface Props {
   address: (key: Uint8Array) => string;
 }
 
-const pathOf = (keyspace: Keyspace, key: Uint8Array) =>
-  `/v1/keyspaces/${encodeURIComponent(keyspace.name)}/keys/${inPath(key)}`;
+const pathOf = (keyspace: Keyspace, key: Uint8Array, route: "keys" | "collections" = "keys") =>
+  `/v1/keyspaces/${encodeURIComponent(keyspace.name)}/${route}/${inPath(key)}`;
 
 /** What is stored now; nothing if there is no value. */
-async function read(path: string, signal?: AbortSignal): Promise<Stored | null> {
+async function read(keyspace: Keyspace, key: Uint8Array, signal?: AbortSignal): Promise<Stored | Collection | null> {
   try {
-    const item = await get<Item>(path, signal);
+    const item = await get<Item>(pathOf(keyspace, key), signal).catch((error: unknown) => {
+      if (!(error instanceof Failure && error.code === "WRONGTYPE")) throw error;
+      return get<Collection>(`${pathOf(keyspace, key, "collections")}?limit=1`, signal);
+    });
+    if ("elements" in item) return item;
     const bytes = ofJson(item.value, item.value_base64);
-    return { bytes, version: item.version, expiresAtMs: item.expires_at_ms ?? null };
+    return { type: "string", bytes, version: item.version, expiresAtMs: item.expires_at_ms ?? null };
   } catch (error) {
     if (error instanceof Failure && error.code === "NOTFOUND") return null;
     throw error;
@@ -45,7 +52,7 @@ async function read(path: string, signal?: AbortSignal): Promise<Stored | null> 
 export function Key({ keyspace, name, back, address }: Props) {
   const [editing, setEditing] = useState(name === null);
   const path = name ? pathOf(keyspace, name) : "";
-  const { data: stored, failure, refresh } = usePoll(path, 3000, async (signal) => (name ? read(path, signal) : null));
+  const { data: stored, failure, refresh } = usePoll(path, 3000, async (signal) => (name ? read(keyspace, name, signal) : null));
   const done = (key: Uint8Array) => {
     setEditing(false);
     refresh();
@@ -59,14 +66,22 @@ export function Key({ keyspace, name, back, address }: Props) {
           ←
         </a>
         <h2>{name ? <code>{shown(name)}</code> : `New key in ${keyspace.name}`}</h2>
+        {stored && <Badge type={stored.type} />}
       </header>
       <Trouble failure={failure} />
       {editing ? (
-        <Editor keyspace={keyspace} name={name} stored={stored ?? null} onDone={done} onCancel={() => (name ? setEditing(false) : go(back))} />
+        <Editor keyspace={keyspace} name={name} stored={stored?.type === "string" ? stored : null} onDone={done} onCancel={() => (name ? setEditing(false) : go(back))} />
       ) : (
         name && stored !== undefined && (
           <>
-            {stored ? <Value stored={stored} /> : <p class="notice">This key has no value.</p>}
+            {!stored && <p class="notice">This key has no value.</p>}
+            {stored?.type === "string" && <Value stored={stored} />}
+            {stored && stored.type !== "string" && (
+              <>
+                <Elements key={stored.type} path={pathOf(keyspace, name, "collections")} summary={stored} />
+                <Facts version={stored.version} expires={stored.expires_at_ms ?? null} />
+              </>
+            )}
             <Actions keyspace={keyspace} name={name} stored={stored} onEdit={() => setEditing(true)} onDone={() => done(name)} />
             <Replicas path={path} />
           </>
@@ -80,14 +95,13 @@ type View = "text" | "json" | "hex";
 
 function Value({ stored }: { stored: Stored }) {
   const text = asText(stored.bytes);
-  const json = text === null ? null : pretty(text);
+  const json = useMemo(() => (text === null ? null : indented(text, MOST_SHOWN)), [text]);
   const [chosen, setChosen] = useState<View>();
   const usual: View = text === null ? "hex" : json === null ? "text" : "json";
   const possible = (view: View) => view === "hex" || (view === "json" ? json !== null : text !== null);
   const view = chosen && possible(chosen) ? chosen : usual;
   const options = ([["text", "Text"], ["json", "JSON"], ["hex", "Hex"]] as const).filter(([one]) => possible(one));
   const content = view === "hex" ? hexDump(stored.bytes, MOST_SHOWN / 4) : view === "json" ? json : text;
-  const expires = stored.expiresAtMs;
   return (
     <>
       <div class="heading">
@@ -96,35 +110,28 @@ function Value({ stored }: { stored: Stored }) {
       </div>
       <pre class="value" tabIndex={0}>{(content ?? "").slice(0, MOST_SHOWN)}</pre>
       {(content ?? "").length > MOST_SHOWN && <p class="muted">Only the beginning is shown.</p>}
-      <dl class="facts">
-        <dt>Written</dt>
-        <dd>{dateTime(stampedMs(stored.version))}</dd>
-        <dt>Version</dt>
-        <dd><code>{stored.version}</code></dd>
-        <dt>Expires</dt>
-        <dd>{expires ? `in ${span((expires - Date.now()) / 1000)}, ${dateTime(expires)}` : "never"}</dd>
-      </dl>
+      <Facts version={stored.version} expires={stored.expiresAtMs} />
     </>
   );
 }
 
-/** A document with indentation, if it is an object or a list and loses nothing by it. */
-function pretty(text: string): string | null {
-  if (!/^\s*[[{]/.test(text)) return null;
-  try {
-    const parsed: unknown = JSON.parse(text);
-    // Numbers beyond 2^53 and keys that are there twice would change.
-    const squeezed = (json: string) => json.replace(/\s+/g, "");
-    return squeezed(JSON.stringify(parsed)) === squeezed(text) ? JSON.stringify(parsed, null, 2) : null;
-  } catch {
-    return null;
-  }
+function Facts({ version, expires }: { version: string; expires: number | null }) {
+  return (
+    <dl class="facts">
+      <dt>Written</dt>
+      <dd>{dateTime(stampedMs(version))}</dd>
+      <dt>Version</dt>
+      <dd><code>{version}</code></dd>
+      <dt>Expires</dt>
+      <dd>{expires ? `in ${span((expires - Date.now()) / 1000)}, ${dateTime(expires)}` : "never"}</dd>
+    </dl>
+  );
 }
 
 function Actions({ keyspace, name, stored, onEdit, onDone }: {
   keyspace: Keyspace;
   name: Uint8Array;
-  stored: Stored | null;
+  stored: Stored | Collection | null;
   onEdit: () => void;
   onDone: () => void;
 }) {
@@ -150,9 +157,11 @@ function Actions({ keyspace, name, stored, onEdit, onDone }: {
         <Sure question="Delete this key on all nodes?" action="Delete" onYes={remove} onNo={() => setAsking(false)} />
       ) : (
         <>
-          <button type="button" onClick={onEdit}>
-            {stored ? "Edit" : "Write a value"}
-          </button>
+          {(!stored || stored.type === "string") && (
+            <button type="button" onClick={onEdit}>
+              {stored ? "Edit" : "Write a value"}
+            </button>
+          )}
           {stored && (
             <button type="button" class="quiet" onClick={() => setAsking(true)}>
               Delete …
@@ -194,15 +203,19 @@ function Editor({ keyspace, name, stored, onDone, onCancel }: {
     const headers: Record<string, string> = { "Content-Type": "application/octet-stream" };
     if (strong && base) headers["If-Match"] = `"${base.version}"`;
     else if (strong) headers["If-None-Match"] = "*";
+    const conflict = (present: Stored | Collection | null) => {
+      if (!present || present.type === "string") setTheirs(present);
+      else setFailure(`Nothing was saved: this key holds a ${present.type}. Delete it first to store a string.`);
+    };
     try {
       // An eventual keyspace takes no condition: all that can be done is to look just before.
-      const present = strong ? base : await read(path);
-      if (present?.version !== base?.version) return setTheirs(present);
+      const present = strong ? base : await read(keyspace, bytes);
+      if (present?.version !== base?.version) return conflict(present);
       const query = ttl ? `?ttl_ms=${Math.round(Number(ttl) * 1000)}` : "";
       await ask(`${path}${query}`, { method: "PUT", headers, body: ofText(fromDraft(draft)) });
       onDone(bytes);
     } catch (error) {
-      if (error instanceof Failure && error.status === 412) setTheirs(await read(path).catch(() => null));
+      if (error instanceof Failure && error.status === 412) conflict(await read(keyspace, bytes).catch(() => null));
       else setFailure((error as Error).message);
     }
   };
@@ -312,6 +325,7 @@ function Replicas({ path }: { path: string }) {
 }
 
 function words(replica: Replica, same: boolean): string {
-  const what = replica.found ? `${exact(replica.value_length ?? 0)} bytes` : replica.version ? "deleted" : "nothing";
+  const held = replica.type && replica.type !== "string" ? replica.type : `${exact(replica.value_length ?? 0)} bytes`;
+  const what = replica.found ? held : replica.version ? "deleted" : "nothing";
   return same ? what : `${what}, stale`;
 }

@@ -1,0 +1,101 @@
+// The elements of a hash, list, set, sorted set or stream, a page at a time and read-only.
+
+import type { JSX } from "preact";
+import { useMemo, useState } from "preact/hooks";
+
+import { type Collection, type CollectionType, type Element, get } from "../api";
+import { asText, ofJson, shown } from "../bytes";
+import { many, size } from "../format";
+import { indented } from "../json";
+import { Choice, type Column, Empty, Table, Trouble } from "../parts";
+import { usePoll } from "../poll";
+
+const PAGE = 50;
+/** Bytes or characters that are drawn of one element. */
+const MOST_SHOWN = 16 * 1024;
+
+const NOUNS: Record<CollectionType, [one: string, several: string]> = {
+  hash: ["field", "fields"],
+  list: ["element", "elements"],
+  set: ["member", "members"],
+  zset: ["member", "members"],
+  stream: ["entry", "entries"],
+};
+
+type View = "json" | "text";
+
+/** `path` is the collection's route. `summary` is its latest first page, which has the size. */
+export function Elements({ path, summary }: { path: string; summary: Collection }): JSX.Element {
+  // The cursors that led to this page; the first page has none.
+  const [cursors, setCursors] = useState<string[]>([]);
+  const [view, setView] = useState<View>("json");
+  const address = `${path}?limit=${PAGE}&cursor=${encodeURIComponent(cursors.at(-1) ?? "")}`;
+  const { data: page, failure } = usePoll(address, 3000, (signal) => get<Collection>(address, signal));
+  const next = page?.cursor;
+  return (
+    <>
+      <div class="heading">
+        <Choice<View> label="Show as" options={[["text", "Text"], ["json", "JSON"]]} value={view} onChange={setView} />
+        <span class="muted">{many(summary.size, ...NOUNS[summary.type])}</span>
+      </div>
+      <Trouble failure={failure} />
+      {page && page.elements.length > 0 && (
+        <div key={address} class="elements" tabIndex={0}>
+          <Table label="Elements" columns={columns(page.type, view)} rows={page.elements} id={(one) => page.elements.indexOf(one)} />
+        </div>
+      )}
+      {page?.elements.length === 0 && <Empty>No elements on this page.</Empty>}
+      {(next || cursors.length > 0) && (
+        <div class="actions">
+          <button type="button" disabled={cursors.length === 0} onClick={() => setCursors(cursors.slice(0, -1))}>
+            Previous
+          </button>
+          <button type="button" disabled={!next} onClick={() => next && setCursors([...cursors, next])}>
+            Next
+          </button>
+          <span class="muted">Page {cursors.length + 1}</span>
+        </div>
+      )}
+    </>
+  );
+}
+
+function columns(type: CollectionType, view: View): Column<Element>[] {
+  const value = (one: Element): JSX.Element => <Value element={one} view={view} />;
+  switch (type) {
+    case "hash":
+      return [{ name: "Field", cell: field }, { name: "Value", cell: value }];
+    case "list":
+      return [{ name: "Index", cell: (one) => one.index }, { name: "Value", cell: value }];
+    case "set":
+      return [{ name: "Member", cell: value }];
+    case "zset":
+      return [{ name: "Member", cell: value }, { name: "Score", figure: true, cell: (one) => one.score }];
+    case "stream": {
+      const fields = (entry: Element): JSX.Element => (
+        <dl class="facts">{entry.fields?.map((one) => [<dt key="field">{field(one)}</dt>, <dd key="value">{value(one)}</dd>])}</dl>
+      );
+      return [{ name: "ID", cell: (one) => <code>{one.id}</code> }, { name: "Fields", cell: fields }];
+    }
+  }
+}
+
+function field(element: Element): JSX.Element {
+  const bytes = ofJson(element.field, element.field_base64);
+  return <code>{shown(bytes.subarray(0, MOST_SHOWN))}{bytes.length > MOST_SHOWN && " …"}</code>;
+}
+
+function Value({ element: { value, value_base64: base64 }, view }: { element: Element; view: View }): JSX.Element {
+  const { content, length } = useMemo(() => {
+    const bytes = ofJson(value, base64);
+    const text = asText(bytes);
+    if (text === null) return { content: shown(bytes.subarray(0, MOST_SHOWN + 1)), length: bytes.length };
+    return { content: (view === "json" && indented(text, MOST_SHOWN)) || text, length: bytes.length };
+  }, [value, base64, view]);
+  return (
+    <div>
+      {length === 0 ? <span class="muted">empty</span> : <pre>{content.slice(0, MOST_SHOWN)}</pre>}
+      {content.length > MOST_SHOWN && <p class="muted">Only the beginning of {size(length)} is shown.</p>}
+    </div>
+  );
+}

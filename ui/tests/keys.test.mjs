@@ -1,0 +1,132 @@
+// The key browser in a real browser, against a real cluster: types, collections, groups and JSON.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+
+import { PATIENCE_MS, complaints, onEveryScreen, withBrowser } from "./browser.mjs";
+import { Cluster, until } from "./cluster.mjs";
+
+const cluster = new Cluster(process.env.KVORUM_BIN ?? "kvorum");
+let page;
+
+withBrowser(cluster, (opened) => {
+  page = opened;
+});
+
+const redis = (...words) => cluster.redis(1, ...words);
+const address = (key) => cluster.ui(1, `keys?key=${encodeURIComponent(encodeURIComponent(key))}`);
+const button = (name) => page.getByRole("button", { name, exact: true });
+const store = (key, body) => fetch(`http://127.0.0.1:${cluster.ports(1).http}/v1/keyspaces/default/keys/${key}`, { method: "PUT", body });
+
+/** Waits until the elements with this selector have exactly these texts. */
+async function shows(selector, expected) {
+  const texts = () => page.locator(selector).allTextContents();
+  const same = async () => JSON.stringify(await texts()) === JSON.stringify(expected);
+  await until(selector, PATIENCE_MS, same).catch(async () => assert.deepEqual(await texts(), expected));
+}
+
+test("keys are grouped by prefix, level by level", async () => {
+  for (const key of ["app:user:10", "app:user:2", "app:conf/db", "app:conf/ui", "app:one:only", "app:", "alone", "%ff:1", "%ff:2"]) {
+    assert.ok((await store(key, "v")).ok);
+  }
+  await page.goto(cluster.ui(1, "keys"));
+  await shows(".list code", ["app:", "\\xff:1", "\\xff:2", "alone"]);
+  await page.getByRole("link", { name: "app: 6 keys" }).click();
+  await shows(".list code", ["app:conf/", "app:user:", "app:", "app:one:only"]);
+  await page.getByRole("link", { name: "app:user: 2 keys" }).click();
+  await page.getByRole("link", { name: "app:user:2" }).click();
+  await shows(".list code", ["app:user:2", "app:user:10"]);
+  assert.equal(await page.getByRole("searchbox").inputValue(), "app:user:");
+  await page.getByRole("navigation", { name: "Prefix" }).getByRole("link", { name: "app:" }).click();
+  await shows(".group code", ["app:conf/", "app:user:"]);
+  await button("Flat").click();
+  await shows(".list code", ["app:", "app:conf/db", "app:conf/ui", "app:one:only", "app:user:2", "app:user:10"]);
+  await page.goBack();
+  await shows(".list code", ["app:user:2", "app:user:10"]);
+  await page.getByRole("searchbox").fill("");
+  await page.getByRole("searchbox").pressSequentially("app:conf/d");
+  await shows(".list code", ["app:conf/db"]);
+});
+
+test("a group says when its count is incomplete", async () => {
+  assert.equal(redis("mset", ...Array.from({ length: 1200 }, (_, n) => [`many:${n}`, "v"]).flat()), "OK");
+  await page.goto(cluster.ui(1, "keys?prefix=many"));
+  await shows(".group span", ["at least 1\u202f000 keys"]);
+  await button("Show more").click();
+  await shows(".group span", ["1\u202f200 keys"]);
+});
+
+test("JSON is indented with its numbers, escapes and repeated keys as stored, and saved as it was", async () => {
+  const stored = String.raw`{"id":12345678901234567890,"id":1.50,"s":"a \"{,:\u00e9\\","e":[ ],"n":[{"x":1e999}]}`;
+  await store("document", stored);
+  await page.goto(address("document"));
+  const lines = ['"id": 12345678901234567890,', '"id": 1.50,', String.raw`"s": "a \"{,:\u00e9\\",`, '"e": [],', '"n": [', "  {", '    "x": 1e999', "  }", "]"];
+  await shows("pre", [`{\n  ${lines.join("\n  ")}\n}`]);
+  await button("Edit").click();
+  await button("Save").click();
+  await button("Edit").waitFor();
+  assert.equal(redis("get", "document"), stored);
+  await store("deep", "[".repeat(100_000) + "]".repeat(100_000));
+  await page.goto(address("deep"));
+  await page.getByText("Only the beginning is shown.").waitFor();
+});
+
+test("each type has a badge, its size and its elements, which are no markup", async () => {
+  const markup = "<img src=x>";
+  for (const [type, command, words, count, cells] of [
+    ["hash", "hset", [markup, '{"n":9007199254740993}'], "1 field", [markup, '{\n  "n": 9007199254740993\n}']],
+    ["list", "rpush", [markup, ""], "2 elements", ["0", markup, "1", "empty"]],
+    ["set", "sadd", [markup], "1 member", [markup]],
+    ["zset", "zadd", ["inf", "last", "1.5", markup], "2 members", [markup, "1.5", "last", "inf"]],
+    ["stream", "xadd", ["7-1", "to", markup, "job", "[1]"], "1 entry", ["7-1", `to${markup}job[\n  1\n]`]],
+  ]) {
+    redis(command, `typed:${type}`, ...words);
+    await page.goto(cluster.ui(1, `keys?prefix=typed:${type}`));
+    await page.getByRole("link", { name: `typed:${type} ${type}` }).click();
+    await shows(".elements td", cells);
+    await shows(".key .badge", [type]);
+    await page.getByText(count, { exact: true }).waitFor();
+    assert.equal(await page.locator("main img").count(), 0);
+    assert.equal(await button("Edit").count(), 0);
+  }
+  await button("Text").click();
+  await shows(".elements pre", [markup, "[1]"]);
+});
+
+test("a collection is paged, follows changes and shows its TTL", async () => {
+  const values = Array.from({ length: 120 }, (_, n) => `v${n}`);
+  redis("rpush", "queue", ...values);
+  redis("expire", "queue", "36000");
+  await page.goto(address("queue"));
+  await shows(".elements pre", values.slice(0, 50));
+  await page.getByText(/^in (9|10) h, /).waitFor();
+  await button("Next").click();
+  await button("Next").click();
+  await shows(".elements pre", values.slice(100));
+  assert.ok(await button("Next").isDisabled());
+  await button("Previous").click();
+  redis("lpop", "queue");
+  await shows(".elements pre", values.slice(51, 101));
+  await page.getByText("119 elements").waitFor();
+});
+
+test("the editor never replaces a collection, which can be deleted", async () => {
+  await page.goto(cluster.ui(1, "keys?new=1"));
+  await page.getByRole("textbox", { name: "Key" }).fill("queue");
+  await button("Save").click();
+  await page.getByText("Nothing was saved: this key holds a list.").waitFor();
+  assert.equal(redis("llen", "queue"), "119");
+  await page.goto(address("queue"));
+  await button("Delete …").click();
+  await button("Delete").click();
+  await page.getByText("This key has no value.").waitFor();
+  assert.equal(redis("exists", "queue"), "0");
+});
+
+test("groups and collections fit on wide and narrow screens", async () => {
+  redis("hset", "typed:hash", "long".repeat(40), "x".repeat(400), "name", "Ada");
+  const opened = (type) => [`keys-${type}`, `${address(`typed:${type}`)}&prefix=typed:`];
+  await onEveryScreen([["keys-groups", cluster.ui(1, "keys?prefix=app:")], ...["hash", "zset", "stream"].map(opened)]);
+});
+
+test("no page has complained", () => assert.deepEqual(complaints, []));
