@@ -19,7 +19,7 @@ use self::hot_keys::HotKeys;
 use self::latencies::Latencies;
 use self::meters::{Ending, Meters};
 pub(crate) use self::request::RequestSummary;
-use self::request::{Batch, Kind, Traced, key_of};
+use self::request::{Batch, Kind, Traced, blocks, key_of};
 use self::slow::SlowRequests;
 use self::times::{Spent, Times};
 use crate::activity::Activity;
@@ -94,8 +94,8 @@ impl Recorder {
             return self.batch_answered(asked, batch, outcome, now);
         }
         let (error, took) = (outcome.as_ref().err(), now.mono.since(asked.arrived));
-        self.count(asked.kind, asked.is_write, error, took);
-        if self.slow.is_slow(took) {
+        self.count(asked.kind, asked.is_write, error, (!asked.blocks).then_some(took));
+        if !asked.blocks && self.slow.is_slow(took) {
             self.slow.add(asked, took, error.map(Error::code), now.wall_ms);
         }
         if let Some(traced) = &asked.traced {
@@ -161,9 +161,10 @@ impl Recorder {
             }
             let consistency = batch.consistency.filter(|level| !(is_write && level.is_of_reads()));
             self.meters.arrived(consistency);
-            self.count(Kind::of(op), is_write, error, took);
+            let latency = (!blocks(op)).then_some(took);
+            self.count(Kind::of(op), is_write, error, latency);
             let summary = || RequestSummary::of(asked.keyspace, op, asked.arrived, asked.taken);
-            if self.slow.is_slow(took) {
+            if latency.is_some() && self.slow.is_slow(took) {
                 self.slow.add(&summary(), took, error.map(Error::code), now.wall_ms);
             }
             if let Some(context) = self.tracer.as_ref().and_then(Tracer::sample_session) {
@@ -173,7 +174,7 @@ impl Recorder {
         }
     }
 
-    fn count(&mut self, kind: Kind, is_write: bool, error: Option<&Error>, took: Duration) {
+    fn count(&mut self, kind: Kind, is_write: bool, error: Option<&Error>, took: Option<Duration>) {
         self.writes += u64::from(is_write);
         self.reads += u64::from(!is_write);
         let ending = match error {
@@ -183,7 +184,9 @@ impl Recorder {
         };
         self.failures += u64::from(ending == Ending::Failed);
         self.meters.count(kind, ending, took);
-        self.latencies.add(took);
+        if let Some(took) = took {
+            self.latencies.add(took);
+        }
     }
 
     fn trace(&self, context: SpanContext, request: &Request, taken: Mono) -> Box<Traced> {

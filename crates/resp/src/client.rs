@@ -7,10 +7,11 @@ use kvorum_core::{Consistency, Error, KeyspaceId, Layout, Mode, Slot};
 use kvorum_node::NodeView;
 
 use crate::arg::Arg;
-use crate::clients::Entry;
+use crate::clients::{Activity, Entry};
 use crate::database::{Selection, unassigned_number};
 use crate::error::ErrorReply;
 use crate::queue::Target;
+use crate::subscriptions::Subscriptions;
 use crate::transactions::{Transaction, Watched};
 
 /// The `CLIENT REPLY` mode.
@@ -48,13 +49,17 @@ pub(crate) struct Client {
     pub(crate) last_acked: usize,
     /// The slots whose last command was answered with MOVED.
     pub(crate) redirected: BTreeSet<Slot>,
+    /// Its channels and patterns.
+    pub(crate) subscriptions: Subscriptions,
+    /// The name of its last command.
+    pub(crate) last_command: Option<&'static str>,
     /// How it appears in `CLIENT LIST`.
     pub(crate) entry: Arc<Entry>,
 }
 
 impl Client {
     /// The settings of a new connection.
-    pub(crate) const fn new(entry: Arc<Entry>) -> Client {
+    pub(crate) fn new(entry: Arc<Entry>) -> Client {
         Client {
             selection: Selection::Number(0),
             orphaned: false,
@@ -67,6 +72,8 @@ impl Client {
             watched: Vec::new(),
             last_acked: 0,
             redirected: BTreeSet::new(),
+            subscriptions: Subscriptions::default(),
+            last_command: None,
             entry,
         }
     }
@@ -80,6 +87,16 @@ impl Client {
             profile.protocol = 2;
         });
         *self = Client::new(Arc::clone(&self.entry));
+    }
+
+    /// Updates its line in `CLIENT LIST`; `more` adds what only the session knows.
+    pub(crate) fn note_activity(&self, more: impl FnOnce(&mut Activity)) {
+        let mut activity = self.entry.activity();
+        activity.command = self.last_command;
+        activity.subscriptions = self.subscriptions.counts();
+        activity.multi = self.transaction.as_ref().map(Transaction::commands);
+        activity.read_only = self.by_any_replica;
+        more(&mut activity);
     }
 
     /// Lets the transaction that it has begun come to nothing, because of an error.

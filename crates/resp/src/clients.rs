@@ -1,12 +1,15 @@
-//! The connections of this node, as `CLIENT LIST` shows them.
+//! The connections of a port, as `CLIENT LIST` shows them.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::task::Waker;
 
 use crate::arg::Arg;
+use crate::blocking::Unblock;
+use crate::subscriptions::Counts;
 
 /// Rarely changing metadata of a connection.
 #[derive(Clone, Debug)]
@@ -25,19 +28,73 @@ pub(crate) struct Profile {
     pub(crate) protocol: i64,
 }
 
+/// What a connection is doing.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Activity {
+    /// Its last command.
+    pub(crate) command: Option<&'static str>,
+    pub(crate) subscriptions: Counts,
+    /// The number of commands queued since MULTI.
+    pub(crate) multi: Option<usize>,
+    /// It waits in a blocking command.
+    pub(crate) blocked: bool,
+    /// It has sent READONLY.
+    pub(crate) read_only: bool,
+    /// Bytes of commands that are not answered yet.
+    pub(crate) input_bytes: usize,
+    /// Bytes of replies and messages that are not written yet.
+    pub(crate) output_bytes: usize,
+}
+
+/// What another connection asks of this one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Interrupt {
+    /// End the blocking command.
+    Unblock(Unblock),
+    /// Close the connection.
+    Kill,
+}
+
 /// One connection.
 #[derive(Debug)]
 pub(crate) struct Entry {
     /// Its number, counted from one since the node started.
     pub(crate) id: u64,
     /// Where it comes from.
-    address: SocketAddr,
+    pub(crate) address: SocketAddr,
+    /// The waker of its session, and the address that it has connected to.
+    attached: OnceLock<(Waker, SocketAddr)>,
     opened_ms: AtomicU64,
     active_ms: AtomicU64,
     profile: Mutex<Profile>,
+    activity: Mutex<Activity>,
+    interrupt: Mutex<Option<Interrupt>>,
 }
 
 impl Entry {
+    pub(crate) fn attach(&self, waker: Waker, local: SocketAddr) {
+        self.attached.get_or_init(|| (waker, local));
+    }
+
+    /// The waker of its session.
+    pub(crate) fn waker(&self) -> Waker {
+        self.attached.get().map_or(Waker::noop(), |(waker, _)| waker).clone()
+    }
+
+    pub(crate) fn local_address(&self) -> String {
+        self.attached.get().map(|(_, local)| local.to_string()).unwrap_or_default()
+    }
+
+    /// Wakes its session with a request.
+    pub(crate) fn interrupt(&self, interrupt: Interrupt) {
+        *lock(&self.interrupt) = Some(interrupt);
+        self.waker().wake();
+    }
+
+    pub(crate) fn take_interrupt(&self) -> Option<Interrupt> {
+        lock(&self.interrupt).take()
+    }
+
     /// Notes that bytes arrived at `wall_ms`.
     pub(crate) fn active(&self, wall_ms: u64) {
         if self.active_ms.swap(wall_ms, Ordering::Relaxed) == 0 {
@@ -47,33 +104,57 @@ impl Entry {
 
     /// Changes what the connection tells about itself.
     pub(crate) fn edit(&self, change: impl FnOnce(&mut Profile)) {
-        change(&mut self.profile.lock().unwrap_or_else(PoisonError::into_inner));
+        change(&mut lock(&self.profile));
     }
 
     /// What the connection tells about itself.
     pub(crate) fn profile(&self) -> Profile {
-        self.profile.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.profile).clone()
     }
 
-    /// Adds its line, in the form of redis-server, to `text`. Figures that do not exist here are
-    /// left out.
-    pub(crate) fn describe(&self, server_port: u16, wall_ms: u64, text: &mut String) {
-        let profile = self.profile();
+    /// What the connection is doing.
+    pub(crate) fn activity(&self) -> MutexGuard<'_, Activity> {
+        lock(&self.activity)
+    }
+
+    /// Adds its line, in the form of redis-server, to `text`. Figures that do not exist here are 0,
+    /// and `fd` is -1.
+    pub(crate) fn describe(&self, wall_ms: u64, text: &mut String) {
+        let (profile, activity) = (self.profile(), *self.activity());
+        let Activity { subscriptions, input_bytes, output_bytes, .. } = activity;
         let since = |then: &AtomicU64| {
             let then = then.load(Ordering::Relaxed);
             if then == 0 { 0 } else { wall_ms.saturating_sub(then) / 1000 }
         };
+        let flags = [
+            ('P', subscriptions.any()),
+            ('x', activity.multi.is_some()),
+            ('b', activity.blocked),
+            ('r', activity.read_only),
+        ];
+        let flags: String = flags.iter().filter(|(_, set)| *set).map(|(flag, _)| flag).collect();
         // Writing to a string cannot fail.
         let _ = writeln!(
             text,
-            "id={} addr={} laddr=:{server_port} name={} age={} idle={} flags=N db={} multi=-1 \
-             user={} redir=-1 resp={} lib-name={} lib-ver={}",
+            "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={} db={} sub={} psub={} \
+             ssub={} multi={} qbuf={input_bytes} qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 \
+             obl=0 oll=0 omem={output_bytes} tot-mem={} events={} cmd={} user={} redir=-1 resp={} \
+             lib-name={} lib-ver={}",
             self.id,
             self.address,
+            self.local_address(),
             profile.name.text(),
             since(&self.opened_ms),
             since(&self.active_ms),
+            if flags.is_empty() { "N" } else { &flags },
             profile.database,
+            subscriptions.channels,
+            subscriptions.patterns,
+            subscriptions.shards,
+            activity.multi.map_or_else(|| "-1".to_owned(), |queued| queued.to_string()),
+            input_bytes + output_bytes,
+            if output_bytes > 0 { "rw" } else { "r" },
+            activity.command.unwrap_or("NULL"),
             profile.user.text(),
             profile.protocol,
             profile.library.text(),
@@ -107,7 +188,10 @@ impl Clients {
             address,
             opened_ms: AtomicU64::new(0),
             active_ms: AtomicU64::new(0),
+            attached: OnceLock::new(),
             profile: Mutex::new(profile),
+            activity: Mutex::default(),
+            interrupt: Mutex::default(),
         });
         self.lock().insert(id, Arc::clone(&entry));
         entry
@@ -123,17 +207,21 @@ impl Clients {
         self.opened.load(Ordering::Relaxed)
     }
 
-    /// How many connections are open.
-    pub(crate) fn count(&self) -> usize {
-        self.lock().len()
-    }
-
     /// The open connections, oldest first.
     pub(crate) fn list(&self) -> Vec<Arc<Entry>> {
         self.lock().values().cloned().collect()
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<u64, Arc<Entry>>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    /// The connection with a number, if it is open.
+    pub(crate) fn get(&self, id: u64) -> Option<Arc<Entry>> {
+        self.lock().get(&id).cloned()
     }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Entry>>> {
+        lock(&self.open)
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -8,6 +8,7 @@ use crate::client::{Client, Replies};
 use crate::database::name_of;
 use crate::encoder::Version;
 use crate::error::{ErrorReply, layout_unknown};
+use crate::pubsub;
 use crate::queue::Finish;
 
 /// The version of redis-server whose behaviour clients may expect; they look at it to decide
@@ -17,6 +18,11 @@ pub(crate) const REDIS_VERSION: &str = "7.0.15";
 /// `PING [message]`
 pub(crate) fn ping(call: &mut Call<'_, '_>) -> Handled {
     match &*call.args {
+        [_] | [_, _] if pubsub::is_restricted(call) => {
+            call.reply.array(2);
+            call.reply.bulk(b"pong");
+            call.reply.bulk(call.args.get(1).map_or(&[], Arg::as_slice));
+        }
         [_] => call.reply.simple("PONG"),
         [_, message] => call.reply.bulk(message.as_slice()),
         _ => return Err(ErrorReply::arity("ping")),
@@ -176,46 +182,6 @@ pub(crate) fn client_setinfo(call: &mut Call<'_, '_>) -> Handled {
         *(if name { &mut profile.library } else { &mut profile.library_version }) = value;
     });
     call.simple("OK")
-}
-
-/// `CLIENT INFO`
-pub(crate) fn client_info(call: &mut Call<'_, '_>) -> Handled {
-    let wall_ms = call.calls.now().wall_ms;
-    let mut text = String::new();
-    call.client.entry.describe(call.server.port, wall_ms, &mut text);
-    call.reply.text(&text);
-    Ok(Step::Replied)
-}
-
-/// `CLIENT LIST [TYPE normal|master|replica|pubsub] [ID id [id …]]`
-pub(crate) fn client_list(call: &mut Call<'_, '_>) -> Handled {
-    let mut entries = call.server.clients.list();
-    match call.args_from(2) {
-        [] => {}
-        [word, kind] if word.is("TYPE") => match kind {
-            kind if kind.is("normal") => {}
-            kind if ["master", "slave", "replica", "pubsub"].iter().any(|name| kind.is(name)) => {
-                entries.clear();
-            }
-            kind => {
-                return Err(ErrorReply::err(format!("Unknown client type '{}'", kind.text())));
-            }
-        },
-        [word, ids @ ..] if word.is("ID") && !ids.is_empty() => {
-            let ids: Option<Vec<i64>> = ids.iter().map(Arg::integer).collect();
-            let ids = ids.filter(|ids| ids.iter().all(|&id| id > 0));
-            let ids = ids.ok_or_else(|| ErrorReply::err("Invalid client ID"))?;
-            entries.retain(|entry| ids.iter().any(|&id| u64::try_from(id) == Ok(entry.id)));
-        }
-        _ => return Err(ErrorReply::syntax()),
-    }
-    let wall_ms = call.calls.now().wall_ms;
-    let mut text = String::new();
-    for entry in entries {
-        entry.describe(call.server.port, wall_ms, &mut text);
-    }
-    call.reply.text(&text);
-    Ok(Step::Replied)
 }
 
 /// `CLIENT REPLY ON|OFF|SKIP`

@@ -8,7 +8,7 @@ use crate::client::Client;
 use crate::error::ErrorReply;
 use crate::parser::{self, Rejection};
 use crate::table::{COMMANDS, Command, Run, index_of};
-use crate::{introspection, permission, plan, redirect, strong_only, transactions};
+use crate::{introspection, permission, plan, pubsub, redirect, strong_only, transactions};
 
 /// Bytes of an unknown command that its error repeats.
 const EXCERPT: usize = 128;
@@ -120,7 +120,7 @@ pub(crate) fn handle(call: &mut Call<'_, '_>) -> Handled {
 
 /// Whether a command must not start before the earlier ones have replied.
 pub(crate) fn must_wait(command: &Command, client: &Client) -> bool {
-    command.blocks && client.transaction.is_none()
+    (command.blocks && client.transaction.is_none()) || pubsub::must_wait(command, client)
 }
 
 /// Whether nodes of older releases would not understand what a command sends.
@@ -142,6 +142,7 @@ fn needs_collections(call: &Call<'_, '_>) -> bool {
 /// Checks that the user may run the command, and that it can run here.
 fn admit(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
     permission::check(call)?;
+    pubsub::check_restriction(call)?;
     // EXEC checks for itself, because it must end the transaction.
     if let Some(error) = call.client.missing_keyspace()
         && call.command.touches_data()

@@ -2,10 +2,11 @@
 
 use bytes::Bytes;
 use kvorum_commands::{Plan, Spec, parse_integer};
-use kvorum_core::Command;
+use kvorum_core::{Action, Command, Op, Step};
 use kvorum_node::NodeView;
 
 use crate::error::ErrorReply;
+use crate::script_cache;
 
 /// Characters of a SHA-1 in hex.
 const SHA_LEN: usize = 40;
@@ -37,15 +38,20 @@ pub(crate) fn plan(
         let sha = Bytes::from(kvorum_script::sha1(script));
         let source = std::mem::replace(script, sha.clone());
         if node.script(&sha).is_none() {
-            kvorum_script::check(&source).map_err(|reply| {
-                ErrorReply::err(reply.strip_prefix("ERR ").unwrap_or(&reply).to_owned())
-            })?;
+            script_cache::check(&source)?;
             node.cache_script(sha, source.clone());
         }
         source
     };
     *name = if spec.name.ends_with("_ro") { "evalsha_ro" } else { "evalsha" }.into();
     Ok(Plan::command(Command { script: Some(source), ..spec.command(args, node.max_value())? }))
+}
+
+/// Whether an operation runs a script.
+pub(crate) fn has_script(op: &Op) -> bool {
+    let is_script =
+        |step: &Step| matches!(&step.action, Action::Command(one) if one.script.is_some());
+    matches!(op, Op::Txn(txn) if txn.then.iter().any(is_script))
 }
 
 fn no_script() -> ErrorReply {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use kvorum_core::NodeId;
-use kvorum_node::{KeyCount, Serving, Status};
+use kvorum_node::{Broker, KeyCount, Serving, Status, TopicKind};
 
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
@@ -37,6 +37,7 @@ const SECTIONS: [Section; 11] = [
 struct Facts<'a> {
     status: &'a Status,
     server: &'a super::server::Server,
+    broker: Option<&'a Broker>,
     wall_ms: u64,
 }
 
@@ -44,7 +45,8 @@ struct Facts<'a> {
 pub(crate) fn info(call: &mut Call<'_, '_>) -> Handled {
     let wall_ms = call.calls.now().wall_ms;
     let status = call.calls.node().status();
-    let facts = Facts { status: &status, server: call.server, wall_ms };
+    let broker = call.calls.node().broker();
+    let facts = Facts { status: &status, server: call.server, broker, wall_ms };
     let wanted = call.args_from(1);
     let asked = |section: &Section| {
         let named = |word: &Arg| {
@@ -89,14 +91,19 @@ fn run_id(node: NodeId, started_s: u64) -> String {
 }
 
 fn clients(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {
-    write!(out, "connected_clients:{}\r\n", facts.server.clients.count())?;
-    write!(out, "cluster_connections:0\r\nblocked_clients:0\r\ntracking_clients:0\r\n")
+    let clients = facts.server.clients.list();
+    let blocked = clients.iter().filter(|entry| entry.activity().blocked).count();
+    write!(out, "connected_clients:{}\r\n", clients.len())?;
+    write!(out, "cluster_connections:0\r\nblocked_clients:{blocked}\r\ntracking_clients:0\r\n")
 }
 
 fn memory(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {
     let Status { index_bytes, index_limit_bytes, .. } = facts.status;
     write!(out, "used_memory:{index_bytes}\r\n")?;
     write!(out, "used_memory_human:{}\r\n", human(*index_bytes))?;
+    let scripts = facts.broker.map(Broker::stats).unwrap_or_default();
+    write!(out, "used_memory_scripts:{}\r\n", scripts.script_bytes)?;
+    write!(out, "number_of_cached_scripts:{}\r\n", scripts.scripts)?;
     write!(out, "maxmemory:{index_limit_bytes}\r\n")?;
     write!(out, "maxmemory_human:{}\r\n", human(*index_limit_bytes))?;
     write!(out, "maxmemory_policy:noeviction\r\n")
@@ -129,6 +136,10 @@ fn stats(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {
     write!(out, "total_connections_received:{}\r\n", facts.server.clients.opened())?;
     write!(out, "total_commands_processed:{commands}\r\n")?;
     write!(out, "rejected_connections:0\r\nevicted_keys:0\r\n")?;
+    let names = ["pubsub_channels", "pubsub_patterns", "pubsubshard_channels"];
+    for (name, kind) in names.into_iter().zip(TopicKind::ALL) {
+        write!(out, "{name}:{}\r\n", facts.broker.map_or(0, |broker| broker.local_names(kind)))?;
+    }
     write!(out, "total_error_replies:{errors}\r\n")
 }
 

@@ -30,8 +30,10 @@ mod backlog;
 mod blocking;
 mod call;
 mod client;
+mod client_list;
 mod clients;
 mod cluster;
+mod confirmation;
 mod connection;
 mod control_plane;
 mod cursors;
@@ -56,17 +58,20 @@ mod parser;
 mod permission;
 mod plan;
 mod principal;
+mod pubsub;
 mod queue;
 mod redirect;
 mod reply_budget;
 mod scan;
 mod scheduler;
+mod script_cache;
 mod server;
 mod session;
 mod slot_set;
 mod slow_log;
 mod strings;
 mod strong_only;
+mod subscriptions;
 mod table;
 mod topology;
 mod transactions;
@@ -87,17 +92,19 @@ pub const NAME: &str = "resp";
 /// A recorder of metrics must be installed before: the handles of the counters are made once.
 #[must_use]
 pub fn protocol(port: u16, authenticator: Authenticator) -> impl Protocol {
-    Resp { server: Arc::new(server::Server::new(port, false, authenticator)) }
+    Resp { server: Arc::new(server::Server::new(port, false, authenticator)), generation: 0 }
 }
 
 /// The same for cluster-aware clients: it publishes a Redis Cluster topology and redirects.
 #[must_use]
 pub fn cluster_protocol(port: u16, authenticator: Authenticator) -> impl Protocol {
-    Resp { server: Arc::new(server::Server::new(port, true, authenticator)) }
+    Resp { server: Arc::new(server::Server::new(port, true, authenticator)), generation: 0 }
 }
 
 struct Resp {
     server: Arc<server::Server>,
+    /// The generation of the policy at the last tick.
+    generation: u64,
 }
 
 impl Protocol for Resp {
@@ -111,6 +118,16 @@ impl Protocol for Resp {
 
     fn open(&mut self, client: SocketAddr, user: Option<Arc<str>>) -> Box<dyn Session> {
         Box::new(session::Session::new(Arc::clone(&self.server), client, user))
+    }
+
+    /// Has idle subscribers check their permissions after a change of users.
+    fn tick(&mut self) {
+        let generation = self.server.authenticator.generation();
+        if std::mem::replace(&mut self.generation, generation) != generation {
+            let mut entries = self.server.clients.list();
+            entries.retain(|entry| entry.activity().subscriptions.any());
+            entries.iter().for_each(|entry| entry.waker().wake());
+        }
     }
 }
 

@@ -19,6 +19,8 @@ fn need(command: &Command) -> Privilege {
             Privilege::Insight
         }
         ("time" | "acl|whoami" | "acl|cat", _) => Privilege::User,
+        ("script|load" | "script|exists", _) | (_, "pubsub") => Privilege::User,
+        ("client|kill" | "client|unblock", _) => Privilege::Admin,
         (name, _) if name.starts_with("command") => Privilege::User,
         (_, "connection" | "transactions" | "cluster") => Privilege::User,
         _ if command.touches_data() || matches!(command.run, Run::Subcommands(_)) => {

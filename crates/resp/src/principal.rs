@@ -142,15 +142,7 @@ impl Principal {
         now: Now,
         node: &dyn NodeView,
     ) -> Outcome<()> {
-        if let Some(pace) = &self.pace {
-            pace.take()?;
-        }
-        if let Some(rate_limit) = &self.login.rate_limit {
-            let bytes = op.weight() as u64;
-            if !rate_limit.take(Duration::from_micros(now.mono.0), 1, bytes) {
-                return Err(rate_limit.exceeded("the rate limit of this user"));
-            }
-        }
+        self.charge(|| op.weight(), now)?;
         if self.login.identity.permissions().is_none() {
             return Ok(());
         }
@@ -160,6 +152,19 @@ impl Principal {
             self.authenticator.refused(self.identity(), Some(self.address), &error.to_string());
         }
         admitted
+    }
+
+    /// Counts one operation of so many bytes against the rate limits.
+    pub(crate) fn charge(&self, bytes: impl FnOnce() -> usize, now: Now) -> Outcome<()> {
+        if let Some(pace) = &self.pace {
+            pace.take()?;
+        }
+        if let Some(rate_limit) = &self.login.rate_limit
+            && !rate_limit.take(Duration::from_micros(now.mono.0), 1, bytes() as u64)
+        {
+            return Err(rate_limit.exceeded("the rate limit of this user"));
+        }
+        Ok(())
     }
 
     /// Leaves in a page of keys what may be seen.

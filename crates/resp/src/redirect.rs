@@ -24,6 +24,10 @@ pub(crate) fn check(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
     if client.is_unassigned() || (!follows_redirect && (call.pipelined || in_transaction)) {
         return Ok(());
     }
+    // A subscription outlasts a change of leader, so it must be possible to end it here.
+    if call.command.name == "sunsubscribe" {
+        return Ok(());
+    }
     let any_replica = client.by_any_replica && !call.command.writes();
     let Some(topology) = call.server.topology(client.keyspace, call.calls.node()) else {
         return Ok(());

@@ -117,6 +117,7 @@ pub(crate) struct Meters {
     pipeline: Histogram,
     connections: Gauge,
     connections_total: Counter,
+    slow_subscribers: Counter,
 }
 
 impl Meters {
@@ -138,6 +139,7 @@ impl Meters {
             pipeline: metrics::histogram!("kvorum_resp_pipeline_seconds"),
             connections: metrics::gauge!("kvorum_resp_connections"),
             connections_total: metrics::counter!("kvorum_resp_connections_total"),
+            slow_subscribers: metrics::counter!("kvorum_pubsub_slow_subscribers_total"),
         }
     }
 
@@ -168,6 +170,11 @@ impl Meters {
     /// Notes the end of a connection.
     pub(crate) fn disconnected(&self) {
         self.connections.decrement(1.0);
+    }
+
+    /// Counts a subscriber that is disconnected for reading too slowly.
+    pub(crate) fn slow_subscriber(&self) {
+        self.slow_subscribers.increment(1);
     }
 
     /// How often each command was called since the last reset.

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -14,6 +15,7 @@ use crate::backlog::Backlog;
 use crate::blocking::Unblock;
 use crate::call::{Call, Handled, Step};
 use crate::client::{Client, Replies};
+use crate::clients::Interrupt;
 use crate::control_plane::Waiting;
 use crate::dispatch::{handle, is_browser, lookup, must_wait, rejected};
 use crate::encoder::{Encoder, Version};
@@ -21,9 +23,11 @@ use crate::error::ErrorReply;
 use crate::parser::{self, Parser};
 use crate::permission::no_login;
 use crate::principal::Principal;
+use crate::pubsub;
 use crate::queue::{Entry, Finish, Queue, Target, Work};
 use crate::reply_budget::ReplyBudget;
 use crate::server::Server;
+use crate::subscriptions::Eviction;
 use crate::table::Command;
 
 /// Bytes of requests that may wait for answers.
@@ -58,6 +62,8 @@ pub(crate) struct Session {
     offloaded_task: Option<OffloadedTaskKind>,
     /// No more commands are executed; the connection ends when the waiting ones are answered.
     closing: bool,
+    /// It ends at once, without its replies.
+    aborted: bool,
     /// The version of the layout that `client` and the scheduler follow.
     layout_version: u64,
 }
@@ -94,17 +100,18 @@ impl Session {
             held: None,
             offloaded_task: None,
             closing: false,
+            aborted: false,
             layout_version: 0,
         }
     }
 
     /// Whether a blocking command waits.
-    pub(crate) const fn is_blocked(&self) -> bool {
+    const fn is_blocked(&self) -> bool {
         self.queue.blocked.waits()
     }
 
     /// Ends the wait of a blocking command, if there is one.
-    pub(crate) fn unblock(&mut self, reason: Unblock, port: &mut Port<'_>) -> Flow {
+    fn unblock(&mut self, reason: Unblock, port: &mut Port<'_>) -> Flow {
         // As in redis-server, what a client pipelined behind the command dies with it.
         self.closing |= reason == Unblock::Gone && self.queue.blocked.is_running();
         self.queue.unblock(reason, port);
@@ -185,7 +192,12 @@ impl Session {
         self.follow_layout(port.node());
         let first = self.queue.next();
         let (now, max_value) = (port.node().now(), port.node().max_value());
-        while !self.closing && !self.is_full() {
+        loop {
+            // Messages precede the replies to later commands.
+            self.deliver(port.node());
+            if self.closing || self.is_full() {
+                break;
+            }
             let longest = if self.principal.is_stranger() { STRANGER_ARGUMENT } else { max_value };
             match self.parser.next(input, longest) {
                 Ok(Some(command)) => {
@@ -216,6 +228,30 @@ impl Session {
         self.queue.mark_arrival(first, now.mono);
     }
 
+    /// Writes the pub/sub messages that wait, as far as there is room.
+    fn deliver(&mut self, node: &dyn NodeView) {
+        if !self.client.subscriptions.counts().any() || self.closing {
+            return;
+        }
+        self.out.version = self.version;
+        let (limit, node_is_full) = (self.budget.output_limit(), node.client_buffers_are_full());
+        let subscriptions = &mut self.client.subscriptions;
+        let delivered =
+            subscriptions.deliver(&mut self.out, limit, &mut self.principal, node_is_full);
+        let Err(eviction) = delivered else { return };
+        let client = self.client.entry.address;
+        match eviction {
+            Eviction::Slow => {
+                self.server.meters.slow_subscriber();
+                tracing::warn!("disconnecting the subscriber {client}: too many unread messages");
+            }
+            Eviction::Revoked => {
+                tracing::info!("disconnecting the subscriber {client}: its permission was revoked");
+            }
+        }
+        (self.closing, self.aborted) = (true, true);
+    }
+
     /// Whether a client that has not logged in makes the connection hold more than it may.
     fn holds_too_much(&self, input: &BytesMut) -> bool {
         self.parser.held() + input.len() > STRANGER_BYTES
@@ -228,13 +264,27 @@ impl Session {
         while self.queue.hand_outcomes(port, &mut self.principal) {
             self.advance_once(port);
         }
-        if self.closing && self.queue.is_empty() { Flow::Close } else { Flow::Continue }
+        self.deliver(port.node());
+        self.client.note_activity(|activity| {
+            activity.blocked = self.is_blocked();
+            activity.input_bytes = self.backlog.len() + self.queue.weight();
+            activity.output_bytes = self.out.len() + self.client.subscriptions.backlog();
+        });
+        if self.aborted {
+            Flow::Abort
+        } else if self.closing && self.queue.is_empty() {
+            Flow::Close
+        } else {
+            Flow::Continue
+        }
     }
 
     fn advance_once(&mut self, port: &mut Port<'_>) {
         self.budget.update(port.node().client_buffers_are_full(), !self.principal.is_stranger());
         self.write_replies(port.node());
-        if let Some(command) = self.held.take_if(|_| self.queue.is_empty()) {
+        self.deliver(port.node());
+        let has_room = !self.output_is_full();
+        if let Some(command) = self.held.take_if(|_| has_room && self.queue.is_empty()) {
             self.principal.renew();
             self.follow_layout(port.node());
             self.resume(command, self.queue.control.is_confirmed(), false, port);
@@ -281,6 +331,8 @@ impl Session {
         if !counted {
             self.server.meters.command(found.index);
         }
+        let command = found.command.as_ref().ok().copied();
+        self.client.last_command = command.map(|command| command.name);
         let reply = if direct { &mut self.out } else { &mut self.aside };
         reply.version = self.version;
         let handled = match (found.command, parsed.rejected) {
@@ -312,7 +364,8 @@ impl Session {
         }
         // HELLO and RESET change the version for all replies behind them.
         self.version = if direct { self.out.version } else { self.aside.version };
-        let mute = skipped || self.client.replies == Replies::Off;
+        let mute = (skipped || self.client.replies == Replies::Off)
+            && !(handled.is_ok() && command.is_some_and(pubsub::changes_subscriptions));
         self.step(handled, ReplyHandling { direct, mute, weight: weight + ENTRY_OVERHEAD }, port);
         self.parser.recycle(parsed.args);
         if self.queue.hand_outcomes(port, &mut self.principal) {
@@ -456,6 +509,19 @@ struct ReplyHandling {
 }
 
 impl kvorum_node::Session for Session {
+    fn attach(&mut self, waker: Waker, local: SocketAddr) {
+        self.client.entry.attach(waker, local);
+    }
+
+    fn woken(&mut self, port: &mut Port<'_>) -> Flow {
+        match self.client.entry.take_interrupt() {
+            Some(Interrupt::Unblock(reason)) => return self.unblock(reason, port),
+            Some(Interrupt::Kill) => (self.closing, self.aborted) = (true, true),
+            None => {}
+        }
+        self.advance(port)
+    }
+
     fn receive(&mut self, input: &mut BytesMut, port: &mut Port<'_>) -> Flow {
         self.queue.control.invalidate();
         if self.backlog.is_empty() {
@@ -495,7 +561,8 @@ impl kvorum_node::Session for Session {
 
     fn buffered_bytes(&self) -> usize {
         // Values count twice, because encoding copies them.
-        self.backlog.len() + self.queue.weight() + 2 * self.queue.reply_bytes()
+        let replies = 2 * self.queue.reply_bytes() + self.client.subscriptions.backlog();
+        self.backlog.len() + self.queue.weight() + replies
     }
 
     fn buffers_input(&self) -> bool {

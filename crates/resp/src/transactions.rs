@@ -77,7 +77,7 @@ pub(crate) fn passes(command: &Command) -> bool {
     matches!(command.name, "multi" | "exec" | "discard" | "watch" | "reset" | "quit")
 }
 
-/// Whether a command touches no data and changes nothing, so that its reply can be made at once.
+/// Whether a command touches no data, so that its reply can be made at once.
 pub(crate) fn is_said_at_once(command: &Command) -> bool {
     matches!(
         command.name,
@@ -89,7 +89,9 @@ pub(crate) fn is_said_at_once(command: &Command) -> bool {
             | "client|getname"
             | "config|get"
             | "config|set"
-    )
+            | "script|load"
+            | "script|exists"
+    ) || command.name.starts_with("pubsub|")
 }
 
 /// `MULTI`
@@ -143,6 +145,11 @@ fn is_keyless(step: &TxnStep) -> bool {
 }
 
 impl Transaction {
+    /// How many commands it holds.
+    pub(crate) const fn commands(&self) -> usize {
+        self.queued.len()
+    }
+
     /// Whether a command of so many words may take it beyond the steps that older releases accept.
     pub(crate) const fn outgrows_older_releases(&self, words: usize) -> bool {
         self.operations + words > limits::MAX_TXN_OPS

@@ -125,6 +125,10 @@ fn describe() {
     describe_counter!("kvorum_resp_commands_total", "Redis commands, by name");
     describe_counter!("kvorum_resp_errors_total", "Redis error replies, by code");
     describe_counter!("kvorum_resp_connections_total", "Redis connections accepted");
+    describe_counter!(
+        "kvorum_pubsub_slow_subscribers_total",
+        "Subscribers disconnected for reading too slowly"
+    );
     describe_gauge!("kvorum_resp_connections", "Open Redis connections");
     describe_histogram!("kvorum_resp_pipeline_seconds", "Time to answer a Redis pipeline");
     describe_counter!("request_count_total", "Requests on the legacy JSON port, by method");

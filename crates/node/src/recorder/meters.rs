@@ -111,11 +111,12 @@ impl Meters {
     }
 
     /// A request is answered.
-    pub(super) fn count(&mut self, kind: Kind, ending: Ending, took: Duration) {
+    pub(super) fn count(&mut self, kind: Kind, ending: Ending, took: Option<Duration>) {
         let tally = self.requests.get_mut(kind as usize).and_then(|of| of.get_mut(ending as usize));
         if let Some(tally) = tally {
             tally.fresh += 1;
         }
+        let Some(took) = took else { return };
         self.all.fresh += 1;
         self.micros += u64::try_from(took.as_micros()).unwrap_or_default();
         let first = self.took.partition_point(|(limit, _)| *limit < took);

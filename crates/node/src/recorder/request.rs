@@ -1,6 +1,6 @@
 //! The summary of a request that is kept until it is answered.
 
-use kvorum_core::{Consistency, KeyspaceId, Mono, Op, Request};
+use kvorum_core::{Action, Consistency, KeyspaceId, Mono, Op, Request, Step};
 
 use super::times::Spent;
 use crate::traces::SpanContext;
@@ -17,6 +17,7 @@ pub(crate) struct RequestSummary {
     pub(super) keyspace: KeyspaceId,
     pub(super) kind: Kind,
     pub(super) is_write: bool,
+    pub(super) blocks: bool,
     pub(super) key_len: u16,
     pub(super) key_start: [u8; KEY_START],
     pub(super) traced: Option<Box<Traced>>,
@@ -38,6 +39,7 @@ impl RequestSummary {
             keyspace,
             kind: Kind::of(op),
             is_write: op.is_write(),
+            blocks: blocks(op),
             key_len: u16::try_from(key.len()).unwrap_or(u16::MAX),
             key_start,
             traced: None,
@@ -52,11 +54,19 @@ impl RequestSummary {
     }
 }
 
+/// Whether it is a blocking command, whose duration is no latency.
+pub(super) fn blocks(op: &Op) -> bool {
+    matches!(op, Op::Txn(txn) if txn.command().is_some_and(|command| command.wait.is_some()))
+}
+
 /// The key that a request is about; the first one of a transaction, nothing of a scan.
 pub(super) fn key_of(op: &Op) -> &[u8] {
     match op {
         Op::Get { key, .. } | Op::Put { key, .. } | Op::Delete { key } => key,
-        Op::Txn(txn) => txn.then.first().map_or(&[], |step| &step.key),
+        Op::Txn(txn) => match txn.then.first() {
+            Some(Step { action: Action::Command(command), .. }) if command.keys.is_empty() => &[],
+            step => step.map_or(&[], |step| &step.key),
+        },
         Op::Scan { .. } | Op::Count { .. } | Op::Flush { .. } | Op::Batch(_) => &[],
     }
 }

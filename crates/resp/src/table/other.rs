@@ -1,9 +1,9 @@
-//! The rows of the commands about connections, servers and transactions.
+//! The rows of the commands about connections, servers, pub/sub and transactions.
 
 use kvorum_commands::KeySpec;
 
 use super::{Command, Kind, Run, row, subcommands};
-use crate::{admin, cluster, connection, info, login, transactions};
+use crate::{admin, cluster, connection, info, login, pubsub, transactions};
 
 const TRANSACTION: Kind = ("transactions", &["noscript", "loading", "stale", "fast"]);
 const CONNECTION: Kind = ("connection", &["noscript", "loading", "stale", "fast"]);
@@ -11,6 +11,11 @@ pub(super) const CLIENT: Kind = ("connection", &["noscript", "loading", "stale"]
 pub(super) const SERVER: Kind = ("server", &["loading", "stale"]);
 pub(super) const ADMIN: Kind = ("server", &["admin", "noscript", "loading", "stale"]);
 pub(super) const CLUSTER: Kind = ("cluster", &["loading", "stale", "fast"]);
+pub(super) const PUBSUB: Kind = ("pubsub", &["pubsub", "loading", "stale"]);
+pub(super) const SCRIPT: Kind = ("scripting", &["noscript", "stale"]);
+const SUBSCRIBE: Kind = ("pubsub", &["pubsub", "noscript", "loading", "stale"]);
+const PUBLISH: Kind = ("pubsub", &["pubsub", "loading", "stale", "fast"]);
+const SHARD_CHANNELS: &[KeySpec] = &[KeySpec::range(1, -1, 1, &["not_key"])];
 
 /// Commands that name no key, or keep others for later.
 pub(super) const OTHER: &[Command] = &[
@@ -172,5 +177,75 @@ pub(super) const OTHER: &[Command] = &[
         &[],
         Run::Handler(transactions::unwatch),
         "Forgets the watched keys.",
+    ),
+    row(
+        ("subscribe", -2),
+        SUBSCRIBE,
+        &[],
+        Run::Handler(pubsub::subscribe),
+        "Subscribes to channels.",
+    ),
+    row(
+        ("psubscribe", -2),
+        SUBSCRIBE,
+        &[],
+        Run::Handler(pubsub::subscribe),
+        "Subscribes to the channels that match patterns.",
+    ),
+    row(
+        ("ssubscribe", -2),
+        SUBSCRIBE,
+        SHARD_CHANNELS,
+        Run::Handler(pubsub::subscribe),
+        "Subscribes to shard channels.",
+    ),
+    row(
+        ("unsubscribe", -1),
+        SUBSCRIBE,
+        &[],
+        Run::Handler(pubsub::unsubscribe),
+        "Unsubscribes from channels.",
+    ),
+    row(
+        ("punsubscribe", -1),
+        SUBSCRIBE,
+        &[],
+        Run::Handler(pubsub::unsubscribe),
+        "Unsubscribes from patterns.",
+    ),
+    row(
+        ("sunsubscribe", -1),
+        SUBSCRIBE,
+        SHARD_CHANNELS,
+        Run::Handler(pubsub::unsubscribe),
+        "Unsubscribes from shard channels.",
+    ),
+    row(
+        ("publish", 3),
+        PUBLISH,
+        &[],
+        Run::Handler(pubsub::publish),
+        "Sends a message to a channel.",
+    ),
+    row(
+        ("spublish", 3),
+        PUBLISH,
+        &[KeySpec::at(1, &["not_key"])],
+        Run::Handler(pubsub::publish),
+        "Sends a message to a shard channel.",
+    ),
+    row(
+        ("pubsub", -2),
+        PUBSUB,
+        &[],
+        Run::Subcommands(subcommands::OF_PUBSUB),
+        "Inspects the subscriptions of the cluster.",
+    ),
+    row(
+        ("script", -2),
+        SCRIPT,
+        &[],
+        Run::Subcommands(subcommands::OF_SCRIPT),
+        "Manages the script cache.",
     ),
 ];

@@ -1,9 +1,12 @@
 //! The rows of subcommands.
 
-use super::other::{ADMIN, CLIENT, CLUSTER, SERVER};
+use super::other::{ADMIN, CLIENT, CLUSTER, PUBSUB, SCRIPT, SERVER};
 use super::{Command, Kind, Run, row};
 use crate::call::{Call, Handled};
-use crate::{acl, admin, cluster, connection, debug, introspection, slow_log};
+use crate::{
+    acl, admin, client_list, cluster, connection, debug, introspection, pubsub, script_cache,
+    slow_log,
+};
 
 const SLOT_KEYS: Kind = ("cluster", &["readonly"]);
 
@@ -30,6 +33,23 @@ pub(super) const OF_FUNCTION: &[Command] = &[sub(
     "Has no effect: there are no functions.",
 )];
 
+/// Those of PUBSUB.
+pub(super) const OF_PUBSUB: &[Command] = &[
+    sub(("pubsub|channels", -2), PUBSUB, pubsub::channels, "Lists channels with subscribers."),
+    sub(("pubsub|numsub", -2), PUBSUB, pubsub::numsub, "Counts the subscribers of channels."),
+    sub(("pubsub|numpat", 2), PUBSUB, pubsub::numpat, "Counts the subscribed patterns."),
+    sub(("pubsub|shardchannels", -2), PUBSUB, pubsub::channels, "Lists shard channels."),
+    sub(("pubsub|shardnumsub", -2), PUBSUB, pubsub::numsub, "Counts their subscribers."),
+];
+
+/// Those of SCRIPT.
+pub(super) const OF_SCRIPT: &[Command] = &[
+    sub(("script|load", 3), SCRIPT, script_cache::load, "Caches a script on every node."),
+    sub(("script|exists", -3), SCRIPT, script_cache::exists, "Tells which scripts are cached."),
+    sub(("script|flush", -2), SCRIPT, script_cache::flush, "Empties the cache of every node."),
+    sub(("script|kill", 2), SCRIPT, script_cache::kill, "Fails: scripts time out by themselves."),
+];
+
 /// Those of ACL.
 pub(super) const OF_ACL: &[Command] = &[
     sub(("acl|whoami", 2), SERVER, acl::whoami, "Returns the name of the connection's user."),
@@ -45,8 +65,10 @@ pub(super) const OF_CLIENT: &[Command] = &[
     sub(("client|getname", 2), CLIENT, connection::client_getname, "Returns its name."),
     sub(("client|setname", 3), CLIENT, connection::client_setname, "Names it."),
     sub(("client|setinfo", 4), CLIENT, connection::client_setinfo, "Names the client library."),
-    sub(("client|info", 2), CLIENT, connection::client_info, "Describes this connection."),
-    sub(("client|list", -2), CLIENT, connection::client_list, "Describes all connections."),
+    sub(("client|info", 2), CLIENT, client_list::info, "Describes this connection."),
+    sub(("client|list", -2), CLIENT, client_list::list, "Describes all connections."),
+    sub(("client|kill", -3), CLIENT, client_list::kill, "Closes connections."),
+    sub(("client|unblock", -3), CLIENT, client_list::unblock, "Ends a blocking command."),
     sub(("client|reply", 3), CLIENT, connection::client_reply, "Chooses which replies are sent."),
     sub(("client|no-evict", 3), CLIENT, connection::client_on_off, "Has no effect here."),
     sub(("client|no-touch", 3), CLIENT, connection::client_on_off, "Has no effect here."),

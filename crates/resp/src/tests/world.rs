@@ -14,7 +14,7 @@ use kvorum_core::{
     Version, Writer,
 };
 use kvorum_node::{
-    Activity, EngineKind, NodeStatus, NodeView, PendingPlan, Serving, SlowRequest, Status,
+    Activity, Broker, EngineKind, NodeStatus, NodeView, PendingPlan, Serving, SlowRequest, Status,
 };
 use kvorum_replication::raft::Solo;
 
@@ -43,6 +43,7 @@ pub(super) struct World {
     pub(super) cluster: RefCell<Option<Arc<ClusterState>>>,
     pub(super) nodes: RefCell<Vec<NodeStatus>>,
     pub(super) me: Cell<u32>,
+    broker: Broker,
     pub(super) feature_level: Cell<u16>,
 }
 
@@ -61,6 +62,7 @@ impl World {
             cluster: RefCell::default(),
             nodes: RefCell::default(),
             me: Cell::new(1),
+            broker: Broker::default(),
             feature_level: Cell::new(kvorum_core::format::COLLECTIONS_LEVEL),
         }
     }
@@ -298,6 +300,10 @@ impl NodeView for World {
 
     fn cluster(&self) -> Option<Arc<ClusterState>> {
         self.cluster.borrow().clone()
+    }
+
+    fn broker(&self) -> Option<&Broker> {
+        Some(&self.broker)
     }
 
     fn feature_level(&self) -> u16 {

@@ -1,0 +1,221 @@
+//! The SUBSCRIBE and PUBLISH families, and PUBSUB. Channels are cluster-wide.
+
+use bytes::Bytes;
+use kvorum_core::{Error, Executed, Publication, Verbs, glob};
+use kvorum_node::{MAX_CHANNEL, MAX_SUBSCRIPTIONS, Topic, TopicKind};
+
+use crate::arg::Arg;
+use crate::call::{Call, Handled, Step};
+use crate::client::Client;
+use crate::confirmation::{broker, in_turn, when_confirmed};
+use crate::encoder::{Encoder, Version};
+use crate::error::ErrorReply;
+use crate::queue::Finish;
+use crate::subscriptions::{begin_push, may_read, may_use};
+use crate::table::Command;
+
+/// Whether a command subscribes or unsubscribes. Its replies are pushes, which CLIENT REPLY does not
+/// suppress.
+pub(crate) fn changes_subscriptions(command: &Command) -> bool {
+    command.group == "pubsub" && command.name.ends_with("subscribe")
+}
+
+/// Whether a command must not start before the earlier ones have replied, because messages would
+/// get out of order.
+pub(crate) fn must_wait(command: &Command, client: &Client) -> bool {
+    let may_publish = || command.name == "exec" || command.is_script();
+    changes_subscriptions(command) || (client.subscriptions.is_publishing() && may_publish())
+}
+
+/// Whether replies could be mistaken for messages, which restricts the connection.
+pub(crate) fn is_restricted(call: &Call<'_, '_>) -> bool {
+    call.client.subscriptions.counts().any() && call.reply.version == Version::Resp2
+}
+
+/// Refuses what a RESP2 subscriber may not send.
+pub(crate) fn check_restriction(call: &Call<'_, '_>) -> Result<(), ErrorReply> {
+    let name = call.command.name;
+    if !is_restricted(call)
+        || changes_subscriptions(call.command)
+        || matches!(name, "ping" | "quit" | "reset")
+    {
+        return Ok(());
+    }
+    Err(ErrorReply::err(format!(
+        "Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are \
+         allowed in this context"
+    )))
+}
+
+/// `SUBSCRIBE channel [channel …]`, `PSUBSCRIBE pattern [pattern …]` and `SSUBSCRIBE`
+pub(crate) fn subscribe(call: &mut Call<'_, '_>) -> Handled {
+    let topics = topics(call, 1);
+    for topic in &topics {
+        check_name(&topic.name)?;
+    }
+    check_readable(call, &topics)?;
+    charge(call)?;
+    let broker = broker(call.calls.node())?;
+    let Client { subscriptions, entry, .. } = &mut *call.client;
+    let counts = subscriptions.add(&topics, &broker, entry).ok_or_else(|| {
+        let what = "the subscription table of this node";
+        let mut error = ErrorReply::from(Error::Overloaded { what, executed: Executed::No });
+        error.text = format!("{} (limit: {MAX_SUBSCRIPTIONS} bytes)", error.text).into();
+        error
+    })?;
+    let command = call.command.name;
+    Ok(when_confirmed(call, &broker, move |finish| {
+        for (topic, count) in topics.iter().zip(counts) {
+            write_confirmation(finish.out, command, Some(&topic.name), count);
+        }
+        finish.client.subscriptions.release();
+    }))
+}
+
+/// `UNSUBSCRIBE [channel …]`, `PUNSUBSCRIBE [pattern …]` and `SUNSUBSCRIBE`
+pub(crate) fn unsubscribe(call: &mut Call<'_, '_>) -> Handled {
+    let (command, kind) = (call.command.name, kind(call.command));
+    let broker = broker(call.calls.node())?;
+    let mut topics = topics(call, 1);
+    let subscriptions = &mut call.client.subscriptions;
+    if topics.is_empty() {
+        topics = subscriptions.topics();
+        topics.retain(|topic| topic.kind == kind);
+    }
+    if topics.is_empty() {
+        write_confirmation(call.reply, command, None, subscriptions.count(kind));
+        return Ok(Step::Replied);
+    }
+    let counts: Vec<usize> = topics.iter().map(|topic| subscriptions.remove(topic)).collect();
+    Ok(when_confirmed(call, &broker, move |finish| {
+        for (topic, count) in topics.iter().zip(counts) {
+            write_confirmation(finish.out, command, Some(&topic.name), count);
+        }
+    }))
+}
+
+/// `PUBLISH channel message` and `SPUBLISH`: the message leaves once the earlier commands of the
+/// connection are done.
+pub(crate) fn publish(call: &mut Call<'_, '_>) -> Handled {
+    check_name(call.arg(1))?;
+    if !may_use(call.calls.principal, call.arg(1), Verbs::WRITE) {
+        return Err(no_channel(call));
+    }
+    charge(call)?;
+    let broker = broker(call.calls.node())?;
+    let publication = Publication {
+        channel: call.args.get_mut(1).map(Arg::take).unwrap_or_default(),
+        message: call.value(2)?,
+        sharded: kind(call.command) == TopicKind::Shard,
+    };
+    let (sender, pending) = (broker.clone(), call.client.subscriptions.begin_publish());
+    let send = move |finish: &mut Finish<'_>| {
+        finish.out.count(sender.publish(&publication));
+        drop(pending);
+    };
+    Ok(if broker.is_busy() { when_confirmed(call, &broker, send) } else { in_turn(send) })
+}
+
+/// `PUBSUB CHANNELS [pattern]` and `PUBSUB SHARDCHANNELS [pattern]`
+pub(crate) fn channels(call: &mut Call<'_, '_>) -> Handled {
+    let mut names = readable_names(call)?;
+    match call.args_from(2) {
+        [] => {}
+        [pattern] => {
+            check_name(pattern.as_slice())?;
+            names.retain(|name| glob::matches(pattern.as_slice(), name));
+        }
+        _ => {
+            let name = call.args.get(1).map(Arg::text).unwrap_or_default();
+            return Err(ErrorReply::err(format!(
+                "unknown subcommand or wrong number of arguments for '{name}'. Try PUBSUB HELP."
+            )));
+        }
+    }
+    call.reply.array(names.len());
+    names.iter().for_each(|name| call.reply.bulk(name));
+    Ok(Step::Replied)
+}
+
+/// `PUBSUB NUMSUB [channel …]` and `PUBSUB SHARDNUMSUB [channel …]`
+pub(crate) fn numsub(call: &mut Call<'_, '_>) -> Handled {
+    let (broker, topics) = (broker(call.calls.node())?, topics(call, 2));
+    check_readable(call, &topics)?;
+    call.reply.array(2 * topics.len());
+    for topic in &topics {
+        call.reply.bulk(&topic.name);
+        call.reply.count(broker.subscribers(topic));
+    }
+    Ok(Step::Replied)
+}
+
+/// `PUBSUB NUMPAT`
+pub(crate) fn numpat(call: &mut Call<'_, '_>) -> Handled {
+    let patterns = readable_names(call)?.len();
+    call.reply.count(patterns as u64);
+    Ok(Step::Replied)
+}
+
+/// The kind of topic that a command is about.
+fn kind(command: &Command) -> TopicKind {
+    match command.short_name() {
+        "psubscribe" | "punsubscribe" | "numpat" => TopicKind::Pattern,
+        "ssubscribe" | "sunsubscribe" | "spublish" | "shardchannels" | "shardnumsub" => {
+            TopicKind::Shard
+        }
+        _ => TopicKind::Channel,
+    }
+}
+
+/// Takes the arguments from `first` on.
+fn topics(call: &mut Call<'_, '_>, first: usize) -> Vec<Topic> {
+    let kind = kind(call.command);
+    call.args.iter_mut().skip(first).map(|arg| Topic { kind, name: arg.take() }).collect()
+}
+
+fn readable_names(call: &Call<'_, '_>) -> Result<Vec<Bytes>, ErrorReply> {
+    let kind = kind(call.command);
+    let topics =
+        broker(call.calls.node())?.names(kind).into_iter().map(|name| Topic { kind, name });
+    Ok(topics.filter(|topic| may_read(call.calls.principal, topic)).map(|one| one.name).collect())
+}
+
+fn check_name(name: &[u8]) -> Result<(), ErrorReply> {
+    match name.len() {
+        ..=MAX_CHANNEL => Ok(()),
+        len => {
+            let text = format!("channel name is {len} bytes long; the limit is {MAX_CHANNEL}");
+            Err(Error::invalid(text).into())
+        }
+    }
+}
+
+fn check_readable(call: &Call<'_, '_>, topics: &[Topic]) -> Result<(), ErrorReply> {
+    let allowed = topics.iter().all(|topic| may_read(call.calls.principal, topic));
+    if allowed { Ok(()) } else { Err(no_channel(call)) }
+}
+
+/// Counts the command against the rate limits.
+fn charge(call: &Call<'_, '_>) -> Result<(), ErrorReply> {
+    let bytes = || call.args.iter().map(Arg::len).sum();
+    Ok(call.calls.principal.charge(bytes, call.calls.now())?)
+}
+
+/// Records a refusal in the audit log, and returns redis-server's text for it.
+fn no_channel(call: &Call<'_, '_>) -> ErrorReply {
+    let principal = &*call.calls.principal;
+    let what = format!("user {} may not {} this channel", principal.name(), call.command.name);
+    principal.authenticator.refused(principal.identity(), Some(principal.address()), &what);
+    let text = "this user has no permissions to access one of the channels used as arguments; \
+                nothing was executed";
+    ErrorReply { code: "NOPERM", text: text.into() }
+}
+
+fn write_confirmation(out: &mut Encoder, command: &str, name: Option<&[u8]>, count: usize) {
+    begin_push(out, command, 3);
+    match name {
+        Some(name) => out.bulk(name),
+        None => out.null(),
+    }
+    out.count(count as u64);
+}

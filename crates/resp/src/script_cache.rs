@@ -1,0 +1,54 @@
+//! SCRIPT: the script cache, which all nodes and gateways share.
+
+use crate::call::{Call, Handled, Step};
+use crate::confirmation::{broker, when_confirmed};
+use crate::error::ErrorReply;
+
+/// `SCRIPT LOAD source`
+pub(crate) fn load(call: &mut Call<'_, '_>) -> Handled {
+    let (broker, source, now) = (broker(call.calls.node())?, call.value(2)?, call.calls.now());
+    call.calls.principal.charge(|| source.len(), now)?;
+    check(&source)?;
+    let sha = kvorum_script::sha1(&source);
+    broker.cache_script(sha.as_bytes(), &source, true, now);
+    if call.client.transaction.is_some() {
+        // It is cached when queued, so that an EVALSHA in the same transaction finds it.
+        call.reply.bulk(sha.as_bytes());
+        return Ok(Step::Replied);
+    }
+    Ok(when_confirmed(call, &broker, move |finish| finish.out.bulk(sha.as_bytes())))
+}
+
+/// Fails unless a script compiles.
+pub(crate) fn check(source: &[u8]) -> Result<(), ErrorReply> {
+    kvorum_script::check(source)
+        .map_err(|reply| ErrorReply::err(reply.strip_prefix("ERR ").unwrap_or(&reply).to_owned()))
+}
+
+/// `SCRIPT EXISTS sha [sha …]`
+pub(crate) fn exists(call: &mut Call<'_, '_>) -> Handled {
+    let broker = broker(call.calls.node())?;
+    let shas = call.args.get(2..).unwrap_or_default();
+    call.reply.array(shas.len());
+    for sha in shas {
+        call.reply.integer(broker.script(&sha.as_slice().to_ascii_lowercase()).is_some().into());
+    }
+    Ok(Step::Replied)
+}
+
+/// `SCRIPT FLUSH [ASYNC | SYNC]`
+pub(crate) fn flush(call: &mut Call<'_, '_>) -> Handled {
+    match call.args_from(2) {
+        [] => {}
+        [word] if word.is("ASYNC") || word.is("SYNC") => {}
+        _ => return Err(ErrorReply::err("SCRIPT FLUSH only support SYNC|ASYNC option")),
+    }
+    let broker = broker(call.calls.node())?;
+    broker.flush_scripts(call.calls.now());
+    Ok(when_confirmed(call, &broker, |finish| finish.out.simple("OK")))
+}
+
+/// `SCRIPT KILL`: a script ends by itself before its node reads another command.
+pub(crate) fn kill(_: &mut Call<'_, '_>) -> Handled {
+    Err(ErrorReply::new("NOTBUSY", "No scripts in execution right now."))
+}

@@ -1,0 +1,212 @@
+//! The subscriptions of a connection, and the delivery of their messages.
+
+use std::rc::Rc;
+
+use kvorum_core::{CHANNELS, Verbs};
+use kvorum_node::{Broker, Delivery, Subscriber, Topic, TopicKind};
+
+use crate::clients::Entry;
+use crate::encoder::{Encoder, Version};
+use crate::principal::Principal;
+
+/// Bytes of messages that may wait for a subscriber while the node's client buffers are full.
+const MIN_MAILBOX: usize = 1 << 20;
+
+/// The pub/sub state of one connection.
+#[derive(Default)]
+pub(crate) struct Subscriptions {
+    /// Present while it has any.
+    subscriber: Option<Subscriber>,
+    counts: Counts,
+    /// Messages wait, because they must not precede the reply to a SUBSCRIBE.
+    held: bool,
+    /// The policy generation and the user for which all of them were last found allowed.
+    checked: Option<(u64, String)>,
+    /// Each PUBLISH that waits for earlier commands holds a clone.
+    publishing: Rc<()>,
+}
+
+/// The number of subscriptions of each kind.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Counts {
+    pub(crate) channels: usize,
+    pub(crate) patterns: usize,
+    pub(crate) shards: usize,
+}
+
+/// Why a subscriber is disconnected.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Eviction {
+    /// Too many messages wait for it.
+    Slow,
+    /// Its user may no longer read one of its channels.
+    Revoked,
+}
+
+impl Counts {
+    pub(crate) const fn any(self) -> bool {
+        self.channels + self.patterns + self.shards > 0
+    }
+
+    /// The count that a confirmation states: shard channels are counted apart.
+    const fn stated(self, kind: TopicKind) -> usize {
+        match kind {
+            TopicKind::Channel | TopicKind::Pattern => self.channels + self.patterns,
+            TopicKind::Shard => self.shards,
+        }
+    }
+
+    const fn of(&mut self, kind: TopicKind) -> &mut usize {
+        match kind {
+            TopicKind::Channel => &mut self.channels,
+            TopicKind::Pattern => &mut self.patterns,
+            TopicKind::Shard => &mut self.shards,
+        }
+    }
+}
+
+impl Subscriptions {
+    pub(crate) const fn counts(&self) -> Counts {
+        self.counts
+    }
+
+    /// Subscribes, and returns the count for each topic's confirmation. Messages are held until
+    /// [`Subscriptions::release`]. `None` if the node's table has no room for all of them.
+    pub(crate) fn add(
+        &mut self,
+        topics: &[Topic],
+        broker: &Broker,
+        entry: &Entry,
+    ) -> Option<Vec<usize>> {
+        let subscriber = self.subscriber.take().unwrap_or_else(|| broker.subscriber(entry.waker()));
+        let counts = subscriber.has_room(topics).then(|| {
+            let add = |topic: &Topic| {
+                *self.counts.of(topic.kind) += usize::from(subscriber.subscribe(topic));
+                self.counts.stated(topic.kind)
+            };
+            topics.iter().map(add).collect()
+        });
+        self.subscriber = self.counts.any().then_some(subscriber);
+        (self.held, self.checked) = (counts.is_some(), None);
+        counts
+    }
+
+    pub(crate) const fn release(&mut self) {
+        self.held = false;
+    }
+
+    /// Unsubscribes, and returns the count for the confirmation.
+    pub(crate) fn remove(&mut self, topic: &Topic) -> usize {
+        if self.subscriber.as_ref().is_some_and(|subscriber| subscriber.unsubscribe(topic)) {
+            *self.counts.of(topic.kind) -= 1;
+        }
+        self.subscriber.take_if(|_| !self.counts.any());
+        self.count(topic.kind)
+    }
+
+    /// The count for a confirmation of this kind.
+    pub(crate) const fn count(&self, kind: TopicKind) -> usize {
+        self.counts.stated(kind)
+    }
+
+    pub(crate) fn topics(&self) -> Vec<Topic> {
+        self.subscriber.as_ref().map(Subscriber::topics).unwrap_or_default()
+    }
+
+    /// Bytes of the messages that wait.
+    pub(crate) fn backlog(&self) -> usize {
+        self.subscriber.as_ref().and_then(Subscriber::backlog).unwrap_or(0)
+    }
+
+    /// A token to hold while a PUBLISH waits.
+    pub(crate) fn begin_publish(&self) -> Rc<()> {
+        Rc::clone(&self.publishing)
+    }
+
+    pub(crate) fn is_publishing(&self) -> bool {
+        Rc::strong_count(&self.publishing) > 1
+    }
+
+    /// Writes waiting messages until `out` holds `limit` bytes.
+    ///
+    /// # Errors
+    /// The connection must be closed.
+    pub(crate) fn deliver(
+        &mut self,
+        out: &mut Encoder,
+        limit: usize,
+        principal: &mut Principal,
+        node_is_full: bool,
+    ) -> Result<(), Eviction> {
+        let Some(subscriber) = &self.subscriber else { return Ok(()) };
+        let generation = principal.authenticator.generation();
+        principal.renew();
+        let user = principal.name();
+        if self.checked.as_ref().is_none_or(|(at, of)| *at != generation || of != user) {
+            let is_open = !principal.is_stranger() && principal.identity().permissions().is_none();
+            if !is_open && !subscriber.topics().iter().all(|topic| may_read(principal, topic)) {
+                return Err(Eviction::Revoked);
+            }
+            self.checked = Some((generation, user.to_owned()));
+        }
+        while !self.held
+            && out.len() < limit
+            && let Some(delivery) = subscriber.next_message()
+        {
+            write_message(&delivery, out);
+        }
+        match subscriber.backlog() {
+            Some(bytes) if !node_is_full || bytes <= MIN_MAILBOX => Ok(()),
+            _ => Err(Eviction::Slow),
+        }
+    }
+}
+
+/// Whether a user may read every channel of a topic.
+pub(crate) fn may_read(principal: &Principal, topic: &Topic) -> bool {
+    match topic.kind {
+        TopicKind::Pattern => may_use(principal, &literal_prefix(&topic.name), Verbs::READ),
+        TopicKind::Channel | TopicKind::Shard => may_use(principal, &topic.name, Verbs::READ),
+    }
+}
+
+/// Whether a user has a permission on a channel.
+pub(crate) fn may_use(principal: &Principal, channel: &[u8], verbs: Verbs) -> bool {
+    let permissions = principal.identity().permissions();
+    !principal.is_stranger() && permissions.is_none_or(|own| own.allow(CHANNELS, channel, verbs))
+}
+
+/// What every match of a glob begins with.
+fn literal_prefix(mut pattern: &[u8]) -> Vec<u8> {
+    let mut prefix = Vec::new();
+    loop {
+        match pattern {
+            [] | [b'*' | b'?' | b'[', ..] => return prefix,
+            [b'\\', literal, rest @ ..] | [literal, rest @ ..] => {
+                prefix.push(*literal);
+                pattern = rest;
+            }
+        }
+    }
+}
+
+/// Begins a message or confirmation of `items` items, the first being `kind`.
+pub(crate) fn begin_push(out: &mut Encoder, kind: &str, items: usize) {
+    match out.version {
+        Version::Resp2 => out.array(items),
+        Version::Resp3 => out.push(items),
+    }
+    out.bulk(kind.as_bytes());
+}
+
+fn write_message(Delivery { pattern, publication }: &Delivery, out: &mut Encoder) {
+    match pattern {
+        Some(pattern) => {
+            begin_push(out, "pmessage", 4);
+            out.bulk(pattern);
+        }
+        None => begin_push(out, if publication.sharded { "smessage" } else { "message" }, 3),
+    }
+    out.bulk(&publication.channel);
+    out.bulk(&publication.message);
+}
