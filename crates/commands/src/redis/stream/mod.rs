@@ -4,7 +4,8 @@
 //! are varints.
 //!
 //! ```text
-//! extra:           first id | last id | max deleted id | entries added | block len | last number
+//! extra:           first id | last id | max deleted id | entries added | block length |
+//!                  entries trimmed | last number
 //!
 //! first tree       key                       value
 //! entry            id                        count | (length | field or value)...
@@ -45,7 +46,6 @@ use crate::key_spec::{BeginSearch, FindKeys, KeySpec};
 use crate::spec::{Kind, Run, Spec, first, row};
 
 const CONTAINER: Kind = ("stream", &[]);
-const HELP: Kind = ("stream", &["loading", "stale"]);
 const READ: Kind = ("stream", &["readonly"]);
 const READ_FAST: Kind = ("stream", &["readonly", "fast"]);
 const READ_BLOCKING: Kind = ("stream", &["readonly", "blocking"]);
@@ -110,14 +110,12 @@ const XGROUP: &[Spec] = &[
         xgroup::delete_consumer,
         "Deletes a consumer and its pending entries.",
     ),
-    row(("xgroup|help", 2), HELP, &[], xgroup::help, "Lists the subcommands."),
 ];
 
 const XINFO: &[Spec] = &[
     row(("xinfo|stream", -3), READ, SECOND_READ, xinfo::stream, "Describes a stream."),
     row(("xinfo|groups", 3), READ, SECOND_READ, xinfo::groups, "Lists a stream's groups."),
     row(("xinfo|consumers", 4), READ, SECOND_READ, xinfo::consumers, "Lists a group's consumers."),
-    row(("xinfo|help", 2), HELP, &[], xinfo::help, "Lists the subcommands."),
 ];
 
 /// The first half of the words after STREAMS.

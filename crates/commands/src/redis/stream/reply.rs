@@ -37,13 +37,3 @@ pub(super) fn subcommand_syntax(args: Args<'_>) -> Fault {
         format!("unknown subcommand or wrong number of arguments for {name}. Try {command} HELP.");
     ErrorReply::err(text).into()
 }
-
-/// The reply to HELP, from the syntax and description of each subcommand.
-pub(super) fn help(command: &str, subcommands: &[(&str, &str)]) -> Frame {
-    let head = format!("{command} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:");
-    let lines = subcommands
-        .iter()
-        .chain(&[("HELP", "Prints this help.")])
-        .flat_map(|(syntax, text)| [(*syntax).to_owned(), format!("    {text}")]);
-    array([head].into_iter().chain(lines).map(|line| Frame::Simple(line.into())))
-}

@@ -86,13 +86,14 @@ impl<'d, 'e, 'a> Stream<'d, 'e, 'a> {
         fields.iter().for_each(|field| put_bytes(&mut value, field));
         let block_len = (BLOCK_BYTES / value.len() as u64).clamp(1, BLOCK_ENTRIES);
         let element = Element { key: Bytes::copy_from_slice(&id.encode()), value: value.freeze() };
-        let Summary { len, first_id, entries_added, .. } = self.summary;
+        let Summary { len, first_id, entries_added, trimmed, .. } = self.summary;
         self.tree().splice(len..len, &[element])?;
         self.summary = Summary {
             first_id: if len == 0 { id } else { first_id },
             last_id: id,
             entries_added: entries_added.saturating_add(1),
             block_len,
+            trimmed: if len == 0 { 0 } else { trimmed },
             len: len + 1,
             ..self.summary
         };
@@ -109,6 +110,7 @@ impl<'d, 'e, 'a> Stream<'d, 'e, 'a> {
         if positions.start == 0 {
             let first = self.tree().at(0)?.map(|mut first| Id::decode(&mut first.key));
             self.summary.first_id = first.transpose()?.unwrap_or_default();
+            self.summary.trimmed += positions.end;
         }
         Ok(())
     }

@@ -17,6 +17,8 @@ pub(super) struct Summary {
     pub(super) entries_added: u64,
     /// The number of entries that `~` trims at a time.
     pub(super) block_len: u64,
+    /// The entries removed from the front since it was last empty, which locates the blocks.
+    pub(super) trimmed: u64,
     /// The last number given to a group or consumer.
     pub(super) last_number: u64,
     /// Not stored, because the tree has it.
@@ -35,6 +37,7 @@ impl Summary {
             max_deleted_id: Id::decode(input)?,
             entries_added: get_varint(input)?,
             block_len: get_varint(input)?,
+            trimmed: get_varint(input)?,
             last_number: get_varint(input)?,
             len,
         })
@@ -45,7 +48,7 @@ impl Summary {
         for id in [self.first_id, self.last_id, self.max_deleted_id] {
             out.put_slice(&id.encode());
         }
-        for number in [self.entries_added, self.block_len, self.last_number] {
+        for number in [self.entries_added, self.block_len, self.trimmed, self.last_number] {
             put_varint(&mut out, number);
         }
         out.freeze()

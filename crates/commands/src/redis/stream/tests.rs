@@ -83,7 +83,8 @@ fn approximate_trimming_removes_whole_blocks() {
             "XTRIM s MAXLEN 1 LIMIT 1",
             "-ERR syntax error, LIMIT cannot be used without the special ~ option",
         ),
-        ("XTRIM s MAXLEN ~ 0", "241"),
+        ("XTRIM s MAXLEN ~ 145", "91"),
+        ("XTRIM s MAXLEN ~ 0", "150"),
     ]);
     for _ in 0..20 {
         client.run(&format!("XADD s MAXLEN ~ 3 * f {}", "v".repeat(5000)));

@@ -5,6 +5,7 @@ use kvorum_core::{Frame, ValueType};
 
 use super::id::Id;
 use super::store::{BLOCK_ENTRIES, Stream};
+use super::summary::Summary;
 use crate::args::{Args, integer, is};
 use crate::db::Db;
 use crate::error::{ErrorReply, Result, fail, syntax};
@@ -207,7 +208,7 @@ impl Trim {
 
     /// Removes the oldest entries and returns their number.
     fn apply(&self, stream: &mut Stream<'_, '_, '_>) -> Result<u64> {
-        let len = stream.summary.len;
+        let Summary { len, trimmed, block_len, .. } = stream.summary;
         let mut count = match self.threshold {
             None => 0,
             Some(Threshold::MaxLen(max)) => len.saturating_sub(max),
@@ -221,9 +222,9 @@ impl Trim {
             if limit > 0 {
                 count = count.min(limit);
             }
-            // Only the last block may be incomplete.
+            // Emptying the stream also removes its last block, which may be incomplete.
             if count < len {
-                count -= count % stream.summary.block_len.max(1);
+                count = count.saturating_sub((trimmed + count) % block_len.max(1));
             }
         }
         stream.remove(0..count)?;

@@ -4,7 +4,7 @@ use kvorum_core::{Frame, ValueType};
 
 use super::groups::Group;
 use super::id::Id;
-use super::reply::{self, no_group, subcommand_syntax};
+use super::reply::{no_group, subcommand_syntax};
 use super::store::Stream;
 use crate::args::{Args, integer, is};
 use crate::db::Db;
@@ -73,20 +73,6 @@ pub(super) fn delete_consumer(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Fra
     let pending = stream.groups().delete_consumer(&group, &consumer)?;
     stream.save()?;
     Ok(Frame::count(pending))
-}
-
-pub(super) fn help(_: &mut Db<'_, '_>, _: Args<'_>) -> Result<Frame> {
-    let subcommands = [
-        (
-            "CREATE <key> <group> <id|$> [MKSTREAM] [ENTRIESREAD <count>]",
-            "Creates a consumer group, and with MKSTREAM a missing stream.",
-        ),
-        ("CREATECONSUMER <key> <group> <consumer>", "Creates a consumer."),
-        ("DELCONSUMER <key> <group> <consumer>", "Deletes a consumer and its pending entries."),
-        ("DESTROY <key> <group>", "Deletes a consumer group."),
-        ("SETID <key> <group> <id|$> [ENTRIESREAD <count>]", "Sets the last delivered id."),
-    ];
-    Ok(reply::help("XGROUP", &subcommands))
 }
 
 /// Parses MKSTREAM, if it is allowed, and ENTRIESREAD.

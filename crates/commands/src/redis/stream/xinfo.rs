@@ -4,7 +4,7 @@ use kvorum_core::Frame;
 
 use super::groups::{Group, Groups, Pending};
 use super::id::Id;
-use super::reply::{self, array, no_group, subcommand_syntax};
+use super::reply::{array, no_group, subcommand_syntax};
 use super::store::Stream;
 use super::summary::Summary;
 use crate::args::{Args, integer, is};
@@ -80,15 +80,6 @@ pub(super) fn consumers(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
         ]));
     }
     Ok(Frame::Array(rows))
-}
-
-pub(super) fn help(_: &mut Db<'_, '_>, _: Args<'_>) -> Result<Frame> {
-    let subcommands = [
-        ("CONSUMERS <key> <group>", "Lists the consumers of a group."),
-        ("GROUPS <key>", "Lists the consumer groups of a stream."),
-        ("STREAM <key> [FULL [COUNT <count>]]", "Describes a stream."),
-    ];
-    Ok(reply::help("XINFO", &subcommands))
 }
 
 /// A group as FULL describes it, with the first `count` entries of each PEL.
