@@ -1,7 +1,9 @@
 //! Strings, bitmaps, expiry and keys of any type.
 //!
-//! These commands consist of ordinary transaction steps, which every release evaluates.
+//! Except for BITOP and BITFIELD, these consist of ordinary transaction steps, which every release evaluates.
 
+mod bitfield;
+mod bitop;
 mod bits;
 mod counters;
 mod expiry;
@@ -9,6 +11,7 @@ mod keys;
 mod lcs;
 mod parse;
 mod steps;
+mod stored;
 mod values;
 
 pub use self::expiry::time_to_live;
@@ -16,7 +19,7 @@ pub use self::parse::{SetOptions, TimeUnit};
 use self::steps::Planned;
 use crate::key_spec::KeySpec;
 use crate::plan::Invocation;
-use crate::spec::{Kind, Run, Spec, first};
+use crate::spec::{Kind, Run, Spec, first, row};
 
 const READ: Kind = ("string", &["readonly", "fast"]);
 const READ_SLOW: Kind = ("string", &["readonly"]);
@@ -164,6 +167,27 @@ pub(super) const SPECS: &[Spec] = &[
         first::READ,
         bits::bitpos,
         "Finds the first set or clear bit.",
+    ),
+    planned(
+        ("bitfield_ro", -2),
+        READ_BIT,
+        first::READ,
+        bitfield::bitfield_ro,
+        "Reads integers of any width.",
+    ),
+    row(
+        ("bitfield", -2),
+        WRITE_BITS,
+        SET,
+        bitfield::bitfield,
+        "Reads and changes integers of any width.",
+    ),
+    row(
+        ("bitop", -4),
+        WRITE_BITS,
+        &[KeySpec::at(2, KeySpec::OVERWRITE), KeySpec::range(3, -1, 1, KeySpec::READ)],
+        bitop::bitop,
+        "Stores the AND, OR, XOR or NOT of values.",
     ),
     planned(("del", -2), WRITE_KEY, DELETE_ALL, keys::del, "Deletes keys."),
     planned(("unlink", -2), MODIFY_KEY, DELETE_ALL, keys::del, "The same as DEL."),

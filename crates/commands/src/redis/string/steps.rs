@@ -45,12 +45,14 @@ pub(super) fn first(answer: Answer) -> Result<Done, ErrorReply> {
 pub(super) fn check(done: &Done) -> Result<(), ErrorReply> {
     match done.output {
         Output::Refused(Refusal::WrongType) => Err(ErrorReply::wrong_type()),
-        Output::Refused(Refusal::TooLong) => {
-            Err(ErrorReply::err("string exceeds maximum allowed size (proto-max-bulk-len)"))
-        }
+        Output::Refused(Refusal::TooLong) => Err(too_long()),
         Output::Refused(refusal) => Err(ErrorReply::err(refusal.to_string())),
         _ => Ok(()),
     }
+}
+
+pub(super) fn too_long() -> ErrorReply {
+    ErrorReply::err("string exceeds maximum allowed size (proto-max-bulk-len)")
 }
 
 /// The value before a step; WRONGTYPE if it was a collection.
