@@ -99,7 +99,6 @@ pub(crate) fn start(
         },
         round_began: now.mono,
         failing_since: None,
-        has_blocked: false,
         reply: Ok(None),
     };
     call.calls.blocked.running = Some((job.waiter, key));
@@ -130,7 +129,6 @@ struct Blocking {
     timeout: Duration,
     round_began: Mono,
     failing_since: Option<Mono>,
-    has_blocked: bool,
     /// A client that is gone gets none.
     reply: Result<Option<Frame>, ErrorReply>,
 }
@@ -140,12 +138,18 @@ impl Blocking {
         self.timeout.saturating_sub(now.since(self.began))
     }
 
-    fn start_round(&mut self, pause: Duration, calls: &mut Calls<'_, '_>) {
-        let pause = pause.min(self.remaining(calls.now().mono) / 2);
+    /// Delays the next round, but not far beyond the timeout.
+    fn delay(&mut self, pause: Duration, calls: &mut Calls<'_, '_>) {
+        let now = calls.now().mono;
+        let pause = pause.min((self.remaining(now) / 2).max(Duration::from_millis(1)));
         if !pause.is_zero() {
             calls.pause(pause);
         }
-        self.round_began = calls.now().mono + pause;
+        self.round_began = now + pause;
+    }
+
+    fn start_round(&mut self, pause: Duration, calls: &mut Calls<'_, '_>) {
+        self.delay(pause, calls);
         let remaining = self.remaining(self.round_began);
         let wait = Wait {
             waiter: self.waiter,
@@ -178,7 +182,7 @@ impl Blocking {
                 let Some(args) = reply.blocked else {
                     return Ok(Progress::Done(Some(reply.frame)));
                 };
-                (self.command.args, self.failing_since, self.has_blocked) = (args, None, true);
+                (self.command.args, self.failing_since) = (args, None);
                 let was_held = !calls.blocked.waits || now.since(self.round_began) >= RETRY_PAUSE;
                 if was_held { Duration::ZERO } else { RETRY_PAUSE }
             }
@@ -186,13 +190,15 @@ impl Blocking {
             Err(error) => {
                 let error = if self.written.is_some() { error } else { error.for_read() };
                 let outage = now.since(*self.failing_since.get_or_insert(now));
-                let retries = self.is_transient(&error) && !timed_out && outage < MAX_OUTAGE;
+                // A round that the session itself refused during its pause would be retried in a loop.
+                let was_sent = now >= self.round_began;
+                let retries = is_transient(&error) && was_sent && !timed_out && outage < MAX_OUTAGE;
                 if error.executed() == Executed::Unknown || !(retries || calls.blocked.is_ending())
                 {
                     return Err(error.into());
                 }
                 if !calls.blocked.waits && !calls.blocked.is_ending() {
-                    calls.pause(RETRY_PAUSE);
+                    self.delay(RETRY_PAUSE, calls);
                     self.submit(self.command.clone(), calls);
                     return Ok(Progress::Waiting);
                 }
@@ -213,19 +219,18 @@ impl Blocking {
             None | Some(Unblock::Timeout) => Ok(Progress::Done(Some(Frame::NullArray))),
         }
     }
+}
 
-    const fn is_transient(&self, error: &Error) -> bool {
-        match error {
-            Error::Unavailable { .. }
+/// Whether an error may pass with a failover or a move. The scheduler retries overload itself.
+const fn is_transient(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::Unavailable { .. }
             | Error::NotLeader { .. }
             | Error::NotServing(_)
             | Error::Timeout { .. }
-            | Error::CoordinatorLost { .. } => true,
-            // A rate limit refuses a new command, but does not end a wait.
-            Error::Overloaded { .. } => self.has_blocked,
-            _ => false,
-        }
-    }
+            | Error::CoordinatorLost { .. }
+    )
 }
 
 enum Progress {

@@ -42,6 +42,9 @@ pub(crate) fn lookup(args: &[Arg]) -> Found {
                 ErrorReply::err(format!("unknown subcommand '{word}'. Try {parent} HELP."))
             })
         }
+        (Run::Subcommands(_), _) if args.len() > 2 => {
+            Err(ErrorReply::arity(&format!("{}|help", command.name)))
+        }
         _ => Ok(command),
     };
     Found { index, command }
@@ -159,6 +162,9 @@ pub(crate) fn execute(call: &mut Call<'_, '_>) -> Handled {
         Run::Handler(handler) => handler(call),
         Run::Strong if !call.is_strong() => Err(strong_only::command(call)),
         Run::Read | Run::Strong => plan::run(call),
+        Run::Subcommands(_) if call.args.len() > 2 => {
+            Err(ErrorReply::arity(&format!("{}|help", call.command.name)))
+        }
         Run::Subcommands(subcommands) if call.args.len() > 1 => {
             introspection::help(call.command, subcommands, call.reply);
             Ok(Step::Replied)

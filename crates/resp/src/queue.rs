@@ -17,6 +17,7 @@ use crate::control_plane::ControlPlane;
 use crate::database::unassigned_number;
 use crate::encoder::{Encoder, Version};
 use crate::error::{CODES, ErrorReply};
+use crate::eval::has_script;
 use crate::principal::Principal;
 use crate::scheduler::{Owner, Scheduler, value_bytes};
 use crate::server::Server;
@@ -171,7 +172,8 @@ impl Calls<'_, '_> {
 
     fn submit_unassigned(&mut self, number: u16, owner: Owner, op: Op) -> Outcome<()> {
         self.check_unassigned()?;
-        if !op.is_write() {
+        // Only a leader limits the time that scripts take together.
+        if !op.is_write() && !has_script(&op) {
             self.scheduler.finish(owner, read_empty(&op, self.now.wall_ms));
             return Ok(());
         }

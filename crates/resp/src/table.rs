@@ -147,7 +147,12 @@ mod tests {
             let line = page.lines().find(|line| line.starts_with('|') && line.contains(&name));
             let line = line.unwrap_or_else(|| panic!("{name} is missing in docs/protocols.md"));
             let strong = line.starts_with("| in strong keyspaces");
-            assert_eq!(strong, matches!(command.run, Run::Strong), "{name}");
+            let needs_strong = |row: &Command| matches!(row.run, Run::Strong);
+            let refused = match command.run {
+                Run::Subcommands(subcommands) => subcommands.iter().all(needs_strong),
+                _ => needs_strong(command),
+            };
+            assert_eq!(strong, refused, "{name}");
         }
     }
 

@@ -9,10 +9,13 @@
 //! are what redis-server 7.0.15 answers, word for word.
 
 mod batches;
+mod blocking;
 mod cluster;
+mod collections;
 mod databases;
 mod layouts;
 mod pipelines;
+mod pubsub;
 mod scans;
 mod splits;
 mod users;
@@ -328,10 +331,10 @@ fn what_waits_for_exec_has_limits() {
     let world = World::new();
     // Each of these is one step.
     for command in ["INCR n\r\n", "SET n 1\r\n", "GET n\r\n"] {
-        let many = format!("MULTI\r\n{}EXEC\r\n", command.repeat(1025));
+        let many = format!("MULTI\r\n{}EXEC\r\n", command.repeat(65537));
         let replies = talk(&world, many.as_bytes());
-        assert!(replies.contains("-ERR a transaction has at most 1024 steps"), "{replies}");
-        assert_eq!(replies.matches("+QUEUED").count(), 1024);
+        assert!(replies.contains("-ERR a transaction has at most 65536 steps"), "{command}");
+        assert_eq!(replies.matches("+QUEUED").count(), 65536);
         assert!(
             replies.ends_with("-EXECABORT Transaction discarded because of previous errors.\\r\\n")
         );

@@ -151,6 +151,20 @@ fn the_feature_level_rises_only_by_command_and_when_every_node_supports_it() {
 }
 
 #[test]
+fn collections_are_enabled_once_every_recorded_release_supports_them() {
+    let mut cluster = Cluster::new(3, 1);
+    cluster.node(1).info.feature_levels = (1, 3);
+    cluster.node(3).info.feature_levels = (1, 3);
+    cluster.settle();
+    cluster.down.insert(3);
+    cluster.refuses(&Command::EnableCollections, "node 2 is not known to support collections");
+    cluster.node(2).info.feature_levels = (1, 4);
+    let enabled = cluster.run(&Command::EnableCollections).metadata;
+    assert_eq!(enabled.feature_level, 3);
+    assert_eq!(cluster.run(&Command::EnableCollections).metadata.version(), enabled.version());
+}
+
+#[test]
 fn a_stop_is_unsafe_if_it_leaves_writes_to_a_full_node_or_they_need_all_replicas() {
     let mut cluster = Cluster::new(3, 1);
     let all = KeyspaceSpec { write: Some(Consistency::All), ..spec(Mode::Eventual, 3, 1) };

@@ -47,7 +47,11 @@ fn every_line() -> Vec<(&'static Command, String)> {
     };
     let line = |command: &'static Command| {
         let named = command.name.split('|').count();
-        let words = vec!["1"; usize::from(command.arity.unsigned_abs()) - named];
+        let words = match command.name {
+            "xread" => vec!["STREAMS 1 1"],
+            "xreadgroup" => vec!["GROUP 1 1 STREAMS 1 1"],
+            _ => vec!["1"; usize::from(command.arity.unsigned_abs()) - named],
+        };
         (command, format!("{} {}", command.name.replace('|', " "), words.join(" ")))
     };
     COMMANDS.iter().flat_map(subcommands).map(line).collect()

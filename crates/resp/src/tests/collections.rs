@@ -1,0 +1,76 @@
+//! What interpreted commands need of the front end: the feature level, scripts and large MULTIs.
+
+use kvorum_control::Command;
+use kvorum_core::{Action, limits};
+
+use super::*;
+
+#[test]
+fn the_first_command_that_needs_it_raises_the_feature_level() {
+    let world = World::new();
+    world.feature_level.set(1);
+    let mut connection = connect();
+    let replies = connection.say("SET s 1\r\nINCR s\r\nHSET h\r\nSELECT 1\r\nHSET h f v", &world);
+    assert!(replies.contains("-NOTSTRONG HSET needs a strong keyspace"), "{replies}");
+    assert!(replies.contains("SELECT 0 selects the strong keyspace default"), "{replies}");
+    assert_eq!(world.administered.take(), []);
+    let replies = connection.say("SELECT 0\r\nHSET h f v\r\nHGET h f", &world);
+    assert_eq!(replies, "+OK :1 $1 v");
+    assert_eq!(connection.say("HLEN h", &world), ":1");
+    assert_eq!(world.administered.take(), [Command::EnableCollections]);
+}
+
+#[test]
+fn nothing_new_is_sent_while_the_feature_level_cannot_be_raised() {
+    let world = World::new();
+    world.feature_level.set(1);
+    world.obey("fail create with unavailable after 0");
+    let mut connection = connect();
+    let lines = "LPUSH l a\r\nEVAL return 0\r\nMULTI\r\nSET s 1\r\nSADD s a\r\nEXEC";
+    let replies = connection.say(lines, &world);
+    assert_eq!(replies.matches("-UNAVAILABLE").count(), 3, "{replies}");
+    assert!(replies.contains("-EXECABORT"), "{replies}");
+    assert_eq!(world.administered.take(), [Command::EnableCollections]);
+    assert_eq!(connection.say("SET s 1\r\nOBJECT ENCODING s", &world), "+OK $3 int");
+    assert!(world.seen.take().iter().all(|request| !request.op.has_commands()));
+    world.obey("heal");
+    assert_eq!(connection.say("LPUSH l a", &world), ":1");
+}
+
+#[test]
+fn of_the_reads_in_an_unassigned_database_only_a_script_creates_it() {
+    let (world, mut connection) = (World::new(), connect());
+    assert_eq!(connection.say("SELECT 5\r\nHGETALL h\r\nZCARD z", &world), "+OK *0 :0");
+    assert_eq!(world.administered.take(), [Command::Read]);
+    assert_eq!(connection.say("EVAL_RO \"return redis.call('type','k')\" 0", &world), "+none");
+    assert_eq!(world.administered.take(), [Command::Read, Command::CreateDatabase(5)]);
+}
+
+#[test]
+fn a_transaction_carries_each_script_once_and_routes_it_by_its_keys() {
+    let world = World::new();
+    let lines = "MULTI\r\nEVAL \"return 7\" 0\r\nSET k v\r\nEVAL \"return 7\" 0\r\nEXEC";
+    assert_eq!(connect().say(lines, &world), "+OK +QUEUED +QUEUED +QUEUED *3 :7 +OK :7");
+    let Op::Txn(txn) = world.seen.take().remove(0).op else { panic!("no transaction") };
+    let carries = txn.then.iter().map(|step| match &step.action {
+        Action::Command(command) => command.script.is_some(),
+        _ => false,
+    });
+    assert_eq!(Vec::from_iter(carries), [true, false, false]);
+    assert!(txn.keys().all(|key| key == "k"));
+}
+
+#[test]
+fn a_transaction_takes_commands_up_to_its_limit() {
+    let lines = format!("MULTI\r\n{}EXEC", "INCR n\r\n".repeat(limits::MAX_EXEC_OPS));
+    let replies = connect().say(&lines, &World::new());
+    assert!(replies.ends_with(&format!(":{}", limits::MAX_EXEC_OPS)));
+}
+
+#[test]
+fn a_pipeline_on_collections_travels_in_batches() {
+    let world = World::new();
+    let lines = "HSET h f v\r\nHGETALL h\r\n".repeat(500);
+    assert!(connect().say(&lines, &world).ends_with(":0 *2 $1 f $1 v"));
+    assert!(world.seen.borrow().len() <= 4, "{} requests", world.seen.borrow().len());
+}
