@@ -18,26 +18,23 @@ pub(crate) fn arrive(
     entry: &mut EntryContext<'_>,
     ctx: &mut Context<'_>,
 ) -> Option<Evaluated> {
-    entry.attempt = Attempt::First;
     if let Some(waiter) = write.unblocks() {
         entry.waiters.unblock(waiter, ctx.now.mono);
     }
     let waiter = write.blocking().map(|(_, wait)| wait.waiter);
-    if let Some(waiter) = waiter {
-        let (arrival, replaced) = entry.waiters.arrive(waiter, ctx.now.mono);
-        if let Some(replaced) = replaced {
-            // This attempt may be executed in its place.
-            ctx.out.reply(
-                replaced.ticket,
-                Err(Error::CoordinatorLost { executed: Executed::Unknown }),
-            );
-        }
-        entry.attempt = match arrival {
-            Arrival::New => Attempt::First,
-            Arrival::Returning => Attempt::Renewal,
-            Arrival::Unblocked => Attempt::Unblocked,
-        };
+    let (arrival, replaced) = waiter.map_or((Arrival::New, None), |waiter| {
+        entry.waiters.arrive(waiter, write.id, ctx.now.mono)
+    });
+    if let Some(replaced) = replaced {
+        // This attempt may be executed in its place.
+        ctx.out.reply(replaced.ticket, Err(Error::CoordinatorLost { executed: Executed::Unknown }));
     }
+    entry.attempt = match arrival {
+        Arrival::New => Attempt::First,
+        Arrival::Returning => Attempt::Renewal,
+        Arrival::Over if entry.options.executes_unblocked() => Attempt::Renewal,
+        Arrival::HeldUp | Arrival::Over => Attempt::Withheld,
+    };
     if let Some(result) = evaluator.evaluate(&write, entry, ctx).transpose() {
         if let (Some(waiter), Ok(Ok(reply))) = (waiter, &result)
             && blocked_args(reply).is_none()
@@ -46,7 +43,7 @@ pub(crate) fn arrive(
         }
         return Some((write, result));
     }
-    if entry.attempt == Attempt::Unblocked {
+    if arrival == Arrival::Over {
         entry.waiters.end(write);
     } else if entry.waiters.bytes() < entry.options.limits.max_queued_bytes {
         entry.waiters.park(write, ctx.now);
@@ -73,7 +70,7 @@ pub(crate) fn retry(
     match result {
         // It comes back after a repair, or with its node's current epoch.
         Err(CommandError::Corrupt(_) | CommandError::Refused(Error::NotLeader { .. })) => {
-            entry.waiters.take_round(waiter, ctx.now.mono);
+            entry.waiters.postpone(waiter, ctx.now.mono);
         }
         _ => entry.waiters.finish(waiter),
     }

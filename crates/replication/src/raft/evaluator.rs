@@ -75,8 +75,9 @@ pub(crate) enum Attempt {
     First,
     /// It has arrived as a further round of a blocked command.
     Renewal,
-    /// It has arrived after its command was unblocked, and must not be executed.
-    Unblocked,
+    /// It has arrived as a round that must not be executed now: it is over, or an earlier waiter
+    /// goes first. Only a cached reply answers it.
+    Withheld,
     /// It is blocked, and one of its keys was written.
     Retry,
 }
@@ -249,7 +250,7 @@ impl Evaluator {
         let ops = own_prefix(&request.op, options)?;
         let (at, before, savepoint) = (self.next, self.overlay.weight(), self.overlay.savepoint());
         let reply = match &request.op {
-            _ if entry.attempt == Attempt::Unblocked => return Ok(None),
+            _ if entry.attempt == Attempt::Withheld => return Ok(None),
             Op::Batch(_) => Reply::Batch(self.run_batch(request.keyspace, ops, entry, ctx)?),
             op => self.run(request.keyspace, op, entry, ctx)?,
         };
@@ -275,13 +276,20 @@ impl Evaluator {
 
     /// Answers a round that has ended without being served. The reply is cached like that of a
     /// write, so that a delayed attempt is not executed after all.
-    pub(crate) fn time_out(&mut self, write: &QueuedWrite, store: &dyn Store) -> Reply {
+    pub(crate) fn time_out(
+        &mut self,
+        write: &QueuedWrite,
+        options: &Options,
+        store: &dyn Store,
+    ) -> Reply {
         let blocked = write.blocking().map(|(command, _)| command.args.clone());
         let reply = CommandReply { frame: Frame::NullArray, blocked, published: Vec::new() };
         let output = Output::Command(Box::new(reply));
         let done = Done { existed: false, previous: None, version: None, output };
         let reply = Reply::Txn(Answer { held: true, steps: vec![done] });
-        self.remember(write, &reply, store);
+        if !options.forgets_timeouts() {
+            self.remember(write, &reply, store);
+        }
         reply
     }
 

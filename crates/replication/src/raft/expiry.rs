@@ -112,7 +112,7 @@ impl Sweep {
         if self.due.is_empty() || ctx.store.room_for(Intent::Delete, 2, 4 * bytes).is_err() {
             return None;
         }
-        let (expired, examined) = self.scan(limit, time_ms, ctx.store);
+        let (expired, examined) = self.scan(limit, time_ms, options, ctx.store);
         let (last, committed) = consensus.last_and_committed();
         if !self.due.is_empty() && last - committed < MAX_UNCOMMITTED {
             if expired.len() * DENSE >= examined {
@@ -146,6 +146,7 @@ impl Sweep {
         &mut self,
         mut left: ScanLimit,
         time_ms: u64,
+        options: &Options,
         store: &mut dyn Store,
     ) -> (Vec<FullKey>, usize) {
         let (mut expired, mut examined) = (Vec::new(), 0);
@@ -166,6 +167,7 @@ impl Sweep {
                 left.bytes = left.bytes.saturating_sub(record.key.len());
                 if let Some(prefix) =
                     pages_of_garbage(&record.key).filter(|_| keyspace.holds_pages())
+                    && !options.leaks_pages()
                 {
                     self.due.push_back(Scan { keyspace, from: Cursor::start_of(slot), prefix });
                 }

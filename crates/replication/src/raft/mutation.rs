@@ -152,12 +152,21 @@ pub enum Mutation {
     /// Let a child execute operations on its siblings' slots.
     #[cfg(any(test, feature = "mutations"))]
     ExecuteForeignSlots,
+    /// Do not cache the reply of a blocked command that has timed out.
+    #[cfg(any(test, feature = "mutations"))]
+    ForgetTimeouts,
+    /// Execute a blocked command that arrives after it was unblocked.
+    #[cfg(any(test, feature = "mutations"))]
+    ExecuteUnblocked,
+    /// Sweep a garbage marker's slot without its pages.
+    #[cfg(any(test, feature = "mutations"))]
+    LeakPages,
 }
 
 #[cfg(any(test, feature = "mutations"))]
 impl Mutation {
     /// Every mutation.
-    pub const ALL: [Mutation; 49] = [
+    pub const ALL: [Mutation; 52] = [
         Mutation::PromiseBeforeDurable,
         Mutation::ReadWithoutRound,
         Mutation::KeepIdentity,
@@ -207,5 +216,8 @@ impl Mutation {
         Mutation::ForgetParentSessions,
         Mutation::SnapshotAfterSplit,
         Mutation::ExecuteForeignSlots,
+        Mutation::ForgetTimeouts,
+        Mutation::ExecuteUnblocked,
+        Mutation::LeakPages,
     ];
 }

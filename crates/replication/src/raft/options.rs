@@ -234,4 +234,7 @@ questions! {
     forgets_parent_sessions asks ForgetParentSessions;
     snapshots_after_split asks SnapshotAfterSplit;
     executes_foreign_slots asks ExecuteForeignSlots;
+    forgets_timeouts asks ForgetTimeouts;
+    executes_unblocked asks ExecuteUnblocked;
+    leaks_pages asks LeakPages;
 }

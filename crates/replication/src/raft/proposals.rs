@@ -312,7 +312,7 @@ impl Proposals {
     ) -> Option<Evaluated> {
         loop {
             if let Some(write) = entry.waiters.next_ended() {
-                let reply = evaluator.time_out(&write, ctx.store);
+                let reply = evaluator.time_out(&write, entry.options, ctx.store);
                 return Some((write, Ok(Ok(reply))));
             }
             let is_slow = |write: &QueuedWrite| write.request.op.has_commands();

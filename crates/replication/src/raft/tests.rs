@@ -1,6 +1,8 @@
 //! Tests of a whole Raft group in a seeded simulation.
 
+mod blocking;
 mod cluster;
+mod collections;
 mod corruption;
 mod dedup;
 mod evaluation;

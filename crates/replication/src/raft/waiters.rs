@@ -59,6 +59,8 @@ pub(crate) struct Waiters {
     timers: BTreeSet<(Mono, WaiterId)>,
     /// Written keys whose waiters are due a retry, each with the last place tried.
     ready: VecDeque<(Bytes, Option<Place>)>,
+    /// Waiters whose turn came between two rounds. Those behind them wait for their return.
+    awaited: BTreeSet<WaiterId>,
     /// Rounds that are over and need their reply.
     ended: VecDeque<QueuedWrite>,
     arrivals: u64,
@@ -73,8 +75,8 @@ struct Waiter {
     /// Absent between two rounds.
     write: Option<QueuedWrite>,
     until: Mono,
-    /// Others wait behind its absent round.
-    holds_up: bool,
+    /// The request of its latest round.
+    round: Option<RequestId>,
     bytes: usize,
 }
 
@@ -83,7 +85,10 @@ struct Waiter {
 pub(crate) enum Arrival {
     New,
     Returning,
-    Unblocked,
+    /// It returns before an earlier waiter whose turn it is.
+    HeldUp,
+    /// It is unblocked, or a later round has arrived.
+    Over,
 }
 
 impl Waiters {
@@ -116,12 +121,22 @@ impl Waiters {
     }
 
     /// Announces a round. Returns an earlier attempt, which it replaces.
-    pub(crate) fn arrive(&mut self, id: WaiterId, now: Mono) -> (Arrival, Option<QueuedWrite>) {
-        match self.waiters.get(&id) {
-            None => (Arrival::New, None),
-            Some(waiter) if waiter.keys.is_empty() => (Arrival::Unblocked, None),
-            Some(_) => (Arrival::Returning, self.take_round(id, now)),
+    pub(crate) fn arrive(
+        &mut self,
+        id: WaiterId,
+        round: Option<RequestId>,
+        now: Mono,
+    ) -> (Arrival, Option<QueuedWrite>) {
+        let Some(waiter) = self.waiters.get(&id) else { return (Arrival::New, None) };
+        let is_old = round.zip(waiter.round).is_some_and(|(round, latest)| round.seq < latest.seq);
+        if is_old || waiter.keys.is_empty() {
+            return (Arrival::Over, None);
         }
+        let goes_first = |other: &Waiter| {
+            other.place < waiter.place && other.keys.iter().any(|key| waiter.keys.contains(key))
+        };
+        let held_up = self.awaited.iter().filter_map(|id| self.waiters.get(id)).any(goes_first);
+        (if held_up { Arrival::HeldUp } else { Arrival::Returning }, self.take_round(id, now))
     }
 
     /// Lets a round wait.
@@ -137,10 +152,8 @@ impl Waiters {
             None => (if is_fresh { now.wall_ms } else { wait.since_ms }, self.arrivals),
         };
         let bytes = write.bytes + OVERHEAD * (1 + keys.len());
-        self.insert(
-            wait.waiter,
-            Waiter { place, keys, write: Some(write), until, holds_up: false, bytes },
-        );
+        let round = write.id;
+        self.insert(wait.waiter, Waiter { place, keys, write: Some(write), until, round, bytes });
     }
 
     /// Ends the rounds whose time is up.
@@ -174,7 +187,7 @@ impl Waiters {
         self.ended.pop_front()
     }
 
-    /// The next command to retry, and the key that is ready. [`Self::keep`], [`Self::take_round`]
+    /// The next command to retry, and the key that is ready. [`Self::keep`], [`Self::postpone`]
     /// or [`Self::finish`] must follow.
     pub(crate) fn next_retry(&mut self) -> Option<(WaiterId, Bytes, QueuedWrite)> {
         loop {
@@ -188,7 +201,7 @@ impl Waiters {
                     *tried = Some(*place);
                     return Some((*id, key.clone(), write));
                 }
-                waiter.holds_up = true;
+                self.awaited.insert(*id);
             }
             self.ready.pop_front();
         }
@@ -207,13 +220,11 @@ impl Waiters {
         self.remove(id);
     }
 
-    /// Takes a waiter's round, and keeps its place for the next.
-    pub(crate) fn take_round(&mut self, id: WaiterId, now: Mono) -> Option<QueuedWrite> {
-        let waiter = self.waiters.get_mut(&id)?;
-        self.timers.remove(&(waiter.until, id));
-        waiter.until = now + RENEWAL;
-        self.timers.insert((waiter.until, id));
-        waiter.write.take()
+    /// Keeps the turn for a command that could not be evaluated and will be sent again.
+    pub(crate) fn postpone(&mut self, id: WaiterId, now: Mono) {
+        self.take_round(id, now);
+        self.awaited.insert(id);
+        self.ready.pop_front();
     }
 
     /// Forgets the waiters of a node, whose clients may be gone with it.
@@ -232,6 +243,15 @@ impl Waiters {
             .filter_map(|waiter| waiter.write)
             .chain(ended)
             .map(|write| write.ticket)
+    }
+
+    /// Takes a waiter's round, and keeps its place for the next.
+    fn take_round(&mut self, id: WaiterId, now: Mono) -> Option<QueuedWrite> {
+        let waiter = self.waiters.get_mut(&id)?;
+        self.timers.remove(&(waiter.until, id));
+        waiter.until = now + RENEWAL;
+        self.timers.insert((waiter.until, id));
+        waiter.write.take()
     }
 
     fn insert(&mut self, id: WaiterId, waiter: Waiter) {
@@ -255,7 +275,7 @@ impl Waiters {
                 self.queues.remove(key);
             }
         }
-        if waiter.holds_up {
+        if self.awaited.remove(&id) {
             self.signal(Some(waiter.keys.iter()));
         }
         Some(waiter)

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use kvorum_core::{
-    Action, Answer, Compare, Condition, Cursor, Done, Expiry, ExpiryIs, Header, Hlc, KeyspaceId,
-    Output, Record, Refusal, ScanLimit, Slot, Step, Txn, ValueType, Version, Want, Writer, digest,
+    Access, Action, Answer, Command, CommandReply, Compare, Condition, Cursor, Done, Expiry,
+    ExpiryIs, Frame, Grant, Header, Hlc, KeyspaceId, NodeId, Output, Permissions, Publication,
+    Record, Refusal, ScanLimit, Slot, Step, Txn, ValueType, Verbs, Version, Wait, WaiterId, Want,
+    Writer, digest,
 };
 use proptest::prelude::*;
 
@@ -391,6 +393,52 @@ fn a_count_without_items_allocates_nothing() {
     assert_eq!(decode(&mut out.freeze()), Err(WireError("unexpected end of input")));
 }
 
+/// A command with every optional field.
+fn command() -> Command {
+    let grant = Grant { keyspaces: "app*".into(), prefix: "jobs:".into(), verbs: Verbs::READ };
+    let access = Access { keyspace: "app".into(), permissions: Permissions::new(vec![grant]) };
+    let waiter = WaiterId { node: NodeId::FIRST, number: 1 << 40 };
+    Command {
+        args: vec!["blpop".into(), "k".into(), Bytes::new()],
+        keys: vec![("k".into(), Verbs::WRITE)],
+        writes: true,
+        script: Some("return 1".into()),
+        access: Some(access.into()),
+        wait: Some(Wait { waiter, since_ms: 7, duration: Wait::ROUND, renews: true }),
+    }
+}
+
+/// A reply with every optional field.
+fn command_reply() -> CommandReply {
+    CommandReply {
+        frame: Frame::Map(vec![(Frame::text("k"), Frame::Array(vec![Frame::Integer(-1)]))]),
+        blocked: Some(vec!["xread".into(), "1-0".into()]),
+        published: vec![Publication { channel: "c".into(), message: "m".into(), sharded: true }],
+    }
+}
+
+#[test]
+fn a_truncated_command_or_reply_is_refused_and_a_corrupted_one_causes_no_panic() {
+    fn check(encoded: &BytesMut, decodes: impl Fn(&mut Bytes) -> bool) {
+        assert!(decodes(&mut encoded.clone().freeze()));
+        for at in 0..encoded.len() {
+            assert!(!decodes(&mut Bytes::copy_from_slice(&encoded[..at])), "cut at {at}");
+            for byte in 0..=u8::MAX {
+                let mut corrupted = encoded.clone();
+                corrupted[at] = byte;
+                decodes(&mut corrupted.freeze());
+            }
+        }
+    }
+    let mut out = BytesMut::new();
+    command::put_command(&mut out, &command());
+    check(&out, |input| command::get_command(input).is_ok());
+    out.clear();
+    command::put_command_reply(&mut out, &command_reply());
+    assert!(out.len() <= command_reply().weight());
+    check(&out, |input| command::get_command_reply(input).is_ok());
+}
+
 #[test]
 fn every_transaction_and_every_answer_survives_the_wire() {
     let steps = |inner: Option<Txn>| {
@@ -409,6 +457,9 @@ fn every_transaction_and_every_answer_survives_the_wire() {
             Action::SetBit { offset: 9, on: true },
             expire,
             Action::Copy { from: "other".into() },
+            Action::Command(Command::default().into()),
+            Action::Command(command().into()),
+            Action::Unblock(WaiterId { node: NodeId::FIRST, number: u64::MAX }),
         ];
         let inner = inner.map(|inner| Action::Txn(Box::new(inner)));
         let actions = actions.into_iter().chain(inner);
@@ -442,9 +493,12 @@ fn every_transaction_and_every_answer_survives_the_wire() {
         Refusal::NotFinite,
         Refusal::NoSuchKey,
         Refusal::AnswerTooLong,
+        Refusal::WrongType,
     ];
     let mut outputs = vec![Output::Done, Output::Integer(-1), Output::Value("0.5".into())];
     outputs.extend(refusals.map(Output::Refused));
+    let plain = CommandReply { frame: Frame::Null, blocked: None, published: Vec::new() };
+    outputs.extend([plain, command_reply()].map(|reply| Output::Command(reply.into())));
     let flat = Answer { held: false, steps: outputs.into_iter().map(done).collect() };
     let deep = Answer { held: true, steps: vec![done(Output::Txn(Box::new(flat)))] };
     let mut out = BytesMut::new();

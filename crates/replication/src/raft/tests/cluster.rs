@@ -246,9 +246,13 @@ impl Cluster {
     ) -> Ticket {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
-        request.deadline = self.now + Duration::from_secs(2);
+        request.deadline = request.deadline.max(self.now + Duration::from_secs(2));
         self.host(id).inputs.push((partition, Input::Request { ticket, request, attempt }));
         ticket
+    }
+
+    pub(super) fn is_answered(&self, ticket: Ticket) -> bool {
+        self.answers.contains_key(&ticket)
     }
 
     pub(super) fn answer(&mut self, ticket: Ticket) -> Outcome<Reply> {
@@ -421,7 +425,9 @@ impl Host {
         }
         for id in layout.partitions(KEYSPACE).filter(|id| since(layout, *id).is_none()) {
             let (first, last) = layout.slots(id).unwrap().into_inner();
-            self.store.commit(&[Change::Clear { keyspace: KEYSPACE, first, last }]).unwrap();
+            for keyspace in KEYSPACE.with_pages() {
+                self.store.commit(&[Change::Clear { keyspace, first, last }]).unwrap();
+            }
         }
     }
 

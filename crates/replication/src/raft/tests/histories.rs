@@ -526,6 +526,9 @@ fn every_broken_rule_is_noticed() {
         Mutation::ForgetParentSessions,
         Mutation::SnapshotAfterSplit,
         Mutation::ExecuteForeignSlots,
+        Mutation::ForgetTimeouts,
+        Mutation::ExecuteUnblocked,
+        Mutation::LeakPages,
     ];
     for mutation in Mutation::ALL.into_iter().filter(|mutation| !told.contains(mutation)) {
         assert!(seeds_until_noticed(mutation, 200).is_some(), "{mutation:?}");
