@@ -51,6 +51,12 @@ pub(crate) fn count(word: &[u8]) -> Result<u64, ErrorReply> {
     at_least(word, 0, "value is out of range, must be positive")
 }
 
+/// The count of HRANDFIELD, SRANDMEMBER and ZRANDMEMBER.
+pub(crate) fn sample_count(word: &[u8]) -> Result<i64, ErrorReply> {
+    let text = || format!("value is out of range, value must between -{0} and {0}", i64::MAX);
+    Some(integer(word)?).filter(|count| *count != i64::MIN).ok_or_else(|| ErrorReply::err(text()))
+}
+
 /// The positions that two inclusive indexes select; negative ones count from the end.
 pub(crate) fn index_range(start: i64, end: i64, len: u64) -> std::ops::Range<u64> {
     let position = |index: i64| i128::from(index) + if index < 0 { len.into() } else { 0 };

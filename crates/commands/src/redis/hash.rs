@@ -4,7 +4,7 @@ use bytes::Bytes;
 use kvorum_core::{Frame, Refusal, ValueType};
 
 use super::scan::scan_map;
-use crate::args::{Args, is, parse_integer};
+use crate::args::{Args, is, parse_integer, sample_count};
 use crate::collection::{Element, Map};
 use crate::db::Db;
 use crate::decimal;
@@ -151,14 +151,7 @@ fn hrandfield(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
         let field = read(db, args, |mut map| map.sample(1))?.pop();
         return Ok(Frame::optional(field.map(|field| field.key)));
     }
-    let count = args.integer(2)?;
-    if count == i64::MIN {
-        return fail(format!(
-            "value is out of range, value must between {} and {}",
-            -i64::MAX,
-            i64::MAX
-        ));
-    }
+    let count = sample_count(args.at(2))?;
     match args.rest(3) {
         [] => Ok(Frame::bulks(
             read(db, args, |mut map| map.sample(count))?.into_iter().map(|field| field.key),

@@ -4,13 +4,11 @@ use bytes::Bytes;
 use kvorum_core::{Frame, ValueType};
 
 use super::scan;
-use super::sorted_set::{
-    Aggregate, Operand, Operation, cardinality_limit, intersection_size, sample_count,
-};
-use crate::args::{Args, at_least, count, parse_integer};
+use super::sorted_set::{Aggregate, Operand, Operation, cardinality_limit, intersection_size};
+use crate::args::{Args, at_least, count, parse_integer, sample_count};
 use crate::collection::{Collection, Element};
 use crate::db::Db;
-use crate::error::{Result, fail, syntax};
+use crate::error::{ErrorReply, Result, fail, syntax};
 use crate::key_spec::KeySpec;
 use crate::spec::{Kind, Spec, first, row};
 
@@ -119,7 +117,7 @@ fn smove(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
 }
 
 fn spop(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    let count = optional_count(args, |word| Ok(count(word)?))?;
+    let count = optional_count(args, count)?;
     let wanted = count.unwrap_or(1);
     let mut popped = Vec::new();
     if let Some(mut set) = db.open(args.at(1), ValueType::SET)? {
@@ -271,10 +269,13 @@ fn intset(db: &mut Db<'_, '_>, key: &Bytes) -> Result<Option<Vec<Bytes>>> {
     }
 }
 
-fn optional_count<T>(args: Args<'_>, parse: fn(&[u8]) -> Result<T>) -> Result<Option<T>> {
+fn optional_count<T>(
+    args: Args<'_>,
+    parse: fn(&[u8]) -> Result<T, ErrorReply>,
+) -> Result<Option<T>> {
     match args.rest(2) {
         [] => Ok(None),
-        [word] => parse(word).map(Some),
+        [word] => Ok(Some(parse(word)?)),
         _ => syntax(),
     }
 }

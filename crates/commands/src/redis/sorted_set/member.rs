@@ -4,7 +4,7 @@ use bytes::Bytes;
 use kvorum_core::{Frame, ValueType, format_double};
 
 use super::layout::{Member, SortedSet};
-use crate::args::{Args, is, parse_double};
+use crate::args::{Args, is, parse_double, sample_count};
 use crate::db::Db;
 use crate::error::{ErrorReply, Result, fail, syntax};
 use crate::redis::scan;
@@ -145,16 +145,6 @@ pub(super) fn zrandmember(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> 
     }
     let members = SortedSet::open(db, args.at(1))?.map(|mut set| set.sample(db, count));
     Member::reply(db, members.transpose()?.unwrap_or_default(), with_scores)
-}
-
-/// The count of SRANDMEMBER and ZRANDMEMBER.
-pub(in crate::redis) fn sample_count(word: &[u8]) -> Result<i64> {
-    match crate::args::integer(word)? {
-        i64::MIN => {
-            fail(format!("value is out of range, value must between -{0} and {0}", i64::MAX))
-        }
-        count => Ok(count),
-    }
 }
 
 /// A small sorted set is returned whole and in order, as by Redis.

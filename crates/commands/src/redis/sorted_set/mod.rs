@@ -14,7 +14,6 @@ pub(super) use self::algebra::{Aggregate, Operand, Operation, intersection_size}
 pub(super) use self::combine::cardinality_limit;
 use self::interval::By;
 pub(super) use self::layout::SortedSet;
-pub(super) use self::member::sample_count;
 use crate::key_spec::KeySpec;
 use crate::spec::{Kind, Spec, first, row};
 
