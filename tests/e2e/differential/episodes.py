@@ -15,7 +15,9 @@ TYPES = ["string", "hash", "list", "set", "zset", "stream"]
 STEPS_PER_EPISODE = 200
 # None is a small positive number, which as a TTL would race with the test.
 BAD_ARGUMENTS = ["0", "-1", "abc", "1.5", " 1", "+1", "01", "nan", "(", "NX", "COUNT", "LIMIT"]
-BAD_ARGUMENTS += ["9223372036854775808", "-9223372036854775809", "1-x"]
+BAD_ARGUMENTS += ["-9223372036854775809", "1-x"]
+# As a timeout it overflows in Redis, with a result that depends on the processor.
+TOO_LARGE = "9223372036854775808"
 TOKEN = re.compile(r"\}\+|[][(){}|;]|[^][(){}|;\s]+")
 
 
@@ -81,7 +83,8 @@ class Episode:
         [command] = self.expand(template)
         if self.random.random() < 0.1:
             at = self.random.randrange(1, len(command) + 1)
-            bad = self.random.choice(BAD_ARGUMENTS).encode()
+            choices = BAD_ARGUMENTS if "<timeout>" in template else [*BAD_ARGUMENTS, TOO_LARGE]
+            bad = self.random.choice(choices).encode()
             if at == len(command) or isinstance(command[at], Key):
                 command.append(bad)
             else:

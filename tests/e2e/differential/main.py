@@ -69,7 +69,8 @@ def data_commands(port: int) -> set[bytes]:
 
     entries = Connection(port, 2).call([b"COMMAND"]).items
     found = [e for e in entries if is_data(e) or any(map(is_data, e.items[9].items))]
-    return {entry.items[0].data.upper() for entry in found}
+    # CLUSTER reads keys, but a standalone redis-server refuses it.
+    return {entry.items[0].data.upper() for entry in found} - {b"CLUSTER"}
 
 
 def main() -> int:

@@ -6,6 +6,7 @@ that is sent as it is: never corrupted, and never wrapped in a transaction or sc
 """
 
 EXPIRY = "EX <seconds>|PX <millis>|EXAT <unix>|PXAT <unixms>"
+FIELD = "(u1|u3|i4|u8|i13|u63|i64|u64) (<size>|#2)"
 SIDE = "(LEFT|RIGHT)"
 LIMIT = "[LIMIT <offset> <count>]"
 COMBINE = (
@@ -19,6 +20,7 @@ TRIM = "(MAXLEN [=] <size>|MINID [=] <id>)"
 STREAMS = "STREAMS (<stream> <from>|<stream> <stream> <from> <from>)"
 DELIVER = "STREAMS (<stream> (>|>|>|0|<id>)|<stream> <stream> > >)"
 
+# Numbers near 2^63 stay under the name `big`: Redis would round their sums with fractions.
 STRINGS = f"""
 SET <string> <value> [NX|XX] [GET] [{EXPIRY}|KEEPTTL]
 SET <string> <number>
@@ -32,11 +34,15 @@ MGET {{<key>}}
 (GETRANGE|SUBSTR) <string> <index> <index>
 SETRANGE <string> <size> <value>
 (INCR|DECR) <string>
-(INCRBY|DECRBY) <string> <integer>
+(INCRBY|DECRBY) (<string> <index>|big <integer>)
 INCRBYFLOAT <string> <fraction>
 SETBIT <string> <size> (0|1)
 GETBIT <string> <size>
 BITCOUNT <string> [<index> <index> [BYTE|BIT]]
+BITPOS <string> (0|1) [<index> [<index> [BYTE|BIT]]]
+BITOP ((AND|OR|XOR) <string> {{<string>}}|NOT <string> <string>)
+BITFIELD <string> {{[OVERFLOW (WRAP|SAT|FAIL)] (GET {FIELD}|(SET|INCRBY) {FIELD} <integer>)}}
+BITFIELD_RO <string> {{GET {FIELD}}}
 !MSET lcs:0 <text> lcs:1 <text> ; LCS lcs:0 lcs:1 [LEN] [IDX] [MINMATCHLEN <count>] [WITHMATCHLEN]
 """
 
@@ -52,9 +58,10 @@ PEXPIREAT <key> <unixms> [NX|XX|GT|LT]
 COPY <key> <key> [REPLACE]
 OBJECT (ENCODING|REFCOUNT|FREQ|IDLETIME) <key>
 MEMORY USAGE <key> [SAMPLES <count>]
-!KEYS (*|l*|*:1|?et:*|<pattern>)
+KEYS (*|l*|*:1|?et:*|<pattern>)
 !SCAN 0 [MATCH (*|s*|*:1)] [COUNT (1|10|1000)] [TYPE (string|hash|list|set|zset|stream)]
-!(DBSIZE|RANDOMKEY)
+DBSIZE
+!RANDOMKEY
 !WATCH <key> <list> ; [RPUSH <list> <element> ;] [UNWATCH ;] MULTI ; LLEN <list> ; (EXEC|DISCARD)
 !WATCH <hash> ; (HSET <hash> <element> 1|HDEL <hash> <element>|HLEN <hash>) ; MULTI ; EXEC
 !WATCH <set> ; (SADD|SREM) <set> <element> ; MULTI ; EXEC
@@ -68,7 +75,7 @@ HSETNX <hash> <element> <value>
 (HGET|HEXISTS|HSTRLEN) <hash> <element>
 (HMGET|HDEL) <hash> {{<element>}}+
 (HLEN|HKEYS|HVALS|HGETALL) <hash>
-HINCRBY <hash> <element> <integer>
+HINCRBY <hash> (<element> <index>|big <integer>)
 HINCRBYFLOAT <hash> <element> <fraction>
 !HRANDFIELD <hash> [<index> [WITHVALUES]]
 !HSCAN <hash> {SCAN}
