@@ -1,12 +1,13 @@
 //! Runs the test suite of redis-server against a three-node cluster.
 //!
 //! The suite comes from Debian's source package, which apt fetches and checks. Its runner is pointed
-//! at one node, unit by unit. Cases that cannot pass are listed one by one, with the reason, in
-//! docs/redis-compat.md; that list is what the runner is told to leave out.
+//! at one node, unit by unit. The cases that fail must be exactly those that docs/redis-compat.md
+//! lists, each with its reason.
 
 mod cases;
 mod fetch;
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write as _;
 use std::path::Path;
@@ -17,36 +18,48 @@ use anyhow::{Context, Result, ensure};
 use crate::server::{self, Server};
 use cases::{Listed, Outcome, Report};
 
-/// The units that are about strings, keys, transactions and the protocol.
-const UNITS: [&str; 8] = [
-    "unit/type/string",
-    "unit/type/incr",
-    "unit/expire",
-    "unit/keyspace",
-    "unit/scan",
-    "unit/multi",
-    "unit/quit",
-    "unit/protocol",
-];
-
-/// Tags of cases that are about something kvorum does not have: the stream to Redis replicas, and
-/// a limit of memory that evicts keys.
+/// Tags of cases that need the stream to Redis replicas, or a memory limit that evicts keys.
 const DENIED: &str = "-needs:repl -needs:config-maxmemory";
+
+/// In the units of collections and scripts, `DEBUG` reloads Redis's files or inspects its encodings.
+const DENIED_WITH_DEBUG: &str = "-needs:repl -needs:config-maxmemory -needs:debug";
+
+/// The units, each with the tags that are denied in it.
+const UNITS: [(&str, &str); 20] = [
+    ("unit/type/string", DENIED),
+    ("unit/type/incr", DENIED),
+    ("unit/expire", DENIED),
+    ("unit/keyspace", DENIED),
+    ("unit/scan", DENIED),
+    ("unit/multi", DENIED),
+    ("unit/quit", DENIED),
+    ("unit/protocol", DENIED),
+    ("unit/type/hash", DENIED_WITH_DEBUG),
+    ("unit/type/list", DENIED_WITH_DEBUG),
+    ("unit/type/list-2", DENIED_WITH_DEBUG),
+    ("unit/type/list-3", DENIED_WITH_DEBUG),
+    ("unit/type/set", DENIED_WITH_DEBUG),
+    ("unit/type/zset", DENIED_WITH_DEBUG),
+    ("unit/type/stream", DENIED_WITH_DEBUG),
+    ("unit/type/stream-cgroups", DENIED_WITH_DEBUG),
+    ("unit/sort", DENIED_WITH_DEBUG),
+    ("unit/scripting", DENIED_WITH_DEBUG),
+    ("unit/pubsub", DENIED_WITH_DEBUG),
+    ("unit/pubsubshard", DENIED_WITH_DEBUG),
+];
 
 /// The cluster takes values of some megabytes, as some cases need.
 const FLAGS: [&str; 2] = ["--max-value", "8MiB"];
 
-/// Seconds without progress after which the runner gives up.
-const PATIENCE: &str = "60";
-
-/// Runs the units, or those that are named, and prints what became of their cases. Returns whether
-/// nothing failed and the list is right.
+/// Runs the units, or those that are named, and prints the outcome of their cases. Returns whether
+/// exactly the listed cases failed.
 ///
 /// # Errors
-/// If the suite cannot be fetched, the cluster does not start, or the runner ends early.
+/// If the suite cannot be fetched or the cluster does not start.
 pub fn run(root: &Path, only: &[&str]) -> Result<bool> {
+    let names = UNITS.map(|(unit, _)| unit);
     for unit in only {
-        ensure!(UNITS.contains(unit), "{unit} is none of {}", UNITS.join(", "));
+        ensure!(names.contains(unit), "{unit} is none of {}", names.join(", "));
     }
     let page = fs::read_to_string(root.join("docs/redis-compat.md"))?;
     let listed = Listed::read(&page)?;
@@ -58,66 +71,53 @@ pub fn run(root: &Path, only: &[&str]) -> Result<bool> {
 
 fn run_all(root: &Path, scratch: &Path, listed: &Listed, only: &[&str]) -> Result<bool> {
     let suite = fetch::suite(scratch)?;
+    fs::write(suite.join("tests/hooks.tcl"), include_str!("redis_suite/hooks.tcl"))?;
     let cluster = Server::cluster(root, &scratch.join("cluster"), &FLAGS)?;
-    let mut reports = Vec::new();
-    for unit in UNITS.into_iter().filter(|unit| only.is_empty() || only.contains(unit)) {
-        let skipped = scratch.join("skipped");
-        fs::write(&skipped, listed.names(unit).collect::<Vec<_>>().join("\n"))?;
+    let (mut reports, mut is_as_listed) = (Vec::new(), true);
+    for (unit, denied) in UNITS.iter().filter(|(unit, _)| only.is_empty() || only.contains(unit)) {
         let output = Command::new("./runtest")
             .args(["--host", "127.0.0.1", "--port", &cluster.port.to_string(), "--singledb"])
-            .args(["--ignore-encoding", "--ignore-digest", "--durable", "--timeout", PATIENCE])
-            .args(["--tags", DENIED, "--single", unit, "--skipfile"])
-            .arg(&skipped)
+            .args(["--ignore-encoding", "--ignore-digest", "--durable", "--tags", denied])
+            .args(["--single", "hooks", "--single", unit])
             .current_dir(&suite)
             .output()
             .context("running the suite; it needs tclsh (Debian: apt-get install tcl)")?;
         let report = Report::read(unit, &String::from_utf8_lossy(&output.stdout));
-        print(&report, listed)?;
+        let surprises = report.surprises(listed);
+        let mut out = std::io::stdout().lock();
+        let (passed, failed) = (report.count(Outcome::Passed), report.count(Outcome::Failed));
+        writeln!(out, "{unit}: {passed} passed, {failed} failed")?;
+        for surprise in &surprises {
+            writeln!(out, "  {surprise}")?;
+        }
+        is_as_listed &= surprises.is_empty();
         reports.push(report);
     }
-    summarize(&reports, listed)
+    summarize(&reports)?;
+    Ok(is_as_listed)
 }
 
-/// Says what became of the cases of a unit.
-fn print(report: &Report<'_>, listed: &Listed) -> Result<()> {
-    let mut out = std::io::stdout().lock();
-    writeln!(out, "{}", report.unit)?;
-    for (outcome, text) in &report.cases {
-        match outcome {
-            Outcome::Passed => writeln!(out, "  passed   {text}")?,
-            Outcome::Failed => writeln!(out, "  FAILED   {text}")?,
-            Outcome::Skipped => {
-                let reason = listed.reason(report.unit, text).unwrap_or_default();
-                writeln!(out, "  listed   {text} ({reason})")?;
-            }
-            Outcome::Ignored => writeln!(out, "  no case  {text}")?,
-        }
-    }
-    if !report.complete {
-        writeln!(out, "  FAILED   the runner did not come to the end of the unit")?;
-    }
-    Ok(())
-}
-
-fn summarize(reports: &[Report<'_>], listed: &Listed) -> Result<bool> {
-    let mut out = std::io::stdout().lock();
-    let mut good = true;
-    for report in reports {
-        for name in listed.names(report.unit).filter(|name| !report.skipped(name)) {
-            writeln!(out, "{}: {name:?} is listed, but there is no such case", report.unit)?;
-            good = false;
-        }
-        good &= report.complete && report.count(Outcome::Failed) == 0;
-    }
+/// Prints the share of passed cases, without and with those that are out of scope.
+fn summarize(reports: &[Report<'_>]) -> Result<()> {
     let count = |outcome| reports.iter().map(|report| report.count(outcome)).sum::<usize>();
-    writeln!(
-        out,
-        "redis-server 7.0.15: {} cases passed, {} failed, {} left out as docs/redis-compat.md says; \
-         {} left out by the runner",
-        count(Outcome::Passed),
-        count(Outcome::Failed),
-        count(Outcome::Skipped),
-        count(Outcome::Ignored)
-    )?;
-    Ok(good)
+    let passed = count(Outcome::Passed);
+    let share = |total: usize| {
+        let permille = (passed * 1000).checked_div(total).unwrap_or(0);
+        format!("{passed} of {total} cases passed ({}.{} %)", permille / 10, permille % 10)
+    };
+    let mut features = BTreeMap::<&str, usize>::new();
+    for (outcome, feature) in reports.iter().flat_map(|report| &report.cases) {
+        if *outcome == Outcome::OutOfScope {
+            *features.entry(feature).or_default() += 1;
+        }
+    }
+    let ran = passed + count(Outcome::Failed);
+    let mut out = std::io::stdout().lock();
+    writeln!(out, "redis-server 7.0.15: {}", share(ran))?;
+    for (feature, cases) in features {
+        writeln!(out, "out of scope: {cases} cases of {feature}")?;
+    }
+    writeln!(out, "counting those as failed: {}", share(ran + count(Outcome::OutOfScope)))?;
+    writeln!(out, "left out by their tags: {} cases or blocks", count(Outcome::Ignored))?;
+    Ok(())
 }

@@ -1,13 +1,12 @@
-//! What the runner says of its cases, and which ones are listed as left out.
+//! The runner's results, and the list of cases that are known to fail.
 
 use anyhow::{Result, ensure};
 
-/// A case that is left out, and why.
+/// A case that is known to fail.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Difference {
     unit: String,
     case: String,
-    reason: String,
 }
 
 /// The cases that docs/redis-compat.md lists.
@@ -30,25 +29,15 @@ impl Listed {
             };
             ensure!(!reason.is_empty(), "a row of docs/redis-compat.md has no reason: {row}");
             let name = |cell: &str| cell.trim_matches('`').to_owned();
-            differences.push(Difference {
-                unit: name(unit),
-                case: name(case),
-                reason: (*reason).to_owned(),
-            });
+            differences.push(Difference { unit: name(unit), case: name(case) });
         }
         Ok(Listed { differences })
     }
 
     /// The names of the listed cases of a unit.
-    pub(super) fn names(&self, unit: &str) -> impl Iterator<Item = &str> {
+    fn names(&self, unit: &str) -> impl Iterator<Item = &str> {
         let own = self.differences.iter().filter(move |own| own.unit == unit);
         own.map(|own| own.case.as_str())
-    }
-
-    /// Why a case is left out.
-    pub(super) fn reason(&self, unit: &str, case: &str) -> Option<&str> {
-        let found = self.differences.iter().find(|own| own.unit == unit && own.case == case);
-        found.map(|own| own.reason.as_str())
     }
 }
 
@@ -57,8 +46,8 @@ impl Listed {
 pub(super) enum Outcome {
     Passed,
     Failed,
-    /// It is listed.
-    Skipped,
+    /// It needs a feature that is out of scope, whose name stands in for the case's.
+    OutOfScope,
     /// The runner leaves it out itself, because of its tags. It can stand for several.
     Ignored,
 }
@@ -66,11 +55,11 @@ pub(super) enum Outcome {
 /// What became of the cases of a unit.
 #[derive(Debug)]
 pub(super) struct Report<'a> {
-    pub(super) unit: &'a str,
+    unit: &'a str,
     /// In their order: the name, after a failure with what went wrong.
     pub(super) cases: Vec<(Outcome, String)>,
     /// The runner came to the end.
-    pub(super) complete: bool,
+    complete: bool,
 }
 
 impl Report<'_> {
@@ -97,7 +86,7 @@ impl Report<'_> {
             let case = match status {
                 "ok" => (Outcome::Passed, without_time(text).to_owned()),
                 "err" | "exception" | "TIMEOUT" => (Outcome::Failed, text.to_owned()),
-                "skip" => (Outcome::Skipped, text.to_owned()),
+                "skip" => (Outcome::OutOfScope, text.to_owned()),
                 "ignore" => (Outcome::Ignored, text.to_owned()),
                 _ => continue,
             };
@@ -111,9 +100,18 @@ impl Report<'_> {
         self.cases.iter().filter(|(own, _)| *own == outcome).count()
     }
 
-    /// Whether the runner left out a case of this name because it is listed.
-    pub(super) fn skipped(&self, name: &str) -> bool {
-        self.cases.iter().any(|(outcome, case)| *outcome == Outcome::Skipped && case == name)
+    /// The failures that are not listed, and the listed cases that did not fail.
+    pub(super) fn surprises(&self, listed: &Listed) -> Vec<String> {
+        let failures = self.cases.iter().filter(|(outcome, _)| *outcome == Outcome::Failed);
+        let failures: Vec<&str> = failures.map(|(_, text)| text.as_str()).collect();
+        let is_case = |text: &str, name: &str| text.starts_with(&format!("{name} in tests/"));
+        let names = || listed.names(self.unit);
+        let unlisted = failures.iter().filter(|text| !names().any(|name| is_case(text, name)));
+        let stale = names().filter(|name| !failures.iter().any(|text| is_case(text, name)));
+        let unlisted = unlisted.map(|text| format!("FAILED {text}"));
+        let stale = stale.map(|name| format!("LISTED, but did not fail: {name}"));
+        let cut = (!self.complete).then(|| "FAILED to reach the end of the unit".to_owned());
+        unlisted.chain(stale).chain(cut).collect()
     }
 }
 
@@ -143,7 +141,7 @@ Starting test server at port 21079
 [\x1b[0;32;49mok\x1b[0m]: INCR (against) nothing (2 ms)
 [\x1b[0;31;49merr\x1b[0m]: INCR of a list in tests/unit/incr.tcl
 unknown command
-[\x1b[0;33;49mskip\x1b[0m]: INCR of a hash
+[\x1b[0;33;49mskip\x1b[0m]: functions
 [\x1b[0;36;49mignore\x1b[0m]: INCR and replicas: Tag: needs:repl denied
 [1/1 \x1b[0;33;49mdone\x1b[0m]: unit/incr (0 seconds)
 
@@ -158,13 +156,22 @@ unknown command
         let expected = [
             (Outcome::Passed, "INCR (against) nothing"),
             (Outcome::Failed, failed),
-            (Outcome::Skipped, "INCR of a hash"),
+            (Outcome::OutOfScope, "functions"),
             (Outcome::Ignored, "INCR and replicas: Tag: needs:repl denied"),
         ];
         assert_eq!(report.cases, expected.map(|(outcome, name)| (outcome, name.to_owned())));
-        assert!(report.complete && report.skipped("INCR of a hash"));
+        assert!(report.complete);
         let (begin, _) = OUTPUT.split_once("[1/1").unwrap();
         assert!(!Report::read("unit/incr", begin).complete);
+    }
+
+    #[test]
+    fn the_list_must_name_exactly_the_failures() {
+        let surprises =
+            |page| Report::read("unit/incr", OUTPUT).surprises(&Listed::read(page).unwrap());
+        assert!(surprises("| `unit/incr` | `INCR of a list` | why |").is_empty());
+        assert_eq!(surprises("").len(), 1);
+        assert_eq!(surprises("| `unit/incr` | `INCR of a` | why |").len(), 2);
     }
 
     #[test]
@@ -172,7 +179,6 @@ unknown command
         let page = "text\n| unit | case | reason |\n|---|---|---|\n| `unit/a` | `x: y` | lists |\n";
         let listed = Listed::read(page).unwrap();
         assert_eq!(listed.names("unit/a").collect::<Vec<_>>(), ["x: y"]);
-        assert_eq!(listed.reason("unit/a", "x: y"), Some("lists"));
         assert_eq!(listed.names("unit/b").count(), 0);
         assert!(Listed::read("| `unit/a` | `x` | |").is_err());
         assert!(Listed::read("| `unit/a` | `x` |").is_err());

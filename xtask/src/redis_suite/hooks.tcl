@@ -1,0 +1,61 @@
+# Loaded by Redis's test runner before a unit. It changes no case; it keeps a failure from hiding or
+# breaking the cases after it, and marks those that are out of scope.
+
+# A reply that never comes fails its case instead of the run.
+rename ::redis::redis_read_reply ::redis::read_without_timeout
+proc ::redis::redis_read_reply {id fd} {
+    if {$::redis::blocking($id) && [chan pending input $fd] == 0} {
+        flush $fd
+        set timer [after 20000 {set ::is_readable 0}]
+        fileevent $fd readable {set ::is_readable 1}
+        vwait ::is_readable
+        fileevent $fd readable {}
+        after cancel $timer
+        if {!$::is_readable} {error "assertion:no reply within 20 s"}
+    }
+    ::redis::read_without_timeout $id $fd
+}
+
+# A command that fails between cases is reported as a case of its own.
+rename r r_unguarded
+proc r {args} {
+    if {![catch {r_unguarded {*}$args} reply]} {return $reply}
+    # The units expect that a server may refuse strings of 10 GB.
+    if {$::cur_test ne "" || "proto-max-bulk-len" in $args} {error $reply}
+    send_data_packet $::test_server_fd err "setup: [lrange $args 0 2] in $::curfile\n$reply"
+}
+
+rename test test_unguarded
+proc test {name code {okpattern undefined} {tags {}}} {
+    # unit/scripting runs most cases twice, once through FCALL.
+    upvar 1 is_eval is_eval
+    if {[tags_acceptable [concat $::tags $tags] reason]} {
+        if {[info exists is_eval] && !$is_eval} {
+            return [send_data_packet $::test_server_fd skip "functions"]
+        }
+        if {[string match "Keyspace notifications:*" $name]} {
+            return [send_data_packet $::test_server_fd skip "keyspace notifications"]
+        }
+    }
+    set failures $::num_failed
+    set clients [array names ::redis::fd]
+    uplevel 1 [list test_unguarded $name $code $okpattern $tags]
+    if {$::num_failed > $failures} {
+        # The case may have left clients blocked, subscribed, in MULTI or with unread replies.
+        foreach id [array names ::redis::fd] {
+            if {$id ni $clients} {catch {::redis::redisHandle$id close}}
+        }
+        catch {[srv client] close}
+        lset ::servers end [dict remove [lindex $::servers end] client]
+        reconnect
+    }
+}
+
+# All of unit/pubsubshard is tagged external:skip, but only its last block needs a second server.
+rename start_server start_server_as_tagged
+proc start_server {options code} {
+    if {[string match *pubsubshard* $::curfile] && ![string match *start_server* $code]} {
+        set options {}
+    }
+    uplevel 1 [list start_server_as_tagged $options $code]
+}
