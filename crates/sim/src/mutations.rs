@@ -34,7 +34,7 @@ impl Mutation {
             AnswersAreNotTooOld as S5, DeletesStayDeleted as E5, DurableIsRecovered as D1,
             HintsAreBounded as E9, HorizonsHold as E8, IncrementsCountOnce as S3,
             LaterWritesWin as E7, NoAcknowledgedWriteLost as E1, NotExecutedNeverShows as S2,
-            ReadsNeverGoBack as E4, ReadsReturnWhatWasWritten as E6,
+            PagesHaveOwners as S8, ReadsNeverGoBack as E4, ReadsReturnWhatWasWritten as E6,
             ReadsSeeAcknowledgedWrites as E3, RecoversAfterHealing as E10, ReplicasConverge as E2,
             StrongIsLinearizable as S1, StrongRecoversAfterHealing as S4,
         };
@@ -64,13 +64,14 @@ impl Mutation {
             (Group::PurgeAboveHorizon, &[E3, E4]),
             (Group::CountRemoteReplicas, &[E3]),
         ];
-        let raft: [(Raft, &[Property]); 6] = [
+        let raft: [(Raft, &[Property]); 7] = [
             (Raft::PromiseBeforeDurable, &[S1, S3]),
             (Raft::ReadWithoutRound, &[S1]),
             (Raft::RefuseProposed, &[S2, S3]),
             (Raft::FollowerReadWithoutIndex, &[S1]),
             (Raft::StaleWithoutBound, &[S5]),
             (Raft::ApplyTwice, &[S1, S3]),
+            (Raft::LeakPages, &[S8]),
         ];
         let storage = storage.into_iter().map(|(rule, seen)| (Mutation::Storage(rule), seen));
         let groups = groups.into_iter().map(|(rule, seen)| (Mutation::Leaderless(rule), seen));

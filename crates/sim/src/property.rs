@@ -59,6 +59,8 @@ pub enum Property {
     PipelinesAreOrdered,
     /// S7: a write that is retried within its deadline gets its reply, whatever the size.
     RetriesGetTheirReply,
+    /// S8: after healing, every replica holds the pages of its collections and no others.
+    PagesHaveOwners,
     /// T1: no value expires early or late, whatever a minority of the clocks shows.
     ExpiryFollowsTrueTime,
     /// A1: every node that reaches a majority serves all keys during a partial network fault.
@@ -79,7 +81,7 @@ pub enum Property {
 
 impl Property {
     /// Every property.
-    pub const ALL: [Property; 26] = [
+    pub const ALL: [Property; 27] = [
         Property::DurableIsRecovered,
         Property::NoAcknowledgedWriteLost,
         Property::ReplicasConverge,
@@ -98,6 +100,7 @@ impl Property {
         Property::AnswersAreNotTooOld,
         Property::PipelinesAreOrdered,
         Property::RetriesGetTheirReply,
+        Property::PagesHaveOwners,
         Property::ExpiryFollowsTrueTime,
         Property::AvailableDuringFault,
         Property::LeadershipIsStable,
@@ -130,6 +133,7 @@ impl Property {
             Property::AnswersAreNotTooOld => "S5",
             Property::PipelinesAreOrdered => "S6",
             Property::RetriesGetTheirReply => "S7",
+            Property::PagesHaveOwners => "S8",
             Property::ExpiryFollowsTrueTime => "T1",
             Property::AvailableDuringFault => "A1",
             Property::LeadershipIsStable => "A2",
@@ -163,6 +167,7 @@ impl fmt::Display for Property {
             Property::AnswersAreNotTooOld => "no answer is older than it may be",
             Property::PipelinesAreOrdered => "pipelines execute in order",
             Property::RetriesGetTheirReply => "retried writes get their reply",
+            Property::PagesHaveOwners => "no page is orphaned or missing",
             Property::ExpiryFollowsTrueTime => "expiry follows true time",
             Property::AvailableDuringFault => "requests succeed during a partial fault",
             Property::LeadershipIsStable => "leadership is stable",

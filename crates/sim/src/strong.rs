@@ -1,28 +1,33 @@
 //! The clients of the strong keyspace: closed loops over a few objects at a time.
 //!
-//! An object is one counter, or two keys of one partition. Checking linearizability is a search, so
-//! each object is replaced after a bounded number of operations and left alone until the final check.
+//! An object is one counter, two keys of one partition, or a list and a hash. Checking
+//! linearizability is a search, so each object is replaced after a bounded number of operations and
+//! left alone until the final check.
 //!
 //! A pipelining client behaves like a RESP connection: it stays with one node, has one batch in
 //! flight, resends the operations that were not executed, and moves on after an unknown outcome.
 
+pub mod collections;
 pub mod object;
 mod workload;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use collections::{Command, LIST};
 use kvorum_core::{
-    Consistency, Error, Executed, Identity, KeyspaceId, Layout, Mono, Op, Outcome, PartitionId,
-    Reply, Request, Slot, Want,
+    Action, Consistency, Error, Executed, Identity, KeyspaceId, Layout, Mono, NodeId, Op, Outcome,
+    PartitionId, Reply, Request, Slot, Step, Txn, Wait, WaiterId, Want,
 };
 use kvorum_replication::Ticket;
 use object::{Invocation, Response, TxnStep};
 use workload::{NUMBERS, Workload};
 
 use crate::clients::DEADLINE;
+use crate::host::EPOCH_MS;
 use crate::property::{Property, Violation};
 use crate::recovery::Recovery;
 use crate::rng::Rng;
@@ -35,6 +40,8 @@ pub const KEYSPACE: KeyspaceId = KeyspaceId(3);
 const USES: usize = 48;
 /// How many of them may have no answer.
 const UNSURE: usize = 10;
+/// What one counts for on a list, where every order of pushes is another state.
+const UNSURE_ON_LIST: usize = 3;
 
 /// An operation on an object.
 #[derive(Clone, Debug)]
@@ -91,14 +98,32 @@ pub enum Completion {
 /// An object under test.
 #[derive(Clone, Copy, Debug, Default)]
 struct Object {
-    /// It is one number that only grows.
-    counts: bool,
+    kind: Kind,
     /// Its keys have different slots, which only an unsharded keyspace allows.
     cross_slot: bool,
     /// The time of the first recovery since its creation. Only the final check uses it afterwards.
     retired: Option<Mono>,
     uses: usize,
     unsure: usize,
+}
+
+/// What the keys of an object hold.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Kind {
+    #[default]
+    Values,
+    /// One number that only grows.
+    Counter,
+    /// A list and a hash.
+    Collections,
+}
+
+/// A blocking pop, whose requests all go to one host.
+#[derive(Clone, Copy, Debug)]
+struct Waiter {
+    host: usize,
+    object: usize,
+    wait: Wait,
 }
 
 /// A request in flight.
@@ -137,6 +162,10 @@ pub struct Strong {
     /// The ones that unpipelined clients share.
     used: Vec<usize>,
     connections: BTreeMap<usize, Connection>,
+    /// The clients whose next request is a further round.
+    renewals: BTreeMap<usize, Waiter>,
+    /// The waiters that the next clients unblock.
+    abandoned: Vec<Waiter>,
     tickets: u64,
     pending: BTreeMap<Ticket, Pending>,
 }
@@ -156,6 +185,8 @@ impl Strong {
             objects: Vec::new(),
             used: Vec::new(),
             connections: BTreeMap::new(),
+            renewals: BTreeMap::new(),
+            abandoned: Vec::new(),
             tickets: NUMBERS,
             pending: BTreeMap::new(),
         };
@@ -227,9 +258,7 @@ impl Strong {
 
     /// Adds an object, and returns its number.
     pub fn create(&mut self, counts: bool) -> usize {
-        let cross_slot = !self.layout.is_sharded(KEYSPACE);
-        self.objects.push(Object { counts, cross_slot, ..Object::default() });
-        self.objects.len() - 1
+        self.add(if counts { Kind::Counter } else { Kind::Values })
     }
 
     /// The next request of a client and the host that gets it: `host`, unless the client is
@@ -237,6 +266,15 @@ impl Strong {
     pub fn ask(&mut self, client: usize, host: usize, now: Mono) -> (usize, Ticket, Request) {
         if client < self.settings.pipelines {
             return self.pipeline(client, host, now);
+        }
+        if let Some(waiter) = self.renewals.remove(&client).filter(|one| !self.is_spent(one.object))
+        {
+            return self.round(client, waiter, false, now);
+        }
+        if let Some(Waiter { host, object, wait }) = self.abandoned.pop() {
+            let step = Step::new(self.key(object, LIST), Action::Unblock(wait.waiter));
+            let ticket = self.enter(Pending { client: Some(client), host, numbers: Vec::new() });
+            return (host, ticket, request(Op::Txn(Txn::always(step)), None, now));
         }
         let place = self.rng.index(self.used.len());
         let mut object = self.used.get(place).copied().unwrap_or(0);
@@ -253,8 +291,16 @@ impl Strong {
                 .insert(ticket, (slots, Operation::new(object, Invocation::always(&[]), now)));
             return (host, ticket, request(Op::Flush { partition }, None, now));
         }
-        let asked = self.workload.question(object, self.is_counter(object));
-        let reads = asked.steps().all(|step| matches!(step, TxnStep::Read(_)));
+        if self.kind(object) == Kind::Collections && self.rng.permille(200) {
+            // Hosts have consecutive ids.
+            let node = u32::try_from(host + 1).ok().and_then(NodeId::new).unwrap_or(NodeId::FIRST);
+            let (waiter, since_ms) =
+                (WaiterId { node, number: self.tickets }, EPOCH_MS + now.0 / 1000);
+            let wait = Wait { waiter, since_ms, duration: Duration::ZERO, renews: false };
+            return self.round(client, Waiter { host, object, wait }, true, now);
+        }
+        let asked = self.workload.question(object, self.kind(object));
+        let reads = asked.steps().all(TxnStep::only_reads);
         let level = reads.then(|| self.workload.level());
         let operation = Operation { level, ..Operation::new(object, asked, now) };
         let (ticket, request) = self.submit(Some(client), operation, host);
@@ -270,9 +316,15 @@ impl Strong {
         write: bool,
         now: Mono,
     ) -> (Ticket, Request) {
-        let asked = match (write, self.is_counter(object)) {
-            (true, true) => Invocation::always(&[TxnStep::Add(0)]),
-            (true, false) => {
+        let asked = match (write, self.kind(object)) {
+            (true, Kind::Collections) => {
+                Invocation::always(&[TxnStep::Command(Command::Push(self.workload.elements()))])
+            }
+            (false, Kind::Collections) => {
+                Invocation::always(&[Command::Range, Command::GetAll].map(TxnStep::Command))
+            }
+            (true, Kind::Counter) => Invocation::always(&[TxnStep::Add(0)]),
+            (true, Kind::Values) => {
                 Invocation::plain(TxnStep::Put(1, self.workload.value(false)), Want::Value)
             }
             (false, _) if self.is_split(object) => Invocation::always(&[TxnStep::Read(0)]),
@@ -333,7 +385,7 @@ impl Strong {
 
     /// Takes an answer. Returns the client that may go on, if it was still waiting for it.
     pub fn answer(&mut self, ticket: Ticket, now: Mono, outcome: &Outcome<Reply>) -> Option<usize> {
-        let Pending { client, numbers, .. } = self.pending.remove(&ticket)?;
+        let Pending { client, host, numbers } = self.pending.remove(&ticket)?;
         if let Some((_, flush)) = self.flushes.get_mut(&ticket) {
             let ending = match outcome {
                 Ok(_) => Completion::Response(Response { held: true, steps: Vec::new() }),
@@ -354,6 +406,7 @@ impl Strong {
         let mut rest = numbers.into_iter();
         for (result, number) in results.into_iter().zip(&mut rest) {
             self.finish(number, now, result);
+            self.renewals.extend(client.zip(self.renewal(number, host)));
         }
         if let Some(connection) = self.connections.get_mut(&client?) {
             connection.rest = rest.collect();
@@ -365,10 +418,40 @@ impl Strong {
     /// on.
     pub fn host_lost(&mut self, host: usize, now: Mono) -> Vec<usize> {
         self.connections.retain(|_, connection| connection.host != host);
+        self.renewals.retain(|_, waiter| waiter.host != host);
+        self.abandoned.retain(|waiter| waiter.host != host);
         let lost = self.pending.iter().filter(|(_, pending)| pending.host == host);
         let lost: Vec<Ticket> = lost.map(|(ticket, _)| *ticket).collect();
         let unknown = Err(Error::CoordinatorLost { executed: Executed::Unknown });
         lost.into_iter().filter_map(|ticket| self.answer(ticket, now, &unknown)).collect()
+    }
+
+    /// Sends a round of a blocking pop. Some are unblocked while they are on their way or waiting.
+    fn round(
+        &mut self,
+        client: usize,
+        mut waiter: Waiter,
+        first: bool,
+        now: Mono,
+    ) -> (usize, Ticket, Request) {
+        let abandoned = self.rng.permille(200);
+        waiter.wait.duration = Duration::from_millis(self.rng.between(1, 600));
+        waiter.wait.renews = !abandoned && self.rng.permille(600);
+        self.abandoned.extend(abandoned.then_some(waiter));
+        let Waiter { host, object, wait } = waiter;
+        let pop = TxnStep::Command(Command::BlockingPop { wait, conclusive: first && !abandoned });
+        let operation = Operation::new(object, Invocation::always(&[pop]), now);
+        let (ticket, request) = self.submit(Some(client), operation, host);
+        (host, ticket, Request { deadline: now + wait.duration + Wait::GRACE, ..request })
+    }
+
+    /// The waiter of an operation, if that has timed out and another round follows.
+    fn renewal(&self, number: usize, host: usize) -> Option<Waiter> {
+        let Operation { object, asked, completed, .. } = self.history.get(number)?;
+        let wait = asked.command()?.wait().filter(|wait| wait.renews)?;
+        let Some((_, Completion::Response(told))) = completed else { return None };
+        let timed_out = told.steps.first()?.sum == Some(collections::digest([]));
+        timed_out.then_some(Waiter { host, object: *object, wait })
     }
 
     fn pipeline(&mut self, client: usize, host: usize, now: Mono) -> (usize, Ticket, Request) {
@@ -378,7 +461,7 @@ impl Strong {
             open.unwrap_or_else(|| Connection { host, object: self.invent(), rest: Vec::new() });
         if rest.is_empty() {
             for _ in 0..self.rng.between(1, 5) {
-                let asked = self.workload.question(object, self.is_counter(object));
+                let asked = self.workload.question(object, self.kind(object));
                 rest.push(self.record(Operation::new(object, asked, now)));
             }
         }
@@ -407,7 +490,10 @@ impl Strong {
         if let Some(object) = self.objects.get_mut(*object) {
             match ending {
                 Completion::Failed(Executed::No) => object.uses = object.uses.saturating_sub(1),
-                Completion::Failed(Executed::Unknown) if asked.is_write() => object.unsure += 1,
+                Completion::Failed(Executed::Unknown) if asked.is_write() => {
+                    object.unsure +=
+                        if object.kind == Kind::Collections { UNSURE_ON_LIST } else { 1 };
+                }
                 _ => {}
             }
         }
@@ -421,12 +507,22 @@ impl Strong {
     }
 
     fn invent(&mut self) -> usize {
-        let counts = self.rng.permille(250);
-        self.create(counts)
+        let kind = match self.rng.between(0, 9) {
+            0..2 => Kind::Counter,
+            2..6 => Kind::Collections,
+            _ => Kind::Values,
+        };
+        self.add(kind)
     }
 
-    fn is_counter(&self, object: usize) -> bool {
-        self.objects.get(object).is_some_and(|object| object.counts)
+    fn add(&mut self, kind: Kind) -> usize {
+        let cross_slot = kind != Kind::Collections && !self.layout.is_sharded(KEYSPACE);
+        self.objects.push(Object { kind, cross_slot, ..Object::default() });
+        self.objects.len() - 1
+    }
+
+    fn kind(&self, object: usize) -> Kind {
+        self.objects.get(object).map_or(Kind::Values, |object| object.kind)
     }
 
     fn is_spent(&self, object: usize) -> bool {

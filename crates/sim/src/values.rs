@@ -77,9 +77,13 @@ pub(crate) fn seen(item: &Item, want: Want) -> Seen {
 
 /// The number a value carries, if all its bytes and its tag are those of that number.
 fn decode(value: &[u8], tagged: u32) -> u64 {
+    number(value).filter(|number| tagged == tag(*number)).unwrap_or(Seen::GARBLED)
+}
+
+/// The number a value carries, if all its bytes are those of that number.
+pub(crate) fn number(value: &[u8]) -> Option<u64> {
     let number = value.first_chunk::<8>().map_or(0, |head| u64::from_le_bytes(*head));
-    let same = value == generate(number, value.len());
-    if same && tagged == tag(number) { number } else { Seen::GARBLED }
+    (value == generate(number, value.len())).then_some(number)
 }
 
 /// The number, then bytes that follow from it: a multiplicative generator with the multiplier of

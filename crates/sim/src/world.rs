@@ -5,6 +5,7 @@ mod horizons;
 mod lifecycle;
 mod links;
 mod metadata;
+mod pages;
 mod regions;
 mod replicas;
 mod settled;

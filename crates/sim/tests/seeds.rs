@@ -43,3 +43,10 @@ fn a_coordinator_that_counts_newer_versions_at_once_is_noticed() {
     let noticed = (1..=40).any(|seed| !run(seed, 30, mutation).unwrap().violations.is_empty());
     assert!(noticed, "a checker that notices nothing is worthless");
 }
+
+#[test]
+fn a_sweep_that_leaks_pages_is_noticed() {
+    let mutation = Some(Mutation::named("LeakPages").unwrap());
+    let noticed = (1..=20).any(|seed| !run(seed, 20, mutation).unwrap().violations.is_empty());
+    assert!(noticed, "the workload has no collection with pages, or nothing checks them");
+}

@@ -50,7 +50,8 @@ struct Ordered {
 impl Act for Ordered {
     type State = (State, Progress);
 
-    fn act(&self, &(state, mut progress): &Self::State) -> Option<Self::State> {
+    fn act(&self, (state, progress): &Self::State) -> Option<Self::State> {
+        let mut progress = *progress;
         if let (ObjectEvent::Invocation(asked, told), Some((number, before))) =
             (&self.event, self.position)
         {
@@ -64,7 +65,7 @@ impl Act for Ordered {
                 progress.last_write = number;
             }
         }
-        Some((self.event.act(&state)?, progress))
+        Some((self.event.act(state)?, progress))
     }
 
     fn only_reads(&self) -> bool {

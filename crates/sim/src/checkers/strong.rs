@@ -140,7 +140,7 @@ fn happenings(
     let began = operation.invoked.0;
     let stored: BTreeSet<u64> = steps(operation)
         .filter_map(|(doing, _)| match doing {
-            TxnStep::Put(_, written) => Some(written.number),
+            TxnStep::Put(_, written) | TxnStep::Expire(_, written) => Some(written.number),
             _ => None,
         })
         .collect();

@@ -7,6 +7,7 @@ use kvorum_core::{
 };
 use kvorum_replication::linearizability::Act;
 
+use super::collections::{Collections, Command};
 use crate::history::{Seen, Written};
 use crate::values;
 
@@ -14,12 +15,14 @@ use crate::values;
 pub const KEYS: usize = 2;
 
 /// The state of an object.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct State {
     /// The value number of each key.
     values: [Option<u64>; KEYS],
     /// For each key, a bit set of the watches since which it has had no value.
     watches: [u64; KEYS],
+    /// What the keys hold instead of values.
+    collections: Collections,
 }
 
 /// A watch that found its key absent.
@@ -71,6 +74,20 @@ pub enum TxnStep {
     Delete(usize),
     /// Adds one to a number.
     Add(usize),
+    /// Gives a collection the time to live of a value, whose number names that expiry.
+    Expire(usize, Written),
+    /// Runs a command on the collections.
+    Command(Command),
+}
+
+impl TxnStep {
+    /// Whether it changes nothing, not even a watch.
+    pub const fn only_reads(&self) -> bool {
+        match self {
+            TxnStep::Command(command) => !command.writes(),
+            step => matches!(step, TxnStep::Read(_)),
+        }
+    }
 }
 
 /// The response that a client received.
@@ -89,7 +106,7 @@ pub struct StepResult {
     pub existed: bool,
     /// The number of that, if it was asked for.
     pub before: Option<Option<u64>>,
-    /// The sum, if one was told.
+    /// The sum, or the digest of a command's reply, if one was told.
     pub sum: Option<u64>,
 }
 
@@ -131,17 +148,22 @@ impl Invocation {
         self.then.iter().chain(&self.otherwise)
     }
 
-    /// The values it may store.
+    /// Its command, if it has no other step.
+    pub fn command(&self) -> Option<Command> {
+        if let [TxnStep::Command(command)] = *self.then { Some(command) } else { None }
+    }
+
+    /// The values and expiries it may store.
     pub fn values(&self) -> impl Iterator<Item = (usize, Written)> {
         self.steps().filter_map(|doing| match doing {
-            TxnStep::Put(at, written) => Some((*at, *written)),
+            TxnStep::Put(at, written) | TxnStep::Expire(at, written) => Some((*at, *written)),
             _ => None,
         })
     }
 
     /// Whether it may change anything.
     pub fn is_write(&self) -> bool {
-        self.steps().any(|doing| !matches!(doing, TxnStep::Read(_) | TxnStep::Watch(..)))
+        self.steps().any(|doing| !doing.only_reads() && !matches!(doing, TxnStep::Watch(..)))
     }
 
     /// The request, of an object with these keys.
@@ -151,7 +173,7 @@ impl Invocation {
                 TxnStep::Read(at) => return Op::Get { key: key(at), want },
                 TxnStep::Put(at, written) => return values::put(key(at), written),
                 TxnStep::Delete(at) => return Op::Delete { key: key(at) },
-                TxnStep::Add(_) | TxnStep::Watch(..) => {}
+                _ => {}
             }
         }
         let condition = |held: &Option<Written>| match held {
@@ -218,6 +240,10 @@ fn step(doing: TxnStep, key: impl Fn(usize) -> Bytes) -> Step {
         TxnStep::Watch(at, _) => (at, true, Action::Watch),
         TxnStep::Delete(at) => (at, true, Action::Delete),
         TxnStep::Add(at) => (at, false, Action::Add(1)),
+        TxnStep::Expire(at, written) => {
+            (at, false, Action::Expire { expiry: values::expiry(written), only: Vec::new() })
+        }
+        TxnStep::Command(command) => return command.step(key),
         TxnStep::Put(at, written) => {
             let Written { number, .. } = written;
             let (value, tag) = (values::whole(written), values::tag(number));
@@ -244,7 +270,10 @@ fn saw(doing: TxnStep, done: &Done) -> Option<StepResult> {
         (TxnStep::Read(_) | TxnStep::Watch(..) | TxnStep::Delete(_), Output::Done) => {
             Some(StepResult { before: Some(shown.flatten()), ..saw })
         }
-        (TxnStep::Put(..), Output::Done) => Some(saw),
+        (TxnStep::Put(..), Output::Done) | (TxnStep::Expire(..), Output::Integer(_)) => Some(saw),
+        (TxnStep::Command(command), Output::Command(reply)) => {
+            Some(StepResult { sum: Some(command.told(&reply.frame)?), ..saw })
+        }
         (TxnStep::Add(_), Output::Integer(sum)) => {
             Some(StepResult { sum: Some(u64::try_from(*sum).unwrap_or(Seen::GARBLED)), ..saw })
         }
@@ -256,12 +285,13 @@ impl Act for ObjectEvent {
     type State = State;
 
     fn act(&self, before: &State) -> Option<State> {
-        let mut state = *before;
+        let mut state = before.clone();
         match self {
             ObjectEvent::Expires(at, number) => {
                 if let Some(value) = state.values.get_mut(*at) {
                     value.take_if(|value| value == number);
                 }
+                state.collections.expire(*at, *number);
             }
             ObjectEvent::Invocation(asked, told) => {
                 let holds = |(at, held): &(usize, Option<Written>)| {
@@ -277,8 +307,13 @@ impl Act for ObjectEvent {
                     return None;
                 }
                 for (number, doing) in steps.iter().enumerate() {
-                    let saw = done(&mut state, *doing);
                     let told = told.as_ref().and_then(|told| told.steps.get(number));
+                    if let (TxnStep::Command(command), Some(told)) = (doing, told)
+                        && command.is_inconclusive(told.sum)
+                    {
+                        continue;
+                    }
+                    let saw = done(&mut state, *doing);
                     if told.is_some_and(|told| !saw.explains(told)) {
                         return None;
                     }
@@ -289,8 +324,7 @@ impl Act for ObjectEvent {
     }
 
     fn only_reads(&self) -> bool {
-        let reads = |step: &TxnStep| matches!(step, TxnStep::Read(_));
-        matches!(self, ObjectEvent::Invocation(asked, _) if asked.steps().all(reads))
+        matches!(self, ObjectEvent::Invocation(asked, _) if asked.steps().all(TxnStep::only_reads))
     }
 }
 
@@ -300,17 +334,32 @@ fn value(state: &State, at: usize) -> Option<u64> {
 
 /// Does a step. Tells everything that it could have been asked to tell.
 fn done(state: &mut State, doing: TxnStep) -> StepResult {
-    let (TxnStep::Read(at)
-    | TxnStep::Watch(at, _)
-    | TxnStep::Put(at, _)
-    | TxnStep::Delete(at)
-    | TxnStep::Add(at)) = doing;
+    let at = match doing {
+        TxnStep::Command(command) => {
+            let sum = Some(state.collections.execute(command));
+            return StepResult { existed: false, before: None, sum };
+        }
+        TxnStep::Read(at)
+        | TxnStep::Watch(at, _)
+        | TxnStep::Put(at, _)
+        | TxnStep::Delete(at)
+        | TxnStep::Add(at)
+        | TxnStep::Expire(at, _) => at,
+    };
     let before = value(state, at);
+    let existed = before.is_some() || state.collections.exists(at);
     let sum = before.unwrap_or(0).saturating_add(1);
     let after = match doing {
-        TxnStep::Read(_) | TxnStep::Watch(..) => before,
+        TxnStep::Read(_) | TxnStep::Watch(..) | TxnStep::Command(_) => before,
+        TxnStep::Expire(_, written) => {
+            state.collections.set_expiry(at, written.number);
+            before
+        }
         TxnStep::Put(_, written) => Some(written.number),
-        TxnStep::Delete(_) => None,
+        TxnStep::Delete(_) => {
+            state.collections.delete(at);
+            None
+        }
         TxnStep::Add(_) => Some(sum),
     };
     if let Some(value) = state.values.get_mut(at) {
@@ -321,7 +370,7 @@ fn done(state: &mut State, doing: TxnStep) -> StepResult {
         (Some(set), TxnStep::Watch(_, number)) => *set |= 1 << number,
         _ => {}
     }
-    StepResult { existed: before.is_some(), before: Some(before), sum: Some(sum) }
+    StepResult { existed, before: Some(before), sum: Some(sum) }
 }
 
 impl StepResult {

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use kvorum_core::{Consistency, Reply, Want};
 
+use super::Kind;
+use super::collections::{COUNTER, Command, Elements, LIST};
 use super::object::{self, Invocation, Response, TxnStep, Watch};
 use crate::history::Written;
 use crate::rng::Rng;
@@ -12,6 +14,11 @@ use crate::values;
 
 /// Tickets and values of strong clients are numbered from here on: nobody else's are.
 pub(super) const NUMBERS: u64 = 1 << 40;
+
+/// The fields of a hash that hold elements: enough that it outgrows its metadata record.
+const FIELDS: u64 = 64;
+/// A longer element has a page of its own.
+const INLINE_BYTES: u64 = 128;
 
 /// The generator. It follows the replies, so that comparisons often hold.
 #[derive(Debug)]
@@ -24,6 +31,7 @@ pub(super) struct Workload {
     /// The oldest unused watch of each object.
     watches: BTreeMap<usize, Watch>,
     next_watch: u32,
+    next_element: u64,
     max_value: usize,
     expiring: u64,
 }
@@ -36,6 +44,7 @@ impl Workload {
             written: BTreeMap::new(),
             watches: BTreeMap::new(),
             next_watch: 0,
+            next_element: 2 * NUMBERS,
             max_value: settings.shard.raft.max_write_bytes / 3,
             expiring: settings.strong.expiring_permille,
         }
@@ -52,8 +61,11 @@ impl Workload {
     }
 
     /// What a client asks of an object.
-    pub(super) fn question(&mut self, object: usize, counts: bool) -> Invocation {
-        if counts {
+    pub(super) fn question(&mut self, object: usize, kind: Kind) -> Invocation {
+        if kind == Kind::Collections {
+            return self.on_collections();
+        }
+        if kind == Kind::Counter {
             return match self.rng.between(0, 9) {
                 0..3 => Invocation::plain(TxnStep::Read(0), Want::Value),
                 _ => Invocation::transaction(Vec::new(), vec![TxnStep::Add(0)], Vec::new()),
@@ -101,6 +113,45 @@ impl Workload {
         }
     }
 
+    fn on_collections(&mut self) -> Invocation {
+        let at = self.rng.index(object::KEYS);
+        let field = COUNTER + self.rng.between(1, FIELDS);
+        let command = match self.rng.between(0, 99) {
+            0..16 => Command::Push(self.elements()),
+            16..22 => Command::Prepend(self.elements()),
+            22..34 => Command::Pop(*self.rng.pick(&[1, 3, 20, 200]).unwrap_or(&1)),
+            34..42 => Command::Range,
+            42..58 => Command::Set(field, self.elements()),
+            58..62 => Command::Remove(field, self.rng.between(1, FIELDS)),
+            62..68 => Command::Increment,
+            68..72 => Command::Get(field),
+            72..78 => Command::GetAll,
+            78..90 => Command::Script(field),
+            90..94 => return Invocation::plain(TxnStep::Delete(at), Want::Value),
+            94..98 if self.expiring > 0 => {
+                let ttl = Written { ttl_ms: self.rng.between(50, 5_000), ..self.value(false) };
+                return Invocation::always(&[TxnStep::Expire(at, ttl)]);
+            }
+            _ => return Invocation::plain(TxnStep::Read(at), Want::Header),
+        };
+        Invocation::always(&[TxnStep::Command(command)])
+    }
+
+    /// A small element, a large one, or enough of them to fill pages.
+    pub(super) fn elements(&mut self) -> Elements {
+        let most = self.max_value as u64;
+        let (count, len) = match self.rng.between(0, 9) {
+            0..3 => (1, self.rng.between(values::SHORTEST, INLINE_BYTES)),
+            3..5 => (1, self.rng.between(INLINE_BYTES, most.max(INLINE_BYTES))),
+            _ => {
+                (self.rng.between(2, (most / INLINE_BYTES).clamp(2, 40)), self.rng.between(90, 140))
+            }
+        };
+        let first = self.next_element;
+        self.next_element += count;
+        Elements { first, count, len: u32::try_from(len).unwrap_or(u32::MAX) }
+    }
+
     pub(super) fn held(&self, object: usize, at: usize) -> Option<Written> {
         self.known.get(&(object, at)).copied().flatten()
     }
@@ -143,7 +194,14 @@ impl Workload {
                     let held = before.and_then(|number| self.written.get(&number)).copied();
                     self.known.insert((object, *at), held)
                 }
-                TxnStep::Add(_) => None,
+                // Bit rot aims at it, and must hit no other element.
+                TxnStep::Command(Command::Push(Elements { first, len, .. }))
+                    if u64::from(*len) > INLINE_BYTES =>
+                {
+                    let element = Written { number: *first, len: *len, ttl_ms: 0 };
+                    self.known.insert((object, LIST), Some(element))
+                }
+                TxnStep::Add(_) | TxnStep::Expire(..) | TxnStep::Command(_) => None,
             };
         }
     }

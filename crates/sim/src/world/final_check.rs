@@ -38,6 +38,9 @@ impl World {
         {
             self.violated(property, details);
         }
+        if let Err(details) = self.await_sweep() {
+            self.violated(Property::PagesHaveOwners, details);
+        }
         self.end();
     }
 
@@ -139,7 +142,8 @@ impl World {
         }
         for keyspace in self.layout.keyspaces().to_vec() {
             if keyspace.mode == Mode::Strong {
-                if let Err(details) = self.compare_replicas(keyspace.id, &BTreeSet::new()) {
+                let compare = |id| self.compare_replicas(id, &BTreeSet::new());
+                if let Err(details) = keyspace.id.with_pages().try_for_each(compare) {
                     self.violated(Property::StrongRecoversAfterHealing, details);
                 }
                 continue;

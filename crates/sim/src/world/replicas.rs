@@ -9,7 +9,7 @@ use kvorum_core::{
 
 use super::World;
 
-const EVERYTHING: ScanLimit = ScanLimit { items: usize::MAX, bytes: usize::MAX };
+pub(super) const EVERYTHING: ScanLimit = ScanLimit { items: usize::MAX, bytes: usize::MAX };
 
 /// A record: its key, its header, and its value unless the disk has lost that.
 type Held = (Vec<u8>, Header, Option<Vec<u8>>);
@@ -53,7 +53,7 @@ impl World {
         keyspace: KeyspaceId,
         lost: &BTreeSet<Vec<u8>>,
     ) -> Result<(), String> {
-        let partitions: Vec<PartitionId> = self.layout.partitions(keyspace).collect();
+        let partitions: Vec<PartitionId> = self.layout.partitions(keyspace.owner()).collect();
         for partition in partitions {
             let mut held = self.copies(keyspace, partition);
             for (_, held) in &mut held {

@@ -116,24 +116,28 @@ impl World {
         let store = &host.node.as_ref()?.store;
         let keyspaces =
             (KeyspaceId::DEFAULT.0..self.versions.newest().next_keyspace).map(KeyspaceId);
-        keyspaces.chain([KeyspaceId::METADATA]).find_map(|keyspace| {
-            let records = |(first, last)| {
-                store.live(keyspace, first, last) + store.tombstones(keyspace, first, last)
-            };
-            let hosted = self
-                .layout
-                .partitions(keyspace)
-                .filter(|partition| self.layout.replicas(*partition).contains(&host.id));
-            let own: u64 = hosted
-                .filter_map(|partition| Some(records(self.layout.slots(partition)?.into_inner())))
-                .sum();
-            let left = records((Slot::default(), Slot::new(SLOTS - 1)?)) - own;
-            (left > 0).then(|| {
-                format!(
-                    "node {} keeps {left} records of {keyspace:?} that it does not host",
-                    host.id
-                )
-            })
-        })
+        keyspaces.flat_map(KeyspaceId::with_pages).chain([KeyspaceId::METADATA]).find_map(
+            |keyspace| {
+                let records = |(first, last)| {
+                    store.live(keyspace, first, last) + store.tombstones(keyspace, first, last)
+                };
+                let hosted = self
+                    .layout
+                    .partitions(keyspace.owner())
+                    .filter(|partition| self.layout.replicas(*partition).contains(&host.id));
+                let own: u64 = hosted
+                    .filter_map(|partition| {
+                        Some(records(self.layout.slots(partition)?.into_inner()))
+                    })
+                    .sum();
+                let left = records((Slot::default(), Slot::new(SLOTS - 1)?)) - own;
+                (left > 0).then(|| {
+                    format!(
+                        "node {} keeps {left} records of {keyspace:?} that it does not host",
+                        host.id
+                    )
+                })
+            },
+        )
     }
 }

@@ -1,10 +1,11 @@
 //! Histories that each property must accept or refuse.
 
-use kvorum_core::{Version, Want};
+use kvorum_core::{NodeId, Version, Wait, WaiterId, Want};
 use kvorum_replication::Ticket;
 
 use super::*;
 use crate::history::Written;
+use crate::strong::collections::{Command, Elements, digest};
 use crate::strong::object::{Invocation, Watch};
 
 const WORLD: RunFacts = RunFacts {
@@ -188,4 +189,52 @@ fn a_rollback_excuses_neither_earlier_reads_nor_refused_writes() {
     assert_eq!(violated(&[put(7, 0, 100, done(false)), read(None, 200), late(None)]), [S1]);
     let refused = put(7, 0, 100, Completion::Failed(Executed::No));
     assert_eq!(violated(&[refused, late(Some(7))]), [Property::NotExecutedNeverShows]);
+}
+
+fn command(command: Command, invoked: u64, reply: &[u64]) -> Operation {
+    let saw = StepResult { existed: false, before: None, sum: Some(digest(reply.iter().copied())) };
+    operation(Invocation::always(&[TxnStep::Command(command)]), invoked, invoked + 10, told(saw))
+}
+
+/// Pushes 7, 8 and 9 to an empty list.
+fn push(invoked: u64) -> Operation {
+    command(Command::Push(Elements { first: 7, count: 3, len: 20 }), invoked, &[3])
+}
+
+#[test]
+fn an_element_that_is_lost_popped_twice_or_out_of_order_is_noticed() {
+    let history = |first, second, rest| {
+        let pop = |invoked, element| command(Command::Pop(1), invoked, &[element]);
+        violated(&[push(0), pop(100, first), pop(200, second), command(Command::Range, 300, rest)])
+    };
+    assert_eq!(history(7, 8, &[9]), []);
+    assert_eq!(history(7, 8, &[]), [S1]);
+    assert_eq!(history(7, 7, &[8, 9]), [S1]);
+    assert_eq!(history(8, 7, &[9]), [S1]);
+}
+
+#[test]
+fn a_blocking_pop_that_timed_out_has_taken_nothing() {
+    let history = |conclusive, popped, rest| {
+        let waiter = WaiterId { node: NodeId::FIRST, number: 1 };
+        let wait = Wait { waiter, since_ms: 0, duration: Wait::ROUND, renews: false };
+        let pop = command(Command::BlockingPop { wait, conclusive }, 100, popped);
+        violated(&[push(0), pop, command(Command::Range, 200, rest)])
+    };
+    assert_eq!(history(true, &[9], &[7, 8]), []);
+    assert_eq!(history(true, &[], &[7, 8, 9]), [S1], "the list was never empty");
+    assert_eq!(history(false, &[], &[7, 8, 9]), []);
+    assert_eq!(history(false, &[], &[7, 8]), [S1]);
+}
+
+#[test]
+fn a_script_that_is_not_atomic_is_noticed() {
+    let history = |count, hash| {
+        let (script, increment) = (Command::Script(5), Command::Increment);
+        let both = [command(script, 100, &[1, 7]), command(increment, 105, &[count])];
+        violated(&[[push(0), command(Command::GetAll, 200, hash)], both].concat())
+    };
+    assert_eq!(history(2, &[1, 2, 5, 7]), []);
+    assert_eq!(history(1, &[1, 1, 5, 7]), [S1], "a lost update");
+    assert_eq!(history(2, &[1, 2]), [S1], "a write of the script is missing");
 }

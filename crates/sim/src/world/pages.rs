@@ -1,0 +1,75 @@
+//! Checks that every replica holds exactly the pages of its collections, once the sweep has run.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kvorum_core::codec::get_varint;
+use kvorum_core::{Change, Cursor, SLOTS, Slot, Store, Want};
+
+use super::World;
+use super::replicas::EVERYTHING;
+use crate::strong::KEYSPACE;
+
+/// How many seconds the sweep may take.
+const SECONDS: usize = 10;
+/// The place of a collection's id in its metadata, in the keys of its pages and in a garbage marker.
+const ID: std::ops::Range<usize> = 1..13;
+
+impl World {
+    /// Waits until no page is orphaned or missing.
+    ///
+    /// # Errors
+    /// The first collection of which one still is.
+    pub(super) fn await_sweep(&mut self) -> Result<(), String> {
+        for _ in 0..SECONDS {
+            if self.check_pages().is_ok() {
+                break;
+            }
+            self.run_for(Duration::from_secs(1));
+        }
+        self.check_pages()
+    }
+
+    fn check_pages(&mut self) -> Result<(), String> {
+        for host in self.hosts.iter_mut().filter(|host| !host.retired) {
+            let Some(node) = &mut host.node else { continue };
+            let mut all = page_bytes(&mut node.store).into_iter();
+            if let Some(((slot, id), (owned, stored))) = all.find(|(_, bytes)| bytes.0 != bytes.1) {
+                return Err(format!(
+                    "node {} stores {stored} bytes for collection {id:?} in {slot:?}, which has {owned}",
+                    host.id
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// For each collection id, the page bytes that its metadata counts and those in the store. Slots
+/// with unreadable metadata are left out.
+fn page_bytes(store: &mut dyn Store) -> BTreeMap<(Slot, Bytes), (u64, u64)> {
+    let (first, last) =
+        (Cursor::start_of(Slot::default()), Slot::new(SLOTS - 1).unwrap_or_default());
+    let id = |bytes: &[u8]| Bytes::copy_from_slice(bytes.get(ID).unwrap_or_default());
+    let mut all = BTreeMap::<_, (u64, u64)>::new();
+    let pages = store.page(KEYSPACE.pages(), &first, last, b"", EVERYTHING, Want::Header);
+    for (page, stored) in pages.items {
+        let bytes = u64::from(stored.header.value_len) + Change::OVERHEAD as u64;
+        all.entry((page.slot, id(&page.key))).or_default().1 += bytes;
+    }
+    let mut unreadable = Vec::new();
+    let keys = store.page(KEYSPACE, &first, last, b"", EVERYTHING, Want::Header).items;
+    for (key, _) in keys.into_iter().filter(|(key, _)| key.value_type.is_collection()) {
+        let Ok(Some((_, metadata))) = store.value(KEYSPACE, key.slot, &key.key) else {
+            unreadable.push(key.slot);
+            continue;
+        };
+        // The id is followed by the next page number and the stored bytes.
+        let counts = &mut metadata.slice(ID.end.min(metadata.len())..);
+        let bytes = get_varint(counts).and_then(|_| get_varint(counts)).unwrap_or(u64::MAX);
+        all.entry((key.slot, id(&metadata))).or_default().0 = bytes;
+    }
+    all.retain(|(slot, _), _| !unreadable.contains(slot));
+    all
+}
