@@ -364,7 +364,7 @@ impl Evaluator {
             replies.push(reply);
             // As in Redis, blocked clients are served before the next command of a pipeline.
             let yields = entry.waiters.has_work()
-                || op.has_commands() && ctx.pace.runtime.throttled_until(ctx.now.mono).is_some();
+                || op.may_be_slow() && ctx.pace.runtime.throttled_until(ctx.now.mono).is_some();
             if yields || ends_batch(&replies, bytes) {
                 break;
             }
@@ -414,7 +414,8 @@ impl Evaluator {
         entry.offset.translate_reply(&mut reply);
         if op.is_write() {
             let (intent, bytes) = self.overlay.cost_since(savepoint);
-            // The reply is logged too.
+            // The reply is logged too. Without it, a retry could not return what was popped.
+            let bytes = if bytes > 0 && op.has_commands() { bytes + reply.weight() } else { bytes };
             admit_effects(
                 intent,
                 bytes,

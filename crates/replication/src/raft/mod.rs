@@ -67,6 +67,7 @@
 //! | `proposals` | writes awaiting a reply |
 //! | `blocking` | the evaluation of commands that may block |
 //! | `evaluator`, `apply` | turns requests into effects; writes committed effects to the store |
+//! | `throttle` | turns at the time that slow commands may take |
 //! | `waiters` | the queues of blocked commands |
 //! | `legacy` | executes the command entries of older releases |
 //! | `membership`, `split` | moves, replacements and splits |
@@ -111,6 +112,7 @@ mod space;
 mod split;
 #[cfg(test)]
 mod tests;
+mod throttle;
 mod waiters;
 
 pub use message::is_ordered;

@@ -16,6 +16,7 @@ use crate::raft::message::Shortage;
 use crate::raft::options::Options;
 use crate::raft::read::PendingRead;
 use crate::raft::repair::Blocked;
+use crate::raft::throttle::Throttle;
 use crate::raft::waiters::{QueuedWrite, Waiters};
 use crate::{Context, Event, Outbox, Ticket};
 
@@ -31,8 +32,7 @@ pub(crate) struct Proposals {
     waiters: Waiters,
     /// Until when interpreted commands wait, because earlier ones have been slow.
     throttled: Option<Mono>,
-    /// Throttled writes and reads take turns.
-    writes_first: bool,
+    throttle: Throttle,
     /// One page of keys to delete if they are still expired.
     expired: Vec<FullKey>,
     /// Reads that need log time to advance.
@@ -92,11 +92,6 @@ impl Proposals {
     /// When a blocked or throttled command is due.
     pub(crate) fn deadline(&self) -> Option<Mono> {
         self.waiters.deadline().into_iter().chain(self.throttled).min()
-    }
-
-    /// Whether interpreted reads must let throttled writes go first.
-    pub(crate) const fn goes_first(&self) -> bool {
-        self.throttled.is_some() && self.writes_first
     }
 
     /// Drops the blocked commands of a node, so that nothing is popped for clients that died with it.
@@ -176,8 +171,7 @@ impl Proposals {
         ctx: &mut Context<'_>,
     ) -> Result<(), Corrupted> {
         self.waiters.advance(ctx.now.mono);
-        // If the pause is over, the next contended turn belongs to the other side.
-        self.writes_first ^= self.throttled.take().is_some_and(|until| until <= ctx.now.mono);
+        self.throttled = None;
         if consensus.log().state().is_sealed() {
             for ticket in self.take_queued() {
                 ctx.out.reply(ticket, Err(Error::STALE_LAYOUT));
@@ -315,11 +309,10 @@ impl Proposals {
                 let reply = evaluator.time_out(&write, entry.options, ctx.store);
                 return Some((write, Ok(Ok(reply))));
             }
-            let is_slow = |write: &QueuedWrite| write.request.op.has_commands();
-            self.throttled =
-                ctx.pace.runtime.throttled_until(ctx.now.mono).filter(|_| {
-                    entry.waiters.has_work() || self.queued.front().is_some_and(is_slow)
-                });
+            let is_slow = |write: &QueuedWrite| write.request.op.may_be_slow();
+            if entry.waiters.has_work() || self.queued.front().is_some_and(is_slow) {
+                self.throttled = self.throttle.wait(&ctx.pace.runtime, ctx.now.mono);
+            }
             if self.throttled.is_some() {
                 return None;
             }

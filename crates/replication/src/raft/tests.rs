@@ -22,5 +22,6 @@ mod scripts;
 mod snapshots;
 mod space;
 mod splits;
+mod throttle;
 mod transactions;
 mod world;

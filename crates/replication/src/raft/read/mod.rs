@@ -29,6 +29,7 @@ use crate::raft::message::{RaftMessage, ReadIndex, ReadIndexResponse};
 use crate::raft::options::Options;
 use crate::raft::random::SplitMix;
 use crate::raft::repair::Blocked;
+use crate::raft::throttle::Throttle;
 use crate::{Context, Event, Message};
 
 /// The read path of one replica, as leader or follower.
@@ -310,14 +311,13 @@ impl Reads {
 }
 
 /// Answers reads from the applied state. Those that need log time to advance go to `defer`.
-/// Returns those that met a corrupt value, and leaves those in `reads` that are throttled, or that
-/// `yield_to_writes`.
+/// Returns those that met a corrupt value, and leaves those in `reads` that are throttled.
 pub(crate) fn serve_reads(
     consensus: &Consensus,
     deletions: &Deletions,
     options: &Options,
     ctx: &mut Context<'_>,
-    (reads, yield_to_writes): (&mut Vec<PendingRead>, bool),
+    (reads, throttle): (&mut Vec<PendingRead>, &mut Throttle),
     mut defer: impl FnMut(PendingRead),
 ) -> Vec<Blocked> {
     let mut blocked = Vec::new();
@@ -328,9 +328,7 @@ pub(crate) fn serve_reads(
     let sealed = consensus.log().state().is_sealed() && !options.reads_after_split();
     for mut read in std::mem::take(reads) {
         let (runtime, now) = (&mut ctx.pace.runtime, ctx.now.mono);
-        if (yield_to_writes || runtime.throttled_until(now).is_some())
-            && read.request.op.has_commands()
-        {
+        if read.request.op.may_be_slow() && throttle.wait(runtime, now).is_some() {
             reads.push(read);
             continue;
         }

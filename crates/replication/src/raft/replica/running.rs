@@ -29,6 +29,7 @@ use crate::raft::repair::{Blocked, EntryRepair, TailGuard, ValueFetcher, answer_
 use crate::raft::snapshot::{SnapshotReceiver, SnapshotSender};
 use crate::raft::space::{FollowerSpace, SpaceReporter};
 use crate::raft::split::own_prefix;
+use crate::raft::throttle::Throttle;
 use crate::{Context, Event, Input, Message, Ticket};
 
 /// A replica that knows its term, its vote and the extent of its log.
@@ -36,6 +37,7 @@ pub(crate) struct Running {
     consensus: Consensus,
     writer: LogWriter,
     proposals: Proposals,
+    read_throttle: Throttle,
     applier: Applier,
     reads: Reads,
     sender: SnapshotSender,
@@ -102,6 +104,7 @@ impl Running {
             consensus,
             writer,
             proposals: Proposals::default(),
+            read_throttle: Throttle::default(),
             applier,
             reads,
             sender: SnapshotSender::default(),
@@ -545,14 +548,13 @@ impl Running {
         }
         let mut ready = self.reads.take_ready(self.consensus.log().state().applied);
         ready.append(&mut reads);
-        let reads = (&mut ready, self.proposals.goes_first());
+        let reads = (&mut ready, &mut self.read_throttle);
         let blocked =
             serve_reads(&self.consensus, self.applier.deletions(), options, ctx, reads, |read| {
                 self.proposals.push_deferred_read(read);
             });
         for read in ready {
-            let now = ctx.now.mono;
-            self.retry = Some(ctx.pace.runtime.throttled_until(now).unwrap_or(now));
+            self.retry = self.read_throttle.wait(&ctx.pace.runtime, ctx.now.mono).or(self.retry);
             self.reads.push(read);
         }
         for read in blocked {
