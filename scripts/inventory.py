@@ -2,7 +2,7 @@
 """Usage: scripts/inventory.py TARGET DIRECTORY
 
 Writes a release's SBOM (kvorum.cdx.json) with cargo-cyclonedx and its licence texts
-(THIRD-PARTY.txt) with cargo-about, and adds the admin UI's bundled libraries to both.
+(THIRD-PARTY.txt) with cargo-about, and adds Lua and the admin UI's libraries to both.
 Installs the two tools if they are missing. SOURCE_DATE_EPOCH makes the output reproducible.
 """
 
@@ -71,6 +71,19 @@ def ui_components() -> list[dict[str, Any]]:
     return components
 
 
+def lua() -> tuple[dict[str, Any], str]:
+    """The Lua interpreter and its licence. Both tools miss it, as a build script compiles it."""
+    packages = json.loads(cargo("metadata --locked --format-version 1"))["packages"]
+    manifest = next(one["manifest_path"] for one in packages if one["name"] == "lua-src")
+    header = next(Path(manifest).parent.glob("lua-5.1.*/lua.h"))
+    version = header.parent.name.removeprefix("lua-")
+    comment = header.read_text("utf-8").rpartition("/****")[2].partition("****/")[0]
+    purl = f"pkg:generic/lua@{version}"
+    component = {"type": "library", "bom-ref": purl, "purl": purl, "name": "lua", "version": version}
+    text = re.sub(r"(?m)^\*+ ?", "", comment).strip()
+    return {**component, "licenses": [{"expression": "MIT"}]}, text
+
+
 def sbom(target: str, linked: set[str]) -> str:
     options = "--format json --spec-version 1.5 --describe binaries --no-build-deps"
     try:
@@ -82,11 +95,11 @@ def sbom(target: str, linked: set[str]) -> str:
             path.unlink()
     # The output must not depend on the location of the checkout.
     bom = json.loads(text.replace(ROOT.as_uri(), "file://."))
-    binary, ui = bom["metadata"]["component"], ui_components()
-    bom["components"] = [one for one in bom["components"] if label(one) in linked] + ui
+    binary, bundled = bom["metadata"]["component"], [*ui_components(), lua()[0]]
+    bom["components"] = [one for one in bom["components"] if label(one) in linked] + bundled
     refs = {one["bom-ref"] for one in [binary, *bom["components"]]}
     edges = {one["ref"]: set(one.get("dependsOn", [])) & refs for one in bom["dependencies"]}
-    edges[binary["bom-ref"]].update(one["bom-ref"] for one in ui)
+    edges[binary["bom-ref"]].update(one["bom-ref"] for one in bundled)
     bom["dependencies"] = [
         {"ref": ref, "dependsOn": sorted(edges.get(ref, []))} for ref in sorted(refs)
     ]
@@ -112,6 +125,8 @@ def licences(target: str, linked: set[str]) -> str:
     for component in ui_components():
         path = ROOT / "ui/licences" / component["name"] / "LICENSE"
         users[path.read_text("utf-8").strip()].add(label(component))
+    component, text = lua()
+    users[text].add(label(component))
     return HEADER + "".join(
         f"\n{'-' * 80}\n\n{text}\n\n" + "".join(f"  {name}\n" for name in sorted(users[text]))
         for text in sorted(users)
