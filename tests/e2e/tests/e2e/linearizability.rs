@@ -1,6 +1,8 @@
 //! What redis-py clients were told while nodes were killed and hung could have happened one
 //! operation after the other. Nothing of kvorum takes part in the judgement but the search for
-//! that order.
+//! that order. Clients of [collections] run beside them.
+
+mod collections;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -169,7 +171,9 @@ pub fn assert_linearizable_during(cluster: &mut Cluster, changes: impl FnOnce(&m
     };
     let output = cluster.scratch().join("history.jsonl");
     let mut clients = start_clients(&python, cluster, 3600, &output);
+    let collections = collections::Clients::start(cluster.resp_ports());
     changes(cluster);
+    collections.judge();
     std::fs::write(output.with_extension("jsonl.stop"), "").expect("a file");
     assert!(until("the clients end", || clients.ended()).success());
     let history = parse(&std::fs::read_to_string(&output).expect("a history"));
@@ -189,7 +193,9 @@ fn what_redis_py_is_told_while_nodes_are_killed_and_hang_is_linearizable() {
         let mut cluster = Plan::nodes(3).layout(layout).start();
         let output = cluster.scratch().join("history.jsonl");
         let mut clients = start_clients(&python, &cluster, seconds, &output);
+        let collections = collections::Clients::start(cluster.resp_ports());
         harm(&mut cluster, &mut clients);
+        collections.judge();
         let history = parse(&std::fs::read_to_string(&output).expect("a history"));
         let all = || history.values().flatten();
         assert!(all().count() > 500, "{} operations are no load", all().count());
