@@ -16,8 +16,8 @@ use crate::overlay::FullKey;
 use crate::redis;
 use crate::spec::Run;
 
-/// The largest product of the lengths of a pattern and a text; one match cannot be interrupted.
-const MAX_MATCH: usize = 1 << 26;
+/// Keys, and the cursor that continues after them.
+type Listing = (Vec<(FullKey, Header)>, Option<Cursor>);
 
 /// The context of an interpreted command.
 pub struct Db<'e, 'a> {
@@ -128,8 +128,8 @@ impl<'a> Db<'_, 'a> {
 
     /// Whether a text matches a glob pattern.
     pub(crate) fn matches(&mut self, pattern: &[u8], text: &[u8]) -> Result<bool> {
-        let cost = pattern.len().saturating_mul(text.len());
-        if cost > MAX_MATCH {
+        let cost = glob::cost(pattern, text.len());
+        if cost > glob::MAX_COST {
             return Err(exceeded("matches a long pattern against a long element").into());
         }
         self.work(cost)?;
@@ -222,11 +222,7 @@ impl<'a> Db<'_, 'a> {
     }
 
     /// Some live keys with a prefix that the user may list, from a cursor on, and where to go on.
-    pub(crate) fn list(
-        &mut self,
-        from: &Cursor,
-        prefix: &[u8],
-    ) -> Result<(Vec<(FullKey, Header)>, Option<Cursor>)> {
+    pub(crate) fn list(&mut self, from: &Cursor, prefix: &[u8]) -> Result<Listing> {
         let Evaluation { overlay, store, slots, .. } = &mut *self.evaluation;
         let (keys, next) = overlay.list(*store, self.keyspace, (from, *slots.end()), prefix);
         let mut live = Vec::with_capacity(keys.len());

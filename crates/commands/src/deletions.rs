@@ -40,7 +40,7 @@ impl Deletions {
         for BatchOp { keyspace, kind, .. } in effects.ops().filter(is_key) {
             match kind {
                 BatchOpKind::Put { header, .. } => {
-                    self.newest_put = self.newest_put.max(header.version)
+                    self.newest_put = self.newest_put.max(header.version);
                 }
                 BatchOpKind::Delete { key, version, .. } => self.insert(keyspace, key, version),
                 BatchOpKind::DeleteRange { .. } | BatchOpKind::Clear { .. } => {

@@ -74,6 +74,9 @@ impl Evaluation<'_> {
     pub(crate) fn txn(&mut self, keyspace: KeyspaceId, txn: &Txn) -> Result<Answer, CommandError> {
         let savepoint = self.overlay.savepoint();
         let mut budget = self.budget();
+        if txn.operations() > limits::MAX_TXN_OPS {
+            budget.meter(self);
+        }
         let answer = self.within(keyspace, txn, &mut budget);
         if let Some(meter) = budget.meter {
             self.environment.runtime.charge(self.environment.now, meter.elapsed());
@@ -192,6 +195,9 @@ impl Evaluation<'_> {
         let needed = step.previous || builds_on_value(&step.action);
         let key = full_key(keyspace, &step.key);
         let stored = self.stored(&key, needed)?;
+        if let Some(meter) = &mut budget.meter {
+            meter.work(stored.as_ref().map_or(0, |value| value.bytes.len()) + 500)?;
+        }
         let old = stored.as_ref().map(|value| value.header);
         let before = stored.filter(|value| value.header.live_at(self.time_ms()));
         let existed = before.is_some();
@@ -261,6 +267,9 @@ impl Evaluation<'_> {
         let Some(Value { header, mut bytes }) = self.get(from.0, &from.2, true)? else {
             return Ok(Err(Refusal::NoSuchKey));
         };
+        if let Some(meter) = &mut budget.meter {
+            meter.work(bytes.len())?;
+        }
         if bytes.len() > budget.write {
             return Ok(Err(Refusal::TooLong));
         }
@@ -337,7 +346,7 @@ pub(crate) struct Budget {
     write: usize,
     /// The value bytes that they have returned.
     pub(crate) returned: usize,
-    /// Starts with the first step that works on a collection or runs a script.
+    /// Starts with a long transaction, or with the first command or copy of a collection.
     meter: Option<Meter>,
     /// The SHA-1 and source of the scripts that they have carried.
     pub(crate) scripts: Vec<(Bytes, Bytes)>,

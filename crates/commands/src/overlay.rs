@@ -104,6 +104,11 @@ impl Overlay {
         self.weight += op.weight();
     }
 
+    /// Adds to the weight, for an effect that is small in the log but costly to apply.
+    pub(crate) const fn add_weight(&mut self, bytes: usize) {
+        self.weight += bytes;
+    }
+
     /// Moves the effects to `out`, encoded as a write batch. They stay visible until released.
     pub fn take_effects(&mut self, out: &mut Vec<u8>) {
         if std::mem::take(&mut self.has_deferred) {

@@ -100,7 +100,7 @@ impl Reader<'_> {
             replies.push(reply);
             let Environment { runtime, now, .. } = &self.environment;
             if ends_batch(&replies, bytes)
-                || op.has_commands() && runtime.throttled_until(*now).is_some()
+                || op.may_be_slow() && runtime.throttled_until(*now).is_some()
             {
                 break;
             }

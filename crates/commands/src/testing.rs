@@ -21,6 +21,7 @@ pub(crate) struct Client {
     /// Effects stay in the overlay until [`Client::apply`].
     pub(crate) gathers: bool,
     pub(crate) sharded: bool,
+    pub(crate) max_bytes: Option<usize>,
     pub(crate) access: Option<Access>,
     pub(crate) store: Records,
     pub(crate) overlay: Overlay,
@@ -94,7 +95,7 @@ impl Client {
             deletions: &Deletions::new(Hlc(0), 1, 0),
             slots: &(Slot::default()..=Slot::new(SLOTS - 1 - u16::from(self.sharded)).unwrap()),
             version: command_version(self.stamp, self.ordinal),
-            max_bytes: limits::MAX_STRONG_WRITE,
+            max_bytes: self.max_bytes.unwrap_or(limits::MAX_STRONG_WRITE),
             majority: 1,
             wall_ms: 0,
             environment: Environment::new(&mut self.runtime),
@@ -190,7 +191,7 @@ impl Store for Records {
                     self.records.insert((record.keyspace, record.slot, record.key.clone()), record),
                 ),
                 Change::Remove { keyspace, slot, from, .. } => {
-                    drop(self.records.remove(&(keyspace, slot, from)))
+                    drop(self.records.remove(&(keyspace, slot, from)));
                 }
                 Change::Clear { keyspace, .. } => self.records.retain(|key, _| key.0 != keyspace),
                 Change::Stage { .. } | Change::Apply { .. } => unreachable!(),

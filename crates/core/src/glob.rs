@@ -1,5 +1,8 @@
 //! Glob patterns of SCAN, PSUBSCRIBE and CONFIG GET, as redis-server matches them.
 
+/// The most [steps](cost) that one call may take without a look at the clock.
+pub const MAX_COST: usize = 1 << 26;
+
 /// Whether `text` as a whole matches `pattern`: `*`, `?`, `[a-z]`, `[^a-z]`, and a backslash
 /// before a byte that is meant as itself.
 ///
@@ -11,6 +14,9 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let mut last_star: Option<(&[u8], &[u8])> = None;
     loop {
         if let [b'*', rest @ ..] = pattern {
+            if rest.is_empty() {
+                return true;
+            }
             pattern = rest;
             last_star = Some((pattern, text));
             continue;
@@ -29,6 +35,13 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
             (None, _) => return false,
         }
     }
+}
+
+/// Upper bound on the steps that [`matches()`] takes for a text of this length.
+#[must_use]
+pub fn cost(pattern: &[u8], text_len: usize) -> usize {
+    let retried = pattern.iter().skip_while(|byte| **byte != b'*').skip(1).count();
+    retried.saturating_mul(text_len).saturating_add(pattern.len())
 }
 
 /// Matches one byte against the first element of a pattern; returns the rest of the pattern.

@@ -89,7 +89,13 @@ impl Op {
         }
     }
 
-    /// Whether it holds a [`Command`](crate::Command), which may take long to evaluate.
+    /// Whether it may take long to evaluate; see [`Txn::may_be_slow`].
+    #[must_use]
+    pub fn may_be_slow(&self) -> bool {
+        self.parts().iter().any(|op| matches!(op, Op::Txn(txn) if txn.may_be_slow()))
+    }
+
+    /// Whether it holds a [`Command`](crate::Command).
     #[must_use]
     pub fn has_commands(&self) -> bool {
         self.parts().iter().any(|op| matches!(op, Op::Txn(txn) if txn.has_commands()))

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::limits::{MAX_STRONG_WRITE, MAX_TXN_ANSWER};
+use crate::limits::{MAX_STRONG_WRITE, MAX_TXN_ANSWER, MAX_TXN_OPS};
 use crate::{Command, CommandReply, Expiry, Item, Version, WaiterId};
 
 /// A transaction. In a sharded keyspace its keys must share a slot.
@@ -116,6 +116,15 @@ impl Txn {
     pub fn has_commands(&self) -> bool {
         self.steps().any(|step| matches!(step.action, Action::Command(_)))
             || self.inner().any(Txn::has_commands)
+    }
+
+    /// Whether its evaluation counts against [`MAX_EVALUATION`](crate::limits::MAX_EVALUATION).
+    #[must_use]
+    pub fn may_be_slow(&self) -> bool {
+        let is_slow = |step: &Step| matches!(step.action, Action::Command(_) | Action::Copy { .. });
+        self.steps().any(is_slow)
+            || self.inner().any(Txn::may_be_slow)
+            || self.operations() > MAX_TXN_OPS
     }
 
     fn steps(&self) -> impl Iterator<Item = &Step> {

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use kvorum_control::{ClusterState, Command};
-use kvorum_core::{Layout, Now, Outcome, Reply, Request};
+use kvorum_core::{Layout, Mono, Now, Outcome, Reply, Request};
 use kvorum_shard::Broker;
 use tokio::io::{AsyncReadExt, copy, sink};
 use tokio::net::TcpStream;
@@ -59,6 +59,10 @@ struct View {
 impl NodeView for View {
     fn now(&self) -> Now {
         self.now.get()
+    }
+
+    fn stopwatch(&self) -> Mono {
+        Mono(0) + crate::clock::stopwatch()
     }
 
     fn layout(&self) -> Option<Arc<Layout>> {
@@ -410,7 +414,7 @@ async fn hangup(writer: &OwnedWriteHalf) {
     }
     #[cfg(not(target_os = "linux"))]
     let _ = writer;
-    std::future::pending().await
+    std::future::pending().await;
 }
 
 /// A function of its own, so that the timer is created only when it is awaited.

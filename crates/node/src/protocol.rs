@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use kvorum_control::{ClusterState, Command, Plan};
-use kvorum_core::{Layout, NodeId, Now, Outcome, Reply, Request};
+use kvorum_core::{Layout, Mono, NodeId, Now, Outcome, Reply, Request};
 use kvorum_shard::Broker;
 
 use crate::status::Status;
@@ -128,6 +128,11 @@ pub struct CallId(pub u64);
 pub trait NodeView {
     /// The present time: deadlines of requests are counted from it.
     fn now(&self) -> Now;
+
+    /// A clock for measuring work. Unlike [`Self::now`], it advances within a turn.
+    fn stopwatch(&self) -> Mono {
+        self.now().mono
+    }
 
     /// The layout in force; nothing before the node knows its cluster.
     fn layout(&self) -> Option<Arc<Layout>>;

@@ -108,17 +108,22 @@ pub(crate) fn handle(call: &mut Call<'_, '_>) -> Handled {
         match call.calls.has_collections() {
             Ok(true) => {}
             Ok(false) => return Ok(Step::NeedsCollections),
-            // OBJECT works on strings in every release.
-            Err(_)
-                if call.client.transaction.is_none()
-                    && call.command.name.starts_with("object|") => {}
             Err(error) => return Err(call.client.spoil(error.into())),
         }
     }
-    if call.client.transaction.is_some() && !transactions::passes(call.command) {
-        return transactions::queue(call);
+    let (server, start) =
+        (call.server, is_budgeted(call.command).then(|| call.calls.node().stopwatch()));
+    let queues = call.client.transaction.is_some() && !transactions::passes(call.command);
+    let handled = if queues { transactions::queue(call) } else { execute(call) };
+    if let Some(start) = start {
+        server.time_budget.add(start, call.calls.node().stopwatch());
     }
-    execute(call)
+    handled
+}
+
+/// Whether a command counts against the [time budget](crate::time_budget).
+pub(crate) fn is_budgeted(command: &Command) -> bool {
+    matches!(command.group, "pubsub" | "scripting")
 }
 
 /// Whether a command must not start before the earlier ones have replied.
@@ -130,10 +135,7 @@ pub(crate) fn must_wait(command: &Command, client: &Client) -> bool {
 fn needs_collections(call: &Call<'_, '_>) -> bool {
     let command = call.command;
     let interpreted = match &call.client.transaction {
-        None => {
-            command.is_interpreted()
-                && (matches!(command.run, Run::Strong) || command.name.starts_with("object|"))
-        }
+        None => command.is_interpreted() && matches!(command.run, Run::Strong),
         Some(_) if transactions::passes(command) || transactions::is_said_at_once(command) => false,
         Some(transaction) => {
             command.is_interpreted() || transaction.outgrows_older_releases(call.args.len())

@@ -201,9 +201,9 @@ impl Encoder {
     /// An array of pairs, or else a map.
     fn pairs(&mut self, pairs: &[(Frame, Frame)], nested: bool) {
         if nested {
-            self.array(pairs.len())
+            self.array(pairs.len());
         } else {
-            self.map(pairs.len())
+            self.map(pairs.len());
         }
         for (key, value) in pairs {
             if nested {

@@ -73,6 +73,7 @@ mod strings;
 mod strong_only;
 mod subscriptions;
 mod table;
+mod time_budget;
 mod topology;
 mod transactions;
 mod tunables;

@@ -1,5 +1,5 @@
-//! OBJECT where there are only strings: in eventual keyspaces, and in a cluster that cannot enable
-//! collections yet. Elsewhere the leader interprets it.
+//! OBJECT where there are only strings: in eventual keyspaces, and in a cluster that has not enabled
+//! collections. Elsewhere the leader interprets it.
 
 use kvorum_commands::string_encoding;
 use kvorum_core::{Op, Want};

@@ -54,8 +54,11 @@ pub(crate) fn plan(call: &mut Call<'_, '_>) -> Result<Plan, ErrorReply> {
 fn remove_own_database(args: &mut Vec<Bytes>, database: i64) {
     let number = database.to_string();
     let is_own = |pair: &[Bytes]| matches!(pair, [word, named] if word.eq_ignore_ascii_case(b"DB") && *named == number);
-    while let Some(at) = args.windows(2).skip(3).position(is_own) {
-        args.drain(at + 3..at + 5);
+    for word in args.split_off(3.min(args.len())) {
+        args.push(word);
+        if args.len() >= 5 && args.last_chunk::<2>().is_some_and(|pair| is_own(pair)) {
+            args.truncate(args.len() - 2);
+        }
     }
 }
 

@@ -110,7 +110,9 @@ pub(crate) fn publish(call: &mut Call<'_, '_>) -> Handled {
     };
     let (sender, pending) = (broker.clone(), call.client.subscriptions.begin_publish());
     let send = move |finish: &mut Finish<'_>| {
-        finish.out.count(sender.publish(&publication));
+        let receivers =
+            finish.server.time_budget.charge(finish.node, || sender.publish(&publication));
+        finish.out.count(receivers);
         drop(pending);
     };
     Ok(if broker.is_busy() { when_confirmed(call, &broker, send) } else { in_turn(send) })
@@ -122,8 +124,14 @@ pub(crate) fn channels(call: &mut Call<'_, '_>) -> Handled {
     match call.args_from(2) {
         [] => {}
         [pattern] => {
-            check_name(pattern.as_slice())?;
-            names.retain(|name| glob::matches(pattern.as_slice(), name));
+            let pattern = pattern.as_slice();
+            check_name(pattern)?;
+            let bytes = names.iter().map(|name| name.len()).sum();
+            if glob::cost(pattern, bytes) > glob::MAX_COST {
+                let text = "the pattern is too costly for so many channels; nothing was executed";
+                return Err(ErrorReply::err(text));
+            }
+            names.retain(|name| glob::matches(pattern, name));
         }
         _ => {
             let name = call.args.get(1).map(Arg::text).unwrap_or_default();

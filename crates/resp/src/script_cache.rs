@@ -8,8 +8,10 @@ use crate::error::ErrorReply;
 pub(crate) fn load(call: &mut Call<'_, '_>) -> Handled {
     let (broker, source, now) = (broker(call.calls.node())?, call.value(2)?, call.calls.now());
     call.calls.principal.charge(|| source.len(), now)?;
-    check(&source)?;
     let sha = kvorum_script::sha1(&source);
+    if broker.script(sha.as_bytes()).is_none() {
+        check(&source)?;
+    }
     broker.cache_script(sha.as_bytes(), &source, true, now);
     if call.client.transaction.is_some() {
         // It is cached when queued, so that an EVALSHA in the same transaction finds it.

@@ -14,6 +14,7 @@ use crate::clients::Clients;
 use crate::cursors::Cursors;
 use crate::error::CODES;
 use crate::table::COMMANDS;
+use crate::time_budget::TimeBudget;
 use crate::topology::{Topologies, Topology};
 use crate::tunables::Tunables;
 
@@ -32,6 +33,8 @@ pub(crate) struct Server {
     /// While the client buffers are full, only the holder of this permit builds a large reply.
     /// Without one such exception, half-built replies could wait for each other forever.
     pub(crate) large_reply: Arc<Semaphore>,
+    /// Limits pattern matching and the compilation of scripts.
+    pub(crate) time_budget: TimeBudget,
     cursors: Mutex<Cursors>,
     topologies: Mutex<Topologies>,
     tunables: Mutex<Tunables>,
@@ -51,6 +54,7 @@ impl Server {
             meters: Meters::new(),
             authenticator,
             large_reply: Arc::new(Semaphore::new(1)),
+            time_budget: TimeBudget::default(),
             cursors: Mutex::default(),
             slow_log_reset: AtomicU64::new(0),
         }

@@ -17,7 +17,7 @@ use crate::call::{Call, Handled, Step};
 use crate::client::{Client, Replies};
 use crate::clients::Interrupt;
 use crate::control_plane::Waiting;
-use crate::dispatch::{handle, is_browser, lookup, must_wait, rejected};
+use crate::dispatch::{handle, is_browser, is_budgeted, lookup, must_wait, rejected};
 use crate::encoder::{Encoder, Version};
 use crate::error::ErrorReply;
 use crate::parser::{self, Parser};
@@ -58,6 +58,8 @@ pub(crate) struct Session {
     backlog: Backlog,
     /// A command that starts once the earlier ones have replied.
     held: Option<parser::Command>,
+    /// The sleep that the time budget asks for.
+    pause: Option<Duration>,
     /// The offloaded task that the driver is running.
     offloaded_task: Option<OffloadedTaskKind>,
     /// No more commands are executed; the connection ends when the waiting ones are answered.
@@ -72,7 +74,7 @@ enum OffloadedTaskKind {
     Login,
     Metadata,
     Backoff,
-    MemoryPoll,
+    Poll,
 }
 
 impl Session {
@@ -98,6 +100,7 @@ impl Session {
             budget: ReplyBudget::default(),
             backlog: Backlog::default(),
             held: None,
+            pause: None,
             offloaded_task: None,
             closing: false,
             aborted: false,
@@ -126,6 +129,12 @@ impl Session {
             || self.queue.scheduler.is_full()
             || self.queue.weight() >= MAX_PENDING
             || self.output_is_full()
+    }
+
+    /// Whether the time budget is spent; the session then continues after a sleep.
+    fn must_pause(&mut self, node: &dyn NodeView) -> bool {
+        self.pause = self.server.time_budget.pause(node.stopwatch());
+        self.pause.is_some()
     }
 
     fn output_is_full(&self) -> bool {
@@ -310,9 +319,10 @@ impl Session {
         }
         let Arrival { now, max_value, followed, confirmed, counted } = arrival;
         let found = lookup(&parsed.args);
-        if !self.queue.is_empty()
-            && found.command.as_ref().is_ok_and(|command| must_wait(command, &self.client))
-        {
+        if found.command.as_ref().is_ok_and(|command| {
+            !self.queue.is_empty() && must_wait(command, &self.client)
+                || is_budgeted(command) && self.must_pause(port.node())
+        }) {
             self.held = Some(parsed);
             return;
         }
@@ -436,7 +446,8 @@ impl Session {
 
     /// Writes the replies that are complete and in turn.
     fn write_replies(&mut self, node: &dyn NodeView) {
-        while !self.output_is_full()
+        while !(self.output_is_full()
+            || self.client.subscriptions.is_publishing() && self.must_pause(node))
             && let Some(entry) = self.queue.pop_done()
         {
             self.write_reply(entry, node);
@@ -590,14 +601,16 @@ impl kvorum_node::Session for Session {
         }
         let sleep =
             |pause| -> OffloadedTask { Box::pin(async move { tokio::time::sleep(pause).await }) };
-        let (kind, offloaded_task) =
-            match (self.budget.poll_after(), self.queue.scheduler.backoff()) {
-                (Some(pause), _) => (OffloadedTaskKind::MemoryPoll, sleep(pause)),
-                (_, Some(pause)) if !self.output_is_full() => {
-                    (OffloadedTaskKind::Backoff, sleep(pause))
-                }
-                _ => (OffloadedTaskKind::Login, self.principal.offloaded_task.take()?),
-            };
+        let (kind, offloaded_task) = match (
+            self.pause.take().or(self.budget.poll_after()),
+            self.queue.scheduler.backoff(),
+        ) {
+            (Some(pause), _) => (OffloadedTaskKind::Poll, sleep(pause)),
+            (_, Some(pause)) if !self.output_is_full() => {
+                (OffloadedTaskKind::Backoff, sleep(pause))
+            }
+            _ => (OffloadedTaskKind::Login, self.principal.offloaded_task.take()?),
+        };
         self.offloaded_task = Some(kind);
         Some(offloaded_task)
     }
@@ -607,7 +620,7 @@ impl kvorum_node::Session for Session {
             Some(OffloadedTaskKind::Login) => self.queue.offloaded_task_done(),
             Some(OffloadedTaskKind::Metadata) => self.resume_with_metadata(port),
             Some(OffloadedTaskKind::Backoff) => self.queue.scheduler.resume(),
-            Some(OffloadedTaskKind::MemoryPoll) | None => {}
+            Some(OffloadedTaskKind::Poll) | None => {}
         }
         self.advance(port)
     }

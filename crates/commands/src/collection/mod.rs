@@ -164,6 +164,8 @@ pub(crate) fn copy(
     let mut copy =
         Collection::decode(from.clone(), Value::new(version, ValueType::STRING, metadata))?;
     let (source, id) = (copy.pages.id().page_prefix(), CollectionId::next(evaluation));
+    let weight = evaluation.overlay.weight().saturating_add(copy.pages.stored_bytes() as usize);
+    budget.meter(evaluation).check_effects(weight)?;
     copy.pages.rename(id);
     let mut next = copy.pages.any().then(|| Cursor { slot: from.1, key: source.clone() });
     while let Some(cursor) = next {

@@ -168,7 +168,7 @@ fn hrandfield(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
 
 fn hscan(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     scan_map(db, args, ValueType::HASH, |Element { key, value }, out| {
-        out.extend([key, value].map(Frame::Bulk))
+        out.extend([key, value].map(Frame::Bulk));
     })
 }
 

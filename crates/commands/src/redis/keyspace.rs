@@ -13,6 +13,8 @@ use crate::spec::{Kind, Spec, row};
 const WALK: Kind = ("generic", &["readonly"]);
 /// The slot is in the high bits of a cursor, as in those of the front end.
 const CURSOR_SHIFT: u32 = 39;
+/// Applying a flush visits every slot, so an entry has room for few of them.
+const FLUSH_WEIGHT: usize = 16 << 10;
 
 pub(super) const SPECS: &[Spec] = &[
     row(("keys", 2), WALK, &[], keys, "Returns all keys that match a pattern."),
@@ -103,6 +105,7 @@ fn flushdb(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     }
     db.work(usize::MAX)?;
     db.evaluation.flush(db.keyspace);
+    db.evaluation.overlay.add_weight(FLUSH_WEIGHT);
     Ok(Frame::OK)
 }
 

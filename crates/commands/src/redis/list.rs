@@ -194,10 +194,10 @@ fn lpos(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
                 }
             }
             [word, value] if is(word, "COUNT") => {
-                count = Some(at_least(value, 0, "COUNT can't be negative")?)
+                count = Some(at_least(value, 0, "COUNT can't be negative")?);
             }
             [word, value] if is(word, "MAXLEN") => {
-                within = at_least(value, 0, "MAXLEN can't be negative")?
+                within = at_least(value, 0, "MAXLEN can't be negative")?;
             }
             _ => return syntax(),
         }

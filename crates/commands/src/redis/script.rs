@@ -159,7 +159,7 @@ impl Caller<'_, '_, '_> {
             return Err(exceeded("writes more string bytes than one request may").into());
         }
         db.check_effects()?;
-        db.work(txn.weight() + answer.weight() + 500 * txn.operations())?;
+        db.work(txn.weight())?;
         offset.translate_answer(&mut answer);
         Ok(render(answer, db.now_ms())?)
     }

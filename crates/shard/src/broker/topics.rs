@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kvorum_core::glob;
+use kvorum_core::limits::MAX_KEY;
 
 /// Bytes of the subscriptions on one process: each counts its name and 256.
 pub const MAX_SUBSCRIPTIONS: usize = 64 << 20;
@@ -35,8 +36,10 @@ impl TopicKind {
 }
 
 impl Topic {
-    pub(super) const fn weight(&self) -> usize {
-        self.name.len() + OVERHEAD
+    pub(super) fn weight(&self) -> usize {
+        // Every message is matched against all patterns, so their limit also bounds that work.
+        let is_pattern = self.kind == TopicKind::Pattern;
+        OVERHEAD + if is_pattern { glob::cost(&self.name, MAX_KEY) } else { self.name.len() }
     }
 
     /// A copy that does not keep the buffer alive that the name was read from.

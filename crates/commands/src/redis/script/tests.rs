@@ -11,6 +11,7 @@ fn an_error_keeps_earlier_writes_and_a_limit_discards_them() {
     assert!(reply.starts_with("-WRONGTYPE"), "{reply}");
     for endless in [
         "while true do end",
+        "for i = 1, 1000 do redis.call('flushdb') end",
         "local t = {} for i = 1, 1e9 do t[i] = string.rep('x', 1e5) .. i end",
         "local s = string.rep('x', 1e6) for i = 1, 1e9 do redis.pcall('set', i, s) end",
         "local s = string.rep('x', 1e6) for i = 1, 1e9 do redis.pcall('rpush', 'l', s) end",

@@ -64,7 +64,7 @@ pub(super) fn copy(call: &Invocation) -> Planned {
 pub(super) fn rename(call: &Invocation) -> Planned {
     let (from, to) = (key(call, 1)?, key(call, 2)?);
     let compare = vec![present(from.clone())];
-    plan(Txn { compare, then: moved(from, to), ..Txn::default() }, |answer| {
+    plan(Txn { compare, then: moved(from, to), atomic: true, ..Txn::default() }, |answer| {
         answer.steps.iter().try_for_each(check)?;
         if answer.held { Ok(Frame::OK) } else { Err(no_such_key()) }
     })
@@ -75,7 +75,7 @@ pub(super) fn renamenx(call: &Invocation) -> Planned {
     let (from, to) = (key(call, 1)?, key(call, 2)?);
     let compare = vec![present(from.clone()), absent(to.clone())];
     let otherwise = vec![Step::new(from.clone(), Action::Read)];
-    plan(Txn { compare, then: moved(from, to), otherwise, atomic: false }, |answer| {
+    plan(Txn { compare, then: moved(from, to), otherwise, atomic: true }, |answer| {
         let source = answer.steps.first().ok_or_else(ErrorReply::incomplete)?;
         if !answer.held && !source.existed {
             return Err(no_such_key());
@@ -85,7 +85,8 @@ pub(super) fn renamenx(call: &Invocation) -> Planned {
     })
 }
 
-/// A copy directly followed by a deletion, which moves a collection in constant time.
+/// A copy directly followed by a deletion, which moves a collection in constant time. They must be
+/// atomic, since the copy can be refused.
 fn moved(from: Bytes, to: Bytes) -> Vec<Step> {
     if from == to {
         return Vec::new();
@@ -95,4 +96,20 @@ fn moved(from: Bytes, to: Bytes) -> Vec<Step> {
 
 fn no_such_key() -> ErrorReply {
     ErrorReply::err("no such key")
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::Client;
+
+    #[test]
+    fn a_rename_that_exceeds_the_write_limit_keeps_its_source() {
+        for command in ["RENAME", "RENAMENX"] {
+            let mut client = Client::default();
+            client.run("SET a value");
+            client.max_bytes = Some(4);
+            assert!(client.run(&format!("{command} a b")).starts_with("-ERR string exceeds"));
+            client.check(&[("GET a", "value"), ("EXISTS b", "0")]);
+        }
+    }
 }

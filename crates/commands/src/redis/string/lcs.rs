@@ -1,13 +1,11 @@
 //! LCS: the longest common subsequence of two values (redis-server's `lcsCommand`).
 
 use bytes::Bytes;
-use kvorum_core::{Frame, Step, Txn};
+use kvorum_core::Frame;
 
-use super::parse::{args, key};
-use super::steps::{Planned, check, plan, string};
-use crate::args::{integer, is};
-use crate::error::ErrorReply;
-use crate::plan::Invocation;
+use crate::args::{Args, integer, is};
+use crate::db::Db;
+use crate::error::{ErrorReply, Result, fail};
 
 /// The most cells the table may have: the product of the lengths, each with one added. It takes
 /// four bytes and a few nanoseconds per cell, and all other requests wait meanwhile.
@@ -27,26 +25,23 @@ struct Options {
 }
 
 /// `LCS key key [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]`
-pub(super) fn lcs(call: &Invocation) -> Planned {
-    // redis-server checks the types first.
-    let options = options(args(call).rest(3));
-    let then = vec![Step::read(key(call, 1)?), Step::read(key(call, 2)?)];
-    plan(Txn { then, ..Txn::default() }, move |answer| {
-        answer.steps.iter().try_for_each(check)?;
-        let mut values =
-            answer.steps.into_iter().map(|done| string(done).map(Option::unwrap_or_default));
-        let (Some(Ok(a)), Some(Ok(b))) = (values.next(), values.next()) else {
-            return Err(ErrorReply::err("The specified keys must contain string values"));
-        };
-        let options = options?;
-        let table = Table::new(&a, &b).ok_or_else(|| {
-            ErrorReply::err(format!(
-                "Insufficient memory for LCS: the product of both lengths, each with one added, is \
-                 at most {MAX_CELLS}; use GET of both keys and compare the values yourself"
-            ))
-        })?;
-        Ok(render(&table, options))
-    })
+pub(super) fn lcs(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    let mut value = |key| match db.header(key)? {
+        Some(header) if header.value_type.is_collection() => {
+            fail("The specified keys must contain string values")
+        }
+        _ => Ok(db.string(key)?.unwrap_or_default()),
+    };
+    let (a, b) = (value(args.at(1))?, value(args.at(2))?);
+    let options = options(args.rest(3))?;
+    let Some(table) = Table::new(&a, &b) else {
+        return fail(format!(
+            "Insufficient memory for LCS: the product of both lengths, each with one added, is at \
+             most {MAX_CELLS}; use GET of both keys and compare the values yourself"
+        ));
+    };
+    db.work(table.lengths.len())?;
+    Ok(render(&table, options))
 }
 
 fn options(words: &[Bytes]) -> Result<Options, ErrorReply> {

@@ -128,7 +128,7 @@ pub(super) const SPECS: &[Spec] = &[
         values::strlen,
         "Returns the length of a value in bytes.",
     ),
-    planned(
+    row(
         ("lcs", -3),
         READ_SLOW,
         &[KeySpec::range(1, 1, 1, KeySpec::READ)],
