@@ -99,7 +99,7 @@ fn add(command: &str, key: &str, numbers: std::ops::Range<u64>) -> Vec<u8> {
             "HSET" => words.extend([member(number), value()]),
             "LPUSH" => words.push(value()),
             "ZADD" => {
-                words.extend([(scramble(number) % 1_000_000_000).to_string(), member(number)])
+                words.extend([(scramble(number) % 1_000_000_000).to_string(), member(number)]);
             }
             _ => words.push(member(number)),
         }

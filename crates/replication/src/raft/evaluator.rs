@@ -322,7 +322,7 @@ impl Evaluator {
         self.sessions.remember(id, reply_room(self.weight(), store), |out| {
             match (&write.request.op, reply) {
                 (Op::Batch(ops), Reply::Batch(replies)) => {
-                    put_batch_reply(out, to_last_write(ops, replies))
+                    put_batch_reply(out, to_last_write(ops, replies));
                 }
                 _ => put_reply(out, reply),
             }

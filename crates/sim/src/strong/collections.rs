@@ -199,9 +199,9 @@ impl Collections {
     /// Deletes a key.
     pub fn delete(&mut self, at: usize) {
         if at == LIST {
-            self.list.clear()
+            self.list.clear();
         } else {
-            self.hash.clear()
+            self.hash.clear();
         }
         if let Some(expiry) = self.expiries.get_mut(at) {
             *expiry = None;
