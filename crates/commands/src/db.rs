@@ -148,6 +148,11 @@ impl<'a> Db<'_, 'a> {
         self.evaluation.environment.woken
     }
 
+    /// Whether a blocked command may take from this key now. Its other keys have their own queues.
+    pub(crate) fn has_turn(&self, key: &[u8]) -> bool {
+        self.evaluation.environment.signalled.is_none_or(|signalled| signalled == key)
+    }
+
     /// Whether a script has called the command.
     pub(crate) const fn in_script(&self) -> bool {
         self.in_script

@@ -37,13 +37,15 @@ pub struct Environment<'a> {
     pub receivers: &'a dyn Fn(&[u8], bool) -> u64,
     /// The command has been waiting, so a key of another type does not end its wait.
     pub woken: bool,
+    /// The key whose write causes this retry of a blocked command.
+    pub signalled: Option<&'a [u8]>,
 }
 
 impl<'a> Environment<'a> {
     /// An environment without subscribers or a time offset.
     pub fn new(runtime: &'a mut Runtime) -> Environment<'a> {
         let (now, offset) = Default::default();
-        Environment { runtime, now, offset, receivers: &|_, _| 0, woken: false }
+        Environment { runtime, now, offset, receivers: &|_, _| 0, woken: false, signalled: None }
     }
 }
 

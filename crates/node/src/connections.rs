@@ -414,7 +414,7 @@ async fn hangup(writer: &OwnedWriteHalf) {
     }
     #[cfg(not(target_os = "linux"))]
     let _ = writer;
-    std::future::pending().await;
+    std::future::pending::<()>().await;
 }
 
 /// A function of its own, so that the timer is created only when it is awaited.

@@ -316,7 +316,9 @@ fn blocking_transfer(db: &mut Db<'_, '_>, args: Args<'_>, ends: [bool; 2]) -> Re
 /// Pops from the first of the lists that exists.
 fn pop_first(db: &mut Db<'_, '_>, pop: &MultiPop<'_>) -> Result<Option<(Frame, Vec<Element>)>> {
     for key in pop.keys {
-        if let Some(mut list) = db.open_awaited(key, ValueType::LIST)? {
+        if db.has_turn(key)
+            && let Some(mut list) = db.open_awaited(key, ValueType::LIST)?
+        {
             let popped = take(db, &mut list, pop.from_back, pop.count)?;
             return db.save(list).map(|()| Some((Frame::Bulk(key.clone()), popped)));
         }

@@ -61,7 +61,7 @@ pub(crate) fn retry(
     entry: &mut EntryContext<'_>,
     ctx: &mut Context<'_>,
 ) -> Option<Evaluated> {
-    entry.attempt = Attempt::Retry;
+    entry.attempt = Attempt::Retry(key.clone());
     let Some(result) = evaluator.evaluate(&write, entry, ctx).transpose() else {
         let gone = !evaluator.contains(&(write.request.keyspace, Slot::of(&key), key), ctx.store);
         entry.waiters.keep(waiter, write, gone);

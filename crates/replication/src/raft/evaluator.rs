@@ -69,7 +69,7 @@ pub(crate) struct EntryContext<'a> {
 }
 
 /// Why a request is evaluated.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(PartialEq, Eq)]
 pub(crate) enum Attempt {
     /// It has arrived.
     First,
@@ -78,8 +78,14 @@ pub(crate) enum Attempt {
     /// It has arrived as a round that must not be executed now: it is over, or an earlier waiter
     /// goes first. Only a cached reply answers it.
     Withheld,
-    /// It is blocked, and one of its keys was written.
-    Retry,
+    /// It is blocked, and this one of its keys was written.
+    Retry(Bytes),
+}
+
+impl Attempt {
+    fn signalled(&self) -> Option<&[u8]> {
+        if let Attempt::Retry(key) = self { Some(key) } else { None }
+    }
 }
 
 impl Evaluator {
@@ -230,7 +236,7 @@ impl Evaluator {
         let key =
             request.key.as_deref().map(|key| (*key, fingerprint(request.keyspace, &request.op)));
         // A waiter has passed this check, and any other attempt would have replaced it.
-        let cached = (entry.attempt != Attempt::Retry).then(|| self.cached(*id, key, entry, ctx));
+        let cached = entry.attempt.signalled().is_none().then(|| self.cached(*id, key, entry, ctx));
         if let Some(mut outcome) = cached.flatten().filter(|_| !options.applies_twice()) {
             if options.rereads_on_retry()
                 && let (Op::Batch(ops), Ok(Reply::Batch(replies))) = (&request.op, &mut outcome)
@@ -255,7 +261,7 @@ impl Evaluator {
             op => self.run(request.keyspace, op, entry, ctx)?,
         };
         if let (Some((command, _)), Some(args)) = (write.blocking(), blocked_args(&reply)) {
-            if entry.attempt == Attempt::Retry {
+            if entry.attempt.signalled().is_some() {
                 self.overlay.roll_back(savepoint);
                 return Ok(None);
             }
@@ -407,6 +413,7 @@ impl Evaluator {
                 offset: entry.offset,
                 receivers: &|channel, sharded| peers.receivers(channel, sharded),
                 woken: entry.attempt != Attempt::First,
+                signalled: entry.attempt.signalled(),
             },
         };
         let translated = entry.offset.translate_op(op);

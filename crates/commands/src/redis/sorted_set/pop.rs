@@ -49,6 +49,9 @@ pub(super) fn bzmpop(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
 /// Pops from the first key that exists.
 fn pop(db: &mut Db<'_, '_>, from: &MultiPop<'_>) -> Result<Option<(Bytes, Vec<Member>)>> {
     for key in from.keys {
+        if !db.has_turn(key) {
+            continue;
+        }
         let Some(mut set) = SortedSet::open_awaited(db, key)? else { continue };
         let (len, count) = (set.len(), from.count.min(set.len()));
         let ranks = if from.from_back { len - count..len } else { 0..count };

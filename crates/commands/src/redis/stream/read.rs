@@ -54,6 +54,9 @@ pub(super) fn xreadgroup(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     let mut streams = Vec::new();
     // An error in a later stream undoes the deliveries from the earlier ones.
     for (key, word) in request.streams() {
+        if !db.has_turn(key) {
+            continue;
+        }
         let (mut stream, mut group) = open_group(db, key, name)?;
         let after = match &**word {
             b"$" => {

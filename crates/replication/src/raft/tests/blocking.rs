@@ -98,6 +98,23 @@ fn waiters_are_served_in_order_by_the_entry_of_the_push() {
 }
 
 #[test]
+fn a_waiter_on_several_keys_overtakes_nobody() {
+    for (first, second, add) in [
+        ("BLPOP a 0", "BLPOP a b 0", "'rpush',k"),
+        ("BZPOPMIN a 0", "BZPOPMIN a b 0", "'zadd',k,1"),
+    ] {
+        for keys in ["a b", "b a"] {
+            let mut world = group(None);
+            let waits = block(&mut world, [first, second]);
+            let script = format!("for\tn,k\tin\tipairs(KEYS)do\tredis.call({add},'x')end");
+            run(&mut world, &format!("EVAL {script} 2 {keys}"));
+            let [first, second] = waits.map(|(_, one)| told(&world, one));
+            assert!(first.starts_with("[a x") && second.starts_with("[b x"), "{first} {second}");
+        }
+    }
+}
+
+#[test]
 fn a_waiter_is_served_before_the_next_command_of_a_batch_or_turn() {
     let mut world = group(None);
     let [(_, wait)] = block(&mut world, ["BLPOP l 0"]);
