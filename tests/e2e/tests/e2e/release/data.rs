@@ -2,6 +2,8 @@
 //! describes their contents.
 
 use std::fs;
+use std::io::{Write, read_to_string};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -53,6 +55,11 @@ fn assert_whole(cluster: &Cluster, manifest: &Value) {
         let expiry = Answer::Integer(manifest["expires_at_ms"].as_i64().unwrap());
         assert_eq!(client.say(&["PEXPIRETIME", "expiring"]), expiry);
         assert!(client.say(&["SET", "new", "write"]).is_ok());
+    }
+    for (line, expected) in manifest["redis"].as_object().into_iter().flatten() {
+        let mut stream = TcpStream::connect(("127.0.0.1", cluster.node(2).ports().resp)).unwrap();
+        write!(stream, "{line}\r\nQUIT\r\n").unwrap();
+        assert_eq!(json!(read_to_string(stream).unwrap()), *expected, "{line}");
     }
     // Replication would hide a node that dropped its own data.
     for node in cluster.nodes() {
@@ -149,6 +156,11 @@ fn log_format_5_opens_with_its_metadata_and_split() {
 #[test]
 fn log_format_6_opens_with_its_regions() {
     opens_whole("log-6/data/log");
+}
+
+#[test]
+fn log_format_7_opens_with_its_collections() {
+    opens_whole("log-7/data/log");
 }
 
 #[test]
