@@ -72,6 +72,8 @@ pub enum Aborted {
     Time,
     /// It exceeded [`MAX_MEMORY`].
     Memory,
+    /// Its result exceeded [`MAX_COMMAND_REPLY`](kvorum_core::limits::MAX_COMMAND_REPLY).
+    Reply,
 }
 
 /// The flags of a shebang line.

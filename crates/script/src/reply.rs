@@ -7,6 +7,7 @@ use kvorum_core::Frame;
 use kvorum_core::limits::MAX_COMMAND_REPLY;
 use mlua::{Error, Lua, LuaString, Result, Table, Value};
 
+use crate::Aborted;
 use crate::failure::one_line;
 use crate::meter::VALUE;
 use crate::native::{Call, c_string, number, tail};
@@ -103,7 +104,7 @@ fn map(
     Ok(Value::Table(table))
 }
 
-/// The result of a script as a reply. One that is too deep or too heavy becomes an error reply.
+/// The result of a script as a reply. One that is too deep becomes an error reply, as in Redis.
 pub fn from_lua(call: &Call<'_>, fields: &Fields, resp3: bool, value: &Value) -> Result<Frame> {
     let start = |heavy| Conversion { call, fields, resp3, weight: 0, heavy, incomplete: false };
     let mut first = start(Some(BTreeMap::new()));
@@ -111,8 +112,8 @@ pub fn from_lua(call: &Call<'_>, fields: &Fields, resp3: bool, value: &Value) ->
     if frame.is_ok() && first.incomplete {
         frame = start(None).value(value, 1);
     }
-    frame.or_else(|error| match error.downcast_ref::<Excess>() {
-        Some(excess) => Ok(Frame::Error(excess.to_string().into())),
+    frame.or_else(|error| match error.downcast_ref::<TooDeep>() {
+        Some(too_deep) => Ok(Frame::Error(too_deep.to_string().into())),
         None => Err(error),
     })
 }
@@ -147,12 +148,8 @@ impl Fields {
 }
 
 #[derive(Debug, thiserror::Error)]
-enum Excess {
-    #[error("ERR reached lua stack limit")]
-    Depth,
-    #[error("ERR the reply of the script exceeds {MAX_COMMAND_REPLY} bytes")]
-    Weight,
-}
+#[error("ERR reached lua stack limit")]
+struct TooDeep;
 
 struct Conversion<'a> {
     call: &'a Call<'a>,
@@ -168,7 +165,7 @@ struct Conversion<'a> {
 impl Conversion<'_> {
     fn value(&mut self, value: &Value, depth: usize) -> Result<Frame> {
         if depth > Frame::MAX_DEPTH {
-            return Err(Error::external(Excess::Depth));
+            return Err(Error::external(TooDeep));
         }
         self.add(Frame::OVERHEAD)?;
         Ok(match value {
@@ -267,7 +264,7 @@ impl Conversion<'_> {
     fn add(&mut self, weight: usize) -> Result<()> {
         self.weight += weight;
         if self.weight > MAX_COMMAND_REPLY {
-            return Err(Error::external(Excess::Weight));
+            return Err(self.call.meter.abort(Aborted::Reply));
         }
         self.call.spend(VALUE / 2 + weight / 64)
     }

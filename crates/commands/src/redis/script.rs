@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_core::limits::MAX_COMMAND_REPLY;
 use kvorum_core::{Action, Frame, Refusal, Txn, Verbs};
 use kvorum_script::{Aborted, Host, MAX_MEMORY, Script};
 
@@ -72,6 +73,7 @@ fn run(db: &mut Db<'_, '_>, args: Args<'_>, sha: &[u8], source: Option<&Bytes>) 
     result.map_err(|aborted| {
         Fault::Abort(host.abort.unwrap_or_else(|| match aborted {
             Aborted::Memory => exceeded(format!("allocates more than {MAX_MEMORY} bytes")),
+            Aborted::Reply => exceeded(format!("returns more than {MAX_COMMAND_REPLY} bytes")),
             Aborted::Time | Aborted::ByHost => too_slow(),
         }))
     })

@@ -151,8 +151,7 @@ fn a_reply_is_limited_in_depth_and_weight() {
     let mut session = Session::default();
     let nested = |depth| format!("local t = 1 for i = 2, {depth} do t = {{t}} end return t");
     assert!(session.eval(&nested(Frame::MAX_DEPTH)).starts_with("[["));
-    let too_deep = "-ERR reached lua stack limit";
-    let too_heavy = "-ERR the reply of the script exceeds 16777216 bytes";
+    let (too_deep, too_heavy) = (Ok("-ERR reached lua stack limit"), Err(&Aborted::Reply));
     for (source, reply) in [
         (nested(Frame::MAX_DEPTH + 1).as_str(), too_deep),
         ("local t = {} t[1], t[2] = t, t return t", too_deep),
@@ -160,7 +159,8 @@ fn a_reply_is_limited_in_depth_and_weight() {
         ("local t = {} for i = 1, 100 do t = {t, t} end return t", too_heavy),
         ("local s = ('a'):rep(9e6) return {s, s}", too_heavy),
     ] {
-        assert_eq!(super::show(&session.run(source, &[], after(500)).unwrap()), reply, "{source}");
+        let outcome = session.run(source, &[], after(500)).map(|frame| super::show(&frame));
+        assert_eq!(outcome.as_deref(), reply, "{source}");
     }
     let part = Frame::bulks(["a".repeat(2000).into()]);
     let shared = session.run("local t = {('a'):rep(2000)} return {t, t}", &[], None);

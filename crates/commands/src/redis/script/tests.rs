@@ -11,6 +11,8 @@ fn an_error_keeps_earlier_writes_and_a_limit_discards_them() {
     assert!(reply.starts_with("-WRONGTYPE"), "{reply}");
     for endless in [
         "while true do end",
+        "return string.rep('x', 17 * 2^20)",
+        "local t = {} for i = 1, 40 do t = {t, t} end return t",
         "for i = 1, 1000 do redis.call('flushdb') end",
         "local t = {} for i = 1, 1e9 do t[i] = string.rep('x', 1e5) .. i end",
         "local s = string.rep('x', 1e6) for i = 1, 1e9 do redis.pcall('set', i, s) end",
