@@ -65,6 +65,12 @@ impl Runtime {
         (!excess.is_zero()).then(|| now + excess)
     }
 
+    /// Whether the last command has come close to the time limit, or reached it.
+    #[must_use]
+    pub fn is_overdrawn(&self, now: Mono) -> bool {
+        self.paid_at.since(now) > limits::MAX_EVALUATION + BURST
+    }
+
     pub(crate) fn charge(&mut self, now: Mono, spent: Duration) {
         self.paid_at = self.paid_at.max(now) + spent + spent / 2;
     }

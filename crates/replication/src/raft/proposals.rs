@@ -1,9 +1,9 @@
 //! Queues writes, proposes their effects as entries, and holds the replies until those are applied.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use kvorum_commands::{CommandError, CorruptValue, Deletions, FullKey};
-use kvorum_core::{Change, Error, Executed, Mono, NodeId, Outcome, Reply, Request, RequestId};
+use kvorum_core::{Change, Error, Executed, Mono, NodeId, Op, Outcome, Reply, Request, RequestId};
 
 use crate::raft::admission::{InFlight, entry_bytes};
 use crate::raft::apply::Applier;
@@ -16,7 +16,7 @@ use crate::raft::message::Shortage;
 use crate::raft::options::Options;
 use crate::raft::read::PendingRead;
 use crate::raft::repair::Blocked;
-use crate::raft::throttle::Throttle;
+use crate::raft::throttle::{Throttle, signatures};
 use crate::raft::waiters::{QueuedWrite, Waiters};
 use crate::{Context, Event, Outbox, Ticket};
 
@@ -321,13 +321,36 @@ impl Proposals {
                 None => {
                     let write = self.queued.pop_front()?;
                     self.queued_bytes -= write.bytes;
-                    blocking::arrive(write, evaluator, entry, ctx)
+                    let was_admitted = is_slow(&write);
+                    let evaluated = blocking::arrive(write, evaluator, entry, ctx);
+                    if let Some((write, _)) = &evaluated
+                        && was_admitted
+                        && ctx.pace.runtime.is_overdrawn(ctx.now.mono)
+                    {
+                        self.shed_repeats(&write.request.op, ctx.out);
+                    }
+                    evaluated
                 }
             };
             if evaluated.is_some() {
                 return evaluated;
             }
         }
+    }
+
+    /// Refuses the queued writes that repeat a very slow one. A few of them would keep all writes
+    /// behind them waiting until their deadline.
+    fn shed_repeats(&mut self, slow: &Op, out: &mut Outbox) {
+        let slow: BTreeSet<_> = signatures(slow).collect();
+        self.queued.retain(|write| {
+            let repeats = signatures(&write.request.op).any(|signature| slow.contains(signature));
+            if repeats {
+                self.queued_bytes -= write.bytes;
+                let what = "the queue of slow commands";
+                out.reply(write.ticket, Err(Error::Overloaded { what, executed: Executed::No }));
+            }
+            !repeats
+        });
     }
 
     /// Answers the writes of applied entries. Returns the reads that waited for them.

@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use kvorum_commands::Runtime;
-use kvorum_core::Mono;
+use kvorum_core::{Mono, Op};
 
 /// The extra sleep of a queue that has only begun to wait. It is below the runtime's burst, so no
 /// evaluation time is lost.
@@ -35,4 +36,12 @@ impl Throttle {
         self.waiting = Some((since, until));
         Some(until)
     }
+}
+
+/// The name and first argument of each command: its key, or the hash of its script.
+pub(crate) fn signatures(op: &Op) -> impl Iterator<Item = &[Bytes]> {
+    op.parts().iter().filter_map(|op| match op {
+        Op::Txn(txn) => txn.command()?.args.get(..2),
+        _ => None,
+    })
 }

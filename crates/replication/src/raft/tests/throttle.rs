@@ -110,6 +110,18 @@ fn endless_scripts_starve_no_write_or_read_of_any_partition() {
 }
 
 #[test]
+fn many_clients_of_one_endless_script_starve_no_write() {
+    let mut clients: Vec<_> = (0..12).map(|_| looping("a", "EVAL")).collect();
+    clients.extend([client("a", "INCR {a}n"), client("a", "EVAL return(1) 1 a")]);
+    contend(&mut clients);
+    let (slow, others) = clients.split_at(12);
+    others.iter().for_each(assert_served);
+    for answer in slow.iter().flat_map(|client| &client.answers) {
+        assert!(answer.contains("runs longer than") || answer.contains("Overloaded"), "{answer}");
+    }
+}
+
+#[test]
 fn endless_scripts_of_several_queues_take_turns() {
     let mut clients = [looping("a", "EVAL"), looping("b", "EVAL"), looping("b", "EVAL_RO")];
     contend(&mut clients);
