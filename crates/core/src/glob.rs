@@ -14,17 +14,25 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let mut last_star: Option<(&[u8], &[u8])> = None;
     loop {
         if let [b'*', rest @ ..] = pattern {
-            if rest.is_empty() {
-                return true;
-            }
             pattern = rest;
             last_star = Some((pattern, text));
+            // What follows the last star can only match the end of the text.
+            if let Some(len) =
+                elements(rest).try_fold(0, |len, at| (!is_star(at)).then_some(len + 1))
+            {
+                let Some(end) = text.len().checked_sub(len).and_then(|at| text.get(at..)) else {
+                    return false;
+                };
+                (text, last_star) = (end, None);
+            }
             continue;
         }
         let step = match text.split_first() {
             None if pattern.is_empty() => return true,
             None => None,
-            Some((&byte, after)) => match_one(pattern, byte).map(|pattern| (pattern, after)),
+            Some((&byte, after)) => {
+                match_one(pattern, byte).and_then(|(found, rest)| found.then_some((rest, after)))
+            }
         };
         match (step, last_star) {
             (Some(next), _) => (pattern, text) = next,
@@ -40,23 +48,33 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
 /// Upper bound on the steps that [`matches()`] takes for a text of this length.
 #[must_use]
 pub fn cost(pattern: &[u8], text_len: usize) -> usize {
-    let retried = pattern.iter().skip_while(|byte| **byte != b'*').skip(1).count();
+    let mut stars = elements(pattern).filter(|at| is_star(at)).map(<[u8]>::len);
+    let retried = stars.next().zip(stars.last()).map_or(0, |(first, last)| first - last - 1);
     retried.saturating_mul(text_len).saturating_add(pattern.len())
 }
 
-/// Matches one byte against the first element of a pattern; returns the rest of the pattern.
-fn match_one(pattern: &[u8], byte: u8) -> Option<&[u8]> {
+/// The pattern from each of its elements on.
+fn elements(pattern: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::successors(Some(pattern), |at| Some(match_one(at, 0)?.1)).filter(|at| !at.is_empty())
+}
+
+fn is_star(pattern: &[u8]) -> bool {
+    pattern.starts_with(b"*")
+}
+
+/// Whether a byte matches the first element of a pattern, and the rest of the pattern.
+fn match_one(pattern: &[u8], byte: u8) -> Option<(bool, &[u8])> {
     match pattern {
         [] => None,
-        [b'?', rest @ ..] => Some(rest),
-        [b'[', rest @ ..] => match_class(rest, byte),
-        [b'\\', literal, rest @ ..] | [literal, rest @ ..] => (*literal == byte).then_some(rest),
+        [b'?', rest @ ..] => Some((true, rest)),
+        [b'[', rest @ ..] => Some(match_class(rest, byte)),
+        [b'\\', literal, rest @ ..] | [literal, rest @ ..] => Some((*literal == byte, rest)),
     }
 }
 
 /// Matches one byte against a class whose opening bracket is already read. A class that is never
 /// closed ends with the pattern.
-fn match_class(class: &[u8], byte: u8) -> Option<&[u8]> {
+fn match_class(class: &[u8], byte: u8) -> (bool, &[u8]) {
     let (negated, mut class) = match class {
         [b'^', rest @ ..] => (true, rest),
         _ => (false, class),
@@ -83,7 +101,7 @@ fn match_class(class: &[u8], byte: u8) -> Option<&[u8]> {
             }
         };
     }
-    (found != negated).then_some(class)
+    (found != negated, class)
 }
 
 /// The bytes with which everything that matches begins.
@@ -122,6 +140,11 @@ mod tests {
             ("[ab", "a", true),
             ("a**", "a", true),
             ("user:*", "user:1", true),
+            ("ab*ba", "aba", false),
+            ("*[*x]?", "aa*b", true),
+            (r"*\*", "a*b*", true),
+            ("*ab*ab", "abab", true),
+            ("*ab*ab", "aab", false),
         ] {
             assert_eq!(matches(pattern.as_bytes(), text.as_bytes()), expected, "{pattern} {text}");
         }
@@ -132,6 +155,13 @@ mod tests {
         let pattern = "a*".repeat(200) + "b";
         let text = "a".repeat(4096);
         assert!(!matches(pattern.as_bytes(), text.as_bytes()));
+    }
+
+    #[test]
+    fn only_what_lies_between_stars_is_retried() {
+        for (pattern, retried) in [("app:*:news", 0), ("*[*]a", 0), ("*ab*", 2), ("a*b*c*d", 3)] {
+            assert_eq!(cost(pattern.as_bytes(), 100), 100 * retried + pattern.len(), "{pattern}");
+        }
     }
 
     #[test]
