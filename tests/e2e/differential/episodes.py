@@ -146,7 +146,7 @@ class Episode:
             return ["", "\x01\x00\xff\r\n"][number - 4]
         # Long elements differ only after a common prefix.
         length = 5000 if number % 97 == 37 else 300 if number % 7 == 1 else 1
-        return "e" * length + str(number)
+        return "w" * length + str(number)
 
     def size(self) -> int:
         return self.random.randrange(self.random.choice([4, self.width, self.width]))
@@ -200,7 +200,7 @@ class Episode:
             "element": self.element,
             "value": self.element,
             "text": lambda: "".join(self.random.choices("abc", k=between(0, 20))),
-            "pattern": lambda: pick(["*", "e*", "*1", "[0-4]*", "?", "e[^1]?", "\\e*"]),
+            "pattern": lambda: pick(["*", "w*", "*1", "[0-4]*", "?", "w[^1]?", "\\w*"]),
             "size": self.size,
             "index": lambda: pick([self.size(), self.size(), -1 - self.size(), 0, -1]),
             "offset": lambda: pick([0, 1, self.size(), -1]),
