@@ -206,6 +206,8 @@ class Episode:
             "offset": lambda: pick([0, 1, self.size(), -1]),
             "count": lambda: pick([0, 1, 1, 2, 3, 10, self.size(), -1]),
             "integer": lambda: pick([between(-9, 9), between(-9, 9), 2**63 - 1, -(2**63)]),
+            # Near -2^63, Redis's range check overflows and saturates to the maximum.
+            "bits": lambda: pick([between(-9, 9), between(-9, 9), 2**63 - 1, -(2**62)]),
             "number": lambda: pick([str(between(-99, 99)), self.fraction()]),
             "fraction": self.fraction,
             "float": lambda: pick(["0.1", "1e-7", "1e21", "-3.3", "1e308", "1e-300", "0x10", "1e"]),

@@ -7,6 +7,7 @@ that is sent as it is: never corrupted, and never wrapped in a transaction or sc
 
 EXPIRY = "EX <seconds>|PX <millis>|EXAT <unix>|PXAT <unixms>"
 FIELD = "(u1|u3|i4|u8|i13|u63|i64|u64) (<size>|#2)"
+FIELD_WRITE = f"(SET {FIELD} <bits>|INCRBY {FIELD} <integer>)"
 SIDE = "(LEFT|RIGHT)"
 LIMIT = "[LIMIT <offset> <count>]"
 COMBINE = (
@@ -41,7 +42,7 @@ GETBIT <string> <size>
 BITCOUNT <string> [<index> <index> [BYTE|BIT]]
 BITPOS <string> (0|1) [<index> [<index> [BYTE|BIT]]]
 BITOP ((AND|OR|XOR) <string> {{<string>}}|NOT <string> <string>)
-BITFIELD <string> {{[OVERFLOW (WRAP|SAT|FAIL)] (GET {FIELD}|(SET|INCRBY) {FIELD} <integer>)}}
+BITFIELD <string> {{[OVERFLOW (WRAP|SAT|FAIL)] (GET {FIELD}|{FIELD_WRITE})}}
 BITFIELD_RO <string> {{GET {FIELD}}}
 !MSET lcs:0 <text> lcs:1 <text> ; LCS lcs:0 lcs:1 [LEN] [IDX] [MINMATCHLEN <count>] [WITHMATCHLEN]
 """
