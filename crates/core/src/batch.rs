@@ -47,7 +47,7 @@ pub enum BatchOpKind<'a> {
     Delete {
         /// The key.
         key: &'a [u8],
-        /// The version of the removed value. It is not a condition.
+        /// The version of the deletion, or of the value if it had expired. It is not a condition.
         version: Version,
         /// The value had expired.
         expired: bool,

@@ -117,6 +117,12 @@ pub enum Error {
     /// The idempotency key of the request was that of another one before.
     #[error("this idempotency key was used for another request; nothing was executed")]
     KeyReused,
+    /// The history of a partition no longer reaches back to the position that was asked for.
+    #[error(
+        "the history no longer reaches back that far; start again from the current state, or raise \
+         watch_history; nothing was executed"
+    )]
+    Compacted,
     /// The client has not said who it is, or not credibly.
     #[error("{0}; nothing was executed")]
     Unauthenticated(Cow<'static, str>),
@@ -177,6 +183,7 @@ impl Error {
             | Error::NotServing(_)
             | Error::NotLeader { .. }
             | Error::KeyReused
+            | Error::Compacted
             | Error::Unauthenticated(_)
             | Error::Forbidden(_) => Executed::No,
             Error::SessionLost => Executed::Unknown,
@@ -239,6 +246,7 @@ impl Error {
             Error::CoordinatorLost { .. } => "COORDINATORLOST",
             Error::SessionLost => "SESSIONLOST",
             Error::KeyReused => "KEYREUSED",
+            Error::Compacted => "COMPACTED",
             Error::Unauthenticated(_) => "NOAUTH",
             Error::Forbidden(_) => "NOPERM",
         }

@@ -21,7 +21,7 @@ pub struct Format {
 }
 
 /// Log segments. This is also the version of the data directory as a whole.
-pub const SEGMENT: Format = Format { name: "log segment", oldest: 1, current: 7 };
+pub const SEGMENT: Format = Format { name: "log segment", oldest: 1, current: 8 };
 /// Checkpoints of the index: odd versions are plain, even ones encrypted.
 pub const CHECKPOINT: Format = Format { name: "checkpoint", oldest: 1, current: 4 };
 /// The index table of an on-disk engine.
@@ -47,8 +47,11 @@ pub const COLLECTION: Format = Format { name: "collection", oldest: 1, current: 
 pub const GC_HORIZON: Format = Format { name: "GC horizon record", oldest: 1, current: 1 };
 /// The slots in which a peer may have missed writes.
 pub const DIRTY_SLOTS: Format = Format { name: "dirty-slot record", oldest: 1, current: 1 };
-/// The cluster's metadata. Version 2 is written only if it names regions. Replicated.
-pub const METADATA: Format = Format { name: "cluster metadata", oldest: 1, current: 2 };
+/// The records of a keyspace's history. Replicated by snapshots.
+pub const HISTORY: Format = Format { name: "history record", oldest: 1, current: 1 };
+/// The cluster's metadata. Version 2 is written only if it names regions, version 3 only if it has
+/// settings. Replicated.
+pub const METADATA: Format = Format { name: "cluster metadata", oldest: 1, current: 3 };
 /// Users, roles and revocations in the metadata. Replicated.
 pub const ACCESS: Format = Format { name: "user directory", oldest: 1, current: 1 };
 /// The list of the replicas that have state in this store.
@@ -60,13 +63,16 @@ pub const QUARANTINE: Format = Format { name: "quarantine record", oldest: 1, cu
 pub const PEER_PROTOCOL: u16 = 5;
 
 /// The lowest and highest feature level that this release supports.
-pub const FEATURE_LEVELS: (u16, u16) = (1, 3);
+pub const FEATURE_LEVELS: (u16, u16) = (1, 4);
 
 /// The feature level of regions: metadata version 2 and the local consistency levels.
 pub const REGIONS_LEVEL: u16 = 2;
 
 /// The feature level of collections, scripts and pub/sub.
 pub const COLLECTIONS_LEVEL: u16 = 3;
+
+/// The feature level of the change feed, and so of watch and backup.
+pub const FEED_LEVEL: u16 = 4;
 
 impl Format {
     /// Checks that this release reads a version.
@@ -105,8 +111,8 @@ pub struct UnknownFormat {
 mod tests {
     use super::*;
 
-    const REPLICATED: [Format; 6] =
-        [RAFT_ENTRY, RAFT_SESSIONS, RAFT_CLIENTS, METADATA, ACCESS, COLLECTION];
+    const REPLICATED: [Format; 7] =
+        [RAFT_ENTRY, RAFT_SESSIONS, RAFT_CLIENTS, METADATA, ACCESS, COLLECTION, HISTORY];
     const LOCAL: [Format; 10] = [
         CHECKPOINT,
         INDEX_TABLE,
@@ -128,6 +134,7 @@ mod tests {
         (5, 5, &[5, 2, 1, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (6, 5, &[5, 2, 1, 2, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (7, 5, &[5, 3, 2, 2, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
+        (8, 5, &[5, 3, 2, 3, 1, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
     ];
 
     #[test]

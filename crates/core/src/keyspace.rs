@@ -25,7 +25,8 @@ impl KeyspaceId {
     /// The cluster's metadata: a strong keyspace that no client can name.
     pub const METADATA: KeyspaceId = KeyspaceId(u32::MAX - 2);
 
-    const PAGES: u32 = 1 << 31;
+    const PAGES: u32 = 0b10 << 30;
+    const HISTORY: u32 = 0b11 << 30;
 
     /// The companion that holds the pages of this keyspace's collections, in the slots of their
     /// keys. It is replicated with its owner, and no client can name it.
@@ -37,16 +38,34 @@ impl KeyspaceId {
     /// Whether this is the [companion](KeyspaceId::pages) of a keyspace.
     #[must_use]
     pub const fn holds_pages(self) -> bool {
-        self.0 & Self::PAGES != 0 && self.0 < Self::METADATA.0
+        self.0 & Self::HISTORY == Self::PAGES
+    }
+
+    /// The companion that holds the recent changes of a strong keyspace, in the first slot of each
+    /// partition. Every replica writes its own, and snapshots carry it.
+    #[must_use]
+    pub const fn history(self) -> KeyspaceId {
+        KeyspaceId(self.0 | Self::HISTORY)
+    }
+
+    /// Whether this is the [history](KeyspaceId::history) of a keyspace.
+    #[must_use]
+    pub const fn holds_history(self) -> bool {
+        self.0 >= Self::HISTORY && self.0 < Self::METADATA.0
     }
 
     /// The keyspace of a companion; any other is its own.
     #[must_use]
     pub const fn owner(self) -> KeyspaceId {
-        if self.holds_pages() { KeyspaceId(self.0 & !Self::PAGES) } else { self }
+        if self.0 < Self::METADATA.0 { KeyspaceId(self.0 & !Self::HISTORY) } else { self }
     }
 
-    /// This keyspace and its companion, if it can have one.
+    /// This keyspace and all its companions.
+    pub fn with_companions(self) -> impl Iterator<Item = KeyspaceId> {
+        self.with_pages().chain(Some(self.history()).filter(|history| history.holds_history()))
+    }
+
+    /// This keyspace and that of its pages, if it can have one.
     pub fn with_pages(self) -> impl Iterator<Item = KeyspaceId> {
         std::iter::once(self).chain(Some(self.pages()).filter(|pages| *pages != self))
     }
@@ -95,4 +114,15 @@ pub struct Keyspace {
     pub read: Consistency,
     /// Consistency of a write that does not name one.
     pub write: Consistency,
+}
+
+impl Keyspace {
+    /// The name prefix of staging keyspaces. A user's keyspace starts with a letter or digit.
+    pub const STAGING: &str = "_restore.";
+
+    /// Whether a restore is filling it. It keeps no history, and its expired keys stay.
+    #[must_use]
+    pub fn is_staging(&self) -> bool {
+        self.name.starts_with(Self::STAGING)
+    }
 }

@@ -10,6 +10,7 @@
 
 mod address;
 mod batch;
+mod bulk;
 mod chunk;
 mod clock;
 pub mod codec;
@@ -17,6 +18,7 @@ mod command;
 mod consistency;
 pub mod digest;
 mod error;
+mod feed;
 pub mod format;
 mod frame;
 pub mod glob;
@@ -39,11 +41,13 @@ mod version;
 
 pub use address::network_of;
 pub use batch::{BatchOp, BatchOpKind, WriteBatch};
+pub use bulk::{Dump, DumpPage, Load};
 pub use chunk::{Chunk, ChunkCounts};
 pub use clock::HybridClock;
 pub use command::{Access, CHANNELS, Command, CommandReply, Publication, Wait, WaiterId};
 pub use consistency::{Consistency, UnknownConsistency};
 pub use error::{Error, Executed, Outcome};
+pub use feed::{EventKind, FeedCursor, FeedEntry, FeedPage, FeedRead, KeyEvent};
 pub use frame::{Frame, format_double};
 pub use identity::Identity;
 pub use keyspace::{Keyspace, KeyspaceId, Mode};

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::store::{Cursor, ScanLimit};
 use crate::{
-    Answer, Consistency, Header, IdempotencyKey, Identity, KeyspaceId, Mono, PartitionId, Txn,
+    Answer, Consistency, Dump, DumpPage, FeedPage, FeedRead, Load, Header, IdempotencyKey, Identity, KeyspaceId, Mono, PartitionId, Txn,
     Version,
 };
 
@@ -66,6 +66,12 @@ pub enum Op {
     /// only. Execution stops before an operation that fails or exceeds a size limit. An error means
     /// that none was executed or, with an unknown outcome, that any prefix may have been.
     Batch(Arc<[Op]>),
+    /// Read the change feed of a partition; strong keyspaces only.
+    Feed(FeedRead),
+    /// Read stored records for a backup; strong keyspaces only.
+    Dump(Dump),
+    /// Write the records of a backup; strong keyspaces only.
+    Load(Box<Load>),
 }
 
 impl Op {
@@ -82,10 +88,10 @@ impl Op {
     #[must_use]
     pub fn is_write(&self) -> bool {
         match self {
-            Op::Put { .. } | Op::Delete { .. } | Op::Flush { .. } => true,
+            Op::Put { .. } | Op::Delete { .. } | Op::Flush { .. } | Op::Load(_) => true,
             Op::Batch(ops) => ops.iter().any(Op::is_write),
             Op::Txn(txn) => txn.is_write(),
-            Op::Get { .. } | Op::Scan { .. } | Op::Count { .. } => false,
+            Op::Get { .. } | Op::Scan { .. } | Op::Count { .. } | Op::Feed(_) | Op::Dump(_) => false,
         }
     }
 
@@ -112,7 +118,10 @@ impl Op {
             | Op::Delete { .. }
             | Op::Flush { .. }
             | Op::Scan { .. }
-            | Op::Count { .. } => false,
+            | Op::Count { .. }
+            | Op::Feed(_)
+            | Op::Dump(_)
+            | Op::Load(_) => false,
         }
     }
 
@@ -125,7 +134,9 @@ impl Op {
             Op::Scan { from, prefix, .. } => from.key.len() + prefix.len(),
             Op::Txn(txn) => txn.weight(),
             Op::Batch(ops) => ops.iter().map(Op::weight).sum(),
-            Op::Count { .. } | Op::Flush { .. } => 0,
+            Op::Dump(dump) => dump.from.key.len(),
+            Op::Load(load) => load.batch.bytes().len(),
+            Op::Count { .. } | Op::Flush { .. } | Op::Feed(_) => 0,
         }
     }
 }
@@ -196,7 +207,7 @@ pub enum Reply {
     Found(Item),
     /// To [`Op::Get`]: no live value; the version of the tombstone or expired value, if any.
     Missing(Option<Version>),
-    /// To [`Op::Put`], [`Op::Delete`] and [`Op::Flush`].
+    /// To [`Op::Put`], [`Op::Delete`], [`Op::Flush`] and [`Op::Load`].
     Written {
         /// The version under which the write took effect.
         version: Version,
@@ -214,6 +225,10 @@ pub enum Reply {
     /// To [`Op::Batch`]: the replies to a prefix, possibly empty. The other operations were not
     /// executed and never will be.
     Batch(Vec<Reply>),
+    /// To [`Op::Feed`].
+    Feed(Box<FeedPage>),
+    /// To [`Op::Dump`].
+    Dump(Box<DumpPage>),
 }
 
 impl Reply {
@@ -225,6 +240,8 @@ impl Reply {
             Reply::Page(items, _) => items.iter().map(Item::weight).sum(),
             Reply::Txn(answer) => answer.weight(),
             Reply::Batch(replies) => replies.iter().map(Reply::weight).sum(),
+            Reply::Feed(page) => page.weight(),
+            Reply::Dump(page) => page.batch.weight(),
             Reply::Missing(_) | Reply::Written { .. } | Reply::Count(_) => 0,
         }
     }

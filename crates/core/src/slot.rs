@@ -9,6 +9,9 @@ pub const SLOTS: u16 = 16384;
 pub struct Slot(u16);
 
 impl Slot {
+    /// All slots.
+    pub const ALL: std::ops::RangeInclusive<Slot> = Slot(0)..=Slot(SLOTS - 1);
+
     /// The slot `n`, if it is below [`SLOTS`].
     #[must_use]
     pub const fn new(n: u16) -> Option<Slot> {

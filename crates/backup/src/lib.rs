@@ -1,0 +1,1 @@
+//! The backup format, and the creation, verification and restore of backups.

@@ -1,0 +1,88 @@
+//! The change feed of a strong keyspace: the effects of each partition's committed entries.
+//!
+//! A position is the timestamp of an entry. Children continue their parent's clock, so a position
+//! means the same on every replica and after every split.
+
+mod cursor;
+mod event;
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+pub use self::cursor::FeedCursor;
+pub use self::event::{EventKind, KeyEvent};
+use crate::{Hlc, Slot, WriteBatch};
+
+/// A read of the feed ([`Op::Feed`](crate::Op::Feed)).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FeedRead {
+    /// Any slot of the partition.
+    pub slot: Slot,
+    /// The position to read after. `None` asks only for the current one, linearizably.
+    pub after: Option<Hlc>,
+    /// How long the leader holds the read if there is no change, at most [`FeedRead::MAX_WAIT`].
+    pub wait: Duration,
+    /// Confirms leadership first, which gives [`FeedPage::complete_at_ms`]. Committed changes need
+    /// no confirmation.
+    pub linearizable: bool,
+}
+
+impl FeedRead {
+    /// The longest wait. The request's deadline must lie after the wait.
+    pub const MAX_WAIT: Duration = Duration::from_secs(5);
+
+    /// Asks for the current position of a slot's partition.
+    #[must_use]
+    pub const fn head(slot: Slot) -> FeedRead {
+        FeedRead { slot, after: None, wait: Duration::ZERO, linearizable: true }
+    }
+
+    /// Asks for the changes after a position.
+    #[must_use]
+    pub const fn after(slot: Slot, position: Hlc, wait: Duration) -> FeedRead {
+        FeedRead { slot, after: Some(position), wait, linearizable: false }
+    }
+}
+
+/// The reply to a [`FeedRead`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FeedPage {
+    /// The slots that the partition had at the position.
+    pub slots: RangeInclusive<Slot>,
+    /// The partition has split since, and its first child has the history. The page is empty; ask
+    /// again with the first of [`FeedPage::slots`].
+    pub redirect: bool,
+    /// The entries after the position, oldest first: about 1 MiB, or one larger entry.
+    pub entries: Vec<FeedEntry>,
+    /// The position up to which the page is complete; never before the one asked for.
+    pub through: Hlc,
+    /// If not zero, no change was acknowledged after `through` and before this cluster time.
+    pub complete_at_ms: u64,
+}
+
+impl FeedPage {
+    /// Bytes of its effects.
+    #[must_use]
+    pub fn weight(&self) -> usize {
+        self.entries.iter().map(|entry| entry.batch.weight()).sum()
+    }
+}
+
+/// The effects of one log entry, which holds whole transactions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FeedEntry {
+    /// Its position.
+    pub stamp: Hlc,
+    /// Its cluster time, in milliseconds since 1970. Expiry times are in cluster time too.
+    pub time_ms: u64,
+    /// Its operations on the keyspace and its companions.
+    pub batch: WriteBatch,
+}
+
+impl FeedEntry {
+    /// Its changes of keys, in commit order. Changes to one collection appear as the last of them.
+    #[must_use]
+    pub fn events(&self) -> Vec<KeyEvent> {
+        event::decode(self.stamp, &self.batch)
+    }
+}

@@ -1,0 +1,1 @@
+//! Import from Redis, and import and export of JSON Lines.
