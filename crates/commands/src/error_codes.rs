@@ -8,7 +8,7 @@ use crate::error::ErrorReply;
 impl From<&Error> for ErrorReply {
     fn from(error: &Error) -> ErrorReply {
         let code = match error {
-            Error::Invalid(_) | Error::KeyReused => "ERR",
+            Error::Invalid(_) | Error::KeyReused | Error::Compacted => "ERR",
             Error::NoKeyspace(_) => "NOKEYSPACE",
             Error::NotStrong(_) => "NOTSTRONG",
             Error::CrossSlot => "CROSSSLOT",

@@ -9,6 +9,7 @@ use kvorum_core::{
 };
 
 use crate::action::Value;
+use crate::bulk;
 use crate::deletions::Deletions;
 use crate::error::CommandError;
 use crate::evaluate::{Evaluation, command_version};
@@ -61,8 +62,12 @@ impl Reader<'_> {
             }
             Op::Txn(txn) => self.txn(keyspace, txn),
             Op::Batch(ops) => self.batch(keyspace, ops),
-            Op::Put { .. } | Op::Delete { .. } | Op::Flush { .. } => {
-                Ok(Err(Error::invalid("this is not a read")))
+            Op::Dump(dump) => {
+                let page = bulk::dump(self, keyspace, dump).map_err(ReadError::Corrupted)?;
+                Ok(Ok(Reply::Dump(Box::new(page))))
+            }
+            Op::Put { .. } | Op::Delete { .. } | Op::Flush { .. } | Op::Load(_) | Op::Feed(_) => {
+                Ok(Err(Error::invalid("this is not a read of keys")))
             }
         }
     }

@@ -1,6 +1,8 @@
 //! Conversion between cluster time, which clients see, and log time, which decides expiry.
 
-use kvorum_core::{Action, Answer, Expiry, Item, Op, Output, Reply, Txn};
+use kvorum_core::{
+    Action, Answer, BatchOpKind, Expiry, Header, Item, Op, Output, Reply, Txn, WriteBatch,
+};
 
 /// Log time minus cluster time, in milliseconds.
 #[derive(Clone, Copy, Debug, Default)]
@@ -31,8 +33,33 @@ impl TimeOffset {
             Reply::Page(items, _) => items.iter_mut().for_each(|item| self.translate_item(item)),
             Reply::Txn(answer) => self.translate_answer(answer),
             Reply::Batch(replies) => replies.iter_mut().for_each(|one| self.translate_reply(one)),
-            Reply::Missing(_) | Reply::Written { .. } | Reply::Count(_) => {}
+            // Batches are converted as they are read.
+            Reply::Missing(_)
+            | Reply::Written { .. }
+            | Reply::Count(_)
+            | Reply::Feed(_)
+            | Reply::Dump(_) => {}
         }
+    }
+
+    /// Converts the expiry times of stored records.
+    #[must_use]
+    pub fn to_cluster_time(self, batch: WriteBatch) -> WriteBatch {
+        if self.0 == 0 {
+            return batch;
+        }
+        let translated = batch.ops().map(|mut op| {
+            if let BatchOpKind::Put { header, .. } = &mut op.kind {
+                self.translate_header(header);
+            }
+            op
+        });
+        translated.collect()
+    }
+
+    /// Converts an expiry time, of which zero means never.
+    pub(crate) const fn to_log_time(self, expire_ms: u64) -> u64 {
+        if expire_ms == 0 { 0 } else { expire_ms.saturating_add(self.0) }
     }
 
     pub(crate) fn translate_txn(self, txn: &mut Txn) {
@@ -65,9 +92,13 @@ impl TimeOffset {
     }
 
     fn translate_item(self, item: &mut Item) {
+        self.translate_header(&mut item.header);
+    }
+
+    fn translate_header(self, header: &mut Header) {
         // Zero means never.
-        if item.header.expire_ms > 0 {
-            item.header.expire_ms = item.header.expire_ms.saturating_sub(self.0).max(1);
+        if header.expire_ms > 0 {
+            header.expire_ms = header.expire_ms.saturating_sub(self.0).max(1);
         }
     }
 }

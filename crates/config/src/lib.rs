@@ -114,6 +114,7 @@ pub struct Config {
     engine: EngineKind,
     index_limit: u64,
     max_disk: u64,
+    watch_history: u64,
     hinted_handoff: bool,
     gc_lag: Duration,
     gc_interval: Duration,
@@ -179,6 +180,7 @@ impl Config {
             engine: EngineKind::Log,
             index_limit: 1 << 30,
             max_disk: 0,
+            watch_history: 64 << 20,
             hinted_handoff: true,
             gc_lag: Duration::from_secs(3600),
             gc_interval: Duration::from_secs(600),
@@ -399,6 +401,7 @@ impl Config {
             engine: self.engine,
             index_limit_bytes: self.index_limit,
             max_disk_bytes: self.max_disk,
+            history_bytes: self.watch_history,
             convergence: Convergence {
                 hinted_handoff: self.hinted_handoff,
                 anti_entropy_interval: self.anti_entropy_interval,

@@ -6,7 +6,7 @@ use crate::parse::{self, ENGINES, MODES, WAL_SYNCS};
 use crate::setting::Setting;
 use crate::{Config, optional};
 
-pub(crate) static SETTINGS: [Setting; 43] = [
+pub(crate) static SETTINGS: [Setting; 44] = [
     Setting {
         name: "node_num",
         compat: &["NODE_NUM"],
@@ -377,6 +377,18 @@ pub(crate) static SETTINGS: [Setting; 43] = [
             parse::bytes(text, 1 << 20, 1 << 40).map(|size| config.index_limit = size)
         },
         show: |config| parse::in_units(config.index_limit),
+    },
+    Setting {
+        name: "watch_history",
+        compat: &[],
+        help: "The disk space for recent changes of each strong keyspace. Watches and backups \
+               resume from them.",
+        default: "64MiB",
+        switch: false,
+        apply: |config, text| {
+            parse::bytes(text, 0, 1 << 34).map(|size| config.watch_history = size)
+        },
+        show: |config| parse::in_units(config.watch_history),
     },
     Setting {
         name: "max_disk",

@@ -181,6 +181,22 @@ impl WriteBatch {
         self.weight
     }
 
+    /// Appends the encoding of the operations that `keeps` accepts.
+    pub fn select(&self, keeps: impl Fn(&BatchOp<'_>) -> bool, out: &mut BytesMut) {
+        let mut input = Reader::new(&self.bytes);
+        // Consecutive operations are copied at once.
+        let (mut run, mut len) = (input.0, 0);
+        while let Ok(op) = BatchOp::decode(&mut input) {
+            if keeps(&op) {
+                len = run.len() - input.0.len();
+            } else {
+                out.extend_from_slice(run.get(..len).unwrap_or_default());
+                (run, len) = (input.0, 0);
+            }
+        }
+        out.extend_from_slice(run.get(..len).unwrap_or_default());
+    }
+
     /// The operations in order.
     pub fn ops(&self) -> impl Iterator<Item = BatchOp<'_>> {
         let mut input = Reader::new(&self.bytes);

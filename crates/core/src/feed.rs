@@ -37,6 +37,12 @@ impl FeedRead {
         FeedRead { slot, after: None, wait: Duration::ZERO, linearizable: true }
     }
 
+    /// Whether it must reflect every write that was acknowledged before it.
+    #[must_use]
+    pub const fn is_linearizable(&self) -> bool {
+        self.linearizable || self.after.is_none()
+    }
+
     /// Asks for the changes after a position.
     #[must_use]
     pub const fn after(slot: Slot, position: Hlc, wait: Duration) -> FeedRead {

@@ -224,6 +224,8 @@ impl Permissions {
                     .try_for_each(|op| self.admit(user, keyspace, op));
             }
             Op::Count { .. } => self.all_of(keyspace, Verbs::SCAN),
+            // They are unfiltered, so only the server itself sends them.
+            Op::Feed(_) | Op::Dump(_) | Op::Load(_) => false,
             Op::Scan { prefix, want, .. } => match self.narrowed(keyspace, prefix, *want) {
                 Some(narrowed) => {
                     *prefix = narrowed;
@@ -333,6 +335,7 @@ fn forbidden(user: &str, keyspace: &str, op: &Op) -> Error {
         Op::Count { .. } => "count the keys",
         Op::Flush { .. } => "delete all keys",
         Op::Batch(_) => "run this batch",
+        Op::Feed(_) | Op::Dump(_) | Op::Load(_) => "transfer records",
     };
     Error::Forbidden(format!("user {user} may not {what} in keyspace {keyspace}"))
 }

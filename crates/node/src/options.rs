@@ -136,6 +136,8 @@ pub struct Options {
     pub index_limit_bytes: u64,
     /// The disk space the store may use, in bytes; zero means all there is.
     pub max_disk_bytes: u64,
+    /// Bytes of recent changes that each strong keyspace keeps.
+    pub history_bytes: u64,
     /// Hinted handoff, anti-entropy and garbage collection.
     pub convergence: Convergence,
     /// How fast the log is read again to find corruption, in bytes per second; zero for never.

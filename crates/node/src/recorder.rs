@@ -176,7 +176,7 @@ impl Recorder {
 
     fn count(&mut self, kind: Kind, is_write: bool, error: Option<&Error>, took: Option<Duration>) {
         self.writes += u64::from(is_write);
-        self.reads += u64::from(!is_write);
+        self.reads += u64::from(!is_write && kind != Kind::Feed);
         let ending = match error {
             None => Ending::Answered,
             Some(error) if is_ours(error) => Ending::Failed,
@@ -228,6 +228,7 @@ const fn is_ours(error: &Error) -> bool {
             | Error::NotStrong(_)
             | Error::CrossSlot
             | Error::KeyReused
+            | Error::Compacted
     )
 }
 

@@ -153,6 +153,16 @@ pub trait Peers {
         LeaderPreference::Willing
     }
 
+    /// The cluster's feature level, as far as this node knows.
+    fn feature_level(&self) -> u16 {
+        kvorum_core::format::FEATURE_LEVELS.1
+    }
+
+    /// Whether Redis keyspace notifications are on, so that entries must name their events.
+    fn notifies(&self) -> bool {
+        false
+    }
+
     /// How many subscriptions in the cluster match a channel, or a shard channel.
     fn receivers(&self, _channel: &[u8], _sharded: bool) -> u64 {
         0

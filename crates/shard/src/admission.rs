@@ -3,10 +3,13 @@
 use std::borrow::Cow;
 
 use kvorum_core::{
-    Consistency, Cursor, Error, Executed, Keyspace, Layout, Mode, Mono, Op, PartitionId, Request,
-    RequestId, ScanLimit, Slot, Store, Txn, Want, limits,
+    Consistency, Cursor, Error, Executed, Hlc, Keyspace, Layout, Mode, Mono, Op, PartitionId,
+    Request, RequestId, ScanLimit, Slot, Store, Txn, Want, limits,
 };
 use kvorum_replication::leaderless::PAGE;
+
+/// The highest clock that a restore may set: it leaves half of the range for the future.
+const MAX_FLOOR: Hlc = Hlc(u64::MAX / 2);
 
 /// The destination and requirements of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +48,10 @@ pub(crate) fn route(
     }?;
     if request.key.is_some() && request.op.is_write() && keyspace.mode != Mode::Strong {
         return Err(Error::NotStrong("an idempotency key"));
+    }
+    // The client's retry finds the keyspace that has taken its name.
+    if keyspace.is_retired() && request.op.is_write() && !matches!(request.op, Op::Load(_)) {
+        return Err(Error::NotServing("a restore has replaced the keyspace".into()));
     }
     let level = level(request, keyspace)?;
     let need = level.required(layout.replicas(partition).len());
@@ -120,6 +127,8 @@ fn level(request: &Request, keyspace: &Keyspace) -> Result<Consistency, Error> {
     }
     Ok(match (request.consistency, &request.op) {
         (_, Op::Count { .. }) if keyspace.mode == Mode::Eventual => Consistency::One,
+        // Only the leader serves these, whatever the keyspace's default.
+        (_, Op::Feed(_) | Op::Dump(_)) => Consistency::Safe,
         (Some(level), _) => level,
         (None, op) if op.is_write() => keyspace.write,
         (None, _) => keyspace.read,
@@ -138,6 +147,15 @@ fn of_op(layout: &Layout, keyspace: &Keyspace, op: &Op) -> Result<PartitionId, E
             check_page(layout, *partition, from, prefix, *limit).map(|()| *partition)
         }
         Op::Count { partition } | Op::Flush { partition } => named(layout, keyspace, *partition),
+        Op::Feed(_) | Op::Dump(_) | Op::Load(_) if keyspace.mode != Mode::Strong => {
+            Err(Error::NotStrong("the change feed"))
+        }
+        Op::Feed(read) => of_slot(layout, keyspace, read.slot),
+        Op::Dump(dump) => of_slot(layout, keyspace, dump.from.slot),
+        Op::Load(load) if load.floor > MAX_FLOOR => {
+            Err(Error::invalid("the version is out of range"))
+        }
+        Op::Load(load) => of_slot(layout, keyspace, load.slot),
         Op::Txn(txn) => of_txn(layout, keyspace, txn),
         Op::Batch(ops) => of_batch(layout, keyspace, ops),
     }
@@ -161,8 +179,12 @@ fn of_batch(layout: &Layout, keyspace: &Keyspace, ops: &[Op]) -> Result<Partitio
 
 fn of_key(layout: &Layout, keyspace: &Keyspace, key: &[u8]) -> Result<PartitionId, Error> {
     limits::check_key(key)?;
+    of_slot(layout, keyspace, Slot::of(key))
+}
+
+fn of_slot(layout: &Layout, keyspace: &Keyspace, slot: Slot) -> Result<PartitionId, Error> {
     layout
-        .partition_of(keyspace.id, Slot::of(key))
+        .partition_of(keyspace.id, slot)
         .ok_or(Error::Invalid(Cow::Borrowed("the keyspace has no placement")))
 }
 

@@ -42,7 +42,11 @@ impl Shard {
             leader_preference,
             clock: &mut self.clock,
             store: turn.store,
-            peers: &PeerView { links: &self.links, broker: &self.broker },
+            peers: &PeerView {
+                links: &self.links,
+                broker: &self.broker,
+                control: self.control.as_deref(),
+            },
             pace: &mut self.pace,
             out: &mut self.outbox,
         };

@@ -340,6 +340,8 @@ fn newest_version(reply: &Reply) -> Option<Version> {
         Reply::Found(item) => Some(item.header.version),
         Reply::Txn(answer) => answer.steps.iter().filter_map(|done| done.version).max(),
         Reply::Batch(replies) => replies.iter().filter_map(newest_version).max(),
-        Reply::Missing(_) | Reply::Page(..) | Reply::Count(_) => None,
+        Reply::Missing(_) | Reply::Page(..) | Reply::Count(_) | Reply::Feed(_) | Reply::Dump(_) => {
+            None
+        }
     }
 }

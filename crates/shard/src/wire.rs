@@ -282,6 +282,7 @@ fn reply_weight(reply: &Reply) -> usize {
         Reply::Batch(replies) => {
             replies.iter().map(|reply| ENVELOPE_OVERHEAD + reply_weight(reply)).sum()
         }
+        Reply::Feed(_) | Reply::Dump(_) => reply.weight(),
         Reply::Missing(_) | Reply::Written { .. } | Reply::Count(_) => 0,
     }
 }

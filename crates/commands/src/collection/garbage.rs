@@ -3,7 +3,7 @@
 //! A marker is an empty, already expired record with the key `0 | id` in the companion keyspace.
 
 use bytes::Bytes;
-use kvorum_core::{Cursor, Header, Intent, Store, ValueType, Version};
+use kvorum_core::{Cursor, Header, Intent, NotifyEvent, Store, ValueType, Version};
 
 use super::Collection;
 use super::pages::PAGE;
@@ -45,13 +45,31 @@ pub(crate) fn delete(
     old: &Header,
     version: Version,
 ) {
+    let is_live = old.live_at(version.hlc.wall_ms());
+    overlay.notify(&key, if is_live { NotifyEvent::Del } else { NotifyEvent::Expired });
     discard(overlay, store, &key, old, version);
-    overlay.delete(key, old, version.hlc);
+    overlay.delete(key, old, version);
+}
+
+/// Prepares for a new value under a key. An old one that has expired is deleted first, so that
+/// watchers learn of its expiry.
+pub(crate) fn replace(
+    overlay: &mut Overlay,
+    store: &mut dyn Store,
+    key: &FullKey,
+    old: &Header,
+    version: Version,
+) {
+    if old.live_at(version.hlc.wall_ms()) {
+        discard(overlay, store, key, old, version);
+    } else {
+        delete(overlay, store, key.clone(), old, version);
+    }
 }
 
 /// Gives up the pages of a value that is about to be replaced. If its metadata is unreadable they
 /// leak, which is better than a key that cannot be deleted.
-pub(crate) fn discard(
+fn discard(
     overlay: &mut Overlay,
     store: &mut dyn Store,
     key: &FullKey,

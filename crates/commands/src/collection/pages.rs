@@ -104,7 +104,7 @@ impl Pages {
             }
             let (key, value) = (self.key(number), Value::new(version, ValueType::STRING, bytes));
             if value.bytes.is_empty() {
-                overlay.delete(key, &value.header, version.hlc);
+                overlay.delete(key, &value.header, version);
             } else {
                 overlay.put_deferred(
                     key,

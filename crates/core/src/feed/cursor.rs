@@ -34,7 +34,10 @@ impl FeedCursor {
     /// The ranges with their positions, ascending.
     pub fn ranges(&self) -> impl Iterator<Item = (RangeInclusive<Slot>, Hlc)> {
         let ends = self.starts.iter().skip(1).filter_map(|(next, _)| Slot::new(next.get() - 1));
-        self.starts.iter().zip(ends.chain([self.last])).map(|(&(first, at), last)| (first..=last, at))
+        self.starts
+            .iter()
+            .zip(ends.chain([self.last]))
+            .map(|(&(first, at), last)| (first..=last, at))
     }
 
     /// The position of a slot, if it has the slot.
@@ -46,7 +49,9 @@ impl FeedCursor {
 
     /// Moves those of `slots` that it has forward to `through`. The caller has consumed their changes.
     pub fn advance(&mut self, slots: &RangeInclusive<Slot>, through: Hlc) {
-        for boundary in [Some(*slots.start()), Slot::new(slots.end().get() + 1)].into_iter().flatten() {
+        for boundary in
+            [Some(*slots.start()), Slot::new(slots.end().get() + 1)].into_iter().flatten()
+        {
             if let Err(at) = self.starts.binary_search_by_key(&boundary, |(first, _)| *first)
                 && let Some(position) = self.position(boundary)
             {
@@ -54,7 +59,9 @@ impl FeedCursor {
             }
         }
         let from = self.starts.partition_point(|(first, _)| first < slots.start());
-        for (_, at) in self.starts.iter_mut().skip(from).take_while(|(first, _)| first <= slots.end()) {
+        for (_, at) in
+            self.starts.iter_mut().skip(from).take_while(|(first, _)| first <= slots.end())
+        {
             *at = through.max(*at);
         }
     }

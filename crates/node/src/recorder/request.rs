@@ -54,9 +54,10 @@ impl RequestSummary {
     }
 }
 
-/// Whether it is a blocking command, whose duration is no latency.
+/// Whether it is a blocking command or a read of the feed, whose duration is no latency.
 pub(super) fn blocks(op: &Op) -> bool {
-    matches!(op, Op::Txn(txn) if txn.command().is_some_and(|command| command.wait.is_some()))
+    matches!(op, Op::Feed(_))
+        || matches!(op, Op::Txn(txn) if txn.command().is_some_and(|command| command.wait.is_some()))
 }
 
 /// The key that a request is about; the first one of a transaction, nothing of a scan.
@@ -67,7 +68,13 @@ pub(super) fn key_of(op: &Op) -> &[u8] {
             Some(Step { action: Action::Command(command), .. }) if command.keys.is_empty() => &[],
             step => step.map_or(&[], |step| &step.key),
         },
-        Op::Scan { .. } | Op::Count { .. } | Op::Flush { .. } | Op::Batch(_) => &[],
+        Op::Scan { .. }
+        | Op::Count { .. }
+        | Op::Flush { .. }
+        | Op::Batch(_)
+        | Op::Feed(_)
+        | Op::Dump(_)
+        | Op::Load(_) => &[],
     }
 }
 
@@ -80,19 +87,21 @@ pub(super) enum Kind {
     Txn,
     Scan,
     Count,
+    Feed,
 }
 
 impl Kind {
-    pub(super) const ALL: [Kind; 6] =
-        [Kind::Get, Kind::Put, Kind::Delete, Kind::Txn, Kind::Scan, Kind::Count];
+    pub(super) const ALL: [Kind; 7] =
+        [Kind::Get, Kind::Put, Kind::Delete, Kind::Txn, Kind::Scan, Kind::Count, Kind::Feed];
 
     pub(super) const fn of(op: &Op) -> Kind {
         match op {
             Op::Get { .. } => Kind::Get,
-            Op::Put { .. } => Kind::Put,
+            Op::Put { .. } | Op::Load(_) => Kind::Put,
             Op::Delete { .. } | Op::Flush { .. } => Kind::Delete,
             Op::Txn(_) | Op::Batch(_) => Kind::Txn,
-            Op::Scan { .. } => Kind::Scan,
+            Op::Scan { .. } | Op::Dump(_) => Kind::Scan,
+            Op::Feed(_) => Kind::Feed,
             Op::Count { .. } => Kind::Count,
         }
     }
@@ -105,6 +114,7 @@ impl Kind {
             Kind::Txn => "txn",
             Kind::Scan => "scan",
             Kind::Count => "count",
+            Kind::Feed => "feed",
         }
     }
 }

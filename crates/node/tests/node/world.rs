@@ -107,6 +107,7 @@ impl World {
             engine: EngineKind::Log,
             index_limit_bytes: 64 << 20,
             max_disk_bytes: 0,
+            history_bytes: 64 << 20,
             convergence: Convergence {
                 hinted_handoff: true,
                 anti_entropy_interval: Duration::from_secs(30),

@@ -130,6 +130,9 @@ impl Replica {
             Op::Txn(_) => return Err(Error::NotStrong("a transaction")),
             Op::Flush { .. } => return Err(Error::NotStrong("a range delete")),
             Op::Batch(_) => return Err(Error::NotStrong("an ordered batch")),
+            Op::Feed(_) | Op::Dump(_) | Op::Load(_) => {
+                return Err(Error::NotStrong("the change feed"));
+            }
         };
         let operation = Pinned::new(&self.options, operation);
         self.pending.insert(id, operation.wake(), operation);

@@ -34,7 +34,8 @@ pub(crate) struct InFlight {
 /// Checks the size of an operation's keys and values.
 pub(crate) fn check_size(op: &Op, limits: &Limits) -> Result<(), Error> {
     let (weight, limit) = (op.weight(), limits.max_write_bytes);
-    if weight > limit {
+    // A load holds a stored record whole, header included.
+    if weight > limit && !matches!(op, Op::Load(_)) {
         let text = format!("the operation holds {weight} bytes; the limit is {limit}");
         return Err(Error::invalid(text));
     }
@@ -115,6 +116,7 @@ fn has_values(entry: &Entry) -> bool {
     let is_value = |op: BatchOp<'_>| {
         let is_marker = |key: &[u8]| op.keyspace.holds_pages() && key.starts_with(GARBAGE);
         op.keyspace != KeyspaceId::RAFT
+            && !op.keyspace.holds_history()
             && matches!(op.kind, BatchOpKind::Put { key, .. } if !is_marker(key))
     };
     match Payload::decode(entry) {

@@ -14,6 +14,7 @@ use crate::raft::admission::entry_bytes;
 use crate::raft::consensus::Consensus;
 use crate::raft::error::Corrupted;
 use crate::raft::expiry::Sweep;
+use crate::raft::history::History;
 use crate::raft::legacy::Legacy;
 use crate::raft::log::{LogKeys, Payload, Position, State};
 use crate::raft::options::Options;
@@ -25,6 +26,9 @@ pub(crate) struct Applier {
     entries: VecDeque<Entry>,
     /// The next commit. The log's state in memory already counts it as applied.
     changes: Vec<Change>,
+    /// The changes of the history, which are committed before it: together they might not fit.
+    history_changes: Vec<Change>,
+    history: Option<History>,
     /// The entries that it completes.
     pending: Vec<Position>,
     /// Applied entries whose clients may be waiting.
@@ -38,6 +42,8 @@ impl Applier {
         Applier {
             entries: VecDeque::new(),
             changes: Vec::new(),
+            history_changes: Vec::new(),
+            history: None,
             pending: Vec::new(),
             applied: Vec::new(),
             deletions: Deletions::new(state.clock, options.limits.deletions, options.seed),
@@ -47,6 +53,26 @@ impl Applier {
 
     pub(crate) const fn deletions(&self) -> &Deletions {
         &self.deletions
+    }
+
+    /// The history, once [`Applier::run`] has found the replica complete.
+    pub(crate) const fn history(&self) -> Option<&History> {
+        self.history.as_ref()
+    }
+
+    /// Queues the removal of old history. Returns whether more is due.
+    pub(crate) fn trim_history(
+        &mut self,
+        time_ms: u64,
+        sender: &mut SnapshotSender,
+        options: &Options,
+        store: &dyn Store,
+    ) -> bool {
+        let is_done = self.is_done();
+        let Some(history) = self.history.as_mut().filter(|_| is_done) else { return false };
+        let has_more = history.trim(time_ms, options, store, &mut self.history_changes);
+        sender.record_history(&self.history_changes, options);
+        has_more
     }
 
     /// Takes the positions of the entries applied since the last call.
@@ -68,7 +94,7 @@ impl Applier {
 
     /// Whether the store has the effects of all committed entries.
     pub(crate) fn is_done(&self) -> bool {
-        self.entries.is_empty() && self.changes.is_empty()
+        self.entries.is_empty() && self.changes.is_empty() && self.history_changes.is_empty()
     }
 
     /// Applies entries until none is left, or returns why the store refused a commit.
@@ -80,10 +106,21 @@ impl Applier {
         store: &mut dyn Store,
         options: &Options,
     ) -> Result<Option<Refused>, Corrupted> {
+        if self.history.is_none() {
+            self.history = History::load(options, store);
+        }
         while !self.is_done() {
-            if self.changes.is_empty() {
+            if self.changes.is_empty() && self.history_changes.is_empty() {
                 self.prepare(consensus, sender, sweep, store, options)?;
+                sender.record_history(&self.history_changes, options);
                 self.changes.extend(consensus.log().state_record());
+            }
+            if !self.history_changes.is_empty() {
+                if let Err(refused) = store.commit_unawaited(&self.history_changes) {
+                    return Ok(Some(refused));
+                }
+                self.history_changes.clear();
+                continue;
             }
             if let Err(refused) = store.commit_unawaited(&self.changes) {
                 return Ok(Some(refused));
@@ -110,6 +147,7 @@ impl Applier {
             if index != consensus.log().state().applied + 1 {
                 return Err(Corrupted("an entry to apply is missing"));
             }
+            let (before, mut effects) = (consensus.log().state().clock, None);
             let stamp = match Payload::decode(entry)? {
                 Payload::Effects { stamp, batch } => {
                     bytes += batch.weight() + 2 * Change::OVERHEAD;
@@ -122,6 +160,7 @@ impl Applier {
                     if !options.forgets_deletions() {
                         self.deletions.record(&batch);
                     }
+                    effects = Some(batch.clone());
                     self.changes.push(Change::Apply {
                         slot: keys.slot,
                         key: keys.key(b'e', Some(index)),
@@ -146,6 +185,10 @@ impl Applier {
             };
             consensus.log_mut().begin_entry(stamp);
             consensus.log_mut().entry_applied(index);
+            if let Some(history) = &mut self.history {
+                let clocks = (before, consensus.log().state().clock);
+                history.record(clocks, effects.as_ref(), options, store, &mut self.history_changes);
+            }
             self.pending.push(Position { term, index });
             self.entries.pop_front();
         }
@@ -167,6 +210,9 @@ impl Applier {
         };
         let batch = legacy.execute(commands, consensus, &self.deletions, store, options)?;
         self.deletions.record(&batch);
+        if let Some(history) = &mut self.history {
+            history.raise_floor(consensus.log().state().clock, &mut self.history_changes);
+        }
         self.changes.extend(Change::Apply { slot: keys.slot, key: Bytes::new(), batch }.flatten());
         self.entries.pop_front_if(|entry| entry.index == consensus.log().state().applied);
         Ok(())

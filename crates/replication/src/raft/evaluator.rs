@@ -12,7 +12,7 @@ use kvorum_commands::{
 };
 use kvorum_core::{
     Answer, BatchOpKind, Change, CommandReply, Done, Error, Executed, Frame, Hlc, IdempotencyKey,
-    KeyspaceId, Mono, Op, Outcome, Output, Reply, RequestId, Store,
+    Intent, KeyspaceId, Mono, Op, Outcome, Output, Reply, RequestId, Store,
 };
 
 use crate::Context;
@@ -396,6 +396,12 @@ impl Evaluator {
             return Err(error.into());
         }
         check_size(op, &entry.options.limits)?;
+        if let Op::Load(load) = op {
+            if !entry.options.is_staging {
+                return Err(Error::invalid("only a staging keyspace can be loaded").into());
+            }
+            self.next.stamp = self.next.stamp.max(load.floor.next());
+        }
         let savepoint = self.overlay.savepoint();
         let peers = ctx.peers;
         let mut evaluation = Evaluation {
@@ -421,6 +427,8 @@ impl Evaluator {
         entry.offset.translate_reply(&mut reply);
         if op.is_write() {
             let (intent, bytes) = self.overlay.cost_since(savepoint);
+            let intent =
+                if matches!(op, Op::Load(_)) && bytes > 0 { Intent::NewKey } else { intent };
             // The reply is logged too. Without it, a retry could not return what was popped.
             let bytes = if bytes > 0 && op.has_commands() { bytes + reply.weight() } else { bytes };
             admit_effects(

@@ -63,7 +63,7 @@
 //! | module | role |
 //! |---|---|
 //! | `replica` | lifecycle, and the order of work in a turn |
-//! | `expiry` | removal of expired values |
+//! | `expiry`, `feed` | removal of expired values; reads of the change feed |
 //! | `proposals` | writes awaiting a reply |
 //! | `blocking` | the evaluation of commands that may block |
 //! | `evaluator`, `apply` | turns requests into effects; writes committed effects to the store |
@@ -72,7 +72,7 @@
 //! | `legacy` | executes the command entries of older releases |
 //! | `membership`, `split` | moves, replacements and splits |
 //! | `read`, `snapshot`, `leadership`, `flow` | the protocols around the log |
-//! | `repair` | recovery of corrupt values and entries |
+//! | `repair`, `history` | recovery of corrupt values and entries; the effects of recent entries |
 //! | `consensus` | raft-rs, guarded against panics |
 //! | `message`, `dedup`, `admission` | wire format, reply cache, space checks |
 //! | `log` | entries and persistent state |
@@ -88,10 +88,12 @@ mod dedup;
 mod error;
 mod evaluator;
 mod expiry;
+mod feed;
 mod flow;
 pub mod format;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
+mod history;
 mod id;
 mod leadership;
 mod legacy;

@@ -161,12 +161,21 @@ pub enum Mutation {
     /// Sweep a garbage marker's slot without its pages.
     #[cfg(any(test, feature = "mutations"))]
     LeakPages,
+    /// Leave out of a snapshot the history that is recorded while it is sent.
+    #[cfg(any(test, feature = "mutations"))]
+    SnapshotOmitsHistoryEffects,
+    /// Serve the feed from a position whose history is gone.
+    #[cfg(any(test, feature = "mutations"))]
+    IgnoresHistoryFloor,
+    /// Let a child serve the feed as if it had never had a parent.
+    #[cfg(any(test, feature = "mutations"))]
+    FeedIgnoresSplit,
 }
 
 #[cfg(any(test, feature = "mutations"))]
 impl Mutation {
     /// Every mutation.
-    pub const ALL: [Mutation; 52] = [
+    pub const ALL: [Mutation; 55] = [
         Mutation::PromiseBeforeDurable,
         Mutation::ReadWithoutRound,
         Mutation::KeepIdentity,
@@ -219,5 +228,8 @@ impl Mutation {
         Mutation::ForgetTimeouts,
         Mutation::ExecuteUnblocked,
         Mutation::LeakPages,
+        Mutation::SnapshotOmitsHistoryEffects,
+        Mutation::IgnoresHistoryFloor,
+        Mutation::FeedIgnoresSplit,
     ];
 }

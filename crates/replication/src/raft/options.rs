@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use kvorum_core::layout::Assignment;
-use kvorum_core::{KeyspaceId, Layout, NodeId, PartitionId, SLOTS, ScanLimit, Slot};
+use kvorum_core::{Keyspace, KeyspaceId, Layout, NodeId, PartitionId, SLOTS, ScanLimit, Slot};
 
 use crate::questions::questions;
 use crate::raft::mutation::Mutation;
@@ -16,6 +16,8 @@ pub struct Options {
     pub(super) slots: RangeInclusive<Slot>,
     /// Its keyspaces and their companions.
     pub(super) keyspaces: Vec<KeyspaceId>,
+    /// A restore is filling its keyspace.
+    pub(super) is_staging: bool,
     /// The assignment in this node's layout, which may be stale. The log decides who votes.
     pub(super) assignment: Assignment,
     /// All its hosts, the preferred leader first.
@@ -78,7 +80,8 @@ impl Options {
         Some(Options {
             partition,
             slots: layout.slots(partition)?,
-            keyspaces: keyspaces().flat_map(|keyspace| keyspace.id.with_pages()).collect(),
+            keyspaces: keyspaces().flat_map(|keyspace| keyspace.id.with_companions()).collect(),
+            is_staging: keyspaces().any(Keyspace::is_staging),
             assignment,
             members,
             in_leader_region,
@@ -140,6 +143,10 @@ pub struct Limits {
     pub least_dropped: u64,
     /// Bytes of effects that wait for a snapshot's next chunk; beyond that it is aborted.
     pub snapshot_backlog_bytes: usize,
+    /// Bytes of history that a keyspace keeps; [`Limits::for_slots`] gives a partition its share.
+    pub history_bytes: usize,
+    /// History of up to this age may exceed the limit, so that a burst does not outrun its readers.
+    pub history_grace: Duration,
     /// The size of a snapshot chunk.
     pub piece: ScanLimit,
 }
@@ -163,6 +170,8 @@ impl Limits {
         node_log_bytes: 256 << 20,
         least_dropped: 64,
         snapshot_backlog_bytes: 64 << 20,
+        history_bytes: 64 << 20,
+        history_grace: Duration::from_secs(5),
         piece: ScanLimit { items: 2048, bytes: 256 << 10 },
     };
 
@@ -179,6 +188,8 @@ impl Limits {
             deletions: scale * self.deletions,
             kept_log_bytes: scale * self.kept_log_bytes,
             lagging_log_bytes: (scale * self.lagging_log_bytes).min(self.node_log_bytes),
+            history_bytes: (self.history_bytes / usize::from(SLOTS) * count)
+                .max(self.history_bytes.min(1 << 20)),
             ..self
         }
     }
@@ -237,4 +248,7 @@ questions! {
     forgets_timeouts asks ForgetTimeouts;
     executes_unblocked asks ExecuteUnblocked;
     leaks_pages asks LeakPages;
+    omits_history_effects asks SnapshotOmitsHistoryEffects;
+    ignores_history_floor asks IgnoresHistoryFloor;
+    feed_ignores_split asks FeedIgnoresSplit;
 }

@@ -1,11 +1,13 @@
 //! Tests of a whole Raft group in a seeded simulation.
 
 mod blocking;
+mod bulk;
 mod cluster;
 mod collections;
 mod corruption;
 mod dedup;
 mod evaluation;
+mod feed;
 mod golden;
 mod histories;
 mod hostile;

@@ -2,11 +2,12 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kvorum_core::codec::{
-    get_cursor, get_flag, get_optional, get_size, get_version, put_cursor, put_flag, put_optional,
-    put_size, put_version,
+    get_bytes, get_cursor, get_flag, get_hlc, get_optional, get_size, get_slot, get_varint,
+    get_version, put_bytes, put_cursor, put_flag, put_hlc, put_optional, put_size, put_slot,
+    put_varint, put_version,
 };
 
-use kvorum_core::{Answer, Output, Refusal, Reply};
+use kvorum_core::{Answer, DumpPage, FeedEntry, FeedPage, Output, Refusal, Reply, WriteBatch};
 
 use super::WireError;
 use super::txn::{get_answer, get_item, put_answer, put_item};
@@ -42,6 +43,25 @@ pub fn put_reply(out: &mut BytesMut, reply: &Reply) {
         Reply::Count(count) => {
             out.put_u8(5);
             out.put_u64_le(*count);
+        }
+        Reply::Feed(page) => {
+            out.put_u8(8);
+            put_slot(out, *page.slots.start());
+            put_slot(out, *page.slots.end());
+            put_flag(out, page.redirect);
+            put_hlc(out, page.through);
+            put_varint(out, page.complete_at_ms);
+            put_size(out, page.entries.len());
+            for FeedEntry { stamp, time_ms, batch } in &page.entries {
+                put_hlc(out, *stamp);
+                put_varint(out, *time_ms);
+                put_bytes(out, batch.bytes());
+            }
+        }
+        Reply::Dump(page) => {
+            out.put_u8(9);
+            put_bytes(out, page.batch.bytes());
+            put_optional(out, page.next.as_ref(), put_cursor);
         }
         Reply::Batch(replies) => put_batch_reply(out, replies),
         Reply::Txn(answer) => {
@@ -105,6 +125,22 @@ fn get_single(input: &mut Bytes) -> Result<Reply, WireError> {
         }
         5 => Ok(Reply::Count(input.try_get_u64_le()?)),
         6 => Ok(Reply::Txn(get_answer(input)?)),
+        8 => Ok(Reply::Feed(Box::new(get_feed_page(input)?))),
+        9 => {
+            let batch = WriteBatch::decode(get_bytes(input)?)?;
+            Ok(Reply::Dump(Box::new(DumpPage { batch, next: get_optional(input, get_cursor)? })))
+        }
         _ => Err(WireError("unknown reply")),
     }
+}
+
+fn get_feed_page(input: &mut Bytes) -> Result<FeedPage, WireError> {
+    let (slots, redirect) = (get_slot(input)?..=get_slot(input)?, get_flag(input)?);
+    let (through, complete_at_ms) = (get_hlc(input)?, get_varint(input)?);
+    let mut entries = Vec::new();
+    for _ in 0..get_size(input)? {
+        let (stamp, time_ms) = (get_hlc(input)?, get_varint(input)?);
+        entries.push(FeedEntry { stamp, time_ms, batch: WriteBatch::decode(get_bytes(input)?)? });
+    }
+    Ok(FeedPage { slots, redirect, entries, through, complete_at_ms })
 }

@@ -49,8 +49,9 @@ impl Hosted {
                 .map_or(end, |slots| end.min(*slots.end()));
             if !partition.and_then(|one| layout.assignment(one)).is_some_and(|one| one.is_on(node))
             {
-                let cleared =
-                    keyspace.with_pages().take(if self.mode == Mode::Strong { 2 } else { 1 });
+                let cleared = keyspace
+                    .with_companions()
+                    .filter(|one| self.mode == Mode::Strong || *one == keyspace);
                 changes.extend(cleared.map(|keyspace| Change::Clear { keyspace, first, last }));
             }
             next = Slot::new(last.get() + 1);

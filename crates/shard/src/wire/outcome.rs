@@ -100,6 +100,7 @@ fn encode_error(error: &Error, out: &mut BytesMut) {
         Error::WrongType(found) => out.put_slice(&[19, found.0]),
         Error::SessionLost => out.put_u8(15),
         Error::KeyReused => out.put_u8(16),
+        Error::Compacted => out.put_u8(20),
         Error::Unauthenticated(text) => {
             out.put_u8(17);
             put_text(out, text);
@@ -139,6 +140,7 @@ fn decode_error(input: &mut Bytes) -> Result<Error, WireError> {
         17 => Error::Unauthenticated(get_text(input)?.into()),
         18 => Error::Forbidden(get_text(input)?),
         19 => Error::WrongType(ValueType(input.try_get_u8()?)),
+        20 => Error::Compacted,
         _ => return Err(WireError("unknown error")),
     })
 }

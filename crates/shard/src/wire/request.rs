@@ -2,10 +2,14 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kvorum_core::codec::{
-    get_bytes, get_cursor, get_idempotency_key, get_optional, get_size, get_version, get_want,
-    put_bytes, put_cursor, put_idempotency_key, put_optional, put_size, put_version, put_want,
+    get_bytes, get_cursor, get_duration, get_flag, get_hlc, get_idempotency_key, get_optional,
+    get_size, get_slot, get_version, get_want, put_bytes, put_cursor, put_duration, put_flag,
+    put_hlc, put_idempotency_key, put_optional, put_size, put_slot, put_version, put_want,
 };
-use kvorum_core::{Consistency, Identity, KeyspaceId, Mono, Op, Request, ScanLimit, Txn};
+use kvorum_core::{
+    Consistency, Dump, FeedRead, Identity, KeyspaceId, Load, Mono, Op, Request, ScanLimit, Txn,
+    WriteBatch,
+};
 use kvorum_replication::wire::WireError;
 use kvorum_replication::wire::txn::{get_expiry, get_txn, put_expiry, put_txn};
 
@@ -103,6 +107,24 @@ fn encode_op(op: &Op, out: &mut BytesMut) {
             out.put_u8(8);
             put_partition(out, *partition);
         }
+        Op::Feed(read) => {
+            out.put_u8(10);
+            put_slot(out, read.slot);
+            put_optional(out, read.after, put_hlc);
+            put_duration(out, read.wait);
+            put_flag(out, read.linearizable);
+        }
+        Op::Dump(dump) => {
+            out.put_u8(11);
+            put_cursor(out, &dump.from);
+            put_flag(out, dump.pages);
+        }
+        Op::Load(load) => {
+            out.put_u8(12);
+            put_slot(out, load.slot);
+            put_hlc(out, load.floor);
+            put_bytes(out, load.batch.bytes());
+        }
         Op::Batch(ops) => {
             out.put_u8(BATCH);
             put_size(out, ops.len());
@@ -149,6 +171,18 @@ fn decode_single(input: &mut Bytes) -> Result<Op, WireError> {
         6 => Ok(Op::Txn(get_txn(input)?)),
         7 => Ok(Op::Txn(Txn { atomic: true, ..get_txn(input)? })),
         8 => Ok(Op::Flush { partition: get_partition(input)? }),
+        10 => Ok(Op::Feed(FeedRead {
+            slot: get_slot(input)?,
+            after: get_optional(input, get_hlc)?,
+            wait: get_duration(input)?,
+            linearizable: get_flag(input)?,
+        })),
+        11 => Ok(Op::Dump(Dump { from: get_cursor(input)?, pages: get_flag(input)? })),
+        12 => Ok(Op::Load(Box::new(Load {
+            slot: get_slot(input)?,
+            floor: get_hlc(input)?,
+            batch: WriteBatch::decode(get_bytes(input)?)?,
+        }))),
         _ => Err(WireError("unknown operation")),
     }
 }

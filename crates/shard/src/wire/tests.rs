@@ -2,8 +2,9 @@
 
 use kvorum_core::codec::TRUNCATED;
 use kvorum_core::{
-    Consistency, Cursor, Error, Executed, Expiry, Header, Hlc, IdempotencyKey, Identity, Item,
-    KeyspaceId, Mono, Op, ScanLimit, Slot, ValueType, Version, Want, Writer,
+    BatchOp, BatchOpKind, Consistency, Cursor, Dump, DumpPage, Error, Executed, Expiry, FeedEntry,
+    FeedPage, FeedRead, Header, Hlc, IdempotencyKey, Identity, Item, KeyspaceId, Load, Mono, Op,
+    ScanLimit, Slot, ValueType, Version, Want, WriteBatch, Writer,
 };
 use proptest::prelude::{Just, Strategy, any, prop_assert_eq, proptest};
 use proptest::{collection, option, prop_oneof};
@@ -17,6 +18,16 @@ fn bytes() -> impl Strategy<Value = Bytes> {
 
 fn version() -> impl Strategy<Value = Version> {
     any::<(u64, u32)>().prop_map(|(hlc, writer)| Version { hlc: Hlc(hlc), writer: Writer(writer) })
+}
+
+fn write_batch() -> impl Strategy<Value = WriteBatch> {
+    collection::vec((cursor(), version()), 0..3).prop_map(|deletes| {
+        let ops = deletes.iter().map(|(Cursor { slot, key }, version)| {
+            let kind = BatchOpKind::Delete { key, version: *version, expired: false };
+            BatchOp { keyspace: KeyspaceId::DEFAULT, slot: *slot, kind }
+        });
+        ops.collect()
+    })
 }
 
 fn want() -> impl Strategy<Value = Want> {
@@ -74,6 +85,14 @@ fn op() -> impl Strategy<Value = Op> {
             }
         ),
         partition().prop_map(|partition| Op::Count { partition }),
+        (cursor(), option::of(version()), any::<bool>()).prop_map(|(at, after, linearizable)| {
+            let (after, wait) = (after.map(|after| after.hlc), FeedRead::MAX_WAIT);
+            Op::Feed(FeedRead { slot: at.slot, after, wait, linearizable })
+        }),
+        (cursor(), any::<bool>()).prop_map(|(from, pages)| Op::Dump(Dump { from, pages })),
+        (cursor(), version(), write_batch()).prop_map(|(at, floor, batch)| {
+            Op::Load(Box::new(Load { slot: at.slot, floor: floor.hlc, batch }))
+        }),
     ]
 }
 
@@ -126,6 +145,19 @@ fn reply() -> impl Strategy<Value = Reply> {
         (collection::vec(item(), 0..4), option::of(cursor()))
             .prop_map(|(items, next)| Reply::Page(items, next)),
         any::<u64>().prop_map(Reply::Count),
+        (write_batch(), option::of(cursor()))
+            .prop_map(|(batch, next)| Reply::Dump(Box::new(DumpPage { batch, next }))),
+        (cursor(), write_batch(), any::<(bool, [u64; 4])>()).prop_map(
+            |(at, batch, (redirect, n))| {
+                Reply::Feed(Box::new(FeedPage {
+                    slots: Slot::default()..=at.slot,
+                    redirect,
+                    entries: vec![FeedEntry { stamp: Hlc(n[0]), time_ms: n[1], batch }],
+                    through: Hlc(n[2]),
+                    complete_at_ms: n[3],
+                }))
+            }
+        ),
     ]
 }
 
@@ -152,6 +184,7 @@ fn error() -> impl Strategy<Value = Error> {
         executed().prop_map(|executed| Error::CoordinatorLost { executed }),
         Just(Error::SessionLost),
         Just(Error::KeyReused),
+        Just(Error::Compacted),
         "\\PC{0,20}".prop_map(|text: String| Error::Unauthenticated(text.into())),
         "\\PC{0,20}".prop_map(Error::Forbidden),
     ]

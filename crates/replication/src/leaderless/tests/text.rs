@@ -140,6 +140,7 @@ pub(super) fn outcome(outcome: &Outcome<Reply>) -> String {
             format!("page [{}] then {next}", items.join(", "))
         }
         Ok(Reply::Count(count)) => format!("count {count}"),
+        Ok(Reply::Feed(_) | Reply::Dump(_)) => panic!("{outcome:?}"),
         Ok(Reply::Batch(replies)) => format!("{replies:?}"),
         Ok(Reply::Txn(answer)) => format!("{answer:?}"),
         Err(error) => format!("{}: {error}", error.code()),

@@ -291,8 +291,19 @@ pub(crate) fn fingerprint(keyspace: KeyspaceId, op: &Op) -> u64 {
             begin(3 + u8::from(txn.atomic));
             put_txn(out, txn);
         }
+        Op::Load(load) => {
+            begin(5);
+            out.put_u64_le(load.floor.0);
+            out.put_slice(load.batch.bytes());
+        }
         // No front end sends these with an idempotency key.
-        Op::Get { .. } | Op::Scan { .. } | Op::Count { .. } | Op::Flush { .. } | Op::Batch(_) => {
+        Op::Get { .. }
+        | Op::Scan { .. }
+        | Op::Count { .. }
+        | Op::Flush { .. }
+        | Op::Batch(_)
+        | Op::Feed(_)
+        | Op::Dump(_) => {
             begin(0);
         }
     }

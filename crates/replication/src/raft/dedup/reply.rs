@@ -55,6 +55,8 @@ impl CachedReply {
             | Reply::Missing(_)
             | Reply::Page(..)
             | Reply::Count(_)
+            | Reply::Feed(_)
+            | Reply::Dump(_)
             | Reply::Batch(_) => {}
         }
         if answer.len() > most.min(LONGEST) {

@@ -35,8 +35,10 @@ impl LogClock {
     ) {
         // Another leader's entry replaces the estimate, even with a lower one: that leader may have
         // restarted with a smaller offset, and has granted TTLs by it.
+        // So does an own entry that a restore has moved far ahead.
+        let has_jumped = applied_ms > self.time_ms(ctx.now.mono).max(ctx.now.wall_ms) + MAX_SKEW_MS;
         let resets = applied_ms != self.applied_ms
-            && !is_source
+            && (!is_source || has_jumped)
             && !(options.keeps_time_offset() && applied_ms < self.time_ms);
         self.time_ms = if resets { applied_ms } else { self.time_ms(ctx.now.mono) };
         (self.updated, self.applied_ms) = (ctx.now.mono, applied_ms);

@@ -7,6 +7,7 @@ use kvorum_core::{Change, Cursor, Hlc, KeyspaceId, NodeId, Store, Want};
 use raft::eraftpb::ConfState;
 
 use crate::raft::dedup::kind;
+use crate::raft::history::history_removal;
 use crate::raft::id::ReplicaId;
 use crate::raft::log::{Log, LogKeys, PAGE, State};
 use crate::raft::membership::Mover;
@@ -63,6 +64,8 @@ pub(super) fn force(
         );
         changes.push(Change::Remove { keyspace: KeyspaceId::RAFT, slot: keys.slot, from, to });
         changes.push(keys.remove_kind(kind::LEGACY_RING));
+        // Nothing says that the history fits the data.
+        changes.extend(history_removal(options));
     }
     state.generation = me.generation();
     state.conf = ConfState { voters: vec![me.raft()], ..ConfState::default() };

@@ -16,6 +16,7 @@ use crate::raft::consensus::{Consensus, Ready};
 use crate::raft::dedup::{dedup_removal, has_expired};
 use crate::raft::error::Corrupted;
 use crate::raft::expiry::Sweep;
+use crate::raft::feed::FeedReads;
 use crate::raft::flow::AppendQueues;
 use crate::raft::leadership::{Balancer, Ticker};
 use crate::raft::log::{Log, LogKeys, LogWriter, PAGE, compact};
@@ -40,6 +41,7 @@ pub(crate) struct Running {
     read_throttle: Throttle,
     applier: Applier,
     reads: Reads,
+    feed: FeedReads,
     sender: SnapshotSender,
     receiver: SnapshotReceiver,
     fetcher: ValueFetcher,
@@ -64,6 +66,8 @@ pub(crate) struct Running {
     kept_log: KeptLog,
     /// How many of the oldest ancestors have had their dedup records removed.
     expired_ancestors: usize,
+    /// Old history is removed at the end of this turn.
+    trims_history: bool,
     stuck: bool,
 }
 
@@ -107,6 +111,7 @@ impl Running {
             read_throttle: Throttle::default(),
             applier,
             reads,
+            feed: FeedReads::default(),
             sender: SnapshotSender::default(),
             receiver: SnapshotReceiver::default(),
             fetcher: ValueFetcher::new(options),
@@ -126,6 +131,7 @@ impl Running {
             gathering: None,
             kept_log: ctx.pace.kept_logs.group(),
             expired_ancestors: 0,
+            trims_history: false,
             stuck: false,
         })
     }
@@ -165,6 +171,7 @@ impl Running {
             self.gathering,
             self.proposals.deadline(),
             self.fetcher.wake(),
+            self.feed.deadline(),
             self.balancer.deadline(),
             self.sweep.deadline(),
             self.sender.deadline(),
@@ -241,6 +248,12 @@ impl Running {
         if is_split && !(reads && options.reads_after_split()) {
             return ctx.out.reply(ticket, Err(Error::STALE_LAYOUT));
         }
+        match request.op {
+            // A lease would have to be renewed by entries for as long as anybody watches.
+            Op::Feed(_) => request.consistency = Some(Consistency::Safe),
+            Op::Dump(_) => request.consistency = Some(Consistency::Lease),
+            _ => {}
+        }
         let follows = reads
             && !self.is_incomplete()
             && request.consistency.is_some_and(Consistency::by_any_replica);
@@ -258,7 +271,13 @@ impl Running {
                 Err(error) => return ctx.out.reply(ticket, Err(error)),
             }
             let arrived_ms = self.consensus.log().clock_ms(ctx);
-            self.reads.push(PendingRead { ticket, request, arrived_ms });
+            let needs_index = !matches!(request.op, Op::Feed(read) if !read.is_linearizable());
+            let read = PendingRead { ticket, request, arrived_ms };
+            if needs_index {
+                self.reads.push(read);
+            } else {
+                self.feed.hold(read, ctx.now.mono);
+            }
             return;
         }
         if let Err(error) = self.proposals.push(ticket, request, request_id, options) {
@@ -421,11 +440,14 @@ impl Running {
         self.observe_leader(options, ctx);
         self.reads.begin_reads(&mut self.consensus, options, ctx);
         self.proposals.set_shortage(self.follower_space.quorum_shortage(&self.consensus, ctx));
-        let ready =
-            self.applier.is_done() && !self.proposals.is_expiring() && options.children.is_none();
+        let ready = self.applier.is_done()
+            && !self.proposals.is_expiring()
+            && options.children.is_none()
+            && !options.is_staging;
         if let Some(keys) = self.sweep.run(&self.consensus, ready, options, ctx) {
             self.proposals.expire(keys);
         }
+        self.trim_history(options, ctx);
         loop {
             let mut refused = self.writer.flush(options, ctx).err();
             if refused.is_none() {
@@ -508,6 +530,7 @@ impl Running {
         }
         if changed || !leads {
             self.proposals.deposed(options, leader, ctx.out);
+            self.feed.fail_overdue(Mono(u64::MAX), &Error::NotLeader { leader }, ctx);
         }
     }
 
@@ -548,6 +571,11 @@ impl Running {
         }
         let mut ready = self.reads.take_ready(self.consensus.log().state().applied);
         ready.append(&mut reads);
+        let mut ready: Vec<_> =
+            ready.into_iter().filter_map(|read| self.feed.hold(read, ctx.now.mono)).collect();
+        for read in self.feed.serve(self.applier.history(), self.consensus.log(), options, ctx) {
+            self.fetcher.hold(read, options, ctx);
+        }
         let reads = (&mut ready, &mut self.read_throttle);
         let blocked =
             serve_reads(&self.consensus, self.applier.deletions(), options, ctx, reads, |read| {
@@ -586,6 +614,7 @@ impl Running {
         let now = ctx.now.mono;
         self.reads.lease_mut().end_silence_if_due(now);
         self.retry.take_if(|at| *at <= now);
+        self.feed.end_waits(now);
         self.gathering.take_if(|at| *at <= now);
         self.balancer.campaign_if_due(&mut self.consensus, options, now);
         if !self.ticker.is_due(now) {
@@ -628,20 +657,32 @@ impl Running {
         self.expire_ancestor();
         self.follower_space.tick(&mut self.consensus, now);
         self.compact_log(options, ctx);
+        self.trims_history = true;
         self.proposals.tick(self.consensus.log().clock_ms(ctx));
         self.balancer.tick(&mut self.consensus, ticks, options, ctx);
         let need = self.consensus.majority();
-        self.fetcher.fail_overdue(
-            now,
-            &Error::Timeout { need, acked: 0, executed: Executed::No },
-            ctx,
-        );
+        let timeout = Error::Timeout { need, acked: 0, executed: Executed::No };
+        self.fetcher.fail_overdue(now, &timeout, ctx);
+        self.feed.fail_overdue(now, &timeout, ctx);
         for read in self.reads.take_overdue(now) {
-            let error = Error::Timeout { need, acked: 0, executed: Executed::No };
-            ctx.out.reply(read.ticket, Err(error));
+            ctx.out.reply(read.ticket, Err(timeout.clone()));
         }
         for (ticket, executed) in self.proposals.take_overdue(now) {
             ctx.out.reply(ticket, Err(Error::Timeout { need, acked: 0, executed }));
+        }
+    }
+
+    /// Takes one step of trimming after each tick, and more in the next turns if that is not enough.
+    fn trim_history(&mut self, options: &Options, ctx: &Context<'_>) {
+        // The children of a sealed group have taken over its history.
+        let is_sealed = self.consensus.log().state().is_sealed();
+        if std::mem::take(&mut self.trims_history) && !self.is_incomplete() && !is_sealed {
+            let time_ms = self.consensus.log().clock_ms(ctx);
+            self.trims_history =
+                self.applier.trim_history(time_ms, &mut self.sender, options, ctx.store);
+            if self.trims_history {
+                self.retry = Some(ctx.now.mono + std::time::Duration::from_millis(1));
+            }
         }
     }
 
@@ -679,6 +720,7 @@ impl Running {
     /// Fails all pending requests, so that their clients try another replica.
     pub(crate) fn abandon(&mut self, ctx: &mut Context<'_>) {
         self.fetcher.fail_overdue(Mono(u64::MAX), &Error::NotLeader { leader: None }, ctx);
+        self.feed.fail_overdue(Mono(u64::MAX), &Error::NotLeader { leader: None }, ctx);
         self.reads.abandon(&self.consensus, ctx);
         for (ticket, executed) in self.proposals.take_all() {
             let error = match executed {
@@ -702,6 +744,7 @@ impl Running {
             && !(self.balancer.is_reluctant() && self.consensus.leads())
             && self.proposals.is_empty()
             && self.reads.is_idle()
+            && self.feed.is_idle()
             && self.fetcher.is_idle()
             && self.mover.is_idle()
     }

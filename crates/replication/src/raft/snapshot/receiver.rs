@@ -10,6 +10,7 @@ use super::range::KeyRange;
 use super::sender::TIMEOUT;
 use crate::raft::consensus::Consensus;
 use crate::raft::dedup::{dedup_removal, is_dedup_record};
+use crate::raft::history::history_removal;
 use crate::raft::log::{Log, LogKeys, LogWriter, State, is_valid_conf};
 use crate::raft::message::{
     Chunk, ChunkAck, ChunkStatus, Content, MAX_NUMBER, RaftMessage, SnapshotMeta, full_key,
@@ -76,8 +77,15 @@ impl SnapshotReceiver {
             writer.write(changes, ctx.store);
             let (meta, timeout) = (meta.clone(), ctx.now.mono + TIMEOUT);
             let reached = KeyRange::beginning(options);
-            self.stream =
-                Some(Stream { from, meta, next: 0, reached, timeout, partial_since: None });
+            self.stream = Some(Stream {
+                from,
+                meta,
+                next: 0,
+                reached,
+                timeout,
+                partial_since: None,
+                lacks_history: false,
+            });
         }
         let meta = meta.clone();
         let status = self.take(writer, options, ctx, from, chunk)?;
@@ -129,6 +137,14 @@ impl SnapshotReceiver {
             };
             let mut changes = catch_up(chunk.effects, &range.from);
             changes.extend(replacement);
+            // The replica can do without history, but not with a part of it.
+            let is_history = |change: &Change| matches!(change, Change::Put(record) if record.keyspace.holds_history());
+            stream.lacks_history |=
+                changes.iter().any(is_history) && !has_room_for(&changes, ctx.store);
+            if stream.lacks_history {
+                changes.retain(|change| !is_history(change));
+                changes.extend(history_removal(options).filter(|_| complete));
+            }
             if !changes.is_empty() && !options.is_metadata() && !has_room_for(&changes, ctx.store) {
                 // What fills the store may have been deleted since. The snapshot goes on to remove all
                 // such keys, so that the next one can fit.
@@ -177,6 +193,8 @@ struct Stream {
     timeout: Mono,
     /// When records were first skipped for lack of room. Such a snapshot must not be installed.
     partial_since: Option<Mono>,
+    /// History records were skipped for lack of room.
+    lacks_history: bool,
 }
 
 impl Stream {

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_commands::FullKey;
+use kvorum_core::format::FEED_LEVEL;
 use kvorum_core::{
-    BatchOp, BatchOpKind, Change, Cursor, KeyspaceId, Mono, NodeId, Record, ScanLimit, Store,
-    Stored, Want, WriteBatch,
+    BatchOp, BatchOpKind, Change, Cursor, KeyspaceId, Mono, NodeId, Record, ScanLimit, Stored,
+    Want, WriteBatch,
 };
 
 use super::range::KeyRange;
@@ -84,6 +85,23 @@ impl SnapshotSender {
         };
         stream.invalid |= stream.backlog_bytes > options.limits.snapshot_backlog_bytes
             || batch.ops().any(is_range);
+    }
+
+    /// Queues new history records and floors, if the snapshot has passed their keys. The receiver
+    /// removes old records by itself.
+    pub(crate) fn record_history(&mut self, changes: &[Change], options: &Options) {
+        let cursor = self.stream.as_ref().and_then(|stream| stream.cursor.as_ref());
+        if !cursor.is_some_and(|cursor| cursor.0.holds_history()) || options.omits_history_effects()
+        {
+            return;
+        }
+        let puts = changes.iter().filter_map(|change| {
+            let Change::Put(record) = change else { return None };
+            let (header, value) = (record.header(), record.value.as_deref()?);
+            let kind = BatchOpKind::Put { key: &record.key, header, value };
+            Some(BatchOp { keyspace: record.keyspace, slot: record.slot, kind })
+        });
+        self.record(&puts.collect(), options);
     }
 
     /// Notes a change that cannot be forwarded.
@@ -317,7 +335,7 @@ impl Stream {
         let most = EFFECTS_FACTOR * options.limits.piece.bytes;
         let mut records = Vec::new();
         if self.backlog_bytes <= most {
-            records = self.next_records(options, ctx.store);
+            records = self.next_records(options, ctx);
         } else {
             self.digest_only = false;
         }
@@ -355,7 +373,8 @@ impl Stream {
         }
     }
 
-    fn next_records(&mut self, options: &Options, store: &mut dyn Store) -> Vec<Record> {
+    fn next_records(&mut self, options: &Options, ctx: &mut Context<'_>) -> Vec<Record> {
+        let (store, sends_history) = (&mut *ctx.store, ctx.peers.feature_level() >= FEED_LEVEL);
         let limit = self.size.limit(options.limits.piece);
         // Dedup records are many and small: only their bytes limit a chunk, and they are not compared.
         let by_bytes = ScanLimit { items: limit.bytes.div_ceil(Change::OVERHEAD), ..limit };
@@ -375,10 +394,13 @@ impl Stream {
             Want::Value,
         );
         self.cursor = page.next.map(|next| (keyspace, next.slot, next.key)).or_else(|| {
-            // A receiver without collections knows no companion, which is then empty.
+            // A receiver of an older release knows no companion. One that is sent no history starts
+            // a new one.
             let (first, last) = (*options.slots.start(), *options.slots.end());
-            let is_sent =
-                |next: KeyspaceId| !next.holds_pages() || store.live(next, first, last) > 0;
+            let is_sent = |next: KeyspaceId| {
+                next == next.owner()
+                    || (sends_history || next.holds_pages()) && store.live(next, first, last) > 0
+            };
             let next = options
                 .keyspaces
                 .iter()

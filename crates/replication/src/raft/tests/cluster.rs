@@ -29,7 +29,7 @@ pub(super) struct Cluster {
     /// These nodes reach only each other.
     pub(super) isolated: BTreeSet<u32>,
     pub(super) snapshots: usize,
-    limits: Limits,
+    pub(super) limits: Limits,
     mutation: Option<Mutation>,
     answers: BTreeMap<Ticket, Outcome<Reply>>,
     tickets: u64,
@@ -425,7 +425,7 @@ impl Host {
         }
         for id in layout.partitions(KEYSPACE).filter(|id| since(layout, *id).is_none()) {
             let (first, last) = layout.slots(id).unwrap().into_inner();
-            for keyspace in KEYSPACE.with_pages() {
+            for keyspace in KEYSPACE.with_companions() {
                 self.store.commit(&[Change::Clear { keyspace, first, last }]).unwrap();
             }
         }

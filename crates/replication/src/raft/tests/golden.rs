@@ -148,6 +148,9 @@ fn describe(message: &RaftMessage) -> Option<String> {
             let keys: Vec<_> = data.map(|record| String::from_utf8_lossy(&record.key)).collect();
             let content = match &chunk.content {
                 Content::RangeDigest(_) => "range digest".to_owned(),
+                Content::Records(all) if all.iter().any(|one| one.keyspace.holds_history()) => {
+                    "history".to_owned()
+                }
                 Content::Records(all) if all.len() > keys.len() => "dedup records".to_owned(),
                 Content::Records(_) => format!("keys {}", keys.join(" ")),
             };

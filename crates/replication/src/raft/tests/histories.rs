@@ -529,6 +529,9 @@ fn every_broken_rule_is_noticed() {
         Mutation::ForgetTimeouts,
         Mutation::ExecuteUnblocked,
         Mutation::LeakPages,
+        Mutation::SnapshotOmitsHistoryEffects,
+        Mutation::IgnoresHistoryFloor,
+        Mutation::FeedIgnoresSplit,
     ];
     for mutation in Mutation::ALL.into_iter().filter(|mutation| !told.contains(mutation)) {
         assert!(seeds_until_noticed(mutation, 200).is_some(), "{mutation:?}");

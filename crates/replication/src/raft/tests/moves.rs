@@ -57,7 +57,10 @@ fn the_new_voters_need_neither_the_old_ones_nor_their_leader_once_a_move_is_done
 
 #[test]
 fn a_throttled_move_ends_under_writes_that_outrun_the_retained_log() {
-    let mut cluster = Cluster::filled(&[1, 2, 3], None);
+    let mut cluster = Cluster::new(&[1, 2, 3], None);
+    // A history of four records, and of those of one tick.
+    (cluster.limits.history_bytes, cluster.limits.history_grace) = (4096, Default::default());
+    cluster.fill("old");
     throttle(&mut cluster, 1, 1000);
     cluster.begin_move(PARTITION, &[1, 2, 4]);
     let mut writes = 0;

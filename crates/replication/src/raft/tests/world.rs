@@ -68,7 +68,7 @@ pub(super) struct World {
     pub(super) hide_cuts: bool,
     /// Chunks of snapshots that have been sent.
     pub(super) chunks: usize,
-    /// How many records they held.
+    /// How many records they held, without history.
     pub(super) records: usize,
     /// The most records that one of them held.
     pub(super) largest_chunk: usize,
@@ -417,7 +417,11 @@ impl World {
                         match raft_message(&message) {
                             Some(RaftMessage::Chunk(chunk)) => {
                                 self.chunks += 1;
-                                let records = chunk.records().len();
+                                let records = chunk
+                                    .records()
+                                    .iter()
+                                    .filter(|one| !one.keyspace.holds_history())
+                                    .count();
                                 self.records += records;
                                 self.largest_chunk = self.largest_chunk.max(records);
                             }

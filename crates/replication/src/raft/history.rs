@@ -1,0 +1,214 @@
+//! The history of a partition: the effects of its recent entries, from which the feed is served.
+//!
+//! Each replica derives it from the entries that it applies, so it costs no messages. It lives in
+//! the first slot of the keyspace's [history companion](KeyspaceId::history):
+//!
+//! | key | version | value |
+//! |---|---|---|
+//! | `0 0` | the floor | none |
+//! | `0 1` | | the event names of the last entry that had any, written by that entry |
+//! | `1`, inverted timestamp, big endian | the entry's timestamp | `format u8`, write batch |
+//!
+//! Newer records sort first, so a snapshot never chases them: they arrive as its effects.
+//!
+//! **Invariant:** every applied entry above the floor that changed the keyspace has a record.
+//! Without a floor record, the floor is the applied clock.
+
+use std::collections::VecDeque;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use kvorum_commands::CorruptValue;
+use kvorum_core::format::HISTORY;
+use kvorum_core::{
+    Change, Cursor, Hlc, Intent, KeyspaceId, ReadError, Record, Slot, Store, ValueType, Version,
+    Want, WriteBatch, Writer,
+};
+
+use crate::raft::log::PAGE;
+use crate::raft::options::Options;
+
+const FLOOR: Bytes = Bytes::from_static(&[0, 0]);
+const RECORD: u8 = 1;
+
+/// A record counts as at least this many bytes, which bounds their number and so the index.
+const MIN_RECORD_BYTES: usize = 1024;
+/// The most records that one commit removes.
+const TRIM_RECORDS: usize = 1024;
+
+/// The index of a replica's history records, and the changes that maintain them.
+#[derive(Debug)]
+pub(crate) struct History {
+    keyspace: KeyspaceId,
+    slot: Slot,
+    floor: Option<Hlc>,
+    /// Timestamps and sizes, oldest first. Some may lie below the floor.
+    records: VecDeque<(Hlc, usize)>,
+    bytes: usize,
+}
+
+impl History {
+    /// Reads the index of a complete replica; `None` for the metadata group.
+    pub(crate) fn load(options: &Options, store: &mut dyn Store) -> Option<History> {
+        let keyspace = options.keyspaces.iter().copied().find(|one| one.holds_history())?;
+        let slot = *options.slots.start();
+        let floor = store.header(keyspace, slot, &FLOOR).map(|stored| stored.header.version.hlc);
+        let mut records = VecDeque::new();
+        let mut next = Some(Cursor::start_of(slot));
+        while let Some(from) = next {
+            let page = store.page(keyspace, &from, slot, &[RECORD], PAGE, Want::Header);
+            for (record, stored) in page.items {
+                records.push_front((record.version.hlc, charge(stored.header.value_len as usize)));
+            }
+            next = page.next;
+        }
+        let bytes = records.iter().map(|(_, bytes)| bytes).sum();
+        Some(History { keyspace, slot, floor, records, bytes })
+    }
+
+    /// The oldest position from which it is complete, given the applied clock.
+    pub(crate) fn floor(&self, clock: Hlc) -> Hlc {
+        self.floor.unwrap_or(clock)
+    }
+
+    /// Notes an entry that takes the clock from `before` to `stamp`. The changes must be committed
+    /// no later than its effects.
+    pub(crate) fn record(
+        &mut self,
+        (before, stamp): (Hlc, Hlc),
+        effects: Option<&WriteBatch>,
+        options: &Options,
+        store: &dyn Store,
+        out: &mut Vec<Change>,
+    ) {
+        if self.floor.is_none() {
+            if options.is_staging {
+                return;
+            }
+            self.raise_floor(before, out);
+        }
+        // A crash may have undone the entry's effects and left its record.
+        let Some(effects) = effects.filter(|_| self.newest() < Some(stamp)) else { return };
+        let mut value = BytesMut::with_capacity(1 + effects.bytes().len());
+        value.put_u8(HISTORY.current);
+        effects.select(|op| op.keyspace.owner() == self.keyspace.owner(), &mut value);
+        if value.len() == 1 {
+            return;
+        }
+        // The space that was promised to entries comes first.
+        let bytes = value.len().saturating_add(store.max_commit_bytes());
+        if store.room_for(Intent::Value, 3, bytes).is_err() {
+            return self.raise_floor(stamp, out);
+        }
+        self.records.push_back((stamp, charge(value.len())));
+        self.bytes += charge(value.len());
+        out.push(self.put(key(stamp), stamp, value.freeze()));
+    }
+
+    /// Notes that the changes up to `stamp` have no records.
+    pub(crate) fn raise_floor(&mut self, stamp: Hlc, out: &mut Vec<Change>) {
+        let floor = self.floor.map_or(stamp, |floor| floor.max(stamp));
+        self.floor = Some(floor);
+        out.push(self.put(FLOOR, floor, Bytes::new()));
+    }
+
+    /// Removes some of the records that exceed the limit. Returns whether more are due.
+    pub(crate) fn trim(
+        &mut self,
+        time_ms: u64,
+        options: &Options,
+        store: &dyn Store,
+        out: &mut Vec<Change>,
+    ) -> bool {
+        let Some(floor) = self.floor else { return false };
+        let limits = &options.limits;
+        let (limit, grace_ms) = match store.is_under_pressure() {
+            false => (limits.history_bytes, limits.history_grace.as_millis() as u64),
+            true if store.room_for(Intent::NewKey, 1, store.max_commit_bytes()).is_ok() => {
+                (limits.history_bytes / 16, 0)
+            }
+            true => (0, 0),
+        };
+        let most = TRIM_RECORDS.min(store.max_commit_bytes() / (8 * Change::OVERHEAD));
+        let (mut removals, mut newest) = (Vec::new(), floor);
+        while removals.len() < most
+            && let Some((stamp, bytes)) = self.records.pop_front_if(|(stamp, _)| {
+                *stamp <= floor || self.bytes > limit && stamp.wall_ms() + grace_ms <= time_ms
+            })
+        {
+            self.bytes -= bytes;
+            newest = newest.max(stamp);
+            removals.push(Change::remove(self.keyspace, self.slot, key(stamp)));
+        }
+        // Replicas have different floors, so no peer can repair this record.
+        let is_corrupt =
+            store.header(self.keyspace, self.slot, &FLOOR).is_some_and(|one| one.corrupt);
+        if newest > floor || is_corrupt {
+            self.raise_floor(newest, out);
+        }
+        let has_more = removals.len() == most;
+        out.append(&mut removals);
+        has_more
+    }
+
+    /// The timestamps and approximate sizes of the records after a position.
+    pub(crate) fn after(&self, position: Hlc) -> impl Iterator<Item = (Hlc, usize)> {
+        let first = self.records.partition_point(|(stamp, _)| *stamp <= position);
+        self.records.range(first..).copied()
+    }
+
+    /// The effects in a record.
+    pub(crate) fn read(&self, stamp: Hlc, store: &mut dyn Store) -> Result<WriteBatch, Unreadable> {
+        let key = key(stamp);
+        match store.value(self.keyspace, self.slot, &key) {
+            Ok(Some((_, value))) if value.first() == Some(&HISTORY.current) => {
+                WriteBatch::decode(value.slice(1..)).map_err(|_| Unreadable::Lost)
+            }
+            Ok(_) => Err(Unreadable::Lost),
+            Err(ReadError::Corrupt(header)) => {
+                let key = (self.keyspace, self.slot, key);
+                Err(Unreadable::Corrupt(CorruptValue { key, version: header.version }))
+            }
+        }
+    }
+
+    fn newest(&self) -> Option<Hlc> {
+        self.records.back().map(|(stamp, _)| *stamp)
+    }
+
+    fn put(&self, key: Bytes, stamp: Hlc, value: Bytes) -> Change {
+        Change::Put(Record {
+            keyspace: self.keyspace,
+            slot: self.slot,
+            key,
+            version: Version { hlc: stamp, writer: Writer(0) },
+            value_type: ValueType::STRING,
+            tag: 0,
+            expire_ms: 0,
+            value: Some(value),
+        })
+    }
+}
+
+/// The changes that discard a replica's history. It starts a new one with its next entry.
+pub(crate) fn history_removal(options: &Options) -> impl Iterator<Item = Change> {
+    let (first, last) = (*options.slots.start(), *options.slots.start());
+    let histories = options.keyspaces.iter().filter(|keyspace| keyspace.holds_history());
+    histories.map(move |&keyspace| Change::Clear { keyspace, first, last })
+}
+
+/// Why a record cannot be served.
+#[derive(Debug)]
+pub(crate) enum Unreadable {
+    /// A peer may have it.
+    Corrupt(CorruptValue),
+    /// It is missing or has an unknown format.
+    Lost,
+}
+
+fn key(stamp: Hlc) -> Bytes {
+    [&[RECORD][..], &(!stamp.0).to_be_bytes()].concat().into()
+}
+
+fn charge(len: usize) -> usize {
+    len.max(MIN_RECORD_BYTES)
+}

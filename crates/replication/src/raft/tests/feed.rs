@@ -1,0 +1,200 @@
+//! The change feed. The key `b` belongs to the first half of the slots, and `a` to the second.
+
+use std::time::Duration;
+
+use kvorum_core::{
+    Error, EventKind, Expiry, FeedCursor, FeedPage, FeedRead, Hlc, KeyEvent, Op, Outcome, Reply,
+    Slot, Store,
+};
+
+use super::cluster::{Cluster, catches, put, request};
+use super::world::{KEYSPACE, PARTITION};
+use crate::raft::Mutation;
+
+fn read(cluster: &mut Cluster, read: FeedRead) -> Outcome<FeedPage> {
+    let key = (0..).map(|n| n.to_string()).find(|key| {
+        let partition = |slot| cluster.layout.partition_of(KEYSPACE, slot);
+        partition(Slot::of(key.as_bytes())) == partition(read.slot)
+    });
+    match cluster.insist(&key.unwrap(), &request(Op::Feed(read)), None)? {
+        Reply::Feed(page) => Ok(*page),
+        other => panic!("{other:?}"),
+    }
+}
+
+fn head(cluster: &mut Cluster) -> FeedCursor {
+    FeedCursor::new(&Slot::ALL, read(cluster, FeedRead::head(Slot::default())).unwrap().through)
+}
+
+/// Reads until the cursor stops moving.
+fn follow(cluster: &mut Cluster, cursor: &mut FeedCursor) -> Outcome<Vec<KeyEvent>> {
+    let mut events = Vec::new();
+    loop {
+        let before = cursor.clone();
+        for (slots, position) in before.ranges() {
+            let ask = |slot| FeedRead::after(slot, position, Duration::ZERO);
+            let mut page = read(cluster, ask(*slots.start()))?;
+            if page.redirect {
+                page = read(cluster, ask(*page.slots.start()))?;
+            }
+            let common = *slots.start()..=*slots.end().min(page.slots.end());
+            let all = page.entries.iter().flat_map(|entry| entry.events());
+            events.extend(all.filter(|event| common.contains(&event.slot)));
+            cursor.advance(&common, page.through);
+        }
+        if *cursor == before {
+            return Ok(events);
+        }
+    }
+}
+
+fn lines(events: &[KeyEvent]) -> Vec<String> {
+    let line = |KeyEvent { key, kind, .. }: &KeyEvent| match kind {
+        EventKind::Put { value, .. } => format!("{}={}", key.escape_ascii(), value.escape_ascii()),
+        EventKind::Delete => format!("del {}", key.escape_ascii()),
+        EventKind::Expire => format!("expired {}", key.escape_ascii()),
+        EventKind::Flush { .. } => "flush".to_owned(),
+    };
+    events.iter().map(line).collect()
+}
+
+fn yields(cluster: &mut Cluster, cursor: &FeedCursor, expected: &[&str]) -> bool {
+    follow(cluster, &mut cursor.clone()).is_ok_and(|events| lines(&events) == expected)
+}
+
+fn put_for(key: &'static str, ms: u64) -> Op {
+    let expiry = Expiry::After(Duration::from_millis(ms));
+    Op::Put { key: key.into(), value: "t".into(), expiry, tag: 0 }
+}
+
+#[test]
+fn events_come_in_commit_order_with_the_versions_that_writers_saw() {
+    let mut cluster = Cluster::filled(&[1, 2, 3], None);
+    let mut cursor = head(&mut cluster);
+    let delete = |key: &'static str| Op::Delete { key: key.into() };
+    let batch = [put("a", "1"), delete("absent"), delete("a"), put("a", "2"), put_for("b", 50)];
+    let Ok(Reply::Batch(replies)) = cluster.insist("a", &request(Op::Batch(batch.into())), None)
+    else {
+        panic!("the batch failed");
+    };
+    cluster.run(1000);
+    cluster.insist("a", &request(Op::Flush { partition: PARTITION }), None).unwrap();
+    let events = follow(&mut cluster, &mut cursor).unwrap();
+    assert_eq!(lines(&events), ["a=1", "del a", "a=2", "b=t", "expired b", "flush"]);
+    for (event, reply) in events.iter().zip([0, 2, 3, 4].map(|at| &replies[at])) {
+        assert!(matches!(reply, Reply::Written { version, .. } if *version == event.version));
+    }
+    assert_eq!(KeyEvent::count_through(&events[..4], events[1].version), 2);
+    assert_eq!(follow(&mut cluster, &mut cursor), Ok(Vec::new()));
+}
+
+#[test]
+fn a_put_over_an_expired_value_reports_the_expiry_first() {
+    let mut cluster = Cluster::filled(&[1], None);
+    let cursor = head(&mut cluster);
+    cluster.insist("a", &request(put_for("a", 1)), None).unwrap();
+    cluster.write("a", "1").unwrap();
+    assert!(yields(&mut cluster, &cursor, &["a=t", "expired a", "a=1"]));
+}
+
+#[test]
+fn a_read_waits_for_a_change_or_its_timeout_and_writes_nothing() {
+    let mut cluster = Cluster::filled(&[1, 2, 3], None);
+    let position = head(&mut cluster).position(Slot::default()).unwrap();
+    cluster.run(1000);
+    let leader = cluster.leader(PARTITION).unwrap();
+    let poll =
+        request(Op::Feed(FeedRead::after(Slot::default(), position, Duration::from_secs(1))));
+    let (start, written) = (cluster.now, cluster.host(leader).store.last());
+    let ticket = cluster.submit(leader, PARTITION, poll.clone(), None);
+    assert!(matches!(cluster.answer(ticket), Ok(Reply::Feed(page)) if page.entries.is_empty()));
+    assert!((1000..1020).contains(&cluster.now.since(start).as_millis()));
+    assert_eq!(cluster.host(leader).store.last(), written);
+
+    let ticket = cluster.submit(leader, PARTITION, poll, None);
+    cluster.run(100);
+    assert!(!cluster.is_answered(ticket));
+    cluster.write("a", "1").unwrap();
+    assert!(cluster.is_answered(ticket));
+    assert!(matches!(cluster.answer(ticket), Ok(Reply::Feed(page)) if page.entries.len() == 1));
+}
+
+#[test]
+fn a_cursor_survives_a_power_cut_of_all_nodes() {
+    for ms in (0..40).step_by(5) {
+        let mut cluster = Cluster::filled(&[1, 2, 3], None);
+        let cursor = head(&mut cluster);
+        cluster.write("a", "1").unwrap();
+        cluster.run(ms);
+        for id in 1..=3 {
+            cluster.crash(id);
+            cluster.start(id);
+        }
+        cluster.write("a", "2").unwrap();
+        assert!(yields(&mut cluster, &cursor, &["a=1", "a=2"]), "after {ms} ms");
+    }
+}
+
+#[test]
+fn a_move_carries_the_history_including_what_is_written_meanwhile() {
+    catches(Mutation::SnapshotOmitsHistoryEffects, |mutation| {
+        let mut cluster = Cluster::filled(&[1], mutation);
+        let mut cursor = head(&mut cluster);
+        let mut expected = Vec::new();
+        for n in 0..200 {
+            if n == 60 {
+                cluster.begin_move(PARTITION, &[2]);
+            }
+            cluster.write("a", &n.to_string()).unwrap();
+            expected.push(format!("a={n}"));
+        }
+        cluster.finish_move(PARTITION);
+        assert!(cluster.snapshots > 0);
+        follow(&mut cluster, &mut cursor).is_ok_and(|events| lines(&events) == expected)
+    });
+}
+
+#[test]
+fn a_cursor_crosses_splits_whose_children_have_moved_apart() {
+    catches(Mutation::FeedIgnoresSplit, |mutation| {
+        let mut cluster = Cluster::filled(&[1, 2, 3], mutation);
+        let mut cursor = head(&mut cluster);
+        let a = Slot::of(b"a");
+        let only_a = FeedCursor::new(&(a..=a), cursor.position(a).unwrap());
+        for round in ["1", "2", "3"] {
+            cluster.write("a", round).unwrap();
+            cluster.write("b", round).unwrap();
+            if round != "3" {
+                cluster.split();
+                cluster.run(2000);
+                cluster.drop_parent();
+            }
+        }
+        cluster.move_to(cluster.layout.partition_of(KEYSPACE, a).unwrap(), &[4, 5, 6]);
+        let Ok(mut events) = follow(&mut cluster, &mut cursor) else { return false };
+        events.sort_by_key(|event| event.key.clone());
+        lines(&events) == ["a=1", "a=2", "a=3", "b=1", "b=2", "b=3"]
+            && yields(&mut cluster, &only_a, &["a=1", "a=2", "a=3"])
+    });
+}
+
+#[test]
+fn history_is_bounded_and_an_old_cursor_is_refused() {
+    catches(Mutation::IgnoresHistoryFloor, |mutation| {
+        let mut cluster = Cluster::new(&[1, 2, 3], mutation);
+        cluster.limits.history_bytes = 5 << 10;
+        let mut old = FeedCursor::new(&Slot::ALL, Hlc(0));
+        cluster.fill("1");
+        assert_eq!(follow(&mut cluster, &mut old.clone()).map(|events| events.len()), Ok(20));
+        let recent = head(&mut cluster);
+        cluster.write("a", "1").unwrap();
+        cluster.run(6000);
+        for id in 1..=3 {
+            let (first, last) = Slot::ALL.into_inner();
+            let with_floor = cluster.host(id).store.live(KEYSPACE.history(), first, last);
+            assert_eq!(with_floor, 6);
+        }
+        assert!(yields(&mut cluster, &recent, &["a=1"]));
+        follow(&mut cluster, &mut old) == Err(Error::Compacted)
+    });
+}
