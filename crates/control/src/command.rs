@@ -4,14 +4,18 @@ mod keyspaces;
 mod nodes;
 mod recover;
 mod regions;
+mod restore;
+mod settings;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_core::format::{COLLECTIONS_LEVEL, FEED_LEVEL};
 use kvorum_core::{NodeId, Outcome};
 
 pub use self::keyspaces::KeyspaceSpec;
+pub use self::restore::{Restore, RestoredKeyspace, staged};
 use crate::draft::{Draft, refuse};
 use crate::lifecycle;
 use crate::metadata::{Metadata, NodeInfo};
@@ -51,6 +55,22 @@ pub enum Command {
     Upgrade,
     /// Raises the feature level to that of collections, scripts and pub/sub.
     EnableCollections,
+    /// Raises the feature level to that of the change feed. The next four commands do so too.
+    EnableFeed,
+    /// Changes an entry of [`Metadata::settings`].
+    Set {
+        /// Its name.
+        name: String,
+        /// Its value; empty to remove it.
+        value: String,
+    },
+    /// Moves [`Metadata::last_backup_ms`] forward.
+    RecordBackup(u64),
+    /// Creates the staging keyspace for a restore under this name, with its settings reduced to what
+    /// the cluster can do. [`staged`] finds it.
+    Stage(String, KeyspaceSpec),
+    /// Gives staging keyspaces their final names. A repeat changes nothing.
+    Publish(Restore),
     /// Replaces [`Metadata::access`] if it is unchanged; [`Plan::metadata`] shows the outcome.
     SetAccess {
         /// The value that was edited.
@@ -60,6 +80,23 @@ pub enum Command {
     },
     /// Continues with the reachable nodes after the loss of a majority. It needs no quorum.
     Recover,
+}
+
+impl Command {
+    /// The feature level that it raises, and the features of that level.
+    const fn needs_level(&self) -> Option<(u16, &'static str)> {
+        match self {
+            Command::EnableCollections => {
+                Some((COLLECTIONS_LEVEL, "collections, scripts and pub/sub"))
+            }
+            Command::EnableFeed
+            | Command::Set { .. }
+            | Command::RecordBackup(_)
+            | Command::Stage(..)
+            | Command::Publish(_) => Some((FEED_LEVEL, "watch and backup")),
+            _ => None,
+        }
+    }
 }
 
 /// Plans a command.
@@ -84,6 +121,9 @@ pub fn apply(
         Command::Join(..)
             | Command::Upgrade
             | Command::EnableCollections
+            | Command::EnableFeed
+            | Command::Set { .. }
+            | Command::RecordBackup(_)
             | Command::SetAccess { .. }
     );
     if places && *command != Command::Recover {
@@ -91,8 +131,11 @@ pub fn apply(
         lifecycle::raise_replication(&mut draft, policy);
         lifecycle::adopt_reports(&mut draft, view);
     }
+    if let Some((level, features)) = command.needs_level() {
+        nodes::enable(&mut draft, view, level, features)?;
+    }
     match command {
-        Command::Read | Command::Rebalance => {}
+        Command::Read | Command::Rebalance | Command::EnableCollections | Command::EnableFeed => {}
         Command::Join(id, info) => node = Some(nodes::join(&mut draft, view, *id, info)?),
         Command::Drain(id) => nodes::drain(&mut draft, view, *id)?,
         Command::Undrain(id) => nodes::undrain(&mut draft, *id)?,
@@ -104,7 +147,10 @@ pub fn apply(
         Command::SplitKeyspace(name, count) => keyspaces::split(&mut draft, view, name, *count)?,
         Command::DropKeyspace(name) => keyspaces::remove(&mut draft, name)?,
         Command::Upgrade => nodes::upgrade(&mut draft, view)?,
-        Command::EnableCollections => nodes::enable_collections(&mut draft, view)?,
+        Command::Set { name, value } => settings::set(&mut draft, name, value)?,
+        Command::RecordBackup(time_ms) => settings::record_backup(&mut draft, *time_ms),
+        Command::Stage(name, spec) => restore::stage(&mut draft, view, name, spec)?,
+        Command::Publish(restore) => restore::publish(&mut draft, restore)?,
         Command::SetAccess { expected, new } => {
             if metadata.access == *expected {
                 draft.metadata.access = new.clone();

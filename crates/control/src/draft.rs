@@ -193,6 +193,7 @@ impl Draft {
     pub(crate) fn peak_bytes(&self) -> u64 {
         let mut fixed = BytesMut::new();
         self.metadata.nodes.put(&mut fixed);
+        self.metadata.settings.put(&mut fixed);
         self.layout.keyspaces.put(&mut fixed);
         self.metadata.regions().names.put(&mut fixed);
         self.layout.placements.values().for_each(|placement| placement.regions.put(&mut fixed));

@@ -25,7 +25,7 @@ mod split;
 mod summary;
 mod view;
 
-pub use command::{Command, KeyspaceSpec, apply};
+pub use command::{Command, KeyspaceSpec, Restore, RestoredKeyspace, apply, staged};
 pub use metadata::{METADATA_KEY, Metadata, NodeInfo, NodeRecord, NodeState};
 pub use plan::{Loss, Plan, PlannedMove};
 pub use policy::Policy;

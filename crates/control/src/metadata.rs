@@ -13,6 +13,9 @@ use crate::codec::{Codec, enum_codec, struct_codec};
 /// The key of the metadata in its Raft group, and of each node's local copy.
 pub const METADATA_KEY: &[u8] = b"metadata";
 
+/// The setting behind [`Metadata::last_backup_ms`].
+pub(crate) const LAST_BACKUP: &str = "last-backup-ms";
+
 /// The position of the recovery epoch in a version.
 pub(crate) const EPOCH_SHIFT: u32 = 40;
 
@@ -43,6 +46,8 @@ pub struct Metadata {
     pub survivors: Vec<(NodeId, u128)>,
     /// Users, roles and revocations, in the encoding of the auth crate.
     pub access: Bytes,
+    /// Cluster-wide values by name. A release ignores the names that it does not know.
+    pub settings: BTreeMap<String, String>,
 }
 
 /// A node of the cluster.
@@ -136,6 +141,7 @@ impl Metadata {
             next_placement,
             survivors: Vec::new(),
             access: Bytes::new(),
+            settings: BTreeMap::new(),
         }
     }
 
@@ -151,15 +157,25 @@ impl Metadata {
         self.version() >> EPOCH_SHIFT
     }
 
-    /// The stored form: version 1, unless regions need version 2.
+    /// The time up to which the newest backup holds every write, in milliseconds since 1970.
+    #[must_use]
+    pub fn last_backup_ms(&self) -> Option<u64> {
+        self.settings.get(LAST_BACKUP)?.parse().ok()
+    }
+
+    /// The stored form: version 1, unless regions need version 2 or settings version 3.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         let section = self.region_section();
-        out.put_u8(if section.is_some() { format::METADATA.current } else { 1 });
+        let version = if self.settings.is_empty() { 1 + u8::from(section.is_some()) } else { 3 };
+        out.put_u8(version);
         self.put(&mut out);
-        if let Some(section) = section {
-            section.put(&mut out);
+        if version > 1 {
+            section.unwrap_or_default().put(&mut out);
+        }
+        if version > 2 {
+            self.settings.put(&mut out);
         }
         out.freeze()
     }
@@ -174,6 +190,9 @@ impl Metadata {
         if version > 1 {
             let section = RegionSection::get(&mut bytes)?;
             metadata.restore_regions(section).ok_or(DecodeError("inconsistent regions"))?;
+        }
+        if version > 2 {
+            metadata.settings = Codec::get(&mut bytes)?;
         }
         if bytes.is_empty() { Ok(metadata) } else { Err(DecodeError("trailing bytes")) }
     }
@@ -255,6 +274,7 @@ impl Metadata {
 }
 
 /// What version 2 appends to version 1.
+#[derive(Default)]
 struct RegionSection {
     nodes: BTreeMap<NodeId, String>,
     placements: BTreeMap<u16, RegionPolicy>,
@@ -262,7 +282,7 @@ struct RegionSection {
 
 struct_codec!(RegionSection: nodes, placements);
 struct_codec!(Metadata: cluster_id, feature_level, layout, nodes, targets, splits, successors,
-    default_replication, next_keyspace, next_placement, survivors, access);
+    default_replication, next_keyspace, next_placement, survivors, access; settings);
 struct_codec!(NodeRecord: state, info);
 struct_codec!(NodeInfo: name, address, zone, weight, log_id, feature_levels; region);
 enum_codec!(NodeState: Joining = 0, Active = 1, Draining = 2, Evicted = 3, Removing = 4, Removed = 5);

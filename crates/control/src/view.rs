@@ -37,6 +37,8 @@ pub struct NodeReport {
     pub cross_slot: Vec<(KeyspaceId, u64)>,
     /// Its replicas.
     pub replicas: BTreeMap<PartitionId, ReplicaReport>,
+    /// Whether it encrypts its data at rest.
+    pub encrypted: bool,
 }
 
 /// The state of one replica.
@@ -90,6 +92,7 @@ impl NodeReport {
         let mut out = BytesMut::new();
         self.put(&mut out);
         self.info.region.put(&mut out);
+        self.encrypted.put(&mut out);
         out.freeze()
     }
 
@@ -99,6 +102,10 @@ impl NodeReport {
         // Releases before feature level 2 end here.
         if !bytes.is_empty() {
             report.info.region = String::get(&mut bytes)?;
+        }
+        // Those before feature level 4 end here.
+        if !bytes.is_empty() {
+            report.encrypted = bool::get(&mut bytes)?;
         }
         Ok(report)
     }
@@ -120,5 +127,5 @@ impl NodeReport {
 }
 
 struct_codec!(NodeReport: version, info, unreachable, used_bytes, free_bytes, max_commit_bytes,
-    cross_slot, replicas);
+    cross_slot, replicas; encrypted);
 struct_codec!(ReplicaReport: progress, rebuilding, leads, keys, bytes, load);

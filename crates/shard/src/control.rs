@@ -89,7 +89,7 @@ impl Control {
             policy: options.policy,
             copy: LocalCopy::new(me, metadata, options.bootstrap),
             exchange: Exchange::default(),
-            reporter: Reporter::new(options.info),
+            reporter: Reporter::new(options.info, options.encrypted),
             updates: Updates::default(),
             loss: if options.data_lost { DataLoss::Unconfirmed } else { DataLoss::None },
             leading: None,

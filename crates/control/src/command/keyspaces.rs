@@ -15,7 +15,7 @@ use crate::view::ClusterView;
 
 const MAX_NAME: usize = 64;
 const MAX_DATABASE: u16 = 15;
-const MAX_REPLICATION: u8 = 7;
+pub(super) const MAX_REPLICATION: u8 = 7;
 /// The most Raft groups of one keyspace, unless the size of the cluster calls for more.
 const MAX_STRONG_PARTITIONS: u16 = 256;
 
@@ -62,6 +62,20 @@ pub(super) fn create(
         draft.note(format!("keyspace {name} already exists"));
         return Ok(());
     }
+    add(draft, view, name, spec)?;
+    let (Keyspace { mode, .. }, replication, count) = find(draft, name)?;
+    let partitions = counted(count.into(), "partition");
+    draft.note(format!("keyspace {name}: {mode}, replication factor {replication}, {partitions}"));
+    Ok(())
+}
+
+/// Creates a keyspace under a name that is free.
+pub(super) fn add(
+    draft: &mut Draft,
+    view: &ClusterView,
+    name: &str,
+    spec: &KeyspaceSpec,
+) -> Outcome<()> {
     let mode = spec.mode.unwrap_or(Mode::Strong);
     let count = spec.partitions.unwrap_or(match mode {
         Mode::Strong => 1,
@@ -92,8 +106,6 @@ pub(super) fn create(
     let keyspace = with_settings(&defaults, spec);
     check_settings(draft, &keyspace)?;
     draft.layout.keyspaces.push(keyspace);
-    let partitions = counted(count.into(), "partition");
-    draft.note(format!("keyspace {name}: {mode}, replication factor {replication}, {partitions}"));
     Ok(())
 }
 
@@ -120,7 +132,7 @@ pub(super) fn alter(
     name: &str,
     spec: &KeyspaceSpec,
 ) -> Outcome<()> {
-    let (old, replication, partitions) = find(draft, name)?;
+    let (old, replication, partitions) = find_published(draft, name)?;
     if let Some(mode) = spec.mode.filter(|mode| *mode != old.mode) {
         refuse!(
             "the mode of keyspace {name} cannot be altered; run `kvorum keyspace create NAME \
@@ -134,7 +146,7 @@ pub(super) fn alter(
         );
     }
     let new = with_settings(&old, spec);
-    if old.id == KeyspaceId::DEFAULT && new.database != old.database {
+    if old.is_default() && new.database != old.database {
         refuse!("keyspace {name} is always database 0");
     }
     check_settings(draft, &new)?;
@@ -157,13 +169,18 @@ pub(super) fn alter(
             leaders::spread(draft, old.placement);
         }
     }
-    draft.layout.keyspaces.retain(|keyspace| keyspace.id != old.id);
-    draft.layout.keyspaces.push(new);
+    update(draft, new);
     Ok(())
 }
 
+/// Replaces the keyspace of the same id.
+pub(super) fn update(draft: &mut Draft, new: Keyspace) {
+    draft.layout.keyspaces.retain(|keyspace| keyspace.id != new.id);
+    draft.layout.keyspaces.push(new);
+}
+
 pub(super) fn split(draft: &mut Draft, view: &ClusterView, name: &str, count: u16) -> Outcome<()> {
-    let (keyspace, _, partitions) = find(draft, name)?;
+    let (keyspace, _, partitions) = find_published(draft, name)?;
     let has = counted(partitions.into(), "partition");
     if count == partitions {
         draft.note(format!("keyspace {name} already has {has}"));
@@ -198,10 +215,17 @@ pub(super) fn split(draft: &mut Draft, view: &ClusterView, name: &str, count: u1
 }
 
 pub(super) fn remove(draft: &mut Draft, name: &str) -> Outcome<()> {
-    let (Keyspace { id, placement, .. }, ..) = find(draft, name)?;
-    if id == KeyspaceId::DEFAULT {
+    let (keyspace, ..) = find(draft, name)?;
+    if keyspace.is_default() {
         refuse!("keyspace {name} cannot be dropped; FLUSHDB deletes its keys");
     }
+    delete(draft, &keyspace);
+    draft.note(format!("keyspace {name} and all its keys are deleted; this cannot be undone"));
+    Ok(())
+}
+
+/// Takes a keyspace out of the layout, with its placement unless that is shared.
+pub(super) fn delete(draft: &mut Draft, &Keyspace { id, placement, .. }: &Keyspace) {
     draft.layout.keyspaces.retain(|keyspace| keyspace.id != id);
     if draft.layout.keyspaces.iter().all(|keyspace| keyspace.placement != placement) {
         draft.metadata.splits.remove(&placement);
@@ -210,16 +234,23 @@ pub(super) fn remove(draft: &mut Draft, name: &str) -> Outcome<()> {
             draft.layout.placements.remove(&parent);
         }
     }
-    draft.note(format!("keyspace {name} and all its keys are deleted; this cannot be undone"));
-    Ok(())
 }
 
 /// A user's keyspace, with its replication factor and its number of partitions.
-fn find(draft: &Draft, name: &str) -> Outcome<(Keyspace, u8, u16)> {
+pub(super) fn find(draft: &Draft, name: &str) -> Outcome<(Keyspace, u8, u16)> {
     let found = draft.keyspaces().find(|(keyspace, _)| keyspace.name == name);
     let (keyspace, placement) = found.ok_or_else(|| Error::NoKeyspace(name.to_owned()))?;
     let partitions = u16::try_from(placement.partitions.len()).unwrap_or(u16::MAX);
     Ok((keyspace.clone(), placement.replication, partitions))
+}
+
+/// A restore relies on the partitions of its staging keyspace, and on nobody selecting it.
+fn find_published(draft: &Draft, name: &str) -> Outcome<(Keyspace, u8, u16)> {
+    let found = find(draft, name)?;
+    if found.0.is_staging() {
+        refuse!("keyspace {name} belongs to a restore; it can only be dropped");
+    }
+    Ok(found)
 }
 
 fn policy_of(draft: &Draft, keyspace: &Keyspace) -> RegionPolicy {
@@ -245,11 +276,11 @@ fn note_shared_placement(draft: &mut Draft, keyspace: &Keyspace) {
     }
 }
 
-fn usable_nodes(draft: &Draft) -> usize {
+pub(super) fn usable_nodes(draft: &Draft) -> usize {
     draft.metadata.nodes_in(&[NodeState::Joining, NodeState::Active]).count()
 }
 
-fn check_name(name: &str) -> Outcome<()> {
+pub(super) fn check_name(name: &str) -> Outcome<()> {
     if name.len() > MAX_NAME
         || !name.starts_with(|first: char| first.is_ascii_alphanumeric())
         || !name.chars().all(|one| one.is_ascii_alphanumeric() || "_-.".contains(one))
@@ -270,13 +301,17 @@ fn check_placement_ids(draft: &Draft) -> Outcome<()> {
     Ok(())
 }
 
-fn check_partitions(draft: &Draft, mode: Mode, count: u16) -> Outcome<()> {
-    let max = match mode {
+pub(super) fn max_partitions(draft: &Draft, mode: Mode) -> u16 {
+    match mode {
         Mode::Strong => {
             recommended_partitions(mode, usable_nodes(draft)).max(MAX_STRONG_PARTITIONS)
         }
         Mode::Eventual => MAX_PARTITIONS,
-    };
+    }
+}
+
+fn check_partitions(draft: &Draft, mode: Mode, count: u16) -> Outcome<()> {
+    let max = max_partitions(draft, mode);
     if !count.is_power_of_two() || count > max {
         refuse!("the number of partitions must be a power of two from 1 to {max}, not {count}");
     }
@@ -300,7 +335,7 @@ fn check_replication(draft: &mut Draft, mode: Mode, asked: u8) -> Outcome<()> {
     Ok(())
 }
 
-fn check_settings(draft: &Draft, keyspace: &Keyspace) -> Outcome<()> {
+pub(super) fn check_settings(draft: &Draft, keyspace: &Keyspace) -> Outcome<()> {
     let Keyspace { read, write, .. } = keyspace;
     match keyspace.mode {
         Mode::Eventual if read.is_of_reads() || write.is_of_reads() => {

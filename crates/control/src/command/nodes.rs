@@ -1,6 +1,5 @@
 //! Commands on nodes.
 
-use kvorum_core::format::COLLECTIONS_LEVEL;
 use kvorum_core::{NodeId, Outcome, PartitionId};
 
 use crate::draft::{Draft, refuse};
@@ -156,12 +155,14 @@ pub(super) fn upgrade(draft: &mut Draft, view: &ClusterView) -> Outcome<()> {
     Ok(())
 }
 
-pub(super) fn enable_collections(draft: &mut Draft, view: &ClusterView) -> Outcome<()> {
-    if let Err(node) = raise_level(draft, view, COLLECTIONS_LEVEL) {
-        refuse!(
-            "node {node} is not known to support collections, scripts and pub/sub; start, upgrade \
-             or remove it"
-        );
+pub(super) fn enable(
+    draft: &mut Draft,
+    view: &ClusterView,
+    level: u16,
+    features: &str,
+) -> Outcome<()> {
+    if let Err(node) = raise_level(draft, view, level) {
+        refuse!("node {node} is not known to support {features}; start, upgrade or remove it");
     }
     Ok(())
 }

@@ -30,8 +30,11 @@ fn truncated_or_newer_metadata_is_refused_and_no_damage_panics() {
 }
 
 #[test]
-fn a_report_may_end_with_the_fields_of_a_later_release() {
-    let report = &Cluster::new(3, 16).view().reports[&id(1)];
+fn a_report_of_an_earlier_or_later_release_is_read() {
+    let report = Cluster::new(3, 16).view().reports[&id(1)].as_ref().clone();
+    let encoded = NodeReport { encrypted: true, ..report.clone() }.encode();
+    assert!(NodeReport::decode(encoded.clone()).unwrap().encrypted);
+    assert_eq!(NodeReport::decode(encoded.slice(..encoded.len() - 1)).unwrap(), report);
     let extended = [&report.encode()[..], b"more"].concat();
-    assert_eq!(NodeReport::decode(extended.into()).unwrap(), **report);
+    assert_eq!(NodeReport::decode(extended.into()).unwrap(), report);
 }

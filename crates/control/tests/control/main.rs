@@ -8,3 +8,4 @@ mod placement;
 mod reconciler;
 mod recovery;
 mod regions;
+mod restore;

@@ -33,9 +33,9 @@ pub(super) struct Reporter {
 }
 
 impl Reporter {
-    pub(super) fn new(info: NodeInfo) -> Reporter {
+    pub(super) fn new(info: NodeInfo, encrypted: bool) -> Reporter {
         Reporter {
-            last: Arc::new(NodeReport { info, ..NodeReport::default() }),
+            last: Arc::new(NodeReport { info, encrypted, ..NodeReport::default() }),
             ..Reporter::default()
         }
     }

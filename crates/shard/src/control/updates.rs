@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_control::{Command, METADATA_KEY, Metadata, Plan};
+use kvorum_control::{Command, METADATA_KEY, Metadata, Plan, Restore};
 use kvorum_core::{
     Action, Compare, Condition, Consistency, Error, Executed, Expiry, Identity, KeyspaceId, Mono,
     Op, Outcome, Reply, Request, Step, Txn, Want, limits,
@@ -223,9 +223,12 @@ impl Updates {
 
 const fn weight(update: &Update) -> usize {
     match update {
-        Update::Admin { command: Command::SetAccess { expected, new }, .. } => {
-            OVERHEAD + expected.len() + new.len()
-        }
+        Update::Admin {
+            command:
+                Command::SetAccess { expected, new }
+                | Command::Publish(Restore { access: Some((expected, new)), .. }),
+            ..
+        } => OVERHEAD + expected.len() + new.len(),
         _ => OVERHEAD,
     }
 }

@@ -21,7 +21,13 @@ fn cluster(broken: Option<Mutation>) -> World {
         let clock = HybridClock::new(Writer::new(options.me, 1), Hlc::default());
         let metadata = Arc::new(Metadata::genesis(&bootstrap));
         let info = NodeInfo { weight: 1, ..NodeInfo::default() };
-        let control = ControlOptions { info, policy: Policy::SERVER, bootstrap, data_lost: false };
+        let control = ControlOptions {
+            info,
+            policy: Policy::SERVER,
+            bootstrap,
+            data_lost: false,
+            encrypted: false,
+        };
         node.shard = Shard::with_control(options, control, metadata, clock);
     }
     for a in 1..=4 {

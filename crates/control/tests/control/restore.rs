@@ -1,0 +1,183 @@
+//! Settings, staging keyspaces and their publication.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use kvorum_control::{Command, KeyspaceSpec, Metadata, Restore, RestoredKeyspace, staged};
+use kvorum_core::format::FEED_LEVEL;
+use kvorum_core::{Consistency, Keyspace, KeyspaceId, Mode};
+use proptest::prelude::*;
+
+use crate::cluster::{Cluster, spec};
+
+fn upgraded(nodes: u32) -> Cluster {
+    let mut cluster = Cluster::new(nodes, 1);
+    (1..=nodes).for_each(|node| cluster.node(node).info.feature_levels = (1, FEED_LEVEL));
+    cluster.settle();
+    cluster
+}
+
+fn set(name: &str, value: &str) -> Command {
+    Command::Set { name: name.into(), value: value.into() }
+}
+
+/// Stages a keyspace, and returns it with the notes.
+fn stage(cluster: &mut Cluster, name: &str, spec: KeyspaceSpec) -> (RestoredKeyspace, String) {
+    let database = spec.database.flatten();
+    let plan = cluster.run(&Command::Stage(name.into(), spec));
+    let staging = staged(&plan.metadata).unwrap().name.clone();
+    (RestoredKeyspace { staging, name: name.into(), database }, plan.notes.join("\n"))
+}
+
+fn publish(keyspaces: &[RestoredKeyspace], drop_replaced: bool) -> Command {
+    Command::Publish(Restore { keyspaces: keyspaces.to_vec(), drop_replaced, access: None })
+}
+
+fn named(cluster: &Cluster, name: &str) -> Keyspace {
+    cluster.metadata.layout.keyspace_named(name).unwrap().clone()
+}
+
+#[test]
+fn nothing_of_the_feed_level_is_accepted_while_a_node_is_older() {
+    let mut cluster = upgraded(3);
+    cluster.node(2).info.feature_levels = (1, FEED_LEVEL - 1);
+    let stage = Command::Stage("a".into(), KeyspaceSpec::default());
+    for command in [Command::EnableFeed, set("a", "b"), Command::RecordBackup(1), stage] {
+        cluster.refuses(&command, "node 2 is not known to support watch and backup");
+    }
+    cluster.node(2).info.feature_levels = (1, FEED_LEVEL);
+    assert_eq!(cluster.run(&Command::EnableFeed).metadata.feature_level, FEED_LEVEL);
+}
+
+#[test]
+fn only_settings_need_version_3_and_the_last_backup_never_goes_back() {
+    let mut cluster = upgraded(3);
+    for (command, version) in [(set("a", "b"), 3), (set("a", ""), 1), (Command::RecordBackup(9), 3)]
+    {
+        let metadata = cluster.run(&command).metadata;
+        let encoded = metadata.encode();
+        assert_eq!(encoded[0], version);
+        assert!(Metadata::decode(encoded.slice(..encoded.len() - 1)).is_err());
+        assert_eq!(Metadata::decode(encoded).unwrap(), *metadata);
+    }
+    assert_eq!(cluster.run(&Command::RecordBackup(8)).metadata.last_backup_ms(), Some(9));
+    assert_eq!(cluster.run(&Command::RecordBackup(10)).metadata.last_backup_ms(), Some(10));
+    cluster.refuses(&set("a", &"b".repeat(257)), "256 bytes");
+}
+
+#[test]
+fn a_definition_is_reduced_to_the_cluster() {
+    let mut cluster = upgraded(1);
+    let wanted = KeyspaceSpec {
+        regions: Some([("eu".into(), 3), ("us".into(), 2)].into()),
+        read: Some(Consistency::LocalQuorum),
+        ..spec(Mode::Eventual, 5, 16)
+    };
+    let (restored, notes) = stage(&mut cluster, "a", wanted);
+    assert!(notes.contains("loses its regions") && notes.contains("1 instead of 5"), "{notes}");
+    assert_eq!(named(&cluster, &restored.staging).read, Consistency::Quorum);
+    let wanted =
+        KeyspaceSpec { leader_region: Some(Some("eu".into())), ..spec(Mode::Strong, 1, 512) };
+    let (restored, notes) = stage(&mut cluster, "b", wanted);
+    assert!(notes.contains("loses its leader region"), "{notes}");
+    assert_eq!(cluster.sets(&restored.staging).len(), 256);
+}
+
+#[test]
+fn a_replacement_has_no_fewer_replicas_than_its_predecessor() {
+    let mut cluster = upgraded(3);
+    for (name, replicas, note) in [("default", 3, "keeps"), ("new", 1, "below the cluster's")] {
+        let (restored, notes) = stage(&mut cluster, name, spec(Mode::Strong, 1, 1));
+        assert_eq!(cluster.sets(&restored.staging)[0].len(), replicas);
+        assert!(notes.contains(note), "{notes}");
+    }
+}
+
+#[test]
+fn a_restored_default_has_a_new_id_and_the_old_rules() {
+    let mut cluster = upgraded(3);
+    let (restored, _) = stage(&mut cluster, "default", spec(Mode::Eventual, 3, 16));
+    let database = KeyspaceSpec { database: Some(Some(5)), ..KeyspaceSpec::default() };
+    let staging = || restored.staging.clone();
+    cluster.refuses(&Command::AlterKeyspace(staging(), database.clone()), "belongs to a restore");
+    cluster.refuses(&Command::SplitKeyspace(staging(), 32), "belongs to a restore");
+    cluster.run(&publish(std::slice::from_ref(&restored), false));
+    let default = named(&cluster, "default");
+    assert_eq!(
+        (default.id, default.mode, default.database),
+        (KeyspaceId(2), Mode::Eventual, Some(0))
+    );
+    cluster.refuses(&Command::DropKeyspace("default".into()), "cannot be dropped");
+    cluster.refuses(&Command::AlterKeyspace("default".into(), database), "always database 0");
+    assert!(named(&cluster, &restored.retired()).is_retired());
+    cluster.run(&Command::DropKeyspace(restored.retired()));
+    assert!(cluster.metadata.layout.placement(0).is_none());
+    cluster.join();
+    cluster.settle();
+    assert!(cluster.count("default", 4) > 0);
+}
+
+#[test]
+fn a_publication_with_any_fault_changes_nothing() {
+    let mut cluster = upgraded(3);
+    let (good, _) = stage(&mut cluster, "a", KeyspaceSpec::default());
+    let (other, _) = stage(&mut cluster, "b", KeyspaceSpec::default());
+    let version = cluster.metadata.version();
+    for (bad, reason) in [
+        (RestoredKeyspace { name: "a".into(), ..other.clone() }, "restored twice"),
+        (RestoredKeyspace { name: "_restore.9".into(), ..other.clone() }, "a keyspace name has"),
+        (RestoredKeyspace { staging: "default".into(), ..other.clone() }, "not a staging"),
+        (RestoredKeyspace { staging: good.staging.clone(), ..other.clone() }, "no keyspace"),
+        (RestoredKeyspace { database: Some(16), ..other }, "between 0 and 15"),
+    ] {
+        cluster.refuses(&publish(&[good.clone(), bad], true), reason);
+    }
+    let with_users = |expected| {
+        let access = Some((Bytes::from_static(expected), Bytes::from_static(b"new")));
+        Command::Publish(Restore { keyspaces: vec![good.clone()], drop_replaced: true, access })
+    };
+    cluster.refuses(&with_users(b"stale"), "users were changed");
+    assert_eq!(cluster.metadata.version(), version);
+    assert_eq!(cluster.run(&with_users(b"")).metadata.access, "new");
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
+    #[test]
+    fn restores_keep_names_and_databases_unique_and_can_be_repeated(
+        restores in prop::collection::vec(
+            (prop::collection::btree_map(0..4_usize, prop::option::of(0..3_u16), 1..4), any::<bool>()),
+            1..5,
+        ),
+    ) {
+        let mut cluster = upgraded(3);
+        for (wanted, drop_replaced) in restores {
+            let stage = |(name, database): (usize, Option<u16>)| {
+                let spec = KeyspaceSpec { database: Some(database), ..KeyspaceSpec::default() };
+                stage(&mut cluster, ["a", "b", "c", "default"][name], spec).0
+            };
+            let restored: Vec<_> = wanted.into_iter().map(stage).collect();
+            let before = cluster.metadata.layout.clone();
+            let command = publish(&restored, drop_replaced);
+            let after = cluster.run(&command).metadata;
+            prop_assert_eq!(cluster.run(&command).metadata.version(), after.version());
+            for one in &restored {
+                let (old, new) = (before.keyspace_named(&one.name), named(&cluster, &one.name));
+                prop_assert_eq!(new.id, before.keyspace_named(&one.staging).unwrap().id);
+                let retired = after.layout.keyspace_named(&one.retired()).map(|one| one.id);
+                prop_assert_eq!(retired, old.filter(|_| !drop_replaced).map(|old| old.id));
+                match old.and_then(|old| old.database) {
+                    Some(number) => prop_assert_eq!(new.database, Some(number)),
+                    None => prop_assert!(one.database.is_none_or(|n| after.layout.database(n).is_some())),
+                }
+            }
+            let all = after.layout.keyspaces();
+            let names: BTreeSet<_> = all.iter().map(|one| &one.name).collect();
+            let numbers: Vec<_> = all.iter().filter_map(|one| one.database).collect();
+            prop_assert_eq!(names.len(), all.len());
+            prop_assert_eq!(BTreeSet::from_iter(&numbers).len(), numbers.len());
+            prop_assert!(named(&cluster, "default").is_default());
+        }
+    }
+}
