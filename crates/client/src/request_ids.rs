@@ -38,9 +38,11 @@ impl RequestIds {
     /// An id for a new write; none if the keyspace rejects request ids, or without a source of
     /// randomness.
     pub(crate) fn take(&self) -> Option<RequestId<'_>> {
-        if self.are_refused() {
-            return None;
-        }
+        if self.are_refused() { None } else { self.take_always() }
+    }
+
+    /// An id for a write that does not go to the client's keyspace.
+    pub(crate) fn take_always(&self) -> Option<RequestId<'_>> {
         let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
         let mut session = idle.or_else(Session::new)?;
         let seq = session.next;
