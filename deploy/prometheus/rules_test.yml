@@ -288,3 +288,25 @@ tests:
               action: "Check the logs, disks and links of their source and target nodes. See docs/alerts.md."
       - eval_time: 16m
         alertname: KvorumMovesStalled
+
+  - name: a backup alerts from 26 hours of age until the next, and none before the first
+    interval: 5m
+    input_series:
+      - series: kvorum_last_backup_timestamp_seconds{instance="a"}
+        values: "0x335 100800x335 201600x5"
+      - series: kvorum_last_backup_timestamp_seconds{instance="lagging"}
+        values: "0x680"
+    alert_rule_test:
+      - eval_time: 27h
+        alertname: KvorumBackupOld
+      - eval_time: 53h
+        alertname: KvorumBackupOld
+      - eval_time: 55h
+        alertname: KvorumBackupOld
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: "The last backup is more than 26 hours old"
+              action: "Check the log of the job that runs `kvorum backup create`. See docs/alerts.md."
+      - eval_time: 56h10m
+        alertname: KvorumBackupOld

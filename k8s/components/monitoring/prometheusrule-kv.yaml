@@ -91,6 +91,14 @@ spec:
           annotations:
             summary: "Partition moves have made no progress for over 10 minutes"
             action: "Check the logs, disks and links of their source and target nodes. See docs/alerts.md."
+        - alert: KvorumBackupOld
+          expr: time() - (max(kvorum_last_backup_timestamp_seconds) > 0) > 26 * 3600
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: "The last backup is more than 26 hours old"
+            action: "Check the log of the job that runs `kvorum backup create`. See docs/alerts.md."
         - alert: KvorumGatewayGone
           expr: up{job="kvorum-gateway"} == 0
           for: 30s

@@ -1,4 +1,4 @@
-//! Gauges of the metadata group and of replica moves. Every node exports the cluster-wide values.
+//! Gauges of the metadata and of replica moves. Every node exports the cluster-wide values.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -34,6 +34,10 @@ impl MoveGauges {
             "Whether a reachable node leads the metadata group"
         );
         describe_gauge!("kvorum_feature_level", "The feature level of the cluster");
+        describe_gauge!(
+            "kvorum_last_backup_timestamp_seconds",
+            "Unix time up to which the newest backup holds every write; 0 before the first"
+        );
         MoveGauges { furthest: BTreeMap::new(), progressed: Mono::default() }
     }
 
@@ -55,6 +59,8 @@ impl MoveGauges {
         gauge!("kvorum_metadata_has_leader")
             .set(u8::from(view.leader(PartitionId::METADATA).is_some()));
         gauge!("kvorum_feature_level").set(metadata.feature_level);
+        gauge!("kvorum_last_backup_timestamp_seconds")
+            .set(Duration::from_millis(metadata.last_backup_ms().unwrap_or_default()));
     }
 
     fn stalled(&mut self, moves: &[MoveStatus], now: Mono) -> Duration {
