@@ -12,6 +12,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 use v1::admin_client::AdminClient;
+use v1::backup_client::BackupClient;
 use v1::cluster_client::ClusterClient;
 use v1::kv_client::KvClient;
 
@@ -75,6 +76,10 @@ impl Attempt {
         ClusterClient::new(self.authorized()).max_decoding_message_size(MAX_ANSWER_BYTES)
     }
 
+    pub(crate) fn backup(&self) -> BackupClient<Authorized> {
+        BackupClient::new(self.authorized()).max_decoding_message_size(MAX_ANSWER_BYTES)
+    }
+
     fn authorized(&self) -> Authorized {
         InterceptedService::new(self.channel.clone(), self.authorization.clone())
     }
@@ -121,6 +126,11 @@ impl Client {
     /// The level of its requests; `None` for the keyspace's default.
     pub(crate) fn level(&self) -> Option<kvorum_core::Consistency> {
         self.locality.level(self.shared.options.consistency)
+    }
+
+    /// Its connections.
+    pub(crate) fn endpoints(&self) -> &Endpoints {
+        &self.shared.endpoints
     }
 
     /// The allocator of request ids.
@@ -356,7 +366,8 @@ impl Client {
         Err(Error::timeout(Effect::Reads).after(doubt))
     }
 
-    async fn attempt<T, F>(
+    /// One attempt at one endpoint, which is avoided for a while if it is at fault.
+    pub(crate) async fn attempt<T, F>(
         &self,
         effect: Effect,
         choice: &Choice,
@@ -435,6 +446,6 @@ impl Client {
 }
 
 /// A random number for jitter; without a source of randomness there is simply less of it.
-fn random() -> u64 {
+pub(crate) fn random() -> u64 {
     getrandom::u64().unwrap_or_default()
 }

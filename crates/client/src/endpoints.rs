@@ -1,8 +1,8 @@
 //! Endpoint selection: load balancing and failover over the configured nodes.
 
 use std::io;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use hyper_util::rt::TokioIo;
@@ -20,6 +20,11 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// What `https://` means without a port.
 const HTTPS_PORT: u16 = 443;
+/// Half of the streams that a node allows on a connection.
+const WATCHES_PER_CONNECTION: u32 = 128;
+/// The flow-control window of a watch. Its connection has room for all, so that one that is not read
+/// stalls no other.
+const WATCH_WINDOW: u32 = 1 << 20;
 
 /// All endpoints of a client. Connections are made when they are first needed.
 #[derive(Debug)]
@@ -31,7 +36,12 @@ pub(crate) struct Endpoints {
 #[derive(Debug)]
 struct Node {
     address: String,
+    endpoint: Endpoint,
+    /// Set if it is reached by TLS.
+    tls: Option<ClientTls>,
     channel: Channel,
+    /// The connections of watches, each open while a watch has it.
+    watch_channels: Mutex<Vec<Weak<Channel>>>,
     rests_until: Mutex<Option<Instant>>,
 }
 
@@ -41,6 +51,7 @@ pub(crate) struct Choice {
     index: usize,
     pub(crate) address: String,
     pub(crate) channel: Channel,
+    _watch_share: Option<Arc<Channel>>,
 }
 
 impl Endpoints {
@@ -62,15 +73,22 @@ impl Endpoints {
                 .tcp_nodelay(true)
                 .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
                 .keep_alive_timeout(KEEP_ALIVE_TIMEOUT);
-            let channel = match (endpoint.uri().scheme_str(), &options.tls) {
-                (Some("https"), Some(tls)) => connect_by_tls(&endpoint, tls),
+            let tls = match (endpoint.uri().scheme_str(), &options.tls) {
+                (Some("https"), Some(tls)) => Some(tls.clone()),
                 (Some("https"), None) => {
                     let text = format!("{address} needs a CA certificate");
                     return Err(Error::invalid(text));
                 }
-                _ => endpoint.connect_lazy(),
+                _ => None,
             };
-            Ok(Node { address: address.clone(), channel, rests_until: Mutex::new(None) })
+            Ok(Node {
+                address: address.clone(),
+                channel: connect(&endpoint, tls.as_ref()),
+                endpoint,
+                tls,
+                watch_channels: Mutex::default(),
+                rests_until: Mutex::new(None),
+            })
         });
         Ok(Endpoints { nodes: nodes.collect::<Result<_, Error>>()?, next: AtomicUsize::new(first) })
     }
@@ -82,7 +100,30 @@ impl Endpoints {
             .find(|&index| !self.rests(index, now))
             .or_else(|| first.checked_rem(self.nodes.len()))?;
         let Node { address, channel, .. } = self.nodes.get(index)?;
-        Some(Choice { index, address: address.clone(), channel: channel.clone() })
+        Some(Choice {
+            index,
+            address: address.clone(),
+            channel: channel.clone(),
+            _watch_share: None,
+        })
+    }
+
+    /// Like [`Endpoints::choose`], on a connection that requests do not use.
+    pub(crate) fn choose_for_watch(&self, now: Instant) -> Option<Choice> {
+        let choice = self.choose(now)?;
+        let node = self.nodes.get(choice.index)?;
+        let mut channels = node.watch_channels.lock().unwrap_or_else(PoisonError::into_inner);
+        channels.retain(|channel| channel.strong_count() > 0);
+        let has_room = |one: &&Weak<_>| one.strong_count() < WATCHES_PER_CONNECTION as usize;
+        let share = channels.iter().find(has_room).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let endpoint = node.endpoint.clone().initial_stream_window_size(WATCH_WINDOW);
+            let endpoint =
+                endpoint.initial_connection_window_size(2 * WATCHES_PER_CONNECTION * WATCH_WINDOW);
+            let share = Arc::new(connect(&endpoint, node.tls.as_ref()));
+            channels.push(Arc::downgrade(&share));
+            share
+        });
+        Some(Choice { channel: Channel::clone(&share), _watch_share: Some(share), ..choice })
     }
 
     /// Whether there is another endpoint to turn to.
@@ -105,9 +146,9 @@ impl Endpoints {
     }
 }
 
-/// A channel that makes its connections with TLS.
-fn connect_by_tls(endpoint: &Endpoint, tls: &ClientTls) -> Channel {
-    let tls = tls.clone();
+/// A channel that connects when it is first used.
+fn connect(endpoint: &Endpoint, tls: Option<&ClientTls>) -> Channel {
+    let Some(tls) = tls.cloned() else { return endpoint.connect_lazy() };
     endpoint.connect_with_connector_lazy(service_fn(move |uri: Uri| {
         let tls = tls.clone();
         async move {

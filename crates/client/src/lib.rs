@@ -21,6 +21,7 @@
 //! is never retried; the caller gets [`Error::Unknown`] and decides.
 
 mod admin;
+pub mod backup;
 mod batch;
 mod client;
 mod cluster;
@@ -38,6 +39,7 @@ mod retry;
 mod scan;
 mod txn;
 mod types;
+mod watch;
 
 pub use admin::{Change, KeyspaceSettings};
 pub use client::Client;
@@ -58,3 +60,4 @@ pub use txn::{Condition, Step, StepOutcome, Txn, TxnOutcome};
 pub use types::{
     Found, NodeInfo, NodeStatus, Operation, OperationResult, Pulse, PutOptions, Waiting, Written,
 };
+pub use watch::{Changes, Event, EventKind, Watch, Watcher};

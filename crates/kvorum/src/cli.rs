@@ -7,7 +7,7 @@ use kvorum_server::escape;
 use crate::exit::Exit;
 use crate::{
     audit, bench, cert, cluster, config, data, dev, healthcheck, init, key, keyspace, man, output,
-    repair, secrets, server, status, token, top, users,
+    repair, secrets, server, status, token, top, users, watch,
 };
 
 /// A distributed key-value store: start a cluster, run a node, read and write.
@@ -70,6 +70,8 @@ Example:
     Ttl(data::KeyOptions),
     /// List keys and values.
     Scan(data::ScanOptions),
+    /// Print the changes of a key or prefix (strong keyspaces).
+    Watch(watch::Options),
     /// Show cluster health.
     Status(status::Options),
     /// Drain, remove and replace nodes; rebalance, upgrade and recover the cluster.
@@ -150,6 +152,7 @@ pub fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Expire(options) => data::expire(options),
         Command::Ttl(options) => data::ttl(options),
         Command::Scan(options) => data::scan(options),
+        Command::Watch(options) => watch::run(&options),
         Command::Status(options) => status::run(&options),
         Command::Cluster(command) => cluster::run(command),
         Command::Keyspace(command) => keyspace::run(command),

@@ -108,7 +108,7 @@ pub struct ScanOptions {
 }
 
 /// Keys and values are bytes, on the command line as well.
-fn bytes() -> impl TypedValueParser<Value = Bytes> {
+pub fn bytes() -> impl TypedValueParser<Value = Bytes> {
     OsStringValueParser::new().map(|text| Bytes::from(text.into_vec()))
 }
 

@@ -36,6 +36,7 @@ mod tls;
 mod token;
 mod top;
 mod users;
+mod watch;
 
 use std::process::ExitCode;
 

@@ -96,6 +96,14 @@ impl Target {
         connect(self.client_options()?)
     }
 
+    /// Like [`Target::connect`], for a keyspace.
+    ///
+    /// # Errors
+    /// As [`Target::connect`].
+    pub fn connect_to(&self, keyspace: &str) -> anyhow::Result<(Client, Runtime)> {
+        connect(kvorum_client::Options { keyspace: keyspace.to_owned(), ..self.client_options()? })
+    }
+
     /// Who the user says they are.
     ///
     /// # Errors

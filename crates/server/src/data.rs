@@ -2,6 +2,7 @@
 //! deadlines.
 
 mod answer;
+mod backup;
 mod batch;
 mod budget;
 mod change;
@@ -9,14 +10,17 @@ mod collection;
 mod compat;
 mod control;
 mod cursor;
+mod feed;
 mod guard;
 mod idempotency;
 mod inspect;
 mod json_chunks;
+mod load;
 mod parts;
 mod quarantine;
 mod repair;
 pub mod report;
+mod restore;
 mod scan;
 mod txn;
 
@@ -26,8 +30,8 @@ use std::time::Duration;
 use kvorum_auth::Authenticator;
 use kvorum_config::DEFAULT_KEYSPACE;
 use kvorum_core::{
-    Consistency, Error, Identity, KeyspaceId, Layout, NodeId, Op, Outcome, PartitionId, Reply,
-    Request, Slot, Version, limits,
+    Consistency, Error, Identity, KeyspaceId, Layout, Mono, NodeId, Op, Outcome, PartitionId,
+    Reply, Request, Slot, Version, limits,
 };
 use kvorum_node::{KeyChange, NodeStatus, Status};
 
@@ -37,6 +41,7 @@ use budget::Budget;
 use guard::Guard;
 
 pub use answer::{Lookup, Written};
+pub use backup::Catalog;
 pub use budget::Reservation;
 pub use change::{Change, KeyspaceSettings};
 pub use collection::{CollectionPage, Contents, Element, Paging};
@@ -50,9 +55,6 @@ pub use quarantine::QuarantinedRecord;
 pub use repair::{KeyspaceStatus, PeerStatus, RepairStatus};
 pub use scan::{Scan, ScanPage};
 pub use txn::{StepResult, Stored, TxnOutcome, put};
-
-/// Why nobody can watch a strong keyspace.
-pub const NO_WATCH: &str = "watch is not implemented; nothing was executed";
 
 /// How many counts of partitions are asked for at once.
 const COUNTS_AT_ONCE: usize = 256;
@@ -145,6 +147,12 @@ impl Data {
     #[must_use]
     pub fn wall_ms(&self) -> u64 {
         self.backend.now().wall_ms
+    }
+
+    /// The monotonic clock.
+    #[must_use]
+    pub fn mono(&self) -> Mono {
+        self.backend.now().mono
     }
 
     /// The longest value, in bytes.
@@ -244,7 +252,7 @@ impl Data {
     pub fn keyspace(&self, name: &str) -> Outcome<(Arc<Layout>, KeyspaceId)> {
         let layout = self.layout()?;
         let name = if name.is_empty() { DEFAULT_KEYSPACE } else { name };
-        let found = layout.keyspace_named(name).map(|keyspace| keyspace.id);
+        let found = layout.keyspace_named(name).filter(|one| !one.is_staging()).map(|one| one.id);
         found.map(|id| (layout, id)).ok_or_else(|| Error::NoKeyspace(name.to_owned()))
     }
 
@@ -253,15 +261,8 @@ impl Data {
         // Before there is a layout there is nothing to ask about, and the node is starting.
         let Ok((layout, keyspace)) = self.keyspace(DEFAULT_KEYSPACE) else { return true };
         let Some(partition) = layout.partitions(keyspace).next() else { return true };
-        let request = Request {
-            identity: Identity::ANONYMOUS,
-            keyspace,
-            op: Op::Count { partition },
-            consistency: None,
-            min_version: None,
-            key: None,
-            deadline: self.backend.now().mono + limits::DEFAULT_DEADLINE,
-        };
+        let request =
+            self.internal_request(keyspace, Op::Count { partition }, limits::DEFAULT_DEADLINE);
         tokio::time::timeout(STUCK, self.backend.run(request)).await.is_ok()
     }
 
@@ -273,6 +274,19 @@ impl Data {
         all.find(|node| node.id == status.id).cloned()
     }
 
+    /// A request of the node itself, to which no user's permissions and rate limits apply.
+    fn internal_request(&self, keyspace: KeyspaceId, op: Op, timeout: Duration) -> Request {
+        Request {
+            identity: Identity::ANONYMOUS,
+            keyspace,
+            op,
+            consistency: None,
+            min_version: None,
+            key: None,
+            deadline: self.backend.now().mono + timeout,
+        }
+    }
+
     fn request(&self, identity: &Identity, call: Call) -> Outcome<Request> {
         match &call.op {
             Op::Get { key, .. } | Op::Delete { key } => limits::check_key(key)?,
@@ -281,7 +295,13 @@ impl Data {
                 limits::check_value(value.len(), self.max_value())?;
             }
             Op::Txn(txn) => self.check_txn(txn)?,
-            Op::Scan { .. } | Op::Count { .. } | Op::Flush { .. } | Op::Batch(_) => {}
+            Op::Scan { .. }
+            | Op::Count { .. }
+            | Op::Flush { .. }
+            | Op::Batch(_)
+            | Op::Feed(_)
+            | Op::Dump(_)
+            | Op::Load(_) => {}
         }
         let (layout, keyspace) = self.keyspace(&call.keyspace)?;
         let own = layout.keyspace(keyspace).filter(|_| !call.op.is_write()).map(|own| own.read);

@@ -17,6 +17,7 @@ use crate::backend::{Backend, Pending};
 use crate::data::Data;
 use crate::http::Http;
 use crate::telemetry::Metrics;
+use crate::watch::Watches;
 
 /// A node that answers at once.
 pub trait Node: NodeView + Send + Sync {
@@ -58,8 +59,9 @@ impl Rest {
         let metrics = Metrics::of_process().expect("nobody else records metrics");
         let data = Data::new(Arc::new(NodeBackend(node)), "default");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+        let watches = Watches::new(data.clone(), authenticator.clone());
         Rest {
-            router: Http::new(data, authenticator, metrics).router(),
+            router: Http::new(data, authenticator, metrics, watches).router(),
             runtime: runtime.expect("there is a clock"),
         }
     }

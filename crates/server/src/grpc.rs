@@ -5,6 +5,7 @@
 
 mod admin;
 mod admission;
+mod backup;
 mod caller;
 mod cluster;
 mod compat;
@@ -28,6 +29,7 @@ use kvorum_proto::kv::key_value_server::KeyValueServer;
 use kvorum_proto::kv::kv_store_server::KvStoreServer;
 use kvorum_proto::kv::replicator_server::ReplicatorServer;
 use kvorum_proto::kvorum::v1::admin_server::AdminServer;
+use kvorum_proto::kvorum::v1::backup_server::BackupServer;
 use kvorum_proto::kvorum::v1::cluster_server::ClusterServer;
 use kvorum_proto::kvorum::v1::kv_server::KvServer;
 use tokio_stream::{Stream, StreamExt};
@@ -39,6 +41,7 @@ use tonic::{Response, Status};
 use crate::data::Data;
 use crate::listen::hold_reservation;
 use crate::traces::follow;
+use crate::watch::Watches;
 
 pub use kvorum_proto::is_grpc;
 pub use login_timeout::{ConnectionInfo, TimedConnection};
@@ -63,10 +66,11 @@ const DESCRIPTORS: [&[u8]; 4] = [
 ];
 
 /// The services that reflection lists.
-const LISTED: [&str; 10] = [
+const LISTED: [&str; 11] = [
     "kvorum.v1.Kv",
     "kvorum.v1.Admin",
     "kvorum.v1.Cluster",
+    "kvorum.v1.Backup",
     "kvorum.peer.v1.Introduction",
     "kv.KeyValue",
     "kv.KVStore",
@@ -118,12 +122,15 @@ impl Grpc {
         data: &Data,
         authenticator: &Authenticator,
         introduction: Routes,
+        watches: Watches,
     ) -> Result<Grpc, GrpcError> {
         let gate = caller::Gate::new(data.clone(), authenticator.clone());
         let longest = (data.max_value() + MESSAGE_OVERHEAD).max(MIN_MESSAGE);
         let (health, health_service) = health::Reporter::new();
-        let kv = KvServer::new(kv::KvService::new(gate.clone()));
+        let kv = KvServer::new(kv::KvService::new(gate.clone(), watches));
         let cluster = ClusterServer::new(cluster::ClusterService::new(gate.clone()));
+        let backup = BackupServer::new(backup::BackupService::new(gate.clone()))
+            .max_decoding_message_size(backup::MAX_MESSAGE);
         // Both read whole parts of the data, and share the time that the node has for that.
         let scan_budget = compat::ScanBudget::new();
         let key_value = compat::KeyValueService::new(gate.clone(), scan_budget.clone());
@@ -137,6 +144,7 @@ impl Grpc {
             .add_service(kv.max_decoding_message_size(longest).accept_compressed(Gzip))
             .add_service(AdminServer::new(admin::AdminService::new(gate)).accept_compressed(Gzip))
             .add_service(cluster.accept_compressed(Gzip))
+            .add_service(backup.accept_compressed(Gzip))
             .add_service(key_value.max_decoding_message_size(longest).accept_compressed(Gzip))
             .add_service(kv_store.max_decoding_message_size(longest).accept_compressed(Gzip))
             .add_service(replicator.max_decoding_message_size(longest).accept_compressed(Gzip))

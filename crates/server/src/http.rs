@@ -33,6 +33,7 @@ mod ui;
 mod unsupported;
 mod uri;
 mod users;
+mod watch;
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -50,6 +51,7 @@ use crate::history::History;
 use crate::listen::hold_reservation;
 use crate::telemetry::Metrics;
 use crate::traces::follow;
+use crate::watch::Watches;
 
 use api::Api;
 use app::App;
@@ -69,10 +71,16 @@ pub struct Http {
 impl Http {
     /// Builds the front end over `data`.
     #[must_use]
-    pub fn new(data: Data, authenticator: Authenticator, metrics: Metrics) -> Http {
+    pub fn new(
+        data: Data,
+        authenticator: Authenticator,
+        metrics: Metrics,
+        watches: Watches,
+    ) -> Http {
         let (router, document) = every_route().finish(authenticator.is_required());
         let history = History::default();
-        let app = App::new(data.clone(), authenticator, metrics, document, history.clone());
+        let app =
+            App::new(data.clone(), authenticator, metrics, document, history.clone(), watches);
         let router = router
             .merge(ui::routes())
             .fallback(problem::unknown_path)
@@ -128,6 +136,7 @@ fn every_route() -> Api {
         list::routes,
         collections::routes,
         batch::routes,
+        watch::routes,
         cluster::routes,
         control::routes,
         replicas::routes,

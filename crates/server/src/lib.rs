@@ -6,6 +6,7 @@
 //! - [`Server`], [`run`]: startup and shutdown.
 //! - `grpc`, `http`: front ends on the caller's runtime. Both use `data`, which resolves keyspaces
 //!   and enforces limits, on top of `backend`, the interface to the node.
+//! - `watch`: watches of strong keyspaces, for both.
 //! - `json`: the JSON interface of distributed-key-value-store, off by default.
 //! - `telemetry`, `log_tail`, `history`: logs, metrics and recent statistics.
 //! - `users`: replication of users through the metadata.
@@ -36,6 +37,7 @@ mod server;
 mod telemetry;
 mod traces;
 mod users;
+mod watch;
 
 pub use kvorum_config as config;
 pub use server::{Endpoints, Server, ServerError, run};

@@ -30,6 +30,7 @@ use crate::json::Json;
 use crate::listen::{self, ListenError};
 use crate::telemetry::{self, Metrics, TelemetryError};
 use crate::users;
+use crate::watch::Watches;
 
 use preflight::Loaded;
 
@@ -92,6 +93,7 @@ pub struct Server {
     node: Node,
     data: Data,
     authenticator: Authenticator,
+    watches: Watches,
     endpoints: Endpoints,
     stop: watch::Sender<bool>,
     tasks: JoinSet<Result<(), ServerError>>,
@@ -184,8 +186,10 @@ impl Server {
         let data =
             Data::new(Arc::new(node.clone()), config.compat_keyspace()).limited_by(&authenticator);
         let introduction = Routes::new(introduction_service(&node));
-        let grpc = Grpc::new(&data, &authenticator, introduction)?.traced(tracer.as_ref())?;
-        let http = Http::new(data.clone(), authenticator.clone(), metrics.clone());
+        let watches = Watches::new(data.clone(), authenticator.clone());
+        let grpc = Grpc::new(&data, &authenticator, introduction, watches.clone())?;
+        let grpc = grpc.traced(tracer.as_ref())?;
+        let http = Http::new(data.clone(), authenticator.clone(), metrics.clone(), watches.clone());
         let http = opened(http, config).traced(tracer.as_ref());
         let served = data.clone();
         let (stop, stopping) = watch::channel(false);
@@ -226,7 +230,7 @@ impl Server {
         if let Some(tls) = tls {
             tasks.spawn(until_told(stopping, async move { certificate::follow(&tls).await }));
         }
-        Ok(Server { node, data, authenticator, endpoints, stop, tasks, signals })
+        Ok(Server { node, data, authenticator, watches, endpoints, stop, tasks, signals })
     }
 
     /// Where the server can be reached.
@@ -263,6 +267,7 @@ impl Server {
     /// Stops: what this node leads is handed over, no new requests are taken, the last ones are
     /// answered, the log is synced.
     pub async fn stop(mut self) {
+        self.watches.close();
         self.node.leave().await;
         self.stop.send_replace(true);
         let last = async {

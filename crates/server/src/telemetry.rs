@@ -129,6 +129,9 @@ fn describe() {
         "kvorum_pubsub_slow_subscribers_total",
         "Subscribers disconnected for reading too slowly"
     );
+    describe_gauge!("kvorum_watches", "Open watches");
+    describe_counter!("kvorum_watch_events_total", "Events sent to watchers");
+    describe_counter!("kvorum_watch_overflows_total", "Times a watcher fell behind its queue");
     describe_gauge!("kvorum_resp_connections", "Open Redis connections");
     describe_histogram!("kvorum_resp_pipeline_seconds", "Time to answer a Redis pipeline");
     describe_counter!("request_count_total", "Requests on the legacy JSON port, by method");

@@ -2,6 +2,7 @@
 
 mod calls;
 mod txn;
+mod watch;
 
 use kvorum_core::{Error, Reply};
 use kvorum_node::SpanContext;
@@ -14,8 +15,9 @@ use tonic::{Request, Response, Status};
 
 use super::RpcResult;
 use super::caller::{Caller, Gate};
-use super::status::{refuse, unimplemented};
-use crate::data::{Lookup, NO_WATCH, Scan, ScanPage, Written, decode_cursor, encode_cursor};
+use super::status::refuse;
+use crate::data::{Lookup, Scan, ScanPage, Written, decode_cursor, encode_cursor};
+use crate::watch::Watches;
 use calls::{Answer, IntoCall};
 
 /// How many items a page of a scan has at most.
@@ -25,11 +27,12 @@ const PAGE_ITEMS: usize = 1000;
 #[derive(Debug)]
 pub struct KvService {
     gate: Gate,
+    watches: Watches,
 }
 
 impl KvService {
-    pub fn new(gate: Gate) -> KvService {
-        KvService { gate }
+    pub fn new(gate: Gate, watches: Watches) -> KvService {
+        KvService { gate, watches }
     }
 
     async fn run<R: IntoCall>(&self, request: Request<R>) -> Result<Reply, Status> {
@@ -42,7 +45,7 @@ impl KvService {
 #[tonic::async_trait]
 impl Kv for KvService {
     type ScanStream = ReceiverStream<Result<v1::ScanResponse, Status>>;
-    type WatchStream = ReceiverStream<Result<v1::WatchResponse, Status>>;
+    type WatchStream = watch::Responses;
 
     async fn get(&self, request: Request<v1::GetRequest>) -> RpcResult<v1::GetResponse> {
         let reply = self.run(request).await?;
@@ -94,8 +97,11 @@ impl Kv for KvService {
     }
 
     async fn watch(&self, request: Request<v1::WatchRequest>) -> RpcResult<Self::WatchStream> {
-        self.gate.data.require_strong(&request.get_ref().keyspace, "Watch").map_err(refuse)?;
-        Err(unimplemented(NO_WATCH))
+        let caller = self.gate.caller(&request).map_err(refuse)?;
+        watch::open(&self.watches, caller.identity, request)
+            .await
+            .map(Response::new)
+            .map_err(refuse)
     }
 }
 

@@ -27,6 +27,7 @@ pub const fn code(error: &Error) -> Code {
         Error::Overloaded { .. } | Error::DiskFull { .. } | Error::IndexFull { .. } => {
             Code::ResourceExhausted
         }
+        Error::Compacted => Code::OutOfRange,
         Error::ClockSkew { .. } => Code::Aborted,
         Error::Corrupt { .. } => Code::DataLoss,
         Error::CoordinatorLost { executed: Executed::No } => Code::Unavailable,
@@ -45,12 +46,6 @@ pub fn refuse(error: Error) -> Status {
         Executed::Unknown => "unknown",
     };
     with_metadata(code(&error), error.to_string(), error.code(), executed)
-}
-
-/// The status of a method that is declared and not served.
-#[must_use]
-pub fn unimplemented(what: &str) -> Status {
-    with_metadata(Code::Unimplemented, what.to_owned(), "UNIMPLEMENTED", "no")
 }
 
 /// The status of a call that the node has no time for at present; nothing was executed.

@@ -23,6 +23,7 @@ use tonic_health::pb::health_client::HealthClient;
 
 use super::*;
 use crate::backend::memory::Memory;
+use crate::watch::Watches;
 
 /// A front end on a port of its own.
 pub struct Served {
@@ -42,7 +43,8 @@ impl Served {
     async fn with_users(authenticator: &Authenticator) -> Served {
         let memory = Memory::new();
         let data = Data::new(Arc::clone(&memory) as Arc<_>, "default");
-        let grpc = Grpc::new(&data, authenticator, Routes::default()).unwrap();
+        let watches = Watches::new(data.clone(), authenticator.clone());
+        let grpc = Grpc::new(&data, authenticator, Routes::default(), watches).unwrap();
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let (stop, stopped) = oneshot::channel();
@@ -311,7 +313,8 @@ async fn every_service_accepts_gzip_up_to_the_size_limit() {
     use tower::ServiceExt;
 
     let data = Data::new(Memory::new() as Arc<_>, "default");
-    let grpc = Grpc::new(&data, &Authenticator::open(), Routes::default()).unwrap();
+    let watches = Watches::new(data.clone(), Authenticator::open());
+    let grpc = Grpc::new(&data, &Authenticator::open(), Routes::default(), watches).unwrap();
     for (path, _) in DESCRIPTORS.into_iter().flat_map(|set| kvorum_proto::methods(set).unwrap()) {
         let request = http::Request::post(&path).header("grpc-encoding", "gzip");
         let response =

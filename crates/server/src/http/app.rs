@@ -13,6 +13,7 @@ use super::payload;
 use crate::data::Data;
 use crate::history::History;
 use crate::telemetry::Metrics;
+use crate::watch::Watches;
 
 /// The state of the front end. Clones share it.
 #[derive(Clone, Debug)]
@@ -25,6 +26,7 @@ struct Inner {
     metrics: Metrics,
     document: Value,
     history: History,
+    watches: Watches,
     body_budget: Arc<Semaphore>,
 }
 
@@ -35,9 +37,18 @@ impl App {
         metrics: Metrics,
         document: Value,
         history: History,
+        watches: Watches,
     ) -> App {
         let body_budget = payload::budget();
-        App(Arc::new(Inner { data, authenticator, metrics, document, history, body_budget }))
+        App(Arc::new(Inner {
+            data,
+            authenticator,
+            metrics,
+            document,
+            history,
+            watches,
+            body_budget,
+        }))
     }
 
     /// The data.
@@ -63,6 +74,11 @@ impl App {
     /// How the nodes were during the last minutes.
     pub fn history(&self) -> &History {
         &self.0.history
+    }
+
+    /// The watches of the process.
+    pub fn watches(&self) -> &Watches {
+        &self.0.watches
     }
 
     /// The memory for bodies that are being received.

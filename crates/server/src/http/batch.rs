@@ -2,7 +2,7 @@
 
 use axum::Extension;
 use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::HeaderMap;
 use kvorum_core::{Action, Compare, Condition, Error, Op, Outcome, Reply, Step, Txn, Want};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -18,7 +18,7 @@ use super::schema;
 use super::streamed::StreamedJson;
 use super::text;
 use super::uri::{Path, Query};
-use crate::data::{NO_WATCH, Reservation, StepResult, Written, put};
+use crate::data::{Reservation, StepResult, Written, put};
 
 pub fn routes(api: Api) -> Api {
     let batch = Doc::new("Run operations that are independent of each other.")
@@ -31,10 +31,12 @@ pub fn routes(api: Api) -> Api {
     .header("Idempotency-Key", IDEMPOTENCY_KEY_MEANS)
     .takes::<Transaction>("application/json")
     .answers::<body::TxnResults>("application/json");
-    let watch = Doc::new("Watch for changes (not implemented).");
-    api.route(Verb::Post, "/v1/keyspaces/{ks}/batch", run, &run_headers(batch))
-        .route(Verb::Post, "/v1/keyspaces/{ks}/txn", transact, &run_headers(txn))
-        .route(Verb::Get, "/v1/keyspaces/{ks}/watch", watch_changes, &watch)
+    api.route(Verb::Post, "/v1/keyspaces/{ks}/batch", run, &run_headers(batch)).route(
+        Verb::Post,
+        "/v1/keyspaces/{ks}/txn",
+        transact,
+        &run_headers(txn),
+    )
 }
 
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -123,7 +125,14 @@ fn result(reply: Outcome<Reply>) -> Value {
             let acked = u32::try_from(acked).unwrap_or(u32::MAX);
             OperationResult::Written(Written { version, acked, was_live }.into())
         }
-        Ok(Reply::Page(..) | Reply::Count(_) | Reply::Batch(_) | Reply::Txn(_)) => return json!({}),
+        Ok(
+            Reply::Page(..)
+            | Reply::Count(_)
+            | Reply::Feed(_)
+            | Reply::Dump(_)
+            | Reply::Batch(_)
+            | Reply::Txn(_),
+        ) => return json!({}),
         Err(error) => OperationResult::Failed { error: Problem::from(error).body() },
     };
     json!(result)
@@ -259,13 +268,5 @@ fn step(result: &StepResult) -> OperationResult<'_> {
         StepResult::Refused(refusal) => {
             OperationResult::Failed { error: Problem::from(*refusal).body() }
         }
-    }
-}
-
-async fn watch_changes(State(app): State<App>, path: Path) -> Problem {
-    let keyspace = path.keyspace().and_then(|name| app.data().require_strong(&name, "a watch"));
-    match keyspace {
-        Err(error) => error.into(),
-        Ok(()) => Problem::new(StatusCode::NOT_IMPLEMENTED, "UNIMPLEMENTED", NO_WATCH),
     }
 }

@@ -48,7 +48,7 @@ pub async fn cors(State(origin): State<HeaderValue>, mut request: Request, next:
     headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
     let methods = HeaderValue::from_static("GET, POST, PUT, OPTIONS");
     headers.insert(ACCESS_CONTROL_ALLOW_METHODS, methods);
-    let allowed = HeaderValue::from_static("Content-Type, Authorization");
+    let allowed = HeaderValue::from_static("Content-Type, Authorization, Last-Event-ID");
     headers.insert(ACCESS_CONTROL_ALLOW_HEADERS, allowed);
     headers.append(VARY, HeaderValue::from_static("Origin"));
     response

@@ -18,6 +18,7 @@ pub const fn status(error: &Error) -> StatusCode {
         Error::Invalid(_) | Error::CrossSlot => StatusCode::BAD_REQUEST,
         Error::NoKeyspace(_) => StatusCode::NOT_FOUND,
         Error::NotStrong(_) | Error::WrongType(_) => StatusCode::CONFLICT,
+        Error::Compacted => StatusCode::GONE,
         Error::KeyReused => StatusCode::UNPROCESSABLE_ENTITY,
         Error::Unauthenticated(_) => StatusCode::UNAUTHORIZED,
         Error::Forbidden(_) => StatusCode::FORBIDDEN,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::backend::memory::{Memory, WALL_MS, every_error};
+use crate::watch::Watches;
 use axum::body::Body;
 use axum::http::{HeaderMap, Request, StatusCode};
 use bytes::Bytes;
@@ -57,7 +58,8 @@ impl Page {
         let data = Data::new(Arc::clone(&memory) as Arc<_>, compat_keyspace);
         let data = data.limited_by(authenticator);
         let metrics = Metrics::of_process().unwrap();
-        Page { memory, router: Http::new(data, authenticator.clone(), metrics).router() }
+        let watches = Watches::new(data.clone(), authenticator.clone());
+        Page { memory, router: Http::new(data, authenticator.clone(), metrics, watches).router() }
     }
 
     pub fn open_to(self, origin: &'static str) -> Page {
@@ -323,9 +325,12 @@ async fn conditions_transactions_and_watches_need_a_strong_keyspace() {
         assert_eq!(answer.status, StatusCode::CONFLICT);
         assert_eq!(answer.json()["code"], "NOTSTRONG");
     }
-    let strong = page.get("/v1/keyspaces/default/watch").await;
-    assert_eq!(strong.status, StatusCode::NOT_IMPLEMENTED);
-    assert_eq!(strong.json()["code"], "UNIMPLEMENTED");
+    let version = "after_version=0000000000000001-00000001";
+    let both = format!("{version}&initial_state");
+    for query in ["key=", "key=a&prefix=b", "cursor=x", "after_version=1", "since=1", &both] {
+        let wrong = page.get(&format!("/v1/keyspaces/default/watch?{query}")).await;
+        assert_eq!(wrong.status, StatusCode::BAD_REQUEST, "{query}");
+    }
     let lost = page.get("/v1/keyspaces/none/watch").await;
     assert_eq!((lost.status, &lost.json()["code"]), (StatusCode::NOT_FOUND, &json!("NOKEYSPACE")));
 }

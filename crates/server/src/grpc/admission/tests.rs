@@ -12,6 +12,7 @@ use super::*;
 use crate::backend::memory::Memory;
 use crate::data::Data;
 use crate::grpc::{DESCRIPTORS, Grpc};
+use crate::watch::Watches;
 
 async fn code(grpc: &Grpc, path: &str, authorization: Option<&str>) -> Code {
     let mut request = Request::builder().method("POST").uri(path);
@@ -33,7 +34,8 @@ async fn code(grpc: &Grpc, path: &str, authorization: Option<&str>) -> Code {
 async fn no_method_but_health_and_introductions_is_open_to_strangers_or_to_who_may_do_nothing() {
     let world = World::new();
     let data = Data::new(Memory::new() as Arc<_>, "default");
-    let grpc = Grpc::new(&data, &world.authenticator, Routes::default()).unwrap();
+    let watches = Watches::new(data.clone(), world.authenticator.clone());
+    let grpc = Grpc::new(&data, &world.authenticator, Routes::default(), watches).unwrap();
     let mut refused = 0;
     for descriptors in DESCRIPTORS {
         for path in kvorum_proto::methods(descriptors).unwrap().into_iter().map(|(path, _)| path) {
@@ -54,6 +56,10 @@ async fn no_method_but_health_and_introductions_is_open_to_strangers_or_to_who_m
         if let Some(method) = path.strip_prefix("/kvorum.v1.Cluster/") {
             let denied = code(&grpc, &path, Some(&ann)).await == Code::PermissionDenied;
             assert_eq!(denied, !["GetClusterStatus", "CanStop"].contains(&method), "{path}");
+        }
+        if path.starts_with("/kvorum.v1.Backup/") {
+            assert_eq!(need(&path), Privilege::Everything);
+            assert_eq!(code(&grpc, &path, Some(&ann)).await, Code::PermissionDenied, "{path}");
         }
     }
     let admins = "/kvorum.v1.Admin/Repair";

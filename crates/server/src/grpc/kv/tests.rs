@@ -11,11 +11,13 @@ use tonic::Code;
 use super::*;
 use crate::backend::memory::{Memory, WALL_MS};
 use crate::data::Data;
+use crate::watch::Watches;
 
 fn service() -> (Arc<Memory>, KvService) {
     let memory = Memory::new();
     let data = Data::new(Arc::clone(&memory) as Arc<_>, "default");
-    (memory, KvService::new(Gate::new(data, Authenticator::open())))
+    let watches = Watches::new(data.clone(), Authenticator::open());
+    (memory, KvService::new(Gate::new(data, Authenticator::open()), watches))
 }
 
 fn put(key: &str, value: &str) -> v1::PutRequest {
@@ -235,10 +237,8 @@ async fn transactions_and_watches_ask_for_a_strong_keyspace() {
     assert_eq!(txn.code(), Code::FailedPrecondition);
     assert_eq!(txn.metadata().get("kvorum-code").unwrap(), "NOTSTRONG");
     let watch = v1::WatchRequest { keyspace, ..Default::default() };
-    let watch = kv.watch(Request::new(watch)).await.unwrap_err();
+    let watch = kv.watch(Request::new(watch)).await.err().unwrap();
     assert_eq!(watch.code(), Code::FailedPrecondition);
-    let watch = kv.watch(Request::new(v1::WatchRequest::default())).await.unwrap_err();
-    assert_eq!(watch.code(), Code::Unimplemented);
     let lost = v1::TxnRequest { keyspace: "none".to_owned(), ..Default::default() };
     assert_eq!(kv.txn(Request::new(lost)).await.unwrap_err().code(), Code::NotFound);
 }

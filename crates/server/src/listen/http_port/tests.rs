@@ -13,6 +13,7 @@ use crate::backend::memory::Memory;
 use crate::data::Data;
 use crate::grpc::Grpc;
 use crate::telemetry::Metrics;
+use crate::watch::Watches;
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
@@ -29,8 +30,9 @@ impl Client {
     async fn connect(memory: &Arc<Memory>) -> Client {
         let (data, users) =
             (Data::new(Arc::clone(memory) as Arc<_>, "default"), Authenticator::open());
-        let grpc = Grpc::new(&data, &users, Routes::default()).unwrap().services();
-        let http = Http::new(data, users, Metrics::of_process().unwrap());
+        let watches = Watches::new(data.clone(), users.clone());
+        let grpc = Grpc::new(&data, &users, Routes::default(), watches.clone()).unwrap().services();
+        let http = Http::new(data, users, Metrics::of_process().unwrap(), watches);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = Client(TcpStream::connect(listener.local_addr().unwrap()).await.unwrap());
         tokio::spawn(serve_http(

@@ -1,0 +1,134 @@
+//! Watches of strong keyspaces, shared by gRPC and HTTP.
+//!
+//! A `hub` follows the feed of a watched keyspace once per process and queues changes for its
+//! subscribers. A [`Watcher`] that is behind the hub, or whose queue overflowed, reads the feed itself.
+//!
+//! **Invariant:** a watcher's cursor moves only over changes that it has returned or may not see.
+//!
+//! **Invariant:** the hub never waits for a watcher.
+
+mod access;
+mod cursor;
+mod hub;
+mod index;
+mod slots;
+mod source;
+mod subscribers;
+mod watcher;
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use bytes::Bytes;
+use kvorum_auth::{Authenticator, Credentials};
+use kvorum_core::{Error, Executed, Identity, KeyspaceId, Outcome, Version, Want, limits};
+use tokio::sync::Semaphore;
+
+use crate::data::Data;
+
+use access::Access;
+use hub::Hub;
+use source::{Readers, Source};
+
+pub use index::Target;
+pub use watcher::{Changes, Start, Watcher};
+
+const MAX_WATCHES: usize = 65_536;
+const TOO_MANY: Error =
+    Error::Overloaded { what: "the node's table of watches (65536)", executed: Executed::No };
+
+/// The watches of a process. Clones share them.
+#[derive(Clone, Debug)]
+pub struct Watches {
+    data: Data,
+    authenticator: Authenticator,
+    hubs: Arc<Mutex<HashMap<KeyspaceId, Weak<Hub>>>>,
+    permits: Arc<Semaphore>,
+    readers: Readers,
+}
+
+/// A watch as a client specifies it. The fields are those of `kvorum.v1.WatchRequest`.
+#[derive(Clone, Debug)]
+pub struct WatchRequest {
+    pub keyspace: String,
+    pub key: Option<Bytes>,
+    pub prefix: Bytes,
+    pub cursor: String,
+    pub after_version: Option<Version>,
+    pub initial_state: bool,
+    pub want: Want,
+}
+
+impl Watches {
+    pub fn new(data: Data, authenticator: Authenticator) -> Watches {
+        let permits = Arc::new(Semaphore::new(MAX_WATCHES));
+        Watches { data, authenticator, hubs: Arc::default(), permits, readers: Readers::new() }
+    }
+
+    /// Starts a watch. `credentials` are checked again while it runs.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`], [`Error::NoKeyspace`], [`Error::NotStrong`], [`Error::Forbidden`],
+    /// [`Error::Compacted`], [`Error::Overloaded`], and those of a read.
+    pub async fn open(
+        &self,
+        identity: Identity,
+        credentials: Credentials,
+        request: WatchRequest,
+    ) -> Outcome<Watcher> {
+        let (target, start) = (request.target()?, request.start()?);
+        self.data.require_strong(&request.keyspace, "a watch")?;
+        let source = Source::new(self.data.clone(), &request.keyspace, self.readers.clone())?;
+        let authenticator = self.authenticator.clone();
+        let access = Access::new(authenticator, identity, credentials, request.want);
+        access.admit(source.name(), &target, self.data.mono())?;
+        let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| TOO_MANY)?;
+        self.data.enable_feed().await?;
+        let subscription = self.hub(&source).subscribe(target.clone(), permit);
+        Watcher::start(source, access, target, subscription, start).await
+    }
+
+    /// Ends all watches after a last cursor, so that their clients resume on another node.
+    pub fn close(&self) {
+        self.readers.close();
+    }
+
+    fn hub(&self, source: &Source) -> Arc<Hub> {
+        let mut hubs = self.hubs.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(hub) = hubs.get(&source.id()).and_then(Weak::upgrade) {
+            return hub;
+        }
+        let hub = Arc::new(Hub::start(source.clone(), self.authenticator.clone()));
+        hubs.retain(|_, hub| hub.strong_count() > 0);
+        hubs.insert(source.id(), Arc::downgrade(&hub));
+        hub
+    }
+}
+
+impl WatchRequest {
+    fn target(&self) -> Outcome<Target> {
+        let (length, limit) = (self.prefix.len(), limits::MAX_KEY);
+        match &self.key {
+            Some(_) if length > 0 => {
+                Err(Error::invalid("a watch takes a key or a prefix, not both"))
+            }
+            Some(key) => limits::check_key(key).map(|()| Target::Key(key.clone())),
+            None if length > limit => {
+                Err(Error::invalid(format!("the prefix has {length} bytes; the limit is {limit}")))
+            }
+            None => Ok(Target::Prefix(self.prefix.clone())),
+        }
+    }
+
+    fn start(&self) -> Outcome<Start> {
+        match (self.after_version, self.initial_state) {
+            _ if !self.cursor.is_empty() => self.cursor.parse().map(Start::Cursor),
+            (Some(_), true) => {
+                Err(Error::invalid("a watch takes after_version or initial_state, not both"))
+            }
+            (Some(version), false) => Ok(Start::After(version)),
+            (None, true) => Ok(Start::InitialState),
+            (None, false) => Ok(Start::Now),
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Encoding of watch cursors: opaque to clients, valid on every node of the cluster.
+
+use std::fmt;
+use std::str::FromStr;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use kvorum_core::codec::{DecodeError, get_optional, get_version, put_optional, put_version};
+use kvorum_core::{Error, FeedCursor, KeyspaceId, Outcome, Version};
+
+/// The first byte. Scan cursors have 1.
+const FORMAT: u8 = 2;
+
+/// A position in the feed of a keyspace.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WatchCursor {
+    pub origin: Origin,
+    pub feed: FeedCursor,
+    /// The entry with this version's timestamp is still to be read, and counts only after it.
+    pub after: Option<Version>,
+}
+
+/// The keyspace that a cursor belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Origin {
+    /// A hash of the cluster's id and the keyspace's name.
+    pub name: u32,
+    /// A restore gives the name another id.
+    pub id: KeyspaceId,
+}
+
+impl Origin {
+    pub fn new(cluster: u128, name: &str, id: KeyspaceId) -> Origin {
+        let cluster = crc32c::crc32c(&cluster.to_be_bytes());
+        Origin { name: crc32c::crc32c_append(cluster, name.as_bytes()), id }
+    }
+}
+
+impl fmt::Display for WatchCursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut out = BytesMut::with_capacity(64);
+        out.put_u8(FORMAT);
+        out.put_u32(self.origin.name);
+        out.put_u32(self.origin.id.0);
+        put_optional(&mut out, self.after, put_version);
+        self.feed.encode(&mut out);
+        out.put_u32(crc32c::crc32c(&out));
+        f.write_str(&URL_SAFE_NO_PAD.encode(out))
+    }
+}
+
+impl FromStr for WatchCursor {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Outcome<WatchCursor> {
+        let bytes = URL_SAFE_NO_PAD.decode(text).unwrap_or_default();
+        let intact = bytes
+            .split_last_chunk()
+            .filter(|(body, checksum)| crc32c::crc32c(body) == u32::from_be_bytes(**checksum));
+        let cursor = intact.and_then(|(body, _)| decode(Bytes::copy_from_slice(body)).ok());
+        cursor.ok_or_else(|| Error::invalid("the cursor is not one that a watch returned"))
+    }
+}
+
+fn decode(mut input: Bytes) -> Result<WatchCursor, DecodeError> {
+    if input.try_get_u8()? != FORMAT {
+        return Err(DecodeError("unknown cursor format"));
+    }
+    let origin = Origin { name: input.try_get_u32()?, id: KeyspaceId(input.try_get_u32()?) };
+    let after = get_optional(&mut input, get_version)?;
+    Ok(WatchCursor { origin, after, feed: FeedCursor::decode(&mut input)? })
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_core::{Hlc, Slot, Writer};
+
+    use super::*;
+
+    #[test]
+    fn a_cursor_survives_its_text_and_a_garbled_one_is_refused() {
+        let mut feed = FeedCursor::new(&Slot::ALL, Hlc(1 << 50));
+        feed.advance(&(Slot::of(b"k")..=Slot::of(b"k")), Hlc(1 << 51));
+        let origin = Origin::new(7, "default", KeyspaceId::DEFAULT);
+        for after in [None, Some(Version { hlc: Hlc(9), writer: Writer(3) })] {
+            let cursor = WatchCursor { origin, feed: feed.clone(), after };
+            let text = cursor.to_string();
+            assert_eq!(text.parse(), Ok(cursor));
+            for at in 0..text.len() {
+                let mut garbled = text.clone();
+                garbled.replace_range(at..=at, if &text[at..=at] == "A" { "B" } else { "A" });
+                assert!(garbled.parse::<WatchCursor>().is_err(), "{garbled}");
+                assert!(text[..at].parse::<WatchCursor>().is_err(), "{at}");
+            }
+        }
+    }
+}

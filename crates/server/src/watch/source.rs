@@ -1,0 +1,216 @@
+//! Reads of one keyspace on behalf of its watches, retried across leader changes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::try_join_all;
+use kvorum_core::{
+    Consistency, Cursor, Error, FeedCursor, FeedPage, FeedRead, Hlc, Identity, KeyspaceId, Op,
+    Outcome, Reply, Want,
+};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::cursor::Origin;
+use super::index::Target;
+use super::slots::{Slots, divide, overlap};
+use crate::data::{Call, Data, Scan, ScanPage};
+
+/// How long a failing read is retried. Then the watch ends, since another node may do better.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause after a failed read.
+pub const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a new watch waits to learn whether its start is compacted.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+const MAX_READERS: usize = 32;
+const HEADS_AT_ONCE: usize = 64;
+const SCAN_ITEMS: usize = 1000;
+
+/// The error that ends a watch at shutdown.
+pub const STOPPING: Error = Error::NotServing(std::borrow::Cow::Borrowed("stopping"));
+
+/// Limits the pages that a process's watchers read at once. Closed at shutdown. Clones share it.
+#[derive(Clone, Debug)]
+pub struct Readers(Arc<Semaphore>);
+
+impl Readers {
+    pub fn new() -> Readers {
+        Readers(Arc::new(Semaphore::new(MAX_READERS)))
+    }
+
+    pub fn close(&self) {
+        self.0.close();
+    }
+
+    async fn run<T>(&self, read: impl Future<Output = Outcome<T>>) -> Outcome<T> {
+        let _permit = self.0.acquire().await.map_err(|_| STOPPING)?;
+        read.await
+    }
+}
+
+/// A watched keyspace.
+#[derive(Clone, Debug)]
+pub struct Source {
+    data: Data,
+    name: Arc<str>,
+    origin: Origin,
+    readers: Readers,
+}
+
+impl Source {
+    pub fn new(data: Data, keyspace: &str, readers: Readers) -> Outcome<Source> {
+        if readers.0.is_closed() {
+            return Err(STOPPING);
+        }
+        let (layout, id) = data.keyspace(keyspace)?;
+        let name = layout.keyspace(id).map_or(keyspace, |keyspace| &keyspace.name);
+        let origin = Origin::new(data.local_state()?.metadata.cluster_id, name, id);
+        Ok(Source { data, name: name.into(), origin, readers })
+    }
+
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub const fn id(&self) -> KeyspaceId {
+        self.origin.id
+    }
+
+    pub const fn origin(&self) -> Origin {
+        self.origin
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        self.readers.0.is_closed()
+    }
+
+    /// Fails if the keyspace was dropped or replaced.
+    pub fn check(&self) -> Outcome<()> {
+        let (_, id) = self.data.keyspace(&self.name)?;
+        if id == self.id() { Ok(()) } else { Err(Error::Compacted) }
+    }
+
+    /// Fails if a cursor belongs to another keyspace.
+    pub fn check_origin(&self, origin: Origin) -> Outcome<()> {
+        if origin == self.origin {
+            return Ok(());
+        }
+        if origin.name != self.origin.name {
+            return Err(Error::invalid("the cursor belongs to another keyspace or cluster"));
+        }
+        let metadata = &self.data.local_state()?.metadata;
+        if origin.id.0 >= metadata.next_keyspace || metadata.layout.keyspace(origin.id).is_some() {
+            return Err(Error::NotServing("waiting for the keyspace of the cursor".into()));
+        }
+        Err(Error::Compacted)
+    }
+
+    /// Divides slots by the partitions of the layout, which may be outdated.
+    pub fn partitions(&self, slots: &Slots) -> Vec<Slots> {
+        let layout = self.data.layout().ok();
+        let (mut parts, mut rest) = (Vec::new(), Some(slots.clone()));
+        while let Some(slots) = rest {
+            let partition = layout
+                .as_ref()
+                .and_then(|layout| layout.slots(layout.partition_of(self.id(), *slots.start())?));
+            let part;
+            (part, rest) = divide(&slots, partition.as_ref().unwrap_or(&slots));
+            parts.push(part);
+        }
+        parts
+    }
+
+    /// Reads the feed for the hub, or its head.
+    pub async fn read(&self, read: FeedRead) -> Outcome<FeedPage> {
+        self.retry(|| self.data.read_feed(self.id(), read)).await
+    }
+
+    /// Reads the feed for one watcher.
+    pub async fn read_after(&self, slots: &Slots, position: Hlc) -> Outcome<FeedPage> {
+        let read = FeedRead::after(*slots.start(), position, Duration::ZERO);
+        self.retry(|| self.readers.run(self.data.read_feed(self.id(), read))).await
+    }
+
+    /// The current positions of these slots.
+    pub async fn heads(&self, slots: &Slots) -> Outcome<FeedCursor> {
+        let (mut heads, mut missing) = (FeedCursor::new(slots, Hlc(0)), self.partitions(slots));
+        while !missing.is_empty() {
+            let asked = missing.split_off(missing.len().saturating_sub(HEADS_AT_ONCE));
+            let reads = asked.iter().map(|slots| self.read(FeedRead::head(*slots.start())));
+            for (slots, page) in asked.iter().zip(try_join_all(reads).await?) {
+                let (covered, rest) = divide(slots, &page.slots);
+                heads.advance(&covered, page.through);
+                missing.extend(rest);
+            }
+        }
+        Ok(heads)
+    }
+
+    /// Whether a partition is known to have compacted past a cursor. One that is down is not.
+    pub async fn has_compacted(&self, cursor: &FeedCursor) -> bool {
+        let probe = |slots: Slots| async move {
+            let positions = cursor.ranges().filter(|(range, _)| overlap(range, &slots).is_some());
+            let oldest = positions.map(|(_, position)| position).min().unwrap_or_default();
+            if self.read_after(&slots, oldest).await == Err(Error::Compacted) {
+                return Err(Error::Compacted);
+            }
+            Ok(())
+        };
+        let probes = try_join_all(self.partitions(&cursor.slots()).into_iter().map(probe));
+        matches!(timeout(PROBE_TIMEOUT, probes).await, Ok(Err(_)))
+    }
+
+    /// A linearizable page of the current keys of a target.
+    pub async fn current(
+        &self,
+        identity: &Identity,
+        target: &Target,
+        want: Want,
+        from: Option<Cursor>,
+    ) -> Outcome<ScanPage> {
+        let prefix = match target {
+            Target::Prefix(prefix) => prefix.clone(),
+            Target::Key(key) => {
+                return match self.get(identity, key, want).await {
+                    Err(Error::WrongType(_)) => self.get(identity, key, Want::Header).await,
+                    page => page,
+                };
+            }
+        };
+        let (keyspace, consistency) = (self.name().to_owned(), Some(Consistency::Safe));
+        let scan =
+            Scan { keyspace, prefix, from, limit: SCAN_ITEMS, want, consistency, timeout: None };
+        self.retry(|| self.readers.run(self.data.scan(identity, &scan))).await
+    }
+
+    async fn get(&self, identity: &Identity, key: &Bytes, want: Want) -> Outcome<ScanPage> {
+        let call = Call::new(self.name(), Op::Get { key: key.clone(), want });
+        let call = Call { consistency: Some(Consistency::Safe), ..call };
+        Ok(match self.retry(|| self.readers.run(self.data.run(identity, call.clone()))).await? {
+            Reply::Found(item) => ScanPage { items: vec![item], next: None },
+            _ => ScanPage::default(),
+        })
+    }
+
+    async fn retry<T, F>(&self, attempt: impl Fn() -> F) -> Outcome<T>
+    where
+        F: Future<Output = Outcome<T>>,
+    {
+        let mut failing_since = None;
+        loop {
+            let error = match attempt().await {
+                Ok(answer) => return Ok(answer),
+                Err(error) => error,
+            };
+            self.check()?;
+            if matches!(error, Error::Compacted | Error::Forbidden(_) | Error::WrongType(_))
+                || self.is_stopping()
+                || failing_since.get_or_insert_with(Instant::now).elapsed() >= RETRY_TIMEOUT
+            {
+                return Err(error);
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+}

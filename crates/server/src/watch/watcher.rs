@@ -1,0 +1,288 @@
+//! One watch: its initial state, catching up with the hub, and live changes.
+
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use futures::Stream;
+use kvorum_core::{
+    Cursor, Error, EventKind, FeedCursor, Hlc, Item, KeyEvent, Outcome, Slot, Version,
+};
+use metrics::Counter;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::access::Access;
+use super::cursor::WatchCursor;
+use super::hub::Subscription;
+use super::index::Target;
+use super::slots::{Slots, clip, divide};
+use super::source::{RETRY_INTERVAL, STOPPING, Source};
+use super::subscribers::{Change, Delivery};
+
+/// How often an idle watch gets a cursor. It is below the idle timeout of the HTTP port.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(20);
+
+static EVENTS: LazyLock<Counter> = LazyLock::new(|| metrics::counter!("kvorum_watch_events_total"));
+
+/// Where a watch begins.
+#[derive(Debug)]
+pub enum Start {
+    Now,
+    InitialState,
+    After(Version),
+    Cursor(WatchCursor),
+}
+
+/// One response. It never has only a part of a transaction.
+#[derive(Debug)]
+pub struct Changes {
+    pub events: Vec<KeyEvent>,
+    /// Resumes after these events; `None` until the initial state is complete.
+    pub cursor: Option<String>,
+}
+
+/// An open watch. It does nothing unless it is polled.
+#[derive(Debug)]
+pub struct Watcher {
+    source: Source,
+    access: Access,
+    target: Target,
+    subscription: Subscription,
+    cursor: WatchCursor,
+    phase: Phase,
+    /// False until the initial state is complete.
+    is_resumable: bool,
+    /// When a response is due even without events.
+    progress_at: Instant,
+    has_sent_last: bool,
+}
+
+#[derive(Debug)]
+enum Phase {
+    /// Lists the keys that have not changed since the watcher's cursor.
+    Scan(Option<Cursor>),
+    /// Asks for the current positions, to catch up with them.
+    Heads,
+    /// Reads the feed itself, at least up to here.
+    CatchUp(FeedCursor),
+    /// Takes from the hub at once.
+    Take,
+    /// Takes from the hub when that has something.
+    Wait,
+}
+
+impl Watcher {
+    pub(super) async fn start(
+        source: Source,
+        access: Access,
+        target: Target,
+        subscription: Subscription,
+        start: Start,
+    ) -> Outcome<Watcher> {
+        let (slots, origin) = (target.slots(), source.origin());
+        let is_resumable = !matches!(start, Start::InitialState);
+        let is_in_the_past = matches!(start, Start::After(_) | Start::Cursor(_));
+        let cursor = match start {
+            Start::Now | Start::InitialState => {
+                WatchCursor { origin, feed: source.heads(&slots).await?, after: None }
+            }
+            Start::After(version) => {
+                let feed = FeedCursor::new(&slots, Hlc(version.hlc.0.saturating_sub(1)));
+                WatchCursor { origin, feed, after: Some(version) }
+            }
+            Start::Cursor(cursor) => cursor,
+        };
+        source.check_origin(cursor.origin)?;
+        if cursor.feed.slots() != slots {
+            return Err(Error::invalid("the cursor belongs to a watch of other keys"));
+        }
+        // Before the stream starts: only an HTTP status stops a browser from reconnecting.
+        if is_in_the_past && source.has_compacted(&cursor.feed).await {
+            return Err(Error::Compacted);
+        }
+        let phase = match cursor.after {
+            _ if !is_resumable => Phase::Scan(None),
+            Some(_) => Phase::Heads,
+            None => Phase::Take,
+        };
+        Ok(Watcher {
+            source,
+            access,
+            target,
+            subscription,
+            cursor,
+            phase,
+            is_resumable,
+            progress_at: Instant::now() + PROGRESS_INTERVAL,
+            has_sent_last: false,
+        })
+    }
+
+    /// Its responses. The first has no events, and the last is an error.
+    pub fn into_stream(mut self) -> impl Stream<Item = Outcome<Changes>> + Send {
+        let first = futures::stream::iter([Ok(self.respond(Vec::new()))]);
+        let rest = futures::stream::unfold(Some(Box::new(self)), |watcher| async move {
+            let mut watcher = watcher?;
+            let changes = watcher.next().await;
+            let watcher = changes.is_ok().then_some(watcher);
+            Some((changes, watcher))
+        });
+        futures::StreamExt::chain(first, rest)
+    }
+
+    async fn next(&mut self) -> Outcome<Changes> {
+        while !self.has_sent_last {
+            if matches!(self.phase, Phase::Wait) && !self.source.is_stopping() {
+                let _ = timeout_at(self.progress_at, self.subscription.changed()).await;
+            }
+            self.has_sent_last = self.source.is_stopping();
+            let mut events = match self.phase {
+                Phase::Take | Phase::Wait => self.take()?,
+                // Boxed, so that an idle watch stays small.
+                _ => Box::pin(self.read()).await?,
+            };
+            self.source.check()?;
+            self.access.renew(self.source.name(), &self.target).await?;
+            self.access.filter(self.source.name(), &self.target, &mut events);
+            if !events.is_empty() || self.has_sent_last || Instant::now() >= self.progress_at {
+                return Ok(self.respond(events));
+            }
+        }
+        Err(STOPPING)
+    }
+
+    fn respond(&mut self, events: Vec<KeyEvent>) -> Changes {
+        EVENTS.increment(events.len() as u64);
+        self.progress_at = Instant::now() + PROGRESS_INTERVAL;
+        Changes { events, cursor: self.is_resumable.then(|| self.cursor.to_string()) }
+    }
+
+    fn take(&mut self) -> Outcome<Vec<KeyEvent>> {
+        match self.subscription.take()? {
+            Delivery::Attached(position) => {
+                self.phase = Phase::CatchUp(position);
+                Ok(Vec::new())
+            }
+            Delivery::Changes(changes, position) => {
+                let events = unseen(&self.cursor.feed, &changes);
+                self.cursor.feed.merge(&position);
+                self.phase = Phase::Wait;
+                Ok(events)
+            }
+        }
+    }
+
+    /// One step of the phases that do not use the hub.
+    async fn read(&mut self) -> Outcome<Vec<KeyEvent>> {
+        match &self.phase {
+            Phase::Scan(from) => return self.scan(from.clone()).await,
+            Phase::Heads => {
+                self.phase = Phase::CatchUp(self.source.heads(&self.target.slots()).await?);
+            }
+            Phase::CatchUp(goal) => {
+                if let Some((slots, position)) = behind(&self.cursor.feed, goal) {
+                    return self.catch_up(&slots, position).await;
+                }
+                if !self.is_resumable {
+                    self.progress_at = Instant::now();
+                }
+                (self.phase, self.is_resumable, self.cursor.after) = (Phase::Take, true, None);
+            }
+            Phase::Take | Phase::Wait => {}
+        }
+        Ok(Vec::new())
+    }
+
+    async fn scan(&mut self, from: Option<Cursor>) -> Outcome<Vec<KeyEvent>> {
+        let (identity, want) = (self.access.identity(), self.access.want());
+        let page = self.source.current(identity, &self.target, want, from).await?;
+        self.phase = if page.next.is_some() { Phase::Scan(page.next) } else { Phase::Heads };
+        let put = |Item { key, header, value }| KeyEvent {
+            slot: Slot::of(&key),
+            key,
+            version: header.version,
+            kind: EventKind::Put { header, value },
+        };
+        // The feed has the newer ones.
+        let is_old = |put: &KeyEvent| Some(put.version.hlc) <= self.cursor.feed.position(put.slot);
+        Ok(page.items.into_iter().map(put).filter(is_old).collect())
+    }
+
+    async fn catch_up(&mut self, slots: &Slots, position: Hlc) -> Outcome<Vec<KeyEvent>> {
+        let page = self.source.read_after(slots, position).await?;
+        let (slots, rest) = divide(slots, &page.slots);
+        if page.through == position && rest.is_none() {
+            // A deposed leader may be behind the goal.
+            sleep(RETRY_INTERVAL).await;
+        }
+        let mut matching = Vec::new();
+        for entry in &page.entries {
+            let events = entry.events();
+            let after = self.cursor.after.filter(|version| version.hlc == entry.stamp);
+            let seen = after.map_or(0, |version| KeyEvent::count_through(&events, version));
+            let events = events.into_iter().skip(seen).filter(|event| self.target.matches(event));
+            matching.extend(events.filter_map(|event| clip(event, &slots)));
+        }
+        self.cursor.feed.advance(&slots, page.through);
+        Ok(matching)
+    }
+}
+
+/// The first range of a cursor that has a slot before its goal.
+fn behind(cursor: &FeedCursor, goal: &FeedCursor) -> Option<(Slots, Hlc)> {
+    let mut reached = cursor.clone();
+    reached.merge(goal);
+    let mut ranges = reached.ranges();
+    let (first, _) = ranges.find(|(slots, at)| cursor.position(*slots.start()) < Some(*at))?;
+    cursor.ranges().find(|(slots, _)| slots.contains(first.start()))
+}
+
+/// The queued changes that lie after a cursor, which may be ahead of the hub.
+fn unseen(cursor: &FeedCursor, changes: &[Arc<Change>]) -> Vec<KeyEvent> {
+    let mut events = Vec::with_capacity(changes.len());
+    for (stamp, event) in changes.iter().map(Arc::as_ref) {
+        if matches!(event.kind, EventKind::Flush { .. }) {
+            let before = cursor.ranges().filter(|(_, position)| position < stamp);
+            events.extend(before.filter_map(|(slots, _)| clip(event.clone(), &slots)));
+        } else if cursor.position(event.slot).is_some_and(|position| position < *stamp) {
+            events.push(event.clone());
+        }
+    }
+    events
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn slots(first: u16, last: u16) -> Slots {
+        Slot::new(first).unwrap()..=Slot::new(last).unwrap()
+    }
+
+    fn event(slots: &Slots, is_flush: bool) -> KeyEvent {
+        let flush = EventKind::Flush { last: *slots.end() };
+        let kind = if is_flush { flush } else { EventKind::Delete };
+        KeyEvent { slot: *slots.start(), key: "k".into(), version: Version::default(), kind }
+    }
+
+    #[test]
+    fn queued_changes_that_the_cursor_covers_are_dropped_slot_by_slot() {
+        let mut cursor = FeedCursor::new(&slots(0, 9), Hlc(3));
+        cursor.advance(&slots(5, 9), Hlc(7));
+        let queued = [(3, 1, 1), (4, 2, 2), (5, 0, 9), (7, 6, 6), (8, 7, 7)];
+        let queued = queued
+            .map(|(at, first, last)| Arc::new((Hlc(at), event(&slots(first, last), first < last))));
+        let expected =
+            [event(&slots(2, 2), false), event(&slots(0, 4), true), event(&slots(7, 7), false)];
+        assert_eq!(unseen(&cursor, &queued), expected);
+    }
+
+    #[test]
+    fn a_range_from_before_a_split_is_read_whole() {
+        let mut goal = FeedCursor::new(&slots(0, 9), Hlc(0));
+        goal.advance(&slots(5, 9), Hlc(7));
+        let mut cursor = FeedCursor::new(&slots(0, 9), Hlc(3));
+        assert_eq!(behind(&cursor, &goal), Some((slots(0, 9), Hlc(3))));
+        cursor.advance(&slots(5, 9), Hlc(8));
+        assert_eq!(behind(&cursor, &goal), None);
+    }
+}
