@@ -10,6 +10,7 @@
 //! [`Property`] lists the properties. All are checked even after one fails, so a mutation shows
 //! every property it violates.
 
+pub(crate) mod feed;
 mod order;
 mod removed;
 mod strong;

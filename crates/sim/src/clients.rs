@@ -324,7 +324,14 @@ impl Clients {
             Ok(Reply::Written { version, .. }) => Completion::Written(*version),
             Ok(Reply::Found(item)) => Completion::Found(values::seen(item, want)),
             Ok(Reply::Missing(version)) => Completion::Missing(*version),
-            Ok(Reply::Page(..) | Reply::Count(_) | Reply::Batch(_) | Reply::Txn(_)) => {
+            Ok(
+                Reply::Page(..)
+                | Reply::Count(_)
+                | Reply::Feed(_)
+                | Reply::Dump(_)
+                | Reply::Batch(_)
+                | Reply::Txn(_),
+            ) => {
                 self.nonsense.push(format!("operation {number} was answered {outcome:?}"));
                 Completion::Failed(Executed::Unknown)
             }

@@ -13,7 +13,7 @@ use kvorum_storage::{Disk as _, MasterKey, SimDisk};
 
 use crate::rng::Rng;
 use crate::script::{EVENTUAL, STRONG};
-use crate::settings::Settings;
+use crate::settings::{Feed, Settings};
 use crate::trace::Trace;
 use crate::world::World;
 
@@ -79,6 +79,7 @@ fn settings(seed: u64) -> Settings {
     (settings.clients, settings.strong.clients, settings.skew_ms) = (0, 0, 0);
     (settings.scripted, settings.sync_micros) = (true, 2_000);
     settings.disable_faults();
+    settings.feed = Feed::default();
     // Most trials then have a checkpoint, and damage on either side of it.
     settings.storage.checkpoint_min_bytes /= 8;
     if seed & 4 != 0 {

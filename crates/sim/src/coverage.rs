@@ -1,4 +1,4 @@
-//! Counts the changes of the cluster that took effect, to show that seeds exercise them.
+//! Counts changes of the cluster and what watchers went through, to show that seeds exercise them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -66,6 +66,12 @@ impl Coverage {
     #[must_use]
     pub fn is_complete(&self) -> bool {
         self.0.values().min().is_some_and(|least| *least > 0)
+    }
+}
+
+impl<const N: usize> From<[(&'static str, usize); N]> for Coverage {
+    fn from(counts: [(&'static str, usize); N]) -> Coverage {
+        Coverage(counts.into())
     }
 }
 

@@ -31,18 +31,20 @@ impl Mutation {
     /// in the store's crash tests and in the groups' random histories.
     pub fn noticed_by_simulation() -> impl Iterator<Item = (Mutation, &'static [Property])> {
         use Property::{
-            AnswersAreNotTooOld as S5, DeletesStayDeleted as E5, DurableIsRecovered as D1,
+            AnswersAreNotTooOld as S5, BackupIsExact as W4, CompactedIsJustified as W3,
+            DeletesStayDeleted as E5, DurableIsRecovered as D1, FeedIsExact as W1,
             HintsAreBounded as E9, HorizonsHold as E8, IncrementsCountOnce as S3,
             LaterWritesWin as E7, NoAcknowledgedWriteLost as E1, NotExecutedNeverShows as S2,
-            PagesHaveOwners as S8, ReadsNeverGoBack as E4, ReadsReturnWhatWasWritten as E6,
-            ReadsSeeAcknowledgedWrites as E3, RecoversAfterHealing as E10, ReplicasConverge as E2,
-            StrongIsLinearizable as S1, StrongRecoversAfterHealing as S4,
+            PagesHaveOwners as S8, ReadersCatchUp as W2, ReadsNeverGoBack as E4,
+            ReadsReturnWhatWasWritten as E6, ReadsSeeAcknowledgedWrites as E3,
+            RecoversAfterHealing as E10, ReplicasConverge as E2, StrongIsLinearizable as S1,
+            StrongRecoversAfterHealing as S4,
         };
         use kvorum_replication::leaderless::Mutation as Group;
         use kvorum_replication::raft::Mutation as Raft;
         use kvorum_storage::Mutation as Log;
         let storage: [(Log, &[Property]); 10] = [
-            (Log::SkipSync, &[D1, E1, E3, E10, S1, S3, S4]),
+            (Log::SkipSync, &[D1, E1, E3, E10, S1, S3, S4, W2]),
             (Log::SkipDirectorySync, &[D1, E3]),
             (Log::ConstantEpoch, &[D1]),
             (Log::TrustUnproved, &[D1]),
@@ -64,7 +66,7 @@ impl Mutation {
             (Group::PurgeAboveHorizon, &[E3, E4]),
             (Group::CountRemoteReplicas, &[E3]),
         ];
-        let raft: [(Raft, &[Property]); 7] = [
+        let raft: [(Raft, &[Property]); 10] = [
             (Raft::PromiseBeforeDurable, &[S1, S3]),
             (Raft::ReadWithoutRound, &[S1]),
             (Raft::RefuseProposed, &[S2, S3]),
@@ -72,6 +74,9 @@ impl Mutation {
             (Raft::StaleWithoutBound, &[S5]),
             (Raft::ApplyTwice, &[S1, S3]),
             (Raft::LeakPages, &[S8]),
+            (Raft::SnapshotOmitsHistoryEffects, &[W1]),
+            (Raft::IgnoresHistoryFloor, &[W1, W4]),
+            (Raft::FeedIgnoresSplit, &[W1, W3]),
         ];
         let storage = storage.into_iter().map(|(rule, seen)| (Mutation::Storage(rule), seen));
         let groups = groups.into_iter().map(|(rule, seen)| (Mutation::Leaderless(rule), seen));

@@ -16,6 +16,7 @@ use kvorum_shard::{ControlOptions, In, Options, Out, Shard};
 use kvorum_storage::{Fatal, Recovery, Store, SyncJob, Work, WorkDone};
 
 use self::inputs::{cost, not_serving};
+use crate::journal::{Journal, Recorder};
 
 /// A maintenance task in flight.
 pub enum Maintenance {
@@ -242,6 +243,11 @@ impl Node {
             self.bootstrap.told(peer, durable);
         }
         self.bootstrap.disconnected(peer);
+        self.drop_link(peer);
+    }
+
+    /// Tells the shard that the connection to a node or gateway is lost.
+    pub fn drop_link(&mut self, peer: NodeId) {
         // What was read from the connection and waits is of no use to the next one.
         self.inbox.retain(|input| !matches!(input, In::Frame { from, .. } if *from == peer));
         self.change(In::PeerDown(peer));
@@ -302,6 +308,7 @@ impl Node {
             info: self.config.info.clone(),
             policy: self.config.policy,
             data_lost,
+            encrypted: false,
             bootstrap: Arc::new(self.bootstrap.layout().clone()),
         };
         self.shard = Some(Shard::with_control(self.config.shard.clone(), control, metadata, clock));
@@ -318,13 +325,14 @@ impl Node {
 
     /// Runs a turn: what the inbox holds, as far as the open frame of the log has room for what it
     /// writes, then the end of the turn.
-    pub fn turn(&mut self, now: Now) -> Vec<Out> {
+    pub(crate) fn turn(&mut self, now: Now, journal: &mut Journal) -> Vec<Out> {
         let mut out = Vec::new();
         self.turn_due = false;
         let Some(shard) = &mut self.shard else {
             out.extend(self.inbox.drain(..).filter_map(|input| not_serving(&input)));
             return out;
         };
+        let store = &mut Recorder { store: &mut self.store, journal, now: now.mono };
         while let Some(input) = self.inbox.front() {
             let cost = cost(input);
             if cost > 0 && self.filled > 0 && self.filled + cost > self.config.frame_room {
@@ -332,10 +340,10 @@ impl Node {
             }
             self.filled += cost;
             if let Some(input) = self.inbox.pop_front() {
-                shard.step(now, input, &mut self.store, &mut out);
+                shard.step(now, input, store, &mut out);
             }
         }
-        shard.end_of_turn(now, &mut self.store, &mut out);
+        shard.end_of_turn(now, store, &mut out);
         out
     }
 

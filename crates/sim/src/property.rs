@@ -61,6 +61,14 @@ pub enum Property {
     RetriesGetTheirReply,
     /// S8: after healing, every replica holds the pages of its collections and no others.
     PagesHaveOwners,
+    /// W1: a watcher's events are exactly the committed changes between its start and its cursor.
+    FeedIsExact,
+    /// W2: after healing, every watcher reaches the end of the feed, and a backup completes.
+    ReadersCatchUp,
+    /// W3: the history ends only where it outgrew its limit or a disk was short of space.
+    CompactedIsJustified,
+    /// W4: a dump and its tail give the committed state at the final positions.
+    BackupIsExact,
     /// T1: no value expires early or late, whatever a minority of the clocks shows.
     ExpiryFollowsTrueTime,
     /// A1: every node that reaches a majority serves all keys during a partial network fault.
@@ -81,7 +89,7 @@ pub enum Property {
 
 impl Property {
     /// Every property.
-    pub const ALL: [Property; 27] = [
+    pub const ALL: [Property; 31] = [
         Property::DurableIsRecovered,
         Property::NoAcknowledgedWriteLost,
         Property::ReplicasConverge,
@@ -101,6 +109,10 @@ impl Property {
         Property::PipelinesAreOrdered,
         Property::RetriesGetTheirReply,
         Property::PagesHaveOwners,
+        Property::FeedIsExact,
+        Property::ReadersCatchUp,
+        Property::CompactedIsJustified,
+        Property::BackupIsExact,
         Property::ExpiryFollowsTrueTime,
         Property::AvailableDuringFault,
         Property::LeadershipIsStable,
@@ -134,6 +146,10 @@ impl Property {
             Property::PipelinesAreOrdered => "S6",
             Property::RetriesGetTheirReply => "S7",
             Property::PagesHaveOwners => "S8",
+            Property::FeedIsExact => "W1",
+            Property::ReadersCatchUp => "W2",
+            Property::CompactedIsJustified => "W3",
+            Property::BackupIsExact => "W4",
             Property::ExpiryFollowsTrueTime => "T1",
             Property::AvailableDuringFault => "A1",
             Property::LeadershipIsStable => "A2",
@@ -168,6 +184,10 @@ impl fmt::Display for Property {
             Property::PipelinesAreOrdered => "pipelines execute in order",
             Property::RetriesGetTheirReply => "retried writes get their reply",
             Property::PagesHaveOwners => "no page is orphaned or missing",
+            Property::FeedIsExact => "watchers see the committed changes",
+            Property::ReadersCatchUp => "watchers and backups finish after healing",
+            Property::CompactedIsJustified => "the history is kept",
+            Property::BackupIsExact => "a backup restores the committed state",
             Property::ExpiryFollowsTrueTime => "expiry follows true time",
             Property::AvailableDuringFault => "requests succeed during a partial fault",
             Property::LeadershipIsStable => "leadership is stable",

@@ -5,6 +5,8 @@ use std::ops::RangeInclusive;
 use kvorum_control::Plan;
 use kvorum_core::{KeyspaceId, Mono, Slot};
 
+use crate::journal::overlap;
+
 /// One recovery.
 #[derive(Debug)]
 pub struct Recovery {
@@ -29,6 +31,11 @@ impl Recovery {
 
     /// Whether the plan names the partition of a slot.
     pub fn may_lose(&self, keyspace: KeyspaceId, slot: Slot) -> bool {
-        self.losses.iter().any(|(id, slots)| *id == keyspace && slots.contains(&slot))
+        self.may_lose_any(keyspace, &(slot..=slot))
+    }
+
+    /// Whether the plan names the partition of any of these slots.
+    pub fn may_lose_any(&self, keyspace: KeyspaceId, slots: &RangeInclusive<Slot>) -> bool {
+        self.losses.iter().any(|(id, lost)| *id == keyspace && overlap(lost, slots).is_some())
     }
 }

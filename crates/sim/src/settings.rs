@@ -41,6 +41,8 @@ pub struct Settings {
     pub shard: kvorum_shard::Options,
     /// What there is of a strong keyspace.
     pub strong: Strong,
+    /// The readers of its change feed.
+    pub feed: Feed,
     /// Which kinds of faults may happen.
     pub faults: Faults,
     /// Which changes the operator makes.
@@ -76,6 +78,15 @@ pub struct Strong {
     pub think_micros: u64,
     /// How many of a thousand values expire.
     pub expiring_permille: u64,
+}
+
+/// The readers of the change feed in a run.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Feed {
+    /// There are watchers and backups.
+    pub readers: bool,
+    /// Some of their requests go through a gateway.
+    pub gateway: bool,
 }
 
 /// The fault kinds enabled in a run. Each seed enables a subset, so faults also occur in isolation.
@@ -208,6 +219,7 @@ impl Settings {
             shard: Settings::shard(seed, &mut rng, &storage),
             storage,
             strong: Strong::draw(seed, nodes, replicas),
+            feed: Feed { readers: true, gateway: Rng::new(seed ^ 0x6761_7465).permille(300) },
             faults,
             scripted: false,
             script_partitions: None,
@@ -295,6 +307,12 @@ impl Settings {
             options.max_pending_bytes = 256 << 10;
         }
         options.raft = Settings::raft(rng, storage);
+        // A history so short that paused watchers lose their place.
+        let mut history = Rng::new(seed ^ 0x6869_7374);
+        if history.permille(250) {
+            options.raft.history_bytes = 2 << 10 << history.between(0, 6);
+            options.raft.history_grace = Duration::from_millis(history.between(0, 2_000));
+        }
         options.leaderless = Settings::leaderless(seed);
         // Often enough that a run sees many rounds; drawn apart as well.
         let mut rounds = Rng::new(seed ^ 0x726f_756e_6473);

@@ -548,7 +548,8 @@ impl Strong {
                 .any(|at| recovery.may_lose(KEYSPACE, self.slot(operation.object, at)))
     }
 
-    fn slot(&self, object: usize, at: usize) -> Slot {
+    /// The slot of a key of an object.
+    pub fn slot(&self, object: usize, at: usize) -> Slot {
         Slot::of(&self.key(object, at))
     }
 

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::io::Write;
 
 use bytes::Bytes;
-use kvorum_core::{Action, Condition, Item, Mono, Op, Outcome, Reply, Request, Step};
+use kvorum_core::{Action, Condition, FeedPage, Item, Mono, Op, Outcome, Reply, Request, Step};
 
 /// Hashes events so that two runs of a seed can be compared.
 pub struct Trace {
@@ -123,6 +123,11 @@ fn reply(answer: &Reply) -> String {
             });
             format!("held {}: {:?}", answer.held, steps.collect::<Vec<_>>())
         }
+        Reply::Feed(page) => {
+            let FeedPage { slots, redirect, entries, through, .. } = &**page;
+            format!("{} entries of {slots:?} to {through:?}, redirect {redirect}", entries.len())
+        }
+        Reply::Dump(page) => format!("{} bytes, next {:?}", page.batch.weight(), page.next),
         other => format!("{other:?}"),
     }
 }

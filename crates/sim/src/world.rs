@@ -1,5 +1,6 @@
 //! The world of one run: machines, network, clients and faults on one virtual clock.
 
+mod feed;
 mod final_check;
 mod horizons;
 mod lifecycle;
@@ -22,7 +23,10 @@ use self::metadata::Versions;
 use crate::checkers::{self, Property, RunFacts, Violation};
 use crate::clients::Clients;
 use crate::coverage::Coverage;
+use crate::feed::{Poller, Readers};
+use crate::gateway::{Frame, Gateway};
 use crate::host::{EPOCH_MS, Host};
+use crate::journal::Journal;
 use crate::nemesis::Nemesis;
 use crate::network::{Network, Packet};
 use crate::operator::Operator;
@@ -54,6 +58,12 @@ pub(crate) enum Event {
     Ask { client: usize },
     /// A client of the strong keyspace asks.
     AskStrong { client: usize },
+    /// A reader of the change feed asks.
+    Poll(Poller),
+    /// A frame from or to the gateway arrives.
+    GatewayFrame(Frame),
+    /// The gateway's deadline.
+    GatewayDeadline,
     /// A crashed node starts again.
     Start { host: usize },
     /// A stopped node goes on.
@@ -96,7 +106,7 @@ pub struct Outcome {
     pub strong: (usize, usize),
     /// Faults injected.
     pub faults: usize,
-    /// The changes of the cluster.
+    /// The changes of the cluster, and what watchers went through.
     pub coverage: Coverage,
     /// Identifies the course of events: equal seeds give equal traces.
     pub trace: u64,
@@ -115,6 +125,9 @@ pub struct World {
     pub(crate) network: Network,
     pub(crate) clients: Clients,
     pub(crate) strong: Strong,
+    pub(crate) readers: Readers,
+    pub(crate) gateway: Option<Gateway>,
+    journal: Journal,
     pub(crate) calls: Calls,
     pub(crate) rng: Rng,
     pub(crate) nemesis: Nemesis,
@@ -129,6 +142,8 @@ pub struct World {
     violations: BTreeMap<Property, Violation>,
     /// How far any wall clock has been off, in milliseconds.
     clock_error_ms: u64,
+    /// A minority of the clocks has been wrong.
+    clock_jumped: bool,
     /// See [`RunFacts::time_unknown`].
     time_unknown: bool,
     /// See [`RunFacts::log_time_stalled`].
@@ -157,7 +172,14 @@ impl World {
         }
         let nemesis = Nemesis::new(rng.fork());
         let strong = Strong::new(&settings, Arc::clone(&layout), rng.fork());
+        // Drawn apart, so that readers change no other draw.
+        let mut apart = Rng::new(seed ^ 0x0072_6561_6465_7273);
+        let readers = Readers::new(apart.fork());
+        let gateway = settings.feed.gateway.then(|| Gateway::new(&settings, &layout, apart));
         Ok(World {
+            readers,
+            gateway: gateway.transpose()?,
+            journal: Journal::default(),
             settings,
             versions: Versions::new(&layout),
             operator: Operator::new(rng.fork()),
@@ -179,6 +201,7 @@ impl World {
             incomplete: BTreeSet::new(),
             violations: BTreeMap::new(),
             clock_error_ms: 0,
+            clock_jumped: false,
             time_unknown: false,
             log_time_stalled: None,
         })
@@ -204,6 +227,7 @@ impl World {
         for client in 0..self.settings.strong.clients {
             self.after(2_000_000, Event::AskStrong { client });
         }
+        self.begin_readers();
     }
 
     /// Lets the next thing happen. Tells whether the run goes on.
@@ -250,6 +274,8 @@ impl World {
         for Violation { property, details } in self.strong.take_violations() {
             self.violated(property, details);
         }
+        let mut coverage = self.judge_readers();
+        coverage.add(&self.versions.coverage());
         let recoveries = self.operator.recoveries();
         recoveries.iter().for_each(|recovery| self.clients.roll_back(recovery));
         let history = &self.clients.history;
@@ -262,7 +288,7 @@ impl World {
             operations: (history.succeeded(), history.operations().len()),
             strong: self.strong.counts(),
             faults: self.nemesis.injected(),
-            coverage: self.versions.coverage(),
+            coverage,
             trace: self.trace.digest(),
         }
     }
@@ -285,6 +311,9 @@ impl World {
             Event::Arrive(packet) => self.arrive(packet),
             Event::Ask { client } => self.ask(client),
             Event::AskStrong { client } => self.ask_strong(client),
+            Event::Poll(poller) => self.poll(poller),
+            Event::GatewayFrame(frame) => self.deliver_frame(frame),
+            Event::GatewayDeadline => self.gateway_deadline(),
             Event::Start { host } => self.start(host),
             Event::Resume { host, incarnation } => self.resume(host, incarnation),
             Event::Tick => self.tick(),
@@ -391,6 +420,7 @@ impl World {
         }
         for host in 0..self.hosts.len() {
             self.tick_node(host);
+            self.tend_gateway(host);
         }
         self.request_joins();
         self.look_at_nodes();
@@ -404,8 +434,9 @@ impl World {
         let errors = self.hosts.iter().map(|host| host.clock_error_ms(self.now));
         self.clock_error_ms = errors.fold(self.clock_error_ms, u64::max);
         let mut shards = self.hosts.iter().filter_map(Host::shard);
-        self.time_unknown |= self.hosts.iter().any(|host| host.jump_ms != 0)
-            && shards.any(|shard| !shard.is_clock_synchronized());
+        let has_jumped = self.hosts.iter().any(|host| host.jump_ms != 0);
+        self.clock_jumped |= has_jumped;
+        self.time_unknown |= has_jumped && shards.any(|shard| !shard.is_clock_synchronized());
     }
 
     /// Remembers when a restarted node leads without knowing the time.

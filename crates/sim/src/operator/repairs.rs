@@ -129,6 +129,7 @@ impl World {
         let Some(plan) = self.operator.confirmed.take() else { return };
         self.operator.recoveries.push(Recovery::new(self.now, &plan));
         self.strong.retire_objects(self.now);
+        self.restart_some_readers();
         let gone =
             self.hosts.iter().map(|host| host.id).filter(|id| !self.layout.nodes().contains(id));
         for id in gone.collect::<Vec<_>>() {

@@ -10,7 +10,7 @@ use kvorum_core::{Executed, KeyspaceId, NodeId, PartitionId, Slot, limits};
 use kvorum_storage::SimDisk;
 
 use crate::script::{EVENTUAL, NAMES, STRONG, require};
-use crate::settings::Settings;
+use crate::settings::{Feed, Settings};
 use crate::values::Probe;
 use crate::world::World;
 
@@ -38,11 +38,15 @@ pub(super) fn configure(settings: &mut Settings, nodes: u32, partitions: usize) 
 pub(super) fn configure_join(settings: &mut Settings) {
     configure(settings, 3, 16);
     settings.resize_segments(8 << 20);
+    // A move also copies the history, which here would be as large as the data.
+    settings.feed = Feed::default();
+    (settings.shard.raft.history_bytes, settings.shard.raft.history_grace) = (0, Duration::ZERO);
 }
 
 pub(super) fn configure_large(settings: &mut Settings) {
     configure(settings, 49, 128);
     settings.resize_segments(1 << 20);
+    settings.feed = Feed::default();
     (settings.zones, settings.policy.evict_after) = (ZONES, Duration::from_secs(10));
 }
 

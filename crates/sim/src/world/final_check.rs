@@ -41,6 +41,7 @@ impl World {
         if let Err(details) = self.await_sweep() {
             self.violated(Property::PagesHaveOwners, details);
         }
+        self.await_readers();
         self.end();
     }
 

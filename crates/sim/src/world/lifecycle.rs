@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use kvorum_cluster::bootstrap::RefusalKind;
 use kvorum_control::Metadata;
-use kvorum_core::{Mono, Reply};
-use kvorum_replication::Report;
+use kvorum_core::{Mono, Outcome, Reply};
+use kvorum_replication::{Report, Ticket};
 use kvorum_shard::{Class, In, Out, Shard};
 use kvorum_storage::OpenError;
 
@@ -14,7 +14,7 @@ use crate::checkers::Property;
 use crate::host::StartError;
 use crate::network::Packet;
 use crate::node::Maintenance;
-use crate::trace;
+use crate::{gateway, trace};
 
 /// A node that starts with a wrong clock learns the time from its peers, to within a round trip.
 const SAMPLING_ERROR_MS: u64 = 50;
@@ -24,12 +24,15 @@ impl World {
     pub(crate) fn push(&mut self, host: usize, input: In) {
         let Some(target) = self.hosts.get_mut(host) else { return };
         let Some(node) = &mut target.node else { return };
+        if let In::Request { ticket, request } = &input {
+            self.readers.observe(*ticket, request);
+        }
         node.inbox.push_back(input);
         self.wake(host);
     }
 
     /// Schedules the next turn of a node that has something to do.
-    pub(super) fn wake(&mut self, host: usize) {
+    pub(crate) fn wake(&mut self, host: usize) {
         let Some(target) = self.hosts.get_mut(host) else { return };
         let Some(node) = &mut target.node else { return };
         if target.paused || node.turn_due || !node.has_input() {
@@ -42,7 +45,8 @@ impl World {
 
     pub(super) fn turn(&mut self, host: usize, incarnation: u64) {
         let mono = self.now;
-        let Some(target) = self.alive(host, incarnation) else { return };
+        let running = self.hosts.get_mut(host).filter(|host| host.incarnation == incarnation);
+        let Some(target) = running else { return };
         let now = target.now(mono);
         let paused = target.paused;
         let id = target.id;
@@ -51,7 +55,7 @@ impl World {
             node.turn_due = false;
             return;
         }
-        let out = node.turn(now);
+        let out = node.turn(now, &mut self.journal);
         self.trace.mix(mono.0 ^ u64::from(id.get()) << 40 ^ (out.len() as u64) << 48);
         for effect in out {
             self.effect(host, effect);
@@ -65,21 +69,12 @@ impl World {
     pub(super) fn effect(&mut self, host: usize, out: Out) {
         match out {
             Out::Reply { ticket, outcome } => {
-                self.trace
-                    .note(self.now, || format!("reply {}: {}", ticket.0, trace::outcome(&outcome)));
                 if matches!(outcome, Ok(Reply::Written { .. } | Reply::Txn(_))) {
                     self.write_acknowledged(host);
                 }
-                if let Some(client) = self.clients.answer(ticket, self.now, &outcome) {
-                    let think = self.rng.between(100, self.settings.think_micros);
-                    self.after(think, Event::Ask { client });
-                }
-                if let Some(client) = self.strong.answer(ticket, self.now, &outcome) {
-                    let think = self.rng.between(100, self.settings.strong.think_micros);
-                    self.after(think, Event::AskStrong { client });
-                }
-                self.calls.answer(ticket, outcome);
+                self.reply(ticket, outcome);
             }
+            Out::Send { to: gateway::ID, frame, .. } => self.send_frame(host, true, frame),
             Out::Send { to, class, frame } => {
                 let Some(from) = self.hosts.get(host).map(|host| host.id) else { return };
                 let Some(link) = self.network.link(from, to) else { return };
@@ -123,12 +118,28 @@ impl World {
             }
             Out::Count(event) => self.trace.note(self.now, || format!("host {host}: {event:?}")),
             // Its frames may share a turn with its removal.
-            Out::BadFrame { from, .. } if !self.layout.nodes().contains(&from) => {}
+            Out::BadFrame { from, .. }
+                if from != gateway::ID && !self.layout.nodes().contains(&from) => {}
             Out::BadFrame { from, reason } => {
                 let details = format!("host {host} got a bad frame from {from}: {reason}");
                 self.violated(Property::RecoversAfterHealing, details);
             }
         }
+    }
+
+    /// Hands an outcome to the client that waits for it.
+    pub(crate) fn reply(&mut self, ticket: Ticket, outcome: Outcome<Reply>) {
+        self.trace.note(self.now, || format!("reply {}: {}", ticket.0, trace::outcome(&outcome)));
+        if let Some(client) = self.clients.answer(ticket, self.now, &outcome) {
+            let think = self.rng.between(100, self.settings.think_micros);
+            self.after(think, Event::Ask { client });
+        }
+        if let Some(client) = self.strong.answer(ticket, self.now, &outcome) {
+            let think = self.rng.between(100, self.settings.strong.think_micros);
+            self.after(think, Event::AskStrong { client });
+        }
+        self.answer_readers(ticket, &outcome);
+        self.calls.answer(ticket, outcome);
     }
 
     /// Begins a log write, if there is something to write and none is in flight.
@@ -286,6 +297,7 @@ impl World {
                 self.close(a, b, id);
             }
         }
+        self.fail_readers_of(host);
         for client in self.clients.host_lost(host, self.now) {
             let wait = self.rng.between(1_000, 100_000);
             self.after(wait, Event::Ask { client });

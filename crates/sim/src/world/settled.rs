@@ -116,7 +116,7 @@ impl World {
         let store = &host.node.as_ref()?.store;
         let keyspaces =
             (KeyspaceId::DEFAULT.0..self.versions.newest().next_keyspace).map(KeyspaceId);
-        keyspaces.flat_map(KeyspaceId::with_pages).chain([KeyspaceId::METADATA]).find_map(
+        keyspaces.flat_map(KeyspaceId::with_companions).chain([KeyspaceId::METADATA]).find_map(
             |keyspace| {
                 let records = |(first, last)| {
                     store.live(keyspace, first, last) + store.tombstones(keyspace, first, last)

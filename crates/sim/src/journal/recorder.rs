@@ -1,0 +1,133 @@
+//! A store that tells the journal which entries are logged and applied.
+
+use bytes::Bytes;
+use kvorum_core::digest::Seed;
+use kvorum_core::{
+    Change, Cursor, Hlc, Intent, KeyspaceId, Lsn, Mono, Page, ReadError, Record, Refused,
+    ScanLimit, Slot, Store, Stored, Want,
+};
+
+use super::Journal;
+
+/// A node's store for the duration of a turn.
+pub(crate) struct Recorder<'a> {
+    pub(crate) store: &'a mut kvorum_storage::Store,
+    pub(crate) journal: &'a mut Journal,
+    pub(crate) now: Mono,
+}
+
+impl Recorder<'_> {
+    fn record(&mut self, changes: &[Change]) {
+        for change in changes {
+            match change {
+                Change::Stage { record, .. } => {
+                    // The entry's timestamp directly precedes its batch.
+                    let stamp = record.value.as_ref().and_then(|value| value.last_chunk());
+                    let stamp = Hlc(stamp.copied().map_or(0, u64::from_le_bytes));
+                    self.journal.logged.insert((record.key.clone(), record.version.hlc), stamp);
+                }
+                Change::Apply { slot, key, batch } => {
+                    if let Some(logged) = self.store.header(KeyspaceId::RAFT, *slot, key) {
+                        self.journal.apply(key, logged.header.version.hlc, batch, self.now);
+                    }
+                }
+                Change::Put(_) | Change::Remove { .. } | Change::Clear { .. } => {}
+            }
+        }
+    }
+
+    fn note_shortage(&self, is_short: bool) {
+        if is_short {
+            self.journal.short_of_space.set(Some(self.now));
+        }
+    }
+}
+
+impl Store for Recorder<'_> {
+    fn commit(&mut self, changes: &[Change]) -> Result<Lsn, Refused> {
+        self.store.commit(changes).inspect(|_| self.record(changes))
+    }
+
+    fn commit_unawaited(&mut self, changes: &[Change]) -> Result<Lsn, Refused> {
+        self.store.commit_unawaited(changes).inspect(|_| self.record(changes))
+    }
+
+    fn room_for(&self, intent: Intent, commits: usize, bytes: usize) -> Result<(), Refused> {
+        self.store.room_for(intent, commits, bytes).inspect_err(|_| self.note_shortage(true))
+    }
+
+    fn is_under_pressure(&self) -> bool {
+        let is_short = self.store.is_under_pressure();
+        self.note_shortage(is_short);
+        is_short
+    }
+
+    fn header(&self, keyspace: KeyspaceId, slot: Slot, key: &[u8]) -> Option<Stored> {
+        self.store.header(keyspace, slot, key)
+    }
+
+    fn value(
+        &mut self,
+        keyspace: KeyspaceId,
+        slot: Slot,
+        key: &[u8],
+    ) -> Result<Option<(Stored, Bytes)>, ReadError> {
+        self.store.value(keyspace, slot, key)
+    }
+
+    fn salvage(&mut self, slot: Slot, key: &[u8]) -> Option<Bytes> {
+        self.store.salvage(slot, key)
+    }
+
+    fn has_ambiguous_tail(&self) -> bool {
+        self.store.has_ambiguous_tail()
+    }
+
+    fn page(
+        &mut self,
+        keyspace: KeyspaceId,
+        from: &Cursor,
+        last: Slot,
+        prefix: &[u8],
+        limit: ScanLimit,
+        want: Want,
+    ) -> Page {
+        self.store.page(keyspace, from, last, prefix, limit, want)
+    }
+
+    fn live(&self, keyspace: KeyspaceId, first: Slot, last: Slot) -> u64 {
+        self.store.live(keyspace, first, last)
+    }
+
+    fn tombstones(&self, keyspace: KeyspaceId, first: Slot, last: Slot) -> u64 {
+        self.store.tombstones(keyspace, first, last)
+    }
+
+    fn next_purgeable(&self, keyspace: KeyspaceId, from: Slot, last: Slot) -> Option<Slot> {
+        self.store.next_purgeable(keyspace, from, last)
+    }
+
+    fn digest_seed(&self) -> Seed {
+        self.store.digest_seed()
+    }
+
+    fn sum(&self, keyspace: KeyspaceId, first: Slot, last: Slot) -> u64 {
+        self.store.sum(keyspace, first, last)
+    }
+
+    fn bucket_bits(&self, keyspace: KeyspaceId, slot: Slot) -> u8 {
+        self.store.bucket_bits(keyspace, slot)
+    }
+
+    fn bucket_sums(&self, keyspace: KeyspaceId, slot: Slot, bits: u8) -> Vec<u64> {
+        self.store.bucket_sums(keyspace, slot, bits)
+    }
+
+    fn put(&mut self, record: Record) -> Result<Lsn, Refused> {
+        self.store.put(record)
+    }
+
+    fn max_commit_bytes(&self) -> usize {
+        self.store.max_commit_bytes()
+    }
+}
