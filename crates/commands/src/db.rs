@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use kvorum_core::{
-    Command, CommandReply, Cursor, Frame, Header, KeyspaceId, Publication, SLOTS, Slot, ValueType,
-    Verbs, glob, limits,
+    Command, CommandReply, Cursor, Frame, Header, KeyspaceId, NotifyEvent, Publication, SLOTS,
+    Slot, ValueType, Verbs, glob, limits,
 };
 
 use crate::action::Value;
@@ -13,8 +13,8 @@ use crate::error::{CommandError, ErrorReply, Fault, Result, fail};
 use crate::evaluate::{Budget, Evaluation};
 use crate::meter::{Meter, exceeded};
 use crate::overlay::FullKey;
-use crate::redis;
 use crate::spec::Run;
+use crate::{notify, redis};
 
 /// Keys, and the cursor that continues after them.
 type Listing = (Vec<(FullKey, Header)>, Option<Cursor>);
@@ -30,6 +30,7 @@ pub struct Db<'e, 'a> {
     pub(crate) published: Vec<Publication>,
     blocked: Option<Vec<Bytes>>,
     in_script: bool,
+    event: Option<NotifyEvent>,
 }
 
 /// Runs a command as the step with this key.
@@ -51,6 +52,7 @@ pub(crate) fn interpret(
         published: Vec::new(),
         blocked: None,
         in_script: false,
+        event: None,
     };
     let frame = db.run()?;
     let reply = CommandReply {
@@ -76,6 +78,7 @@ impl<'a> Db<'_, 'a> {
             published: Vec::new(),
             blocked: None,
             in_script: true,
+            event: None,
         };
         let frame = db.run()?;
         self.published.append(&mut db.published);
@@ -216,8 +219,25 @@ impl<'a> Db<'_, 'a> {
     /// empty one is deleted, unless it is a stream.
     pub(crate) fn save(&mut self, collection: Collection) -> Result<()> {
         self.check_write(collection.key())?;
-        collection.save(self.evaluation);
+        let event = self.event();
+        collection.save(self.evaluation, event);
         Ok(self.check_effects()?)
+    }
+
+    /// Chooses the notification of the next saves, where the command's name does not tell it.
+    pub(crate) const fn announce(&mut self, event: NotifyEvent) {
+        self.event = Some(event);
+    }
+
+    /// The notification of the next save, if they are recorded.
+    pub(crate) fn event(&self) -> Option<NotifyEvent> {
+        self.evaluation.overlay.notifies().then_some(())?;
+        self.event.or_else(|| notify::of_command(&self.command.args))
+    }
+
+    /// Records a further notification about a key that the command writes.
+    pub(crate) fn notify(&mut self, key: &Bytes, event: NotifyEvent) {
+        self.evaluation.overlay.notify(&(self.keyspace, Slot::of(key), key.clone()), event);
     }
 
     /// Whether the user may do this to a key, or with an empty one to all keys.

@@ -4,8 +4,8 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use kvorum_core::{
-    Action, Answer, Compare, Condition, Done, Error, Header, Hlc, Intent, KeyspaceId, Op, Output,
-    Refusal, Reply, Slot, Step, Store, Txn, ValueType, Version, Want, Writer, limits,
+    Action, Answer, Compare, Condition, Done, Error, Header, Hlc, Intent, KeyspaceId, NotifyEvent,
+    Op, Output, Refusal, Reply, Slot, Step, Store, Txn, ValueType, Version, Want, Writer, limits,
 };
 
 use crate::action::{ActionContext, Effect, Value, Write, builds_on_value};
@@ -14,7 +14,7 @@ use crate::error::CommandError;
 use crate::meter::Meter;
 use crate::overlay::{FullKey, Overlay};
 use crate::runtime::Environment;
-use crate::{collection, db};
+use crate::{bulk, collection, db, notify};
 
 /// The state and parameters with which an operation is evaluated.
 pub struct Evaluation<'a> {
@@ -39,7 +39,7 @@ pub struct Evaluation<'a> {
 }
 
 impl Evaluation<'_> {
-    /// Evaluates a get, put, delete, transaction or flush.
+    /// Evaluates a get, put, delete, transaction, flush or load.
     ///
     /// # Errors
     /// [`CommandError`]; the overlay is then unchanged.
@@ -64,7 +64,11 @@ impl Evaluation<'_> {
                 self.flush(keyspace);
                 false
             }
-            Op::Scan { .. } | Op::Count { .. } | Op::Batch(_) => {
+            Op::Load(load) => {
+                bulk::load(self, keyspace, load)?;
+                false
+            }
+            Op::Scan { .. } | Op::Count { .. } | Op::Batch(_) | Op::Feed(_) | Op::Dump(_) => {
                 return Err(Error::invalid("this operation cannot be part of a batch").into());
             }
         };
@@ -235,7 +239,10 @@ impl Evaluation<'_> {
                 budget.write = budget.write.saturating_sub(value.bytes.len());
                 version = Some(self.version);
                 if let Some(old) = old.filter(|_| !matches!(step.action, Action::Expire { .. })) {
-                    collection::discard(self.overlay, self.store, &key, &old, self.version);
+                    collection::replace(self.overlay, self.store, &key, &old, self.version);
+                }
+                if self.overlay.notifies() {
+                    self.notify(&key, &step.action, next, before.as_ref(), &value);
                 }
                 self.overlay.put(
                     key,
@@ -250,6 +257,30 @@ impl Evaluation<'_> {
         let tells_type = is_collection && step.action == Action::Read;
         let previous = before.filter(|_| step.previous && !refused || tells_type).map(item);
         Ok(Done { existed, previous, version, output })
+    }
+
+    /// Records the notifications of a step that stores a value.
+    fn notify(
+        &mut self,
+        key: &FullKey,
+        action: &Action,
+        next: Option<&Step>,
+        old: Option<&Value>,
+        new: &Value,
+    ) {
+        // Redis deletes the target of a copy first.
+        if old.is_none() || matches!(action, Action::Copy { .. }) {
+            self.overlay.notify(key, NotifyEvent::New);
+        }
+        match action {
+            Action::Copy { from } if deletes(next, from) && *from != key.2 => {
+                self.overlay.notify(&full_key(key.0, from), NotifyEvent::RenameFrom);
+                self.overlay.notify(key, NotifyEvent::RenameTo);
+            }
+            _ => {
+                notify::of_step(action, old, new).for_each(|event| self.overlay.notify(key, event));
+            }
+        }
     }
 
     const fn context(&self, budget: &Budget) -> ActionContext {
@@ -274,9 +305,7 @@ impl Evaluation<'_> {
             return Ok(Err(Refusal::TooLong));
         }
         if header.value_type.is_collection() {
-            let is_move =
-                next.is_some_and(|next| *next == Step::new(from.2.clone(), Action::Delete));
-            if is_move && from.1 == to.1 && from != *to {
+            if deletes(next, &from.2) && from.1 == to.1 && from != *to {
                 // The pages change hands, so the deletion must not find a collection.
                 let empty = Value::new(self.version, ValueType::STRING, Bytes::new());
                 self.overlay.put_deferred(from, empty, Intent::Value, false);
@@ -322,6 +351,11 @@ impl Evaluation<'_> {
 
 fn full_key(keyspace: KeyspaceId, key: &Bytes) -> FullKey {
     (keyspace, Slot::of(key), key.clone())
+}
+
+/// Whether a step does nothing but delete this key.
+fn deletes(step: Option<&Step>, key: &Bytes) -> bool {
+    step.is_some_and(|step| *step == Step::new(key.clone(), Action::Delete))
 }
 
 /// The place of a step in its transaction.

@@ -13,6 +13,7 @@
 
 mod action;
 mod args;
+mod bulk;
 mod collection;
 mod db;
 mod decimal;
@@ -23,6 +24,7 @@ mod error_codes;
 mod evaluate;
 mod key_spec;
 mod meter;
+mod notify;
 mod overlay;
 mod plan;
 mod reader;

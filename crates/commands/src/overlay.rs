@@ -8,11 +8,12 @@ use std::ops::RangeInclusive;
 
 use bytes::{Bytes, BytesMut};
 use kvorum_core::{
-    BatchOp, BatchOpKind, Change, Cursor, Header, Hlc, Intent, KeyspaceId, ReadError, ScanLimit,
-    Slot, Store, Version, Want,
+    BatchOp, BatchOpKind, Change, Cursor, Header, Hlc, Intent, KeyspaceId, NotifyEvent, ReadError,
+    ScanLimit, Slot, Store, Version, Want,
 };
 
 use crate::action::Value;
+use crate::notify::Notifications;
 
 /// A larger effect buffer is freed instead of reused.
 const REUSED_BYTES: usize = 512 << 10;
@@ -40,6 +41,7 @@ pub struct Overlay {
     has_deferred: bool,
     /// The number of collections created; with the entry's timestamp it makes their ids.
     created: u32,
+    notifications: Notifications,
 }
 
 /// A state that [`Overlay::roll_back`] can restore until the effects are taken.
@@ -48,6 +50,7 @@ pub struct Savepoint {
     undo: usize,
     flushes: usize,
     effects: usize,
+    notifications: usize,
     weight: usize,
 }
 
@@ -109,11 +112,32 @@ impl Overlay {
         self.weight += bytes;
     }
 
+    /// Has the next entries record keyspace notifications, in the partition's first slot, or not.
+    pub const fn record_notifications(&mut self, first_slot: Option<Slot>) {
+        self.notifications.enable(first_slot);
+    }
+
+    /// Whether notifications are recorded.
+    pub(crate) const fn notifies(&self) -> bool {
+        self.notifications.is_enabled()
+    }
+
+    /// Records a notification about a key that this entry writes.
+    pub(crate) fn notify(&mut self, key: &FullKey, event: NotifyEvent) {
+        self.weight += self.notifications.push(key, event);
+    }
+
+    /// Changes the event of the newest notification.
+    pub(crate) fn relabel_notification(&mut self, event: NotifyEvent) {
+        self.notifications.relabel(event);
+    }
+
     /// Moves the effects to `out`, encoded as a write batch. They stay visible until released.
     pub fn take_effects(&mut self, out: &mut Vec<u8>) {
         if std::mem::take(&mut self.has_deferred) {
             self.write_back();
         }
+        self.notifications.take(self.newest, &mut self.effects);
         out.extend_from_slice(&self.effects);
         self.effects.clear();
         if self.effects.capacity() > REUSED_BYTES {
@@ -140,6 +164,7 @@ impl Overlay {
             undo: self.undo.len(),
             flushes: self.flushes.len(),
             effects: self.effects.len(),
+            notifications: self.notifications.len(),
             weight: self.weight,
         }
     }
@@ -154,6 +179,7 @@ impl Overlay {
         }
         self.flushes.truncate(savepoint.flushes);
         self.effects.truncate(savepoint.effects);
+        self.notifications.truncate(savepoint.notifications);
         self.weight = savepoint.weight;
     }
 
@@ -325,9 +351,12 @@ impl Overlay {
         }
     }
 
-    pub(crate) fn delete(&mut self, key: FullKey, old: &Header, stamp: Hlc) {
-        let (version, expired) = (old.version, !old.live_at(stamp.wall_ms()));
-        let kind = BatchOpKind::Delete { key: &key.2, version, expired };
+    pub(crate) fn delete(&mut self, key: FullKey, old: &Header, deletion: Version) {
+        let (stamp, version) = (deletion.hlc, old.version);
+        let expired = !old.live_at(stamp.wall_ms());
+        // WATCH must not take the removal of an expired value for a change.
+        let logged = if expired { version } else { deletion };
+        let kind = BatchOpKind::Delete { key: &key.2, version: logged, expired };
         self.emit(BatchOp { keyspace: key.0, slot: key.1, kind });
         self.insert(
             key,

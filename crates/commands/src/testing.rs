@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use kvorum_core::digest::Seed;
 use kvorum_core::{
-    Access, Action, Change, Cursor, Error, Frame, Hlc, Intent, KeyspaceId, Lsn, Page, ReadError,
-    Record, Refused, SLOTS, ScanLimit, Slot, Store, Stored, Want, WriteBatch, limits,
+    Access, Action, Change, Cursor, Error, Frame, Hlc, Intent, KeyspaceId, Lsn, Notification, Page,
+    ReadError, Record, Refused, SLOTS, ScanLimit, Slot, Store, Stored, Want, WriteBatch, limits,
 };
 
 use crate::{
@@ -26,6 +26,8 @@ pub(crate) struct Client {
     pub(crate) store: Records,
     pub(crate) overlay: Overlay,
     pub(crate) runtime: Runtime,
+    /// The notifications of the last entry, each as `event key`.
+    pub(crate) notified: Vec<String>,
     stamp: Hlc,
     ordinal: u32,
 }
@@ -65,6 +67,9 @@ impl Client {
         let batch = WriteBatch::decode(effects.into()).unwrap();
         assert!(batch.weight() <= weight, "the overlay's weight is an upper bound");
         let bytes = batch.bytes().len();
+        let show = |one: Notification| format!("{} {}", one.event.name(), one.key.escape_ascii());
+        let notifications = Notification::of(KeyspaceId::DEFAULT, &batch).unwrap();
+        self.notified = notifications.into_iter().map(show).collect();
         self.store
             .commit(&[Change::Apply { slot: Slot::default(), key: Bytes::new(), batch }])
             .unwrap();

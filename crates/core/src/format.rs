@@ -49,6 +49,8 @@ pub const GC_HORIZON: Format = Format { name: "GC horizon record", oldest: 1, cu
 pub const DIRTY_SLOTS: Format = Format { name: "dirty-slot record", oldest: 1, current: 1 };
 /// The records of a keyspace's history. Replicated by snapshots.
 pub const HISTORY: Format = Format { name: "history record", oldest: 1, current: 1 };
+/// The keyspace notifications of a Raft entry.
+pub const NOTIFICATIONS: Format = Format { name: "notification record", oldest: 1, current: 1 };
 /// The cluster's metadata. Version 2 is written only if it names regions, version 3 only if it has
 /// settings. Replicated.
 pub const METADATA: Format = Format { name: "cluster metadata", oldest: 1, current: 3 };
@@ -111,8 +113,16 @@ pub struct UnknownFormat {
 mod tests {
     use super::*;
 
-    const REPLICATED: [Format; 7] =
-        [RAFT_ENTRY, RAFT_SESSIONS, RAFT_CLIENTS, METADATA, ACCESS, COLLECTION, HISTORY];
+    const REPLICATED: [Format; 8] = [
+        RAFT_ENTRY,
+        RAFT_SESSIONS,
+        RAFT_CLIENTS,
+        METADATA,
+        ACCESS,
+        COLLECTION,
+        HISTORY,
+        NOTIFICATIONS,
+    ];
     const LOCAL: [Format; 10] = [
         CHECKPOINT,
         INDEX_TABLE,

@@ -14,6 +14,7 @@
 //! | `controller` | bootstrap, gossip, links, status, shutdown |
 //! | `host` | the shard and its store, which the loop lends to the controller |
 //! | `connections`, `peer` | client connections and streams between nodes |
+//! | `notifier` | keyspace notifications, from the change feed to the broker |
 //! | `handle` | [`Node`], the entry for other threads |
 //! | `inbox` | the queue through which all input reaches the loop |
 
@@ -33,6 +34,7 @@ mod join;
 mod keys;
 mod listener;
 mod local;
+mod notifier;
 mod options;
 mod peer;
 mod protocol;
@@ -62,8 +64,8 @@ pub use guard::{Guard, Proof, Remote};
 pub use incoming::{Connection, Incoming, Permit};
 pub use keys::{KeyChange, MasterKeySource};
 pub use kvorum_shard::{
-    Broker, BrokerStats, Delivery, MAX_CHANNEL, MAX_MAILBOX, MAX_SUBSCRIPTIONS, Subscriber, Topic,
-    TopicKind,
+    Broker, BrokerStats, Databases, Delivery, MAX_CHANNEL, MAX_MAILBOX, MAX_SUBSCRIPTIONS, Origin,
+    Subscriber, Topic, TopicKind,
 };
 pub use kvorum_storage::{EngineKind, KeyId, KeyStatus, MasterKey};
 pub use kvorum_tls::{Files, ListenerKind, NodeTls};

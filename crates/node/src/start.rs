@@ -165,6 +165,7 @@ async fn prepare(
     spawn_local(Rc::clone(&inbox).forward_commands(taken));
     spawn_local(Rc::clone(&inbox).generate_ticks(clock));
     let broker = Broker::default();
+    spawn_local(crate::notifier::run(node.clone(), broker.clone()));
     let connections = Rc::new(Connections::new(
         node.clone(),
         Rc::clone(&inbox),

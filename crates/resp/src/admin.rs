@@ -1,11 +1,13 @@
 //! CONFIG and TIME.
 
-use kvorum_core::glob;
+use kvorum_core::{NotifyFlags, glob};
 
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
 use crate::database::DATABASES;
 use crate::error::ErrorReply;
+use crate::notifications;
+use crate::server::Server;
 use crate::tunables::{Tunables, parse_value};
 
 /// `TIME`: the wall clock of this node, in milliseconds' precision.
@@ -33,7 +35,7 @@ fn parameters(call: &Call<'_, '_>) -> [(&'static str, String); 12] {
         ("databases", databases.to_string()),
         ("maxmemory", "0".to_owned()),
         ("maxmemory-policy", "noeviction".to_owned()),
-        ("notify-keyspace-events", String::new()),
+        (NotifyFlags::SETTING, notifications::flags(call.calls.node()).to_string()),
         ("port", call.server.port.to_string()),
         ("proto-max-bulk-len", call.max_value.to_string()),
         ("requirepass", String::new()),
@@ -60,13 +62,13 @@ pub(crate) fn config_get(call: &mut Call<'_, '_>) -> Handled {
     Ok(Step::Replied)
 }
 
-/// `CONFIG SET parameter value [parameter value …]`: only [`Tunables`] can be changed this way, but
-/// a client may ask for what is so already.
+/// `CONFIG SET parameter value [parameter value …]`: only [`Tunables`] and the flags of
+/// [`notifications`] can be changed this way, but a client may ask for what is so already.
 pub(crate) fn config_set(call: &mut Call<'_, '_>) -> Handled {
     if !call.args.len().is_multiple_of(2) {
         return Err(ErrorReply::syntax());
     }
-    let (known, mut changes) = (parameters(call), Vec::new());
+    let (known, mut changes, mut flags) = (parameters(call), Vec::new(), None);
     for pair in call.args_from(2).chunks(2) {
         let [name, value] = pair else { return Err(ErrorReply::syntax()) };
         let text = name.text();
@@ -82,6 +84,11 @@ pub(crate) fn config_set(call: &mut Call<'_, '_>) -> Handled {
             changes.push((tunable, value));
             continue;
         }
+        if name.is(NotifyFlags::SETTING) {
+            let invalid = || failed("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.");
+            flags = Some(NotifyFlags::parse(&value.text()).ok_or_else(invalid)?);
+            continue;
+        }
         let Some((_, present)) = known.iter().find(|(parameter, _)| name.is(parameter)) else {
             let what = "Unknown option or number of arguments for CONFIG SET";
             return Err(ErrorReply::err(format!("{what} - '{text}'")));
@@ -90,7 +97,13 @@ pub(crate) fn config_set(call: &mut Call<'_, '_>) -> Handled {
             return Err(failed("can't set immutable config"));
         }
     }
-    changes.into_iter().for_each(|(name, value)| call.server.tunables().set(name, value));
+    let tune = move |server: &Server| {
+        changes.into_iter().for_each(|(name, value)| server.tunables().set(name, value));
+    };
+    if let Some(flags) = flags.filter(|new| *new != notifications::flags(call.calls.node())) {
+        return notifications::set(call, flags, |finish| tune(finish.server));
+    }
+    tune(call.server);
     call.simple("OK")
 }
 

@@ -22,11 +22,35 @@ pub(crate) fn when_confirmed(
     broker: &Broker,
     reply: impl FnOnce(&mut Finish<'_>) + 'static,
 ) -> Step {
-    let signal = Arc::new(Signal(Notify::new()));
-    if !broker.confirm(&Waker::from(Arc::clone(&signal))) {
+    let confirmed = Signal::register(|waker| broker.confirm(waker));
+    after([confirmed, None], call, reply)
+}
+
+/// As [`when_confirmed`], and if a new topic `notifies`, once later writes are sure to reach it.
+pub(crate) fn when_subscribed(
+    call: &mut Call<'_, '_>,
+    broker: &Broker,
+    notifies: bool,
+    reply: impl FnOnce(&mut Finish<'_>) + 'static,
+) -> Step {
+    let confirmed = Signal::register(|waker| broker.confirm(waker));
+    let followed = Signal::register(|waker| notifies && broker.await_notifier(waker));
+    after([confirmed, followed], call, reply)
+}
+
+fn after(
+    signals: [Option<Arc<Signal>>; 2],
+    call: &mut Call<'_, '_>,
+    reply: impl FnOnce(&mut Finish<'_>) + 'static,
+) -> Step {
+    if signals.iter().all(Option::is_none) {
         return in_turn(reply);
     }
-    call.calls.principal.offloaded_task = Some(Box::pin(async move { signal.0.notified().await }));
+    call.calls.principal.offloaded_task = Some(Box::pin(async move {
+        for signal in signals.into_iter().flatten() {
+            signal.0.notified().await;
+        }
+    }));
     Step::Standalone(Box::new(Deferred(reply)))
 }
 
@@ -36,6 +60,14 @@ pub(crate) fn in_turn(reply: impl FnOnce(&mut Finish<'_>) + 'static) -> Step {
 }
 
 struct Signal(Notify);
+
+impl Signal {
+    /// A signal, if `waits` has kept its waker.
+    fn register(waits: impl FnOnce(&Waker) -> bool) -> Option<Arc<Signal>> {
+        let signal = Arc::new(Signal(Notify::new()));
+        waits(&Waker::from(Arc::clone(&signal))).then_some(signal)
+    }
+}
 
 impl Wake for Signal {
     fn wake(self: Arc<Self>) {

@@ -112,7 +112,7 @@ pub(crate) fn handle(call: &mut Call<'_, '_>) -> Handled {
         }
     }
     let (server, start) =
-        (call.server, is_budgeted(call.command).then(|| call.calls.node().stopwatch()));
+        (call.server, call.command.uses_broker.then(|| call.calls.node().stopwatch()));
     let queues = call.client.transaction.is_some() && !transactions::passes(call.command);
     let handled = if queues { transactions::queue(call) } else { execute(call) };
     if let Some(start) = start {
@@ -121,14 +121,9 @@ pub(crate) fn handle(call: &mut Call<'_, '_>) -> Handled {
     handled
 }
 
-/// Whether a command counts against the [time budget](crate::time_budget).
-pub(crate) fn is_budgeted(command: &Command) -> bool {
-    matches!(command.group, "pubsub" | "scripting")
-}
-
 /// Whether a command must not start before the earlier ones have replied.
 pub(crate) fn must_wait(command: &Command, client: &Client) -> bool {
-    (command.blocks && client.transaction.is_none()) || pubsub::must_wait(command, client)
+    (command.waits && client.transaction.is_none()) || pubsub::must_wait(command, client)
 }
 
 /// Whether nodes of older releases would not understand what a command sends.
@@ -141,7 +136,7 @@ fn needs_collections(call: &Call<'_, '_>) -> bool {
             command.is_interpreted() || transaction.outgrows_older_releases(call.args.len())
         }
     };
-    if interpreted { call.is_strong() } else { matches!(command.group, "pubsub" | "scripting") }
+    if interpreted { call.is_strong() } else { command.uses_broker }
 }
 
 /// Checks that the user may run the command, and that it can run here.
@@ -164,9 +159,6 @@ pub(crate) fn execute(call: &mut Call<'_, '_>) -> Handled {
         Run::Handler(handler) => handler(call),
         Run::Strong if !call.is_strong() => Err(strong_only::command(call)),
         Run::Read | Run::Strong => plan::run(call),
-        Run::Subcommands(_) if call.args.len() > 2 => {
-            Err(ErrorReply::arity(&format!("{}|help", call.command.name)))
-        }
         Run::Subcommands(subcommands) if call.args.len() > 1 => {
             introspection::help(call.command, subcommands, call.reply);
             Ok(Step::Replied)

@@ -53,6 +53,7 @@ mod inline;
 mod introspection;
 mod login;
 mod multi_key;
+mod notifications;
 mod object;
 mod parser;
 mod permission;

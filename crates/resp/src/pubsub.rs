@@ -7,24 +7,19 @@ use kvorum_node::{MAX_CHANNEL, MAX_SUBSCRIPTIONS, Topic, TopicKind};
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
 use crate::client::Client;
-use crate::confirmation::{broker, in_turn, when_confirmed};
+use crate::confirmation::{broker, in_turn, when_confirmed, when_subscribed};
 use crate::encoder::{Encoder, Version};
 use crate::error::ErrorReply;
+use crate::notifications;
 use crate::queue::Finish;
 use crate::subscriptions::{begin_push, may_read, may_use};
 use crate::table::Command;
-
-/// Whether a command subscribes or unsubscribes. Its replies are pushes, which CLIENT REPLY does not
-/// suppress.
-pub(crate) fn changes_subscriptions(command: &Command) -> bool {
-    command.group == "pubsub" && command.name.ends_with("subscribe")
-}
 
 /// Whether a command must not start before the earlier ones have replied, because messages would
 /// get out of order.
 pub(crate) fn must_wait(command: &Command, client: &Client) -> bool {
     let may_publish = || command.name == "exec" || command.is_script();
-    changes_subscriptions(command) || (client.subscriptions.is_publishing() && may_publish())
+    command.changes_subscriptions || (client.subscriptions.is_publishing() && may_publish())
 }
 
 /// Whether replies could be mistaken for messages, which restricts the connection.
@@ -36,7 +31,7 @@ pub(crate) fn is_restricted(call: &Call<'_, '_>) -> bool {
 pub(crate) fn check_restriction(call: &Call<'_, '_>) -> Result<(), ErrorReply> {
     let name = call.command.name;
     if !is_restricted(call)
-        || changes_subscriptions(call.command)
+        || call.command.changes_subscriptions
         || matches!(name, "ping" | "quit" | "reset")
     {
         return Ok(());
@@ -54,17 +49,20 @@ pub(crate) fn subscribe(call: &mut Call<'_, '_>) -> Handled {
         check_name(&topic.name)?;
     }
     check_readable(call, &topics)?;
+    topics.iter().try_for_each(|topic| notifications::check_topic(topic, call.calls.node()))?;
     charge(call)?;
     let broker = broker(call.calls.node())?;
     let Client { subscriptions, entry, .. } = &mut *call.client;
-    let counts = subscriptions.add(&topics, &broker, entry).ok_or_else(|| {
-        let what = "the subscription table of this node";
-        let mut error = ErrorReply::from(Error::Overloaded { what, executed: Executed::No });
-        error.text = format!("{} (limit: {MAX_SUBSCRIPTIONS} bytes)", error.text).into();
-        error
-    })?;
+    let counts =
+        subscriptions.add(&topics, &broker, entry, call.calls.now().wall_ms).ok_or_else(|| {
+            let what = "the subscription table of this node";
+            let mut error = ErrorReply::from(Error::Overloaded { what, executed: Executed::No });
+            error.text = format!("{} (limit: {MAX_SUBSCRIPTIONS} bytes)", error.text).into();
+            error
+        })?;
     let command = call.command.name;
-    Ok(when_confirmed(call, &broker, move |finish| {
+    let notifies = topics.iter().any(|topic| topic.databases().is_some());
+    Ok(when_subscribed(call, &broker, notifies, move |finish| {
         for (topic, count) in topics.iter().zip(counts) {
             write_confirmation(finish.out, command, Some(&topic.name), count);
         }

@@ -17,13 +17,12 @@ use crate::call::{Call, Handled, Step};
 use crate::client::{Client, Replies};
 use crate::clients::Interrupt;
 use crate::control_plane::Waiting;
-use crate::dispatch::{handle, is_browser, is_budgeted, lookup, must_wait, rejected};
+use crate::dispatch::{handle, is_browser, lookup, must_wait, rejected};
 use crate::encoder::{Encoder, Version};
 use crate::error::ErrorReply;
 use crate::parser::{self, Parser};
 use crate::permission::no_login;
 use crate::principal::Principal;
-use crate::pubsub;
 use crate::queue::{Entry, Finish, Queue, Target, Work};
 use crate::reply_budget::ReplyBudget;
 use crate::server::Server;
@@ -321,7 +320,7 @@ impl Session {
         let found = lookup(&parsed.args);
         if found.command.as_ref().is_ok_and(|command| {
             !self.queue.is_empty() && must_wait(command, &self.client)
-                || is_budgeted(command) && self.must_pause(port.node())
+                || command.uses_broker && self.must_pause(port.node())
         }) {
             self.held = Some(parsed);
             return;
@@ -375,7 +374,7 @@ impl Session {
         // HELLO and RESET change the version for all replies behind them.
         self.version = if direct { self.out.version } else { self.aside.version };
         let mute = (skipped || self.client.replies == Replies::Off)
-            && !(handled.is_ok() && command.is_some_and(pubsub::changes_subscriptions));
+            && !(handled.is_ok() && command.is_some_and(|command| command.changes_subscriptions));
         self.step(handled, ReplyHandling { direct, mute, weight: weight + ENTRY_OVERHEAD }, port);
         self.parser.recycle(parsed.args);
         if self.queue.hand_outcomes(port, &mut self.principal) {

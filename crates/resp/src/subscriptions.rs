@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use kvorum_core::{CHANNELS, Verbs};
-use kvorum_node::{Broker, Delivery, Subscriber, Topic, TopicKind};
+use kvorum_node::{Broker, Delivery, Origin, Subscriber, Topic, TopicKind};
 
 use crate::clients::Entry;
 use crate::encoder::{Encoder, Version};
@@ -77,11 +77,12 @@ impl Subscriptions {
         topics: &[Topic],
         broker: &Broker,
         entry: &Entry,
+        now_ms: u64,
     ) -> Option<Vec<usize>> {
         let subscriber = self.subscriber.take().unwrap_or_else(|| broker.subscriber(entry.waker()));
         let counts = subscriber.has_room(topics).then(|| {
             let add = |topic: &Topic| {
-                *self.counts.of(topic.kind) += usize::from(subscriber.subscribe(topic));
+                *self.counts.of(topic.kind) += usize::from(subscriber.subscribe(topic, now_ms));
                 self.counts.stated(topic.kind)
             };
             topics.iter().map(add).collect()
@@ -153,7 +154,11 @@ impl Subscriptions {
             && out.len() < limit
             && let Some(delivery) = subscriber.next_message()
         {
-            write_message(&delivery, out);
+            let is_readable =
+                |of: &Origin| principal.identity().may(&of.keyspace, &of.key, Verbs::READ);
+            if delivery.origin.as_deref().is_none_or(is_readable) {
+                write_message(&delivery, out);
+            }
         }
         match subscriber.backlog() {
             Some(bytes) if !node_is_full || bytes <= MIN_MAILBOX => Ok(()),
@@ -164,30 +169,13 @@ impl Subscriptions {
 
 /// Whether a user may read every channel of a topic.
 pub(crate) fn may_read(principal: &Principal, topic: &Topic) -> bool {
-    match topic.kind {
-        TopicKind::Pattern => may_use(principal, &literal_prefix(&topic.name), Verbs::READ),
-        TopicKind::Channel | TopicKind::Shard => may_use(principal, &topic.name, Verbs::READ),
-    }
+    may_use(principal, &topic.prefix(), Verbs::READ)
 }
 
 /// Whether a user has a permission on a channel.
 pub(crate) fn may_use(principal: &Principal, channel: &[u8], verbs: Verbs) -> bool {
     let permissions = principal.identity().permissions();
     !principal.is_stranger() && permissions.is_none_or(|own| own.allow(CHANNELS, channel, verbs))
-}
-
-/// What every match of a glob begins with.
-fn literal_prefix(mut pattern: &[u8]) -> Vec<u8> {
-    let mut prefix = Vec::new();
-    loop {
-        match pattern {
-            [] | [b'*' | b'?' | b'[', ..] => return prefix,
-            [b'\\', literal, rest @ ..] | [literal, rest @ ..] => {
-                prefix.push(*literal);
-                pattern = rest;
-            }
-        }
-    }
 }
 
 /// Begins a message or confirmation of `items` items, the first being `kind`.
@@ -199,7 +187,7 @@ pub(crate) fn begin_push(out: &mut Encoder, kind: &str, items: usize) {
     out.bulk(kind.as_bytes());
 }
 
-fn write_message(Delivery { pattern, publication }: &Delivery, out: &mut Encoder) {
+fn write_message(Delivery { pattern, publication, .. }: &Delivery, out: &mut Encoder) {
     match pattern {
         Some(pattern) => {
             begin_push(out, "pmessage", 4);

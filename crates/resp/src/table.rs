@@ -35,8 +35,14 @@ pub(crate) struct Command {
     pub(crate) run: Run,
     /// Its definition in `kvorum_commands`, which runs in MULTI whatever `run` is.
     pub(crate) spec: Option<&'static Spec>,
-    /// Whether it has the flag `blocking`.
-    pub(crate) blocks: bool,
+    /// Whether it starts only after the earlier commands: it blocks, or may change what they notify.
+    pub(crate) waits: bool,
+    /// Whether it is about pub/sub or scripts, and so counts against the
+    /// [time budget](crate::time_budget).
+    pub(crate) uses_broker: bool,
+    /// Whether it subscribes or unsubscribes. Its replies are pushes, which CLIENT REPLY does not
+    /// suppress.
+    pub(crate) changes_subscriptions: bool,
 }
 
 /// How a command is executed outside MULTI.
@@ -107,7 +113,20 @@ const fn row(
     run: Run,
     summary: &'static str,
 ) -> Command {
-    Command { name, arity, flags, keys, group, summary, run, spec: None, blocks: false }
+    let (spec, waits, uses_broker, changes_subscriptions) = (None, false, false, false);
+    Command {
+        name,
+        arity,
+        flags,
+        keys,
+        group,
+        summary,
+        run,
+        spec,
+        waits,
+        uses_broker,
+        changes_subscriptions,
+    }
 }
 
 type Kind = (&'static str, &'static [&'static str]);
@@ -120,7 +139,7 @@ pub(crate) static COMMANDS: LazyLock<Vec<Command>> = LazyLock::new(|| {
         spec: kvorum_commands::specs().find(|spec| spec.name == row.name),
         ..*row
     };
-    derived.map(derive).chain(own().map(with_spec)).collect()
+    derived.map(derive).chain(own().map(with_spec)).map(classify).collect()
 });
 
 fn derive(spec: &'static Spec) -> Command {
@@ -131,8 +150,24 @@ fn derive(spec: &'static Spec) -> Command {
         }
         _ => data::run(name),
     };
-    let blocks = spec.has("blocking");
-    Command { name, arity, flags, keys, group, summary, run, spec: Some(spec), blocks }
+    Command { spec: Some(spec), ..row((name, arity), (group, flags), keys, run, summary) }
+}
+
+/// Computes the properties that dispatch asks of every command.
+fn classify(command: Command) -> Command {
+    let Command { name, group, flags, run, .. } = command;
+    Command {
+        run: match run {
+            Run::Subcommands(own) => {
+                Run::Subcommands(own.iter().copied().map(classify).collect::<Vec<_>>().leak())
+            }
+            run => run,
+        },
+        waits: flags.contains(&"blocking") || name == "config|set",
+        uses_broker: matches!(group, "pubsub" | "scripting"),
+        changes_subscriptions: group == "pubsub" && name.ends_with("subscribe"),
+        ..command
+    }
 }
 
 #[cfg(test)]

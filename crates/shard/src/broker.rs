@@ -6,6 +6,7 @@
 //!
 //! **Invariant:** the messages of one process reach a subscriber in order and at most once.
 
+mod interest;
 mod mesh;
 mod scripts;
 mod subscribers;
@@ -14,18 +15,19 @@ mod topics;
 use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
-use std::task::Waker;
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_core::{Mono, NodeId, Now, Publication, limits};
 
+use self::interest::Interest;
 use self::mesh::Mesh;
 use self::scripts::Scripts;
 pub(crate) use self::scripts::{Script, Sha};
 use self::subscribers::Subscribers;
-pub use self::subscribers::{Delivery, MAX_MAILBOX};
-pub use self::topics::{MAX_SUBSCRIPTIONS, Topic, TopicKind};
+pub use self::subscribers::{Delivery, MAX_MAILBOX, Origin};
+pub use self::topics::{Databases, MAX_SUBSCRIPTIONS, Topic, TopicKind};
 use crate::wire::{BrokerMessage, StreamItem};
 
 /// The longest channel name or pattern, in bytes.
@@ -41,6 +43,7 @@ pub struct Broker(Rc<RefCell<State>>);
 #[derive(Debug, Default)]
 struct State {
     subscribers: Subscribers,
+    interest: Interest,
     scripts: Scripts,
     mesh: Mesh,
     confirmations: VecDeque<Confirmation>,
@@ -85,7 +88,7 @@ impl Broker {
         }
         let state = &mut *self.0.borrow_mut();
         state.published += 1;
-        state.subscribers.deliver(publication) + state.mesh.publish(publication)
+        state.subscribers.deliver(publication, None) + state.mesh.publish(publication)
     }
 
     /// What [`Broker::publish`] would return.
@@ -140,6 +143,35 @@ impl Broker {
             state.confirmations.push_back(confirmation);
         }
         waits
+    }
+
+    /// Delivers a keyspace notification to the subscribers on this process only.
+    pub fn notify(&self, publication: &Publication, origin: &Rc<Origin>) {
+        self.0.borrow_mut().subscribers.deliver(publication, Some(origin));
+    }
+
+    /// Disconnects the subscribers that may have missed notifications of a database.
+    pub fn lose_notifications(&self, database: u16) {
+        self.0.borrow_mut().subscribers.overflow(database);
+    }
+
+    /// Whether a subscription on this process may match the notifications of a database.
+    #[must_use]
+    pub fn is_interested(&self, database: u16) -> bool {
+        self.0.borrow().interest.includes(database)
+    }
+
+    /// Ready when [`Broker::is_interested`] may have changed. For the one task that notifies.
+    pub fn poll_interest(&self, waker: &Waker) -> Poll<Preparation> {
+        let changed = self.0.borrow_mut().interest.take_change(waker);
+        if changed { Poll::Ready(Preparation(self.clone())) } else { Poll::Pending }
+    }
+
+    /// Wakes `waker` once the subscriptions so far get the notifications of all later writes. Returns
+    /// false, and does not wake it, if they do already.
+    #[must_use]
+    pub fn await_notifier(&self, waker: &Waker) -> bool {
+        self.0.borrow_mut().interest.wait(waker)
     }
 
     /// The source of a cached script, by its SHA-1 in lower-case hex.
@@ -213,7 +245,7 @@ impl Broker {
         let Some((path, item)) = state.mesh.receive(link, message) else { return };
         match item {
             StreamItem::Publish(publication) => {
-                state.subscribers.deliver(&publication);
+                state.subscribers.deliver(&publication, None);
             }
             StreamItem::Script(script) => state.scripts.insert(script),
             StreamItem::Flush { up_to_ms } => state.scripts.flush_up_to(up_to_ms),
@@ -262,6 +294,16 @@ impl Broker {
     }
 }
 
+/// Holds back [`Broker::await_notifier`] until it is dropped.
+#[derive(Debug)]
+pub struct Preparation(Broker);
+
+impl Drop for Preparation {
+    fn drop(&mut self) {
+        self.0.0.borrow_mut().interest.prepared();
+    }
+}
+
 /// One client's subscriptions and mailbox. Dropping it ends them.
 #[derive(Debug)]
 pub struct Subscriber {
@@ -276,14 +318,16 @@ impl Subscriber {
         self.broker.0.borrow().subscribers.has_room(self.id, topics)
     }
 
-    /// Subscribes to a topic. False if it has done so before, or there is no room.
-    pub fn subscribe(&self, topic: &Topic) -> bool {
-        self.change(topic, Subscribers::add)
+    /// Subscribes to a topic at a cluster time. False if it has done so before, or there is no room.
+    pub fn subscribe(&self, topic: &Topic, now_ms: u64) -> bool {
+        let count = self.broker.0.borrow_mut().subscribers.add(self.id, topic, now_ms);
+        count.inspect(|count| self.announce(topic, *count, true)).is_some()
     }
 
     /// Ends a subscription. False if there is none.
     pub fn unsubscribe(&self, topic: &Topic) -> bool {
-        self.change(topic, Subscribers::remove)
+        let count = self.broker.0.borrow_mut().subscribers.remove(self.id, topic);
+        count.inspect(|count| self.announce(topic, *count, false)).is_some()
     }
 
     /// Its subscriptions.
@@ -304,11 +348,10 @@ impl Subscriber {
         self.broker.0.borrow().subscribers.backlog(self.id)
     }
 
-    fn change(&self, topic: &Topic, act: fn(&mut Subscribers, u64, &Topic) -> Option<u32>) -> bool {
+    fn announce(&self, topic: &Topic, count: u32, begun: bool) {
         let state = &mut *self.broker.0.borrow_mut();
-        let Some(count) = act(&mut state.subscribers, self.id, topic) else { return false };
+        state.interest.count(topic, begun);
         state.mesh.broadcast(&StreamItem::Count { topic: topic.detached(), count });
-        true
     }
 }
 

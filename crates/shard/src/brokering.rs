@@ -5,6 +5,7 @@ use kvorum_core::{Answer, NodeId, Output, Reply};
 use kvorum_replication::{LeaderPreference, Peers};
 
 use crate::Broker;
+use crate::control::Control;
 use crate::links::Links;
 use crate::shard::{Shard, Turn};
 use crate::wire::{BrokerMessage, Envelope};
@@ -75,6 +76,7 @@ impl Shard {
 pub(crate) struct PeerView<'a> {
     pub(crate) links: &'a Links,
     pub(crate) broker: &'a Broker,
+    pub(crate) control: Option<&'a Control>,
 }
 
 impl Peers for PeerView<'_> {
@@ -92,6 +94,14 @@ impl Peers for PeerView<'_> {
 
     fn leader_preference(&self, node: NodeId) -> LeaderPreference {
         self.links.leader_preference(node)
+    }
+
+    fn feature_level(&self) -> u16 {
+        self.control.map_or(0, Control::feature_level)
+    }
+
+    fn notifies(&self) -> bool {
+        self.control.is_some_and(Control::notifies)
     }
 
     fn receivers(&self, channel: &[u8], sharded: bool) -> u64 {

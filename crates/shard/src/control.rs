@@ -108,6 +108,11 @@ impl Control {
         self.copy.running().feature_level
     }
 
+    /// Whether Redis keyspace notifications are enabled.
+    pub(crate) fn notifies(&self) -> bool {
+        self.copy.running().settings.contains_key(kvorum_core::NotifyFlags::SETTING)
+    }
+
     pub(crate) const fn is_opening(&self) -> bool {
         self.copy.is_opening()
     }

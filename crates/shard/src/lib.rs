@@ -47,8 +47,8 @@ mod tests;
 
 pub use api::{Class, ControlOptions, GroupStats, In, Options, Out, Stats};
 pub use broker::{
-    Broker, BrokerStats, Delivery, MAX_CHANNEL, MAX_MAILBOX, MAX_SUBSCRIPTIONS, Subscriber, Topic,
-    TopicKind,
+    Broker, BrokerStats, Databases, Delivery, MAX_CHANNEL, MAX_MAILBOX, MAX_SUBSCRIPTIONS, Origin,
+    Preparation, Subscriber, Topic, TopicKind,
 };
 pub use frame::messages;
 pub use mutation::Mutation;

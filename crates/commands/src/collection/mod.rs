@@ -23,11 +23,11 @@ mod tree;
 use bytes::{BufMut, Bytes, BytesMut};
 use kvorum_core::codec::{DecodeError, Reader};
 use kvorum_core::format::COLLECTION;
-use kvorum_core::{Cursor, Header, Intent, Slot, ValueType};
+use kvorum_core::{Cursor, Header, Intent, NotifyEvent, Slot, ValueType};
 
 pub(crate) use self::entry::Element;
 pub use self::garbage::{GARBAGE, expire, pages_of_garbage};
-pub(crate) use self::garbage::{delete, discard};
+pub(crate) use self::garbage::{delete, replace};
 pub(crate) use self::map::Map;
 use self::map::MapRoot;
 pub(crate) use self::pages::read_page;
@@ -118,17 +118,25 @@ impl Collection {
         Tree::new(&mut self.trees[1], Pager::new(&mut self.pages, db))
     }
 
-    pub(crate) fn save(self, evaluation: &mut Evaluation<'_>) {
+    pub(crate) fn save(self, evaluation: &mut Evaluation<'_>, event: Option<NotifyEvent>) {
         let Evaluation { overlay, store, version, .. } = evaluation;
         let old = self.header.or_else(|| overlay.header(*store, &self.key));
         if self.len() == 0 && self.value_type != ValueType::STREAM {
+            // Storing an empty result is only a deletion.
+            if let Some(event) = event.filter(|event| !event.name().ends_with("store")) {
+                overlay.notify(&self.key, event);
+            }
             if let Some(old) = old {
                 delete(overlay, *store, self.key, &old, *version);
             }
             return;
         }
         if let Some(old) = old.filter(|_| self.header.is_none()) {
-            discard(overlay, *store, &self.key, &old, *version);
+            replace(overlay, *store, &self.key, &old, *version);
+        }
+        let is_new = old.is_none_or(|old| !old.live_at(version.hlc.wall_ms()));
+        for event in is_new.then_some(NotifyEvent::New).into_iter().chain(event) {
+            overlay.notify(&self.key, event);
         }
         let mut value = Value::new(*version, self.value_type, self.encode());
         if let Some(header) = self.header {

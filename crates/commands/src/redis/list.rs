@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use kvorum_core::{Frame, ValueType};
+use kvorum_core::{Frame, NotifyEvent, ValueType};
 
 use super::blocking::{MultiPop, timeout_ms};
 use crate::args::{Args, at_least, count, index_range, integer, is};
@@ -279,12 +279,23 @@ fn transfer(db: &mut Db<'_, '_>, args: Args<'_>, [from, to]: [bool; 2]) -> Resul
     let Some(mut list) = db.open_awaited(args.at(1), ValueType::LIST)? else { return Ok(None) };
     let moved = take(db, &mut list, from, 1)?;
     let value = moved.first().map(|element| element.value.clone());
-    if args.at(1) != args.at(2) {
-        let target = db.open_or_create(args.at(2), ValueType::LIST)?;
-        db.save(std::mem::replace(&mut list, target))?;
+    db.announce(if to { NotifyEvent::RPush } else { NotifyEvent::LPush });
+    if args.at(1) == args.at(2) {
+        put(db, &mut list, to, moved)?;
+        db.save(list)?;
+        db.notify(args.at(1), pop_event(from));
+    } else {
+        let mut target = db.open_or_create(args.at(2), ValueType::LIST)?;
+        put(db, &mut target, to, moved)?;
+        db.save(target)?;
+        db.announce(pop_event(from));
+        db.save(list)?;
     }
-    put(db, &mut list, to, moved)?;
-    db.save(list).map(|()| value)
+    Ok(value)
+}
+
+const fn pop_event(right: bool) -> NotifyEvent {
+    if right { NotifyEvent::RPop } else { NotifyEvent::LPop }
 }
 
 fn ends(args: Args<'_>) -> Result<[bool; 2]> {
@@ -320,6 +331,7 @@ fn pop_first(db: &mut Db<'_, '_>, pop: &MultiPop<'_>) -> Result<Option<(Frame, V
             && let Some(mut list) = db.open_awaited(key, ValueType::LIST)?
         {
             let popped = take(db, &mut list, pop.from_back, pop.count)?;
+            db.announce(pop_event(pop.from_back));
             return db.save(list).map(|()| Some((Frame::Bulk(key.clone()), popped)));
         }
     }

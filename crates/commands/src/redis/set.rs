@@ -1,7 +1,7 @@
 //! Set commands. A set is the map of a collection, with empty values.
 
 use bytes::Bytes;
-use kvorum_core::{Frame, ValueType};
+use kvorum_core::{Frame, NotifyEvent, ValueType};
 
 use super::scan;
 use super::sorted_set::{Aggregate, Operand, Operation, cardinality_limit, intersection_size};
@@ -109,8 +109,10 @@ fn smove(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
         return contains(db, &mut Some(source), args.at(3));
     }
     let destination = db.open_or_create(args.at(2), ValueType::SET)?;
+    db.announce(NotifyEvent::SRem);
     let moved = remove(db, source, args.rest(3))?;
     if moved > 0 {
+        db.announce(NotifyEvent::SAdd);
         add(db, destination, args.rest(3))?;
     }
     Ok(Frame::Integer(moved))

@@ -175,7 +175,7 @@ impl Evaluator {
     }
 
     /// Starts the entry with this index.
-    pub(crate) fn begin(&mut self, index: u64, time_ms: u64, options: &Options, store: &dyn Store) {
+    pub(crate) fn begin(&mut self, index: u64, time_ms: u64, options: &Options, ctx: &Context<'_>) {
         // Each membership change in between advances the clock by one.
         let least = Hlc(self.next.stamp.0 + index.saturating_sub(self.next.index));
         let stamp = least.max(Hlc::from_wall_ms(time_ms));
@@ -183,9 +183,10 @@ impl Evaluator {
         if options.ignores_overlay() {
             self.overlay = Overlay::default();
         }
+        self.overlay.record_notifications(ctx.peers.notifies().then_some(*options.slots.start()));
         self.inherited.expire(time_ms);
         self.sessions.begin(index, stamp);
-        self.sessions.collect(entry_bytes(&options.limits, store), options, &mut self.overlay);
+        self.sessions.collect(entry_bytes(&options.limits, ctx.store), options, &mut self.overlay);
         if std::mem::take(&mut self.has_legacy_ring) {
             // Legacy entries precede this one, and their sessions ended with the upgrade.
             let keys = LogKeys::of(options);

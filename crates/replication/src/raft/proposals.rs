@@ -252,7 +252,7 @@ impl Proposals {
         // The clock may have gone back since they arrived.
         let time_ms =
             reads.iter().map(|read| read.arrived_ms).fold(consensus.log().clock_ms(ctx), u64::max);
-        evaluator.begin(position.index, time_ms, options, ctx.store);
+        evaluator.begin(position.index, time_ms, options, ctx);
         // Every entry takes at least one item, whatever its own overhead.
         let most = entry_bytes(&options.limits, ctx.store).max(evaluator.weight() + 1);
         while evaluator.weight() < most

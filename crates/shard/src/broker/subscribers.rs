@@ -6,8 +6,9 @@ use std::task::Waker;
 
 use bytes::Bytes;
 use kvorum_core::Publication;
+use kvorum_core::limits::MAX_SKEW_MS;
 
-use super::topics::{MAX_SUBSCRIPTIONS, Table, Topic, TopicKind};
+use super::topics::{Databases, MAX_SUBSCRIPTIONS, Table, Topic, TopicKind};
 
 /// Bytes of messages that may wait for one subscriber: the hard limit of Redis.
 pub const MAX_MAILBOX: usize = 32 << 20;
@@ -21,17 +22,34 @@ pub struct Delivery {
     pub pattern: Option<Bytes>,
     /// The message, shared by all mailboxes.
     pub publication: Rc<Publication>,
+    /// Set for a keyspace notification, which is only for users who may read its key.
+    pub origin: Option<Rc<Origin>>,
+}
+
+/// The write that a keyspace notification is about.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Origin {
+    /// The name of its keyspace.
+    pub keyspace: Rc<str>,
+    /// Its key.
+    pub key: Bytes,
+    /// Its cluster time, in milliseconds since 1970.
+    pub time_ms: u64,
 }
 
 impl Delivery {
     fn weight(&self) -> usize {
-        size_of::<Delivery>() + self.publication.weight()
+        let origin = self.origin.as_ref().map_or(0, |one| size_of::<Origin>() + one.key.len());
+        size_of::<Delivery>() + self.publication.weight() + origin
     }
 }
 
+/// The clients of a topic, each with the cluster time at which it subscribed.
+type Members = BTreeMap<u64, u64>;
+
 #[derive(Debug, Default)]
 pub(super) struct Subscribers {
-    table: Table<BTreeSet<u64>>,
+    table: Table<Members>,
     clients: BTreeMap<u64, Client>,
     opened: u64,
     subscriptions: usize,
@@ -67,13 +85,13 @@ impl Subscribers {
     }
 
     /// Returns the topic's new number of subscribers, if it has changed.
-    pub(super) fn add(&mut self, id: u64, topic: &Topic) -> Option<u32> {
+    pub(super) fn add(&mut self, id: u64, topic: &Topic, now_ms: u64) -> Option<u32> {
         let topic = self.has_room(id, std::slice::from_ref(topic)).then(|| topic.detached())?;
         self.clients.get_mut(&id)?.topics.insert(topic.clone()).then_some(())?;
         self.subscriptions += 1;
         self.bytes += topic.weight();
         let ids = self.table.of_mut(topic.kind).entry(topic.name).or_default();
-        ids.insert(id);
+        ids.insert(id, now_ms);
         Some(count(ids))
     }
 
@@ -93,7 +111,11 @@ impl Subscribers {
     }
 
     /// Puts a message in the mailboxes of its subscribers, and returns their number.
-    pub(super) fn deliver(&mut self, publication: &Publication) -> u64 {
+    pub(super) fn deliver(
+        &mut self,
+        publication: &Publication,
+        origin: Option<&Rc<Origin>>,
+    ) -> u64 {
         let Publication { channel, message, sharded } = publication;
         let (mut copy, mut receivers) = (None, 0);
         for (pattern, ids) in self.table.matching(channel, *sharded) {
@@ -103,14 +125,30 @@ impl Subscribers {
                 Rc::new(Publication { channel, message, sharded: *sharded })
             });
             receivers += u64::from(count(ids));
-            for id in ids {
-                if let Some(client) = self.clients.get_mut(id) {
+            for (id, since_ms) in ids {
+                // The feed may lag; the clocks of the leader and this node may differ.
+                if origin.is_none_or(|origin| origin.time_ms + 2 * MAX_SKEW_MS >= *since_ms)
+                    && let Some(client) = self.clients.get_mut(id)
+                {
                     let (pattern, publication) = (pattern.cloned(), Rc::clone(publication));
-                    client.push(Delivery { pattern, publication });
+                    client.push(Delivery { pattern, publication, origin: origin.cloned() });
                 }
             }
         }
         receivers
+    }
+
+    /// Treats the mailboxes that may have missed a database's notifications as overflowed.
+    pub(super) fn overflow(&mut self, database: u16) {
+        let is_affected = |topic: &Topic| {
+            topic
+                .databases()
+                .is_some_and(|own| [Databases::All, Databases::One(database)].contains(&own))
+        };
+        for client in self.clients.values_mut().filter(|one| one.topics.iter().any(is_affected)) {
+            (client.bytes, client.mailbox) = (None, VecDeque::new());
+            client.waker.wake_by_ref();
+        }
     }
 
     pub(super) fn pop(&mut self, id: u64) -> Option<Delivery> {
@@ -151,7 +189,7 @@ impl Subscribers {
         })
     }
 
-    pub(super) const fn table(&self) -> &Table<BTreeSet<u64>> {
+    pub(super) const fn table(&self) -> &Table<Members> {
         &self.table
     }
 
@@ -176,6 +214,6 @@ impl Client {
     }
 }
 
-fn count(ids: &BTreeSet<u64>) -> u32 {
+fn count(ids: &Members) -> u32 {
     u32::try_from(ids.len()).unwrap_or(u32::MAX)
 }

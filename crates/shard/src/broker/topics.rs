@@ -35,7 +35,49 @@ impl TopicKind {
     pub const ALL: [TopicKind; 3] = [TopicKind::Channel, TopicKind::Pattern, TopicKind::Shard];
 }
 
+/// The databases whose keyspace notifications a topic may match.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Databases {
+    /// Any.
+    All,
+    /// The one with this number.
+    One(u16),
+}
+
 impl Topic {
+    /// What all its channels begin with.
+    #[must_use]
+    pub fn prefix(&self) -> Vec<u8> {
+        if self.kind != TopicKind::Pattern {
+            return self.name.to_vec();
+        }
+        let (mut prefix, mut pattern) = (Vec::new(), &*self.name);
+        loop {
+            match pattern {
+                [] | [b'*' | b'?' | b'[', ..] => return prefix,
+                [b'\\', literal, rest @ ..] | [literal, rest @ ..] => {
+                    prefix.push(*literal);
+                    pattern = rest;
+                }
+            }
+        }
+    }
+
+    /// Whose keyspace notifications it may match, going by its prefix.
+    #[must_use]
+    pub fn databases(&self) -> Option<Databases> {
+        let prefix = (self.kind != TopicKind::Shard).then(|| self.prefix())?;
+        [b"__keyspace@", b"__keyevent@"].into_iter().find_map(|start| {
+            let rest = if start.starts_with(&prefix) { &[] } else { prefix.strip_prefix(start)? };
+            match rest.iter().position(|byte| !byte.is_ascii_digit()) {
+                None => (self.kind == TopicKind::Pattern).then_some(Databases::All),
+                Some(end) => {
+                    str::from_utf8(rest.get(..end)?).ok()?.parse().ok().map(Databases::One)
+                }
+            }
+        })
+    }
+
     pub(super) fn weight(&self) -> usize {
         // Every message is matched against all patterns, so their limit also bounds that work.
         let is_pattern = self.kind == TopicKind::Pattern;
@@ -121,5 +163,26 @@ impl Counts {
 
     pub(super) fn receivers(&self, channel: &[u8], sharded: bool) -> u64 {
         self.table.matching(channel, sharded).map(|(_, count)| u64::from(*count)).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_topic_tells_whose_notifications_it_may_match() {
+        for (kind, name, databases) in [
+            (TopicKind::Channel, "__keyevent@12__:del", Some(Databases::One(12))),
+            (TopicKind::Channel, "__key", None),
+            (TopicKind::Shard, "__keyspace@0__:k", None),
+            (TopicKind::Pattern, "\\__keyspace@0__:*", Some(Databases::One(0))),
+            (TopicKind::Pattern, "__keyspace@1*", Some(Databases::All)),
+            (TopicKind::Pattern, "__key*__:*", Some(Databases::All)),
+            (TopicKind::Pattern, "*:user", Some(Databases::All)),
+            (TopicKind::Pattern, "news.*", None),
+        ] {
+            assert_eq!(Topic { kind, name: name.into() }.databases(), databases, "{name}");
+        }
     }
 }

@@ -81,7 +81,7 @@ impl World {
 
     fn subscribe(&mut self, node: usize, kind: TopicKind, name: &str) -> Subscriber {
         let subscriber = self.broker(node).subscriber(Waker::noop().clone());
-        assert!(subscriber.subscribe(&topic(kind, name)));
+        assert!(subscriber.subscribe(&topic(kind, name), 0));
         self.confirm(node);
         subscriber
     }
@@ -220,10 +220,10 @@ fn mailboxes_and_the_subscription_table_are_bounded() {
     }
     assert_eq!((slow.backlog(), slow.next_message(), fast.backlog()), (None, None, Some(0)));
     let long = |number: usize| topic(TopicKind::Channel, &format!("{number:03840}"));
-    let added = (0..).take_while(|number| fast.subscribe(&long(*number))).count();
+    let added = (0..).take_while(|number| fast.subscribe(&long(*number), 0)).count();
     assert_eq!(added, MAX_SUBSCRIPTIONS / 4096 - 1);
     drop(fast);
-    assert!(slow.subscribe(&long(0)));
+    assert!(slow.subscribe(&long(0), 0));
 }
 
 #[test]
@@ -273,7 +273,7 @@ proptest! {
                 2 | 3 => drop(world.publish(b, "a", vec![b as u8, number])),
                 4 => {
                     let subscriber = world.broker(b).subscriber(Waker::noop().clone());
-                    subscriber.subscribe(&topic(TopicKind::Channel, "b"));
+                    subscriber.subscribe(&topic(TopicKind::Channel, "b"), 0);
                     extra.push(subscriber);
                     world.end_turn(id(b));
                 }

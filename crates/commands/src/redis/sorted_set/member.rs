@@ -1,7 +1,7 @@
 //! Commands on individual members of a sorted set.
 
 use bytes::Bytes;
-use kvorum_core::{Frame, ValueType, format_double};
+use kvorum_core::{Frame, NotifyEvent, ValueType, format_double};
 
 use super::layout::{Member, SortedSet};
 use crate::args::{Args, is, parse_double, sample_count};
@@ -90,6 +90,7 @@ fn add(db: &mut Db<'_, '_>, args: Args<'_>, options: AddOptions) -> Result<Frame
     }
     let counted = if options.count_changed { changed } else { set.len() - len };
     if changed > 0 {
+        db.announce(if options.increment { NotifyEvent::ZIncr } else { NotifyEvent::ZAdd });
         set.save(db)?;
     }
     Ok(if options.increment { score_reply(last) } else { Frame::count(counted) })

@@ -1,7 +1,7 @@
 //! Commands that pop the lowest or highest members of a sorted set.
 
 use bytes::Bytes;
-use kvorum_core::Frame;
+use kvorum_core::{Frame, NotifyEvent};
 
 use super::layout::{Member, SortedSet};
 use crate::args::{Args, count};
@@ -56,6 +56,7 @@ fn pop(db: &mut Db<'_, '_>, from: &MultiPop<'_>) -> Result<Option<(Bytes, Vec<Me
         let (len, count) = (set.len(), from.count.min(set.len()));
         let ranks = if from.from_back { len - count..len } else { 0..count };
         let mut members = set.range(db, ranks.clone())?;
+        db.announce(if from.from_back { NotifyEvent::ZPopMax } else { NotifyEvent::ZPopMin });
         set.remove_range(db, ranks)?;
         if from.from_back {
             members.reverse();

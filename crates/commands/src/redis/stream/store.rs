@@ -4,7 +4,7 @@ use std::ops::{Range, RangeInclusive};
 
 use bytes::{Bytes, BytesMut};
 use kvorum_core::codec::{get_bytes, get_size, put_bytes, put_size};
-use kvorum_core::{Frame, ValueType};
+use kvorum_core::{Frame, NotifyEvent, ValueType};
 
 use super::groups::{Group, Groups};
 use super::id::Id;
@@ -59,6 +59,10 @@ impl<'d, 'e, 'a> Stream<'d, 'e, 'a> {
     pub(super) fn save(mut self) -> Result<()> {
         if self.summary == self.stored && !self.groups_changed {
             return Ok(());
+        }
+        // Groups and consumers draw numbers, and the creation of a group has its own event.
+        if self.summary.last_number != self.stored.last_number && self.db.event().is_none() {
+            self.db.notify(self.collection.key(), NotifyEvent::XGroupCreateConsumer);
         }
         self.collection.extra = self.summary.encode();
         self.db.save(self.collection)

@@ -1,7 +1,7 @@
 //! Commands that add and remove entries: XADD, XTRIM, XDEL and XSETID.
 
 use bytes::Bytes;
-use kvorum_core::{Frame, ValueType};
+use kvorum_core::{Frame, NotifyEvent, ValueType};
 
 use super::id::Id;
 use super::store::{BLOCK_ENTRIES, Stream};
@@ -40,9 +40,12 @@ pub(super) fn xadd(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     let mut stream = Stream::new(db, collection)?;
     let id = id.resolve(stream.summary.last_id, stream.now_ms())?;
     stream.append(id, fields)?;
-    options.apply(&mut stream)?;
+    let trimmed = options.apply(&mut stream)?;
     stream.wake();
     stream.save()?;
+    if trimmed > 0 {
+        db.notify(args.at(1), NotifyEvent::XTrim);
+    }
     Ok(id.into())
 }
 

@@ -1,7 +1,7 @@
 //! BITFIELD and BITFIELD_RO: integers of any width within a string.
 
 use bytes::Bytes;
-use kvorum_core::{Action, Frame, limits};
+use kvorum_core::{Action, Frame, NotifyEvent, limits};
 
 use super::bits::{bit, offset};
 use super::parse::{args, key};
@@ -28,6 +28,7 @@ pub(super) fn bitfield(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     let replies = operations.iter().map(|one| one.apply(&mut bytes)).collect();
     if bytes != old {
         store(db, args.at(1), Action::SetRange { offset: 0, bytes: bytes.into() })?;
+        db.evaluation.overlay.relabel_notification(NotifyEvent::SetBit);
     }
     Ok(Frame::Array(replies))
 }

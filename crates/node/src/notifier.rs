@@ -1,0 +1,249 @@
+//! Delivers keyspace notifications to this process's subscribers, from the change feed.
+//!
+//! A database is followed from the time when notifications are enabled and a local subscription could
+//! match, until no subscription does. Each slot range has one read in flight.
+//!
+//! **Invariant:** a subscriber gets a partition's notifications in commit order and once each, or is
+//! disconnected.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::ops::RangeInclusive;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kvorum_control::Metadata;
+use kvorum_core::limits::DEFAULT_DEADLINE;
+use kvorum_core::{
+    Error, FeedEntry, FeedPage, FeedRead, Hlc, Identity, KeyspaceId, Mode, Notification,
+    NotifyFlags, Op, Outcome, Publication, Reply, Request, Slot,
+};
+use kvorum_shard::{Broker, Origin, Preparation};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{Instant, sleep};
+
+use crate::handle::Node;
+use crate::protocol::NodeView;
+
+/// How long writes may have been notified before this process learns that a database notifies.
+const METADATA_LAG: Duration = Duration::from_secs(2);
+/// The pause after a failed read.
+const RETRY: Duration = Duration::from_millis(50);
+/// After this much delivering, the thread gets as long for other work.
+const TIME_SLICE: Duration = Duration::from_millis(2);
+
+/// Starts and stops the followers, as subscriptions and metadata change.
+pub(crate) async fn run(node: Node, broker: Broker) {
+    let mut changes = node.metadata_changes();
+    let mut tasks = JoinSet::new();
+    let mut followed: BTreeMap<Database, AbortHandle> = BTreeMap::new();
+    let (mut databases, mut was_enabled) = (Vec::new(), false);
+    loop {
+        let preparation = tokio::select! {
+            biased;
+            preparation = poll_fn(|ctx| broker.poll_interest(ctx.waker())) => Some(Rc::new(preparation)),
+            Ok(()) = changes.changed() => None,
+        };
+        let Some(metadata) = changes.borrow_and_update().clone() else { continue };
+        let known = std::mem::replace(&mut databases, Database::all(&metadata));
+        let is_enabled = metadata.settings.contains_key(NotifyFlags::SETTING);
+        // Followers outlast the setting, or they would repeat events if it came back at once.
+        let is_wanted =
+            |one: &Database| databases.contains(one) && broker.is_interested(one.number);
+        followed.extract_if(.., |one, _| !is_wanted(one)).for_each(|(_, task)| task.abort());
+        while tasks.try_join_next().is_some() {}
+        for database in
+            databases.iter().filter(|one| is_enabled && broker.is_interested(one.number))
+        {
+            followed.entry(database.clone()).or_insert_with(|| {
+                let start = match &preparation {
+                    Some(preparation) if was_enabled && known.contains(database) => {
+                        Position::Head(Rc::clone(preparation))
+                    }
+                    _ => Position::Since(Instant::now()),
+                };
+                let follower = Follower {
+                    node: node.clone(),
+                    broker: broker.clone(),
+                    database: database.clone(),
+                };
+                tasks.spawn_local(follower.run(start))
+            });
+        }
+        was_enabled = is_enabled;
+    }
+}
+
+/// A strong keyspace with a database number.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Database {
+    id: KeyspaceId,
+    number: u16,
+    name: Rc<str>,
+}
+
+impl Database {
+    fn all(metadata: &Metadata) -> Vec<Database> {
+        let strong = metadata.layout.keyspaces().iter().filter(|one| one.mode == Mode::Strong);
+        strong
+            .filter_map(|one| {
+                Some(Database { id: one.id, number: one.database?, name: one.name.as_str().into() })
+            })
+            .collect()
+    }
+}
+
+/// Where a slot range is read from.
+#[derive(Clone)]
+enum Position {
+    /// From now on; subscriptions wait until that position is known.
+    Head(#[expect(dead_code, reason = "held until the read has ended")] Rc<Preparation>),
+    /// From [`METADATA_LAG`] before this time, because nobody waits.
+    Since(Instant),
+    /// From an estimate of that position, or from `head` if the history is shorter.
+    Rewound {
+        after: Hlc,
+        head: Hlc,
+    },
+    After(Hlc),
+}
+
+/// The reader of a slot range.
+struct Reader {
+    slots: RangeInclusive<Slot>,
+    position: Position,
+}
+
+/// Reads the feed of one database.
+struct Follower {
+    node: Node,
+    broker: Broker,
+    database: Database,
+}
+
+impl Follower {
+    async fn run(self, start: Position) {
+        let mut reads = JoinSet::new();
+        if let Some(layout) = self.node.layout() {
+            for slots in layout.partitions(self.database.id).filter_map(|one| layout.slots(one)) {
+                reads.spawn_local(self.read(Reader { slots, position: start.clone() }, None));
+            }
+        }
+        drop(start);
+        let mut busy = Duration::ZERO;
+        while let Some(Ok((Reader { slots, position }, outcome))) = reads.join_next().await {
+            let page = match outcome {
+                Ok(page) => page,
+                Err(error) => {
+                    let position = self.recover(position, &error);
+                    reads.spawn_local(self.read(Reader { slots, position }, Some(RETRY)));
+                    continue;
+                }
+            };
+            let own = *slots.start()..=*slots.end().min(page.slots.end());
+            let rest = Slot::new(own.end().get() + 1).filter(|next| next <= slots.end());
+            if let Some(next) = rest {
+                let split = Reader { slots: next..=*slots.end(), position: position.clone() };
+                reads.spawn_local(self.read(split, None));
+            }
+            for entry in &page.entries {
+                self.deliver(entry, &own, &mut busy).await;
+            }
+            let position = match position {
+                Position::Since(since) => {
+                    let back_ms = (since.elapsed() + METADATA_LAG).as_millis() as u64;
+                    let after = Hlc::from_wall_ms(page.through.wall_ms().saturating_sub(back_ms));
+                    Position::Rewound { after, head: page.through }
+                }
+                _ => Position::After(page.through),
+            };
+            reads.spawn_local(self.read(Reader { slots: own, position }, None));
+        }
+    }
+
+    /// Reads the next page of a range, following redirects.
+    fn read(
+        &self,
+        reader: Reader,
+        delay: Option<Duration>,
+    ) -> impl Future<Output = (Reader, Outcome<FeedPage>)> + use<> {
+        let (node, keyspace) = (self.node.clone(), self.database.id);
+        let mut read = match reader.position {
+            Position::Head(_) | Position::Since(_) => FeedRead::head(*reader.slots.start()),
+            Position::Rewound { after, .. } | Position::After(after) => {
+                FeedRead::after(*reader.slots.start(), after, FeedRead::MAX_WAIT)
+            }
+        };
+        async move {
+            if let Some(delay) = delay {
+                sleep(delay).await;
+            }
+            loop {
+                let request = Request {
+                    identity: Identity::ANONYMOUS,
+                    keyspace,
+                    op: Op::Feed(read),
+                    consistency: None,
+                    min_version: None,
+                    key: None,
+                    deadline: node.now().mono + read.wait + DEFAULT_DEADLINE,
+                };
+                match node.run(request).await {
+                    Ok(Reply::Feed(page)) if page.redirect => read.slot = *page.slots.start(),
+                    Ok(Reply::Feed(page)) => return (reader, Ok(*page)),
+                    Ok(_) => return (reader, Err(Error::invalid("the reply is not a feed page"))),
+                    Err(error) => return (reader, Err(error)),
+                }
+            }
+        }
+    }
+
+    /// Where to go on after a failed read.
+    fn recover(&self, position: Position, error: &Error) -> Position {
+        match (position, error) {
+            // Subscriptions do not wait for a partition that has no leader.
+            (Position::Head(_), _) => Position::Since(Instant::now()),
+            (Position::Rewound { head, .. }, Error::Compacted) => Position::After(head),
+            (Position::After(_), Error::Compacted) => {
+                self.disconnect(error);
+                Position::Since(Instant::now())
+            }
+            (position, _) => position,
+        }
+    }
+
+    /// Delivers an entry's notifications for some slots. `busy` is the work since the last pause.
+    async fn deliver(&self, entry: &FeedEntry, slots: &RangeInclusive<Slot>, busy: &mut Duration) {
+        let notifications = match Notification::of(self.database.id, &entry.batch) {
+            Ok(notifications) => notifications,
+            Err(error) => return self.disconnect(&error),
+        };
+        let flags = self.node.cluster().map(|cluster| NotifyFlags::of(&cluster.metadata.settings));
+        for one in notifications.iter().filter(|one| slots.contains(&Slot::of(&one.key))) {
+            let begun = Instant::now();
+            let origin = Rc::new(Origin {
+                keyspace: Rc::clone(&self.database.name),
+                // A slice would keep the page alive.
+                key: Bytes::copy_from_slice(&one.key),
+                time_ms: entry.time_ms,
+            });
+            for (channel, message) in flags.unwrap_or_default().messages(self.database.number, one)
+            {
+                self.broker.notify(&Publication { channel, message, sharded: false }, &origin);
+            }
+            *busy += begun.elapsed();
+            if *busy > TIME_SLICE {
+                sleep(std::mem::take(busy)).await;
+            }
+        }
+    }
+
+    fn disconnect(&self, error: &dyn std::error::Error) {
+        let Database { number, name, .. } = &self.database;
+        tracing::warn!(
+            "notifications of {name} were lost; disconnecting their subscribers: {error}"
+        );
+        self.broker.lose_notifications(*number);
+    }
+}
