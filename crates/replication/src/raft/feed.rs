@@ -147,6 +147,8 @@ fn read_page(
     if ancestor.is_none() && read.is_linearizable() {
         page.complete_at_ms = pending.arrived_ms.saturating_sub(offset.0);
     }
-    let waits = page.entries.is_empty() && ancestor.is_none() && until.is_some();
+    // A reader that has reached a split must learn at once that it has other children to follow.
+    let is_at_split = state.lineage.ancestors.iter().any(|one| one.sealed == after) && end > after;
+    let waits = page.entries.is_empty() && ancestor.is_none() && !is_at_split && until.is_some();
     Ok((!waits).then_some(page))
 }

@@ -179,6 +179,22 @@ fn a_cursor_crosses_splits_whose_children_have_moved_apart() {
 }
 
 #[test]
+fn a_reader_learns_of_a_split_without_waiting_for_a_change() {
+    let mut cluster = Cluster::filled(&[1, 2, 3], None);
+    let mut position = head(&mut cluster).position(Slot::default()).unwrap();
+    cluster.split();
+    cluster.run(2000);
+    let start = cluster.now;
+    for is_parent in [true, false] {
+        let poll = FeedRead::after(Slot::default(), position, Duration::from_secs(1));
+        let page = read(&mut cluster, poll).unwrap();
+        assert_eq!(page.slots == Slot::ALL, is_parent);
+        position = page.through;
+    }
+    assert!(cluster.now.since(start) < Duration::from_millis(100));
+}
+
+#[test]
 fn history_is_bounded_and_an_old_cursor_is_refused() {
     catches(Mutation::IgnoresHistoryFloor, |mutation| {
         let mut cluster = Cluster::new(&[1, 2, 3], mutation);
