@@ -6,8 +6,8 @@ use kvorum_server::escape;
 
 use crate::exit::Exit;
 use crate::{
-    audit, bench, cert, cluster, config, data, dev, healthcheck, init, key, keyspace, man, output,
-    repair, secrets, server, status, token, top, users, watch,
+    audit, backup, bench, cert, cluster, config, data, dev, export, healthcheck, import, init, key,
+    keyspace, man, output, repair, secrets, server, status, token, top, users, watch,
 };
 
 /// A distributed key-value store: start a cluster, run a node, read and write.
@@ -72,6 +72,10 @@ Example:
     Scan(data::ScanOptions),
     /// Print the changes of a key or prefix (strong keyspaces).
     Watch(watch::Options),
+    /// Copy keys from a live Redis or Valkey, or from JSON Lines.
+    Import(import::Options),
+    /// Write the keys of a keyspace as JSON Lines.
+    Export(export::Options),
     /// Show cluster health.
     Status(status::Options),
     /// Drain, remove and replace nodes; rebalance, upgrade and recover the cluster.
@@ -80,6 +84,9 @@ Example:
     /// Create, change, split and drop keyspaces.
     #[command(subcommand)]
     Keyspace(keyspace::Command),
+    /// Create, verify, restore and prune backups.
+    #[command(subcommand)]
+    Backup(backup::Command),
     /// Watch the load of the nodes.
     Top(top::Options),
     /// Inspect and run anti-entropy repair of eventual keyspaces.
@@ -153,9 +160,12 @@ pub fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Ttl(options) => data::ttl(options),
         Command::Scan(options) => data::scan(options),
         Command::Watch(options) => watch::run(&options),
+        Command::Import(options) => import::run(&options),
+        Command::Export(options) => export::run(&options),
         Command::Status(options) => status::run(&options),
         Command::Cluster(command) => cluster::run(command),
         Command::Keyspace(command) => keyspace::run(command),
+        Command::Backup(command) => backup::run(command),
         Command::Top(options) => top::run(&options),
         Command::Repair(command) => repair::run(&command),
         Command::Key(command) => key::run(&command),

@@ -7,6 +7,7 @@
 
 mod advice;
 mod audit;
+mod backup;
 mod bench;
 mod cert;
 mod cli;
@@ -17,7 +18,10 @@ mod dev;
 mod discovery;
 mod duration;
 mod exit;
+mod export;
 mod healthcheck;
+mod import;
+mod import_export;
 mod init;
 mod key;
 mod keyspace;

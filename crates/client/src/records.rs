@@ -1,0 +1,110 @@
+//! Keys with their tags and absolute expiry, read and written in bulk for export and import.
+
+use bytes::Bytes;
+use kvorum_proto::convert;
+use kvorum_proto::kvorum::v1::{self, operation, operation_result};
+use tonic::Response;
+
+use crate::error::Effect;
+use crate::types::{expiry, value_type};
+use crate::{Client, Error, PutOptions, ValueType};
+
+/// The most keys in a page of a scan.
+const PAGE_KEYS: u32 = 1000;
+
+/// A key and what is stored with it, except its version.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Record {
+    /// The key.
+    pub key: Bytes,
+    /// The value; empty for a collection.
+    pub value: Bytes,
+    /// When it expires, in milliseconds since 1970; never when absent.
+    pub expires_at_ms: Option<u64>,
+    /// The integer that is stored with the value.
+    pub tag: u32,
+}
+
+impl Client {
+    /// One page of a scan and the cursor of the next. The cursor is empty at the start and at the end.
+    ///
+    /// # Errors
+    /// [`Error`].
+    pub async fn scan_records(
+        &self,
+        prefix: &Bytes,
+        cursor: &str,
+    ) -> Result<(Vec<(Record, ValueType)>, String), Error> {
+        let (level, max_stale_ms) = convert::wire_consistency(self.level());
+        let page = self.run(Effect::Reads, |attempt| async move {
+            let request = v1::ScanRequest {
+                keyspace: self.options().keyspace.clone(),
+                prefix: prefix.clone(),
+                cursor: cursor.to_owned(),
+                limit: PAGE_KEYS,
+                header_only: false,
+                consistency: level.into(),
+                max_stale_ms,
+                timeout_ms: attempt.timeout_ms(),
+            };
+            attempt.kv().scan(request).await?.into_inner().message().await.map(Response::new)
+        });
+        let page = page.await?.unwrap_or_default();
+        let records = page.items.into_iter().map(|item| {
+            let v1::Item { key, value, tag, expires_at_ms, r#type, .. } = item;
+            (Record { key, value, tag, expires_at_ms: expiry(expires_at_ms) }, value_type(&r#type))
+        });
+        Ok((records.collect(), page.cursor))
+    }
+
+    /// Stores strings in one batch, which is not retried after an unknown outcome.
+    ///
+    /// # Errors
+    /// [`Error`] if the call as a whole failed.
+    pub async fn put_records(&self, records: &[Record]) -> Result<Vec<Result<(), Error>>, Error> {
+        let results = self.batch_of(Effect::WritesOnce, records, |record, timeout_ms| {
+            let (key, value) = (record.key.clone(), record.value.clone());
+            operation::Kind::Put(v1::PutRequest {
+                expiry: record.expires_at_ms.map(v1::put_request::Expiry::ExpiresAtMs),
+                tag: record.tag,
+                ..self.put_request(key, value, PutOptions::default(), timeout_ms)
+            })
+        });
+        Ok(results.await?.into_iter().map(|result| result.map(drop)).collect())
+    }
+
+    /// Whether each key exists, with any type, in one batch.
+    ///
+    /// # Errors
+    /// [`Error`] if the call as a whole failed.
+    pub async fn keys_exist(&self, keys: &[Bytes]) -> Result<Vec<Result<bool, Error>>, Error> {
+        let results = self.batch_of(Effect::Reads, keys, |key, timeout_ms| {
+            let request = self.get_request(key.clone(), timeout_ms);
+            operation::Kind::Get(v1::GetRequest { header_only: true, ..request })
+        });
+        let found = |kind| matches!(kind, operation_result::Kind::Get(answer) if answer.found);
+        Ok(results.await?.into_iter().map(|result| result.map(found)).collect())
+    }
+
+    async fn batch_of<T>(
+        &self,
+        effect: Effect,
+        items: &[T],
+        operation: impl Fn(&T, u32) -> operation::Kind,
+    ) -> Result<Vec<Result<operation_result::Kind, Error>>, Error> {
+        let answer = self.run(effect, |attempt| {
+            let wire = |item| v1::Operation { kind: Some(operation(item, attempt.timeout_ms())) };
+            let request = v1::BatchRequest { operations: items.iter().map(wire).collect() };
+            async move { attempt.kv().batch(request).await }
+        });
+        let mut results = answer.await?.results.into_iter();
+        let result = |_| match results.next().and_then(|result| result.kind) {
+            Some(operation_result::Kind::Failure(v1::Failure { code, executed, message })) => {
+                Err(Error::of_code(code, Some(&executed), message, effect))
+            }
+            Some(kind) => Ok(kind),
+            None => Err(Error::of_code("BROKEN".into(), None, "no result".into(), effect)),
+        };
+        Ok(items.iter().map(result).collect())
+    }
+}

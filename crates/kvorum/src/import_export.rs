@@ -1,0 +1,154 @@
+//! What `import` and `export` have in common: the connection, and the report of progress and skipped keys.
+
+use clap::Args;
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use kvorum_client::{Client, Consistency};
+use kvorum_core::Consistency as Level;
+use kvorum_migrate::{Cluster, Error, Event};
+use kvorum_server::escape;
+use serde_json::{Value, json};
+use tokio::runtime::Runtime;
+
+use crate::exit::{Exit, Failure, Unreachable, WrongUsage};
+use crate::output::{self, Format};
+use crate::target::Target;
+use crate::tls;
+
+/// The most bytes of a key that a line of text shows.
+const SHOWN_KEY_BYTES: usize = 200;
+
+/// The connection flags.
+#[derive(Args, Debug)]
+pub struct Connection {
+    /// Comma-separated addresses (host:port) of the Redis ports, which collections need
+    /// [default: those that the nodes advertise]
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
+    resp_endpoint: Vec<String>,
+    #[command(flatten)]
+    pub target: Target,
+}
+
+impl Connection {
+    /// The cluster, and the runtime it lives in.
+    ///
+    /// # Errors
+    /// The flags are wrong, or no node answers.
+    pub fn open(&self, level: Option<Level>) -> anyhow::Result<(Cluster, Runtime)> {
+        let (client, runtime) = self.target.connect()?;
+        let files = self.target.endpoints(true)?.tls;
+        let tls = files.map(|files| tls::open(&files, &[])).transpose()?;
+        let (consistency, locality) = level.map(Consistency::with_locality).unzip();
+        let options = kvorum_client::Options { consistency, ..client.options().clone() };
+        let cluster = runtime.block_on(async {
+            let (client, addresses) = (Client::new(options)?, self.resp_endpoint.clone());
+            Cluster::connect(client, locality.unwrap_or_default(), addresses, tls).await
+        });
+        Ok((cluster.map_err(classify)?, runtime))
+    }
+}
+
+/// The error as one whose exit code [`Exit::of`] knows.
+pub fn classify(error: Error) -> anyhow::Error {
+    match error {
+        Error::Usage(text) => WrongUsage(text).into(),
+        Error::Request(error) => Failure::from(error).into(),
+        error if error.is_transient() => Unreachable(error.to_string()).into(),
+        error => error.into(),
+    }
+}
+
+/// Counts keys, shows the progress on a terminal, and names what is skipped.
+pub struct Report {
+    /// `imported` or `exported`.
+    verb: &'static str,
+    format: Format,
+    /// Standard output carries the data, so the report goes to standard error.
+    stdout_is_taken: bool,
+    bar: ProgressBar,
+    copied: u64,
+    expired: u64,
+    skipped: u64,
+}
+
+impl Report {
+    /// A report on `total` keys, if that is known.
+    pub fn new(
+        verb: &'static str,
+        format: Format,
+        total: Option<u64>,
+        stdout_is_taken: bool,
+    ) -> Report {
+        let target = if stdout_is_taken {
+            ProgressDrawTarget::hidden()
+        } else {
+            ProgressDrawTarget::stderr()
+        };
+        let bar = ProgressBar::with_draw_target(total, target);
+        let template = if total.is_some() { "[{bar:40}] {percent}%" } else { "{human_pos} keys" };
+        if let Ok(style) = ProgressStyle::with_template(template) {
+            bar.set_style(style.progress_chars("=> "));
+        }
+        Report { verb, format, stdout_is_taken, bar, copied: 0, expired: 0, skipped: 0 }
+    }
+
+    /// Takes note of an event.
+    pub fn note(&mut self, event: Event<'_>) {
+        self.bar.inc(1);
+        match event {
+            Event::Copied => self.copied += 1,
+            Event::Expired => self.expired += 1,
+            Event::SkippedKey { keyspace, key, reason } => {
+                let mut document = json!({ "keyspace": keyspace, "reason": reason });
+                output::insert_bytes(&mut document, "key", key);
+                let shown = escape::field(key.get(..SHOWN_KEY_BYTES).unwrap_or(key));
+                let cut = if key.len() > SHOWN_KEY_BYTES { "..." } else { "" };
+                self.skip(&format!("key \"{shown}{cut}\" ({keyspace}): {reason}"), &document);
+            }
+            Event::SkippedLibrary(name) => {
+                let reason = "kvorum has no Redis functions";
+                let mut document = json!({ "reason": reason });
+                output::insert_bytes(&mut document, "library", name);
+                self.skip(&format!("library {}: {reason}", escape::field(name)), &document);
+            }
+        }
+    }
+
+    /// Prints the counts, or adds them to the error that ended the run.
+    ///
+    /// # Errors
+    /// That of `outcome`, or of standard output.
+    pub fn finish(self, outcome: anyhow::Result<()>) -> anyhow::Result<Exit> {
+        self.bar.finish_and_clear();
+        let Report { verb, copied, expired, skipped, .. } = self;
+        let keys = if copied == 1 { "key" } else { "keys" };
+        let mut text = format!("{verb} {copied} {keys}, skipped {skipped}");
+        if expired > 0 {
+            text.push_str(&format!("; {expired} had expired or been deleted"));
+        }
+        match outcome {
+            Err(error) if copied + skipped == 0 => return Err(error),
+            Err(error) => return Err(error.context(format!("incomplete ({text})"))),
+            Ok(()) => {}
+        }
+        self.print(&text, &json!({ verb: copied, "skipped": skipped, "expired": expired }))?;
+        Ok(if skipped == 0 { Exit::Ok } else { Exit::Failed })
+    }
+
+    fn skip(&mut self, text: &str, document: &Value) {
+        self.skipped += 1;
+        self.bar.suspend(|| match self.format {
+            Format::Text => output::complain(&format!("skipped {text}")),
+            // If standard output has failed, printing the counts will say so.
+            Format::Json => drop(self.print(text, document)),
+        });
+    }
+
+    fn print(&self, text: &str, document: &Value) -> anyhow::Result<()> {
+        match (self.stdout_is_taken, self.format) {
+            (true, Format::Text) => output::complain(text),
+            (true, Format::Json) => output::complain(&document.to_string()),
+            (false, format) => return output::print(format, text, document).map(drop),
+        }
+        Ok(())
+    }
+}

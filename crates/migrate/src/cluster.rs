@@ -1,0 +1,125 @@
+//! The kvorum cluster of an import or export: its keyspaces, Redis ports and time.
+
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use kvorum_client::{Change, Client, ClientTls, KeyspaceInfo, KeyspaceSettings, Locality, Mode};
+
+use crate::error::{Error, Result};
+use crate::link::{Server, command};
+use crate::session::{Ports, Session};
+
+/// The least timeout of a batch or a page, which have up to a thousand keys.
+const MIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the Redis ports may take to tell the time.
+const CLOCK_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A cluster, reached over gRPC and, for collections, over RESP.
+#[derive(Debug)]
+pub struct Cluster {
+    client: Client,
+    locality: Locality,
+    ports: Ports,
+    keyspaces: Vec<KeyspaceInfo>,
+    clock: Clock,
+}
+
+/// The connections to one keyspace.
+pub(crate) struct Keyspace {
+    pub info: KeyspaceInfo,
+    pub client: Client,
+    pub session: Session,
+    pub clock: Clock,
+}
+
+impl Cluster {
+    /// Asks the cluster of `client` for its keyspaces and, unless `resp_addresses` names some, for its
+    /// Redis ports. `locality` is that of the client's consistency level.
+    ///
+    /// # Errors
+    /// [`Error::Request`] if no node answers.
+    pub async fn connect(
+        client: Client,
+        locality: Locality,
+        resp_addresses: Vec<String>,
+        resp_tls: Option<ClientTls>,
+    ) -> Result<Cluster, Error> {
+        let keyspaces = client.keyspaces().await?;
+        let addresses =
+            if resp_addresses.is_empty() { advertised(&client).await? } else { resp_addresses };
+        let credentials = client.options().credentials.clone();
+        let ports = Ports { addresses, tls: resp_tls, credentials };
+        let time = tokio::time::timeout(CLOCK_TIMEOUT, async {
+            let [time] = ports.clone().connect(None).await?.call([command(&[b"TIME"])]).await?;
+            time.time_ms()
+        });
+        let clock = Clock::at(time.await.ok().and_then(Result::ok).unwrap_or_else(local_time_ms));
+        Ok(Cluster { client, locality, ports, keyspaces, clock })
+    }
+
+    pub(crate) fn keyspace(&self, name: &str) -> Result<Keyspace> {
+        let info = self.keyspaces.iter().find(|keyspace| keyspace.name == name).cloned();
+        let info = info.ok_or_else(|| Error::Failed(format!("there is no keyspace {name}")))?;
+        let mut options = self.client.options().clone();
+        (options.keyspace, options.timeout) = (name.to_owned(), options.timeout.max(MIN_TIMEOUT));
+        let client = Client::new(options)?.with_locality(self.locality);
+        let session = Session::new(self.ports.clone(), info.clone());
+        Ok(Keyspace { info, client, session, clock: self.clock })
+    }
+
+    /// The name of the keyspace with a database number. One that is missing is created as a write
+    /// over RESP would: strong and unsharded.
+    pub(crate) async fn database(&mut self, number: u32) -> Result<String> {
+        if let Some(found) = self.keyspaces.iter().find(|one| one.database == Some(number)) {
+            return Ok(found.name.clone());
+        }
+        let name = format!("db{number}");
+        let mut settings = KeyspaceSettings::default();
+        (settings.mode, settings.partitions) = (Some(Mode::Strong), Some(1));
+        settings.database = Some(Some(number));
+        let created = self.client.apply(&Change::CreateKeyspace(name.clone(), settings)).await;
+        created.map_err(|error| {
+            Error::Failed(format!(
+                "cannot create the keyspace {name} for database {number}: {error}"
+            ))
+        })?;
+        self.keyspaces = self.client.keyspaces().await?;
+        Ok(name)
+    }
+}
+
+/// The Redis ports of all gateways and nodes; first those of the client's endpoints, last those that
+/// are down.
+async fn advertised(client: &Client) -> Result<Vec<String>> {
+    let mut nodes = client.nodes().await?;
+    nodes.extend(client.gateways().await?);
+    nodes.retain(|node| !node.resp.is_empty());
+    let endpoints = &client.options().endpoints;
+    nodes.sort_by_key(|node| (!node.up, !endpoints.iter().any(|one| one.ends_with(&node.grpc))));
+    Ok(nodes.into_iter().map(|node| node.resp).collect())
+}
+
+/// The cluster's time, by which its keys expire.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Clock {
+    start: Instant,
+    start_ms: u64,
+}
+
+impl Clock {
+    fn at(start_ms: u64) -> Clock {
+        Clock { start: Instant::now(), start_ms }
+    }
+
+    /// Milliseconds since 1970.
+    pub(crate) fn now_ms(self) -> u64 {
+        self.start_ms.saturating_add(millis(self.start.elapsed()))
+    }
+}
+
+fn local_time_ms() -> u64 {
+    millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}

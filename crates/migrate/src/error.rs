@@ -1,0 +1,88 @@
+//! The errors of import and export, and which of them concern only one key or one attempt.
+
+use std::io;
+
+/// Why an import or export stopped.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The options are wrong or incomplete.
+    #[error("{0}")]
+    Usage(String),
+    /// A line of the input is invalid.
+    #[error("line {number}: {reason}")]
+    Line {
+        /// Its number, from 1.
+        number: u64,
+        /// What is wrong with it.
+        reason: String,
+    },
+    /// The input or output failed.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    /// A server cannot be reached, or the connection was lost.
+    #[error("{0}")]
+    Unreachable(String),
+    /// A gRPC request failed.
+    #[error(transparent)]
+    Request(#[from] kvorum_client::Error),
+    /// A Redis command failed.
+    #[error("{code} {message}")]
+    Reply {
+        /// The first word of the reply.
+        code: String,
+        /// The rest.
+        message: String,
+    },
+    /// A key cannot be copied.
+    #[error("{0}")]
+    Key(String),
+    /// A key was changed between two requests about it.
+    #[error("it keeps changing while it is copied")]
+    Changed,
+    /// Anything else.
+    #[error("{0}")]
+    Failed(String),
+}
+
+pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
+
+impl Error {
+    /// Whether the same request may succeed later.
+    #[must_use]
+    pub fn is_transient(&self) -> bool {
+        use kvorum_client::Error::{Unavailable, Unknown};
+        match self {
+            Error::Unreachable(_) => true,
+            Error::Request(Unavailable { code, .. } | Unknown { code, .. }) => {
+                !["DISKFULL", "INDEXFULL", "CORRUPT"].contains(&code.as_ref())
+            }
+            // Requests are small, so only a stalled leader exceeds its time limit.
+            Error::Reply { code, message } if code == "ERR" => message.contains("runs longer than"),
+            Error::Reply { code, .. } => {
+                ["UNAVAILABLE", "CLUSTERDOWN", "TIMEOUT", "OVERLOAD", "CLOCKSKEW"]
+                    .contains(&code.as_str())
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether the key that was being read has been deleted or replaced.
+    pub(crate) fn is_change(&self) -> bool {
+        match self {
+            Error::Reply { code, message } => {
+                code == "WRONGTYPE" || code == "NOGROUP" || message == "no such key"
+            }
+            other => matches!(other, Error::Changed),
+        }
+    }
+
+    /// Whether other keys can still be copied.
+    pub(crate) fn concerns_one_key(&self) -> bool {
+        match self {
+            Error::Key(_) => true,
+            Error::Request(error) => ["INVALID", "NOPERM"].contains(&error.code()),
+            Error::Reply { code, .. } if code == "ERR" || code == "NOPERM" => !self.is_transient(),
+            other => other.is_change(),
+        }
+    }
+}

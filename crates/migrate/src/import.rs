@@ -1,0 +1,257 @@
+//! Writes records into a keyspace: small ones in batches, large collections and streams one by one.
+
+mod commands;
+mod staging;
+
+use std::collections::BTreeSet;
+use std::io::BufRead;
+
+use bytes::Bytes;
+use kvorum_core::limits::{self, HARD_MAX_VALUE, MAX_TTL_MS};
+
+use crate::cluster::{Cluster, Keyspace};
+use crate::error::{Error, Result};
+use crate::jsonl::Reader;
+use crate::link::{Reply, Server, command};
+use crate::record::{Record, Value};
+use crate::retry::{per_key, retry};
+use crate::sink::{Event, Events, Sink};
+
+use commands::{Builder, expire_at, transaction};
+use staging::Staging;
+
+const BATCH_KEYS: usize = 1000;
+/// A larger value is a batch of its own, so that only it fails if the message is too large.
+const BATCH_BYTES: usize = 1 << 20;
+/// A collection up to this size is written in one transaction.
+const MAX_SMALL_BYTES: usize = 64 << 10;
+
+/// What an import does with a key that the keyspace has already.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Existing {
+    /// Keeps it, and reports the imported one as skipped.
+    Keep,
+    /// Replaces it.
+    Replace,
+}
+
+/// Imports JSON Lines into a keyspace.
+///
+/// # Errors
+/// [`Error`]. At a bad line, the keys before it have been imported; [`check_lines`](crate::check_lines)
+/// finds it beforehand.
+pub async fn import_lines(
+    input: impl BufRead,
+    cluster: &Cluster,
+    keyspace: &str,
+    existing: Existing,
+    events: &mut dyn FnMut(Event<'_>),
+) -> Result<(), Error> {
+    let mut importer = Importer::new(cluster.keyspace(keyspace)?, existing, events);
+    let (mut reader, mut is_wanted) = (Reader::new(input), true);
+    let end = loop {
+        let record = match reader.next() {
+            Ok(Some(record)) => record,
+            end => break end,
+        };
+        let is_last = !record.more;
+        is_wanted = (is_wanted && importer.push(record).await?) || is_last;
+    };
+    importer.abandon().await;
+    importer.flush().await?;
+    end.map(drop)
+}
+
+pub(crate) struct Importer<'a> {
+    keyspace: Keyspace,
+    existing: Existing,
+    events: Events<'a>,
+    batch: Batch,
+    staging: Option<Staging>,
+}
+
+/// Whole records with distinct keys.
+#[derive(Default)]
+struct Batch {
+    records: Vec<Record>,
+    keys: BTreeSet<Bytes>,
+    bytes: usize,
+}
+
+impl Sink for Importer<'_> {
+    async fn push(&mut self, record: Record) -> Result<bool> {
+        let key = record.key.clone();
+        let Err(error) = self.write(record).await else { return Ok(true) };
+        self.abandon().await;
+        self.report(&key, Err(error)).map(|()| false)
+    }
+
+    async fn abandon(&mut self) {
+        if let Some(staging) = self.staging.take() {
+            staging.discard(&mut self.keyspace.session).await;
+        }
+    }
+
+    fn skip(&mut self, key: &[u8], reason: &str) {
+        (self.events)(Event::SkippedKey { keyspace: &self.keyspace.info.name, key, reason });
+    }
+
+    fn expired(&mut self) {
+        (self.events)(Event::Expired);
+    }
+}
+
+impl<'a> Importer<'a> {
+    pub(crate) fn new(keyspace: Keyspace, existing: Existing, events: Events<'a>) -> Importer<'a> {
+        Importer { keyspace, existing, events, batch: Batch::default(), staging: None }
+    }
+
+    /// Writes the records that wait for their batch to fill.
+    pub(crate) async fn flush(&mut self) -> Result<()> {
+        let records = std::mem::take(&mut self.batch).records;
+        let vacant = self.check_vacant(records.iter().map(|record| record.key.clone()).collect());
+        let (mut strings, mut collections) = (Vec::new(), Vec::new());
+        for (vacant, record) in vacant.await?.into_iter().zip(records) {
+            match record {
+                _ if vacant.is_err() => self.report(&record.key, vacant)?,
+                Record { key, value: Value::String(value), expires_at_ms, tag, .. } => {
+                    strings.push(kvorum_client::Record { key, value: value.0, expires_at_ms, tag });
+                }
+                _ => collections.push(record),
+            }
+        }
+        self.write_strings(&strings).await?;
+        self.write_collections(&collections).await
+    }
+
+    async fn write(&mut self, record: Record) -> Result<()> {
+        self.check(&record)?;
+        let now_ms = self.keyspace.clock.now_ms();
+        if record.expires_at_ms.is_some_and(|ms| ms <= now_ms) {
+            self.abandon().await;
+            self.expired();
+            return Ok(());
+        }
+        let size = record.key.len() + record.value.size();
+        let is_small = match record.value {
+            Value::String(_) => true,
+            Value::Stream(_) => false,
+            _ => size <= MAX_SMALL_BYTES && !record.more && self.staging.is_none(),
+        };
+        let Batch { records, keys, bytes } = &self.batch;
+        let is_full = is_small && (records.len() >= BATCH_KEYS || bytes + size > BATCH_BYTES);
+        if is_full || keys.contains(&record.key) {
+            self.flush().await?;
+        }
+        if !is_small {
+            return self.write_staged(record).await;
+        }
+        self.batch.bytes += size;
+        self.batch.keys.insert(record.key.clone());
+        self.batch.records.push(record);
+        Ok(())
+    }
+
+    /// Refuses what is known not to fit before anything of it is written.
+    fn check(&self, record: &Record) -> Result<()> {
+        let len = if let Value::String(value) = &record.value { value.0.len() } else { 0 };
+        let sizes = limits::check_key(&record.key).and(limits::check_value(len, HARD_MAX_VALUE));
+        sizes.map_err(|error| Error::Key(error.to_string()))?;
+        let value_type = record.value.value_type();
+        if value_type.is_collection() && self.keyspace.info.mode != "strong" {
+            return Err(Error::Key(format!("a {} needs a strong keyspace", value_type.name())));
+        }
+        if record.expires_at_ms > Some(self.keyspace.clock.now_ms() + MAX_TTL_MS) {
+            return Err(Error::Key("its TTL exceeds the limit of 100 years".to_owned()));
+        }
+        Ok(())
+    }
+
+    /// For each key, whether it may be written.
+    async fn check_vacant(&self, keys: Vec<Bytes>) -> Result<Vec<Result<()>>> {
+        if self.existing == Existing::Replace || keys.is_empty() {
+            return Ok(keys.iter().map(|_| Ok(())).collect());
+        }
+        let found = retry(async || per_key(self.keyspace.client.keys_exist(&keys).await?));
+        let found = found.await.map_err(fatal)?;
+        Ok(found.into_iter().map(|found| if found? { Err(exists()) } else { Ok(()) }).collect())
+    }
+
+    async fn write_strings(&mut self, strings: &[kvorum_client::Record]) -> Result<()> {
+        if strings.is_empty() {
+            return Ok(());
+        }
+        let results = retry(async || per_key(self.keyspace.client.put_records(strings).await?));
+        let results = match results.await {
+            Err(error) if strings.len() == 1 => vec![Err(error)],
+            results => results.map_err(fatal)?,
+        };
+        strings.iter().zip(results).try_for_each(|(one, result)| self.report(&one.key, result))
+    }
+
+    /// Each transaction begins with `DEL`, so it can be repeated.
+    async fn write_collections(&mut self, records: &[Record]) -> Result<()> {
+        if records.is_empty() {
+            return Ok(());
+        }
+        let (mut pipeline, mut lengths) = (Vec::new(), Vec::new());
+        for Record { key, value, expires_at_ms, .. } in records {
+            let writes = Builder::new(key.clone()).commands(value);
+            let expiry = expires_at_ms.map(|ms| expire_at(key, ms));
+            let commands =
+                transaction([command(&[b"DEL", key])].into_iter().chain(writes).chain(expiry));
+            lengths.push(commands.len());
+            pipeline.extend(commands);
+        }
+        let replies = self.keyspace.session.pipeline(&pipeline).await?;
+        let mut replies = replies.as_slice();
+        for (record, length) in records.iter().zip(lengths) {
+            let own = replies.split_off(..length).unwrap_or_default();
+            self.report(&record.key, own.iter().find_map(Reply::error).map_or(Ok(()), Err))?;
+        }
+        Ok(())
+    }
+
+    async fn write_staged(&mut self, record: Record) -> Result<()> {
+        let Record { key, value, expires_at_ms, more, .. } = record;
+        if self.staging.is_none() {
+            self.check_vacant(vec![key.clone()]).await?.into_iter().collect::<Result<()>>()?;
+        }
+        let now_ms = self.keyspace.clock.now_ms();
+        let staging = self.staging.get_or_insert_with(|| Staging::new(&key, now_ms));
+        staging.append(&mut self.keyspace, &value).await?;
+        if more {
+            return Ok(());
+        }
+        let session = &mut self.keyspace.session;
+        let published = staging.publish(session, &key, expires_at_ms, self.existing).await;
+        match published {
+            // Setting an expiry that has just passed deleted the temporary key.
+            Err(error) if error.is_change() => self.expired(),
+            Err(error) => return Err(error),
+            Ok(false) => return Err(exists()),
+            Ok(true) => (self.events)(Event::Copied),
+        }
+        self.staging = None;
+        Ok(())
+    }
+
+    /// Reports the outcome of a key, or returns its error if that ends the import.
+    fn report(&mut self, key: &[u8], outcome: Result<()>) -> Result<()> {
+        match outcome {
+            Ok(()) => (self.events)(Event::Copied),
+            Err(error) if error.concerns_one_key() => self.skip(key, &error.to_string()),
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+}
+
+fn exists() -> Error {
+    Error::Key("it exists already; --replace overwrites it".to_owned())
+}
+
+/// The error of a whole batch must not pass for that of the key that filled it.
+fn fatal(error: Error) -> Error {
+    if error.concerns_one_key() { Error::Failed(error.to_string()) } else { error }
+}

@@ -1,0 +1,165 @@
+//! Copies the databases of a live Redis, Valkey or Redis Cluster.
+
+mod topology;
+mod url;
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+use bytes::Bytes;
+
+use crate::cluster::{Clock, Cluster};
+use crate::error::{Error, Result};
+use crate::fetch::Fetcher;
+use crate::import::{Existing, Importer};
+use crate::link::{Link, Reply, Server, command};
+use crate::sink::Event;
+
+use topology::{Info, required};
+pub use url::Source;
+
+/// Clocks that are this close count as equal.
+const CLOCK_TOLERANCE_MS: u64 = 1000;
+/// The memory of one generation of [`RecentKeys`].
+const RECENT_BYTES: usize = 8 << 20;
+
+/// Copies the database that the source names, or else all, each into the keyspace with its number.
+/// `keyspace` names another destination for a single database.
+///
+/// # Errors
+/// [`Error`]. The keys that were reported as copied stay.
+pub async fn import_redis(
+    source: &Source,
+    cluster: &mut Cluster,
+    keyspace: Option<&str>,
+    existing: Existing,
+    events: &mut dyn FnMut(Event<'_>),
+) -> Result<(), Error> {
+    let masters = topology::masters(source).await?;
+    let (mut databases, mut libraries) = (BTreeSet::new(), BTreeSet::new());
+    for master in masters.keys() {
+        let mut link = source.connect(master).await?;
+        databases.extend(Info::read(&mut link).await?.databases());
+        libraries.extend(function_libraries(&mut link).await?);
+    }
+    if let Some(database) = source.database {
+        select(&mut source.connect(&url::address(&source.host, source.port)).await?, database)
+            .await?;
+        databases = [database].into();
+    }
+    if keyspace.is_some() && databases.len() > 1 {
+        return Err(Error::Usage(format!(
+            "--keyspace takes one database, and the source has {databases:?}; end the URL with /NUMBER"
+        )));
+    }
+    let mut destinations = BTreeMap::new();
+    for database in databases {
+        let name = match keyspace {
+            Some(name) => name.to_owned(),
+            None => cluster.database(database).await?,
+        };
+        destinations.insert(database, cluster.keyspace(&name)?);
+    }
+    for library in &libraries {
+        events(Event::SkippedLibrary(library));
+    }
+    for (database, keyspace) in destinations {
+        let (clock, mut importer) = (keyspace.clock, Importer::new(keyspace, existing, events));
+        for master in masters.keys() {
+            copy_database(source.connect(master).await?, database, clock, &mut importer).await?;
+        }
+        importer.flush().await?;
+    }
+    if topology::masters(source).await? != masters {
+        let text = "slots of the Redis Cluster have moved meanwhile, so keys may be missing";
+        return Err(Error::Failed(text.to_owned()));
+    }
+    Ok(())
+}
+
+/// The connection is not reopened: a cursor means nothing to a server that has restarted.
+async fn copy_database(
+    mut link: Link,
+    database: u32,
+    clock: Clock,
+    importer: &mut Importer<'_>,
+) -> Result<()> {
+    select(&mut link, database).await?;
+    let [time, expiry, field_ttl] = link
+        .call([
+            command(&[b"TIME"]),
+            command(&[b"PEXPIRETIME", b"kvorum"]),
+            command(&[b"HPTTL", b"kvorum", b"FIELDS", b"1", b"kvorum"]),
+        ])
+        .await?;
+    let clocks_agree =
+        time.time_ms().is_ok_and(|ms| ms.abs_diff(clock.now_ms()) <= CLOCK_TOLERANCE_MS);
+    let absolute_expiry = clocks_agree && expiry.error().is_none();
+    let field_ttls = !matches!(field_ttl.error(), Some(Error::Reply { code, .. }) if code == "ERR");
+    let mut fetcher = Fetcher { server: link, clock, absolute_expiry, field_ttls };
+    let (mut cursor, mut recent) = (Bytes::from("0"), RecentKeys::default());
+    loop {
+        let [page] = fetcher.server.call([command(&[b"SCAN", &cursor, b"COUNT", b"1000"])]).await?;
+        let [next, keys] = required("SCAN", page)?.tuple()?;
+        let mut keys: Vec<_> = keys.list()?.into_iter().map(Reply::bytes).collect::<Result<_>>()?;
+        keys.retain(|key| recent.insert(key));
+        fetcher.copy(&keys, importer).await?;
+        cursor = next.bytes()?;
+        if cursor == "0" {
+            return Ok(());
+        }
+    }
+}
+
+async fn select(link: &mut Link, database: u32) -> Result<()> {
+    if database != 0 {
+        let [reply] = link.call([command(&[b"SELECT", database.to_string().as_bytes()])]).await?;
+        required(&format!("SELECT {database}"), reply)?;
+    }
+    Ok(())
+}
+
+/// The names of the function libraries; none if the server cannot list any.
+async fn function_libraries(link: &mut Link) -> Result<Vec<Bytes>> {
+    let [libraries] = link.call([command(&[b"FUNCTION", b"LIST"])]).await?;
+    let names = libraries.list().unwrap_or_default().into_iter().map(|library| {
+        let [name] = library.fields(["library_name"])?;
+        name.bytes()
+    });
+    names.collect()
+}
+
+/// The keys that a scan returned last. It repeats keys when the server's table shrinks, from the
+/// buckets just before the cursor.
+#[derive(Default)]
+struct RecentKeys {
+    newer: HashSet<Bytes>,
+    older: HashSet<Bytes>,
+    bytes: usize,
+}
+
+impl RecentKeys {
+    /// Returns whether the key is new.
+    fn insert(&mut self, key: &Bytes) -> bool {
+        if self.bytes > RECENT_BYTES {
+            (self.older, self.bytes) = (std::mem::take(&mut self.newer), 0);
+        }
+        self.bytes += key.len() + 2 * size_of::<Bytes>();
+        !self.older.contains(key) && self.newer.insert(key.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeated_keys_are_recognised_in_bounded_memory() {
+        let (mut recent, key) =
+            (RecentKeys::default(), |n: usize| Bytes::from(format!("{n:4000}")));
+        for n in 0..10_000 {
+            assert!(recent.insert(&key(n)));
+            assert!(!recent.insert(&key(n.saturating_sub(500))));
+        }
+        assert!((recent.newer.len() + recent.older.len()) * 4000 <= 2 * RECENT_BYTES);
+    }
+}
