@@ -12,7 +12,7 @@ impl KeyspaceId {
     /// Records that belong to one node alone (verdicts, watermarks, the bootstrap set): durable
     /// with everything else in its log, never replicated, never served to a client.
     pub const LOCAL: KeyspaceId = KeyspaceId(0);
-    /// The keyspace `default`.
+    /// The keyspace `default` of a new cluster. A restore gives it another id.
     pub const DEFAULT: KeyspaceId = KeyspaceId(1);
     /// Log entries and state of this node's Raft groups: local as well. The key is the group and
     /// the index of the entry; the slot follows from the group, so that no slot holds many groups.
@@ -119,6 +119,22 @@ pub struct Keyspace {
 impl Keyspace {
     /// The name prefix of staging keyspaces. A user's keyspace starts with a letter or digit.
     pub const STAGING: &str = "_restore.";
+
+    /// The name prefix of a keyspace that a restore has replaced, until it is known to be empty.
+    /// It counts as staging, and takes no writes from clients.
+    pub const RETIRED: &str = "_restore.replaced-by-";
+
+    /// Whether it is the keyspace `default`, which is always database 0.
+    #[must_use]
+    pub fn is_default(&self) -> bool {
+        self.database == Some(0)
+    }
+
+    /// Whether it is [retired](Keyspace::RETIRED).
+    #[must_use]
+    pub fn is_retired(&self) -> bool {
+        self.name.starts_with(Self::RETIRED)
+    }
 
     /// Whether a restore is filling it. It keeps no history, and its expired keys stay.
     #[must_use]

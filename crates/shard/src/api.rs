@@ -99,6 +99,8 @@ pub struct ControlOptions {
     pub bootstrap: Arc<Layout>,
     /// Starts as after [`In::DataLost`].
     pub data_lost: bool,
+    /// Whether the store is encrypted, for its reports.
+    pub encrypted: bool,
 }
 
 /// An input to a shard.

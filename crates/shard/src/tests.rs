@@ -8,6 +8,7 @@ mod gateways;
 mod leaders;
 mod overload;
 mod relay;
+mod restore;
 mod rounds;
 mod rules;
 mod runs;

@@ -112,9 +112,8 @@ fn a_restored_default_has_a_new_id_and_the_old_rules() {
     assert!(named(&cluster, &restored.retired()).is_retired());
     cluster.run(&Command::DropKeyspace(restored.retired()));
     assert!(cluster.metadata.layout.placement(0).is_none());
-    cluster.join();
     cluster.settle();
-    assert!(cluster.count("default", 4) > 0);
+    assert_eq!(cluster.count("default", 3), 16);
 }
 
 #[test]
