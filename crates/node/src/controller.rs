@@ -275,6 +275,7 @@ impl Controller {
             policy: self.policy,
             bootstrap: Arc::clone(&founded),
             data_lost: self.readiness.is_incomplete(),
+            encrypted: host.store().key_status().is_some(),
         };
         host.install(
             now,
@@ -657,6 +658,7 @@ fn shard_options(node: &Options, seed: u64) -> kvorum_shard::Options {
         (hinted_handoff, gc_lag, gc_interval);
     options.stopwatch = Some(crate::clock::stopwatch);
     options.max_value = node.max_value;
+    options.raft.history_bytes = usize::try_from(node.history_bytes).unwrap_or(usize::MAX);
     options.anti_entropy_interval = anti_entropy_interval;
     options.background.ceiling = node.background_bytes_per_second;
     options.background.floor = options.background.floor.min(options.background.ceiling);

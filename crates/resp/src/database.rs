@@ -20,7 +20,9 @@ impl Selection {
     /// The keyspace, or the placeholder of an unassigned database; `None` if there is neither.
     pub(crate) fn resolve(&self, layout: Option<&Layout>) -> Option<KeyspaceId> {
         match *self {
-            Selection::Name(ref name) => Some(layout?.keyspace_named(name)?.id),
+            Selection::Name(ref name) => {
+                Some(layout?.keyspace_named(name).filter(|one| !one.is_staging())?.id)
+            }
             Selection::Number(0) if layout.is_none() => Some(KeyspaceId::DEFAULT),
             Selection::Number(number) => match layout.and_then(|layout| layout.database(number)) {
                 Some(keyspace) => Some(keyspace.id),

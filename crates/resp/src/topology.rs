@@ -177,11 +177,8 @@ impl Topologies {
             self.by_keyspace.clear();
             self.source = Some((Arc::clone(&cluster), Arc::clone(&status)));
         }
-        let keyspace = cluster
-            .metadata
-            .layout
-            .keyspace(keyspace)
-            .map_or(KeyspaceId::DEFAULT, |found| found.id);
+        let layout = &cluster.metadata.layout;
+        let keyspace = layout.keyspace(keyspace).or_else(|| layout.database(0))?.id;
         let compute = || Arc::new(Topology::new(cluster, &status, keyspace));
         Some(Arc::clone(self.by_keyspace.entry(keyspace).or_insert_with(compute)))
     }

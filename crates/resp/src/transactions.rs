@@ -12,8 +12,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kvorum_commands::{Plan, Render};
 use kvorum_core::{
-    Action, Answer, Compare, Condition, Done, Error, Frame, KeyspaceId, Layout, Op, Outcome,
-    Output, Reply, Slot, Step as TxnStep, Txn, limits,
+    Action, Answer, Compare, Condition, Done, Error, Frame, Keyspace, KeyspaceId, Layout, Op,
+    Outcome, Output, Reply, Slot, Step as TxnStep, Txn, limits,
 };
 
 use crate::call::{Call, Handled, Step};
@@ -229,7 +229,16 @@ pub(crate) fn exec(call: &mut Call<'_, '_>) -> Handled {
         let text = "Transaction discarded because of previous errors.";
         return Err(ErrorReply { code: "EXECABORT", text: text.into() });
     }
-    if watched.iter().any(|watched| watched.keyspace != call.client.keyspace) {
+    if let Some(other) = watched.iter().find(|watched| watched.keyspace != call.client.keyspace) {
+        // A restore has replaced the keyspace, and so modified the watched keys.
+        let is_gone =
+            |layout: Arc<Layout>| layout.keyspace(other.keyspace).is_none_or(Keyspace::is_staging);
+        if unassigned_number(other.keyspace).is_none()
+            && call.calls.node().layout().is_some_and(is_gone)
+        {
+            call.reply.null_array();
+            return Ok(Step::Replied);
+        }
         let text = "Transaction discarded because keys of another keyspace are watched.";
         return Err(ErrorReply { code: "EXECABORT", text: text.into() });
     }

@@ -79,9 +79,8 @@ fn placements(layout: &Layout) -> BTreeSet<u16> {
     layout.keyspaces().iter().map(|keyspace| keyspace.placement).collect()
 }
 
-/// The replicas per key of the first keyspace, `default`.
+/// The replicas per key of the keyspace `default`.
 pub(super) fn replication(layout: &Layout) -> usize {
-    let first =
-        layout.keyspaces().first().and_then(|keyspace| layout.partitions(keyspace.id).next());
+    let first = layout.database(0).and_then(|keyspace| layout.partitions(keyspace.id).next());
     first.map_or(0, |partition| layout.replicas(partition).len())
 }

@@ -2,7 +2,7 @@
 
 use kvorum_cluster::bootstrap::Membership;
 use kvorum_control::Metadata;
-use kvorum_core::{KeyspaceId, Layout};
+use kvorum_core::Layout;
 
 use crate::controller::replicas;
 use crate::options::{Options, PeerAddress};
@@ -50,11 +50,12 @@ pub(super) fn differing(options: &Options, layout: &Layout) -> Vec<String> {
     {
         texts.push(format!("a replication factor of {asked}; the cluster has {replication}"));
     }
-    let mode = layout.keyspace(KeyspaceId::DEFAULT).map(|keyspace| keyspace.mode);
+    let default = layout.database(0);
+    let mode = default.map(|keyspace| keyspace.mode);
     if let Some(asked) = options.default_mode.filter(|asked| Some(*asked) != mode) {
         texts.push(format!("a keyspace `default` that is {asked}; the cluster's is not"));
     }
-    let partitions = layout.partitions(KeyspaceId::DEFAULT).count();
+    let partitions = default.map_or(0, |keyspace| layout.partitions(keyspace.id).count());
     if let Some(asked) =
         options.default_partitions.filter(|asked| usize::from(*asked) != partitions)
     {
