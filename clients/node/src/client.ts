@@ -16,6 +16,7 @@ import { type BatchResponse, type GetResponse, methods, type TxnResponse, type W
 import { NOT_STRONG, Requests } from "./requests";
 import { scan, type ScanOptions } from "./scan";
 import { bytes, type Data, expiry, found, type Item, type Written, written } from "./values";
+import { watch, type Watcher, type WatchOptions } from "./watch";
 
 /** How a key is read. */
 export interface GetOptions {
@@ -54,6 +55,7 @@ export type TxnResult<Then extends readonly Step[], Else extends readonly Step[]
  */
 export class Kvorum {
   readonly #requests: Requests;
+  readonly #watchers = new Set<Watcher>();
 
   /** Connections are made when they are needed. */
   constructor(options: Options) {
@@ -178,8 +180,17 @@ export class Kvorum {
       : { succeeded, results: outcomes(otherwise as Else, results) };
   }
 
-  /** Closes all connections. Idle ones do not keep a program from ending. */
+  /**
+   * The changes of a key or prefix. The watch is established when this resolves, and resumes on any node without a gap
+   * or a duplicate. It fails with `COMPACTED` if the history does not reach back far enough.
+   */
+  watch(options: WatchOptions = {}): Promise<Watcher> {
+    return watch(this.#requests, options, this.#watchers);
+  }
+
+  /** Closes all watchers and connections. Idle connections do not keep a program from ending. */
   close(): void {
+    for (const watcher of this.#watchers) watcher.close();
     this.#requests.close();
   }
 }

@@ -27,6 +27,7 @@ export const methods = {
   batch: kv["Batch"] as Method,
   scan: kv["Scan"] as Method,
   txn: kv["Txn"] as Method,
+  watch: kv["Watch"] as Method,
   status: admin["Status"] as Method,
   listNodes: admin["ListNodes"] as Method,
 };
@@ -74,6 +75,18 @@ export interface TxnResponse extends BatchResponse {
 export interface ScanResponse {
   items: WireItem[];
   cursor: string;
+}
+
+export interface WatchResponse {
+  events: WireEvent[];
+  cursor: string;
+}
+
+export interface WireEvent extends Omit<WireItem, "value" | "valueLength"> {
+  kind: number;
+  value?: Buffer;
+  firstSlot: number;
+  lastSlot: number;
 }
 
 export interface StatusResponse {

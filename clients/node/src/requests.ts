@@ -85,6 +85,11 @@ export class Requests {
     }
   }
 
+  /** One attempt of a read, outside the retry budget. */
+  readOnce<Answer>(request: (attempt: Attempt) => Promise<Answer>): Promise<Answer | KvorumError> {
+    return this.#attempt("reads", performance.now() + this.settings.timeoutMs, undefined, request);
+  }
+
   /** The addresses of the nodes that are asked. */
   get nodes(): string[] {
     return this.#endpoints.known.map(({ address }) => address);

@@ -57,9 +57,12 @@ export function found(key: Data, answer: GetResponse): Item | undefined {
 }
 
 export function item({ key, value, version, valueLength, expiresAtMs, type }: WireItem): Item {
+  return new Item(key, value, version, valueLength, expiryDate(expiresAtMs), type || "string");
+}
+
+export function expiryDate(expiresAtMs: string): Date | undefined {
   const ms = Number(expiresAtMs);
-  const expiresAt = ms === 0 ? undefined : new Date(Math.min(ms, END_OF_TIME_MS));
-  return new Item(key, value, version, valueLength, expiresAt, type || "string");
+  return ms === 0 ? undefined : new Date(Math.min(ms, END_OF_TIME_MS));
 }
 
 export function written({ version, acked, wasLive }: WrittenResponse): Written {

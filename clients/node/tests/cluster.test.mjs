@@ -185,6 +185,69 @@ test("programs of a3.store write at one node and read at the others", async () =
   await assert.rejects(get("127.0.0.1:1", "old"), /ECONNREFUSED/);
 });
 
+/** At least so many events of a watcher, and the cursor after them. */
+async function take(watcher, count) {
+  const events = [];
+  for (;;) {
+    const { value } = await watcher.next();
+    events.push(...value.events);
+    if (events.length >= count) return { events, cursor: value.cursor };
+  }
+}
+
+test("a watch sees puts, deletes and expiries of its key", async (t) => {
+  const db = connect(t);
+  const watcher = await db.watch({ key: "seen" });
+  await db.put("seen:not", "v");
+  const { version } = await db.put("seen", "");
+  await db.delete("seen");
+  await db.put("seen", "v", { ttlMs: 50 });
+  const { events } = await take(watcher, 4);
+  const key = Buffer.from("seen");
+  assert.deepEqual(events[0], { kind: "put", key, version, value: Buffer.alloc(0), type: "string", expiresAt: undefined });
+  assert.deepEqual(events.map(({ kind }) => kind), ["put", "delete", "put", "expire"]);
+  assert.ok(events[2].expiresAt instanceof Date);
+});
+
+test("a watch begins at a cursor, a version or the current state", async (t) => {
+  const [db, prefix] = [connect(t), "{begin}"];
+  const watcher = await db.watch({ prefix });
+  const { version } = await db.put("{begin}a", "1");
+  const { cursor } = await take(watcher, 1);
+  await db.txn({ then: ["b", "c"].map((name) => ({ op: "put", key: prefix + name, value: name })) });
+  for (const start of [{ cursor }, { afterVersion: version }]) {
+    const { events } = await take(await db.watch({ prefix, ...start }), 1);
+    assert.deepEqual(events.map(({ value }) => `${value}`), ["b", "c"]);
+  }
+  const state = {};
+  for await (const changes of await db.watch({ prefix, initialState: true, headerOnly: true })) {
+    for (const { key, value } of changes.events) state[key] = value;
+    if (changes.cursor) break;
+  }
+  assert.deepEqual(state, { "{begin}a": undefined, "{begin}b": undefined, "{begin}c": undefined });
+});
+
+test("a wrong watch is refused when it is opened", async (t) => {
+  for (const options of [{ key: "" }, { key: "a", prefix: "a" }, { cursor: "nonsense" }]) {
+    await assert.rejects(connect(t).watch(options), { code: "INVALID" });
+  }
+  await assert.rejects(connect(t, { keyspace: "eventual" }).watch(), { code: "NOTSTRONG" });
+});
+
+test("a watch outlives a killed node without gap or duplicate", async (t) => {
+  const [db, writer] = [connect(t, { nodes: [address(1)] }), connect(t)];
+  const watcher = await db.watch({ key: "outlives" });
+  await knowsAll(db);
+  for (let count = 0; count < 10; count += 1) await writer.incr("outlives");
+  const { events } = await take(watcher, 5);
+  await cluster.kill(1);
+  for (let count = 0; count < 10; count += 1) await writer.incr("outlives");
+  events.push(...(await take(watcher, 20 - events.length)).events);
+  cluster.launch(1);
+  await cluster.serves(1);
+  assert.deepEqual(events.map(({ value }) => Number(value)), Array.from({ length: 20 }, (_, at) => at + 1));
+});
+
 test("a write to an eventual keyspace ends as unknown when its node hangs, and others go on", async (t) => {
   const db = connect(t, { keyspace: "eventual", timeoutMs: 3000 });
   await db.put("k", "v");

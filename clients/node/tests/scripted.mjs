@@ -38,6 +38,9 @@ export class Scripted {
   statuses = 0;
   /** The nodes that it tells of. */
   nodes = [];
+  /** The request of each watch, and what serves the next ones. */
+  watched = [];
+  watches = [];
   #server = new Server();
 
   constructor(script, { eventual = false } = {}) {
@@ -77,7 +80,10 @@ export class Scripted {
         }
         call.end();
       },
-      watch: (call) => call.end(),
+      watch: (call) => {
+        this.watched.push(call.request);
+        this.watches.shift()(call);
+      },
     });
     this.#server.addService(Admin.service, {
       status: (_, callback) => {

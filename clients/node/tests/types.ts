@@ -20,6 +20,10 @@ export async function types(db: Kvorum): Promise<void> {
   if (txn.succeeded) same<typeof txn.results, [bigint | KvorumError, boolean | KvorumError]>(true);
   else same<typeof txn.results, [Item | KvorumError | undefined]>(true);
 
+  for await (const { events } of await db.watch({ prefix: "a" })) {
+    for (const event of events) if (event.kind === "put") same<typeof event.value, Buffer | undefined>(true);
+  }
+
   const operations: { op: "delete"; key: string }[] = [];
   same<Awaited<ReturnType<typeof db.batch<typeof operations>>>, (Written | KvorumError)[]>(true);
 

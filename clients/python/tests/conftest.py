@@ -9,7 +9,7 @@ from typing import Any, cast
 import pytest
 from cluster import Cluster
 
-from kvorum import AsyncClient, Client
+from kvorum import AsyncClient, AsyncWatcher, Changes, Client
 
 
 class Awaited:
@@ -26,7 +26,10 @@ class Awaited:
 
         def call(*arguments: Any, **options: Any) -> Any:
             result = method(*arguments, **options)
-            return self._each(result) if name == "scan" else self._loop.run_until_complete(result)
+            if name == "scan":
+                return self._each(result)
+            result = self._loop.run_until_complete(result)
+            return AwaitedWatcher(result, self._loop) if name == "watch" else result
 
         return call
 
@@ -38,6 +41,20 @@ class Awaited:
         """Closes the client and its loop."""
         self._loop.run_until_complete(self._client.close())
         self._loop.close()
+
+
+class AwaitedWatcher(Iterator[Changes]):
+    """An :class:`AsyncWatcher` that is used like a :class:`Watcher`."""
+
+    def __init__(self, watcher: AsyncWatcher, loop: asyncio.AbstractEventLoop) -> None:
+        self._watcher = watcher
+        self._loop = loop
+
+    def __next__(self) -> Changes:
+        changes = self._loop.run_until_complete(anext(self._watcher, None))
+        if changes is None:
+            raise StopIteration
+        return changes
 
 
 @pytest.fixture(scope="session")

@@ -11,8 +11,10 @@ leaves out those that do not answer.
 """
 
 from kvorum.aio import AsyncClient
+from kvorum.async_watcher import AsyncWatcher
 from kvorum.client import Client
 from kvorum.errors import (
+    Compacted,
     Executed,
     InvalidRequest,
     KvorumError,
@@ -23,7 +25,10 @@ from kvorum.kvstore import KVStoreClient
 from kvorum.options import Tls
 from kvorum.types import (
     Absent,
+    Changes,
     Delete,
+    Event,
+    EventKind,
     Expire,
     Get,
     HasValue,
@@ -35,12 +40,18 @@ from kvorum.types import (
     TxnResult,
     Written,
 )
+from kvorum.watcher import Watcher
 
 __all__ = [
     "Absent",
     "AsyncClient",
+    "AsyncWatcher",
+    "Changes",
     "Client",
+    "Compacted",
     "Delete",
+    "Event",
+    "EventKind",
     "Executed",
     "Expire",
     "Get",
@@ -57,5 +68,6 @@ __all__ = [
     "Tls",
     "TxnResult",
     "Unavailable",
+    "Watcher",
     "Written",
 ]

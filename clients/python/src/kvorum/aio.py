@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import closing
 from typing import Any, ClassVar, TypeVar
 
 import grpc
 import grpc.aio
 
+from kvorum.async_watcher import AsyncWatcher
 from kvorum.channels import Configured, failed
 from kvorum.pages import Pages
-from kvorum.steps import Pause, Send, Steps
+from kvorum.steps import WATCH, Pause, Send, Steps
+from kvorum.subscription import Subscription
 from kvorum.types import (
     Condition,
     Item,
@@ -102,8 +104,26 @@ class AsyncClient(Configured):
         """See :meth:`kvorum.Client.txn`."""
         return await self._do(self._core.txn(compare, then, otherwise, atomic))
 
+    async def watch(
+        self,
+        key: Text | None = None,
+        *,
+        prefix: Text | None = None,
+        cursor: str | None = None,
+        after_version: str | None = None,
+        initial_state: bool = False,
+        header_only: bool = False,
+    ) -> AsyncWatcher:
+        """See :meth:`kvorum.Client.watch`."""
+        subscription = Subscription(
+            self._core, key, prefix, cursor, after_version, initial_state, header_only
+        )
+        return await AsyncWatcher(subscription, self._do, self._connect, self._watchers)._start()
+
     async def close(self) -> None:
-        """Ends the connections."""
+        """Ends the watches and the connections."""
+        for watcher in self._watchers.copy():
+            await watcher.close()
         for channel in self._take_channels():
             await channel.close()
 
@@ -113,8 +133,8 @@ class AsyncClient(Configured):
     async def __aexit__(self, *_: object) -> None:
         await self.close()
 
-    async def _do(self, steps: Steps[T]) -> T:
-        """Carries out the steps of a request."""
+    async def _do(self, steps: Steps[T], open_watch: Callable[[Send], Awaitable[Any]] | None = None) -> T:
+        """Carries out the steps of a request. A watch opens its streams itself."""
         outcome: Any = None
         with closing(steps):
             while True:
@@ -126,6 +146,8 @@ class AsyncClient(Configured):
                 if isinstance(step, Pause):
                     await asyncio.sleep(step.seconds)
                     outcome = None
+                elif open_watch and step.method is WATCH:
+                    outcome = await open_watch(step)
                 else:
                     outcome = await self._send(step)
 

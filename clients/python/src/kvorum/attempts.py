@@ -32,7 +32,15 @@ _PATIENCE_S = 0.25
 """How much longer than the node the client waits, so that the node's own, more telling answer to a
 deadline that passed arrives. Also how long it may take to tell who else is there."""
 
-Request = v1.GetRequest | v1.PutRequest | v1.DeleteRequest | v1.BatchRequest | v1.TxnRequest | v1.ScanRequest
+Request = (
+    v1.GetRequest
+    | v1.PutRequest
+    | v1.DeleteRequest
+    | v1.BatchRequest
+    | v1.TxnRequest
+    | v1.ScanRequest
+    | v1.WatchRequest
+)
 
 
 class Attempts:
@@ -78,6 +86,13 @@ class Attempts:
                     doubt = answer
                 yield Pause(wait)
         raise AssertionError("counting never ends")
+
+    def read_after_backoff(
+        self, method: Method[Answer], request: Request, failures: int
+    ) -> Steps[Answer | KvorumError]:
+        """One attempt of a read, outside the retry budget."""
+        yield Pause(pause(failures, self._chance()))
+        return (yield from self._attempt(method, request, Effect.READS, self._options.timeout, None))
 
     def _attempt(
         self,
@@ -138,6 +153,8 @@ def _address(host: str, port: int) -> str:
 
 def _set_timeout(request: Request, seconds: float) -> None:
     """Tells the node how long it may take; each operation of a batch is told by itself."""
+    if isinstance(request, v1.WatchRequest):
+        return
     timeout_ms = max(1, int(seconds * 1000))
     if not isinstance(request, v1.BatchRequest):
         request.timeout_ms = timeout_ms

@@ -26,6 +26,9 @@ SETTINGS = [
     # A connection whose other end is frozen is given up after these two together.
     ("grpc.keepalive_time_ms", 5000),
     ("grpc.keepalive_timeout_ms", 3000),
+    ("grpc.http2.ping_timeout_ms", 3000),
+    # A watch sends nothing for a long time, and must still notice that.
+    ("grpc.http2.max_pings_without_data", 0),
     # As the other clients of kvorum: what is meant for web sites is not for a database.
     ("grpc.enable_http_proxy", 0),
     # Each client has its own connections, and they end with it.
@@ -59,6 +62,17 @@ def failed(error: Any) -> Failed:
         for key, value in error.trailing_metadata() or ()
     }
     return Failed(error.code().name, text, metadata, never_sent=text.startswith(_NO_CONNECTION))
+
+
+def begin(channel: Any, step: Send, timeout: float | None) -> Any:
+    """Begins a call on a connection."""
+    kind = channel.unary_stream if step.method.streams else channel.unary_unary
+    method = kind(
+        step.method.path,
+        request_serializer=type(step.request).SerializeToString,
+        response_deserializer=step.method.answer.FromString,
+    )
+    return method(step.request, timeout=timeout, metadata=step.metadata)
 
 
 class Configured:
@@ -103,6 +117,7 @@ class Configured:
         )
         self._credentials = None if tls is None else credentials(tls)
         self._channels: dict[str, Any] = {}
+        self._watchers: set[Any] = set()
         self._lock = Lock()
 
     @property
@@ -116,13 +131,7 @@ class Configured:
             if step.node not in self._channels:
                 self._channels[step.node] = self._connect(step.node)
             channel = self._channels[step.node]
-        begin = channel.unary_stream if step.method.streams else channel.unary_unary
-        method = begin(
-            step.method.path,
-            request_serializer=type(step.request).SerializeToString,
-            response_deserializer=step.method.answer.FromString,
-        )
-        return method(step.request, timeout=step.timeout, metadata=step.metadata)
+        return begin(channel, step, step.timeout)
 
     def _connect(self, node: str) -> Any:
         if self._credentials is None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from typing import Any, ClassVar, TypeVar
 
@@ -11,7 +11,8 @@ import grpc
 
 from kvorum.channels import Configured, failed
 from kvorum.pages import Pages
-from kvorum.steps import Pause, Send, Steps
+from kvorum.steps import WATCH, Pause, Send, Steps
+from kvorum.subscription import Subscription
 from kvorum.types import (
     Condition,
     Item,
@@ -23,6 +24,7 @@ from kvorum.types import (
     TxnResult,
     Written,
 )
+from kvorum.watcher import Watcher
 
 T = TypeVar("T")
 
@@ -118,8 +120,31 @@ class Client(Configured):
         :class:`InvalidRequest` names the step."""
         return self._do(self._core.txn(compare, then, otherwise, atomic))
 
+    def watch(
+        self,
+        key: Text | None = None,
+        *,
+        prefix: Text | None = None,
+        cursor: str | None = None,
+        after_version: str | None = None,
+        initial_state: bool = False,
+        header_only: bool = False,
+    ) -> Watcher:
+        """The changes of a key, of the keys with a `prefix`, or with neither of all keys. Needs a strong
+        keyspace. The watch is established when this returns, and sees every later write.
+
+        It begins now, after the `cursor` of an earlier watch, after `after_version`, or with a put for each
+        current key (`initial_state`); a cursor overrides the other two. With `header_only` the events have
+        no values. Raises :class:`kvorum.Compacted` if the history does not reach back far enough."""
+        subscription = Subscription(
+            self._core, key, prefix, cursor, after_version, initial_state, header_only
+        )
+        return Watcher(subscription, self._do, self._connect, self._watchers)
+
     def close(self) -> None:
-        """Ends the connections."""
+        """Ends the watches and the connections."""
+        for watcher in self._watchers.copy():
+            watcher.close()
         for channel in self._take_channels():
             channel.close()
 
@@ -129,8 +154,8 @@ class Client(Configured):
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def _do(self, steps: Steps[T]) -> T:
-        """Carries out the steps of a request."""
+    def _do(self, steps: Steps[T], open_watch: Callable[[Send], Any] | None = None) -> T:
+        """Carries out the steps of a request. A watch opens its streams itself."""
         outcome: Any = None
         with closing(steps):
             while True:
@@ -142,6 +167,8 @@ class Client(Configured):
                 if isinstance(step, Pause):
                     time.sleep(step.seconds)
                     outcome = None
+                elif open_watch and step.method is WATCH:
+                    outcome = open_watch(step)
                 else:
                     outcome = self._send(step)
 

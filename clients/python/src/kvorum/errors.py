@@ -28,6 +28,10 @@ class InvalidRequest(KvorumError):
     """The request itself is wrong and was not executed; sending it again will not help."""
 
 
+class Compacted(InvalidRequest):
+    """The history no longer reaches back to a watch's cursor or version: start over with `initial_state`."""
+
+
 class Unavailable(KvorumError):
     """The request was not executed and never will be: it may be sent again."""
 

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
 
-from kvorum.errors import InvalidRequest, KvorumError, OutcomeUnknown, Unavailable
+from kvorum.errors import Compacted, InvalidRequest, KvorumError, OutcomeUnknown, Unavailable
 
 UNREACHABLE = "UNREACHABLE"
 """No node could be reached, or the node requires TLS."""
@@ -89,6 +89,8 @@ def blames_node(failed: Failed) -> bool:
 
 def error_of_code(code: str, executed: str | None, message: str, effect: Effect) -> KvorumError:
     """A failure that kvorum has named."""
+    if code == "COMPACTED":
+        return Compacted(code, message)
     if code in _WRONG:
         return InvalidRequest(code, message)
     if executed == "no" or effect is Effect.READS:

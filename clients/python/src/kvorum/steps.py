@@ -23,7 +23,7 @@ class Method(Generic[Answer]):
     path: str
     answer: type[Answer]
     streams: bool = False
-    """It answers with a stream, of which only the first message is wanted."""
+    """It answers with a stream, whose first message is the answer."""
 
 
 @dataclass(frozen=True)
@@ -53,5 +53,6 @@ DELETE = Method("/kvorum.v1.Kv/Delete", v1.DeleteResponse)
 BATCH = Method("/kvorum.v1.Kv/Batch", v1.BatchResponse)
 TXN = Method("/kvorum.v1.Kv/Txn", v1.TxnResponse)
 SCAN = Method("/kvorum.v1.Kv/Scan", v1.ScanResponse, streams=True)
+WATCH = Method("/kvorum.v1.Kv/Watch", v1.WatchResponse, streams=True)
 STATUS = Method("/kvorum.v1.Admin/Status", admin_pb2.StatusResponse)
 LIST_NODES = Method("/kvorum.v1.Admin/ListNodes", admin_pb2.ListNodesResponse)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Literal
 
 from kvorum.errors import KvorumError
 
@@ -132,3 +133,35 @@ class TxnResult:
     """Whether all conditions held."""
     results: list[Result]
     """What became of the steps that were chosen, in their order."""
+
+
+EventKind = Literal["put", "delete", "expire", "flush"]
+"""What happened to a key. A flush deleted all keys of a partition."""
+
+
+@dataclass(frozen=True)
+class Event:
+    """A change that a watch has seen."""
+
+    kind: EventKind
+    key: bytes
+    """Empty for a flush."""
+    version: str
+    value: bytes | None = None
+    """For a put, unless the key holds a collection or only headers are watched."""
+    type: str | None = None
+    """For a put, as in :class:`Item`."""
+    expires_at: float | None = None
+    """For a put, as in :class:`Item`."""
+    slots: range | None = None
+    """For a flush: the hash slots whose keys were deleted."""
+
+
+@dataclass(frozen=True)
+class Changes:
+    """One response of a watch."""
+
+    events: list[Event]
+    """Whole transactions, in commit order per partition. Empty if only the cursor has advanced."""
+    cursor: str | None
+    """Resumes a watch after these events. None until the initial state is complete."""

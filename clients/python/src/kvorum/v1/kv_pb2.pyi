@@ -290,27 +290,61 @@ class TxnResponse(_message.Message):
     def __init__(self, succeeded: bool = ..., results: _Optional[_Iterable[_Union[OperationResult, _Mapping]]] = ...) -> None: ...
 
 class WatchRequest(_message.Message):
-    __slots__ = ("keyspace", "prefix", "after_version")
+    __slots__ = ("keyspace", "prefix", "after_version", "key", "cursor", "initial_state", "header_only")
     KEYSPACE_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     AFTER_VERSION_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    CURSOR_FIELD_NUMBER: _ClassVar[int]
+    INITIAL_STATE_FIELD_NUMBER: _ClassVar[int]
+    HEADER_ONLY_FIELD_NUMBER: _ClassVar[int]
     keyspace: str
     prefix: bytes
     after_version: str
-    def __init__(self, keyspace: _Optional[str] = ..., prefix: _Optional[bytes] = ..., after_version: _Optional[str] = ...) -> None: ...
+    key: bytes
+    cursor: str
+    initial_state: bool
+    header_only: bool
+    def __init__(self, keyspace: _Optional[str] = ..., prefix: _Optional[bytes] = ..., after_version: _Optional[str] = ..., key: _Optional[bytes] = ..., cursor: _Optional[str] = ..., initial_state: bool = ..., header_only: bool = ...) -> None: ...
 
 class WatchResponse(_message.Message):
-    __slots__ = ("events",)
+    __slots__ = ("events", "cursor")
     EVENTS_FIELD_NUMBER: _ClassVar[int]
+    CURSOR_FIELD_NUMBER: _ClassVar[int]
     events: _containers.RepeatedCompositeFieldContainer[Event]
-    def __init__(self, events: _Optional[_Iterable[_Union[Event, _Mapping]]] = ...) -> None: ...
+    cursor: str
+    def __init__(self, events: _Optional[_Iterable[_Union[Event, _Mapping]]] = ..., cursor: _Optional[str] = ...) -> None: ...
 
 class Event(_message.Message):
-    __slots__ = ("key", "value", "version")
+    __slots__ = ("key", "value", "version", "kind", "type", "expires_at_ms", "tag", "first_slot", "last_slot")
+    class Kind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+        __slots__ = ()
+        KIND_UNSPECIFIED: _ClassVar[Event.Kind]
+        KIND_PUT: _ClassVar[Event.Kind]
+        KIND_DELETE: _ClassVar[Event.Kind]
+        KIND_EXPIRE: _ClassVar[Event.Kind]
+        KIND_FLUSH: _ClassVar[Event.Kind]
+    KIND_UNSPECIFIED: Event.Kind
+    KIND_PUT: Event.Kind
+    KIND_DELETE: Event.Kind
+    KIND_EXPIRE: Event.Kind
+    KIND_FLUSH: Event.Kind
     KEY_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    TYPE_FIELD_NUMBER: _ClassVar[int]
+    EXPIRES_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    TAG_FIELD_NUMBER: _ClassVar[int]
+    FIRST_SLOT_FIELD_NUMBER: _ClassVar[int]
+    LAST_SLOT_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     value: bytes
     version: str
-    def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., version: _Optional[str] = ...) -> None: ...
+    kind: Event.Kind
+    type: str
+    expires_at_ms: int
+    tag: int
+    first_slot: int
+    last_slot: int
+    def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., version: _Optional[str] = ..., kind: _Optional[_Union[Event.Kind, str]] = ..., type: _Optional[str] = ..., expires_at_ms: _Optional[int] = ..., tag: _Optional[int] = ..., first_slot: _Optional[int] = ..., last_slot: _Optional[int] = ...) -> None: ...
