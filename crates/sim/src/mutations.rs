@@ -31,14 +31,13 @@ impl Mutation {
     /// in the store's crash tests and in the groups' random histories.
     pub fn noticed_by_simulation() -> impl Iterator<Item = (Mutation, &'static [Property])> {
         use Property::{
-            AnswersAreNotTooOld as S5, BackupIsExact as W4, CompactedIsJustified as W3,
-            DeletesStayDeleted as E5, DurableIsRecovered as D1, FeedIsExact as W1,
-            HintsAreBounded as E9, HorizonsHold as E8, IncrementsCountOnce as S3,
-            LaterWritesWin as E7, NoAcknowledgedWriteLost as E1, NotExecutedNeverShows as S2,
-            PagesHaveOwners as S8, ReadersCatchUp as W2, ReadsNeverGoBack as E4,
-            ReadsReturnWhatWasWritten as E6, ReadsSeeAcknowledgedWrites as E3,
-            RecoversAfterHealing as E10, ReplicasConverge as E2, StrongIsLinearizable as S1,
-            StrongRecoversAfterHealing as S4,
+            AnswersAreNotTooOld as S5, CompactedIsJustified as W3, DeletesStayDeleted as E5,
+            DurableIsRecovered as D1, FeedIsExact as W1, HintsAreBounded as E9, HorizonsHold as E8,
+            IncrementsCountOnce as S3, LaterWritesWin as E7, NoAcknowledgedWriteLost as E1,
+            NotExecutedNeverShows as S2, PagesHaveOwners as S8, ReadersCatchUp as W2,
+            ReadsNeverGoBack as E4, ReadsReturnWhatWasWritten as E6,
+            ReadsSeeAcknowledgedWrites as E3, RecoversAfterHealing as E10, ReplicasConverge as E2,
+            StrongIsLinearizable as S1, StrongRecoversAfterHealing as S4,
         };
         use kvorum_replication::leaderless::Mutation as Group;
         use kvorum_replication::raft::Mutation as Raft;
@@ -66,7 +65,7 @@ impl Mutation {
             (Group::PurgeAboveHorizon, &[E3, E4]),
             (Group::CountRemoteReplicas, &[E3]),
         ];
-        let raft: [(Raft, &[Property]); 10] = [
+        let raft: [(Raft, &[Property]); 9] = [
             (Raft::PromiseBeforeDurable, &[S1, S3]),
             (Raft::ReadWithoutRound, &[S1]),
             (Raft::RefuseProposed, &[S2, S3]),
@@ -74,9 +73,8 @@ impl Mutation {
             (Raft::StaleWithoutBound, &[S5]),
             (Raft::ApplyTwice, &[S1, S3]),
             (Raft::LeakPages, &[S8]),
-            (Raft::SnapshotOmitsHistoryEffects, &[W1]),
-            (Raft::IgnoresHistoryFloor, &[W1, W4]),
-            (Raft::FeedIgnoresSplit, &[W1, W3]),
+            (Raft::IgnoresHistoryFloor, &[W1]),
+            (Raft::FeedIgnoresSplit, &[W3]),
         ];
         let storage = storage.into_iter().map(|(rule, seen)| (Mutation::Storage(rule), seen));
         let groups = groups.into_iter().map(|(rule, seen)| (Mutation::Leaderless(rule), seen));

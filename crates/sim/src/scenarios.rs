@@ -6,6 +6,7 @@
 
 mod clocks;
 mod disks;
+mod feed;
 mod layouts;
 mod local_quorums;
 mod network;
@@ -23,7 +24,8 @@ use kvorum_shard::Mutation as Shard;
 
 use crate::mutations::Mutation;
 use crate::property::Property::{
-    self, AvailableDuringFault as A1, ClusterSettles as C1, ExpiryFollowsTrueTime as T1,
+    self, AvailableDuringFault as A1, BackupIsExact as W4, ClusterSettles as C1,
+    CompactedIsJustified as W3, ExpiryFollowsTrueTime as T1, FeedIsExact as W1,
     IncrementsCountOnce as S3, IntactCopyIsServed as A3, LeadershipIsStable as A2,
     MetadataIsConsistent as C2, PipelinesAreOrdered as S6, ReadsSeeAcknowledgedWrites as E3,
     RecoversAfterHealing as E10, ReplicasConverge as E2, RequestsStayLocal as A5,
@@ -121,6 +123,12 @@ pub enum Scenario {
     LocalRebuild,
     /// One of the two replicas with a local write is drained.
     LocalMove,
+    /// Watchers resume at a leader that got its history in a snapshot.
+    FeedAfterSnapshot,
+    /// Watchers resume after two splits.
+    FeedAfterSplits,
+    /// The history ends while watchers and a backup are away.
+    FeedCompacted,
 }
 
 /// Each scenario with a mutation that it catches, and the properties that are then violated.
@@ -170,6 +178,9 @@ pub const PROOFS: &[(Scenario, Mutation, &[Property])] = &[
     (Scenario::LocalMinority, Mutation::Leaderless(Eventual::CountRemoteReplicas), &[E3]),
     (Scenario::LocalRebuild, Mutation::Leaderless(Eventual::RebuildIgnoresRegion), &[E3]),
     (Scenario::LocalMove, Mutation::Leaderless(Eventual::CatchUpIgnoresRegion), &[E3]),
+    (Scenario::FeedAfterSnapshot, Mutation::Raft(Raft::SnapshotOmitsHistoryEffects), &[W1]),
+    (Scenario::FeedAfterSplits, Mutation::Raft(Raft::FeedIgnoresSplit), &[W3]),
+    (Scenario::FeedCompacted, Mutation::Raft(Raft::IgnoresHistoryFloor), &[W1, W4]),
 ];
 
 impl Scenario {
@@ -228,6 +239,8 @@ impl Scenario {
             Scenario::LocalMinority | Scenario::LocalRebuild | Scenario::LocalMove => {
                 local_quorums::configure(settings);
             }
+            Scenario::FeedAfterSnapshot | Scenario::FeedAfterSplits => feed::keep_history(settings),
+            Scenario::FeedCompacted => feed::shorten_history(settings),
             _ => {}
         }
     }
@@ -279,6 +292,9 @@ impl Scenario {
             Scenario::LocalMinority => local_quorums::minority,
             Scenario::LocalRebuild => local_quorums::rebuild,
             Scenario::LocalMove => local_quorums::drain,
+            Scenario::FeedAfterSnapshot => feed::after_snapshot,
+            Scenario::FeedAfterSplits => feed::after_splits,
+            Scenario::FeedCompacted => feed::compacted,
         };
         if world.settings.scripted {
             // The first elections, moves and leadership transfers.

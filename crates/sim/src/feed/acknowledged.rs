@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kvorum_core::{Hlc, KeyspaceId, Mono, Op, Outcome, Reply, Request};
+use kvorum_core::{Action, Hlc, KeyspaceId, Mono, Op, Outcome, Reply, Request, Step};
 use kvorum_replication::Ticket;
 
 /// A key had a value of this timestamp, as a client learned at a time.
@@ -44,7 +44,11 @@ fn versions(op: &Op, reply: &Reply) -> Vec<(Bytes, Hlc)> {
         (Op::Txn(txn), Reply::Txn(answer)) if answer.first_refusal().is_none() => {
             let steps = if answer.held { &txn.then } else { &txn.otherwise };
             let steps = steps.iter().zip(&answer.steps);
-            steps.filter_map(|(step, done)| Some((step.key.clone(), done.version?.hlc))).collect()
+            // These report their own version even if the key is absent.
+            let is_stored =
+                |(step, _): &(&Step, _)| !matches!(step.action, Action::Watch | Action::Command(_));
+            let stored = steps.filter(is_stored);
+            stored.filter_map(|(step, done)| Some((step.key.clone(), done.version?.hlc))).collect()
         }
         (Op::Batch(ops), Reply::Batch(replies)) => {
             ops.iter().zip(replies).flat_map(|(op, reply)| versions(op, reply)).collect()

@@ -114,6 +114,11 @@ impl World {
         }
     }
 
+    /// Keeps all present sessions from asking for some time.
+    pub(crate) fn pause_readers(&mut self, time: Duration) {
+        self.readers.sessions.iter_mut().for_each(|session| session.paused_until = self.now + time);
+    }
+
     /// Sends a poller's next request.
     pub(crate) fn poll(&mut self, poller: Poller) {
         let Readers { sessions, rng, .. } = &mut self.readers;
