@@ -30,8 +30,8 @@ use std::time::Duration;
 use kvorum_auth::Authenticator;
 use kvorum_config::DEFAULT_KEYSPACE;
 use kvorum_core::{
-    Consistency, Error, Identity, KeyspaceId, Layout, Mono, NodeId, Op, Outcome, PartitionId,
-    Reply, Request, Slot, Version, limits,
+    Consistency, Error, Identity, Keyspace, KeyspaceId, Layout, Mono, NodeId, Op, Outcome,
+    PartitionId, Reply, Request, Slot, Version, limits,
 };
 use kvorum_node::{KeyChange, NodeStatus, Status};
 
@@ -250,9 +250,20 @@ impl Data {
     /// # Errors
     /// [`Error::NotServing`] before the layout is known, [`Error::NoKeyspace`].
     pub fn keyspace(&self, name: &str) -> Outcome<(Arc<Layout>, KeyspaceId)> {
+        if name.starts_with(Keyspace::STAGING) {
+            return Err(Error::NoKeyspace(name.to_owned()));
+        }
+        self.listed_keyspace(name)
+    }
+
+    /// Like [`Data::keyspace`], but it finds staging keyspaces too, whose data no client may reach.
+    ///
+    /// # Errors
+    /// As [`Data::keyspace`].
+    pub fn listed_keyspace(&self, name: &str) -> Outcome<(Arc<Layout>, KeyspaceId)> {
         let layout = self.layout()?;
         let name = if name.is_empty() { DEFAULT_KEYSPACE } else { name };
-        let found = layout.keyspace_named(name).filter(|one| !one.is_staging()).map(|one| one.id);
+        let found = layout.keyspace_named(name).map(|keyspace| keyspace.id);
         found.map(|id| (layout, id)).ok_or_else(|| Error::NoKeyspace(name.to_owned()))
     }
 
@@ -321,6 +332,11 @@ impl Data {
             deadline: self.backend.now().mono + checked_timeout(call.timeout)?,
         })
     }
+}
+
+/// The keyspaces for a listing: `default`, then the others by age.
+pub fn listed(layout: &Layout) -> impl Iterator<Item = &Keyspace> {
+    layout.database(0).into_iter().chain(layout.keyspaces().iter().filter(|one| !one.is_default()))
 }
 
 /// The time a request may take.

@@ -67,7 +67,7 @@ impl Change {
 }
 
 impl KeyspaceSettings {
-    fn validate(self) -> Outcome<KeyspaceSpec> {
+    pub(super) fn validate(self) -> Outcome<KeyspaceSpec> {
         let mode = |text| match bounded("mode", text)?.to_ascii_lowercase().as_str() {
             "strong" => Ok(Mode::Strong),
             "eventual" => Ok(Mode::Eventual),
@@ -116,7 +116,7 @@ fn narrow<T: TryFrom<u32>>(setting: &str, value: u32) -> Outcome<T> {
 }
 
 /// Errors quote their input, and gRPC carries them in a header of limited size.
-fn bounded(setting: &str, text: String) -> Outcome<String> {
+pub(super) fn bounded(setting: &str, text: String) -> Outcome<String> {
     match text.len() {
         0..=512 => Ok(text),
         length => Err(Error::invalid(format!("{setting} is too long: {length} bytes"))),

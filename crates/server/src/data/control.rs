@@ -21,33 +21,24 @@ impl Data {
     /// # Errors
     /// [`Error::Invalid`] if it is impossible, and those of a write to the metadata.
     pub async fn administer(&self, author: Author, change: Change, dry_run: bool) -> Outcome<Plan> {
-        let data = self.clone();
-        // A task of its own, so that a client cannot escape the audit by disconnecting.
-        let task = tokio::spawn(async move {
-            let entry = format!("{change}{}", if dry_run { " (dry run)" } else { "" });
-            let keyspace = match &change {
-                Change::CreateKeyspace(name, _)
-                | Change::AlterKeyspace(name, _)
-                | Change::SplitKeyspace(name, _)
-                | Change::DropKeyspace(name)
-                    if !dry_run =>
-                {
-                    Some(name.clone())
-                }
-                _ => None,
-            };
-            let outcome = match change.validate(dry_run) {
-                Ok(command) => data.backend.administer(command, dry_run).await,
-                Err(error) => Err(error),
-            };
-            data.audit(&author, &entry, outcome.as_ref().err());
-            outcome.map(|plan| (plan, keyspace))
+        let entry = format!("{change}{}", if dry_run { " (dry run)" } else { "" });
+        let keyspace = match &change {
+            Change::CreateKeyspace(name, _)
+            | Change::AlterKeyspace(name, _)
+            | Change::SplitKeyspace(name, _)
+            | Change::DropKeyspace(name)
+                if !dry_run =>
+            {
+                Some(name.clone())
+            }
+            _ => None,
+        };
+        let plan = self.audited(author, entry, async move |data| {
+            data.backend.administer(change.validate(dry_run)?, dry_run).await
         });
-        let (plan, keyspace) = task.await.map_err(|_| answer::lost(!dry_run))??;
+        let plan = plan.await?;
         if let Some(name) = keyspace {
-            let propagated = self.propagated(&name, plan.metadata.version());
-            // The change is committed, so a slow node must not turn it into an error.
-            let _ = tokio::time::timeout(PROPAGATION_TIMEOUT, propagated).await;
+            self.await_propagation(&name, plan.metadata.version()).await;
         }
         Ok(Plan::new(plan, dry_run))
     }
@@ -95,13 +86,37 @@ impl Data {
         Ok(Arc::new(ClusterState { metadata, view: local.view.clone() }))
     }
 
-    async fn propagated(&self, keyspace: &str, version: u64) {
+    /// Does the work of an administrator and audits its outcome. It runs in a task of its own, so
+    /// that a client can neither interrupt it nor escape the audit by disconnecting.
+    pub(super) async fn audited<T, F>(
+        &self,
+        author: Author,
+        entry: String,
+        work: impl FnOnce(Data) -> F,
+    ) -> Outcome<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Outcome<T>> + Send + 'static,
+    {
+        let (data, work) = (self.clone(), work(self.clone()));
+        let task = tokio::spawn(async move {
+            let outcome = work.await;
+            data.audit(&author, &entry, outcome.as_ref().err());
+            outcome
+        });
+        task.await.map_err(|_| answer::lost(true))?
+    }
+
+    /// Waits until the connected nodes run `version`, and the keyspace is ready if it exists. The
+    /// change is committed, so a slow node only ends the wait.
+    pub(super) async fn await_propagation(&self, keyspace: &str, version: u64) {
+        let deadline = tokio::time::Instant::now() + PROPAGATION_TIMEOUT;
         let done = |state: Arc<ClusterState>| {
             let keyspace = state.metadata.layout.keyspace_named(keyspace);
             state.view.reports.values().all(|report| report.version >= version)
                 && keyspace.is_none_or(|keyspace| report::is_ready(&state, keyspace))
         };
-        while !self.backend.cluster().is_none_or(done) {
+        while !self.backend.cluster().is_none_or(done) && tokio::time::Instant::now() < deadline {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }

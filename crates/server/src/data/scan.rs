@@ -67,7 +67,7 @@ impl Data {
         }
     }
 
-    async fn scan_in(
+    pub(super) async fn scan_in(
         &self,
         identity: &Identity,
         scan: &Scan,

@@ -78,13 +78,13 @@ impl Admin for AdminService {
         _: Request<v1::ListKeyspacesRequest>,
     ) -> RpcResult<v1::ListKeyspacesResponse> {
         let layout = self.gate.data.layout().map_err(refuse)?;
-        let keyspaces = layout.keyspaces().iter().map(|one| keyspace(&layout, one)).collect();
+        let keyspaces = crate::data::listed(&layout).map(|one| keyspace(&layout, one)).collect();
         Ok(Response::new(v1::ListKeyspacesResponse { keyspaces }))
     }
 
     async fn layout(&self, request: Request<v1::LayoutRequest>) -> RpcResult<v1::LayoutResponse> {
         let name = request.into_inner().keyspace;
-        let (layout, id) = self.gate.data.keyspace(&name).map_err(refuse)?;
+        let (layout, id) = self.gate.data.listed_keyspace(&name).map_err(refuse)?;
         let status = self.gate.data.status();
         let partitions = layout.partitions(id).filter_map(|one| partition(&layout, &status, one));
         let (version, partitions) = (layout.version(), partitions.collect());
@@ -265,7 +265,7 @@ fn led(led: &Led) -> v1::Led {
     v1::Led { keyspace: led.keyspace.clone(), partitions: number(led.partitions) }
 }
 
-fn keyspace(layout: &Layout, keyspace: &Keyspace) -> v1::Keyspace {
+pub(super) fn keyspace(layout: &Layout, keyspace: &Keyspace) -> v1::Keyspace {
     let policy = layout.placement(keyspace.placement).map(|own| own.regions.clone());
     let policy = policy.unwrap_or_default();
     v1::Keyspace {

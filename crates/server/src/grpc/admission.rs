@@ -66,6 +66,8 @@ fn need(path: &str) -> Privilege {
             Privilege::Insight
         }
         ("kvorum.v1.Cluster", "GetClusterStatus" | "CanStop") => Privilege::User,
+        // A backup reads all data and password hashes, and a restore writes them.
+        ("kvorum.v1.Backup", _) => Privilege::Everything,
         (service, _) if service.starts_with("grpc.reflection.") => Privilege::User,
         _ => Privilege::Admin,
     }

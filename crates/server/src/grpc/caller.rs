@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kvorum_auth::Authenticator;
+use kvorum_auth::{Authenticator, Author, client_of};
 use kvorum_core::{Error, Identity, Outcome, limits};
 use tonic::Request;
 use tonic::metadata::MetadataMap;
@@ -50,6 +50,17 @@ impl Gate {
         let deadline = text("grpc-timeout").map(parse_timeout).transpose()?;
         let key = idempotency_key(metadata)?;
         Ok(Caller { identity, generation, key, deadline })
+    }
+
+    /// The caller of a request, for the audit log.
+    ///
+    /// # Errors
+    /// As [`Gate::caller`].
+    pub fn author<T>(&self, request: &Request<T>) -> Outcome<Author> {
+        Ok(Author {
+            identity: self.caller(request)?.identity,
+            from: client_of(request.extensions()),
+        })
     }
 }
 

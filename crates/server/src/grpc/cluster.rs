@@ -1,6 +1,6 @@
 //! `kvorum.v1.Cluster`.
 
-use kvorum_auth::{Author, client_of};
+use kvorum_auth::Author;
 use kvorum_core::{Error, Outcome};
 use kvorum_proto::kvorum::v1;
 use kvorum_proto::kvorum::v1::cluster_server::Cluster;
@@ -23,8 +23,7 @@ impl ClusterService {
     }
 
     fn open<M>(&self, request: Request<M>) -> Result<(Author, M), Status> {
-        let identity = self.gate.caller(&request).map_err(refuse)?.identity;
-        Ok((Author { identity, from: client_of(request.extensions()) }, request.into_inner()))
+        Ok((self.gate.author(&request).map_err(refuse)?, request.into_inner()))
     }
 
     async fn run(&self, author: Author, change: Change, dry_run: bool) -> RpcResult<v1::Plan> {
@@ -113,7 +112,7 @@ impl Cluster for ClusterService {
     }
 }
 
-fn settings(request: &v1::KeyspaceRequest) -> Outcome<KeyspaceSettings> {
+pub(super) fn settings(request: &v1::KeyspaceRequest) -> Outcome<KeyspaceSettings> {
     let database = match (request.database, request.no_database) {
         (Some(_), true) => return Err(Error::invalid("database conflicts with no_database")),
         (None, false) => None,
@@ -184,7 +183,7 @@ fn replica_move(one: report::Move) -> v1::Move {
     }
 }
 
-fn plan(plan: report::Plan) -> v1::Plan {
+pub(super) fn plan(plan: report::Plan) -> v1::Plan {
     v1::Plan {
         dry_run: plan.dry_run,
         version: plan.version,

@@ -41,14 +41,14 @@ async fn list_nodes(State(app): State<App>) -> Json<body::Nodes> {
 
 async fn list_keyspaces(State(app): State<App>) -> Result<Json<body::Keyspaces>, Problem> {
     let layout = app.data().layout()?;
-    let keyspaces = layout.keyspaces().iter().map(|one| keyspace(&layout, one)).collect();
+    let keyspaces = crate::data::listed(&layout).map(|one| keyspace(&layout, one)).collect();
     Ok(Json(body::Keyspaces { keyspaces }))
 }
 
 async fn show_layout(State(app): State<App>, query: Query) -> Result<Json<body::Layout>, Problem> {
     query.only(&["keyspace"])?;
     let name = query.text("keyspace")?.unwrap_or_default();
-    let (layout, id) = app.data().keyspace(&name)?;
+    let (layout, id) = app.data().listed_keyspace(&name)?;
     let status = app.data().status();
     let partitions = layout.partitions(id).filter_map(|partition| {
         let slots = layout.slots(partition)?;

@@ -1,0 +1,245 @@
+//! The reading side of a backup: the catalog, and dumps of keyspaces. The callers check permissions.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use kvorum_auth::Author;
+use kvorum_control::{Command, Metadata};
+use kvorum_core::{
+    BatchOp, BatchOpKind, Consistency, Cursor, Dump, Error, Identity, Keyspace, KeyspaceId, Layout,
+    Mode, Op, Outcome, Reply, Slot, Want, limits,
+};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::report::Plan;
+use super::{Data, Scan, ScanPage, answer};
+
+/// The timeout of one request of a backup or restore.
+pub(super) const BULK_TIMEOUT: Duration = Duration::from_secs(8);
+/// A dump takes no further page once it has this many bytes.
+const DUMP_BYTES: usize = 512 << 10;
+/// The most keys in one page of an eventual keyspace.
+const SCAN_ITEMS: usize = 4096;
+
+/// What a backup needs to know of the cluster.
+#[derive(Debug)]
+pub struct Catalog {
+    /// The committed metadata.
+    pub metadata: Arc<Metadata>,
+    /// The keyspaces but for staging ones, each with an estimate of its keys that is zero only if
+    /// it is empty.
+    pub keyspaces: Vec<(Keyspace, u64)>,
+    /// Whether any connected node encrypts its data.
+    pub encrypted: bool,
+}
+
+impl Data {
+    /// Reads the metadata linearizably, and raises the feature level for the other methods.
+    ///
+    /// # Errors
+    /// Those of [`Data::enable_feed`].
+    pub async fn catalog(&self, author: Author) -> Outcome<Catalog> {
+        let plan = self.audited(author, "read the backup catalog".into(), async |data| {
+            data.backend.administer(Command::EnableFeed, false).await
+        });
+        let metadata = plan.await?.metadata;
+        let mut counts = JoinSet::new();
+        for keyspace in metadata.layout.keyspaces().iter().filter(|one| !one.is_staging()) {
+            let (data, layout, keyspace) =
+                (self.clone(), Arc::clone(&metadata.layout), keyspace.clone());
+            counts.spawn(async move {
+                // An unavailable keyspace must not prevent the backup or restore of another.
+                let keys = data.estimate_keys(&layout, &keyspace).await.unwrap_or(1);
+                (keyspace, keys)
+            });
+        }
+        let mut keyspaces = counts.join_all().await;
+        keyspaces.sort_by_key(|(keyspace, _)| keyspace.id);
+        let reports = &self.local_state()?.view.reports;
+        if reports.is_empty() {
+            return Err(Error::NotServing("waiting for the reports of the nodes".into()));
+        }
+        let encrypted = reports.values().any(|report| report.encrypted);
+        Ok(Catalog { metadata, keyspaces, encrypted })
+    }
+
+    /// Records as a write batch, and the cursor after them. An empty cursor is the start or the end.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] for a cursor that no dump returned, and those of a read.
+    pub async fn dump(&self, id: KeyspaceId, cursor: &Bytes) -> Outcome<(Bytes, Bytes)> {
+        let mut next = Some(decode_cursor(cursor)?);
+        let (layout, keyspace) = self.published(id)?;
+        self.enable_feed().await?;
+        let (mut records, enough) = (BytesMut::new(), Instant::now() + limits::DEFAULT_DEADLINE);
+        while let Some(from) = next.take_if(|_| records.len() < DUMP_BYTES) {
+            next = match keyspace.mode {
+                Mode::Strong => self.dump_strong(id, from, &mut records).await?,
+                Mode::Eventual => self.dump_eventual(&layout, id, from.from, &mut records).await?,
+            };
+            if Instant::now() >= enough {
+                break;
+            }
+        }
+        Ok((records.freeze(), next.as_ref().map(encode_cursor).unwrap_or_default()))
+    }
+
+    /// The layout and a keyspace in it that clients can name.
+    ///
+    /// # Errors
+    /// [`Error::NotServing`] before the layout is known, [`Error::NoKeyspace`].
+    pub fn published(&self, id: KeyspaceId) -> Outcome<(Arc<Layout>, Keyspace)> {
+        let layout = self.layout()?;
+        let found = layout.keyspaces().iter().find(|one| one.id == id && !one.is_staging());
+        let keyspace = found.cloned().ok_or_else(|| Error::NoKeyspace(format!("#{}", id.0)))?;
+        Ok((layout, keyspace))
+    }
+
+    /// Records a backup that holds every write up to `time_ms`.
+    ///
+    /// # Errors
+    /// Those of [`Data::enable_feed`].
+    pub async fn record_backup(&self, author: Author, time_ms: u64) -> Outcome<Plan> {
+        // A time in the future would silence the alert.
+        let time_ms = time_ms.min(self.wall_ms());
+        let plan = self.audited(author, "record a backup".into(), async move |data| {
+            data.backend.administer(Command::RecordBackup(time_ms), false).await
+        });
+        Ok(Plan::new(plan.await?, false))
+    }
+
+    /// Whether a keyspace has a live key at a consistency level.
+    pub(super) async fn holds_keys(
+        &self,
+        layout: &Layout,
+        id: KeyspaceId,
+        level: Consistency,
+    ) -> Outcome<bool> {
+        let mut scan = Scan { limit: 1, want: Want::Header, ..full_scan(level) };
+        loop {
+            let page = self.scan_whole(layout, id, &scan, limits::DEFAULT_DEADLINE).await?;
+            if !page.items.is_empty() || page.next.is_none() {
+                return Ok(!page.items.is_empty());
+            }
+            scan.from = page.next;
+        }
+    }
+
+    async fn estimate_keys(&self, layout: &Layout, keyspace: &Keyspace) -> Outcome<u64> {
+        match self.count_in(&Identity::ANONYMOUS, layout, keyspace.id).await? {
+            // The replicas that counted may be behind.
+            0 => self.holds_keys(layout, keyspace.id, current(keyspace.mode)).await.map(u64::from),
+            keys => Ok(keys),
+        }
+    }
+
+    async fn dump_strong(
+        &self,
+        id: KeyspaceId,
+        from: Dump,
+        records: &mut BytesMut,
+    ) -> Outcome<Option<Dump>> {
+        let pages = from.pages;
+        let request = self.internal_request(id, Op::Dump(from), BULK_TIMEOUT);
+        let Reply::Dump(page) = self.backend.run(request).await? else {
+            return Err(answer::lost(false));
+        };
+        records.extend_from_slice(page.batch.bytes());
+        Ok(match page.next {
+            Some(from) => Some(Dump { from, pages }),
+            None => (!pages).then(|| start(true)),
+        })
+    }
+
+    async fn dump_eventual(
+        &self,
+        layout: &Layout,
+        keyspace: KeyspaceId,
+        from: Cursor,
+        records: &mut BytesMut,
+    ) -> Outcome<Option<Dump>> {
+        let scan = Scan { from: Some(from), ..full_scan(Consistency::Quorum) };
+        let page = self.scan_whole(layout, keyspace, &scan, BULK_TIMEOUT).await?;
+        for item in &page.items {
+            let kind = BatchOpKind::Put { key: &item.key, header: item.header, value: &item.value };
+            BatchOp { keyspace, slot: Slot::of(&item.key), kind }.encode(records);
+        }
+        Ok(page.next.map(|from| Dump { from, pages: false }))
+    }
+
+    /// One page, with the keys of all users.
+    async fn scan_whole(
+        &self,
+        layout: &Layout,
+        id: KeyspaceId,
+        scan: &Scan,
+        timeout: Duration,
+    ) -> Outcome<ScanPage> {
+        self.scan_in(&Identity::ANONYMOUS, scan, layout, id, self.backend.now().mono + timeout)
+            .await
+    }
+}
+
+/// The level at which a read sees every write that a quorum has acknowledged.
+pub(super) const fn current(mode: Mode) -> Consistency {
+    match mode {
+        Mode::Strong => Consistency::Safe,
+        Mode::Eventual => Consistency::Quorum,
+    }
+}
+
+fn full_scan(level: Consistency) -> Scan {
+    Scan {
+        keyspace: String::new(),
+        prefix: Bytes::new(),
+        from: None,
+        limit: SCAN_ITEMS,
+        want: Want::Value,
+        consistency: Some(level),
+        timeout: None,
+    }
+}
+
+fn start(pages: bool) -> Dump {
+    Dump { from: Cursor::start_of(Slot::default()), pages }
+}
+
+fn encode_cursor(Dump { from, pages }: &Dump) -> Bytes {
+    let mut out = BytesMut::new();
+    out.put_u8((*pages).into());
+    out.put_u16(from.slot.get());
+    out.put_slice(&from.key);
+    out.freeze()
+}
+
+fn decode_cursor(cursor: &Bytes) -> Outcome<Dump> {
+    let dump = match **cursor {
+        [] => Some(start(false)),
+        [pages @ (0 | 1), high, low, ..] if cursor.len() <= u16::MAX.into() => {
+            let from = |slot| Cursor { slot, key: cursor.slice(3..) };
+            Slot::new(u16::from_be_bytes([high, low]))
+                .map(|slot| Dump { from: from(slot), pages: pages == 1 })
+        }
+        _ => None,
+    };
+    dump.ok_or_else(|| Error::invalid("the cursor is not one that a dump returned"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cursor_round_trips_and_a_foreign_one_is_refused() {
+        let key = Bytes::from(vec![7; limits::MAX_KEY + 20]);
+        for dump in [start(true), Dump { from: Cursor { slot: Slot::of(b"a"), key }, pages: false }]
+        {
+            assert_eq!(decode_cursor(&encode_cursor(&dump)), Ok(dump));
+        }
+        for foreign in [&[0_u8, 0][..], &[2, 0, 0], &[0, 0x40, 0]] {
+            assert!(decode_cursor(&Bytes::from_static(foreign)).is_err());
+        }
+    }
+}

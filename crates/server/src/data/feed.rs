@@ -1,0 +1,40 @@
+//! Reads of the change feed, for watch and backup. The callers check permissions.
+
+use kvorum_control::Command;
+use kvorum_core::format::FEED_LEVEL;
+use kvorum_core::{FeedPage, FeedRead, KeyspaceId, Op, Outcome, Reply, limits};
+
+use super::{Data, answer};
+
+impl Data {
+    /// Raises the feature level to that of the feed, unless it is there.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`](kvorum_core::Error::Invalid) if a node runs an older release, and those of
+    /// a write to the metadata.
+    pub async fn enable_feed(&self) -> Outcome<()> {
+        if self.backend.feature_level() < FEED_LEVEL {
+            self.backend.administer(Command::EnableFeed, false).await?;
+        }
+        Ok(())
+    }
+
+    /// One page of a partition's feed, never a redirect. It needs [`Data::enable_feed`].
+    ///
+    /// # Errors
+    /// Those of [`Op::Feed`].
+    pub async fn read_feed(&self, keyspace: KeyspaceId, mut read: FeedRead) -> Outcome<FeedPage> {
+        read.wait = read.wait.min(FeedRead::MAX_WAIT);
+        loop {
+            let timeout = read.wait + limits::DEFAULT_DEADLINE;
+            let request = self.internal_request(keyspace, Op::Feed(read), timeout);
+            match self.backend.run(request).await? {
+                Reply::Feed(page) if !page.redirect => return Ok(*page),
+                Reply::Feed(page) if *page.slots.start() < read.slot => {
+                    read.slot = *page.slots.start();
+                }
+                _ => return Err(answer::lost(false)),
+            }
+        }
+    }
+}

@@ -1,0 +1,267 @@
+//! The steps of a restore: staging keyspaces are created, then published or dropped. The callers
+//! check permissions.
+//!
+//! **Invariant:** unless the operator asks for a replacement, a keyspace is dropped only if it is
+//! found empty after it has stopped taking writes.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use kvorum_auth::Author;
+use kvorum_control::{Command, Restore, RestoredKeyspace, staged};
+use kvorum_core::{
+    Consistency, Error, FeedRead, Hlc, Keyspace, Layout, Load, Mode, Op, Outcome, Reply, Slot,
+    WriteBatch, limits,
+};
+use tokio::time::{Instant, sleep};
+
+use super::backup::{BULK_TIMEOUT, current};
+use super::change::bounded;
+use super::report::Plan;
+use super::{Data, KeyspaceSettings, answer};
+
+/// How long a restore to an eventual keyspace waits for cluster time to pass the backup's versions.
+const MAX_CLOCK_WAIT: Duration = Duration::from_secs(5);
+/// The room left for the last writes to a replaced keyspace whose clock is ahead of cluster time.
+const CLOCK_MARGIN_MS: u64 = 1000;
+const RETRY: Duration = Duration::from_millis(50);
+/// The most keyspaces in one call.
+const MAX_KEYSPACES: usize = 4096;
+
+impl Data {
+    /// Creates the staging keyspace for `name`, whose versions will lie above `newest`. Returns its
+    /// name, and notes for the operator.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] for an impossible keyspace, and those of a write to the metadata.
+    pub async fn begin_restore(
+        &self,
+        author: Author,
+        name: String,
+        settings: KeyspaceSettings,
+        newest: Hlc,
+    ) -> Outcome<(String, Vec<String>)> {
+        let entry = format!("begin a restore of keyspace {name:.64}{settings}");
+        let begun = self.audited(author, entry, async move |data| {
+            let command = Command::Stage(bounded("name", name.clone())?, settings.validate()?);
+            let mut plan = data.backend.administer(command, false).await?;
+            let staging = staged(&plan.metadata).ok_or(answer::lost(true))?;
+            data.await_propagation(&staging.name, plan.metadata.version()).await;
+            match data.prepare(&plan.metadata.layout, staging, &name, newest).await {
+                Ok(note) => plan.notes.extend(note),
+                Err(error) => {
+                    // If this fails too, the catalog lists the keyspace as abandoned.
+                    let _ = data.drop_staging(&staging.name).await;
+                    return Err(error);
+                }
+            }
+            Ok((staging.name.clone(), plan.notes))
+        });
+        begun.await
+    }
+
+    /// Publishes staging keyspaces and the users of a backup in one change of the metadata.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if a keyspace holds keys and `replace` is not set, and those of a write to
+    /// the metadata. After an unknown outcome, call it again.
+    pub async fn commit_restore(
+        &self,
+        author: Author,
+        keyspaces: Vec<RestoredKeyspace>,
+        users: Bytes,
+        replace: bool,
+    ) -> Outcome<Plan> {
+        check_count(keyspaces.len())?;
+        for one in &keyspaces {
+            bounded("name", format!("{}{}", one.staging, one.name))?;
+        }
+        let names: Vec<_> = keyspaces.iter().map(|one| one.name.as_str()).collect();
+        let entry = format!(
+            "restore keyspaces={:.1024} users={} replace={replace}",
+            names.join(","),
+            !users.is_empty()
+        );
+        let caller = author.identity.user().map(str::to_owned);
+        let plan = self.audited(author, entry, async move |data| {
+            let before = data.backend.administer(Command::Read, false).await?.metadata;
+            let (merged, mut notes) =
+                kvorum_auth::restore_users(&before.access, &users, replace, caller.as_deref())?;
+            for one in keyspaces.iter().filter(|one| !one.is_published(&before.layout)) {
+                data.check_replacement(&before.layout, one, replace).await?;
+            }
+            let access = merged.map(|merged| (before.access.clone(), merged));
+            let restore = Restore { keyspaces: keyspaces.clone(), drop_replaced: replace, access };
+            let mut plan = data.backend.administer(Command::Publish(restore), false).await?;
+            data.await_propagation("", plan.metadata.version()).await;
+            for one in &keyspaces {
+                notes.extend(data.dispose_of_replaced(&plan.metadata.layout, one).await);
+            }
+            plan.notes.append(&mut notes);
+            Ok(plan)
+        });
+        Ok(Plan::new(plan.await?, false))
+    }
+
+    /// Drops those of the staging keyspaces that exist.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] for the name of another keyspace, and those of a write to the metadata.
+    pub async fn abort_restore(&self, author: Author, staging: Vec<String>) -> Outcome<Plan> {
+        check_count(staging.len())?;
+        let entry = format!("abort the restore into {:.1024}", staging.join(","));
+        let plan = self.audited(author, entry, async move |data| {
+            let is_staging = |name: &&String| {
+                name.starts_with(Keyspace::STAGING) && !name.starts_with(Keyspace::RETIRED)
+            };
+            if let Some(name) = staging.iter().find(|name| !is_staging(name)) {
+                return Err(Error::invalid(format!("{name:.64} is not a staging keyspace")));
+            }
+            for name in staging {
+                data.drop_staging(&bounded("name", name)?).await?;
+            }
+            data.backend.administer(Command::Read, false).await
+        });
+        Ok(Plan::new(plan.await?, false))
+    }
+
+    /// Puts the versions of a staging keyspace above `newest` and those of the keyspace `name`.
+    /// Returns a note if that is impossible.
+    async fn prepare(
+        &self,
+        layout: &Layout,
+        staging: &Keyspace,
+        name: &str,
+        newest: Hlc,
+    ) -> Outcome<Option<String>> {
+        let floor = newest.max(self.clock_of(layout, name).await);
+        if staging.mode == Mode::Strong {
+            return self.raise_clocks(layout, staging, floor).await.map(|()| None);
+        }
+        let ahead = Duration::from_millis((floor.wall_ms() + 1).saturating_sub(self.wall_ms()));
+        if ahead > MAX_CLOCK_WAIT {
+            return Ok(Some(format!(
+                "earlier versions of eventual keyspace {name} lie {} s in the future; until then, \
+                 new versions are lower",
+                ahead.as_secs()
+            )));
+        }
+        sleep(ahead).await;
+        Ok(None)
+    }
+
+    /// Refuses to replace keys unasked, and keeps the versions rising across the replacement.
+    async fn check_replacement(
+        &self,
+        layout: &Layout,
+        restored: &RestoredKeyspace,
+        replace: bool,
+    ) -> Outcome<()> {
+        let RestoredKeyspace { staging, name, .. } = restored;
+        let new = layout.keyspace_named(staging).filter(|one| one.is_staging());
+        let new = new.ok_or_else(|| Error::NoKeyspace(staging.clone()))?;
+        let Some(old) = layout.keyspace_named(name) else { return Ok(()) };
+        if !replace && self.holds_keys(layout, old.id, current(old.mode)).await? {
+            let text = format!("keyspace {name} holds keys; --replace overwrites it");
+            return Err(Error::invalid(text));
+        }
+        if new.mode == Mode::Strong {
+            self.raise_clocks(layout, new, self.clock_of(layout, name).await).await?;
+        }
+        Ok(())
+    }
+
+    /// Drops the retired predecessor of a keyspace if it is empty. Otherwise gives it a name that
+    /// clients can use, and returns a note.
+    async fn dispose_of_replaced(
+        &self,
+        layout: &Layout,
+        restored: &RestoredKeyspace,
+    ) -> Option<String> {
+        let (name, old) = (&restored.name, layout.keyspace_named(&restored.retired())?);
+        let reason = match self.is_left_empty(layout, old).await {
+            Ok(true) => {
+                let error = self.drop_staging(&old.name).await.err()?;
+                return Some(format!("the empty keyspace {} was not dropped: {error}", old.name));
+            }
+            Ok(false) => "was written to during the restore".to_owned(),
+            Err(error) => format!("could not be checked for late writes ({error})"),
+        };
+        let visible = format!("{name:.40}-replaced-{}", old.id.0);
+        let keyspace =
+            RestoredKeyspace { staging: old.name.clone(), name: visible.clone(), database: None };
+        let rename = Command::Publish(Restore { keyspaces: vec![keyspace], ..Restore::default() });
+        let renamed = self.backend.administer(rename, false).await;
+        let kept = if renamed.is_ok() { &visible } else { &old.name };
+        Some(format!("the former keyspace {name} {reason}; it is kept as {kept}"))
+    }
+
+    async fn is_left_empty(&self, layout: &Layout, retired: &Keyspace) -> Outcome<bool> {
+        if retired.mode == Mode::Strong {
+            // A leader takes this only once it refuses clients, and commits it after their writes.
+            self.raise_clocks(layout, retired, Hlc(0)).await?;
+        } else if let Ok(found) = self.holds_keys(layout, retired.id, Consistency::All).await {
+            // Only this level sees a write that one replica has acknowledged.
+            return Ok(!found);
+        }
+        Ok(!self.holds_keys(layout, retired.id, current(retired.mode)).await?)
+    }
+
+    /// A reading above the versions of a strong keyspace, as far as its partitions answer: a restore
+    /// must be able to replace one that is unavailable.
+    async fn clock_of(&self, layout: &Layout, name: &str) -> Hlc {
+        let Some(keyspace) = layout.keyspace_named(name).filter(|one| one.mode == Mode::Strong)
+        else {
+            return Hlc(0);
+        };
+        let head = |slot| {
+            let op = Op::Feed(FeedRead::head(slot));
+            self.internal_request(keyspace.id, op, limits::DEFAULT_DEADLINE)
+        };
+        let requests = first_slots(layout, keyspace).map(head).collect();
+        let positions = self.backend.run_all(requests).await.into_iter().filter_map(|reply| {
+            if let Ok(Reply::Feed(page)) = reply { Some(page.through) } else { None }
+        });
+        match positions.max().unwrap_or_default() {
+            clock if clock.wall_ms() <= self.wall_ms() => clock,
+            ahead => Hlc::from_wall_ms(ahead.wall_ms() + CLOCK_MARGIN_MS),
+        }
+    }
+
+    /// Commits an empty load in every partition, with retries while they elect their leaders.
+    async fn raise_clocks(&self, layout: &Layout, staging: &Keyspace, floor: Hlc) -> Outcome<()> {
+        let deadline = Instant::now() + BULK_TIMEOUT;
+        let raise = |slot| {
+            let load = Load { slot, floor, batch: WriteBatch::default() };
+            self.internal_request(staging.id, Op::Load(Box::new(load)), BULK_TIMEOUT)
+        };
+        loop {
+            let requests = first_slots(layout, staging).map(&raise).collect();
+            match self.backend.run_all(requests).await.into_iter().find_map(Result::err) {
+                None => return Ok(()),
+                Some(error @ Error::Invalid(_)) => return Err(error),
+                Some(error) if Instant::now() >= deadline => return Err(error),
+                Some(_) => sleep(RETRY).await,
+            }
+        }
+    }
+
+    async fn drop_staging(&self, name: &str) -> Outcome<()> {
+        match self.backend.administer(Command::DropKeyspace(name.to_owned()), false).await {
+            Ok(_) | Err(Error::NoKeyspace(_)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+fn first_slots(layout: &Layout, keyspace: &Keyspace) -> impl Iterator<Item = Slot> {
+    layout.partitions(keyspace.id).filter_map(|partition| Some(*layout.slots(partition)?.start()))
+}
+
+fn check_count(count: usize) -> Outcome<()> {
+    if count > MAX_KEYSPACES {
+        let text = format!("the call names {count} keyspaces; the limit is {MAX_KEYSPACES}");
+        return Err(Error::invalid(text));
+    }
+    Ok(())
+}
