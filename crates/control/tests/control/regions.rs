@@ -109,7 +109,7 @@ fn regional_metadata_and_reports_survive_their_encoding() {
     let report = &cluster.view().reports[&id(1)];
     let encoded = report.encode();
     assert_eq!(NodeReport::decode(encoded.clone()).unwrap(), **report);
-    let older = NodeReport::decode(encoded.slice(..encoded.len() - 3)).unwrap();
+    let older = NodeReport::decode(encoded.slice(..encoded.len() - 4)).unwrap();
     assert_eq!((&*older.info.region, older.replicas), ("", report.replicas.clone()));
 }
 
