@@ -21,6 +21,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use bytes::Bytes;
 use kvorum_auth::{Authenticator, Credentials};
+use kvorum_config::DEFAULT_KEYSPACE;
 use kvorum_core::{Error, Executed, Identity, KeyspaceId, Outcome, Version, Want, limits};
 use tokio::sync::Semaphore;
 
@@ -77,13 +78,13 @@ impl Watches {
         request: WatchRequest,
     ) -> Outcome<Watcher> {
         let (target, start) = (request.target()?, request.start()?);
-        self.data.require_strong(&request.keyspace, "a watch")?;
-        let source = Source::new(self.data.clone(), &request.keyspace, self.readers.clone())?;
+        let name = if request.keyspace.is_empty() { DEFAULT_KEYSPACE } else { &request.keyspace };
+        self.data.require_strong(name, "a watch")?;
         let authenticator = self.authenticator.clone();
         let access = Access::new(authenticator, identity, credentials, request.want);
-        access.admit(source.name(), &target, self.data.mono())?;
+        access.admit(name, &target, self.data.mono())?;
         let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| TOO_MANY)?;
-        self.data.enable_feed().await?;
+        let source = Source::open(self.data.clone(), name, self.readers.clone()).await?;
         let subscription = self.hub(&source).subscribe(target.clone(), permit);
         Watcher::start(source, access, target, subscription, start).await
     }

@@ -9,7 +9,7 @@ use kvorum_auth::Authenticator;
 use kvorum_core::{Error, FeedRead, Hlc, Outcome, Slot};
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, interval, sleep};
+use tokio::time::{Instant, interval, sleep, sleep_until};
 
 use super::index::Target;
 use super::slots::{Slots, clip, divide};
@@ -18,12 +18,12 @@ use super::subscribers::{Delivery, Subscribers};
 
 /// The wait of a long poll. It adds to the delay when a leader freezes.
 const POLL_WAIT: Duration = Duration::from_secs(2);
-/// The pause after a page that nobody watches, so that idle watches cost writers little.
-const PAUSE: Duration = Duration::from_millis(5);
-/// After this long without a match, the pause grows with the number of partitions.
+/// The time between polls of a partition that match nobody.
+const MIN_INTERVAL: Duration = Duration::from_millis(5);
+/// After this long without a match, that interval grows with the number of partitions.
 const QUIET: Duration = Duration::from_secs(5);
-const PAUSE_PER_PARTITION: Duration = Duration::from_millis(2);
-const MAX_PAUSE: Duration = Duration::from_millis(100);
+const INTERVAL_PER_PARTITION: Duration = Duration::from_millis(2);
+const MAX_INTERVAL: Duration = Duration::from_millis(100);
 /// How often the hub looks for reasons to end its watches.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -49,8 +49,11 @@ struct Poller {
     slots: Slots,
     /// `None` to start at the head.
     position: Option<Hlc>,
-    /// Whether the last page had a watched change.
-    matched: bool,
+    /// Zero while the slots may span partitions: a held poll would delay all but the first.
+    wait: Duration,
+    polled_at: Instant,
+    /// When a page last had a watched change.
+    matched_at: Instant,
 }
 
 impl Hub {
@@ -80,6 +83,11 @@ impl Subscription {
         lock(&self.hub.subscribers).take(self.id)
     }
 
+    /// How many subscriptions its hub has.
+    pub fn count(&self) -> usize {
+        Arc::strong_count(&self.hub)
+    }
+
     /// Waits until there may be something to take, or a reason to end the watch.
     pub async fn changed(&self) {
         self.wake.notified().await;
@@ -94,26 +102,22 @@ impl Drop for Subscription {
 }
 
 async fn follow(source: Source, authenticator: Authenticator, state: Arc<Mutex<Subscribers>>) {
-    let poll = |poller: Poller, pause| poller.poll(&source, &state, pause);
-    let start = |slots| poll(Poller { slots, position: None, matched: false }, Duration::ZERO);
+    let poll = |poller: Poller, partitions| poller.poll(&source, &state, partitions);
+    let now = Instant::now();
+    let start = |slots| {
+        poll(
+            Poller { slots, position: None, wait: Duration::ZERO, polled_at: now, matched_at: now },
+            1,
+        )
+    };
     let mut polls: FuturesUnordered<_> =
         source.partitions(&Slot::ALL).into_iter().map(start).collect();
     let (mut checks, mut checked) = (interval(CHECK_INTERVAL), None);
-    let mut last_match = Instant::now();
     loop {
         tokio::select! {
             Some((poller, rest)) = polls.next() => {
-                let pause = if poller.matched {
-                    last_match = Instant::now();
-                    Duration::ZERO
-                } else if last_match.elapsed() < QUIET {
-                    PAUSE
-                } else {
-                    let partitions = u32::try_from(polls.len() + 1).unwrap_or(u32::MAX);
-                    (PAUSE_PER_PARTITION * partitions).clamp(PAUSE, MAX_PAUSE)
-                };
-                polls.extend(rest.map(|rest| poll(rest, Duration::ZERO)));
-                polls.push(poll(poller, pause));
+                let partitions = u32::try_from(polls.len() + 1).unwrap_or(u32::MAX);
+                polls.extend(rest.into_iter().chain([poller]).map(|one| poll(one, partitions)));
             }
             _ = checks.tick() => {
                 let now = Some((authenticator.generation(), source.check(), source.is_stopping()));
@@ -129,25 +133,23 @@ async fn follow(source: Source, authenticator: Authenticator, state: Arc<Mutex<S
 impl Poller {
     /// Publishes one page. After a split, it also returns a poller for the slots that are left over.
     async fn poll(
-        self,
+        mut self,
         source: &Source,
         state: &Mutex<Subscribers>,
-        pause: Duration,
+        partitions: u32,
     ) -> (Poller, Option<Poller>) {
-        if !pause.is_zero() {
-            sleep(pause).await;
-        }
+        self.pace(partitions).await;
         let (slot, position) = (*self.slots.start(), self.position);
-        let read = position.map_or(FeedRead::head(slot), |at| FeedRead::after(slot, at, POLL_WAIT));
+        let read = position.map_or(FeedRead::head(slot), |at| FeedRead::after(slot, at, self.wait));
         let page = match source.read(read).await {
             Ok(page) => page,
             Err(Error::Compacted) if position.is_some() => {
-                return (Poller { position: None, matched: false, ..self }, None);
+                return (Poller { position: None, ..self }, None);
             }
             Err(error) => {
                 lock(state).fail(&self.slots, &error);
                 sleep(RETRY_INTERVAL).await;
-                return (Poller { matched: false, ..self }, None);
+                return (self, None);
             }
         };
         let (slots, rest) = divide(&self.slots, &page.slots);
@@ -156,14 +158,26 @@ impl Poller {
             let events = entry.events().into_iter().filter_map(|event| clip(event, &slots));
             changes.extend(events.map(|event| (entry.stamp, event)));
         }
-        let matched = if position.is_some() {
-            lock(state).publish(&slots, changes, page.through)
-        } else {
+        if position.is_none() {
             lock(state).skip_to(&slots, page.through);
-            true
+        } else if lock(state).publish(&slots, changes, page.through) {
+            self.matched_at = Instant::now();
+        }
+        let rest = rest.map(|slots| Poller { slots, wait: Duration::ZERO, ..self });
+        (Poller { slots, position: Some(page.through), wait: POLL_WAIT, ..self }, rest)
+    }
+
+    /// Spaces out the polls that match nobody, so that idle watches cost writers little.
+    async fn pace(&mut self, partitions: u32) {
+        let interval = match self.polled_at.checked_duration_since(self.matched_at) {
+            None => Duration::ZERO,
+            Some(unmatched) if unmatched < QUIET => MIN_INTERVAL,
+            Some(_) => (INTERVAL_PER_PARTITION * partitions).clamp(MIN_INTERVAL, MAX_INTERVAL),
         };
-        let rest = rest.map(|slots| Poller { slots, position, matched: false });
-        (Poller { slots, position: Some(page.through), matched }, rest)
+        if self.polled_at.elapsed() < interval {
+            sleep_until(self.polled_at + interval).await;
+        }
+        self.polled_at = Instant::now();
     }
 }
 

@@ -59,13 +59,13 @@ pub struct Source {
 }
 
 impl Source {
-    pub fn new(data: Data, keyspace: &str, readers: Readers) -> Outcome<Source> {
+    /// Enables the feed of a keyspace.
+    pub async fn open(data: Data, name: &str, readers: Readers) -> Outcome<Source> {
         if readers.0.is_closed() {
             return Err(STOPPING);
         }
-        let (layout, id) = data.keyspace(keyspace)?;
-        let name = layout.keyspace(id).map_or(keyspace, |keyspace| &keyspace.name);
-        let origin = Origin::new(data.local_state()?.metadata.cluster_id, name, id);
+        data.enable_feed().await?;
+        let origin = Origin::new(cluster_id(&data).await?, name, data.keyspace(name)?.1);
         Ok(Source { data, name: name.into(), origin, readers })
     }
 
@@ -213,4 +213,16 @@ impl Source {
             sleep(RETRY_INTERVAL).await;
         }
     }
+}
+
+/// A new cluster serves a moment before it has its id.
+async fn cluster_id(data: &Data) -> Outcome<u128> {
+    let deadline = Instant::now() + RETRY_TIMEOUT;
+    while Instant::now() < deadline {
+        match data.local_state()?.metadata.cluster_id {
+            0 => sleep(RETRY_INTERVAL).await,
+            id => return Ok(id),
+        }
+    }
+    Err(Error::NotServing("waiting for the id of the cluster".into()))
 }

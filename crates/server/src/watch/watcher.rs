@@ -18,8 +18,12 @@ use super::slots::{Slots, clip, divide};
 use super::source::{RETRY_INTERVAL, STOPPING, Source};
 use super::subscribers::{Change, Delivery};
 
-/// How often an idle watch gets a cursor. It is below the idle timeout of the HTTP port.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(20);
+/// The longest silence of a watch. It is below the idle timeout of the HTTP port.
+const KEEPALIVE: Duration = Duration::from_secs(20);
+/// How often an idle watch of a busy keyspace gets a cursor, so that the history does not pass it.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+/// Many watches get one less often, so that these responses cost writers little.
+const PROGRESS_INTERVAL_PER_WATCH: Duration = Duration::from_millis(2);
 
 static EVENTS: LazyLock<Counter> = LazyLock::new(|| metrics::counter!("kvorum_watch_events_total"));
 
@@ -51,8 +55,9 @@ pub struct Watcher {
     phase: Phase,
     /// False until the initial state is complete.
     is_resumable: bool,
-    /// When a response is due even without events.
-    progress_at: Instant,
+    /// The positions in the last response, if it had a cursor.
+    sent: Option<FeedCursor>,
+    sent_at: Instant,
     has_sent_last: bool,
 }
 
@@ -112,7 +117,8 @@ impl Watcher {
             cursor,
             phase,
             is_resumable,
-            progress_at: Instant::now() + PROGRESS_INTERVAL,
+            sent: None,
+            sent_at: Instant::now(),
             has_sent_last: false,
         })
     }
@@ -132,7 +138,9 @@ impl Watcher {
     async fn next(&mut self) -> Outcome<Changes> {
         while !self.has_sent_last {
             if matches!(self.phase, Phase::Wait) && !self.source.is_stopping() {
-                let _ = timeout_at(self.progress_at, self.subscription.changed()).await;
+                let until =
+                    (Instant::now() + self.progress_interval()).min(self.sent_at + KEEPALIVE);
+                let _ = timeout_at(until, self.subscription.changed()).await;
             }
             self.has_sent_last = self.source.is_stopping();
             let mut events = match self.phase {
@@ -143,16 +151,30 @@ impl Watcher {
             self.source.check()?;
             self.access.renew(self.source.name(), &self.target).await?;
             self.access.filter(self.source.name(), &self.target, &mut events);
-            if !events.is_empty() || self.has_sent_last || Instant::now() >= self.progress_at {
+            if !events.is_empty() || self.has_sent_last || self.is_progress_due() {
                 return Ok(self.respond(events));
             }
         }
         Err(STOPPING)
     }
 
+    fn progress_interval(&self) -> Duration {
+        let watches = u32::try_from(self.subscription.count()).unwrap_or(u32::MAX);
+        (PROGRESS_INTERVAL_PER_WATCH * watches).max(PROGRESS_INTERVAL)
+    }
+
+    fn is_progress_due(&self) -> bool {
+        let silence = self.sent_at.elapsed();
+        silence >= KEEPALIVE
+            || self.sent.as_ref().map_or(self.is_resumable, |sent| {
+                silence >= self.progress_interval() && *sent != self.cursor.feed
+            })
+    }
+
     fn respond(&mut self, events: Vec<KeyEvent>) -> Changes {
         EVENTS.increment(events.len() as u64);
-        self.progress_at = Instant::now() + PROGRESS_INTERVAL;
+        self.sent = self.is_resumable.then(|| self.cursor.feed.clone());
+        self.sent_at = Instant::now();
         Changes { events, cursor: self.is_resumable.then(|| self.cursor.to_string()) }
     }
 
@@ -181,9 +203,6 @@ impl Watcher {
             Phase::CatchUp(goal) => {
                 if let Some((slots, position)) = behind(&self.cursor.feed, goal) {
                     return self.catch_up(&slots, position).await;
-                }
-                if !self.is_resumable {
-                    self.progress_at = Instant::now();
                 }
                 (self.phase, self.is_resumable, self.cursor.after) = (Phase::Take, true, None);
             }
