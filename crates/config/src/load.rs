@@ -15,8 +15,14 @@ const PREFIX: &str = "KVORUM_";
 const FILE: &str = "KVORUM_CONFIG";
 /// What other commands of the program read from the environment: no settings of a node, but no
 /// mistakes either.
-const OF_COMMANDS: [&str; 5] =
-    ["KVORUM_ENDPOINT", "KVORUM_USER", "KVORUM_PASSWORD_FILE", "KVORUM_TOKEN", "KVORUM_TOKEN_FILE"];
+const OF_COMMANDS: [&str; 6] = [
+    "KVORUM_BACKUP_KEY_FILE",
+    "KVORUM_ENDPOINT",
+    "KVORUM_USER",
+    "KVORUM_PASSWORD_FILE",
+    "KVORUM_TOKEN",
+    "KVORUM_TOKEN_FILE",
+];
 
 /// The origin of a value.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -63,9 +63,13 @@ const ALLOWED: &[Row] = &[
         ],
     ),
     ("kvorum-client", &["kvorum-core", "kvorum-proto", "kvorum-tls"]),
+    ("kvorum-backup", &["kvorum-core", "kvorum-client"]),
+    ("kvorum-migrate", &["kvorum-core", "kvorum-client"]),
     (
         "kvorum",
         &[
+            "kvorum-backup",
+            "kvorum-migrate",
             "kvorum-core",
             "kvorum-server",
             "kvorum-client",
@@ -94,6 +98,8 @@ const ALLOWED: &[Row] = &[
     (
         "kvorum-fuzz",
         &[
+            "kvorum-backup",
+            "kvorum-migrate",
             "kvorum-core",
             "kvorum-script",
             "kvorum-storage",

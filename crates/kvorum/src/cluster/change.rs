@@ -133,7 +133,11 @@ fn question(change: &Change) -> Option<&'static str> {
     }
 }
 
-fn confirm(question: &str) -> anyhow::Result<()> {
+/// Asks a yes-or-no question on the terminal.
+///
+/// # Errors
+/// If the answer is not yes; [`WrongUsage`] without a terminal.
+pub fn confirm(question: &str) -> anyhow::Result<()> {
     if !io::stdin().is_terminal() {
         let text =
             format!("{question} Without a terminal, confirm with --yes; nothing was changed");

@@ -1,0 +1,187 @@
+//! Creation of a backup: a fuzzy dump, and the changes made meanwhile, which make it consistent.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use kvorum_client::Client;
+use kvorum_client::backup::{Catalog, CatalogKeyspace};
+
+use crate::dump::Dump;
+use crate::file::Codec;
+use crate::manifest::{Keyspace, Manifest};
+use crate::names::{self, Name};
+use crate::tail::Tail;
+use crate::{Error, Event, Keys, Location, Observer, Rate, Summary, prune};
+
+/// The limit for steps whose failure does not harm a backup.
+pub(crate) const OPTIONAL_STEP: Duration = Duration::from_secs(10);
+
+/// What to back up, and how.
+#[derive(Debug, Default)]
+pub struct CreateOptions {
+    /// The keyspaces; if empty, all of them and the users.
+    pub keyspaces: Vec<String>,
+    /// Encrypts the backup.
+    pub keys: Option<Keys>,
+    /// Limits the dump.
+    pub rate: Rate,
+}
+
+/// Creates one backup. If it fails or `stop` completes first, its files are deleted.
+///
+/// # Errors
+/// [`Error::Invalid`] for an unknown keyspace or a missing key, [`Error::Interrupted`], and those of
+/// the cluster and the location.
+pub async fn create(
+    client: &Client,
+    location: &Location,
+    options: &CreateOptions,
+    observer: Observer<'_>,
+    stop: impl Future<Output = ()>,
+) -> Result<(), Error> {
+    let creator = Creator::new(client, location, options, observer);
+    let created = tokio::select! {
+        created = creator.create(false) => created,
+        () = stop => Err(Error::Interrupted),
+    };
+    creator.discard_unfinished().await;
+    creator.report(created?.started_ms).await;
+    Ok(())
+}
+
+/// A complete backup.
+pub(crate) struct Created<'a> {
+    pub(crate) started_ms: u64,
+    pub(crate) keyspaces: Vec<String>,
+    pub(crate) tail: Tail<'a>,
+}
+
+/// Creates backups, one at a time.
+pub(crate) struct Creator<'a> {
+    client: &'a Client,
+    location: &'a Location,
+    options: &'a CreateOptions,
+    observer: Observer<'a>,
+    /// The id of a backup whose manifest has not been begun.
+    unfinished: Cell<Option<String>>,
+}
+
+impl<'a> Creator<'a> {
+    pub(crate) const fn new(
+        client: &'a Client,
+        location: &'a Location,
+        options: &'a CreateOptions,
+        observer: Observer<'a>,
+    ) -> Creator<'a> {
+        Creator { client, location, options, observer, unfinished: Cell::new(None) }
+    }
+
+    /// Writes a backup. With `follows`, the caller continues its tail.
+    pub(crate) async fn create(&self, follows: bool) -> Result<Created<'a>, Error> {
+        let (service, location) = (self.client.backup(), self.location);
+        let catalog = service.catalog().await?;
+        let selected = self.select(&catalog)?;
+        let (codec, mut summary) = self.prepare(&catalog)?;
+        let total = selected.iter().map(|one| one.keys).sum();
+        let mut keyspaces: Vec<_> = selected.into_iter().map(Keyspace::of).collect();
+        let codec = Rc::new(codec);
+
+        let strong = keyspaces.iter().filter(|one| one.is_strong()).map(|one| one.id);
+        let mut tail =
+            Tail::start(self.client, location, Rc::clone(&codec), strong, &summary).await?;
+        self.unfinished.set(Some(codec.id.clone()));
+        // Finds out at once whether the location is writable, and makes the backup show in it.
+        tail.flush(false).await?;
+        let progress = &|done| (self.observer)(Event::Progress { done, total });
+        let rate = self.options.rate;
+        let dump = Dump { service: &service, location, codec: &codec, rate, progress };
+        let dumping = async {
+            for keyspace in &mut keyspaces {
+                dump.run(keyspace, &mut summary).await?;
+            }
+            Ok::<_, Error>(())
+        };
+        let tailing = async {
+            loop {
+                if let Err(error) = tail.step().await {
+                    break error;
+                }
+            }
+        };
+        tokio::select! {
+            dumped = dumping => dumped?,
+            error = tailing => return Err(error),
+        }
+        tail.catch_up().await?;
+        tail.flush(!follows).await?;
+
+        let (segments, last_segment) = tail.segments();
+        (summary.segments, summary.consistent_ms) = (segments, tail.latest_ms());
+        let users = if summary.partial { String::new() } else { STANDARD.encode(&catalog.users) };
+        let names = keyspaces.iter().map(|one| one.name.clone()).collect();
+        let body = serde_json::to_vec(&Manifest { keyspaces, users, last_segment })
+            .map_err(|error| Error::malformed("the manifest", error))?;
+        let manifest = codec.seal(Name::Manifest, &summary, &body)?;
+        // A write that fails or is cancelled may still arrive, and then needs the other files.
+        self.unfinished.set(None);
+        location.write(&manifest).await?;
+        (self.observer)(Event::Created { id: &codec.id, summary: &summary });
+        Ok(Created { started_ms: summary.started_ms, keyspaces: names, tail })
+    }
+
+    /// Deletes the files of a backup that failed. What remains is pruned as abandoned.
+    pub(crate) async fn discard_unfinished(&self) {
+        if let Some(id) = self.unfinished.take() {
+            let _ = tokio::time::timeout(OPTIONAL_STEP, prune::delete(self.location, &id)).await;
+        }
+    }
+
+    /// Updates the metric of the last backup's time.
+    pub(crate) async fn report(&self, time_ms: u64) {
+        let service = self.client.backup();
+        let why = match tokio::time::timeout(OPTIONAL_STEP, service.report(time_ms)).await {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "timeout".to_owned(),
+        };
+        (self.observer)(Event::Note(&format!("the backup metric was not updated: {why}")));
+    }
+
+    fn select<'c>(&self, catalog: &'c Catalog) -> Result<Vec<&'c CatalogKeyspace>, Error> {
+        let wanted = &self.options.keyspaces;
+        let is_named = |one: &CatalogKeyspace, name: &String| {
+            one.definition.as_ref().is_some_and(|definition| definition.name == *name)
+        };
+        let exists = |name: &&String| catalog.keyspaces.iter().any(|one| is_named(one, name));
+        if let Some(name) = wanted.iter().find(|name| !exists(name)) {
+            return Err(Error::Invalid(format!("there is no keyspace {name:?}")));
+        }
+        let is_wanted = |one: &&CatalogKeyspace| {
+            wanted.is_empty() || wanted.iter().any(|name| is_named(one, name))
+        };
+        Ok(catalog.keyspaces.iter().filter(is_wanted).collect())
+    }
+
+    /// Chooses the id and the data key.
+    fn prepare(&self, catalog: &Catalog) -> Result<(Codec, Summary), Error> {
+        if catalog.encrypted && self.options.keys.is_none() {
+            let text = "the cluster is encrypted, so its backup must be too; pass --key-file with \
+                        the master key or one from `kvorum key new`";
+            return Err(Error::Invalid(text.to_owned()));
+        }
+        let id = names::new_id(catalog.time_ms)?;
+        let generated = self.options.keys.as_ref().map(|keys| keys.generate(&id));
+        let (cipher, key) = generated.transpose()?.unzip();
+        let summary = Summary {
+            cluster_id: catalog.cluster_id.clone(),
+            started_ms: catalog.time_ms,
+            partial: !self.options.keyspaces.is_empty(),
+            key,
+            ..Summary::default()
+        };
+        Ok((Codec { id, cipher }, summary))
+    }
+}

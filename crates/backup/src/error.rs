@@ -1,0 +1,58 @@
+//! Errors of backups and restores.
+
+/// Why an operation failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// The request cannot be carried out as given.
+    #[error("{0}")]
+    Invalid(String),
+    /// The location could not be read or written.
+    #[error("{0}")]
+    Storage(String),
+    /// A file is missing, fails a check or cannot be decrypted.
+    #[error("{file} {problem}")]
+    File {
+        /// Its path within the location.
+        file: String,
+        /// What is wrong, as a predicate.
+        problem: String,
+    },
+    /// A file was written by a newer release.
+    #[error("{file} has format version {version}, which needs a newer release of kvorum")]
+    Unsupported {
+        /// Its path within the location.
+        file: String,
+        /// Its format version.
+        version: u16,
+    },
+    /// A call to the cluster failed.
+    #[error(transparent)]
+    Cluster(#[from] kvorum_client::Error),
+    /// The last step of a restore got no answer.
+    #[error("the restore was either published whole or not at all; check the keyspaces ({0})")]
+    OutcomeUnknown(kvorum_client::Error),
+    /// The caller asked to stop.
+    #[error("interrupted; nothing was changed")]
+    Interrupted,
+}
+
+impl Error {
+    pub(crate) fn file(file: &str, problem: impl Into<String>) -> Error {
+        Error::File { file: file.to_owned(), problem: problem.into() }
+    }
+
+    pub(crate) fn malformed(file: &str, cause: impl std::fmt::Display) -> Error {
+        Error::file(file, format!("is malformed: {cause}"))
+    }
+
+    /// Whether the same call may succeed later.
+    pub(crate) const fn is_transient(&self) -> bool {
+        use kvorum_client::Error::{Unavailable, Unknown};
+        matches!(self, Error::Storage(_) | Error::Cluster(Unavailable { .. } | Unknown { .. }))
+    }
+
+    /// Whether the change feed has a gap, which only a new backup gets past.
+    pub(crate) fn is_gap(&self) -> bool {
+        matches!(self, Error::Cluster(error) if matches!(error.code(), "COMPACTED" | "NOKEYSPACE"))
+    }
+}

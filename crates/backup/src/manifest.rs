@@ -1,0 +1,116 @@
+//! The JSON documents of the format: the manifest, and the header of a segment.
+
+use std::collections::BTreeMap;
+
+use kvorum_client::backup::{CatalogKeyspace, KeyspaceRequest};
+use serde::{Deserialize, Serialize};
+
+/// The header of a manifest, which is readable without the key. Times are cluster time.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Summary {
+    /// The source cluster.
+    pub cluster_id: String,
+    /// The backup holds every write that was acknowledged before this time.
+    pub started_ms: u64,
+    /// The earliest time that can be restored, since the dump holds no later change.
+    pub consistent_ms: u64,
+    /// Whether it holds only selected keyspaces, and no users.
+    pub partial: bool,
+    /// The keys in its dump.
+    pub keys: u64,
+    /// The size of its chunks.
+    pub bytes: u64,
+    /// The number of its chunks.
+    pub(crate) chunks: u64,
+    /// The number of segments without which the dump is inconsistent.
+    pub(crate) segments: u64,
+    /// The wrapped data key, in base64.
+    pub(crate) key: Option<String>,
+}
+
+impl Summary {
+    /// Whether reading the backup needs a key.
+    #[must_use]
+    pub const fn is_encrypted(&self) -> bool {
+        self.key.is_some()
+    }
+}
+
+/// The body of a manifest.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Manifest {
+    pub(crate) keyspaces: Vec<Keyspace>,
+    /// The user directory in its stored format, in base64.
+    pub(crate) users: String,
+    /// The checksum of the last segment that the dump needs, which vouches for those before it.
+    pub(crate) last_segment: String,
+}
+
+/// The definition and the dump of a keyspace.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Keyspace {
+    pub(crate) id: u32,
+    pub(crate) name: String,
+    pub(crate) mode: Option<String>,
+    pub(crate) replication_factor: Option<u32>,
+    pub(crate) partitions: Option<u32>,
+    pub(crate) read_consistency: Option<String>,
+    pub(crate) write_consistency: Option<String>,
+    pub(crate) database: Option<u32>,
+    pub(crate) regions: BTreeMap<String, u32>,
+    pub(crate) leader_region: Option<String>,
+    /// The highest clock reading of the versions in its dump.
+    pub(crate) newest: u64,
+    /// The checksums of its chunks, by number.
+    pub(crate) chunks: BTreeMap<u64, String>,
+}
+
+impl Keyspace {
+    pub(crate) fn of(listed: &CatalogKeyspace) -> Keyspace {
+        let definition = listed.definition.clone().unwrap_or_default();
+        Keyspace {
+            id: listed.id,
+            name: definition.name,
+            mode: definition.mode,
+            replication_factor: definition.replication_factor,
+            partitions: definition.partitions,
+            read_consistency: definition.read_consistency,
+            write_consistency: definition.write_consistency,
+            database: definition.database,
+            regions: definition.regions.into_iter().collect(),
+            leader_region: definition.leader_region,
+            ..Keyspace::default()
+        }
+    }
+
+    pub(crate) fn definition(&self) -> KeyspaceRequest {
+        KeyspaceRequest {
+            name: self.name.clone(),
+            mode: self.mode.clone(),
+            replication_factor: self.replication_factor,
+            partitions: self.partitions,
+            read_consistency: self.read_consistency.clone(),
+            write_consistency: self.write_consistency.clone(),
+            regions: self.regions.clone().into_iter().collect(),
+            leader_region: self.leader_region.clone(),
+            ..KeyspaceRequest::default()
+        }
+    }
+
+    pub(crate) fn is_strong(&self) -> bool {
+        self.mode.as_deref() != Some("eventual")
+    }
+}
+
+/// The header of a segment. It describes the segment together with all before it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SegmentHeader {
+    /// The checksum of the previous segment; empty in the first.
+    pub(crate) previous: String,
+    /// They hold every change that was acknowledged before this cluster time.
+    pub(crate) complete_ms: u64,
+    /// The highest clock reading of their versions and positions.
+    pub(crate) newest: u64,
+    /// Whether the writer has finished.
+    pub(crate) last: bool,
+}

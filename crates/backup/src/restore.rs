@@ -1,0 +1,224 @@
+//! Restore: a backup is loaded into staging keyspaces, which one call then publishes.
+
+mod selection;
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+
+use bytes::{Bytes, BytesMut};
+use futures::TryStreamExt;
+use kvorum_client::Client;
+use kvorum_client::backup::{
+    Backup, BeginRestoreRequest, CommitRestoreRequest, LoadRequest, RestoredKeyspace,
+};
+
+use crate::manifest::Keyspace;
+use crate::reader::Reader;
+use crate::{Error, Event, Keys, Listing, Location, Observer, format_time};
+
+/// How many pages of a dump are loaded at once.
+const LOADS_AT_ONCE: usize = 4;
+/// Changes are merged into calls of up to this size.
+const LOAD_BYTES: usize = 512 << 10;
+
+/// What to restore.
+#[derive(Debug, Default)]
+pub struct RestoreOptions {
+    /// The backup; by default the newest that fits the other options.
+    pub id: Option<String>,
+    /// The time to restore strong keyspaces to; by default the end of the backup.
+    pub at_ms: Option<u64>,
+    /// Only this keyspace, and no users.
+    pub keyspace: Option<String>,
+    /// The new name of that keyspace.
+    pub rename: Option<String>,
+    /// Replaces keyspaces that hold keys, and users and roles of the same names.
+    pub replace: bool,
+    /// Decrypts the backup.
+    pub keys: Option<Keys>,
+}
+
+/// A restore that has been checked and has changed nothing yet.
+pub struct Restore<'a> {
+    service: Backup,
+    observer: Observer<'a>,
+    options: &'a RestoreOptions,
+    listing: Listing,
+    reader: Reader<'a>,
+    /// Under their final names.
+    keyspaces: Vec<Keyspace>,
+    users: Bytes,
+    occupied: Vec<(String, u64)>,
+}
+
+/// The result of a restore.
+#[derive(Clone, Debug, serde::Serialize)]
+pub struct Restored {
+    /// The backup.
+    pub id: String,
+    /// The names of the restored keyspaces.
+    pub keyspaces: Vec<String>,
+    /// Whether it included users.
+    pub users: bool,
+    /// The time that strong keyspaces were restored to, in RFC 3339.
+    pub time: String,
+    /// What differs from the backup or from the request, one sentence each.
+    pub notes: Vec<String>,
+}
+
+impl<'a> Restore<'a> {
+    /// Chooses the backup and checks the target.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if no backup fits or a keyspace needs replacing, and [`Error::File`].
+    pub async fn prepare(
+        client: &Client,
+        location: &'a Location,
+        options: &'a RestoreOptions,
+        observer: Observer<'a>,
+    ) -> Result<Restore<'a>, Error> {
+        let (listing, reader) = selection::select(location, options, observer).await?;
+        let (mut keyspaces, mut users) = (reader.keyspaces().to_vec(), reader.users().clone());
+        if let Some(name) = &options.keyspace {
+            keyspaces.retain(|one| one.name == *name);
+            users.clear();
+            if let Some((keyspace, name)) = keyspaces.first_mut().zip(options.rename.clone()) {
+                (keyspace.name, keyspace.database) = (name, None);
+            }
+        }
+        let service = client.backup();
+        let catalog = service.catalog().await?;
+        for name in &catalog.staging {
+            observer(Event::Note(&leftover(name)));
+        }
+        let existing = catalog.keyspaces.into_iter();
+        let occupied: Vec<_> = existing
+            .filter_map(|one| Some((one.definition?.name, one.keys)))
+            .filter(|(name, keys)| *keys > 0 && keyspaces.iter().any(|one| one.name == *name))
+            .collect();
+        if !occupied.is_empty() && !options.replace {
+            let names: Vec<_> = occupied.iter().map(|(name, _)| name.as_str()).collect();
+            return Err(Error::Invalid(format!(
+                "these keyspaces hold keys: {}; overwrite them with --replace, or restore one \
+                 under a new name with --keyspace NAME --as NEW",
+                names.join(", ")
+            )));
+        }
+        Ok(Restore { service, observer, options, listing, reader, keyspaces, users, occupied })
+    }
+
+    /// The id of the chosen backup.
+    #[must_use]
+    pub fn id(&self) -> &str {
+        &self.listing.id
+    }
+
+    /// The keyspaces whose keys will be deleted, each with an estimate of their number.
+    #[must_use]
+    pub fn occupied(&self) -> &[(String, u64)] {
+        &self.occupied
+    }
+
+    /// Whether users and roles of the same names will be overwritten.
+    #[must_use]
+    pub fn replaces_users(&self) -> bool {
+        self.options.replace && !self.users.is_empty()
+    }
+
+    /// Loads and publishes. If that fails or `stop` completes first, the staging keyspaces are dropped.
+    ///
+    /// # Errors
+    /// After any but [`Error::OutcomeUnknown`], nothing has changed.
+    pub async fn run(&self, stop: impl Future<Output = ()>) -> Result<Restored, Error> {
+        let mut staged = BTreeMap::new();
+        let outcome = self.stage_and_publish(&mut staged, stop).await;
+        if outcome.is_err() && !staged.is_empty() {
+            let names: Vec<_> = staged.into_values().map(|one| one.staging).collect();
+            if self.service.abort_restore(names.clone()).await.is_err() {
+                names.iter().for_each(|name| (self.observer)(Event::Note(&leftover(name))));
+            }
+        }
+        let mut notes = outcome?;
+        let started_ms = self.listing.summary.as_ref().map_or(0, |summary| summary.started_ms);
+        notes.extend(self.keyspaces.iter().filter(|one| !one.is_strong()).map(|one| {
+            let (name, time) = (&one.name, format_time(started_ms));
+            format!("eventual keyspace {name} has no change feed; it is as of the dump at {time}")
+        }));
+        Ok(Restored {
+            id: self.listing.id.clone(),
+            keyspaces: self.keyspaces.iter().map(|one| one.name.clone()).collect(),
+            users: !self.users.is_empty(),
+            time: format_time(
+                self.options.at_ms.or(self.listing.complete_ms()).unwrap_or_default(),
+            ),
+            notes,
+        })
+    }
+
+    /// `staged` is keyed by the ids in the backup. Returns the cluster's notes.
+    async fn stage_and_publish(
+        &self,
+        staged: &mut BTreeMap<u32, RestoredKeyspace>,
+        stop: impl Future<Output = ()>,
+    ) -> Result<Vec<String>, Error> {
+        let mut notes = Vec::new();
+        // Not interruptible: the name of a staging keyspace is known only from the response.
+        for keyspace in &self.keyspaces {
+            let archived = if keyspace.is_strong() { self.listing.end.newest } else { 0 };
+            let (definition, newest) = (Some(keyspace.definition()), keyspace.newest.max(archived));
+            let begun =
+                self.service.begin_restore(BeginRestoreRequest { definition, newest }).await?;
+            let (name, database) = (keyspace.name.clone(), keyspace.database);
+            staged.insert(keyspace.id, RestoredKeyspace { staging: begun.staging, name, database });
+            notes.extend(begun.notes);
+        }
+        tokio::select! {
+            biased;
+            () = stop => return Err(Error::Interrupted),
+            loaded = self.load(staged) => loaded?,
+        }
+        let (keyspaces, users) = (staged.values().cloned().collect(), self.users.clone());
+        let request = CommitRestoreRequest { keyspaces, users, replace: self.options.replace };
+        notes.extend(self.service.commit_restore(request).await.map_err(|error| match error {
+            kvorum_client::Error::Invalid { .. } => Error::Cluster(error),
+            error => Error::OutcomeUnknown(error),
+        })?);
+        Ok(notes)
+    }
+
+    async fn load(&self, staged: &BTreeMap<u32, RestoredKeyspace>) -> Result<(), Error> {
+        let send = async |keyspace: u32, records: Bytes| {
+            let staging = staged.get(&keyspace).map(|one| one.staging.clone()).unwrap_or_default();
+            self.service.load(LoadRequest { staging, records }).await.map_err(Error::from)
+        };
+        for keyspace in &self.keyspaces {
+            let pages = self.reader.dump(keyspace);
+            let loads = pages.map_ok(|page| send(keyspace.id, page.batch.bytes().clone()));
+            loads.try_buffer_unordered(LOADS_AT_ONCE).try_collect::<()>().await?;
+        }
+        // One call at a time keeps the order; the node spreads each over the partitions.
+        let mut changes = pin!(self.reader.changes(self.options.at_ms));
+        let (mut merged, mut bytes) = (BTreeMap::<u32, BytesMut>::new(), 0);
+        loop {
+            let block = changes.try_next().await?;
+            if block.as_ref().is_none_or(|block| bytes + block.batch.bytes().len() > LOAD_BYTES) {
+                for (keyspace, records) in std::mem::take(&mut merged) {
+                    send(keyspace, records.freeze()).await?;
+                }
+                bytes = 0;
+            }
+            let Some(block) = block else { return Ok(()) };
+            if staged.contains_key(&block.keyspace) {
+                merged.entry(block.keyspace).or_default().extend_from_slice(block.batch.bytes());
+                bytes += block.batch.bytes().len();
+            }
+        }
+    }
+}
+
+fn leftover(name: &str) -> String {
+    format!(
+        "{name} belongs to a restore that is running or has failed; if none is running, free its \
+         space with `kvorum keyspace drop {name}`"
+    )
+}

@@ -1,0 +1,249 @@
+//! The reader against the fixtures of format 1, intact and damaged.
+//!
+//! Each fixture is a backup of a one-node cluster, taken with `--follow`. `default` held `greeting`
+//! and a hash, and the eventual keyspace `carts` one key. Then `later` was set, and then `greeting`
+//! was deleted.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use futures::TryStreamExt;
+use kvorum_core::BatchOpKind;
+use tempfile::TempDir;
+
+use crate::block::Block;
+use crate::file::{Codec, File, append_checksum};
+use crate::fuzzing::{self, KEY};
+use crate::names::Name;
+use crate::reader::Reader;
+use crate::{Error, Keys, Listing, Location, State, delete, list, verify};
+
+/// A copy of a fixture.
+struct Fixture {
+    root: TempDir,
+    location: Location,
+    id: String,
+    keys: Option<Keys>,
+}
+
+impl Fixture {
+    async fn copy(kind: &str) -> Fixture {
+        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/format-1").join(kind);
+        let (folder, root) = (files(&source).remove(0), TempDir::new().unwrap());
+        let id = name(&folder).to_owned();
+        fs::create_dir(root.path().join(&id)).unwrap();
+        for file in files(&folder) {
+            fs::copy(&file, root.path().join(&id).join(name(&file))).unwrap();
+        }
+        let location = Location::open(&format!("file://{}", root.path().display())).await.unwrap();
+        Fixture { root, location, id, keys: Keys::parse(KEY).filter(|_| kind == "encrypted") }
+    }
+
+    fn path(&self, name: Name) -> PathBuf {
+        self.root.path().join(name.path(&self.id))
+    }
+
+    fn files(&self) -> Vec<PathBuf> {
+        files(&self.root.path().join(&self.id))
+    }
+
+    async fn listing(&self) -> Listing {
+        list(&self.location).await.unwrap().remove(0)
+    }
+
+    async fn verify(&self) -> Result<(), Error> {
+        verify(&self.location, &self.listing().await, self.keys.as_ref(), &|_| ()).await
+    }
+
+    async fn assert_refused(&self, file: &Path) {
+        let error = self.verify().await.unwrap_err().to_string();
+        assert!(error.starts_with(&format!("{}/{} ", self.id, name(file))), "{file:?}: {error}");
+    }
+
+    /// Writes content with a valid checksum.
+    fn forge(&self, file: &Path, mut content: Vec<u8>) {
+        append_checksum(&format!("{}/{}", self.id, name(file)), &mut content);
+        fs::write(file, content).unwrap();
+    }
+}
+
+fn files(folder: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::from_iter(fs::read_dir(folder).unwrap().map(|one| one.unwrap().path()));
+    files.sort();
+    files
+}
+
+fn name(path: &Path) -> &str {
+    path.file_name().unwrap().to_str().unwrap()
+}
+
+fn without_checksum(file: &Path) -> Vec<u8> {
+    let bytes = fs::read(file).unwrap();
+    bytes[..bytes.len() - 32].to_vec()
+}
+
+/// The changes of keys, sorted.
+fn describe(blocks: &[Block]) -> Vec<String> {
+    let ops = blocks.iter().flat_map(|block| block.batch.ops());
+    let ops = ops.filter(|op| op.keyspace == op.keyspace.owner());
+    let mut lines = Vec::from_iter(ops.map(|op| match op.kind {
+        BatchOpKind::Put { key, header, .. } if header.value_type.is_collection() => {
+            format!("{} of type {}", key.escape_ascii(), header.value_type.0)
+        }
+        BatchOpKind::Put { key, value, .. } => {
+            format!("{}={}", key.escape_ascii(), value.escape_ascii())
+        }
+        BatchOpKind::Delete { key, .. } => format!("no {}", key.escape_ascii()),
+        other => format!("{other:?}"),
+    }));
+    lines.sort();
+    lines
+}
+
+#[tokio::test]
+async fn format_1_stays_readable() {
+    for kind in ["plain", "encrypted"] {
+        let fixture = Fixture::copy(kind).await;
+        fixture.verify().await.unwrap();
+        let (listing, keys) = (fixture.listing().await, fixture.keys.as_ref());
+        assert_eq!(listing.state, State::Complete);
+        let reader = Reader::open(&fixture.location, &listing, keys, &|_| ()).await.unwrap();
+        let mut dumps = Vec::new();
+        for keyspace in reader.keyspaces() {
+            let blocks: Vec<_> = reader.dump(keyspace).try_collect().await.unwrap();
+            dumps.push(format!(
+                "{} {} {:?}",
+                keyspace.name,
+                keyspace.is_strong(),
+                describe(&blocks)
+            ));
+        }
+        assert_eq!(
+            dumps,
+            [
+                r#"default true ["greeting=hello", "profile of type 1"]"#,
+                r#"carts false ["cart=3"]"#
+            ]
+        );
+
+        let changes = async |at| reader.changes(at).try_collect::<Vec<_>>().await.unwrap();
+        let all = changes(None).await;
+        assert_eq!(describe(&all), ["later=yes", "no greeting"]);
+        let first_ms = all[0].time_ms;
+        assert!(listing.window().unwrap().contains(&first_ms));
+        assert_eq!(describe(&changes(Some(first_ms)).await), ["later=yes"]);
+        assert_eq!(changes(Some(first_ms - 1)).await, []);
+    }
+}
+
+#[tokio::test]
+async fn a_truncated_altered_or_swapped_file_is_refused_by_name() {
+    for kind in ["plain", "encrypted"] {
+        let fixture = Fixture::copy(kind).await;
+        let files = fixture.files();
+        for (file, other) in files.iter().zip(files.iter().cycle().skip(1)) {
+            let bytes = fs::read(file).unwrap();
+            let cut = [0, 9, 40, bytes.len() - 1].map(|len| bytes[..len].to_vec());
+            let flipped = (0..bytes.len()).step_by(7).map(|at| {
+                let mut bytes = bytes.clone();
+                bytes[at] ^= 1;
+                bytes
+            });
+            for damaged in flipped.chain(cut).chain([fs::read(other).unwrap()]) {
+                fs::write(file, damaged).unwrap();
+                fixture.assert_refused(file).await;
+            }
+            fs::write(file, bytes).unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_missing_file_is_refused_by_name() {
+    let fixture = Fixture::copy("plain").await;
+    let last = fixture.path(Name::Segment(fixture.listing().await.segments - 1));
+    for file in fixture.files().iter().filter(|file| **file != last) {
+        let bytes = fs::read(file).unwrap();
+        fs::remove_file(file).unwrap();
+        fixture.assert_refused(file).await;
+        let state = fixture.listing().await.state;
+        assert_eq!(state == State::Unfinished, name(file) == "manifest");
+        assert_ne!(state, State::Complete);
+        fs::write(file, bytes).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn the_times_before_a_missing_segment_stay_covered() {
+    let fixture = Fixture::copy("plain").await;
+    let whole = fixture.listing().await;
+    fs::remove_file(fixture.path(Name::Segment(whole.segments - 2))).unwrap();
+    let (before, after) = (whole.window().unwrap(), fixture.listing().await.window().unwrap());
+    assert!(after.start() == before.start() && after.end() < before.end());
+}
+
+#[tokio::test]
+async fn a_forgery_with_a_valid_checksum_is_refused() {
+    let fixture = Fixture::copy("encrypted").await;
+    for file in fixture.files() {
+        let (bytes, mut content) = (fs::read(&file).unwrap(), without_checksum(&file));
+        *content.last_mut().unwrap() ^= 1;
+        fixture.forge(&file, content);
+        fixture.assert_refused(&file).await;
+        fs::write(file, bytes).unwrap();
+    }
+    let fixture = Fixture::copy("plain").await;
+    let chunk = fixture.path(Name::Chunk(0));
+    fixture.forge(&chunk, without_checksum(&fixture.path(Name::Chunk(1))));
+    fixture.assert_refused(&chunk).await;
+}
+
+#[tokio::test]
+async fn only_a_key_file_with_the_right_key_decrypts() {
+    let (mut fixture, other) = (Fixture::copy("encrypted").await, "ab".repeat(32));
+    for keys in [None, Keys::parse(&other)] {
+        fixture.keys = keys;
+        fixture.assert_refused(&fixture.path(Name::Manifest)).await;
+    }
+    fixture.keys = Keys::parse(&format!("\u{feff}{other}\r\n\u{feff}{KEY}\r\n"));
+    fixture.verify().await.unwrap();
+    for wrong in ["", &KEY[1..], &format!("+{}", &KEY[1..]), &"é".repeat(32)] {
+        assert!(Keys::parse(wrong).is_none(), "{wrong}");
+    }
+}
+
+#[tokio::test]
+async fn a_newer_format_and_an_oversized_body_are_refused() {
+    let fixture = Fixture::copy("plain").await;
+    let manifest = fixture.path(Name::Manifest);
+    let mut content = without_checksum(&manifest);
+    content[8] = 2;
+    fixture.forge(&manifest, content);
+    assert!(matches!(fixture.verify().await, Err(Error::Unsupported { version: 2, .. })));
+
+    let bomb = zstd::bulk::compress(&vec![0; 41 << 20], 1).unwrap();
+    let mut content = [b"KVBACKUP\x01\0\0\0\0\0", &bomb[..]].concat();
+    append_checksum("bomb", &mut content);
+    let file = File::check("bomb".to_owned(), content.into()).unwrap();
+    assert!(Codec { id: String::new(), cipher: None }.body(&file).is_err());
+}
+
+#[tokio::test]
+async fn deleting_a_backup_leaves_the_files_of_others() {
+    let fixture = Fixture::copy("plain").await;
+    let folder = fixture.root.path().join(&fixture.id);
+    for name in ["data-1", "manifest.bak", "manifest.0123abcd.tmp"] {
+        fs::write(folder.join(name), "").unwrap();
+    }
+    delete(&fixture.location, &fixture.id).await.unwrap();
+    assert_eq!(fixture.files(), ["data-1", "manifest.bak"].map(|name| folder.join(name)));
+    assert!(list(&fixture.location).await.unwrap().is_empty());
+}
+
+#[test]
+fn the_fuzz_corpus_passes() {
+    for file in files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/corpus/backup")) {
+        let input = fs::read(file).unwrap();
+        (0..=input.len()).for_each(|len| fuzzing::reader(&input[..len]));
+    }
+}

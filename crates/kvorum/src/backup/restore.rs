@@ -1,0 +1,82 @@
+//! `kvorum backup restore`.
+
+use clap::Args;
+use kvorum_backup::{Event, Location, Restore, RestoreOptions, parse_time, with_members};
+use serde_json::json;
+
+use super::progress::Progress;
+use super::{KeyFlag, stop_signal};
+use crate::cluster::change::confirm;
+use crate::exit::Exit;
+use crate::output;
+use crate::target::Target;
+
+/// Options of `kvorum backup restore`.
+#[derive(Args, Debug)]
+pub struct Options {
+    /// A directory, or s3://BUCKET/PREFIX.
+    location: String,
+    /// The backup to restore [default: the newest]
+    #[arg(long)]
+    id: Option<String>,
+    /// Restore strong keyspaces to this RFC 3339 time [default: the end of the backup]
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    at: Option<u64>,
+    /// Restore only this keyspace, and no users.
+    #[arg(long, short, value_name = "NAME")]
+    keyspace: Option<String>,
+    /// Give that keyspace a new name.
+    #[arg(long = "as", value_name = "NEW", requires = "keyspace")]
+    rename: Option<String>,
+    /// Overwrite keyspaces that hold keys, and users and roles of the same names.
+    #[arg(long)]
+    replace: bool,
+    /// Do not ask for confirmation.
+    #[arg(long, short)]
+    yes: bool,
+    #[command(flatten)]
+    key: KeyFlag,
+    #[command(flatten)]
+    target: Target,
+}
+
+/// Restores a backup.
+///
+/// # Errors
+/// What the user is told.
+pub fn run(flags: Options) -> anyhow::Result<Exit> {
+    let Options { location, id, at: at_ms, keyspace, rename, replace, yes, key, target } = flags;
+    let options = RestoreOptions { id, at_ms, keyspace, rename, replace, keys: key.read()? };
+    let (client, runtime) = target.connect()?;
+    let progress = Progress::new(target.output);
+    let observer = &|event: Event<'_>| progress.show(event);
+    let restored = runtime.block_on(async {
+        let location = Location::open(&location).await?;
+        let client = with_members(&client).await?;
+        let restore = Restore::prepare(&client, &location, &options, observer).await?;
+        if let Some(question) = question(&restore).filter(|_| !yes) {
+            // On another thread, so that the connections stay alive meanwhile.
+            tokio::task::spawn_blocking(move || confirm(&question)).await??;
+        }
+        anyhow::Ok(restore.run(stop_signal()?).await?)
+    })?;
+    progress.clear();
+    let users = if restored.users { ", and the users" } else { "" };
+    let (id, time, names) = (&restored.id, &restored.time, restored.keyspaces.join(", "));
+    let notes: String = restored.notes.iter().map(|note| format!("\nnote: {note}")).collect();
+    let text = format!("restored backup {id} as of {time}: {names}{users}{notes}");
+    output::print(target.output, &text, &json!(restored))?;
+    Ok(Exit::Ok)
+}
+
+/// `None` if the restore overwrites nothing.
+fn question(restore: &Restore<'_>) -> Option<String> {
+    let deletion =
+        |(name, keys): &(String, u64)| format!("delete all keys of {name} (about {keys})");
+    let mut effects: Vec<_> = restore.occupied().iter().map(deletion).collect();
+    if restore.replaces_users() {
+        effects.push("overwrite users and roles of the same names".to_owned());
+    }
+    let (id, effects) = (restore.id(), effects.join(", and "));
+    (!effects.is_empty()).then(|| format!("Restoring backup {id} will {effects}. Continue?"))
+}
