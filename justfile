@@ -61,6 +61,14 @@ bench-engines:
 bench-store *KEYS:
     cargo xtask bench store {{KEYS}}
 
+# Measure watch latency beside etcd, and the cost of idle watches; writes its section there.
+bench-watch *ARGS:
+    cargo xtask bench watch {{ARGS}}
+
+# Measure backup and restore of one and of ten million keys; writes its section there.
+bench-backup *KEYS:
+    cargo xtask bench backup {{KEYS}}
+
 # Run redis-server's own test suite against a cluster (needs Debian's apt, and tcl).
 redis-suite *ARGS:
     cargo xtask redis-suite {{ARGS}}

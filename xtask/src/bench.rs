@@ -5,6 +5,7 @@
 //! from redis-benchmark, for etcd from `kvorum bench`. CPU time of all server processes per
 //! operation is the steadier figure on small machines, where load and servers share the cores.
 
+pub mod backup;
 pub mod collections;
 pub mod convergence;
 pub mod digests;
@@ -22,6 +23,7 @@ pub mod regions;
 mod section;
 pub mod security;
 pub mod store;
+pub mod watch;
 mod writer;
 
 use std::fs;

@@ -14,6 +14,9 @@ cargo xtask COMMAND
   tidy            check the rules of STYLE.md; one line per violation, exit 1 if there is any
   bench [--rounds N] [--scale X]
                   measure a cluster beside redis-server and write docs/benchmarks.md
+  bench backup [KEYS …]
+                  measure backup and restore of one and ten million keys, or as many as said, and
+                  write its section there
   bench collections [--rounds N] [--scale X]
                   measure HSET, LPUSH, SADD and ZADD beside SET, and write their section there
   bench failover  kill leaders, measure how long writes stand still, and write its section there
@@ -38,6 +41,9 @@ cargo xtask COMMAND
                   measure a store with one million and one hundred million keys, or as many as said,
                   under load, and write its section there; a hundred million take 16 GB of memory and
                   30 GB of disk
+  bench watch [--rounds N] [--scale X]
+                  measure watch latency beside etcd and the cost of idle watches, and write its
+                  section there
   coverage FILE   write into docs/coverage.md how much of the product the tests reach: FILE has the
                   figures of scripts/coverage.sh
   monitoring      write the dashboard of Grafana into deploy/
@@ -57,6 +63,7 @@ fn main() -> Result<ExitCode> {
             done(std::io::stdout().write_all(USAGE.as_bytes()).map_err(Into::into))
         }
         ["tidy"] => run_tidy(),
+        ["bench", "backup", keys @ ..] => done(bench::backup::run(root()?, keys)),
         ["bench", "collections", rest @ ..] => {
             done(bench::collections::run(root()?, &bench::Options::parse(rest)?))
         }
@@ -76,6 +83,9 @@ fn main() -> Result<ExitCode> {
             done(bench::security::run(root()?, bench::Options::parse(rest)?.scale))
         }
         ["bench", "store", keys @ ..] => done(bench::store::run(root()?, keys)),
+        ["bench", "watch", rest @ ..] => {
+            done(bench::watch::run(root()?, &bench::Options::parse(rest)?))
+        }
         ["bench", rest @ ..] => done(bench::run(root()?, &bench::Options::parse(rest)?)),
         ["coverage", figures] => done(coverage::run(root()?, Path::new(figures))),
         ["monitoring"] => done(monitoring::write(root()?)),

@@ -132,6 +132,11 @@ impl Server {
         Ok(self.resp_port(node)? - 6379 + 8001)
     }
 
+    /// Where a node of the cluster speaks gRPC.
+    pub(crate) fn grpc_port(&self, node: u32) -> Result<u16> {
+        Ok(self.resp_port(node)? - 6379 + 50051)
+    }
+
     /// Kills a node of the cluster as `kill -9` does; `kvorum dev` starts it again.
     pub(crate) fn kill(&self, node: u32) -> Result<()> {
         let number = ["--node-num".to_owned(), node.to_string()];
@@ -333,7 +338,7 @@ pub(super) fn await_http(port: u16, path: &str) -> Result<()> {
 }
 
 /// Polls until the reply to a Redis command contains `wanted`.
-fn await_answer(port: u16, command: &str, wanted: &str) -> Result<()> {
+pub(super) fn await_answer(port: u16, command: &str, wanted: &str) -> Result<()> {
     await_start(port, || ask(port, command, wanted).unwrap_or(false))
 }
 

@@ -13,6 +13,7 @@ mod report;
 mod request;
 mod resp;
 mod transport;
+mod watchers;
 mod workload;
 
 use std::sync::Arc;
@@ -39,6 +40,7 @@ use recorder::Recorder;
 use report::Report;
 use request::{Command, ConnectOptions, Outcome, Protocol};
 use transport::Transport;
+use watchers::Watchers;
 use workload::{Generator, Workload};
 
 /// How many keys are loaded in one go.
@@ -53,7 +55,8 @@ const LARGEST_VALUE: u32 = kvorum_client::HARD_MAX_VALUE as u32;
 Examples:
   kvorum bench --workload put --clients 50 --pipeline 16
   kvorum bench --workload b --protocol grpc --duration 30s --output json
-  kvorum bench --workload mixed --read-share 80 --node 1")]
+  kvorum bench --workload mixed --read-share 80 --node 1
+  kvorum bench --workload put --protocol grpc --rate 1000 --keys 1000 --watchers 1000")]
 pub struct Options {
     /// Workload: writes, reads, a mix, or a YCSB core workload.
     #[arg(long, short, value_enum, default_value = "mixed", value_name = "NAME")]
@@ -79,6 +82,12 @@ pub struct Options {
     /// Operations per second of all clients together [default: as many as possible]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     rate: Option<u32>,
+    /// Number of watches, to measure the time from sending a write to its event (gRPC and etcd).
+    #[arg(long, default_value_t = 0, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=1_000_000))]
+    watchers: u32,
+    /// What each of them watches.
+    #[arg(long, value_enum, default_value = "key", value_name = "WHAT", requires = "watchers")]
+    watch: watchers::Mode,
 
     /// Value size in bytes.
     #[arg(long, default_value_t = 100, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(0..=i64::from(LARGEST_VALUE)))]
@@ -120,6 +129,10 @@ impl Options {
 
     fn protocol_name(&self) -> String {
         self.protocol.to_possible_value().map_or_else(String::new, |v| v.get_name().to_owned())
+    }
+
+    fn stamps_values(&self) -> bool {
+        self.watchers > 0 && self.watch != watchers::Mode::Idle
     }
 
     fn connect(&self, endpoints: &Destination, client: u32) -> Option<ConnectOptions> {
@@ -170,8 +183,9 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
     if options.workload.needs_keys() && !options.no_load {
         runtime.block_on(load(options, &endpoints))?;
     }
-    let (recorder, took) = measure(&runtime, options, &endpoints)?;
-    let report = Report { options, addresses: &endpoints.addresses, took, recorder: &recorder };
+    let (recorder, deliveries, took) = measure(&runtime, options, &endpoints)?;
+    let (addresses, deliveries) = (&endpoints.addresses, deliveries.all_percentiles());
+    let report = Report { options, addresses, took, recorder: &recorder, deliveries };
     match options.target.output {
         Format::Text => output::line(&report.text())?,
         Format::Json => output::json(&report.document())?,
@@ -183,6 +197,10 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
 fn check(options: &Options) -> Result<(), WrongUsage> {
     let resp_only = options.database.is_some() || options.wait_for_replica;
     let problem = match options.protocol {
+        Protocol::Resp if options.watchers > 0 => "--watchers needs --protocol grpc or etcd",
+        _ if options.stamps_values() && options.value_size < 8 => {
+            "--watchers needs a --value-size of at least 8, for a timestamp"
+        }
         Protocol::Grpc | Protocol::Etcd if resp_only => {
             "--database and --wait-for-replica need --protocol resp"
         }
@@ -248,13 +266,28 @@ async fn load_share(
     }
 }
 
-/// Lets all clients run their course and merges what they measured. Returns how long it took
-/// without the warm-up.
+/// Opens the watches, on as many connections as there are clients.
+async fn open_watches(
+    options: &Options,
+    endpoints: &Destination,
+) -> anyhow::Result<Vec<watchers::Values>> {
+    let mut shares = Vec::new();
+    for client in 0..options.clients.min(options.watchers) {
+        let connect = options.connect(endpoints, client).context("no address")?;
+        let numbers = (client..options.watchers).step_by(options.clients as usize);
+        shares.push(watchers::open(connect, options.watch, numbers));
+    }
+    Ok(futures::future::try_join_all(shares).await?.into_iter().flatten().collect())
+}
+
+/// Lets all clients run their course. Returns what they measured, what the watchers measured, and
+/// how long it took without the warm-up.
 fn measure(
     runtime: &Runtime,
     options: &Options,
     endpoints: &Destination,
-) -> anyhow::Result<(Recorder, Duration)> {
+) -> anyhow::Result<(Recorder, Recorder, Duration)> {
+    let watches = runtime.block_on(open_watches(options, endpoints))?;
     let distribution = options.distribution.unwrap_or(options.workload.distribution());
     let keys = KeyChooser::new(distribution, options.keys);
     let warm_up = if options.operations.is_some() { Duration::ZERO } else { options.warm_up };
@@ -267,8 +300,10 @@ fn measure(
         began,
         rate: options.rate,
         scheduled: AtomicU64::new(0),
+        stamps_values: options.stamps_values(),
     });
     runtime.block_on(async {
+        let watchers = Watchers::start(watches, &run_state);
         let mut tasks = JoinSet::new();
         for client in 0..options.clients {
             let connect = options.connect(endpoints, client).context("no address")?;
@@ -287,7 +322,7 @@ fn measure(
         }
         let took = began.elapsed().saturating_sub(warm_up);
         ticker.abort();
-        Ok((all, took))
+        Ok((all, watchers.finish().await?, took))
     })
 }
 

@@ -33,6 +33,14 @@ pub(super) struct Report {
     pub(super) p999_ms: f64,
 }
 
+/// The events that the watchers of a run received.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Deliveries {
+    pub(super) count: f64,
+    pub(super) p50_ms: f64,
+    pub(super) p99_ms: f64,
+}
+
 /// An invocation of `kvorum bench`.
 pub(super) struct Generator(Command);
 
@@ -75,12 +83,27 @@ impl Generator {
         self.with("workload", "get").with("operations", 1).run().map(drop)
     }
 
-    pub(super) fn run(mut self) -> Result<Report> {
+    pub(super) fn run(self) -> Result<Report> {
+        parse(&self.document()?)
+    }
+
+    /// Runs with `--watchers`.
+    pub(super) fn run_watched(self) -> Result<(Report, Deliveries)> {
+        let report = self.document()?;
+        let deliveries = Deliveries {
+            count: number(&report, "/latencies/delivery/count")?,
+            p50_ms: number(&report, "/latencies/delivery/p50_us")? / 1000.0,
+            p99_ms: number(&report, "/latencies/delivery/p99_us")? / 1000.0,
+        };
+        Ok((parse(&report)?, deliveries))
+    }
+
+    fn document(mut self) -> Result<Value> {
         let output = self.0.output().context("running kvorum bench")?;
         let [out, error] =
             [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
         ensure!(output.status.success(), "kvorum bench failed: {out}{error}");
-        parse(&serde_json::from_str(&out)?)
+        Ok(serde_json::from_str(&out)?)
     }
 }
 
@@ -91,12 +114,7 @@ fn parse(report: &Value) -> Result<Report> {
             "{count} requests failed with {code}"
         );
     }
-    let number = |path| {
-        report
-            .pointer(path)
-            .and_then(Value::as_f64)
-            .with_context(|| format!("no {path} in {report}"))
-    };
+    let number = |path| number(report, path);
     Ok(Report {
         operations: number("/operations")?,
         per_second: number("/per_second")?,
@@ -104,6 +122,10 @@ fn parse(report: &Value) -> Result<Report> {
         p99_ms: number("/latencies/all/p99_us")? / 1000.0,
         p999_ms: number("/latencies/all/p999_us")? / 1000.0,
     })
+}
+
+fn number(report: &Value, path: &str) -> Result<f64> {
+    report.pointer(path).and_then(Value::as_f64).with_context(|| format!("no {path} in {report}"))
 }
 
 #[cfg(test)]

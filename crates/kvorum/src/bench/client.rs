@@ -33,9 +33,24 @@ pub struct RunState {
     pub rate: Option<u32>,
     /// How many operations have been given a start time under that limit.
     pub scheduled: AtomicU64,
+    /// Whether values begin with the time at which they were sent, for watchers.
+    pub stamps_values: bool,
 }
 
 impl RunState {
+    /// When a stamped value was sent.
+    pub fn sent_at(&self, value: &[u8]) -> Option<Instant> {
+        self.began.checked_add(Duration::from_nanos(u64::from_be_bytes(*value.first_chunk()?)))
+    }
+
+    fn stamp(&self, value: &Bytes, sent: Instant) -> Bytes {
+        if !self.stamps_values {
+            return value.clone();
+        }
+        let nanos = u64::try_from(sent.duration_since(self.began).as_nanos()).unwrap_or(u64::MAX);
+        [&nanos.to_be_bytes(), value.get(size_of::<u64>()..).unwrap_or_default()].concat().into()
+    }
+
     fn goes_on(&self) -> bool {
         self.running.load(Ordering::Relaxed) && self.remaining.load(Ordering::Relaxed) > 0
     }
@@ -115,6 +130,7 @@ impl Batch<'_> {
     /// Runs the first request of every operation, and then the second of those that have one.
     async fn run(&mut self, transport: &mut Transport, value: &Bytes) -> anyhow::Result<()> {
         let began = Instant::now();
+        let value = &self.run_state.stamp(value, began);
         let all: Vec<usize> = (0..self.operations.len()).collect();
         let firsts = self.operations.iter().map(|operation| first_request(operation, value));
         let firsts: Vec<Command> = firsts.collect();

@@ -1,9 +1,10 @@
 //! etcd transport of the load generator, for comparisons under the same load.
 //!
-//! The messages are the subset of etcd's `rpc.proto` (`etcdserverpb.KV`) that puts and gets need.
+//! The messages are the subset of etcd's `rpc.proto` that puts, gets and watches need.
 //! A range request without `serializable` is linearizable.
 
 use bytes::Bytes;
+use futures::{StreamExt, stream};
 use tokio::task::JoinSet;
 use tonic::Status;
 use tonic::client::Grpc;
@@ -11,7 +12,8 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
-use super::request::{Command, ConnectOptions, Outcome};
+use super::request::{Command, ConnectOptions, Outcome, Watched};
+use super::watchers::Values;
 use crate::exit::Unreachable;
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -36,6 +38,40 @@ struct RangeResponse {
     /// How many keys were found.
     #[prost(int64, tag = "4")]
     count: i64,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct WatchRequest {
+    #[prost(message, optional, tag = "1")]
+    create_request: Option<WatchCreateRequest>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct WatchCreateRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    key: Bytes,
+    #[prost(bytes = "vec", tag = "2")]
+    range_end: Vec<u8>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct WatchResponse {
+    #[prost(bool, tag = "4")]
+    canceled: bool,
+    #[prost(message, repeated, tag = "11")]
+    events: Vec<Event>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct Event {
+    #[prost(message, optional, tag = "2")]
+    kv: Option<KeyValue>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct KeyValue {
+    #[prost(bytes = "bytes", tag = "5")]
+    value: Bytes,
 }
 
 /// A plain-text connection to one etcd member.
@@ -80,6 +116,36 @@ impl EtcdConnection {
             report(index, outcome);
         }
         Ok(())
+    }
+
+    /// Opens a watch on a stream of its own.
+    ///
+    /// # Errors
+    /// If it is refused.
+    pub async fn watch(&mut self, watched: Watched) -> anyhow::Result<Values> {
+        let create = match watched {
+            Watched::Key(key) => WatchCreateRequest { key, range_end: Vec::new() },
+            Watched::Prefix(key) => {
+                let mut range_end = key.to_vec();
+                if let Some(last) = range_end.last_mut() {
+                    *last += 1;
+                }
+                WatchCreateRequest { key, range_end }
+            }
+        };
+        let requests = stream::iter([WatchRequest { create_request: Some(create) }]);
+        let requests = tonic::Request::new(requests.chain(stream::pending()));
+        let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
+        self.grpc.ready().await?;
+        let responses = self.grpc.streaming(requests, path, ProstCodec::default()).await?;
+        let mut values = responses.into_inner().map(|response: Result<WatchResponse, Status>| {
+            let WatchResponse { canceled, events } = response?;
+            anyhow::ensure!(!canceled, "etcd cancelled a watch");
+            Ok(events.into_iter().filter_map(|event| Some(event.kv?.value)).collect())
+        });
+        // The first response confirms the watch.
+        values.next().await.transpose()?;
+        Ok(values.boxed())
     }
 
     async fn execute(&mut self, command: Command) -> Outcome {

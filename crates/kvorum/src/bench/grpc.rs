@@ -1,10 +1,14 @@
 //! gRPC transport of the load generator, built on `kvorum-client`.
 
-use kvorum_client::{Client, Error, Found, Operation, OperationResult, Options, PutOptions};
+use futures::StreamExt;
+use kvorum_client::{
+    Client, Error, EventKind, Found, Operation, OperationResult, Options, PutOptions, Watch,
+};
 
 use crate::exit::Failure;
 
-use super::request::{Command, ConnectOptions, Outcome};
+use super::request::{Command, ConnectOptions, Outcome, Watched};
+use super::watchers::Values;
 
 /// A client with one connection of its own.
 #[derive(Debug)]
@@ -60,6 +64,27 @@ impl GrpcConnection {
             Err(error) => (0..commands.len()).for_each(|index| report(index, failed(&error))),
         }
         Ok(())
+    }
+
+    /// Opens a watch.
+    ///
+    /// # Errors
+    /// If it is refused.
+    pub async fn watch(&self, watched: Watched) -> anyhow::Result<Values> {
+        let watch = match watched {
+            Watched::Key(key) => Watch::key(key),
+            Watched::Prefix(prefix) => Watch::prefix(prefix),
+        };
+        let watcher = self.client.watch(watch).await.map_err(Failure::from)?;
+        let values = futures::stream::try_unfold(watcher, |mut watcher| async move {
+            let events = watcher.next().await.map_err(Failure::from)?.events;
+            let values = events.into_iter().filter_map(|event| match event.kind {
+                EventKind::Put { value, .. } => value,
+                _ => None,
+            });
+            anyhow::Ok(Some((values.collect(), watcher)))
+        });
+        Ok(values.boxed())
     }
 
     async fn run_alone(&self, command: &Command) -> Outcome {

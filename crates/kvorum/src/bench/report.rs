@@ -19,6 +19,8 @@ pub struct Report<'a> {
     pub took: Duration,
     /// The figures of all clients.
     pub recorder: &'a Recorder,
+    /// The times from sending a write to its events, if watchers received any.
+    pub deliveries: Option<Percentiles>,
 }
 
 impl Report<'_> {
@@ -46,7 +48,7 @@ impl Report<'_> {
         let rows: Vec<(String, Percentiles)> = self.rows().collect();
         // With one kind of operation, the sum would say the same again.
         let shown = if rows.len() == 2 { rows.get(..1).unwrap_or(&rows) } else { &rows };
-        for (name, seen) in shown {
+        for (name, seen) in shown.iter().cloned().chain(self.delivery_row()) {
             let ms = |us: u64| format!("{}.{:03}", us / 1000, us % 1000);
             lines.push(format!(
                 "  {name:<18}{:>11}{:>11.0}{:>10}{:>10}{:>10}{:>10}{:>10}",
@@ -73,9 +75,10 @@ impl Report<'_> {
     /// The document.
     #[must_use]
     pub fn document(&self) -> Value {
-        let Report { options, addresses, took, recorder } = self;
+        let Report { options, addresses, took, recorder, .. } = self;
         let latencies: Map<String, Value> = self
             .rows()
+            .chain(self.delivery_row())
             .map(|(name, seen)| {
                 let row = json!({
                     "count": seen.count,
@@ -100,6 +103,7 @@ impl Report<'_> {
             "addresses": addresses,
             "clients": options.clients,
             "pipeline": options.pipeline,
+            "watchers": options.watchers,
             "keys": options.keys,
             "value_size": options.value_size,
             "seed": options.seed,
@@ -119,6 +123,10 @@ impl Report<'_> {
         let each =
             kinds.filter_map(|kind| Some((kind.to_string(), self.recorder.percentiles(kind)?)));
         each.chain(self.recorder.all_percentiles().map(|seen| ("all".to_owned(), seen)))
+    }
+
+    fn delivery_row(&self) -> Option<(String, Percentiles)> {
+        self.deliveries.map(|seen| ("delivery".to_owned(), seen))
     }
 
     fn per_second(&self, count: u64) -> f64 {

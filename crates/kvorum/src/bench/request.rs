@@ -28,6 +28,15 @@ pub enum Command {
     },
 }
 
+/// The keys of a watch.
+#[derive(Clone, Debug)]
+pub enum Watched {
+    /// One key.
+    Key(Bytes),
+    /// All keys with a prefix, whose last byte is below 255.
+    Prefix(Bytes),
+}
+
 /// The outcome of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {

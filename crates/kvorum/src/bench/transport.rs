@@ -2,8 +2,9 @@
 
 use super::etcd::EtcdConnection;
 use super::grpc::GrpcConnection;
-use super::request::{Command, ConnectOptions, Outcome, Protocol};
+use super::request::{Command, ConnectOptions, Outcome, Protocol, Watched};
 use super::resp::RespConnection;
+use super::watchers::Values;
 
 /// The connection of one client.
 #[derive(Debug)]
@@ -27,6 +28,18 @@ impl Transport {
             Protocol::Etcd => Transport::Etcd(EtcdConnection::connect(connect).await?),
             Protocol::Grpc => Transport::Grpc(GrpcConnection::connect(connect).await?),
         })
+    }
+
+    /// Opens a watch, which is established when this returns.
+    ///
+    /// # Errors
+    /// If it is refused, or the protocol has none.
+    pub async fn watch(&mut self, watched: Watched) -> anyhow::Result<Values> {
+        match self {
+            Transport::Resp(_) => anyhow::bail!("the Redis protocol has no watches"),
+            Transport::Etcd(connection) => connection.watch(watched).await,
+            Transport::Grpc(connection) => connection.watch(watched).await,
+        }
     }
 
     /// Runs requests together and reports each answer, with the index of its request, when it

@@ -10,6 +10,9 @@ use super::random::Random;
 /// The longest scan of workload e, as in YCSB.
 const LONGEST_SCAN: u64 = 100;
 
+/// What all keys begin with.
+pub const KEY_PREFIX: &str = "key:";
+
 /// A named mix. The letters are the core workloads of YCSB (Cooper et al., "Benchmarking Cloud
 /// Serving Systems with YCSB", 2010).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -160,7 +163,7 @@ impl Generator {
 /// The key with a number.
 #[must_use]
 pub fn key(number: u64) -> Bytes {
-    format!("key:{number:012}").into()
+    format!("{KEY_PREFIX}{number:012}").into()
 }
 
 /// A value: printable and not compressible to nothing.
