@@ -3,6 +3,7 @@
 //! Each pass observes Kubernetes and kvorum (`state`), creates missing objects (`provision`),
 //! decides on at most one change (`step`), makes it (`execute`) and reports it (`status`).
 
+mod backup;
 mod credentials;
 mod execute;
 mod gateways;
@@ -59,11 +60,11 @@ pub async fn reconcile(cached: Arc<KvorumCluster>, context: Arc<Context>) -> Res
         credentials::provision(&objects, &manifests, &state).await?;
         pod::validate(&resource.spec)?;
         provision::provision(&objects, &manifests, &state).await?;
-        let (expanded, progress) = advance(&objects, &manifests, &mut state, client.as_ref()).await;
+        let (maintained, progress) = advance(&objects, &manifests, &mut state, client.as_ref()).await;
         if let Ok(Progress { reason, message, acted: true }) = &progress {
             context.event(&resource, EventType::Normal, reason, message).await;
         }
-        expanded.and(progress)
+        maintained.and(progress)
     }
     .await;
 
@@ -79,8 +80,8 @@ pub async fn reconcile(cached: Arc<KvorumCluster>, context: Arc<Context>) -> Res
     }))
 }
 
-/// Expands the volumes and takes the next step. Neither holds up the other: a larger volume may be
-/// what a refused drain needs.
+/// Expands the volumes, schedules the backups and takes the next step. None holds up another: a
+/// larger volume may be what a refused drain needs.
 async fn advance(
     objects: &Objects,
     manifests: &Manifests<'_>,
@@ -88,6 +89,7 @@ async fn advance(
     client: Option<&Client>,
 ) -> (Result<()>, Result<Progress>) {
     let expanded = provision::expand_volumes(objects, manifests, state).await;
+    let scheduled = backup::provision(objects, manifests, state).await;
     let progress = async {
         let mut step = step::next(manifests.spec(), state);
         while let Some((node, why)) = execute::refusal(state, client, &step).await? {
@@ -96,7 +98,7 @@ async fn advance(
         }
         execute::execute(objects, manifests, state, client, step).await
     };
-    (expanded, progress.await)
+    (expanded.and(scheduled), progress.await)
 }
 
 /// Deletes what has no owner reference, and so would outlive the resource.

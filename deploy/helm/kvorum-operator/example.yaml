@@ -14,6 +14,10 @@ spec:
     limits: { memory: 2Gi }
   # Sharded, so that new nodes take load.
   partitions: 16
+  # backup:
+  #   schedule: "0 3 * * *"
+  #   s3: { url: "s3://backups/kv", secretName: kv-s3 }
+  #   keep: 7
 ---
 apiVersion: kvorum.io/v1alpha1
 kind: KvorumKeyspace

@@ -39,13 +39,15 @@ def now() -> str:
 
 
 class PodRunner(threading.Thread):
-    """The life of one pod with one container."""
+    """The life of one pod with one container, after init containers of the same image."""
 
     def __init__(self, api: ControlPlane, pod: Object, number: int, images: dict[str, Image]) -> None:
         super().__init__(daemon=True, name=pod["metadata"]["name"])
         self.api = api
         self.spec = pod["spec"]
-        [self.container] = self.spec["containers"]
+        [last] = self.spec["containers"]
+        self.later: list[Object] = [*self.spec.get("initContainers", []), last]
+        self.container = self.later.pop(0)
         self.image = images.get(self.container["image"])
         self.uid = pod["metadata"]["uid"]
         self.namespace = pod["metadata"]["namespace"]
@@ -77,8 +79,11 @@ class PodRunner(threading.Thread):
                 continue
             self.supervise(process)
             ended = {"terminated": {"exitCode": process.returncode, "message": self.log.read_text()[-2048:]}}
-            if process.returncode == 0 and self.spec["restartPolicy"] == "OnFailure":
-                self.report("Succeeded", ended)
+            policy = self.spec["restartPolicy"]
+            if process.returncode == 0 and self.later:
+                self.container = self.later.pop(0)
+            elif policy == "Never" or (process.returncode == 0 and policy == "OnFailure"):
+                self.report("Failed" if process.returncode else "Succeeded", ended)
                 self.deleted.wait()
             else:
                 self.last_state = ended
@@ -135,7 +140,7 @@ class PodRunner(threading.Thread):
     def report(self, phase: str, state: Object, ready: bool = False) -> None:
         if ready != self.ready:
             self.ready, self.changed = ready, now()
-        names = {key: self.container[key] for key in ["name", "image"]}
+        names = {key: self.spec["containers"][0][key] for key in ["name", "image"]}
         container = {**names, "imageID": "", "restartCount": 0, "ready": ready, "state": state}
         status = {
             "phase": phase,
@@ -207,6 +212,8 @@ class PodRunner(threading.Thread):
                 if not secret:
                     raise CannotStart("ContainerCreating")
                 files = {name: base64.b64decode(text) for name, text in secret["data"].items()}
+                if items := volume["secret"].get("items"):
+                    files = {item["path"]: files[item["key"]] for item in items}
                 self.write(directory, files, volume["secret"]["defaultMode"])
             elif "projected" in volume and not directory.exists():
                 path = f"{self.prefix}/serviceaccounts/{self.spec['serviceAccountName']}/token"

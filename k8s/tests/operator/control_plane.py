@@ -19,7 +19,7 @@ HOST = "10.77.0.1"
 PORT = 6443
 CONTROLLERS = (
     "statefulset,deployment,replicaset,serviceaccount,disruption,endpointslice,garbagecollector,"
-    "persistentvolume-binder,pvc-protection,horizontalpodautoscaling"
+    "persistentvolume-binder,pvc-protection,horizontalpodautoscaling,cronjob,job"
 )
 
 

@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import json
 import os
 import subprocess
 import sys
@@ -390,6 +391,43 @@ def certificates():
     assert uids() == before
 
 
+def backups():
+    """a schedule takes encrypted backups, prunes them, and goes with its field"""
+    before, batch = uids(), "/apis/batch/v1/namespaces/kv"
+    backup = {"schedule": "0 0 29 2 *", "claimName": "archive", "keySecretName": "key", "keep": 2}
+    rejected("exactly one", lambda: change(backup={"schedule": "@daily"}))
+    rejected("s3.url", lambda: change(backup={"schedule": "@daily", "s3": {"url": "/a", "secretName": "s"}}))
+    rejected("keep", lambda: change(backup=backup | {"keep": 0}))
+    change(backup=backup | {"schedule": "often"})
+    expect("SpecValid", "InvalidSpec", "claim archive")
+    claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    api.request("POST", f"{CORE}/persistentvolumeclaims", {"metadata": {"name": "archive"}, "spec": claim})
+    expect("SpecValid", "InvalidSpec", "Secret key")
+    key = api.scratch / "backup.key"
+    key.write_text(run(new, "key", "new"))
+    kubectl = [tool("kubectl"), "--namespace=kv"]
+    run(*kubectl, "create", "secret", "generic", "key", f"--from-file={key}")
+    expect("SpecValid", "InvalidSpec", "spec.schedule")
+    change(backup=backup)
+    stable()
+    for name in ["first", "second"]:
+        run(*kubectl, "create", "job", name, "--from=cronjob/kv-backup")
+        run(*kubectl, "wait", "job", name, "--for=condition=Complete", "--timeout=2m")
+    change(backup={"schedule": "* * * * *"})
+    until("a scheduled run", lambda: sum("succeeded" in job["status"] for job in api.items(f"{batch}/jobs")) >= 3)
+    change(backup={"suspend": True})
+    until("it is suspended", lambda: api.get(f"{batch}/cronjobs/kv-backup")["spec"]["suspend"])
+    until("no run is active", lambda: not api.get(f"{batch}/cronjobs/kv-backup")["status"].get("active"))
+    change(backup=None)
+    until("the jobs are gone", lambda: not api.items(f"{batch}/cronjobs") and not api.items(f"{batch}/jobs"))
+    location = machines.volume(api.get(f"{CORE}/persistentvolumeclaims/archive")["spec"]["volumeName"]) / "kv"
+    kept = json.loads(run(new, "backup", "list", location, "--output=json"))["backups"]
+    assert [(one["state"], one["encrypted"], one["keys"] > 0) for one in kept] == [("complete", True, True)] * 2, kept
+    run(new, "backup", "verify", location, f"--key-file={key}")
+    api.request("DELETE", f"{CORE}/persistentvolumeclaims/archive")
+    assert uids() == before
+
+
 def regions():
     """Labels the machines, and checks that nodes and gateways take their regions."""
     change(image="kvorum:new", gateways={"replicas": 1})
@@ -509,7 +547,8 @@ def footprint():
     assert 0 < peak < MEMORY_LIMIT_MIB
 
 
-SCENARIOS = [invalid, scaling, autoscaling, rebalancing, upgrade, volumes, certificates, keyspace, single, handover]
+SCENARIOS = [invalid, scaling, autoscaling, rebalancing, upgrade, volumes, certificates, backups]
+SCENARIOS += [keyspace, single, handover]
 
 if __name__ == "__main__":
     begin = time.monotonic()

@@ -138,7 +138,8 @@ fn file<'a>(files: &'a Files, key: &str) -> &'a str {
     files.get(key).map_or("", String::as_str)
 }
 
-async fn require(objects: &Objects, name: &str, keys: &[&str]) -> Result<Files> {
+/// The content of a Secret that must have these keys.
+pub async fn require(objects: &Objects, name: &str, keys: &[&str]) -> Result<Files> {
     let files = objects.secret(name).await?;
     let files = files.ok_or_else(|| Error::Invalid(format!("Secret {name} does not exist")))?;
     match keys.iter().find(|key| !files.contains_key(**key)) {

@@ -9,13 +9,13 @@ use k8s_openapi::ByteString;
 use kube::Resource;
 use serde_json::{Value, json};
 
-use super::pod::{Pods, merged};
+use super::pod::{Pods, SecretKey, merged};
 use super::state::{Location, Node, State};
 use crate::names::{
     CLASS, CLUSTER, COMPONENT, INITIAL_NODES, NODE, Names, REVISION, SIZE, STALE_POD, ZONE,
 };
 use crate::objects::{MANAGER, hash};
-use crate::resources::cluster::{Gateways, KvorumCluster, Spec};
+use crate::resources::cluster::{Backup, Gateways, KvorumCluster, Spec};
 
 const CLIENT_PORTS: [(&str, u16); 3] = [("redis", 6379), ("grpc", 50051), ("http", 8001)];
 
@@ -170,6 +170,30 @@ impl<'a> Manifests<'a> {
             self.owned(&self.names.gateways(region), &labels),
             json!({"spec": spec}),
         )
+    }
+
+    /// The CronJob of the backups.
+    pub fn backup_cron_job(
+        &self,
+        backup: &Backup,
+        key: Option<&SecretKey>,
+        state: &State,
+    ) -> Value {
+        let labels = self.selector("backup");
+        let job = json!({
+            "backoffLimit": 2,
+            "activeDeadlineSeconds": backup.timeout_seconds,
+            "template": self.template(&labels, self.pods.backup(backup, key, &self.seeds(state, 0))),
+        });
+        let spec = json!({
+            "schedule": backup.schedule,
+            "timeZone": backup.time_zone,
+            "suspend": backup.suspend,
+            "concurrencyPolicy": "Forbid",
+            "jobTemplate": {"metadata": {"labels": with_standard_labels(&labels)}, "spec": job},
+        });
+        let metadata = self.owned(&self.names.of("backup"), &labels);
+        object("batch/v1", "CronJob", metadata, json!({"spec": spec}))
     }
 
     /// A Secret that outlives the resource.

@@ -1,4 +1,4 @@
-//! The pod specs of nodes, gateways and the check.
+//! The pod specs of nodes, gateways, backups and the check.
 
 use std::collections::BTreeMap;
 
@@ -6,8 +6,10 @@ use serde_json::{Value, json};
 
 use crate::error::{Error, Result};
 use crate::names::{Names, TOPOLOGY_REGION, TOPOLOGY_ZONE};
-use crate::resources::cluster::{Gateways, Resources, Spec};
+use crate::resources::cluster::{Backup, Gateways, Resources, Spec};
 
+/// Where nodes mount the shared secrets.
+pub const SECRETS: &str = "/etc/kvorum/secrets";
 /// Settings that the operator gives every pod.
 const FIXED: [(&str, &str); 9] = [
     ("bind", "0.0.0.0"),
@@ -42,6 +44,14 @@ pub fn validate(spec: &Spec) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// One entry of a Secret.
+pub struct SecretKey {
+    /// The Secret's name.
+    pub secret: String,
+    /// The entry's key.
+    pub key: String,
 }
 
 /// Renders the pod specs of one cluster.
@@ -103,6 +113,49 @@ impl Pods<'_> {
         )
     }
 
+    /// Creates a backup and then prunes. The image has no shell, so these are two containers.
+    pub fn backup(&self, backup: &Backup, key: Option<&SecretKey>, endpoints: &str) -> Value {
+        let tls = FIXED.into_iter().filter(|(name, _)| name.starts_with("tls_"));
+        let settings = tls.chain([("endpoint", endpoints)]);
+        let mut env: Vec<_> = settings.map(|(name, value)| variable(name, value)).collect();
+        let mut volumes = vec![secret_volume("tls", &self.names.certificate("admin"), None)];
+        let mut mounts =
+            vec![json!({"name": "tls", "mountPath": "/etc/kvorum/tls", "readOnly": true})];
+        if let Some(SecretKey { secret, key }) = key {
+            env.push(variable("backup_key_file", &format!("{SECRETS}/{key}")));
+            volumes.push(secret_volume("key", secret, Some(key)));
+            mounts.push(json!({"name": "key", "mountPath": SECRETS, "readOnly": true}));
+        }
+        if let Some(claim) = &backup.claim_name {
+            volumes.push(json!({"name": "backups", "persistentVolumeClaim": {"claimName": claim}}));
+            mounts.push(json!({"name": "backups", "mountPath": "/backups"}));
+        }
+        let s3 = backup.s3.as_ref();
+        let directory = || format!("/backups/{}", self.names.cluster);
+        let location = s3.map_or_else(directory, |s3| escaped(&s3.url));
+        let credentials =
+            Vec::from_iter(s3.map(|s3| json!({"secretRef": {"name": s3.secret_name}})));
+        let command = |verb: &str, flags: &[&str]| {
+            json!({
+                "name": verb,
+                "image": self.spec.image,
+                "args": ([&["backup", verb, location.as_str()], flags].concat()),
+                "env": env,
+                "envFrom": credentials,
+                "resources": backup.resources,
+                "terminationMessagePolicy": "FallbackToLogsOnError",
+                "securityContext": restricted(),
+                "volumeMounts": mounts,
+            })
+        };
+        let mut steps = vec![command("create", &[])];
+        steps.extend(
+            backup.keep.map(|keep| command("prune", &["--keep", &keep.to_string(), "--yes"])),
+        );
+        let pod = self.pod_with(steps.pop().unwrap_or_default(), &volumes, None);
+        merged(pod, json!({"initContainers": steps, "restartPolicy": "Never"}))
+    }
+
     fn identity(&self, id: u32) -> [Value; 2] {
         [variable("node_num", &id.to_string()), variable("advertise_host", &self.names.host(id))]
     }
@@ -120,15 +173,11 @@ impl Pods<'_> {
             "env": env.chain(own.iter().cloned()).collect::<Vec<_>>(),
             "envFrom": [{"configMapRef": config}],
             "terminationMessagePolicy": "FallbackToLogsOnError",
-            "securityContext": {
-                "allowPrivilegeEscalation": false,
-                "readOnlyRootFilesystem": true,
-                "capabilities": {"drop": ["ALL"]},
-            },
+            "securityContext": restricted(),
             "volumeMounts": [
                 {"name": "data", "mountPath": "/data"},
                 {"name": "tls", "mountPath": "/etc/kvorum/tls", "readOnly": true},
-                {"name": "secrets", "mountPath": "/etc/kvorum/secrets", "readOnly": true},
+                {"name": "secrets", "mountPath": SECRETS, "readOnly": true},
             ],
         })
     }
@@ -140,17 +189,21 @@ impl Pods<'_> {
         data: Value,
         pin: Option<(&str, &str)>,
     ) -> Value {
-        let secret = |volume, name: &str| json!({"name": volume, "secret": {"secretName": name, "defaultMode": 0o440}});
+        let volumes = [
+            merged(data, json!({"name": "data"})),
+            secret_volume("tls", &self.names.certificate(holder), None),
+            secret_volume("secrets", &self.secret, None),
+        ];
+        self.pod_with(container, &volumes, pin)
+    }
+
+    fn pod_with(&self, container: Value, volumes: &[Value], pin: Option<(&str, &str)>) -> Value {
         let mut selector = self.spec.node_selector.clone();
         selector.extend(pin.map(|(label, value)| (label.to_owned(), value.to_owned())));
         let pull_secrets = self.spec.image_pull_secrets.iter().map(|name| json!({"name": name}));
         json!({
             "containers": Value::Array(vec![container]),
-            "volumes": [
-                merged(data, json!({"name": "data"})),
-                secret("tls", &self.names.certificate(holder)),
-                secret("secrets", &self.secret),
-            ],
+            "volumes": volumes,
             "nodeSelector": selector,
             "tolerations": self.spec.tolerations,
             "imagePullSecrets": pull_secrets.collect::<Vec<_>>(),
@@ -219,7 +272,27 @@ fn spread(peers: &Value) -> Value {
     json!({"topologySpreadConstraints": constraints})
 }
 
-/// Kubernetes expands `$(NAME)` and `$$` in values.
+/// A Secret as a volume, whole or only one key.
+fn secret_volume(volume: &str, name: &str, only: Option<&str>) -> Value {
+    let items = only.map(|key| json!({"items": [{"key": key, "path": key}]}));
+    let secret =
+        merged(json!({"secretName": name, "defaultMode": 0o440}), items.unwrap_or_default());
+    json!({"name": volume, "secret": secret})
+}
+
+fn restricted() -> Value {
+    json!({
+        "allowPrivilegeEscalation": false,
+        "readOnlyRootFilesystem": true,
+        "capabilities": {"drop": ["ALL"]},
+    })
+}
+
 fn variable(setting: &str, value: &str) -> Value {
-    json!({"name": format!("KVORUM_{}", setting.to_ascii_uppercase()), "value": value.replace('$', "$$")})
+    json!({"name": format!("KVORUM_{}", setting.to_ascii_uppercase()), "value": escaped(value)})
+}
+
+/// Kubernetes expands `$(NAME)` and `$$` in values and arguments.
+fn escaped(text: &str) -> String {
+    text.replace('$', "$$")
 }

@@ -35,6 +35,14 @@ impl Mock {
                 }
                 let (code, answer) = if path.ends_with("eviction") {
                     (429, json!({"status": "Failure", "code": 429}))
+                } else if path.ends_with("/missing") {
+                    (404, json!({"status": "Failure", "reason": "NotFound", "code": 404}))
+                } else if path.starts_with("secrets/") {
+                    let keys = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "master.key"];
+                    (
+                        200,
+                        json!({"metadata": {}, "data": Value::from_iter(keys.map(|key| (key, "")))}),
+                    )
                 } else {
                     (200, json!({"metadata": {"labels": {CLUSTER: "kv"}}, "items": []}))
                 };
@@ -53,6 +61,15 @@ impl Mock {
 
     async fn execute(&self, state: &State, step: Step) -> Progress {
         execute::execute(&self.objects, &self.manifests(), state, None, step).await.unwrap()
+    }
+
+    /// Applies a `spec.backup` with a schedule, and returns the CronJob's spec.
+    async fn schedule(&mut self, backup: Value) -> Result<Value> {
+        let backup = pod::merged(json!({"schedule": "@daily"}), backup);
+        self.resource.spec.backup = Some(serde_json::from_value(backup).unwrap());
+        self.clear();
+        backup::provision(&self.objects, &self.manifests(), &healthy(2)).await?;
+        Ok(self.sent("PATCH cronjobs/kv-backup").unwrap()["spec"].take())
     }
 
     /// The body of a write since the last `clear`.
@@ -139,5 +156,60 @@ async fn a_node_leaves_a_zone_that_the_spec_dropped_before_it_gets_a_claim() {
         let claim = mock.sent("PATCH persistentvolumeclaims/data-kv-1");
         assert_eq!(claim.is_some(), expected.contains("claims"));
         mock.clear();
+    }
+}
+
+#[tokio::test]
+async fn a_backup_prunes_only_after_it_is_created_and_restarts_no_node() {
+    let mut mock = Mock::new();
+    let revision = mock.manifests().revision().to_owned();
+    let s3 = json!({"url": "s3://bucket/$(a)", "secretName": "s3"});
+    let cron = mock.schedule(json!({"s3": s3, "keep": 7})).await.unwrap();
+    assert_eq!(cron["concurrencyPolicy"], "Forbid");
+    let pod = &cron["jobTemplate"]["spec"]["template"]["spec"];
+    let (create, prune) = (&pod["initContainers"][0], &pod["containers"][0]);
+    assert_eq!(create["args"], json!(["backup", "create", "s3://bucket/$$(a)"]));
+    assert_eq!(
+        prune["args"],
+        json!(["backup", "prune", "s3://bucket/$$(a)", "--keep", "7", "--yes"])
+    );
+    assert_eq!(prune["envFrom"], json!([{"secretRef": {"name": "s3"}}]));
+    assert_eq!(mock.manifests().revision(), revision);
+
+    mock.resource.spec.backup = None;
+    backup::provision(&mock.objects, &mock.manifests(), &healthy(2)).await.unwrap();
+    assert!(mock.sent("DELETE cronjobs/kv-backup").is_some());
+}
+
+#[tokio::test]
+async fn the_backup_of_an_encrypted_cluster_mounts_only_the_master_key() {
+    let mut mock = Mock::new();
+    let file = "/etc/kvorum/secrets/master.key";
+    mock.resource.spec.settings.insert("master_key_file".into(), file.into());
+    let cron = mock.schedule(json!({"claimName": "archive"})).await.unwrap();
+    let pod = &cron["jobTemplate"]["spec"]["template"]["spec"];
+    let (create, key) = (&pod["containers"][0], &pod["volumes"][1]["secret"]);
+    assert_eq!(create["args"], json!(["backup", "create", "/backups/kv"]));
+    assert!(create["env"].as_array().unwrap().iter().any(|variable| variable["value"] == file));
+    assert_eq!(key["secretName"], "kv-secrets");
+    assert_eq!(key["items"], json!([{"key": "master.key", "path": "master.key"}]));
+}
+
+#[tokio::test]
+async fn an_invalid_backup_is_reported_and_holds_up_no_repair() {
+    let (mut mock, mut state) = (Mock::new(), healthy(3));
+    mock.resource.spec.settings.insert("master_key_command".into(), "vault".into());
+    node(&mut state, 1).volume = Volume::Lost;
+    for (backup, expected) in [
+        (json!({"s3": {"url": "s3://b", "secretName": "missing"}}), "Secret missing does not"),
+        (json!({"claimName": "missing"}), "claim missing does not exist"),
+        (json!({"claimName": "archive"}), "set keySecretName"),
+        (json!({"claimName": "archive", "keySecretName": "other"}), "has no key backup.key"),
+    ] {
+        let error = mock.schedule(backup).await.unwrap_err();
+        assert!(error.reason() == "InvalidSpec" && error.to_string().contains(expected), "{error}");
+        assert!(advance(&mock.objects, &mock.manifests(), &mut state, None).await.0.is_err());
+        assert!(mock.sent("DELETE persistentvolumeclaims/data-kv-1").is_some());
+        assert_eq!(mock.sent("PATCH cronjobs/kv-backup"), None);
     }
 }

@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 use super::DeletionPolicy;
 use super::condition::Conditions;
 
+const OBJECT_NAME: &str = r"^[a-z0-9]([-.a-z0-9]{0,251}[a-z0-9])?$";
+
 /// The desired state of a cluster.
 #[derive(Clone, Debug, CustomResource, Serialize, Deserialize, JsonSchema)]
 #[kube(
@@ -76,6 +78,8 @@ pub struct Spec {
     pub security: Security,
     /// Stateless gateways; none if absent.
     pub gateways: Option<Gateways>,
+    /// Scheduled backups; none if absent.
+    pub backup: Option<Backup>,
     /// Whether to raise the feature level after an upgrade, which rules out a rollback.
     #[serde(default)]
     pub feature_level: FeatureLevel,
@@ -143,6 +147,54 @@ pub struct Gateways {
     /// CPU and memory of each gateway.
     #[serde(default)]
     pub resources: Resources,
+}
+
+/// Scheduled backups, to S3 or to a volume.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[schemars(extend("x-kubernetes-validations" = [{
+    "rule": "has(self.s3) != has(self.claimName)",
+    "message": "set exactly one of s3 and claimName",
+}]))]
+pub struct Backup {
+    /// The schedule in cron format, such as `0 3 * * *`.
+    pub schedule: String,
+    /// The time zone of the schedule.
+    #[serde(default = "utc")]
+    pub time_zone: String,
+    /// A location in S3.
+    pub s3: Option<S3>,
+    /// An existing PersistentVolumeClaim. The backups are in the directory named after the cluster.
+    #[schemars(regex(pattern = OBJECT_NAME))]
+    pub claim_name: Option<String>,
+    /// A Secret whose `backup.key` encrypts the backups. By default, the master key does, if any.
+    #[schemars(regex(pattern = OBJECT_NAME))]
+    pub key_secret_name: Option<String>,
+    /// The number of newest backups to keep; all if unset.
+    #[schemars(range(min = 1, max = 1_000_000))]
+    pub keep: Option<u32>,
+    /// Starts no further runs.
+    #[serde(default)]
+    pub suspend: bool,
+    /// Fails a run that takes longer, so that a stuck one does not block all later ones.
+    #[serde(default = "six_hours")]
+    #[schemars(range(min = 1, max = 2_000_000_000))]
+    pub timeout_seconds: u32,
+    /// CPU and memory of a run.
+    #[serde(default)]
+    pub resources: Resources,
+}
+
+/// A location in S3, or in a compatible store.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct S3 {
+    /// `s3://BUCKET/PREFIX`.
+    #[schemars(regex(pattern = r"^s3://[^/\s]+(/\S*)?$"))]
+    pub url: String,
+    /// A Secret with `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and other `AWS_` variables.
+    #[schemars(regex(pattern = OBJECT_NAME))]
+    pub secret_name: String,
 }
 
 /// The handling of the feature level.
@@ -223,4 +275,12 @@ pub struct Status {
 
 const fn three() -> u32 {
     3
+}
+
+const fn six_hours() -> u32 {
+    6 * 3600
+}
+
+fn utc() -> String {
+    "Etc/UTC".to_owned()
 }
