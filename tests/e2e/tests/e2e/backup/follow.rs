@@ -1,0 +1,127 @@
+//! Continuous archiving and point-in-time restore.
+
+use std::fs;
+
+use kvorum_e2e::resp::Answer;
+use kvorum_e2e::{Cluster, Plan, until};
+use rustix::process::Signal;
+
+use super::{Location, bulk, fill, say};
+
+/// Waits until the newest backup covers every write so far, and returns a time after them.
+fn await_archived(location: &Location, cluster: &Cluster) -> String {
+    let mut ends = Vec::new();
+    // The second poll from now begins after the writes.
+    until("the archive advances", || {
+        say(cluster, "INCR ticks");
+        ends.extend(location.list().last()?["restorable_to"].as_str().map(str::to_owned));
+        ends.dedup();
+        ends.get(2).cloned()
+    })
+}
+
+#[test]
+fn a_restore_to_an_earlier_time_undoes_a_flush_after_a_split() {
+    let cluster = Cluster::start();
+    let location = Location::directory(&cluster).at(&cluster);
+    say(&cluster, "RPUSH list a b");
+    let follower = location.start("create --follow");
+    location.await_states(&["following"]);
+    fill(&cluster, 100);
+    cluster.cli(1, &["keyspace", "split", "default", "--partitions", "4", "--yes", "--timeout=3m"]);
+    fill(&cluster, 200);
+    for line in ["RPUSH list c", "LPOP list", "DEL filler:0"] {
+        say(&cluster, line);
+    }
+    let before = await_archived(&location, &cluster);
+    say(&cluster, "FLUSHDB");
+    say(&cluster, "SET after flush");
+    follower.process.signal(Signal::TERM);
+    follower.finish(0);
+    assert_eq!(location.states(), ["complete"]);
+
+    let undo = format!("restore --replace --yes --at {before}");
+    location.run(&undo, 0);
+    assert_eq!(say(&cluster, "DBSIZE"), Answer::Integer(201));
+    assert_eq!(say(&cluster, "LRANGE list 0 -1"), Answer::Array(vec![bulk("b"), bulk("c")]));
+    location.run("restore --replace --yes", 0);
+    assert_eq!(say(&cluster, "KEYS *"), Answer::Array(vec![bulk("after")]));
+
+    location.fails("restore --at 2999-01-01T00:00:00+01:00", 1, " covers 2");
+    fs::remove_file(location.newest().join("changes-00000002")).unwrap();
+    location.fails("restore --replace --yes", 1, "/changes-00000002 is missing");
+    location.fails(&undo, 1, "/changes-00000002 is missing");
+}
+
+#[test]
+fn a_follower_outlasts_a_restart_and_starts_over_when_the_keyspaces_change() {
+    let mut cluster = Plan::nodes(1).start();
+    let location = Location::directory(&cluster).at(&cluster);
+    let follower = location.start("create --follow");
+    location.await_states(&["following"]);
+    cluster.kill_all();
+    cluster.start_all();
+    cluster.cli(1, &["keyspace", "create", "orders"]);
+    location.await_states(&["complete", "following"]);
+    await_archived(&location, &cluster);
+    let listed = location.list();
+    assert!(listed[0]["restorable_to"].as_str() >= listed[1]["restorable_from"].as_str());
+
+    cluster.cli(1, &["put", "order", "1", "--keyspace", "orders"]);
+    await_archived(&location, &cluster);
+    cluster.cli(1, &["keyspace", "drop", "orders", "--yes"]);
+    location.await_states(&["complete", "complete", "following"]);
+    follower.process.signal(Signal::INT);
+    follower.finish(0);
+    location.run("restore --keyspace orders", 0);
+    assert_eq!(cluster.cli(1, &["get", "order", "--keyspace", "orders"]).trim(), "1");
+}
+
+#[test]
+fn a_follower_starts_a_new_backup_at_its_interval() {
+    let cluster = Plan::nodes(1).start();
+    let location = Location::directory(&cluster).at(&cluster);
+    let follower = location.start("create --follow --full-every 1s");
+    until("a third backup begins", || (location.list().len() >= 3).then_some(()));
+    follower.process.signal(Signal::TERM);
+    follower.finish(0);
+    location.run("verify", 0);
+}
+
+#[test]
+fn a_follower_that_falls_behind_the_history_starts_a_new_backup() {
+    let cluster = Plan::nodes(1).with("watch_history", "1KiB").start();
+    let location = Location::directory(&cluster).at(&cluster);
+    let follower = location.start("create --follow");
+    location.await_states(&["following"]);
+    follower.process.signal(Signal::STOP);
+    let began = std::time::Instant::now();
+    until("the history outgrows its grace period", || {
+        fill(&cluster, 10);
+        (began.elapsed().as_secs() >= 8).then_some(())
+    });
+    follower.process.signal(Signal::CONT);
+    location.await_states(&["complete", "following"]);
+    follower.process.signal(Signal::TERM);
+    assert!(follower.finish(0).contains("has a gap"));
+}
+
+#[test]
+fn a_follower_does_not_archive_a_cluster_that_was_rebuilt_at_the_same_address() {
+    let mut cluster = Plan::nodes(1).start();
+    let location = Location::directory(&cluster).at(&cluster);
+    say(&cluster, "SET key old");
+    let follower = location.start("create --follow");
+    location.await_states(&["following"]);
+    follower.process.signal(Signal::STOP);
+    cluster.kill_all();
+    cluster.node(1).wipe();
+    cluster.start_all();
+    say(&cluster, "SET key new");
+    // Raises the feature level and waits for the cluster id.
+    Location { name: format!("{}-new", location.name), ..location.clone() }.run("create", 0);
+    follower.process.signal(Signal::CONT);
+    assert!(follower.finish(1).contains("was replaced by cluster"));
+    location.run("restore --replace --yes", 0);
+    assert_eq!(say(&cluster, "GET key"), bulk("old"));
+}
