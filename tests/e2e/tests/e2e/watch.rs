@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use tokio::runtime::{Builder, Runtime};
 
 /// A watch of the Rust client whose calls block.
-struct Watching {
+pub struct Watching {
     watcher: Watcher,
     runtime: Runtime,
 }
@@ -28,7 +28,7 @@ impl Watching {
         Ok(Watching { watcher, runtime })
     }
 
-    fn at(node: &Node, watch: Watch) -> Watching {
+    pub fn at(node: &Node, watch: Watch) -> Watching {
         Watching::open(options([node]), watch).unwrap()
     }
 
@@ -44,7 +44,7 @@ impl Watching {
         })
     }
 
-    fn lines(&mut self) -> Vec<String> {
+    pub fn lines(&mut self) -> Vec<String> {
         self.events().iter().map(line).collect()
     }
 
@@ -275,6 +275,28 @@ fn a_slow_watcher_delays_nobody_and_catches_up() {
     transaction.extend(b"abcdefghijklmnopqr".chunks(1).flat_map(|key| [key, &value]));
     assert!(node.resp().call(&transaction).unwrap().is_ok());
     assert_eq!((slow.events().len(), fast.events().len()), (18, 18));
+}
+
+#[test]
+fn more_watches_than_a_connection_has_streams_leave_room_for_requests() {
+    let cluster = Plan::nodes(1).start();
+    Runtime::new().unwrap().block_on(async {
+        let client = Client::new(options(cluster.nodes())).unwrap();
+        let mut watchers = Vec::new();
+        for _ in 0..300 {
+            let mut watcher = client.watch(Watch::key("k")).await.unwrap();
+            assert_eq!(watcher.next().await.unwrap().events, []);
+            watchers.push(watcher);
+        }
+        let version = client.put("k", "v").await.unwrap().version;
+        for watcher in &mut watchers {
+            let mut events = Vec::new();
+            while events.is_empty() {
+                events = watcher.next().await.unwrap().events;
+            }
+            assert_eq!(events[0].version, version);
+        }
+    });
 }
 
 #[test]
