@@ -70,6 +70,12 @@ function connect(t, options) {
   return db;
 }
 
+test("a watch uses the client's certificates and token", async (t) => {
+  const watcher = await connect(t, { tls, token }).watch({ key: "k" });
+  assert.ok((await watcher.next()).value.cursor);
+  await assert.rejects(connect(t, { tls }).watch(), { code: "NOAUTH" });
+});
+
 test("a token or a password opens the cluster, by address and by name", async (t) => {
   const db = connect(t, { tls, token: () => `${token}\n` });
   await db.put("k", "v");

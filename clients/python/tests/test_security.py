@@ -62,6 +62,14 @@ def test_a_token_opens_what_is_its_users(guarded: Guarded, connect: Connect) -> 
         assert refused.value.code == "NOAUTH"
 
 
+def test_a_watch_has_the_permissions_of_its_token(guarded: Guarded, connect: Connect) -> None:
+    token = run("token", "issue", "ann", KVORUM_JWT_SECRET=SECRET)
+    client = connect(guarded.cluster.address(1), token=token, tls=guarded.tls, timeout=10)
+    assert next(client.watch("ann:1")).cursor
+    with pytest.raises(InvalidRequest, match="NOPERM"):
+        client.watch("bob:1")
+
+
 def test_a_node_whose_certificate_is_not_trusted_is_sent_nothing(
     guarded: Guarded, connect: Connect, tmp_path: Path
 ) -> None:
