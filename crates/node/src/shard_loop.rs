@@ -465,8 +465,8 @@ impl ShardLoop {
     fn stopped(&self) -> bool {
         let Some(since) = self.controller.shutdown().stopping_since() else { return false };
         let waited = self.clock.mono().since(since);
-        let pending = self.host.shard().map_or(0, |shard| shard.stats().pending_requests);
-        let unanswered = pending + self.callers.len() > 0 || !self.backlog.has_no_requests();
+        let drained = self.host.shard().is_none_or(Shard::is_drained);
+        let unanswered = !drained || !self.callers.is_drained() || !self.backlog.has_no_requests();
         let unsent = !self.inbox.is_empty() || self.links.queued() > 0;
         let idle = self.controller.shutdown().connections_closed() && !unanswered && !unsent;
         !self.wal.is_syncing() && (idle || waited > STOP_TIMEOUT)

@@ -21,6 +21,8 @@ pub(crate) struct Pending {
     pub(crate) weight: usize,
     /// Whether it changes anything.
     pub(crate) is_write: bool,
+    /// Whether it reads the change feed, and so may be held for seconds.
+    pub(crate) is_feed: bool,
     /// How many replicas it needs.
     pub(crate) need: usize,
     /// The partition whose leader it must find, if the keyspace is a strong one.
@@ -47,6 +49,7 @@ impl Pending {
             stage,
             weight,
             is_write,
+            is_feed: false,
             need,
             seeks,
             request,
@@ -241,6 +244,11 @@ impl Requests {
     /// How many requests have no answer yet.
     pub(crate) const fn count(&self) -> usize {
         self.count
+    }
+
+    /// Whether all of them read the change feed. Looks at every request.
+    pub(crate) fn all_read_feed(&self) -> bool {
+        self.slots.iter().filter_map(|slot| slot.pending.as_ref()).all(|pending| pending.is_feed)
     }
 
     /// How many bytes they make this node hold.

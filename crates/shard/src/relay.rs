@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kvorum_core::{Error, Executed, Mono, NodeId, Request, RequestId};
+use kvorum_core::{Error, Executed, Mono, NodeId, Op, Request, RequestId};
 use kvorum_replication::{LeaderPreference, Peers, Ticket};
 
 use crate::admission;
@@ -114,6 +114,7 @@ impl Shard {
         self.check_pending_limits(weight)?;
         let pending = Pending {
             is_write: request.op.is_write() && !self.options.refuses_lost_relays(),
+            is_feed: matches!(request.op, Op::Feed(_)),
             need: route.need,
             attempt: attempt.filter(|_| !self.options.relays_without_id()),
             ..Pending::new(origin, Stage::Resting { until: turn.now.mono }, weight)

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use kvorum_control::Metadata;
 use kvorum_core::{
-    Error, Executed, Hlc, HybridClock, KeyspaceId, Layout, Lsn, Mode, Mono, NodeId, Now, Outcome,
-    PartitionId, Reply, Request, RequestId, Slot, Store, limits, mirror,
+    Error, Executed, Hlc, HybridClock, KeyspaceId, Layout, Lsn, Mode, Mono, NodeId, Now, Op,
+    Outcome, PartitionId, Reply, Request, RequestId, Slot, Store, limits, mirror,
 };
 use kvorum_replication::pace::Pace;
 use kvorum_replication::{Event, Input, LeaderPreference, Outbox, Peers, Ticket};
@@ -394,6 +394,7 @@ impl Shard {
         let stage = Stage::Resting { until: turn.now.mono };
         let pending = Pending {
             is_write: request.op.is_write(),
+            is_feed: matches!(request.op, Op::Feed(_)),
             attempt,
             ..Pending::new(origin, stage, weight)
         };
@@ -446,6 +447,13 @@ impl Shard {
 
     pub(crate) const fn must_not_stamp(&self) -> bool {
         self.time.is_ahead() && !self.options.trusts_suspect_clock()
+    }
+
+    /// Whether no request is pending that a stopping node waits for. Readers of the change feed
+    /// continue elsewhere.
+    #[must_use]
+    pub fn is_drained(&self) -> bool {
+        self.requests.all_read_feed()
     }
 
     /// Fails if one more pending request of `bytes` would exceed the node's limits.

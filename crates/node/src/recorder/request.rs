@@ -29,6 +29,10 @@ impl RequestSummary {
         RequestSummary::of(request.keyspace, &request.op, arrived, taken)
     }
 
+    pub(crate) fn reads_feed(&self) -> bool {
+        self.kind == Kind::Feed
+    }
+
     pub(super) fn of(keyspace: KeyspaceId, op: &Op, arrived: Mono, taken: Mono) -> RequestSummary {
         let key = key_of(op);
         let mut key_start = [0; KEY_START];

@@ -83,8 +83,8 @@ impl Callers {
         }
     }
 
-    /// How many requests are waiting.
-    pub(crate) fn len(&self) -> usize {
-        self.waiting.len()
+    /// Whether no request is waiting, other than reads of the change feed.
+    pub(crate) fn is_drained(&self) -> bool {
+        self.waiting.iter().all(|(_, request)| request.reads_feed())
     }
 }
