@@ -33,9 +33,6 @@ proc test {name code {okpattern undefined} {tags {}}} {
         if {[info exists is_eval] && !$is_eval} {
             return [send_data_packet $::test_server_fd skip "functions"]
         }
-        if {[string match "Keyspace notifications:*" $name]} {
-            return [send_data_packet $::test_server_fd skip "keyspace notifications"]
-        }
     }
     set failures $::num_failed
     set clients [array names ::redis::fd]

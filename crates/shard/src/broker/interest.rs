@@ -65,3 +65,61 @@ impl Interest {
         self.follower.is_none() || !self.changed && self.preparing == 0
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::rc::Rc;
+
+    use kvorum_core::Publication;
+
+    use super::*;
+    use crate::{Broker, Origin, Subscriber, TopicKind};
+
+    fn subscribe(broker: &Broker, channel: &'static str, now_ms: u64) -> Subscriber {
+        let subscriber = broker.subscriber(Waker::noop().clone());
+        assert!(
+            subscriber.subscribe(&Topic { kind: TopicKind::Channel, name: channel.into() }, now_ms)
+        );
+        subscriber
+    }
+
+    #[test]
+    fn the_first_subscription_to_a_database_waits_for_the_follower() {
+        let (broker, waker) = (Broker::default(), Waker::noop());
+        let _news = subscribe(&broker, "news", 0);
+        assert!(broker.poll_interest(waker).is_pending());
+        let first = subscribe(&broker, "__keyspace@3__:a", 0);
+        assert!(broker.await_notifier(waker));
+        let preparation = broker.poll_interest(waker);
+        assert!(
+            broker.is_interested(3) && !broker.is_interested(0) && broker.await_notifier(waker)
+        );
+        drop(preparation);
+        let second = subscribe(&broker, "__keyevent@3__:del", 0);
+        assert!(!broker.await_notifier(waker));
+        drop((first, second));
+        assert!(broker.poll_interest(waker).is_ready() && !broker.is_interested(3));
+    }
+
+    #[test]
+    fn a_lagging_notification_skips_newer_subscriptions() {
+        let (broker, channel) = (Broker::default(), "__keyspace@0__:a");
+        let [old, new] = [5_000, 9_000].map(|now_ms| subscribe(&broker, channel, now_ms));
+        let origin =
+            Rc::new(Origin { keyspace: "default".into(), key: "a".into(), time_ms: 6_000 });
+        let publication =
+            Publication { channel: channel.into(), message: "set".into(), sharded: false };
+        broker.notify(&publication, &origin);
+        assert_eq!(old.next_message().unwrap().origin, Some(origin));
+        assert_eq!(new.next_message(), None);
+    }
+
+    #[test]
+    fn lost_notifications_disconnect_only_the_subscribers_of_their_database() {
+        let broker = Broker::default();
+        let all =
+            ["__keyspace@0__:a", "__keyspace@1__:a", "a"].map(|name| subscribe(&broker, name, 0));
+        broker.lose_notifications(1);
+        assert_eq!(all.each_ref().map(Subscriber::backlog), [Some(0), None, Some(0)]);
+    }
+}

@@ -9,23 +9,34 @@ use crate::client_scripts::{is_installed, size, succeed};
 
 const MAIN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/differential/main.py");
 
-#[test]
-fn every_data_command_answers_as_redis_server_does() {
-    if !is_installed("redis-server") || !is_installed("python3") {
-        return;
+/// Starts the reference and returns it with its port, unless it is not installed.
+pub(crate) fn start_redis(cluster: &Cluster) -> Option<(Process, PortBlock, u16)> {
+    if !is_installed("redis-server") {
+        return None;
     }
     let version = succeed(Command::new("redis-server").arg("--version"));
     if !version.contains(" v=7.0.") {
-        return eprintln!("skipped: the reference is Redis 7.0, not {version}");
+        eprintln!("skipped: the reference is Redis 7.0, not {version}");
+        return None;
     }
-    let (cluster, ports) = (Cluster::start(), PortBlock::take());
+    let ports = PortBlock::take();
     let port = ports.of(1).resp;
     let mut redis = Command::new("redis-server");
     redis.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--save", "", "--hz", "100"]);
     // SORT ALPHA follows the locale.
     redis.env("LC_ALL", "C").current_dir(cluster.scratch()).stdout(Stdio::null());
-    let _redis = Process::start(&mut redis);
+    let redis = Process::start(&mut redis);
     until("redis-server listens", || Resp::connect(port).ok());
+    Some((redis, ports, port))
+}
+
+#[test]
+fn every_data_command_answers_as_redis_server_does() {
+    if !is_installed("python3") {
+        return;
+    }
+    let cluster = Cluster::start();
+    let Some((_redis, _ports, port)) = start_redis(&cluster) else { return };
     // Through a follower, commands and replies also pass the codec between nodes.
     let [_, follower, _] = cluster.roles("key");
     let report = succeed(Command::new("python3").args(["-B", MAIN]).args([

@@ -9,7 +9,7 @@ const SECRET: &str = "0123456789abcdef0123456789abcdef-of-the-nodes";
 const SETTINGS: [(&str, &str); 2] = [("auth", "required"), ("cluster_secret", SECRET)];
 
 /// Runs an offline command on the users file of node 1.
-fn edit(cluster: &Cluster, command: &str) {
+pub(crate) fn edit(cluster: &Cluster, command: &str) {
     let path = cluster.scratch().join("users.toml");
     let environment = [("KVORUM_USERS_FILE", path.to_str().unwrap())];
     let (code, text) = run_with(&Vec::from_iter(command.split(' ')), &environment, "password");
@@ -17,7 +17,7 @@ fn edit(cluster: &Cluster, command: &str) {
 }
 
 /// Three nodes and two gateways. `root` may do everything, and `reader` subscribe to `news.*`.
-fn start() -> (Cluster, [Node; 2]) {
+pub(crate) fn start() -> (Cluster, [Node; 2]) {
     let plan = SETTINGS.iter().fold(Plan::nodes(3), |plan, (name, value)| plan.with(name, value));
     let mut cluster = plan.prepare();
     edit(&cluster, "user add root --role admin");
@@ -50,7 +50,7 @@ fn await_links(node: &Node) {
     });
 }
 
-fn log_in(node: &Node, user: &str) -> Resp {
+pub(crate) fn log_in(node: &Node, user: &str) -> Resp {
     until("the node accepts the user", || {
         let mut client = Resp::connect(node.ports().resp).ok()?;
         client.call(&[b"AUTH", user.as_bytes(), b"password"]).ok()?.is_ok().then_some(client)
@@ -67,11 +67,11 @@ fn text(answer: &Answer) -> String {
     }
 }
 
-fn say(client: &mut Resp, line: &str) -> String {
+pub(crate) fn say(client: &mut Resp, line: &str) -> String {
     text(&client.say(&Vec::from_iter(line.split(' '))))
 }
 
-fn next(client: &mut Resp) -> String {
+pub(crate) fn next(client: &mut Resp) -> String {
     text(&client.receive().unwrap())
 }
 
