@@ -139,7 +139,13 @@ pub(super) fn first_key(op: &Op) -> Option<&Bytes> {
     match op {
         Op::Get { key, .. } | Op::Put { key, .. } | Op::Delete { key } => Some(key),
         Op::Txn(txn) => txn.then.first().map(|step| &step.key).or_else(|| txn.keys().next()),
-        Op::Scan { .. } | Op::Count { .. } | Op::Flush { .. } | Op::Batch(_) => None,
+        Op::Scan { .. }
+        | Op::Count { .. }
+        | Op::Flush { .. }
+        | Op::Batch(_)
+        | Op::Feed(_)
+        | Op::Dump(_)
+        | Op::Load(_) => None,
     }
 }
 

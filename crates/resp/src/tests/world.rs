@@ -170,7 +170,12 @@ impl World {
                 });
                 Ok(Reply::Count(inside.count() as u64))
             }
-            Op::Txn(_) | Op::Flush { .. } | Op::Batch(_) => Err(Error::NotStrong("a transaction")),
+            Op::Txn(_)
+            | Op::Flush { .. }
+            | Op::Batch(_)
+            | Op::Feed(_)
+            | Op::Dump(_)
+            | Op::Load(_) => Err(Error::NotStrong("a transaction")),
         }
     }
 
@@ -203,6 +208,7 @@ impl World {
                 vec![*layout.slots(*partition).unwrap().start()]
             }
             Op::Batch(_) => panic!("batches do not nest"),
+            Op::Feed(_) | Op::Dump(_) | Op::Load(_) => panic!("no command sends {op:?}"),
         };
         if layout.is_sharded(keyspace) && slots.iter().any(|slot| *slot != slots[0]) {
             return Err(Error::CrossSlot);
@@ -361,6 +367,7 @@ fn name(op: &Op) -> &'static str {
         Op::Flush { .. } => "flush",
         Op::Batch(_) => "batch",
         Op::Txn(_) => "txn",
+        Op::Feed(_) | Op::Dump(_) | Op::Load(_) => panic!("no command sends {op:?}"),
     }
 }
 
