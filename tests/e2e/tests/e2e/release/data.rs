@@ -7,9 +7,12 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use kvorum_client::Watch;
 use kvorum_e2e::resp::Answer;
 use kvorum_e2e::{Cluster, Plan, http, oldest_segment, until};
 use serde_json::{Value, json};
+
+use crate::watch::Watching;
 
 /// Unpacks a fixture into a cluster that is not running; also returns its manifest.
 fn unpack(name: &str) -> (Cluster, Value) {
@@ -161,6 +164,27 @@ fn log_format_6_opens_with_its_regions() {
 #[test]
 fn log_format_7_opens_with_its_collections() {
     opens_whole("log-7/data/log");
+}
+
+#[test]
+fn log_format_8_opens_with_its_settings() {
+    opens_whole("log-8/data/log");
+}
+
+#[test]
+fn the_history_of_log_format_8_reaches_across_its_split() {
+    let (mut cluster, manifest) = unpack("log-8/data/log");
+    cluster.start_all();
+    let mut checks = manifest["checks"].as_array().unwrap().iter();
+    let before = checks.find(|check| check["path"] == "/v1/keyspaces/default/keys/k44").unwrap();
+    let version = before["response"]["version"].as_str().unwrap();
+    let watch = Watch::key("k45").after_version(version.parse().unwrap());
+    let mut watching = Watching::at(cluster.node(1), watch);
+    let mut lines = Vec::new();
+    while lines.len() < 2 {
+        lines.extend(watching.lines());
+    }
+    assert!(lines[0].contains("first") && lines[1].contains("second"), "{lines:?}");
 }
 
 #[test]
