@@ -81,7 +81,7 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
     let mut report = Report::new("imported", options.connection.target.output, keys, false);
     let outcome =
         runtime.block_on(import_lines(input, &cluster, keyspace, existing, &mut |event| {
-            report.note(event)
+            report.note(event);
         }));
     report.finish(outcome.map_err(classify))
 }
@@ -90,7 +90,9 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
 fn open(path: &Path) -> anyhow::Result<(Box<dyn BufRead>, Option<u64>)> {
     let mut input = BufReader::new(File::open(path)?);
     let mut keys = None;
-    if input.get_ref().metadata()?.is_file() {
+    let metadata = input.get_ref().metadata()?;
+    ensure!(!metadata.is_dir(), "it is a directory");
+    if metadata.is_file() {
         keys = Some(check_lines(&mut input)?);
         input.rewind()?;
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::marker::PhantomData;
+use std::str::FromStr;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -133,6 +134,18 @@ impl<'de> Deserialize<'de> for Score {
             ))
         })
     }
+}
+
+/// An optional integer, also as data frames (`7.0`) and protobuf's JSON (`"7"`) write it.
+pub(super) fn whole_number<'de, D: Deserializer<'de>, T: FromStr>(
+    deserializer: D,
+) -> Result<Option<T>, D::Error> {
+    let Some(json) = Option::<&RawValue>::deserialize(deserializer)? else { return Ok(None) };
+    let text = json.get().trim_matches('"');
+    text.strip_suffix(".0").unwrap_or(text).parse().map(Some).map_err(|_| {
+        let bits = 8 * size_of::<T>();
+        Error::custom(format!("expected an unsigned {bits}-bit integer, not {:.40}", json.get()))
+    })
 }
 
 impl Serialize for Id {

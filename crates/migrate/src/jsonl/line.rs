@@ -6,6 +6,7 @@ use kvorum_core::{ValueType, limits, text};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use super::elements::whole_number;
 use crate::record::{Blob, Record, Value};
 
 /// The longest reason; serde quotes the input, which may be megabytes.
@@ -24,9 +25,9 @@ struct Line<V> {
     value: Option<V>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "whole_number", skip_serializing_if = "Option::is_none")]
     expires_at_ms: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "whole_number", skip_serializing_if = "Option::is_none")]
     tag: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     more: Option<bool>,
@@ -62,7 +63,7 @@ pub(super) fn parse(json: &str) -> Result<Record, String> {
         );
     }
     let line: Line<&RawValue> = serde_json::from_str(json).map_err(|error| {
-        let hint = if error.is_syntax() { text::lookalike_hint(json, 0) } else { "" };
+        let hint = if error.is_syntax() { syntax_hint(json, error.column()) } else { "" };
         format!("{} at column {}{hint}", reason(&error), error.column())
     })?;
     let key = match (line.key, line.key_base64) {
@@ -109,6 +110,18 @@ fn value(value_type: ValueType, json: &str) -> serde_json::Result<Value> {
         }
         ValueType::STREAM => serde_json::from_str(json).map(Value::Stream),
         _ => serde_json::from_str(json).map(Value::String),
+    }
+}
+
+/// The likely cause of a syntax error.
+fn syntax_hint(json: &str, column: usize) -> &'static str {
+    match json.get(column.saturating_sub(1)..) {
+        Some(rest) if rest.starts_with("Infinity") => {
+            " (JSON has no Infinity; use \"inf\" or \"-inf\")"
+        }
+        Some(rest) if rest.starts_with("NaN") => " (JSON has no NaN)",
+        _ if json.contains('\r') => " (lines must end with LF or CRLF, not CR)",
+        _ => text::lookalike_hint(json, 0),
     }
 }
 

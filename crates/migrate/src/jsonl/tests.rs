@@ -27,10 +27,14 @@ fn every_type_is_written_as_it_was_read() {
 }
 
 #[test]
-fn encodings_line_endings_and_blank_lines_change_nothing() {
+fn encodings_line_endings_and_spellings_of_integers_change_nothing() {
     let marked = format!("\u{feff}{}", SAMPLE.replace('\n', "\r\n"));
     let utf16 = |bytes: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes).collect();
-    let variants: [Vec<u8>; 6] = [
+    let variants: [Vec<u8>; 7] = [
+        SAMPLE
+            .replace("4102444800000", "4102444800000.0")
+            .replace(":7}", r#":"7","more":null}"#)
+            .into(),
         marked.clone().into(),
         SAMPLE.trim_end().into(),
         format!("\n{}", SAMPLE.replace('\n', " \n\r\n\t\n")).into(),
@@ -67,6 +71,9 @@ fn a_bad_line_is_reported_by_number_with_the_reason() {
         (r#"{"key":"k","type":"set","value":["a"],"more":true}"#, "truncated"),
         (r#"{"key":"k","value":"v","expires_at_ms":0}"#, "omit it"),
         (r#"{"key":"k","value":"v"} {"key":"l","value":"v"}"#, "trailing characters at column 25"),
+        (r#"{"key":"k","value":"v","tag":1.5}"#, "unsigned 32-bit integer, not 1.5"),
+        (r#"{"key":"k","type":"zset","value":{"m":-Infinity}}"#, "JSON has no Infinity"),
+        ("{\"key\":\"k\",\"value\":\"v\"}\r{}", "not CR"),
         (r#"{"key":"k","value":"v"#, "EOF while parsing"),
         ("{\u{201c}key\u{201d}:1}", "typographic quotes"),
         (r#"["k",null,null,"v"]"#, "one JSON object per line"),
