@@ -5,11 +5,11 @@
 mod recorder;
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, RangeInclusive};
 
 use bytes::Bytes;
-use kvorum_core::{BatchOp, BatchOpKind, Hlc, KeyspaceId, Mono, Slot, WriteBatch};
+use kvorum_core::{BatchOp, BatchOpKind, Hlc, KeyspaceId, Mono, NodeId, Slot, WriteBatch};
 
 pub(crate) use self::recorder::Recorder;
 
@@ -22,6 +22,8 @@ pub(crate) struct Journal {
     /// The timestamp of each logged entry, by the key of its record and its term.
     logged: BTreeMap<(Bytes, Hlc), Hlc>,
     applied: BTreeMap<(KeyspaceId, Hlc), Vec<Entry>>,
+    /// The nodes on which each history record has failed its checksum.
+    damaged: BTreeMap<(KeyspaceId, Hlc), BTreeSet<NodeId>>,
     /// When a store last said that it is short of space.
     short_of_space: Cell<Option<Mono>>,
 }
@@ -55,6 +57,12 @@ impl Journal {
     /// Whether a store has been short of space at or after a time.
     pub(crate) fn was_short_of_space(&self, since: Mono) -> bool {
         self.short_of_space.get() >= Some(since)
+    }
+
+    /// Whether a history record after a position was found damaged on more than one node.
+    pub(crate) fn has_lost_history(&self, keyspace: KeyspaceId, after: Hlc) -> bool {
+        let mut later = self.damaged.range((keyspace, after.next())..=(keyspace, Hlc(u64::MAX)));
+        later.any(|(_, nodes)| nodes.len() > 1)
     }
 
     /// Notes that a replica has applied the entry that it logged under `key` in `term`.

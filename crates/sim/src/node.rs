@@ -332,7 +332,12 @@ impl Node {
             out.extend(self.inbox.drain(..).filter_map(|input| not_serving(&input)));
             return out;
         };
-        let store = &mut Recorder { store: &mut self.store, journal, now: now.mono };
+        let store = &mut Recorder {
+            store: &mut self.store,
+            journal,
+            node: self.config.shard.me,
+            now: now.mono,
+        };
         while let Some(input) = self.inbox.front() {
             let cost = cost(input);
             if cost > 0 && self.filled > 0 && self.filled + cost > self.config.frame_room {

@@ -65,7 +65,8 @@ pub enum Property {
     FeedIsExact,
     /// W2: after healing, every watcher reaches the end of the feed, and a backup completes.
     ReadersCatchUp,
-    /// W3: the history ends only where it outgrew its limit or a disk was short of space.
+    /// W3: the history ends only where it outgrew its limit, a disk was short of space, or a record
+    /// is damaged on several replicas.
     CompactedIsJustified,
     /// W4: a dump and its tail give the committed state at the final positions.
     BackupIsExact,

@@ -129,10 +129,13 @@ impl Truth<'_> {
         })
     }
 
-    /// The history may end only where it outgrew its limit and its grace period, or a disk was short.
+    /// The history may end only where it outgrew its limit and its grace period, a disk was short, or
+    /// a record is beyond repair.
     fn check_compacted(&self, session: &Session) -> Result<(), String> {
         let Some((slots, position, at)) = &session.compacted else { return Ok(()) };
-        if self.is_lossy(session.keyspace, slots, session.began..=*at) {
+        if self.is_lossy(session.keyspace, slots, session.began..=*at)
+            || self.journal.has_lost_history(session.keyspace, *position)
+        {
             return Ok(());
         }
         // A session does not know its partition, and parents share their history with a child.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use kvorum_core::digest::Seed;
 use kvorum_core::{
-    Change, Cursor, Hlc, Intent, KeyspaceId, Lsn, Mono, Page, ReadError, Record, Refused,
+    Change, Cursor, Hlc, Intent, KeyspaceId, Lsn, Mono, NodeId, Page, ReadError, Record, Refused,
     ScanLimit, Slot, Store, Stored, Want,
 };
 
@@ -13,6 +13,7 @@ use super::Journal;
 pub(crate) struct Recorder<'a> {
     pub(crate) store: &'a mut kvorum_storage::Store,
     pub(crate) journal: &'a mut Journal,
+    pub(crate) node: NodeId,
     pub(crate) now: Mono,
 }
 
@@ -72,7 +73,12 @@ impl Store for Recorder<'_> {
         slot: Slot,
         key: &[u8],
     ) -> Result<Option<(Stored, Bytes)>, ReadError> {
-        self.store.value(keyspace, slot, key)
+        self.store.value(keyspace, slot, key).inspect_err(|ReadError::Corrupt(header)| {
+            if keyspace.holds_history() {
+                let record = (keyspace.owner(), header.version.hlc);
+                self.journal.damaged.entry(record).or_default().insert(self.node);
+            }
+        })
     }
 
     fn salvage(&mut self, slot: Slot, key: &[u8]) -> Option<Bytes> {

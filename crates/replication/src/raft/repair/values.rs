@@ -101,7 +101,9 @@ impl ValueFetcher {
         for (op, blocked) in self.held.extract_if(.., |(op, _)| ended.contains_key(op)) {
             self.held_bytes -= blocked.weight();
             if ended.get(&op) == Some(&Fetched::Lost) {
-                ctx.out.reply(blocked.ticket, Err(CORRUPT));
+                // A reader of the feed would retry any other error until the record is trimmed.
+                let error = if blocked.key.0.holds_history() { Error::Compacted } else { CORRUPT };
+                ctx.out.reply(blocked.ticket, Err(error));
             } else {
                 resumed.push(blocked);
             }
