@@ -50,6 +50,11 @@ impl Log {
         self.state.time_ms().max(self.clock.time_ms(ctx.now.mono))
     }
 
+    /// The entries that are not applied, which need not be committed.
+    pub(crate) fn unapplied(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().filter(|entry| entry.index > self.state.applied)
+    }
+
     pub(crate) const fn clock(&self) -> &LogClock {
         &self.clock
     }

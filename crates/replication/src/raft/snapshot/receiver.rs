@@ -4,14 +4,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_commands::FullKey;
-use kvorum_core::{Change, Intent, KeyspaceId, Mono, NodeId, Record, Store, WriteBatch};
+use kvorum_core::{
+    BatchOpKind, Change, Header, Intent, KeyspaceId, Mono, NodeId, Record, Store, WriteBatch,
+};
 
 use super::range::KeyRange;
 use super::sender::TIMEOUT;
 use crate::raft::consensus::Consensus;
 use crate::raft::dedup::{dedup_removal, is_dedup_record};
 use crate::raft::history::history_removal;
-use crate::raft::log::{Log, LogKeys, LogWriter, State, is_valid_conf};
+use crate::raft::log::{Log, LogKeys, LogWriter, Payload, State, is_valid_conf};
 use crate::raft::message::{
     Chunk, ChunkAck, ChunkStatus, Content, MAX_NUMBER, RaftMessage, SnapshotMeta, full_key,
 };
@@ -46,7 +48,7 @@ impl SnapshotReceiver {
         options: &Options,
         ctx: &mut Context<'_>,
         from: NodeId,
-        chunk: Chunk,
+        mut chunk: Chunk,
     ) -> Option<Log> {
         let meta = &chunk.meta;
         let leads = consensus.leader() == Some(from) && consensus.term() == meta.term;
@@ -88,6 +90,11 @@ impl SnapshotReceiver {
             });
         }
         let meta = meta.clone();
+        if let Content::Records(records) = &mut chunk.content
+            && !options.erases_intact_values()
+        {
+            fill_placeholders(records, consensus.log());
+        }
         let status = self.take(writer, options, ctx, from, chunk)?;
         let installed =
             (status == ChunkStatus::Complete).then(|| install(consensus, writer, &meta));
@@ -200,6 +207,31 @@ struct Stream {
 impl Stream {
     fn is_of(&self, from: NodeId, meta: &SnapshotMeta) -> bool {
         (self.from, self.meta.term, self.meta.attempt) == (from, meta.term, meta.attempt)
+    }
+}
+
+/// Takes lost values from unapplied entries, which may be their last copy and end with the install.
+/// An entry's commitment is unknown here, so the key and the whole header must match.
+fn fill_placeholders(records: &mut [Record], log: &Log) {
+    let mut lost: Vec<_> = records.iter_mut().filter(|one| one.value_type.is_lost()).collect();
+    if lost.is_empty() {
+        return;
+    }
+    for entry in log.unapplied() {
+        let Ok(Payload::Effects { batch, .. }) = Payload::decode(entry) else { continue };
+        for op in batch.ops() {
+            let BatchOpKind::Put { key, header, value } = op.kind else { continue };
+            // A transaction's last put of a key wins, so a filled record stays in the list.
+            let matches = |record: &&mut &mut Record| {
+                let value_type = record.value_type.intact();
+                (record.keyspace, &*record.key) == (op.keyspace, key)
+                    && Header { value_type, ..record.header() } == header
+            };
+            if let Some(record) = lost.iter_mut().find(matches) {
+                record.value_type = header.value_type;
+                record.value = Some(Bytes::copy_from_slice(value));
+            }
+        }
     }
 }
 

@@ -154,6 +154,24 @@ fn a_snapshot_carries_a_lost_value_and_an_older_version_never_replaces_it() {
 }
 
 #[test]
+fn a_snapshot_does_not_erase_a_last_copy_that_is_only_in_the_log() {
+    proves(Mutation::EraseIntactValues, |mutation| {
+        let mut world = group(mutation, true);
+        world.crash(node(2));
+        world.insist(put("key", "new")).unwrap();
+        // It has acknowledged the entry, and not heard of its commit.
+        world.crash(node(3));
+        world.restart(node(2));
+        world.insist(put("other", "value")).unwrap();
+        world.run(2 * SECOND);
+        damage(&mut world, &[1, 2]);
+        world.restart(node(3));
+        world.run(5 * SECOND);
+        get(&mut world) == Ok(Some("new".into()))
+    });
+}
+
+#[test]
 fn a_snapshot_does_not_erase_the_last_intact_copy() {
     proves(Mutation::EraseIntactValues, |mutation| {
         let mut world = group(mutation, true);
