@@ -119,8 +119,8 @@ pub enum Error {
     KeyReused,
     /// The history of a partition no longer reaches back to the position that was asked for.
     #[error(
-        "the history no longer reaches back that far; start again from the current state, or raise \
-         watch_history; nothing was executed"
+        "the history does not reach back that far (it has outgrown watch_history, or a restore has \
+         replaced the keyspace); start again from the current state; nothing was executed"
     )]
     Compacted,
     /// The client has not said who it is, or not credibly.

@@ -121,10 +121,11 @@ impl History {
     ) -> bool {
         let Some(floor) = self.floor else { return false };
         let limits = &options.limits;
+        let grace_ms = limits.history_grace.as_millis() as u64;
         let (limit, grace_ms) = match store.is_under_pressure() {
-            false => (limits.history_bytes, limits.history_grace.as_millis() as u64),
+            false => (limits.history_bytes, grace_ms),
             true if store.room_for(Intent::NewKey, 1, store.max_commit_bytes()).is_ok() => {
-                (limits.history_bytes / 16, 0)
+                (limits.history_bytes / 16, grace_ms)
             }
             true => (0, 0),
         };
