@@ -20,6 +20,10 @@ const PACKED_ENTRIES: u64 = 128;
 const PACKED_BYTES: u64 = 4096;
 /// The average size of a bucket at which one is split; at a quarter of it, two are merged.
 const BUCKET_BYTES: u64 = 384;
+/// A page of a scan ends at this size, even inside a bucket of large elements.
+const SCAN_BYTES: usize = 4 << 20;
+/// Marks a cursor into a packed map, whose order changes when it is unpacked.
+const PACKED_CURSOR: u64 = 1 << 32;
 /// The page number of bucket 0.
 const FIRST_BUCKET: u64 = 1 << 63;
 
@@ -136,23 +140,48 @@ impl<'c, 'e, 'a> Map<'c, 'e, 'a> {
     /// Whole buckets from a cursor on, until there are `count` elements, and the next cursor. Zero
     /// is the start and the end. As in Redis, buckets are visited in the order of the reversed
     /// hash, so that resizing between two calls hides no element.
+    /// A page also ends at about [`SCAN_BYTES`].
     pub(crate) fn scan(&mut self, cursor: u64, count: u64) -> Result<(Vec<Element>, u64)> {
-        let (mut position, mut elements) = (cursor as u32, Vec::new());
+        let mark = if self.root.is_packed() { PACKED_CURSOR } else { 0 };
+        let mut position = if cursor & PACKED_CURSOR == mark { cursor as u32 } else { 0 };
+        let (mut elements, mut bytes) = (Vec::new(), 0);
+        let size = |entry: &Entry<'_>| entry.key.len() + entry.value.len();
         loop {
             let (bucket, bits) = self.root.bucket(position.reverse_bits());
             let page = self.read(bucket)?;
+            let is_large = entries(&page).map(|entry| size(&entry)).sum::<usize>() > SCAN_BYTES;
+            let mut ranked = Vec::new();
             for entry in entries(&page) {
+                let rank = match is_large {
+                    true => entry.key.with(&mut self.pager, |key| self.root.hash(key))?,
+                    false => position.reverse_bits(),
+                };
+                ranked.push((rank.reverse_bits(), entry));
+            }
+            ranked.retain(|(rank, _)| *rank >= position);
+            ranked.sort_by_key(|(rank, _)| *rank);
+            for (rank, entry) in ranked {
+                if rank > position && !elements.is_empty() && bytes + size(&entry) > SCAN_BYTES {
+                    return Ok((elements, mark | u64::from(rank)));
+                }
+                (position, bytes) = (rank, bytes + size(&entry));
                 elements.push(entry.load(&page, &mut self.pager)?);
             }
             position = (position | u32::MAX.unbounded_shr(bits)).wrapping_add(1);
-            if position == 0 || elements.len() as u64 >= count {
+            if position == 0 || elements.len() as u64 >= count || bytes >= SCAN_BYTES {
                 return Ok((elements, position.into()));
             }
         }
     }
 
     pub(crate) fn all(&mut self) -> Result<Vec<Element>> {
-        Ok(self.scan(0, u64::MAX)?.0)
+        let (mut all, mut cursor) = self.scan(0, u64::MAX)?;
+        while cursor != 0 {
+            let (elements, next) = self.scan(cursor, u64::MAX)?;
+            all.extend(elements);
+            cursor = next;
+        }
+        Ok(all)
     }
 
     /// Random elements as SRANDMEMBER picks them: up to `count` different ones, or for a negative

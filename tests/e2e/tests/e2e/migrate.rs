@@ -367,3 +367,21 @@ fn json_lines_round_trip_and_a_bad_file_writes_nothing() {
     cluster.stop_all();
     assert_eq!(kvorum(&cluster, &["import", "-"], "").0, 3);
 }
+
+#[test]
+fn a_hash_whose_buckets_exceed_a_reply_is_exported_whole() {
+    let cluster = Plan::nodes(1).start();
+    let (mut resp, value) = (cluster.node(1).resp(), "v".repeat(1_000_000));
+    let mut fields: Vec<_> = (0..20).map(|n| format!("f{n:02}")).collect();
+    for field in &fields {
+        assert_eq!(resp.say(&["HSET", "large", field, &value]), Answer::Integer(1));
+    }
+    for line in export(&cluster, "default") {
+        let line: Value = serde_json::from_str(&line).unwrap();
+        for (field, found) in line["value"].as_object().unwrap() {
+            assert!(*found == value, "{field}");
+            fields.remove(fields.binary_search(field).expect("each field comes once"));
+        }
+    }
+    assert_eq!(fields, [""; 0]);
+}
