@@ -185,7 +185,7 @@ impl Memory {
                 });
                 Ok(Reply::Count(live.count() as u64))
             }
-            Op::Txn(_) | Op::Flush { .. } | Op::Batch(_) => Err(Error::NotStrong("a transaction")),
+            Op::Txn(_) | Op::Flush { .. } | Op::Batch(_) | Op::Feed(_) | Op::Dump(_) | Op::Load(_) => Err(Error::NotStrong("a transaction")),
         }
     }
 }
@@ -299,6 +299,7 @@ pub fn every_error() -> Vec<Error> {
         Error::WrongType(ValueType::HASH),
         Error::SessionLost,
         Error::KeyReused,
+        Error::Compacted,
         Error::Unauthenticated("who are you".into()),
         Error::Forbidden("no".to_owned()),
     ];
@@ -324,6 +325,7 @@ pub fn every_error() -> Vec<Error> {
         | Error::WrongType(_)
         | Error::SessionLost
         | Error::KeyReused
+        | Error::Compacted
         | Error::Unauthenticated(_)
         | Error::Forbidden(_) => 1,
         Error::Timeout { .. }

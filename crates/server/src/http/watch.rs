@@ -9,7 +9,6 @@ use futures::StreamExt;
 use http::HeaderMap;
 use kvorum_auth::Credentials;
 use kvorum_core::{Error, EventKind, KeyEvent, Outcome, Want};
-use kvorum_proto::convert;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -92,13 +91,16 @@ async fn watch(
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     query.only(&["key", "prefix", "cursor", "after_version", "initial_state", "header_only"])?;
-    let want = convert::want(query.flag("header_only")?);
+    let want = if query.flag("header_only")? { Want::Header } else { Want::Value };
+    let version = query.text("after_version")?.filter(|text| !text.is_empty());
+    let after_version = version.map(|text| text.parse()).transpose();
     let request = WatchRequest {
         keyspace: path.keyspace()?,
         key: query.bytes("key"),
         prefix: query.bytes("prefix").unwrap_or_default(),
         cursor: last_event_id(&headers)?.or(query.text("cursor")?).unwrap_or_default(),
-        after_version: convert::version(&query.text("after_version")?.unwrap_or_default())?,
+        after_version: after_version
+            .map_err(|error| Error::invalid(format!("after_version: {error}")))?,
         initial_state: query.flag("initial_state")?,
         want,
     };
