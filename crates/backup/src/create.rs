@@ -1,6 +1,6 @@
 //! Creation of a backup: a fuzzy dump, and the changes made meanwhile, which make it consistent.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::dump::Dump;
 use crate::file::Codec;
 use crate::manifest::{Keyspace, Manifest};
 use crate::names::{self, Name};
-use crate::tail::Tail;
+use crate::tail::{Tail, check_cluster};
 use crate::{Error, Event, Keys, Location, Observer, Rate, Summary, prune};
 
 /// The limit for steps whose failure does not harm a backup.
@@ -67,22 +67,29 @@ pub(crate) struct Creator<'a> {
     observer: Observer<'a>,
     /// The id of a backup whose manifest has not been begun.
     unfinished: Cell<Option<String>>,
+    /// The cluster of the first backup.
+    cluster_id: OnceCell<String>,
 }
 
 impl<'a> Creator<'a> {
-    pub(crate) const fn new(
+    pub(crate) fn new(
         client: &'a Client,
         location: &'a Location,
         options: &'a CreateOptions,
         observer: Observer<'a>,
     ) -> Creator<'a> {
-        Creator { client, location, options, observer, unfinished: Cell::new(None) }
+        let (unfinished, cluster_id) = (Cell::new(None), OnceCell::new());
+        Creator { client, location, options, observer, unfinished, cluster_id }
     }
 
     /// Writes a backup. With `follows`, the caller continues its tail.
     pub(crate) async fn create(&self, follows: bool) -> Result<Created<'a>, Error> {
         let (service, location) = (self.client.backup(), self.location);
         let catalog = service.catalog().await?;
+        check_cluster(
+            self.cluster_id.get_or_init(|| catalog.cluster_id.clone()),
+            &catalog.cluster_id,
+        )?;
         let selected = self.select(&catalog)?;
         let (codec, mut summary) = self.prepare(&catalog)?;
         let total = selected.iter().map(|one| one.keys).sum();

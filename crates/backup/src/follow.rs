@@ -119,7 +119,13 @@ impl<'a> Follower<'a> {
         if !error.is_gap() {
             return Err(error);
         }
-        self.note(&format!("the change feed has a gap, so a new backup is needed: {error}"));
+        let why = match &error {
+            Error::Cluster(error) if error.code() == "NOKEYSPACE" => {
+                "a keyspace was dropped or replaced".to_owned()
+            }
+            error => error.to_string(),
+        };
+        self.note(&format!("the change feed has a gap, so a new backup is needed: {why}"));
         if let Err(error) = tail.flush(true).await {
             self.note(&error.to_string());
         }

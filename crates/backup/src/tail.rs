@@ -4,7 +4,7 @@
 //! segment is kept until it is written. So every future here may be cancelled, and retried after an
 //! error.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ use kvorum_client::Client;
 use kvorum_client::backup::{ChangesRequest, ChangesResponse};
 use kvorum_core::codec::DecodeError;
 use kvorum_core::{Slot, WriteBatch};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout_at};
 
 use crate::block::{self, Block};
 use crate::file::{Codec, FULL_BODY, File};
@@ -74,9 +74,7 @@ impl<'a> Tail<'a> {
     pub(crate) async fn step(&mut self) -> Result<u64, Error> {
         sleep(POLL_INTERVAL).await;
         self.catch_up().await?;
-        if !self.feed.body.is_empty() || self.written_at.elapsed() >= HEARTBEAT {
-            self.flush(false).await?;
-        }
+        self.flush_if_due().await?;
         Ok(self.header.complete_ms)
     }
 
@@ -86,29 +84,44 @@ impl<'a> Tail<'a> {
         let service = self.client.backup();
         let read = async |index, request| (index, service.read_changes(request).await);
         let mut due: VecDeque<usize> = (0..self.feed.ranges.len()).collect();
-        let (mut reads, mut complete_ms) = (FuturesUnordered::new(), None);
-        loop {
+        let mut reads = FuturesUnordered::new();
+        // The time up to which each range is complete, and those that no read is queued for.
+        let (mut complete, mut idle) = (BTreeMap::new(), Vec::new());
+        let (mut overdue, mut next_poll) = (0, Instant::now() + POLL_INTERVAL);
+        while complete.len() < self.feed.ranges.len() {
             if self.feed.body.len() >= FULL_BODY {
-                self.check_cluster().await?;
                 self.flush(false).await?;
             }
-            while reads.len() < READS_AT_ONCE
+            while reads.len() < READS_AT_ONCE + overdue
                 && let Some(index) = due.pop_front()
             {
                 reads.extend(self.feed.request(index).map(|request| read(index, request)));
             }
-            let Some((index, response)) = reads.next().await else { break };
+            let Ok(next) = timeout_at(next_poll.into(), reads.next()).await else {
+                // While a partition is unavailable, the others must not outrun their history, and
+                // the backup must not look abandoned.
+                due.extend(idle.drain(..));
+                if self.sealed > 0 {
+                    self.flush_if_due().await?;
+                }
+                (overdue, next_poll) = (reads.len(), Instant::now() + POLL_INTERVAL);
+                continue;
+            };
+            let Some((index, response)) = next else { break };
             let (response, known) = (response?, self.feed.ranges.len());
-            match response.complete_at_ms {
-                0 => due.push_back(index),
-                time_ms => complete_ms = Some(time_ms.min(complete_ms.unwrap_or(time_ms))),
+            check_cluster(&self.cluster_id, &response.cluster_id)?;
+            if response.complete_at_ms == 0 {
+                due.push_back(index);
+            } else {
+                complete.insert(index, response.complete_at_ms);
+                idle.push(index);
             }
             let consumed = self.feed.consume(index, response);
             consumed.map_err(|error| Error::malformed("the cluster's change feed", error))?;
             due.extend(known..self.feed.ranges.len());
         }
-        self.check_cluster().await?;
-        self.header.complete_ms = self.header.complete_ms.max(complete_ms.unwrap_or_default());
+        let complete_ms = complete.into_values().min().unwrap_or_default();
+        self.header.complete_ms = self.header.complete_ms.max(complete_ms);
         Ok(())
     }
 
@@ -139,20 +152,11 @@ impl<'a> Tail<'a> {
         self.feed.latest_ms
     }
 
-    /// A cluster that was rebuilt at the same addresses reuses keyspace ids. Its changes must not
-    /// end up in the backup that is needed to restore it.
-    async fn check_cluster(&mut self) -> Result<(), Error> {
-        let is_assigned = |id: &str| id.bytes().any(|digit| digit != b'0');
-        if let Ok(status) = self.client.cluster_status(false).await
-            && status.cluster_id != self.cluster_id
-            && is_assigned(&status.cluster_id)
-            && is_assigned(&self.cluster_id)
-        {
-            self.feed.body.clear();
-            let (old, new) = (&self.cluster_id, status.cluster_id);
-            return Err(Error::Invalid(format!("cluster {old} was replaced by cluster {new}")));
+    async fn flush_if_due(&mut self) -> Result<(), Error> {
+        if self.feed.body.is_empty() && self.written_at.elapsed() < HEARTBEAT {
+            return Ok(());
         }
-        Ok(())
+        self.flush(false).await
     }
 
     async fn write_sealed(&mut self) -> Result<(), Error> {
@@ -162,6 +166,16 @@ impl<'a> Tail<'a> {
         }
         Ok(())
     }
+}
+
+/// Fails if another cluster has appeared at the same addresses. Its data must not end up in, or
+/// after, the backup that is needed to restore the first.
+pub(crate) fn check_cluster(expected: &str, found: &str) -> Result<(), Error> {
+    // A new cluster serves a moment before it has its id.
+    if expected == found || expected.bytes().all(|digit| digit == b'0') {
+        return Ok(());
+    }
+    Err(Error::Invalid(format!("cluster {expected} was replaced by cluster {found}")))
 }
 
 /// The positions in the feed, and the changes before them that no segment holds yet.

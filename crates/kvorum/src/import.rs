@@ -73,6 +73,9 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
     ensure!(options.redis == RedisFlags::default(), misplaced);
     let (input, keys) = match source.as_ref() {
         "-" => (Box::new(io::stdin().lock()) as Box<dyn BufRead>, None),
+        name if name.parse::<std::net::SocketAddr>().is_ok() => {
+            return Err(WrongUsage(format!("a Redis server is named redis://{name}")).into());
+        }
         name => open(Path::new(&options.source))
             .with_context(|| format!("nothing was imported from {name}"))?,
     };

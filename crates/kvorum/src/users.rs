@@ -201,7 +201,8 @@ pub fn change(
     let mut editor = Editor::open(&file.users_file)?;
     change(&mut editor).map_err(|error| match error {
         EditError::Unknown(_) => anyhow::anyhow!(
-            "{error} in {}; one that was added through another node can be changed there",
+            "{error} in {}; one that came from another node or a backup can be changed in the UI \
+             or under /v1/users",
             file.users_file.display()
         ),
         error => error.into(),

@@ -1,8 +1,10 @@
 //! `kvorum watch`: prints the changes of a key or prefix, one per line.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use clap::Args;
-use kvorum_client::{Changes, Event, EventKind, Version, Watch};
+use kvorum_client::{Changes, Event, EventKind, Version, Watch, Watcher};
 use kvorum_server::escape;
 use serde_json::{Value, json};
 
@@ -10,6 +12,9 @@ use crate::data::bytes;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format, Printed, insert_bytes};
 use crate::target::Target;
+
+/// A node responds at least every 20 seconds.
+const SILENCE: Duration = Duration::from_secs(30);
 
 /// Options of `kvorum watch`.
 #[derive(Args, Debug)]
@@ -70,12 +75,21 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
     let (client, runtime) = options.target.connect_to(&options.keyspace)?;
     let mut watcher = runtime.block_on(client.watch(options.watch())).map_err(Failure::from)?;
     loop {
-        let changes = runtime.block_on(watcher.next()).map_err(Failure::from)?;
+        let changes = runtime.block_on(next(&mut watcher)).map_err(Failure::from)?;
         let text = lines(&changes, options.target.output);
         if output::write(text.as_bytes())? == Printed::Unread {
             return Ok(Exit::Ok);
         }
     }
+}
+
+/// The next response, with a warning if the client takes long to reconnect.
+async fn next(watcher: &mut Watcher) -> Result<Changes, kvorum_client::Error> {
+    if let Ok(changes) = tokio::time::timeout(SILENCE, watcher.next()).await {
+        return changes;
+    }
+    output::complain("no endpoint answers; the watch resumes when one does");
+    watcher.next().await
 }
 
 fn lines(Changes { events, cursor }: &Changes, format: Format) -> String {

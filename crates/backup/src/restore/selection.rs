@@ -17,6 +17,11 @@ pub(super) async fn select<'a>(
             return Err(Error::Invalid(format!("there is no backup {id} in {location}")));
         }
     }
+    let is_partial = |one: &Listing| one.summary.as_ref().map(|summary| summary.partial);
+    if options.keyspace.is_none() && listings.iter().any(|one| is_partial(one) == Some(false)) {
+        // A restore of everything must not quietly be one of some keyspaces.
+        listings.retain(|one| is_partial(one) != Some(true));
+    }
     let mut lacking = None;
     for listing in listings.iter().rev() {
         let covers = |at_ms| listing.window().is_some_and(|window| window.contains(&at_ms));

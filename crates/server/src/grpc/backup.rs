@@ -56,6 +56,7 @@ impl BackupService {
             changes: changes.collect(),
             through: page.through.0,
             complete_at_ms: page.complete_at_ms,
+            cluster_id: format!("{:032x}", data.local_state()?.metadata.cluster_id),
         })
     }
 }

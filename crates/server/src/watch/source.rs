@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use kvorum_core::{
     Consistency, Cursor, Error, FeedCursor, FeedPage, FeedRead, Hlc, Identity, KeyspaceId, Op,
-    Outcome, Reply, Want,
+    Outcome, Reply, Version, Want,
 };
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
@@ -23,6 +23,8 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 pub const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a new watch waits to learn whether its start is compacted.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+/// No clock that the cluster trusts is this far ahead.
+const FUTURE_MS: u64 = 60_000;
 const MAX_READERS: usize = 32;
 const HEADS_AT_ONCE: usize = 64;
 const SCAN_ITEMS: usize = 1000;
@@ -145,6 +147,18 @@ impl Source {
             }
         }
         Ok(heads)
+    }
+
+    /// Fails for a version from the future, after which a watch would show nothing.
+    pub async fn check_version(&self, slots: &Slots, version: Version) -> Outcome<()> {
+        let is_beyond = |time_ms: u64| version.hlc.wall_ms() > time_ms + FUTURE_MS;
+        // Log time may be ahead of cluster time.
+        if is_beyond(self.data.wall_ms())
+            && self.heads(slots).await?.ranges().all(|(_, head)| is_beyond(head.wall_ms()))
+        {
+            return Err(Error::invalid(format!("version {version} lies in the future")));
+        }
+        Ok(())
     }
 
     /// Whether a partition is known to have compacted past a cursor. One that is down is not.

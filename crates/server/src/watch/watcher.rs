@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::Stream;
 use kvorum_core::{
-    Cursor, Error, EventKind, FeedCursor, Hlc, Item, KeyEvent, Outcome, Slot, Version,
+    Cursor, Error, EventKind, FeedCursor, Hlc, Item, KeyEvent, Outcome, Slot, Version, Want,
 };
 use metrics::Counter;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -84,9 +84,13 @@ impl Watcher {
         start: Start,
     ) -> Outcome<Watcher> {
         let (slots, origin) = (target.slots(), source.origin());
+        let version = if let Start::After(version) = start { Some(version) } else { None };
+        if let Some(version) = version {
+            source.check_version(&slots, version).await?;
+        }
         let is_resumable = !matches!(start, Start::InitialState);
         let is_in_the_past = matches!(start, Start::After(_) | Start::Cursor(_));
-        let cursor = match start {
+        let mut cursor = match start {
             Start::Now | Start::InitialState => {
                 WatchCursor { origin, feed: source.heads(&slots).await?, after: None }
             }
@@ -102,7 +106,15 @@ impl Watcher {
         }
         // Before the stream starts: only an HTTP status stops a browser from reconnecting.
         if is_in_the_past && source.has_compacted(&cursor.feed).await {
-            return Err(Error::Compacted);
+            // A key that still has the version has missed nothing.
+            let (Target::Key(_), Some(version)) = (&target, version) else {
+                return Err(Error::Compacted);
+            };
+            cursor = WatchCursor { origin, feed: source.heads(&slots).await?, after: None };
+            let current = source.current(access.identity(), &target, Want::Header, None).await?;
+            if current.items.first().is_none_or(|item| item.header.version != version) {
+                return Err(Error::Compacted);
+            }
         }
         let phase = match cursor.after {
             _ if !is_resumable => Phase::Scan(None),

@@ -167,6 +167,8 @@ fn a_watch_needs_a_strong_keyspace_and_a_cursor_of_its_own() {
     assert_eq!(refusal(within("cache"), Watch::prefix("")), "NOTSTRONG");
     assert_eq!(refusal(within("jobs"), Watch::prefix("")), "NOKEYSPACE");
     assert_eq!(refusal(within("default"), Watch::key("")), "INVALID");
+    let future = "00ffffffffff0000-00000000".parse().unwrap();
+    assert_eq!(refusal(within("default"), Watch::key("k").after_version(future)), "INVALID");
     cluster.cli(1, &["keyspace", "create", "jobs"]);
     let mut jobs = Watching::open(within("jobs"), Watch::key("k")).unwrap();
     let cursor = jobs.next().unwrap().cursor.unwrap();
@@ -303,6 +305,7 @@ fn more_watches_than_a_connection_has_streams_leave_room_for_requests() {
 fn a_cursor_older_than_the_history_is_refused() {
     let cluster = Plan::nodes(1).layout(Layout::Unsharded).with("watch_history", "64KiB").start();
     let node = cluster.node(1);
+    let [first, unchanged] = ["1", "2"].map(|value| node.rpc().put("cold", value).unwrap().version);
     let mut live = Watching::at(node, Watch::key("k"));
     let old = live.next().unwrap().cursor.unwrap();
     let writer = Rpc::of(options([node]));
@@ -313,6 +316,12 @@ fn a_cursor_older_than_the_history_is_refused() {
     assert!(matches!(&error, Error::Invalid { code, .. } if code == "COMPACTED"), "{error}");
     let path = format!("/v1/keyspaces/default/watch?key=k&cursor={old}");
     assert_eq!(http::get(node.ports().http, &path).unwrap().status, 410);
+    let after =
+        |version| Watching::open(options([node]), Watch::key("cold").after_version(version));
+    assert_eq!(after(first).err().unwrap().code(), "COMPACTED");
+    let mut cold = after(unchanged).unwrap();
+    let next = writer.put("cold", "3").unwrap().version;
+    assert_eq!(cold.events()[0].version, next);
 
     // The idle watch has been getting cursors that are recent enough.
     let mut resumed = until("a cursor is in the history", || {

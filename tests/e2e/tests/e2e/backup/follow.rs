@@ -78,6 +78,36 @@ fn a_follower_outlasts_a_restart_and_starts_over_when_the_keyspaces_change() {
 }
 
 #[test]
+fn a_follower_archives_the_available_partitions_while_another_is_down() {
+    let mut cluster = Cluster::start();
+    let create = ["keyspace", "create", "lone", "--replication-factor=1", "--partitions=8"];
+    cluster.cli(1, &create);
+    let location = Location::directory(&cluster).at(&cluster);
+    let _follower = location.start("create --follow");
+    location.await_states(&["following"]);
+    cluster.node_mut(3).kill();
+    let files = || fs::read_dir(location.newest()).unwrap().count();
+    let before = files();
+    until("changes are archived", || {
+        cluster.node(1).resp().say(&["INCR", "ticks"]);
+        (files() > before + 3).then_some(())
+    });
+}
+
+#[test]
+fn a_restore_of_everything_passes_over_a_newer_backup_of_some_keyspaces() {
+    let cluster = Plan::nodes(1).start();
+    cluster.cli(1, &["keyspace", "create", "second"]);
+    let location = Location::directory(&cluster).at(&cluster);
+    say(&cluster, "SET key old");
+    location.run("create", 0);
+    location.run("create --keyspace second", 0);
+    say(&cluster, "FLUSHDB");
+    location.run("restore", 0);
+    assert_eq!(say(&cluster, "GET key"), bulk("old"));
+}
+
+#[test]
 fn a_follower_starts_a_new_backup_at_its_interval() {
     let cluster = Plan::nodes(1).start();
     let location = Location::directory(&cluster).at(&cluster);
@@ -109,6 +139,8 @@ fn a_follower_that_falls_behind_the_history_starts_a_new_backup() {
 #[test]
 fn a_follower_does_not_archive_a_cluster_that_was_rebuilt_at_the_same_address() {
     let mut cluster = Plan::nodes(1).start();
+    // The new cluster lacks it, which looks like a dropped keyspace.
+    cluster.cli(1, &["keyspace", "create", "second"]);
     let location = Location::directory(&cluster).at(&cluster);
     say(&cluster, "SET key old");
     let follower = location.start("create --follow");
