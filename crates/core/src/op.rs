@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 use crate::store::{Cursor, ScanLimit};
 use crate::{
-    Answer, Consistency, Dump, DumpPage, FeedPage, FeedRead, Load, Header, IdempotencyKey, Identity, KeyspaceId, Mono, PartitionId, Txn,
-    Version,
+    Answer, Consistency, Dump, DumpPage, FeedPage, FeedRead, Header, IdempotencyKey, Identity,
+    KeyspaceId, Load, Mono, PartitionId, Txn, Version,
 };
 
 /// One operation on one key, or on one partition. Front ends split larger commands.
@@ -91,7 +91,9 @@ impl Op {
             Op::Put { .. } | Op::Delete { .. } | Op::Flush { .. } | Op::Load(_) => true,
             Op::Batch(ops) => ops.iter().any(Op::is_write),
             Op::Txn(txn) => txn.is_write(),
-            Op::Get { .. } | Op::Scan { .. } | Op::Count { .. } | Op::Feed(_) | Op::Dump(_) => false,
+            Op::Get { .. } | Op::Scan { .. } | Op::Count { .. } | Op::Feed(_) | Op::Dump(_) => {
+                false
+            }
         }
     }
 

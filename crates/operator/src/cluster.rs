@@ -60,7 +60,8 @@ pub async fn reconcile(cached: Arc<KvorumCluster>, context: Arc<Context>) -> Res
         credentials::provision(&objects, &manifests, &state).await?;
         pod::validate(&resource.spec)?;
         provision::provision(&objects, &manifests, &state).await?;
-        let (maintained, progress) = advance(&objects, &manifests, &mut state, client.as_ref()).await;
+        let (maintained, progress) =
+            advance(&objects, &manifests, &mut state, client.as_ref()).await;
         if let Ok(Progress { reason, message, acted: true }) = &progress {
             context.event(&resource, EventType::Normal, reason, message).await;
         }

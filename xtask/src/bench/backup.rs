@@ -24,8 +24,9 @@ const WINDOWS: u32 = 2;
 const HEAD: &str = "\
 `just bench-backup`: three nodes, unsharded, and a directory on the same disk. All keys have the same 100-byte value,
 so the backup compresses well. The SETs (16 clients, pipelining 64) and the restore each fill an empty cluster.
-*Throughput* is that of 50 clients, half reads and half writes, while backups run back to back, relative to the
-periods before and after. Memory is the command's peak RSS.
+*Create* is timed with `--rate unlimited`; the default takes about ten times as long. *Throughput* is that of 50 clients,
+half reads and half writes, while default backups run back to back, relative to the periods before and after.
+Memory is the command's peak RSS.
 
 | keys | create, s | µs per key | MiB | throughput | restore, s | µs per key | MiB | SETs, s | restore, times SETs |
 |--:|--:|--:|--:|--:|--:|--:|--:|--:|--:|
@@ -61,13 +62,13 @@ fn row(root: &Path, folder: &Path, keys: u32) -> Result<String> {
     let began = Instant::now();
     Generator::new(&binary, Protocol::Redis(0), &source.ports).with("keys", keys).fill()?;
     let sets = began.elapsed().as_secs_f64();
-    let create = backup(&binary, &source, "create", &location, || false)?;
+    let create = backup(&binary, &source, &["create", "--rate=unlimited"], &location, || false)?;
     let throughput = relative_throughput(&binary, &source, keys, &folder.join("discarded"))?;
     drop(source);
     fs::remove_dir_all(folder.join("source"))?;
 
     let target = Server::cluster(root, &folder.join("target"), &FLAGS)?;
-    let restore = backup(&binary, &target, "restore", &location, || false)?;
+    let restore = backup(&binary, &target, &["restore"], &location, || false)?;
     let counted = server::await_answer(target.port, "DBSIZE\r\n", &format!(":{keys}\r\n"));
     counted.with_context(|| format!("the restored cluster does not have {keys} keys"))?;
     let cells = |Cost { seconds, peak_mib }: &Cost| {
@@ -91,7 +92,7 @@ fn relative_throughput(binary: &Path, cluster: &Server, keys: u32, location: &Pa
         let during = thread::scope(|scope| {
             let clients = scope.spawn(load);
             while !clients.is_finished() {
-                backup(binary, cluster, "create", location, || clients.is_finished())?;
+                backup(binary, cluster, &["create"], location, || clients.is_finished())?;
             }
             clients.join().map_err(|_| anyhow!("the load panicked"))?
         })?;
@@ -102,23 +103,23 @@ fn relative_throughput(binary: &Path, cluster: &Server, keys: u32, location: &Pa
     Ok(sum / f64::from(WINDOWS))
 }
 
-/// Runs `kvorum backup VERB` to its end, or kills it once `is_enough`.
+/// Runs `kvorum backup ARGS` to its end, or kills it once `is_enough`.
 fn backup(
     binary: &Path,
     cluster: &Server,
-    verb: &str,
+    args: &[&str],
     location: &Path,
     is_enough: impl Fn() -> bool,
 ) -> Result<Cost> {
     let mut command = Command::new(binary);
-    command.args(["backup", verb]).arg(location);
+    command.arg("backup").args(args).arg(location);
     command.arg(format!("--endpoint={}", server::local(cluster.grpc_port(1)?)));
     let (began, mut peak_mib) = (Instant::now(), 0.0);
     let mut child = command.stdin(Stdio::null()).stdout(Stdio::null()).spawn()?;
     loop {
         peak_mib = peak_rss_mib(child.id()).unwrap_or(peak_mib);
         if let Some(status) = child.try_wait()? {
-            ensure!(status.success(), "kvorum backup {verb} failed");
+            ensure!(status.success(), "kvorum backup {} failed", args.join(" "));
             break;
         }
         if is_enough() {

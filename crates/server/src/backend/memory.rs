@@ -185,7 +185,12 @@ impl Memory {
                 });
                 Ok(Reply::Count(live.count() as u64))
             }
-            Op::Txn(_) | Op::Flush { .. } | Op::Batch(_) | Op::Feed(_) | Op::Dump(_) | Op::Load(_) => Err(Error::NotStrong("a transaction")),
+            Op::Txn(_)
+            | Op::Flush { .. }
+            | Op::Batch(_)
+            | Op::Feed(_)
+            | Op::Dump(_)
+            | Op::Load(_) => Err(Error::NotStrong("a transaction")),
         }
     }
 }

@@ -18,12 +18,14 @@ use super::subscribers::{Delivery, Subscribers};
 
 /// The wait of a long poll. It adds to the delay when a leader freezes.
 const POLL_WAIT: Duration = Duration::from_secs(2);
-/// The time between polls of a partition that match nobody.
-const MIN_INTERVAL: Duration = Duration::from_millis(5);
-/// After this long without a match, that interval grows with the number of partitions.
-const QUIET: Duration = Duration::from_secs(5);
+/// The time between polls is that since the last match divided by this.
+const BACKOFF_DIVISOR: u32 = 10;
+/// Its limit grows with the number of partitions, within these bounds.
 const INTERVAL_PER_PARTITION: Duration = Duration::from_millis(2);
-const MAX_INTERVAL: Duration = Duration::from_millis(100);
+const INTERVAL_LIMITS: (Duration, Duration) =
+    (Duration::from_millis(25), Duration::from_millis(100));
+/// After a page of this size more may be waiting, so the next poll follows at once.
+const FULL_PAGE_BYTES: usize = 512 << 10;
 /// How often the hub looks for reasons to end its watches.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -54,6 +56,7 @@ struct Poller {
     polled_at: Instant,
     /// When a page last had a watched change.
     matched_at: Instant,
+    is_behind: bool,
 }
 
 impl Hub {
@@ -105,10 +108,8 @@ async fn follow(source: Source, authenticator: Authenticator, state: Arc<Mutex<S
     let poll = |poller: Poller, partitions| poller.poll(&source, &state, partitions);
     let now = Instant::now();
     let start = |slots| {
-        poll(
-            Poller { slots, position: None, wait: Duration::ZERO, polled_at: now, matched_at: now },
-            1,
-        )
+        let (wait, is_behind) = (Duration::ZERO, false);
+        poll(Poller { slots, position: None, wait, polled_at: now, matched_at: now, is_behind }, 1)
     };
     let mut polls: FuturesUnordered<_> =
         source.partitions(&Slot::ALL).into_iter().map(start).collect();
@@ -152,6 +153,7 @@ impl Poller {
                 return (self, None);
             }
         };
+        self.is_behind = page.weight() >= FULL_PAGE_BYTES;
         let (slots, rest) = divide(&self.slots, &page.slots);
         let mut changes = Vec::new();
         for entry in &page.entries {
@@ -169,12 +171,11 @@ impl Poller {
 
     /// Spaces out the polls that match nobody, so that idle watches cost writers little.
     async fn pace(&mut self, partitions: u32) {
-        let interval = match self.polled_at.checked_duration_since(self.matched_at) {
-            None => Duration::ZERO,
-            Some(unmatched) if unmatched < QUIET => MIN_INTERVAL,
-            Some(_) => (INTERVAL_PER_PARTITION * partitions).clamp(MIN_INTERVAL, MAX_INTERVAL),
-        };
-        if self.polled_at.elapsed() < interval {
+        let limit =
+            (INTERVAL_PER_PARTITION * partitions).clamp(INTERVAL_LIMITS.0, INTERVAL_LIMITS.1);
+        let unmatched = self.polled_at.saturating_duration_since(self.matched_at);
+        let interval = limit.min(unmatched / BACKOFF_DIVISOR);
+        if !self.is_behind && self.polled_at.elapsed() < interval {
             sleep_until(self.polled_at + interval).await;
         }
         self.polled_at = Instant::now();
