@@ -61,11 +61,11 @@ bench-engines:
 bench-store *KEYS:
     cargo xtask bench store {{KEYS}}
 
-# Measure watch latency beside etcd, and the cost of idle watches; writes its section there.
+# Measure watch latency beside etcd, and the cost of idle watches; writes a section of docs/watch.md.
 bench-watch *ARGS:
     cargo xtask bench watch {{ARGS}}
 
-# Measure backup and restore of one and of ten million keys; writes its section there.
+# Measure backup and restore of one and of ten million keys; writes a section of docs/backup.md.
 bench-backup *KEYS:
     cargo xtask bench backup {{KEYS}}
 

@@ -15,7 +15,7 @@ const HEAD: &str = "\
 
 Servers and load share one two-core machine. Each section is a separate run, and machines of this type differ by up
 to a factor of three, so compare within a table only. *CPU* is CPU seconds of all server processes per million
-requests, and is steadier than throughput.
+requests, and is steadier than throughput. [Watch](watch.md#performance) and [backup](backup.md#performance) have their own figures.
 
 `just bench` measures the `dist` build. Every system syncs a write before acknowledging it: kvorum and etcd on a
 majority of three nodes, redis-server on one. *strong* is a linearizable keyspace, *QUORUM* an eventual one.

@@ -8,10 +8,21 @@ use anyhow::{Context, Result};
 
 use crate::server;
 
+const PAGE: &str = "docs/benchmarks.md";
+
 /// Measures in a folder that is removed afterwards, prints the section that comes of it, and writes it into
 /// the page.
 pub(super) fn measure(
     root: &Path,
+    heading: &str,
+    measure: impl FnOnce(&Path) -> Result<String>,
+) -> Result<()> {
+    measure_into(&root.join(PAGE), heading, measure)
+}
+
+/// As [`measure`], for a section of another page.
+pub(super) fn measure_into(
+    page: &Path,
     heading: &str,
     measure: impl FnOnce(&Path) -> Result<String>,
 ) -> Result<()> {
@@ -20,14 +31,17 @@ pub(super) fn measure(
     fs::remove_dir_all(&scratch)?;
     let text = measured?;
     write!(std::io::stdout(), "{text}")?;
-    write(root, heading, &text)
+    write_into(page, heading, &text)
 }
 
 /// Writes a section of `docs/benchmarks.md` below `root`; the others stay as they are.
 pub(super) fn write(root: &Path, heading: &str, text: &str) -> Result<()> {
-    let path = root.join("docs/benchmarks.md");
-    let page = fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?;
-    fs::write(&path, replaced(&page, heading, text))
+    write_into(&root.join(PAGE), heading, text)
+}
+
+fn write_into(path: &Path, heading: &str, text: &str) -> Result<()> {
+    let page = fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
+    fs::write(path, replaced(&page, heading, text))
         .with_context(|| format!("writing {}", path.display()))
 }
 
