@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kvorum_cluster::bootstrap::RefusalKind;
 use kvorum_control::Metadata;
-use kvorum_core::{Mono, Outcome, Reply};
+use kvorum_core::{Mode, Mono, Outcome, Reply};
 use kvorum_replication::{Report, Ticket};
 use kvorum_shard::{Class, In, Out, Shard};
 use kvorum_storage::OpenError;
@@ -24,7 +24,10 @@ impl World {
     pub(crate) fn push(&mut self, host: usize, input: In) {
         let Some(target) = self.hosts.get_mut(host) else { return };
         let Some(node) = &mut target.node else { return };
-        if let In::Request { ticket, request } = &input {
+        // In a run without the script's keyspaces, an eventual one may get the same id.
+        if let In::Request { ticket, request } = &input
+            && self.layout.keyspace(request.keyspace).is_some_and(|one| one.mode == Mode::Strong)
+        {
             self.readers.observe(*ticket, request);
         }
         node.inbox.push_back(input);
