@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import json
 import os
+import re
 import signal
 import socket
 import ssl
 import subprocess
 import time
+import urllib.parse
 import urllib.request
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
@@ -108,6 +111,21 @@ class Cluster:
         with socket.create_connection(("127.0.0.1", self._ports[node]["resp"])) as connection:
             connection.sendall(f"{command}\r\n".encode())
             return connection.makefile("rb").readline().rstrip()
+
+    def calls(self, node: int, *methods: str) -> int:
+        """How many gRPC calls of these methods a node has answered."""
+        with urllib.request.urlopen(f"http://127.0.0.1:{self._ports[node]['http']}/metrics") as page:
+            counts = re.findall(
+                r'^kv_grpc_requests_total\{method="(\w+)"\} (\d+)$', page.read().decode(), re.M
+            )
+        return sum(int(count) for method, count in counts if method in methods)
+
+    def leader_of(self, key: str, keyspace: str, at: int) -> int | None:
+        """The leader of a key, as the node `at` knows it."""
+        query = urllib.parse.urlencode({"key": key, "keyspace": keyspace})
+        with urllib.request.urlopen(f"http://127.0.0.1:{self._ports[at]['http']}/v1/route?{query}") as page:
+            leader: int | None = json.load(page).get("leader")
+        return leader
 
     def start(self, node: int) -> None:
         """Starts a process, and returns at once."""

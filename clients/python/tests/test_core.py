@@ -15,7 +15,7 @@ from kvorum.nodes import Nodes
 from kvorum.options import Options
 from kvorum.pages import Pages
 from kvorum.retry import Budget, pause
-from kvorum.steps import BATCH, LIST_NODES, STATUS, Pause, Send, Steps
+from kvorum.steps import BATCH, LIST_NODES, STATUS, Background, Pause, Send, Steps
 from kvorum.v1 import admin_pb2
 from kvorum.v1 import kv_pb2 as v1
 
@@ -36,6 +36,7 @@ class World:
     def __init__(self, *script: object, nodes: Iterable[str] = ("a:1",), **options: Any) -> None:
         self.script = list(script)
         self.sent: list[Send] = []
+        self.background: list[Background] = []
         self.time = 100.0
         given = {"discover": False, **options}
         self.core = Core(Options(tuple(nodes), **given), now=lambda: self.time, chance=lambda: 0.5)
@@ -51,6 +52,9 @@ class World:
                 return result
             if isinstance(step, Pause):
                 self.time += step.seconds
+                outcome = None
+            elif isinstance(step, Background):
+                self.background.append(step)
                 outcome = None
             else:
                 # The next attempt has the same message with another time.

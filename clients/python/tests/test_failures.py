@@ -65,18 +65,20 @@ def test_a_write_to_a_frozen_node_is_unknown_where_it_has_no_name(cluster: Clust
 def test_a_write_that_a_frozen_node_took_is_done_once_by_the_others(
     cluster: Cluster, connect: Connect
 ) -> None:
-    client = connect(cluster.addresses, timeout=5)
+    client = connect(cluster.addresses, timeout=8)
     for _ in cluster.addresses:
         client.put("once", "0")
-    cluster.freeze(2)
+    leader = cluster.leader_of("once", "default", at=1)
+    assert leader
+    cluster.freeze(leader)
     try:
-        # One of three goes to the frozen node first, and under its name to another one then.
+        # The first one goes to the frozen node, and under its name to another one then.
         sums = [client.incr("once") for _ in range(4)]
     finally:
-        cluster.thaw(2)
+        cluster.thaw(leader)
     assert sums == [1, 2, 3, 4]
     # The node that was frozen goes on with what it had been sent.
-    late = connect(cluster.address(2), timeout=10, discover=False)
+    late = connect(cluster.address(leader), timeout=10, discover=False)
     assert late.incr("once") == 5
     assert client.get("once") == b"5"
 

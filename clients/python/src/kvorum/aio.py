@@ -11,9 +11,9 @@ import grpc
 import grpc.aio
 
 from kvorum.async_watcher import AsyncWatcher
-from kvorum.channels import Configured, failed
+from kvorum.channels import Configured, begin, failed
 from kvorum.pages import Pages
-from kvorum.steps import WATCH, Pause, Send, Steps
+from kvorum.steps import WATCH, Background, Pause, Send, Steps
 from kvorum.subscription import Subscription
 from kvorum.types import (
     Condition,
@@ -124,7 +124,11 @@ class AsyncClient(Configured):
         """Ends the watches and the connections."""
         for watcher in self._watchers.copy():
             await watcher.close()
-        for channel in self._take_channels():
+        channels, tasks = self._take_channels(), list(self._tasks)
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+        for channel in channels:
             await channel.close()
 
     async def __aenter__(self) -> AsyncClient:
@@ -146,10 +150,27 @@ class AsyncClient(Configured):
                 if isinstance(step, Pause):
                     await asyncio.sleep(step.seconds)
                     outcome = None
+                elif isinstance(step, Background):
+                    self._start(step)
+                    outcome = None
                 elif open_watch and step.method is WATCH:
                     outcome = await open_watch(step)
                 else:
                     outcome = await self._send(step)
+
+    def _start(self, step: Background) -> None:
+        """Begins a call in a task that :meth:`close` cancels."""
+
+        async def call(channel: Any) -> None:
+            try:
+                step.apply(await begin(channel, step.send, step.send.timeout))
+            except grpc.RpcError:
+                step.apply(step.send.method.answer())
+
+        if (channel := self._background_channel(step.send.node)) is not None:
+            task = asyncio.create_task(call(channel))
+            self._tasks.add(task)
+            task.add_done_callback(self._tasks.discard)
 
     async def _send(self, step: Send) -> Any:
         try:

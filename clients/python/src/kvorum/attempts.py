@@ -18,12 +18,14 @@ from kvorum.failures import (
     Failed,
     blames_node,
     error_of_call,
+    is_transient,
     is_worth_repeating,
 )
 from kvorum.names import Names
 from kvorum.nodes import Nodes
 from kvorum.options import Options
 from kvorum.retry import Budget, pause
+from kvorum.routing import Router, route_of
 from kvorum.steps import LIST_NODES, STATUS, Answer, Metadata, Method, Pause, Send, Steps
 from kvorum.v1 import admin_pb2
 from kvorum.v1 import kv_pb2 as v1
@@ -54,22 +56,30 @@ class Attempts:
         self.nodes = Nodes(options.nodes, options.discover, first=int(chance() * 1000))
         # The region behind each given address, as far as it is known.
         self._regions: dict[str, str | None] = {}
+        self._router = Router(options.keyspace, self.nodes)
         self.names = Names()
         self._budget = Budget(options.retries_per_ten)
 
     def run(self, method: Method[Answer], request: Request, effect: Effect) -> Steps[Answer]:
         """Sends a request until it succeeds, its time or the budget is over, or repeating it would be
-        wrong or useless. A write has the same name in all its attempts."""
+        wrong or useless. A write has the same name in all its attempts. The first one goes to the leader,
+        if that is known."""
         deadline = self._now() + self._options.timeout
         self._budget.earn()
         # What is never repeated needs no name.
         wants_name = effect is Effect.WRITES and self._options.retries_per_ten > 0
         doubt: KvorumError | None = None
+        route = route_of(request)
+        leader = self._router.leader(route, self._now()) if route else None
         with self.names.lend(wants_name) as lent:
             name = lent
             for repetition in count():
                 left = deadline - self._now()
-                answer = yield from self._attempt(method, request, effect, left, name)
+                avoid = leader if repetition == 1 else None
+                node = leader if leader and repetition == 0 else self.nodes.choose_other(avoid, self._now())
+                answer = yield from self._attempt(
+                    node, method, request, effect, left, name, route is not None
+                )
                 if not isinstance(answer, KvorumError):
                     return answer
                 if name is not None and answer.code == NOT_STRONG:
@@ -92,17 +102,19 @@ class Attempts:
     ) -> Steps[Answer | KvorumError]:
         """One attempt of a read, outside the retry budget."""
         yield Pause(pause(failures, self._chance()))
-        return (yield from self._attempt(method, request, Effect.READS, self._options.timeout, None))
+        node = self.nodes.choose(self._now())
+        return (yield from self._attempt(node, method, request, Effect.READS, self._options.timeout, None))
 
     def _attempt(
         self,
+        node: str,
         method: Method[Answer],
         request: Request,
         effect: Effect,
         left: float,
         name: str | None,
+        has_route: bool = False,
     ) -> Steps[Answer | KvorumError]:
-        node = self.nodes.choose(self._now())
         # What may be asked again elsewhere does not leave all the time to a node that hangs.
         repeatable = effect is Effect.READS or name is not None
         limit = left / 2 if repeatable and len(self.nodes.addresses) > 1 else left
@@ -112,10 +124,20 @@ class Attempts:
         answer = yield Send(node, method, request, limit + _PATIENCE_S, named)
         if isinstance(answer, Failed):
             self.nodes.note(node, blames_node(answer), self._now())
-            return error_of_call(answer, effect, node)
+            error = error_of_call(answer, effect, node)
+            if is_transient(error.code):
+                self._router.note_failure(node)
+            return error
         self.nodes.note(node, False, self._now())
         if self.nodes.want_learning(self._now()):
             yield from self._learn(node, authorization)
+        if has_route:
+            # The call of a batch succeeds even where all its operations fail.
+            results = answer.results if isinstance(answer, v1.BatchResponse) else ()
+            if any(is_transient(result.failure.code) for result in results):
+                self._router.note_failure(node)
+            else:
+                yield from self._router.refresh(node, authorization, self._now())
         found: Answer = answer
         return found
 

@@ -64,15 +64,19 @@ def failed(error: Any) -> Failed:
     return Failed(error.code().name, text, metadata, never_sent=text.startswith(_NO_CONNECTION))
 
 
-def begin(channel: Any, step: Send, timeout: float | None) -> Any:
-    """Begins a call on a connection."""
+def stub(channel: Any, step: Send) -> Any:
+    """What calls the method of a step on a connection."""
     kind = channel.unary_stream if step.method.streams else channel.unary_unary
-    method = kind(
+    return kind(
         step.method.path,
         request_serializer=type(step.request).SerializeToString,
         response_deserializer=step.method.answer.FromString,
     )
-    return method(step.request, timeout=timeout, metadata=step.metadata)
+
+
+def begin(channel: Any, step: Send, timeout: float | None) -> Any:
+    """Begins a call on a connection."""
+    return stub(channel, step)(step.request, timeout=timeout, metadata=step.metadata)
 
 
 class Configured:
@@ -118,20 +122,29 @@ class Configured:
         self._credentials = None if tls is None else credentials(tls)
         self._channels: dict[str, Any] = {}
         self._watchers: set[Any] = set()
+        self._tasks: set[Any] = set()
         self._lock = Lock()
 
     @property
     def nodes(self) -> list[str]:
-        """The addresses that requests are spread over."""
+        """The addresses that requests go to."""
         return self._core.attempts.nodes.addresses
 
     def _call(self, step: Send) -> Any:
         """Begins a call, on a connection that is made when it is first needed."""
         with self._lock:
-            if step.node not in self._channels:
-                self._channels[step.node] = self._connect(step.node)
-            channel = self._channels[step.node]
+            channel = self._channel(step.node)
         return begin(channel, step, step.timeout)
+
+    def _background_channel(self, node: str) -> Any | None:
+        """The connection for a background call; None if the client was closed since its last request."""
+        with self._lock:
+            return self._channel(node) if self._channels else None
+
+    def _channel(self, node: str) -> Any:
+        if node not in self._channels:
+            self._channels[node] = self._connect(node)
+        return self._channels[node]
 
     def _connect(self, node: str) -> Any:
         if self._credentials is None:

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Any, ClassVar, TypeVar
 
 import grpc
 
-from kvorum.channels import Configured, failed
+from kvorum.channels import Configured, failed, stub
 from kvorum.pages import Pages
-from kvorum.steps import WATCH, Pause, Send, Steps
+from kvorum.steps import WATCH, Background, Pause, Send, Steps
 from kvorum.subscription import Subscription
 from kvorum.types import (
     Condition,
@@ -167,10 +167,26 @@ class Client(Configured):
                 if isinstance(step, Pause):
                     time.sleep(step.seconds)
                     outcome = None
+                elif isinstance(step, Background):
+                    self._start(step)
+                    outcome = None
                 elif open_watch and step.method is WATCH:
                     outcome = open_watch(step)
                 else:
                     outcome = self._send(step)
+
+    def _start(self, step: Background) -> None:
+        """Begins a call that a daemon thread of gRPC completes. Closing its connection cancels it."""
+        send = step.send
+
+        def done(call: Any) -> None:
+            step.apply(call.result() if call.code() is grpc.StatusCode.OK else send.method.answer())
+
+        if (channel := self._background_channel(send.node)) is not None:
+            # Another thread may have closed the connection by now.
+            with suppress(ValueError, grpc.RpcError):
+                call = stub(channel, send).future(send.request, timeout=send.timeout, metadata=send.metadata)
+                call.add_done_callback(done)
 
     def _send(self, step: Send) -> Any:
         try:

@@ -98,6 +98,11 @@ def error_of_code(code: str, executed: str | None, message: str, effect: Effect)
     return OutcomeUnknown(code, message)
 
 
+def is_transient(code: str) -> bool:
+    """Whether a failure with this code may pass, or another node may not have it."""
+    return code in _PASSING
+
+
 def is_worth_repeating(error: KvorumError, named: bool) -> bool:
     """Whether another node, or the same one a little later, may do better.
 
@@ -105,4 +110,4 @@ def is_worth_repeating(error: KvorumError, named: bool) -> bool:
     """
     if isinstance(error, InvalidRequest):
         return False
-    return error.code in _PASSING and (error.executed == "no" or named)
+    return is_transient(error.code) and (error.executed == "no" or named)

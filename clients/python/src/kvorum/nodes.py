@@ -43,6 +43,16 @@ class Nodes:
             in_turn = self._all[first:] + self._all[:first]
             return min(in_turn, key=lambda node: max(self._rests_until.get(node, now), now))
 
+    def choose_other(self, avoid: str | None, now: float) -> str:
+        """Like :meth:`choose`, passing over one turn of the node to `avoid`."""
+        node = self.choose(now)
+        return self.choose(now) if node == avoid else node
+
+    def available(self, now: float) -> list[str]:
+        """Those that do not rest, the given ones first."""
+        with self._lock:
+            return [node for node in self._all if self._rests_until.get(node, now) <= now]
+
     def note(self, node: str, failed: bool, now: float) -> None:
         """Notes how an attempt at a node ended."""
         with self._lock:

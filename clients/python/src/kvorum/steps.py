@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
@@ -44,7 +44,15 @@ class Pause:
     seconds: float
 
 
-Steps = Generator[Send | Pause, Any, T]
+@dataclass(frozen=True)
+class Background:
+    """Send a request without waiting for it. `apply` gets its answer, or an empty one if it fails."""
+
+    send: Send
+    apply: Callable[[Any], None]
+
+
+Steps = Generator[Send | Pause | Background, Any, T]
 """A request under way, which ends with a `T`."""
 
 GET = Method("/kvorum.v1.Kv/Get", v1.GetResponse)
@@ -55,4 +63,6 @@ TXN = Method("/kvorum.v1.Kv/Txn", v1.TxnResponse)
 SCAN = Method("/kvorum.v1.Kv/Scan", v1.ScanResponse, streams=True)
 WATCH = Method("/kvorum.v1.Kv/Watch", v1.WatchResponse, streams=True)
 STATUS = Method("/kvorum.v1.Admin/Status", admin_pb2.StatusResponse)
+LAYOUT = Method("/kvorum.v1.Admin/Layout", admin_pb2.LayoutResponse)
+LIST_KEYSPACES = Method("/kvorum.v1.Admin/ListKeyspaces", admin_pb2.ListKeyspacesResponse)
 LIST_NODES = Method("/kvorum.v1.Admin/ListNodes", admin_pb2.ListNodesResponse)
