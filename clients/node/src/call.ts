@@ -11,10 +11,13 @@ export function call<Answer>(
   request: object,
   metadata: Metadata,
   deadline: number,
+  signal?: AbortSignal,
 ): Promise<Answer> {
   return new Promise((resolve, reject) => {
     const done = (error: ServiceError | null, answer?: object) => (error ? reject(error) : resolve(answer as Answer));
-    client.makeUnaryRequest(path, requestSerialize, responseDeserialize, request, metadata, { deadline }, done);
+    const options = { deadline };
+    const sent = client.makeUnaryRequest(path, requestSerialize, responseDeserialize, request, metadata, options, done);
+    signal?.addEventListener("abort", () => sent.cancel());
   });
 }
 

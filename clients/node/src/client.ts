@@ -13,7 +13,8 @@ import {
 } from "./operations";
 import { type Options, settings } from "./options";
 import { type BatchResponse, type GetResponse, methods, type TxnResponse, type WrittenResponse } from "./protos";
-import { NOT_STRONG, Requests } from "./requests";
+import { type Attempt, NOT_STRONG, Requests } from "./requests";
+import { routeOfRead, routeToLeader } from "./routing";
 import { scan, type ScanOptions } from "./scan";
 import { bytes, type Data, expiry, found, type Item, type Written, written } from "./values";
 import { watch, type Watcher, type WatchOptions } from "./watch";
@@ -50,8 +51,8 @@ export type TxnResult<Then extends readonly Step[], Else extends readonly Step[]
   | { succeeded: false; results: Results<Else> };
 
 /**
- * A client of a cluster: any node takes any request. Every method fails with a `KvorumError`, which says whether the
- * request may have been executed.
+ * A client of a cluster: it sends a request to the leader of its key, or else to any node. Every method fails with a
+ * `KvorumError`, which says whether the request may have been executed.
  */
 export class Kvorum {
   readonly #requests: Requests;
@@ -71,8 +72,10 @@ export class Kvorum {
   async get(key: Data, { minVersion, headerOnly }: GetOptions = {}): Promise<Item | undefined> {
     const { keyspace, reads } = this.#requests.settings;
     const request = { keyspace, ...reads, key: bytes(key), minVersion, headerOnly };
-    const answer = await this.#requests.run("reads", (attempt) =>
-      attempt.call<GetResponse>(methods.get, { ...request, timeoutMs: attempt.timeoutMs }),
+    const answer = await this.#requests.run(
+      "reads",
+      (attempt) => attempt.call<GetResponse>(methods.get, { ...request, timeoutMs: attempt.timeoutMs }),
+      routeOfRead(request.key, reads),
     );
     return found(key, answer);
   }
@@ -81,8 +84,10 @@ export class Kvorum {
   async put(key: Data, value: Data, { ttlMs }: PutOptions = {}): Promise<Written> {
     const { keyspace, writes } = this.#requests.settings;
     const request = { keyspace, ...writes, key: bytes(key), value: bytes(value), ...expiry(ttlMs) };
-    const answer = await this.#requests.run("writes", (attempt) =>
-      attempt.call<WrittenResponse>(methods.put, { ...request, timeoutMs: attempt.timeoutMs }),
+    const answer = await this.#requests.run(
+      "writes",
+      (attempt) => attempt.call<WrittenResponse>(methods.put, { ...request, timeoutMs: attempt.timeoutMs }),
+      routeToLeader(request.key),
     );
     return written(answer);
   }
@@ -91,8 +96,10 @@ export class Kvorum {
   async delete(key: Data): Promise<Written> {
     const { keyspace, writes } = this.#requests.settings;
     const request = { keyspace, ...writes, key: bytes(key) };
-    const answer = await this.#requests.run("writes", (attempt) =>
-      attempt.call<WrittenResponse>(methods.delete, { ...request, timeoutMs: attempt.timeoutMs }),
+    const answer = await this.#requests.run(
+      "writes",
+      (attempt) => attempt.call<WrittenResponse>(methods.delete, { ...request, timeoutMs: attempt.timeoutMs }),
+      routeToLeader(request.key),
     );
     return written(answer);
   }
@@ -113,13 +120,19 @@ export class Kvorum {
     return outcomes(operations, results);
   }
 
-  #sendBatch(operations: readonly Operation[]): Promise<BatchResponse> {
+  async #sendBatch(operations: readonly Operation[]): Promise<BatchResponse> {
     const { keyspace, reads, writes } = this.#requests.settings;
-    return this.#requests.run(effectOf(operations), (attempt) => {
+    const effect = effectOf(operations);
+    const [first] = operations;
+    const route = first && (effect === "reads" ? routeOfRead(first.key, reads) : routeToLeader(first.key));
+    const send = (attempt: Attempt) => {
       const common = { keyspace, timeoutMs: attempt.timeoutMs };
       const wire = operations.map((one) => wireStep(one, { ...common, ...reads }, { ...common, ...writes }));
       return attempt.call<BatchResponse>(methods.batch, { operations: wire });
-    });
+    };
+    const response = await this.#requests.run(effect, send, route);
+    this.#requests.noteBatch(route, response);
+    return response;
   }
 
   /** Every item whose key begins with `prefix`, to be used in `for await`. The order is that of the slots. */
@@ -168,8 +181,11 @@ export class Kvorum {
       failure: otherwise.map((step) => wireStep(step)),
       atomic,
     };
-    const { succeeded, results } = await this.#requests.run(effectOf([...then, ...otherwise]), (attempt) =>
-      attempt.call<TxnResponse>(methods.txn, { ...request, timeoutMs: attempt.timeoutMs }),
+    const first = compare[0] ?? then[0] ?? otherwise[0];
+    const { succeeded, results } = await this.#requests.run(
+      effectOf([...then, ...otherwise]),
+      (attempt) => attempt.call<TxnResponse>(methods.txn, { ...request, timeoutMs: attempt.timeoutMs }),
+      first && routeToLeader(first.key),
     );
     if (atomic && results.some((result) => result.failure)) {
       const text = "a step failed, and this node is too old to roll back: other steps may have been applied";

@@ -40,6 +40,11 @@ export class Endpoint {
     return !this.rests() && this.client.getChannel().getConnectivityState(true) === connectivityState.READY;
   }
 
+  /** Like `isReady`, without making a connection. */
+  isConnected(): boolean {
+    return !this.rests() && this.client.getChannel().getConnectivityState(false) === connectivityState.READY;
+  }
+
   rests(): boolean {
     return performance.now() < this.#restsUntil;
   }
@@ -96,13 +101,14 @@ export class Endpoints {
 
   /**
    * The next node in turn that is ready; if none is, the one that is connected first. Those that the client was given
-   * are asked until it has learned of all, and when none of these is well.
+   * are asked until it has learned of all, and when none of these is well. The one to `avoid` is taken only if no other
+   * is ready.
    */
-  async choose(withinMs: number): Promise<Endpoint> {
+  async choose(withinMs: number, avoid?: Endpoint): Promise<Endpoint> {
     if (this.#closed) throw invalid("the client is closed");
     this.#turn += 1;
     const all = [...this.#inTurn(this.#learned), ...this.#inTurn(this.#given)];
-    const ready = all.find((one) => one.isReady());
+    const ready = all.find((one) => one !== avoid && one.isReady());
     if (ready) return ready;
     const rested = all.filter((one) => !one.rests());
     const connecting = (rested.length > 0 ? rested : all).map(async (one) => {

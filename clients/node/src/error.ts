@@ -52,12 +52,17 @@ export function named(code: string, executed: string, message: string, effect: E
   return new KvorumError(code, executed === "no" || effect === "reads" ? "no" : "unknown", message);
 }
 
+/** Whether a failure with this code may pass, or another node may not have it. */
+export function isTransient(code: string): boolean {
+  return PASSING.has(code);
+}
+
 /**
  * Whether another node, or the same one a little later, may do better. An unknown outcome is worth it only for
  * what has a name, and so is not done twice.
  */
 export function isWorthRepeating(error: KvorumError, hasName: boolean): boolean {
-  return PASSING.has(error.code) && (error.executed === "no" || hasName);
+  return isTransient(error.code) && (error.executed === "no" || hasName);
 }
 
 /** The error that a call at a node ended with, and whether the node is at fault. */

@@ -30,6 +30,8 @@ export const methods = {
   watch: kv["Watch"] as Method,
   status: admin["Status"] as Method,
   listNodes: admin["ListNodes"] as Method,
+  listKeyspaces: admin["ListKeyspaces"] as Method,
+  layout: admin["Layout"] as Method,
 };
 
 // What of the answers is used. Numbers of 64 bits arrive as text.
@@ -91,7 +93,16 @@ export interface WireEvent extends Omit<WireItem, "value" | "valueLength"> {
 
 export interface StatusResponse {
   nodeId: number;
+  serving: boolean;
   startedS: string;
+}
+
+export interface ListKeyspacesResponse {
+  keyspaces: { name: string; readConsistency: string }[];
+}
+
+export interface LayoutResponse {
+  partitions: { firstSlot: number; lastSlot: number; leader: number }[];
 }
 
 export interface ListNodesResponse {

@@ -7,11 +7,12 @@ import type { Client, Metadata, ServiceError } from "@grpc/grpc-js";
 import { call, Messages } from "./call";
 import { Discovery } from "./discovery";
 import { type Endpoint, Endpoints } from "./endpoints";
-import { type Effect, fromStatus, isWorthRepeating, KvorumError } from "./error";
+import { type Effect, fromStatus, isTransient, isWorthRepeating, KvorumError } from "./error";
 import { Names } from "./names";
 import type { Settings } from "./options";
-import type { Method } from "./protos";
+import type { BatchResponse, Method } from "./protos";
 import { Budget, pauseMs } from "./retry";
+import { type Route, Router } from "./routing";
 
 /** How much longer than the node the client waits, so that the node's own, more telling answer arrives. */
 export const PATIENCE_MS = 250;
@@ -41,29 +42,33 @@ export class Requests {
   readonly names = new Names();
   readonly #endpoints: Endpoints;
   readonly #discovery: Discovery;
+  readonly #router: Router;
   readonly #budget: Budget;
 
   constructor(readonly settings: Settings) {
     this.#endpoints = new Endpoints(settings.nodes, settings.credentials);
     this.#discovery = new Discovery(this.#endpoints, settings.metadata);
+    this.#router = new Router(this.#endpoints, settings);
     this.#budget = new Budget(settings.retriesPerTen);
   }
 
   /**
    * Runs a request until it succeeds, its time is over, the budget is spent, or repeating it would be wrong or
    * useless. A write has the same name in all its attempts; where the keyspace knows no names, a write whose outcome
-   * is unknown is not repeated.
+   * is unknown is not repeated. The first attempt goes to the leader of the route, if that is known.
    */
-  async run<Answer>(effect: Effect, request: (attempt: Attempt) => Promise<Answer>): Promise<Answer> {
+  async run<Answer>(effect: Effect, request: (attempt: Attempt) => Promise<Answer>, route?: Route): Promise<Answer> {
     const deadline = performance.now() + this.settings.timeoutMs;
     this.#budget.earn();
     // What is never repeated needs no name.
     const taken = effect === "writes" && this.settings.retriesPerTen > 0 ? this.names.take() : undefined;
     let name = taken?.text;
     let doubt: KvorumError | undefined;
+    const leader = route && this.#router.leader(route);
     try {
       for (let repetition = 0; ; repetition += 1) {
-        const answer = await this.#attempt(effect, deadline, name, request);
+        const routing = route && (repetition === 0 ? { to: leader } : repetition === 1 ? { avoid: leader } : {});
+        const answer = await this.#attempt(effect, deadline, name, request, routing);
         if (!(answer instanceof KvorumError)) return answer;
         if (name !== undefined && answer.code === NOT_STRONG) {
           this.names.noteRefusal();
@@ -90,12 +95,20 @@ export class Requests {
     return this.#attempt("reads", performance.now() + this.settings.timeoutMs, undefined, request);
   }
 
+  /** Routes around the leader if operations of a batch failed, which its call does not show. */
+  noteBatch(route: Route | undefined, { results }: BatchResponse): void {
+    const hasFailed = results.some(({ failure }) => failure && isTransient(failure.code));
+    const leader = hasFailed && route && this.#router.leader(route);
+    if (leader) this.#router.noteFailure(leader);
+  }
+
   /** The addresses of the nodes that are asked. */
   get nodes(): string[] {
     return this.#endpoints.known.map(({ address }) => address);
   }
 
   close(): void {
+    this.#router.close();
     this.#endpoints.close();
   }
 
@@ -105,6 +118,7 @@ export class Requests {
     deadline: number,
     name: string | undefined,
     request: (attempt: Attempt) => Promise<Answer>,
+    routing?: { to?: Endpoint; avoid?: Endpoint },
   ): Promise<Answer | KvorumError> {
     const remaining = Math.max(deadline - performance.now(), 1);
     // What may be asked again elsewhere does not leave all the time to a node that hangs.
@@ -114,16 +128,18 @@ export class Requests {
     if (name !== undefined) metadata.set("idempotency-key", name);
     let endpoint: Endpoint | undefined;
     try {
-      endpoint = await this.#endpoints.choose(timeoutMs);
+      endpoint = routing?.to ?? (await this.#endpoints.choose(timeoutMs, routing?.avoid));
       const answer = await request(new Attempt(endpoint.client, metadata, timeoutMs));
       endpoint.note(false);
       this.#discovery.refresh(endpoint);
+      if (routing) this.#router.refresh(endpoint);
       return answer;
     } catch (failure) {
       if (failure instanceof KvorumError) return failure;
       if (!isServiceError(failure)) throw failure;
       const { error, blamed } = fromStatus(failure, effect);
       endpoint?.note(blamed);
+      if (endpoint && isTransient(error.code)) this.#router.noteFailure(endpoint);
       return error;
     }
   }

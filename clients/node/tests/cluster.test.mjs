@@ -154,8 +154,8 @@ test("a failed step rolls back an atomic transaction", async (t) => {
   assert.deepEqual((await db.txn({ atomic: true, then: steps.slice(0, 1) })).results, [1n]);
 });
 
-test("a client that was told of one node finds the others, and asks all of them", async (t) => {
-  const db = connect(t, { nodes: [address(2).replace("127.0.0.1", "localhost")] });
+test("a client that was told of one node finds the others, and spreads follower reads over all", async (t) => {
+  const db = connect(t, { nodes: [address(2).replace("127.0.0.1", "localhost")], consistency: "follower" });
   const asked = async (id) => {
     const metrics = await (await fetch(`http://127.0.0.1:${cluster.ports(id).http}/metrics`)).text();
     return Number(/^kv_grpc_requests_total\{method="Get"\} (\d+)$/m.exec(metrics)?.[1] ?? 0);

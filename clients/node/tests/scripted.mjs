@@ -38,6 +38,10 @@ export class Scripted {
   statuses = 0;
   /** The nodes that it tells of. */
   nodes = [];
+  /** Its keyspaces, their partitions (`Layout` is refused without), and the calls that asked for those. */
+  keyspaces = [];
+  partitions;
+  layouts = [];
   /** The request of each watch, and what serves the next ones. */
   watched = [];
   watches = [];
@@ -91,6 +95,12 @@ export class Scripted {
         callback(null, this.status);
       },
       listNodes: (_, callback) => callback(null, { nodes: this.nodes }),
+      listKeyspaces: (_, callback) => callback(null, { keyspaces: this.keyspaces }),
+      layout: (call, callback) => {
+        this.layouts.push(call);
+        if (this.partitions === SILENCE) return;
+        callback(this.partitions ? null : failure("NOPERM", "no"), { partitions: this.partitions });
+      },
     });
   }
 
