@@ -139,8 +139,8 @@ impl Client {
     async fn administer(&self, change: &Change, dry_run: bool) -> Result<Plan, Error> {
         let effect = if dry_run { Effect::Reads } else { Effect::WritesOnce };
         let timeout = self.options().timeout.max(MIN_TIMEOUT);
-        let answer =
-            self.run_within(timeout, effect, |attempt| send(attempt, change.clone(), dry_run));
+        let answer = self
+            .run_within(timeout, None, effect, |attempt| send(attempt, change.clone(), dry_run));
         answer.await.map(cluster::plan)
     }
 }

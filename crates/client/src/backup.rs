@@ -138,7 +138,7 @@ impl Backup {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.0.run_within(self.0.options().timeout.max(TIMEOUT), effect, call).await
+        self.0.run_within(self.0.options().timeout.max(TIMEOUT), None, effect, call).await
     }
 
     /// Retries an idempotent call beyond the retry budget: giving up would waste the whole transfer.

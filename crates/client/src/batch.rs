@@ -38,13 +38,14 @@ impl Client {
     async fn send_batch(&self, operations: &[Operation]) -> Result<v1::BatchResponse, Error> {
         let writes = operations.iter().any(|operation| effect_of(operation) == Effect::Writes);
         let effect = if writes { Effect::Writes } else { Effect::Reads };
-        self.run(effect, |attempt| {
+        let route = operations.first().and_then(|first| self.route(key_of(first), effect));
+        let response = self.run_routed(route, effect, |attempt| {
             let timeout = attempt.timeout_ms();
             let wire = operations.iter().map(|operation| self.wire_operation(operation, timeout));
             let request = v1::BatchRequest { operations: wire.collect() };
             async move { attempt.kv().batch(attempt.request(request)).await }
-        })
-        .await
+        });
+        response.await.inspect(|response| self.note_batch(route, response))
     }
 
     fn wire_operation(&self, operation: &Operation, timeout_ms: u32) -> v1::Operation {
@@ -58,6 +59,12 @@ impl Client {
         };
         v1::Operation { kind: Some(wire) }
     }
+}
+
+fn key_of(operation: &Operation) -> &[u8] {
+    let (Operation::Get { key } | Operation::Put { key, .. } | Operation::Delete { key }) =
+        operation;
+    key
 }
 
 const fn effect_of(operation: &Operation) -> Effect {

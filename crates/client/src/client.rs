@@ -18,10 +18,11 @@ use v1::kv_client::KvClient;
 
 use crate::credentials::Authorization;
 use crate::endpoints::{Choice, Endpoints};
-use crate::error::Effect;
+use crate::error::{Effect, is_transient};
 use crate::repair::{RepairStatus, repair_status};
 use crate::request_ids::{RequestId, RequestIds};
 use crate::retry::{RetryBudget, pause};
+use crate::routing::{Route, Router};
 use crate::types::{
     Found, NodeInfo, NodeStatus, PutOptions, Written, delete_written, found, node_info,
     node_status, put_written, value_type,
@@ -47,6 +48,7 @@ pub struct Client {
 struct Shared {
     options: Options,
     endpoints: Endpoints,
+    router: Router,
     budget: RetryBudget,
     request_ids: RequestIds,
     authorization: Authorization,
@@ -112,7 +114,8 @@ impl Client {
         let budget = RetryBudget::new(options.retries_per_ten);
         let request_ids = RequestIds::default();
         let authorization = Authorization::new(&options.credentials)?;
-        let shared = Shared { options, endpoints, budget, request_ids, authorization };
+        let router = Router::new(&options.keyspace, authorization.clone());
+        let shared = Shared { options, endpoints, router, budget, request_ids, authorization };
         Ok(Client { shared: Arc::new(shared), locality: Locality::Global })
     }
 
@@ -177,7 +180,7 @@ impl Client {
         header_only: bool,
     ) -> Result<Option<(Found, ValueType)>, Error> {
         let answer = self
-            .run(Effect::Reads, |attempt| {
+            .run_routed(self.route(&key, Effect::Reads), Effect::Reads, |attempt| {
                 let mut request = self.get_request(key.clone(), attempt.timeout_ms());
                 request.header_only = header_only;
                 async move { attempt.kv().get(request).await }
@@ -211,7 +214,7 @@ impl Client {
     ) -> Result<Written, Error> {
         let (key, value) = (key.into(), value.into());
         let answer = self
-            .run(Effect::Writes, |attempt| {
+            .run_routed(self.route(&key, Effect::Writes), Effect::Writes, |attempt| {
                 let timeout = attempt.timeout_ms();
                 let request = self.put_request(key.clone(), value.clone(), options, timeout);
                 async move { attempt.kv().put(attempt.request(request)).await }
@@ -227,7 +230,7 @@ impl Client {
     pub async fn delete(&self, key: impl Into<Bytes>) -> Result<Written, Error> {
         let key = key.into();
         let answer = self
-            .run(Effect::Writes, |attempt| {
+            .run_routed(self.route(&key, Effect::Writes), Effect::Writes, |attempt| {
                 let request = self.delete_request(key.clone(), attempt.timeout_ms());
                 async move { attempt.kv().delete(attempt.request(request)).await }
             })
@@ -318,36 +321,61 @@ impl Client {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.run_within(self.shared.options.timeout, effect, call).await
+        self.run_within(self.shared.options.timeout, None, effect, call).await
     }
 
-    /// [`Client::run`] with a timeout of its own.
-    pub(crate) async fn run_within<T, F>(
+    /// [`Client::run`], with the first attempt at the leader of the route if that is known.
+    pub(crate) async fn run_routed<T, F>(
         &self,
-        timeout: Duration,
+        route: Option<Route>,
         effect: Effect,
         call: impl Fn(Attempt) -> F,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let Shared { options, endpoints, budget, request_ids, .. } = &*self.shared;
+        self.run_within(self.shared.options.timeout, route, effect, call).await
+    }
+
+    /// [`Client::run_routed`] with a timeout of its own.
+    pub(crate) async fn run_within<T, F>(
+        &self,
+        timeout: Duration,
+        route: Option<Route>,
+        effect: Effect,
+        call: impl Fn(Attempt) -> F,
+    ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let Shared { options, endpoints, router, budget, request_ids, .. } = &*self.shared;
         let deadline = Instant::now() + timeout;
         budget.earn();
         // A write that is never retried needs no id.
         let wants_request_id = effect == Effect::Writes && options.retries_per_ten > 0;
         let mut request_id = if wants_request_id { request_ids.take() } else { None };
         let mut doubt = None;
+        let leader = route.and_then(|route| router.leader(route));
         for repetition in 0.. {
             let now = Instant::now();
-            let Some(choice) = endpoints.choose(now) else { break };
+            let routed = leader.filter(|_| repetition == 0).and_then(|at| endpoints.get(at, now));
+            let avoid = leader.filter(|_| repetition == 1);
+            let Some(choice) = routed.or_else(|| endpoints.choose_other(avoid, now)) else { break };
             let remaining = deadline.saturating_duration_since(now);
             let metadata = request_id.as_ref().and_then(RequestId::metadata);
             let named = metadata.is_some();
             let error = match self.attempt(effect, &choice, remaining, metadata, &call).await {
-                Ok(answer) => return Ok(answer),
+                Ok(answer) => {
+                    if route.is_some() {
+                        router.refresh(&choice, endpoints, Instant::now());
+                    }
+                    return Ok(answer);
+                }
                 Err(error) => error,
             };
+            if is_transient(error.code()) {
+                router.note_failure(choice.index);
+            }
             if named && error.code() == NOT_STRONG {
                 request_ids.note_refusal();
                 request_id = None;
@@ -396,6 +424,26 @@ impl Client {
         };
         endpoints.note(choice, failed, Instant::now());
         result
+    }
+
+    /// The route of a request for a key, other than a transaction.
+    pub(crate) fn route(&self, key: &[u8], effect: Effect) -> Option<Route> {
+        match effect {
+            Effect::Reads => Route::of_read(key, self.level()),
+            Effect::Writes | Effect::WritesOnce => Some(Route::to_leader(key)),
+        }
+    }
+
+    /// Routes around the leader if operations of a batch failed, which its call does not show.
+    pub(crate) fn note_batch(&self, route: Option<Route>, response: &v1::BatchResponse) {
+        let has_failed = response.results.iter().any(|result| match &result.kind {
+            Some(v1::operation_result::Kind::Failure(failure)) => is_transient(&failure.code),
+            _ => false,
+        });
+        let router = &self.shared.router;
+        if has_failed && let Some(leader) = route.and_then(|route| router.leader(route)) {
+            router.note_failure(leader);
+        }
     }
 
     /// The consistency of a write: what only says how to read says nothing of it.

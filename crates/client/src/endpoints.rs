@@ -48,7 +48,7 @@ struct Node {
 /// One endpoint, chosen for one attempt.
 #[derive(Clone, Debug)]
 pub(crate) struct Choice {
-    index: usize,
+    pub(crate) index: usize,
     pub(crate) address: String,
     pub(crate) channel: Channel,
     _watch_share: Option<Arc<Channel>>,
@@ -99,13 +99,22 @@ impl Endpoints {
         let index = turn_order(first, self.nodes.len())
             .find(|&index| !self.rests(index, now))
             .or_else(|| first.checked_rem(self.nodes.len()))?;
-        let Node { address, channel, .. } = self.nodes.get(index)?;
-        Some(Choice {
-            index,
-            address: address.clone(),
-            channel: channel.clone(),
-            _watch_share: None,
-        })
+        self.choice(index)
+    }
+
+    /// Like [`Endpoints::choose`], passing over one turn of the endpoint to `avoid`.
+    pub(crate) fn choose_other(&self, avoid: Option<usize>, now: Instant) -> Option<Choice> {
+        self.choose(now).filter(|choice| Some(choice.index) != avoid).or_else(|| self.choose(now))
+    }
+
+    /// An endpoint by its index, unless it has just failed.
+    pub(crate) fn get(&self, index: usize, now: Instant) -> Option<Choice> {
+        if self.rests(index, now) { None } else { self.choice(index) }
+    }
+
+    /// The endpoints that have not just failed.
+    pub(crate) fn available(&self, now: Instant) -> impl Iterator<Item = Choice> {
+        (0..self.nodes.len()).filter_map(move |index| self.get(index, now))
     }
 
     /// Like [`Endpoints::choose`], on a connection that requests do not use.
@@ -137,6 +146,16 @@ impl Endpoints {
         if let Ok(mut rests_until) = node.rests_until.lock() {
             *rests_until = failed.then(|| now + REST);
         }
+    }
+
+    fn choice(&self, index: usize) -> Option<Choice> {
+        let Node { address, channel, .. } = self.nodes.get(index)?;
+        Some(Choice {
+            index,
+            address: address.clone(),
+            channel: channel.clone(),
+            _watch_share: None,
+        })
     }
 
     fn rests(&self, index: usize, now: Instant) -> bool {
@@ -181,6 +200,8 @@ mod tests {
         assert_eq!(failed.index, 1);
         endpoints.note(&failed, true, now);
         assert_eq!(chosen(&endpoints, now, 3), [2, 0, 2]);
+        assert!(endpoints.get(1, now).is_none());
+        assert_eq!(endpoints.available(now).map(|one| one.index).collect::<Vec<_>>(), [0, 2]);
         let later = now + REST;
         assert!(chosen(&endpoints, later, 3).contains(&1));
     }
@@ -194,6 +215,13 @@ mod tests {
             endpoints.note(&choice, true, now);
         }
         assert_eq!(chosen(&endpoints, now, 2), [0, 1]);
+    }
+
+    #[tokio::test]
+    async fn a_retry_passes_over_the_leader_that_failed() {
+        let endpoints = Endpoints::new(&Options::new(["127.0.0.1:1", "127.0.0.1:2"]), 0).unwrap();
+        let other = || endpoints.choose_other(Some(0), Instant::now()).unwrap().index;
+        assert_eq!([other(), other()], [1, 1]);
     }
 
     #[tokio::test]

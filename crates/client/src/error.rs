@@ -81,19 +81,10 @@ impl Error {
     /// Whether another node, or the same one a little later, may do better. An unknown outcome is
     /// worth it only for what is `named`, and so not done twice.
     pub(crate) fn is_worth_repeating(&self, named: bool) -> bool {
-        let passing = [
-            UNREACHABLE,
-            "UNAVAILABLE",
-            "NOTSERVING",
-            "NOTLEADER",
-            "OVERLOAD",
-            "COORDINATORLOST",
-            "TIMEOUT",
-        ];
         match self {
             Error::Invalid { .. } => false,
-            Error::Unavailable { code, .. } => passing.contains(&code.as_ref()),
-            Error::Unknown { code, .. } => named && passing.contains(&code.as_ref()),
+            Error::Unavailable { code, .. } => is_transient(code),
+            Error::Unknown { code, .. } => named && is_transient(code),
         }
     }
 
@@ -188,6 +179,20 @@ impl Error {
             },
         }
     }
+}
+
+/// Whether a failure with this code may pass, or another node may not have it.
+pub(crate) fn is_transient(code: &str) -> bool {
+    [
+        UNREACHABLE,
+        "UNAVAILABLE",
+        "NOTSERVING",
+        "NOTLEADER",
+        "OVERLOAD",
+        "COORDINATORLOST",
+        "TIMEOUT",
+    ]
+    .contains(&code)
 }
 
 /// What to say if there was no connection; nothing if there was one. Why a certificate was not

@@ -11,8 +11,10 @@
 //! # }
 //! ```
 //!
-//! Any node accepts any request and routes it, so the client does not know the layout. It balances
-//! requests over its endpoints and skips unresponsive ones.
+//! A request for a key of a strong keyspace goes to the key's leader, if that is one of the
+//! endpoints. The client learns the leaders in the background, and not at all with a single
+//! endpoint. Any node forwards any request, so all other requests, follower and stale reads, and
+//! retries are balanced over the endpoints, skipping unresponsive ones.
 //!
 //! **Invariant:** a request is retried only if the previous attempt is known not to have been
 //! executed, if it is a read, or if it is a write that the keyspace deduplicates by request id.
@@ -37,6 +39,7 @@ mod records;
 mod repair;
 mod request_ids;
 mod retry;
+mod routing;
 mod scan;
 mod txn;
 mod types;

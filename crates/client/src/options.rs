@@ -11,7 +11,7 @@ use crate::{Consistency, Credentials, Error};
 #[derive(Clone, Debug)]
 pub struct Options {
     /// gRPC addresses, `host:port`, `http://host:port` or `https://host:port`; one is enough, several
-    /// survive the loss of one.
+    /// survive the loss of one, and with all nodes each request goes straight to its leader.
     pub endpoints: Vec<String>,
     /// Which servers are trusted, and who the client is: for `https://`, and for addresses that do
     /// not say how they are reached.

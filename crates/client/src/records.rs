@@ -6,6 +6,7 @@ use kvorum_proto::kvorum::v1::{self, operation, operation_result};
 use tonic::Response;
 
 use crate::error::Effect;
+use crate::routing::Route;
 use crate::types::{expiry, value_type};
 use crate::{Client, Error, PutOptions, ValueType};
 
@@ -62,7 +63,8 @@ impl Client {
     /// # Errors
     /// [`Error`] if the call as a whole failed.
     pub async fn put_records(&self, records: &[Record]) -> Result<Vec<Result<(), Error>>, Error> {
-        let results = self.batch_of(Effect::WritesOnce, records, |record, timeout_ms| {
+        let route = records.first().and_then(|first| self.route(&first.key, Effect::WritesOnce));
+        let results = self.batch_of(route, Effect::WritesOnce, records, |record, timeout_ms| {
             let (key, value) = (record.key.clone(), record.value.clone());
             operation::Kind::Put(v1::PutRequest {
                 expiry: record.expires_at_ms.map(v1::put_request::Expiry::ExpiresAtMs),
@@ -78,7 +80,8 @@ impl Client {
     /// # Errors
     /// [`Error`] if the call as a whole failed.
     pub async fn keys_exist(&self, keys: &[Bytes]) -> Result<Vec<Result<bool, Error>>, Error> {
-        let results = self.batch_of(Effect::Reads, keys, |key, timeout_ms| {
+        let route = keys.first().and_then(|first| self.route(first, Effect::Reads));
+        let results = self.batch_of(route, Effect::Reads, keys, |key, timeout_ms| {
             let request = self.get_request(key.clone(), timeout_ms);
             operation::Kind::Get(v1::GetRequest { header_only: true, ..request })
         });
@@ -88,16 +91,19 @@ impl Client {
 
     async fn batch_of<T>(
         &self,
+        route: Option<Route>,
         effect: Effect,
         items: &[T],
         operation: impl Fn(&T, u32) -> operation::Kind,
     ) -> Result<Vec<Result<operation_result::Kind, Error>>, Error> {
-        let answer = self.run(effect, |attempt| {
+        let answer = self.run_routed(route, effect, |attempt| {
             let wire = |item| v1::Operation { kind: Some(operation(item, attempt.timeout_ms())) };
             let request = v1::BatchRequest { operations: items.iter().map(wire).collect() };
             async move { attempt.kv().batch(request).await }
         });
-        let mut results = answer.await?.results.into_iter();
+        let answer = answer.await?;
+        self.note_batch(route, &answer);
+        let mut results = answer.results.into_iter();
         let result = |_| match results.next().and_then(|result| result.kind) {
             Some(operation_result::Kind::Failure(v1::Failure { code, executed, message })) => {
                 Err(Error::of_code(code, Some(&executed), message, effect))

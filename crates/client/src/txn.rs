@@ -8,6 +8,7 @@ use kvorum_core::Version;
 use kvorum_proto::kvorum::v1;
 
 use crate::error::Effect;
+use crate::routing::Route;
 use crate::types::{found, version};
 use crate::{Client, Error, Found, PutOptions};
 
@@ -166,7 +167,7 @@ impl Client {
         effect: Effect,
         txn: &v1::TxnRequest,
     ) -> Result<v1::TxnResponse, Error> {
-        self.run(effect, |attempt| {
+        self.run_routed(first_key(txn).map(Route::to_leader), effect, |attempt| {
             let (keyspace, timeout_ms) = (self.options().keyspace.clone(), attempt.timeout_ms());
             let request = v1::TxnRequest { keyspace, timeout_ms, ..txn.clone() };
             async move { attempt.kv().txn(attempt.request(request)).await }
@@ -251,6 +252,21 @@ impl Client {
             _ => outcome(&step, result),
         }
     }
+}
+
+/// The key that a transaction is routed by: all its keys are in one partition.
+fn first_key(txn: &v1::TxnRequest) -> Option<&[u8]> {
+    use v1::operation::Kind;
+    if let Some(compare) = txn.compares.first() {
+        return Some(&compare.key);
+    }
+    Some(match txn.success.first().or(txn.failure.first())?.kind.as_ref()? {
+        Kind::Get(step) => &step.key,
+        Kind::Put(step) => &step.key,
+        Kind::Delete(step) => &step.key,
+        Kind::Increment(step) => &step.key,
+        Kind::Expire(step) => &step.key,
+    })
 }
 
 fn mismatch() -> Error {

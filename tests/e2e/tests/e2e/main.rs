@@ -14,6 +14,7 @@ mod advice;
 mod backup;
 mod bad_input;
 mod bench;
+mod client_routing;
 mod client_scripts;
 mod clocks;
 mod collections;
