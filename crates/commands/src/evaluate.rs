@@ -44,21 +44,36 @@ impl Evaluation<'_> {
     /// # Errors
     /// [`CommandError`]; the overlay is then unchanged.
     pub fn run(&mut self, keyspace: KeyspaceId, op: &Op) -> Result<Reply, CommandError> {
+        self.run_in(keyspace, None, op)
+    }
+
+    /// As [`Evaluation::run`], given the slot of the operation's key if that is known.
+    ///
+    /// # Errors
+    /// As [`Evaluation::run`].
+    pub fn run_in(
+        &mut self,
+        keyspace: KeyspaceId,
+        slot: Option<Slot>,
+        op: &Op,
+    ) -> Result<Reply, CommandError> {
+        let full = |key: &Bytes| (keyspace, slot.unwrap_or_else(|| Slot::of(key)), key.clone());
         let was_live = match op {
             Op::Txn(txn) => return Ok(Reply::Txn(self.txn(keyspace, txn)?)),
             Op::Get { key, want } => {
-                let found = self.get(keyspace, key, *want == Want::Value)?;
+                let found = self.stored(&full(key), *want == Want::Value)?;
+                let found = found.filter(|value| value.header.live_at(self.time_ms()));
                 let item = found.map(|value| value.into_item(key.clone()));
                 return Ok(item.map_or(Reply::Missing(None), Reply::Found));
             }
             Op::Put { key, value, expiry, tag } => {
                 let action = Action::Put { value: value.clone(), expiry: Some(*expiry), tag: *tag };
                 let step = Step::new(key.clone(), action);
-                self.step(keyspace, &step, Position::default(), &mut self.budget())?.existed
+                self.key_step(full(key), &step, Position::default(), &mut self.budget())?.existed
             }
             Op::Delete { key } => {
                 let step = Step::new(key.clone(), Action::Delete);
-                self.step(keyspace, &step, Position::default(), &mut self.budget())?.existed
+                self.key_step(full(key), &step, Position::default(), &mut self.budget())?.existed
             }
             Op::Flush { .. } => {
                 self.flush(keyspace);
@@ -184,20 +199,19 @@ impl Evaluation<'_> {
                 let reply = db::interpret(self, keyspace, &step.key, command, budget)?;
                 (command.writes.then_some(self.version), Output::Command(Box::new(reply)))
             }
-            _ => return self.key_step(keyspace, step, position, budget),
+            _ => return self.key_step(full_key(keyspace, &step.key), step, position, budget),
         };
         Ok(Done { existed: false, previous: None, version, output })
     }
 
     fn key_step(
         &mut self,
-        keyspace: KeyspaceId,
+        key: FullKey,
         step: &Step,
         Position { next, atomic }: Position<'_>,
         budget: &mut Budget,
     ) -> Result<Done, CommandError> {
         let needed = step.previous || builds_on_value(&step.action);
-        let key = full_key(keyspace, &step.key);
         let stored = self.stored(&key, needed)?;
         if let Some(meter) = &mut budget.meter {
             meter.work(stored.as_ref().map_or(0, |value| value.bytes.len()) + 500)?;
@@ -219,7 +233,7 @@ impl Evaluation<'_> {
         };
         let after = match (admitted, &step.action) {
             (Ok(()), Action::Copy { from }) => {
-                self.copy(full_key(keyspace, from), &key, next, budget)?
+                self.copy(full_key(key.0, from), &key, next, budget)?
             }
             (Ok(()), action) => self.context(budget).outcome(action, before.as_ref()),
             (Err(refusal), _) => Err(refusal),

@@ -3,6 +3,8 @@
 //! The records of collections are written back: only their last state in an entry is logged, so
 //! commands on one collection share the cost of its metadata and inner pages.
 
+mod writes;
+
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
@@ -12,6 +14,7 @@ use kvorum_core::{
     ScanLimit, Slot, Store, Version, Want,
 };
 
+use self::writes::Writes;
 use crate::action::Value;
 use crate::notify::Notifications;
 
@@ -27,7 +30,7 @@ pub type FullKey = (KeyspaceId, Slot, Bytes);
 /// Unapplied writes, and the encoded effects of those that are in no entry yet.
 #[derive(Debug, Default)]
 pub struct Overlay {
-    writes: BTreeMap<FullKey, Write>,
+    writes: Writes,
     /// Flushes, oldest first. Each hides the store and all earlier writes.
     flushes: Vec<Flush>,
     /// The number of flushes so far.
@@ -95,6 +98,12 @@ struct Undo {
 }
 
 impl Overlay {
+    /// An empty overlay. Clients must not know the seed of its hashes.
+    #[must_use]
+    pub fn new(seed: u64) -> Overlay {
+        Overlay { writes: Writes::new(seed), ..Overlay::default() }
+    }
+
     /// The log bytes of the effects not yet taken ([`BatchOp::weight`]).
     #[must_use]
     pub const fn weight(&self) -> usize {
@@ -152,7 +161,7 @@ impl Overlay {
         if self.newest <= applied {
             self.writes.clear();
         } else {
-            self.writes.retain(|_, write| write.stamp > applied);
+            self.writes.retain(|write| write.stamp > applied);
         }
         self.flushes.retain(|flush| flush.stamp > applied);
     }
@@ -233,11 +242,8 @@ impl Overlay {
         let is_before_next = |(_, slot, key): &FullKey| {
             page.next.as_ref().is_none_or(|next| (*slot, key) < (next.slot, &next.key))
         };
-        let written =
-            self.writes.range((keyspace, from.slot, from.key.clone())..).map(|(key, _)| key);
-        for key in
-            written.take_while(|key| key.0 == keyspace && key.1 <= last && is_before_next(key))
-        {
+        let first = (keyspace, from.slot, from.key.clone());
+        for key in self.writes.between(&first, |key| key.1 <= last && is_before_next(key)) {
             if let Some(value) = self.find(key).flatten().filter(|_| key.2.starts_with(prefix)) {
                 keys.insert(key.clone(), value.header);
             }
@@ -254,11 +260,14 @@ impl Overlay {
     ) -> u64 {
         let flushed = self.flushes.iter().any(|flush| flush.keyspace == keyspace);
         let stored = if flushed { 0 } else { store.live(keyspace, *slots.start(), *slots.end()) };
-        self.writes.keys().filter(|key| key.0 == keyspace).fold(stored, |count, key| {
-            let was_counted = !flushed && store.header(key.0, key.1, &key.2).is_some();
-            (count + u64::from(self.find(key).flatten().is_some()))
-                .saturating_sub(was_counted.into())
-        })
+        self.writes.between(&(keyspace, Slot::default(), Bytes::new()), |_| true).into_iter().fold(
+            stored,
+            |count, key| {
+                let was_counted = !flushed && store.header(key.0, key.1, &key.2).is_some();
+                (count + u64::from(self.find(key).flatten().is_some()))
+                    .saturating_sub(was_counted.into())
+            },
+        )
     }
 
     /// The header of a key's value, expired or not.

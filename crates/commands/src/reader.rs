@@ -14,6 +14,7 @@ use crate::deletions::Deletions;
 use crate::error::CommandError;
 use crate::evaluate::{Evaluation, command_version};
 use crate::overlay::{CorruptValue, Overlay};
+use crate::prefetch::Prefetcher;
 use crate::runtime::Environment;
 
 /// The most that one page of a scan may hold, whatever is asked.
@@ -52,7 +53,7 @@ impl Reader<'_> {
     /// [`ReadError`] if it cannot be answered now.
     pub fn answer(&mut self, keyspace: KeyspaceId, op: &Op) -> Result<Outcome<Reply>, ReadError> {
         match op {
-            Op::Get { key, want } => self.get(keyspace, key, *want),
+            Op::Get { key, want } => self.get(keyspace, Slot::of(key), key, *want),
             Op::Scan { from, prefix, limit, want, .. } => {
                 self.scan(keyspace, from, prefix, *limit, *want)
             }
@@ -95,8 +96,13 @@ impl Reader<'_> {
     /// Answers reads up to the reply limit, or to the first that cannot be answered now.
     fn batch(&mut self, keyspace: KeyspaceId, ops: &[Op]) -> Result<Outcome<Reply>, ReadError> {
         let (mut replies, mut bytes) = (Vec::with_capacity(ops.len()), 0);
-        for op in ops {
-            let reply = match self.answer(keyspace, op) {
+        let mut prefetcher = Prefetcher::new(keyspace, ops);
+        while let Some((op, slot)) = prefetcher.next(self.store) {
+            let answer = match (op, slot) {
+                (Op::Get { key, want }, Some(slot)) => self.get(keyspace, slot, key, *want),
+                _ => self.answer(keyspace, op),
+            };
+            let reply = match answer {
                 Ok(Ok(reply)) => reply,
                 failed if replies.is_empty() => return failed,
                 _ => break,
@@ -122,10 +128,10 @@ impl Reader<'_> {
     fn get(
         &mut self,
         keyspace: KeyspaceId,
+        slot: Slot,
         key: &Bytes,
         want: Want,
     ) -> Result<Outcome<Reply>, ReadError> {
-        let slot = Slot::of(key);
         let found = match want {
             Want::Header => Ok(self.store.header(keyspace, slot, key).map(|s| (s, Bytes::new()))),
             Want::Value => self.store.value(keyspace, slot, key),

@@ -113,6 +113,7 @@ pub struct Config {
     segment_size: u64,
     engine: EngineKind,
     index_limit: u64,
+    value_cache: u64,
     max_disk: u64,
     watch_history: u64,
     hinted_handoff: bool,
@@ -179,6 +180,7 @@ impl Config {
             segment_size: 64 << 20,
             engine: EngineKind::Log,
             index_limit: 1 << 30,
+            value_cache: 64 << 20,
             max_disk: 0,
             watch_history: 64 << 20,
             hinted_handoff: true,
@@ -400,6 +402,7 @@ impl Config {
             segment_bytes: self.segment_size,
             engine: self.engine,
             index_limit_bytes: self.index_limit,
+            value_cache_bytes: self.value_cache,
             max_disk_bytes: self.max_disk,
             history_bytes: self.watch_history,
             convergence: Convergence {

@@ -6,7 +6,7 @@ use crate::parse::{self, ENGINES, MODES, WAL_SYNCS};
 use crate::setting::Setting;
 use crate::{Config, optional};
 
-pub(crate) static SETTINGS: [Setting; 44] = [
+pub(crate) static SETTINGS: [Setting; 45] = [
     Setting {
         name: "node_num",
         compat: &["NODE_NUM"],
@@ -377,6 +377,15 @@ pub(crate) static SETTINGS: [Setting; 44] = [
             parse::bytes(text, 1 << 20, 1 << 40).map(|size| config.index_limit = size)
         },
         show: |config| parse::in_units(config.index_limit),
+    },
+    Setting {
+        name: "value_cache",
+        compat: &[],
+        help: "The memory limit of the cache of recently read values; 0 turns it off.",
+        default: "64MiB",
+        switch: false,
+        apply: |config, text| parse::bytes(text, 0, 1 << 40).map(|size| config.value_cache = size),
+        show: |config| parse::in_units(config.value_cache),
     },
     Setting {
         name: "watch_history",

@@ -60,7 +60,10 @@ pub use permissions::{Grant, Permissions, Verbs};
 pub use record::{Header, Record, ValueType};
 pub use session::{IdempotencyKey, RequestId};
 pub use slot::{SLOTS, Slot};
-pub use store::{Change, Cursor, Intent, Lsn, Page, ReadError, Refused, ScanLimit, Store, Stored};
+pub use store::{
+    Change, Cursor, Intent, Lookups, Lsn, PREFETCHED, Page, ReadError, Refused, ScanLimit, Store,
+    Stored,
+};
 pub use time::{Mono, Now};
 pub use txn::{Action, Answer, Compare, Condition, Done, ExpiryIs, Output, Refusal, Step, Txn};
 pub use version::{Hlc, Version, Writer};

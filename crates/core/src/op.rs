@@ -84,6 +84,16 @@ impl Op {
         }
     }
 
+    /// The key of a get, put or delete.
+    #[must_use]
+    #[inline]
+    pub const fn key(&self) -> Option<&Bytes> {
+        match self {
+            Op::Get { key, .. } | Op::Put { key, .. } | Op::Delete { key } => Some(key),
+            _ => None,
+        }
+    }
+
     /// Whether the operation changes anything.
     #[must_use]
     pub fn is_write(&self) -> bool {

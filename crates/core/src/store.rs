@@ -207,6 +207,12 @@ pub enum Refused {
     TooLarge,
 }
 
+/// How many keys are prefetched together: about as many cache misses as a core has in flight.
+pub const PREFETCHED: usize = 16;
+
+/// The keys of one [`Store::prefetch`].
+pub type Lookups<'k> = [Option<(Slot, &'k [u8])>; PREFETCHED];
+
 /// The store of one node.
 ///
 /// Changes are visible to reads at once and durable later; the driver reports the LSN up to
@@ -226,6 +232,14 @@ pub trait Store {
         slot: Slot,
         key: &[u8],
     ) -> Result<Option<(Stored, Bytes)>, ReadError>;
+
+    /// A hint that these keys are about to be looked up, which is faster for several at once.
+    fn prefetch(&self, _keyspace: KeyspaceId, _keys: &Lookups<'_>, _want: Want) {}
+
+    /// An upper bound on the length of the values that clients can read.
+    fn longest_value(&self) -> usize {
+        usize::MAX
+    }
 
     /// The value of a corrupt [`Change::Stage`], with a [lost](crate::ValueType::lost) placeholder
     /// for each damaged value of its batch. `None` if any other part is damaged.

@@ -134,6 +134,8 @@ pub struct Options {
     pub engine: EngineKind,
     /// The memory the index may use, in bytes.
     pub index_limit_bytes: u64,
+    /// The memory for recently read values, in bytes.
+    pub value_cache_bytes: u64,
     /// The disk space the store may use, in bytes; zero means all there is.
     pub max_disk_bytes: u64,
     /// Bytes of recent changes that each strong keyspace keeps.

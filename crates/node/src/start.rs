@@ -318,6 +318,18 @@ fn engine(options: &Options) -> (Option<Arc<dyn OpenEngine>>, u64) {
     (Some(engine), options.index_limit_bytes - half)
 }
 
+/// Runs `work` once per core, on at most eight.
+fn on_all_cores(work: &(dyn Fn() + Sync)) {
+    let cores = thread::available_parallelism().map_or(1, usize::from);
+    thread::scope(|scope| {
+        for _ in 1..cores.min(8) {
+            // The others do the share of a thread that cannot be spawned.
+            let _ = thread::Builder::new().name("kvorum-load".into()).spawn_scoped(scope, work);
+        }
+        work();
+    });
+}
+
 /// Opens the store.
 async fn open_store(options: &Options) -> Result<(Store, Recovery), StartError> {
     if options.gateway {
@@ -341,11 +353,13 @@ async fn open_store(options: &Options) -> Result<(Store, Recovery), StartError> 
             .map_err(|_| StartError::refused("segment_bytes is above 1 GiB"))?,
         max_value: options.max_value,
         index_limit_bytes,
+        value_cache_bytes: options.value_cache_bytes,
         engine,
         max_disk_bytes: options.max_disk_bytes,
         scrub_bytes_per_second: options.scrub_bytes_per_second,
         master_keys,
         check_format: local::check_format,
+        parallel: kvorum_storage::Parallel(on_all_cores),
         ..kvorum_storage::Options::default()
     };
     let disk = Arc::new(disk);

@@ -205,6 +205,7 @@ fn describe_store() {
     describe_gauge!("kvorum_disk_full", "Whether writes are refused for lack of disk space");
     describe_gauge!("kvorum_index_bytes", "Memory used by the index");
     describe_gauge!("kvorum_index_limit_bytes", "Memory limit of the index");
+    describe_gauge!("kvorum_value_cache_bytes", "Memory used by the value cache");
     describe_gauge!("kvorum_log_segments", "Segments of the log");
     describe_gauge!("kvorum_log_live_bytes", "Bytes of live records in the log");
     describe_gauge!("kvorum_log_dead_bytes", "Bytes of the log that compaction can reclaim");

@@ -67,10 +67,18 @@ const REQUEST_OVERHEAD: usize = 512;
 /// Bytes assumed for everything of an item of a page or batch that is neither key nor value.
 const ITEM_OVERHEAD: usize = 128;
 
+/// The length up to which values are estimated instead of looked up.
+const SHORT_VALUE: usize = 2 * ITEM_OVERHEAD;
+
 /// About how many bytes a request makes this node hold until it is answered. What it will read
 /// counts as far as is known before, so that many reads together stay within the limit.
 pub(crate) fn weight(request: &Request, route: Route, layout: &Layout, store: &dyn Store) -> usize {
+    let longest = store.longest_value();
     let stored_len = |key: &[u8]| {
+        // While all values are short, their bound is as good as a lookup.
+        if longest <= SHORT_VALUE {
+            return longest;
+        }
         let stored = store.header(request.keyspace, Slot::of(key), key);
         stored.map_or(0, |stored| stored.header.value_len as usize)
     };
@@ -168,8 +176,14 @@ fn of_batch(layout: &Layout, keyspace: &Keyspace, ops: &[Op]) -> Result<Partitio
     let mut common = None;
     for op in ops {
         let keyed = matches!(op, Op::Get { .. } | Op::Put { .. } | Op::Delete { .. } | Op::Txn(_));
-        let partition = of_op(layout, keyspace, op)?;
-        common.get_or_insert(partition);
+        match op {
+            Op::Get { key, .. } | Op::Delete { key } if common.is_some() => limits::check_key(key)?,
+            Op::Put { key, value, .. } if common.is_some() => {
+                limits::check_value(value.len(), limits::HARD_MAX_VALUE)?;
+                limits::check_key(key)?;
+            }
+            _ => common = common.or(Some(of_op(layout, keyspace, op)?)),
+        }
         if !keyed {
             return Err(invalid());
         }
@@ -179,7 +193,9 @@ fn of_batch(layout: &Layout, keyspace: &Keyspace, ops: &[Op]) -> Result<Partitio
 
 fn of_key(layout: &Layout, keyspace: &Keyspace, key: &[u8]) -> Result<PartitionId, Error> {
     limits::check_key(key)?;
-    of_slot(layout, keyspace, Slot::of(key))
+    // Slots are hashed only where they choose among partitions.
+    let slot = if layout.is_sharded(keyspace.id) { Slot::of(key) } else { Slot::default() };
+    of_slot(layout, keyspace, slot)
 }
 
 fn of_slot(layout: &Layout, keyspace: &Keyspace, slot: Slot) -> Result<PartitionId, Error> {

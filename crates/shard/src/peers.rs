@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_core::{Error, Executed, Mono, NodeId, PartitionId, Want, limits};
+use kvorum_core::{Error, Executed, Mono, NodeId, PREFETCHED, PartitionId, Store, Want, limits};
 use kvorum_replication::{Event, Found, Input, Message, Status};
 
 use crate::Out;
@@ -19,6 +19,22 @@ enum Capacity {
     Full,
     /// Not even refusals can be queued: drop.
     Choked,
+}
+
+/// Prefetches the keys of the eventual reads and writes among the first envelopes.
+fn prefetch(envelopes: &[Envelope], store: &dyn Store) {
+    let lookup = |position: usize| match envelopes.get(position)? {
+        Envelope::Group { message: Message::Write { record, .. }, .. } => {
+            Some((record.keyspace, Want::Header, (record.slot, &record.key[..])))
+        }
+        Envelope::Group { message: Message::Read { keyspace, slot, key, want, .. }, .. } => {
+            Some((*keyspace, *want, (*slot, &key[..])))
+        }
+        _ => None,
+    };
+    if let Some((keyspace, want, _)) = lookup(1) {
+        store.prefetch(keyspace, &std::array::from_fn(|at| Some(lookup(at)?.2)), want);
+    }
 }
 
 impl Shard {
@@ -44,7 +60,12 @@ impl Shard {
             let reason = "it is a gateway and sent more than requests";
             turn.out.push(Out::BadFrame { from, reason });
         }
-        for envelope in envelopes.drain(..) {
+        let mut rest = envelopes.drain(..);
+        for position in 0.. {
+            if position % PREFETCHED == 0 {
+                prefetch(rest.as_slice(), turn.store);
+            }
+            let Some(envelope) = rest.next() else { break };
             let weight = envelope.weight();
             match envelope {
                 Envelope::Control(message) => {
@@ -103,6 +124,7 @@ impl Shard {
                 }
             }
         }
+        drop(rest);
         self.decoded = envelopes;
     }
 

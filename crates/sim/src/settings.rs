@@ -282,6 +282,7 @@ impl Settings {
     fn storage(rng: &mut Rng) -> kvorum_storage::Options {
         let segment_bytes: u32 = 128 << 10 << rng.between(0, 2);
         kvorum_storage::Options {
+            value_cache_bytes: if segment_bytes > 128 << 10 { 32 << 10 } else { 0 },
             segment_bytes,
             min_segment_bytes: if rng.permille(300) { 0 } else { segment_bytes },
             // What fits into a quarter of a segment with its key.

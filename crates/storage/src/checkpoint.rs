@@ -14,8 +14,9 @@ use kvorum_core::{Hlc, KeyspaceId, Lsn, Slot};
 use crate::disk::DiskFile;
 use crate::encryption::{KeyId, Keyring};
 use crate::index::{Index, MemoryIndex, SlotId};
-use format::CheckpointReader;
+use crate::parallel::Parallel;
 pub(crate) use format::{BLOCK_TARGET, BlockWriter, FileHeader, Footer, put_entry, take_entry};
+use format::{CheckpointReader, Entries, Part};
 
 /// The starting point of recovery: the newest checkpoint, an engine's table, or an empty index.
 #[derive(Debug, Default)]
@@ -55,14 +56,17 @@ impl Base {
         file: Arc<dyn DiskFile>,
         number: u64,
         keyring: &Keyring,
+        parallel: Parallel,
     ) -> io::Result<Option<Base>> {
         let mut base = Base { bytes: file.size()?, ..Base::default() };
-        let mut index = MemoryIndex::default();
-        let whole = read(file, number, keyring, |unit, lsn, entries| {
-            base.ranges.push((unit, lsn));
-            entries.add_to(&mut index)
-        })?;
-        Ok(whole.map(|(header, footer, corrected)| Base {
+        let Some(reader) = CheckpointReader::open(file, number, keyring)? else { return Ok(None) };
+        let (mut blocks, mut index) = (Blocks::new(reader), MemoryIndex::new(parallel));
+        for (range, slots) in parallel.map(&mut blocks, |(range, it)| (range, it.decode())) {
+            let Some(slots) = slots else { return Ok(None) };
+            base.ranges.push(range);
+            slots.into_iter().for_each(|slot| index.add_loaded(slot));
+        }
+        Ok(blocks.finish()?.map(|(header, footer, corrected)| Base {
             corrected,
             index: Index::Memory(index),
             highest: footer.highest,
@@ -96,38 +100,52 @@ impl Base {
 /// # Errors
 /// Those of the operating system.
 pub(crate) fn verify(file: Arc<dyn DiskFile>, number: u64, keyring: &Keyring) -> io::Result<bool> {
-    Ok(read(file, number, keyring, |_, _, _| Some(()))?.is_some_and(|(.., corrected)| !corrected))
+    let Some(reader) = CheckpointReader::open(file, number, keyring)? else { return Ok(false) };
+    let mut blocks = Blocks::new(reader);
+    blocks.by_ref().for_each(drop);
+    Ok(blocks.finish()?.is_some_and(|(.., corrected)| !corrected))
 }
 
-/// Reads all blocks and the footer, and checks that they belong together. Also returns whether a
-/// bit was corrected.
-fn read(
-    file: Arc<dyn DiskFile>,
-    number: u64,
-    keyring: &Keyring,
-    mut block: impl FnMut(SlotId, Lsn, format::Entries<'_>) -> Option<()>,
-) -> io::Result<Option<(FileHeader, Footer, bool)>> {
-    let Some(mut reader) = CheckpointReader::open(file, number, keyring)? else { return Ok(None) };
-    let mut blocks = 0;
-    let mut previous = None;
-    loop {
-        match reader.next()? {
-            Some(format::Part::Block(unit, lsn, entries)) => {
-                blocks += 1;
+/// The blocks of a checkpoint, up to the first part that is none or is out of order.
+struct Blocks {
+    reader: CheckpointReader,
+    count: u32,
+    previous: Option<SlotId>,
+    /// What has ended them.
+    footer: io::Result<Option<Footer>>,
+}
+
+impl Blocks {
+    const fn new(reader: CheckpointReader) -> Blocks {
+        Blocks { reader, count: 0, previous: None, footer: Ok(None) }
+    }
+
+    /// The header and footer, if all parts belong together, and whether a bit was corrected.
+    fn finish(self) -> io::Result<Option<(FileHeader, Footer, bool)>> {
+        let Blocks { reader, count, footer, .. } = self;
+        let footer = footer?.filter(|it| it.blocks == count && count > 0 && reader.at_end());
+        Ok(footer.map(|footer| (reader.header, footer, reader.corrected())))
+    }
+}
+
+impl Iterator for Blocks {
+    type Item = ((SlotId, Lsn), Entries);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        match self.reader.next() {
+            Ok(Some(Part::Block(unit, lsn, entries))) => {
+                self.count += 1;
                 // The first block begins where everything begins, and each one behind the last.
-                let in_order = match previous.replace(unit) {
+                let in_order = match self.previous.replace(unit) {
                     None => unit == (KeyspaceId(0), Slot::default()),
                     Some(previous) => previous < unit,
                 };
-                if !in_order || block(unit, lsn, entries).is_none() {
-                    return Ok(None);
-                }
+                return in_order.then_some(((unit, lsn), entries));
             }
-            Some(format::Part::Footer(footer)) => {
-                let whole = footer.blocks == blocks && blocks > 0 && reader.at_end();
-                return Ok(whole.then_some((reader.header, footer, reader.corrected())));
-            }
-            None => return Ok(None),
+            Ok(Some(Part::Footer(footer))) => self.footer = Ok(Some(footer)),
+            Ok(None) => {}
+            Err(error) => self.footer = Err(error),
         }
+        None
     }
 }

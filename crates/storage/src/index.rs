@@ -6,6 +6,8 @@ mod check;
 mod digests;
 mod entry;
 mod key;
+mod leaf;
+mod map;
 mod memory;
 mod slot;
 mod sums;
@@ -17,7 +19,7 @@ use std::io;
 use std::ops::ControlFlow;
 
 use kvorum_core::digest::Seed;
-use kvorum_core::{Cursor, Header, KeyspaceId, Lsn, Slot};
+use kvorum_core::{Cursor, Header, KeyspaceId, Lookups, Lsn, PREFETCHED, Slot};
 
 use crate::checkpoint::SegmentEnd;
 pub(crate) use crate::log::Address;
@@ -26,7 +28,8 @@ use crate::log::segment::Segment;
 pub(crate) use check::Check;
 pub(crate) use entry::Entry;
 pub(crate) use key::IndexKey;
-pub(crate) use memory::MemoryIndex;
+pub(crate) use leaf::Row;
+pub(crate) use memory::{LoadedSlot, MemoryIndex};
 pub(crate) use slot::SlotIndex;
 pub(crate) use table::{Frozen, Head, Journal, Search, Table, UNFINISHED, UNFINISHED_JOURNAL};
 pub(crate) use tally::Tally;
@@ -63,6 +66,15 @@ impl Index {
             Index::Memory(index) => index.get(keyspace, slot, key).copied(),
             Index::Table(table) => table.get((keyspace, slot), key),
         }
+    }
+
+    /// See [`MemoryIndex::prefetch`]. Nothing happens with a table.
+    pub(crate) fn prefetch(
+        &self,
+        keyspace: KeyspaceId,
+        keys: &Lookups<'_>,
+    ) -> [Option<&Entry>; PREFETCHED] {
+        self.memory().map_or([None; PREFETCHED], |index| index.prefetch(keyspace, keys))
     }
 
     /// Whether another entry for this key takes no more memory.

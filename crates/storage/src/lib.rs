@@ -67,6 +67,7 @@
 //! The layout of every file is in `docs/formats.md`, the reasons in
 //! `docs/design/0001-the-log-is-the-store.md` and `docs/design/0013-the-index-on-disk.md`.
 
+mod cache;
 mod checkpoint;
 mod checksum;
 mod corruption;
@@ -81,6 +82,7 @@ mod index;
 mod inventory;
 mod log;
 mod options;
+mod parallel;
 mod recovery;
 mod store;
 
@@ -102,4 +104,5 @@ pub use error::{Fatal, OpenError};
 #[cfg(any(test, feature = "mutations"))]
 pub use options::Mutation;
 pub use options::Options;
+pub use parallel::Parallel;
 pub use store::{KeyStatus, Recovery, Seed, Stats, Store, SyncDone, SyncJob, Work, WorkDone};

@@ -10,6 +10,7 @@ use crate::encryption::MasterKey;
 use crate::engine::{EngineKind, OpenEngine};
 use crate::error::OpenError;
 use crate::log::{BLOCK, RECORD_HEADER};
+use crate::parallel::Parallel;
 
 /// See [`Options::check_format`].
 pub(crate) type CheckFormat = fn(KeyspaceId, &[u8], &[u8]) -> Result<(), UnknownFormat>;
@@ -28,6 +29,8 @@ pub struct Options {
     /// How much memory the index may take before new keys are refused, in bytes; with an engine,
     /// what has changed in it since the last transaction.
     pub index_limit_bytes: u64,
+    /// How much memory recently read values may take, in bytes; zero for no cache.
+    pub value_cache_bytes: u64,
     /// The index engine; `None` for memory. It is fixed when the store is created.
     pub engine: Option<Arc<dyn OpenEngine>>,
     /// How much disk space all files together may take, in bytes; zero for what the disk has.
@@ -38,6 +41,8 @@ pub struct Options {
     /// Checks the format version of a record, given its keyspace, key and value. Opening the store
     /// calls it for every intact record of the local keyspaces before anything is written.
     pub check_format: CheckFormat,
+    /// The threads that load a checkpoint.
+    pub parallel: Parallel,
     /// Compaction begins when this share of the log (in percent, 1 to 99) is dead.
     pub compaction_dead_percent: u8,
     /// How many bytes of moved records compaction adds to one turn's frame, beside twice what the
@@ -59,10 +64,12 @@ impl Default for Options {
             min_segment_bytes: 4 << 20,
             max_value: limits::DEFAULT_MAX_VALUE,
             index_limit_bytes: 4 << 30,
+            value_cache_bytes: 0,
             engine: None,
             max_disk_bytes: 0,
             checkpoint_min_bytes: 256 << 20,
             check_format: |_, _, _| Ok(()),
+            parallel: Parallel::default(),
             compaction_dead_percent: 40,
             compaction_turn_bytes: 64 << 10,
             scrub_bytes_per_second: 4 << 20,

@@ -11,7 +11,7 @@ mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kvorum_core::{Header, Hlc, Lsn};
+use kvorum_core::{Header, Hlc, Lsn, PREFETCHED};
 
 use crate::checkpoint::Base;
 use crate::corruption::{Cause, Corruption};
@@ -312,8 +312,13 @@ impl<'a> Replay<'a> {
     }
 
     fn apply(&mut self, number: u32, frame: &Frame, blocks: &Blocks) {
-        for item in frame.items(blocks) {
-            self.item(frame, &item, address(number, item.offset));
+        let items: Vec<_> = frame.items(blocks).collect();
+        for group in items.chunks(PREFETCHED) {
+            // Members are looked up when their entry is applied.
+            self.prefetch(group.iter().filter(|it| it.lsn.is_some()).map(|it| &it.record));
+            for item in group {
+                self.item(frame, item, address(number, item.offset));
+            }
         }
     }
 
@@ -353,10 +358,23 @@ impl<'a> Replay<'a> {
         }
         let Some(lsn) = item.lsn else { return };
         if record.kind != Kind::Applied {
-            self.record(lsn, record, &record.header(), address);
-        } else if batch::replay(record, |op, header, at| self.record(lsn, op, header, at)).is_none()
-        {
+            return self.record(lsn, record, &record.header(), address);
+        }
+        let replayed = batch::replay(record, |op, header, at, ahead| {
+            self.prefetch(ahead.iter());
+            self.record(lsn, op, header, at);
+        });
+        if replayed.is_none() {
             self.missing(address.segment, lsn, lsn);
+        }
+    }
+
+    /// Prefetches the keys of the first records.
+    fn prefetch<'r>(&self, records: impl Iterator<Item = &'r RecordRef<'r>>) {
+        let mut records = records.filter(|record| !record.keyspace.is_local()).peekable();
+        if let Some(keyspace) = records.peek().map(|record| record.keyspace) {
+            let keys = std::array::from_fn(|_| records.next().map(|it| (it.slot, it.key)));
+            self.out.index.prefetch(keyspace, &keys);
         }
     }
 

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use kvorum_core::{Hlc, Lsn, Mono};
 
+use crate::cache::ValueCache;
 use crate::corruption::Corruption;
 use crate::disk::{DirectoryLock, Disk};
 use crate::index::Index;
@@ -73,6 +74,7 @@ pub struct Store {
     ambiguous_tail: bool,
     highest: Hlc,
     index: Index,
+    cache: ValueCache,
     segments: BTreeMap<u32, Segment>,
     tail: Tail,
     space: Space,
@@ -110,6 +112,8 @@ pub struct Stats {
     pub index_bytes: u64,
     /// The configured limit of it.
     pub index_limit_bytes: u64,
+    /// Memory of the value cache.
+    pub cache_bytes: u64,
     /// The LSN that the newest checkpoint reaches everywhere; zero without one.
     pub checkpoint: Lsn,
     /// Bytes of log that a start would replay.
@@ -153,6 +157,7 @@ impl Store {
             dead_bytes: used.saturating_sub(live_bytes),
             keys: self.index.keys(),
             index_bytes: self.index.bytes(),
+            cache_bytes: self.cache.bytes(),
             index_limit_bytes: self.options.index_limit_bytes,
             checkpoint: self.maintenance.checkpoints.covered(),
             replay_bytes: self.replay_bytes(),

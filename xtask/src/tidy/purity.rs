@@ -26,6 +26,7 @@ const PURE_CRATES: &[PureCrate] = &[
             "aws-lc-rs",
             "bytes",
             "crc32c",
+            "foldhash",
             "rustix",
             "thiserror",
             "xxhash-rust",
@@ -35,7 +36,8 @@ const PURE_CRATES: &[PureCrate] = &[
     PureCrate {
         package: "kvorum-commands",
         folder: "crates/commands",
-        libraries: &["bytes", "thiserror", "xxhash-rust"],
+        // Only its hasher with a given seed.
+        libraries: &["bytes", "foldhash", "thiserror", "xxhash-rust"],
     },
     PureCrate {
         package: "kvorum-script",
@@ -63,6 +65,7 @@ const PURE_CRATES: &[PureCrate] = &[
         libraries: &[
             "bytes",
             "crc32c",
+            "foldhash",
             "foca",
             "hmac",
             "rand_chacha",

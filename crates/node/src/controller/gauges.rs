@@ -21,6 +21,7 @@ pub(super) struct Gauges {
     disk_bytes: Gauge,
     index_bytes: Gauge,
     index_limit_bytes: Gauge,
+    cache_bytes: Gauge,
     disk_free_bytes: Gauge,
     disk_full: Gauge,
     segments: Gauge,
@@ -58,6 +59,7 @@ impl Gauges {
             disk_bytes: gauge!("kvorum_disk_bytes"),
             index_bytes: gauge!("kvorum_index_bytes"),
             index_limit_bytes: gauge!("kvorum_index_limit_bytes"),
+            cache_bytes: gauge!("kvorum_value_cache_bytes"),
             disk_free_bytes: gauge!("kvorum_disk_free_bytes"),
             disk_full: gauge!("kvorum_disk_full"),
             segments: gauge!("kvorum_log_segments"),
@@ -104,6 +106,7 @@ impl Gauges {
         self.disk_full.set(f64::from(u8::from(store.disk_full)));
         self.index_bytes.set(store.index_bytes as f64);
         self.index_limit_bytes.set(store.index_limit_bytes as f64);
+        self.cache_bytes.set(store.cache_bytes as f64);
         self.segments.set(store.segments as f64);
         self.live_bytes.set(store.live_bytes as f64);
         self.dead_bytes.set(store.dead_bytes as f64);

@@ -106,6 +106,7 @@ impl World {
             segment_bytes: 1 << 20,
             engine: EngineKind::Log,
             index_limit_bytes: 64 << 20,
+            value_cache_bytes: 1 << 20,
             max_disk_bytes: 0,
             history_bytes: 64 << 20,
             convergence: Convergence {

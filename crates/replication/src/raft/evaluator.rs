@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_commands::{
-    CommandError, Deletions, Environment, Evaluation, FullKey, Overlay, TimeOffset,
+    CommandError, Deletions, Environment, Evaluation, FullKey, Overlay, Prefetcher, TimeOffset,
     command_version, ends_batch, expire,
 };
 use kvorum_core::{
     Answer, BatchOpKind, Change, CommandReply, Done, Error, Executed, Frame, Hlc, IdempotencyKey,
-    Intent, KeyspaceId, Mono, Op, Outcome, Output, Reply, RequestId, Store,
+    Intent, KeyspaceId, Mono, Op, Outcome, Output, Reply, RequestId, Slot, Store,
 };
 
 use crate::Context;
@@ -92,7 +92,7 @@ impl Evaluator {
     /// Starts from the applied state. [`Self::load`] must finish before the first entry.
     pub(crate) fn new(state: &State, options: &Options) -> Evaluator {
         Evaluator {
-            overlay: Overlay::default(),
+            overlay: Overlay::new(options.seed),
             sessions: Sessions::default(),
             clients: Clients::new(options.limits.client_sessions),
             inherited: Inherited::new(state, options),
@@ -243,7 +243,7 @@ impl Evaluator {
                 && let (Op::Batch(ops), Ok(Reply::Batch(replies))) = (&request.op, &mut outcome)
             {
                 for (op, reply) in ops.iter().zip(replies).filter(|(op, _)| !op.is_write()) {
-                    *reply = self.run(request.keyspace, op, entry, ctx)?;
+                    *reply = self.run((request.keyspace, None), op, entry, ctx)?;
                 }
             }
             return Ok(Some(outcome));
@@ -259,7 +259,7 @@ impl Evaluator {
         let reply = match &request.op {
             _ if entry.attempt == Attempt::Withheld => return Ok(None),
             Op::Batch(_) => Reply::Batch(self.run_batch(request.keyspace, ops, entry, ctx)?),
-            op => self.run(request.keyspace, op, entry, ctx)?,
+            op => self.run((request.keyspace, None), op, entry, ctx)?,
         };
         if let (Some((command, _)), Some(args)) = (write.blocking(), blocked_args(&reply)) {
             if entry.attempt.signalled().is_some() {
@@ -350,12 +350,13 @@ impl Evaluator {
         let most = batch_bytes(&entry.options.limits, ctx.store);
         let (mut replies, mut bytes) = (Vec::with_capacity(ops.len()), 0);
         let mut read_bytes = 0;
-        for op in ops {
+        let mut prefetcher = Prefetcher::new(keyspace, ops);
+        while let Some((op, slot)) = prefetcher.next(ctx.store) {
             if op.is_write() && read_bytes > MAX_LOGGED_READS {
                 break;
             }
             let savepoint = self.overlay.savepoint();
-            let reply = match self.run(keyspace, op, entry, ctx) {
+            let reply = match self.run((keyspace, slot), op, entry, ctx) {
                 Ok(reply) => reply,
                 Err(error) if replies.is_empty() => return Err(error),
                 Err(_) => break,
@@ -379,10 +380,11 @@ impl Evaluator {
         Ok(replies)
     }
 
-    /// Evaluates one operation, and keeps its effects if the store has room for them.
+    /// Evaluates one operation, and keeps its effects if the store has room for them. The slot of
+    /// its key is given if that is known.
     fn run(
         &mut self,
-        keyspace: KeyspaceId,
+        (keyspace, slot): (KeyspaceId, Option<Slot>),
         op: &Op,
         entry: &mut EntryContext<'_>,
         ctx: &mut Context<'_>,
@@ -424,7 +426,7 @@ impl Evaluator {
             },
         };
         let translated = entry.offset.translate_op(op);
-        let mut reply = evaluation.run(keyspace, translated.as_ref().unwrap_or(op))?;
+        let mut reply = evaluation.run_in(keyspace, slot, translated.as_ref().unwrap_or(op))?;
         entry.offset.translate_reply(&mut reply);
         if op.is_write() {
             let (intent, bytes) = self.overlay.cost_since(savepoint);

@@ -63,6 +63,10 @@ impl Store for Recorder<'_> {
         is_short
     }
 
+    fn longest_value(&self) -> usize {
+        self.store.longest_value()
+    }
+
     fn header(&self, keyspace: KeyspaceId, slot: Slot, key: &[u8]) -> Option<Stored> {
         self.store.header(keyspace, slot, key)
     }

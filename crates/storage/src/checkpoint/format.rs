@@ -13,7 +13,7 @@ use super::SegmentEnd;
 use crate::checksum;
 use crate::disk::DiskFile;
 use crate::encryption::{BlockFile, Incarnation, KeyId, Keyring};
-use crate::index::{Address, Entry, IndexKey, MemoryIndex, SlotId, SlotIndex};
+use crate::index::{Address, Entry, LoadedSlot, Row, SlotId, SlotIndex};
 use crate::log::{self, MAX_LSN};
 
 /// The first version with hashes. Odd versions are plain and even ones encrypted.
@@ -28,6 +28,8 @@ const HEADER: usize = 48;
 const ENCRYPTED_HEADER: usize = 72;
 /// Length of what stands before the payload of a block or the footer.
 const FRONT: usize = 32;
+/// Length of an entry without its key.
+const ENTRY: usize = 40;
 /// A block ends with the slot that makes it longer than this.
 pub(crate) const BLOCK_TARGET: usize = 256 << 10;
 
@@ -153,8 +155,8 @@ impl BlockWriter {
         out.put_u32_le(keyspace.0);
         out.put_u16_le(slot.get());
         out.put_u16_le(0);
-        out.put_u32_le(u32::try_from(keys.iter().len()).unwrap_or(u32::MAX));
-        for (key, entry) in keys.iter() {
+        out.put_u32_le(u32::try_from(keys.len()).unwrap_or(u32::MAX));
+        for (key, entry) in keys.range(b"", None) {
             put_entry(out, key.as_slice(), entry);
         }
     }
@@ -252,49 +254,57 @@ impl Prefix {
 }
 
 /// A part of the file, verified.
-pub(super) enum Part<'a> {
+pub(super) enum Part {
     /// The slots from the unit on, and the LSN at which they were copied.
-    Block(SlotId, Lsn, Entries<'a>),
+    Block(SlotId, Lsn, Entries),
     Footer(Footer),
 }
 
 /// The slots of a block.
-pub(super) struct Entries<'a> {
+pub(super) struct Entries {
     slots: u32,
-    payload: &'a [u8],
+    /// The front and the payload.
+    block: Vec<u8>,
 }
 
-impl Entries<'_> {
-    /// Adds them to an index; nothing if they make no sense.
-    pub(super) fn add_to(&self, index: &mut MemoryIndex) -> Option<()> {
-        let mut reader = Reader::new(self.payload);
+impl Entries {
+    /// Builds their index; nothing if they make no sense.
+    pub(super) fn decode(&self) -> Option<Vec<LoadedSlot>> {
+        let (mut reader, mut slots) = (Reader::new(self.block.get(FRONT..)?), Vec::new());
         for _ in 0..self.slots {
             let (keyspace, slot) = (KeyspaceId(reader.u32().ok()?), Slot::new(reader.u16().ok()?)?);
             let (reserved, count) = (reader.u16().ok()?, reader.u32().ok()?);
             if reserved != 0 {
                 return None;
             }
-            let entry = |_| take_entry(&mut reader).map(|(key, entry)| (IndexKey::new(key), entry));
-            let entries = (0..count).map(entry).collect::<Option<Vec<_>>>()?;
-            index.add_sorted(keyspace, slot, entries);
+            let mut rows = Row::list((count as usize).min(reader.0.len() / ENTRY));
+            for _ in 0..count {
+                let (key, entry) = take_entry(&mut reader)?;
+                rows.push(Row::new(key, entry));
+            }
+            let rows = Some(rows).filter(|rows| Row::are_sorted(rows))?;
+            slots.push(LoadedSlot::new((keyspace, slot), rows));
         }
-        reader.0.is_empty().then_some(())
+        reader.0.is_empty().then_some(slots)
     }
 }
 
 /// Appends a key and its entry.
 pub(crate) fn put_entry(out: &mut Vec<u8>, key: &[u8], entry: &Entry) {
     let (header, address) = (entry.header(), entry.address());
-    out.put_u64_le(header.version.hlc.0);
-    out.put_u64_le(header.expire_ms);
-    out.put_u32_le(header.version.writer.0);
-    out.put_u32_le(header.tag);
-    out.put_u32_le(header.value_len);
-    out.put_u32_le(address.segment);
-    out.put_u32_le(address.offset);
-    out.put_u16_le(u16::try_from(key.len()).unwrap_or(u16::MAX));
-    out.put_u8(entry.kept_flags());
-    out.put_u8(header.value_type.0);
+    let mut bytes = [0; ENTRY];
+    let mut fields = bytes.as_mut_slice();
+    fields.put_u64_le(header.version.hlc.0);
+    fields.put_u64_le(header.expire_ms);
+    fields.put_u32_le(header.version.writer.0);
+    fields.put_u32_le(header.tag);
+    fields.put_u32_le(header.value_len);
+    fields.put_u32_le(address.segment);
+    fields.put_u32_le(address.offset);
+    fields.put_u16_le(u16::try_from(key.len()).unwrap_or(u16::MAX));
+    fields.put_u8(entry.kept_flags());
+    fields.put_u8(header.value_type.0);
+    out.extend_from_slice(&bytes);
     out.extend_from_slice(key);
 }
 
@@ -388,7 +398,7 @@ impl CheckpointReader {
     }
 
     /// The next part; nothing if it does not verify.
-    pub(super) fn next(&mut self) -> io::Result<Option<Part<'_>>> {
+    pub(super) fn next(&mut self) -> io::Result<Option<Part>> {
         let left = self.size.saturating_sub(self.offset);
         if left < FRONT as u64 || self.read(FRONT)?.is_none() {
             return Ok(None);
@@ -405,7 +415,9 @@ impl CheckpointReader {
         self.incarnation.corrected.note(nearest.is_some());
         Ok(match nearest.unwrap_or(front.magic) {
             BLOCK if front.number <= MAX_LSN.0 => {
-                let entries = Entries { slots: front.count, payload };
+                self.buffer.truncate(FRONT + front.len);
+                let entries =
+                    Entries { slots: front.count, block: std::mem::take(&mut self.buffer) };
                 Some(Part::Block(front.unit, Lsn(front.number), entries))
             }
             FOOTER => Footer::decode(&front, payload).map(Part::Footer),

@@ -125,7 +125,7 @@ fn checkpoint(bytes: &[u8]) {
     let Ok(file) = disk.create("a", 0) else { return };
     assert!(file.write_at(&bytes, 0).is_ok());
     let keyring = Keyring::plain();
-    let loaded = Base::load(Arc::clone(&file), NUMBER, &keyring);
+    let loaded = Base::load(Arc::clone(&file), NUMBER, &keyring, crate::Parallel::default());
     let Ok(Some(base)) = loaded else { return assert!(loaded.is_ok(), "memory can be read") };
     assert!(
         matches!(checkpoint::verify(file, NUMBER, &keyring), Ok(intact) if intact != base.corrected)

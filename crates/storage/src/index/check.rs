@@ -108,7 +108,8 @@ impl Hashed for MemoryIndex {
         };
         let mut hashed = 0;
         let mut last = None;
-        for (key, entry) in slot.after(begun.last.as_ref()).take(PIECE) {
+        let from = begun.last.as_ref().map(|last| [last.as_slice(), &[0]].concat());
+        for (key, entry) in slot.range(&from.unwrap_or_default(), None).take(PIECE) {
             begun.add(hashing, key.as_slice(), entry);
             hashed += 1;
             last = Some(key);

@@ -3,6 +3,7 @@
 use kvorum_core::digest::Seed;
 use kvorum_core::{KeyspaceId, Slot};
 
+use super::memory::CHUNK_SLOTS;
 use super::sums::Hashing;
 use super::{MemoryIndex, SlotIndex};
 
@@ -11,16 +12,19 @@ impl MemoryIndex {
     pub(crate) fn seed_digests(&mut self, seed: Seed, keeps_replaced: bool) {
         self.seed = Some(seed);
         self.keeps_replaced = keeps_replaced;
-        for (keyspace, slots) in &mut self.keyspaces {
-            if keyspace.is_local() {
-                continue;
-            }
+        let hashed = self.keyspaces.iter_mut().filter(|(keyspace, _)| !keyspace.is_local());
+        let chunks = hashed.flat_map(|(keyspace, slots)| {
             let hashing = Hashing { seed, keyspace: *keyspace, keeps_replaced };
-            for slot in slots.iter_mut().filter(|slot| !slot.is_empty()) {
-                self.heap_bytes -= slot.sums().heap_bytes();
-                slot.hash(hashing);
-                self.heap_bytes += slot.sums().heap_bytes();
-            }
+            slots.chunks_mut(CHUNK_SLOTS).map(move |slots| (hashing, slots))
+        });
+        let heap_bytes = |slots: &[SlotIndex]| slots.iter().map(|it| it.sums().heap_bytes()).sum();
+        let sizes: Vec<(u64, u64)> = self.parallel.map(chunks, |(hashing, slots)| {
+            let before = heap_bytes(slots);
+            slots.iter_mut().filter(|slot| !slot.is_empty()).for_each(|slot| slot.hash(hashing));
+            (before, heap_bytes(slots))
+        });
+        for (before, after) in sizes {
+            self.heap_bytes = self.heap_bytes + after - before;
         }
     }
 

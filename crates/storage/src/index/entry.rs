@@ -18,13 +18,14 @@ pub(crate) struct Entry {
     address: Address,
     flags: u8,
     value_type: ValueType,
+    /// As a field of its own, it makes an `Option<Entry>` no larger.
+    copied: bool,
 }
 
 impl Entry {
     const TOMBSTONE: u8 = 1;
     const CORRUPT: u8 = 2;
     const LOST: u8 = 4;
-    const COPIED: u8 = 8;
     const HASHED: u8 = 16;
     const STAGED: u8 = 32;
     /// The flags that a checkpoint keeps.
@@ -43,6 +44,7 @@ impl Entry {
                 | if header.tombstone { Entry::TOMBSTONE } else { 0 }
                 | if header.value_type.is_lost() { Entry::CORRUPT } else { 0 },
             value_type: header.value_type.intact(),
+            copied: false,
         }
     }
 
@@ -105,7 +107,7 @@ impl Entry {
 
     /// The record was durable elsewhere before compaction copied it here.
     pub(crate) const fn copied(&self) -> bool {
-        self.flags & Entry::COPIED != 0
+        self.copied
     }
 
     pub(crate) const fn mark_corrupt(&mut self) {
@@ -113,7 +115,7 @@ impl Entry {
     }
 
     pub(crate) const fn mark_copied(&mut self) {
-        self.flags |= Entry::COPIED;
+        self.copied = true;
     }
 
     /// The bytes of the record are gone; what is known of it lies at `address`, if anywhere.

@@ -1,19 +1,23 @@
 //! The in-memory index.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ops::ControlFlow;
 
+use foldhash::fast::FixedState;
 use kvorum_core::digest::Seed;
-use kvorum_core::{Cursor, KeyspaceId, Slot};
+use kvorum_core::{Cursor, KeyspaceId, Lookups, PREFETCHED, Slot};
 
-use super::{Address, Entry, IndexKey, SlotId, SlotIndex, Tally};
+use super::{Address, Entry, IndexKey, Row, SlotId, SlotIndex, Tally};
 use crate::log::record::{Kind, RecordRef};
 use crate::log::segment::Segment;
+use crate::parallel::Parallel;
 
-/// What a key takes in memory beside a long key's own bytes: key and entry of 64 bytes in B-trees
-/// of some dozens of keys, whose nodes are little more than half full. Measured with a million
-/// keys.
-const KEY_BYTES: u64 = 120;
+/// What a key takes in memory beside a long key's own bytes: a row of 64 bytes and two buckets of
+/// two, in leaves that are four fifths full.
+const KEY_BYTES: u64 = 85;
+
+/// How many slots a thread takes at once.
+pub(super) const CHUNK_SLOTS: usize = 256;
 
 /// All keys of a store.
 #[derive(Clone, Debug, Default)]
@@ -23,17 +27,78 @@ pub(crate) struct MemoryIndex {
     cleared: Vec<SlotIndex>,
     keys: u64,
     key_bytes: u64,
+    longest_value: u32,
     pub(super) heap_bytes: u64,
     /// What the hashes are keyed with, once that is known.
     pub(super) seed: Option<Seed>,
     /// Leaves out that the hash of what is replaced is subtracted; see
     /// [`MemoryIndex::seed_digests`].
     pub(super) keeps_replaced: bool,
+    /// Runs the passes over all keys at startup.
+    pub(super) parallel: Parallel,
+}
+
+/// A slot of a checkpoint, with what it adds to the counts of the index.
+pub(crate) struct LoadedSlot {
+    id: SlotId,
+    index: SlotIndex,
+    key_bytes: u64,
+    heap_bytes: u64,
+    longest_value: u32,
+}
+
+impl LoadedSlot {
+    /// A slot of rows in ascending order.
+    pub(crate) fn new(id: SlotId, rows: Vec<Row>) -> LoadedSlot {
+        let (mut key_bytes, mut heap_bytes, mut longest_value) = (0, 0, 0);
+        for (key, entry) in rows.iter().filter_map(Row::occupied) {
+            longest_value = entry.header().value_len.max(longest_value);
+            key_bytes += key.as_slice().len() as u64;
+            heap_bytes += IndexKey::heap_bytes(key.as_slice().len()) as u64;
+        }
+        LoadedSlot { id, index: SlotIndex::new(rows), key_bytes, heap_bytes, longest_value }
+    }
 }
 
 impl MemoryIndex {
+    pub(crate) fn new(parallel: Parallel) -> MemoryIndex {
+        MemoryIndex { parallel, ..MemoryIndex::default() }
+    }
+
     pub(crate) fn get(&self, keyspace: KeyspaceId, slot: Slot, key: &[u8]) -> Option<&Entry> {
         self.slot(keyspace, slot)?.get(key)
+    }
+
+    /// Loads the rows of these keys into the CPU cache. A lookup is a chain of three cache misses;
+    /// taking each step for all keys before the next lets their misses overlap. Returns the entries
+    /// that were loaded, most of which are those of the keys.
+    pub(super) fn prefetch(
+        &self,
+        keyspace: KeyspaceId,
+        keys: &Lookups<'_>,
+    ) -> [Option<&Entry>; PREFETCHED] {
+        let slots = self.keyspaces.get(&keyspace).map(Vec::as_slice).unwrap_or_default();
+        let leaves = keys.map(|key| {
+            let (slot, key) = key?;
+            Some((slots.get(usize::from(slot.get()))?.leaf(key)?, key))
+        });
+        let buckets = leaves.map(|leaf| leaf.and_then(|(leaf, key)| Some((leaf, leaf.home(key)?))));
+        let rows = buckets.map(|bucket| bucket.and_then(|(leaf, bucket)| leaf.row(*bucket)));
+        std::hint::black_box(rows.map(|row| row?.touch()))
+    }
+
+    /// The longest value that a client has stored since the start, or found then.
+    pub(crate) const fn longest_value(&self) -> u32 {
+        self.longest_value
+    }
+
+    fn note_value(&mut self, keyspace: KeyspaceId, len: u32) {
+        let is_internal = || {
+            keyspace.is_local() || keyspace.owner() != keyspace || keyspace == KeyspaceId::METADATA
+        };
+        if len > self.longest_value && !is_internal() {
+            self.longest_value = len;
+        }
     }
 
     /// The entry of a key, to be changed in anything but its header.
@@ -58,6 +123,7 @@ impl MemoryIndex {
         key: &[u8],
         entry: Entry,
     ) -> Option<Entry> {
+        self.note_value(keyspace, entry.header().value_len);
         let hashing = self.hashing(keyspace);
         let slot = self.slot_mut(keyspace, slot)?;
         let sums_before = slot.sums().heap_bytes();
@@ -102,7 +168,7 @@ impl MemoryIndex {
     /// See [`Index::clear`](super::Index::clear).
     pub(super) fn clear(&mut self, (keyspace, slot): SlotId) {
         let Some(slot) = self.present_mut(keyspace, slot).map(std::mem::take) else { return };
-        self.keys -= slot.iter().len() as u64;
+        self.keys -= slot.len() as u64;
         self.heap_bytes -= slot.sums().heap_bytes();
         if !slot.is_empty() {
             self.cleared.push(slot);
@@ -119,26 +185,23 @@ impl MemoryIndex {
     }
 
     /// The slots that hold a corrupt record.
-    pub(crate) fn corrupt_slots(&self) -> impl Iterator<Item = SlotId> {
+    pub(crate) fn corrupt_slots(&self) -> Vec<SlotId> {
         let slots = self.slots((KeyspaceId(0), Slot::default()));
-        let corrupt = slots.filter(|(_, _, keys)| keys.iter().any(|(_, entry)| entry.corrupt()));
-        corrupt.map(|(keyspace, slot, _)| (keyspace, slot))
+        let found = self.parallel.map(slots, |(keyspace, slot, keys)| {
+            keys.unordered().any(|(_, entry)| entry.corrupt()).then_some((keyspace, slot))
+        });
+        found.into_iter().flatten().collect()
     }
 
-    /// Adds the keys of a slot that has none, in their order, before anything is hashed.
-    pub(crate) fn add_sorted(
-        &mut self,
-        keyspace: KeyspaceId,
-        slot: Slot,
-        entries: Vec<(IndexKey, Entry)>,
-    ) {
-        self.keys += entries.len() as u64;
-        for (key, _) in &entries {
-            self.key_bytes += key.as_slice().len() as u64;
-            self.heap_bytes += IndexKey::heap_bytes(key.as_slice().len()) as u64;
-        }
+    /// Adds a slot that has no keys yet, before anything is hashed.
+    pub(crate) fn add_loaded(&mut self, loaded: LoadedSlot) {
+        let (keyspace, slot) = loaded.id;
+        self.keys += loaded.index.len() as u64;
+        self.key_bytes += loaded.key_bytes;
+        self.heap_bytes += loaded.heap_bytes;
+        self.note_value(keyspace, loaded.longest_value);
         if let Some(place) = self.slot_mut(keyspace, slot) {
-            *place = SlotIndex::new(entries);
+            *place = loaded.index;
         }
     }
 
@@ -190,30 +253,18 @@ impl MemoryIndex {
         })
     }
 
-    /// All entries, to be changed in anything but their headers.
-    fn entries_mut(&mut self) -> impl Iterator<Item = (&IndexKey, &mut Entry)> {
-        self.keyspaces.values_mut().flatten().flat_map(SlotIndex::iter_mut)
-    }
-
     /// See [`Index::settle`](super::Index::settle).
     pub(super) fn settle(&mut self, segments: &mut BTreeMap<u32, Segment>) -> Option<u32> {
+        let chunks = self.keyspaces.values_mut().flat_map(|slots| slots.chunks_mut(CHUNK_SLOTS));
         let mut missing = None;
-        for (key, entry) in self.entries_mut() {
-            let address = entry.address();
-            let len = entry.stored_len(key.as_slice().len()) as u64;
-            if address == Address::NOWHERE {
-                continue;
-            }
-            match segments.get_mut(&address.segment) {
-                Some(segment) if segment.holds(address.offset, len) => {
-                    segment.live += 1;
-                    segment.live_bytes += len;
-                }
-                _ => {
-                    entry.lose(Address::NOWHERE);
-                    missing = Some(address.segment);
+        for (usage, lacked) in self.parallel.map(chunks, |slots| count_live(slots, segments)) {
+            for (number, records, bytes) in usage {
+                if let Some(segment) = segments.get_mut(&number) {
+                    segment.live += records;
+                    segment.live_bytes += bytes;
                 }
             }
+            missing = lacked.or(missing);
         }
         missing
     }
@@ -227,17 +278,17 @@ impl MemoryIndex {
         prefix: &[u8],
         mut visit: impl FnMut(Slot, &[u8], &Entry) -> ControlFlow<()>,
     ) {
+        let end = prefix_end(prefix);
         for (at, slot, keys) in self.slots((keyspace, from.slot)) {
             if at != keyspace || slot > last {
                 return;
             }
+            if keys.is_empty() {
+                continue;
+            }
             let from_key = if slot == from.slot { from.key.as_ref() } else { &[] };
-            for (key, entry) in keys.from(from_key.max(prefix)) {
-                let key = key.as_slice();
-                if !key.starts_with(prefix) {
-                    break;
-                }
-                if visit(slot, key, entry).is_break() {
+            for (key, entry) in keys.range(from_key.max(prefix), end.as_deref()) {
+                if visit(slot, key.as_slice(), entry).is_break() {
                     return;
                 }
             }
@@ -258,4 +309,41 @@ impl MemoryIndex {
     pub(crate) const fn bytes(&self) -> u64 {
         self.keys * KEY_BYTES + self.heap_bytes
     }
+}
+
+/// The live records and bytes of slots by segment. Entries that point outside the log are marked as
+/// lost, and the segment of the last one is returned.
+fn count_live(
+    slots: &mut [SlotIndex],
+    segments: &BTreeMap<u32, Segment>,
+) -> (Vec<(u32, u64, u64)>, Option<u32>) {
+    let mut usage = HashMap::with_hasher(FixedState::default());
+    let mut missing = None;
+    for (key, entry) in slots.iter_mut().flat_map(SlotIndex::unordered_mut) {
+        let address = entry.address();
+        let len = entry.stored_len(key.as_slice().len()) as u64;
+        if address == Address::NOWHERE {
+            continue;
+        }
+        let unseen = || (segments.get(&address.segment), 0, 0);
+        match usage.entry(address.segment).or_insert_with(unseen) {
+            (Some(segment), records, bytes) if segment.holds(address.offset, len) => {
+                *records += 1;
+                *bytes += len;
+            }
+            _ => {
+                entry.lose(Address::NOWHERE);
+                missing = Some(address.segment);
+            }
+        }
+    }
+    let usage = usage.into_iter().map(|(number, (_, records, bytes))| (number, records, bytes));
+    (usage.collect(), missing)
+}
+
+/// The least key above all keys with a prefix, if there is one.
+fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
+    let mut end = prefix.get(..=prefix.iter().rposition(|byte| *byte != u8::MAX)?)?.to_vec();
+    *end.last_mut()? += 1;
+    Some(end)
 }

@@ -1,10 +1,9 @@
 //! The index of one slot, with incrementally maintained counts and digests.
 
-use std::collections::{BTreeMap, btree_map};
-use std::ops::Bound;
-
 use kvorum_core::digest::{self, MAX_BITS};
 
+use super::leaf::{Leaf, Row};
+use super::map::KeyMap;
 use super::sums::{Hashing, MANY, Sums};
 use super::{Entry, IndexKey};
 
@@ -12,7 +11,8 @@ use super::{Entry, IndexKey};
 /// nothing.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SlotIndex {
-    entries: BTreeMap<IndexKey, Entry>,
+    entries: KeyMap,
+    len: usize,
     tombstones: u32,
     /// How many are tombstones or expire.
     purgeable: u32,
@@ -21,21 +21,24 @@ pub(crate) struct SlotIndex {
 
 impl SlotIndex {
     /// A slot with these keys, in their order, that is not hashed yet.
-    pub(super) fn new(entries: Vec<(IndexKey, Entry)>) -> SlotIndex {
-        let mut slot = SlotIndex::default();
-        for (_, entry) in &entries {
-            slot.count(entry);
+    pub(super) fn new(rows: Vec<Row>) -> SlotIndex {
+        let (len, entries) = (rows.len(), KeyMap::from_sorted(rows));
+        let (mut tombstones, mut purgeable) = (0, 0);
+        for (_, entry) in entries.unordered() {
+            tombstones += u32::from(entry.tombstone());
+            purgeable += u32::from(entry.purgeable());
         }
-        slot.entries = entries.into_iter().collect();
-        slot
+        SlotIndex { entries, len, tombstones, purgeable, sums: Sums::default() }
     }
 
+    #[inline]
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Entry> {
-        if IndexKey::heap_bytes(key.len()) == 0 {
-            self.entries.get(&IndexKey::new(key))
-        } else {
-            self.entries.get(key)
-        }
+        self.leaf(key)?.get(key)
+    }
+
+    #[inline]
+    pub(super) fn leaf(&self, key: &[u8]) -> Option<&Leaf> {
+        self.entries.leaf(key)
     }
 
     /// The entry of a key, to be changed in what is neither counted nor hashed: not in its header.
@@ -43,33 +46,36 @@ impl SlotIndex {
         self.entries.get_mut(key)
     }
 
-    pub(crate) fn iter(&self) -> btree_map::Iter<'_, IndexKey, Entry> {
-        self.entries.iter()
+    /// All entries, in no order.
+    pub(crate) fn unordered(&self) -> impl Iterator<Item = (&IndexKey, &Entry)> {
+        self.entries.unordered()
     }
 
     /// All entries, to be changed in what is neither counted nor hashed.
-    pub(super) fn iter_mut(&mut self) -> btree_map::IterMut<'_, IndexKey, Entry> {
-        self.entries.iter_mut()
+    pub(super) fn unordered_mut(&mut self) -> impl Iterator<Item = (&IndexKey, &mut Entry)> {
+        self.entries.unordered_mut()
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+    pub(crate) const fn len(&self) -> usize {
+        self.len
     }
 
-    /// The entries from `key` on.
-    pub(crate) fn from(&self, key: &[u8]) -> btree_map::Range<'_, IndexKey, Entry> {
-        self.entries.range::<[u8], _>((Bound::Included(key), Bound::Unbounded))
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.len == 0
     }
 
-    /// The entries behind `key`, or all of them.
-    pub(super) fn after(&self, key: Option<&IndexKey>) -> btree_map::Range<'_, IndexKey, Entry> {
-        let start = key.map_or(Bound::Unbounded, Bound::Excluded);
-        self.entries.range::<IndexKey, _>((start, Bound::Unbounded))
+    /// The entries from `from` on, and before `to` if there is one, in order.
+    pub(crate) fn range<'a>(
+        &'a self,
+        from: &[u8],
+        to: Option<&[u8]>,
+    ) -> impl Iterator<Item = (&'a IndexKey, &'a Entry)> + use<'a> {
+        self.entries.range(from, to)
     }
 
     /// How many keys are not tombstones.
     pub(super) fn live(&self) -> u64 {
-        self.entries.len() as u64 - self.tombstones()
+        self.len as u64 - self.tombstones()
     }
 
     pub(super) fn tombstones(&self) -> u64 {
@@ -107,13 +113,13 @@ impl SlotIndex {
         hashing: Option<Hashing>,
     ) -> Option<Entry> {
         self.count(&entry);
-        let old = self.entries.insert(IndexKey::new(key), entry);
+        let old = self.entries.insert(key, entry);
         if let Some(old) = &old {
             self.discount(old);
         }
         if let Some(hashing) = hashing {
             self.sums.replace(hashing, key, old.as_ref(), Some(&entry));
-            if self.entries.len() > MANY && self.sums.buckets().is_none() {
+            if self.len > MANY && self.sums.buckets().is_none() {
                 self.hash(hashing);
             }
         }
@@ -127,7 +133,7 @@ impl SlotIndex {
         if let Some(hashing) = hashing {
             self.sums.replace(hashing, key, Some(&entry), None);
         }
-        self.sums.shrink(self.entries.len());
+        self.sums.shrink(self.len);
         Some(entry)
     }
 
@@ -142,21 +148,27 @@ impl SlotIndex {
         if from >= to {
             return;
         }
-        let range = IndexKey::new(from)..IndexKey::new(to);
-        for (key, entry) in self.entries.extract_if(range, |_, _| true) {
+        if to.strip_prefix(from) == Some(&[0]) {
+            if let Some(entry) = self.delete(from, hashing) {
+                removed(&IndexKey::new(from), &entry);
+            }
+            return;
+        }
+        self.entries.remove_range(from, to, |key, entry| {
+            self.len -= 1;
             self.tombstones -= u32::from(entry.tombstone());
             self.purgeable -= u32::from(entry.purgeable());
             if let Some(hashing) = hashing {
-                self.sums.replace(hashing, key.as_slice(), Some(&entry), None);
+                self.sums.replace(hashing, key.as_slice(), Some(entry), None);
             }
-            removed(&key, &entry);
-        }
-        self.sums.shrink(self.entries.len());
+            removed(key, entry);
+        });
+        self.sums.shrink(self.len);
     }
 
     /// How finely the slot is divided: in 2^bits buckets.
     pub(super) fn bits(&self) -> u8 {
-        if self.sums.buckets().is_some() { MAX_BITS } else { digest::bits_for(self.entries.len()) }
+        if self.sums.buckets().is_some() { MAX_BITS } else { digest::bits_for(self.len) }
     }
 
     /// The sums of 2^`bits` buckets, or of as many as the slot has if they are fewer.
@@ -165,24 +177,26 @@ impl SlotIndex {
         match self.sums.buckets() {
             _ if bits == 0 => vec![self.sums.total()],
             Some(buckets) => digest::fold(buckets, bits),
-            None => hashing.sums(&self.entries, bits),
+            None => hashing.sums(self.entries.unordered(), bits),
         }
     }
 
     /// Sums everything again.
     pub(super) fn hash(&mut self, hashing: Hashing) {
-        self.sums = Sums::new(self.entries.len());
-        for (key, entry) in &self.entries {
+        self.sums = Sums::new(self.len);
+        for (key, entry) in self.entries.unordered() {
             self.sums.replace(hashing, key.as_slice(), None, Some(entry));
         }
     }
 
     fn count(&mut self, entry: &Entry) {
+        self.len += 1;
         self.tombstones += u32::from(entry.tombstone());
         self.purgeable += u32::from(entry.purgeable());
     }
 
     fn discount(&mut self, entry: &Entry) {
+        self.len -= 1;
         self.tombstones -= u32::from(entry.tombstone());
         self.purgeable -= u32::from(entry.purgeable());
     }

@@ -24,7 +24,7 @@ impl Tally {
     pub(crate) fn of(slots: Vec<SlotIndex>) -> Tally {
         let mut tally = Tally::default();
         for slot in slots {
-            slot.iter().for_each(|(key, entry)| tally.add(key.as_slice().len(), entry));
+            slot.unordered().for_each(|(key, entry)| tally.add(key.as_slice().len(), entry));
         }
         tally
     }

@@ -5,7 +5,7 @@
 //! holds the address of the first member, so replay never reads the staged record.
 
 use bytes::{Bytes, BytesMut};
-use kvorum_core::{BatchOp, BatchOpKind, Header, KeyspaceId, Record, Slot, WriteBatch};
+use kvorum_core::{BatchOp, BatchOpKind, Header, KeyspaceId, PREFETCHED, Record, Slot, WriteBatch};
 
 use super::Address;
 use super::record::{Kind, Layout, RecordRef};
@@ -113,18 +113,22 @@ pub(crate) const fn members_of(applied: &RecordRef<'_>) -> Address {
 
 /// Visits the operations of an applied record, with the header and address of each one's member.
 /// The values of puts are not available. `None` if the record is malformed.
+///
+/// The first of every [`PREFETCHED`] operations comes with those from it on, for prefetching.
 pub(crate) fn replay(
     applied: &RecordRef<'_>,
-    mut visit: impl FnMut(&RecordRef<'_>, &Header, Address),
+    mut visit: impl FnMut(&RecordRef<'_>, &Header, Address, &[RecordRef<'_>]),
 ) -> Option<()> {
     let mut address = members_of(applied);
-    for record in WriteBatch::decode(Bytes::copy_from_slice(applied.value)).ok()?.ops().map(member)
-    {
+    let outline = WriteBatch::decode(Bytes::copy_from_slice(applied.value)).ok()?;
+    let records: Vec<_> = outline.ops().map(member).collect();
+    for (position, record) in records.iter().enumerate() {
         let mut header = record.header();
         if record.kind == Kind::Value {
             header.value_len = u32::from_le_bytes(record.value.try_into().ok()?);
         }
-        visit(&record, &header, address);
+        let ahead = records.get(position..).filter(|_| position % PREFETCHED == 0);
+        visit(record, &header, address, ahead.unwrap_or_default());
         address = address.after(record.value_offset() + header.value_len as usize);
     }
     Some(())

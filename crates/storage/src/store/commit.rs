@@ -4,7 +4,7 @@
 //! block of a checkpoint lies between two commits, never inside one.
 
 use kvorum_core::{
-    BatchOp, BatchOpKind, Change, KeyspaceId, Lsn, Record, Refused, Slot, WriteBatch,
+    BatchOp, BatchOpKind, Change, KeyspaceId, Lsn, PREFETCHED, Record, Refused, Slot, WriteBatch,
 };
 
 use super::Store;
@@ -117,8 +117,18 @@ impl Store {
         batch::encode_outline(batch, &mut outline);
         self.append(&batch::applied(slot, address, &outline))?;
         self.outline = outline;
-        let mut ops = batch.ops().peekable();
+        let (mut ops, mut ahead, mut count) = (batch.ops().peekable(), batch.ops(), 0);
         while let Some(op) = ops.next() {
+            if count % PREFETCHED == 0 {
+                let keys = std::array::from_fn(|_| match ahead.next()? {
+                    BatchOp { keyspace, slot, kind: BatchOpKind::Put { key, .. } } => {
+                        (keyspace == op.keyspace).then_some((slot, key))
+                    }
+                    _ => None,
+                });
+                self.index.prefetch(op.keyspace, &keys);
+            }
+            count += 1;
             let member = batch::member(op);
             if !ops.peek().is_some_and(|next| supersedes(next, &op)) {
                 self.index_record(&member, address);

@@ -7,7 +7,7 @@
 use std::io;
 
 use bytes::Bytes;
-use kvorum_core::{KeyspaceId, Slot, Store as _};
+use kvorum_core::{KeyspaceId, PREFETCHED, Slot, Store as _};
 
 use super::Store;
 use super::space::{LOG_PER_DELETES, Tier};
@@ -20,6 +20,13 @@ use crate::options::lacks;
 /// A segment is not worth copying if less than one part of it in this many would be won, unless
 /// deletes have no room.
 const LEAST_GAIN: u64 = 10;
+
+/// With at most so many live records, a segment is emptied through the index instead of being read.
+const FEW_RECORDS: u64 = 1024;
+
+/// Walking one key of the index costs about as much as reading and checking this many bytes of log.
+/// The walk stops the turn, so it counts for more.
+const BYTES_PER_WALKED_KEY: u64 = 128;
 
 /// A segment that is being emptied.
 pub(super) struct Compaction {
@@ -91,6 +98,9 @@ impl Store {
                 compaction.chunk = None;
                 return None;
             };
+            if *at % PREFETCHED == 0 {
+                self.prefetch_records(chunk, *at);
+            }
             let progress = self.copy_record(compaction.victim, chunk, offset);
             *at += usize::from(progress != Progress::NoRoom);
             return Some(progress);
@@ -102,6 +112,17 @@ impl Store {
             leftovers.push((keyspace, slot, key));
         }
         Some(progress)
+    }
+
+    fn prefetch_records(&self, chunk: &Chunk, first: usize) {
+        let records: [_; PREFETCHED] = std::array::from_fn(|step| {
+            let record =
+                RecordRef::parse(chunk.bytes.get(*chunk.records.get(first + step)? as usize..)?);
+            record.filter(|it| !it.keyspace.is_local() && !it.keyspace.holds_history())
+        });
+        if let Some(&RecordRef { keyspace, .. }) = records.iter().flatten().next() {
+            self.index.prefetch(keyspace, &records.map(|it| it.map(|it| (it.slot, it.key))));
+        }
     }
 
     /// Copies a record if it is still what the index points to, in this very turn.
@@ -260,7 +281,7 @@ impl Store {
         let mut keys = Vec::new();
         let Some(index) = self.index.memory() else { return keys };
         for (keyspace, slot, entries) in index.slots((KeyspaceId(0), Slot::default())) {
-            for (key, entry) in entries.iter() {
+            for (key, entry) in entries.unordered() {
                 let Address { segment: at, offset } = entry.address();
                 if at == segment && (from..to).contains(&offset) {
                     keys.push((keyspace, slot, Bytes::copy_from_slice(key.as_slice())));
@@ -335,14 +356,42 @@ impl Store {
             let filled = segments.into_iter().map(|it| (it.live_bytes, it.header.number));
             filled.min()
         };
-        let victim = least_live(ready.into_iter().filter(|it| it.live > 0).collect());
+        // Young records are often overwritten soon, which frees their segment without a copy.
+        let young = self.first_young_segment();
+        let is_due = |it: &&Segment| urgent || it.header.number < young || it.live <= FEW_RECORDS;
+        let victim =
+            least_live(ready.into_iter().filter(|it| it.live > 0).filter(is_due).collect());
         let blocked = least_live(blocked);
-        self.maintenance.compaction = victim.map(|(_, number)| Compaction::of(number));
+        self.maintenance.compaction = victim.map(|(_, number)| self.begin_compaction(number));
         // What no checkpoint covers cannot be freed. The next one comes with the log's growth,
         // unless there is no space to wait for it and nothing as good to be done meanwhile.
         let better = blocked.is_some_and(|blocked| victim.is_none_or(|victim| blocked < victim));
         if better && urgent {
             self.maintenance.checkpoints.want();
+        }
+    }
+
+    /// The first segment within the last checkpoint interval of the log.
+    fn first_young_segment(&self) -> u32 {
+        let mut bytes = 0;
+        let young = self.segments.values().rev().take_while(|segment| {
+            bytes += segment.used();
+            bytes <= self.options.checkpoint_min_bytes
+        });
+        young.last().map_or(u32::MAX, |segment| segment.header.number)
+    }
+
+    /// Skips the reading of a segment whose few live records are cheaper to find in the index.
+    fn begin_compaction(&self, victim: u32) -> Compaction {
+        let is_walked = |segment: &&Segment| {
+            segment.live <= FEW_RECORDS
+                && segment.live_bytes <= segment.used() / 64
+                && self.index.memory().is_some()
+                && self.index.keys() <= segment.used() / BYTES_PER_WALKED_KEY
+        };
+        match self.segments.get(&victim).filter(is_walked) {
+            Some(segment) => Compaction { next: segment.end, ..Compaction::of(victim) },
+            None => Compaction::of(victim),
         }
     }
 

@@ -19,6 +19,7 @@ use crate::index::{Head, Index, Journal, Table, UNFINISHED};
 use crate::inventory::{Inventory, checkpoint_name};
 use crate::log::segment::{Segment, SegmentHeader};
 use crate::options::{Options, lacks};
+use crate::parallel::Parallel;
 use crate::recovery::{self, Recovered};
 
 /// What the seed is used for besides epochs, whose purposes are segment numbers.
@@ -54,7 +55,7 @@ impl Loaded {
         let mut anew = inventory.untrusted;
         loop {
             let (base, used) = match &options.engine {
-                None => load_checkpoint(&**disk, inventory, keys.ring())?,
+                None => load_checkpoint(&**disk, inventory, keys.ring(), options.parallel)?,
                 Some(engine) => (load_table(disk, &**engine, options, inventory, &mut anew)?, None),
             };
             let found = Loaded::of(base, used, options, seed, keys, inventory)?;
@@ -119,12 +120,13 @@ fn load_checkpoint(
     disk: &dyn Disk,
     inventory: &Inventory,
     keyring: &Keyring,
+    parallel: Parallel,
 ) -> Result<(Base, Option<u64>), OpenError> {
     for number in inventory.checkpoints.iter().rev() {
         let name = checkpoint_name(*number);
         let file = disk.open(&name).map_err(OpenError::io(format!("open {name}")))?;
-        let base =
-            Base::load(file, *number, keyring).map_err(OpenError::io(format!("read {name}")))?;
+        let base = Base::load(file, *number, keyring, parallel)
+            .map_err(OpenError::io(format!("read {name}")))?;
         let Some(base) = base else { continue };
         if inventory.store_id.is_some() && inventory.store_id != base.store_id {
             return Err(OpenError::Foreign(format!("{name} belongs to another store")));

@@ -14,6 +14,7 @@ use super::space::Space;
 use super::sync::{Initialized, SegmentInit};
 use super::turn::Tail;
 use super::{Recovery, Seed, Store};
+use crate::cache::ValueCache;
 use crate::corruption::Corruption;
 use crate::disk::Disk;
 use crate::encryption::{BlockFile, Incarnation};
@@ -60,6 +61,7 @@ impl Store {
         let mut store = Store {
             disk: start.disk,
             lock: Arc::new(lock),
+            cache: ValueCache::new(start.options.value_cache_bytes),
             options: start.options,
             seed,
             keys: start.keys,

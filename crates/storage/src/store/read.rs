@@ -5,8 +5,8 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use kvorum_core::{
-    Change, Cursor, Intent, KeyspaceId, Lsn, Page, ReadError, Record, Refused, ScanLimit, Slot,
-    Stored, Want, digest,
+    Change, Cursor, Intent, KeyspaceId, Lookups, Lsn, Page, ReadError, Record, Refused, ScanLimit,
+    Slot, Stored, Want, digest,
 };
 
 use super::Store;
@@ -31,7 +31,9 @@ impl kvorum_core::Store for Store {
         key: &[u8],
     ) -> Result<Option<(Stored, Bytes)>, ReadError> {
         let Some(entry) = self.index.get(keyspace, slot, key) else { return Ok(None) };
-        match self.read(&entry, key) {
+        // Local records are read to learn whether the disk has them, and history is read once.
+        let is_cached = !keyspace.is_local() && !keyspace.holds_history();
+        match if is_cached { self.read_cached(&entry, key) } else { self.read(&entry, key) } {
             Some(value) => Ok(Some((self.stored(&entry), value))),
             None => {
                 let header = entry.header();
@@ -39,6 +41,17 @@ impl kvorum_core::Store for Store {
                 Err(ReadError::Corrupt(header))
             }
         }
+    }
+
+    fn prefetch(&self, keyspace: KeyspaceId, keys: &Lookups<'_>, want: Want) {
+        let entries = self.index.prefetch(keyspace, keys);
+        if want == Want::Value {
+            self.cache.prefetch(entries.map(|entry| entry.map(Entry::address)));
+        }
+    }
+
+    fn longest_value(&self) -> usize {
+        self.index.memory().map_or(usize::MAX, |index| index.longest_value() as usize)
     }
 
     fn salvage(&mut self, slot: Slot, key: &[u8]) -> Option<Bytes> {
@@ -227,6 +240,15 @@ impl Store {
             return Some(Bytes::new());
         }
         self.load(entry, key, false)
+    }
+
+    fn read_cached(&mut self, entry: &Entry, key: &[u8]) -> Option<Bytes> {
+        if !entry.corrupt()
+            && let Some(value) = self.cache.get(entry.address(), entry.header().value_len as usize)
+        {
+            return Some(value);
+        }
+        self.read(entry, key).inspect(|value| self.cache.insert(entry.address(), value))
     }
 
     fn load(&self, entry: &Entry, key: &[u8], salvage: bool) -> Option<Bytes> {

@@ -3,11 +3,14 @@
 mod basics;
 mod batches;
 mod bit_rot;
+mod cache;
 mod commits;
+mod compaction;
 mod corruption;
 mod crashes;
 mod encryption;
 mod mutations;
+mod parallel;
 #[path = "../../../engines/src/redb.rs"]
 mod redb;
 mod reservations;

@@ -17,7 +17,7 @@ mod queue;
 use std::collections::BTreeMap;
 
 use kvorum_commands::{CorruptValue, Deletions, Environment, ReadError, Reader};
-use kvorum_core::{Error, Hlc, Mono, NodeId, Now};
+use kvorum_core::{Error, Hlc, Mono, NodeId, Now, PREFETCHED, Slot, Store, Want};
 
 use self::lease::Lease;
 pub(crate) use self::queue::PendingRead;
@@ -310,6 +310,16 @@ impl Reads {
     }
 }
 
+/// Prefetches the keys of the first reads, if there are several. A batch does so for its own.
+fn prefetch(reads: &[PendingRead], store: &dyn Store) {
+    let [first, _, ..] = reads else { return };
+    let keys = std::array::from_fn(|at| {
+        let key = reads.get(at)?.request.op.key()?;
+        Some((Slot::of(key), &key[..]))
+    });
+    store.prefetch(first.request.keyspace, &keys, Want::Value);
+}
+
 /// Answers reads from the applied state. Those that need log time to advance go to `defer`.
 /// Returns those that met a corrupt value, and leaves those in `reads` that are throttled.
 pub(crate) fn serve_reads(
@@ -326,7 +336,12 @@ pub(crate) fn serve_reads(
     let leader = consensus.leader();
     let (now_ms, offset) = (consensus.log().clock_ms(ctx), consensus.log().clock().offset());
     let sealed = consensus.log().state().is_sealed() && !options.reads_after_split();
-    for mut read in std::mem::take(reads) {
+    let mut rest = std::mem::take(reads).into_iter();
+    for position in 0.. {
+        if position % PREFETCHED == 0 {
+            prefetch(rest.as_slice(), ctx.store);
+        }
+        let Some(mut read) = rest.next() else { break };
         let (runtime, now) = (&mut ctx.pace.runtime, ctx.now.mono);
         if read.request.op.may_be_slow() && throttle.wait(runtime, now).is_some() {
             reads.push(read);

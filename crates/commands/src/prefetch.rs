@@ -1,0 +1,42 @@
+//! Iteration over the operations of a batch that looks their keys up ahead.
+
+use kvorum_core::{KeyspaceId, Lookups, Op, PREFETCHED, Slot, Store, Want};
+
+/// The operations of a batch, with the slots of their keys.
+pub struct Prefetcher<'a> {
+    keyspace: KeyspaceId,
+    ops: &'a [Op],
+    keys: Lookups<'a>,
+    position: usize,
+}
+
+impl<'a> Prefetcher<'a> {
+    /// Starts before the first operation.
+    #[must_use]
+    pub const fn new(keyspace: KeyspaceId, ops: &'a [Op]) -> Prefetcher<'a> {
+        Prefetcher { keyspace, ops, keys: [None; PREFETCHED], position: 0 }
+    }
+
+    /// The next operation, and the slot of its key if it is a get, put or delete.
+    #[inline]
+    pub fn next(&mut self, store: &dyn Store) -> Option<(&'a Op, Option<Slot>)> {
+        let (op, in_group) = (self.ops.get(self.position)?, self.position % PREFETCHED);
+        if in_group == 0 {
+            self.prefetch(store);
+        }
+        self.position += 1;
+        Some((op, self.keys.get(in_group)?.map(|(slot, _)| slot)))
+    }
+
+    fn prefetch(&mut self, store: &dyn Store) {
+        let (mut ops, mut wanted) = (self.ops.iter().skip(self.position), Want::Header);
+        self.keys = std::array::from_fn(|_| {
+            let op = ops.next()?;
+            if matches!(op, Op::Get { want: Want::Value, .. }) {
+                wanted = Want::Value;
+            }
+            op.key().map(|key| (Slot::of(key), &key[..]))
+        });
+        store.prefetch(self.keyspace, &self.keys, wanted);
+    }
+}

@@ -1,0 +1,208 @@
+//! The value cache: recently read values by log address.
+//!
+//! The bytes at an address never change, so nothing is ever invalidated. Values lie in a ring
+//! buffer under a lossy set-associative index, as in MICA (Lim et al., NSDI 2014): the memory is
+//! bounded exactly and an eviction costs nothing. A value that is hit shortly before it would be
+//! overwritten is appended again, which approximates LRU.
+
+use bytes::Bytes;
+
+use crate::log::Address;
+
+/// The entries of a set: one cache line.
+const WAYS: usize = 4;
+
+/// The index takes at most this part of the cache.
+const INDEX_SHARE: usize = 8;
+
+/// A value takes at most this part of the ring.
+const VALUE_SHARE: usize = 32;
+
+/// A hit renews a value in this oldest part of the ring.
+const RENEWED_SHARE: usize = 8;
+
+/// Values that have passed their checksum.
+#[derive(Debug)]
+pub(crate) struct ValueCache {
+    /// Grows up to `capacity`.
+    ring: Vec<u8>,
+    capacity: usize,
+    /// The position of the next value. Positions count bytes and never wrap.
+    head: u64,
+    /// A power of two of sets, which grows up to `max_sets`.
+    sets: Vec<Set>,
+    max_sets: usize,
+    /// Values inserted since the index last grew.
+    inserted: usize,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+#[repr(align(64))]
+struct Set([Way; WAYS]);
+
+/// The default points to no record: segments count from one.
+#[derive(Clone, Copy, Debug, Default)]
+struct Way {
+    address: u64,
+    position: u64,
+}
+
+impl ValueCache {
+    /// A cache that takes at most `bytes`, and only as it fills.
+    pub(crate) fn new(bytes: u64) -> ValueCache {
+        let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+        let max_sets =
+            (bytes / INDEX_SHARE / size_of::<Set>()).checked_ilog2().map_or(0, |n| 1 << n);
+        let capacity = if max_sets == 0 { 0 } else { bytes - max_sets * size_of::<Set>() };
+        let (ring, sets) = (Vec::new(), Vec::new());
+        ValueCache { ring, capacity, head: capacity as u64, sets, max_sets, inserted: 0 }
+    }
+
+    /// The memory in use.
+    pub(crate) fn bytes(&self) -> u64 {
+        (self.ring.len() + size_of_val(self.sets.as_slice())) as u64
+    }
+
+    /// The value of `len` bytes of the record at an address.
+    pub(crate) fn get(&mut self, address: Address, len: usize) -> Option<Bytes> {
+        let position = self.position(address)?;
+        let value = Bytes::copy_from_slice(self.ring.get(self.offset(position)..)?.get(..len)?);
+        if self.head - position > (self.capacity - self.capacity / RENEWED_SHARE) as u64 {
+            self.insert(address, &value);
+        }
+        Some(value)
+    }
+
+    /// Adds a value, unless it is empty or too long.
+    pub(crate) fn insert(&mut self, address: Address, value: &[u8]) {
+        if value.is_empty() || value.len() > self.capacity / VALUE_SHARE {
+            return;
+        }
+        if self.offset(self.head) + value.len() > self.capacity {
+            self.head = self.head.next_multiple_of(self.capacity as u64);
+        }
+        let offset = self.offset(self.head);
+        let end = offset + value.len();
+        if self.ring.capacity() < end {
+            // Doubling must not overshoot the limit.
+            self.ring.reserve_exact((2 * end).min(self.capacity) - self.ring.len());
+        }
+        if self.ring.len() < end {
+            self.ring.resize(end, 0);
+        }
+        let Some(place) = self.ring.get_mut(offset..end) else { return };
+        place.copy_from_slice(value);
+        self.inserted += 1;
+        if self.inserted > self.sets.len() / 2 && self.sets.len() < self.max_sets {
+            self.grow();
+        }
+        self.link(Way { address: pack(address), position: self.head });
+        self.head += value.len() as u64;
+    }
+
+    /// Loads the values of these records into the CPU cache, with overlapping misses.
+    pub(crate) fn prefetch<const N: usize>(&self, addresses: [Option<Address>; N]) {
+        let sets = addresses.map(|address| self.sets.get(self.set_of(pack(address?))));
+        std::hint::black_box(sets.map(|set| set.map(|Set([way, ..])| way.address)));
+        let offsets = addresses.map(|address| Some(self.offset(self.position(address?)?)));
+        let lines = |offset: usize| [0, 64].map(|step| self.ring.get(offset + step).copied());
+        std::hint::black_box(offsets.map(|offset| offset.map(lines)));
+    }
+
+    /// The position of a value that has not been overwritten.
+    #[inline]
+    fn position(&self, address: Address) -> Option<u64> {
+        let address = pack(address);
+        let Set(ways) = self.sets.get(self.set_of(address))?;
+        let way = ways.iter().find(|way| way.address == address)?;
+        (self.head - way.position <= self.capacity as u64).then_some(way.position)
+    }
+
+    /// Replaces the way of the same address, or else the oldest of its set.
+    fn link(&mut self, new: Way) {
+        let at = self.set_of(new.address);
+        let ways = self.sets.get_mut(at).into_iter().flat_map(|Set(ways)| ways);
+        if let Some(way) = ways.min_by_key(|way| (way.address != new.address, way.position)) {
+            *way = new;
+        }
+    }
+
+    #[cold]
+    fn grow(&mut self) {
+        let sets = vec![Set::default(); (2 * self.sets.len()).max(1)];
+        for Set(ways) in std::mem::replace(&mut self.sets, sets) {
+            ways.into_iter().filter(|way| way.address != 0).for_each(|way| self.link(way));
+        }
+        self.inserted = 0;
+    }
+
+    #[inline]
+    fn set_of(&self, address: u64) -> usize {
+        let hash = (address ^ address >> 29).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        (hash >> 32) as usize & self.sets.len().wrapping_sub(1)
+    }
+
+    #[inline]
+    fn offset(&self, position: u64) -> usize {
+        position.checked_rem(self.capacity as u64).unwrap_or(0) as usize
+    }
+}
+
+fn pack(address: Address) -> u64 {
+    u64::from(address.segment) << 32 | u64::from(address.offset)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn address(number: u32) -> Address {
+        Address { segment: 1 + number / 1000, offset: number % 1000 * 168 }
+    }
+
+    fn value(number: u32) -> Vec<u8> {
+        number.to_le_bytes().repeat(1 + number as usize % 50)
+    }
+
+    /// Reads through the cache and tells whether it was a hit.
+    fn read(cache: &mut ValueCache, number: u32) -> bool {
+        let found = cache.get(address(number), value(number).len());
+        match &found {
+            Some(found) => assert_eq!(*found, value(number)),
+            None => cache.insert(address(number), &value(number)),
+        }
+        found.is_some()
+    }
+
+    #[test]
+    fn a_hit_is_the_right_value_and_memory_stays_within_the_limit() {
+        for limit in [0, 100, 512, 7000, 100_000] {
+            let (mut cache, mut random, mut hits) = (ValueCache::new(limit), limit, 0);
+            for _ in 0..50_000 {
+                random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                hits += u32::from(read(&mut cache, (random >> 33) as u32 % 1500));
+                let held = cache.ring.capacity() + size_of_val(cache.sets.as_slice());
+                assert!(held as u64 <= limit);
+            }
+            assert_eq!(hits > 0, limit >= 512, "{hits} hits in {limit} bytes");
+        }
+    }
+
+    #[test]
+    fn values_that_fit_are_hit() {
+        let mut cache = ValueCache::new(64 << 20);
+        let mut pass = || (0..100_000).filter(|number| read(&mut cache, *number)).count();
+        assert_eq!(pass(), 0);
+        assert!(pass() > 97_000);
+        assert!(cache.bytes() < 20 << 20, "it takes memory only as it fills");
+    }
+
+    #[test]
+    fn a_hot_value_outlives_a_stream_of_others() {
+        let mut cache = ValueCache::new(1 << 20);
+        read(&mut cache, 0);
+        let misses =
+            (1..100_000).filter(|number| read(&mut cache, *number) || !read(&mut cache, 0));
+        assert!(misses.count() < 50);
+    }
+}
