@@ -67,7 +67,7 @@
 //! | `proposals` | writes awaiting a reply |
 //! | `blocking` | the evaluation of commands that may block |
 //! | `evaluator`, `apply` | turns requests into effects; writes committed effects to the store |
-//! | `throttle` | turns at the time that slow commands may take |
+//! | `throttle`, `group_commit` | turns at the time that slow commands may take; when writes are proposed |
 //! | `waiters` | the queues of blocked commands |
 //! | `legacy` | executes the command entries of older releases |
 //! | `membership`, `split` | moves, replacements and splits |
@@ -93,6 +93,7 @@ mod flow;
 pub mod format;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
+mod group_commit;
 mod history;
 mod id;
 mod leadership;

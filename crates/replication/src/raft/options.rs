@@ -119,8 +119,7 @@ pub struct Limits {
     pub entry_bytes: usize,
     /// Bytes of proposed entries that are not applied; further writes are queued.
     pub max_uncommitted_bytes: u64,
-    /// How long after proposing an entry the leader gathers writes for the next, unless the first
-    /// commits sooner.
+    /// The longest wait of queued writes for an entry in flight, and again for its clients.
     pub group_commit: Duration,
     /// Bytes of queued writes; further ones are refused.
     pub max_queued_bytes: usize,

@@ -11,6 +11,7 @@ use crate::raft::blocking::{self, Evaluated};
 use crate::raft::consensus::Consensus;
 use crate::raft::error::Corrupted;
 use crate::raft::evaluator::{Attempt, EntryContext, Evaluator};
+use crate::raft::group_commit::GroupCommit;
 use crate::raft::log::{LogKeys, Milestone, Position};
 use crate::raft::message::Shortage;
 use crate::raft::options::Options;
@@ -45,8 +46,7 @@ pub(crate) struct Proposals {
     proposed_bytes: usize,
     /// The writes that no majority has room for.
     shortage: Option<Shortage>,
-    /// The end of the group commit window that the last entry opened.
-    window: Mono,
+    group_commit: GroupCommit,
     /// Why a write was last rejected.
     rejection: Option<Error>,
     /// The writes of this turn that met a corrupt value.
@@ -84,9 +84,11 @@ impl Proposals {
         self.evaluator.is_some()
     }
 
-    /// The time up to which queued work may wait for the entries in flight.
+    /// The time up to which queued work may wait for more.
     pub(crate) fn gathers_until(&self, now: Mono) -> Option<Mono> {
-        (now < self.window && !self.proposed.is_empty() && self.has_work()).then_some(self.window)
+        let until =
+            self.group_commit.waits_until(now, !self.proposed.is_empty(), self.queued.len());
+        until.filter(|_| self.has_work())
     }
 
     /// When a blocked or throttled command is due.
@@ -202,7 +204,7 @@ impl Proposals {
         let splits = options.children.is_some() && consensus.may_change_members();
         // A last entry trims the reply cache.
         self.renews |= splits;
-        // An entry costs every replica a sync, so a few writes wait for the one in flight.
+        // An entry costs every replica a sync, so a few writes wait for more.
         let gathers = !splits
             && self.gathers_until(ctx.now.mono).is_some()
             && self.queued_bytes < options.limits.entry_bytes / 8;
@@ -212,6 +214,7 @@ impl Proposals {
             && self.throttled.is_none()
             && (self.proposed_bytes as u64) < options.limits.max_uncommitted_bytes
         {
+            let queued = self.queued.len();
             let built =
                 self.build_entry(&mut evaluator, consensus, applier.deletions(), options, ctx);
             let Some(entry) = built else { continue };
@@ -219,7 +222,7 @@ impl Proposals {
                 ctx.out.count(Event::Proposed);
                 self.proposed_bytes += entry.bytes;
                 self.proposed.push_back(entry);
-                self.window = ctx.now.mono + options.limits.group_commit;
+                self.group_commit.proposed(ctx.now.mono, queued, options.limits.group_commit);
             } else {
                 entry.fail(ctx.out);
                 if !drops {
@@ -357,9 +360,10 @@ impl Proposals {
     pub(crate) fn settle(
         &mut self,
         applied: impl Iterator<Item = Position>,
-        out: &mut Outbox,
+        options: &Options,
+        ctx: &mut Context<'_>,
     ) -> Vec<PendingRead> {
-        let mut reads = Vec::new();
+        let (mut reads, mut answered) = (Vec::new(), 0);
         for position in applied {
             // A later entry of an older term is in no log that can still win an election.
             let decided = |entry: &mut Proposed| {
@@ -368,14 +372,19 @@ impl Proposals {
             while let Some(entry) = self.proposed.pop_front_if(decided) {
                 self.proposed_bytes -= entry.bytes;
                 if entry.position != position {
-                    entry.fail(out);
+                    entry.fail(ctx.out);
                     continue;
                 }
+                answered += entry.replies.len();
                 for HeldReply { ticket, outcome, .. } in entry.replies {
-                    out.reply(ticket, outcome);
+                    ctx.out.reply(ticket, outcome);
                 }
                 reads.extend(entry.reads);
             }
+        }
+        if answered > 0 && self.proposed.is_empty() {
+            let (queued, window) = (self.queued.len(), options.limits.group_commit);
+            self.group_commit.answered(ctx.now.mono, answered, queued, window);
         }
         reads
     }

@@ -562,7 +562,7 @@ impl Running {
             }
             return;
         }
-        let mut reads = self.proposals.settle(self.applier.take_applied(), ctx.out);
+        let mut reads = self.proposals.settle(self.applier.take_applied(), options, ctx);
         self.reads.send_withheld(&self.consensus, ctx);
         if !self.applier.is_done() || self.is_incomplete() {
             // The store is behind the log's clock, by which these would judge expiry.
