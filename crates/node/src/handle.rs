@@ -91,6 +91,8 @@ impl Node {
         let count = requests.len();
         let bytes = requests.iter().map(inbox::weight).sum();
         let (answer, answered) = oneshot::channel();
+        // Lets the other ready calls catch up, so that they share one wake-up of the shard thread.
+        tokio::task::yield_now().await;
         if let Err(error) = self.enqueue(requests, bytes, answer) {
             return vec![Err(error); count];
         }

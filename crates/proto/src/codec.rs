@@ -9,7 +9,7 @@ use std::marker::PhantomData;
 use bytes::{Buf, Bytes};
 use prost::{DecodeError, Message};
 use tonic::Status;
-use tonic::codec::{Codec, DecodeBuf, Decoder};
+use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder};
 use tonic_prost::ProstEncoder;
 
 use crate::kvorum::v1::{BatchRequest, TxnRequest};
@@ -34,7 +34,7 @@ impl<T: Message + 'static, U: Message + Default + 'static> Codec for BoundedCode
     type Decoder = Self;
 
     fn encoder(&mut self) -> Self::Encoder {
-        ProstEncoder::default()
+        ProstEncoder::new(buffer_settings())
     }
 
     fn decoder(&mut self) -> Self {
@@ -45,6 +45,10 @@ impl<T: Message + 'static, U: Message + Default + 'static> Codec for BoundedCode
 impl<T, U: Message + Default + 'static> Decoder for BoundedCodec<T, U> {
     type Item = U;
     type Error = Status;
+
+    fn buffer_settings(&self) -> BufferSettings {
+        buffer_settings()
+    }
 
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
         let malformed = |error: DecodeError| Status::internal(error.to_string());
@@ -57,6 +61,11 @@ impl<T, U: Message + Default + 'static> Decoder for BoundedCodec<T, U> {
         }
         U::decode(message).map(Some).map_err(malformed)
     }
+}
+
+/// Every call allocates two buffers, and most messages are far below the default of 8 KiB.
+fn buffer_settings() -> BufferSettings {
+    BufferSettings::new(512, 32 << 10)
 }
 
 fn entries<U: 'static>(message: &Bytes) -> Result<usize, DecodeError> {

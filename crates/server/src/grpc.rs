@@ -9,6 +9,7 @@ mod backup;
 mod caller;
 mod cluster;
 mod compat;
+mod dispatcher;
 mod health;
 mod kv;
 mod login_timeout;
@@ -20,8 +21,6 @@ use std::future::Future;
 use std::io;
 use std::time::Duration;
 
-use axum::Router;
-use axum::middleware::{from_fn, from_fn_with_state, map_request, map_response};
 use kvorum_auth::Authenticator;
 use kvorum_node::{Connection, Tracer};
 use kvorum_proto::GrpcOnly;
@@ -37,12 +36,13 @@ use tonic::codec::CompressionEncoding::Gzip;
 use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic::{Response, Status};
+use tower::ServiceExt;
 
 use crate::data::Data;
-use crate::listen::hold_reservation;
-use crate::traces::follow;
+use crate::traces::Follower;
 use crate::watch::Watches;
 
+pub use dispatcher::Dispatcher;
 pub use kvorum_proto::is_grpc;
 pub use login_timeout::{ConnectionInfo, TimedConnection};
 
@@ -97,7 +97,7 @@ pub enum GrpcError {
 /// The front end, ready to be served.
 #[derive(Debug)]
 pub struct Grpc {
-    router: Router,
+    router: Dispatcher,
     health: health::Reporter,
     /// Whether connections end on which nobody logs in.
     login_required: bool,
@@ -107,7 +107,7 @@ pub struct Grpc {
 #[derive(Clone, Debug)]
 pub struct Services {
     /// Answers calls that carry a [`ConnectionInfo`].
-    pub router: Router,
+    pub router: Dispatcher,
     /// The argument of [`TimedConnection::new`].
     pub login_required: bool,
 }
@@ -140,8 +140,8 @@ impl Grpc {
         let replicator = ReplicatorServer::new(replicator);
         // The size limits apply after decompression too. Responses are not compressed: most clients
         // offer gzip unasked, and every read would pay for it.
+        let kv = kv.max_decoding_message_size(longest).accept_compressed(Gzip);
         let routes = introduction
-            .add_service(kv.max_decoding_message_size(longest).accept_compressed(Gzip))
             .add_service(AdminServer::new(admin::AdminService::new(gate)).accept_compressed(Gzip))
             .add_service(cluster.accept_compressed(Gzip))
             .add_service(backup.accept_compressed(Gzip))
@@ -151,10 +151,8 @@ impl Grpc {
             .add_service(reflection().build_v1()?.accept_compressed(Gzip))
             .add_service(reflection().build_v1alpha()?.accept_compressed(Gzip))
             .add_service(health_service.accept_compressed(Gzip));
-        let admission = from_fn_with_state(authenticator.clone(), admission::admit);
-        let router = routes.into_axum_router().layer(admission).layer(from_fn(refusal::name));
-        let router = measure::measured(router)?.layer(map_request(login_timeout::mark));
-        let router = router.layer(map_response(hold_reservation));
+        let (others, methods) = (routes.prepare().into_axum_router(), measure::Methods::new()?);
+        let router = Dispatcher::new(kv, others, authenticator.clone(), methods);
         Ok(Grpc { router, health, login_required: authenticator.is_required() })
     }
 
@@ -164,7 +162,8 @@ impl Grpc {
     /// [`GrpcError::Descriptors`] only if the build is broken.
     pub fn traced(self, tracer: Option<&Tracer>) -> Result<Grpc, GrpcError> {
         let Some(tracer) = tracer else { return Ok(self) };
-        Ok(Grpc { router: follow(self.router, tracer, measure::Traced::new()?), ..self })
+        let follower = Follower::new(tracer, measure::Methods::new()?);
+        Ok(Grpc { router: self.router.followed_by(follower), ..self })
     }
 
     /// The services, for the HTTP port.
@@ -185,13 +184,15 @@ impl Grpc {
         self.health.report(&data).await;
         let visit = move |connection| TimedConnection::new(connection, self.login_required);
         let incoming = incoming.map(move |accepted| accepted.map(visit));
+        let service = ServiceExt::<http::Request<tonic::body::Body>>::map_response(
+            self.router,
+            |response: axum::response::Response| response.map(tonic::body::Body::new),
+        );
         let serving = Server::builder()
             .max_concurrent_streams(MAX_STREAMS)
             .http2_max_header_list_size(MAX_HEADER_BYTES)
             .http2_keepalive_interval(Some(KEEPALIVE))
-            .layer(tower::layer::layer_fn(GrpcOnly))
-            .add_routes(Routes::from(self.router))
-            .serve_with_incoming_shutdown(incoming, stop);
+            .serve_with_incoming_shutdown(GrpcOnly(service), incoming, stop);
         tokio::select! {
             result = serving => Ok(result?),
             never = self.health.follow(&data) => match never {},

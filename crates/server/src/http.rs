@@ -18,6 +18,7 @@ mod health;
 mod keys;
 mod list;
 mod measure;
+mod middleware;
 mod origin;
 mod payload;
 mod precondition;
@@ -40,7 +41,7 @@ use std::future::Future;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::middleware::from_fn_with_state;
+use axum::middleware::{Next, from_fn, from_fn_with_state};
 use http::HeaderValue;
 use kvorum_auth::Authenticator;
 use kvorum_node::Tracer;
@@ -48,9 +49,8 @@ use tower::ServiceExt;
 
 use crate::data::Data;
 use crate::history::History;
-use crate::listen::hold_reservation;
 use crate::telemetry::Metrics;
-use crate::traces::follow;
+use crate::traces::Follower;
 use crate::watch::Watches;
 
 use api::Api;
@@ -85,11 +85,7 @@ impl Http {
             .merge(ui::routes())
             .fallback(problem::unknown_path)
             .method_not_allowed_fallback(problem::wrong_method)
-            .layer(axum::middleware::map_response(hold_reservation))
-            .layer(axum::middleware::from_fn(unsupported::refuse_headers))
-            .layer(from_fn_with_state(app.clone(), admission::admit))
-            .layer(axum::middleware::from_fn(origin::refuse_others))
-            .layer(axum::middleware::from_fn(measure::measure))
+            .layer(from_fn_with_state(app.clone(), middleware::run))
             .with_state(app);
         Http { router, data, history }
     }
@@ -115,7 +111,9 @@ impl Http {
     #[must_use]
     pub fn traced(self, tracer: Option<&Tracer>) -> Http {
         let Some(tracer) = tracer else { return self };
-        Http { router: follow(self.router, tracer, measure::Traced), ..self }
+        let follower = Follower::new(tracer, measure::Traced);
+        let follow = move |request, next: Next| follower.clone().call(request, |it| next.run(it));
+        Http { router: self.router.layer(from_fn(follow)), ..self }
     }
 
     /// What answers requests, without connections.

@@ -19,7 +19,7 @@ use kvorum_config::Config;
 use kvorum_node::{Spans, Tracer};
 use tonic::transport::Channel;
 
-pub use calls::{Calls, Ending, follow};
+pub use calls::{Calls, Ending, Follower};
 
 /// The tracer and its exporter.
 #[derive(Debug)]

@@ -13,6 +13,9 @@ type Pieces = Box<dyn Iterator<Item = String> + Send>;
 pub struct JsonChunks(Pieces);
 
 impl JsonChunks {
+    /// The bytes of strings up to which a document is encoded at once.
+    pub const SMALL_BYTES: usize = 4 * CHUNK_BYTES;
+
     /// Encodes a document.
     pub fn new(document: Value) -> JsonChunks {
         JsonChunks(pieces(document))
@@ -25,7 +28,7 @@ impl JsonChunks {
 
     /// Whether a document is small enough to be encoded at once.
     pub fn is_small(document: &Value) -> bool {
-        weight(document) <= 4 * CHUNK_BYTES
+        weight(document) <= Self::SMALL_BYTES
     }
 }
 

@@ -1,7 +1,6 @@
-//! Middleware that authenticates a call and authorizes its method before the message is read.
+//! Authenticates a call and authorizes its method before the message is read.
 
-use axum::extract::{Request, State};
-use axum::middleware::Next;
+use axum::extract::Request;
 use axum::response::Response;
 use kvorum_auth::{Authenticator, Privilege, client_of, on_behalf_of};
 use kvorum_core::Error;
@@ -14,10 +13,10 @@ use super::status::refuse;
 pub struct Generation(pub u64);
 
 /// Lets a call pass or refuses it.
-pub async fn admit(
-    State(authenticator): State<Authenticator>,
+pub async fn admit<F: Future<Output = Response>>(
+    authenticator: &Authenticator,
     mut request: Request,
-    next: Next,
+    next: impl FnOnce(Request) -> F,
 ) -> Response {
     authenticator.resolve_client(&mut request);
     let need = need(request.uri().path());
@@ -27,7 +26,7 @@ pub async fn admit(
         return refuse(error).into_http();
     }
     if !authenticator.is_required() {
-        return next.run(request).await;
+        return next(request).await;
     }
     // Before it is asked who this is: what changes from now on is noticed later.
     let generation = Generation(authenticator.generation());
@@ -45,7 +44,7 @@ pub async fn admit(
         Ok(identity) => {
             request.extensions_mut().insert(identity);
             request.extensions_mut().insert(generation);
-            on_behalf_of(client_of(request.extensions()), next.run(request)).await
+            on_behalf_of(client_of(request.extensions()), next(request)).await
         }
         Err(error) => refuse(error).into_http(),
     }

@@ -69,7 +69,7 @@ impl TimedConnection {
 }
 
 /// Notes with a request who sends it, as HTTP does.
-pub async fn mark(mut request: Request) -> Request {
+pub fn mark(request: &mut Request) {
     if let Some(ConnectionInfo { remote, logged_in }) =
         request.extensions_mut().remove::<ConnectionInfo>()
     {
@@ -77,7 +77,6 @@ pub async fn mark(mut request: Request) -> Request {
         request.extensions_mut().insert(remote);
         request.extensions_mut().insert(logged_in);
     }
-    request
 }
 
 impl Connected for TimedConnection {

@@ -2,13 +2,12 @@
 //! dashboards query.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::OnceLock;
 use std::time::Instant;
 
-use axum::Router;
-use axum::extract::{Request, State};
-use axum::middleware::{Next, from_fn_with_state};
+use axum::extract::Request;
 use axum::response::Response;
+use metrics::{Counter, Histogram, counter, histogram};
 use tonic::Code;
 
 use super::{DESCRIPTORS, GrpcError};
@@ -17,42 +16,71 @@ use crate::traces::{Calls, Ending};
 /// The label of a call to a method that does not exist, so that clients cannot make up labels.
 const UNKNOWN: &str = "unknown";
 
-/// The names of the methods by their paths.
-type Methods = Arc<HashMap<String, String>>;
-
-/// Lets every call pass through the measurement.
-///
-/// # Errors
-/// [`GrpcError::Descriptors`] only if the build is broken.
-pub fn measured(router: Router) -> Result<Router, GrpcError> {
-    Ok(router.layer(from_fn_with_state(every_method()?, measure)))
+/// The methods by their paths.
+#[derive(Debug)]
+pub struct Methods {
+    known: HashMap<String, Method>,
+    unknown: Method,
 }
 
-fn every_method() -> Result<Methods, GrpcError> {
-    let mut methods = HashMap::new();
-    for descriptors in DESCRIPTORS {
-        let known = kvorum_proto::methods(descriptors);
-        methods.extend(known.map_err(|error| GrpcError::Descriptors(error.to_string()))?);
+#[derive(Debug)]
+struct Method {
+    name: String,
+    /// Calls and their latency, registered at the first call.
+    series: OnceLock<(Counter, Histogram)>,
+}
+
+/// A call that has begun.
+pub struct Measurement<'a> {
+    method: &'a Method,
+    begun: Instant,
+}
+
+impl Methods {
+    /// # Errors
+    /// [`GrpcError::Descriptors`] only if the build is broken.
+    pub fn new() -> Result<Methods, GrpcError> {
+        let method = |name| Method { name, series: OnceLock::new() };
+        let mut known = HashMap::new();
+        for descriptors in DESCRIPTORS {
+            let methods = kvorum_proto::methods(descriptors)
+                .map_err(|error| GrpcError::Descriptors(error.to_string()))?;
+            known.extend(methods.into_iter().map(|(path, name)| (path, method(name))));
+        }
+        Ok(Methods { known, unknown: method(UNKNOWN.to_owned()) })
     }
-    Ok(Arc::new(methods))
-}
 
-/// Trace attributes of gRPC calls.
-pub struct Traced(Methods);
-
-impl Traced {
-    pub fn new() -> Result<Traced, GrpcError> {
-        every_method().map(Traced)
+    pub fn begin(&self, path: &str) -> Measurement<'_> {
+        Measurement { method: self.known.get(path).unwrap_or(&self.unknown), begun: Instant::now() }
     }
 }
 
-impl Calls for Traced {
+impl Measurement<'_> {
+    pub fn end(self, response: &Response) {
+        let Method { name, series } = self.method;
+        let (calls, latency) = series.get_or_init(|| {
+            let labels = [("method", name.clone())];
+            (
+                counter!("kv_grpc_requests_total", &labels),
+                histogram!("kv_grpc_latency_seconds", &labels),
+            )
+        });
+        calls.increment(1);
+        latency.record(self.begun.elapsed().as_secs_f64());
+        // A unary call that fails carries its status in the headers.
+        if response.headers().get("grpc-status").is_some_and(|status| status != "0") {
+            counter!("kv_grpc_errors_total", "method" => name.clone()).increment(1);
+        }
+    }
+}
+
+impl Calls for Methods {
     fn front_end(&self) -> &'static str {
         "grpc"
     }
 
     fn name(&self, request: &Request) -> String {
-        let known = self.0.get_key_value(request.uri().path());
+        let known = self.known.get_key_value(request.uri().path());
         known.map_or(UNKNOWN, |(path, _)| path.trim_start_matches('/')).to_owned()
     }
 
@@ -71,19 +99,4 @@ impl Calls for Traced {
         );
         Ending { status: code as u16, failed }
     }
-}
-
-async fn measure(State(methods): State<Methods>, request: Request, next: Next) -> Response {
-    let method = methods.get(request.uri().path()).map_or(UNKNOWN, String::as_str).to_owned();
-    let begun = Instant::now();
-    let response = next.run(request).await;
-    metrics::counter!("kv_grpc_requests_total", "method" => method.clone()).increment(1);
-    // A unary call that fails carries its status in the headers.
-    let failed = response.headers().get("grpc-status").is_some_and(|status| status != "0");
-    if failed {
-        metrics::counter!("kv_grpc_errors_total", "method" => method.clone()).increment(1);
-    }
-    metrics::histogram!("kv_grpc_latency_seconds", "method" => method)
-        .record(begun.elapsed().as_secs_f64());
-    response
 }

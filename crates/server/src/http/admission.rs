@@ -1,7 +1,6 @@
-//! Middleware that authenticates a request and authorizes its route before the body is read.
+//! Authenticates a request and authorizes its route before the body is read.
 
-use axum::extract::{MatchedPath, Request, State};
-use axum::middleware::Next;
+use axum::extract::{MatchedPath, Request};
 use axum::response::{IntoResponse, Response};
 use http::header::WWW_AUTHENTICATE;
 use http::{HeaderValue, Method, StatusCode};
@@ -15,7 +14,11 @@ use super::problem::Problem;
 const FROM_SCRIPT: &str = "x-requested-with";
 
 /// Lets a request pass or refuses it.
-pub async fn admit(State(app): State<App>, mut request: Request, next: Next) -> Response {
+pub async fn admit<F: Future<Output = Response>>(
+    app: &App,
+    mut request: Request,
+    next: impl FnOnce(Request) -> F,
+) -> Response {
     app.authenticator().resolve_client(&mut request);
     let path = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
     let need = need(request.method(), path);
@@ -25,7 +28,7 @@ pub async fn admit(State(app): State<App>, mut request: Request, next: Next) -> 
         return Problem::from(error).into_response();
     }
     if !app.authenticator().is_required() {
-        return next.run(request).await;
+        return next(request).await;
     }
     // Never the path itself: it holds keys.
     let what = format!("{} {}", request.method(), path.unwrap_or("a path that does not exist"));
@@ -33,7 +36,7 @@ pub async fn admit(State(app): State<App>, mut request: Request, next: Next) -> 
     match app.authenticator().admit(need, &what, headers, extensions).await {
         Ok(identity) => {
             request.extensions_mut().insert(identity);
-            on_behalf_of(client_of(request.extensions()), next.run(request)).await
+            on_behalf_of(client_of(request.extensions()), next(request)).await
         }
         Err(error) => {
             let is_script = headers.contains_key(FROM_SCRIPT);

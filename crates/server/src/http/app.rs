@@ -9,6 +9,7 @@ use kvorum_core::Identity;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
+use super::measure::Meters;
 use super::payload;
 use crate::data::Data;
 use crate::history::History;
@@ -24,6 +25,7 @@ struct Inner {
     data: Data,
     authenticator: Authenticator,
     metrics: Metrics,
+    meters: Meters,
     document: Value,
     history: History,
     watches: Watches,
@@ -44,6 +46,7 @@ impl App {
             data,
             authenticator,
             metrics,
+            meters: Meters::default(),
             document,
             history,
             watches,
@@ -64,6 +67,11 @@ impl App {
     /// The metrics of the process.
     pub fn metrics(&self) -> &Metrics {
         &self.0.metrics
+    }
+
+    /// The metrics of requests.
+    pub fn meters(&self) -> &Meters {
+        &self.0.meters
     }
 
     /// The OpenAPI document.

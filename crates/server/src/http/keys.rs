@@ -27,7 +27,7 @@ use super::schema;
 use super::streamed::StreamedJson;
 use super::text;
 use super::uri::{Path, Query};
-use crate::data::{Call, ClientKey, Lookup, StepResult, Written, put};
+use crate::data::{Call, ClientKey, JsonChunks, Lookup, StepResult, Written, put};
 
 /// The route of a key.
 pub const KEY: &str = "/v1/keyspaces/{ks}/keys/{key}";
@@ -164,6 +164,9 @@ fn found(item: Item, headers: &HeaderMap) -> Response {
     if octets > 0.0 && octets >= quality(headers, JSON) {
         let raw = HeaderValue::from_static(OCTETS);
         return ([(ETAG, etag), (CONTENT_TYPE, raw)], item.value).into_response();
+    }
+    if item.weight() <= JsonChunks::SMALL_BYTES {
+        return ([(ETAG, etag)], Json(text::item(&item, true))).into_response();
     }
     ([(ETAG, etag)], StreamedJson(json!(text::item(&item, true)))).into_response()
 }

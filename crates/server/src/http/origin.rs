@@ -54,15 +54,15 @@ pub async fn cors(State(origin): State<HeaderValue>, mut request: Request, next:
     response
 }
 
-/// Lets a request pass unless a page of another site wants to change something.
-pub async fn refuse_others(request: Request, next: Next) -> Response {
+/// The response to a page of another site that wants to change something.
+pub fn refusal(request: &Request) -> Option<Response> {
     let reads = matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS);
     let is_allowed = request.extensions().get::<CorsAllowed>().is_some();
-    if reads || is_allowed || is_own(&request) {
-        return next.run(request).await;
+    if reads || is_allowed || is_own(request) {
+        return None;
     }
     let detail = "cross-site requests may not make changes";
-    Problem::new(StatusCode::FORBIDDEN, "OTHERSITE", detail).into_response()
+    Some(Problem::new(StatusCode::FORBIDDEN, "OTHERSITE", detail).into_response())
 }
 
 /// Whether a request is from a page of this site, or from no page at all.

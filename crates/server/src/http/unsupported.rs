@@ -1,7 +1,6 @@
 //! Refuses writes with a header that cannot be honoured: ignoring it would store the wrong thing.
 
 use axum::extract::{MatchedPath, Request};
-use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use http::header::{
     ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_RANGE, IF_MATCH, IF_NONE_MATCH, TRANSFER_ENCODING,
@@ -9,17 +8,10 @@ use http::header::{
 use http::{HeaderMap, HeaderName, StatusCode};
 
 use super::keys::KEY;
-use super::payload::discard_body;
 use super::problem::Problem;
 
-/// Lets a request pass unless it is such a write.
-pub async fn refuse_headers(request: Request, next: Next) -> Response {
-    let Some(refusal) = refusal(&request) else { return next.run(request).await };
-    discard_body(request).await;
-    refusal
-}
-
-fn refusal(request: &Request) -> Option<Response> {
+/// The response to such a write.
+pub fn refusal(request: &Request) -> Option<Response> {
     let route =
         request.extensions().get::<MatchedPath>().filter(|_| !request.method().is_safe())?;
     let headers = request.headers();

@@ -14,7 +14,7 @@ use crate::data::Reservation;
 pub const CHUNK_BYTES: usize = 64 << 10;
 
 /// Keeps the [`Reservation`] among a response's extensions until its body is sent or abandoned.
-pub async fn hold_reservation(mut response: Response) -> Response {
+pub fn hold_reservation(mut response: Response) -> Response {
     let Some(reservation) = response.extensions_mut().remove::<Reservation>() else {
         return response;
     };

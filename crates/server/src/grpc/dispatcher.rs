@@ -1,0 +1,104 @@
+//! The path of every call: tracing, metrics, admission, its service, and the naming of refusals.
+//!
+//! These are plain function calls. As layers of a router they would be boxed and cloned for each
+//! call, which costs more than a get.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use axum::Router;
+use axum::body::{Body, HttpBody};
+use axum::extract::Request;
+use axum::response::Response;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use kvorum_auth::Authenticator;
+use kvorum_proto::kvorum::v1::kv_server::KvServer;
+use tower::{BoxError, Service, ServiceExt};
+
+use super::kv::KvService;
+use super::measure::Methods;
+use super::{admission, login_timeout, refusal};
+use crate::listen::hold_reservation;
+use crate::traces::Follower;
+
+/// The start of the paths of [`KvServer`].
+const KV: &str = "/kvorum.v1.Kv/";
+
+/// All gRPC services as one. Clones share them.
+#[derive(Clone, Debug)]
+pub struct Dispatcher {
+    services: Arc<Services>,
+    follower: Option<Follower>,
+}
+
+#[derive(Debug)]
+struct Services {
+    kv: KvServer<KvService>,
+    others: Router,
+    authenticator: Authenticator,
+    methods: Methods,
+}
+
+impl Dispatcher {
+    pub(super) fn new(
+        kv: KvServer<KvService>,
+        others: Router,
+        authenticator: Authenticator,
+        methods: Methods,
+    ) -> Dispatcher {
+        let services = Arc::new(Services { kv, others, authenticator, methods });
+        Dispatcher { services, follower: None }
+    }
+
+    /// The same services, whose calls are traced.
+    pub(super) fn followed_by(self, follower: Follower) -> Dispatcher {
+        Dispatcher { follower: Some(follower), ..self }
+    }
+}
+
+impl<B> Service<Request<B>> for Dispatcher
+where
+    B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+{
+    type Response = Response;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<B>) -> Self::Future {
+        let (services, request) = (Arc::clone(&self.services), request.map(Body::new));
+        match self.follower.clone() {
+            None => Box::pin(async move { Ok(services.answer(request).await) }),
+            Some(follower) => Box::pin(async move {
+                Ok(follower.call(request, |request| services.answer(request)).await)
+            }),
+        }
+    }
+}
+
+impl Services {
+    async fn answer(&self, mut request: Request) -> Response {
+        login_timeout::mark(&mut request);
+        let measurement = self.methods.begin(request.uri().path());
+        let mut response =
+            admission::admit(&self.authenticator, request, |request| self.route(request)).await;
+        refusal::name(response.headers_mut());
+        measurement.end(&response);
+        hold_reservation(response)
+    }
+
+    async fn route(&self, request: Request) -> Response {
+        if request.uri().path().starts_with(KV) {
+            let called = self.kv.clone().call(request);
+            let Ok(response) = called.await;
+            return response.map(Body::new);
+        }
+        let Ok(response) = Box::pin(self.others.clone().oneshot(request)).await;
+        response
+    }
+}

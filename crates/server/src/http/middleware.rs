@@ -1,0 +1,31 @@
+//! What every request passes before its handler.
+//!
+//! The steps share one layer, because each layer of a router clones all those below it per request.
+
+use axum::extract::{Request, State};
+use axum::middleware::Next;
+use axum::response::Response;
+
+use super::app::App;
+use super::payload::discard_body;
+use super::{admission, origin, unsupported};
+use crate::listen::hold_reservation;
+
+/// Measures a request, checks its origin, credentials and headers, and runs it.
+pub async fn run(State(app): State<App>, request: Request, next: Next) -> Response {
+    let measurement = app.meters().begin(&request);
+    let response = match origin::refusal(&request) {
+        Some(refusal) => refusal,
+        None => admission::admit(&app, request, |request| admitted(request, next)).await,
+    };
+    measurement.end();
+    response
+}
+
+async fn admitted(request: Request, next: Next) -> Response {
+    let Some(refusal) = unsupported::refusal(&request) else {
+        return hold_reservation(next.run(request).await);
+    };
+    discard_body(request).await;
+    refusal
+}
