@@ -53,6 +53,8 @@ impl HotKeys {
             self.pass -= 1;
             return;
         }
+        // A burst must not be sampled at the rate of the quiet second before it.
+        self.every = self.every.max(self.requests / SAMPLES as u64);
         // Steps of random length, on average `every`: clients that take turns are all met.
         self.random ^= self.random << 13;
         self.random ^= self.random >> 7;
@@ -125,6 +127,14 @@ mod tests {
                 hot.second(1.0);
             }
         }
+    }
+
+    #[test]
+    fn a_burst_after_a_quiet_second_is_sampled() {
+        let mut hot = HotKeys::new(1);
+        (0..100_000).for_each(|_| hot.asked(KeyspaceId::DEFAULT, b"key"));
+        assert!(hot.every >= 90);
+        assert!((90_000.0..110_000.0).contains(&hot.counts[0].count));
     }
 
     #[test]
