@@ -37,23 +37,19 @@ coverage:
 fuzz TARGET="all" SECONDS="600" JOBS="1":
     fuzz/run.sh "{{TARGET}}" {{SECONDS}} {{JOBS}}
 
-# Measure the cluster beside redis-server and etcd on this machine; writes docs/benchmarks.md.
+# Measure the cluster beside Redis, Valkey and etcd; writes docs/benchmarks.md (needs them and h2load).
 bench *ARGS:
     cargo xtask bench {{ARGS}}
 
-# The same with more systems, sizes of values and numbers of clients; writes its section there.
+# Measure larger values, YCSB and more data than memory; writes a section of docs/measurements.md.
 bench-peers *ARGS:
     cargo xtask bench peers {{ARGS}}
-
-# Measure what a node takes at rest and per key, and how soon it starts; writes its section there.
-bench-footprint:
-    cargo xtask bench footprint
 
 # Measure latencies and elections between three regions; writes its section there (needs root).
 bench-regions *ARGS:
     cargo xtask bench regions {{ARGS}}
 
-# Measure a store with each engine; writes its section of docs/benchmarks.md.
+# Measure a store with each engine; writes its section of docs/measurements.md.
 bench-engines:
     cargo xtask bench engines
 

@@ -12,8 +12,9 @@ const USAGE: &str = "\
 cargo xtask COMMAND
 
   tidy            check the rules of STYLE.md; one line per violation, exit 1 if there is any
-  bench [--rounds N] [--scale X]
-                  measure a cluster beside redis-server and write docs/benchmarks.md
+  bench [--rounds N] [--scale X] [--baseline BINARY]
+                  measure a cluster beside Redis, Valkey, etcd and an earlier build, and write
+                  docs/benchmarks.md; the other benchmarks write a section of docs/measurements.md
   bench backup [KEYS …]
                   measure backup and restore of one and ten million keys, or as many as said, and
                   write its section there
@@ -27,8 +28,6 @@ cargo xtask COMMAND
   bench digests   measure what the sums that replicas compare cost a put, and write its section
                   there
   bench engines   measure a store with each engine, and write its section there
-  bench footprint measure what nodes take while idle and per key, and how soon they start, and
-                  write its section there
   bench peers [--rounds N] [--scale X]
                   measure a cluster beside redis-server in four ways and etcd with small and large
                   values, few and many clients, and write its section there
@@ -74,7 +73,6 @@ fn main() -> Result<ExitCode> {
         }
         ["bench", "digests"] => done(bench::digests::run(root()?)),
         ["bench", "engines"] => done(bench::engines::run(root()?)),
-        ["bench", "footprint"] => done(bench::footprint::run(root()?)),
         ["bench", "peers", rest @ ..] => {
             done(bench::peers::run(root()?, &bench::Options::parse(rest)?))
         }

@@ -59,10 +59,23 @@ impl Server {
         Server::redis_with(folder, &["--appendonly", "yes", "--appendfsync", "always"])
     }
 
+    /// The same of Valkey.
+    pub(crate) fn valkey(folder: &Path) -> Result<Server> {
+        Server::like_redis(
+            "valkey-server",
+            folder,
+            &["--appendonly", "yes", "--appendfsync", "always"],
+        )
+    }
+
     /// One redis-server with these flags, which makes no snapshots.
     pub(crate) fn redis_with(folder: &Path, flags: &[&str]) -> Result<Server> {
+        Server::like_redis("redis-server", folder, flags)
+    }
+
+    fn like_redis(program: &str, folder: &Path, flags: &[&str]) -> Result<Server> {
         let port = free_port()?;
-        let mut command = Command::new("redis-server");
+        let mut command = Command::new(program);
         command.args(["--port", &port.to_string(), "--save", "", "--dir"]).arg(folder).args(flags);
         let server = Server::start(port, &command, folder)?;
         await_answer(port, "PING\r\n", "PONG")?;
@@ -115,6 +128,15 @@ impl Server {
             await_http(port, "/health")?;
         }
         Ok(server)
+    }
+
+    /// The client port of the member of etcd that leads.
+    pub(crate) fn etcd_leader(&self) -> Result<u16> {
+        let leads = |port: &u16| {
+            crate::http::get(*port, "/metrics")
+                .is_ok_and(|it| it.contains("\netcd_server_is_leader 1"))
+        };
+        self.ports.iter().copied().find(leads).context("etcd has no leader")
     }
 
     fn start(port: u16, command: &Command, folder: &Path) -> Result<Server> {
@@ -299,9 +321,9 @@ impl Stat {
         let mut fields = rest.split_whitespace().skip(1);
         let parent = fields.next()?.parse().ok()?;
         let mut times = fields.skip(9);
-        let user: u64 = times.next()?.parse().ok()?;
-        let system: u64 = times.next()?.parse().ok()?;
-        Some(Stat { parent, ticks: user + system })
+        // User and system time, then the same of children that have ended, as an AOF rewrite has.
+        let ticks = (0..4).map(|_| times.next()?.parse::<u64>().ok()).sum::<Option<_>>()?;
+        Some(Stat { parent, ticks })
     }
 }
 
@@ -368,7 +390,7 @@ mod tests {
     #[test]
     fn the_name_of_a_program_may_contain_anything() {
         let text = "42 (a) b (c)) S 7 1 1 0 -1 4194304 1 2 3 4 150 50 9 9 20 0 1 0 1 1\n";
-        assert_eq!(Stat::parse(text), Some(Stat { parent: 7, ticks: 200 }));
+        assert_eq!(Stat::parse(text), Some(Stat { parent: 7, ticks: 218 }));
     }
 
     #[test]

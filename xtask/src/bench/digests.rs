@@ -18,9 +18,9 @@ const HEADING: &str = "Digest overhead";
 /// How many replicas put what a client sets.
 const REPLICAS: f64 = 3.0;
 /// The cheapest kind of write on the page: the worst one to add something to.
-const CHEAPEST: &str = "| SET, clients: 50, pipelining: 16 | kvorum, 3 nodes, QUORUM |";
+const CHEAPEST: &str = "| eventual SET, pipelining 16 |";
 
-/// Measures, and writes a section of `docs/benchmarks.md` below `root`.
+/// Measures, and writes a section of `docs/measurements.md` below `root`.
 ///
 /// # Errors
 /// If the program cannot be built or says something else than expected, or the page does not have
@@ -33,12 +33,12 @@ pub fn run(root: &Path) -> Result<()> {
     section::write(root, HEADING, &text)
 }
 
-/// The CPU time of a SET on all nodes together, in nanoseconds: the last column of its row is
-/// seconds per million.
+/// The CPU time of a SET on all nodes together, in nanoseconds: its first cell has microseconds in
+/// parentheses.
 fn set_ns(page: &str) -> Option<f64> {
     let row = page.lines().find(|line| line.starts_with(CHEAPEST))?;
-    let seconds: f64 = row.trim_end_matches(['|', ' ']).rsplit('|').next()?.trim().parse().ok()?;
-    Some(seconds * 1000.0)
+    let micros: f64 = row.split(['(', ')']).nth(1)?.parse().ok()?;
+    Some(micros * 1000.0)
 }
 
 /// Shows the CPU time of each kind of put, without the sums and with them, in nanoseconds.
@@ -56,8 +56,8 @@ fn render(puts: &[Row<2>], page: &str) -> Result<String> {
     Ok(format!(
         "`cargo xtask bench digests`: median CPU nanoseconds per put in a store of a million keys \
          on an in-memory disk, without and with anti-entropy digests. Less than 1 % is noise. The \
-         last column is the cost on three replicas as a share of a whole SET (first table: 50 \
-         clients, pipelining 16, QUORUM).\n\n\
+         last column is the cost on three replicas as a share of a whole eventual SET with \
+         pipelining 16.\n\n\
          | put of | without | with | more | of a SET |\n|---|---|---|---|---|\n{}",
         rows.collect::<String>()
     ))
@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     fn the_added_time_is_shown_beside_a_put_and_beside_a_set_on_all_nodes() {
-        let page = format!("x\n{CHEAPEST} 168180 | 4.60 | 7.25 | 7.5 |\ny\n");
+        let page = format!("x\n{CHEAPEST} 168k (7.5) | 90.0k (12.0) | 0.62 |\ny\n");
         let text = render(&[("a new key".to_owned(), [500.0, 525.0])], &page).unwrap();
         assert_eq!(text.lines().last(), Some("| a new key | 500 | 525 | 5.0 % | 1.0 % |"));
         let text = render(&[("a new key".to_owned(), [500.0, 499.9])], &page).unwrap();

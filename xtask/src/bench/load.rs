@@ -1,12 +1,8 @@
-//! The load, once per case and round: redis-benchmark, or `kvorum bench` for etcd.
+//! Load from redis-benchmark.
 
-use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-
-use super::System;
-use super::generator::{Generator, Protocol, Report};
 
 /// One kind of load.
 #[derive(Clone, Debug)]
@@ -27,19 +23,6 @@ pub(crate) const VALUE_BYTES: u32 = 100;
 /// Keys are drawn from this many.
 pub(crate) const KEYS: u32 = 100_000;
 
-/// Writes come first, so that reads find something.
-pub(crate) const CASES: &[Case] = &[
-    Case { command: "set", clients: 1, pipeline: 1, requests: 20_000 },
-    Case { command: "set", clients: 50, pipeline: 1, requests: 200_000 },
-    Case { command: "set", clients: 200, pipeline: 1, requests: 200_000 },
-    Case { command: "set", clients: 1, pipeline: 16, requests: 200_000 },
-    Case { command: "set", clients: 50, pipeline: 16, requests: 1_000_000 },
-    Case { command: "get", clients: 1, pipeline: 1, requests: 40_000 },
-    Case { command: "get", clients: 50, pipeline: 1, requests: 300_000 },
-    Case { command: "get", clients: 1, pipeline: 16, requests: 300_000 },
-    Case { command: "get", clients: 50, pipeline: 16, requests: 1_500_000 },
-];
-
 /// What one round measured.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Figures {
@@ -51,34 +34,6 @@ pub(crate) struct Figures {
     pub(crate) p99_ms: f64,
     /// CPU seconds of all server processes per million requests.
     pub(crate) cpu_seconds: f64,
-}
-
-/// Runs one round of a case against a system.
-pub(crate) fn run(binary: &Path, case: &Case, scale: f64, system: &System<'_>) -> Result<Figures> {
-    let server = system.server;
-    #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
-    let requests = (f64::from(case.requests) * scale).max(1.0) as u32;
-    let before = server.cpu_seconds()?;
-    let mut figures = match system.protocol {
-        Protocol::Redis(database) => {
-            let database = ["--dbnum".to_owned(), database.to_string()];
-            redis_benchmark(case, requests, server.port, &database)?
-        }
-        protocol => {
-            let Report { per_second, p50_ms, p99_ms, .. } =
-                Generator::new(binary, protocol, &server.ports)
-                    .single_command(case.command == "set")
-                    .with("clients", case.clients)
-                    .with("keys", KEYS)
-                    .with("value-size", VALUE_BYTES)
-                    .with("operations", requests)
-                    .run()?;
-            Figures { per_second, p50_ms, p99_ms, cpu_seconds: 0.0 }
-        }
-    };
-    let used = server.cpu_seconds()? - before;
-    figures.cpu_seconds = used * 1e6 / f64::from(requests);
-    Ok(figures)
 }
 
 /// Runs redis-benchmark with further `options`; the CPU time is not among what it tells.
@@ -122,17 +77,6 @@ fn parse(text: &str) -> Option<Figures> {
     })
 }
 
-/// The median of each figure by itself.
-pub(crate) fn medians(rounds: &[Figures]) -> Option<Figures> {
-    let median = |figure: fn(&Figures) -> f64| median(rounds.iter().map(figure).collect());
-    Some(Figures {
-        per_second: median(|one| one.per_second)?,
-        p50_ms: median(|one| one.p50_ms)?,
-        p99_ms: median(|one| one.p99_ms)?,
-        cpu_seconds: median(|one| one.cpu_seconds)?,
-    })
-}
-
 /// The value in the middle.
 pub(super) fn median(mut values: Vec<f64>) -> Option<f64> {
     values.sort_by(f64::total_cmp);
@@ -158,10 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn medians_are_taken_figure_by_figure() {
-        let round = |x: f64| Figures { per_second: x, p50_ms: -x, p99_ms: 1.0, cpu_seconds: x };
-        let seen = medians(&[round(3.0), round(1.0), round(2.0)]).unwrap();
-        assert_eq!((seen.per_second, seen.p50_ms), (2.0, -2.0));
-        assert_eq!(medians(&[]), None);
+    fn the_median_is_the_value_in_the_middle() {
+        assert_eq!((median(vec![3.0, 1.0, 2.0]), median(Vec::new())), (Some(2.0), None));
     }
 }

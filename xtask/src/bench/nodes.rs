@@ -54,6 +54,26 @@ impl Nodes {
         })
     }
 
+    /// The same nodes, run by another binary if one is given.
+    pub(super) fn of_binary(mut self, binary: Option<&Path>) -> Nodes {
+        if let Some(binary) = binary {
+            binary.clone_into(&mut self.binary);
+        }
+        self
+    }
+
+    /// The node that leads the first partition of `default`, once leadership has settled.
+    pub(super) fn leader(&self) -> Result<usize> {
+        let mut seen = None;
+        await_that("a leader stays", START_LIMIT, || {
+            thread::sleep(Duration::from_secs(2));
+            let route: serde_json::Value = serde_json::from_str(&self.get(0, "/v1/route?key=a")?)?;
+            let id = route.get("leader").and_then(serde_json::Value::as_u64);
+            let leader = id.and_then(|id| usize::try_from(id).ok()?.checked_sub(1));
+            Ok(leader.filter(|leader| seen.replace(*leader) == Some(*leader)))
+        })
+    }
+
     /// Changes a setting of all nodes from their next starts on; `{node}` in it stands for the number
     /// of each.
     pub(super) fn set(&mut self, name: &'static str, value: &str) {
@@ -172,6 +192,14 @@ impl Nodes {
         Ok(self.ports(node)?.resp)
     }
 
+    pub(super) fn grpc(&self, node: usize) -> Result<u16> {
+        Ok(self.ports(node)?.grpc)
+    }
+
+    pub(super) fn http(&self, node: usize) -> Result<u16> {
+        Ok(self.ports(node)?.http)
+    }
+
     /// The body of a node's response to a GET.
     pub(super) fn get(&self, node: usize, path: &str) -> Result<String> {
         http::get(self.ports(node)?.http, path)
@@ -191,17 +219,28 @@ impl Nodes {
 
     /// CPU time of all nodes so far, without that of threads that have ended.
     pub(super) fn cpu(&self) -> Result<Duration> {
-        let mut nanos = 0;
-        for child in self.children.iter().flatten() {
-            for task in fs::read_dir(format!("/proc/{}/task", child.id()))?.flatten() {
-                // A thread that has just ended has no figures any more.
-                let text = fs::read_to_string(task.path().join("schedstat")).unwrap_or_default();
-                let first = text.split_whitespace().next().and_then(|word| word.parse().ok());
-                nanos += first.unwrap_or(0_u64);
-            }
-        }
-        Ok(Duration::from_nanos(nanos))
+        self.children.iter().flatten().map(|child| thread_cpu(child.id(), "")).sum()
     }
+
+    /// CPU time of a node's shard thread so far.
+    pub(super) fn shard_cpu(&self, node: usize) -> Result<Duration> {
+        let child = self.children.get(node).and_then(Option::as_ref).context("the node runs")?;
+        thread_cpu(child.id(), "kvorum-shard")
+    }
+}
+
+/// CPU time of the threads of a process whose name has this prefix.
+fn thread_cpu(process: u32, name: &str) -> Result<Duration> {
+    let mut nanos = 0;
+    for task in fs::read_dir(format!("/proc/{process}/task"))?.flatten() {
+        // A thread that has just ended has no figures any more.
+        let read = |file| fs::read_to_string(task.path().join(file)).unwrap_or_default();
+        if read("comm").starts_with(name) {
+            let first = read("schedstat").split(' ').next().and_then(|word| word.parse().ok());
+            nanos += first.unwrap_or(0_u64);
+        }
+    }
+    Ok(Duration::from_nanos(nanos))
 }
 
 impl Drop for Nodes {

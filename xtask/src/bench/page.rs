@@ -2,43 +2,78 @@
 
 use std::fmt::Write as _;
 use std::fs;
-use std::io::Write as _;
 use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::load::{Case, Figures, KEYS, VALUE_BYTES};
-use super::{Measured, Options};
+use super::Options;
+use super::comparisons::{CASES, Compared};
+use super::load::{Case, KEYS, VALUE_BYTES};
+use super::table::{Ratio, Table, thousands};
 
-const HEAD: &str = "\
-# Benchmarks
+/// The whole page.
+pub(super) fn render(conditions: &str, compared: &Compared, scale: &str) -> Result<String> {
+    let cpu = |title, to| Ratio { title, of: 0, to, figure: |it| it.cpu };
+    let rate = |title, to| Ratio { title, of: 0, to, figure: |it| it.per_second };
+    let resp = compared.resp.render(&[cpu("CPU, times Redis", 2), rate("rate, times Redis", 2)])?;
+    let replicated = compared.replicated.render(&[cpu("CPU ratio", 1), rate("rate ratio", 1)])?;
+    let grpc = compared.grpc.render(&[rate("rate, times etcd", 2)])?;
+    let modes = compared.modes.render(&[cpu("CPU ratio", 1)])?;
+    let (ceiling, valkey) = (ceiling(&compared.resp, &compared.grpc)?, version("valkey-server")?);
+    Ok(format!(
+        "# Benchmarks
 
-Servers and load share one two-core machine. Each section is a separate run, and machines of this type differ by up
-to a factor of three, so compare within a table only. *CPU* is CPU seconds of all server processes per million
-requests, and is steadier than throughput. [Watch](watch.md#performance) and [backup](backup.md#performance) have their own figures.
+![Requests per second of kvorum, Redis, Valkey and etcd](benchmarks.svg)
 
-`just bench` measures the `dist` build. Every system syncs a write before acknowledging it: kvorum and etcd on a
-majority of three nodes, redis-server on one. *strong* is a linearizable keyspace, *QUORUM* an eventual one.
-redis-benchmark drives one node of kvorum or Redis; gRPC clients drive all nodes of etcd. RESP is cheaper than gRPC,
-so this table overstates kvorum's lead over etcd: see [gRPC against etcd](#grpc-against-etcd).
-";
+One run of `just bench` on the `dist` build, with Valkey {valkey}. [Subsystems](measurements.md) are measured separately.
+{conditions}
 
-/// The whole page; what was measured where and with what is told by [`conditions`].
-pub(crate) fn render(measured: &[Measured], conditions: &str) -> Result<String> {
-    let mut page = HEAD.to_owned();
-    writeln!(page, "\nValues of {VALUE_BYTES} bytes, {KEYS} keys. {conditions}\n")?;
-    writeln!(page, "| work | system | requests/s | p50 ms | p99 ms | CPU |")?;
-    writeln!(page, "|---|---|---|---|---|---|")?;
-    for Measured { system, case, figures } in measured {
-        writeln!(page, "| {} | {system} | {} |", work(case), cells(figures))?;
-    }
-    Ok(page)
+Servers and load share the cores, so compare within a row. A cell is requests per second and, in parentheses, the CPU
+microseconds of all server processes per request, which is the steadier figure. Systems take turns, and ratios are
+taken within a round. Every system syncs a write before it acknowledges it. Unless a row says otherwise, there are 50
+clients and {KEYS} keys with {VALUE_BYTES}-byte values, and kvorum is three nodes with an unsharded strong keyspace,
+reached through its leader.
+
+## Redis protocol
+
+Load from redis-benchmark; the last row is one client's pipeline. Redis and Valkey are one node with `appendfsync always`.
+
+{resp}
+With two replicas and `WAIT 1` after each batch, Redis too keeps three copies and waits for two. Load from `kvorum bench`.
+
+{replicated}
+## gRPC and REST
+
+Load from h2load on one key, with linearizable reads. etcd has three members and is reached through its leader.
+
+{grpc}
+## Sharded and eventual keyspaces
+
+16 strong partitions, or quorum reads and writes, through one node. *baseline* is the build given by `--baseline`.
+
+{modes}
+## The ceiling of one node
+
+One thread runs a node's data path; more cores take the other replicas, the load, and the parsing of gRPC and REST.
+The ceiling is one second divided by that thread's CPU time per request on the leader. It is derived, not measured.
+
+{ceiling}
+## More keys
+
+Bytes per key are the growth of the largest node's RSS after one write of each key, with an empty value cache. Idle CPU
+is that of three nodes, as a share of one core. A restart lasts until `/readyz` passes. Requests choose among all keys.
+
+{scale}"
+    ))
 }
 
-/// Says on the terminal how one case went.
-pub(crate) fn progress(system: &str, case: &Case, figures: &Figures) -> Result<()> {
-    writeln!(std::io::stdout(), "{}; {system}: {}", work(case), cells(figures))?;
-    Ok(())
+fn ceiling(resp: &Table, grpc: &Table) -> Result<String> {
+    let mut text = "| | shard thread, µs | ceiling, requests/s |\n|---|--:|--:|\n".to_owned();
+    for row in resp.rows.iter().take(CASES.len()).chain(grpc.rows.iter().take(2)) {
+        let micros = row.median(0, |it| it.shard_cpu).context("no rounds")?;
+        writeln!(text, "| {} | {micros:.1} | {} |", row.work, thousands(1e6 / micros))?;
+    }
+    Ok(text)
 }
 
 /// What is done in a case.
@@ -47,18 +82,12 @@ pub(super) fn work(case: &Case) -> String {
     format!("{}, clients: {clients}, pipelining: {pipeline}", command.to_uppercase())
 }
 
-fn cells(figures: &Figures) -> String {
-    let Figures { per_second, p50_ms, p99_ms, cpu_seconds } = figures;
-    format!("{per_second:.0} | {p50_ms:.2} | {p99_ms:.2} | {cpu_seconds:.1}")
-}
-
 /// The machine and the versions of what was measured, which must be installed.
 pub(crate) fn conditions(options: &Options) -> Result<String> {
     let cores = std::thread::available_parallelism()?;
     let kernel = fs::read_to_string("/proc/sys/kernel/osrelease")?;
     let commit = output_of("git", &["describe", "--always", "--dirty"])?;
-    let redis = output_of("redis-server", &["--version"])?;
-    let redis = redis.split_whitespace().find_map(|word| word.strip_prefix("v=")).unwrap_or("?");
+    let redis = version("redis-server")?;
     let etcd = output_of("etcd", &["--version"])?;
     let etcd = etcd.lines().find_map(|line| line.strip_prefix("etcd Version: ")).unwrap_or("?");
     Ok(format!(
@@ -67,6 +96,12 @@ pub(crate) fn conditions(options: &Options) -> Result<String> {
         options.rounds,
         kernel.trim(),
     ))
+}
+
+/// The version of Redis or Valkey.
+fn version(program: &str) -> Result<String> {
+    let text = output_of(program, &["--version"])?;
+    Ok(text.split_whitespace().find_map(|word| word.strip_prefix("v=")).unwrap_or("?").to_owned())
 }
 
 fn output_of(program: &str, arguments: &[&str]) -> Result<String> {
@@ -79,15 +114,14 @@ fn output_of(program: &str, arguments: &[&str]) -> Result<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::load::CASES;
+    use super::super::table::Sample;
     use super::*;
 
     #[test]
-    fn every_measurement_is_one_line_of_the_table() {
-        let figures = Figures { per_second: 1234.5, p50_ms: 0.25, p99_ms: 1.0, cpu_seconds: 17.04 };
-        let one = Measured { system: "x", case: CASES[0].clone(), figures };
-        let page = render(&[one], "Anywhere.").unwrap();
-        let expected = "| SET, clients: 1, pipelining: 1 | x | 1234 | 0.25 | 1.00 | 17.0 |";
-        assert_eq!(page.lines().last(), Some(expected));
+    fn the_ceiling_follows_from_the_shard_thread_alone() {
+        let (mut resp, grpc) = (Table::new(&["kvorum"]), Table::new(&["kvorum"]));
+        let run = || Ok(Sample { per_second: 1000.0, cpu: 9.0, shard_cpu: 4.0 });
+        resp.measure("SET", 1, &[&run]).unwrap();
+        assert_eq!(ceiling(&resp, &grpc).unwrap().lines().last(), Some("| SET | 4.0 | 250k |"));
     }
 }

@@ -81,7 +81,7 @@ struct Figures {
     cpu_seconds: f64,
 }
 
-/// Measures, and writes a section of `docs/benchmarks.md` below `root`. `scale` multiplies the time.
+/// Measures, and writes a section of `docs/measurements.md` below `root`. `scale` multiplies the time.
 ///
 /// # Errors
 /// If a program is missing, a server does not start, or an answer is not understood.
@@ -124,7 +124,7 @@ fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<String> {
         }
         let figures: Vec<_> = rounds.iter().map(|rounds| medians(rounds)).collect();
         writeln!(std::io::stdout(), "{}", row(&work.name(), &figures, per_second))?;
-        // The first table of the page covers small values and other client counts.
+        // The page of benchmarks covers small values.
         if work.clients == 50 && work.value_bytes >= 1 << 10 {
             rows.push((work.name(), figures));
         }

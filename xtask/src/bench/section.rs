@@ -1,4 +1,4 @@
-//! The sections of the page of benchmarks, each written by one command.
+//! The sections of the page of measurements, each written by one command.
 
 use std::fs;
 use std::io::Write as _;
@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 
 use crate::server;
 
-const PAGE: &str = "docs/benchmarks.md";
+const PAGE: &str = "docs/measurements.md";
 
 /// Measures in a folder that is removed afterwards, prints the section that comes of it, and writes it into
 /// the page.
@@ -34,7 +34,7 @@ pub(super) fn measure_into(
     write_into(page, heading, &text)
 }
 
-/// Writes a section of `docs/benchmarks.md` below `root`; the others stay as they are.
+/// Writes a section of `docs/measurements.md` below `root`; the others stay as they are.
 pub(super) fn write(root: &Path, heading: &str, text: &str) -> Result<()> {
     write_into(&root.join(PAGE), heading, text)
 }
@@ -46,7 +46,7 @@ fn write_into(path: &Path, heading: &str, text: &str) -> Result<()> {
 }
 
 /// What follows the first part of the page: all sections.
-pub(super) fn all(page: &str) -> &str {
+fn all(page: &str) -> &str {
     page.find("\n## ").and_then(|at| page.get(at..)).unwrap_or_default()
 }
 

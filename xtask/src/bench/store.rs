@@ -14,7 +14,7 @@ const HEADING: &str = "Store under load";
 /// The numbers of keys, unless others are asked for.
 const KEYS: [&str; 2] = ["1000000", "100000000"];
 
-/// Measures stores with these numbers of keys, and writes a section of `docs/benchmarks.md` below
+/// Measures stores with these numbers of keys, and writes a section of `docs/measurements.md` below
 /// `root`.
 ///
 /// # Errors

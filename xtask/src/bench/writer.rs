@@ -16,6 +16,7 @@ pub(super) const VALUE_BYTES: u32 = 100;
 pub(super) const NAME_BYTES: u32 = 14;
 /// How many commands are sent before their answers are read.
 const AHEAD: u32 = 256;
+const FILLED_AHEAD: u32 = 2000;
 /// How long a client waits for an answer.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
@@ -52,6 +53,38 @@ impl Client {
             from = to;
         }
         Ok(())
+    }
+
+    /// Writes these keys of redis-benchmark, in deep pipelines.
+    pub(super) fn fill(&mut self, keys: Range<u32>) -> Result<()> {
+        for from in keys.clone().step_by(FILLED_AHEAD as usize) {
+            let (keys, mut commands) = (from..keys.end.min(from + FILLED_AHEAD), String::new());
+            for key in keys.clone() {
+                commands += &self.set(key);
+            }
+            self.ask(&commands, keys.len(), |line| {
+                ensure!(line == "+OK\r\n", "SET was answered {line:?}");
+                Ok(())
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Sends one pipeline of alternating SET and GET, on different keys that were [filled](Self::fill).
+    pub(super) fn alternate(&mut self, count: u32) -> Result<()> {
+        let mut commands = String::new();
+        for key in (0..count).step_by(2) {
+            write!(commands, "{}*2\r\n$3\r\nGET\r\n$16\r\nkey:{:012}\r\n", self.set(key), key + 1)?;
+        }
+        // A value takes two lines.
+        self.ask(&commands, count as usize / 2 * 3, |line| {
+            ensure!(!line.starts_with('-'), "a command was answered {line:?}");
+            Ok(())
+        })
+    }
+
+    fn set(&self, key: u32) -> String {
+        format!("*3\r\n$3\r\nSET\r\n$16\r\nkey:{key:012}\r\n${VALUE_BYTES}\r\n{}\r\n", self.value)
     }
 
     /// Does so much per second for so long; returns how much was acknowledged.

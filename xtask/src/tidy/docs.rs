@@ -97,7 +97,7 @@ const PAGES: &[Page] = &[
     Page { path: "docs/formats.md", lines: usize::MAX },
     Page { path: "docs/glossary.md", lines: 200 },
     Page { path: "docs/operations.md", lines: 400 },
-    Page { path: "docs/benchmarks.md", lines: 300 },
+    Page { path: "docs/benchmarks.md", lines: 120 },
 ];
 
 /// The pages a reader expects are there, short, and ARCHITECTURE.md names every package.

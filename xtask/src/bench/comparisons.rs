@@ -1,0 +1,231 @@
+//! kvorum beside Redis, Valkey and etcd. All systems of a table get their load from the same client.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+
+use super::Options;
+use super::generator::{Generator, Protocol};
+use super::h2load::{self, Api};
+use super::load::{self, Case, KEYS};
+use super::nodes::{NODES, Nodes};
+use super::table::{Sample, Table};
+use super::writer::Client;
+use crate::server::{self, Server};
+
+/// The workloads of 50 clients.
+pub(super) const CASES: [Case; 4] = [
+    Case { command: "set", clients: 50, pipeline: 1, requests: 50_000 },
+    Case { command: "set", clients: 50, pipeline: 16, requests: 240_000 },
+    Case { command: "get", clients: 50, pipeline: 1, requests: 70_000 },
+    Case { command: "get", clients: 50, pipeline: 16, requests: 560_000 },
+];
+
+const ONE_CLIENT: [Case; 2] = [
+    Case { command: "set", clients: 1, pipeline: 1, requests: 1000 },
+    Case { command: "get", clients: 1, pipeline: 1, requests: 8000 },
+];
+
+/// The commands of one pipeline of alternating SET and GET, and how many pipelines make a round.
+const ALTERNATING: u32 = 2000;
+const PIPELINES: u32 = 40;
+
+/// The tables of the page.
+#[derive(Debug)]
+pub(super) struct Compared {
+    /// Leader, follower, Redis and Valkey. Its first rows are [`CASES`].
+    pub(super) resp: Table,
+    /// Leader, and Redis with replicas.
+    pub(super) replicated: Table,
+    /// Leader, follower and etcd.
+    pub(super) grpc: Table,
+    /// This build, and the baseline if there is one.
+    pub(super) modes: Table,
+}
+
+/// A server, and the port that the load goes to.
+#[derive(Clone, Copy)]
+pub(super) enum Target<'a> {
+    Node(&'a Nodes, usize),
+    Other(&'a Server),
+}
+
+impl Target<'_> {
+    fn port(self) -> Result<u16> {
+        match self {
+            Target::Node(nodes, node) => nodes.resp(node),
+            Target::Other(server) => Ok(server.port),
+        }
+    }
+
+    /// CPU time of all processes, and of the node's shard thread.
+    fn cpu(self) -> Result<[Duration; 2]> {
+        Ok(match self {
+            Target::Node(nodes, node) => [nodes.cpu()?, nodes.shard_cpu(node)?],
+            Target::Other(server) => {
+                [Duration::from_secs_f64(server.cpu_seconds()?), Duration::ZERO]
+            }
+        })
+    }
+
+    /// Runs a load of so many requests, which returns their rate.
+    fn sample(self, requests: u32, load: impl FnOnce(u16) -> Result<f64>) -> Result<Sample> {
+        let [all, shard] = self.cpu()?;
+        let per_second = load(self.port()?)?;
+        let [all_after, shard_after] = self.cpu()?;
+        let micros = |after: Duration, before| {
+            after.saturating_sub(before).as_secs_f64() * 1e6 / f64::from(requests)
+        };
+        Ok(Sample {
+            per_second,
+            cpu: micros(all_after, all),
+            shard_cpu: micros(shard_after, shard),
+        })
+    }
+
+    /// One round of redis-benchmark over so many keys.
+    pub(super) fn benchmark(self, case: &Case, keys: u32, options: &Options) -> Result<Sample> {
+        let requests = options.scaled(case.requests);
+        let keys = ["-r".to_owned(), keys.to_string()];
+        self.sample(requests, |port| {
+            Ok(load::redis_benchmark(case, requests, port, &keys)?.per_second)
+        })
+    }
+
+    pub(super) fn fill(self, keys: u32) -> Result<()> {
+        Client::connect(self.port()?)?.fill(0..keys)
+    }
+}
+
+/// The label of a row.
+pub(super) fn work(Case { command, clients, pipeline, .. }: &Case) -> String {
+    let command = command.to_uppercase();
+    match (clients, pipeline) {
+        (1, _) => format!("{command}, one client"),
+        (_, 1) => command,
+        _ => format!("{command}, pipelining {pipeline}"),
+    }
+}
+
+pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<Compared> {
+    let mut nodes = Nodes::new(root, &scratch.join("unsharded"))?;
+    nodes.start_all()?;
+    let leader = nodes.leader()?;
+    let resp = resp(&nodes, leader, scratch, options)?;
+    let replicated = replicated(root, Target::Node(&nodes, leader), scratch, options)?;
+    let grpc = grpc(&nodes, leader, scratch, options)?;
+    drop(nodes);
+    Ok(Compared { resp, replicated, grpc, modes: modes(root, scratch, options)? })
+}
+
+fn resp(nodes: &Nodes, leader: usize, scratch: &Path, options: &Options) -> Result<Table> {
+    let (redis, valkey) =
+        (Server::redis(&scratch.join("redis"))?, Server::valkey(&scratch.join("valkey"))?);
+    let targets = [
+        Target::Node(nodes, leader),
+        Target::Node(nodes, (leader + 1) % NODES),
+        Target::Other(&redis),
+        Target::Other(&valkey),
+    ];
+    targets.iter().try_for_each(|target| target.fill(KEYS))?;
+    let mut table = Table::new(&["kvorum", "through a follower", "Redis", "Valkey"]);
+    for case in CASES.iter().chain(&ONE_CLIENT) {
+        let [a, b, c, d] = targets.map(|target| move || target.benchmark(case, KEYS, options));
+        table.measure(&work(case), options.rounds, &[&a, &b, &c, &d])?;
+    }
+    let alternate = |port| {
+        let (mut client, begun) = (Client::connect(port)?, Instant::now());
+        (0..PIPELINES).try_for_each(|_| client.alternate(ALTERNATING))?;
+        Ok(f64::from(ALTERNATING * PIPELINES) / begun.elapsed().as_secs_f64())
+    };
+    let [a, b, c, d] =
+        targets.map(|target| move || target.sample(ALTERNATING * PIPELINES, alternate));
+    let work = format!("{ALTERNATING} alternating SET and GET");
+    table.measure(&work, options.rounds, &[&a, &b, &c, &d])?;
+    Ok(table)
+}
+
+fn replicated(root: &Path, leader: Target<'_>, scratch: &Path, options: &Options) -> Result<Table> {
+    let (binary, redis) =
+        (server::binary(root)?, Server::replicated_redis(&scratch.join("replicated"))?);
+    let mut table = Table::new(&["kvorum", "Redis with WAIT"]);
+    for case in CASES.iter().filter(|case| case.command == "set") {
+        let requests = options.scaled(case.requests / 2);
+        let run = |target: Target<'_>, protocol| {
+            target.sample(requests, |port| {
+                let generator = Generator::new(&binary, protocol, &[port]).single_command(true);
+                Ok(generator
+                    .with("pipeline", case.pipeline)
+                    .with("operations", requests)
+                    .run()?
+                    .per_second)
+            })
+        };
+        let ours = || run(leader, Protocol::Redis(0));
+        let theirs = || run(Target::Other(&redis), Protocol::ReplicatedRedis);
+        table.measure(&work(case), options.rounds, &[&ours, &theirs])?;
+    }
+    Ok(table)
+}
+
+fn grpc(nodes: &Nodes, leader: usize, scratch: &Path, options: &Options) -> Result<Table> {
+    let (etcd, body) = (Server::etcd(&scratch.join("etcd"))?, scratch.join("body"));
+    let etcd_leader = etcd.etcd_leader()?;
+    let mut table = Table::new(&["kvorum", "through a follower", "etcd"]);
+    for (api, name) in [(Api::Grpc, "gRPC"), (Api::Rest, "REST")] {
+        for (puts, verb) in [(true, "put"), (false, "get")] {
+            let run = |target: Target<'_>, api, port, requests| {
+                let requests = options.scaled(requests).max(50);
+                target.sample(requests, |_| h2load::run(api, port, puts, requests, &body))
+            };
+            let ours = |node| {
+                let port = if api == Api::Grpc { nodes.grpc(node) } else { nodes.http(node) }?;
+                run(Target::Node(nodes, node), api, port, 25_000)
+            };
+            let (direct, forwarded) = (|| ours(leader), || ours((leader + 1) % NODES));
+            let theirs = || run(Target::Other(&etcd), Api::Etcd, etcd_leader, 8000);
+            let work = format!("{name} {verb}");
+            match api {
+                Api::Grpc => table.measure(&work, options.rounds, &[&direct, &forwarded, &theirs]),
+                _ => table.measure(&work, options.rounds, &[&direct, &forwarded]),
+            }?;
+        }
+    }
+    Ok(table)
+}
+
+fn modes(root: &Path, scratch: &Path, options: &Options) -> Result<Table> {
+    let mut table =
+        Table::new(if options.baseline.is_some() { &["kvorum", "baseline"] } else { &["kvorum"] });
+    for (name, setting, value) in
+        [("sharded", "DEFAULT_PARTITIONS", "16"), ("eventual", "DEFAULT_MODE", "eventual")]
+    {
+        let start = |folder: String, binary: Option<&Path>| {
+            let mut nodes = Nodes::new(root, &scratch.join(folder))?.of_binary(binary);
+            // Builds without `default_partitions` always have 16.
+            if binary.is_none() || setting == "DEFAULT_MODE" {
+                nodes.set(setting, value);
+            }
+            nodes.start_all()?;
+            Target::Node(&nodes, 0).fill(KEYS)?;
+            anyhow::Ok(nodes)
+        };
+        let ours = start(name.to_owned(), None)?;
+        let baseline =
+            options.baseline.as_deref().map(|it| start(format!("{name}-baseline"), Some(it)));
+        let baseline = baseline.transpose()?;
+        for case in &CASES {
+            let case = &Case { requests: case.requests / 2, ..*case };
+            let run = |nodes| move || Target::Node(nodes, 0).benchmark(case, KEYS, options);
+            let work = format!("{name} {}", work(case));
+            match &baseline {
+                Some(baseline) => {
+                    table.measure(&work, options.rounds, &[&run(&ours), &run(baseline)])
+                }
+                None => table.measure(&work, options.rounds, &[&run(&ours)]),
+            }?;
+        }
+    }
+    Ok(table)
+}
