@@ -288,7 +288,7 @@ impl Overlay {
         if let Some(value) = self.find(key) {
             return Ok(value.cloned());
         }
-        match store.value(key.0, key.1, &key.2) {
+        match store.cached_value(key.0, key.1, &key.2) {
             Ok(found) => Ok(found.map(|(stored, bytes)| Value { header: stored.header, bytes })),
             Err(ReadError::Corrupt(header)) if header.live_at(time_ms) => {
                 Err(CorruptValue { key: key.clone(), version: header.version })

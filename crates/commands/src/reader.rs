@@ -134,7 +134,7 @@ impl Reader<'_> {
     ) -> Result<Outcome<Reply>, ReadError> {
         let found = match want {
             Want::Header => Ok(self.store.header(keyspace, slot, key).map(|s| (s, Bytes::new()))),
-            Want::Value => self.store.value(keyspace, slot, key),
+            Want::Value => self.store.cached_value(keyspace, slot, key),
         };
         match found {
             Ok(Some((stored, value))) if self.visible(&stored.header)? => Ok(Ok(Reply::Found(

@@ -233,6 +233,20 @@ pub trait Store {
         key: &[u8],
     ) -> Result<Option<(Stored, Bytes)>, ReadError>;
 
+    /// As [`Store::value`], through the value cache. It is for requests of clients: a hit says
+    /// nothing about the copy on disk.
+    ///
+    /// # Errors
+    /// As [`Store::value`].
+    fn cached_value(
+        &mut self,
+        keyspace: KeyspaceId,
+        slot: Slot,
+        key: &[u8],
+    ) -> Result<Option<(Stored, Bytes)>, ReadError> {
+        self.value(keyspace, slot, key)
+    }
+
     /// A hint that these keys are about to be looked up, which is faster for several at once.
     fn prefetch(&self, _keyspace: KeyspaceId, _keys: &Lookups<'_>, _want: Want) {}
 

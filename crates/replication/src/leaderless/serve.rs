@@ -234,7 +234,7 @@ impl Server<'_, '_> {
     }
 
     fn value(&mut self, keyspace: KeyspaceId, slot: Slot, key: &[u8]) -> (Found, Option<Lsn>) {
-        match self.ctx.store.value(keyspace, slot, key) {
+        match self.ctx.store.cached_value(keyspace, slot, key) {
             Ok(None) => (self.absent(), None),
             Ok(Some((stored, value))) => (Found::Record(stored.header, value), stored.pending),
             Err(ReadError::Corrupt(header)) => {

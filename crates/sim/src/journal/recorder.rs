@@ -85,6 +85,15 @@ impl Store for Recorder<'_> {
         })
     }
 
+    fn cached_value(
+        &mut self,
+        keyspace: KeyspaceId,
+        slot: Slot,
+        key: &[u8],
+    ) -> Result<Option<(Stored, Bytes)>, ReadError> {
+        self.store.cached_value(keyspace, slot, key)
+    }
+
     fn salvage(&mut self, slot: Slot, key: &[u8]) -> Option<Bytes> {
         self.store.salvage(slot, key)
     }

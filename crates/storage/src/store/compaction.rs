@@ -28,6 +28,9 @@ const FEW_RECORDS: u64 = 1024;
 /// The walk stops the turn, so it counts for more.
 const BYTES_PER_WALKED_KEY: u64 = 128;
 
+/// A walk of so many keys takes a few milliseconds.
+const MAX_WALKED_KEYS: u64 = 1 << 18;
+
 /// A segment that is being emptied.
 pub(super) struct Compaction {
     victim: u32,
@@ -39,6 +42,8 @@ pub(super) struct Compaction {
     leftovers: Option<Vec<(KeyspaceId, Slot, Bytes)>>,
     /// The search for those in the table of an engine.
     search: Option<Search>,
+    /// The victim was not read, so all its live records are leftovers.
+    unread: bool,
     /// Bytes of records copied so far.
     copied: usize,
 }
@@ -46,7 +51,15 @@ pub(super) struct Compaction {
 impl Compaction {
     fn of(victim: u32) -> Compaction {
         let next = segment::DATA as u32;
-        Compaction { victim, next, chunk: None, leftovers: None, search: None, copied: 0 }
+        Compaction {
+            victim,
+            next,
+            chunk: None,
+            leftovers: None,
+            search: None,
+            unread: false,
+            copied: 0,
+        }
     }
 
     /// Bytes of copies that take room until the segment is free.
@@ -107,6 +120,13 @@ impl Store {
         }
         let leftovers = compaction.leftovers.as_mut()?;
         let (keyspace, slot, key) = leftovers.pop()?;
+        let is_unreadable = |entry: Entry| self.read(&entry, &key).is_none();
+        if compaction.unread && self.index.get(keyspace, slot, &key).is_some_and(is_unreadable) {
+            // Only its frame tells whether the record is lost: it may be salvaged, or intact.
+            *compaction =
+                Compaction { copied: compaction.copied, ..Compaction::of(compaction.victim) };
+            return None;
+        }
         let progress = self.copy_leftover(compaction.victim, keyspace, slot, &key);
         if progress == Progress::NoRoom {
             leftovers.push((keyspace, slot, key));
@@ -387,10 +407,12 @@ impl Store {
             segment.live <= FEW_RECORDS
                 && segment.live_bytes <= segment.used() / 64
                 && self.index.memory().is_some()
-                && self.index.keys() <= segment.used() / BYTES_PER_WALKED_KEY
+                && self.index.keys() <= (segment.used() / BYTES_PER_WALKED_KEY).min(MAX_WALKED_KEYS)
         };
         match self.segments.get(&victim).filter(is_walked) {
-            Some(segment) => Compaction { next: segment.end, ..Compaction::of(victim) },
+            Some(segment) => {
+                Compaction { next: segment.end, unread: true, ..Compaction::of(victim) }
+            }
             None => Compaction::of(victim),
         }
     }

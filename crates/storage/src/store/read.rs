@@ -31,16 +31,25 @@ impl kvorum_core::Store for Store {
         key: &[u8],
     ) -> Result<Option<(Stored, Bytes)>, ReadError> {
         let Some(entry) = self.index.get(keyspace, slot, key) else { return Ok(None) };
-        // Local records are read to learn whether the disk has them, and history is read once.
-        let is_cached = !keyspace.is_local() && !keyspace.holds_history();
-        match if is_cached { self.read_cached(&entry, key) } else { self.read(&entry, key) } {
-            Some(value) => Ok(Some((self.stored(&entry), value))),
-            None => {
-                let header = entry.header();
-                self.mark_corrupt(keyspace, slot, key);
-                Err(ReadError::Corrupt(header))
-            }
-        }
+        self.read_or_mark(&entry, keyspace, slot, key)
+            .map(|value| Some((self.stored(&entry), value)))
+    }
+
+    fn cached_value(
+        &mut self,
+        keyspace: KeyspaceId,
+        slot: Slot,
+        key: &[u8],
+    ) -> Result<Option<(Stored, Bytes)>, ReadError> {
+        let Some(entry) = self.index.get(keyspace, slot, key) else { return Ok(None) };
+        let (address, len) = (entry.address(), entry.header().value_len as usize);
+        let value = match self.cache.get(address, len).filter(|_| !entry.corrupt()) {
+            Some(value) => value,
+            None => self
+                .read_or_mark(&entry, keyspace, slot, key)
+                .inspect(|value| self.cache.insert(address, value))?,
+        };
+        Ok(Some((self.stored(&entry), value)))
     }
 
     fn prefetch(&self, keyspace: KeyspaceId, keys: &Lookups<'_>, want: Want) {
@@ -242,13 +251,18 @@ impl Store {
         self.load(entry, key, false)
     }
 
-    fn read_cached(&mut self, entry: &Entry, key: &[u8]) -> Option<Bytes> {
-        if !entry.corrupt()
-            && let Some(value) = self.cache.get(entry.address(), entry.header().value_len as usize)
-        {
-            return Some(value);
-        }
-        self.read(entry, key).inspect(|value| self.cache.insert(entry.address(), value))
+    /// Reads a value, and marks its entry as corrupt if that fails.
+    fn read_or_mark(
+        &mut self,
+        entry: &Entry,
+        keyspace: KeyspaceId,
+        slot: Slot,
+        key: &[u8],
+    ) -> Result<Bytes, ReadError> {
+        self.read(entry, key).ok_or_else(|| {
+            self.mark_corrupt(keyspace, slot, key);
+            ReadError::Corrupt(entry.header())
+        })
     }
 
     fn load(&self, entry: &Entry, key: &[u8], salvage: bool) -> Option<Bytes> {

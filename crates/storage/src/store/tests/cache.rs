@@ -48,6 +48,19 @@ fn scrub_finds_a_damaged_record_whose_value_is_cached() {
     );
     rest(&mut store);
     assert_eq!(store.take_corrupt(), [(KEYSPACE, Slot::of(b"key"))]);
+    assert!(store.cached_value(KEYSPACE, Slot::of(b"key"), b"key").is_err());
+}
+
+#[test]
+fn a_plain_read_neither_fills_the_cache_nor_trusts_it() {
+    let disk = SimDisk::new();
+    let (mut store, _) = open(&disk, &cached(small()), 1);
+    put(&mut store, b"key", 1, Some(b"value")).unwrap();
+    sync(&mut store);
+    store.value(KEYSPACE, Slot::of(b"key"), b"key").unwrap();
+    assert_eq!(store.stats().cache_bytes, 0);
+    get(&mut store, b"key").unwrap();
+    disk.fail_reads(Some(ErrorKind::Other));
     assert!(store.value(KEYSPACE, Slot::of(b"key"), b"key").is_err());
 }
 

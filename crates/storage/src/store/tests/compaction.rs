@@ -1,6 +1,8 @@
 //! Which segments compaction empties, and how.
 
-use kvorum_core::{Mono, Slot};
+use std::io::ErrorKind;
+
+use kvorum_core::{Mono, Slot, Store as _};
 
 use super::rig::{KEYSPACE, get, open, put, small, sync};
 use crate::store::work::{Purpose, Task};
@@ -39,6 +41,20 @@ fn segments_of_hot_keys_are_freed_without_being_read() {
     assert_eq!(overwrite(&mut store, 5000, 20 << 20), 0);
     assert!(store.segments.len() <= 6, "{} segments", store.segments.len());
     assert!(store.index.get(KEYSPACE, Slot::of(b"cold"), b"cold").unwrap().copied());
+    assert_eq!(get(&mut store, b"cold").unwrap().1, b"kept"[..]);
+}
+
+#[test]
+fn a_record_that_once_failed_to_read_is_copied_from_its_frame() {
+    let disk = SimDisk::new();
+    let (mut store, _) = open(&disk, &options(), 1);
+    put(&mut store, b"cold", 1, Some(b"kept")).unwrap();
+    sync(&mut store);
+    disk.fail_reads(Some(ErrorKind::Other));
+    assert!(store.value(KEYSPACE, Slot::of(b"cold"), b"cold").is_err());
+    disk.fail_reads(None);
+    assert_ne!(overwrite(&mut store, 5000, 12 << 20), 0);
+    assert!(!store.segments.contains_key(&1));
     assert_eq!(get(&mut store, b"cold").unwrap().1, b"kept"[..]);
 }
 

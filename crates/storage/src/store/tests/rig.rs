@@ -107,7 +107,7 @@ pub(super) fn sync(store: &mut Store) -> Lsn {
 }
 
 pub(super) fn get(store: &mut Store, key: &[u8]) -> Option<(Stored, Bytes)> {
-    store.value(KEYSPACE, Slot::of(key), key).unwrap()
+    store.cached_value(KEYSPACE, Slot::of(key), key).unwrap()
 }
 
 pub(super) fn header(store: &Store, key: &[u8]) -> Option<Stored> {

@@ -577,6 +577,11 @@ impl World {
             check!(!after_start || stored.pending.is_none(), "{:?} is pending", record.key);
             check!(want == Some(record), "{:?} at {}", record.key, record.version);
             check!(stored.header == record.header(), "header of {:?}", record.key);
+            if self.store().options.value_cache_bytes > 0 {
+                let cached = self.store().cached_value(record.keyspace, record.slot, &record.key);
+                let value = record.value.clone().unwrap_or_default();
+                check!(cached.ok().flatten().map(|it| it.1) == Some(value), "{:?}", record.key);
+            }
         }
         check!(found.len() == expected.len(), "{} of {} keys", found.len(), expected.len());
         let last = Slot::new(kvorum_core::SLOTS - 1).unwrap();
