@@ -110,5 +110,8 @@ pub fn run(root: &Path, options: &Options) -> Result<()> {
     fs::remove_dir_all(&scratch).with_context(|| format!("removing {}", scratch.display()))?;
     let (compared, scale) = measured?;
     fs::write(root.join("docs/benchmarks.svg"), chart::render(&compared)?)?;
-    Ok(fs::write(root.join("docs/benchmarks.md"), page::render(&conditions, &compared, &scale)?)?)
+    Ok(fs::write(
+        root.join("docs/benchmarks.md"),
+        page::render(&conditions, options, &compared, &scale)?,
+    )?)
 }

@@ -1,6 +1,7 @@
 //! kvorum beside Redis, Valkey and etcd. All systems of a table get their load from the same client.
 
 use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -23,7 +24,7 @@ pub(super) const CASES: [Case; 4] = [
 ];
 
 const ONE_CLIENT: [Case; 2] = [
-    Case { command: "set", clients: 1, pipeline: 1, requests: 1000 },
+    Case { command: "set", clients: 1, pipeline: 1, requests: 3000 },
     Case { command: "get", clients: 1, pipeline: 1, requests: 8000 },
 ];
 
@@ -204,7 +205,7 @@ fn modes(root: &Path, scratch: &Path, options: &Options) -> Result<Table> {
         let start = |folder: String, binary: Option<&Path>| {
             let mut nodes = Nodes::new(root, &scratch.join(folder))?.of_binary(binary);
             // Builds without `default_partitions` always have 16.
-            if binary.is_none() || setting == "DEFAULT_MODE" {
+            if binary.map_or(Ok(true), |binary| has_setting(binary, setting))? {
                 nodes.set(setting, value);
             }
             nodes.start_all()?;
@@ -228,4 +229,11 @@ fn modes(root: &Path, scratch: &Path, options: &Options) -> Result<Table> {
         }
     }
     Ok(table)
+}
+
+/// Whether a build knows the setting of this environment variable, without its prefix.
+fn has_setting(binary: &Path, setting: &str) -> Result<bool> {
+    let help = Command::new(binary).args(["server", "--help"]).output()?.stdout;
+    let flag = format!("--{}", setting.to_lowercase().replace('_', "-"));
+    Ok(String::from_utf8_lossy(&help).contains(&flag))
 }

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result};
@@ -12,7 +13,15 @@ use super::load::{Case, KEYS, VALUE_BYTES};
 use super::table::{Ratio, Table, thousands};
 
 /// The whole page.
-pub(super) fn render(conditions: &str, compared: &Compared, scale: &str) -> Result<String> {
+pub(super) fn render(
+    conditions: &str,
+    options: &Options,
+    compared: &Compared,
+    scale: &str,
+) -> Result<String> {
+    let baseline = options.baseline.as_deref().and_then(Path::file_name);
+    let baseline = baseline.map(|name| format!(" *baseline* is the binary `{}`.", name.display()));
+    let baseline = baseline.unwrap_or_default();
     let cpu = |title, to| Ratio { title, of: 0, to, figure: |it| it.cpu };
     let rate = |title, to| Ratio { title, of: 0, to, figure: |it| it.per_second };
     let resp = compared.resp.render(&[cpu("CPU, times Redis", 2), rate("rate, times Redis", 2)])?;
@@ -32,7 +41,7 @@ Servers and load share the cores, so compare within a row. A cell is requests pe
 microseconds of all server processes per request, which is the steadier figure. Systems take turns, and ratios are
 taken within a round. Every system syncs a write before it acknowledges it. Unless a row says otherwise, there are 50
 clients and {KEYS} keys with {VALUE_BYTES}-byte values, and kvorum is three nodes with an unsharded strong keyspace,
-reached through its leader.
+reached through its leader. On a node that holds any value above 256 bytes, a read costs one more index lookup than here.
 
 ## Redis protocol
 
@@ -49,7 +58,7 @@ Load from h2load on one key, with linearizable reads. etcd has three members and
 {grpc}
 ## Sharded and eventual keyspaces
 
-16 strong partitions, or quorum reads and writes, through one node. *baseline* is the build given by `--baseline`.
+16 strong partitions, or quorum reads and writes, through one node.{baseline}
 
 {modes}
 ## The ceiling of one node
