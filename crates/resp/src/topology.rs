@@ -22,6 +22,8 @@ pub(crate) struct Topology {
     members: BTreeMap<NodeId, Member>,
     /// For each partition, its master if that has confirmed its role.
     redirects: Vec<Option<NodeId>>,
+    /// This is a data node without a replica of the keyspace.
+    is_drained: bool,
 }
 
 /// A node that speaks the cluster protocol.
@@ -43,8 +45,14 @@ impl Topology {
             status.nodes.iter().chain(gateway).filter_map(|node| Member::new(node, &cluster));
         let members = members.map(|member| (member.id, member)).collect();
         let layout = Arc::clone(&cluster.metadata.layout);
-        let mut topology =
-            Topology { cluster, keyspace, me: status.id, members, redirects: Vec::new() };
+        let mut topology = Topology {
+            cluster,
+            keyspace,
+            me: status.id,
+            members,
+            redirects: Vec::new(),
+            is_drained: false,
+        };
         // Maps each replica to the master of its first partition.
         let mut followed = BTreeMap::new();
         for partition in layout.partitions(keyspace) {
@@ -59,6 +67,8 @@ impl Topology {
                 followed.entry(*replica).or_insert(master);
             }
         }
+        topology.is_drained = !followed.contains_key(&status.id)
+            && status.nodes.iter().any(|node| node.id == status.id);
         let first = topology.masters().next().map(|master| master.id);
         for member in topology.members.values_mut().filter(|member| !member.is_master()) {
             member.replica_of = followed.get(&member.id).copied().or(first);
@@ -103,6 +113,10 @@ impl Topology {
 
     /// The slots whose keys this node lists and counts: its own, or those of its master.
     pub(crate) fn own_slots(&self) -> SlotSet {
+        // Clients may take a drained node for a master for good, and would see keys twice.
+        if self.is_drained && self.members.get(&self.me).is_some_and(|me| !me.is_master()) {
+            return SlotSet::default();
+        }
         let master = self.members.get(&self.me).and_then(|me| me.replica_of).unwrap_or(self.me);
         self.members.get(&master).map_or_else(SlotSet::all, |master| master.slots.clone())
     }

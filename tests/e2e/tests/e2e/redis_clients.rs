@@ -84,6 +84,8 @@ fn clients_follow_the_layout(plan: Plan, split_into: &str) {
     check(&cluster, clients, "a join");
     cluster.cli(2, &["cluster", "drain", "1", "--yes"]);
     check(&cluster, clients, "a drain");
+    let drained = redis_cli(&["-p", &cluster_port(cluster.node(1)), "DBSIZE"]);
+    assert!(drained.as_ref().is_none_or(|size| size == "0"), "{drained:?}");
     let victim = cluster.node(2).leader_of("cli").unwrap_or(2);
     cluster.node_mut(victim).kill();
     check(&cluster, clients, "a crash");
