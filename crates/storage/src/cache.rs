@@ -6,6 +6,7 @@
 //! overwritten is appended again, which approximates LRU.
 
 use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::log::Address;
 
@@ -138,8 +139,7 @@ impl ValueCache {
 
     #[inline]
     fn set_of(&self, address: u64) -> usize {
-        let hash = (address ^ address >> 29).wrapping_mul(0x9E37_79B9_7F4A_7C15);
-        (hash >> 32) as usize & self.sets.len().wrapping_sub(1)
+        xxh3_64(&address.to_le_bytes()) as usize & self.sets.len().wrapping_sub(1)
     }
 
     #[inline]

@@ -38,7 +38,7 @@ fn options() -> Options {
 fn segments_of_hot_keys_are_freed_without_being_read() {
     let (mut store, _) = open(&SimDisk::new(), &options(), 1);
     put(&mut store, b"cold", 1, Some(b"kept")).unwrap();
-    assert_eq!(overwrite(&mut store, 5000, 20 << 20), 0);
+    assert_eq!(overwrite(&mut store, 50, 20 << 20), 0);
     assert!(store.segments.len() <= 6, "{} segments", store.segments.len());
     assert!(store.index.get(KEYSPACE, Slot::of(b"cold"), b"cold").unwrap().copied());
     assert_eq!(get(&mut store, b"cold").unwrap().1, b"kept"[..]);
@@ -53,18 +53,21 @@ fn a_record_that_once_failed_to_read_is_copied_from_its_frame() {
     disk.fail_reads(Some(ErrorKind::Other));
     assert!(store.value(KEYSPACE, Slot::of(b"cold"), b"cold").is_err());
     disk.fail_reads(None);
-    assert_ne!(overwrite(&mut store, 5000, 12 << 20), 0);
+    assert_ne!(overwrite(&mut store, 50, 12 << 20), 0);
     assert!(!store.segments.contains_key(&1));
     assert_eq!(get(&mut store, b"cold").unwrap().1, b"kept"[..]);
 }
 
 #[test]
-fn old_segments_with_many_live_records_are_read() {
+fn a_segment_with_many_live_records_is_read_once_it_is_old() {
     let (mut store, _) = open(&SimDisk::new(), &options(), 1);
     for key in 0..2000_u32 {
         put(&mut store, &key.to_be_bytes(), 1, Some(b"kept")).unwrap();
     }
-    assert_ne!(overwrite(&mut store, 5000, 12 << 20), 0);
+    assert_eq!(overwrite(&mut store, 50, 2 << 20), 0);
+    store.maintenance.checkpoints.want();
+    assert_eq!(overwrite(&mut store, 50, 1 << 20), 0);
+    assert_ne!(overwrite(&mut store, 50, 9 << 20), 0);
     assert!(!store.segments.contains_key(&1));
     assert!((0..2000_u32).all(|key| get(&mut store, &key.to_be_bytes()).unwrap().1 == b"kept"[..]));
 }

@@ -130,7 +130,7 @@ fn room_for_deletes_is_left_even_if_background_work_takes_for_ever() {
 
 #[test]
 fn a_full_index_refuses_new_keys_only() {
-    let options = Options { index_limit_bytes: 1000, ..small() };
+    let options = Options { index_limit_bytes: 708, ..small() };
     let (mut store, _) = open(&SimDisk::new(), &options, 1);
     let keys: Vec<_> = (0..100u64)
         .filter(|n| put(&mut store, &n.to_le_bytes(), n + 1, Some(b"v")).is_ok())
