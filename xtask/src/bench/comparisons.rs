@@ -94,6 +94,15 @@ impl Target<'_> {
         })
     }
 
+    /// Precedes reads with a round of them that is not measured, which fills the caches.
+    pub(super) fn warm_up(self, case: &Case, keys: u32, options: &Options) -> Result<()> {
+        let [.., pipelined_reads] = &CASES;
+        if case.command == "get" && case.pipeline == 1 {
+            self.benchmark(pipelined_reads, keys, options)?;
+        }
+        Ok(())
+    }
+
     pub(super) fn fill(self, keys: u32) -> Result<()> {
         Client::connect(self.port()?)?.fill(0..keys)
     }
@@ -132,6 +141,7 @@ fn resp(nodes: &Nodes, leader: usize, scratch: &Path, options: &Options) -> Resu
     targets.iter().try_for_each(|target| target.fill(KEYS))?;
     let mut table = Table::new(&["kvorum", "through a follower", "Redis", "Valkey"]);
     for case in CASES.iter().chain(&ONE_CLIENT) {
+        targets.iter().try_for_each(|target| target.warm_up(case, KEYS, options))?;
         let [a, b, c, d] = targets.map(|target| move || target.benchmark(case, KEYS, options));
         table.measure(&work(case), options.rounds, &[&a, &b, &c, &d])?;
     }
@@ -217,6 +227,9 @@ fn modes(root: &Path, scratch: &Path, options: &Options) -> Result<Table> {
             options.baseline.as_deref().map(|it| start(format!("{name}-baseline"), Some(it)));
         let baseline = baseline.transpose()?;
         for case in &CASES {
+            for nodes in std::iter::once(&ours).chain(&baseline) {
+                Target::Node(nodes, 0).warm_up(case, KEYS, options)?;
+            }
             let case = &Case { requests: case.requests / 2, ..*case };
             let run = |nodes| move || Target::Node(nodes, 0).benchmark(case, KEYS, options);
             let work = format!("{name} {}", work(case));

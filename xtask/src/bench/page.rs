@@ -39,7 +39,7 @@ One run of `just bench` on the `dist` build, with Valkey {valkey}. [Subsystems](
 
 Servers and load share the cores, so compare within a row. A cell is requests per second and, in parentheses, the CPU
 microseconds of all server processes per request, which is the steadier figure. Systems take turns, and ratios are
-taken within a round. Every system syncs a write before it acknowledges it. Unless a row says otherwise, there are 50
+taken within a round. Reads follow a warm-up round. Every system syncs a write before it acknowledges it. Unless a row says otherwise, there are 50
 clients and {KEYS} keys with {VALUE_BYTES}-byte values, and kvorum is three nodes with an unsharded strong keyspace,
 reached through its leader. On a node that holds any value above 256 bytes, a read costs one more index lookup than here.
 

@@ -48,6 +48,9 @@ pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<
     let mut table = Table::new(&["fewer keys", "more keys"]);
     let leaders = [few.nodes.leader()?, many.nodes.leader()?];
     for case in &CASES {
+        for (it, leader) in [&few, &many].into_iter().zip(leaders) {
+            Target::Node(&it.nodes, leader).warm_up(case, it.keys, options)?;
+        }
         let run =
             |it: &Loaded, leader| Target::Node(&it.nodes, leader).benchmark(case, it.keys, options);
         let [of_few, of_many] = leaders;
