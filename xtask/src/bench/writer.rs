@@ -17,6 +17,8 @@ pub(super) const NAME_BYTES: u32 = 14;
 /// How many commands are sent before their answers are read.
 const AHEAD: u32 = 256;
 const FILLED_AHEAD: u32 = 2000;
+/// A saturated machine may time out or shed some writes of a long fill.
+const FILL_ATTEMPTS: u32 = 20;
 /// How long a client waits for an answer.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
@@ -62,10 +64,18 @@ impl Client {
             for key in keys.clone() {
                 commands += &self.set(key);
             }
-            self.ask(&commands, keys.len(), |line| {
-                ensure!(line == "+OK\r\n", "SET was answered {line:?}");
-                Ok(())
-            })?;
+            for attempt in 1.. {
+                let mut is_whole = true;
+                self.ask(&commands, keys.len(), |line| {
+                    is_whole &= line == "+OK\r\n";
+                    ensure!(is_whole || attempt < FILL_ATTEMPTS, "SET was answered {line:?}");
+                    Ok(())
+                })?;
+                if is_whole {
+                    break;
+                }
+                std::thread::sleep(Duration::from_millis(500));
+            }
         }
         Ok(())
     }
