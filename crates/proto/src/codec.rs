@@ -9,7 +9,7 @@ use std::marker::PhantomData;
 use bytes::{Buf, Bytes};
 use prost::{DecodeError, Message};
 use tonic::Status;
-use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder};
+use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic_prost::ProstEncoder;
 
 use crate::kvorum::v1::{BatchRequest, TxnRequest};
@@ -30,15 +30,30 @@ impl<T, U> Default for BoundedCodec<T, U> {
 impl<T: Message + 'static, U: Message + Default + 'static> Codec for BoundedCodec<T, U> {
     type Encode = T;
     type Decode = U;
-    type Encoder = ProstEncoder<T>;
+    type Encoder = Self;
     type Decoder = Self;
 
-    fn encoder(&mut self) -> Self::Encoder {
-        ProstEncoder::new(buffer_settings())
+    fn encoder(&mut self) -> Self {
+        Self::default()
     }
 
     fn decoder(&mut self) -> Self {
         Self::default()
+    }
+}
+
+impl<T: Message, U> Encoder for BoundedCodec<T, U> {
+    type Item = T;
+    type Error = Status;
+
+    fn buffer_settings(&self) -> BufferSettings {
+        buffer_settings()
+    }
+
+    fn encode(&mut self, message: T, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        // A buffer that grows by doubling allocates up to four times the size of the message.
+        buffer.reserve(message.encoded_len());
+        ProstEncoder::default().encode(message, buffer)
     }
 }
 
@@ -95,4 +110,32 @@ struct TxnOutline {
     success: Vec<()>,
     #[prost(message, repeated, tag = "4")]
     failure: Vec<()>,
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::{Context, Poll, Waker};
+
+    use tonic::codec::EncodeBody;
+    use tonic::codegen::{Body, tokio_stream};
+
+    use super::*;
+
+    #[test]
+    fn a_large_message_is_encoded_into_a_buffer_of_its_size() {
+        #[derive(Message)]
+        struct Values {
+            #[prost(bytes = "vec", repeated, tag = "1")]
+            values: Vec<Vec<u8>>,
+        }
+        let messages = tokio_stream::once(Ok(Values { values: vec![vec![1; 1 << 16]; 33] }));
+        let encoder = BoundedCodec::<Values, ()>::default();
+        let mut body = Box::pin(EncodeBody::new_client(encoder, messages, None, None));
+        let polled = body.as_mut().poll_frame(&mut Context::from_waker(Waker::noop()));
+        let Poll::Ready(Some(frame)) = polled else { panic!("the message is ready") };
+        drop(body);
+        // With the body gone, the frame owns the whole buffer.
+        let buffer = Vec::from(frame.unwrap().into_data().unwrap());
+        assert_eq!(buffer.capacity(), buffer.len());
+    }
 }
