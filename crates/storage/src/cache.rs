@@ -19,6 +19,10 @@ const INDEX_SHARE: usize = 8;
 /// A value takes at most this part of the ring.
 const VALUE_SHARE: usize = 32;
 
+/// Longer values are left to the page cache: each would evict hundreds of short ones, and a hit
+/// would still copy it.
+const MAX_VALUE_BYTES: usize = 64 << 10;
+
 /// A hit renews a value in this oldest part of the ring.
 const RENEWED_SHARE: usize = 8;
 
@@ -76,7 +80,7 @@ impl ValueCache {
 
     /// Adds a value, unless it is empty or too long.
     pub(crate) fn insert(&mut self, address: Address, value: &[u8]) {
-        if value.is_empty() || value.len() > self.capacity / VALUE_SHARE {
+        if value.is_empty() || value.len() > MAX_VALUE_BYTES.min(self.capacity / VALUE_SHARE) {
             return;
         }
         if self.offset(self.head) + value.len() > self.capacity {
@@ -195,6 +199,15 @@ mod tests {
         assert_eq!(pass(), 0);
         assert!(pass() > 97_000);
         assert!(cache.bytes() < 20 << 20, "it takes memory only as it fills");
+    }
+
+    #[test]
+    fn large_values_take_no_memory() {
+        let mut cache = ValueCache::new(64 << 20);
+        cache.insert(address(0), &vec![1; (64 << 10) + 1]);
+        assert_eq!(cache.bytes(), 0);
+        cache.insert(address(1), &vec![1; 64 << 10]);
+        assert!(cache.get(address(1), 64 << 10).is_some());
     }
 
     #[test]
