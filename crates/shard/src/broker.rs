@@ -6,6 +6,7 @@
 //!
 //! **Invariant:** the messages of one process reach a subscriber in order and at most once.
 
+mod epochs;
 mod interest;
 mod mesh;
 mod scripts;

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use kvorum_core::{NodeId, Publication};
 
+use super::epochs::Epochs;
 use super::topics::Counts;
 use crate::wire::{BrokerMessage, Position, StreamItem};
 
@@ -35,6 +36,7 @@ pub(super) struct Mesh {
     outbound: BTreeMap<NodeId, Outbound>,
     /// The last one counts. There are several only while a restarted peer's old stream lingers.
     inbound: BTreeMap<NodeId, Vec<Inbound>>,
+    inbound_epochs: Epochs,
     /// Links or neighbours have changed.
     routes_are_stale: bool,
     /// How many streams were opened.
@@ -80,7 +82,6 @@ struct Outbound {
 struct Inbound {
     link: NodeId,
     process: u64,
-    epoch: u64,
     counts: Counts,
     /// The counts that the stream begins with have all arrived.
     complete: bool,
@@ -157,11 +158,11 @@ impl Mesh {
     fn take_item(&mut self, path: Path, item: StreamItem) -> Option<StreamItem> {
         match item {
             StreamItem::Open { process, epoch } => {
-                let streams = self.inbound.entry(path.peer).or_default();
-                if !streams.iter().any(|one| one.process == process && one.epoch > epoch) {
+                if self.inbound_epochs.advance(path.peer, process, epoch) {
+                    let streams = self.inbound.entry(path.peer).or_default();
                     streams.retain(|one| one.process != process && one.link != path.link);
                     let (link, counts) = (path.link, Counts::default());
-                    streams.push(Inbound { link, process, epoch, counts, complete: false });
+                    streams.push(Inbound { link, process, counts, complete: false });
                 }
             }
             StreamItem::Count { topic, count } => self.inbound(path)?.counts.set(&topic, count),

@@ -177,6 +177,44 @@ fn a_silent_peer_delays_one_confirmation() {
 }
 
 #[test]
+fn a_replaced_stream_stays_closed_after_its_successor_is_lost() {
+    let mut world = cluster();
+    let subscriber = world.subscribe(1, TopicKind::Channel, "a");
+    let drain =
+        |world: &mut World, from, to| while world.deliver((id(from), id(to), Class::Bulk)) {};
+    // Node 3 publishes through node 2, where the whole stream is delayed.
+    world.disconnect(id(1), id(3));
+    drain(&mut world, 1, 2);
+    drain(&mut world, 2, 3);
+    assert_eq!(world.publish(3, "a", "first"), 1);
+    // A direct stream overtakes it, and is lost.
+    world.connect(id(1), id(3));
+    assert_eq!(world.publish(3, "a", "second"), 1);
+    drain(&mut world, 3, 1);
+    world.disconnect(id(1), id(3));
+    world.settle();
+    assert_eq!(world.publish(3, "a", "third"), 1);
+    world.settle();
+    assert_eq!(messages(&subscriber), ["second", "third"]);
+}
+
+#[test]
+fn a_restarted_process_is_heard_although_its_epochs_start_over() {
+    let mut world = cluster();
+    for _ in 0..10 {
+        world.disconnect(id(1), id(2));
+        world.connect(id(1), id(2));
+        world.settle();
+    }
+    let subscriber = world.subscribe(1, TopicKind::Channel, "a");
+    world.restart_blank(id(2));
+    world.settle();
+    assert_eq!(world.publish(2, "a", "m"), 1);
+    world.settle();
+    assert_eq!(messages(&subscriber), ["m"]);
+}
+
+#[test]
 fn a_burst_makes_publishers_wait_and_arrives_whole_and_in_order() {
     let mut world = cluster();
     let subscriber = world.subscribe(5, TopicKind::Channel, "a");
@@ -293,7 +331,9 @@ proptest! {
         for received in subscribers.iter().map(messages) {
             for from in ALL {
                 let own = received.iter().filter(|one| one[0] == from as u8).map(|one| one[1]);
-                assert!(own.clone().is_sorted_by(|a, b| a < b) && own.max() == Some(u8::MAX));
+                let own: Vec<u8> = own.collect();
+                assert!(own.is_sorted_by(|a, b| a < b), "from {from}: {own:?}");
+                assert_eq!(own.last(), Some(&u8::MAX), "from {from}");
             }
         }
     }

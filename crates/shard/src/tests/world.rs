@@ -159,7 +159,8 @@ impl World {
         store.forget();
         let clock = HybridClock::new(Writer::new(node, 2), Hlc::default());
         let clock_sync_interval = shard.options.clock_sync_interval;
-        let options = Options { clock_sync_interval, ..Options::new(node) };
+        let seed = shard.options.seed + 1;
+        let options = Options { clock_sync_interval, seed, ..Options::new(node) };
         *shard = Shard::new(options, Arc::clone(shard.layout()), clock);
         for other in others {
             self.connect(node, other);
