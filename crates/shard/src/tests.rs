@@ -6,6 +6,7 @@ mod control;
 mod corpora;
 mod gateways;
 mod leaders;
+mod mesh;
 mod overload;
 mod relay;
 mod restore;

@@ -148,6 +148,9 @@ impl Mesh {
             }
             BrokerMessage::Restart => {
                 self.on_link(link, true);
+                // What was in flight still arrives, and what was queued behind it does not. This
+                // closes the relayed streams at that gap.
+                self.links.push_front(link, BrokerMessage::Neighbors(BTreeSet::new()));
                 return None;
             }
         };
@@ -326,10 +329,7 @@ impl Mesh {
     /// Makes both ends of a link act as if it had been reconnected.
     fn restart(&mut self, node: NodeId) {
         self.on_link(node, true);
-        if let Some(link) = self.links.by_node.get_mut(&node) {
-            link.bytes += weight(&BrokerMessage::Restart);
-            link.queue.push_front(BrokerMessage::Restart);
-        }
+        self.links.push_front(node, BrokerMessage::Restart);
     }
 
     fn close_streams(&mut self, is_lost: impl Fn(Path) -> bool) {
@@ -377,6 +377,13 @@ impl Links {
         link.queue.push_back(message);
         self.has_news = true;
         true
+    }
+
+    fn push_front(&mut self, to: NodeId, message: BrokerMessage) {
+        if let Some(link) = self.by_node.get_mut(&to) {
+            link.bytes += weight(&message);
+            link.queue.push_front(message);
+        }
     }
 }
 
