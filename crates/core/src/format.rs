@@ -3,11 +3,12 @@
 //! Data that passes its checksum but has an unknown version was written by another release. That is
 //! not corruption: the node refuses to start and changes nothing.
 //!
-//! **Invariant:** a new version of any stored format also raises [`SEGMENT`]. A segment header is
-//! written first, so older releases refuse the directory before they read a record.
+//! **Invariant:** a new version of any stored format also raises [`SEGMENT`], so that older releases
+//! refuse the directory before they read a record.
 //!
-//! **Invariant:** a new format or peer message gets a new level in [`FEATURE_LEVELS`], and is neither
-//! written nor sent until the cluster has that level. So two releases can run side by side.
+//! **Invariant:** a new format, local or replicated, and a new peer message get a new level in
+//! [`FEATURE_LEVELS`], and are neither written nor sent until the cluster has that level. So two
+//! releases can run side by side, and a node can go back to the older one until the level rises.
 
 /// A stored format and the versions of it that this release reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,8 +21,9 @@ pub struct Format {
     pub current: u8,
 }
 
-/// Log segments. This is also the version of the data directory as a whole.
-pub const SEGMENT: Format = Format { name: "log segment", oldest: 1, current: 8 };
+/// Log segments. This is also the version of the data directory as a whole. The version that a node
+/// writes is [`segment_version`].
+pub const SEGMENT: Format = Format { name: "log segment", oldest: 1, current: 9 };
 /// Checkpoints of the index: odd versions are plain, even ones encrypted.
 pub const CHECKPOINT: Format = Format { name: "checkpoint", oldest: 1, current: 4 };
 /// The index table of an on-disk engine.
@@ -65,7 +67,7 @@ pub const QUARANTINE: Format = Format { name: "quarantine record", oldest: 1, cu
 pub const PEER_PROTOCOL: u16 = 5;
 
 /// The lowest and highest feature level that this release supports.
-pub const FEATURE_LEVELS: (u16, u16) = (1, 4);
+pub const FEATURE_LEVELS: (u16, u16) = (1, 5);
 
 /// The feature level of regions: metadata version 2 and the local consistency levels.
 pub const REGIONS_LEVEL: u16 = 2;
@@ -75,6 +77,21 @@ pub const COLLECTIONS_LEVEL: u16 = 3;
 
 /// The feature level of the change feed, and so of watch and backup.
 pub const FEED_LEVEL: u16 = 4;
+
+/// The feature level of sealed partitions and of segment version 9.
+pub const SEALING_LEVEL: u16 = 5;
+
+/// The segment version that is written at every feature level below [`SEALING_LEVEL`].
+pub const BASE_SEGMENT_VERSION: u8 = 8;
+
+/// The segment version that a member writes once its cluster has a feature level.
+#[must_use]
+pub const fn segment_version(feature_level: u16) -> u8 {
+    match feature_level {
+        ..SEALING_LEVEL => BASE_SEGMENT_VERSION,
+        SEALING_LEVEL.. => 9,
+    }
+}
 
 impl Format {
     /// Checks that this release reads a version.
@@ -145,6 +162,7 @@ mod tests {
         (6, 5, &[5, 2, 1, 2, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (7, 5, &[5, 3, 2, 2, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (8, 5, &[5, 3, 2, 3, 1, 1, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
+        (9, 5, &[5, 3, 2, 3, 1, 1, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
     ];
 
     #[test]
@@ -164,6 +182,13 @@ mod tests {
             usize::from(FEATURE_LEVELS.1) >= rolling,
             "gate the formats by a new feature level"
         );
+    }
+
+    #[test]
+    fn the_newest_segment_version_waits_for_the_highest_feature_level() {
+        assert_eq!(segment_version(FEATURE_LEVELS.1), SEGMENT.current);
+        assert!(segment_version(FEATURE_LEVELS.1 - 1) < SEGMENT.current);
+        assert_eq!(segment_version(FEED_LEVEL), 8, "a4e0787 reads no later version");
     }
 
     #[test]

@@ -305,6 +305,7 @@ impl Controller {
             return;
         }
         self.followed = metadata.version();
+        host.store_mut().follow_feature_level(metadata.feature_level);
         self.followers = replicas::replication(&metadata.layout).saturating_sub(1) as u64;
         self.links.open(metadata.layout.nodes());
         self.members.follow(&metadata);

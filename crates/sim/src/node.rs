@@ -163,6 +163,7 @@ impl Node {
     /// The shard has adopted a version.
     pub fn adopt(&mut self, metadata: &Arc<Metadata>) {
         self.bootstrap.adopt(metadata);
+        self.store.follow_feature_level(metadata.feature_level);
     }
 
     /// Whether the node dials another one.

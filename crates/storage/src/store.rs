@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use kvorum_core::{Hlc, Lsn, Mono};
+use kvorum_core::{Hlc, Lsn, Mono, format};
 
 use crate::cache::ValueCache;
 use crate::corruption::Corruption;
@@ -68,6 +68,8 @@ pub struct Store {
     seed: Seed,
     keys: Keys,
     store_id: u128,
+    /// The format version of new segments. It never falls.
+    segment_version: u8,
     log_id: u128,
     start: u32,
     marker: Option<Corruption>,
@@ -139,6 +141,12 @@ impl Store {
     #[must_use]
     pub const fn corruption(&self) -> Option<Corruption> {
         self.marker
+    }
+
+    /// Allows the formats of the cluster's feature level. If it has a later segment version, the next
+    /// frame begins a segment, and older releases refuse the directory from then on.
+    pub fn follow_feature_level(&mut self, level: u16) {
+        self.segment_version = self.segment_version.max(format::segment_version(level));
     }
 
     /// Current statistics. Queries the disk for its free space.

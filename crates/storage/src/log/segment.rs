@@ -3,7 +3,7 @@
 use bytes::BufMut;
 use kvorum_core::Lsn;
 use kvorum_core::codec::{Reader, set_u32};
-use kvorum_core::format::{Format, SEGMENT, UnknownFormat};
+use kvorum_core::format::{BASE_SEGMENT_VERSION, Format, SEGMENT, UnknownFormat};
 
 use std::io;
 
@@ -51,6 +51,8 @@ pub(crate) fn spare_number(file: &str) -> Option<u64> {
 /// The header stored in the first and last block of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
+    /// The format version. Older ones are decoded as [`BASE_SEGMENT_VERSION`], which can express them.
+    pub(crate) version: u8,
     pub(crate) number: u32,
     /// Random, new in every incarnation of the file.
     pub(crate) epoch: u128,
@@ -104,7 +106,7 @@ impl SegmentHeader {
     }
 
     fn encode(&self) -> Vec<u8> {
-        let format = u32::from(SEGMENT.current);
+        let format = u32::from(self.version);
         let mut block = Vec::with_capacity(BLOCK);
         block.put_u64_le(MAGIC);
         block.put_u32_le(format);
@@ -156,7 +158,9 @@ impl SegmentHeader {
             };
             // There is room for both headers, and there will be another start.
             let possible = (bytes as usize).is_multiple_of(BLOCK) && bytes as usize >= 2 * BLOCK;
-            let header = SegmentHeader { number, epoch, store_id, start, bytes, engine, key };
+            let version = u8::try_from(format).ok()?.max(BASE_SEGMENT_VERSION);
+            let header =
+                SegmentHeader { version, number, epoch, store_id, start, bytes, engine, key };
             (possible && start != u32::MAX).then_some(Ok(header))
         };
         read().unwrap_or(Err(HeaderError::Invalid))
@@ -297,7 +301,16 @@ mod tests {
         let bytes = 64 << 10;
         for key in [KeyId::NONE, KeyId(9)] {
             let (epoch, store_id, engine) = (5, 7, EngineKind::Redb);
-            let header = SegmentHeader { number: 3, epoch, store_id, start: 2, bytes, engine, key };
+            let header = SegmentHeader {
+                version: SEGMENT.current,
+                number: 3,
+                epoch,
+                store_id,
+                start: 2,
+                bytes,
+                engine,
+                key,
+            };
             let file = disk.create("a", u64::from(bytes)).unwrap();
             header.write(&*file).unwrap();
             assert_eq!(SegmentHeader::read(&*file).unwrap(), Ok(header));
@@ -313,9 +326,17 @@ mod tests {
     fn the_first_release_sees_an_intact_header_of_a_later_version() {
         for key in [KeyId::NONE, KeyId(9)] {
             let (epoch, store_id, engine) = (5, 7, EngineKind::Log);
-            let block =
-                SegmentHeader { number: 3, epoch, store_id, start: 2, bytes: 8192, engine, key }
-                    .encode();
+            let block = SegmentHeader {
+                version: SEGMENT.current,
+                number: 3,
+                epoch,
+                store_id,
+                start: 2,
+                bytes: 8192,
+                engine,
+                key,
+            }
+            .encode();
             let sum = crc32c::crc32c_append(crc32c::crc32c(&block[16..64]), &block[8..12]);
             assert_eq!((&block[..8], &block[12..16]), (&b"kvorumlg"[..], &sum.to_le_bytes()[..]));
             assert!(block[8] > 2);
@@ -340,8 +361,16 @@ mod tests {
     fn behind_every_number_there_is_another_one() {
         assert_eq!((number(&name(u32::MAX)), spare_number(&spare_name(u64::MAX))), (None, None));
         let (epoch, store_id, engine, key) = (5, 7, EngineKind::Log, KeyId::NONE);
-        let whole =
-            SegmentHeader { number: 3, epoch, store_id, start: 2, bytes: 8192, engine, key };
+        let whole = SegmentHeader {
+            version: SEGMENT.current,
+            number: 3,
+            epoch,
+            store_id,
+            start: 2,
+            bytes: 8192,
+            engine,
+            key,
+        };
         assert_eq!(SegmentHeader::decode(&whole.encode()), Ok(whole));
         for header in [
             SegmentHeader { start: u32::MAX, ..whole },

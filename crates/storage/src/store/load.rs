@@ -4,7 +4,7 @@
 use std::io;
 use std::sync::Arc;
 
-use kvorum_core::format::INDEX_TABLE;
+use kvorum_core::format::{BASE_SEGMENT_VERSION, INDEX_TABLE};
 use kvorum_core::{KeyspaceId, Slot};
 
 use super::Seed;
@@ -89,7 +89,9 @@ impl Loaded {
         let last_start = starts.max().unwrap_or(0).max(base.start);
         let start = if lacks!(options, RepeatStart) { 1 } else { last_start + 1 };
         let number = inventory.highest() + 1;
+        let versions = inventory.segments.values().map(|found| found.header.version);
         let header = SegmentHeader {
+            version: versions.max().unwrap_or(BASE_SEGMENT_VERSION),
             number,
             epoch: seed.epoch(number, options),
             store_id: known.unwrap_or_else(|| seed.derive(STORE_ID)),

@@ -66,6 +66,7 @@ impl Store {
             seed,
             keys: start.keys,
             store_id: header.store_id,
+            segment_version: header.version,
             log_id,
             start: header.start,
             marker,

@@ -194,7 +194,8 @@ impl Store {
         let least = (self.space.segment_bytes() / LEAST_FRACTION) as usize;
         let block = current.map_or(BLOCK, |current| current.incarnation.block());
         let fits = left >= (frame::HEADER + need).next_multiple_of(block).max(least)
-            && !current.is_some_and(|current| self.is_retired(current));
+            && !current
+                .is_some_and(|current| self.is_retired(current) || self.is_outdated(current));
         let (at, seed, room) = match current {
             Some(current) if fits => {
                 let at = Address { segment: self.tail.segment, offset: self.tail.offset };
@@ -215,6 +216,11 @@ impl Store {
         OpenFrame { buffer, at, seed, opens, first, count, awaited, copied, room }
     }
 
+    /// Whether a segment of a later format version should follow. On a full disk that waits.
+    const fn is_outdated(&self, segment: &Segment) -> bool {
+        segment.header.version < self.segment_version && !self.space.full
+    }
+
     /// A frame without records in the current segment; nothing if no block is left there.
     pub(super) fn empty_frame(&mut self) -> Option<OpenFrame> {
         let current = self.segments.get(&self.tail.segment)?;
@@ -233,6 +239,7 @@ impl Store {
     fn next_segment_header(&self) -> SegmentHeader {
         let number = self.segments.last_key_value().map_or(1, |(number, _)| number + 1);
         SegmentHeader {
+            version: self.segment_version,
             number,
             epoch: self.seed.epoch(number, &self.options),
             store_id: self.store_id,

@@ -1,4 +1,5 @@
-//! A format version from the future is refused, and no byte changes.
+//! A format version from the future is refused, and no byte changes. A new one waits for its
+//! feature level.
 
 use std::sync::Arc;
 
@@ -6,6 +7,7 @@ use kvorum_core::format::{self, Format, UnknownFormat};
 use kvorum_core::{KeyspaceId, Mono, Record, Store as _};
 
 use super::rig::{all, both, open, put, record, seed, sync};
+use crate::log::segment;
 use crate::{Disk, OpenError, Options, SimDisk, Store};
 
 fn files(disk: &SimDisk) -> Vec<(String, Vec<u8>)> {
@@ -68,5 +70,29 @@ fn a_checkpoint_of_an_unknown_version_is_refused_and_not_deleted() {
         bytes[12..16].copy_from_slice(&sum.to_le_bytes());
         disk.open(&name).unwrap().write_at(&bytes, 0).unwrap();
         assert_refused(&disk, options, format::CHECKPOINT);
+    }
+}
+
+/// The highest version in a segment header, which decides whether an older release opens the store.
+fn newest_segment_version(disk: &SimDisk) -> u8 {
+    let segments = files(disk).into_iter().filter(|(name, _)| segment::number(name).is_some());
+    segments.map(|(_, bytes)| bytes[8]).max().unwrap()
+}
+
+#[test]
+fn a_new_segment_version_waits_for_its_feature_level_and_then_stays() {
+    for options in all() {
+        let disk = SimDisk::new();
+        for (start, level, version) in
+            [(1, 1, 8), (2, format::FEED_LEVEL, 8), (3, format::SEALING_LEVEL, 9), (4, 1, 9)]
+        {
+            let (mut store, recovery) = open(&disk, &options, start);
+            assert_eq!(recovery.corruption, None);
+            store.follow_feature_level(level);
+            put(&mut store, &level.to_le_bytes(), 1, Some(b"v")).unwrap();
+            sync(&mut store);
+            assert_eq!(newest_segment_version(&disk), version, "level {level}");
+            assert_eq!(store.segments[&store.tail.segment].header.version, version);
+        }
     }
 }
