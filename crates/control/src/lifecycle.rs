@@ -8,7 +8,7 @@ use kvorum_core::{Mono, NodeId};
 
 use crate::draft::Draft;
 use crate::health::{Health, RESERVE_PERCENT};
-use crate::metadata::{Metadata, NodeState};
+use crate::metadata::{Metadata, NodeInfo, NodeState};
 use crate::policy::Policy;
 use crate::view::ClusterView;
 use crate::{regions, split};
@@ -118,6 +118,7 @@ pub(crate) fn raise_replication(draft: &mut Draft, policy: &Policy) {
 
 /// Records the settings that nodes report, and activates those that have joined or returned.
 pub(crate) fn adopt_reports(draft: &mut Draft, view: &ClusterView) {
+    set_initial_level(draft, view);
     if view.reports.values().any(|report| !report.info.region.is_empty()) {
         // Otherwise the regions wait for the end of a rolling upgrade.
         let _ = raise_level(draft, view, REGIONS_LEVEL);
@@ -136,6 +137,23 @@ pub(crate) fn adopt_reports(draft: &mut Draft, view: &ClusterView) {
     }
     if grown {
         split::request_for_growth(draft, view);
+    }
+}
+
+/// Gives a new cluster the highest feature level that all its nodes support: it has no earlier release
+/// to go back to. That happens once, in the version that records the last founder's first report.
+fn set_initial_level(draft: &mut Draft, view: &ClusterView) {
+    let is_recorded = |info: &NodeInfo| info.log_id != 0;
+    if draft.metadata.members().all(|(_, record)| is_recorded(&record.info)) {
+        return;
+    }
+    let supported = draft.metadata.members().map(|(node, record)| {
+        let info = view.reports.get(&node).map_or(&record.info, |report| &report.info);
+        is_recorded(info).then_some(info.feature_levels.1)
+    });
+    // `None` sorts first, so a founder that has not reported leaves the level as it is.
+    if let Some(common) = supported.min().flatten() {
+        draft.metadata.feature_level = draft.metadata.feature_level.max(common);
     }
 }
 

@@ -354,7 +354,8 @@ def upgrade():
     assert client.get("/v1/cluster/rebalance")["feature_level"] == level
     change(featureLevel="Raise")
     highest = min(node["max_feature_level"] for node in members().values())
-    assert highest > level
+    # A new cluster starts at the highest level of its release.
+    assert (highest > level) if "KVORUM_OLD_BIN" in os.environ else (highest == level)
     until("the feature level", lambda: expect("Progressing", "Stable")["featureLevel"] == highest)
     key, value = next(iter(load.ledger.items()))
     assert Client(api, "kv", "kv-gateway").retry("GET", key) == (200, value)

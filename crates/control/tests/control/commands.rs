@@ -1,7 +1,9 @@
 //! Refusals, repeats and plans.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
-use kvorum_control::{Command, KeyspaceSpec, NodeInfo};
+use kvorum_control::{Command, KeyspaceSpec, Metadata, NodeInfo};
 use kvorum_core::{Consistency, Keyspace, KeyspaceId, Layout, Mode};
 
 use crate::cluster::{Cluster, bootstrap, id, info, spec, split};
@@ -148,6 +150,24 @@ fn the_feature_level_rises_only_by_command_and_when_every_node_supports_it() {
     cluster.down.clear();
     assert_eq!(cluster.run(&Command::Upgrade).metadata.feature_level, 2);
     cluster.refuses(&Command::Join(None, info(4)), "upgrade the node");
+}
+
+#[test]
+fn a_new_cluster_takes_the_highest_common_level_once_every_founder_has_reported() {
+    let mut cluster = Cluster::new(3, 1);
+    cluster.metadata = Arc::new(Metadata::genesis(&bootstrap(3, 1)));
+    for (node, highest) in [(1, 5), (2, 5), (3, 4)] {
+        cluster.node(node).info.feature_levels = (1, highest);
+    }
+    cluster.down.insert(3);
+    cluster.wait(3);
+    assert_eq!(cluster.metadata.feature_level, 1);
+    cluster.down.clear();
+    cluster.wait(3);
+    assert_eq!(cluster.metadata.feature_level, 4);
+    cluster.node(3).info.feature_levels = (1, 5);
+    cluster.wait(3);
+    assert_eq!(cluster.metadata.feature_level, 4, "an upgrade waits for the command");
 }
 
 #[test]
