@@ -109,7 +109,7 @@ export class Cluster {
     const log = openSync(join(this.#folder, `node-${id}.log`), "a");
     // What is meant for the tests is no setting of a server.
     const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("KVORUM_")));
-    const child = spawn(this.#binary, ["server", "--showcase", ...given], { env, stdio: ["ignore", log, log] });
+    const child = spawn(this.#binary, ["server", "--showcase", "--bootstrap-wait=0", ...given], { env, stdio: ["ignore", log, log] });
     this.#processes.set(id, child);
   }
 

@@ -135,6 +135,7 @@ class Cluster:
             "--die-with-parent",
             str(os.getpid()),
             "--showcase",
+            "--bootstrap-wait=0",
             "--node-num",
             str(node),
         ]

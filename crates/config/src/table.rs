@@ -6,7 +6,7 @@ use crate::parse::{self, ENGINES, MODES, WAL_SYNCS};
 use crate::setting::Setting;
 use crate::{Config, optional};
 
-pub(crate) static SETTINGS: [Setting; 45] = [
+pub(crate) static SETTINGS: [Setting; 46] = [
     Setting {
         name: "node_num",
         compat: &["NODE_NUM"],
@@ -228,11 +228,24 @@ pub(crate) static SETTINGS: [Setting; 45] = [
         name: "join",
         compat: &[],
         help: "The gRPC address of a member of the cluster to join, or a list of them. Keep it for \
-               restarts, which succeed without that member. Ignored if `peers` names this node.",
+               restarts, which succeed without that member. If `peers` names this node, it only \
+               looks there for its cluster during `bootstrap_wait`.",
         default: "",
         switch: false,
         apply: |config, text| config.parse_peers(text).map(|seeds| config.join = seeds),
         show: |config| parse::list(&config.join),
+    },
+    Setting {
+        name: "bootstrap_wait",
+        compat: &[],
+        help: "How long a node with an empty data directory waits to be called by an existing \
+               cluster before it bootstraps a new one. 0 starts at once.",
+        default: "2s",
+        switch: false,
+        apply: |config, text| {
+            parse::seconds_or_never(text).map(|span| config.bootstrap_wait = span)
+        },
+        show: |config| humantime::format_duration(config.bootstrap_wait).to_string(),
     },
     Setting {
         name: "evict_after",

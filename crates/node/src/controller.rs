@@ -411,6 +411,18 @@ impl Controller {
         said: &Announcement,
         greeting: &Greeting,
     ) -> Result<Greeting, Refusal> {
+        if let Greeting::Hello(hello) = greeting
+            && hello.bootstrapped.is_some()
+        {
+            self.connectors.inquire(hello, &said.advertised);
+            let mut bootstrap = self.bootstrap.borrow_mut();
+            if bootstrap.is_learning() {
+                bootstrap.called(hello, &said.advertised);
+                // The id of a blank node may be wrong, so its answer must not stop a member.
+                let reason = "the node there has no cluster yet".to_owned();
+                return Err(Refusal { kind: RefusalKind::Behind, reason });
+            }
+        }
         self.report_progress(host);
         record_watermarks(host, &mut self.bootstrap.borrow_mut());
         let met = self.bootstrap.borrow_mut().on_hello(said, greeting, now.mono);

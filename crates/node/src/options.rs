@@ -77,6 +77,10 @@ pub struct Options {
     pub zone: String,
     /// Members of the cluster to join; empty to bootstrap one with `peers`.
     pub join: Vec<PeerAddress>,
+    /// Addresses at which a blank initial node looks for its cluster during `bootstrap_wait`.
+    pub probes: Vec<PeerAddress>,
+    /// How long a blank node waits for an existing cluster before it bootstraps a new one.
+    pub bootstrap_wait: Duration,
     /// Whether clients must authenticate. If so, a node that joins must require it too.
     pub requires_auth: bool,
     /// Whether other nodes and gateways may connect. If not, they would bypass authentication.

@@ -1,32 +1,58 @@
-//! Marks the data directory of a removed node, so that it stays out while no member can refuse it.
+//! Marks the data directory of a node that must not serve again, so that it stays out while no member
+//! can refuse it.
 //!
-//! The mark is an empty file beside the store, which an operator can delete to salvage the data.
+//! A mark is a file beside the store, which an operator can delete to salvage the data.
 
-use std::fs::File;
+use std::fs::{self, File};
+use std::io::Write;
 use std::path::Path;
 
 use crate::start_error::StartError;
 
-const MARKER: &str = "REMOVED";
+/// The node was removed from its cluster. The file is empty.
+const REMOVED: &str = "REMOVED";
+/// The node was at the address of a member of another cluster. The file has the reason.
+const DISPLACED: &str = "DISPLACED";
 
-/// Sets the mark durably. A failure is only logged: the node is about to exit.
+/// Marks the directory of a removed node.
 pub(crate) fn mark(data_dir: &Path) {
-    let path = data_dir.join(MARKER);
-    let created = File::create(&path).and_then(|file| file.sync_all());
-    if let Err(error) = created.and_then(|()| File::open(data_dir)?.sync_all()) {
-        tracing::error!("cannot create {}: {error}; do not restart this node", path.display());
-    }
+    create(data_dir, REMOVED, "");
+}
+
+/// Marks the directory of a node that has served in the place of another cluster's member.
+pub(crate) fn mark_displaced(data_dir: &Path, reason: &str) {
+    create(data_dir, DISPLACED, reason);
 }
 
 /// Refuses a marked directory.
 pub(crate) fn check(data_dir: &Path) -> Result<(), StartError> {
-    let path = data_dir.join(MARKER);
-    if !path.exists() {
-        return Ok(());
+    let removed = data_dir.join(REMOVED);
+    if removed.exists() {
+        return Err(StartError::refused(format!(
+            "this node was removed from the cluster, by a command or by a recovery ({} exists); to \
+             use this machine again, start it with --join, an empty data directory and no node_num",
+            removed.display()
+        )));
     }
-    Err(StartError::refused(format!(
-        "this node was removed from the cluster, by a command or by a recovery ({} exists); to use \
-         this machine again, start it with --join, an empty data directory and no node_num",
-        path.display()
-    )))
+    let displaced = data_dir.join(DISPLACED);
+    if displaced.exists() {
+        return Err(StartError::refused(format!(
+            "this node has stopped before: {}; to use this directory on other ports, delete {}",
+            fs::read_to_string(&displaced).unwrap_or_default(),
+            displaced.display()
+        )));
+    }
+    Ok(())
+}
+
+/// Sets a mark durably. A failure is only logged: the node is about to exit.
+fn create(data_dir: &Path, name: &str, text: &str) {
+    let path = data_dir.join(name);
+    let created = File::create(&path).and_then(|mut file| {
+        file.write_all(text.as_bytes())?;
+        file.sync_all()
+    });
+    if let Err(error) = created.and_then(|()| File::open(data_dir)?.sync_all()) {
+        tracing::error!("cannot create {}: {error}; do not restart this node", path.display());
+    }
 }

@@ -57,7 +57,8 @@ impl Node {
             .collect();
         flags.insert("node_num".to_owned(), id.to_string());
         flags.insert("peers".to_owned(), peers.to_owned());
-        let environment = BTreeMap::new();
+        // Only the tests of the wait spend time on it.
+        let environment = BTreeMap::from([("KVORUM_BOOTSTRAP_WAIT".to_owned(), "0".to_owned())]);
         Node { id, ports, flags, environment, data_dir, log, starter: Vec::new(), process: None }
     }
 
@@ -87,6 +88,11 @@ impl Node {
     /// Changes a setting from the next start on; given in the environment.
     pub fn set(&mut self, name: &str, value: &str) {
         self.environment.insert(format!("KVORUM_{}", name.to_ascii_uppercase()), value.to_owned());
+    }
+
+    /// Omits a setting of the environment from the next start on.
+    pub fn unset(&mut self, name: &str) {
+        self.environment.remove(&format!("KVORUM_{}", name.to_ascii_uppercase()));
     }
 
     /// Gives a setting by another name of the environment, and not as a flag, from the next start on.

@@ -76,7 +76,8 @@ impl BootstrapRecord {
 
     /// Whether two nodes tell of the same bootstrap. Their accounts may differ in a node that lost its
     /// disk between them, but clusters of the same name and nodes have no log in common.
-    pub(crate) fn is_the_bootstrap_of(&self, other: &BootstrapRecord) -> bool {
+    #[must_use]
+    pub fn is_the_bootstrap_of(&self, other: &BootstrapRecord) -> bool {
         self.members.iter().any(|member| other.members.contains(member))
     }
 

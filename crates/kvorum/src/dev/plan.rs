@@ -220,6 +220,10 @@ impl Plan {
             let seeds = seeds.map(|seed| grpc(seed).map(|address| address.to_string()));
             settings.push(("--join", seeds.collect::<Result<Vec<_>, _>>()?.join(",").into()));
         }
+        // A node that is alone, or was outgrown, may be restarted blank while later members run.
+        if initial > 1 && self.members.ids().all(|member| member <= initial) {
+            settings.push(("--bootstrap-wait", "0".into()));
+        }
         let showcase = if self.options.no_showcase { "--showcase=false" } else { "--showcase" };
         let mut arguments: Vec<OsString> = vec!["server".into(), showcase.into()];
         arguments.extend(settings.into_iter().flat_map(|(flag, value)| [flag.into(), value]));

@@ -2,6 +2,7 @@
 //! the membership and watermarks, and decides when to serve.
 
 mod addresses;
+mod claims;
 mod joiner;
 mod remedy;
 mod strangers;
@@ -12,8 +13,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_cluster::bootstrap::{
-    Bootstrap as Core, Candidate, Decision, Greeting, JoinRequest, MEMBERSHIP_KEY, Name, Persisted,
-    Refusal, RefusalKind, WATERMARKS_KEY, check_feature_level,
+    Bootstrap as Core, Candidate, Decision, Greeting, Hello, JoinRequest, MEMBERSHIP_KEY, Name,
+    Persisted, Refusal, RefusalKind, WATERMARKS_KEY, check_feature_level,
 };
 use kvorum_cluster::gateway::{Gateway, Registration};
 use kvorum_cluster::placement::{self, BootstrapOptions};
@@ -28,6 +29,7 @@ use crate::start_error::{self, StartError};
 use crate::{local, removal};
 
 use self::addresses::Addresses;
+use self::claims::{Claims, OwnCluster};
 use self::strangers::Strangers;
 
 /// The bootstrap state of this node, shared by the controller, its connectors and gossip.
@@ -40,6 +42,15 @@ pub(crate) struct Bootstrap {
     stage: Stage,
     addresses: Addresses,
     strangers: Strangers,
+    claims: Claims,
+    /// The data directory had no membership when this process started.
+    started_blank: bool,
+    /// A blank node bootstraps no cluster before this, so that an existing one can call it first.
+    bootstrap_at: Mono,
+    /// The call of an existing cluster, which keeps a blank node from bootstrapping for good.
+    called_by: Option<String>,
+    /// Why this node must not go on at its address.
+    displaced: Option<StartError>,
     /// The membership that is on its way to the disk, and the LSN of its record.
     writing: Option<(Bytes, Lsn)>,
     /// The newest metadata version that a member has announced.
@@ -55,7 +66,7 @@ pub(crate) struct Bootstrap {
 /// The progress of bootstrap.
 #[derive(Debug)]
 enum Stage {
-    /// The peer list has no ids: its nodes are asked for them.
+    /// A blank node asks the listed nodes for their ids, and listens for an existing cluster.
     Learning,
     /// The nodes are known.
     Known(Box<Core>),
@@ -137,6 +148,11 @@ impl Bootstrap {
             stage: Stage::Learning,
             addresses,
             strangers: Strangers::default(),
+            claims: Claims::default(),
+            started_blank: membership.is_none(),
+            bootstrap_at: now + options.bootstrap_wait,
+            called_by: None,
+            displaced: None,
             writing: None,
             announced_version: 0,
             rebuilds: 0,
@@ -204,12 +220,33 @@ impl Bootstrap {
     }
 
     fn know_if_all_are_learned(&mut self, now: Mono) {
-        let (Stage::Learning, Some(nodes)) = (&self.stage, listed_ids(&self.peers)) else { return };
+        if !self.is_learning() || now < self.bootstrap_at || self.called_by.is_some() {
+            return;
+        }
+        let Some(nodes) = listed_ids(&self.peers) else { return };
         let core = self.propose(nodes).and_then(|proposal| {
             let core = Core::new(self.candidate.clone(), proposal, Persisted::default(), now);
             core.map_err(|refusal| StartError::refused(refusal.reason))
         });
         self.stage = core.map_or_else(Stage::Failed, |core| Stage::Known(Box::new(core)));
+    }
+
+    /// Whether this node is blank, and has neither found a cluster nor proposed one.
+    pub(crate) const fn is_learning(&self) -> bool {
+        matches!(self.stage, Stage::Learning)
+    }
+
+    /// What a node that is still learning waits for.
+    fn awaited(&self) -> String {
+        if let Some(call) = &self.called_by {
+            return format!("not bootstrapping a new cluster: {call}");
+        }
+        match self.peers.iter().filter(|peer| peer.id.is_none()).count() {
+            0 => {
+                "waiting for an existing cluster to call, before bootstrapping a new one".to_owned()
+            }
+            silent => format!("waiting for {silent} nodes of the list of peers"),
+        }
     }
 
     /// Checks the list of peers against the metadata, unless a member has announced newer metadata.
@@ -302,12 +339,13 @@ impl Bootstrap {
         if let Err(refusal) = self.check_release(self.options.feature_levels) {
             return Step::Excluded(StartError::refused(refusal.reason));
         }
+        if let Some(error) = &self.displaced {
+            return Step::Excluded(error.clone());
+        }
+        self.know_if_all_are_learned(now);
         let core = match &mut self.stage {
             Stage::Known(core) => core,
-            Stage::Learning => {
-                let silent = self.peers.iter().filter(|peer| peer.id.is_none()).count();
-                return Step::Wait(format!("waiting for {silent} nodes of the list of peers"));
-            }
+            Stage::Learning => return Step::Wait(self.awaited()),
             Stage::Gateway(gateway) => return gateway_step(gateway),
             Stage::Failed(error) => return Step::Fail(error.clone()),
         };
@@ -528,6 +566,81 @@ impl Bootstrap {
             _ => self.greeting(None, 0),
         };
         Ok((answer, met))
+    }
+
+    /// Notes a member's Hello to a node that is still learning. It bootstraps no cluster afterwards,
+    /// even if the caller goes silent.
+    pub(crate) fn called(&mut self, hello: &Hello, from: &Advertised) {
+        if let (None, Some(member)) = (&self.called_by, hello.to) {
+            let call = claims::describe(hello, from, member);
+            tracing::info!("[CLUSTER] {call}");
+            self.called_by = Some(call);
+        }
+    }
+
+    /// The greeting that asks a member of another cluster for its metadata, if that could make this
+    /// node rejoin or stop. A name changes nothing at its receiver.
+    pub(crate) fn inquiry(&self, hello: &Hello) -> Option<Greeting> {
+        let may_stop = self.own_cluster(hello).is_some() && !self.claims.is_checked(hello);
+        // Any id will do but the receiver's, which it would refuse as a duplicate.
+        let node = NodeId::new(hello.node.get() % 2 + 1)?;
+        let name = Name { cluster: hello.cluster.clone(), node, nonce: self.candidate.nonce };
+        (self.is_learning() || may_stop).then_some(Greeting::Name(name))
+    }
+
+    /// Handles the response to [`Bootstrap::inquiry`].
+    pub(crate) fn inquired(&mut self, hello: &Hello, said: &Announcement, now: Mono) {
+        let Ok(Greeting::Hello(response)) = Greeting::decode(said.body.clone()) else { return };
+        let is_caller = response.mark.nonce == hello.mark.nonce;
+        let Some(theirs) = response.metadata.filter(|_| is_caller) else { return };
+        let ourselves = &self.options.advertised;
+        if self.is_learning() {
+            if let Some(member) = hello.to.or_else(|| claims::member_at(&theirs, ourselves)) {
+                self.take_place_of(member, hello, said, theirs, now);
+            }
+        } else if let Some(own) = self.own_cluster(hello)
+            && let Some(member) = self.claims.check(hello, &theirs, ourselves, own)
+        {
+            let reason = claims::displaces(hello, &said.advertised, member);
+            removal::mark_displaced(&self.options.data_dir, &reason);
+            self.displaced = Some(StartError::refused(reason));
+        }
+    }
+
+    /// A blank node rejoins as the member that a caller expects, if it has that id and cluster name.
+    fn take_place_of(
+        &mut self,
+        member: NodeId,
+        caller: &Hello,
+        said: &Announcement,
+        metadata: Arc<Metadata>,
+        now: Mono,
+    ) {
+        let me = self.candidate.node;
+        if member == me && caller.cluster == self.candidate.cluster {
+            self.addresses.note(caller.node, said);
+            self.enter(metadata, now);
+        } else if self.peers.iter().all(|peer| peer.id == Some(me)) {
+            let refusal = claims::refuse_blank(&self.options, caller, &said.advertised, member);
+            self.stage = Stage::Failed(StartError::Refused(refusal));
+        } else {
+            // Two members may have swapped addresses: the listed nodes know where this one belongs.
+            self.called_by = Some(claims::describe(caller, &said.advertised, member));
+        }
+    }
+
+    /// This node's cluster, if the sender belongs to another one and its claim could stop this node.
+    fn own_cluster(&self, caller: &Hello) -> Option<OwnCluster> {
+        let Stage::Known(core) = &self.stage else { return None };
+        let record = &core.membership()?.bootstrapped;
+        if record.is_the_bootstrap_of(caller.bootstrapped.as_ref()?) {
+            return None;
+        }
+        let is_founder = record.log_of(self.candidate.node) == Some(self.candidate.log_id);
+        let own =
+            OwnCluster { new: self.started_blank && is_founder, alone: core.nodes().len() == 1 };
+        // Another name shows that an established cluster is a separate one on purpose.
+        (own.new || own.alone && caller.cluster == self.candidate.cluster).then_some(own)
     }
 
     /// Handles the response from an address.

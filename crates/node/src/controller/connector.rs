@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use kvorum_cluster::bootstrap::{Greeting, Hello};
 use kvorum_core::NodeId;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::timeout;
@@ -15,16 +16,21 @@ use crate::inbox::{Arrival, Control, Inbox};
 use crate::options::{Advertised, Options, PeerAddress};
 use crate::peer::{Links, connect, introduce};
 
-/// The pauses between attempts: doubling from the first to the last.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
+/// The pauses between attempts: doubling from the first to the last. The last is half the default
+/// `bootstrap_wait`, so a blank node at a member's address is called before it bootstraps.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 /// While this node does not serve yet, pauses stay short.
 const EAGER_PAUSE: Duration = Duration::from_millis(500);
+/// The most inquiries in flight. Each response carries the metadata.
+const MAX_INQUIRIES: usize = 4;
 
 /// The tasks that keep this node connected.
 pub(super) struct Connectors {
     connector: Rc<Connector>,
     members: BTreeMap<NodeId, JoinHandle<()>>,
     fetch: Option<JoinHandle<()>>,
+    /// The inquiries in flight, by the node id of the caller.
+    inquiries: BTreeMap<NodeId, JoinHandle<()>>,
 }
 
 impl Connectors {
@@ -49,7 +55,10 @@ impl Connectors {
         for address in options.join.iter().filter(|_| options.gateway) {
             spawn_local(Rc::clone(&connector).discover(address.clone(), false));
         }
-        Connectors { connector, members: BTreeMap::new(), fetch: None }
+        for address in &options.probes {
+            spawn_local(Rc::clone(&connector).probe(address.clone()));
+        }
+        Connectors { connector, members: BTreeMap::new(), fetch: None, inquiries: BTreeMap::new() }
     }
 
     /// Starts and stops tasks as nodes come and go.
@@ -75,6 +84,20 @@ impl Connectors {
             let connector = Rc::clone(&self.connector);
             // After a failure, that node's next Hello brings it here again.
             self.fetch = Some(spawn_local(async move { drop(connector.greet(&address).await) }));
+        }
+    }
+
+    /// Asks the sender of a Hello for its metadata, if this node may be in the place of one of its
+    /// members. After a failure, its next Hello brings it here again.
+    pub(super) fn inquire(&mut self, hello: &Hello, from: &Advertised) {
+        let Some(greeting) = self.connector.bootstrap.borrow().inquiry(hello) else { return };
+        self.inquiries.retain(|_, task| !task.is_finished());
+        if self.inquiries.len() < MAX_INQUIRIES {
+            self.inquiries.entry(hello.node).or_insert_with(|| {
+                let address =
+                    PeerAddress { id: None, host: from.host.clone(), port: from.grpc_port };
+                spawn_local(Rc::clone(&self.connector).inquire(hello.clone(), greeting, address))
+            });
         }
     }
 }
@@ -103,6 +126,24 @@ impl Connector {
                 }
             }
             tokio::time::sleep(pause.next(self.links.is_open())).await;
+        }
+    }
+
+    /// Greets an address for as long as this node is blank and may bootstrap a cluster.
+    async fn probe(self: Rc<Self>, address: PeerAddress) {
+        let mut pause = Backoff::new();
+        while self.bootstrap.borrow().is_learning() {
+            // Nobody answers there before the first bootstrap.
+            drop(self.greet(&address).await);
+            tokio::time::sleep(pause.next(false)).await;
+        }
+    }
+
+    async fn inquire(self: Rc<Self>, hello: Hello, greeting: Greeting, address: PeerAddress) {
+        let ours = Announcement { body: greeting.encode(), ..self.ourselves.clone() };
+        if let Ok(response) = introduce(&address, ours, self.links.guard(), None).await {
+            self.bootstrap.borrow_mut().inquired(&hello, &response, self.links.mono());
+            self.inbox.push(Arrival::Control(Control::HelloAnswered));
         }
     }
 

@@ -75,6 +75,8 @@ impl World {
             weight: 1,
             zone: String::new(),
             join: Vec::new(),
+            probes: Vec::new(),
+            bootstrap_wait: Duration::ZERO,
             requires_auth: false,
             admits_peers: true,
             evict_after: Duration::ZERO,

@@ -34,6 +34,7 @@ fn config_with(data_dir: &std::path::Path, more: &[(&str, &str)]) -> Config {
         ("segment_size", "256KiB".to_owned()),
         ("max_value", "4KiB".to_owned()),
         ("log_level", "error".to_owned()),
+        ("bootstrap_wait", "0".to_owned()),
     ];
     let more = more.iter().map(|(name, text)| (*name, (*text).to_owned()));
     let flags = flags.into_iter().chain(more);

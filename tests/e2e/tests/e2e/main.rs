@@ -25,6 +25,7 @@ mod corruption;
 mod crashes;
 mod dev;
 mod differential;
+mod displacement;
 mod encryption;
 mod engines;
 mod faults;

@@ -1,0 +1,183 @@
+//! A member that is restarted with an empty or another data directory, or with other flags, never
+//! serves another store at its address. Nodes of other clusters do not stop a healthy one.
+
+use std::fs;
+use std::time::{Duration, Instant};
+
+use kvorum_e2e::{Cluster, Ledger, Node, Plan, Reader, Refusal, until};
+
+/// Long enough that a busy machine cannot make a blank node bootstrap before it is called.
+const LONG_WAIT: &str = "10m";
+
+/// A single node without `peers` that has grown to three, and what was written to it.
+fn grown(plan: Plan) -> (Cluster, Ledger) {
+    let mut cluster = plan.prepare();
+    cluster.node_mut(1).unset_flag("peers");
+    cluster.start_all();
+    let ledger = Ledger::write(cluster.node(1).ports().resp, 20, 10);
+    cluster.join();
+    cluster.join();
+    cluster.cli(1, &["cluster", "wait"]);
+    (cluster, ledger)
+}
+
+/// Kills a node and deletes its data. Its next start has neither `peers` nor `join`.
+fn blank(cluster: &mut Cluster, id: u32) -> &mut Node {
+    let node = cluster.node_mut(id);
+    node.kill();
+    node.wipe();
+    node.unset_flag("peers");
+    node.unset_flag("join");
+    node
+}
+
+/// Starts a blank node, and reads through it from its first moment until it is whole.
+fn assert_rejoins(cluster: &mut Cluster, id: u32, ledger: &Ledger) {
+    cluster.node_mut(id).start();
+    let port = cluster.node(id).ports().resp;
+    ledger.verify(&[port]);
+    cluster.await_whole();
+    ledger.verify_alone(port);
+}
+
+fn assert_claimed(refusal: &Refusal, member: u32) {
+    let claim = format!("expects its member {member} at this address");
+    assert!(refusal.code == Some(78) && refusal.sentence.contains(&claim), "{refusal:?}");
+}
+
+fn await_log(node: &Node, words: &str) {
+    until(words, || node.log().contains(words).then_some(()));
+}
+
+/// Asserts that a node keeps acknowledging writes for the time of several more calls.
+fn assert_undisturbed(node: &mut Node) {
+    let since = Instant::now();
+    until("the callers have called again", || {
+        assert!(node.resp().say(&["SET", "healthy", "yes"]).is_ok());
+        (since.elapsed() > Duration::from_secs(3)).then_some(())
+    });
+    node.assert_running();
+}
+
+#[test]
+fn a_wiped_member_rejoins_without_peers_or_join() {
+    let (mut cluster, ledger) = grown(Plan::nodes(1).with("cluster_secret", "0123456789abcdef"));
+    for id in [1, 3] {
+        blank(&mut cluster, id).set("bootstrap_wait", LONG_WAIT);
+        assert_rejoins(&mut cluster, id, &ledger);
+    }
+}
+
+#[test]
+fn a_wiped_founder_finds_its_cluster_through_peers_or_join_when_nobody_calls_it() {
+    let (mut cluster, ledger) = grown(Plan::nodes(1));
+    let seed = cluster.node(2).endpoint();
+    // The members call its old port.
+    let moved = cluster.stranger(4, "").ports().grpc;
+    let founder = blank(&mut cluster, 1);
+    founder.set("bootstrap_wait", LONG_WAIT);
+    founder.set_flag("grpc_port", &moved.to_string());
+    founder.set_flag("peers", &format!("1=127.0.0.1:{moved}"));
+    founder.set_flag("join", &seed);
+    assert_rejoins(&mut cluster, 1, &ledger);
+
+    let peers = format!("2={seed}");
+    blank(&mut cluster, 1).set_flag("peers", &peers);
+    assert_rejoins(&mut cluster, 1, &ledger);
+}
+
+#[test]
+fn a_blank_node_with_another_id_or_cluster_name_stops_and_its_advice_rejoins() {
+    let (mut cluster, ledger) = grown(Plan::nodes(1));
+    for (id, flag, value) in [(3, "node_num", ""), (2, "node_num", "7"), (1, "cluster", "other")] {
+        let node = blank(&mut cluster, id);
+        node.set("bootstrap_wait", LONG_WAIT);
+        match value {
+            "" => node.unset_flag(flag),
+            _ => node.set_flag(flag, value),
+        }
+        let refusal = node.refuse();
+        assert_claimed(&refusal, id);
+        node.paste(&refusal.command);
+        cluster.await_whole();
+        ledger.verify_alone(cluster.node(id).ports().resp);
+    }
+    assert_eq!(cluster.node(1).sees(), 3);
+}
+
+#[test]
+fn wiped_founders_bootstrap_no_new_cluster_while_a_later_member_calls() {
+    let mut cluster = Plan::nodes(2).start();
+    cluster.join();
+    cluster.cli(1, &["cluster", "wait"]);
+    for id in [1, 2] {
+        cluster.node_mut(id).kill();
+    }
+    for id in [1, 2] {
+        cluster.node(id).wipe();
+        cluster.node_mut(id).unset("bootstrap_wait");
+        cluster.node_mut(id).start();
+    }
+    for id in [1, 2] {
+        await_log(cluster.node(id), "are being rebuilt");
+        assert!(!cluster.node(id).is_whole());
+    }
+}
+
+#[test]
+fn a_node_that_bootstrapped_before_the_first_call_stops_and_stays_stopped() {
+    let (mut cluster, ledger) = grown(Plan::nodes(1));
+    blank(&mut cluster, 1);
+    cluster.kill_all();
+    cluster.node_mut(1).start();
+    cluster.node_mut(1).await_whole();
+    assert!(cluster.node(1).resp().say(&["SET", "stray", "write"]).is_ok());
+    cluster.node_mut(2).start();
+    assert_claimed(&cluster.node_mut(1).refused(), 1);
+    cluster.kill_all();
+    assert_claimed(&cluster.node(1).refuse(), 1);
+
+    // Without the mark it is an established node, which only a majority of the members stops.
+    fs::remove_file(cluster.node(1).data_dir().join("DISPLACED")).unwrap();
+    cluster.node_mut(1).start();
+    let salvaged = Reader::new(cluster.node(1).ports().resp).get("stray");
+    assert_eq!(salvaged.as_deref(), Some(&b"write"[..]));
+    cluster.node_mut(2).start();
+    await_log(cluster.node(2), "bootstrapped different clusters");
+    assert_undisturbed(cluster.node_mut(1));
+    cluster.node_mut(3).start();
+    assert_claimed(&cluster.node_mut(1).refused(), 1);
+
+    let seed = cluster.node(2).endpoint();
+    cluster.node(1).wipe();
+    cluster.node_mut(1).set_flag("join", &seed);
+    assert_rejoins(&mut cluster, 1, &ledger);
+}
+
+#[test]
+fn a_member_of_another_cluster_with_a_wrong_list_of_peers_stops_nobody() {
+    let mut healthy = Plan::nodes(1).start();
+    let mut other = Cluster::start();
+    other.cli(1, &["cluster", "wait"]);
+    let peers = other.peers().replace(&other.node(1).endpoint(), &healthy.node(1).endpoint());
+    other.kill_all();
+    for id in [2, 3] {
+        other.node_mut(id).set_flag("peers", &peers);
+        other.node_mut(id).start();
+    }
+    for id in [2, 3] {
+        await_log(other.node(id), "bootstrapped different clusters");
+    }
+    assert_undisturbed(healthy.node_mut(1));
+}
+
+#[test]
+fn callers_that_cannot_authenticate_stop_nobody() {
+    let (mut cluster, _) = grown(Plan::nodes(1));
+    let node = blank(&mut cluster, 1);
+    node.set("cluster_secret", "0123456789abcdef");
+    node.start();
+    node.await_whole();
+    await_log(node, "is not authenticated as a node");
+    assert_undisturbed(node);
+}
