@@ -25,6 +25,7 @@ mod memory_store;
 mod message;
 pub mod pace;
 mod questions;
+pub mod queue;
 mod quorum;
 pub mod raft;
 mod report;

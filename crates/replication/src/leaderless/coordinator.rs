@@ -61,7 +61,7 @@ impl Coordinator<'_, '_> {
         if live < need {
             return Err(Error::Unavailable { need, live });
         }
-        Err(Error::Overloaded { what: "the queue to a replica", executed: Executed::No })
+        Err(Error::Overloaded { what: crate::queue::TO_REPLICA, executed: Executed::No })
     }
 
     /// The first of the `free` members that brings those `engaged` closer to a quorum.

@@ -321,7 +321,7 @@ impl Write {
             Some(Status::DiskFull) => Error::DiskFull { executed },
             Some(Status::IndexFull) => Error::IndexFull { executed },
             Some(Status::ClockSkew) => Error::ClockSkew { executed },
-            Some(Status::Overloaded) => Error::Overloaded { what: "a replica", executed },
+            Some(Status::Overloaded) => Error::Overloaded { what: crate::queue::REPLICA, executed },
             _ => self.timeout(executed),
         }
     }

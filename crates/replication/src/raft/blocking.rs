@@ -48,7 +48,7 @@ pub(crate) fn arrive(
     } else if entry.waiters.bytes() < entry.options.limits.max_queued_bytes {
         entry.waiters.park(write, ctx.now);
     } else {
-        let what = "the queue of blocked commands";
+        let what = crate::queue::BLOCKED_COMMANDS;
         return Some((write, Err(Error::Overloaded { what, executed: Executed::No }.into())));
     }
     None

@@ -19,10 +19,7 @@ use crate::raft::read::PendingRead;
 use crate::raft::repair::Blocked;
 use crate::raft::throttle::{Throttle, signatures};
 use crate::raft::waiters::{QueuedWrite, Waiters};
-use crate::{Context, Event, Outbox, Ticket};
-
-/// The queue an [`Error::Overloaded`] names.
-const LOG: &str = "the log of the partition";
+use crate::{Context, Event, Outbox, Ticket, queue};
 
 /// The write path of a leader.
 #[derive(Debug, Default)]
@@ -117,7 +114,7 @@ impl Proposals {
         options: &Options,
     ) -> Outcome<()> {
         if self.queued_bytes >= options.limits.max_queued_bytes {
-            return Err(Error::Overloaded { what: LOG, executed: Executed::No });
+            return Err(Error::Overloaded { what: queue::LOG, executed: Executed::No });
         }
         let bytes = request.op.weight() + Change::OVERHEAD;
         self.queued_bytes += bytes;
@@ -349,7 +346,7 @@ impl Proposals {
             let repeats = signatures(&write.request.op).any(|signature| slow.contains(signature));
             if repeats {
                 self.queued_bytes -= write.bytes;
-                let what = "the queue of slow commands";
+                let what = queue::SLOW_COMMANDS;
                 out.reply(write.ticket, Err(Error::Overloaded { what, executed: Executed::No }));
             }
             !repeats

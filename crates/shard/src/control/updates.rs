@@ -67,7 +67,7 @@ impl Updates {
             return self.finish(
                 update,
                 Err(Error::Overloaded {
-                    what: "the queue of metadata changes",
+                    what: crate::wire::queue::METADATA,
                     executed: Executed::No,
                 }),
             );

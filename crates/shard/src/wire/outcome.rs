@@ -2,7 +2,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kvorum_core::codec::{get_flag, get_size, put_flag, put_size};
-use kvorum_core::{Error, Executed, NodeId, Outcome, Reply, ValueType};
+use kvorum_core::{Error, Executed, NodeId, Outcome, Refused, Reply, ValueType};
 use kvorum_replication::wire::WireError;
 use kvorum_replication::wire::reply::{get_reply, put_reply};
 
@@ -20,21 +20,12 @@ pub(crate) mod queue {
     pub(crate) const LOG: &str = "the queue behind the log";
     /// Any queue of a node whose name for it this node does not know.
     pub(crate) const OTHER: &str = "a queue of the coordinating node";
+    /// Changes of the metadata that wait for earlier ones.
+    pub(crate) const METADATA: &str = "the queue of metadata changes";
+    /// Every name above.
+    pub(super) const ALL: [&str; 6] = [PENDING, PEER, TURN, LOG, OTHER, METADATA];
 }
 
-/// Texts of errors are static on every node, so only known ones can be told apart again: this
-/// crate's and those of the groups.
-const KNOWN_QUEUES: [&str; 9] = [
-    queue::PENDING,
-    queue::PEER,
-    queue::TURN,
-    queue::LOG,
-    queue::OTHER,
-    "the queue to a replica",
-    "a replica",
-    "the log of the partition",
-    "the queue of blocked commands",
-];
 const SOME_OPERATION: &str = "this operation";
 
 /// Appends an answer.
@@ -145,8 +136,14 @@ fn decode_error(input: &mut Bytes) -> Result<Error, WireError> {
     })
 }
 
+/// The names of queues are static strings, so only those that this release knows can be decoded.
 fn known_queue(text: &str) -> &'static str {
-    KNOWN_QUEUES.into_iter().find(|known| *known == text).unwrap_or(queue::OTHER)
+    let of_store = match Error::no_room(Refused::FrameFull) {
+        Error::Overloaded { what, .. } => Some(what),
+        _ => None,
+    };
+    let mut known = queue::ALL.into_iter().chain(kvorum_replication::queue::ALL).chain(of_store);
+    known.find(|known| *known == text).unwrap_or(queue::OTHER)
 }
 
 fn put_kind(out: &mut BytesMut, kind: u8, executed: Executed) {
@@ -160,4 +157,25 @@ fn put_executed(out: &mut BytesMut, executed: Executed) {
 
 fn get_executed(input: &mut Bytes) -> Result<Executed, WireError> {
     Ok(if get_flag(input)? { Executed::Unknown } else { Executed::No })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_forwarded_overload_error_keeps_its_queue() {
+        let overloaded = |what| Error::Overloaded { what, executed: Executed::No };
+        for error in [
+            overloaded("the queue of slow commands"),
+            overloaded("the queue of requests that wait for a repair"),
+            overloaded("the queue of metadata changes"),
+            overloaded("the log of the partition"),
+            Error::no_room(Refused::FrameFull),
+        ] {
+            let mut out = BytesMut::new();
+            encode_error(&error, &mut out);
+            assert_eq!(decode_error(&mut out.freeze()).unwrap(), error);
+        }
+    }
 }

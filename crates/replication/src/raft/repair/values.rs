@@ -74,7 +74,7 @@ impl ValueFetcher {
     /// Holds a request and fetches its value.
     pub(crate) fn hold(&mut self, blocked: Blocked, options: &Options, ctx: &mut Context<'_>) {
         if self.held_bytes >= options.limits.max_queued_bytes {
-            let what = "the queue of requests that wait for a repair";
+            let what = crate::queue::REPAIR;
             ctx.out.reply(blocked.ticket, Err(Error::Overloaded { what, executed: Executed::No }));
         } else if let Some(op) = self.repair.fetch(ctx, blocked.key.clone()) {
             self.held_bytes += blocked.weight();
