@@ -43,7 +43,7 @@ pub use empty::read_empty;
 pub use error::{CommandError, ErrorReply};
 pub use evaluate::{Evaluation, command_version};
 pub use key_spec::{BeginSearch, FindKeys, KeySpec};
-pub use overlay::{CorruptValue, FullKey, Overlay, Savepoint};
+pub use overlay::{CorruptValue, FullKey, Growth, Overlay, Savepoint};
 pub use plan::{Invocation, Plan, Render};
 pub use prefetch::Prefetcher;
 pub use reader::{ReadError, Reader, ends_batch};

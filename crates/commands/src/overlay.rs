@@ -5,7 +5,7 @@
 
 mod writes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use bytes::{Bytes, BytesMut};
@@ -45,6 +45,25 @@ pub struct Overlay {
     /// The number of collections created; with the entry's timestamp it makes their ids.
     created: u32,
     notifications: Notifications,
+    removals: Removals,
+}
+
+/// Running totals of what operations have taken out, beyond what their writes show.
+#[derive(Clone, Copy, Debug, Default)]
+struct Removals {
+    /// How often a key was deleted, or elements were taken from a collection.
+    count: u64,
+    /// The bytes of the pages that were left to the sweep.
+    garbage_bytes: u64,
+}
+
+/// How the writes of an operation change the size of the live data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Growth {
+    /// Negative if it shrinks.
+    pub bytes: i64,
+    /// They delete a key or take elements from a collection.
+    pub consumes: bool,
 }
 
 /// A state that [`Overlay::roll_back`] can restore until the effects are taken.
@@ -55,6 +74,7 @@ pub struct Savepoint {
     effects: usize,
     notifications: usize,
     weight: usize,
+    removals: Removals,
 }
 
 /// A stored value that fails its checksum.
@@ -175,6 +195,7 @@ impl Overlay {
             effects: self.effects.len(),
             notifications: self.notifications.len(),
             weight: self.weight,
+            removals: self.removals,
         }
     }
 
@@ -190,6 +211,7 @@ impl Overlay {
         self.effects.truncate(savepoint.effects);
         self.notifications.truncate(savepoint.notifications);
         self.weight = savepoint.weight;
+        self.removals = savepoint.removals;
     }
 
     /// The most demanding kind of write since a savepoint, and the log bytes of all of them.
@@ -197,6 +219,42 @@ impl Overlay {
     pub fn cost_since(&self, savepoint: Savepoint) -> (Intent, usize) {
         let intents = self.undo.iter().skip(savepoint.undo).map(|undo| undo.intent);
         (intents.min().unwrap_or(Intent::Delete), self.weight - savepoint.weight)
+    }
+
+    /// The growth since a savepoint. It looks up every written key in the store.
+    #[must_use]
+    pub fn growth_since(&self, savepoint: Savepoint, store: &dyn Store) -> Growth {
+        let mut bytes =
+            -(self.removals.garbage_bytes - savepoint.removals.garbage_bytes).cast_signed();
+        let mut seen = BTreeSet::new();
+        // Only the first write of a key has replaced its state at the savepoint.
+        for undo in self.undo.iter().skip(savepoint.undo).filter(|undo| seen.insert(&undo.key)) {
+            let (keyspace, slot, key) = &undo.key;
+            let old = match &undo.replaced {
+                _ if self.flushes.iter().any(|flush| flush.keyspace == *keyspace) => None,
+                Some(write) => write.value.as_ref().map(|value| value.bytes.len()),
+                None => {
+                    store.header(*keyspace, *slot, key).map(|old| old.header.value_len as usize)
+                }
+            };
+            let new = self.find(&undo.key).flatten().map(|value| value.bytes.len());
+            let size = |len: Option<usize>| {
+                len.map_or(0, |len| (key.len() + len + Change::OVERHEAD) as i64)
+            };
+            bytes += size(new) - size(old);
+        }
+        let flushes = self.flushes.len() > savepoint.flushes;
+        Growth { bytes, consumes: flushes || self.removals.count > savepoint.removals.count }
+    }
+
+    /// Notes that a key is deleted, or that elements are taken from a collection.
+    pub(crate) const fn note_removal(&mut self) {
+        self.removals.count += 1;
+    }
+
+    /// Notes that pages of this size are left to the sweep.
+    pub(crate) const fn note_garbage(&mut self, bytes: u64) {
+        self.removals.garbage_bytes += bytes;
     }
 
     /// The keys written since a savepoint that may unblock a command; `None` after a flush.

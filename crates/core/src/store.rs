@@ -186,7 +186,9 @@ pub enum Intent {
     Value,
     /// A Raft leader wants this replica to log entries that hold values.
     Append,
-    /// Keys are removed without tombstones, which a full index never prevents.
+    /// A consumer takes work out of a collection, and records a little about it.
+    Consume,
+    /// The data shrinks, or keys are removed without tombstones. A full index never prevents it.
     Delete,
 }
 

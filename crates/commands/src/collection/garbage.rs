@@ -47,6 +47,9 @@ pub(crate) fn delete(
 ) {
     let is_live = old.live_at(version.hlc.wall_ms());
     overlay.notify(&key, if is_live { NotifyEvent::Del } else { NotifyEvent::Expired });
+    if is_live {
+        overlay.note_removal();
+    }
     discard(overlay, store, &key, old, version);
     overlay.delete(key, old, version);
 }
@@ -81,6 +84,7 @@ fn discard(
         && let Ok(Collection { pages, .. }) = Collection::decode(key.clone(), metadata)
         && pages.any()
     {
+        overlay.note_garbage(pages.stored_bytes());
         let mut marker = Value::new(version, ValueType::STRING, Bytes::new());
         marker.header.expire_ms = 1;
         overlay.put((key.0.pages(), key.1, pages.id().key(GARBAGE, &[])), marker, Intent::Delete);

@@ -46,6 +46,8 @@ pub(crate) struct Collection {
     value_type: ValueType,
     /// The record that it was read from.
     header: Option<Header>,
+    /// The number of elements in that record.
+    stored_len: u64,
     pages: Pages,
     map: MapRoot,
     trees: [TreeRoot; 2],
@@ -63,7 +65,17 @@ impl Collection {
     ) -> Collection {
         let pages = Pages::new(&key, CollectionId::next(evaluation));
         let (map, trees, extra) = Default::default();
-        Collection { key, value_type, header: None, pages, map, trees, extra, wakes: true }
+        Collection {
+            key,
+            value_type,
+            header: None,
+            stored_len: 0,
+            pages,
+            map,
+            trees,
+            extra,
+            wakes: true,
+        }
     }
 
     pub(crate) fn decode(
@@ -73,7 +85,8 @@ impl Collection {
         let mut input = Reader(bytes);
         COLLECTION.check(input.u8()?.into()).map_err(|_| DecodeError("unknown format version"))?;
         let input = &mut input.0;
-        Ok(Collection {
+        let collection = Collection {
+            stored_len: 0,
             pages: Pages::decode(&key, input)?,
             map: MapRoot::decode(input)?,
             trees: [TreeRoot::decode(input)?, TreeRoot::decode(input)?],
@@ -82,7 +95,8 @@ impl Collection {
             value_type: header.value_type,
             header: Some(header),
             wakes: header.value_type != ValueType::STREAM,
-        })
+        };
+        Ok(Collection { stored_len: collection.len(), ..collection })
     }
 
     pub(crate) fn key(&self) -> &Bytes {
@@ -142,9 +156,20 @@ impl Collection {
         if let Some(header) = self.header {
             (value.header.tag, value.header.expire_ms) = (header.tag, header.expire_ms);
         }
+        if self.is_consumed() {
+            overlay.note_removal();
+        }
         self.pages.save(overlay, *version);
         let intent = if old.is_some() { Intent::Value } else { Intent::NewKey };
         overlay.put_deferred(self.key, value, intent, self.wakes);
+    }
+
+    /// Whether elements were taken out. A worker may also rotate a list, or take entries of a stream
+    /// through a consumer group, and neither changes the length.
+    fn is_consumed(&self) -> bool {
+        let is_queue = matches!(self.value_type, ValueType::LIST | ValueType::STREAM);
+        self.header.is_some()
+            && (self.len() < self.stored_len || is_queue && self.len() == self.stored_len)
     }
 
     fn encode(&self) -> Bytes {

@@ -3,12 +3,17 @@
 //! A committed entry must be applied. So the leader rejects a write whose effects exceed one store
 //! commit or the free space. A follower without room drops entries, as if the network had lost
 //! them, and the leader resends them.
+//!
+//! A full store must be drainable, but a pop rewrites pages like any other write. So while space is
+//! short, the leader judges an operation by its [`Growth`], and marks the entry for its followers.
 
-use kvorum_commands::GARBAGE;
-use kvorum_core::{BatchOp, BatchOpKind, Change, Error, Intent, KeyspaceId, Op, Refused, Store};
+use kvorum_commands::{GARBAGE, Growth, Overlay};
+use kvorum_core::{
+    BatchOp, BatchOpKind, Change, Error, Intent, KeyspaceId, Op, Refused, Store, Version,
+};
 use raft::eraftpb::Entry;
 
-use crate::raft::log::Payload;
+use crate::raft::log::{LogKeys, Payload};
 use crate::raft::message::Shortage;
 use crate::raft::options::{Limits, Options};
 
@@ -22,6 +27,13 @@ const STATE: usize = 1024;
 /// The largest entry, whatever the leader's store would take.
 const MAX_ENTRY: usize = 16 << 20;
 
+/// How much a consumer may add to the data beyond the size of its reply: a new list for the job that
+/// it has taken, a lock, a timestamp.
+const CONSUMER_BYTES: usize = 16 << 10;
+
+/// The key kinds that mark an entry as admitted with an intent above [`Intent::Append`].
+const MARKERS: [(u8, Intent); 2] = [(b'<', Intent::Delete), (b'=', Intent::Consume)];
+
 /// The entries that a leader has proposed and not applied.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct InFlight {
@@ -29,6 +41,29 @@ pub(crate) struct InFlight {
     pub(crate) bytes: usize,
     /// What the followers could not commit behind them.
     pub(crate) shortage: Option<Shortage>,
+    /// Some replica is short of space.
+    pub(crate) is_under_pressure: bool,
+}
+
+/// The intent of an operation that stores values, if it helps to drain the store.
+pub(crate) fn draining_intent(growth: Growth, reply_bytes: usize) -> Option<Intent> {
+    match usize::try_from(growth.bytes) {
+        Err(_) => Some(Intent::Delete),
+        Ok(bytes) if growth.consumes && bytes <= CONSUMER_BYTES + reply_bytes => {
+            Some(Intent::Consume)
+        }
+        Ok(_) => None,
+    }
+}
+
+/// Tells the followers which reserve the open entry may use, since they cannot see what it frees. The
+/// marker deletes a key that never exists, so every release can apply it.
+pub(crate) fn mark_entry(intent: Intent, keys: LogKeys, overlay: &mut Overlay) {
+    if let Some(&(kind, _)) = MARKERS.iter().find(|(_, marked)| *marked == intent) {
+        let key = keys.key(kind, None);
+        let version = Version::default();
+        overlay.emit(keys.op(BatchOpKind::Delete { key: &key, version, expired: false }));
+    }
 }
 
 /// Checks the size of an operation's keys and values.
@@ -70,7 +105,7 @@ pub(crate) fn admit_effects(
         .map_err(Error::no_room)
 }
 
-/// Checks that a follower has room for entries. Those without values may use the delete reserve.
+/// Checks that a follower has room for entries. Those that drain the store may use its reserve.
 pub(crate) fn admit_entries(entries: &[Entry], store: &dyn Store) -> Result<(), Refused> {
     if entries.iter().all(|entry| entry.data.is_empty()) {
         // A new leader cannot serve reads until its no-op commits.
@@ -79,10 +114,10 @@ pub(crate) fn admit_entries(entries: &[Entry], store: &dyn Store) -> Result<(), 
     let fits = |sum, weight| (weight <= store.max_commit_bytes()).then_some(sum + weight);
     let bytes = entries.iter().map(weight).try_fold(0, fits).ok_or(Refused::TooLarge)?;
     let commits = 2 * entries.len() + 1;
-    match store.room_for(Intent::Append, commits, bytes) {
-        Err(_) if !entries.iter().any(has_values) => store.room_for(Intent::Delete, commits, bytes),
-        room => room,
-    }
+    store.room_for(Intent::Append, commits, bytes).or_else(|_| {
+        let intent = entries.iter().map(intent_of).min().unwrap_or(Intent::Delete);
+        store.room_for(intent, commits, bytes)
+    })
 }
 
 /// An entry takes no further request once it has this size.
@@ -112,7 +147,15 @@ fn weight(entry: &Entry) -> usize {
     }
 }
 
-fn has_values(entry: &Entry) -> bool {
+fn intent_of(entry: &Entry) -> Intent {
+    let marked = |op: BatchOp<'_>| match op.kind {
+        BatchOpKind::Delete { key, .. } if op.keyspace == KeyspaceId::RAFT => {
+            let marker =
+                MARKERS.iter().find(|(kind, _)| key.get(LogKeys::PREFIX - 1) == Some(kind));
+            marker.map(|(_, intent)| *intent)
+        }
+        _ => None,
+    };
     let is_value = |op: BatchOp<'_>| {
         let is_marker = |key: &[u8]| op.keyspace.holds_pages() && key.starts_with(GARBAGE);
         op.keyspace != KeyspaceId::RAFT
@@ -120,8 +163,10 @@ fn has_values(entry: &Entry) -> bool {
             && matches!(op.kind, BatchOpKind::Put { key, .. } if !is_marker(key))
     };
     match Payload::decode(entry) {
-        Ok(Payload::Effects { batch, .. }) => batch.ops().any(is_value),
-        Ok(Payload::NoOp | Payload::Membership) => false,
-        _ => true,
+        Ok(Payload::Effects { batch, .. }) if batch.ops().any(is_value) => {
+            batch.ops().find_map(marked).unwrap_or(Intent::Append)
+        }
+        Ok(Payload::Effects { .. } | Payload::NoOp | Payload::Membership) => Intent::Delete,
+        _ => Intent::Append,
     }
 }

@@ -17,7 +17,8 @@ use kvorum_core::{
 
 use crate::Context;
 use crate::raft::admission::{
-    InFlight, admit_effects, batch_bytes, check_size, entry_bytes, reply_room,
+    InFlight, admit_effects, batch_bytes, check_size, draining_intent, entry_bytes, mark_entry,
+    reply_room,
 };
 use crate::raft::dedup::{
     Clients, CommandPosition, DedupScan, Inherited, Sessions, client_reply_bytes, fingerprint, kind,
@@ -53,6 +54,8 @@ pub(crate) struct Evaluator {
     /// The position of the next command.
     next: CommandPosition,
     applied: u64,
+    /// The lowest intent with which the open entry's values were admitted, if it has any.
+    intent: Option<Intent>,
 }
 
 /// The inputs that all requests of an entry share.
@@ -103,6 +106,7 @@ impl Evaluator {
             has_legacy_ring: false,
             next: CommandPosition { index: state.applied, stamp: state.clock, ordinal: 0 },
             applied: state.applied,
+            intent: None,
         }
     }
 
@@ -180,6 +184,7 @@ impl Evaluator {
         let least = Hlc(self.next.stamp.0 + index.saturating_sub(self.next.index));
         let stamp = least.max(Hlc::from_wall_ms(time_ms));
         self.next = CommandPosition { index, stamp, ordinal: 0 };
+        self.intent = None;
         if options.ignores_overlay() {
             self.overlay = Overlay::default();
         }
@@ -207,6 +212,9 @@ impl Evaluator {
 
     /// Ends the entry and returns its payload.
     pub(crate) fn finish(&mut self, keys: LogKeys) -> Vec<u8> {
+        if let Some(intent) = self.intent {
+            mark_entry(intent, keys, &mut self.overlay);
+        }
         self.sessions.emit(keys, &mut self.overlay);
         self.clients.emit(keys, &mut self.overlay);
         Payload::encode(self.next.stamp, &mut self.overlay)
@@ -430,8 +438,15 @@ impl Evaluator {
         entry.offset.translate_reply(&mut reply);
         if op.is_write() {
             let (intent, bytes) = self.overlay.cost_since(savepoint);
-            let intent =
-                if matches!(op, Op::Load(_)) && bytes > 0 { Intent::NewKey } else { intent };
+            let has_values = intent != Intent::Delete;
+            let intent = if matches!(op, Op::Load(_)) && bytes > 0 {
+                Intent::NewKey
+            } else if has_values && entry.in_flight.is_under_pressure {
+                let growth = self.overlay.growth_since(savepoint, ctx.store);
+                draining_intent(growth, reply.weight()).unwrap_or(intent)
+            } else {
+                intent
+            };
             // The reply is logged too. Without it, a retry could not return what was popped.
             let bytes = if bytes > 0 && op.has_commands() { bytes + reply.weight() } else { bytes };
             admit_effects(
@@ -443,6 +458,9 @@ impl Evaluator {
                 ctx.store,
             )
             .inspect_err(|_| self.overlay.roll_back(savepoint))?;
+            if has_values || intent != Intent::Delete {
+                self.intent = Some(self.intent.map_or(intent, |lowest| lowest.min(intent)));
+            }
             if !entry.waiters.is_empty() && blocked_args(&reply).is_none() {
                 entry.waiters.signal(self.overlay.signals_since(savepoint));
             }

@@ -43,6 +43,8 @@ pub(crate) struct Proposals {
     proposed_bytes: usize,
     /// The writes that no majority has room for.
     shortage: Option<Shortage>,
+    /// Some follower is short of space.
+    has_full_follower: bool,
     group_commit: GroupCommit,
     /// Why a write was last rejected.
     rejection: Option<Error>,
@@ -148,8 +150,13 @@ impl Proposals {
             self.evaluator.as_ref().is_some_and(|evaluator| evaluator.has_garbage(time_ms));
     }
 
-    pub(crate) const fn set_shortage(&mut self, shortage: Option<Shortage>) {
+    pub(crate) const fn set_shortage(
+        &mut self,
+        shortage: Option<Shortage>,
+        has_full_follower: bool,
+    ) {
         self.shortage = shortage;
+        self.has_full_follower = has_full_follower;
     }
 
     /// Why a write was last rejected, if another leader might have accepted it.
@@ -264,6 +271,7 @@ impl Proposals {
             entries: self.proposed.len(),
             bytes: self.proposed_bytes,
             shortage: self.shortage,
+            is_under_pressure: self.has_full_follower || ctx.store.is_under_pressure(),
         };
         let (majority, offset) = (consensus.majority(), consensus.log().clock().offset());
         let (waiters, attempt) = (&mut std::mem::take(&mut self.waiters), Attempt::First);

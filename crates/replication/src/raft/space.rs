@@ -72,6 +72,11 @@ impl FollowerSpace {
         self.reports.extend(shortage.map(|shortage| (from, (shortage, now))));
     }
 
+    /// Whether any follower is short of space.
+    pub(crate) fn has_reports(&self) -> bool {
+        !self.reports.is_empty()
+    }
+
     /// The writes that too few reachable followers have room for.
     pub(crate) fn quorum_shortage(
         &self,

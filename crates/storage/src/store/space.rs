@@ -127,6 +127,8 @@ pub(super) enum Tier {
     Value,
     /// Values that a Raft leader has admitted already.
     Replicated,
+    /// The bookkeeping of consumers. It goes on a little longer than any other value.
+    Consumer,
     Tombstone,
     Copy,
 }
@@ -145,7 +147,7 @@ impl Store {
             return Ok(());
         }
         let tier = if record.value.is_some() { Tier::Value } else { Tier::Tombstone };
-        if !self.has_room(tier) {
+        if !(self.has_room(tier) || self.shrinks(record) && self.has_room(Tier::Tombstone)) {
             return Err(Refused::DiskFull);
         }
         let limit = self.options.index_limit_bytes;
@@ -159,6 +161,14 @@ impl Store {
         } else {
             Err(Refused::IndexFull)
         }
+    }
+
+    /// Whether a record replaces a longer value. Like a delete, it then leaves more dead bytes
+    /// than it writes.
+    fn shrinks(&self, record: &Record) -> bool {
+        let length = record.value.as_ref().map_or(0, |value| value.len());
+        let old = kvorum_core::Store::header(self, record.keyspace, record.slot, &record.key);
+        old.is_some_and(|old| length < old.header.value_len as usize)
     }
 
     /// Decides whether something may be promised that will be written later.
@@ -177,6 +187,7 @@ impl Store {
             Intent::Value => (Tier::Value, limit + limit / 8),
             // What is in the entries was admitted by the leader, and they do not stay.
             Intent::Append => (Tier::Replicated, limit + limit / 4),
+            Intent::Consume => (Tier::Consumer, limit + limit / 8 * 3),
             // An engine holds removals in memory until it has written them.
             Intent::Delete if self.index.table().is_some() => (Tier::Tombstone, limit + limit / 2),
             Intent::Delete => (Tier::Tombstone, u64::MAX),
@@ -215,10 +226,10 @@ impl Store {
         match tier {
             // What compaction has taken for its copies and gives back soon takes nothing away
             // from deletes.
-            Tier::Tombstone if self.space.full => {
+            Tier::Consumer | Tier::Tombstone if self.space.full => {
                 self.room() + self.space.returning.min(FOR_COMPACTION * self.usable_bytes())
             }
-            Tier::Value | Tier::Replicated | Tier::Tombstone | Tier::Copy => self.room(),
+            _ => self.room(),
         }
     }
 
@@ -228,6 +239,7 @@ impl Store {
         match tier {
             Tier::Value => self.reserved() * segment,
             Tier::Replicated => (self.reserved() - 1) * segment,
+            Tier::Consumer => (self.reserved() - 1) * segment - segment / 2,
             Tier::Tombstone if self.space.dormant => (FOR_START + 1) * segment,
             Tier::Tombstone => (FOR_START + FOR_COMPACTION) * segment,
             Tier::Copy if self.has_short_segments() => FOR_START * segment + segment / 2,

@@ -13,6 +13,7 @@
 //! | `d` | cached replies of an entry, by index | the entry's timestamp |
 //! | `n` | a node's session, by session id | the timestamp of its last change |
 //! | `r` | legacy dedup ring: applied index and recent replies | applied index and commands |
+//! | `<`, `=` | never stored: deleting one marks an entry that drains a full store | |
 
 use std::ops::RangeInclusive;
 

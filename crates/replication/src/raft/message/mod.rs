@@ -157,7 +157,7 @@ impl RaftMessage {
                     out.put_u8(match intent {
                         Intent::NewKey => 0,
                         Intent::Value => 1,
-                        Intent::Append | Intent::Delete => 2,
+                        Intent::Append | Intent::Consume | Intent::Delete => 2,
                     });
                     put_flag(out, reason == Refused::DiskFull);
                 });

@@ -439,7 +439,8 @@ impl Running {
         self.reads.grant_stale(options, ctx.system_now());
         self.observe_leader(options, ctx);
         self.reads.begin_reads(&mut self.consensus, options, ctx);
-        self.proposals.set_shortage(self.follower_space.quorum_shortage(&self.consensus, ctx));
+        let shortage = self.follower_space.quorum_shortage(&self.consensus, ctx);
+        self.proposals.set_shortage(shortage, self.follower_space.has_reports());
         let ready = self.applier.is_done()
             && !self.proposals.is_expiring()
             && options.children.is_none()

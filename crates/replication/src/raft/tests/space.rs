@@ -6,6 +6,7 @@ use kvorum_core::{
     Cursor, Error, Executed, Expiry, Intent, KeyspaceId, NodeId, Op, ScanLimit, Slot, Store, Want,
 };
 
+use super::collections::{command, run};
 use super::world::{PARTITION, World};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -57,6 +58,82 @@ fn a_full_majority_rejects_values_and_takes_deletes_expiry_and_flushes() {
         fill(&mut world, full, None);
         assert_eq!(keys_after(&mut world, 1), [0; 3]);
         world.insist(put("d", 1, Expiry::Never)).unwrap();
+    }
+}
+
+/// A collection of each type, with several pages.
+fn world_with_collections() -> World {
+    let mut world = world(1);
+    for n in 1..=40 {
+        let element = format!("{n:0200}");
+        run(&mut world, &format!("RPUSH l {element}"));
+        run(&mut world, &format!("HSET h {n} {element}"));
+        run(&mut world, &format!("SADD s {element}"));
+        run(&mut world, &format!("ZADD z {n} {element}"));
+        run(&mut world, &format!("XADD x {n}-1 f {element}"));
+    }
+    run(&mut world, "XGROUP CREATE x g 0");
+    run(&mut world, "XREADGROUP GROUP g c COUNT 5 STREAMS x >");
+    run(&mut world, "SET long 0123456789");
+    world
+}
+
+const SHRINKING: [&str; 13] = [
+    "RPOP l",
+    "LTRIM l 0 20",
+    "LSET l 0 short",
+    "ZPOPMIN z",
+    "ZREMRANGEBYSCORE z 0 10",
+    "SPOP s",
+    "HDEL h 7",
+    "XACK x g 1-1",
+    "XDEL x 9-1",
+    "XTRIM x MAXLEN 20",
+    "SET long 0",
+    "EVAL redis.call('lpop','l',5);redis.call('set','done',5) 0",
+    "EVAL redis.call('del','s');redis.call('set','gone',1) 0",
+];
+const CONSUMING: [&str; 5] = [
+    "RPOPLPUSH l active",
+    "LMOVE l l LEFT RIGHT",
+    "XREADGROUP GROUP g c COUNT 5 STREAMS x >",
+    "XAUTOCLAIM x g other 0 0",
+    "EVAL redis.call('rpoplpush','l','taken');redis.call('set','lock',1) 0",
+];
+
+#[test]
+fn a_full_store_admits_what_shrinks_or_consumes_and_nothing_else() {
+    let refusal = Err(Error::DiskFull { executed: Executed::No });
+    let smuggle = "EVAL redis.call('rpop','l');redis.call('set','big',string.rep('x',50000)) 0";
+    for full in [&[1][..], &[2, 3], &[1, 2, 3]] {
+        let mut world = world_with_collections();
+        fill(&mut world, full, Some(Intent::Append));
+        world.run(SECOND);
+        for line in SHRINKING.into_iter().chain(CONSUMING) {
+            let outcome = world.insist(command(line));
+            assert!(outcome.is_ok(), "{line} with {full:?} full: {outcome:?}");
+        }
+        if full.len() == 1 {
+            // Another replica takes over, and has room for everything.
+            continue;
+        }
+        for line in ["RPUSH l a", "HSET h new a", "XADD x * f v", "APPEND long a", smuggle] {
+            assert_eq!(world.insist(command(line)), refusal, "{line} with {full:?} full");
+        }
+        let [first, second, third] = keys_after(&mut world, 1);
+        assert!(first == second && first == third);
+    }
+}
+
+#[test]
+fn consumers_cannot_use_up_the_reserve_for_deletes() {
+    let mut world = world_with_collections();
+    fill(&mut world, &[1, 2, 3], Some(Intent::Consume));
+    world.run(SECOND);
+    let refusal = Err(Error::DiskFull { executed: Executed::No });
+    assert_eq!(world.insist(command("RPOPLPUSH l active")), refusal);
+    for line in SHRINKING {
+        assert!(world.insist(command(line)).is_ok(), "{line}");
     }
 }
 
