@@ -4,7 +4,7 @@ mod eventual;
 mod hosted;
 mod strong;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
 use kvorum_core::{Change, Hlc, Layout, Mode, Mono, NodeId, PartitionId, Store};
@@ -29,7 +29,7 @@ pub(crate) struct Groups {
     /// How many rebuilds have been ordered.
     rebuilds: u64,
     /// Groups that have handled something in this turn, and not been told its end.
-    gathering: Vec<usize>,
+    gathering: VecDeque<usize>,
 }
 
 /// A group with the shard's bookkeeping for it.
@@ -53,7 +53,7 @@ impl Groups {
     /// No groups yet.
     pub(crate) fn new(factory: Factory) -> Groups {
         let (indices, entries) = (BTreeMap::new(), Vec::new());
-        let (wakeups, gathering) = (BTreeSet::new(), Vec::new());
+        let (wakeups, gathering) = (BTreeSet::new(), VecDeque::new());
         Groups { factory, indices, entries, wakeups, rebuilds: 0, gathering }
     }
 
@@ -84,13 +84,18 @@ impl Groups {
         let Some(entry) = self.entries.get_mut(index).and_then(Option::as_mut) else { return };
         if !entry.gathers && entry.group.gathers() {
             entry.gathers = true;
-            self.gathering.push(index);
+            self.gathering.push_back(index);
         }
     }
 
-    /// Takes a group that must be told that the turn ends.
+    /// The number of groups that must be told that the turn ends.
+    pub(crate) fn gathering(&self) -> usize {
+        self.gathering.len()
+    }
+
+    /// Takes the one of them that has waited longest.
     pub(crate) fn next_gathering(&mut self) -> Option<usize> {
-        let index = self.gathering.pop()?;
+        let index = self.gathering.pop_front()?;
         if let Some(entry) = self.get_mut(index) {
             entry.gathers = false;
         }

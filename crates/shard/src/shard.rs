@@ -25,6 +25,10 @@ use crate::time::{ClusterClock, DelayedRequest, DelayedRequests};
 use crate::wire::{Envelope, queue};
 use crate::{Broker, ControlOptions, GroupStats, In, Options, Out, Stats};
 
+/// How often a step or the end of a turn goes through the work that groups cause themselves. Time
+/// stands still meanwhile, so a group that waited for it in a loop would never end the turn.
+const MAX_PASSES: usize = 64;
+
 /// The state of one node's data path.
 #[derive(Debug)]
 pub struct Shard {
@@ -244,9 +248,35 @@ impl Shard {
     }
 
     fn tell_locally(&mut self, turn: &mut Turn<'_>) {
-        while let Some((group, input)) = self.local.pop_front() {
-            self.handle(group, input, 0, turn);
+        for _ in 0..MAX_PASSES {
+            if self.local.is_empty() {
+                return;
+            }
+            for _ in 0..self.local.len() {
+                let Some((group, input)) = self.local.pop_front() else { return };
+                self.handle(group, input, 0, turn);
+            }
         }
+    }
+
+    fn end_turn_of_groups(&mut self, turn: &mut Turn<'_>) {
+        for _ in 0..MAX_PASSES {
+            if self.groups.gathering() == 0 {
+                return;
+            }
+            for _ in 0..self.groups.gathering() {
+                let Some(group) = self.groups.next_gathering() else { return };
+                self.drive(group, 0, turn, |group, context| group.end_of_turn(context));
+                self.tell_locally(turn);
+            }
+        }
+    }
+
+    /// Whether the last turn was cut short because a group kept causing work for itself. That is a
+    /// bug; the work continues in the next turn, so that the node stays responsive.
+    #[must_use]
+    pub fn has_unfinished_turn(&self) -> bool {
+        !self.local.is_empty() || self.groups.gathering() > 0
     }
 
     /// Ends the turn: lets out what has gathered in groups, and closes the frames to all peers.
@@ -255,10 +285,7 @@ impl Shard {
         self.run_control(turn);
         self.sync_clock(turn);
         self.tell_locally(turn);
-        while let Some(group) = self.groups.next_gathering() {
-            self.drive(group, 0, turn, |group, context| group.end_of_turn(context));
-            self.tell_locally(turn);
-        }
+        self.end_turn_of_groups(turn);
         self.run_broker(turn);
         self.links.flush(out);
         self.held.end_of_turn();
@@ -278,6 +305,7 @@ impl Shard {
             self.time.next_deadline(),
             self.delayed.deadline(),
             self.broker.next_deadline(),
+            self.has_unfinished_turn().then_some(Mono(0)),
         ];
         deadlines.into_iter().flatten().min()
     }
@@ -515,7 +543,8 @@ impl Shard {
     }
 
     fn wake(&mut self, turn: &mut Turn<'_>) {
-        while let Some(ticket) = self.requests.overdue(turn.now.mono) {
+        for _ in 0..self.requests.count() {
+            let Some(ticket) = self.requests.overdue(turn.now.mono) else { break };
             let Some(pending) = self.requests.take(ticket) else { break };
             if matches!(pending.stage, Stage::Resting { .. }) {
                 self.rested(pending, turn);

@@ -28,6 +28,7 @@ pub mod scenarios;
 mod script;
 mod seed;
 pub mod settings;
+mod stopwatch;
 mod strong;
 pub mod trace;
 mod values;

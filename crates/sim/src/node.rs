@@ -17,6 +17,8 @@ use kvorum_storage::{Fatal, Recovery, Store, SyncJob, Work, WorkDone};
 
 use self::inputs::{cost, not_serving};
 use crate::journal::{Journal, Recorder};
+use crate::rng::Rng;
+use crate::stopwatch;
 
 /// A maintenance task in flight.
 pub enum Maintenance {
@@ -72,6 +74,8 @@ pub struct Node {
     filled: usize,
     /// How far the log was durable at the last tick.
     settled: Lsn,
+    /// Draws the evaluation time of each turn.
+    evaluation_rng: Rng,
 }
 
 impl std::fmt::Debug for Node {
@@ -139,6 +143,7 @@ impl Node {
             restoring: false,
             filled: 0,
             settled: Lsn::default(),
+            evaluation_rng: Rng::new(nonce),
         })
     }
 
@@ -339,6 +344,7 @@ impl Node {
             node: self.config.shard.me,
             now: now.mono,
         };
+        stopwatch::begin_turn(&mut self.evaluation_rng);
         while let Some(input) = self.inbox.front() {
             let cost = cost(input);
             if cost > 0 && self.filled > 0 && self.filled + cost > self.config.frame_room {

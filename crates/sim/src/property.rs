@@ -82,6 +82,8 @@ pub enum Property {
     SpaceIsReclaimed,
     /// A5: a request crosses regions no more often than its level needs.
     RequestsStayLocal,
+    /// A6: every turn ends by itself, without reaching the shard's bound on its passes.
+    TurnsEnd,
     /// C1: after healing, the layout reaches its target, and nodes store only their own partitions.
     ClusterSettles,
     /// C2: one metadata version has one content, and no process adopts an older one.
@@ -90,7 +92,7 @@ pub enum Property {
 
 impl Property {
     /// Every property.
-    pub const ALL: [Property; 31] = [
+    pub const ALL: [Property; 32] = [
         Property::DurableIsRecovered,
         Property::NoAcknowledgedWriteLost,
         Property::ReplicasConverge,
@@ -120,6 +122,7 @@ impl Property {
         Property::IntactCopyIsServed,
         Property::SpaceIsReclaimed,
         Property::RequestsStayLocal,
+        Property::TurnsEnd,
         Property::ClusterSettles,
         Property::MetadataIsConsistent,
     ];
@@ -157,6 +160,7 @@ impl Property {
             Property::IntactCopyIsServed => "A3",
             Property::SpaceIsReclaimed => "A4",
             Property::RequestsStayLocal => "A5",
+            Property::TurnsEnd => "A6",
             Property::ClusterSettles => "C1",
             Property::MetadataIsConsistent => "C2",
         }
@@ -195,6 +199,7 @@ impl fmt::Display for Property {
             Property::IntactCopyIsServed => "an intact copy is served and repairs the others",
             Property::SpaceIsReclaimed => "space is reclaimed",
             Property::RequestsStayLocal => "requests stay in their region",
+            Property::TurnsEnd => "every turn ends",
             Property::ClusterSettles => "the cluster settles",
             Property::MetadataIsConsistent => "metadata is consistent",
         };

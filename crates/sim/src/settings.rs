@@ -8,6 +8,7 @@ use kvorum_replication::{leaderless, raft};
 
 use crate::regions::Regions;
 use crate::rng::Rng;
+use crate::stopwatch;
 
 /// The settings of one run.
 #[derive(Clone, Debug)]
@@ -247,6 +248,7 @@ impl Settings {
     pub(crate) fn disable_faults(&mut self) {
         (self.faults, self.changes, self.zones) = (Faults::default(), Changes::default(), 0);
         self.policy = Policy { replication_factor: Some(3), ..Policy::SERVER };
+        self.shard.stopwatch = None;
     }
 
     /// The lowest replication factor that tolerates the enabled faults.
@@ -315,6 +317,9 @@ impl Settings {
             options.raft.history_grace = Duration::from_millis(history.between(0, 2_000));
         }
         options.leaderless = Settings::leaderless(seed);
+        if Rng::new(seed ^ 0x736c_6f77).permille(500) {
+            options.stopwatch = Some(stopwatch::read);
+        }
         // Often enough that a run sees many rounds; drawn apart as well.
         let mut rounds = Rng::new(seed ^ 0x726f_756e_6473);
         options.anti_entropy_interval = Duration::from_secs(rounds.between(1, 5));

@@ -59,6 +59,11 @@ impl World {
             return;
         }
         let out = node.turn(now, &mut self.journal);
+        if node.shard.as_ref().is_some_and(Shard::has_unfinished_turn) {
+            self.violated(Property::TurnsEnd, format!("node {id} had to cut a turn short"));
+            // It would spin through the rest of the run, a microsecond at a time.
+            return self.crash(host, false);
+        }
         self.trace.mix(mono.0 ^ u64::from(id.get()) << 40 ^ (out.len() as u64) << 48);
         for effect in out {
             self.effect(host, effect);

@@ -89,6 +89,12 @@ impl Reads {
         self.queue.take_ready(applied)
     }
 
+    /// Takes back throttled reads. They keep their read index: a sole voter confirms a new one at
+    /// once, and would find them throttled again and again within one turn.
+    pub(crate) fn put_back(&mut self, reads: Vec<PendingRead>) {
+        self.queue.put_back(reads);
+    }
+
     /// Takes the reads whose deadline has passed.
     pub(crate) fn take_overdue(&mut self, now: Mono) -> Vec<PendingRead> {
         self.queue.take_overdue(now)

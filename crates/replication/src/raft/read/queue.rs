@@ -180,6 +180,11 @@ impl ReadQueue {
         ready.flat_map(|granted| granted.reads).collect()
     }
 
+    /// Takes back ready reads that could not be served yet. They stay first in line.
+    pub(crate) fn put_back(&mut self, reads: Vec<PendingRead>) {
+        self.granted.insert(0, Granted { index: 0, reads, lasts: false });
+    }
+
     /// Whether nobody waits for anything.
     pub(crate) fn is_empty(&self) -> bool {
         let nothing = self.arrived.is_empty() && self.requests.is_empty();

@@ -33,6 +33,9 @@ use crate::raft::split::own_prefix;
 use crate::raft::throttle::Throttle;
 use crate::{Context, Event, Input, Message, Ticket};
 
+/// The most `Ready`s that one end of a turn handles. A few are normal; the rest waits for the next.
+const MAX_PASSES: usize = 64;
+
 /// A replica that knows its term, its vote and the extent of its log.
 pub(crate) struct Running {
     consensus: Consensus,
@@ -449,7 +452,7 @@ impl Running {
             self.proposals.expire(keys);
         }
         self.trim_history(options, ctx);
-        loop {
+        for pass in 1.. {
             let mut refused = self.writer.flush(options, ctx).err();
             if refused.is_none() {
                 refused = self.apply(options, ctx)?;
@@ -462,7 +465,7 @@ impl Running {
                 self.fetcher.hold(write, options, ctx);
             }
             let blocked = !self.applier.is_done() && !self.is_incomplete();
-            if !self.writer.is_empty() || blocked {
+            if !self.writer.is_empty() || blocked || pass == MAX_PASSES {
                 self.retry = Some(ctx.now.mono + std::time::Duration::from_millis(1));
                 break;
             }
@@ -582,9 +585,10 @@ impl Running {
             serve_reads(&self.consensus, self.applier.deletions(), options, ctx, reads, |read| {
                 self.proposals.push_deferred_read(read);
             });
-        for read in ready {
-            self.retry = self.read_throttle.wait(&ctx.pace.runtime, ctx.now.mono).or(self.retry);
-            self.reads.push(read);
+        if !ready.is_empty() {
+            let resume = self.read_throttle.wait(&ctx.pace.runtime, ctx.now.mono);
+            self.retry = self.retry.into_iter().chain(resume).min();
+            self.reads.put_back(ready);
         }
         for read in blocked {
             self.fetcher.hold(read, options, ctx);
