@@ -90,7 +90,8 @@ pub(super) struct SyncContext<'a, 'c> {
 impl SyncContext<'_, '_> {
     /// The newest reading at which records are no writes in flight any more.
     fn settled(&self) -> Hlc {
-        if self.options.repairs_the_young() {
+        // A hybrid clock that is ahead stands still, and its versions would never grow old.
+        if self.options.repairs_the_young() || self.ctx.clock.is_ahead(self.ctx.now.wall_ms) {
             return Hlc(u64::MAX);
         }
         let now = self.ctx.now.wall_ms.max(self.ctx.clock.latest().wall_ms());

@@ -19,19 +19,20 @@ pub(super) struct Change {
 }
 
 impl Change {
-    /// Stamps the write and sends it, if enough members can take it.
+    /// Stamps the write above the replica's write `fence` and sends it, if enough members can take it.
     pub(super) fn start(
         self,
         at: &mut Coordinator<'_, '_>,
         client: Client,
         consistency: Consistency,
+        fence: Hlc,
     ) -> Outcome<Write> {
         let slot = at.options.slot_of(self.keyspace, &self.key)?;
         at.require(at.options.quorum(consistency))?;
         if at.ctx.clock_suspect && matches!(self.expiry, Expiry::After(_)) {
             return Err(Error::ClockSkew { executed: Executed::No });
         }
-        let mut version = at.ctx.clock.tick(at.ctx.now.wall_ms);
+        let mut version = self.stamp(at, slot, fence);
         if at.options.stamps_with_wall_clock() {
             version.hlc = Hlc::from_wall_ms(at.ctx.now.wall_ms);
         }
@@ -39,6 +40,17 @@ impl Change {
         let mut write = Write::new(at.options, client, consistency, record);
         write.send(at);
         Ok(write)
+    }
+
+    fn stamp(&self, at: &mut Coordinator<'_, '_>, slot: Slot, fence: Hlc) -> Version {
+        let ctx = &mut *at.ctx;
+        // Only a confirmed time and a complete replica can stand in for the hybrid clock.
+        if !ctx.clock.is_ahead(ctx.now.wall_ms) || ctx.clock_suspect || at.rebuilding {
+            return ctx.clock.tick(ctx.now.wall_ms);
+        }
+        let stored = ctx.store.header(self.keyspace, slot, &self.key);
+        let floor = stored.map_or(fence, |stored| stored.header.version.hlc.max(fence));
+        ctx.clock.tick_above(floor, ctx.now.wall_ms)
     }
 
     fn record(self, slot: Slot, version: Version, now_ms: u64) -> Record {

@@ -104,6 +104,7 @@ impl Replica {
         let id = self.ids.next(ctx.clock.writer());
         let rebuilding = self.is_rebuilding();
         let mut at = Coordinator { options: &self.options, rebuilding, fenced: false, op: id, ctx };
+        let fence = self.horizon.refused_to_clients();
         let operation = match op {
             Op::Get { key, want } => {
                 let slot = self.options.slot_of(keyspace, &key)?;
@@ -112,12 +113,12 @@ impl Replica {
             }
             Op::Put { key, value, expiry, tag } => {
                 let change = Change { keyspace, key, value: Some(value), expiry, tag };
-                Operation::Write(change.start(&mut at, client, consistency)?)
+                Operation::Write(change.start(&mut at, client, consistency, fence)?)
             }
             Op::Delete { key } => {
                 let expiry = Expiry::Never;
                 let change = Change { keyspace, key, value: None, expiry, tag: 0 };
-                Operation::Write(change.start(&mut at, client, consistency)?)
+                Operation::Write(change.start(&mut at, client, consistency, fence)?)
             }
             Op::Scan { from, prefix, limit, want, .. } => {
                 if !self.options.holds(keyspace, from.slot) {

@@ -228,6 +228,28 @@ fn a_node_whose_stored_versions_are_ahead_still_coordinates_writes() {
 }
 
 #[test]
+fn a_version_from_a_fast_clock_takes_only_its_own_key_into_the_future() {
+    let world = &mut start(Mode::Eventual, &[HOURS_MS, 0, 0], None);
+    isolate(world, 1);
+    run_at(world, 1, put("alone", "old"), Some(Consistency::One)).unwrap();
+    world.skews_ms[0] = 0;
+    world.connect(id(1), id(2));
+    world.connect(id(1), id(3));
+    wait(world, 5000);
+    for node in [2, 3, 1] {
+        let Ok(Reply::Written { version, .. }) = run(world, node, put("other", "v")) else {
+            panic!()
+        };
+        assert!(version.hlc.wall_ms() <= world.clocks(id(2)).wall_ms, "node {node}");
+        let value = format!("new {node}");
+        run(world, node, put("alone", &value)).unwrap();
+        assert!(
+            matches!(run(world, 1, get("alone")), Ok(Reply::Found(item)) if item.value == value)
+        );
+    }
+}
+
+#[test]
 fn delayed_requests_keep_their_deadline_and_are_limited_in_bytes() {
     let world = &mut start(Mode::Eventual, &[0; 3], None);
     world.node(id(1)).shard.options.max_pending_bytes = 15_000;
