@@ -1,123 +1,13 @@
-//! Counts unavailable and under-replicated partitions, and finds rebuilds that cannot finish.
+//! Partition health, which the control plane defines. Its tests are here, with the initial layouts.
 
-use std::collections::BTreeSet;
-
-use kvorum_core::{Consistency, Keyspace, Layout, Mode, NodeId, PartitionId};
-
-/// The state of all partitions of a cluster, as one node sees it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PartitionHealth {
-    /// All partitions.
-    pub total: u32,
-    /// Partitions with too few reachable voters for requests at the default consistency.
-    pub unavailable: u32,
-    /// Partitions with a replica that is unreachable or rebuilding, unavailable ones included.
-    pub under_replicated: u32,
-    /// Partitions that lost so many replicas that the survivors cannot rebuild them.
-    pub quorum_lost: u32,
-    /// Nodes that lost a replica of such a partition.
-    pub unrecoverable_nodes: BTreeSet<NodeId>,
-    /// Nodes whose rebuild needs a node that is unreachable.
-    pub stalled_nodes: BTreeSet<NodeId>,
-}
-
-/// The reachable replicas of one partition.
-#[derive(Default)]
-struct Replicas {
-    voters: usize,
-    rebuilding: Vec<NodeId>,
-    /// For each region that has a reachable replica, its voters and all its replicas.
-    regions: Vec<(usize, usize)>,
-}
-
-impl Replicas {
-    /// Whether requests at a level can be served; at a local one, in every region within reach.
-    fn serve(&self, level: Consistency, members: usize) -> bool {
-        let suffice = |&(voters, members): &(usize, usize)| voters >= level.required(members);
-        match level.is_local() && self.voters > 0 {
-            true => self.regions.iter().all(suffice),
-            false => suffice(&(self.voters, members)),
-        }
-    }
-}
-
-impl PartitionHealth {
-    /// Assesses the users' partitions by their current replicas; the targets of moves do not count.
-    #[must_use]
-    pub fn assess(
-        layout: &Layout,
-        is_reachable: impl Fn(NodeId) -> bool,
-        is_rebuilding: impl Fn(PartitionId, NodeId) -> bool,
-        has_leader: impl Fn(PartitionId) -> bool,
-    ) -> PartitionHealth {
-        let (mut health, mut placements) = (PartitionHealth::default(), BTreeSet::new());
-        for keyspace in layout.keyspaces().iter().filter(|one| placements.insert(one.placement)) {
-            for partition in layout.partitions(keyspace.id) {
-                let members = layout.replicas(partition).len();
-                let mut replicas = Replicas::default();
-                for &node in layout.replicas(partition).iter().filter(|node| is_reachable(**node)) {
-                    if is_rebuilding(partition, node) {
-                        replicas.rebuilding.push(node);
-                    } else {
-                        replicas.voters += 1;
-                    }
-                }
-                if keyspace.read.is_local() || keyspace.write.is_local() {
-                    let (regions, all) = (layout.regions(), layout.replicas(partition));
-                    let reached = all.iter().filter(|node| is_reachable(**node));
-                    let names: BTreeSet<&str> = reached.map(|node| regions.of(*node)).collect();
-                    let votes =
-                        |node: &NodeId| is_reachable(*node) && !is_rebuilding(partition, *node);
-                    let count = |name| {
-                        let local = regions.within(name, all);
-                        (local.clone().filter(votes).count(), local.count())
-                    };
-                    replicas.regions = names.into_iter().map(count).collect();
-                }
-                health.add(keyspace, members, replicas, || has_leader(partition));
-            }
-        }
-        health
-    }
-
-    fn add(
-        &mut self,
-        keyspace: &Keyspace,
-        members: usize,
-        replicas: Replicas,
-        has_leader: impl Fn() -> bool,
-    ) {
-        let serves = [keyspace.read, keyspace.write].map(|level| replicas.serve(level, members));
-        let Replicas { voters, rebuilding, .. } = replicas;
-        self.total += 1;
-        if voters == members {
-            return;
-        }
-        let (majority, survivors) = (members / 2 + 1, members - rebuilding.len());
-        let to_rebuild = match keyspace.mode {
-            // A leader demotes lost replicas to learners one by one, which shrinks the quorum.
-            Mode::Strong if voters > 1 && has_leader() => survivors / 2 + 1,
-            Mode::Strong => majority,
-            // The sources of a rebuild must intersect every write quorum.
-            Mode::Eventual => members - majority + 1,
-        };
-        self.under_replicated += 1;
-        self.unavailable += u32::from(match keyspace.mode {
-            Mode::Strong => voters < to_rebuild,
-            Mode::Eventual => serves.contains(&false),
-        });
-        if survivors < to_rebuild {
-            self.quorum_lost += 1;
-            self.unrecoverable_nodes.extend(rebuilding);
-        } else if voters < to_rebuild {
-            self.stalled_nodes.extend(rebuilding);
-        }
-    }
-}
+pub use kvorum_control::PartitionHealth;
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use kvorum_core::layout::Regions;
+    use kvorum_core::{Consistency, Layout, Mode, NodeId, PartitionId};
 
     use super::*;
     use crate::placement::{BootstrapOptions, initial_layout};
@@ -172,7 +62,10 @@ mod tests {
             ("w", false, (272, 272, 272), (0, 1)),
             ("ud", false, (272, 16, 0), (0, 0)),
             ("uw", false, (272, 16, 16), (0, 1)),
-            ("uuuww", false, (288, 0, 0), (0, 0)),
+            ("uuuww", true, (288, 0, 0), (0, 0)),
+            ("uuuww", false, (288, 32, 0), (0, 0)),
+            ("uuu", false, (0, 16, 0), (0, 0)),
+            ("uud", false, (272, 16, 0), (0, 0)),
             ("uuwww", false, (288, 288, 288), (0, 3)),
             ("uuwww", true, (288, 256, 256), (0, 3)),
         ] {

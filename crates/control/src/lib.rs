@@ -7,6 +7,7 @@
 //!
 //! **Invariant:** a replica set shrinks only by a command, never because nodes are down.
 
+mod availability;
 mod codec;
 mod command;
 mod draft;
@@ -25,6 +26,7 @@ mod split;
 mod summary;
 mod view;
 
+pub use availability::PartitionHealth;
 pub use command::{Command, KeyspaceSpec, Restore, RestoredKeyspace, apply, staged};
 pub use metadata::{METADATA_KEY, Metadata, NodeInfo, NodeRecord, NodeState};
 pub use plan::{Loss, Plan, PlannedMove};

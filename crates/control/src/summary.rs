@@ -6,6 +6,7 @@ use std::sync::Arc;
 use kvorum_core::layout::MoveStage;
 use kvorum_core::{Consistency, Keyspace, Mode, NodeId, PartitionId};
 
+use crate::availability::PartitionHealth;
 use crate::draft::Draft;
 use crate::health::{Health, Obstacle, majority};
 use crate::metadata::{Metadata, NodeState};
@@ -30,7 +31,7 @@ pub struct Summary {
     pub waiting_for: Vec<String>,
     /// The running and the queued moves.
     pub moves: Vec<MoveStatus>,
-    /// Partitions with a replica that is unreachable or rebuilding.
+    /// As [`PartitionHealth::under_replicated`].
     pub under_replicated: usize,
     /// Advice, such as the command that spreads an unsharded keyspace over unused nodes.
     pub advice: Vec<String>,
@@ -57,7 +58,7 @@ impl ClusterState {
         let mut summary = Summary {
             waiting_for: self.unsettled_nodes(),
             moves: moves.into_iter().filter_map(|planned| self.move_status(planned)).collect(),
-            under_replicated: 0,
+            under_replicated: self.partition_health().under_replicated as usize,
             advice: split_advice(&self.metadata),
         };
         self.inspect_partitions(&mut summary);
@@ -95,6 +96,16 @@ impl ClusterState {
             );
         }
         summary
+    }
+
+    fn partition_health(&self) -> PartitionHealth {
+        let layout = &self.metadata.layout;
+        let is_rebuilding = |partition, node| {
+            let assignment = layout.assignment(partition);
+            assignment.is_some_and(|one| !Health::new(&self.view, partition, one).is_healthy(node))
+        };
+        let has_leader = |partition| self.view.leader(partition).is_some();
+        PartitionHealth::assess(layout, |node| self.view.reaches(node), is_rebuilding, has_leader)
     }
 
     /// Checks that every partition keeps its quorum without a node.
@@ -217,6 +228,7 @@ impl ClusterState {
         let metadata = &self.metadata;
         let active = metadata.nodes_in(&[NodeState::Active]).count();
         let mut leaderless = 0;
+        let mut lacks_replicas = false;
         for (keyspace, partition, assignment) in metadata.partitions() {
             if keyspace.placement != partition.placement {
                 continue;
@@ -230,17 +242,25 @@ impl ClusterState {
                 let placement = metadata.layout.placement(partition.placement);
                 active.min(placement.map_or(0, |one| one.replication.into())).max(current.len())
             };
-            summary.under_replicated += usize::from(health.healthy(current) < wanted);
+            if partition == PartitionId::METADATA && health.healthy(current) < wanted {
+                summary
+                    .waiting_for
+                    .push("a voter of the metadata group is down or rebuilding".to_owned());
+            } else {
+                lacks_replicas |= health.healthy(current) < wanted;
+            }
             leaderless += usize::from(keyspace.mode == Mode::Strong && health.leader().is_none());
         }
-        for (count, noun, what) in [
-            (summary.moves.len(), "move", "left"),
-            (summary.under_replicated, "partition", "under-replicated"),
-            (leaderless, "partition", "without a leader"),
-        ] {
+        for (count, noun, what) in
+            [(summary.moves.len(), "move", "left"), (leaderless, "partition", "without a leader")]
+        {
             if count > 0 {
                 summary.waiting_for.push(format!("{} {what}", counted(count, noun)));
             }
+        }
+        if lacks_replicas {
+            // Without a count: `kvorum status` prints one already, by the best-connected node's view.
+            summary.waiting_for.push("some partitions lack healthy replicas".to_owned());
         }
     }
 

@@ -5,7 +5,7 @@ use kvorum_core::{Error, limits};
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
 use crate::client::Client;
-use crate::error::ErrorReply;
+use crate::error::{ErrorReply, layout_unknown};
 use crate::parser::{self, Rejection};
 use crate::table::{COMMANDS, Command, Run, index_of};
 use crate::{introspection, permission, plan, pubsub, redirect, strong_only, transactions};
@@ -149,6 +149,12 @@ fn admit(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
         && call.command.name != "exec"
     {
         return Err(error.into());
+    }
+    // Without a layout the keyspace's mode is unknown, and NOTSTRONG would tell the client to give up.
+    let needs_mode = call.command.touches_data()
+        || call.client.transaction.is_some() && !transactions::passes(call.command);
+    if needs_mode && call.command.name != "exec" && call.calls.node().layout().is_none() {
+        return Err(layout_unknown());
     }
     if call.server.cluster { redirect::check(call) } else { Ok(()) }
 }

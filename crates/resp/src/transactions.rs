@@ -18,7 +18,7 @@ use kvorum_core::{
 
 use crate::call::{Call, Handled, Step};
 use crate::database::unassigned_number;
-use crate::error::{ErrorReply, unexpected};
+use crate::error::{ErrorReply, layout_unknown, unexpected};
 use crate::plan::{self, note_write, written};
 use crate::queue::{Calls, Finish, Job};
 use crate::table::Command;
@@ -215,6 +215,9 @@ pub(crate) fn exec(call: &mut Call<'_, '_>) -> Handled {
     let watched = std::mem::take(&mut call.client.watched);
     if let Some(error) = call.client.missing_keyspace() {
         return Err(error.into());
+    }
+    if call.calls.node().layout().is_none() {
+        return Err(layout_unknown());
     }
     if !call.is_strong() {
         let text = format!(
