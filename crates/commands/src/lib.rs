@@ -37,7 +37,9 @@ mod testing;
 mod time_offset;
 
 pub use args::parse_integer;
-pub use collection::{GARBAGE, expire, pages_of_garbage};
+pub use collection::{
+    GARBAGE, PAGE, audited_pages, expire, page_prefix, pages_of_collection, pages_of_garbage,
+};
 pub use deletions::Deletions;
 pub use empty::read_empty;
 pub use error::{CommandError, ErrorReply};

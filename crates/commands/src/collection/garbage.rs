@@ -1,12 +1,16 @@
 //! Deletion in constant time: a marker hands a collection's pages to the leader's expiry sweep.
 //!
 //! A marker is an empty, already expired record with the key `0 | id` in the companion keyspace.
+//!
+//! If the collection's metadata is unreadable, its id is unknown. An *audit marker* with the key
+//! `0 | timestamp | ordinal | 255` then asks the sweep to find the pages of the slot that have no owner.
 
 use bytes::Bytes;
+use kvorum_core::format::COLLECTION;
 use kvorum_core::{Cursor, Header, Intent, NotifyEvent, Store, ValueType, Version};
 
 use super::Collection;
-use super::pages::PAGE;
+use super::pages::{ID_BYTES, PAGE};
 use crate::action::Value;
 use crate::overlay::{FullKey, Overlay};
 
@@ -17,6 +21,28 @@ pub const GARBAGE: &[u8] = &[0];
 #[must_use]
 pub fn pages_of_garbage(marker: &[u8]) -> Option<Bytes> {
     Some([PAGE, marker.strip_prefix(GARBAGE)?].concat().into())
+}
+
+/// For an audit marker, the end of the keys of the pages that were created before it.
+#[must_use]
+pub fn audited_pages(marker: &[u8]) -> Option<Bytes> {
+    let id = marker.strip_prefix(GARBAGE).filter(|id| id.len() == ID_BYTES + 1)?;
+    let stamp = u64::from_be_bytes(*id.first_chunk()?);
+    Some([PAGE, &stamp.saturating_add(1).to_be_bytes()].concat().into())
+}
+
+/// The key prefix that a page shares with the others of its collection.
+#[must_use]
+pub fn page_prefix(page: &[u8]) -> Option<Bytes> {
+    page.get(..PAGE.len() + ID_BYTES).filter(|_| page.starts_with(PAGE)).map(Bytes::copy_from_slice)
+}
+
+/// The key prefix of the pages of a collection, from its metadata.
+#[must_use]
+pub fn pages_of_collection(metadata: &[u8]) -> Option<Bytes> {
+    let (&format, rest) = metadata.split_first()?;
+    COLLECTION.check(format.into()).ok()?;
+    Some([PAGE, rest.get(..ID_BYTES)?].concat().into())
 }
 
 /// Deletes a key that the sweep has found, if that is still due: an expired value, a page under a
@@ -70,8 +96,7 @@ pub(crate) fn replace(
     }
 }
 
-/// Gives up the pages of a value that is about to be replaced. If its metadata is unreadable they
-/// leak, which is better than a key that cannot be deleted.
+/// Gives up the pages of a value that is about to be replaced.
 fn discard(
     overlay: &mut Overlay,
     store: &mut dyn Store,
@@ -79,14 +104,22 @@ fn discard(
     old: &Header,
     version: Version,
 ) {
-    if old.value_type.is_collection()
-        && let Ok(Some(metadata)) = overlay.value(store, key, 0)
-        && let Ok(Collection { pages, .. }) = Collection::decode(key.clone(), metadata)
-        && pages.any()
-    {
-        overlay.note_garbage(pages.stored_bytes());
-        let mut marker = Value::new(version, ValueType::STRING, Bytes::new());
-        marker.header.expire_ms = 1;
-        overlay.put((key.0.pages(), key.1, pages.id().key(GARBAGE, &[])), marker, Intent::Delete);
+    if !old.value_type.is_collection() {
+        return;
     }
+    let metadata = overlay.value(store, key, 0).ok().flatten();
+    let name = match metadata.and_then(|value| Collection::decode(key.clone(), value).ok()) {
+        Some(Collection { pages, .. }) if pages.any() => {
+            overlay.note_garbage(pages.stored_bytes());
+            pages.id().key(GARBAGE, &[])
+        }
+        Some(_) => return,
+        None => {
+            let stamp = version.hlc.0.to_be_bytes();
+            [GARBAGE, &stamp, &version.writer.0.to_be_bytes(), &[0xff]].concat().into()
+        }
+    };
+    let mut marker = Value::new(version, ValueType::STRING, Bytes::new());
+    marker.header.expire_ms = 1;
+    overlay.put((key.0.pages(), key.1, name), marker, Intent::Delete);
 }

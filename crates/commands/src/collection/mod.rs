@@ -26,10 +26,13 @@ use kvorum_core::format::COLLECTION;
 use kvorum_core::{Cursor, Header, Intent, NotifyEvent, Slot, ValueType};
 
 pub(crate) use self::entry::Element;
-pub use self::garbage::{GARBAGE, expire, pages_of_garbage};
+pub use self::garbage::{
+    GARBAGE, audited_pages, expire, page_prefix, pages_of_collection, pages_of_garbage,
+};
 pub(crate) use self::garbage::{delete, replace};
 pub(crate) use self::map::Map;
 use self::map::MapRoot;
+pub use self::pages::PAGE;
 pub(crate) use self::pages::read_page;
 use self::pages::{CollectionId, Pager, Pages};
 pub(crate) use self::tree::Tree;

@@ -13,15 +13,17 @@ use crate::evaluate::Evaluation;
 use crate::overlay::{FullKey, Overlay};
 
 /// The key prefix of all pages.
-pub(super) const PAGE: &[u8] = &[1];
+pub const PAGE: &[u8] = &[1];
+/// The length of a [`CollectionId`].
+pub(super) const ID_BYTES: usize = 12;
 
 /// The timestamp of the entry that created a collection, and a counter. Never reused in a slot.
 #[derive(Clone, Copy)]
-pub(super) struct CollectionId([u8; 12]);
+pub(super) struct CollectionId([u8; ID_BYTES]);
 
 impl CollectionId {
     pub(super) fn next(evaluation: &mut Evaluation<'_>) -> CollectionId {
-        let mut id = [0; 12];
+        let mut id = [0; ID_BYTES];
         let out = &mut id.as_mut_slice();
         out.put_u64(evaluation.version.hlc.0);
         out.put_u32(evaluation.overlay.next_collection());
@@ -68,7 +70,7 @@ impl Pages {
     }
 
     pub(super) fn decode(key: &FullKey, input: &mut Bytes) -> Result<Pages, DecodeError> {
-        let mut id = [0; 12];
+        let mut id = [0; ID_BYTES];
         input.try_copy_to_slice(&mut id)?;
         let (next, stored_bytes) = (get_varint(input)?, get_varint(input)?);
         Ok(Pages { next, stored_bytes, ..Pages::new(key, CollectionId(id)) })

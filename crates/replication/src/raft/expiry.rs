@@ -2,7 +2,7 @@
 //!
 //! The leader tracks the earliest expiry of each slot, scans the slots that are due and proposes
 //! deletes. Evaluation checks each key again, since an unapplied write may have replaced the value.
-//! The pages of a deleted collection go the same way, found by their garbage marker.
+//! The pages of a deleted collection go the same way, found by their garbage marker or by an [`Audit`].
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -16,6 +16,7 @@ use kvorum_core::{
 use crate::Context;
 use crate::raft::consensus::Consensus;
 use crate::raft::options::Options;
+use crate::raft::orphans::{Audit, Progress};
 
 /// The records and key bytes that one step examines.
 const STEP: ScanLimit = ScanLimit { items: 2048, bytes: 128 << 10 };
@@ -28,6 +29,8 @@ const PRESSURE_PAUSE: Duration = Duration::from_millis(20);
 const MAX_UNCOMMITTED: u64 = 16;
 /// When a slot is scanned again, in case its deletes were not proposed.
 const RECHECK_MS: u64 = 2000;
+/// When a slot is scanned again after an audit has met unreadable metadata.
+const REAUDIT_MS: u64 = 30_000;
 
 /// A leader's schedule of the slots with expiring values.
 #[derive(Debug, Default)]
@@ -39,6 +42,8 @@ pub(crate) struct Sweep {
     /// A lower bound on all of them.
     earliest_ms: u64,
     due: VecDeque<Scan>,
+    /// One at a time; other audit markers are met again by later scans.
+    audit: Option<Audit>,
     next: Mono,
 }
 
@@ -61,7 +66,7 @@ impl Scan {
 impl Sweep {
     /// When the next step is due, if slots are waiting.
     pub(crate) fn deadline(&self) -> Option<Mono> {
-        (!self.due.is_empty()).then_some(self.next)
+        (!self.due.is_empty() || self.audit.is_some()).then_some(self.next)
     }
 
     /// Notes the expiries of a batch that is being applied.
@@ -70,6 +75,9 @@ impl Sweep {
             return;
         }
         for op in batch.ops().filter(|op| op.keyspace != KeyspaceId::RAFT) {
+            if let Some(audit) = &mut self.audit {
+                audit.record(&op);
+            }
             if let BatchOpKind::Put { header, .. } = op.kind
                 && header.expire_ms != 0
             {
@@ -101,6 +109,12 @@ impl Sweep {
             return None;
         }
         let time_ms = consensus.log().clock_ms(ctx);
+        if let Some(marker) = self.advance_audit(time_ms, ctx.store) {
+            return Some(vec![marker]);
+        }
+        if self.audit.is_some() {
+            self.next = now + PRESSURE_PAUSE;
+        }
         if self.due.is_empty() && self.earliest_ms <= time_ms {
             let due = self.expiries.extract_if(.., |_, at| *at <= time_ms);
             self.due.extend(due.map(|(slot, _)| Scan::of(slot)));
@@ -122,6 +136,30 @@ impl Sweep {
             }
         }
         Some(expired)
+    }
+
+    /// Takes a step of the audit. Returns its marker once it finds no page left to delete.
+    fn advance_audit(&mut self, time_ms: u64, store: &mut dyn Store) -> Option<FullKey> {
+        let audit = self.audit.as_mut()?;
+        let progress = audit.step(store);
+        let (keyspace, slot, _) = *audit.marker();
+        let orphans = match progress {
+            Progress::Continues => return None,
+            Progress::Inconclusive => None,
+            Progress::Done(orphans) => Some(orphans),
+        };
+        let audit = self.audit.take()?;
+        // The marker stays until a later audit confirms that the pages are gone.
+        self.schedule(
+            keyspace,
+            slot,
+            time_ms + if orphans.is_some() { RECHECK_MS } else { REAUDIT_MS },
+        );
+        let orphans = orphans?;
+        let marker = orphans.is_empty().then(|| audit.marker().clone());
+        let scan = |prefix| Scan { keyspace, from: Cursor::start_of(slot), prefix };
+        self.due.extend(orphans.into_iter().map(scan));
+        marker
     }
 
     /// A new leader knows no expiries, so every slot that has one is due.
@@ -165,6 +203,13 @@ impl Sweep {
             let mut earliest_ms = u64::MAX;
             for (record, _) in page.items {
                 left.bytes = left.bytes.saturating_sub(record.key.len());
+                if let Some(audit) = Audit::new((keyspace, slot, record.key.clone())) {
+                    if self.audit.is_some() {
+                        earliest_ms = earliest_ms.min(time_ms + RECHECK_MS);
+                    }
+                    self.audit.get_or_insert(audit);
+                    continue;
+                }
                 if let Some(prefix) =
                     pages_of_garbage(&record.key).filter(|_| keyspace.holds_pages())
                     && !options.leaks_pages()

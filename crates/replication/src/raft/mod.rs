@@ -103,6 +103,7 @@ mod membership;
 mod message;
 mod mutation;
 mod options;
+mod orphans;
 mod proposals;
 mod random;
 mod read;

@@ -226,6 +226,51 @@ fn a_collection_with_lost_pages_is_corrupt_until_it_is_deleted() {
 }
 
 #[test]
+fn the_pages_of_a_collection_with_unreadable_metadata_are_swept_and_no_others() {
+    for end in ["DEL {t}lost", "SET {t}lost v"] {
+        let mut world = group(None);
+        run(&mut world, &format!("RPUSH {{t}}z {}", elements(0..300)));
+        // They make the audit of the slot take several steps.
+        for n in 0..600 {
+            run(&mut world, &format!("SET {{t}}m{n} v"));
+        }
+        let needed = pages(&mut world)[0];
+        run(&mut world, &format!("RPUSH {{t}}lost {}", elements(0..300)));
+        world.run(SECOND);
+        for id in 1..=3 {
+            assert!(store(&mut world, id).corruption(KEYSPACE, b"{t}lost"));
+        }
+        run(&mut world, end);
+        // The other list keeps moving from one end of the slot to the other.
+        for _ in 0..40 {
+            for line in ["RENAME {t}z {t}a", "RENAME {t}a {t}z"] {
+                run(&mut world, line);
+                world.run(Duration::from_millis(23));
+            }
+        }
+        world.run(8 * SECOND);
+        assert_eq!(pages(&mut world), [needed; 3], "{end}");
+        assert_eq!(run(&mut world, "LRANGE {t}z 0 -1"), format!("[{}]", elements(0..300)));
+    }
+}
+
+#[test]
+fn an_audit_spares_the_pages_of_other_unreadable_metadata() {
+    let mut world = group(None);
+    for key in ["{t}lost", "{t}repairable"] {
+        run(&mut world, &format!("RPUSH {key} {}", elements(0..300)));
+        world.run(SECOND);
+        assert!(store(&mut world, 1).corruption(KEYSPACE, key.as_bytes()));
+    }
+    let before = pages(&mut world)[0];
+    run(&mut world, "DEL {t}lost");
+    world.run(4 * SECOND);
+    assert_eq!(run(&mut world, "LRANGE {t}repairable 0 -1"), format!("[{}]", elements(0..300)));
+    world.run(40 * SECOND);
+    assert_eq!(pages(&mut world), [before / 2; 3]);
+}
+
+#[test]
 fn pages_follow_their_keys_through_a_split_and_a_move() {
     let mut cluster = Cluster::new(&[1, 2, 3], None);
     let run = |cluster: &mut Cluster, verb: &str, key: &str, rest: &str| {
