@@ -54,7 +54,7 @@ pub struct Wait {
     pub waiter: WaiterId,
     /// The cluster time at which the client began to wait. It orders waiters on a new leader.
     pub since_ms: u64,
-    /// How long this round lasts, at most [`Wait::ROUND`].
+    /// How long this round lasts, at most [`Wait::ROUND`]. Zero cancels it: it is not executed.
     pub duration: Duration,
     /// Another round follows, so the waiter keeps its place in the queue.
     pub renews: bool,

@@ -111,6 +111,13 @@ impl Txn {
         }
     }
 
+    /// The waiter that it unblocks, if that is all it does.
+    #[must_use]
+    pub fn unblocks(&self) -> Option<WaiterId> {
+        let [Step { action: Action::Unblock(waiter), .. }] = *self.then else { return None };
+        Some(waiter)
+    }
+
     /// Whether any of its steps is a [`Command`].
     #[must_use]
     pub fn has_commands(&self) -> bool {

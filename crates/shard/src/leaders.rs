@@ -10,6 +10,7 @@
 //! therefore arrive after its retry, which the replicas deduplicate too.
 
 mod session;
+mod unblocked;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use kvorum_core::{
 use kvorum_replication::{Input, LeaderPreference, Peers};
 
 use self::session::Session;
+use self::unblocked::Unblocked;
 use crate::pending::{Origin, Pending, Stage};
 use crate::relay::Path;
 use crate::shard::{Shard, Turn};
@@ -45,6 +47,7 @@ pub(crate) struct Leaders {
     /// Since when requests miss a connection to these nodes, whether there ever was one or not.
     missed: BTreeMap<NodeId, Mono>,
     session: Session,
+    unblocked: Unblocked,
 }
 
 impl Leaders {
@@ -71,8 +74,16 @@ impl Leaders {
 
 impl Shard {
     /// Takes a request for a strong partition.
-    pub(crate) fn seek(&mut self, mut pending: Pending, request: Request, turn: &mut Turn<'_>) {
+    pub(crate) fn seek(&mut self, mut pending: Pending, mut request: Request, turn: &mut Turn<'_>) {
         let Some(partition) = pending.seeks else { return };
+        if matches!(pending.origin, Origin::Client(_))
+            && self.leaders.unblocked.note(&request.op, turn.now.mono)
+        {
+            // The unblock logs the new epoch, which makes every later leader return the attempts of
+            // the round that are in flight.
+            self.leaders.session.fence();
+        }
+        self.leaders.unblocked.cancel(&mut request.op);
         let here = self.groups.index(partition);
         self.prepare_attempt(&mut pending, partition, here);
         let leader = self.leaders.leaders.get(&partition).copied();

@@ -21,10 +21,15 @@ pub(crate) fn arrive(
     if let Some(waiter) = write.unblocks() {
         entry.waiters.unblock(waiter, ctx.now.mono);
     }
-    let waiter = write.blocking().map(|(_, wait)| wait.waiter);
-    let (arrival, replaced) = waiter.map_or((Arrival::New, None), |waiter| {
+    let wait = write.blocking().map(|(_, wait)| wait);
+    let waiter = wait.map(|wait| wait.waiter);
+    let (mut arrival, replaced) = waiter.map_or((Arrival::New, None), |waiter| {
         entry.waiters.arrive(waiter, write.id, ctx.now.mono)
     });
+    if let Some(cancelled) = wait.filter(|wait| wait.duration.is_zero()) {
+        entry.waiters.unblock(cancelled.waiter, ctx.now.mono);
+        arrival = Arrival::Over;
+    }
     if let Some(replaced) = replaced {
         // This attempt may be executed in its place.
         ctx.out.reply(replaced.ticket, Err(Error::CoordinatorLost { executed: Executed::Unknown }));

@@ -11,9 +11,7 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_core::{
-    Action, Command, Mono, NodeId, Now, Op, Request, RequestId, Step, Wait, WaiterId,
-};
+use kvorum_core::{Command, Mono, NodeId, Now, Op, Request, RequestId, Wait, WaiterId};
 
 use crate::Ticket;
 
@@ -43,8 +41,7 @@ impl QueuedWrite {
     /// The waiter that it unblocks.
     pub(crate) fn unblocks(&self) -> Option<WaiterId> {
         let Op::Txn(txn) = &self.request.op else { return None };
-        let [Step { action: Action::Unblock(waiter), .. }] = *txn.then else { return None };
-        Some(waiter)
+        txn.unblocks()
     }
 }
 

@@ -41,6 +41,11 @@ impl Session {
         }
     }
 
+    /// Begins a new epoch. Once a write of it is logged, no attempt sent so far is executed.
+    pub(super) const fn fence(&mut self) {
+        self.epoch += 1;
+    }
+
     pub(super) fn first_incomplete(&mut self, partition: PartitionId) -> Option<u64> {
         if !self.splitting && self.last_rerouted.is_none() {
             return self.incomplete.get(&partition)?.front().copied();

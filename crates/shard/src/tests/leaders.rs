@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use kvorum_core::{Action, Error, Executed, Op, Outcome, Reply, Step, Txn};
+use kvorum_core::{
+    Action, Error, Executed, Frame, Op, Outcome, Output, Reply, Step, Txn, Wait, WaiterId,
+};
 
-use super::world::{TIMEOUT, World, get, id, key_in, put};
+use super::world::{TIMEOUT, World, get, id, key_in, put, request};
 use crate::wire::queue;
 use crate::{Class, In, Out};
 
@@ -277,4 +279,45 @@ fn a_strong_partition_that_is_given_up_counts_as_rebuilding_until_it_is_whole() 
     let rebuilt = |other: &&(_, Out)| matches!(other.1, Out::Rebuilt(_));
     assert_eq!(world.others.iter().filter(rebuilt).count(), times);
     assert_eq!(rebuilding(&world), 0);
+}
+
+fn command(line: &str, wait: Option<Wait>) -> Op {
+    let words = line.split(' ').map(|word| word.to_owned().into());
+    let mut txn = kvorum_commands::transaction(words.collect()).unwrap();
+    let Action::Command(command) = &mut txn.then[0].action else { panic!("{txn:?}") };
+    std::sync::Arc::make_mut(command).wait = wait;
+    Op::Txn(txn)
+}
+
+fn frame(outcome: Option<Outcome<Reply>>) -> Frame {
+    let Some(Ok(Reply::Txn(answer))) = &outcome else { panic!("{outcome:?}") };
+    let Output::Command(reply) = &answer.steps[0].output else { panic!("{answer:?}") };
+    reply.frame.clone()
+}
+
+#[test]
+fn an_unblocked_round_pops_nothing_under_the_next_leader() {
+    let (mut world, key) = four();
+    let waiter = WaiterId { node: id(4), number: 1 };
+    let unblock = Txn::always(Step::new(key.clone().into(), Action::Unblock(waiter)));
+    let unblock = world.ask(id(4), Op::Txn(unblock));
+    let push = world.ask(id(4), command(&format!("RPUSH {key} job"), None));
+    world.end_turn(id(4));
+    world.live(Duration::from_millis(50));
+    assert!(matches!(world.answer(unblock), Some(Ok(_))));
+    assert_eq!(frame(world.answer(push)), Frame::Integer(1));
+    // The unblock has overtaken the round, and the leader that knows of it is lost.
+    for other in [2, 3, 4] {
+        world.disconnect(id(1), id(other));
+    }
+    let wait = Wait { waiter, since_ms: 0, duration: Wait::ROUND, renews: true };
+    let round = request(command(&format!("BLPOP {key} 0"), Some(wait)), world.now + Wait::GRACE);
+    let round = world.submit(id(4), round);
+    world.end_turn(id(4));
+    world.live(2 * TIMEOUT);
+    assert_eq!(frame(world.answer(round)), Frame::NullArray);
+    let length = world.ask(id(4), command(&format!("LLEN {key}"), None));
+    world.end_turn(id(4));
+    world.live(Duration::from_millis(50));
+    assert_eq!(frame(world.answer(length)), Frame::Integer(1));
 }
