@@ -129,6 +129,7 @@ impl Consensus {
             let _ = self.node.step(message);
             return Ok(());
         }
+        self.update_snapshot_request(&message);
         let log = &self.node.raft.raft_log;
         let last = log.last_index();
         match message.get_msg_type() {
@@ -138,10 +139,6 @@ impl Consensus {
             }
             MessageType::MsgAppend if self.contradicts(&message.entries) => {
                 return Err(Corrupted("the leader's log contradicts what was committed here"));
-            }
-            // It needs a snapshot anyway. An uncompacted log would bring the same data first.
-            MessageType::MsgAppend if last == 0 && self.log().state().incomplete => {
-                self.node.raft.pending_request_snapshot = 1;
             }
             // No replica has more than its leader has sent.
             MessageType::MsgAppendResponse
@@ -170,6 +167,33 @@ impl Consensus {
         Ok(())
     }
 
+    /// Decides whether a leader's message is answered with a snapshot request. While one is pending,
+    /// the library refuses all entries.
+    fn update_snapshot_request(&mut self, message: &Message) {
+        let kind = message.get_msg_type();
+        if !matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat) {
+            return;
+        }
+        let wants_snapshot = self.wants_snapshot();
+        let raft = &mut self.node.raft;
+        // A snapshot must cover this log. A new leader may not know that so much is committed, and
+        // may need this replica's acknowledgement to commit it.
+        if message.term > raft.term || raft.leader_id == NOBODY {
+            raft.pending_request_snapshot = 0;
+        }
+        // Otherwise the replica takes no entries. It cannot lead, and with the longest log it would
+        // refuse its vote to those that can.
+        let last = raft.raft_log.last_index();
+        if wants_snapshot && kind == MessageType::MsgAppend && message.commit >= last {
+            raft.pending_request_snapshot = last.max(1);
+        }
+    }
+
+    /// A sealed replica needs no data: its children get their own snapshots.
+    fn wants_snapshot(&self) -> bool {
+        self.log().state().incomplete && !self.log().state().is_sealed()
+    }
+
     /// Whether entries differ from what was committed here.
     fn contradicts(&self, entries: &[Entry]) -> bool {
         let log = &self.node.raft.raft_log;
@@ -191,7 +215,7 @@ impl Consensus {
             // must still run, or it would refuse votes for ever after losing its leader.
             let raft = &mut self.node.raft;
             raft.election_elapsed = raft.election_elapsed.saturating_add(1);
-            if raft.pending_request_snapshot == 0 && self.log().state().incomplete {
+            if raft.pending_request_snapshot == 0 && self.wants_snapshot() {
                 let _ = self.node.request_snapshot();
             }
         }

@@ -17,6 +17,7 @@ mod leases;
 mod legacy;
 mod linear;
 mod log_time;
+mod majority;
 mod moves;
 mod recovery;
 mod replacement;

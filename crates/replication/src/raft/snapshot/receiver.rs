@@ -52,7 +52,7 @@ impl SnapshotReceiver {
     ) -> Option<Log> {
         let meta = &chunk.meta;
         let leads = consensus.leader() == Some(from) && consensus.term() == meta.term;
-        if !leads || consensus.leads() || consensus.log().state().is_sealed() {
+        if !leads || consensus.leads() {
             return None;
         }
         if !is_valid(&chunk, options) {
@@ -68,6 +68,12 @@ impl SnapshotReceiver {
         if !incomplete && consensus.has(meta.position) {
             acknowledge(writer, from, ChunkAck { attempt, number, status: ChunkStatus::Complete });
             return None;
+        }
+        if consensus.log().state().is_sealed() {
+            let witness = (incomplete && consensus.may_be_replaced_at(meta.position))
+                .then(|| install_position(consensus, writer, meta))?;
+            acknowledge(writer, from, ChunkAck { attempt, number, status: ChunkStatus::Complete });
+            return Some(witness);
         }
         let begun = self.stream.iter().any(|stream| stream.is_of(from, meta));
         if number == 0 && !begun {
@@ -252,22 +258,43 @@ fn catch_up(effects: Vec<WriteBatch>, end: &FullKey) -> Vec<Change> {
 
 /// Queues the switch to the snapshot's state and returns the new log.
 fn install(consensus: &Consensus, writer: &mut LogWriter, meta: &SnapshotMeta) -> Log {
-    let mut log = consensus.log().clone();
-    let mut changes = Vec::new();
-    // The term of the snapshot may be new to this replica; it must not go back.
-    log.set_hard(&consensus.hard(), &mut changes);
+    replace_log(consensus, writer, snapshot_state(consensus, meta))
+}
+
+/// As [`install`] for a replica that was sealed without the split entry, whose data belongs to its
+/// children by now. The sender holds that entry and does not know that it is committed. So the replica
+/// takes only the log position, and acknowledges the following entries without applying them.
+fn install_position(consensus: &Consensus, writer: &mut LogWriter, meta: &SnapshotMeta) -> Log {
+    let own = consensus.log().state();
     let state = State {
+        incomplete: true,
+        lineage: own.lineage.clone(),
+        replaced: own.replaced,
+        ..snapshot_state(consensus, meta)
+    };
+    replace_log(consensus, writer, state)
+}
+
+fn snapshot_state(consensus: &Consensus, meta: &SnapshotMeta) -> State {
+    State {
         applied: meta.position.index,
         ordinal: 0,
         clock: meta.clock,
         compacted: meta.position.index,
         compacted_term: meta.position.term,
         incomplete: false,
-        generation: log.state().generation,
+        generation: consensus.log().state().generation,
         conf: meta.conf.clone(),
         lineage: meta.lineage.clone(),
         ..State::default()
-    };
+    }
+}
+
+fn replace_log(consensus: &Consensus, writer: &mut LogWriter, state: State) -> Log {
+    let mut log = consensus.log().clone();
+    let mut changes = Vec::new();
+    // The term of the snapshot may be new to this replica; it must not go back.
+    log.set_hard(&consensus.hard(), &mut changes);
     log.replace(state, &mut changes);
     // The new state counts only with everything before it, so it goes in one step.
     writer.write_atomic(changes);
