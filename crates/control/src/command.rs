@@ -80,6 +80,8 @@ pub enum Command {
     },
     /// Continues with the reachable nodes after the loss of a majority. It needs no quorum.
     Recover,
+    /// Drops or replaces keyspaces even if their [`Barrier`](crate::Barrier) cannot be passed.
+    AcceptDataLoss(Box<Command>),
 }
 
 impl Command {
@@ -109,6 +111,9 @@ pub fn apply(
     policy: &Policy,
     command: &Command,
 ) -> Outcome<Plan> {
+    if let Command::AcceptDataLoss(command) = command {
+        return apply(metadata, view, policy, command);
+    }
     if *command == Command::Read {
         let metadata = Arc::clone(metadata);
         return Ok(Plan { metadata, node: None, moves: vec![], losses: vec![], notes: vec![] });
@@ -135,7 +140,11 @@ pub fn apply(
         nodes::enable(&mut draft, view, level, features)?;
     }
     match command {
-        Command::Read | Command::Rebalance | Command::EnableCollections | Command::EnableFeed => {}
+        Command::Read
+        | Command::Rebalance
+        | Command::EnableCollections
+        | Command::EnableFeed
+        | Command::AcceptDataLoss(_) => {}
         Command::Join(id, info) => node = Some(nodes::join(&mut draft, view, *id, info)?),
         Command::Drain(id) => nodes::drain(&mut draft, view, *id)?,
         Command::Undrain(id) => nodes::undrain(&mut draft, *id)?,

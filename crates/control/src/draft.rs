@@ -42,16 +42,18 @@ impl Draft {
     }
 
     /// The new metadata, unless it equals `base`.
-    pub(crate) fn finish(mut self, base: &Metadata) -> Outcome<Option<Metadata>> {
-        if !self.is_changed(base) {
-            return Ok(None);
-        }
+    pub(crate) fn finish(self, base: &Metadata) -> Outcome<Option<Metadata>> {
+        self.is_changed(base).then(|| self.into_metadata()).transpose()
+    }
+
+    /// The new metadata, even if only its version differs.
+    pub(crate) fn into_metadata(mut self) -> Outcome<Metadata> {
         self.layout.version = self.version;
         self.layout.nodes = self.metadata.members().map(|(node, _)| node).collect();
         let layout =
             Layout::from_parts(self.layout).map_err(|why| Error::invalid(why.to_string()))?;
         let layout = Arc::new(layout.with_regions(self.metadata.regions()));
-        Ok(Some(Metadata { layout, ..self.metadata }))
+        Ok(Metadata { layout, ..self.metadata })
     }
 
     pub(crate) fn is_changed(&self, base: &Metadata) -> bool {

@@ -16,6 +16,7 @@ use crate::metadata::{Metadata, NodeInfo};
 use crate::moves;
 use crate::placement::{self, Scope};
 use crate::policy::Policy;
+use crate::seal::SealExpiry;
 use crate::split::{self, Retirement};
 use crate::view::ClusterView;
 
@@ -30,6 +31,7 @@ pub struct Reconciler {
     seed: u64,
     downtime: Downtime,
     retirement: Retirement,
+    seals: SealExpiry,
     load: LoadBalancer,
     /// The [`fingerprint`] of the last result, whose targets are up to date.
     planned: Option<u64>,
@@ -46,6 +48,7 @@ impl Reconciler {
             seed,
             downtime: Downtime::default(),
             retirement: Retirement::default(),
+            seals: SealExpiry::default(),
             load: LoadBalancer::default(),
             planned: None,
             planned_at: now,
@@ -72,6 +75,7 @@ impl Reconciler {
             draft.metadata.cluster_id = xxh3_128(&self.seed.to_le_bytes()).max(1);
         }
         lifecycle::adopt_reports(&mut draft, view);
+        self.seals.lift_abandoned(&mut draft, now);
         self.downtime.observe(metadata, view, now);
         self.downtime.evict(&mut draft, view, policy);
         let failed = self.downtime.failed(policy);

@@ -5,6 +5,7 @@ mod copy;
 mod exchange;
 mod loss;
 mod reporter;
+mod seals;
 mod updates;
 
 use std::collections::BTreeSet;
@@ -12,13 +13,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_control::{ClusterState, Command, Metadata, NodeState, Plan, Policy, Reconciler, apply};
-use kvorum_core::{Error, Lsn, Mono, NodeId, Op, Outcome, PartitionId, Reply, Request, Slot};
-use kvorum_replication::{Input, Ticket};
+use kvorum_core::format::SEALING_LEVEL;
+use kvorum_core::{
+    Error, Keyspace, KeyspaceId, Lsn, Mono, NodeId, Op, Outcome, PartitionId, Reply, Request, Slot,
+};
+use kvorum_replication::{Input, Message, Ticket, WriteKind};
 
 use self::copy::LocalCopy;
 use self::exchange::Exchange;
 use self::loss::DataLoss;
 use self::reporter::{IDLE_INTERVAL, Reporter};
+use self::seals::Seals;
 use self::updates::{Update, Updates};
 use crate::pending::Origin;
 use crate::shard::{Shard, Turn};
@@ -46,6 +51,7 @@ pub(crate) struct Control {
     exchange: Exchange,
     reporter: Reporter,
     updates: Updates,
+    seals: Seals,
     loss: DataLoss,
     leading: Option<Leading>,
     /// An update that this node started by itself is unfinished.
@@ -87,6 +93,7 @@ impl Control {
     pub(crate) fn new(me: NodeId, options: ControlOptions, metadata: Arc<Metadata>) -> Control {
         Control {
             policy: options.policy,
+            seals: Seals::new(&metadata),
             copy: LocalCopy::new(me, metadata, options.bootstrap),
             exchange: Exchange::default(),
             reporter: Reporter::new(options.info, options.encrypted),
@@ -160,14 +167,13 @@ impl Control {
     }
 
     /// Collects finished updates, and returns the next request to the metadata group.
-    fn advance_updates(&mut self, turn: &mut Turn<'_>) -> Option<Request> {
+    fn advance_updates(&mut self, lease: Duration, turn: &mut Turn<'_>) -> Option<Request> {
         let now = turn.now.mono;
-        let plan = |metadata: &_, command: &_| {
-            apply(metadata, self.exchange.view(), &self.policy, command)
-        };
-        let request = self.updates.advance(&mut self.copy, plan, now);
+        let view = self.exchange.view();
+        self.updates.pass_barriers(view, lease, now);
+        let request = self.updates.advance(&mut self.copy, view, &self.policy, now);
         for (update, outcome) in self.updates.take_finished() {
-            self.updating &= matches!(update, Update::Admin { .. });
+            self.updating &= matches!(update, Update::Admin { .. } | Update::Unseal(_));
             match (update, outcome) {
                 (Update::Admin { ticket, command, dry_run: false }, Ok(plan)) => {
                     let timeout = if command == Command::Read { now } else { now + SPREAD_TIMEOUT };
@@ -177,7 +183,7 @@ impl Control {
                     turn.out.push(Out::Admin { ticket, outcome: outcome.map(Box::new) });
                 }
                 (Update::Confirm, Ok(plan)) => self.loss.confirm(plan.metadata.version()),
-                (Update::Confirm | Update::Reconcile { .. }, _) => {}
+                (Update::Confirm | Update::Reconcile { .. } | Update::Unseal(_), _) => {}
             }
         }
         request
@@ -246,6 +252,7 @@ impl Control {
                 .filter(|_| !self.copy.is_gateway())
                 .map(|at| at.max(now + RETRY)),
             self.updates.deadline(),
+            self.seals.deadline(now),
             self.leading.as_ref().filter(|_| !self.updating).map(Leading::deadline),
             self.answers.iter().map(|answer| answer.timeout).filter(|at| *at > now).min(),
         ];
@@ -332,6 +339,26 @@ impl Shard {
         }
     }
 
+    /// Whether the replicas of a keyspace take no request.
+    pub(crate) fn is_sealed(&self, keyspace: KeyspaceId) -> bool {
+        self.control.as_ref().is_some_and(|control| control.seals.contains(keyspace))
+            && !self.options.ignores_seals()
+    }
+
+    /// Whether a seal keeps a peer's message from its replica.
+    pub(crate) fn is_fenced(&self, partition: PartitionId, message: &Message, now: Mono) -> bool {
+        let Some(control) = self.control.as_ref().filter(|_| !self.options.ignores_seals()) else {
+            return false;
+        };
+        // A retired keyspace has drained under its seal, so only a node that is behind writes to it.
+        let is_late = |keyspace| {
+            control.feature_level() >= SEALING_LEVEL
+                && self.layout.keyspace(keyspace).is_some_and(Keyspace::is_retired)
+        };
+        control.seals.blocks(&self.layout, partition, message, now)
+            || matches!(message, Message::Write { record, kind: WriteKind::Client, .. } if is_late(record.keyspace))
+    }
+
     /// Counts a request to a local strong group.
     pub(crate) fn count_load(&mut self, group: usize, request: &Request) {
         let (Some(entry), Some(control)) = (self.groups.get_mut(group), &mut self.control) else {
@@ -353,7 +380,10 @@ impl Shard {
             .filter(|control| !control.delayed || control.is_opening())
             .and_then(|control| control.copy.begin(&self.options, turn.store));
         if let Some(metadata) = &next {
-            self.notify_control(|control| control.exchange.on_metadata(metadata));
+            self.notify_control(|control| {
+                control.exchange.on_metadata(metadata);
+                control.seals.adopt(metadata, turn.now.mono);
+            });
             self.time.set_nodes(&self.options, &timekeepers(metadata));
             turn.out.push(Out::Metadata(Arc::clone(metadata)));
             self.switch_layout(&metadata.layout, turn);
@@ -394,7 +424,7 @@ impl Shard {
         }
         let term = self.groups.of(PartitionId::METADATA).and_then(|entry| entry.leads(me));
         control.reconcile(term, changed, self.options.seed, now);
-        let request = control.advance_updates(turn);
+        let request = control.advance_updates(self.options.raft.lease, turn);
         control.exchange.send(&control.copy, now, &mut self.links, turn.out);
         if self.held.must_wait(Some(control.copy.written())).is_none() {
             control.release_answers(turn);
@@ -423,7 +453,9 @@ impl Shard {
         if control.reporter.deadline().is_some_and(|at| at <= now) {
             control.reporter.poll(me, layout, groups, links, turn.store, now);
         }
-        if let Some(report) = control.reporter.take(is_durable) {
+        if control.seals.are_drained(control.reporter.version(), now)
+            && let Some(report) = control.reporter.take(is_durable)
+        {
             control.exchange.publish(me, report);
         }
         if control.loss == DataLoss::Unconfirmed {

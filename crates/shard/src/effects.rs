@@ -1,6 +1,6 @@
 //! Executes group effects, immediately or once their LSN is durable.
 
-use kvorum_core::{Lsn, PartitionId};
+use kvorum_core::{Error, Lsn, PartitionId};
 use kvorum_replication::{Context, Effect as Wanted, Event, Group, Input, Message};
 
 use crate::Out;
@@ -14,6 +14,12 @@ impl Shard {
     /// Hands an input to a group and carries out what follows. `cause` is how many bytes a peer
     /// makes this node hold if that has to wait for the log.
     pub(crate) fn handle(&mut self, group: usize, input: Input, cause: usize, turn: &mut Turn<'_>) {
+        if let Input::Request { ticket, request, .. } = &input
+            && self.is_sealed(request.keyspace)
+        {
+            // The node that received it retries until the seal is lifted or the keyspace is gone.
+            return self.settle(*ticket, Err(Error::STALE_LAYOUT), turn);
+        }
         if input.is_awaited() {
             self.pace.background.asked(turn.now.mono);
         }

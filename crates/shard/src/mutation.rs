@@ -54,12 +54,15 @@ pub enum Mutation {
     /// Write the metadata without comparing its version.
     #[cfg(any(test, feature = "mutations"))]
     BlindMetadataWrite,
+    /// Confirm the seal of a keyspace, and go on serving it.
+    #[cfg(any(test, feature = "mutations"))]
+    IgnoreSeals,
 }
 
 #[cfg(any(test, feature = "mutations"))]
 impl Mutation {
     /// Every mutation.
-    pub const ALL: [Mutation; 15] = [
+    pub const ALL: [Mutation; 16] = [
         Mutation::TrustSuspectClock,
         Mutation::FollowOwnClock,
         Mutation::TrustClockAtStart,
@@ -75,6 +78,7 @@ impl Mutation {
         Mutation::KeepEpoch,
         Mutation::KeepMovedData,
         Mutation::BlindMetadataWrite,
+        Mutation::IgnoreSeals,
     ];
 }
 
@@ -107,4 +111,5 @@ questions! {
     keeps_epoch asks KeepEpoch;
     keeps_moved_data asks KeepMovedData;
     writes_metadata_blindly asks BlindMetadataWrite;
+    ignores_seals asks IgnoreSeals;
 }

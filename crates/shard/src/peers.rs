@@ -141,7 +141,8 @@ impl Shard {
         weight: usize,
         turn: &mut Turn<'_>,
     ) {
-        let group = self.groups.index(partition);
+        let is_fenced = self.is_fenced(partition, &message, turn.now.mono);
+        let group = self.groups.index(partition).filter(|_| !is_fenced);
         if !message.asks() {
             if let Some(group) = group {
                 self.handle(group, Input::Message { from, message }, 0, turn);

@@ -87,7 +87,11 @@ impl Shard {
         if pending.seeks.is_some_and(|partition| Some(partition.placement) == placement) {
             return self.seek(pending, request, turn);
         }
-        let route = admission::route(&request, pending.attempt, self.layout(), turn.now.mono);
+        // The client's retry finds out whether another keyspace has taken the name.
+        let route = match placement {
+            None => Err(Error::NotServing("the keyspace has been dropped or replaced".into())),
+            Some(_) => admission::route(&request, pending.attempt, self.layout(), turn.now.mono),
+        };
         if let Err(error) =
             route.and_then(|route| self.dispatch(pending.clone(), route, request, turn))
         {

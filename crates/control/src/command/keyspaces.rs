@@ -7,11 +7,11 @@ use kvorum_core::{Consistency, Error, Keyspace, KeyspaceId, Mode, Outcome, Parti
 
 use super::regions;
 use crate::draft::{Draft, refuse};
-use crate::leaders;
 use crate::metadata::NodeState;
 use crate::plan::counted;
 use crate::split::{MAX_PARTITIONS, recommended_partitions};
 use crate::view::ClusterView;
+use crate::{leaders, seal};
 
 const MAX_NAME: usize = 64;
 const MAX_DATABASE: u16 = 15;
@@ -227,6 +227,7 @@ pub(super) fn remove(draft: &mut Draft, name: &str) -> Outcome<()> {
 /// Takes a keyspace out of the layout, with its placement unless that is shared.
 pub(super) fn delete(draft: &mut Draft, &Keyspace { id, placement, .. }: &Keyspace) {
     draft.layout.keyspaces.retain(|keyspace| keyspace.id != id);
+    seal::lift(draft, id);
     if draft.layout.keyspaces.iter().all(|keyspace| keyspace.placement != placement) {
         draft.metadata.splits.remove(&placement);
         if let Some(parent) = draft.layout.placements.remove(&placement).and_then(|one| one.parent)

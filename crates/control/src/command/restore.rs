@@ -11,6 +11,7 @@ use super::keyspaces::{self, KeyspaceSpec, MAX_REPLICATION};
 use crate::draft::{Draft, refuse};
 use crate::metadata::Metadata;
 use crate::plan::counted;
+use crate::seal;
 use crate::view::ClusterView;
 
 /// The keyspaces and users that a restore publishes in one step.
@@ -114,6 +115,8 @@ fn publish_one(draft: &mut Draft, restored: &RestoredKeyspace, drop_replaced: bo
         if drop_replaced {
             keyspaces::delete(draft, &old);
         } else {
+            // The restore must read it to see whether it is still empty.
+            seal::lift(draft, old.id);
             keyspaces::update(draft, Keyspace { name: restored.retired(), database: None, ..old });
         }
     }

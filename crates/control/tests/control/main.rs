@@ -9,3 +9,4 @@ mod reconciler;
 mod recovery;
 mod regions;
 mod restore;
+mod seals;

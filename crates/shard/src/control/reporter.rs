@@ -52,6 +52,11 @@ impl Reporter {
         self.interval = MIN_INTERVAL;
     }
 
+    /// The metadata version of the last report.
+    pub(super) fn version(&self) -> u64 {
+        self.last.version
+    }
+
     pub(super) const fn awaited(&self) -> Option<Lsn> {
         self.unsent
     }

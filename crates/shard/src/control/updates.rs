@@ -2,13 +2,19 @@
 //!
 //! One round runs at a time. Its read serves all waiting commands, and its write the first that
 //! changes something. The others, and one that loses a race, are planned again in the next round.
+//!
+//! A command that has a [`Barrier`] takes two writes: its announcement and, once the replicas have
+//! confirmed that, the change itself.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_control::{Command, METADATA_KEY, Metadata, Plan, Restore};
+use kvorum_control::{
+    Barrier, ClusterView, Command, Confirmation, METADATA_KEY, Metadata, Plan, Policy, Restore,
+    apply,
+};
 use kvorum_core::{
     Action, Compare, Condition, Consistency, Error, Executed, Expiry, Identity, KeyspaceId, Mono,
     Op, Outcome, Reply, Request, Step, Txn, Want, limits,
@@ -19,6 +25,10 @@ use super::copy::LocalCopy;
 
 /// How long a command is retried.
 const TIMEOUT: Duration = Duration::from_secs(4);
+/// How long the replicas have to confirm an announcement.
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(4);
+/// A barrier waits an extra 1/50 of a lease, to allow for clock drift.
+const DRIFT: u32 = 50;
 /// The pause after a failed round.
 const BACKOFF: Duration = Duration::from_millis(100);
 const MAX_QUEUED_BYTES: usize = 16 << 20;
@@ -33,12 +43,24 @@ pub(super) enum Update {
     Reconcile { base: u64, next: Arc<Metadata> },
     /// A read that proves the local copy current.
     Confirm,
+    /// Lifts the seals of a command that has failed.
+    Unseal(Box<Barrier>),
 }
 
 #[derive(Debug)]
 struct Queued {
     update: Update,
     deadline: Mono,
+    /// Set once its announcement is committed.
+    barrier: Option<Box<Barrier>>,
+}
+
+/// A command that waits for confirmations, until the deadline of `queued`.
+#[derive(Debug)]
+struct Announced {
+    queued: Queued,
+    /// A quorum has confirmed, and the deadline is now the end of the other replicas' leases.
+    has_quorum: bool,
 }
 
 #[derive(Debug, Default)]
@@ -47,12 +69,15 @@ enum Round {
     Idle,
     /// Reads for this many updates at the front of the queue.
     Reading(usize, Want),
-    Writing(Box<Queued>, Box<Plan>),
+    /// Writes the result of an update, or the announcement of its barrier.
+    Writing(Box<Queued>, Box<Plan>, Option<Box<Barrier>>),
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Updates {
     queue: VecDeque<Queued>,
+    announced: Vec<Announced>,
+    /// Of all unfinished updates.
     queued_bytes: usize,
     round: Round,
     reply: Option<Outcome<Reply>>,
@@ -63,16 +88,17 @@ pub(super) struct Updates {
 impl Updates {
     pub(super) fn push(&mut self, update: Update, now: Mono) {
         self.queued_bytes += weight(&update);
+        let queued = Queued { update, deadline: now + TIMEOUT, barrier: None };
         if self.queued_bytes > MAX_QUEUED_BYTES {
             return self.finish(
-                update,
+                queued,
                 Err(Error::Overloaded {
                     what: crate::wire::queue::METADATA,
                     executed: Executed::No,
                 }),
             );
         }
-        self.queue.push_back(Queued { update, deadline: now + TIMEOUT });
+        self.queue.push_back(queued);
     }
 
     pub(super) fn on_reply(&mut self, outcome: Outcome<Reply>) {
@@ -84,6 +110,25 @@ impl Updates {
     }
 
     pub(super) fn deadline(&self) -> Option<Mono> {
+        self.announced.iter().map(|one| one.queued.deadline).chain(self.next_round()).min()
+    }
+
+    /// Queues the commands again whose wait is over. [`Barrier::admit`] decides their outcome.
+    pub(super) fn pass_barriers(&mut self, view: &ClusterView, lease: Duration, now: Mono) {
+        let is_over = |Announced { queued, has_quorum }: &mut Announced| {
+            let confirmation = queued.barrier.as_mut().map(|barrier| barrier.observe(view));
+            // A leader that is cut off serves reads until its lease expires.
+            if confirmation == Some(Confirmation::Quorum) && !std::mem::replace(has_quorum, true) {
+                queued.deadline = now + lease + lease / DRIFT;
+            }
+            confirmation == Some(Confirmation::All) || queued.deadline <= now
+        };
+        for Announced { queued, .. } in self.announced.extract_if(.., is_over) {
+            self.queue.push_back(Queued { deadline: now + TIMEOUT, ..queued });
+        }
+    }
+
+    fn next_round(&self) -> Option<Mono> {
         (matches!(self.round, Round::Idle) && !self.queue.is_empty()).then_some(self.not_before)
     }
 
@@ -91,7 +136,8 @@ impl Updates {
     pub(super) fn advance(
         &mut self,
         copy: &mut LocalCopy,
-        plan: impl Fn(&Arc<Metadata>, &Command) -> Outcome<Plan>,
+        view: &ClusterView,
+        policy: &Policy,
         now: Mono,
     ) -> Option<Request> {
         let op =
@@ -108,27 +154,23 @@ impl Updates {
                         // After a recovery the local copy is the newer one.
                         copy.offer(Arc::new(stored));
                     }
-                    self.evaluate(
-                        count,
-                        copy.newest(),
-                        Condition::Version(item.header.version),
-                        plan,
-                    )
+                    let condition = Condition::Version(item.header.version);
+                    self.evaluate(count, copy.newest(), condition, view, policy)
                 }
                 (Round::Reading(count, _), Ok(_)) => {
-                    self.evaluate(count, copy.newest(), Condition::Absent, plan)
+                    self.evaluate(count, copy.newest(), Condition::Absent, view, policy)
                 }
                 (Round::Reading(..), Err(error)) => {
                     self.read_failed(&error, now);
                     None
                 }
-                (Round::Writing(queued, plan), reply) => {
-                    self.written(*queued, *plan, reply, copy, now);
+                (Round::Writing(queued, plan, barrier), reply) => {
+                    self.written(*queued, (*plan, barrier), reply, copy, now);
                     None
                 }
                 (Round::Idle, _) => None,
             });
-        let due = self.deadline().is_some_and(|at| at <= now);
+        let due = self.next_round().is_some_and(|at| at <= now);
         let op = op.or_else(|| due.then(|| self.read(self.queue.len(), Want::Header)))?;
         Some(Request {
             identity: Identity::ANONYMOUS,
@@ -156,7 +198,7 @@ impl Updates {
         while let Some(queued) =
             self.queue.pop_front_if(|queued| hopeless || queued.deadline <= now + BACKOFF)
         {
-            self.finish(queued.update, Err(Error::NotServing(reason.clone().into())));
+            self.finish(queued, Err(Error::NotServing(reason.clone().into())));
         }
     }
 
@@ -166,12 +208,32 @@ impl Updates {
         count: usize,
         current: &Arc<Metadata>,
         condition: Condition,
-        plan: impl Fn(&Arc<Metadata>, &Command) -> Outcome<Plan>,
+        view: &ClusterView,
+        policy: &Policy,
     ) -> Option<Op> {
         for _ in 0..count {
             let queued = self.queue.pop_front()?;
+            let mut announced = None;
             let (outcome, commits) = match &queued.update {
-                Update::Admin { command, dry_run, .. } => (plan(current, command), !dry_run),
+                Update::Admin { command, dry_run, .. } => {
+                    let outcome = apply(current, view, policy, command).and_then(|mut plan| {
+                        if let Some(barrier) = &queued.barrier {
+                            barrier.admit(current, &mut plan)?;
+                        } else if let Some(barrier) =
+                            Barrier::of(command, current, view, &mut plan)?
+                            && !dry_run
+                        {
+                            plan = bare_plan(&Arc::new(barrier.announcement()?));
+                            announced = Some(Box::new(barrier));
+                        }
+                        Ok(plan)
+                    });
+                    (outcome, !dry_run)
+                }
+                Update::Unseal(barrier) => {
+                    let next = barrier.lifted(current).map(Arc::new);
+                    (Ok(bare_plan(next.as_ref().unwrap_or(current))), true)
+                }
                 Update::Reconcile { base, next } if *base == current.version() => {
                     (Ok(bare_plan(next)), true)
                 }
@@ -180,10 +242,10 @@ impl Updates {
             match outcome {
                 Ok(plan) if commits && plan.metadata.version() > current.version() => {
                     let op = compare_and_set(condition, &plan.metadata);
-                    self.round = Round::Writing(Box::new(queued), Box::new(plan));
+                    self.round = Round::Writing(Box::new(queued), Box::new(plan), announced);
                     return Some(op);
                 }
-                outcome => self.finish(queued.update, outcome),
+                outcome => self.finish(queued, outcome),
             }
         }
         None
@@ -192,7 +254,7 @@ impl Updates {
     fn written(
         &mut self,
         queued: Queued,
-        plan: Plan,
+        (plan, barrier): (Plan, Option<Box<Barrier>>),
         reply: Outcome<Reply>,
         copy: &mut LocalCopy,
         now: Mono,
@@ -200,7 +262,11 @@ impl Updates {
         let error = match reply {
             Ok(Reply::Txn(answer)) if answer.held && answer.first_refusal().is_none() => {
                 copy.offer(Arc::clone(&plan.metadata));
-                return self.finish(queued.update, Ok(plan));
+                if barrier.is_none() {
+                    return self.finish(queued, Ok(plan));
+                }
+                let queued = Queued { deadline: now + BARRIER_TIMEOUT, barrier, ..queued };
+                return self.announced.push(Announced { queued, has_quorum: false });
             }
             Ok(_) => Error::NotServing("other changes of the metadata came first".into()),
             Err(error) => {
@@ -211,25 +277,35 @@ impl Updates {
         if error.executed() == Executed::No && now < queued.deadline {
             self.queue.push_front(queued);
         } else {
-            self.finish(queued.update, Err(error));
+            self.finish(queued, Err(error));
         }
     }
 
-    fn finish(&mut self, update: Update, outcome: Outcome<Plan>) {
+    fn finish(&mut self, Queued { update, deadline, barrier }: Queued, outcome: Outcome<Plan>) {
         self.queued_bytes -= weight(&update);
+        // If this fails too, the reconciler lifts the seals.
+        if let Some(barrier) = barrier.filter(|_| outcome.is_err()) {
+            self.push(Update::Unseal(barrier), deadline);
+        }
         self.finished.push((update, outcome));
     }
 }
 
-const fn weight(update: &Update) -> usize {
+fn weight(update: &Update) -> usize {
     match update {
-        Update::Admin {
-            command:
-                Command::SetAccess { expected, new }
-                | Command::Publish(Restore { access: Some((expected, new)), .. }),
-            ..
-        } => OVERHEAD + expected.len() + new.len(),
+        Update::Admin { command, .. } => OVERHEAD + access_bytes(command),
         _ => OVERHEAD,
+    }
+}
+
+fn access_bytes(command: &Command) -> usize {
+    match command {
+        Command::SetAccess { expected, new }
+        | Command::Publish(Restore { access: Some((expected, new)), .. }) => {
+            expected.len() + new.len()
+        }
+        Command::AcceptDataLoss(command) => access_bytes(command),
+        _ => 0,
     }
 }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_control::{Command, Metadata, NodeInfo, Plan, Policy};
+use kvorum_core::format::FEATURE_LEVELS;
 use kvorum_core::{
     Action, Executed, Hlc, HybridClock, KeyspaceId, Op, Outcome, Reply, Slot, Step, Store, Txn,
     Writer,
@@ -20,7 +21,7 @@ fn cluster(broken: Option<Mutation>) -> World {
         let (options, bootstrap) = (node.shard.options.clone(), Arc::clone(node.shard.layout()));
         let clock = HybridClock::new(Writer::new(options.me, 1), Hlc::default());
         let metadata = Arc::new(Metadata::genesis(&bootstrap));
-        let info = NodeInfo { weight: 1, ..NodeInfo::default() };
+        let info = NodeInfo { weight: 1, feature_levels: FEATURE_LEVELS, ..NodeInfo::default() };
         let control = ControlOptions {
             info,
             policy: Policy::SERVER,
@@ -92,6 +93,24 @@ pub(super) fn frees_the_source_of_a_move(broken: Option<Mutation>) -> bool {
     assert_eq!(world.nodes[0].shard.layout().partitions_on(id(1)).count(), 0);
     assert_eq!(value(&mut world, 1, &key), b"v");
     !stored(&world)
+}
+
+/// No command follows the seal, so the reconciler lifts it.
+pub(super) fn holds_requests_while_sealed(broken: Option<Mutation>) -> bool {
+    let mut world = cluster(broken);
+    let seal =
+        Command::Set { name: format!("sealed.{}", KeyspaceId::DEFAULT.0), value: "1".into() };
+    let sealed = administer(&mut world, 4, seal, false);
+    run(&mut world, 1);
+    assert!(outcome(&world, sealed).is_ok());
+    let key = key_in(0);
+    let write = world.ask(id(1), put(&key, "sealed"));
+    run(&mut world, 14);
+    let refused = world.answer(write).unwrap().is_err_and(|error| error.executed() == Executed::No);
+    world.ask(id(1), put(&key, "lifted"));
+    run(&mut world, 1);
+    assert_eq!(value(&mut world, 4, &key), b"lifted");
+    refused
 }
 
 #[test]

@@ -29,6 +29,7 @@ fn keeps(rule: Mutation, broken: Option<Mutation>) -> bool {
         Mutation::AcknowledgeIncomplete => sessions::acknowledges_only_answered_writes(broken),
         Mutation::KeepMovedData => control::frees_the_source_of_a_move(broken),
         Mutation::BlindMetadataWrite => control::keeps_concurrent_commands(broken),
+        Mutation::IgnoreSeals => control::holds_requests_while_sealed(broken),
         Mutation::KeepEpoch => sessions::fences_abandoned_writes(broken),
     }
 }

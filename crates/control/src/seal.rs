@@ -1,0 +1,307 @@
+//! Seals: the replicas of a keyspace stop serving before the metadata drops or replaces it.
+//!
+//! The protocol is described in `docs/design/0033-seals.md`.
+//!
+//! **Invariant:** a sealed replica serves again only under a later version without the seal, and the
+//! command commits only on a version that still has it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use kvorum_core::format::SEALING_LEVEL;
+use kvorum_core::layout::{Assignment, MoveStage};
+use kvorum_core::{Error, Keyspace, KeyspaceId, Layout, Mode, Mono, NodeId, Outcome, PartitionId};
+
+use crate::command::Command;
+use crate::draft::Draft;
+use crate::health::{Health, majority};
+use crate::metadata::Metadata;
+use crate::plan::Plan;
+use crate::view::ClusterView;
+
+/// The name of a seal in [`Metadata::settings`], before the keyspace id. Its value is the version
+/// that set it.
+const PREFIX: &str = "sealed.";
+/// The age at which the reconciler lifts a seal, because its command has been interrupted.
+const ABANDONED_AFTER: Duration = Duration::from_secs(10);
+
+/// What a command waits for before it takes a name or database number away from a keyspace: that
+/// the nodes which have not confirmed an announcement are too few to serve any of its partitions.
+#[derive(Clone, Debug)]
+pub struct Barrier {
+    /// The metadata before the announcement. Nodes that miss it run this or an older version.
+    base: Arc<Metadata>,
+    /// The reports at that time.
+    view: ClusterView,
+    keyspaces: Vec<Keyspace>,
+    /// Those of the keyspaces that the announcement seals.
+    sealed: Vec<KeyspaceId>,
+    confirmed: BTreeSet<NodeId>,
+    accepts_data_loss: bool,
+}
+
+/// How many replicas have confirmed an announcement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Confirmation {
+    /// The others could still serve a partition.
+    TooFew,
+    /// The others can serve nothing once their leases have expired.
+    Quorum,
+    /// All of them.
+    All,
+}
+
+impl Barrier {
+    /// The barrier that a plan must pass; `None` if it needs none, or the command accepts that it
+    /// cannot be passed. Warnings are added to the plan.
+    ///
+    /// # Errors
+    /// Too few replicas are reachable.
+    pub fn of(
+        command: &Command,
+        base: &Arc<Metadata>,
+        view: &ClusterView,
+        plan: &mut Plan,
+    ) -> Outcome<Option<Barrier>> {
+        let next = &plan.metadata.layout;
+        let keyspaces: Vec<_> = affected(&base.layout, next).cloned().collect();
+        if keyspaces.is_empty() {
+            return Ok(None);
+        }
+        // An older release would ignore a seal, and never lift it.
+        let seals =
+            |one: &&Keyspace| base.feature_level >= SEALING_LEVEL && is_discarded(one, next);
+        let barrier = Barrier {
+            base: Arc::clone(base),
+            view: view.clone(),
+            sealed: keyspaces.iter().filter(seals).map(|one| one.id).collect(),
+            keyspaces,
+            confirmed: BTreeSet::new(),
+            accepts_data_loss: matches!(command, Command::AcceptDataLoss(_)),
+        };
+        let Some(gap) = barrier.gap(&|node| view.reaches(node)) else { return Ok(Some(barrier)) };
+        let is_down = |node| view.reports.values().any(|one| one.unreachable.contains(node));
+        if let Some(node) = gap.missing.iter().find(|node| !is_down(node))
+            && !barrier.accepts_data_loss
+        {
+            return Err(Error::NotServing(format!("waiting for the report of node {node}").into()));
+        }
+        barrier.refuse_or_warn(&gap, plan).map(|()| None)
+    }
+
+    /// The version that the replicas confirm by adopting it.
+    ///
+    /// # Errors
+    /// None for a valid layout.
+    pub fn announcement(&self) -> Outcome<Metadata> {
+        let mut draft = Draft::new(&self.base);
+        for keyspace in &self.sealed {
+            draft.metadata.settings.insert(setting(*keyspace), self.version().to_string());
+        }
+        draft.into_metadata()
+    }
+
+    /// Counts the nodes that have adopted the announcement. Their reports describe durable state, so
+    /// they count even if they are lost afterwards.
+    pub fn observe(&mut self, view: &ClusterView) -> Confirmation {
+        let version = self.version();
+        let adopted = view.reports.iter().filter(|(_, report)| report.version >= version);
+        self.confirmed.extend(adopted.map(|(node, _)| *node));
+        let is_confirmed = |node| self.confirmed.contains(&node);
+        if self.partitions().all(|(.., assignment)| assignment.hosts().all(is_confirmed)) {
+            Confirmation::All
+        } else if self.gap(&is_confirmed).is_none() {
+            Confirmation::Quorum
+        } else {
+            Confirmation::TooFew
+        }
+    }
+
+    /// Checks that the command, planned again on `current`, may be committed.
+    ///
+    /// # Errors
+    /// Too few replicas have confirmed, or the seals no longer cover the plan.
+    pub fn admit(&self, current: &Metadata, plan: &mut Plan) -> Outcome<()> {
+        let is_covered = |old: &Keyspace| {
+            self.keyspaces.iter().any(|one| one.id == old.id)
+                && (!self.sealed.contains(&old.id) || self.holds(current, old.id))
+        };
+        if !affected(&current.layout, &plan.metadata.layout).all(is_covered) {
+            return Err(Error::NotServing("another change of the keyspace came first".into()));
+        }
+        match self.gap(&|node| self.confirmed.contains(&node)) {
+            Some(gap) => self.refuse_or_warn(&gap, plan),
+            None => Ok(()),
+        }
+    }
+
+    /// The version that lifts its seals; `None` if none of them is left.
+    #[must_use]
+    pub fn lifted(&self, current: &Metadata) -> Option<Metadata> {
+        let mut draft = Draft::new(current);
+        for keyspace in self.sealed.iter().filter(|id| self.holds(current, **id)) {
+            lift(&mut draft, *keyspace);
+        }
+        draft.finish(current).ok().flatten()
+    }
+
+    fn version(&self) -> u64 {
+        self.base.version() + 1
+    }
+
+    fn holds(&self, current: &Metadata, keyspace: KeyspaceId) -> bool {
+        current.settings.get(&setting(keyspace)) == Some(&self.version().to_string())
+    }
+
+    /// The partitions of the keyspaces, including the parents of splits.
+    fn partitions(&self) -> impl Iterator<Item = (&Keyspace, PartitionId, &Assignment)> {
+        let layout = &self.base.layout;
+        self.keyspaces.iter().flat_map(move |keyspace| {
+            let parent = layout.placement(keyspace.placement).and_then(|own| own.parent);
+            layout
+                .assignments()
+                .filter(move |(one, _)| {
+                    one.placement == keyspace.placement || Some(one.placement) == parent
+                })
+                .map(move |(partition, assignment)| (keyspace, partition, assignment))
+        })
+    }
+
+    /// The first partition that its unconfirmed replicas could serve by themselves.
+    fn gap(&self, is_confirmed: &dyn Fn(NodeId) -> bool) -> Option<Gap<'_>> {
+        self.partitions().find_map(|(keyspace, partition, assignment)| {
+            let missing: Vec<_> = assignment.hosts().filter(|node| !is_confirmed(*node)).collect();
+            let serves = !missing.is_empty()
+                && match keyspace.mode {
+                    Mode::Strong => self.serves_strong(partition, assignment, &missing),
+                    Mode::Eventual => self.serves_eventual(keyspace, assignment, &missing),
+                };
+            serves.then_some(Gap { keyspace, partition, missing })
+        })
+    }
+
+    fn serves_strong(
+        &self,
+        partition: PartitionId,
+        assignment: &Assignment,
+        missing: &[NodeId],
+    ) -> bool {
+        let health = Health::new(&self.view, partition, assignment);
+        // A replica that is being rebuilt may have been taken out of the voters.
+        let outvote = |set: &[NodeId]| {
+            let votes = |node: &&NodeId| {
+                missing.contains(node) || health.replica(**node).is_none_or(|one| !one.rebuilding)
+            };
+            has_majority(missing, &set.iter().filter(votes).copied().collect::<Vec<_>>())
+        };
+        // During a move only the log knows the voters, which may be an earlier target. One node is
+        // a majority of none of them unless it is the only voter, and then no other node leads.
+        let unknown_voters = assignment.stage != MoveStage::Stable
+            && (missing.len() > 1 || health.leader().is_none_or(|node| missing.contains(&node)));
+        unknown_voters || outvote(&assignment.current) || outvote(&assignment.next)
+    }
+
+    /// Every quorum of a move includes one of the current set, and older layouts are fenced.
+    fn serves_eventual(
+        &self,
+        keyspace: &Keyspace,
+        assignment: &Assignment,
+        missing: &[NodeId],
+    ) -> bool {
+        let defaults = [keyspace.read, keyspace.write];
+        let regions = self.base.layout.regions();
+        let has_local_quorum = |node: &NodeId| {
+            let local: Vec<_> = regions.within(regions.of(*node), &assignment.current).collect();
+            // The only replica of a region promises no more than ONE does.
+            (local.len() > 1 || defaults.iter().any(|level| level.is_local()))
+                && has_majority(missing, &local)
+        };
+        defaults.iter().any(|level| level.is_one())
+            || has_majority(missing, &assignment.current)
+            || missing.iter().any(has_local_quorum)
+    }
+
+    fn refuse_or_warn(&self, gap: &Gap<'_>, plan: &mut Plan) -> Outcome<()> {
+        let name = &gap.keyspace.name;
+        let nodes: Vec<_> = gap.missing.iter().map(|node| format!("node {node}")).collect();
+        let risk = format!(
+            "{} did not respond, and may go on serving partition {} of keyspace {name}",
+            nodes.join(" and "),
+            gap.partition.number
+        );
+        if self.accepts_data_loss {
+            plan.notes.push(format!("{risk}; writes that are acknowledged there will be lost"));
+            return Ok(());
+        }
+        let remedy = if is_discarded(gap.keyspace, &plan.metadata.layout) {
+            "reconnect the replicas, or make sure that they are stopped and use --accept-data-loss"
+        } else {
+            "reconnect the replicas before you change its database number"
+        };
+        Err(Error::invalid(format!("{risk}; {remedy}")))
+    }
+}
+
+/// A partition that could still be served, and its replicas that have not confirmed.
+struct Gap<'a> {
+    keyspace: &'a Keyspace,
+    partition: PartitionId,
+    missing: Vec<NodeId>,
+}
+
+/// The sealed keyspaces, each with the version that sealed it.
+pub fn seals(metadata: &Metadata) -> impl Iterator<Item = (KeyspaceId, u64)> {
+    metadata.settings.iter().filter_map(|(name, version)| {
+        Some((KeyspaceId(name.strip_prefix(PREFIX)?.parse().ok()?), version.parse().ok()?))
+    })
+}
+
+/// Since when the metadata leader has seen each seal.
+#[derive(Debug, Default)]
+pub(crate) struct SealExpiry {
+    since: BTreeMap<(KeyspaceId, u64), Mono>,
+}
+
+impl SealExpiry {
+    /// Lifts the seals whose commands have neither committed nor given up in time.
+    pub(crate) fn lift_abandoned(&mut self, draft: &mut Draft, now: Mono) {
+        let since = |seal| (seal, *self.since.get(&seal).unwrap_or(&now));
+        self.since = seals(&draft.metadata).map(since).collect();
+        for (&(keyspace, _), &since) in &self.since {
+            if now.since(since) >= ABANDONED_AFTER {
+                lift(draft, keyspace);
+            }
+        }
+    }
+}
+
+pub(crate) fn lift(draft: &mut Draft, keyspace: KeyspaceId) {
+    draft.metadata.settings.remove(&setting(keyspace));
+}
+
+fn setting(keyspace: KeyspaceId) -> String {
+    format!("{PREFIX}{}", keyspace.0)
+}
+
+/// The keyspaces that clients reach under `old` by a name or number that `new` takes from them.
+fn affected<'a>(old: &'a Layout, new: &'a Layout) -> impl Iterator<Item = &'a Keyspace> {
+    old.keyspaces().iter().filter(|one| {
+        let loses_number = one.database.is_some()
+            && new.keyspace(one.id).is_some_and(|next| next.database != one.database);
+        loses_number || is_discarded(one, new)
+    })
+}
+
+/// Whether `new` drops or retires a keyspace. Nodes that are behind know a retired one by its former
+/// name, while no client has ever reached one that is being staged.
+fn is_discarded(keyspace: &Keyspace, new: &Layout) -> bool {
+    match new.keyspace(keyspace.id) {
+        None => !keyspace.is_staging() || keyspace.is_retired(),
+        Some(next) => next.is_retired() && !keyspace.is_retired(),
+    }
+}
+
+fn has_majority(nodes: &[NodeId], set: &[NodeId]) -> bool {
+    set.iter().filter(|node| nodes.contains(node)).count() >= majority(set)
+}

@@ -1,0 +1,154 @@
+//! The barrier before a keyspace is dropped, replaced or renumbered.
+
+use std::sync::Arc;
+
+use kvorum_control::{Barrier, Command, Confirmation, KeyspaceSpec, Plan, apply, seals};
+use kvorum_core::format::SEALING_LEVEL;
+use kvorum_core::{Consistency, Mode, Outcome};
+
+use super::cluster::{Cluster, id, spec};
+
+/// A cluster at a feature level, with the keyspace `k` on all its nodes.
+fn cluster(level: u16, regions: &[&str], spec: KeyspaceSpec) -> Cluster {
+    let mut cluster = Cluster::new(regions.len() as u32, 1);
+    for (node, region) in (1..).zip(regions) {
+        let info = &mut cluster.node(node).info;
+        (info.feature_levels, info.region) = ((1, level), (*region).into());
+    }
+    cluster.run(&Command::Upgrade);
+    cluster.create("k", KeyspaceSpec { replication: Some(regions.len() as u8), ..spec });
+    cluster.settle();
+    cluster
+}
+
+fn three(mode: Mode) -> Cluster {
+    cluster(SEALING_LEVEL, &[""; 3], spec(mode, 3, 2))
+}
+
+fn removal() -> Command {
+    Command::DropKeyspace("k".into())
+}
+
+fn plan(cluster: &Cluster, command: &Command) -> Plan {
+    apply(&cluster.metadata, &cluster.view(), &cluster.policy, command).unwrap()
+}
+
+fn barrier(cluster: &Cluster, command: &Command) -> Outcome<Option<Barrier>> {
+    Barrier::of(command, &cluster.metadata, &cluster.view(), &mut plan(cluster, command))
+}
+
+fn announce(cluster: &mut Cluster) -> Barrier {
+    let barrier = barrier(cluster, &removal()).unwrap().unwrap();
+    cluster.metadata = Arc::new(barrier.announcement().unwrap());
+    barrier
+}
+
+fn passes_without(cluster: &mut Cluster, down: &[u32]) -> bool {
+    cluster.down = down.iter().copied().collect();
+    barrier(cluster, &removal()).is_ok()
+}
+
+#[test]
+fn a_drop_needs_a_majority_of_each_partition_or_the_operators_consent() {
+    for mode in [Mode::Strong, Mode::Eventual] {
+        let mut cluster = three(mode);
+        assert!(passes_without(&mut cluster, &[3]));
+        assert!(!passes_without(&mut cluster, &[2, 3]));
+        let refusal = barrier(&cluster, &removal()).unwrap_err().to_string();
+        assert!(refusal.contains("node 3") && refusal.contains("--accept-data-loss"), "{refusal}");
+        let forced = Command::AcceptDataLoss(Box::new(removal()));
+        let mut plan = plan(&cluster, &forced);
+        let barrier = Barrier::of(&forced, &cluster.metadata, &cluster.view(), &mut plan);
+        assert!(barrier.unwrap().is_none());
+        assert!(plan.notes.last().unwrap().contains("will be lost"));
+    }
+}
+
+#[test]
+fn an_eventual_keyspace_needs_every_local_quorum_and_at_one_every_replica() {
+    let eventual = spec(Mode::Eventual, 3, 1);
+    let one = KeyspaceSpec { write: Some(Consistency::One), ..eventual.clone() };
+    assert!(!passes_without(&mut cluster(SEALING_LEVEL, &[""; 3], one), &[3]));
+
+    let mut regional = cluster(SEALING_LEVEL, &["a", "a", "a", "b", "b"], eventual.clone());
+    assert!(passes_without(&mut regional, &[1, 4]));
+    assert!(!passes_without(&mut regional, &[4, 5]));
+
+    assert!(passes_without(&mut cluster(SEALING_LEVEL, &["a", "b", "c"], eventual.clone()), &[3]));
+    let local = KeyspaceSpec { write: Some(Consistency::LocalQuorum), ..eventual };
+    assert!(!passes_without(&mut cluster(SEALING_LEVEL, &["a", "b", "c"], local), &[3]));
+}
+
+#[test]
+fn a_moving_strong_partition_is_not_dropped_without_a_node_that_may_be_its_only_voter() {
+    let mut cluster = three(Mode::Strong);
+    let single = KeyspaceSpec { replication: Some(1), ..KeyspaceSpec::default() };
+    cluster.run(&Command::AlterKeyspace("k".into(), single));
+    cluster.wait(1);
+    let mut assignments = cluster.metadata.layout.assignments();
+    let target = assignments.find_map(|(_, one)| one.next.first()).unwrap().get();
+    drop(assignments);
+    assert!(!passes_without(&mut cluster, &[target]));
+}
+
+#[test]
+fn only_replicas_that_have_adopted_the_seal_count() {
+    let mut cluster = three(Mode::Strong);
+    let mut view = cluster.view();
+    let mut barrier = announce(&mut cluster);
+    let admits = |barrier: &Barrier| {
+        barrier.admit(&cluster.metadata, &mut plan(&cluster, &removal())).is_ok()
+    };
+    for (node, expected) in
+        (1..).zip([Confirmation::TooFew, Confirmation::Quorum, Confirmation::All])
+    {
+        view.reports.insert(id(node), Arc::clone(&cluster.view().reports[&id(node)]));
+        assert_eq!(barrier.observe(&view), expected);
+        assert_eq!(admits(&barrier), expected != Confirmation::TooFew);
+    }
+    assert_eq!(seals(&cluster.run(&removal()).metadata).count(), 0);
+}
+
+#[test]
+fn an_abandoned_seal_is_lifted_and_its_command_can_no_longer_commit() {
+    let mut cluster = three(Mode::Strong);
+    let mut late = announce(&mut cluster);
+    late.observe(&cluster.view());
+    cluster.wait(5);
+    assert_eq!(seals(&cluster.metadata).count(), 1);
+    cluster.change_leader();
+    cluster.wait(12);
+    assert_eq!(seals(&cluster.metadata).count(), 0);
+    assert!(late.admit(&cluster.metadata, &mut plan(&cluster, &removal())).is_err());
+
+    let newer = announce(&mut cluster);
+    assert!(late.admit(&cluster.metadata, &mut plan(&cluster, &removal())).is_err());
+    assert_eq!(late.lifted(&cluster.metadata), None);
+    assert_eq!(seals(&newer.lifted(&cluster.metadata).unwrap()).count(), 0);
+}
+
+#[test]
+fn below_the_sealing_level_the_replicas_confirm_a_version_without_a_seal() {
+    let mut cluster = cluster(SEALING_LEVEL - 1, &[""; 3], spec(Mode::Strong, 3, 1));
+    let before = Arc::clone(&cluster.metadata);
+    announce(&mut cluster);
+    assert!(cluster.metadata.version() > before.version());
+    assert_eq!(cluster.metadata.settings, before.settings);
+    assert_eq!(cluster.run(&removal()).metadata.feature_level, SEALING_LEVEL - 1);
+    cluster.create("k", spec(Mode::Strong, 3, 1));
+    assert!(!passes_without(&mut cluster, &[2, 3]));
+}
+
+#[test]
+fn a_keyspace_keeps_its_database_number_while_a_majority_is_cut_off() {
+    let number = |number| {
+        let spec = KeyspaceSpec { database: Some(number), ..KeyspaceSpec::default() };
+        Command::AlterKeyspace("k".into(), spec)
+    };
+    let mut cluster = three(Mode::Strong);
+    cluster.down = [2, 3].into();
+    assert!(barrier(&cluster, &number(Some(2))).unwrap().is_none());
+    cluster.run(&number(Some(2)));
+    assert!(barrier(&cluster, &number(None)).is_err());
+    assert!(barrier(&cluster, &number(Some(3))).is_err());
+}
