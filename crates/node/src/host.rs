@@ -1,13 +1,17 @@
 //! The shard and its store: the state that the shard loop owns and lends to the controller.
 
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
-use kvorum_core::{Error, Executed, Lsn, Now, Outcome, Version};
+use kvorum_core::{Error, Executed, Lsn, Mono, Now, Outcome, Store as _, Version};
 use kvorum_replication::leaderless::quarantine::Discarded;
 use kvorum_shard::{Broker, In, Out, Shard};
 use kvorum_storage::{Fatal, Store, SyncDone};
 
 use crate::recorder::Recorder;
+
+/// By this uptime, the election guard for an ambiguous log tail has ended.
+const TAIL_SETTLED_AFTER: Duration = Duration::from_secs(30);
 
 /// Hosts the pure shard: steps it against the store and buffers its outputs.
 pub(crate) struct Host {
@@ -74,13 +78,17 @@ impl Host {
         Ok(self.durable.0.saturating_sub(before.0))
     }
 
-    /// Syncs everything that is still unwritten, on this thread.
-    pub(crate) fn flush(&mut self) -> Result<(), Fatal> {
+    /// Syncs everything that is still unwritten, on this thread, and closes the log.
+    pub(crate) fn close(mut self, now: Mono) -> Result<(), Fatal> {
         self.store.check_reads()?;
         while let Some(job) = self.store.seal().or_else(|| self.store.settle()) {
             self.store.complete(job.run())?;
         }
-        Ok(())
+        if self.store.has_ambiguous_tail() && now < Mono(0) + TAIL_SETTLED_AFTER {
+            // The next start inherits the doubt, or a quick restart would skip the election guard.
+            return Ok(());
+        }
+        self.store.close()
     }
 
     /// Records and bytes in quarantine; `None` before bootstrap.

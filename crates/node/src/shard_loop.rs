@@ -117,7 +117,7 @@ impl ShardLoop {
             self.turn(&mut arrivals).await?;
         }
         let ending = self.controller.close();
-        self.host.flush()?;
+        self.host.close(self.clock.mono())?;
         Ok(ending)
     }
 
@@ -419,10 +419,11 @@ impl ShardLoop {
     /// the proof that the log's tail is durable.
     fn sync_on_tick(&mut self) -> Result<(), Fatal> {
         self.host.store_mut().wait_for_all();
-        if self.wal.idle_since_last_tick(self.host.durable())
-            && let Some(job) = self.host.store_mut().settle()
-        {
-            self.start_sync(job, 0)?;
+        if self.wal.idle_since_last_tick(self.host.durable()) {
+            match self.host.store_mut().settle() {
+                Some(job) => self.start_sync(job, 0)?,
+                None => self.host.store_mut().checkpoint_if_cheap(),
+            }
         }
         Ok(())
     }

@@ -4,6 +4,7 @@
 //! of its own, and a footer with the block count.
 
 mod format;
+mod stripes;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,8 +16,11 @@ use crate::disk::DiskFile;
 use crate::encryption::{KeyId, Keyring};
 use crate::index::{Index, MemoryIndex, SlotId};
 use crate::parallel::Parallel;
-pub(crate) use format::{BLOCK_TARGET, BlockWriter, FileHeader, Footer, put_entry, take_entry};
+pub(crate) use format::{
+    BLOCK_TARGET, BlockWriter, ENTRY, FileHeader, Footer, put_entry, take_entry,
+};
 use format::{CheckpointReader, Entries, Part};
+pub(crate) use stripes::{append_parity, len_with_parity};
 
 /// The starting point of recovery: the newest checkpoint, an engine's table, or an empty index.
 #[derive(Debug, Default)]
@@ -34,7 +38,7 @@ pub(crate) struct Base {
     pub(crate) bytes: u64,
     /// The data key that it is encrypted with, if it is.
     pub(crate) key: KeyId,
-    /// A bit was corrected while reading it.
+    /// A bit or a block was repaired while reading it.
     pub(crate) corrected: bool,
     /// It is a table without a current journal.
     pub(crate) unjournaled: bool,
@@ -48,11 +52,25 @@ pub(crate) struct SegmentEnd {
 }
 
 impl Base {
-    /// Reads a checkpoint; nothing if any part of it does not verify.
+    /// Reads a checkpoint; nothing if a part of it neither verifies nor can be repaired.
     ///
     /// # Errors
     /// Those of the operating system.
     pub(crate) fn load(
+        file: Arc<dyn DiskFile>,
+        number: u64,
+        keyring: &Keyring,
+        parallel: Parallel,
+    ) -> io::Result<Option<Base>> {
+        if let Some(base) = Base::read(Arc::clone(&file), number, keyring, parallel)? {
+            return Ok(Some(base));
+        }
+        let Some(file) = stripes::repaired(file, number)? else { return Ok(None) };
+        let base = Base::read(file, number, keyring, parallel)?;
+        Ok(base.map(|base| Base { corrected: true, ..base }))
+    }
+
+    fn read(
         file: Arc<dyn DiskFile>,
         number: u64,
         keyring: &Keyring,

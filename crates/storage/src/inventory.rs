@@ -8,6 +8,7 @@ use crate::encryption::{BlockFile, Incarnation, KEYRING, Keyring, UNFINISHED_KEY
 use crate::engine::EngineKind;
 use crate::error::OpenError;
 use crate::index::UNFINISHED_JOURNAL;
+use crate::log::BLOCK;
 use crate::log::segment::{self, HeaderError, Segment, SegmentHeader};
 use crate::options::Options;
 
@@ -36,9 +37,16 @@ pub(crate) struct Found {
     pub(crate) file: BlockFile,
     pub(crate) header: SegmentHeader,
     pub(crate) incarnation: Incarnation,
+    /// The offset that no frame can exceed: the last block, or the end of a truncated file.
+    pub(crate) end: usize,
 }
 
 impl Found {
+    /// Whether the file has lost blocks that frames may lie in.
+    pub(crate) fn is_truncated(&self) -> bool {
+        self.end < self.header.data_end(&self.incarnation)
+    }
+
     /// The segment, without an account of what it holds.
     pub(crate) fn segment(&self) -> Segment {
         Segment::new(self.header, self.incarnation.clone(), Some(self.file.clone()))
@@ -123,10 +131,12 @@ impl Inventory {
         keyring: &Keyring,
     ) -> Result<(), OpenError> {
         let file = disk.open(name).map_err(OpenError::io(format!("open {name}")))?;
-        let header = SegmentHeader::read(&*file).map_err(OpenError::io(format!("read {name}")))?;
+        let size = file.size().map_err(OpenError::io(format!("read {name}")))?;
+        let header =
+            SegmentHeader::read(&*file, number).map_err(OpenError::io(format!("read {name}")))?;
         match header {
             Err(HeaderError::Format(unknown)) => return Err(unknown.into()),
-            Ok(header) if header.number == number => {
+            Ok(header) => {
                 if *self.store_id.get_or_insert(header.store_id) != header.store_id {
                     let text = format!("{name} belongs to another store than the segments before");
                     return Err(OpenError::Foreign(text));
@@ -137,9 +147,13 @@ impl Inventory {
                 let file =
                     incarnation.of(file).map_err(OpenError::io(format!("decrypt {name}")))?;
                 self.engine.get_or_insert(header.engine);
-                self.segments.insert(number, Found { file, header, incarnation });
+                incarnation.corrected.note(size < header.bytes.into());
+                let blocks = (size as usize / BLOCK).saturating_sub(1);
+                let end = segment::DATA + blocks * incarnation.block();
+                let end = end.min(header.data_end(&incarnation));
+                self.segments.insert(number, Found { file, header, incarnation, end });
             }
-            _ => self.broken.push(number),
+            Err(HeaderError::Invalid) => self.broken.push(number),
         }
         Ok(())
     }

@@ -59,7 +59,8 @@
 //! - Encryption changes only the payload size of a block. The nonce is the block's position in a
 //!   file incarnation, which has its own key.
 //! - A checksum failure causes an error or a repair, never an absent key. A single-bit error is
-//!   corrected, if an independent check confirms the result.
+//!   corrected, if an independent check confirms the result. One bad block of a frame, or of each
+//!   mebibyte of a checkpoint, is rebuilt from parity.
 //! - With an engine, no read result may leave the node before [`Store::check_reads`] succeeds.
 //! - After [`Store::seed_digests`], the digests equal a full rehash of the index; scrub verifies
 //!   this.
@@ -83,6 +84,7 @@ mod inventory;
 mod log;
 mod options;
 mod parallel;
+mod parity;
 mod recovery;
 mod store;
 

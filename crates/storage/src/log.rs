@@ -3,6 +3,7 @@
 pub(crate) mod batch;
 pub(crate) mod frame;
 pub(crate) mod record;
+pub(crate) mod repair;
 pub(crate) mod segment;
 
 use kvorum_core::Lsn;

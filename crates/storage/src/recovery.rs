@@ -154,8 +154,7 @@ impl<'a> Replay<'a> {
 
     /// Reads the part of a segment that frames may lie in.
     fn load(&mut self, found: &Found, limit: Option<u32>) -> Result<Blocks, OpenError> {
-        let end = found.header.data_end(&found.incarnation);
-        let end = limit.map_or(end, |limit| end.min(limit as usize));
+        let end = limit.map_or(found.end, |limit| found.end.min(limit as usize));
         let mut blocks = std::mem::take(&mut self.buffer);
         let read =
             found.file.read_blocks(&mut blocks, segment::DATA, end.saturating_sub(segment::DATA));
@@ -185,9 +184,25 @@ impl<'a> Replay<'a> {
         let proved = if lacks!(self.options, KeepTornValues) { MAX_LSN } else { self.base.max() };
         let (frames, synced) = frame::scan_with_proof(blocks, &found.incarnation, proved);
         self.synced = synced;
-        self.out.ambiguous_tail |=
-            frame::looks_complete(blocks, end_of(&frames) as usize, &found.incarnation);
         frames
+    }
+
+    /// Decides whether durable frames may have followed the last one of the newest segment.
+    fn check_end(&mut self, found: &Found, frames: &[Frame], blocks: &mut Blocks) {
+        if frames.last().is_some_and(|last| last.summary.closes) {
+            return;
+        }
+        // A frame that the disk has lost looks like one that was never written.
+        self.out.ambiguous_tail = true;
+        // No crash shortens a file. Unless blank blocks precede the cut, it took any number of frames.
+        let end = end_of(frames) as usize;
+        if found.is_truncated()
+            && (found.end < end + 2 * found.incarnation.block()
+                || frame::length(blocks, end, &found.incarnation).is_some())
+        {
+            let first = self.expected.unwrap_or_default();
+            self.note(Cause::Truncated, found.header.number, first, first);
+        }
     }
 
     /// Replays the newest segment, and carries what is not proved into the new one.
@@ -198,6 +213,7 @@ impl<'a> Replay<'a> {
         let corruption_before = self.out.corruption;
         self.begin(link.number, frames.first());
         self.cut_tail(link.number, &mut frames);
+        self.check_end(found, &frames, &mut bytes);
         let whole = corruption_before == self.out.corruption && frames.iter().all(Frame::is_intact);
         let carry = self.carried_from(&frames, whole);
         for (at, frame) in frames.iter().enumerate() {
@@ -426,7 +442,7 @@ impl<'a> Replay<'a> {
 
     fn register(&mut self, found: &Found, frames: &[Frame], end: u32) {
         let mut segment = found.segment();
-        segment.end = end;
+        segment.end = end.min(u32::try_from(found.end).unwrap_or(u32::MAX));
         segment.last = frames.last().map_or(Lsn(0), |frame| frame.summary.last());
         let number = found.header.number;
         self.last_end = Some(PrevEnd { segment: number, end, last: segment.last });
@@ -450,8 +466,8 @@ impl<'a> Replay<'a> {
             }
             let known = self.base.segments.get(number);
             let mut segment = found.segment();
-            let data_end = u32::try_from(segment.data_end()).unwrap_or(u32::MAX);
-            segment.end = known.map_or(data_end, |known| known.end);
+            let data_end = u32::try_from(found.end).unwrap_or(u32::MAX);
+            segment.end = known.map_or(data_end, |known| known.end.min(data_end));
             segment.last = known.map_or(self.base.min(), |known| known.last);
             self.out.segments.insert(*number, segment);
         }

@@ -9,7 +9,7 @@ use kvorum_core::codec::{Reader, set_u32};
 use kvorum_core::format::{CHECKPOINT, UnknownFormat};
 use kvorum_core::{Header, Hlc, KeyspaceId, Lsn, Slot, ValueType, Version, Writer};
 
-use super::SegmentEnd;
+use super::{SegmentEnd, len_with_parity};
 use crate::checksum;
 use crate::disk::DiskFile;
 use crate::encryption::{BlockFile, Incarnation, KeyId, Keyring};
@@ -29,7 +29,7 @@ const ENCRYPTED_HEADER: usize = 72;
 /// Length of what stands before the payload of a block or the footer.
 const FRONT: usize = 32;
 /// Length of an entry without its key.
-const ENTRY: usize = 40;
+pub(crate) const ENTRY: usize = 40;
 /// A block ends with the slot that makes it longer than this.
 pub(crate) const BLOCK_TARGET: usize = 256 << 10;
 
@@ -330,6 +330,8 @@ pub(super) struct CheckpointReader {
     format: u32,
     offset: u64,
     size: u64,
+    /// The length on disk, which includes authentication tags.
+    stored_size: u64,
     buffer: Vec<u8>,
 }
 
@@ -354,6 +356,7 @@ impl CheckpointReader {
         let Some(incarnation) = header.incarnation(keyring) else { return Ok(None) };
         incarnation.corrected.note(corrected);
         let file = incarnation.of(file)?;
+        let stored_size = size;
         let (offset, size) = (header.encode().len() as u64, file.size()?);
         Ok(Some(CheckpointReader {
             file,
@@ -362,6 +365,7 @@ impl CheckpointReader {
             format,
             offset,
             size,
+            stored_size,
             buffer: Vec::new(),
         }))
     }
@@ -425,8 +429,11 @@ impl CheckpointReader {
         })
     }
 
-    /// Whether the file ends here.
+    /// Whether the file ends here, or only its parity follows.
     pub(super) fn at_end(&self) -> bool {
-        self.offset == self.size
+        let block = log::BLOCK as u64;
+        let blocks =
+            1 + self.offset.saturating_sub(block).div_ceil(self.incarnation.block() as u64);
+        self.offset == self.size || len_with_parity(blocks * block) == self.stored_size
     }
 }

@@ -112,6 +112,17 @@ impl SimDisk {
         (0..8).all(|bit| self.flip(name, byte, bit))
     }
 
+    /// Replaces bytes of a file, on the device and in the cache, up to its end.
+    pub fn overwrite(&self, name: &str, offset: usize, bytes: &[u8]) {
+        let mut state = self.state();
+        let contents = state.contents(name).unwrap_or_default();
+        for ((byte, old), new) in (0..).zip(contents).skip(offset).zip(bytes) {
+            for bit in (0..8).filter(|bit| (old ^ new) >> bit & 1 == 1) {
+                state.flip(name, byte, bit);
+            }
+        }
+    }
+
     /// The bytes of a file as a reader sees them now.
     #[must_use]
     pub fn contents(&self, name: &str) -> Option<Vec<u8>> {

@@ -46,6 +46,18 @@ impl Blocks {
         self.bytes.get(shifted(&range, self.from)).unwrap_or_default()
     }
 
+    /// As [`Blocks::get`], for a repair.
+    pub(crate) fn get_mut(&mut self, range: Range<usize>) -> &mut [u8] {
+        self.bytes.get_mut(shifted(&range, self.from)).unwrap_or_default()
+    }
+
+    /// Notes that the blocks of a range hold what was written, even those that did not decrypt.
+    pub(crate) fn mark_readable(&mut self, range: Range<usize>) {
+        let position = |offset| self.unreadable.partition_point(|block| *block < offset);
+        let repaired = position(range.start)..position(range.end);
+        self.unreadable.drain(repaired);
+    }
+
     /// The readable bytes from `offset` on, up to the first gap or `end`.
     pub(crate) fn readable(&mut self, offset: usize, end: usize) -> &mut [u8] {
         let next = self.unreadable.partition_point(|block| block + PAYLOAD <= offset);

@@ -13,6 +13,7 @@ use super::{Secret, derive};
 use crate::checksum::Corrected;
 use crate::disk::DiskFile;
 use crate::log::BLOCK;
+use crate::parity;
 
 /// The block encoding parameters of one segment incarnation or checkpoint.
 #[derive(Clone)]
@@ -20,6 +21,8 @@ pub(crate) struct Incarnation {
     /// All checksums of this incarnation start from it.
     pub(crate) seed: u32,
     pub(crate) corrected: Corrected,
+    /// Each frame is a [stripe](crate::parity).
+    pub(crate) parity: bool,
     /// What its blocks are encrypted with, if they are.
     secret: Option<Secret>,
 }
@@ -27,7 +30,7 @@ pub(crate) struct Incarnation {
 impl Incarnation {
     /// An incarnation whose blocks are written as they are.
     pub(crate) fn plain(seed: u32) -> Incarnation {
-        Incarnation { seed, corrected: Corrected::default(), secret: None }
+        Incarnation { seed, corrected: Corrected::default(), parity: false, secret: None }
     }
 
     /// The incarnation of an encrypted file with this header. The seed is secret too: an attacker
@@ -36,7 +39,7 @@ impl Incarnation {
     pub(super) fn encrypted(data_key: &Secret, header: &[u8]) -> Incarnation {
         let secret = derive::<32>(data_key, &[b"kvorum file", header]);
         let seed = u32::from_le_bytes(*derive::<4>(data_key, &[b"kvorum seed", header]));
-        Incarnation { seed, corrected: Corrected::default(), secret: Some(secret) }
+        Incarnation { seed, corrected: Corrected::default(), parity: false, secret: Some(secret) }
     }
 
     /// How many bytes of the log a block holds.
@@ -48,6 +51,20 @@ impl Incarnation {
     /// encrypted.
     pub(crate) const fn padded(&self, len: usize) -> usize {
         if self.secret.is_some() { len.next_multiple_of(PAYLOAD) } else { len }
+    }
+
+    /// The length on disk of a frame of `len` bytes.
+    pub(crate) const fn frame_len(&self, len: usize) -> usize {
+        if self.parity {
+            parity::stripe_len(len, self.block())
+        } else {
+            len.next_multiple_of(self.block())
+        }
+    }
+
+    /// The bytes that parity adds to a frame, without padding.
+    pub(crate) const fn frame_overhead(&self) -> usize {
+        if self.parity { parity::CHECKSUM + self.block() } else { 0 }
     }
 
     /// The file, to be read and written in this incarnation.

@@ -105,7 +105,7 @@ fn segment_header(bytes: &[u8]) {
         return;
     };
     assert!(header.write(&*file).is_ok());
-    assert!(matches!(SegmentHeader::read(&*file), Ok(Ok(again)) if again == header));
+    assert!(matches!(SegmentHeader::read(&*file, header.number), Ok(Ok(again)) if again == header));
 }
 
 /// Puts the checksum of a segment's header right.

@@ -1,6 +1,7 @@
 //! Log frames: the records of one turn, written and synced together.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::ops::Range;
 
 use bytes::BufMut;
@@ -11,7 +12,8 @@ use super::MAX_LSN;
 use super::record::{HASHES, Kind, RecordRef};
 use crate::checksum;
 use crate::corruption::{Cause, Corruption};
-use crate::encryption::{Blocks, Incarnation};
+use crate::encryption::{BlockFile, Blocks, Incarnation};
+use crate::parity::{self, Repair};
 
 /// The first bytes of every frame.
 const MAGIC: u32 = u32::from_le_bytes(*b"KFRM");
@@ -21,6 +23,8 @@ pub(crate) const HEADER: usize = 40;
 pub(crate) const OPENING: usize = 64;
 /// The flag of a segment's first frame.
 const OPENS: u16 = 1;
+/// The flag of the last frame of a clean stop.
+const CLOSES: u16 = 2;
 /// Offset of the hash that confirms a correction of the header.
 const HASH: usize = 36;
 /// The smallest unit that a disk writes atomically.
@@ -54,6 +58,8 @@ pub(crate) struct Summary {
     pub(crate) count: u32,
     /// Everything up to here was durable before this frame was written.
     pub(crate) synced: Lsn,
+    /// Its process wrote nothing after it.
+    pub(crate) closes: bool,
 }
 
 /// A frame whose header verifies, and the state of its records.
@@ -63,8 +69,10 @@ pub(crate) struct Frame {
     pub(crate) opening: Option<Preamble>,
     /// Offset of the frame in its segment.
     pub(crate) offset: usize,
-    /// The offset behind the frame and its padding.
+    /// The offset behind the frame, its padding and its parity.
     pub(crate) end: usize,
+    /// One of its blocks is bad on the disk.
+    repaired: bool,
     records: Range<usize>,
     /// The offsets of records and members whose value is damaged, ascending.
     damaged: Vec<usize>,
@@ -90,7 +98,7 @@ pub(crate) fn begin(buffer: &mut Vec<u8>, opening: bool) {
     buffer.resize(HEADER + if opening { OPENING } else { 0 }, 0);
 }
 
-/// Fills in the front of a frame whose records are complete, and pads it to whole blocks.
+/// Fills in the front of a frame whose records are complete, pads it and adds its parity.
 /// `begin` was told the same about the opening; `offset` and `incarnation` are the segment's.
 pub(crate) fn finish(
     buffer: &mut Vec<u8>,
@@ -103,7 +111,8 @@ pub(crate) fn finish(
     let front_len = HEADER + if opening.is_some() { OPENING } else { 0 };
     front.put_u32_le(MAGIC);
     front.put_u32_le(0);
-    front.put_u16_le(if opening.is_some() { OPENS } else { 0 });
+    let opens = if opening.is_some() { OPENS } else { 0 };
+    front.put_u16_le(opens | if summary.closes { CLOSES } else { 0 });
     front.put_u16_le(0);
     front.put_u32_le(u32::try_from(buffer.len() - front_len.min(buffer.len())).unwrap_or(u32::MAX));
     front.put_u64_le(summary.first.0);
@@ -121,7 +130,11 @@ pub(crate) fn finish(
     if let Some(to) = buffer.get_mut(..front.len()) {
         to.copy_from_slice(&front);
     }
-    buffer.resize(buffer.len().next_multiple_of(incarnation.block()), 0);
+    if incarnation.parity {
+        parity::append(buffer, incarnation.block(), placed_seed(offset, incarnation.seed));
+    } else {
+        buffer.resize(incarnation.frame_len(buffer.len()), 0);
+    }
 }
 
 /// The checksum of a frame's front: bound to the incarnation of the segment and to the place in it.
@@ -184,8 +197,21 @@ impl Summary {
 }
 
 impl Frame {
-    /// Reads the frame at `offset`, correcting single-bit errors in `blocks`. `None` unless the
-    /// effect of every record on the index is known.
+    /// As [`Frame::at`], where a frame is known to begin, so that a bad first block is repaired too.
+    pub(crate) fn expected_at(
+        blocks: &mut Blocks,
+        offset: usize,
+        incarnation: &Incarnation,
+    ) -> Option<Frame> {
+        let repaired = Prefix::at(blocks, offset, incarnation).is_none()
+            && length_from_parity(blocks, offset, incarnation)
+                .is_some_and(|len| repair(blocks, offset..offset + len, incarnation));
+        let frame = Frame::at(blocks, offset, incarnation)?;
+        Some(Frame { repaired: repaired || frame.repaired, ..frame })
+    }
+
+    /// Reads the frame at `offset`, repairing a bad block or single-bit errors in `blocks`. `None`
+    /// unless the effect of every record on the index is known.
     pub(crate) fn at(
         blocks: &mut Blocks,
         offset: usize,
@@ -193,7 +219,7 @@ impl Frame {
     ) -> Option<Frame> {
         let prefix = Prefix::at(blocks, offset, incarnation)?;
         let (Prefix { summary, opening, len }, whole) = (prefix, prefix.frame_len());
-        let end = offset + whole.next_multiple_of(incarnation.block());
+        let end = offset + incarnation.frame_len(whole);
         if end > blocks.end() {
             return None;
         }
@@ -203,6 +229,7 @@ impl Frame {
             opening,
             offset,
             end,
+            repaired: incarnation.parity && repair(blocks, offset..end, incarnation),
             records,
             damaged: Vec::new(),
             hidden: Vec::new(),
@@ -257,6 +284,11 @@ impl Frame {
 
     pub(crate) const fn is_intact(&self) -> bool {
         self.damaged.is_empty() && self.hidden.is_empty()
+    }
+
+    /// Whether parity has made up for a bad block, and the frame holds anything worth rewriting.
+    pub(crate) const fn needs_rewrite(&self) -> bool {
+        self.repaired && (self.summary.count > 0 || self.opening.is_some())
     }
 
     /// Whether an item's value or any of its members is damaged.
@@ -350,9 +382,10 @@ impl Prefix {
         let reserved = reader.u16().ok()?;
         let len = usize::try_from(reader.u32().ok()?).ok()?;
         let (first, synced) = (Lsn(reader.u64().ok()?), Lsn(reader.u64().ok()?));
-        let summary = Summary { first, synced, count: reader.u32().ok()? };
+        let summary =
+            Summary { first, synced, count: reader.u32().ok()?, closes: flags & CLOSES != 0 };
         let _hash = reader.u32().ok()?;
-        if flags & !OPENS != 0 || reserved != 0 {
+        if flags & !(OPENS | CLOSES) != 0 || reserved != 0 {
             return None;
         }
         if first.max(synced) > MAX_LSN {
@@ -368,14 +401,16 @@ impl Prefix {
     }
 }
 
-/// What the first frame of a segment says, from its first block alone: its records are not
-/// verified.
+/// What the first frame of a segment says, even if its records do not verify.
 pub(crate) fn peek_opening(
     blocks: &mut Blocks,
     offset: usize,
     incarnation: &Incarnation,
 ) -> Option<Preamble> {
-    Prefix::at(blocks, offset, incarnation)?.opening
+    match Prefix::at(blocks, offset, incarnation) {
+        Some(prefix) => prefix.opening,
+        None => Frame::expected_at(blocks, offset, incarnation)?.opening,
+    }
 }
 
 /// The padded length of the frame at `offset`, if its header verifies.
@@ -384,18 +419,62 @@ pub(crate) fn length(
     offset: usize,
     incarnation: &Incarnation,
 ) -> Option<usize> {
-    Some(Prefix::at(blocks, offset, incarnation)?.frame_len().next_multiple_of(incarnation.block()))
+    Some(incarnation.frame_len(Prefix::at(blocks, offset, incarnation)?.frame_len()))
 }
 
-/// Whether a frame begins at `offset` and has no blank sector, which would show a torn write.
-pub(crate) fn looks_complete(
-    blocks: &mut Blocks,
-    offset: usize,
+/// The length of the frame at `offset` whose first block is bad. That block is the XOR of the
+/// following ones up to the parity block, and the header in it confirms where that is.
+fn length_from_parity(blocks: &Blocks, offset: usize, incarnation: &Incarnation) -> Option<usize> {
+    if !incarnation.parity {
+        return None;
+    }
+    let block = incarnation.block();
+    let mut front = [0; HEADER + OPENING];
+    (offset + block..blocks.end()).step_by(block).find_map(|at| {
+        parity::xor(&mut front, blocks.get(at..at + block));
+        let len =
+            incarnation.frame_len(Prefix::read(&front, offset, incarnation.seed)?.frame_len());
+        (offset + len == at + block).then_some(len)
+    })
+}
+
+/// Checks a frame against its parity. Returns whether a block was bad and is repaired.
+fn repair(blocks: &mut Blocks, frame: Range<usize>, incarnation: &Incarnation) -> bool {
+    let seed = placed_seed(u32::try_from(frame.start).unwrap_or(u32::MAX), incarnation.seed);
+    let result = parity::repair(blocks.get_mut(frame.clone()), incarnation.block(), seed);
+    if result != Repair::Failed {
+        blocks.mark_readable(frame);
+    }
+    matches!(result, Repair::Repaired(_))
+}
+
+/// Reads `least` bytes of a range, and as much more as the frame at its start needs. If the header
+/// of that frame is bad, it ends before the next one that verifies.
+///
+/// # Errors
+/// Those of the operating system.
+pub(crate) fn read_from(
+    file: &BlockFile,
     incarnation: &Incarnation,
-) -> bool {
-    let Some(prefix) = Prefix::at(blocks, offset, incarnation) else { return false };
-    let bytes = blocks.readable(offset, offset + prefix.frame_len().next_multiple_of(SECTOR));
-    !bytes.chunks(SECTOR).any(|sector| sector == [0; SECTOR])
+    range: Range<usize>,
+    least: usize,
+) -> io::Result<Blocks> {
+    let mut blocks = Blocks::default();
+    let mut len = least.min(range.len());
+    loop {
+        file.read_blocks(&mut blocks, range.start, len)?;
+        let mut offsets = (range.start..blocks.end()).step_by(incarnation.block());
+        let wanted = match length(&mut blocks, range.start, incarnation) {
+            Some(wanted) => wanted,
+            None if !incarnation.parity => len,
+            None if offsets.any(|at| length(&mut blocks, at, incarnation).is_some()) => len,
+            None => 2 * len,
+        };
+        if wanted <= len || len == range.len() {
+            return Ok(blocks);
+        }
+        len = wanted.min(range.len());
+    }
 }
 
 /// All frames of a segment in order, whatever lies between them, without a last one that may be
@@ -412,26 +491,29 @@ pub(crate) fn scan_with_proof(
 ) -> (Vec<Frame>, Lsn) {
     let (mut frames, mut synced) = (Vec::new(), Lsn(0));
     let mut offset = segment.from;
+    let mut expected = offset;
     while offset < segment.end() {
-        let frame = Frame::at(segment, offset, incarnation);
-        let header = frame
-            .as_ref()
-            .map(|frame| frame.summary)
-            .or_else(|| Some(Prefix::at(segment, offset, incarnation)?.summary));
-        synced = header.map_or(synced, |header| header.synced.max(synced));
+        let read = if offset == expected { Frame::expected_at } else { Frame::at };
+        let frame = read(segment, offset, incarnation);
+        if let Some(prefix) = Prefix::at(segment, offset, incarnation) {
+            synced = synced.max(prefix.summary.synced);
+            expected = offset + incarnation.frame_len(prefix.frame_len());
+        }
         offset = frame.as_ref().map_or(offset + incarnation.block(), |frame| frame.end);
         frames.extend(frame);
     }
     frames.pop_if(|last| {
         last.summary.last() > proved.max(synced) && last.may_be_torn(segment, incarnation)
     });
+    // In a frame that nothing proves durable, a missing block is a tear and no fault of the disk.
+    let is_proved = |frame: &&Frame| frame.summary.first <= proved.max(synced);
+    incarnation.corrected.note(frames.iter().filter(is_proved).any(Frame::needs_rewrite));
     (frames, synced)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::encryption::BlockFile;
     use crate::log::BLOCK;
 
     /// The frame that `blocks` begin with, behind a header, as it is read back.
@@ -465,7 +547,7 @@ mod tests {
         begin(&mut buffer, true);
         RecordRef::rebuilt(1).encode(5, &mut buffer);
         RecordRef::rebuilt(1).encode(5, &mut buffer);
-        let summary = Summary { first: Lsn(10), count: 2, synced: Lsn(9) };
+        let summary = Summary { first: Lsn(10), count: 2, synced: Lsn(9), closes: false };
         let (place, incarnation) = (2 * BLOCK, Incarnation::plain(5));
         finish(&mut buffer, summary, Some(&opening()), 2 * BLOCK as u32, &incarnation);
         assert_eq!(buffer.len(), BLOCK);
@@ -494,7 +576,8 @@ mod tests {
             let mut buffer = Vec::new();
             begin(&mut buffer, true);
             let prev = Some(PrevEnd { segment: 1, end: 8192, last: Lsn(last) });
-            let summary = Summary { first: Lsn(first), count: 0, synced: Lsn(synced) };
+            let summary =
+                Summary { first: Lsn(first), count: 0, synced: Lsn(synced), closes: false };
             let opening = Preamble { prev, ..opening() };
             finish(&mut buffer, summary, Some(&opening), BLOCK as u32, &Incarnation::plain(5));
             assert_eq!(read(&buffer, 5).is_some(), whole, "{summary:?}");
@@ -510,7 +593,7 @@ mod tests {
         record.encode(5, &mut buffer);
         finish(
             &mut buffer,
-            Summary { first: Lsn(1), count: 1, synced: Lsn(0) },
+            Summary { first: Lsn(1), count: 1, synced: Lsn(0), closes: false },
             None,
             4096,
             &Incarnation::plain(5),

@@ -6,6 +6,8 @@ use kvorum_core::codec::{Reader, set_u32};
 use kvorum_core::format::{BASE_SEGMENT_VERSION, Format, SEGMENT, UnknownFormat};
 
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use super::BLOCK;
 use crate::disk::DiskFile;
@@ -22,6 +24,9 @@ const ENCRYPTED_HEADER: usize = 72;
 const ENCRYPTED_V2: u32 = 2;
 const SUFFIX: &str = ".log";
 const FREE: &str = "free-";
+
+/// The first version in which frames and checkpoints have parity, and a log can be closed.
+const PARITY_VERSION: u8 = 9;
 
 /// Where the first frame of a segment begins.
 pub(crate) const DATA: usize = BLOCK;
@@ -81,12 +86,18 @@ impl SegmentHeader {
     /// What this incarnation is written with; nothing if its key is not in the keyring.
     pub(crate) fn incarnation(&self, keyring: &Keyring) -> Option<Incarnation> {
         let block = self.encode();
-        keyring.incarnation(self.key, SegmentHeader::body(&block), self.seed())
+        let mut incarnation =
+            keyring.incarnation(self.key, SegmentHeader::body(&block), self.seed())?;
+        incarnation.parity = self.version >= PARITY_VERSION;
+        Some(incarnation)
     }
 
     /// What a new segment is written with, whose key is the active one.
     pub(crate) fn new_incarnation(&self, keyring: &Keyring) -> Incarnation {
-        keyring.new_incarnation(SegmentHeader::body(&self.encode()), self.seed())
+        let mut incarnation =
+            keyring.new_incarnation(SegmentHeader::body(&self.encode()), self.seed());
+        incarnation.parity = self.version >= PARITY_VERSION;
+        incarnation
     }
 
     /// What makes the key of an encrypted segment another one than that of any other.
@@ -173,20 +184,22 @@ impl SegmentHeader {
         file.write_at(&block, u64::from(self.bytes) - BLOCK as u64)
     }
 
-    /// Whether both copies verify.
+    /// Whether both copies verify and agree.
     pub(crate) fn is_intact(file: &dyn DiskFile) -> io::Result<bool> {
         let mut block = vec![0; BLOCK];
-        for offset in [0, file.size()?.saturating_sub(BLOCK as u64)] {
-            file.read_at(&mut block, offset)?;
-            if SegmentHeader::decode(&block).is_err() {
-                return Ok(false);
-            }
-        }
-        Ok(true)
+        file.read_at(&mut block, 0)?;
+        let first = SegmentHeader::decode(&block);
+        file.read_at(&mut block, file.size()?.saturating_sub(BLOCK as u64))?;
+        Ok(first.is_ok() && first == SegmentHeader::decode(&block))
     }
 
-    /// Reads whichever copy verifies.
-    pub(crate) fn read(file: &dyn DiskFile) -> io::Result<Result<SegmentHeader, HeaderError>> {
+    /// Reads the header of segment `number` from whichever copy verifies. A stale or misdirected
+    /// block may hold the valid header of another segment. The file may have been truncated.
+    pub(crate) fn read(
+        file: &dyn DiskFile,
+        number: u32,
+    ) -> io::Result<Result<SegmentHeader, HeaderError>> {
+        let mut found: Option<SegmentHeader> = None;
         let size = file.size()?;
         let mut marker = Err(HeaderError::Invalid);
         let mut block = vec![0; BLOCK];
@@ -197,7 +210,10 @@ impl SegmentHeader {
             }
             file.read_at(&mut block, offset)?;
             match SegmentHeader::decode(&block) {
-                Ok(header) if u64::from(header.bytes) == size => return Ok(Ok(header)),
+                Ok(header) if header.number == number && u64::from(header.bytes) >= size => {
+                    // A number is used again after a start that did not finish.
+                    found = found.filter(|other| other.start >= header.start).or(Some(header));
+                }
                 Err(HeaderError::Format(format)) => marker = Err(HeaderError::Format(format)),
                 _ => {
                     let mut reader = Reader::new(&block);
@@ -210,6 +226,9 @@ impl SegmentHeader {
                     );
                 }
             }
+        }
+        if let Some(header) = found {
+            return Ok(Ok(header));
         }
         // Corruption does not write the same version into both copies.
         if let [Some(first), Some(second)] = *versions
@@ -244,10 +263,12 @@ pub(crate) struct Segment {
     pub(crate) rewrite: bool,
     /// A correction in it has been counted.
     pub(crate) corrected: bool,
+    /// A read has met damage that parity cannot repair.
+    pub(crate) repair_failed: Arc<AtomicBool>,
 }
 
 impl Segment {
-    pub(crate) const fn new(
+    pub(crate) fn new(
         header: SegmentHeader,
         incarnation: Incarnation,
         file: Option<BlockFile>,
@@ -263,6 +284,7 @@ impl Segment {
             left_at: Lsn(0),
             rewrite: false,
             corrected: false,
+            repair_failed: Arc::default(),
         }
     }
 
@@ -313,11 +335,11 @@ mod tests {
             };
             let file = disk.create("a", u64::from(bytes)).unwrap();
             header.write(&*file).unwrap();
-            assert_eq!(SegmentHeader::read(&*file).unwrap(), Ok(header));
+            assert_eq!(SegmentHeader::read(&*file, 3).unwrap(), Ok(header));
             disk.flip("a", 20, 3);
-            assert_eq!(SegmentHeader::read(&*file).unwrap(), Ok(header));
+            assert_eq!(SegmentHeader::read(&*file, 3).unwrap(), Ok(header));
             disk.flip("a", u64::from(bytes) - 4096 + 40, 3);
-            assert_eq!(SegmentHeader::read(&*file).unwrap(), Err(HeaderError::Invalid));
+            assert_eq!(SegmentHeader::read(&*file, 3).unwrap(), Err(HeaderError::Invalid));
         }
     }
 

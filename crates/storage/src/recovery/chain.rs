@@ -4,7 +4,6 @@ use kvorum_core::Lsn;
 
 use super::Replay;
 use crate::corruption::Cause;
-use crate::encryption::Blocks;
 use crate::error::OpenError;
 use crate::inventory::Found;
 use crate::log::frame::{self, Frame, Preamble};
@@ -38,14 +37,21 @@ impl Replay<'_> {
         let inventory = self.inventory;
         for (number, found) in inventory.segments.iter().rev() {
             let mut bytes = self.load(found, None)?;
-            let first = Frame::at(&mut bytes, segment::DATA, &found.incarnation);
+            let first = Frame::expected_at(&mut bytes, segment::DATA, &found.incarnation);
             let initialized = first.is_some_and(|frame| frame.is_intact())
                 || !self.scan_newest(&mut bytes, found).is_empty();
             self.buffer = bytes;
             if initialized {
                 return Ok(Some(*number));
             }
-            self.out.uninitialized.push(*number);
+            self.out.ambiguous_tail = true;
+            if found.is_truncated() {
+                // It is the evidence until the corruption marker is durable.
+                self.note(Cause::Truncated, *number, Lsn(0), Lsn(0));
+                self.out.carried_over.push(*number);
+            } else {
+                self.out.uninitialized.push(*number);
+            }
         }
         Ok(None)
     }
@@ -87,9 +93,9 @@ impl Replay<'_> {
 
 /// What the first frame of a segment says, if its front verifies.
 fn peek(found: &Found) -> Result<Option<Preamble>, OpenError> {
-    let mut block = Blocks::default();
-    let name = segment::name(found.header.number);
-    let read = found.file.read_blocks(&mut block, segment::DATA, found.incarnation.block());
-    read.map_err(OpenError::io(format!("read {name}")))?;
-    Ok(frame::peek_opening(&mut block, segment::DATA, &found.incarnation))
+    let Found { file, header, incarnation, end } = found;
+    let read = frame::read_from(file, incarnation, segment::DATA..*end, incarnation.block());
+    let mut blocks =
+        read.map_err(OpenError::io(format!("read {}", segment::name(header.number))))?;
+    Ok(frame::peek_opening(&mut blocks, segment::DATA, incarnation))
 }

@@ -11,7 +11,9 @@ use kvorum_core::{KeyspaceId, Lsn, Mono, Slot};
 use super::Store;
 use super::maintain::RETRY;
 use super::work::{CheckpointEnd, CheckpointPart, Task};
-use crate::checkpoint::{BLOCK_TARGET, Base, BlockWriter, FileHeader, Footer, SegmentEnd};
+use crate::checkpoint::{
+    BLOCK_TARGET, Base, BlockWriter, ENTRY, FileHeader, Footer, SegmentEnd, len_with_parity,
+};
 use crate::encryption::{Incarnation, KeyId};
 use crate::index::SlotId;
 use crate::log::segment::Segment;
@@ -19,6 +21,9 @@ use crate::options::lacks;
 
 /// What the seed is used for besides: the epochs of checkpoints.
 const EPOCH: u64 = 1 << 48;
+
+/// An idle store writes a checkpoint after logging this many times its size.
+const LOG_PER_EARLY_CHECKPOINT: u64 = 4;
 
 /// The newest checkpoint, and the one being written.
 #[derive(Debug, Default)]
@@ -151,6 +156,15 @@ impl Checkpoints {
 }
 
 impl Store {
+    /// For an idle log: asks for a checkpoint if that costs little beside the log that it covers. A
+    /// hole that parity cannot repair then costs the values in it, instead of all replicas.
+    pub fn checkpoint_if_cheap(&mut self) {
+        let size = len_with_parity(1 + self.index.keys() * ENTRY as u64 + self.index.key_bytes());
+        if self.maintenance.checkpoints.logged > size * LOG_PER_EARLY_CHECKPOINT {
+            self.maintenance.checkpoints.want();
+        }
+    }
+
     /// The next step of the checkpoint in flight, or the first of a new one that is due.
     pub(super) fn checkpoint_task(&mut self, now: Mono) -> Option<Task> {
         if self.index.table().is_some() {
@@ -214,6 +228,10 @@ impl Store {
         let bytes = footer.encode(&run.incarnation);
         let offset = run.offset;
         run.offset += bytes.len() as u64;
+        let parity = self.has_parity();
+        if parity {
+            run.offset = len_with_parity(run.offset);
+        }
         let removed_already = lacks!(self.options, DropCheckpointFirst);
         let old = self.maintenance.checkpoints.newest().filter(|_| !removed_already);
         let keep_cache = lacks!(self.options, ReadBackCache);
@@ -223,6 +241,7 @@ impl Store {
             number: run.header.number,
             incarnation: run.incarnation.clone(),
             old,
+            parity,
             keep_cache,
         }))
     }

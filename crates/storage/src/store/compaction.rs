@@ -342,12 +342,15 @@ impl Store {
     /// space counts more.
     fn choose_rewrite(&mut self) {
         let maintenance = &mut self.maintenance;
+        // Segments of an older format have no parity. They too need the checkpoint, which at once
+        // confines a bad block to its values, but are compacted only when no other is.
+        let is_due = |it: &Segment| it.rewrite || it.header.version < self.segment_version;
         for (number, segment) in
-            self.segments.range(..self.tail.segment).filter(|(_, it)| it.rewrite)
+            self.segments.range(..self.tail.segment).filter(|(_, it)| is_due(it))
         {
             if segment.last > maintenance.checkpoints.covered() {
                 maintenance.checkpoints.want();
-            } else if segment.live > 0 && !self.space.full {
+            } else if segment.rewrite && segment.live > 0 && !self.space.full {
                 maintenance.compaction.get_or_insert_with(|| Compaction::of(*number));
             }
         }
@@ -431,10 +434,15 @@ impl Store {
     pub(super) fn free_task(&mut self) -> Option<Task> {
         let copies_first = !lacks!(self.options, FreeBeforeCopies);
         let durable = self.tail.durable;
-        let free = self.emptied().find(|segment| segment.left_at <= durable || !copies_first);
+        // The log ends in a segment until the first frame of the next one is durable.
+        let end = self.tail.durable_end.segment;
+        let free = self
+            .emptied()
+            .find(|it| it.header.number < end && (it.left_at <= durable || !copies_first));
         let SegmentHeader { number, bytes, key, .. } = free?.header;
-        self.segments.remove(&number);
+        let damaged = self.segments.remove(&number)?.incarnation.corrected.get();
         let keep = bytes == self.space.segment_bytes()
+            && !damaged
             && self.keys.may_recycle(key, &self.options)
             && self.space.spares.len() < self.max_spares();
         let spare = keep.then(|| self.space.spare_name());

@@ -191,7 +191,9 @@ impl Store {
     /// Whether nothing more is to be written into this segment, because it is to be rewritten or
     /// its key is to go. On a full disk the space counts more.
     pub(super) fn is_retired(&self, segment: &Segment) -> bool {
-        (segment.rewrite || segment.header.key != self.keys.ring.active()) && !self.space.full
+        let outdated = segment.header.version < self.segment_version;
+        (segment.rewrite || outdated || segment.header.key != self.keys.ring.active())
+            && !self.space.full
     }
 
     /// Does what must come before a former key can go: the segment that is being written is left,
@@ -216,7 +218,7 @@ impl Store {
         }
     }
 
-    /// The segment with the least to copy among those whose key is to go.
+    /// The segment with the least to copy among those whose key or format is to go.
     pub(super) fn retired_segment(&self) -> Option<u32> {
         let covered = self.maintenance.checkpoints.covered();
         let closed = self.segments.range(..self.tail.segment).map(|(_, segment)| segment);

@@ -20,7 +20,7 @@ use crate::disk::Disk;
 use crate::encryption::{BlockFile, Incarnation};
 use crate::error::OpenError;
 use crate::index::{Address, MemoryIndex, Table};
-use crate::inventory::{Inventory, checkpoint_name};
+use crate::inventory::{Found, Inventory, checkpoint_name};
 use crate::log::frame::{self, Preamble, Summary};
 use crate::log::segment::{self, Segment, SegmentHeader};
 use crate::options::{Options, lacks};
@@ -149,6 +149,7 @@ impl Start {
             first: recovered.carried_first,
             count: recovered.carried_count,
             synced: Lsn(recovered.carried_first.0.saturating_sub(1)),
+            closes: false,
         };
         let offset = segment::DATA as u32;
         frame::finish(&mut buffer, summary, Some(&opening), offset, &self.incarnation);
@@ -178,6 +179,7 @@ impl Start {
             expected: 0,
             in_flight: None,
             unproved: false,
+            closing: false,
             failed: false,
             buffer,
         };
@@ -189,7 +191,8 @@ impl Start {
     fn prove(&self, file: &BlockFile, offset: u32, durable: Lsn) -> Result<u32, OpenError> {
         let mut buffer = Vec::new();
         frame::begin(&mut buffer, false);
-        let summary = Summary { first: Lsn(durable.0 + 1), count: 0, synced: durable };
+        let summary =
+            Summary { first: Lsn(durable.0 + 1), count: 0, synced: durable, closes: false };
         frame::finish(&mut buffer, summary, None, offset, &self.incarnation);
         let written = file.write_at(&buffer, u64::from(offset));
         written.map_err(OpenError::io("write the second frame of a segment"))?;
@@ -233,12 +236,12 @@ impl Start {
     fn recycle(&self, numbers: &[u32], space: &mut Space) -> Result<(), OpenError> {
         for number in numbers {
             let name = segment::name(*number);
-            let header = self.inventory.segments.get(number).map(|found| found.header);
-            let may_recycle = |header: &SegmentHeader| {
-                header.bytes == self.header.bytes
-                    && self.keys.may_recycle(header.key, &self.options)
+            let may_recycle = |found: &Found| {
+                found.header.bytes == self.header.bytes
+                    && !found.incarnation.corrected.get()
+                    && self.keys.may_recycle(found.header.key, &self.options)
             };
-            if header.as_ref().is_some_and(may_recycle) {
+            if self.inventory.segments.get(number).is_some_and(may_recycle) {
                 let spare = space.spare_name();
                 let renamed = self.disk.rename(&name, &spare);
                 renamed.map_err(OpenError::io(format!("rename {name}")))?;

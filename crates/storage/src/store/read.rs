@@ -15,6 +15,7 @@ use crate::error::Fatal;
 use crate::index::Entry;
 use crate::inventory::UNTRUSTED;
 use crate::log::record::{Layout, RecordRef};
+use crate::log::repair::repaired_frame;
 use crate::log::segment::{DATA, Segment};
 use crate::log::{self, Address, batch};
 use crate::options::lacks;
@@ -268,7 +269,26 @@ impl Store {
     fn load(&self, entry: &Entry, key: &[u8], salvage: bool) -> Option<Bytes> {
         let address = entry.address();
         let segment = self.segments.get(&address.segment).filter(|_| !entry.lost())?;
-        let mut bytes = self.fetch(segment, address, entry.stored_len(key.len()), salvage)?;
+        let stored = |address, len| self.fetch(segment, address, len, salvage);
+        self.decode(entry, key, segment, salvage, stored).or_else(|| {
+            let blocks = repaired_frame(segment, address.offset as usize)?;
+            self.decode(entry, key, segment, salvage, |Address { offset, .. }, len| {
+                Some(blocks.get(offset as usize..offset as usize + len).to_vec())
+            })
+        })
+    }
+
+    /// Verifies the record of an entry and returns its value. `fetch` reads bytes of its segment.
+    fn decode(
+        &self,
+        entry: &Entry,
+        key: &[u8],
+        segment: &Segment,
+        salvage: bool,
+        fetch: impl Fn(Address, usize) -> Option<Vec<u8>>,
+    ) -> Option<Bytes> {
+        let address = entry.address();
+        let mut bytes = fetch(address, entry.stored_len(key.len()))?;
         if !lacks!(self.options, TrustValues) && !log::verify(&mut bytes, &segment.incarnation) {
             return None;
         }
@@ -284,8 +304,7 @@ impl Store {
         if record.layout != Layout::Staged {
             return Some(bytes.slice_ref(record.value));
         }
-        let mut members =
-            self.fetch(segment, address.after(record.len()), record.members_len as usize, salvage)?;
+        let mut members = fetch(address.after(record.len()), record.members_len as usize)?;
         batch::assemble(&record, &mut members, &segment.incarnation, salvage)
     }
 

@@ -30,6 +30,7 @@ use crate::log::segment::{self, Segment};
 use crate::log::{BLOCK, RECORD_HEADER, frame};
 use crate::options::lacks;
 use crate::store::sync::SegmentInit;
+use crate::{checkpoint, parity};
 
 /// Segments that only the next start uses.
 const FOR_START: u64 = 1;
@@ -194,7 +195,8 @@ impl Store {
         };
         // Each commit may be alone in a frame, and the end of a segment stays empty when the next
         // frame does not fit: less than a third of a full-length segment, or half of a short one.
-        let padding = commits.saturating_mul(BLOCK + frame::HEADER + frame::OPENING);
+        let parity = if self.has_parity() { parity::CHECKSUM + BLOCK } else { 0 };
+        let padding = commits.saturating_mul(BLOCK + frame::HEADER + frame::OPENING + parity);
         let unused = if self.has_short_segments() { bytes } else { bytes / 2 };
         let need = bytes.saturating_add(unused).saturating_add(padding) as u64;
         if !self.has_room_beside(tier, need) {
@@ -454,6 +456,8 @@ impl Store {
     fn checkpoint_reserve(&self) -> u64 {
         let size = self.index.keys() * 48 + self.index.key_bytes();
         let reserve = size + size / 4 + BLOCK as u64;
+        let reserve =
+            if self.has_parity() { checkpoint::len_with_parity(reserve) } else { reserve };
         match self.index.table() {
             None => reserve,
             Some(_) => {

@@ -12,7 +12,7 @@ use crate::disk::{DirectoryLock, Disk};
 use crate::encryption::{BlockFile, Incarnation, Secret, derive};
 use crate::error::Fatal;
 use crate::index::Address;
-use crate::log::frame;
+use crate::log::frame::{self, Summary};
 use crate::log::segment::{self, SegmentHeader};
 use crate::options::{Options, lacks};
 
@@ -137,7 +137,7 @@ impl Store {
         };
         let mut open = self.tail.open.take()?;
         let opening = opens.then(|| self.opening());
-        let summary = open.summary(self.tail.durable);
+        let summary = Summary { closes: self.tail.closing, ..open.summary(self.tail.durable) };
         let offset = open.at.offset;
         let incarnation = &self.segments.get(&number)?.incarnation;
         frame::finish(&mut open.buffer, summary, opening.as_ref(), offset, incarnation);
@@ -171,6 +171,25 @@ impl Store {
         };
         self.tail.open = Some(frame);
         self.seal()
+    }
+
+    /// Ends the log with a frame that tells the next start that none has followed, so that the tail
+    /// is not [ambiguous](kvorum_core::Store::has_ambiguous_tail). All records must be durable.
+    ///
+    /// # Errors
+    /// [`Fatal`] if the frame could not be written or synced.
+    pub fn close(mut self) -> Result<(), Fatal> {
+        self.tail.closing = true;
+        self.tail.unproved = true;
+        match self.has_parity().then(|| self.settle()).flatten() {
+            Some(job) => self.complete(job.run()).map(drop),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether the log has reached a segment with parity, which keeps older releases out.
+    pub(super) fn has_parity(&self) -> bool {
+        self.segments.get(&self.tail.durable_end.segment).is_some_and(|it| it.incarnation.parity)
     }
 
     /// Takes what came of a job and returns the LSN up to which the log is durable now.

@@ -3,6 +3,7 @@
 mod basics;
 mod batches;
 mod bit_rot;
+mod blocks;
 mod cache;
 mod commits;
 mod compaction;

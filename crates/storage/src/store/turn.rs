@@ -6,7 +6,6 @@ use kvorum_core::{Lsn, Refused};
 
 use super::Store;
 use crate::index::Address;
-use crate::log::BLOCK;
 use crate::log::frame::{self, Preamble, PrevEnd, Summary};
 use crate::log::record::RecordRef;
 use crate::log::segment::{self, Segment, SegmentHeader};
@@ -34,6 +33,8 @@ pub(super) struct Tail {
     pub(super) in_flight: Option<InFlight>,
     /// The last durable frame holds records that no later frame proves durable.
     pub(super) unproved: bool,
+    /// The next frame is the last of this process.
+    pub(super) closing: bool,
     /// A write or sync has failed: nothing is written any more.
     pub(super) failed: bool,
     /// A buffer to fill the next frame in.
@@ -74,7 +75,7 @@ impl OpenFrame {
     }
 
     pub(super) const fn summary(&self, synced: Lsn) -> Summary {
-        Summary { first: self.first, count: self.count, synced }
+        Summary { first: self.first, count: self.count, synced, closes: false }
     }
 }
 
@@ -192,14 +193,14 @@ impl Store {
         let left = current
             .map_or(0, |current| current.data_end().saturating_sub(self.tail.offset as usize));
         let least = (self.space.segment_bytes() / LEAST_FRACTION) as usize;
-        let block = current.map_or(BLOCK, |current| current.incarnation.block());
-        let fits = left >= (frame::HEADER + need).next_multiple_of(block).max(least)
-            && !current
-                .is_some_and(|current| self.is_retired(current) || self.is_outdated(current));
+        let len = current.map_or(0, |current| current.incarnation.frame_len(frame::HEADER + need));
+        let fits =
+            left >= len.max(least) && !current.is_some_and(|current| self.is_retired(current));
         let (at, seed, room) = match current {
             Some(current) if fits => {
                 let at = Address { segment: self.tail.segment, offset: self.tail.offset };
-                (at, current.incarnation.seed, left.min(frame::HEADER + limit))
+                let room = left - current.incarnation.frame_overhead();
+                (at, current.incarnation.seed, room.min(frame::HEADER + limit))
             }
             _ => {
                 let header = self.next_segment_header();
@@ -216,16 +217,11 @@ impl Store {
         OpenFrame { buffer, at, seed, opens, first, count, awaited, copied, room }
     }
 
-    /// Whether a segment of a later format version should follow. On a full disk that waits.
-    const fn is_outdated(&self, segment: &Segment) -> bool {
-        segment.header.version < self.segment_version && !self.space.full
-    }
-
     /// A frame without records in the current segment; nothing if no block is left there.
     pub(super) fn empty_frame(&mut self) -> Option<OpenFrame> {
         let current = self.segments.get(&self.tail.segment)?;
         let at = Address { segment: self.tail.segment, offset: self.tail.offset };
-        if current.data_end() < at.offset as usize + current.incarnation.block() {
+        if current.data_end() < at.offset as usize + current.incarnation.frame_len(frame::HEADER) {
             return None;
         }
         let mut buffer = std::mem::take(&mut self.tail.buffer);

@@ -79,6 +79,7 @@ pub(super) struct CheckpointEnd {
     pub(super) incarnation: Incarnation,
     /// The checkpoint before.
     pub(super) old: Option<u64>,
+    pub(super) parity: bool,
     /// Leaves out that it is read back from the device.
     pub(super) keep_cache: bool,
 }
@@ -222,6 +223,9 @@ impl CheckpointEnd {
     fn make_valid(self, disk: &dyn Disk, keyring: &Keyring) -> io::Result<()> {
         let file = disk.open(UNFINISHED)?;
         self.incarnation.of(Arc::clone(&file))?.write_at(&self.bytes, self.offset)?;
+        if self.parity {
+            checkpoint::append_parity(&*file, self.number)?;
+        }
         file.sync()?;
         if !self.keep_cache {
             file.drop_cache();
@@ -242,16 +246,11 @@ impl CheckpointEnd {
 
 impl Extent {
     fn read(&self) -> io::Result<Chunk> {
-        let (from, left) = (self.offset as usize, (self.end - self.offset) as usize);
+        let from = self.offset as usize;
         let most = CHUNK / self.incarnation.block() * self.incarnation.block();
-        let mut blocks = Blocks::default();
-        self.file.read_blocks(&mut blocks, from, left.min(most))?;
-        // Only the first frame may be longer than what was read; a later one is left for the next
-        // chunk.
-        let first = frame::length(&mut blocks, from, &self.incarnation).unwrap_or(0);
-        if first > blocks.bytes.len() && first <= left {
-            self.file.read_blocks(&mut blocks, from, first)?;
-        }
+        // Only the first frame may be longer than a chunk; a later one is left for the next.
+        let blocks =
+            frame::read_from(&self.file, &self.incarnation, from..self.end as usize, most)?;
         if from == DATA {
             self.incarnation.corrected.note(!SegmentHeader::is_intact(self.file.raw())?);
         }
@@ -261,14 +260,24 @@ impl Extent {
     fn split(&self, mut blocks: Blocks) -> Chunk {
         let (start, end) = (blocks.from, blocks.end());
         let (mut at, mut chunk) = (start, Chunk::default());
+        let mut expected = start;
         while at < end {
-            if let Some(frame) = Frame::at(&mut blocks, at, &self.incarnation) {
+            let read = if at == expected { Frame::expected_at } else { Frame::at };
+            if let Some(frame) = read(&mut blocks, at, &self.incarnation) {
+                self.incarnation.corrected.note(frame.needs_rewrite());
                 chunk.add(&frame, &blocks);
                 at = frame.end;
+                expected = at;
                 continue;
             }
-            let cut = frame::length(&mut blocks, at, &self.incarnation)
-                .is_some_and(|len| at + len > end && at + len <= self.end as usize);
+            let cut = match frame::length(&mut blocks, at, &self.incarnation) {
+                Some(len) => {
+                    expected = at + len;
+                    expected > end && expected <= self.end as usize
+                }
+                // The parity that restores its header may lie beyond this chunk.
+                None => self.incarnation.parity && at == expected && at > start,
+            };
             if cut {
                 break;
             }

@@ -194,10 +194,7 @@ fn a_damaged_last_frame_is_kept_if_it_cannot_be_torn() {
         disk.invert(&name, byte);
         for start in 2..4 {
             let (store, recovery) = open(&disk, &small(), start);
-            assert_eq!(
-                (recovery.corruption, store.has_ambiguous_tail()),
-                (None, !kept && start == 2)
-            );
+            assert_eq!((recovery.corruption, store.has_ambiguous_tail()), (None, true));
             assert_eq!(header(&store, b"a").map(|it| it.corrupt), kept.then_some(true));
         }
     }

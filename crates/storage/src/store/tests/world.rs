@@ -69,6 +69,8 @@ pub(super) struct World {
     start: u32,
     log_id: u128,
     pub(super) opens: u64,
+    /// From this start on, the store has the highest feature level.
+    upgrades_at: u64,
     version: u64,
     now: Mono,
     pub(super) rng: Rng,
@@ -105,6 +107,7 @@ impl World {
             start: 0,
             log_id: 0,
             opens: 0,
+            upgrades_at: [u64::MAX, 1, u64::MAX, 3][number as usize % 4],
             version: 0,
             now: Mono(1),
             rng: Rng(number),
@@ -496,6 +499,9 @@ impl World {
                 Ok((mut store, recovery)) => {
                     if !self.rng.one_in(4) {
                         store.seed_digests(SEED);
+                    }
+                    if self.opens >= self.upgrades_at {
+                        store.follow_feature_level(kvorum_core::format::SEALING_LEVEL);
                     }
                     self.store = Some(store);
                     return self.verify(&recovery);
