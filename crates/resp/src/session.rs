@@ -251,7 +251,9 @@ impl Session {
         match eviction {
             Eviction::Slow => {
                 self.server.meters.slow_subscriber();
-                tracing::warn!("disconnecting the subscriber {client}: too many unread messages");
+                tracing::warn!(
+                    "disconnecting the subscriber {client}: it has too many unread messages, or has missed some"
+                );
             }
             Eviction::Revoked => {
                 tracing::info!("disconnecting the subscriber {client}: its permission was revoked");

@@ -5,11 +5,15 @@
 //! a message is wanted, and by how many.
 //!
 //! **Invariant:** the messages of one process reach a subscriber in order and at most once.
+//!
+//! **Invariant:** a subscriber that has missed a message of a process gets no later one.
 
+mod backlog;
 mod epochs;
 mod interest;
 mod mesh;
 mod scripts;
+mod sources;
 mod subscribers;
 mod topics;
 
@@ -22,10 +26,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_core::{Mono, NodeId, Now, Publication, limits};
 
+#[cfg(test)]
+pub(crate) use self::backlog::RESEND_TIMEOUT;
 use self::interest::Interest;
 use self::mesh::Mesh;
 use self::scripts::Scripts;
 pub(crate) use self::scripts::{Script, Sha};
+use self::sources::{Order, Sources};
 use self::subscribers::Subscribers;
 pub use self::subscribers::{Delivery, MAX_MAILBOX, Origin};
 pub use self::topics::{Databases, MAX_SUBSCRIPTIONS, Topic, TopicKind};
@@ -47,6 +54,7 @@ struct State {
     interest: Interest,
     scripts: Scripts,
     mesh: Mesh,
+    sources: Sources,
     confirmations: VecDeque<Confirmation>,
     published: u64,
 }
@@ -89,7 +97,7 @@ impl Broker {
         }
         let state = &mut *self.0.borrow_mut();
         state.published += 1;
-        state.subscribers.deliver(publication, None) + state.mesh.publish(publication)
+        state.subscribers.deliver(publication, None, None) + state.mesh.publish(publication)
     }
 
     /// What [`Broker::publish`] would return.
@@ -148,7 +156,7 @@ impl Broker {
 
     /// Delivers a keyspace notification to the subscribers on this process only.
     pub fn notify(&self, publication: &Publication, origin: &Rc<Origin>) {
-        self.0.borrow_mut().subscribers.deliver(publication, Some(origin));
+        self.0.borrow_mut().subscribers.deliver(publication, Some(origin), None);
     }
 
     /// Disconnects the subscribers that may have missed notifications of a database.
@@ -235,6 +243,16 @@ impl Broker {
         self.0.borrow_mut().mesh.start(me, process, relays, connected);
     }
 
+    /// From now on messages are numbered, and resent when a stream is replaced.
+    pub(crate) fn enable_resending(&self) {
+        self.0.borrow_mut().mesh.enable_resending();
+    }
+
+    /// Tells the peers that this process stops on purpose, so that they expect no more messages.
+    pub(crate) fn leave(&self) {
+        self.0.borrow_mut().mesh.leave();
+    }
+
     /// A link has come up or is lost.
     pub(crate) fn on_link(&self, node: NodeId, up: bool) {
         self.0.borrow_mut().mesh.on_link(node, up);
@@ -246,7 +264,26 @@ impl Broker {
         let Some((path, item)) = state.mesh.receive(link, message) else { return };
         match item {
             StreamItem::Publish(publication) => {
-                state.subscribers.deliver(&publication, None);
+                state.subscribers.deliver(&publication, None, None);
+            }
+            StreamItem::Numbered { sequence, publication, .. } => {
+                let Some(source) = state.mesh.source(path) else { return };
+                match state.sources.on_message(source, sequence) {
+                    Order::Repeated => {}
+                    Order::Expected => {
+                        state.subscribers.deliver(&publication, None, Some(source));
+                    }
+                    Order::AfterGap => state.subscribers.lose_messages(),
+                }
+            }
+            StreamItem::Next { sequence, is_last, .. } => {
+                let Some(source) = state.mesh.source(path) else { return };
+                if state.sources.on_next(source, sequence, is_last) == Order::AfterGap {
+                    state.subscribers.lose_messages();
+                }
+                if is_last {
+                    state.subscribers.forget_source(source);
+                }
             }
             StreamItem::Script(script) => state.scripts.insert(script),
             StreamItem::Flush { up_to_ms } => state.scripts.flush_up_to(up_to_ms),
@@ -270,12 +307,17 @@ impl Broker {
     /// Opens new streams, ends the confirmations that are due, and offers `send` the queued
     /// messages of each link until it refuses one.
     pub(crate) fn end_of_turn(&self, now: Mono, send: impl FnMut(NodeId, &BrokerMessage) -> bool) {
-        let State { subscribers, scripts, mesh, confirmations, .. } = &mut *self.0.borrow_mut();
+        let State { subscribers, scripts, mesh, sources, confirmations, .. } =
+            &mut *self.0.borrow_mut();
         for peer in mesh.reroute() {
             for (topic, count) in subscribers.counts() {
                 mesh.send(peer, StreamItem::Count { topic, count });
             }
             mesh.send(peer, StreamItem::Offer { flushed_ms: scripts.flushed_ms() });
+        }
+        mesh.send_backlogs(now);
+        for source in sources.take_lost(now, |source| mesh.has_stream(source)) {
+            subscribers.lose_source(source);
         }
         for new in confirmations.iter_mut().rev().take_while(|one| one.deadline.is_none()) {
             new.deadline = Some(now + CONFIRM_TIMEOUT);
@@ -289,9 +331,11 @@ impl Broker {
         mesh.flush(send);
     }
 
-    /// When the oldest confirmation times out.
+    /// When the oldest confirmation, or the wait for a lost stream, times out.
     pub(crate) fn next_deadline(&self) -> Option<Mono> {
-        self.0.borrow().confirmations.front()?.deadline
+        let state = self.0.borrow();
+        let confirmation = state.confirmations.front().and_then(|oldest| oldest.deadline);
+        confirmation.into_iter().chain(state.sources.deadline()).min()
     }
 }
 

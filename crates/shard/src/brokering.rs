@@ -1,6 +1,6 @@
 //! Connects the [`Broker`] to the shard's links, groups and replies.
 
-use kvorum_core::format::COLLECTIONS_LEVEL;
+use kvorum_core::format::{COLLECTIONS_LEVEL, SEALING_LEVEL};
 use kvorum_core::{Answer, NodeId, Output, Reply};
 use kvorum_replication::{LeaderPreference, Peers};
 
@@ -37,6 +37,12 @@ impl Shard {
             return;
         }
         self.start_broker();
+        if level >= SEALING_LEVEL {
+            self.broker.enable_resending();
+        }
+        if self.leader_preference() == LeaderPreference::Leaving {
+            self.broker.leave();
+        }
         self.broker.end_of_turn(turn.now.mono, |to, message| {
             self.links.has_bulk_room(to)
                 && self.links.push(to, &Envelope::Broker(message.clone()), turn.out).is_some()

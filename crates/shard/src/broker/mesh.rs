@@ -2,13 +2,18 @@
 //!
 //! Nodes announce their neighbours. A peer without a direct link (another gateway, or a node behind
 //! a cut) is reached through one node, which passes items on and keeps no state about them. When the
-//! route changes, a new stream replaces the old one, and what is left of that is ignored.
+//! route changes, a new stream replaces the old one, and what is left of that is ignored. The new
+//! one begins with the [`Backlog`] of messages that the peer has not acknowledged.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound;
 
-use kvorum_core::{NodeId, Publication};
+use bytes::Bytes;
+use kvorum_core::{Mono, NodeId, Publication};
 
+use super::backlog::Backlog;
 use super::epochs::Epochs;
+use super::sources::Source;
 use super::topics::Counts;
 use crate::wire::{BrokerMessage, Position, StreamItem};
 
@@ -43,6 +48,15 @@ pub(super) struct Mesh {
     epochs: u64,
     /// Rises with each confirmation.
     version: u64,
+    /// All peers understand sequence numbers, so messages are kept and resent.
+    resends: bool,
+    /// By peer and process.
+    backlogs: BTreeMap<(NodeId, u64), Backlog>,
+    /// How many messages were published since then. A new backlog starts with this number, so a peer
+    /// that remembers an earlier one finds a gap.
+    published: u64,
+    /// This process is stopping.
+    leaving: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,6 +119,14 @@ impl Mesh {
             Some(old) if old != role => connected.for_each(|node| self.restart(node)),
             Some(_) => {}
         }
+    }
+
+    pub(super) const fn enable_resending(&mut self) {
+        self.resends = true;
+    }
+
+    pub(super) const fn leave(&mut self) {
+        self.leaving = true;
     }
 
     pub(super) fn on_link(&mut self, node: NodeId, up: bool) {
@@ -172,14 +194,23 @@ impl Mesh {
             StreamItem::Sync(position) => {
                 self.inbound(path)?.complete = true;
                 self.answer(path, StreamItem::Synced(position));
+                self.send_backlog(path.peer);
             }
             StreamItem::Synced(position) => {
                 let stream = self.outbound.get_mut(&path.peer)?;
                 if position.epoch == stream.asked.epoch {
                     (stream.acknowledged, stream.lagging) = (position, false);
                 }
+                let process = self.inbound(path)?.process;
+                let backlog = self.backlogs.get_mut(&(path.peer, process))?;
+                backlog.acknowledge(position.epoch, position.bytes);
             }
-            StreamItem::Publish(_) => return self.inbound(path).map(|_| item),
+            // The sender may still take this node for its previous process.
+            StreamItem::Numbered { process, .. } | StreamItem::Next { process, .. }
+                if process != self.role?.process => {}
+            StreamItem::Publish(_) | StreamItem::Numbered { .. } | StreamItem::Next { .. } => {
+                return self.inbound(path).map(|_| item);
+            }
             // Their timestamps make the order irrelevant.
             StreamItem::Script(_)
             | StreamItem::Flush { .. }
@@ -247,6 +278,9 @@ impl Mesh {
 
     /// Sends a message to the peers that have subscribers for it, and returns their number.
     pub(super) fn publish(&mut self, publication: &Publication) -> u64 {
+        if self.resends {
+            return self.publish_numbered(publication);
+        }
         let mut receivers = 0;
         for (peer, stream) in &mut self.outbound {
             let Some(known) = self.inbound.get(peer).and_then(|all| all.last()) else { continue };
@@ -256,6 +290,69 @@ impl Mesh {
             }
         }
         receivers
+    }
+
+    fn publish_numbered(&mut self, publication: &Publication) -> u64 {
+        self.published += 1;
+        let mut receivers = 0;
+        let mut copy = None;
+        for ((peer, process), backlog) in &mut self.backlogs {
+            let theirs = complete(&self.inbound, *peer).filter(|one| one.process == *process);
+            let stream = self.outbound.get_mut(peer).zip(theirs);
+            let there = stream.as_ref().map(|(_, theirs)| {
+                theirs.counts.receivers(&publication.channel, publication.sharded)
+            });
+            // While the peer's subscriptions are unknown, any message may be wanted.
+            if there == Some(0) {
+                continue;
+            }
+            // A slice would keep a whole read buffer alive.
+            let copy = copy.get_or_insert_with(|| Publication {
+                channel: Bytes::copy_from_slice(&publication.channel),
+                message: Bytes::copy_from_slice(&publication.message),
+                sharded: publication.sharded,
+            });
+            backlog.push(copy.clone());
+            if let Some((stream, _)) = stream
+                && stream.send_backlog(backlog, self.leaving, &mut self.links)
+            {
+                receivers += there.unwrap_or(0);
+            }
+        }
+        receivers
+    }
+
+    /// Sends a peer what it has not been sent on the current stream, once its process is known.
+    fn send_backlog(&mut self, peer: NodeId) {
+        let theirs = complete(&self.inbound, peer).filter(|_| self.resends);
+        let Some((stream, theirs)) = self.outbound.get_mut(&peer).zip(theirs) else { return };
+        let new = || Backlog::new(theirs.process, self.published);
+        let backlog = self.backlogs.entry((peer, theirs.process)).or_insert_with(new);
+        stream.send_backlog(backlog, self.leaving, &mut self.links);
+    }
+
+    /// Sends all backlogs, and drops those of the peers that have been unreachable for too long.
+    pub(super) fn send_backlogs(&mut self, now: Mono) {
+        let mut after = Bound::Unbounded;
+        while let Some((&peer, _)) = self.outbound.range((after, Bound::Unbounded)).next() {
+            self.send_backlog(peer);
+            after = Bound::Excluded(peer);
+        }
+        self.backlogs.retain(|(peer, process), backlog| {
+            let is_current =
+                complete(&self.inbound, *peer).is_some_and(|one| one.process == *process);
+            let has_stream = is_current && self.outbound.contains_key(peer);
+            has_stream || !backlog.has_expired(now)
+        });
+    }
+
+    /// The process whose stream an item has arrived on.
+    pub(super) fn source(&mut self, path: Path) -> Option<Source> {
+        Some((path.peer, self.inbound(path)?.process))
+    }
+
+    pub(super) fn has_stream(&self, (peer, process): Source) -> bool {
+        self.inbound.get(&peer).is_some_and(|all| all.iter().any(|one| one.process == process))
     }
 
     /// The subscriber counts of each peer.
@@ -317,8 +414,7 @@ impl Mesh {
     }
 
     fn awaits(&self, stream: &Outbound, version: u64) -> bool {
-        let theirs = self.inbound.get(&stream.path.peer).and_then(|streams| streams.last());
-        let is_known = theirs.is_some_and(|theirs| theirs.complete);
+        let is_known = complete(&self.inbound, stream.path.peer).is_some();
         !stream.lagging && (stream.acknowledged.version < version || !is_known)
     }
 
@@ -356,6 +452,16 @@ impl Outbound {
         self.sent_bytes += (size_of::<BrokerMessage>() + item.weight()) as u64;
         links.send(self.path, item)
     }
+
+    /// Returns false if a message was dropped.
+    fn send_backlog(&mut self, backlog: &mut Backlog, leaving: bool, links: &mut Links) -> bool {
+        let mut is_queued = true;
+        backlog.send(self.asked.epoch, leaving, |item| {
+            is_queued &= self.send(item, links);
+            self.sent_bytes
+        });
+        is_queued
+    }
 }
 
 impl Links {
@@ -367,16 +473,32 @@ impl Links {
     }
 
     /// Queues a message; false if it is dropped.
-    fn push(&mut self, to: NodeId, message: BrokerMessage) -> bool {
+    fn push(&mut self, to: NodeId, mut message: BrokerMessage) -> bool {
         let Some(link) = self.by_node.get_mut(&to) else { return false };
-        if link.bytes > MAX_PUBLISHED && matches!(message.item(), Some(StreamItem::Publish(_))) {
-            self.dropped += 1;
-            return false;
+        let mut is_kept = true;
+        if let Some(item) = message.item_mut().filter(|_| link.bytes > MAX_PUBLISHED) {
+            match *item {
+                StreamItem::Publish(_) => {
+                    self.dropped += 1;
+                    return false;
+                }
+                // The receiver must learn of the gap, even if no message follows.
+                StreamItem::Numbered { process, sequence, .. } => {
+                    self.dropped += 1;
+                    is_kept = false;
+                    *item = StreamItem::Next {
+                        process,
+                        sequence: sequence.saturating_add(1),
+                        is_last: false,
+                    };
+                }
+                _ => {}
+            }
         }
         link.bytes += weight(&message);
         link.queue.push_back(message);
         self.has_news = true;
-        true
+        is_kept
     }
 
     fn push_front(&mut self, to: NodeId, message: BrokerMessage) {
@@ -385,6 +507,11 @@ impl Links {
             link.queue.push_front(message);
         }
     }
+}
+
+/// The current stream of a peer, if all the counts that it begins with have arrived.
+fn complete(inbound: &BTreeMap<NodeId, Vec<Inbound>>, peer: NodeId) -> Option<&Inbound> {
+    inbound.get(&peer)?.last().filter(|stream| stream.complete)
 }
 
 fn weight(message: &BrokerMessage) -> usize {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use kvorum_core::Publication;
 use kvorum_core::limits::MAX_SKEW_MS;
 
+use super::sources::Source;
 use super::topics::{Databases, MAX_SUBSCRIPTIONS, Table, Topic, TopicKind};
 
 /// Bytes of messages that may wait for one subscriber: the hard limit of Redis.
@@ -62,14 +63,21 @@ struct Client {
     mailbox: VecDeque<Delivery>,
     /// `None` after an overflow.
     bytes: Option<usize>,
+    /// The other processes that it has received messages from.
+    sources: BTreeSet<Source>,
     waker: Waker,
 }
 
 impl Subscribers {
     pub(super) fn open(&mut self, waker: Waker) -> u64 {
         self.opened += 1;
-        let client =
-            Client { topics: BTreeSet::new(), mailbox: VecDeque::new(), bytes: Some(0), waker };
+        let client = Client {
+            topics: BTreeSet::new(),
+            mailbox: VecDeque::new(),
+            bytes: Some(0),
+            sources: BTreeSet::new(),
+            waker,
+        };
         self.clients.insert(self.opened, client);
         self.opened
     }
@@ -115,6 +123,7 @@ impl Subscribers {
         &mut self,
         publication: &Publication,
         origin: Option<&Rc<Origin>>,
+        source: Option<Source>,
     ) -> u64 {
         let Publication { channel, message, sharded } = publication;
         let (mut copy, mut receivers) = (None, 0);
@@ -131,6 +140,7 @@ impl Subscribers {
                     && let Some(client) = self.clients.get_mut(id)
                 {
                     let (pattern, publication) = (pattern.cloned(), Rc::clone(publication));
+                    client.sources.extend(source);
                     client.push(Delivery { pattern, publication, origin: origin.cloned() });
                 }
             }
@@ -145,8 +155,30 @@ impl Subscribers {
                 .databases()
                 .is_some_and(|own| [Databases::All, Databases::One(database)].contains(&own))
         };
-        for client in self.clients.values_mut().filter(|one| one.topics.iter().any(is_affected)) {
-            (client.bytes, client.mailbox) = (None, VecDeque::new());
+        self.disconnect(|client| client.topics.iter().any(is_affected));
+    }
+
+    /// Disconnects all subscribers, because messages of unknown channels are missing.
+    pub(super) fn lose_messages(&mut self) {
+        self.disconnect(|client| !client.topics.is_empty());
+    }
+
+    /// Disconnects the subscribers that have received messages from a process that is lost.
+    pub(super) fn lose_source(&mut self, source: Source) {
+        self.disconnect(|client| !client.topics.is_empty() && client.sources.contains(&source));
+        self.forget_source(source);
+    }
+
+    pub(super) fn forget_source(&mut self, source: Source) {
+        for client in self.clients.values_mut() {
+            client.sources.remove(&source);
+        }
+    }
+
+    fn disconnect(&mut self, is_affected: impl Fn(&Client) -> bool) {
+        for client in self.clients.values_mut().filter(|client| is_affected(client)) {
+            client.bytes = None;
+            client.mailbox = VecDeque::new();
             client.waker.wake_by_ref();
         }
     }

@@ -11,8 +11,8 @@ use proptest::collection::vec;
 use proptest::prelude::{ProptestConfig, proptest};
 
 use super::world::{World, id};
-use crate::broker::CONFIRM_TIMEOUT;
-use crate::{Broker, Class, MAX_MAILBOX, MAX_SUBSCRIPTIONS, Subscriber, Topic, TopicKind};
+use crate::broker::{CONFIRM_TIMEOUT, RESEND_TIMEOUT};
+use crate::{Broker, Class, In, MAX_MAILBOX, MAX_SUBSCRIPTIONS, Subscriber, Topic, TopicKind};
 
 const ALL: std::ops::RangeInclusive<usize> = 1..=5;
 
@@ -55,7 +55,27 @@ fn cluster() -> World {
     world
 }
 
+/// The same at the feature level that resends messages.
+fn resending_cluster() -> World {
+    let mut world = cluster();
+    for node in ALL {
+        world.broker(node).enable_resending();
+        world.end_turn(id(node));
+    }
+    world.settle();
+    world
+}
+
 impl World {
+    fn isolate(&mut self, node: usize) {
+        World::links_of(node).into_iter().for_each(|other| self.disconnect(id(node), other));
+    }
+
+    fn reconnect(&mut self, node: usize) {
+        World::links_of(node).into_iter().for_each(|other| self.connect(id(node), other));
+        self.settle();
+    }
+
     fn broker(&mut self, node: usize) -> Broker {
         self.node(id(node)).shard.broker().clone()
     }
@@ -196,6 +216,90 @@ fn a_replaced_stream_stays_closed_after_its_successor_is_lost() {
     assert_eq!(world.publish(3, "a", "third"), 1);
     world.settle();
     assert_eq!(messages(&subscriber), ["second", "third"]);
+}
+
+#[test]
+fn messages_in_flight_on_a_failed_link_are_resent_through_a_relay() {
+    let mut world = resending_cluster();
+    let subscriber = world.subscribe(2, TopicKind::Channel, "a");
+    assert_eq!(world.publish(1, "a", "delivered"), 1);
+    world.settle();
+    assert_eq!(world.publish(1, "a", "in flight"), 1);
+    world.disconnect(id(1), id(2));
+    world.publish(1, "a", "without a stream");
+    world.settle();
+    assert_eq!(world.publish(1, "a", "relayed"), 1);
+    world.connect(id(1), id(2));
+    world.settle();
+    world.pass(2 * RESEND_TIMEOUT);
+    assert_eq!(messages(&subscriber), ["delivered", "in flight", "without a stream", "relayed"]);
+    assert_eq!(subscriber.backlog(), Some(0));
+}
+
+#[test]
+fn a_subscriber_is_disconnected_if_what_it_missed_cannot_be_resent() {
+    for too_long in [true, false] {
+        let mut world = resending_cluster();
+        let subscriber = world.subscribe(2, TopicKind::Channel, "a");
+        world.isolate(2);
+        world.settle();
+        if too_long {
+            world.publish(1, "a", "m");
+            world.pass(2 * RESEND_TIMEOUT);
+        } else {
+            for _ in 0..20 {
+                world.publish(1, "a", vec![0; 1 << 20]);
+            }
+        }
+        assert_eq!(subscriber.backlog(), Some(0));
+        world.reconnect(2);
+        assert_eq!(subscriber.backlog(), None);
+    }
+}
+
+#[test]
+fn a_subscriber_is_disconnected_if_a_full_queue_drops_its_messages() {
+    let mut world = resending_cluster();
+    let subscriber = world.subscribe(2, TopicKind::Channel, "a");
+    let _flooded = world.subscribe(2, TopicKind::Channel, "flood");
+    let large = Bytes::from(vec![0; 1 << 20]);
+    while world.publish(1, "flood", large.clone()) > 0 {}
+    assert_eq!(world.publish(1, "a", "dropped"), 0);
+    world.settle();
+    assert_eq!(subscriber.backlog(), None);
+}
+
+#[test]
+fn the_subscribers_of_a_lost_publisher_are_disconnected_unless_it_stopped_on_purpose() {
+    for stops in [false, true] {
+        let mut world = resending_cluster();
+        let subscriber = world.subscribe(2, TopicKind::Channel, "a");
+        let bystander = world.subscribe(2, TopicKind::Channel, "b");
+        world.publish(1, "a", "m");
+        if stops {
+            world.turn(id(1), In::Leave);
+        }
+        world.settle();
+        assert_eq!(messages(&subscriber), ["m"]);
+        world.isolate(1);
+        world.settle();
+        world.pass(2 * RESEND_TIMEOUT);
+        assert_eq!(subscriber.backlog(), stops.then_some(0));
+        assert_eq!(bystander.backlog(), Some(0));
+    }
+}
+
+#[test]
+fn a_restarted_process_is_not_sent_the_messages_of_its_predecessor() {
+    let mut world = resending_cluster();
+    let _old = world.subscribe(2, TopicKind::Channel, "a");
+    assert_eq!(world.publish(1, "a", "old"), 1);
+    world.restart_blank(id(2));
+    let subscriber = world.subscribe(2, TopicKind::Channel, "a");
+    world.settle();
+    assert_eq!(world.publish(1, "a", "new"), 1);
+    world.settle();
+    assert_eq!(messages(&subscriber), ["new"]);
 }
 
 #[test]

@@ -13,6 +13,9 @@ use crate::{Broker, Subscriber, Topic, TopicKind};
 
 const NODES: std::ops::RangeInclusive<usize> = 1..=3;
 
+/// Its kind, a node, which of the other two it concerns, and a count.
+type Event = (i32, usize, usize, usize);
+
 struct Process {
     number: u8,
     broker: Broker,
@@ -20,8 +23,11 @@ struct Process {
 }
 
 impl Process {
-    fn start(node: usize, number: u8) -> Process {
+    fn start(node: usize, number: u8, resends: bool) -> Process {
         let broker = Broker::default();
+        if resends {
+            broker.enable_resending();
+        }
         broker.start(id(node), number.into(), true, std::iter::empty());
         let mut process = Process { number, broker, subscribers: Vec::new() };
         process.subscribe();
@@ -48,6 +54,7 @@ struct Network {
     /// By sender, receiver and connection.
     in_flight: BTreeMap<(usize, usize, u32), VecDeque<BrokerMessage>>,
     published: u8,
+    resends: bool,
 }
 
 fn pairs() -> impl Iterator<Item = (usize, usize)> {
@@ -55,12 +62,13 @@ fn pairs() -> impl Iterator<Item = (usize, usize)> {
 }
 
 impl Network {
-    fn new() -> Network {
+    fn new(resends: bool) -> Network {
         let mut network = Network {
-            processes: NODES.map(|node| (node, Process::start(node, 0))).collect(),
+            processes: NODES.map(|node| (node, Process::start(node, 0, resends))).collect(),
             ends: pairs().map(|pair| (pair, End::default())).collect(),
             in_flight: BTreeMap::new(),
             published: 0,
+            resends,
         };
         network.heal();
         network
@@ -93,7 +101,8 @@ impl Network {
 
     fn restart_process(&mut self, node: usize) {
         NODES.filter(|peer| *peer != node).for_each(|peer| self.disconnect(node, peer));
-        self.processes.insert(node, Process::start(node, self.processes[&node].number + 1));
+        self.processes
+            .insert(node, Process::start(node, self.processes[&node].number + 1, self.resends));
     }
 
     /// Ends a turn in which one link takes up to `room` messages, and the others none.
@@ -153,6 +162,23 @@ impl Network {
         deliveries.map(|one| one.publication.message[..].try_into().unwrap()).collect()
     }
 
+    fn apply(&mut self, (event, a, offset, count): Event) {
+        let b = (a + offset) % 3 + 1;
+        match event {
+            0 => self.disconnect(a, b),
+            1 => self.connect(a, b),
+            2 => [(a, b), (b, a)].into_iter().for_each(|(a, b)| self.connect(a, b)),
+            3 | 4 => self.restart_link(a, b),
+            5 if count == 1 => self.restart_process(a),
+            5 => self.processes.get_mut(&a).unwrap().subscribe(),
+            6..=9 => drop(self.publish(a)),
+            10 | 11 => self.send(a, b, count),
+            12 | 13 => self.send(a, b, usize::MAX),
+            14..=16 => drop(self.deliver(a, b, count)),
+            _ => drop(self.transfer(a, b)),
+        }
+    }
+
     fn assert_order_and_convergence(&mut self) {
         self.heal();
         for node in NODES {
@@ -172,7 +198,7 @@ impl Network {
 
 #[test]
 fn a_link_restart_closes_the_relayed_streams_that_were_in_flight() {
-    let mut network = Network::new();
+    let mut network = Network::new(false);
     // The start of a stream from 1 to 3 is in flight from the relay when 3 restarts that link.
     network.disconnect(1, 3);
     network.disconnect(3, 1);
@@ -199,24 +225,25 @@ proptest! {
     #[test]
     fn restarts_and_one_sided_failures_keep_order_and_converge(
         events in vec((0..24, NODES, 0..2_usize, 1..6_usize), 0..200),
+        resends: bool,
     ) {
-        let mut network = Network::new();
-        for (event, a, offset, count) in events {
-            let b = (a + offset) % 3 + 1;
-            match event {
-                0 => network.disconnect(a, b),
-                1 => network.connect(a, b),
-                2 => [(a, b), (b, a)].into_iter().for_each(|(a, b)| network.connect(a, b)),
-                3 | 4 => network.restart_link(a, b),
-                5 if count == 1 => network.restart_process(a),
-                5 => network.processes.get_mut(&a).unwrap().subscribe(),
-                6..=9 => drop(network.publish(a)),
-                10 | 11 => network.send(a, b, count),
-                12 | 13 => network.send(a, b, usize::MAX),
-                14..=16 => drop(network.deliver(a, b, count)),
-                _ => drop(network.transfer(a, b)),
-            }
-        }
+        let mut network = Network::new(resends);
+        events.into_iter().for_each(|event| network.apply(event));
         network.assert_order_and_convergence();
+    }
+
+    #[test]
+    fn no_message_is_lost_while_its_publisher_and_its_subscriber_run(
+        events in vec((0..24, NODES, 0..2_usize, 1..6_usize), 0..200),
+    ) {
+        let mut network = Network::new(true);
+        let restarts = |(event, _, _, count): &Event| (*event, *count) == (5, 1);
+        events.into_iter().filter(|event| !restarts(event)).for_each(|event| network.apply(event));
+        network.heal();
+        for node in NODES {
+            let mut numbers: Vec<u8> = network.received(node).iter().map(|message| message[2]).collect();
+            numbers.sort_unstable();
+            assert_eq!(numbers, Vec::from_iter(1..=network.published), "at {node}");
+        }
     }
 }

@@ -35,6 +35,10 @@ pub(crate) enum StreamItem {
     Count { topic: Topic, count: u32 },
     /// A message for the receiver's subscribers.
     Publish(Publication),
+    /// The same with a number that counts the sender's messages to one process of the receiver.
+    Numbered { process: u64, sequence: u64, publication: Publication },
+    /// The number of the next message. None follows the last, because the sender is stopping.
+    Next { process: u64, sequence: u64, is_last: bool },
     /// Asks for [`StreamItem::Synced`].
     Sync(Position),
     /// Everything before this position has been processed.
@@ -59,6 +63,15 @@ pub(crate) struct Position {
 
 impl BrokerMessage {
     pub(crate) const fn item(&self) -> Option<&StreamItem> {
+        match self {
+            BrokerMessage::Restart | BrokerMessage::Neighbors(_) => None,
+            BrokerMessage::Direct(item)
+            | BrokerMessage::Relay { item, .. }
+            | BrokerMessage::Relayed { item, .. } => Some(item),
+        }
+    }
+
+    pub(crate) const fn item_mut(&mut self) -> Option<&mut StreamItem> {
         match self {
             BrokerMessage::Restart | BrokerMessage::Neighbors(_) => None,
             BrokerMessage::Direct(item)
@@ -119,7 +132,9 @@ impl StreamItem {
     pub(crate) const fn weight(&self) -> usize {
         match self {
             StreamItem::Count { topic, .. } => topic.name.len(),
-            StreamItem::Publish(publication) => publication.weight(),
+            StreamItem::Publish(publication) | StreamItem::Numbered { publication, .. } => {
+                publication.weight()
+            }
             StreamItem::Script(script) => size_of::<Sha>() + script.source.len(),
             StreamItem::Cached(shas) => size_of::<Sha>() * shas.len(),
             _ => 0,
@@ -139,11 +154,21 @@ impl StreamItem {
                 put_bytes(out, &topic.name);
                 out.put_u32_le(*count);
             }
-            StreamItem::Publish(Publication { channel, message, sharded }) => {
+            StreamItem::Publish(publication) => {
                 out.put_u8(3);
-                put_bytes(out, channel);
-                put_bytes(out, message);
-                put_flag(out, *sharded);
+                put_publication(out, publication);
+            }
+            StreamItem::Numbered { process, sequence, publication } => {
+                out.put_u8(10);
+                out.put_u64_le(*process);
+                put_varint(out, *sequence);
+                put_publication(out, publication);
+            }
+            StreamItem::Next { process, sequence, is_last } => {
+                out.put_u8(11);
+                out.put_u64_le(*process);
+                put_varint(out, *sequence);
+                put_flag(out, *is_last);
             }
             StreamItem::Sync(position) => {
                 out.put_u8(4);
@@ -185,11 +210,7 @@ impl StreamItem {
                 let topic = Topic { kind, name: get_bytes(input)? };
                 StreamItem::Count { topic, count: input.try_get_u32_le()? }
             }
-            3 => StreamItem::Publish(Publication {
-                channel: get_bytes(input)?,
-                message: get_bytes(input)?,
-                sharded: get_flag(input)?,
-            }),
+            3 => StreamItem::Publish(get_publication(input)?),
             4 => StreamItem::Sync(get_position(input)?),
             5 => StreamItem::Synced(get_position(input)?),
             6 => StreamItem::Script(Script {
@@ -203,9 +224,33 @@ impl StreamItem {
             9 => StreamItem::Cached(
                 (0..get_size(input)?).map(|_| get_sha(input)).collect::<Result<_, _>>()?,
             ),
+            10 => StreamItem::Numbered {
+                process: input.try_get_u64_le()?,
+                sequence: get_varint(input)?,
+                publication: get_publication(input)?,
+            },
+            11 => StreamItem::Next {
+                process: input.try_get_u64_le()?,
+                sequence: get_varint(input)?,
+                is_last: get_flag(input)?,
+            },
             _ => return Err(WireError("unknown kind of stream item")),
         })
     }
+}
+
+fn put_publication(out: &mut BytesMut, Publication { channel, message, sharded }: &Publication) {
+    put_bytes(out, channel);
+    put_bytes(out, message);
+    put_flag(out, *sharded);
+}
+
+fn get_publication(input: &mut Bytes) -> Result<Publication, WireError> {
+    Ok(Publication {
+        channel: get_bytes(input)?,
+        message: get_bytes(input)?,
+        sharded: get_flag(input)?,
+    })
 }
 
 fn get_node(input: &mut Bytes) -> Result<NodeId, WireError> {

@@ -228,7 +228,7 @@ fn broker_message() -> impl Strategy<Value = BrokerMessage> {
 }
 
 fn stream_item() -> impl Strategy<Value = StreamItem> {
-    (any::<[u64; 3]>(), bytes(), bytes(), any::<bool>(), 0..9).prop_map(|(n, a, b, flag, kind)| {
+    (any::<[u64; 3]>(), bytes(), bytes(), any::<bool>(), 0..11).prop_map(|(n, a, b, flag, kind)| {
         let position = Position { epoch: n[0], version: n[1], bytes: n[2] };
         let (sha, topic_kind) = ([n[1] as u8; 40], crate::TopicKind::ALL[n[1] as usize % 3]);
         match kind {
@@ -252,6 +252,12 @@ fn stream_item() -> impl Strategy<Value = StreamItem> {
             }),
             6 => StreamItem::Flush { up_to_ms: n[0] },
             7 => StreamItem::Offer { flushed_ms: n[0] },
+            8 => {
+                let publication =
+                    kvorum_core::Publication { channel: a, message: b, sharded: flag };
+                StreamItem::Numbered { process: n[1], sequence: n[0], publication }
+            }
+            9 => StreamItem::Next { process: n[1], sequence: n[0], is_last: flag },
             _ => StreamItem::Cached(vec![sha; a.len() % 3]),
         }
     })
