@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use kvorum_e2e::resp::{Answer, Resp};
-use kvorum_e2e::{Cluster, Layout, Node, Plan, http, on_both_layouts, until};
+use kvorum_e2e::{Cluster, Layout, Node, Plan, http, on_both_layouts, until, within};
 
 use crate::faults::faketime;
 
@@ -68,6 +68,50 @@ fn ttls_run_out_while_log_time_is_ahead_of_all_clocks() {
         cluster.node_mut(leader).kill();
         check(cluster.node(follower));
     });
+}
+
+#[test]
+fn tombstones_are_collected_after_a_node_wrote_alone_with_a_fast_clock() {
+    if faketime().is_none() {
+        return eprintln!("skipped: this needs faketime");
+    }
+    let plan =
+        Plan::nodes(3).with("showcase", "true").with("gc_lag", "31").with("gc_interval", "2");
+    let mut cluster = plan.with("anti_entropy_interval", "2").start();
+    cluster.stop_all();
+    fake_clock(cluster.node_mut(1), "+24h");
+    cluster.node_mut(1).start();
+    until("the node takes a write alone", || {
+        let mut client = Resp::connect(cluster.node(1).ports().resp).ok()?;
+        client.say(&["SELECT", EVENTUAL]);
+        client.say(&["KV.CONSISTENCY", "WRITE", "ONE"]);
+        client.say(&["SET", "alone", "old"]).is_ok().then_some(())
+    });
+    cluster.node_mut(1).stop();
+    set_clock(cluster.node(1), "+0");
+    cluster.start_all();
+    for node in cluster.nodes() {
+        let client = &mut connect(node, EVENTUAL);
+        // A TTL is granted once the node has confirmed the time.
+        until("the node knows the time", || {
+            client.say(&["SET", "ttl", "v", "EX", "3600"]).is_ok().then_some(())
+        });
+        for key in (0..20).map(|n| format!("{}-{n}", node.id())) {
+            assert!(client.say(&["SET", &key, "v"]).is_ok());
+            assert_eq!(client.say(&["DEL", &key]), Answer::Integer(1));
+        }
+        assert!(client.say(&["SET", "alone", "new"]).is_ok());
+    }
+    let tombstones =
+        || cluster.nodes().iter().map(|node| node.metric("kvorum_tombstones")).sum::<f64>();
+    until("the tombstones are counted", || (tombstones() > 0.0).then_some(()));
+    within(Duration::from_secs(120), "the tombstones are collected", || {
+        (tombstones() == 0.0).then_some(())
+    });
+    assert_eq!(
+        connect(cluster.node(2), EVENTUAL).say(&["GET", "alone"]).value(),
+        Some(&b"new"[..])
+    );
 }
 
 fn with_fake_clocks(test: fn(Cluster)) {

@@ -127,3 +127,38 @@ fn collections_survive_a_rebuild_a_join_a_split_and_a_restart_on_every_engine_an
         (counts.sum::<Option<u64>>()? == 3 * keys().count() as u64).then_some(())
     });
 }
+
+#[test]
+fn a_single_node_answers_a_burst_of_reads_that_it_has_to_throttle() {
+    const FIELDS: usize = 20_000;
+    let mut cluster = Plan::nodes(1).start();
+    let mut writer = cluster.node(1).resp();
+    let fields: Vec<String> = (0..FIELDS).map(|field| field.to_string()).collect();
+    for chunk in fields.chunks(500) {
+        let pairs = chunk.iter().flat_map(|field| [field.as_str(); 2]);
+        let words: Vec<&str> = ["HSET", "prices"].into_iter().chain(pairs).collect();
+        assert_eq!(writer.say(&words), Answer::Integer(500));
+    }
+    let mut readers: Vec<Resp> = (0..24).map(|_| cluster.node(1).resp()).collect();
+    for reader in &mut readers {
+        // These reads need a read index each, as all do once the lease has run out.
+        assert!(reader.say(&["KV.CONSISTENCY", "READ", "SAFE"]).is_ok());
+    }
+    for reader in &mut readers {
+        reader.push(&[b"HGETALL", b"prices"]);
+        reader.flush().unwrap();
+    }
+    let mut served = 0;
+    for reader in &mut readers {
+        match reader.receive().expect("the node answers") {
+            Answer::Array(items) => {
+                assert_eq!(items.len(), 2 * FIELDS);
+                served += 1;
+            }
+            // On a busy machine, some reach their deadline or the time limit.
+            refusal => assert!(refusal.error().is_some(), "{refusal:?}"),
+        }
+    }
+    assert!(served > 0);
+    cluster.stop_all();
+}

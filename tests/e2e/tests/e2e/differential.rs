@@ -3,7 +3,7 @@
 use std::process::{Command, Stdio};
 
 use kvorum_e2e::resp::Resp;
-use kvorum_e2e::{Cluster, PortBlock, Process, until};
+use kvorum_e2e::{Cluster, Plan, PortBlock, Process, until};
 
 use crate::client_scripts::{is_installed, size, succeed};
 
@@ -32,16 +32,25 @@ pub(crate) fn start_redis(cluster: &Cluster) -> Option<(Process, PortBlock, u16)
 
 #[test]
 fn every_data_command_answers_as_redis_server_does() {
+    let cluster = Cluster::start();
+    // Through a follower, commands and replies also pass the codec between nodes.
+    let [_, follower, _] = cluster.roles("key");
+    compare(&cluster, follower);
+}
+
+#[test]
+fn a_single_node_answers_as_redis_server_does() {
+    compare(&Plan::nodes(1).start(), 1);
+}
+
+fn compare(cluster: &Cluster, node: u32) {
     if !is_installed("python3") {
         return;
     }
-    let cluster = Cluster::start();
-    let Some((_redis, _ports, port)) = start_redis(&cluster) else { return };
-    // Through a follower, commands and replies also pass the codec between nodes.
-    let [_, follower, _] = cluster.roles("key");
+    let Some((_redis, _ports, port)) = start_redis(cluster) else { return };
     let report = succeed(Command::new("python3").args(["-B", MAIN]).args([
         format!("--redis={port}"),
-        format!("--kvorum={}", cluster.node(follower).ports().resp),
+        format!("--kvorum={}", cluster.node(node).ports().resp),
         format!("--seed={}", size("KVORUM_E2E_SEED", 1)),
         format!("--seeds={}", size("KVORUM_E2E_SEEDS", 1)),
     ]));

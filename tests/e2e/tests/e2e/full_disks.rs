@@ -4,7 +4,7 @@
 use std::fs;
 
 use kvorum_e2e::resp::{Answer, Resp};
-use kvorum_e2e::{Cluster, Load, Plan, Tmpfs, until};
+use kvorum_e2e::{Cluster, Layout, Load, Plan, Tmpfs, until};
 
 use crate::keyspaces::Keyspace;
 
@@ -94,4 +94,59 @@ fn one_full_file_system_does_not_keep_the_others_from_writing() {
     load.await_progress(100);
     cluster.await_whole();
     load.stop().verify(&cluster.resp_ports());
+}
+
+/// Repeats a command while compaction frees the space that earlier ones have used.
+fn drain(client: &mut Resp, line: &str) -> Answer {
+    until(&format!("{line} is admitted"), || {
+        let answer = client.say(&Vec::from_iter(line.split(' ')));
+        answer.error().is_none().then_some(answer)
+    })
+}
+
+#[test]
+fn workers_drain_a_queue_that_has_filled_the_disk() {
+    let job = std::str::from_utf8(&VALUE).unwrap();
+    for (nodes, layout) in [(1, Layout::Unsharded), (3, Layout::Unsharded), (3, Layout::Sharded)] {
+        let cluster = small(Plan::nodes(nodes)).layout(layout).with("max_disk", "8MiB").start();
+        let client = &mut cluster.node(nodes).resp();
+        for n in 1..=10 {
+            drain(client, &format!("ZADD z {n} {n}"));
+            drain(client, &format!("HSET h {n} {job}"));
+            drain(client, &format!("XADD x {n}-1 f {job}"));
+        }
+        drain(client, "XGROUP CREATE x g 0");
+        let mut jobs = 0;
+        let mut refusals = 0;
+        // Compaction makes room for a few more after the first refusal.
+        until("the disk stays full", || {
+            while let Answer::Integer(length) = client.say(&["LPUSH", "{q}jobs", job]) {
+                jobs = length;
+                refusals = 0;
+            }
+            refusals += 1;
+            (refusals > 30).then_some(())
+        });
+        let refusal = client.say(&["RPUSH", "{q}other", job, job, job, job]);
+        assert!(refusal.error().is_some_and(|text| text.starts_with("DISKFULL ")), "{refusal:?}");
+        for line in [
+            "ZPOPMIN z",
+            "XREADGROUP GROUP g c COUNT 2 STREAMS x >",
+            "XACK x g 1-1",
+            "HDEL h 7",
+            "XTRIM x MAXLEN 9",
+        ] {
+            let answer = client.say(&Vec::from_iter(line.split(' ')));
+            assert_eq!(answer.error(), None, "{line} on {nodes} nodes");
+        }
+        for _ in 0..jobs {
+            assert_eq!(
+                drain(client, "RPOPLPUSH {q}jobs {q}active").value(),
+                Some(VALUE.as_slice())
+            );
+            assert_eq!(drain(client, "LPOP {q}active").value(), Some(VALUE.as_slice()));
+        }
+        assert_eq!(client.say(&["EXISTS", "{q}jobs", "{q}active"]), Answer::Integer(0));
+        drain(client, &format!("RPUSH {{q}}jobs {job}"));
+    }
 }

@@ -228,3 +228,41 @@ fn await_problem(node: &Node, sentence: &str) {
         (code == 3 && named).then_some(())
     });
 }
+
+#[test]
+fn status_has_one_count_of_under_replicated_partitions() {
+    let mut cluster = filled_cluster();
+    cluster.node_mut(3).kill();
+    await_counts(cluster.node(1), [0, PARTITIONS, 0]);
+    until("both parts of the status agree", || {
+        (status(cluster.node(1)).1["cluster"]["under_replicated"] == PARTITIONS).then_some(())
+    });
+    let output = exec("status", &["--endpoint", &cluster.node(1).endpoint()]);
+    let text = String::from_utf8(output.stdout).unwrap();
+    assert_eq!(text.matches("under-replicated").count(), 1, "{text}");
+}
+
+#[test]
+fn a_node_without_a_layout_refuses_strong_commands_with_a_transient_error() {
+    let mut cluster = Plan::nodes(3).prepare();
+    cluster.node_mut(1).start();
+    let port = cluster.node(1).ports().resp;
+    let mut client = until("the node listens", || Resp::connect(port).ok());
+    let lines = [
+        "INCR n",
+        "SET lock 1 NX",
+        "RPUSH l 1",
+        "EVAL return(1) 0",
+        "WATCH k",
+        "MULTI",
+        "INCR n",
+        "PING",
+        "EXEC",
+    ];
+    for line in lines {
+        let answer = client.say(&Vec::from_iter(line.split(' ')));
+        let is_transient =
+            answer.error().is_some_and(|text| text.contains("does not know the layout"));
+        assert_eq!(is_transient, line != "MULTI", "{line}: {answer:?}");
+    }
+}

@@ -3,7 +3,7 @@
 use std::fs;
 
 use kvorum_e2e::resp::{Answer, Resp};
-use kvorum_e2e::{Cluster, Node, Plan, run_with, until};
+use kvorum_e2e::{Cluster, Network, Node, Plan, run_with, until};
 
 const SECRET: &str = "0123456789abcdef0123456789abcdef-of-the-nodes";
 const SETTINGS: [(&str, &str); 2] = [("auth", "required"), ("cluster_secret", SECRET)];
@@ -161,4 +161,28 @@ fn messages_and_scripts_reach_every_node_and_gateway_across_restarts() {
     assert!(say(&mut log_in(&second, "root"), &format!("EVALSHA {sha} 0")).starts_with("NOSCRIPT"));
     assert_eq!(say(&mut log_in(&second, "root"), "CLIENT KILL TYPE pubsub"), "1");
     assert!(survivor.is_closed());
+}
+
+#[test]
+fn messages_published_while_a_link_is_cut_arrive_through_the_third_node() {
+    let Some(network) = Network::of(3) else {
+        return eprintln!("skipped: needs root, ip (iproute2) and nft (nftables)");
+    };
+    let cluster = network.start(Plan::nodes(3));
+    let mut publisher = cluster.node(1).resp();
+    let mut subscriber = cluster.node(2).resp();
+    assert_eq!(say(&mut subscriber, "SUBSCRIBE news"), "subscribe news 1");
+    until("the subscription is known", || {
+        (say(&mut publisher, "PUBLISH news first") == "1").then_some(())
+    });
+    assert_eq!(next(&mut subscriber), "message news first");
+    network.cut(1, 2);
+    network.cut(2, 1);
+    for number in 0..100 {
+        say(&mut publisher, &format!("PUBLISH news {number}"));
+    }
+    subscriber.set_answer_limit(std::time::Duration::from_secs(30)).unwrap();
+    for number in 0..100 {
+        assert_eq!(next(&mut subscriber), format!("message news {number}"));
+    }
 }
