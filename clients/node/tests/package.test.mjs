@@ -30,8 +30,10 @@ function publicNames(entry) {
 
 test("released names remain", () => {
   const current = ["index", "a3store"].flatMap(publicNames);
-  const released = readFileSync(path("../../../tests/e2e/fixtures/b5e232b/api/node-client.txt"), "utf8");
-  assert.deepEqual(released.trim().split("\n").filter((name) => !current.includes(name)), []);
+  for (const release of ["b5e232b", "a4e0787"]) {
+    const released = readFileSync(path(`../../../tests/e2e/fixtures/${release}/api/node-client.txt`), "utf8");
+    assert.deepEqual(released.trim().split("\n").filter((name) => !current.includes(name)), []);
+  }
 });
 
 test("the manifest at the root of the repository describes the same package", () => {

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import kvorum
 
-_RELEASED = Path(__file__).parents[3] / "tests/e2e/fixtures/b5e232b/api/python-client.txt"
+_FIXTURES = Path(__file__).parents[3] / "tests/e2e/fixtures"
 
 
 def public_names() -> Iterator[str]:
@@ -30,6 +30,7 @@ def public_names() -> Iterator[str]:
 
 
 def test_released_names_and_parameters_remain() -> None:
-    released = set(_RELEASED.read_text().splitlines())
-    assert released
-    assert released - set(public_names()) == set()
+    for release in ("b5e232b", "a4e0787"):
+        released = set((_FIXTURES / release / "api/python-client.txt").read_text().splitlines())
+        assert released
+        assert released - set(public_names()) == set()

@@ -20,11 +20,13 @@ pub(crate) fn command(subcommand: &str) -> Command {
     with_clean_environment(Command::new(kvorum()), subcommand)
 }
 
-/// [`command`], started by another command that becomes it.
-pub(crate) fn command_with(starter: &[String], subcommand: &str) -> Command {
-    let Some((first, rest)) = starter.split_first() else { return command(subcommand) };
+/// [`command`] of a given binary, started by another command that becomes it, if there is one.
+pub(crate) fn command_with(starter: &[String], binary: &Path, subcommand: &str) -> Command {
+    let Some((first, rest)) = starter.split_first() else {
+        return with_clean_environment(Command::new(binary), subcommand);
+    };
     let mut started = Command::new(first);
-    started.args(rest).arg(kvorum());
+    started.args(rest).arg(binary);
     with_clean_environment(started, subcommand)
 }
 

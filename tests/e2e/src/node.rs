@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::{self, Command, ExitStatus};
 
@@ -32,6 +33,8 @@ pub struct Node {
     log: PathBuf,
     /// A command with its arguments that becomes the node's, if there is one.
     starter: Vec<String>,
+    /// Its binary, unless that is the one under test.
+    binary: Option<PathBuf>,
     process: Option<Process>,
 }
 
@@ -59,7 +62,17 @@ impl Node {
         flags.insert("peers".to_owned(), peers.to_owned());
         // Only the tests of the wait spend time on it.
         let environment = BTreeMap::from([("KVORUM_BOOTSTRAP_WAIT".to_owned(), "0".to_owned())]);
-        Node { id, ports, flags, environment, data_dir, log, starter: Vec::new(), process: None }
+        Node {
+            id,
+            ports,
+            flags,
+            environment,
+            data_dir,
+            log,
+            starter: Vec::new(),
+            binary: None,
+            process: None,
+        }
     }
 
     /// Its id.
@@ -127,6 +140,28 @@ impl Node {
         self.starter = starter.iter().map(|word| (*word).to_owned()).collect();
     }
 
+    /// Runs another release from the next start on.
+    pub fn set_binary(&mut self, path: &Path) {
+        self.binary = Some(path.to_owned());
+    }
+
+    /// The highest format version of its segments, which decides whether an older release opens them.
+    ///
+    /// # Panics
+    /// It has no segment.
+    #[must_use]
+    pub fn segment_version(&self) -> u8 {
+        let version = |path: PathBuf| {
+            let mut header = [0; 9];
+            File::open(path).and_then(|mut file| file.read_exact(&mut header)).ok()?;
+            Some(header[8])
+        };
+        let files = fs::read_dir(self.data_dir.join("store")).expect("a store").flatten();
+        let segments =
+            files.map(|file| file.path()).filter(|path| path.extension() == Some("log".as_ref()));
+        segments.filter_map(version).max().expect("a segment")
+    }
+
     /// The process.
     ///
     /// # Panics
@@ -153,7 +188,8 @@ impl Node {
 
     fn command(&self) -> Command {
         let log = self.open_log();
-        let mut command = binary::command_with(&self.starter, "server");
+        let program = self.binary.as_deref().unwrap_or_else(|| binary::kvorum());
+        let mut command = binary::command_with(&self.starter, program, "server");
         // Even if the tests themselves are killed nothing is left running.
         command.arg("--die-with-parent").arg(process::id().to_string());
         for (name, value) in &self.flags {

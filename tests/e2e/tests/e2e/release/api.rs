@@ -1,4 +1,4 @@
-//! Every public name of the release, as listed in `fixtures/b5e232b/api`, still exists.
+//! Every public name of the releases, as listed in `fixtures/RELEASE/api`, still exists.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -16,8 +16,15 @@ use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 /// Stops compiling if the Rust client loses a name, changes a type, or adds a field or variant.
 #[allow(unused, clippy::all, clippy::pedantic, reason = "it is only type-checked")]
 mod rust_client {
-    include!("../../../fixtures/b5e232b/api/rust-client.txt");
+    mod b5e232b {
+        include!("../../../fixtures/b5e232b/api/rust-client.txt");
+    }
+    mod a4e0787 {
+        include!("../../../fixtures/a4e0787/api/rust-client.txt");
+    }
 }
+
+const RELEASES: [&str; 2] = ["b5e232b", "a4e0787"];
 
 type Names = BTreeSet<String>;
 
@@ -26,9 +33,13 @@ fn path(relative: &str) -> PathBuf {
 }
 
 fn released(list: &str) -> Names {
-    let text = fs::read_to_string(path("fixtures/b5e232b/api").join(list)).unwrap();
-    assert!(!text.is_empty(), "{list} is empty");
-    text.lines().map(str::to_owned).collect()
+    let mut names = Names::new();
+    for release in RELEASES {
+        let text = fs::read_to_string(path(&format!("fixtures/{release}/api/{list}"))).unwrap();
+        assert!(!text.is_empty(), "{list} of {release} is empty");
+        names.extend(text.lines().map(str::to_owned));
+    }
+    names
 }
 
 /// With `KVORUM_RECORD_API=DIRECTORY`, also writes the current list there, for the next release.
@@ -110,7 +121,8 @@ fn protos_keep_their_methods_fields_numbers_and_types() {
     let cluster = Plan::nodes(1).start();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let mut names = Names::new();
-    for name in ["kvorum/v1/kv.proto", "kvorum/v1/admin.proto", "kv/kv.proto"] {
+    let own = ["kv", "admin", "cluster", "backup"].map(|name| format!("kvorum/v1/{name}.proto"));
+    for name in own.iter().map(String::as_str).chain(["kv/kv.proto"]) {
         let file = runtime.block_on(reflect(cluster.node(1).ports().grpc, name));
         add_types(file.package(), &file.message_type, &file.enum_type, &mut names);
         for service in &file.service {
@@ -206,9 +218,9 @@ fn redis_commands_are_still_served() {
 fn error_codes_and_feature_specific_names_are_still_in_the_source() {
     for line in released("error-codes.txt").union(&released("feature-names.txt")) {
         let (package, literal) = line.split_once(' ').unwrap();
-        // The release's `server` crate corresponds to four crates.
+        // `server` stands for the front ends, which were one crate in b5e232b.
         let crates = if package == "server" {
-            vec!["server", "resp", "config", "auth"]
+            vec!["server", "resp", "commands", "config", "auth"]
         } else {
             vec![package]
         };

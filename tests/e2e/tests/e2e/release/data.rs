@@ -111,6 +111,78 @@ fn the_sqlite_engine_of_b5e232b_opens() {
 }
 
 #[test]
+fn the_log_engine_of_a4e0787_opens() {
+    opens_whole("a4e0787/data/log");
+}
+
+#[test]
+fn encrypted_data_of_a4e0787_opens() {
+    opens_whole("a4e0787/data/encrypted");
+}
+
+#[test]
+fn the_redb_engine_of_a4e0787_opens() {
+    opens_whole("a4e0787/data/redb");
+}
+
+#[test]
+fn the_fjall_engine_of_a4e0787_opens() {
+    opens_whole("a4e0787/data/fjall");
+}
+
+#[test]
+fn the_sqlite_engine_of_a4e0787_opens() {
+    opens_whole("a4e0787/data/sqlite");
+}
+
+#[test]
+fn data_of_a4e0787_stays_whole_when_the_feature_level_rises() {
+    for variant in ["log", "encrypted"] {
+        let (mut cluster, manifest) = unpack(&format!("a4e0787/data/{variant}"));
+        cluster.start_all();
+        cluster.cli(1, &["cluster", "wait"]);
+        assert_whole(&cluster, &manifest);
+        for node in cluster.nodes() {
+            assert_eq!(node.segment_version(), 8, "a4e0787 could not open the directory");
+        }
+        cluster.cli(1, &["cluster", "upgrade", "--yes"]);
+        for node in cluster.nodes() {
+            until("the new segment version is written", || {
+                node.resp().say(&["SET", "new", "write"]);
+                (node.segment_version() > 8).then_some(())
+            });
+        }
+        cluster.kill_all();
+        cluster.start_all();
+        assert_whole(&cluster, &manifest);
+    }
+}
+
+#[test]
+fn the_users_of_a4e0787_keep_their_passwords_and_roles() {
+    let (mut cluster, manifest) = unpack("a4e0787/data/log");
+    let password = manifest["password"].as_str().unwrap();
+    for node in cluster.nodes_mut() {
+        node.set("auth", "required");
+        node.set("cluster_secret", "0123456789abcdef");
+        // It stands in for a users file, so the users can only come from the metadata.
+        node.set("jwt_secret", "0123456789abcdef0123456789abcdef");
+        node.start();
+    }
+    let joined = cluster.node_mut(3);
+    joined.await_whole();
+    let mut client = joined.resp();
+    assert!(client.say(&["AUTH", "bob", "another"]).error().unwrap().starts_with("WRONGPASS"));
+    assert!(client.say(&["AUTH", "bob", password]).is_ok());
+    until("bob reads", || client.say(&["GET", "k10"]).value().map(drop));
+    for denied in [&["GET", "k20"][..], &["SET", "k10", "v"]] {
+        assert!(client.say(denied).error().unwrap().starts_with("NOPERM"), "{denied:?}");
+    }
+    assert!(client.say(&["AUTH", "ann", password]).is_ok());
+    until("ann writes", || client.say(&["SET", "k20", "v"]).is_ok().then_some(()));
+}
+
+#[test]
 fn a_blank_node_and_a_gateway_adopt_the_16_partitions_of_b5e232b() {
     let (mut cluster, _) = unpack("b5e232b/data/log");
     cluster.node(1).wipe();
