@@ -112,6 +112,10 @@ dist *ARGS:
 install-e2e:
     scripts/test-install.sh server node python rust
 
+# Upgrade three nodes of the last release under load, one at a time and back (builds that release).
+upgrade-e2e *ARGS:
+    scripts/upgrade-e2e.sh {{ARGS}}
+
 # Install the Debian package in a Debian of its own, use it and remove it (needs root and debootstrap).
 package-e2e:
     deploy/package/e2e.sh
