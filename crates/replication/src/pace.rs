@@ -43,6 +43,8 @@ pub struct Pace {
     pub hints: HintAccounts,
     /// Copies of whole partitions that leave this node.
     pub copies: Permits<2>,
+    /// Further ones, for partitions that can commit nothing without them.
+    pub urgent_copies: Permits<2>,
     /// Sessions of anti-entropy that this node has begun.
     pub sessions: Permits<16>,
     /// How much lies in quarantine.

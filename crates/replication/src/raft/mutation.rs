@@ -149,6 +149,12 @@ pub enum Mutation {
     /// Send snapshots of a sealed parent, whose data its children have changed.
     #[cfg(any(test, feature = "mutations"))]
     SnapshotAfterSplit,
+    /// Let a replica that was sealed without the split entry refuse an unsealed leader's snapshot.
+    #[cfg(any(test, feature = "mutations"))]
+    SealedRefusesSnapshot,
+    /// Let a snapshot that the quorum needs wait for those of moves.
+    #[cfg(any(test, feature = "mutations"))]
+    QueueUrgentSnapshots,
     /// Let a child execute operations on its siblings' slots.
     #[cfg(any(test, feature = "mutations"))]
     ExecuteForeignSlots,
@@ -175,7 +181,7 @@ pub enum Mutation {
 #[cfg(any(test, feature = "mutations"))]
 impl Mutation {
     /// Every mutation.
-    pub const ALL: [Mutation; 55] = [
+    pub const ALL: [Mutation; 57] = [
         Mutation::PromiseBeforeDurable,
         Mutation::ReadWithoutRound,
         Mutation::KeepIdentity,
@@ -224,6 +230,8 @@ impl Mutation {
         Mutation::NoWaitForParentLease,
         Mutation::ForgetParentSessions,
         Mutation::SnapshotAfterSplit,
+        Mutation::SealedRefusesSnapshot,
+        Mutation::QueueUrgentSnapshots,
         Mutation::ExecuteForeignSlots,
         Mutation::ForgetTimeouts,
         Mutation::ExecuteUnblocked,

@@ -243,6 +243,8 @@ questions! {
     ignores_parent_lease asks NoWaitForParentLease;
     forgets_parent_sessions asks ForgetParentSessions;
     snapshots_after_split asks SnapshotAfterSplit;
+    refuses_snapshots_when_sealed asks SealedRefusesSnapshot;
+    queues_urgent_snapshots asks QueueUrgentSnapshots;
     executes_foreign_slots asks ExecuteForeignSlots;
     forgets_timeouts asks ForgetTimeouts;
     executes_unblocked asks ExecuteUnblocked;

@@ -70,10 +70,13 @@ impl SnapshotReceiver {
             return None;
         }
         if consensus.log().state().is_sealed() {
-            let witness = (incomplete && consensus.may_be_replaced_at(meta.position))
-                .then(|| install_position(consensus, writer, meta))?;
+            let fits = incomplete && consensus.may_be_replaced_at(meta.position);
+            if !fits || options.refuses_snapshots_when_sealed() {
+                return None;
+            }
+            let log = install_position(consensus, writer, meta);
             acknowledge(writer, from, ChunkAck { attempt, number, status: ChunkStatus::Complete });
-            return Some(witness);
+            return Some(log);
         }
         let begun = self.stream.iter().any(|stream| stream.is_of(from, meta));
         if number == 0 && !begun {

@@ -16,6 +16,7 @@ use super::size::ChunkSize;
 use crate::pace::{Grant, Permit};
 use crate::raft::consensus::Consensus;
 use crate::raft::dedup::{DedupScan, has_expired};
+use crate::raft::id::ReplicaId;
 use crate::raft::log::{LogKeys, Position, State};
 use crate::raft::message::{Chunk, ChunkAck, ChunkStatus, Content, RaftMessage, SnapshotMeta};
 use crate::raft::options::Options;
@@ -149,8 +150,14 @@ impl SnapshotSender {
         if !all_applied || consensus.log().state().ordinal > 0 {
             return;
         }
+        let urgent = self.urgent_receiver(consensus, options, ctx);
+        // Writes wait for that voter. The interrupted snapshot later skips the ranges it has sent.
+        if urgent.is_some() && self.stream.as_ref().is_some_and(|stream| Some(stream.to) != urgent)
+        {
+            self.finish(consensus, None);
+        }
         if self.stream.is_none() && self.has_queued() {
-            self.start(consensus, options, ctx);
+            self.start(consensus, urgent, options, ctx);
         }
         let Some(stream) = self.stream.as_mut().filter(|stream| stream.due) else { return };
         if stream.term != consensus.term()
@@ -160,6 +167,7 @@ impl SnapshotSender {
             return;
         }
         if stream.current.is_none() {
+            stream.is_urgent = urgent.is_some();
             self.deadline = stream.delay(options, ctx);
             let Some(position) = consensus.applied_position().filter(|_| self.deadline.is_none())
             else {
@@ -218,7 +226,35 @@ impl SnapshotSender {
         }
     }
 
-    fn start(&mut self, consensus: &mut Consensus, options: &Options, ctx: &mut Context<'_>) {
+    /// A connected voter that needs a snapshot, if the other connected ones are no quorum.
+    fn urgent_receiver(
+        &self,
+        consensus: &Consensus,
+        options: &Options,
+        ctx: &Context<'_>,
+    ) -> Option<NodeId> {
+        let state = consensus.log().state();
+        let receiving = self.stream.as_ref().map(|stream| stream.to);
+        let waiting = || receiving.iter().chain(&self.behind).copied();
+        let is_connected = |node| node == ctx.me || ctx.peers.is_up(node);
+        let voter = waiting().find(|&node| state.has_voter_on(node) && is_connected(node))?;
+        let follows = |id: &&u64| {
+            ReplicaId::node_of(**id)
+                .is_some_and(|node| is_connected(node) && waiting().all(|other| other != node))
+        };
+        let lacks_quorum = [&state.conf.voters, &state.conf.voters_outgoing]
+            .iter()
+            .any(|set| !set.is_empty() && set.iter().filter(follows).count() <= set.len() / 2);
+        (lacks_quorum && !options.queues_urgent_snapshots()).then_some(voter)
+    }
+
+    fn start(
+        &mut self,
+        consensus: &mut Consensus,
+        urgent: Option<NodeId>,
+        options: &Options,
+        ctx: &mut Context<'_>,
+    ) {
         let state = consensus.log().state();
         if let Some(clock) = state.lineage.sealed.filter(|_| !options.snapshots_after_split()) {
             for to in std::mem::take(&mut self.behind) {
@@ -228,11 +264,13 @@ impl SnapshotSender {
             return;
         }
         self.behind.retain(|node| !consensus.replicas_on(*node).is_empty());
-        let permit = ctx.pace.copies.permit();
+        let permit =
+            ctx.pace.copies.permit().or_else(|| urgent.and(ctx.pace.urgent_copies.permit()));
         if permit.is_none() && !options.is_metadata() {
             return;
         }
-        let Some(to) = self.behind.pop_first() else { return };
+        let Some(to) = urgent.or_else(|| self.behind.first().copied()) else { return };
+        self.behind.remove(&to);
         let ancestors =
             state.lineage.ancestors.iter().filter(|one| !has_expired(one, state.time_ms()));
         let scans = ancestors
@@ -244,6 +282,7 @@ impl SnapshotSender {
             term: consensus.term(),
             attempt: self.attempts,
             _permit: permit,
+            is_urgent: urgent.is_some(),
             due: true,
             sent: Mono(0),
             built: Mono(0),
@@ -275,6 +314,8 @@ struct Stream {
     attempt: u64,
     /// Only so many snapshots leave a node at once.
     _permit: Option<Permit>,
+    /// The group can commit nothing without the receiver.
+    is_urgent: bool,
     /// A chunk has yet to be sent.
     due: bool,
     /// When the last one left.
@@ -304,7 +345,7 @@ struct Stream {
 impl Stream {
     /// Moves are subject to the background rate limit; the repair of a current replica is not.
     fn is_throttled(&self, options: &Options) -> bool {
-        !options.assignment.current.contains(&self.to) && !options.is_metadata()
+        !options.assignment.current.contains(&self.to) && !options.is_metadata() && !self.is_urgent
     }
 
     /// The time until which the next chunk must wait. It keeps pace with the writes whatever the

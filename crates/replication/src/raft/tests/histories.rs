@@ -525,6 +525,8 @@ fn every_broken_rule_is_noticed() {
         Mutation::NoWaitForParentLease,
         Mutation::ForgetParentSessions,
         Mutation::SnapshotAfterSplit,
+        Mutation::SealedRefusesSnapshot,
+        Mutation::QueueUrgentSnapshots,
         Mutation::ExecuteForeignSlots,
         Mutation::ForgetTimeouts,
         Mutation::ExecuteUnblocked,
