@@ -9,7 +9,7 @@ use kvorum_core::{
 };
 
 use crate::pace::Pace;
-use crate::{Message, Report, WriteKind};
+use crate::{Message, OpId, Report, WriteKind};
 
 /// One replica of one partition.
 pub trait Group {
@@ -34,6 +34,17 @@ pub trait Group {
     /// Adopts a layout that changes its assignment, its keyspace or the state of its split. The layout
     /// is in the node's log, but may not be durable yet.
     fn reconfigure(&mut self, _ctx: &mut Context<'_>, _layout: &Layout) {}
+
+    /// The clients' writes that it coordinates without a leader, and has not answered.
+    fn sent_writes(&self) -> Vec<SentWrite> {
+        Vec::new()
+    }
+
+    /// Whether the last [`Input::Rebuild`] is in the node's log, so that a restart would continue
+    /// the rebuild.
+    fn has_recorded_loss(&self) -> bool {
+        true
+    }
 
     /// How far it has carried out its assignment.
     fn progress(&self) -> ReplicaProgress {
@@ -64,6 +75,21 @@ pub trait Group {
     fn leadership(&self) -> Option<Leadership> {
         None
     }
+}
+
+/// A leaderless write, and what the replicas have answered so far.
+#[derive(Clone, Copy, Debug)]
+pub struct SentWrite {
+    /// The client's request.
+    pub ticket: Ticket,
+    /// The id that further answers carry.
+    pub op: OpId,
+    /// It is a delete.
+    pub deletes: bool,
+    /// A replica has stored it.
+    pub stored: bool,
+    /// It has replaced a live value there.
+    pub was_live: bool,
 }
 
 /// The root digest of a replica. Equal hashes imply equal records, GC horizon and write fence.

@@ -33,7 +33,8 @@ mod value_repair;
 pub mod wire;
 
 pub use group::{
-    Context, Effect, Event, Group, Input, LeaderPreference, Leadership, Outbox, Peers, Root, Ticket,
+    Context, Effect, Event, Group, Input, LeaderPreference, Leadership, Outbox, Peers, Root,
+    SentWrite, Ticket,
 };
 pub use message::{Found, Message, OpId, PageItem, ScannedPage, Status, WriteKind};
 pub use report::Report;

@@ -131,7 +131,10 @@ impl Shard {
     pub(crate) fn carry_out(&mut self, effect: Effect, turn: &mut Turn<'_>) {
         match effect {
             Effect::Reply { ticket, outcome } => self.settle(ticket, outcome, turn),
-            Effect::Local { group, input } => self.local.push_back((group, input)),
+            Effect::Local { group, input } => {
+                self.orphans.on_local_input(group, &input);
+                self.local.push_back((group, input));
+            }
             Effect::Peer { to, incarnation, envelope } => {
                 if self.links.incarnation(to) == Some(incarnation) {
                     self.links.push(to, &envelope, turn.out);

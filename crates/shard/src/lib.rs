@@ -30,6 +30,7 @@ mod leaders;
 mod links;
 mod locality;
 mod mutation;
+mod orphans;
 mod peers;
 mod pending;
 mod quarantine;

@@ -144,8 +144,9 @@ impl Shard {
         let is_fenced = self.is_fenced(partition, &message, turn.now.mono);
         let group = self.groups.index(partition).filter(|_| !is_fenced);
         if !message.asks() {
-            if let Some(group) = group {
-                self.handle(group, Input::Message { from, message }, 0, turn);
+            match group {
+                Some(group) => self.handle(group, Input::Message { from, message }, 0, turn),
+                None => self.orphans.on_answer(partition, &message),
             }
             return;
         }

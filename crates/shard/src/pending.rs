@@ -35,8 +35,8 @@ pub(crate) struct Pending {
     pub(crate) attempt: Option<RequestId>,
     /// What the clock of the partition's log was known to show before it was first sent.
     pub(crate) known: Hlc,
-    /// An eventual write that a group which is gone has already stamped and sent.
-    pub(crate) stamped: bool,
+    /// The ticket under which a group that is gone has already stamped and sent this eventual write.
+    pub(crate) stamped: Option<Ticket>,
 }
 
 impl Pending {
@@ -56,7 +56,7 @@ impl Pending {
             hops,
             attempt,
             known,
-            stamped: false,
+            stamped: None,
         }
     }
 
@@ -67,7 +67,7 @@ impl Pending {
 
     /// Whether an earlier attempt may have taken effect.
     pub(crate) fn is_unsure(&self) -> bool {
-        self.stamped || self.attempt.is_some_and(|attempt| attempt.since.is_some())
+        self.stamped.is_some() || self.attempt.is_some_and(|attempt| attempt.since.is_some())
     }
 
     /// What the error of the last attempt means for all attempts together.

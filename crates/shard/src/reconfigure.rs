@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_core::{Error, Executed, Layout, PartitionId, Request};
+use kvorum_core::{Error, Executed, Layout, Mono, PartitionId, Request};
+use kvorum_replication::Ticket;
 
 use crate::admission;
 use crate::groups::is_splitting;
@@ -20,6 +21,7 @@ impl Shard {
         self.links.set_layout(layout.version(), turn.out);
         self.rounds.forget();
         self.leaders.switch_layout(layout);
+        self.adopt_orphans(turn.now.mono);
         let dropped = self.groups.retain(self.options.me, layout);
         for partition in
             layout.partitions_on(self.options.me).filter(|one| has_changed(*one, &old, layout))
@@ -31,12 +33,25 @@ impl Shard {
         let orphaned = |stage: &Stage| matches!(stage, Stage::Group(index) if dropped.binary_search(index).is_ok());
         for ticket in self.requests.tickets(orphaned) {
             let Some(pending) = self.requests.take(ticket) else { continue };
-            self.reroute_orphan(pending, turn);
+            self.reroute_orphan(ticket, pending, turn);
+        }
+    }
+
+    /// Keeps listening for the answers to the writes of partitions that the layout no longer has.
+    fn adopt_orphans(&mut self, now: Mono) {
+        for entry in self.groups.iter() {
+            let partition = entry.partition;
+            let is_gone = self.layout.assignment(partition).is_none();
+            let Some(group) = self.groups.index(partition).filter(|_| is_gone) else { continue };
+            for write in entry.group.sent_writes() {
+                let first = self.requests.get(write.ticket).and_then(|pending| pending.stamped);
+                self.orphans.adopt((group, partition), first.unwrap_or(write.ticket), write, now);
+            }
         }
     }
 
     /// Continues a request whose group is gone.
-    fn reroute_orphan(&mut self, mut pending: Pending, turn: &mut Turn<'_>) {
+    fn reroute_orphan(&mut self, ticket: Ticket, mut pending: Pending, turn: &mut Turn<'_>) {
         let lost = Error::CoordinatorLost { executed: Executed::Unknown };
         if !pending.is_write {
             self.retry_stale(pending, turn);
@@ -49,7 +64,7 @@ impl Shard {
             })
         }) {
             // A child of the split re-stamps it with the same clock, so with a higher version.
-            pending.stamped = true;
+            pending.stamped.get_or_insert(ticket);
             self.await_layout(pending, *request, turn);
         } else {
             self.answer(pending.origin, Err(lost), turn);

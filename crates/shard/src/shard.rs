@@ -17,6 +17,7 @@ use crate::groups::{self, Factory, Groups};
 use crate::held::{Effect, Held};
 use crate::leaders::Leaders;
 use crate::links::Links;
+use crate::orphans::Orphans;
 use crate::pending::{Origin, Pending, Requests, Stage};
 use crate::relay::Relays;
 use crate::rounds::Rounds;
@@ -46,6 +47,7 @@ pub struct Shard {
     pub(crate) groups: Groups,
     pub(crate) links: Links,
     pub(crate) requests: Requests,
+    pub(crate) orphans: Orphans,
     pub(crate) held: Held,
     pub(crate) pace: Pace,
     shedding: Shedding,
@@ -133,6 +135,7 @@ impl Shard {
             groups,
             links,
             requests: Requests::default(),
+            orphans: Orphans::default(),
             held: Held::default(),
             pace,
             shedding: Shedding::new(max_wait, overload_interval, seed),
@@ -457,7 +460,7 @@ impl Shard {
             || self.needs_other_coordinator(&pending, route, turn.now.mono)
         {
             // Another node's clock could stamp it below its first version.
-            return if pending.stamped {
+            return if pending.stamped.is_some() {
                 Err(Error::STALE_LAYOUT)
             } else {
                 self.forward(pending, route, request, turn)
@@ -508,7 +511,10 @@ impl Shard {
             }
             outcome => {
                 self.learn_place(&pending, &outcome);
-                let outcome = outcome.map_err(|error| pending.as_a_whole(error));
+                let mut outcome = outcome.map_err(|error| pending.as_a_whole(error));
+                if let Some(first) = pending.stamped {
+                    self.orphans.correct(first, &mut outcome);
+                }
                 self.answer(pending.origin, outcome, turn);
             }
         }
@@ -554,6 +560,7 @@ impl Shard {
             let error = Error::Timeout { need, acked: 0, executed };
             self.answer(pending.origin, Err(error), turn);
         }
+        self.orphans.expire(turn.now.mono);
         self.begin_rounds(turn);
         for group in self.groups.due(turn.now.mono) {
             self.handle(group, Input::Deadline, 0, turn);

@@ -191,6 +191,11 @@ impl Horizon {
         self.wanted.incomplete
     }
 
+    /// Whether the stored state is that of the present incarnation.
+    pub(super) fn is_incarnation_durable(&self) -> bool {
+        self.durable.incarnation == self.wanted.incarnation
+    }
+
     /// Rounds and comparisons hold for one assignment only.
     pub(super) fn begin_epoch(&mut self) {
         self.clean.clear();

@@ -11,7 +11,7 @@ use super::hint::Missed;
 use super::read::Read;
 use super::scan::Scan;
 use super::write::Write;
-use crate::{Context, Found, OpId, ScannedPage, Status};
+use crate::{Context, Found, OpId, ScannedPage, SentWrite, Status};
 
 /// The first pause before a write whose epoch was refused is retried. It grows with the time waited.
 const RETRY: Duration = Duration::from_millis(2);
@@ -82,6 +82,12 @@ impl Pinned {
         if let Operation::Write(write) = &mut self.operation {
             write.send_again(at);
         }
+    }
+
+    /// The state of a write that is not answered yet.
+    pub(super) fn sent_write(&self, op: OpId) -> Option<SentWrite> {
+        let Operation::Write(write) = &self.operation else { return None };
+        write.sent(op)
     }
 
     /// The members that may not hold what it wrote.

@@ -94,6 +94,11 @@ impl<T> Pending<T> {
         self.operations.keys().next().copied()
     }
 
+    /// All operations, oldest first.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (OpId, &T)> {
+        self.operations.iter().map(|(id, (_, operation))| (*id, &**operation))
+    }
+
     /// The ids of all operations, oldest first.
     pub(super) fn ids(&self) -> Vec<OpId> {
         self.operations.keys().copied().collect()

@@ -27,7 +27,8 @@ use super::serve::{PageRequest, Server};
 use super::{HorizonMessage, Options};
 use crate::value_repair::ValueRepair;
 use crate::{
-    Context, Event, Found, Group, Input, Message, OpId, Root, ScannedPage, Status, Ticket,
+    Context, Event, Found, Group, Input, Message, OpId, Root, ScannedPage, SentWrite, Status,
+    Ticket,
 };
 
 /// One replica of a leaderless partition.
@@ -548,6 +549,14 @@ impl Group for Replica {
             self.begin_stage(ctx);
         }
         self.tend(ctx);
+    }
+
+    fn sent_writes(&self) -> Vec<SentWrite> {
+        self.pending.iter().filter_map(|(op, operation)| operation.sent_write(op)).collect()
+    }
+
+    fn has_recorded_loss(&self) -> bool {
+        self.horizon.is_incarnation_durable()
     }
 
     fn progress(&self) -> ReplicaProgress {

@@ -29,7 +29,7 @@ use super::coordinator::{Client, Coordinator, Progress};
 use super::hint::Missed;
 use crate::pace::Lingering;
 use crate::quorum::{MemberSet, Quorum};
-use crate::{Event, Message, Status, WriteKind};
+use crate::{Event, Message, OpId, SentWrite, Status, WriteKind};
 
 /// A write that waits for answers.
 #[derive(Debug)]
@@ -49,7 +49,7 @@ pub(super) struct Write {
     overtaken: Option<Hlc>,
     /// A replica whose answer counts held a live value before.
     was_live: bool,
-    /// Replicas may hold this very write, so their answers no longer tell `was_live`.
+    /// Replicas may hold this very write, and report its own value as `was_live`.
     repeated: bool,
     /// Members that refused the epoch of this attempt.
     fenced: MemberSet,
@@ -123,6 +123,17 @@ impl Write {
         self.send(at);
     }
 
+    /// Its state, unless the client has its answer.
+    pub(super) fn sent(&self, op: OpId) -> Option<SentWrite> {
+        (!self.answered).then(|| SentWrite {
+            ticket: self.client.ticket,
+            op,
+            deletes: self.record.value.is_none(),
+            stored: self.repeated || !self.votes.accepted().is_empty(),
+            was_live: self.was_live,
+        })
+    }
+
     /// Whether a member may still answer.
     pub(super) const fn is_in_flight(&self) -> bool {
         self.votes.outstanding() > 0
@@ -135,7 +146,7 @@ impl Write {
             return Progress::Done;
         }
         if outdated {
-            self.repeated |= !self.votes.accepted().is_empty();
+            self.repeated |= self.record.value.is_some() && !self.votes.accepted().is_empty();
             return Progress::SendAgain;
         }
         let (members, fenced) = (&at.options.members, std::mem::take(&mut self.fenced));

@@ -16,7 +16,10 @@ use crate::{ControlOptions, In, Mutation, Out, Shard};
 
 /// Four nodes, of which the first three vote in the metadata group.
 fn cluster(broken: Option<Mutation>) -> World {
-    let mut world = World::strong(4, |options| options.shard_mutation = broken);
+    with_control(World::strong(4, |options| options.shard_mutation = broken))
+}
+
+fn with_control(mut world: World) -> World {
     for node in &mut world.nodes {
         let (options, bootstrap) = (node.shard.options.clone(), Arc::clone(node.shard.layout()));
         let clock = HybridClock::new(Writer::new(options.me, 1), Hlc::default());
@@ -152,4 +155,36 @@ fn writes_in_flight_during_a_split_run_once() {
     run(&mut world, 3);
     assert_eq!(world.replies.iter().filter(|(_, outcome)| outcome.is_ok()).count(), 200);
     assert_eq!(value(&mut world, 4, &key), b"200");
+}
+
+#[test]
+fn eventual_writes_in_flight_during_a_split_report_whether_the_key_existed() {
+    let mut world = with_control(World::new(4, |_| {}));
+    let key = |round: usize| format!("k{round}");
+    for round in 0..200 {
+        world.ask(id(1), put(&key(round), "v"));
+    }
+    run(&mut world, 1);
+    administer(&mut world, 2, Command::SplitKeyspace("default".into(), 32), false);
+    let mut expected = Vec::new();
+    for round in 0..200 {
+        let node = id(round % 4 + 1);
+        let absent = format!("absent{round}");
+        expected.push((world.ask(node, Op::Delete { key: key(round).into() }), true));
+        expected.push((world.ask(node, Op::Delete { key: absent.into() }), false));
+        expected.push((world.ask(node, put(&format!("new{round}"), "v")), false));
+        world.sync(node);
+        world.pass(Duration::from_millis(1));
+        for stream in world.streams.keys().copied().collect::<Vec<_>>() {
+            world.deliver(stream);
+        }
+    }
+    assert_eq!(world.nodes[3].shard.layout().partitions(KeyspaceId::DEFAULT).count(), 32);
+    run(&mut world, 1);
+    for (ticket, existed) in expected {
+        let answer = world.answer(ticket);
+        let is_right =
+            matches!(answer, Some(Ok(Reply::Written { was_live, .. })) if was_live == existed);
+        assert!(is_right, "{ticket:?} should report {existed}: {answer:?}");
+    }
 }

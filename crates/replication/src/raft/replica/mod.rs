@@ -142,6 +142,10 @@ impl Group for Replica {
         }
     }
 
+    fn has_recorded_loss(&self) -> bool {
+        !matches!(&self.stage, Stage::Opening(opening) if opening.is_replacing())
+    }
+
     fn progress(&self) -> ReplicaProgress {
         let consensus = match &self.stage {
             Stage::Running(running) => running.consensus(),

@@ -57,6 +57,11 @@ impl Opening {
         self.task == Task::Resume && self.awaited.is_none() && self.written.is_none()
     }
 
+    /// Whether the replica that it replaces is still in the store.
+    pub(super) fn is_replacing(&self) -> bool {
+        self.task == Task::Replace
+    }
+
     /// Ranks a waiting child below those that have started.
     pub(super) fn position(&self) -> (u64, u64) {
         (0, self.awaited.as_ref().map_or(0, |(_, applied)| *applied))
