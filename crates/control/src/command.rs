@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_core::format::{COLLECTIONS_LEVEL, FEED_LEVEL};
-use kvorum_core::{NodeId, Outcome};
+use kvorum_core::{Error, NodeId, Outcome};
 
 pub use self::keyspaces::KeyspaceSpec;
 pub use self::restore::{Restore, RestoredKeyspace, staged};
@@ -174,7 +174,7 @@ pub fn apply(
         placement::plan(&mut draft, view, &BTreeSet::new(), Scope::All);
     } else if places && draft.is_changed(metadata) {
         placement::plan(&mut draft, view, &BTreeSet::new(), Scope::Sharded);
-        check_targets(&draft, command)?;
+        check_targets(&draft, view, command)?;
     }
     let before = &metadata.layout;
     let mut notes = draft.take_notes();
@@ -186,7 +186,7 @@ pub fn apply(
 }
 
 /// Refuses a command for whose replicas the planner found no place.
-fn check_targets(draft: &Draft, command: &Command) -> Outcome<()> {
+fn check_targets(draft: &Draft, view: &ClusterView, command: &Command) -> Outcome<()> {
     let active = draft.active_nodes();
     for (keyspace, placement) in draft.keyspaces() {
         for (partition, assignment) in draft.assignments(keyspace.placement) {
@@ -208,14 +208,29 @@ fn check_targets(draft: &Draft, command: &Command) -> Outcome<()> {
                 }
                 _ => false,
             };
-            if unplaced {
-                refuse!(
-                    "no reachable node has the disk space for another replica of partition {} of \
-                     keyspace {}; free space, raise max_disk, or start or add a node",
-                    partition.number,
-                    keyspace.name
-                );
+            if !unplaced {
+                continue;
             }
+            let replica = format!("partition {} of keyspace {}", partition.number, keyspace.name);
+            let regions = &placement.regions.replicas;
+            let unreachable = draft.metadata.members().map(|(node, _)| node).find(|&node| {
+                draft.is_active(node)
+                    && !view.reaches(node)
+                    && !target.contains(&node)
+                    && (regions.is_empty() || regions.contains_key(draft.region(node)))
+            });
+            // It may only be reconnecting, so clients retry this error.
+            if let Some(node) = unreachable {
+                let reason = format!(
+                    "node {node} is unreachable, and no other node can take a replica of \
+                     {replica}; start it, or add a node"
+                );
+                return Err(Error::NotServing(reason.into()));
+            }
+            refuse!(
+                "no node has the disk space for another replica of {replica}; free space, raise \
+                 max_disk, or add a node"
+            );
         }
     }
     Ok(())

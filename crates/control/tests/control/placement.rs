@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use kvorum_control::Command;
+use kvorum_control::{Command, KeyspaceSpec};
 use kvorum_core::{Mode, PartitionId};
 use proptest::prelude::{ProptestConfig, proptest};
 use proptest::test_runner::RngSeed;
@@ -95,6 +95,21 @@ fn a_node_gets_no_more_than_its_disk_takes() {
     cluster.node(4).free_bytes = 5000;
     assert_eq!(cluster.run(&Command::Rebalance).moves.len(), 4);
     cluster.refuses(&Command::Drain(id(1)), "disk space");
+}
+
+#[test]
+fn a_command_that_needs_an_unreachable_node_names_it_and_may_be_retried() {
+    let mut cluster = Cluster::new(4, 16);
+    let widen = KeyspaceSpec { replication: Some(4), ..KeyspaceSpec::default() };
+    let widen = Command::AlterKeyspace("default".into(), widen);
+    for command in [Command::Remove(id(1)), Command::Drain(id(1)), widen] {
+        cluster.down.insert(4);
+        let error = cluster.attempt(&command).map(|plan| plan.notes).unwrap_err();
+        assert_eq!(error.code(), "NOTSERVING");
+        assert!(error.to_string().contains("node 4 is unreachable"), "{error}");
+    }
+    cluster.down.clear();
+    cluster.run(&Command::Remove(id(1)));
 }
 
 #[test]
