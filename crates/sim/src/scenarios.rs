@@ -9,6 +9,7 @@ mod disks;
 mod feed;
 mod layouts;
 mod local_quorums;
+mod majority;
 mod network;
 mod regions;
 mod scaling;
@@ -107,6 +108,14 @@ pub enum Scenario {
     DivergentSources,
     /// A node that lags in metadata reads from the parent of a split.
     ReadAfterSplit,
+    /// The leader of a split dies when only a replica without the split entry knows of its commit.
+    SplitLeaderDies,
+    /// A node restarts while it has rebuilt only some replicas, and those are needed for a majority.
+    RestartMidRebuild,
+    /// A leader dies while replicas move to a node that has joined.
+    JoinFailover,
+    /// Eventual keys are deleted while their keyspace is split.
+    DeleteDuringSplit,
     /// Three regions 80 ms apart: latencies, and five idle minutes.
     ThreeRegions,
     /// Three regions 150 ms apart: five idle minutes, a failover, a join and a drain.
@@ -174,6 +183,7 @@ pub const PROOFS: &[(Scenario, Mutation, &[Property])] = &[
     (Scenario::StaleReader, Mutation::Leaderless(Eventual::NoSwapFence), &[E3]),
     (Scenario::DivergentSources, Mutation::Leaderless(Eventual::CatchUpFromOneSource), &[E3]),
     (Scenario::ReadAfterSplit, Mutation::Raft(Raft::ReadAfterSplit), &[S1]),
+    (Scenario::SplitLeaderDies, Mutation::Raft(Raft::SealedRefusesSnapshot), &[A1]),
     (Scenario::ThreeRegions, Mutation::Leaderless(Eventual::LocalLevelsAreGlobal), &[A5]),
     (Scenario::LocalMinority, Mutation::Leaderless(Eventual::CountRemoteReplicas), &[E3]),
     (Scenario::LocalRebuild, Mutation::Leaderless(Eventual::RebuildIgnoresRegion), &[E3]),
@@ -226,6 +236,10 @@ impl Scenario {
             Scenario::OnlineChanges => scaling::configure(settings, 3, 1),
             Scenario::OneToThree => scaling::configure(settings, 1, settings.strong.partitions),
             Scenario::JoinCost => scaling::configure_join(settings),
+            Scenario::SplitLeaderDies => majority::configure(settings, 3, 1),
+            Scenario::RestartMidRebuild => majority::configure(settings, 4, 16),
+            Scenario::JoinFailover => majority::configure(settings, 3, 16),
+            Scenario::DeleteDuringSplit => majority::configure(settings, 4, 2),
             Scenario::FiftyNodes => scaling::configure_large(settings),
             Scenario::StaleWriter | Scenario::StaleReader => layouts::configure(settings, 4, 3),
             Scenario::DivergentSources => layouts::configure(settings, 5, 5),
@@ -274,6 +288,10 @@ impl Scenario {
             Scenario::FailedTransfer => writes::failed_transfer,
             Scenario::ExpiryBeforeCrash => writes::expiry_before_crash,
             Scenario::ReadAfterSplit => writes::read_after_split,
+            Scenario::SplitLeaderDies => majority::split_leader_dies,
+            Scenario::RestartMidRebuild => majority::restart_mid_rebuild,
+            Scenario::JoinFailover => majority::join_failover,
+            Scenario::DeleteDuringSplit => majority::delete_during_split,
             Scenario::StaleWriter => layouts::stale_writer,
             Scenario::StaleReader => layouts::stale_reader,
             Scenario::DivergentSources => layouts::divergent_sources,
