@@ -34,6 +34,8 @@ pub struct RestoreOptions {
     pub rename: Option<String>,
     /// Replaces keyspaces that hold keys, and users and roles of the same names.
     pub replace: bool,
+    /// Replaces a keyspace even if unreachable replicas could go on serving it.
+    pub accept_data_loss: bool,
     /// Decrypts the backup.
     pub keys: Option<Keys>,
 }
@@ -178,7 +180,8 @@ impl<'a> Restore<'a> {
             loaded = self.load(staged) => loaded?,
         }
         let (keyspaces, users) = (staged.values().cloned().collect(), self.users.clone());
-        let request = CommitRestoreRequest { keyspaces, users, replace: self.options.replace };
+        let RestoreOptions { replace, accept_data_loss, .. } = *self.options;
+        let request = CommitRestoreRequest { keyspaces, users, replace, accept_data_loss };
         notes.extend(self.service.commit_restore(request).await.map_err(|error| match error {
             kvorum_client::Error::Invalid { .. } => Error::Cluster(error),
             error => Error::OutcomeUnknown(error),

@@ -42,8 +42,10 @@ pub enum Change {
     AlterKeyspace(String, KeyspaceSettings),
     /// Splits a keyspace into this many partitions.
     SplitKeyspace(String, u32),
-    /// Deletes a keyspace and its data.
+    /// Deletes a keyspace and its data. Refused if unreachable replicas could go on serving it.
     DropKeyspace(String),
+    /// Deletes a keyspace even then. Writes that those replicas acknowledge are lost.
+    DropKeyspaceAcceptingDataLoss(String),
 }
 
 /// Settings of a keyspace. Absent ones take their default or stay unchanged.
@@ -186,7 +188,12 @@ async fn send(
             rpc.split_keyspace(v1::SplitKeyspaceRequest { name, dry_run, partitions }).await
         }
         Change::DropKeyspace(name) => {
-            rpc.drop_keyspace(v1::DropKeyspaceRequest { name, dry_run }).await
+            rpc.drop_keyspace(v1::DropKeyspaceRequest { name, dry_run, accept_data_loss: false })
+                .await
+        }
+        Change::DropKeyspaceAcceptingDataLoss(name) => {
+            rpc.drop_keyspace(v1::DropKeyspaceRequest { name, dry_run, accept_data_loss: true })
+                .await
         }
     }
 }

@@ -65,6 +65,9 @@ Example:
     Drop {
         /// The keyspace.
         name: String,
+        /// Drop it even if unreachable replicas may go on acknowledging writes.
+        #[arg(long)]
+        accept_data_loss: bool,
         #[command(flatten)]
         flags: ChangeFlags,
     },
@@ -135,7 +138,12 @@ pub fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Split { name, partitions, flags } => {
             flags.run(&Change::SplitKeyspace(name, partitions))
         }
-        Command::Drop { name, flags } => flags.run(&Change::DropKeyspace(name)),
+        Command::Drop { name, accept_data_loss: false, flags } => {
+            flags.run(&Change::DropKeyspace(name))
+        }
+        Command::Drop { name, accept_data_loss: true, flags } => {
+            flags.run(&Change::DropKeyspaceAcceptingDataLoss(name))
+        }
         Command::List(target) => list(&target),
         Command::Show { name, target } => show(&name, &target),
     }

@@ -31,6 +31,9 @@ pub struct Options {
     /// Overwrite keyspaces that hold keys, and users and roles of the same names.
     #[arg(long)]
     replace: bool,
+    /// Replace a keyspace even if unreachable replicas may go on acknowledging writes.
+    #[arg(long, requires = "replace")]
+    accept_data_loss: bool,
     /// Do not ask for confirmation.
     #[arg(long, short)]
     yes: bool,
@@ -45,8 +48,27 @@ pub struct Options {
 /// # Errors
 /// What the user is told.
 pub fn run(flags: Options) -> anyhow::Result<Exit> {
-    let Options { location, id, at: at_ms, keyspace, rename, replace, yes, key, target } = flags;
-    let options = RestoreOptions { id, at_ms, keyspace, rename, replace, keys: key.read()? };
+    let Options {
+        location,
+        id,
+        at: at_ms,
+        keyspace,
+        rename,
+        replace,
+        accept_data_loss,
+        yes,
+        key,
+        target,
+    } = flags;
+    let options = RestoreOptions {
+        id,
+        at_ms,
+        keyspace,
+        rename,
+        replace,
+        accept_data_loss,
+        keys: key.read()?,
+    };
     let (client, runtime) = target.connect()?;
     let progress = Progress::new(target.output);
     let observer = &|event: Event<'_>| progress.show(event);

@@ -89,7 +89,10 @@ impl ChangeFlags {
         let goal = Goal::of(change).filter(|_| !self.no_wait);
         match runtime.block_on(session.apply(change)) {
             Ok(applied) => {
-                if applied.losses != plan.losses {
+                // Replicas may fail between the plan and their seal.
+                let is_riskier = matches!(change, Change::DropKeyspaceAcceptingDataLoss(_))
+                    && applied.notes != plan.notes;
+                if applied.losses != plan.losses || is_riskier {
                     self.say(&format!("the plan has changed:\n{}", text::plan(&applied)))?;
                 }
                 plan = applied;
@@ -127,7 +130,9 @@ fn question(change: &Change) -> Option<&'static str> {
     match change {
         Change::CreateKeyspace(..) | Change::AlterKeyspace(..) | Change::Upgrade => None,
         Change::Recover { .. } => Some("Are all unreachable nodes stopped, and not just cut off?"),
-        Change::DropKeyspace(_) => Some("Delete the keyspace and all its keys?"),
+        Change::DropKeyspace(_) | Change::DropKeyspaceAcceptingDataLoss(_) => {
+            Some("Delete the keyspace and all its keys?")
+        }
         Change::SplitKeyspace(..) => Some("A split cannot be undone. Proceed?"),
         _ => Some("Proceed?"),
     }

@@ -20,7 +20,7 @@ pub enum Change {
     CreateKeyspace(String, KeyspaceSettings),
     AlterKeyspace(String, KeyspaceSettings),
     SplitKeyspace(String, u32),
-    DropKeyspace(String),
+    DropKeyspace { name: String, accept_data_loss: bool },
 }
 
 /// An unvalidated [`KeyspaceSpec`].
@@ -61,7 +61,9 @@ impl Change {
             Change::SplitKeyspace(name, count) => {
                 Command::SplitKeyspace(bounded("name", name)?, narrow("partitions", count)?)
             }
-            Change::DropKeyspace(name) => Command::DropKeyspace(bounded("name", name)?),
+            Change::DropKeyspace { name, accept_data_loss } => {
+                accepting(accept_data_loss, Command::DropKeyspace(bounded("name", name)?))
+            }
         })
     }
 }
@@ -107,6 +109,16 @@ fn replicas_by_region(regions: BTreeMap<String, u32>) -> Outcome<BTreeMap<String
     regions.into_iter().map(entry).collect()
 }
 
+/// The command, with or without the operator's consent to skip replicas that cannot be sealed.
+pub(super) fn accepting(data_loss: bool, command: Command) -> Command {
+    if data_loss { Command::AcceptDataLoss(Box::new(command)) } else { command }
+}
+
+/// That consent in the audit log.
+pub(super) const fn acceptance(data_loss: bool) -> &'static str {
+    if data_loss { " accept_data_loss=true" } else { "" }
+}
+
 pub(super) fn node_id(id: u32) -> Outcome<NodeId> {
     NodeId::new(id).ok_or_else(|| Error::invalid(format!("there is no node {id}")))
 }
@@ -143,7 +155,9 @@ impl fmt::Display for Change {
             Change::SplitKeyspace(name, count) => {
                 write!(f, "split keyspace {name:.64} partitions={count}")
             }
-            Change::DropKeyspace(name) => write!(f, "drop keyspace {name:.64}"),
+            Change::DropKeyspace { name, accept_data_loss } => {
+                write!(f, "drop keyspace {name:.64}{}", acceptance(*accept_data_loss))
+            }
         }
     }
 }

@@ -26,7 +26,7 @@ impl Data {
             Change::CreateKeyspace(name, _)
             | Change::AlterKeyspace(name, _)
             | Change::SplitKeyspace(name, _)
-            | Change::DropKeyspace(name)
+            | Change::DropKeyspace { name, .. }
                 if !dry_run =>
             {
                 Some(name.clone())

@@ -16,7 +16,7 @@ use kvorum_core::{
 use tokio::time::{Instant, sleep};
 
 use super::backup::{BULK_TIMEOUT, current};
-use super::change::bounded;
+use super::change::{acceptance, accepting, bounded};
 use super::report::Plan;
 use super::{Data, KeyspaceSettings, answer};
 
@@ -63,14 +63,16 @@ impl Data {
     /// Publishes staging keyspaces and the users of a backup in one change of the metadata.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if a keyspace holds keys and `replace` is not set, and those of a write to
-    /// the metadata. After an unknown outcome, call it again.
+    /// [`Error::Invalid`] if a keyspace holds keys and `replace` is not set, or if it cannot be sealed
+    /// and `accept_data_loss` is not set, and those of a write to the metadata. After an unknown
+    /// outcome, call it again.
     pub async fn commit_restore(
         &self,
         author: Author,
         keyspaces: Vec<RestoredKeyspace>,
         users: Bytes,
         replace: bool,
+        accept_data_loss: bool,
     ) -> Outcome<Plan> {
         check_count(keyspaces.len())?;
         for one in &keyspaces {
@@ -78,9 +80,10 @@ impl Data {
         }
         let names: Vec<_> = keyspaces.iter().map(|one| one.name.as_str()).collect();
         let entry = format!(
-            "restore keyspaces={:.1024} users={} replace={replace}",
+            "restore keyspaces={:.1024} users={} replace={replace}{}",
             names.join(","),
-            !users.is_empty()
+            !users.is_empty(),
+            acceptance(accept_data_loss)
         );
         let caller = author.identity.user().map(str::to_owned);
         let plan = self.audited(author, entry, async move |data| {
@@ -92,7 +95,8 @@ impl Data {
             }
             let access = merged.map(|merged| (before.access.clone(), merged));
             let restore = Restore { keyspaces: keyspaces.clone(), drop_replaced: replace, access };
-            let mut plan = data.backend.administer(Command::Publish(restore), false).await?;
+            let command = accepting(accept_data_loss, Command::Publish(restore));
+            let mut plan = data.backend.administer(command, false).await?;
             data.await_propagation("", plan.metadata.version()).await;
             for one in &keyspaces {
                 notes.extend(data.dispose_of_replaced(&plan.metadata.layout, one).await);

@@ -117,11 +117,15 @@ impl Backup for BackupService {
         &self,
         request: Request<v1::CommitRestoreRequest>,
     ) -> RpcResult<v1::Plan> {
-        let (author, v1::CommitRestoreRequest { keyspaces, users, replace }) =
+        let (author, v1::CommitRestoreRequest { keyspaces, users, replace, accept_data_loss }) =
             self.open(request)?;
         let keyspaces =
             keyspaces.into_iter().map(restored).collect::<Outcome<_>>().map_err(refuse)?;
-        let outcome = self.gate.data.commit_restore(author, keyspaces, users, replace).await;
+        let outcome = self
+            .gate
+            .data
+            .commit_restore(author, keyspaces, users, replace, accept_data_loss)
+            .await;
         Ok(Response::new(plan(outcome.map_err(refuse)?)))
     }
 

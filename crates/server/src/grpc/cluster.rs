@@ -107,8 +107,9 @@ impl Cluster for ClusterService {
         &self,
         request: Request<v1::DropKeyspaceRequest>,
     ) -> RpcResult<v1::Plan> {
-        let (author, v1::DropKeyspaceRequest { name, dry_run }) = self.open(request)?;
-        self.run(author, Change::DropKeyspace(name), dry_run).await
+        let (author, v1::DropKeyspaceRequest { name, dry_run, accept_data_loss }) =
+            self.open(request)?;
+        self.run(author, Change::DropKeyspace { name, accept_data_loss }, dry_run).await
     }
 }
 

@@ -42,7 +42,10 @@ pub fn routes(api: Api) -> Api {
     let create = command("Create a keyspace.").takes::<KeyspaceRequest>(JSON);
     let alter = command("Change settings of a keyspace.").takes::<KeyspaceRequest>(JSON);
     let split = command("Split a keyspace into more partitions.").takes::<SplitRequest>(JSON);
-    let drop = command("Delete a keyspace and its data.");
+    let drop = command("Delete a keyspace and its data.").query(
+        "accept_data_loss",
+        "true: even if unreachable replicas may go on acknowledging writes.",
+    );
     api.route(Verb::Get, "/v1/cluster/rebalance", cluster_status, &status)
         .route(Verb::Post, "/v1/cluster/rebalance", rebalance_cluster, &rebalance)
         .route(Verb::Post, "/v1/rebalance", rebalance_cluster, &rebalance)
@@ -155,9 +158,18 @@ async fn split_keyspace(call: AdminCall, path: Path, payload: Payload) -> Planne
     call.run(Change::SplitKeyspace(path.keyspace()?, partitions)).await
 }
 
-async fn drop_keyspace(call: AdminCall, path: Path, payload: Payload) -> Planned {
+async fn drop_keyspace(
+    State(app): State<App>,
+    author: Author,
+    path: Path,
+    query: Query,
+    payload: Payload,
+) -> Planned {
+    query.only(&["dry_run", "accept_data_loss"])?;
     let Empty {} = payload.optional_json().await?;
-    call.run(Change::DropKeyspace(path.keyspace()?)).await
+    let accept_data_loss = query.flag("accept_data_loss")?;
+    let call = AdminCall { data: app.data().clone(), author, dry_run: query.flag("dry_run")? };
+    call.run(Change::DropKeyspace { name: path.keyspace()?, accept_data_loss }).await
 }
 
 fn node(path: &Path) -> Outcome<u32> {

@@ -2,6 +2,7 @@
 
 mod bank;
 mod content;
+mod cut_off;
 mod follow;
 mod s3;
 
