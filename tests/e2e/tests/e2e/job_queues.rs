@@ -13,7 +13,7 @@ use std::thread;
 use std::time::Duration;
 
 use kvorum_e2e::resp::{Answer, Resp};
-use kvorum_e2e::{Cluster, Node, Process, until, within};
+use kvorum_e2e::{Cluster, Node, Plan, Process, until, within};
 
 use crate::client_scripts::{script, size};
 
@@ -86,6 +86,13 @@ fn works_across_nodes(queue: Option<Command>) {
     run_jobs(queue, &mut cluster, ports, 40, 0);
 }
 
+fn works_on_one_node(queue: Option<Command>) {
+    let Some(queue) = queue else { return };
+    let mut cluster = Plan::nodes(1).start();
+    let port = cluster.node(1).ports().resp;
+    run_jobs(queue, &mut cluster, [port; 2], 40, 0);
+}
+
 /// `just failover` runs it at full size.
 fn survives_failovers(queue: Option<Command>) {
     let Some(queue) = queue else { return };
@@ -102,6 +109,12 @@ fn celery_works_across_nodes() {
 #[test]
 fn bullmq_works_across_nodes() {
     works_across_nodes(bullmq());
+}
+
+#[test]
+fn celery_and_bullmq_work_on_one_node() {
+    works_on_one_node(celery());
+    works_on_one_node(bullmq());
 }
 
 #[test]
