@@ -244,6 +244,16 @@ fn log_format_8_opens_with_its_settings() {
 }
 
 #[test]
+fn log_format_9_opens() {
+    opens_whole("log-9/data/log");
+}
+
+#[test]
+fn encrypted_log_format_9_opens() {
+    opens_whole("log-9/data/encrypted");
+}
+
+#[test]
 fn the_history_of_log_format_8_reaches_across_its_split() {
     let (mut cluster, manifest) = unpack("log-8/data/log");
     cluster.start_all();
