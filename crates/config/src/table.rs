@@ -238,8 +238,8 @@ pub(crate) static SETTINGS: [Setting; 46] = [
     Setting {
         name: "bootstrap_wait",
         compat: &[],
-        help: "How long a node with an empty data directory waits to be called by an existing \
-               cluster before it bootstraps a new one. 0 starts at once.",
+        help: "How long a node with an empty data directory, or without other members, waits at \
+               its start to be called by an existing cluster. 0 starts at once.",
         default: "2s",
         switch: false,
         apply: |config, text| {

@@ -79,7 +79,7 @@ pub struct Options {
     pub join: Vec<PeerAddress>,
     /// Addresses at which a blank initial node looks for its cluster during `bootstrap_wait`.
     pub probes: Vec<PeerAddress>,
-    /// How long a blank node waits for an existing cluster before it bootstraps a new one.
+    /// How long a blank or single node waits at its start for the call of an existing cluster.
     pub bootstrap_wait: Duration,
     /// Whether clients must authenticate. If so, a node that joins must require it too.
     pub requires_auth: bool,

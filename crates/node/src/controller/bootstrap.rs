@@ -32,6 +32,8 @@ use self::addresses::Addresses;
 use self::claims::{Claims, OwnCluster};
 use self::strangers::Strangers;
 
+const AWAITING_CALL: &str = "waiting for an existing cluster to call first (bootstrap_wait)";
+
 /// The bootstrap state of this node, shared by the controller, its connectors and gossip.
 #[derive(Debug)]
 pub(crate) struct Bootstrap {
@@ -45,8 +47,9 @@ pub(crate) struct Bootstrap {
     claims: Claims,
     /// The data directory had no membership when this process started.
     started_blank: bool,
-    /// A blank node bootstraps no cluster before this, so that an existing one can call it first.
-    bootstrap_at: Mono,
+    /// Until then the node neither bootstraps a cluster nor serves as its only member, so that the
+    /// members of an existing cluster can call it first.
+    wait_until: Mono,
     /// The call of an existing cluster, which keeps a blank node from bootstrapping for good.
     called_by: Option<String>,
     /// Why this node must not go on at its address.
@@ -150,7 +153,8 @@ impl Bootstrap {
             strangers: Strangers::default(),
             claims: Claims::default(),
             started_blank: membership.is_none(),
-            bootstrap_at: now + options.bootstrap_wait,
+            // A node that admits no peers cannot be called.
+            wait_until: if options.admits_peers { now + options.bootstrap_wait } else { now },
             called_by: None,
             displaced: None,
             writing: None,
@@ -220,7 +224,7 @@ impl Bootstrap {
     }
 
     fn know_if_all_are_learned(&mut self, now: Mono) {
-        if !self.is_learning() || now < self.bootstrap_at || self.called_by.is_some() {
+        if !self.is_learning() || now < self.wait_until || self.called_by.is_some() {
             return;
         }
         let Some(nodes) = listed_ids(&self.peers) else { return };
@@ -242,9 +246,7 @@ impl Bootstrap {
             return format!("not bootstrapping a new cluster: {call}");
         }
         match self.peers.iter().filter(|peer| peer.id.is_none()).count() {
-            0 => {
-                "waiting for an existing cluster to call, before bootstrapping a new one".to_owned()
-            }
+            0 => AWAITING_CALL.to_owned(),
             silent => format!("waiting for {silent} nodes of the list of peers"),
         }
     }
@@ -344,6 +346,10 @@ impl Bootstrap {
         }
         self.know_if_all_are_learned(now);
         let core = match &mut self.stage {
+            // Nobody's vote is needed here, but the directory may be from before the cluster grew.
+            Stage::Known(core) if core.nodes().len() == 1 && now < self.wait_until => {
+                return Step::Wait(AWAITING_CALL.to_owned());
+            }
             Stage::Known(core) => core,
             Stage::Learning => return Step::Wait(self.awaited()),
             Stage::Gateway(gateway) => return gateway_step(gateway),
@@ -637,10 +643,15 @@ impl Bootstrap {
             return None;
         }
         let is_founder = record.log_of(self.candidate.node) == Some(self.candidate.log_id);
-        let own =
-            OwnCluster { new: self.started_blank && is_founder, alone: core.nodes().len() == 1 };
-        // Another name shows that an established cluster is a separate one on purpose.
-        (own.new || own.alone && caller.cluster == self.candidate.cluster).then_some(own)
+        match (self.started_blank && is_founder, core.nodes().len()) {
+            (true, 1) => Some(OwnCluster::NewNode),
+            (true, _) => Some(OwnCluster::NewCluster),
+            // Another name shows that it is a separate cluster on purpose.
+            (false, 1) if caller.cluster == self.candidate.cluster => {
+                Some(OwnCluster::EstablishedNode)
+            }
+            (false, _) => None,
+        }
     }
 
     /// Handles the response from an address.

@@ -2,6 +2,7 @@
 //! serves another store at its address. Nodes of other clusters do not stop a healthy one.
 
 use std::fs;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use kvorum_e2e::{Cluster, Ledger, Node, Plan, Reader, Refusal, until};
@@ -37,7 +38,7 @@ fn assert_rejoins(cluster: &mut Cluster, id: u32, ledger: &Ledger) {
     let port = cluster.node(id).ports().resp;
     ledger.verify(&[port]);
     cluster.await_whole();
-    ledger.verify_alone(port);
+    ledger.verify(&[port]);
 }
 
 fn assert_claimed(refusal: &Refusal, member: u32) {
@@ -69,7 +70,7 @@ fn a_wiped_member_rejoins_without_peers_or_join() {
 }
 
 #[test]
-fn a_wiped_founder_finds_its_cluster_through_peers_or_join_when_nobody_calls_it() {
+fn a_wiped_founder_finds_its_cluster_through_peers_or_join() {
     let (mut cluster, ledger) = grown(Plan::nodes(1));
     let seed = cluster.node(2).endpoint();
     // The members call its old port.
@@ -100,9 +101,39 @@ fn a_blank_node_with_another_id_or_cluster_name_stops_and_its_advice_rejoins() {
         assert_claimed(&refusal, id);
         node.paste(&refusal.command);
         cluster.await_whole();
-        ledger.verify_alone(cluster.node(id).ports().resp);
+        ledger.verify(&cluster.resp_ports());
     }
     assert_eq!(cluster.node(1).sees(), 3);
+}
+
+#[test]
+fn a_copy_of_the_first_node_from_before_the_cluster_grew_does_not_serve_alone() {
+    let mut cluster = Plan::nodes(1).start();
+    let copy = cluster.scratch().join("copy");
+    cluster.node_mut(1).stop();
+    let copied = Command::new("cp").arg("-a").args([cluster.node(1).data_dir(), &copy]).status();
+    assert!(copied.unwrap().success());
+    cluster.start_all();
+    cluster.join();
+    cluster.join();
+    cluster.cli(1, &["cluster", "wait"]);
+    let ledger = Ledger::write(cluster.node(1).ports().resp, 20, 10);
+    let first = cluster.node_mut(1);
+    first.kill();
+    first.set_data_dir(&copy);
+    first.set("bootstrap_wait", LONG_WAIT);
+    assert_rejoins(&mut cluster, 1, &ledger);
+}
+
+#[test]
+fn a_member_that_is_restarted_as_a_gateway_serves_the_data_of_its_cluster() {
+    let mut cluster = Cluster::start();
+    let ledger = Ledger::write(cluster.node(1).ports().resp, 20, 10);
+    let node = cluster.node_mut(1);
+    node.kill();
+    node.set_flag("weight", "0");
+    node.start();
+    ledger.verify(&[node.ports().resp]);
 }
 
 #[test]
@@ -137,7 +168,7 @@ fn a_node_that_bootstrapped_before_the_first_call_stops_and_stays_stopped() {
     cluster.kill_all();
     assert_claimed(&cluster.node(1).refuse(), 1);
 
-    // Without the mark it is an established node, which only a majority of the members stops.
+    // Without the mark it is an established node, which one member of three does not stop.
     fs::remove_file(cluster.node(1).data_dir().join("DISPLACED")).unwrap();
     cluster.node_mut(1).start();
     let salvaged = Reader::new(cluster.node(1).ports().resp).get("stray");

@@ -25,13 +25,15 @@ struct Check {
     claimed_for: Option<u128>,
 }
 
-/// The evidence that this node's own cluster is the mistake.
+/// The kinds of cluster that claims can stop. An established one of several nodes is not among them.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct OwnCluster {
-    /// This process bootstrapped it, on an empty data directory.
-    pub(super) new: bool,
-    /// It has no other member.
-    pub(super) alone: bool,
+pub(super) enum OwnCluster {
+    /// A single node that this process bootstrapped.
+    NewNode,
+    /// A single node that started on its data.
+    EstablishedNode,
+    /// Several nodes, bootstrapped while this process ran.
+    NewCluster,
 }
 
 impl Claims {
@@ -44,8 +46,8 @@ impl Claims {
 
     /// Checks a caller's metadata. Returns the member that this node displaces, if it must stop.
     ///
-    /// Addresses get reused and stale nodes get started, so a claim alone stops no cluster. It takes
-    /// two of three signs: the own cluster is new, it has one node, a majority of the other calls.
+    /// Addresses get reused and stale nodes get started, so how many claims it takes depends on how
+    /// established the own cluster is.
     pub(super) fn check(
         &mut self,
         caller: &Hello,
@@ -59,9 +61,12 @@ impl Claims {
             Check { process: caller.mark.nonce, metadata_version: caller.version, claimed_for };
         self.0.insert(caller.node, check);
         let callers = self.0.values().filter(|check| check.claimed_for == claimed_for).count();
-        let majority = callers > theirs.layout.nodes().len() / 2;
-        let signs = [own.new, own.alone, majority].into_iter().filter(|sign| *sign).count();
-        member.filter(|_| signs >= 2)
+        let members = theirs.layout.nodes().len();
+        member.filter(|_| match own {
+            OwnCluster::NewNode => true,
+            OwnCluster::EstablishedNode => 2 * callers >= members,
+            OwnCluster::NewCluster => 2 * callers > members,
+        })
     }
 }
 
