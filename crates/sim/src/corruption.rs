@@ -1,14 +1,17 @@
-//! The corruption sweep: one flipped bit anywhere in any file, on one, two or all three nodes.
+//! The corruption sweep: one flipped bit or one bad block anywhere in any file, on one, two or three
+//! nodes.
 //!
-//! A trial writes both kinds of keyspace, flips the bits, and requires every key to be served
+//! A trial writes both kinds of keyspace, does the damage, and requires every key to be served
 //! correctly and to be writable, before and after a restart.
+
+mod damage;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
-use kvorum_core::{Error, Expiry, KeyspaceId, Op, Reply, Want};
+use kvorum_core::{Error, Expiry, KeyspaceId, Op, Reply, Want, format};
 use kvorum_storage::{Disk as _, MasterKey, SimDisk};
 
 use crate::rng::Rng;
@@ -20,17 +23,66 @@ use crate::world::World;
 /// This many consecutive seeds cover every combination of one to three damaged nodes, running or
 /// stopped, plain or encrypted, unsharded or sharded.
 pub const COMBINATIONS: u64 = 24;
-const NODES: usize = 3;
+/// The same for [`block_trial`], whose clusters also have one or two nodes.
+pub const BLOCK_COMBINATIONS: u64 = 40;
 const KEYS: usize = 24;
 
-/// Runs the trial of a seed.
+/// Runs the trial of a seed with flipped bits.
 ///
 /// # Errors
 /// An answer was wrong, a request failed or a node did not recover.
 pub fn trial(seed: u64) -> anyhow::Result<()> {
-    let mut trial = Trial::new(seed, settings(seed))?;
-    let result = trial.run(usize::try_from(1 + seed % 3)?, seed & 1 == 0);
-    result.with_context(|| format!("trial {seed}, after flipping {:?}", trial.flips))
+    let mut trial = Trial::new(seed, settings(seed, 3))?;
+    let damaged = usize::try_from(1 + seed % 3)?;
+    let result = trial.run(damaged, seed & 1 == 0, |disk, _, rng| damage::flip(disk, rng));
+    result.with_context(|| format!("trial {seed}, after flipping {:?}", trial.damage))
+}
+
+/// Runs the trial of a seed with zeroed, stale or misdirected blocks.
+///
+/// # Errors
+/// As [`trial`].
+pub fn block_trial(seed: u64) -> anyhow::Result<()> {
+    let (nodes, damaged) = match seed % 5 {
+        0 => (1, 1),
+        1 => (2, 2),
+        2 => (3, 1),
+        3 => (3, 2),
+        _ => (3, 3),
+    };
+    let mut trial = Trial::new(seed, settings(seed, nodes))?;
+    let result = trial.run(damaged, seed & 1 == 0, damage::spoil_block);
+    result.with_context(|| format!("trial {seed} of {nodes} nodes, after {:?}", trial.damage))
+}
+
+/// One of the two replicas that have acknowledged a write loses its last frames without a trace, and
+/// restarts beside the replica that missed the write. The two must wait for the third.
+///
+/// # Errors
+/// They serve the old value, or the write is lost.
+pub fn lost_tail(seed: u64) -> anyhow::Result<()> {
+    let mut trial = Trial::new(seed, settings(seed, 3))?;
+    trial.write_all()?;
+    let Trial { world, model, .. } = &mut trial;
+    let key = Bytes::from("last");
+    let partition = world.layout.partition_of(STRONG, kvorum_core::Slot::of(&key));
+    let [leader, damaged, absent] = world.roles(partition)?;
+    world.crash(absent, false);
+    world.pass_ms(3_000)?;
+    let disk = world.hosts.get(damaged).context("no such host")?.disk.clone();
+    let before = disk.snapshot();
+    let put = Op::Put { key: key.clone(), value: "value".into(), expiry: Expiry::Never, tag: 0 };
+    world.call(leader, STRONG, put)??;
+    model.insert((STRONG, key.clone()), Some("value".into()));
+    world.crash(leader, false);
+    world.put_back(damaged, &before);
+    world.start(damaged);
+    world.start(absent);
+    world.pass_ms(3_000)?;
+    let answer = world.call(absent, STRONG, Op::Get { key, want: Want::Value })?;
+    ensure!(answer.is_err(), "seed {seed}: {answer:?} without the replica that has the write");
+    trial.start()?;
+    trial.verify()
 }
 
 /// Overwrites part of every copy of a value just after its write was acknowledged, when its entry
@@ -40,9 +92,7 @@ pub fn trial(seed: u64) -> anyhow::Result<()> {
 /// It does not.
 pub fn lost_value(seed: u64, nodes: u32) -> anyhow::Result<()> {
     const VALUE: &[u8] = b"a value of which no replica keeps an intact copy";
-    let mut settings = settings(seed);
-    (settings.nodes, settings.replicas, settings.strong.replicas) =
-        (nodes, nodes as usize, nodes as usize);
+    let mut settings = settings(seed, nodes);
     settings.storage.master_keys.clear();
     let mut trial = Trial::new(seed, settings)?;
     trial.write_all()?;
@@ -50,14 +100,8 @@ pub fn lost_value(seed: u64, nodes: u32) -> anyhow::Result<()> {
     let put = Op::Put { key: key.clone(), value: VALUE.into(), expiry: Expiry::Never, tag: 0 };
     trial.world.call(0, keyspace, put)??;
     trial.stop();
-    for disk in trial.world.hosts.iter().map(|host| &host.disk) {
-        for name in disk.list()? {
-            let bytes = disk.contents(&name).unwrap_or_default();
-            for (at, _) in (0..).zip(bytes.windows(VALUE.len())).filter(|(_, part)| *part == VALUE)
-            {
-                ensure!((at..at + 8).all(|byte| disk.flip(&name, byte, 0)), "cannot damage {name}");
-            }
-        }
+    for host in &trial.world.hosts {
+        damage::destroy_value(&host.disk, VALUE)?;
     }
     for _ in 0..2 {
         trial.stop();
@@ -71,11 +115,11 @@ pub fn lost_value(seed: u64, nodes: u32) -> anyhow::Result<()> {
     trial.verify()
 }
 
-fn settings(seed: u64) -> Settings {
+fn settings(seed: u64, nodes: u32) -> Settings {
     let mut settings = Settings::draw(seed, Duration::ZERO);
     let partitions = if seed & 2 == 0 { 1 } else { 16 };
-    (settings.nodes, settings.replicas, settings.partitions) = (3, NODES, partitions);
-    (settings.strong.replicas, settings.strong.partitions) = (NODES, partitions);
+    (settings.nodes, settings.replicas, settings.partitions) = (nodes, nodes as usize, partitions);
+    (settings.strong.replicas, settings.strong.partitions) = (nodes as usize, partitions);
     (settings.clients, settings.strong.clients, settings.skew_ms) = (0, 0, 0);
     (settings.scripted, settings.sync_micros) = (true, 2_000);
     settings.disable_faults();
@@ -93,7 +137,7 @@ struct Trial {
     rng: Rng,
     /// The acknowledged value of each key; `None` after a delete.
     model: BTreeMap<(KeyspaceId, Bytes), Option<Bytes>>,
-    flips: Vec<String>,
+    damage: Vec<String>,
 }
 
 impl Trial {
@@ -102,12 +146,33 @@ impl Trial {
         world.network.steady((200, 2_000));
         world.begin();
         let mut trial =
-            Trial { world, rng: Rng::new(!seed), model: BTreeMap::new(), flips: Vec::new() };
+            Trial { world, rng: Rng::new(!seed), model: BTreeMap::new(), damage: Vec::new() };
         trial.start()?;
+        // A new cluster writes its first records before it has the feature level of parity.
+        while !trial.has_only_current_segments() {
+            ensure!(trial.world.now.0 < 60_000_000, "seed {seed}: old segments are not rewritten");
+            trial.world.pass_ms(200)?;
+        }
         Ok(trial)
     }
 
-    fn run(&mut self, damaged: usize, running: bool) -> anyhow::Result<()> {
+    fn has_only_current_segments(&self) -> bool {
+        self.world.hosts.iter().all(|host| {
+            let names = host.disk.list().unwrap_or_default();
+            let segments = names.iter().filter(|name| name.ends_with(".log"));
+            let mut contents = segments.filter_map(|name| host.disk.contents(name));
+            contents.all(|bytes| bytes.get(8) == Some(&format::SEGMENT.current))
+        })
+    }
+
+    /// `spoil` gets a disk and an earlier state of it, and says what it has done.
+    fn run(
+        &mut self,
+        damaged: usize,
+        running: bool,
+        spoil: fn(&SimDisk, &SimDisk, &mut Rng) -> anyhow::Result<String>,
+    ) -> anyhow::Result<()> {
+        let earlier: Vec<_> = self.world.hosts.iter().map(|host| host.disk.snapshot()).collect();
         for _ in 0..self.rng.between(1, 3) {
             self.write_all()?;
         }
@@ -119,10 +184,10 @@ impl Trial {
         if !running {
             self.stop();
         }
-        for host in (leader..leader + damaged).map(|host| host % NODES) {
+        for host in (leader..leader + damaged).map(|host| host % earlier.len()) {
             let disk = &self.world.hosts.get(host).context("no such host")?.disk;
-            let flipped = flip(disk, &mut self.rng)?;
-            self.flips.push(format!("{flipped} on host {host}"));
+            let done = spoil(disk, earlier.get(host).context("no such host")?, &mut self.rng)?;
+            self.damage.push(format!("{done} on host {host}"));
         }
         if running {
             self.verify().context("while running")?;
@@ -136,11 +201,11 @@ impl Trial {
 
     fn stop(&mut self) {
         let power = self.rng.permille(500);
-        (0..NODES).for_each(|host| self.world.crash(host, power));
+        (0..self.world.hosts.len()).for_each(|host| self.world.crash(host, power));
     }
 
     fn start(&mut self) -> anyhow::Result<()> {
-        (0..NODES).for_each(|host| self.world.start(host));
+        (0..self.world.hosts.len()).for_each(|host| self.world.start(host));
         self.world.wait("all nodes serve", World::is_complete)?;
         for partition in self.world.layout.partitions(STRONG) {
             self.world.roles(Some(partition))?;
@@ -178,27 +243,5 @@ impl Trial {
             }
         }
         Ok(())
-    }
-}
-
-/// Flips a bit of a random file: mostly in a byte that is not zero, and often near either end of
-/// those, where the file's header and its last frame are.
-fn flip(disk: &SimDisk, rng: &mut Rng) -> anyhow::Result<String> {
-    let names = disk.list()?;
-    loop {
-        let name = rng.pick(&names).context("the disk is empty")?;
-        let any = rng.permille(100);
-        let bytes = (0..).zip(disk.contents(name).unwrap_or_default());
-        let used: Vec<u64> =
-            bytes.filter(|(_, byte)| any || *byte != 0).map(|(at, _)| at).collect();
-        let part = match rng.between(0, 5) {
-            0 => used.chunks(256).next(),
-            1 => used.rchunks(256).next(),
-            _ => Some(used.as_slice()),
-        };
-        let Some(&byte) = rng.pick(part.unwrap_or_default()) else { continue };
-        let bit = u8::try_from(rng.between(0, 7))?;
-        ensure!(disk.flip(name, byte, bit), "cannot flip byte {byte} of {name}");
-        return Ok(format!("bit {bit} of byte {byte} of {name}"));
     }
 }

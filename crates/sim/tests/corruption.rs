@@ -1,16 +1,34 @@
 //! The corruption sweep. `KVORUM_TRIALS` and `KVORUM_FIRST_TRIAL` select the seeds.
 
-use kvorum_sim::corruption::{COMBINATIONS, lost_value, trial};
+use kvorum_sim::corruption::{
+    BLOCK_COMBINATIONS, COMBINATIONS, block_trial, lost_tail, lost_value, trial,
+};
 
-#[test]
-fn one_flipped_bit_anywhere_on_any_number_of_nodes_loses_nothing() {
+fn sweep(test: &str, trials: u64, trial: fn(u64) -> anyhow::Result<()>) {
     let number = |name, default| std::env::var(name).map_or(default, |n| n.parse().unwrap());
     let first = number("KVORUM_FIRST_TRIAL", 0);
-    let seeds = first..first + number("KVORUM_TRIALS", COMBINATIONS);
+    let seeds = first..first + number("KVORUM_TRIALS", trials);
     let failures: Vec<_> =
         seeds.filter_map(|seed| Some(format!("{:#}", trial(seed).err()?))).collect();
     let replay = "KVORUM_FIRST_TRIAL=N KVORUM_TRIALS=1 cargo test -p kvorum-sim --test corruption";
-    assert!(failures.is_empty(), "{}\nreplay: {replay}", failures.join("\n"));
+    assert!(failures.is_empty(), "{}\nreplay: {replay} {test}", failures.join("\n"));
+}
+
+#[test]
+fn one_flipped_bit_anywhere_on_any_number_of_nodes_loses_nothing() {
+    sweep("one_flipped_bit", COMBINATIONS, trial);
+}
+
+#[test]
+fn one_bad_block_anywhere_on_any_number_of_nodes_loses_nothing() {
+    sweep("one_bad_block", BLOCK_COMBINATIONS, block_trial);
+}
+
+#[test]
+fn a_replica_that_loses_its_last_frames_elects_no_leader_without_them() {
+    for seed in 0..4 {
+        lost_tail(seed).unwrap();
+    }
 }
 
 #[test]

@@ -14,6 +14,8 @@ const SESSION: Probe = Probe::new(0, 20, 3_600_000);
 const LOCK: Probe = Probe::new(1, 20, 1_000);
 /// A value that lasts less long than an outage.
 const LEASE: Probe = Probe::new(2, 20, 20_000);
+/// How long replicas that have crashed wait for an absent one before they elect a leader.
+const TAIL_GUARD_MS: u64 = 10_000;
 const BOTH: [KeyspaceId; 2] = [STRONG, EVENTUAL];
 
 /// Each clock jumps in turn, so the leader's does too.
@@ -48,7 +50,7 @@ pub(super) fn wrong_at_start(world: &mut World) -> anyhow::Result<()> {
         world.jump_clock(1 - wrong, 0);
         world.jump_clock(wrong, JUMP_MS);
         (0..2).for_each(|host| world.start(host));
-        world.pass_ms(6_000)?;
+        world.pass_ms(TAIL_GUARD_MS + 6_000)?;
         let mut granted = Vec::new();
         for keyspace in BOTH {
             let read = world.call(wrong, keyspace, SESSION.get())?;
@@ -84,7 +86,7 @@ pub(super) fn all_step_back(world: &mut World) -> anyhow::Result<()> {
     (0..2).for_each(|host| world.crash(host, false));
     world.pass_ms(40_000)?;
     (0..2).for_each(|host| world.start(host));
-    world.pass_ms(8_000)?;
+    world.pass_ms(TAIL_GUARD_MS + 8_000)?;
     write(world, 0, LEASE, &[STRONG])?;
     world.heal_network();
     world.pass_ms(3_000)?;
