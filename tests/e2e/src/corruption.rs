@@ -7,6 +7,10 @@ use std::path::{Path, PathBuf};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::Rng as _;
 
+const BLOCK: usize = 4096;
+/// The first segment version in which frames have parity.
+const PARITY_VERSION: u8 = 9;
+
 /// The extent of damage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Damage {
@@ -14,6 +18,8 @@ pub enum Damage {
     Bit(u8),
     /// This many overwritten bytes.
     Bytes(usize),
+    /// The zeroed block around a byte.
+    Block,
 }
 
 impl Damage {
@@ -21,7 +27,7 @@ impl Damage {
     ///
     /// # Panics
     /// The file cannot be written.
-    pub fn at(self, file: &Path, offset: u64) {
+    pub fn at(self, file: &Path, mut offset: u64) {
         let Ok(file) = OpenOptions::new().read(true).write(true).open(file) else { return };
         let bytes = match self {
             Damage::Bit(bit) => {
@@ -30,19 +36,28 @@ impl Damage {
                 vec![byte[0] ^ (1 << bit)]
             }
             Damage::Bytes(len) => vec![0xa5; len],
+            Damage::Block => {
+                offset -= offset % BLOCK as u64;
+                vec![0; BLOCK]
+            }
         };
         file.write_all_at(&bytes, offset).expect("a writable file");
     }
 
-    /// Damages every occurrence of `text` in a node's files.
+    /// Damages every occurrence of `text` in a node's files, and zeroes the parity that would repair it.
     ///
     /// # Panics
     /// There is none.
     pub fn to_value(self, data_dir: &Path, text: &str) {
         let found = occurrences(data_dir, text);
         assert!(!found.is_empty(), "{text:?} is not in {}", data_dir.display());
-        for (file, offset) in found {
-            self.at(&file, offset);
+        let parity: Vec<_> =
+            found.iter().filter_map(|(file, at)| Some((file, parity_block(file, *at)?))).collect();
+        for (file, offset) in &found {
+            self.at(file, *offset);
+        }
+        for (file, offset) in parity {
+            Damage::Block.at(file, offset);
         }
     }
 }
@@ -77,6 +92,29 @@ pub fn occurrences(data_dir: &Path, text: &str) -> Vec<(PathBuf, u64)> {
         found.extend(equal.map(|(offset, _)| (file.clone(), offset)));
     }
     found
+}
+
+/// Whether all of a node's segments have parity.
+#[must_use]
+pub fn has_parity(data_dir: &Path) -> bool {
+    named(data_dir, |name| name.ends_with(".log")).iter().all(|segment| {
+        let mut version = [0];
+        let read = fs::File::open(segment).and_then(|file| file.read_exact_at(&mut version, 8));
+        read.is_ok() && version[0] >= PARITY_VERSION
+    })
+}
+
+/// The offset of the parity block of the frame around `offset`, in a plaintext segment with parity.
+fn parity_block(file: &Path, offset: u64) -> Option<u64> {
+    let segment = fs::read(file).ok().filter(|bytes| bytes[8] >= PARITY_VERSION)?;
+    let mut frame = BLOCK;
+    while frame as u64 <= offset {
+        let header = segment.get(frame..)?.strip_prefix(b"KFRM")?;
+        let records = u32::from_le_bytes(*header[8..].first_chunk()?) as usize;
+        let opening = usize::from(header[4] & 1) * 64;
+        frame += (40 + opening + records + 8).next_multiple_of(BLOCK) + BLOCK;
+    }
+    Some((frame - BLOCK) as u64)
 }
 
 /// The oldest segment of a node's log.

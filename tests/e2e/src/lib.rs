@@ -42,7 +42,7 @@ mod tmpfs;
 
 pub use binary::{exec, kvorum, run, run_with};
 pub use cluster::{Cluster, Plan};
-pub use corruption::{Damage, checkpoint, flip_anywhere, occurrences, oldest_segment};
+pub use corruption::{Damage, checkpoint, flip_anywhere, has_parity, occurrences, oldest_segment};
 pub use dev::{Dev, DevNode};
 pub use layout::{Layout, on_both_layouts};
 pub use ledger::{Ledger, Reader};

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use kvorum_e2e::{
-    Cluster, Damage, Layout, Ledger, Plan, checkpoint, flip_anywhere, occurrences, oldest_segment,
+    Cluster, Damage, Layout, Ledger, Plan, checkpoint, flip_anywhere, has_parity, occurrences,
     on_both_layouts, until,
 };
 use rand_chacha::ChaCha8Rng;
@@ -29,6 +29,10 @@ fn value(n: usize) -> String {
 /// Writes all keys, and waits until every node has logged them.
 fn filled(plan: Plan) -> Cluster {
     let cluster = plan.start();
+    // A new cluster rewrites its first segment, which would move values while a test damages them.
+    for node in cluster.nodes() {
+        until("all segments have parity", || has_parity(node.data_dir()).then_some(()));
+    }
     let mut client = cluster.node(1).resp();
     for n in 0..KEYS {
         until("a write", || client.say(&["SET", &key(n), &value(n)]).is_ok().then_some(()));
@@ -93,6 +97,69 @@ fn damage_on_every_stopped_node_is_repaired_without_a_read() {
     };
     on_both_layouts(|layout| run(plan(3).layout(layout)));
     run(plan(3).with("default_mode", "eventual"));
+}
+
+#[test]
+fn a_zeroed_block_on_every_stopped_node_loses_nothing() {
+    for plan in [plan(3), plan(3).with("default_mode", "eventual"), plan(1)] {
+        let mut cluster = filled(plan);
+        cluster.kill_all();
+        for (node, n) in cluster.nodes().iter().zip([KEYS - 1, 20, 5]) {
+            let (segment, offset) = occurrences(node.data_dir(), &value(n)).swap_remove(0);
+            Damage::Block.at(&segment, offset);
+        }
+        cluster.start_all();
+        assert_served(&cluster, 0);
+    }
+}
+
+#[test]
+fn a_run_of_bad_blocks_on_two_nodes_costs_only_its_values_once_the_log_was_idle() {
+    let mut cluster = filled(Plan::nodes(3));
+    for node in cluster.nodes() {
+        until("a checkpoint of the keys to damage", || {
+            let bytes = fs::read(checkpoint(node.data_dir())?).ok()?;
+            bytes.windows(3).any(|part| part == b"k25").then_some(())
+        });
+    }
+    cluster.kill_all();
+    for (node, n) in [(1, 5), (2, 20)] {
+        let (segment, offset) =
+            occurrences(cluster.node(node).data_dir(), &value(n)).swap_remove(0);
+        Damage::Bytes(16 << 10).at(&segment, offset - offset % 4096);
+    }
+    cluster.start_all();
+    assert_served(&cluster, 0);
+}
+
+#[test]
+fn a_write_outlives_the_zeroed_or_truncated_end_of_one_log() {
+    for truncates in [false, true] {
+        let mut cluster = plan(3).start();
+        until("a write", || cluster.node(1).resp().say(&["SET", "a", "b"]).is_ok().then_some(()));
+        let [leader, damaged, absent] = cluster.roles(&key(KEYS));
+        cluster.node_mut(absent).kill();
+        let mut client = cluster.node(leader).resp();
+        until("a write", || client.say(&["SET", &key(KEYS), &value(KEYS)]).is_ok().then_some(()));
+        cluster.kill_all();
+        let found = occurrences(cluster.node(damaged).data_dir(), &value(KEYS));
+        let (segment, offset) = &found[0];
+        let file = fs::OpenOptions::new().write(true).open(segment).unwrap();
+        let len = file.metadata().unwrap().len();
+        file.set_len(offset - offset % 4096).unwrap();
+        if !truncates {
+            file.set_len(len).unwrap();
+        }
+        cluster.node_mut(damaged).start();
+        cluster.node_mut(absent).start();
+        let get = ["GET", &key(KEYS)];
+        until("the two are connected", || (cluster.node(absent).sees() == 2).then_some(()));
+        let early = cluster.node(absent).resp().say(&get);
+        assert!(early.error().is_some() || early.value().is_some(), "{early:?}");
+        cluster.start_all();
+        let answer = cluster.node(absent).resp().say(&get);
+        assert_eq!(answer.value(), Some(value(KEYS).as_bytes()));
+    }
 }
 
 #[test]
@@ -187,19 +254,23 @@ fn assert_rebuilt(cluster: &mut Cluster, ledger: &Ledger, rebuilds: usize) {
 }
 
 #[test]
-fn a_node_that_loses_record_headers_or_its_checkpoint_is_rebuilt() {
+fn a_node_that_loses_a_segment_or_its_checkpoint_is_rebuilt() {
     let mut cluster = plan(3).with("default_mode", "eventual").start();
     let ledger = fill(&cluster);
     cluster.node_mut(2).stop();
-    let segment = oldest_segment(cluster.node(2).data_dir());
-    Damage::Bytes(16 << 10).at(&segment, middle_of(&segment));
+    let mut segments = occurrences(cluster.node(2).data_dir(), "static:key500");
+    segments.retain(|(file, _)| file.extension().is_some_and(|it| it == "log"));
+    segments.dedup_by(|(one, _), (other, _)| one == other);
+    for (segment, _) in segments {
+        fs::remove_file(segment).unwrap();
+    }
     assert_rebuilt(&mut cluster, &ledger, 1);
 
     // After a rebuild a checkpoint makes the corrupted part of the log needless.
     let data_dir = cluster.node(2).data_dir().to_owned();
     let file = until("node 2 has a checkpoint", || checkpoint(&data_dir));
     cluster.node_mut(2).stop();
-    WIDE.at(&file, middle_of(&file));
+    Damage::Bytes(8 << 10).at(&file, middle_of(&file));
     assert_rebuilt(&mut cluster, &ledger, 2);
 }
 
@@ -208,8 +279,10 @@ fn a_running_eventual_replica_repairs_a_damaged_value() {
     let cluster = plan(3).with("default_mode", "eventual").start();
     let ledger = fill(&cluster);
     let data_dir = cluster.node(2).data_dir();
-    let (segment, value) = occurrences(data_dir, "=1:static:key").swap_remove(0);
-    WIDE.at(&segment, value + 500);
+    // Compaction may have read one of them already.
+    for n in [200, 500, 800] {
+        WIDE.to_value(data_dir, &format!("=1:static:key{n}"));
+    }
     let ports = cluster.resp_ports();
     ledger.verify(&ports);
     until("node 2 has noticed the damage and is whole again", || {
