@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use kvorum_core::{Slot, Store};
 
-use super::cluster::{Cluster, put, request};
+use super::cluster::{Cluster, catches, put, request};
 use super::world::PARTITION;
+use crate::pace::{BackgroundLimits, Pace};
+use crate::raft::Mutation;
 use crate::raft::log::{Log, LogKeys};
 
 /// Restarts a node as an interrupted snapshot leaves it, if the next leader's log still covers it.
@@ -23,8 +25,8 @@ fn restart_incomplete(cluster: &mut Cluster, id: u32) {
 
 #[test]
 fn a_split_ends_although_only_a_replica_without_its_entry_knows_that_it_is_committed() {
-    for ms in (0..50).step_by(5) {
-        let mut cluster = Cluster::filled(&[1, 2, 3], None);
+    let ends = |mutation, ms| {
+        let mut cluster = Cluster::filled(&[1, 2, 3], mutation);
         cluster.crash(3);
         cluster.fill("missed");
         cluster.run(1000);
@@ -35,13 +37,18 @@ fn a_split_ends_although_only_a_replica_without_its_entry_knows_that_it_is_commi
         cluster.run(600);
         cluster.crash(1);
         cluster.isolated.clear();
-        assert!(cluster.reads_all("missed"), "{ms} ms");
+        if !cluster.reads_all("missed") {
+            return false;
+        }
         cluster.fill("new");
         // The children of node 3 got their data from those of node 2.
         cluster.crash(2);
         cluster.start(1);
-        assert!(cluster.reads_all("new"), "{ms} ms");
-    }
+        cluster.reads_all("new")
+    };
+    catches(Mutation::SealedRefusesSnapshot, |mutation| {
+        (0..50).step_by(5).all(|ms| ends(mutation, ms))
+    });
 }
 
 #[test]
@@ -87,4 +94,34 @@ fn a_move_costs_one_election_whenever_its_leader_dies() {
             assert!(pause < Duration::from_secs(3), "{target:?} after {ms} ms: {pause:?}");
         }
     }
+}
+
+#[test]
+fn a_snapshot_that_the_quorum_needs_overtakes_those_of_moves() {
+    catches(Mutation::QueueUrgentSnapshots, |mutation| {
+        let mut cluster = Cluster::filled(&[1, 2, 3], mutation);
+        cluster.crash(3);
+        cluster.fill("missed");
+        let slow = BackgroundLimits { ceiling: 10, floor: 10, hints_to_one: 10, slice: 1 };
+        cluster.host(1).pace = Pace::new(slow);
+        cluster.begin_move(PARTITION, &[1, 2, 3, 4]);
+        cluster.run(1000);
+        cluster.start(3);
+        cluster.crash(2);
+        let start = cluster.now;
+        let written = cluster.write("k0", "new").or_else(|_| cluster.write("k0", "new"));
+        written.is_ok() && cluster.now.since(start) < Duration::from_secs(3)
+    });
+    catches(Mutation::QueueUrgentSnapshots, |mutation| {
+        let mut cluster = Cluster::filled(&[1, 2, 3], mutation);
+        cluster.crash(3);
+        cluster.fill("missed");
+        cluster.run(1000);
+        // The moves of other partitions hold the node's permits.
+        let permits = [(); 2].map(|()| cluster.host(1).pace.copies.permit());
+        assert!(permits.iter().all(Option::is_some));
+        cluster.start(3);
+        cluster.crash(2);
+        cluster.write("k0", "new").is_ok()
+    });
 }
