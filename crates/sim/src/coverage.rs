@@ -51,6 +51,7 @@ impl Coverage {
             ("region changes", relocated.count()),
             ("keyspaces created", after.keyspaces().len() - kept().count()),
             ("keyspaces dropped", before.keyspaces().len() - kept().count()),
+            ("restores", kept().filter(|(was, now)| was.is_staging() && !now.is_staging()).count()),
             ("recoveries", (new.epoch() > old.epoch()).into()),
         ]))
     }

@@ -1,6 +1,7 @@
 //! The operator: sends administrative commands, and acts on their answers.
 
 mod changes;
+mod discards;
 mod repairs;
 mod scratch;
 
@@ -9,10 +10,11 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use kvorum_control::{Command, Plan};
-use kvorum_core::{Mono, Outcome};
+use kvorum_core::{KeyspaceId, Mono, Outcome};
 use kvorum_replication::Ticket;
 use kvorum_shard::In;
 
+use self::discards::Discarded;
 use self::repairs::Repair;
 use self::scratch::ScratchWrite;
 use crate::recovery::Recovery;
@@ -34,11 +36,14 @@ pub(crate) struct Operator {
     confirmed: Option<Box<Plan>>,
     recoveries: Vec<Recovery>,
     scratch: Vec<ScratchWrite>,
+    discarded: Vec<Discarded>,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Purpose {
     Change,
+    Stage,
+    Discard(KeyspaceId),
     Join { host: usize },
     PlanRecovery { via: usize },
     Recover,
@@ -55,6 +60,7 @@ impl Operator {
             confirmed: None,
             recoveries: Vec::new(),
             scratch: Vec::new(),
+            discarded: Vec::new(),
         }
     }
 
@@ -75,6 +81,7 @@ impl World {
         }
         if !self.nemesis.is_stopped() {
             self.write_scratch_keyspace();
+            self.probe_discarded();
         }
         self.after(pause, Event::Operate);
     }
@@ -131,11 +138,20 @@ impl World {
             return;
         };
         match (purpose, outcome) {
-            (Purpose::Change, outcome) => {
+            (Purpose::Change | Purpose::Discard(_), outcome) => {
                 if let Ok(plan) = &outcome {
                     self.observe(&plan.metadata);
+                    if let Purpose::Discard(keyspace) = purpose {
+                        self.discarded(keyspace, plan);
+                    }
                 }
                 self.operator.answers.insert(ticket, outcome);
+            }
+            (Purpose::Stage, Ok(_)) => {
+                let publication = self.publication(scratch::NAME);
+                if let Some(command) = publication.filter(|_| !self.nemesis.is_stopped()) {
+                    self.discard_scratch(command);
+                }
             }
             (Purpose::Join { host }, Ok(plan)) => self.admit(host, plan.metadata),
             (Purpose::PlanRecovery { via }, Ok(plan)) => self.confirm_recovery(via, plan),

@@ -88,11 +88,13 @@ pub enum Property {
     ClusterSettles,
     /// C2: one metadata version has one content, and no process adopts an older one.
     MetadataIsConsistent,
+    /// C3: once a drop or a replacing restore has returned, no member serves the old keyspace.
+    DiscardedIsFenced,
 }
 
 impl Property {
     /// Every property.
-    pub const ALL: [Property; 32] = [
+    pub const ALL: [Property; 33] = [
         Property::DurableIsRecovered,
         Property::NoAcknowledgedWriteLost,
         Property::ReplicasConverge,
@@ -125,6 +127,7 @@ impl Property {
         Property::TurnsEnd,
         Property::ClusterSettles,
         Property::MetadataIsConsistent,
+        Property::DiscardedIsFenced,
     ];
 
     /// Its number.
@@ -163,6 +166,7 @@ impl Property {
             Property::TurnsEnd => "A6",
             Property::ClusterSettles => "C1",
             Property::MetadataIsConsistent => "C2",
+            Property::DiscardedIsFenced => "C3",
         }
     }
 }
@@ -202,6 +206,7 @@ impl fmt::Display for Property {
             Property::TurnsEnd => "every turn ends",
             Property::ClusterSettles => "the cluster settles",
             Property::MetadataIsConsistent => "metadata is consistent",
+            Property::DiscardedIsFenced => "a dropped or replaced keyspace is not served",
         };
         write!(f, "{} {text}", self.number())
     }

@@ -13,6 +13,7 @@ mod majority;
 mod network;
 mod regions;
 mod scaling;
+mod seals;
 mod tombstones;
 mod writes;
 
@@ -26,11 +27,12 @@ use kvorum_shard::Mutation as Shard;
 use crate::mutations::Mutation;
 use crate::property::Property::{
     self, AvailableDuringFault as A1, BackupIsExact as W4, ClusterSettles as C1,
-    CompactedIsJustified as W3, ExpiryFollowsTrueTime as T1, FeedIsExact as W1,
-    IncrementsCountOnce as S3, IntactCopyIsServed as A3, LeadershipIsStable as A2,
-    MetadataIsConsistent as C2, PipelinesAreOrdered as S6, ReadsSeeAcknowledgedWrites as E3,
-    RecoversAfterHealing as E10, ReplicasConverge as E2, RequestsStayLocal as A5,
-    RetriesGetTheirReply as S7, SpaceIsReclaimed as A4, StrongIsLinearizable as S1,
+    CompactedIsJustified as W3, DiscardedIsFenced as C3, ExpiryFollowsTrueTime as T1,
+    FeedIsExact as W1, IncrementsCountOnce as S3, IntactCopyIsServed as A3,
+    LeadershipIsStable as A2, MetadataIsConsistent as C2, PipelinesAreOrdered as S6,
+    ReadsSeeAcknowledgedWrites as E3, RecoversAfterHealing as E10, ReplicasConverge as E2,
+    RequestsStayLocal as A5, RetriesGetTheirReply as S7, SpaceIsReclaimed as A4,
+    StrongIsLinearizable as S1,
 };
 use crate::property::Violation;
 use crate::settings::{Cache, Settings};
@@ -100,6 +102,10 @@ pub enum Scenario {
     TwoDisksLost,
     /// All nodes change the metadata at once.
     ConcurrentCommands,
+    /// Drops and restores are refused while a majority is cut off, or are interrupted.
+    RefusedDrop,
+    /// Drops and restores succeed while a leader is cut off, or two replicas lag in metadata.
+    SealedDrop,
     /// A coordinator writes by the layout from before a move.
     StaleWriter,
     /// A coordinator reads from the old replicas after a move.
@@ -179,6 +185,7 @@ pub const PROOFS: &[(Scenario, Mutation, &[Property])] = &[
     (Scenario::WatchAbsent, Mutation::Raft(Raft::ForgetDeletions), &[S1]),
     (Scenario::OnlineChanges, Mutation::Shard(Shard::KeepMovedData), &[C1]),
     (Scenario::ConcurrentCommands, Mutation::Shard(Shard::BlindMetadataWrite), &[C2]),
+    (Scenario::SealedDrop, Mutation::Shard(Shard::IgnoreSeals), &[C3]),
     (Scenario::StaleWriter, Mutation::Leaderless(Eventual::NoJointFence), &[E3]),
     (Scenario::StaleReader, Mutation::Leaderless(Eventual::NoSwapFence), &[E3]),
     (Scenario::DivergentSources, Mutation::Leaderless(Eventual::CatchUpFromOneSource), &[E3]),
@@ -235,6 +242,7 @@ impl Scenario {
             Scenario::NoMetadataQuorum => scaling::configure(settings, 5, 16),
             Scenario::OnlineChanges => scaling::configure(settings, 3, 1),
             Scenario::OneToThree => scaling::configure(settings, 1, settings.strong.partitions),
+            Scenario::RefusedDrop | Scenario::SealedDrop => seals::configure(settings),
             Scenario::JoinCost => scaling::configure_join(settings),
             Scenario::SplitLeaderDies => majority::configure(settings, 3, 1),
             Scenario::RestartMidRebuild => majority::configure(settings, 4, 16),
@@ -302,6 +310,8 @@ impl Scenario {
             Scenario::FiftyNodes => scaling::fifty_nodes,
             Scenario::TwoDisksLost => scaling::two_disks_lost,
             Scenario::ConcurrentCommands => scaling::concurrent_commands,
+            Scenario::RefusedDrop => seals::refused_drop,
+            Scenario::SealedDrop => seals::sealed_drop,
             Scenario::ThreeRegions => regions::three_regions,
             Scenario::DistantRegions => regions::distant_regions,
             Scenario::RegionCut => regions::region_cut,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kvorum_control::{Command, KeyspaceSpec, NodeState};
 use kvorum_core::{Mode, NodeId};
 
-use super::scratch;
+use super::{Purpose, scratch};
 use crate::world::World;
 
 /// These keep a seed quick.
@@ -29,13 +29,14 @@ enum Change {
     Split,
     Create,
     Drop,
+    Restore,
 }
 
 impl World {
     pub(super) fn change_cluster(&mut self) {
         use Change::{
             Create, Drain, Drop, Join, LoseMajority, LoseNode, Rebalance, Regions, Remove,
-            Replication, Revive, Split, Undrain,
+            Replication, Restore, Revive, Split, Undrain,
         };
         let allowed = self.settings.changes;
         let groups: [(bool, &[Change]); 9] = [
@@ -47,7 +48,7 @@ impl World {
             (allowed.replication, &[Replication; 3]),
             (allowed.regions, &[Regions; 4]),
             (allowed.splits, &[Split; 3]),
-            (allowed.keyspaces, &[Create, Drop]),
+            (allowed.keyspaces, &[Create, Drop, Restore, Restore]),
         ];
         let changes: Vec<_> =
             groups.iter().filter(|(may, _)| *may).flat_map(|(_, changes)| *changes).collect();
@@ -57,12 +58,24 @@ impl World {
             Some(Revive) => self.revive_one(),
             Some(LoseNode) => self.lose_node(),
             Some(LoseMajority) => self.lose_majority(),
+            Some(Drop) => self.discard_scratch(Command::DropKeyspace(scratch::NAME.to_owned())),
+            Some(Restore) => self.restore_scratch(),
             change => {
                 if let Some(command) = change.and_then(|change| self.draw_command(**change)) {
                     let via = self.any_server();
                     self.command(via, command);
                 }
             }
+        }
+    }
+
+    /// Publishes the staging keyspace of a restore that has failed, or else begins another.
+    fn restore_scratch(&mut self) {
+        if let Some(command) = self.publication(scratch::NAME) {
+            self.discard_scratch(command);
+        } else if let Some(command) = self.draw_command(Change::Restore) {
+            let via = self.any_server();
+            self.send_command(via, command, Purpose::Stage);
         }
     }
 
@@ -99,15 +112,20 @@ impl World {
                 let partitions = layout.partitions(keyspace.id).count() << rng.between(1, 2);
                 Command::SplitKeyspace(name, count(keyspace.mode, partitions)?)
             }
-            Change::Create => {
+            Change::Create | Change::Restore => {
                 let mode = rng.pick(&[Mode::Eventual, Mode::Strong]).copied();
-                Command::CreateKeyspace(
+                let restores = matches!(change, Change::Restore);
+                let command = if restores { Command::Stage } else { Command::CreateKeyspace };
+                command(
                     scratch::NAME.to_owned(),
                     KeyspaceSpec { mode, partitions: count(mode?, 1 << rng.index(3)), ..spec },
                 )
             }
-            Change::Drop => Command::DropKeyspace(scratch::NAME.to_owned()),
-            Change::Join | Change::Revive | Change::LoseNode | Change::LoseMajority => return None,
+            Change::Drop
+            | Change::Join
+            | Change::Revive
+            | Change::LoseNode
+            | Change::LoseMajority => return None,
         })
     }
 

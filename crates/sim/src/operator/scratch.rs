@@ -1,4 +1,4 @@
-//! A keyspace that is created and dropped repeatedly under one name. Each key is written once.
+//! A keyspace that is created, dropped and restored repeatedly under one name. Each key is written once.
 
 use kvorum_core::{KeyspaceId, Mono, Slot};
 use kvorum_replication::Ticket;
@@ -33,6 +33,7 @@ impl World {
 
     /// Reads back all acknowledged writes since the keyspace was last created.
     pub(crate) fn check_scratch_keyspace(&mut self) -> Result<(), Violation> {
+        self.check_discarded()?;
         for (turn, write) in std::mem::take(&mut self.operator.scratch).into_iter().enumerate() {
             let ScratchWrite { keyspace, probe, ticket, invoked } = write;
             let excuses = |recovery: &Recovery| {

@@ -1,0 +1,154 @@
+//! Scenarios in which a keyspace is dropped or replaced while its replicas are cut off or behind.
+
+use anyhow::{Context as _, bail, ensure};
+use kvorum_control::{Command, KeyspaceSpec, seals};
+use kvorum_core::{Executed, KeyspaceId, Mode, Slot};
+
+use super::scaling;
+use crate::script::require;
+use crate::settings::Settings;
+use crate::values::Probe;
+use crate::world::World;
+
+const NAME: &str = "sealed";
+/// The one that the checker of discarded keyspaces uses.
+const PROBE: Probe = Probe::new(0, 20, 0);
+/// The mode, and whether the keyspace is replaced instead of dropped.
+const CASES: [(Mode, bool); 4] =
+    [(Mode::Strong, false), (Mode::Strong, true), (Mode::Eventual, false), (Mode::Eventual, true)];
+
+/// A keyspace that holds the probe.
+struct Case {
+    keyspace: KeyspaceId,
+    /// The hosts of the probe, its leader first.
+    replicas: [usize; 3],
+    /// Another host.
+    via: usize,
+    command: Command,
+}
+
+/// Seven nodes have five metadata voters, so any two may be cut off.
+pub(super) fn configure(settings: &mut Settings) {
+    scaling::configure(settings, 7, settings.strong.partitions.min(2));
+}
+
+/// A command that fails leaves its keyspace in service, also if its node dies.
+pub(super) fn refused_drop(world: &mut World) -> anyhow::Result<()> {
+    for (mode, restores) in CASES {
+        let case = prepare(world, mode, restores)?;
+        let [first, second, _] = case.replicas;
+        cut_off(world, &[first, second]);
+        // The first attempt begins before anybody has noticed the cut.
+        for _ in 0..2 {
+            let ticket = world.discard(case.via, NAME, case.command.clone());
+            let outcome = world.plan(ticket)?.map(drop);
+            let is_refused = outcome.as_ref().is_err_and(|error| error.executed() == Executed::No);
+            require!(DiscardedIsFenced, is_refused, "{:?}: {outcome:?}", case.command);
+        }
+        world.pass_ms(2_000)?;
+        require!(ClusterSettles, !is_sealed(world, case.via), "a refusal leaves a seal");
+        world.heal_network();
+        verify(world, &case)?;
+
+        world.discard(case.via, NAME, case.command.clone());
+        world.wait("the keyspace is sealed", |world| is_sealed(world, first))?;
+        world.crash(case.via, true);
+        world.start(case.via);
+        world.check_discarded()?;
+        verify(world, &case)?;
+
+        cut_off(world, &[first, second]);
+        world.pass_ms(4_000)?;
+        let plan = world.administer(case.via, Command::AcceptDataLoss(Box::new(case.command)))?;
+        ensure!(plan.notes.iter().any(|note| note.contains("will be lost")), "{:?}", plan.notes);
+        world.heal_network();
+        clean_up(world, restores)?;
+    }
+    Ok(())
+}
+
+/// A majority is enough, and the others serve nothing once the command has returned.
+pub(super) fn sealed_drop(world: &mut World) -> anyhow::Result<()> {
+    for (mode, restores) in CASES {
+        // One replica misses the seal, and another the change itself.
+        let Case { replicas: [first, second, _], via, command, .. } =
+            prepare(world, mode, restores)?;
+        world.delay_metadata(first, true);
+        let ticket = world.discard(via, NAME, command);
+        world.wait("the keyspace is sealed", |world| is_sealed(world, second))?;
+        world.delay_metadata(second, true);
+        world.plan(ticket)??;
+        world.pass_ms(3_000)?;
+        world.probe_discarded();
+        world.delay_metadata(first, false);
+        world.delay_metadata(second, false);
+        clean_up(world, restores)?;
+
+        // The leader has a fresh lease, and only the others know that it is cut off.
+        let Case { keyspace, replicas: [first, ..], via, command } =
+            prepare(world, mode, restores)?;
+        world.call(first, keyspace, PROBE.put())??;
+        world.depose(first, false);
+        let ticket = world.discard(via, NAME, command);
+        world.plan(ticket)??;
+        world.pass_ms(3_000)?;
+        world.probe_discarded();
+        world.heal_network();
+        clean_up(world, restores)?;
+    }
+    Ok(())
+}
+
+fn prepare(world: &mut World, mode: Mode, restores: bool) -> anyhow::Result<Case> {
+    let spec = KeyspaceSpec {
+        mode: Some(mode),
+        partitions: world.settings.script_partitions.map(u16::try_from).transpose()?,
+        ..KeyspaceSpec::default()
+    };
+    world.administer(0, Command::CreateKeyspace(NAME.to_owned(), spec.clone()))?;
+    if restores {
+        world.administer(0, Command::Stage(NAME.to_owned(), spec))?;
+    }
+    world.settle()?;
+    let keyspace = world.layout.keyspace_named(NAME).context("there is no keyspace")?.id;
+    world.call(0, keyspace, PROBE.put())??;
+    let partition = world.layout.partition_of(keyspace, Slot::of(&PROBE.key()));
+    let replicas = match (mode, partition.map(|one| world.replica_hosts(one)).as_deref()) {
+        (Mode::Strong, _) => world.roles(partition)?,
+        (Mode::Eventual, Some(&[first, second, third])) => [first, second, third],
+        (Mode::Eventual, _) => bail!("there are not three replicas"),
+    };
+    let command = world.publication(NAME).unwrap_or_else(|| Command::DropKeyspace(NAME.to_owned()));
+    Ok(Case { keyspace, replicas, via: world.outsider(&replicas)?, command })
+}
+
+fn clean_up(world: &mut World, restores: bool) -> anyhow::Result<()> {
+    world.settle()?;
+    if restores {
+        world.administer(0, Command::DropKeyspace(NAME.to_owned()))?;
+    }
+    Ok(())
+}
+
+/// Every replica takes writes again, and nothing is lost.
+fn verify(world: &mut World, case: &Case) -> anyhow::Result<()> {
+    world.settle()?;
+    for host in case.replicas {
+        let read = world.call(host, case.keyspace, PROBE.get())?;
+        require!(NoAcknowledgedWriteLost, PROBE.is_in(&read), "host {host}: {read:?}");
+        let written = world.call(host, case.keyspace, PROBE.put())?;
+        require!(RecoversAfterHealing, written.is_ok(), "host {host}: {written:?}");
+    }
+    Ok(())
+}
+
+fn cut_off(world: &mut World, inside: &[usize]) {
+    for other in (0..world.hosts.len()).filter(|host| !inside.contains(host)) {
+        inside.iter().for_each(|one| world.cut_link(*one, other));
+    }
+}
+
+fn is_sealed(world: &World, host: usize) -> bool {
+    let metadata = world.hosts.get(host).and_then(|host| host.metadata.as_ref());
+    metadata.is_some_and(|metadata| seals(metadata).next().is_some())
+}
