@@ -1,6 +1,6 @@
 //! Commands on nodes.
 
-use kvorum_core::{NodeId, Outcome, PartitionId};
+use kvorum_core::{Mode, NodeId, Outcome, PartitionId};
 
 use crate::draft::{Draft, refuse};
 use crate::health::Health;
@@ -102,6 +102,15 @@ pub(super) fn remove(draft: &mut Draft, view: &ClusterView, node: NodeId) -> Out
         draft.set_state(node, NodeState::Removing);
     }
     draft.note(format!("node {node} is removed for good once its replicas have moved"));
+    let eventual = draft.keyspaces().filter(|(keyspace, _)| keyspace.mode == Mode::Eventual);
+    let holds_eventual = eventual.flat_map(|(_, one)| &one.partitions).any(|one| one.is_on(node));
+    // A move fences only the global quorums of its old replicas.
+    if holds_eventual && !view.reaches(node) {
+        draft.note(format!(
+            "node {node} does not respond: make sure that it is stopped, because the writes that \
+             it acknowledges at consistency one or at a local level are lost"
+        ));
+    }
     Ok(())
 }
 

@@ -85,9 +85,8 @@ fn a_moving_strong_partition_is_not_dropped_without_a_node_that_may_be_its_only_
     let single = KeyspaceSpec { replication: Some(1), ..KeyspaceSpec::default() };
     cluster.run(&Command::AlterKeyspace("k".into(), single));
     cluster.wait(1);
-    let mut assignments = cluster.metadata.layout.assignments();
-    let target = assignments.find_map(|(_, one)| one.next.first()).unwrap().get();
-    drop(assignments);
+    let layout = &cluster.metadata.layout;
+    let target = layout.assignments().find_map(|(_, one)| one.next.first()).unwrap().get();
     assert!(!passes_without(&mut cluster, &[target]));
 }
 
@@ -137,6 +136,20 @@ fn below_the_sealing_level_the_replicas_confirm_a_version_without_a_seal() {
     assert_eq!(cluster.run(&removal()).metadata.feature_level, SEALING_LEVEL - 1);
     cluster.create("k", spec(Mode::Strong, 3, 1));
     assert!(!passes_without(&mut cluster, &[2, 3]));
+}
+
+#[test]
+fn the_removal_of_an_unreachable_eventual_replica_warns_of_lost_writes() {
+    let mut cluster = Cluster::new(4, 1);
+    cluster.create("k", spec(Mode::Eventual, 3, 1));
+    cluster.settle();
+    let node = cluster.sets("k")[0][0];
+    let warns = |cluster: &Cluster| {
+        plan(cluster, &Command::Remove(id(node))).notes.iter().any(|note| note.contains("are lost"))
+    };
+    assert!(!warns(&cluster));
+    cluster.down.insert(node);
+    assert!(warns(&cluster));
 }
 
 #[test]
