@@ -39,6 +39,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_control::{Metadata, NodeState};
+use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{Hlc, HybridClock, Layout, Lsn, Mono, NodeId, Writer};
 
 use duplicates::Duplicates;
@@ -114,8 +115,8 @@ pub enum Decision {
     Persist(Bytes),
     /// Serve.
     Serve,
-    /// Rebuild all partitions while serving, and call [`Bootstrap::rebuilt`] when that is durable.
-    /// This stays the decision until then.
+    /// Reset all replicas and rebuild them while serving. Call [`Bootstrap::replicas_reset`] once
+    /// that is in the log, and [`Bootstrap::rebuilt`] when all are complete, durably.
     Rebuild {
         /// What was lost, for the log.
         reason: String,
@@ -123,6 +124,9 @@ pub enum Decision {
         /// and a clock that runs already is to observe it.
         clock_above: Hlc,
     },
+    /// Serve, let the replicas that are still incomplete go on with their rebuild, and then call
+    /// [`Bootstrap::rebuilt`].
+    Resume,
     /// Do not serve: end if the refusal is fatal, else go on introducing this node.
     Refuse(Refusal),
 }
@@ -140,6 +144,11 @@ pub struct Bootstrap {
     durable: bool,
     /// A membership is durable, if perhaps not in its latest form: others may hear of it.
     announced: bool,
+    /// The start offset and the settled losses of the durable membership. Peers move their watermarks
+    /// by these, so a crash must not take them back.
+    durable_claim: (u32, Vec<Settled>),
+    /// This process trusts replicas that an earlier one has reset.
+    resumed: bool,
     reason: String,
     clock_above: Hlc,
     /// The peers that have sent a Hello, and their log ids.
@@ -177,6 +186,7 @@ impl Bootstrap {
             watermarks: watermarks.map_err(unreadable)?.unwrap_or_default(),
             ..Bootstrap::blank(me, proposal, now)
         };
+        bootstrap.note_durable_claim();
         bootstrap.resume();
         bootstrap.bootstrap_if_all_are_met();
         Ok(bootstrap)
@@ -196,6 +206,8 @@ impl Bootstrap {
             proposal,
             serve_anyway_at: now + SERVE_ANYWAY_AFTER,
             announced: false,
+            durable_claim: (0, Vec::new()),
+            resumed: false,
             membership: None,
             durable: true,
             reason: "an earlier start found that data is missing".to_owned(),
@@ -266,11 +278,25 @@ impl Bootstrap {
             membership.settle(Settled { log_id: membership.log_id, nonce: 0 });
             membership.log_id = self.me.log_id;
         }
-        if replaced || (self.me.corrupted && !membership.rebuilding) {
+        if replaced || (self.me.corrupted && (!membership.rebuilding || membership.replicas_reset))
+        {
             membership.rebuilding = true;
+            membership.replicas_reset = false;
             self.durable = false;
             "this node's log is corrupt".clone_into(&mut self.reason);
         }
+        self.resumed = membership.replicas_reset;
+    }
+
+    fn note_durable_claim(&mut self) {
+        if let Some(membership) = &self.membership {
+            self.durable_claim = (membership.start_offset, membership.settled.clone());
+        }
+    }
+
+    /// Whether the cluster tracks rebuilding processes, so that a rebuild may survive a restart.
+    fn tracks_rebuilds(&self) -> bool {
+        self.metadata.as_ref().is_some_and(|metadata| metadata.feature_level >= SEALING_LEVEL)
     }
 
     /// The Hello for `to`, or for an address whose node is not known yet. `durable` is this node's
@@ -278,7 +304,8 @@ impl Bootstrap {
     #[must_use]
     pub fn hello(&self, to: Option<NodeId>, durable: Lsn, clock: Hlc) -> Hello {
         let Candidate { cluster, node, nonce, log_id, recovered, .. } = self.me.clone();
-        let start = self.start();
+        let (start_offset, settled) = self.durable_claim.clone();
+        let start = self.me.start.saturating_add(start_offset);
         let membership = self.membership.as_ref();
         Hello {
             cluster,
@@ -294,8 +321,9 @@ impl Bootstrap {
                 .filter(|_| self.announced)
                 .map(|known| known.bootstrapped.clone()),
             rebuilding: membership.is_some_and(|membership| membership.rebuilding),
-            settled: membership.map(|known| known.settled.clone()).unwrap_or_default(),
+            settled,
             known: membership.and(to).and_then(|to| self.watermarks.get(to)),
+            interim: to.and_then(|to| self.watermarks.interim(to)),
             to,
             version: self.version(),
             epoch: self.epoch(),
@@ -316,7 +344,7 @@ impl Bootstrap {
         self.duplicates.introduced(hello.node, hello.mark.nonce, now)?;
         match (&hello.bootstrapped, hello.known.as_ref().filter(|_| hello.to == Some(self.me.node)))
         {
-            (Some(bootstrapped), Some(known)) => self.learn(hello.node, bootstrapped, known),
+            (Some(bootstrapped), Some(known)) => self.learn(hello, bootstrapped, known),
             // It does not know yet to whom it speaks, so it could not say what it remembers.
             (Some(_), None) => return Ok(()),
             (None, _) => {}
@@ -326,6 +354,9 @@ impl Bootstrap {
         self.clock_above = self.clock_above.max(hello.clock);
         if self.membership.is_some() {
             self.watermarks.introduced(hello);
+            if self.tracks_rebuilds() {
+                self.watermarks.track_rebuild(hello);
+            }
         }
         self.bootstrap_if_all_are_met();
         Ok(())
@@ -361,29 +392,49 @@ impl Bootstrap {
         if !self.durable {
             return Decision::Persist(membership.encode());
         }
-        if membership.rebuilding {
-            return Decision::Rebuild {
-                reason: self.reason.clone(),
-                clock_above: self.clock_above,
-            };
+        // The peers may know of a loss, or of a start number that is taken.
+        if !majority && now < self.serve_anyway_at {
+            return Decision::Wait { missing: self.missing(), until: Some(self.serve_anyway_at) };
         }
-        if majority || now >= self.serve_anyway_at {
-            return Decision::Serve;
+        match (membership.rebuilding, membership.replicas_reset) {
+            (false, _) => Decision::Serve,
+            (true, true) => Decision::Resume,
+            (true, false) => {
+                Decision::Rebuild { reason: self.reason.clone(), clock_above: self.clock_above }
+            }
         }
-        Decision::Wait { missing: self.missing(), until: Some(self.serve_anyway_at) }
     }
 
     /// The record of the last [`Decision::Persist`] is durable. That is news: say hello to all.
     pub fn persisted(&mut self) {
         (self.durable, self.announced) = (true, true);
+        self.note_durable_claim();
+    }
+
+    /// This process has reset all replicas, and that is in the log. Those that it goes on to rebuild
+    /// stay valid after a restart.
+    pub fn replicas_reset(&mut self) {
+        self.resumed = false;
+        let is_tracked = self.tracks_rebuilds();
+        if let Some(membership) = self.membership.as_mut().filter(|known| known.rebuilding) {
+            membership.replicas_reset = is_tracked;
+            self.durable &= !is_tracked;
+        }
     }
 
     /// All partitions have been rebuilt, durably.
     pub fn rebuilt(&mut self) {
-        if let Some(membership) = self.membership.as_mut().filter(|known| known.rebuilding) {
-            membership.rebuilding = false;
-            self.durable = false;
+        let Some(membership) = self.membership.as_mut().filter(|known| known.rebuilding) else {
+            return;
+        };
+        // A peer has reported a new loss since the rebuild was resumed.
+        if self.resumed && !membership.replicas_reset {
+            return;
         }
+        membership.rebuilding = false;
+        membership.replicas_reset = false;
+        self.resumed = false;
+        self.durable = false;
     }
 
     /// The bootstrap layout of the cluster, or the one this node would found it with.
@@ -456,7 +507,7 @@ impl Bootstrap {
     }
 
     /// Adopts the bootstrap a member tells of, and takes to heart what it remembers of this node.
-    fn learn(&mut self, by: NodeId, bootstrapped: &BootstrapRecord, known: &Watermark) {
+    fn learn(&mut self, hello: &Hello, bootstrapped: &BootstrapRecord, known: &Watermark) {
         if self.membership.is_none() {
             self.join(bootstrapped.clone());
         }
@@ -465,22 +516,29 @@ impl Bootstrap {
         // Others may know only the account of this node, so they hear of the change.
         self.durable &= !membership.bootstrapped.agree(bootstrapped);
         let me = &self.me;
-        let claim = Claim {
-            log_id: me.log_id,
-            nonce: me.nonce,
-            start,
-            recovered: me.recovered,
-            settled: &membership.settled,
-        };
-        let loss = claim.loss(known);
-        if known.nonce != me.nonce && membership.start_above(known.start, me.start) {
-            self.durable = false;
+        let interim = hello.interim.iter().map(|mark| (mark, true));
+        for (mark, is_interim) in std::iter::once((known, false)).chain(interim) {
+            let claim = Claim {
+                log_id: me.log_id,
+                nonce: me.nonce,
+                start,
+                recovered: me.recovered,
+                settled: &membership.settled,
+            };
+            // A complete log may come back in the place of one that was still being rebuilt.
+            let loss = claim.loss(mark).filter(|_| !is_interim || membership.rebuilding);
+            let overtaken = mark.nonce != me.nonce && membership.start_above(mark.start, me.start);
+            if let Some(loss) = loss {
+                self.reason = loss.reason(hello.node, mark, me.recovered);
+                membership.settle(Settled { log_id: mark.log_id, nonce: mark.nonce });
+                membership.rebuilding = true;
+            }
+            if overtaken || loss.is_some() {
+                // Another process of this node may have acknowledged what the resumed replicas lack.
+                membership.replicas_reset &= !self.resumed;
+                self.durable = false;
+            }
         }
-        let Some(loss) = loss else { return };
-        self.reason = loss.reason(by, known, me.recovered);
-        membership.settle(Settled { log_id: known.log_id, nonce: known.nonce });
-        membership.rebuilding = true;
-        self.durable = false;
     }
 
     /// Refuses a node of another cluster, an excluded one, and one with this node's id.

@@ -234,6 +234,7 @@ impl Controller {
             Step::Rebuild { reason, clock_above } => {
                 self.rebuild_all(host, now, &reason, clock_above);
             }
+            Step::Resume => self.resume_rebuild(host, now),
             // A node that serves already goes on: the others decide whether they talk to it. A gateway
             // has nothing to keep.
             Step::Fail(error) if host.shard().is_none() || self.links.node().gateway => {
@@ -492,6 +493,10 @@ impl Controller {
         self.report_progress(host);
         let now = self.clock.now();
         if self.bootstrap.borrow_mut().persisted(now.mono) {
+            // The peers move their watermarks by the next Hello.
+            for (peer, _) in self.links.liveness() {
+                self.links.wake_connector(peer);
+            }
             self.advance_bootstrap(host, now);
         }
     }
@@ -518,6 +523,24 @@ impl Controller {
         self.publish_status(host);
     }
 
+    /// Serves with the replicas that an earlier process has rebuilt, and goes on with the others.
+    fn resume_rebuild(&mut self, host: &mut Host, now: Now) {
+        let was_serving = host.shard().is_some();
+        self.serve(host, now);
+        if !was_serving && host.shard().is_some() {
+            self.readiness.mark_incomplete();
+            tracing::warn!("[REPLICATE] resuming the rebuild of this node's partitions");
+            host.step(now, In::ResumeRebuild);
+            self.publish_status(host);
+        }
+    }
+
+    /// All replicas were reset after a data loss.
+    pub(crate) fn replicas_reset(&mut self, host: &mut Host, now: Now) {
+        self.bootstrap.borrow_mut().replicas_reset(host.store_mut());
+        self.advance_bootstrap(host, now);
+    }
+
     /// The shard has abandoned a replica and rebuilds it.
     pub(crate) fn replica_failed(&mut self, partition: PartitionId, reason: &str) {
         self.readiness.invalidate();
@@ -539,7 +562,7 @@ impl Controller {
     /// All replicas were rebuilt after a data loss, durably.
     pub(crate) fn restored(&mut self, host: &mut Host, now: Now) {
         self.restoring = false;
-        self.bootstrap.borrow_mut().all_rebuilt(host.store_mut());
+        self.bootstrap.borrow_mut().all_rebuilt();
         tracing::info!("[REPLICATE] all partitions have been rebuilt from other nodes");
         self.advance_bootstrap(host, now);
         self.publish_status(host);
@@ -549,11 +572,6 @@ impl Controller {
     fn rebuild_recorded(&mut self, host: &Host) {
         if self.readiness.is_incomplete() && host.store().corruption().is_none() {
             self.readiness.mark_complete();
-            // Until their next hello the peers remember the old log, and would accept it back.
-            self.bootstrap.borrow_mut().rebuild_recorded();
-            for (peer, _) in self.links.liveness() {
-                self.links.wake_connector(peer);
-            }
         }
     }
 

@@ -385,6 +385,7 @@ impl ShardLoop {
                         ticket,
                         outcome.map(|plan| *plan),
                     ),
+                    Out::Reset => self.controller.replicas_reset(&mut self.host, now),
                     Out::Restored => self.controller.restored(&mut self.host, now),
                     Out::Rebuilt(_) => self.controller.rebuilt(),
                     Out::GaveUp { partition, reason } => {

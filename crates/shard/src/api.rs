@@ -163,6 +163,9 @@ pub enum In {
     },
     /// This node has lost data: rebuild every replica, then emit [`Out::Restored`].
     DataLost,
+    /// An earlier process has reset all replicas after a data loss: emit [`Out::Restored`] once none
+    /// is incomplete.
+    ResumeRebuild,
     /// A new layout for a shard without a control plane.
     #[cfg(test)]
     Layout(Arc<Layout>),
@@ -211,6 +214,8 @@ pub enum Out {
         /// The plan that was executed, or would be.
         outcome: Outcome<Box<Plan>>,
     },
+    /// After [`In::DataLost`], the log says of every replica that it is incomplete or rebuilt.
+    Reset,
     /// Everything that [`In::DataLost`] put in doubt has been rebuilt, durably.
     Restored,
     /// A partition has been rebuilt, durably.

@@ -154,9 +154,16 @@ impl Control {
         self.reporter.hasten();
     }
 
+    pub(crate) fn resume_rebuild(&mut self) {
+        if self.loss == DataLoss::None {
+            self.loss = DataLoss::Rebuilding;
+        }
+    }
+
     pub(crate) fn on_durable(&mut self, durable: Lsn) {
         let reported = self.reporter.awaited().is_some_and(|lsn| lsn <= durable);
-        if reported || !self.answers.is_empty() || matches!(self.loss, DataLoss::Syncing(_)) {
+        let awaits_log = matches!(self.loss, DataLoss::Resetting | DataLoss::Syncing(_));
+        if reported || !self.answers.is_empty() || awaits_log {
             self.deadline = Mono(0);
         }
     }
@@ -461,13 +468,16 @@ impl Shard {
         if control.loss == DataLoss::Unconfirmed {
             control.confirm_copy(me, now);
         }
+        let is_reset = || groups.iter().all(|entry| entry.group.has_recorded_loss());
         let is_rebuilt = || {
             groups.iter().all(|entry| {
-                entry.rebuild.is_none() || !layout.replicas(entry.partition).contains(&me)
+                !entry.is_rebuilding() || !layout.replicas(entry.partition).contains(&me)
             })
         };
-        if control.loss.advance(layout.version(), is_rebuilt, is_durable, turn.store) {
-            turn.out.push(Out::Restored);
+        while let Some(step) =
+            control.loss.advance(layout.version(), is_reset, is_rebuilt, is_durable, turn.store)
+        {
+            turn.out.push(step);
         }
         if layout
             .assignment(PartitionId::METADATA)

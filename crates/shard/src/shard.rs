@@ -199,6 +199,7 @@ impl Shard {
                 let all: Vec<_> = self.groups.iter().map(|entry| entry.partition).collect();
                 self.rebuild(&all, turn);
             }
+            In::ResumeRebuild => self.notify_control(Control::resume_rebuild),
             #[cfg(test)]
             In::Layout(layout) => {
                 self.switch_layout(&layout, turn);

@@ -179,7 +179,7 @@ impl Node {
     /// Whether the node serves, and holds all it should.
     #[must_use]
     pub fn is_whole(&self) -> bool {
-        self.shard.is_some() && !self.restoring
+        self.shard.is_some() && self.rebuilds_because().is_none()
     }
 
     /// Whether the node rebuilds a partition, for whatever reason, or serves none.
@@ -287,6 +287,7 @@ impl Node {
             }
             Decision::Serve => self.serve(now, Hlc::default(), false),
             Decision::Rebuild { clock_above, .. } => self.serve(now, clock_above, true),
+            Decision::Resume => self.resume_rebuild(now),
             Decision::Refuse(refusal) if refusal.kind.is_fatal() => return Err(refusal),
             Decision::Refuse(_) => {}
         }
@@ -322,10 +323,23 @@ impl Node {
         self.inbox.push_front(In::Durable(self.store.durable()));
     }
 
+    fn resume_rebuild(&mut self, now: Now) {
+        let was_serving = self.shard.is_some();
+        self.serve(now, Hlc::default(), false);
+        if !was_serving && self.shard.is_some() {
+            self.inbox.push_front(In::ResumeRebuild);
+        }
+    }
+
+    /// All replicas have been reset after a data loss.
+    pub fn replicas_reset(&mut self) {
+        self.store.rebuilt();
+        self.bootstrap.replicas_reset();
+    }
+
     /// All replicas have been rebuilt after a data loss, durably.
     pub fn restored(&mut self) {
         self.restoring = false;
-        self.store.rebuilt();
         self.bootstrap.rebuilt();
     }
 

@@ -66,6 +66,9 @@ pub struct Hello {
     pub settled: Vec<Settled>,
     /// The sender's watermark for the receiver.
     pub known: Option<Watermark>,
+    /// Its watermark for the receiver's last process that was rebuilding, if that ran later. Only
+    /// from [`SEALING_LEVEL`](kvorum_core::format::SEALING_LEVEL) on.
+    pub interim: Option<Watermark>,
     /// The node that it expects at the receiver's address, which another one may have taken over.
     pub to: Option<NodeId>,
     /// The version of its metadata; zero without any.
@@ -219,6 +222,10 @@ impl Hello {
         out.put_u64_le(self.version);
         out.put_u64_le(self.epoch);
         put_optional(out, self.metadata.as_deref(), put_metadata);
+        // Without it, this is the Hello of the earlier feature levels.
+        if let Some(interim) = &self.interim {
+            put_watermark(out, interim);
+        }
     }
 
     fn take(reader: &mut Reader) -> Result<Hello, DecodeError> {
@@ -240,6 +247,7 @@ impl Hello {
             version: reader.u64()?,
             epoch: reader.u64()?,
             metadata: reader.optional(take_metadata)?,
+            interim: if reader.0.is_empty() { None } else { Some(take_watermark(reader)?) },
         })
     }
 }

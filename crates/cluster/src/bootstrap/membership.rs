@@ -18,6 +18,8 @@ use super::hello::{Settled, put_settled, take_settled};
 /// How many settled losses are remembered: a loss older than this many others would at worst be
 /// made good once more.
 const MAX_SETTLED: usize = 16;
+/// The format of a record without [`Membership::replicas_reset`].
+const PLAIN_FORMAT: u8 = 4;
 
 /// A cluster as it was bootstrapped.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,6 +46,9 @@ pub struct Membership {
     pub bootstrapped: BootstrapRecord,
     /// The node's data is incomplete.
     pub rebuilding: bool,
+    /// Every replica has been reset since the last loss, and records its own progress. Only from
+    /// [`SEALING_LEVEL`](kvorum_core::format::SEALING_LEVEL) on.
+    pub replicas_reset: bool,
     /// The losses a rebuild has made, or is making, good; the oldest first.
     pub settled: Vec<Settled>,
     /// Added to the log's start number so that none is reused: an earlier log of this node may have
@@ -123,6 +128,7 @@ impl Membership {
             log_id: me.log_id,
             bootstrapped,
             rebuilding: me.corrupted || !settled.is_empty(),
+            replicas_reset: false,
             settled,
             metadata,
             start_offset: 0,
@@ -133,7 +139,7 @@ impl Membership {
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
-        out.put_u8(MEMBERSHIP.current);
+        out.put_u8(if self.replicas_reset { MEMBERSHIP.current } else { PLAIN_FORMAT });
         put_text(&mut out, &self.cluster);
         put_node(&mut out, self.node);
         out.put_u128_le(self.log_id);
@@ -142,6 +148,9 @@ impl Membership {
         put_settled(&mut out, &self.settled);
         out.put_u32_le(self.start_offset);
         put_optional(&mut out, self.metadata.as_deref(), put_metadata);
+        if self.replicas_reset {
+            out.put_u8(1);
+        }
         out.freeze()
     }
 
@@ -164,6 +173,7 @@ impl Membership {
             settled: take_settled(&mut reader)?,
             start_offset: reader.u32()?,
             metadata: if format > 3 { reader.optional(take_metadata)? } else { None },
+            replicas_reset: format > PLAIN_FORMAT && reader.flag()?,
         };
         reader.end()?;
         Ok(membership)

@@ -1,6 +1,7 @@
 //! Births, losses and duplicates, among others in all orders a random scheduler comes up with.
 
 mod changes;
+mod rebuilds;
 
 use proptest::prelude::{ProptestConfig, any, prop_assert, prop_assert_eq, proptest};
 
@@ -137,7 +138,7 @@ impl World {
                     self.rebuilt[at] = true;
                     return;
                 }
-                Decision::Wait { .. } => return,
+                Decision::Wait { .. } | Decision::Resume => return,
                 Decision::Refuse(refusal) => panic!("{refusal}"),
             }
         }
@@ -209,6 +210,7 @@ proptest! {
         prop_assert!(world.rebuilt[wiped] && !world.served[wiped]);
 
         world.start(wiped);
+        world.now = world.now + SERVE_ANYWAY_AFTER;
         world.carry_out(wiped, false);
         prop_assert!(world.rebuilt[wiped], "the verdict is durable");
         world.processes[wiped].as_mut().unwrap().rebuilt();
@@ -259,6 +261,7 @@ proptest! {
         }
         let met = (at + 1) % world.disks.len();
         world.introduce(at, met, true);
+        world.now = world.now + SERVE_ANYWAY_AFTER;
         world.carry_out(at, false);
         prop_assert!(world.rebuilt[at] && !world.served[at]);
     }
@@ -475,7 +478,7 @@ fn a_corrupted_log_is_rebuilt_whether_or_not_its_id_has_changed() {
         let mut node = Bootstrap::new(me, layout(3), persisted, Mono(0)).unwrap();
         assert!(matches!(node.decide(Mono(0)), Decision::Persist(_)));
         node.persisted();
-        assert!(matches!(node.decide(Mono(0)), Decision::Rebuild { .. }));
+        assert!(matches!(node.decide(Mono(0) + SERVE_ANYWAY_AFTER), Decision::Rebuild { .. }));
         node.rebuilt();
         node.persisted();
         node.receive(&hello(&all[0], 2), Mono(0)).unwrap();

@@ -1,4 +1,8 @@
 //! Durability watermarks of the peers' logs, used to detect data loss.
+//!
+//! While a peer rebuilds, its watermark stays that of its last complete log, so that this log may
+//! still come back. The rebuilding process gets an *interim* watermark. That one keeps start numbers
+//! unique, and shows whether a later process can continue the rebuild.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -6,11 +10,13 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kvorum_core::codec::{DecodeError, Reader, put_list, put_node};
+use kvorum_core::format::WATERMARKS;
 use kvorum_core::{Lsn, Mono, NodeId};
 
 use super::hello::{Hello, Settled, Watermark, put_watermark, take_watermark};
 
-const FORMAT: u8 = kvorum_core::format::WATERMARKS.current;
+/// The format of a record without interim watermarks.
+const PLAIN_FORMAT: u8 = 1;
 /// How often changed watermarks are persisted, unless a log was replaced.
 const PERSIST_EVERY: Duration = Duration::from_secs(1);
 
@@ -93,6 +99,7 @@ impl Hello {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Watermarks {
     marks: BTreeMap<NodeId, Watermark>,
+    interim: BTreeMap<NodeId, Watermark>,
     dirty: bool,
     urgent: bool,
     persisted_at: Option<Mono>,
@@ -101,6 +108,10 @@ pub(super) struct Watermarks {
 impl Watermarks {
     pub(super) fn get(&self, node: NodeId) -> Option<Watermark> {
         self.marks.get(&node).copied()
+    }
+
+    pub(super) fn interim(&self, node: NodeId) -> Option<Watermark> {
+        self.interim.get(&node).copied()
     }
 
     /// Remembers the log a node had when it became a member, unless more is known.
@@ -115,6 +126,7 @@ impl Watermarks {
     /// Forgets a node that was removed.
     pub(super) fn forget(&mut self, node: NodeId) {
         self.marks.remove(&node);
+        self.interim.remove(&node);
     }
 
     /// Takes note of an introduction. What is remembered of a node that has lost something is kept
@@ -124,22 +136,43 @@ impl Watermarks {
         if hello.rebuilding || hello.claim().loss(known).is_some() {
             return;
         }
-        if known.nonce == hello.mark.nonce {
-            let nonce = known.nonce;
-            self.reported(hello.node, nonce, hello.mark.durable);
-            return;
+        let mark = hello.mark;
+        self.urgent |= known.log_id != mark.log_id;
+        self.dirty |= follow(known, mark);
+        // A complete log that comes back first raises its start number above the interim one.
+        if let Entry::Occupied(interim) = self.interim.entry(hello.node)
+            && (interim.get().nonce == mark.nonce || interim.get().start < mark.start)
+        {
+            interim.remove();
+            (self.dirty, self.urgent) = (true, true);
         }
-        self.urgent |= known.log_id != hello.mark.log_id;
-        self.dirty = true;
-        *known = hello.mark;
+    }
+
+    /// Gives a rebuilding process the interim watermark, once it has drawn its conclusions from the
+    /// recorded ones.
+    pub(super) fn track_rebuild(&mut self, hello: &Hello) {
+        let Some(known) = self.get(hello.node).filter(|_| hello.rebuilding) else { return };
+        let mark = hello.mark;
+        let succeeds = |earlier: &Watermark| {
+            earlier.start < mark.start && hello.claim().loss(earlier).is_none()
+        };
+        let interim = self.interim(hello.node);
+        let is_same = interim.is_some_and(|interim| interim.nonce == mark.nonce);
+        if is_same || known.nonce != mark.nonce && succeeds(&known) && interim.iter().all(succeeds)
+        {
+            let urgent = interim.is_none_or(|interim| interim.start < mark.start);
+            self.dirty |= follow(self.interim.entry(hello.node).or_insert(mark), mark) || urgent;
+            self.urgent |= urgent;
+        }
     }
 
     /// A process of a node has reported how far its log is durable.
     pub(super) fn reported(&mut self, node: NodeId, nonce: u64, durable: Lsn) {
-        let Some(known) = self.marks.get_mut(&node) else { return };
-        if known.nonce == nonce && known.durable < durable {
-            known.durable = durable;
-            self.dirty = true;
+        for known in self.marks.get_mut(&node).into_iter().chain(self.interim.get_mut(&node)) {
+            if known.nonce == nonce && known.durable < durable {
+                known.durable = durable;
+                self.dirty = true;
+            }
         }
     }
 
@@ -161,24 +194,49 @@ impl Watermarks {
 
     fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
-        out.put_u8(FORMAT);
-        let marks: Vec<_> = self.marks.iter().collect();
-        put_list(&mut out, &marks, |out, (node, mark)| {
-            put_node(out, **node);
-            put_watermark(out, mark);
-        });
+        let is_plain = self.interim.is_empty();
+        out.put_u8(if is_plain { PLAIN_FORMAT } else { WATERMARKS.current });
+        put_marks(&mut out, &self.marks);
+        if !is_plain {
+            put_marks(&mut out, &self.interim);
+        }
         out.freeze()
     }
 
     pub(super) fn decode(bytes: Bytes) -> Result<Watermarks, DecodeError> {
         let mut reader = Reader(bytes);
-        if reader.u8()? != FORMAT {
+        let format = reader.u8()?;
+        if WATERMARKS.check(format.into()).is_err() {
             return Err(DecodeError("unknown format version"));
         }
-        let marks = reader.list(|reader| Ok((reader.node()?, take_watermark(reader)?)))?;
+        let marks = take_marks(&mut reader)?;
+        let interim =
+            if format > PLAIN_FORMAT { take_marks(&mut reader)? } else { BTreeMap::new() };
         reader.end()?;
-        Ok(Watermarks { marks: marks.into_iter().collect(), ..Watermarks::default() })
+        Ok(Watermarks { marks, interim, ..Watermarks::default() })
     }
+}
+
+/// Moves a watermark to another process, or advances it within one. Returns whether it changed.
+fn follow(known: &mut Watermark, mut mark: Watermark) -> bool {
+    if known.nonce == mark.nonce {
+        mark.start = mark.start.max(known.start);
+        mark.durable = mark.durable.max(known.durable);
+    }
+    std::mem::replace(known, mark) != mark
+}
+
+fn put_marks(out: &mut BytesMut, marks: &BTreeMap<NodeId, Watermark>) {
+    let marks: Vec<_> = marks.iter().collect();
+    put_list(out, &marks, |out, (node, mark)| {
+        put_node(out, **node);
+        put_watermark(out, mark);
+    });
+}
+
+fn take_marks(reader: &mut Reader) -> Result<BTreeMap<NodeId, Watermark>, DecodeError> {
+    let marks = reader.list(|reader| Ok((reader.node()?, take_watermark(reader)?)))?;
+    Ok(marks.into_iter().collect())
 }
 
 #[cfg(test)]

@@ -58,8 +58,8 @@ pub(crate) struct Bootstrap {
     writing: Option<(Bytes, Lsn)>,
     /// The newest metadata version that a member has announced.
     announced_version: u64,
-    /// How many rebuilds this process has finished and recorded.
-    rebuilds: u64,
+    /// How many membership records this process has made durable.
+    revision: u64,
     /// The last record of watermarks: nothing else written since means nothing to add.
     watermarks_at: Lsn,
     durable: Lsn,
@@ -93,6 +93,8 @@ pub(crate) enum Step {
         /// Stamp versions with readings above this one.
         clock_above: Hlc,
     },
+    /// Serve, and go on with the rebuild.
+    Resume,
     /// End, unless the node already serves.
     Fail(StartError),
     /// End in any case.
@@ -159,7 +161,7 @@ impl Bootstrap {
             displaced: None,
             writing: None,
             announced_version: 0,
-            rebuilds: 0,
+            revision: 0,
             watermarks_at: Lsn::default(),
             durable: recovery.recovered,
             clock: recovery.highest,
@@ -357,6 +359,7 @@ impl Bootstrap {
         };
         match core.decide(now) {
             Decision::Serve => Step::Serve,
+            Decision::Resume => Step::Resume,
             Decision::Rebuild { reason, clock_above } => Step::Rebuild { reason, clock_above },
             Decision::Wait { missing, .. } => {
                 let missing: Vec<String> = missing.iter().map(NodeId::to_string).collect();
@@ -394,22 +397,26 @@ impl Bootstrap {
         let latest = core.decide(now) == Decision::Persist(record);
         if latest {
             core.persisted();
+            self.revision += 1;
         }
         latest
     }
 
-    /// Counts a rebuild whose end is durable, so that connectors send a new Hello.
-    pub(crate) const fn rebuild_recorded(&mut self) {
-        self.rebuilds += 1;
+    /// Changes with the durable membership, so that connectors send a new Hello.
+    pub(crate) const fn revision(&self) -> u64 {
+        self.revision
     }
 
-    pub(crate) const fn rebuilds(&self) -> u64 {
-        self.rebuilds
+    /// Every replica knows that it is incomplete, so the store's corruption marker has done its job.
+    pub(crate) fn replicas_reset(&mut self, store: &mut Store) {
+        store.rebuilt();
+        if let Stage::Known(core) = &mut self.stage {
+            core.replicas_reset();
+        }
     }
 
     /// Everything this node holds is complete again.
-    pub(crate) fn all_rebuilt(&mut self, store: &mut Store) {
-        store.rebuilt();
+    pub(crate) fn all_rebuilt(&mut self) {
         if let Stage::Known(core) = &mut self.stage {
             core.rebuilt();
         }

@@ -148,19 +148,19 @@ impl Connector {
     }
 
     /// Greets a node until both serve, dials it if that is this node's part, and starts over when the
-    /// connection is lost or a rebuild ends.
+    /// connection is lost or the membership record changes.
     async fn maintain(self: Rc<Self>, id: NodeId) {
         let (mut pause, mut warnings) = (Backoff::new(), Warnings::default());
         let (mut announced, mut failures) = (0, 0);
         loop {
-            let rebuilds = self.bootstrap.borrow().rebuilds();
-            let connected = announced == rebuilds && self.links.is_up(id);
+            let revision = self.bootstrap.borrow().revision();
+            let connected = announced == revision && self.links.is_up(id);
             let candidates = self.bootstrap.borrow().candidates(id);
             if connected {
                 (pause, warnings) = (Backoff::new(), Warnings::default());
             } else if let Some(address) = candidates.get(failures % candidates.len().max(1)) {
                 match self.attempt(id, address).await {
-                    Ok(()) => announced = rebuilds,
+                    Ok(()) => announced = revision,
                     Err(reason) => {
                         failures += 1;
                         warnings.log(address, reason);
@@ -169,7 +169,7 @@ impl Connector {
             }
             let wait = pause.next(self.links.is_open());
             match self.links.connector_waker(id) {
-                // The loss of the connection or the end of a rebuild ends the wait.
+                // The loss of the connection or a new membership record ends the wait.
                 Some(waker) if connected => waker.notified().await,
                 // News of the peer end the pause.
                 Some(waker) => {

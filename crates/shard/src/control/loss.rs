@@ -1,9 +1,12 @@
 //! The return of a node that has lost data.
 //!
 //! Its metadata may be lost too, and with it the memory of replicas that have voted. So every replica
-//! that it opens is rebuilt, until its copy is known to be no older than the lost one.
+//! that it opens is reset, until its copy is known to be no older than the lost one. From then on the
+//! replicas' own records say what is left to rebuild, also after a restart.
 
 use kvorum_core::{Lsn, Store};
+
+use crate::Out;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DataLoss {
@@ -12,6 +15,8 @@ pub(super) enum DataLoss {
     Unconfirmed,
     /// The lost copy had at most this version.
     Adopting(u64),
+    /// Some replica has not logged its reset yet.
+    Resetting,
     Rebuilding,
     /// The end of the last rebuild waits for this LSN.
     Syncing(Lsn),
@@ -28,16 +33,22 @@ impl DataLoss {
         }
     }
 
-    /// Returns true once, when the node is restored. All replicas of `version` must be open.
+    /// Returns [`Out::Reset`] and later [`Out::Restored`], once each. All replicas of `version` must be
+    /// open.
     pub(super) fn advance(
         &mut self,
         version: u64,
+        is_reset: impl Fn() -> bool,
         is_rebuilt: impl Fn() -> bool,
         is_durable: impl Fn(Lsn) -> bool,
         store: &mut dyn Store,
-    ) -> bool {
+    ) -> Option<Out> {
         if matches!(*self, DataLoss::Adopting(needed) if needed <= version) {
+            *self = DataLoss::Resetting;
+        }
+        if *self == DataLoss::Resetting && is_reset() {
             *self = DataLoss::Rebuilding;
+            return Some(Out::Reset);
         }
         if *self == DataLoss::Rebuilding
             && is_rebuilt()
@@ -49,6 +60,6 @@ impl DataLoss {
         if restored {
             *self = DataLoss::None;
         }
-        restored
+        restored.then_some(Out::Restored)
     }
 }

@@ -107,6 +107,13 @@ impl World {
             Out::Metadata(metadata) => self.adopted(host, &metadata),
             Out::Admin { ticket, outcome } => self.command_answered(ticket, outcome),
             Out::ViewChanged => {}
+            Out::Reset => {
+                self.trace.note(self.now, || format!("host {host} has reset its replicas"));
+                if let Some(node) = self.host(host).and_then(|host| host.node.as_mut()) {
+                    node.replicas_reset();
+                }
+                self.advance(host);
+            }
             Out::Restored => {
                 self.trace.note(self.now, || format!("host {host} is restored"));
                 if let Some(node) = self.host(host).and_then(|host| host.node.as_mut()) {

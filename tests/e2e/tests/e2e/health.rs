@@ -89,6 +89,30 @@ fn a_disk_that_comes_back_after_its_replacement_is_rebuilt_before_it_is_ready() 
 }
 
 #[test]
+fn replicas_that_were_rebuilt_still_count_after_a_restart_in_mid_rebuild() {
+    let (mut cluster, wiped) = cluster_in_mid_rebuild();
+    cluster.node_mut(wiped % 3 + 1).kill();
+    cluster.node_mut(wiped).stop();
+    cluster.node_mut(wiped).start();
+    await_last_partition(cluster.node(wiped));
+    assert_serves_every_key(cluster.node(wiped));
+    assert_eq!(rebuilds(cluster.node(wiped)), 1);
+}
+
+#[test]
+fn a_disk_that_is_swapped_in_mid_rebuild_stamps_versions_under_a_new_start_number() {
+    let writer = |node: &Node| {
+        let path = "/v1/keyspaces/eventual/keys/0";
+        let answer = http::request(node.ports().http, "PUT", path, &[], b"0").unwrap().json();
+        answer["version"].as_str().unwrap().split_once('-').unwrap().1.to_owned()
+    };
+    let (mut cluster, wiped) = cluster_in_mid_rebuild();
+    let first = writer(cluster.node(wiped));
+    replace_disk(cluster.node_mut(wiped));
+    assert_ne!(writer(cluster.node(wiped)), first);
+}
+
+#[test]
 fn info_counts_keys_and_expiries_by_database_on_every_engine() {
     for engine in ["log", "redb", "fjall", "sqlite"] {
         let mut cluster = Plan::nodes(1).with("showcase", "true").with("engine", engine).start();
@@ -125,6 +149,32 @@ fn filled_cluster() -> Cluster {
         }
     }
     cluster
+}
+
+/// A filled cluster, and a node in it whose rebuild never ends: it has lost a keyspace's only replica.
+fn cluster_in_mid_rebuild() -> (Cluster, u32) {
+    let mut cluster = filled_cluster();
+    cluster.cli(1, &["keyspace", "create", "single", "--rf", "1"]);
+    let layout = get(cluster.node(1), "/v1/layout?keyspace=single").unwrap();
+    let holder = layout["partitions"][0]["replicas"][0].as_u64().unwrap().try_into().unwrap();
+    replace_disk(cluster.node_mut(holder));
+    (cluster, holder)
+}
+
+fn replace_disk(node: &mut Node) {
+    node.kill();
+    node.wipe();
+    node.start();
+    await_last_partition(node);
+}
+
+/// Waits until a node holds every key and has one partition left to rebuild.
+fn await_last_partition(node: &Node) {
+    until("one partition is left to rebuild", || {
+        readyz(node)?;
+        let has_keys = node.metric("kvorum_keys") as i64 == 2 * KEYS;
+        (has_keys && readyz(node)?.1["rebuilding_partitions"] == 1).then_some(())
+    });
 }
 
 /// Every key is there, and every partition answers and is fully replicated.
