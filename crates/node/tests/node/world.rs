@@ -2,6 +2,7 @@
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -28,6 +29,19 @@ pub struct World {
     /// The gRPC listeners, which outlive the nodes so that their ports stay.
     grpc: Vec<TcpListener>,
     pub wal_sync: WalSync,
+    started: Mutex<Vec<Node>>,
+}
+
+/// A node that cannot begin a segment ends the whole process, so none may outlive its directory.
+impl Drop for World {
+    fn drop(&mut self) {
+        std::thread::scope(|scope| {
+            for node in self.started.get_mut().unwrap().drain(..) {
+                let runtime = || tokio::runtime::Builder::new_current_thread().build().unwrap();
+                scope.spawn(move || runtime().block_on(node.stop()));
+            }
+        });
+    }
 }
 
 /// A node and the listener of its introductions.
@@ -49,6 +63,7 @@ impl World {
             cluster: "test".to_owned(),
             grpc: (0..nodes).map(listen).collect(),
             wal_sync: WalSync::Auto,
+            started: Mutex::default(),
         }
     }
 
@@ -135,6 +150,7 @@ impl World {
     ) -> Result<Running, StartError> {
         let id = options.id.get();
         let node = Node::start(options, protocols).await?;
+        self.started.lock().unwrap().push(node.clone());
         let listener = self.grpc[id as usize - 1].try_clone().unwrap();
         let listener = tokio::net::TcpListener::from_std(listener).unwrap();
         let service = introduction_service(&node);
