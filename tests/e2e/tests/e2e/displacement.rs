@@ -5,7 +5,8 @@ use std::fs;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use kvorum_e2e::{Cluster, Ledger, Node, Plan, Reader, Refusal, until};
+use kvorum_e2e::resp::Resp;
+use kvorum_e2e::{Cluster, Ledger, Node, Plan, Reader, Refusal, http, until};
 
 /// Long enough that a busy machine cannot make a blank node bootstrap before it is called.
 const LONG_WAIT: &str = "10m";
@@ -39,6 +40,16 @@ fn assert_rejoins(cluster: &mut Cluster, id: u32, ledger: &Ledger) {
     ledger.verify(&[port]);
     cluster.await_whole();
     ledger.verify(&[port]);
+}
+
+/// Asserts that a node which nobody has called yet acknowledges no write, and says why.
+fn assert_awaits_call(node: &Node) {
+    until("the node waits for a call", || {
+        let answer = Resp::connect(node.ports().resp).ok()?.say(&["SET", "stray", "write"]);
+        assert!(answer.is_not_executed(), "{answer:?}");
+        let readiness = http::get(node.ports().http, "/readyz").ok()?.text();
+        readiness.contains("waiting for an existing cluster").then_some(())
+    });
 }
 
 fn assert_claimed(refusal: &Refusal, member: u32) {
@@ -122,7 +133,11 @@ fn a_copy_of_the_first_node_from_before_the_cluster_grew_does_not_serve_alone() 
     first.kill();
     first.set_data_dir(&copy);
     first.set("bootstrap_wait", LONG_WAIT);
-    assert_rejoins(&mut cluster, 1, &ledger);
+    cluster.kill_all();
+    cluster.node_mut(1).start();
+    assert_awaits_call(cluster.node(1));
+    cluster.start_all();
+    ledger.verify(&cluster.resp_ports());
 }
 
 #[test]
@@ -141,14 +156,14 @@ fn wiped_founders_bootstrap_no_new_cluster_while_a_later_member_calls() {
     let mut cluster = Plan::nodes(2).start();
     cluster.join();
     cluster.cli(1, &["cluster", "wait"]);
-    for id in [1, 2] {
-        cluster.node_mut(id).kill();
-    }
+    cluster.kill_all();
     for id in [1, 2] {
         cluster.node(id).wipe();
-        cluster.node_mut(id).unset("bootstrap_wait");
+        cluster.node_mut(id).set("bootstrap_wait", LONG_WAIT);
         cluster.node_mut(id).start();
     }
+    assert_awaits_call(cluster.node(1));
+    cluster.node_mut(3).start();
     for id in [1, 2] {
         await_log(cluster.node(id), "are being rebuilt");
         assert!(!cluster.node(id).is_whole());
@@ -187,7 +202,9 @@ fn a_node_that_bootstrapped_before_the_first_call_stops_and_stays_stopped() {
 
 #[test]
 fn a_member_of_another_cluster_with_a_wrong_list_of_peers_stops_nobody() {
-    let mut healthy = Plan::nodes(1).start();
+    let mut healthy = Plan::nodes(1).prepare();
+    healthy.node_mut(1).unset("bootstrap_wait");
+    healthy.start_all();
     let mut other = Cluster::start();
     other.cli(1, &["cluster", "wait"]);
     let peers = other.peers().replace(&other.node(1).endpoint(), &healthy.node(1).endpoint());
