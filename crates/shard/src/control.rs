@@ -362,8 +362,12 @@ impl Shard {
             control.feature_level() >= SEALING_LEVEL
                 && self.layout.keyspace(keyspace).is_some_and(Keyspace::is_retired)
         };
-        control.seals.blocks(&self.layout, partition, message, now)
-            || matches!(message, Message::Write { record, kind: WriteKind::Client, .. } if is_late(record.keyspace))
+        match message {
+            Message::Write { record, kind: WriteKind::Client, .. } if is_late(record.keyspace) => {
+                true
+            }
+            _ => control.seals.blocks(&self.layout, partition, message, now),
+        }
     }
 
     /// Counts a request to a local strong group.
