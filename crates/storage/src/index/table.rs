@@ -55,6 +55,8 @@ pub(crate) struct Table {
     recounted: BTreeSet<SlotId>,
     keeps_replaced: bool,
     recent: Mutex<Recent>,
+    /// The slots that [`Table::verify_once`] has looked at.
+    verified: Mutex<BTreeSet<SlotId>>,
     failure: OnceLock<io::Error>,
 }
 
@@ -76,6 +78,7 @@ impl Table {
             recounted: BTreeSet::new(),
             keeps_replaced: false,
             recent: Mutex::default(),
+            verified: Mutex::default(),
             failure: OnceLock::new(),
         };
         if head.as_ref().is_some_and(|head| INDEX_TABLE.check(head.format).is_ok()) {
@@ -111,6 +114,7 @@ impl Table {
         if self.blank || self.stats(unit).keys == 0 {
             return None;
         }
+        self.verify_once(unit);
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         match &*recent {
             Some((at, known, entry)) if *at == unit && known == key => return *entry,
@@ -244,6 +248,7 @@ impl Table {
             if self.stats(unit).keys == 0 {
                 continue;
             }
+            self.verify_once(unit);
             let from_key = if slot == from.slot { from.key.as_ref() } else { &[] };
             let mut is_over = false;
             self.scan((unit, from_key.max(prefix)), |(_, key), entry| {

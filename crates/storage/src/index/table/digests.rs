@@ -3,16 +3,46 @@
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::sync::PoisonError;
 
 use kvorum_core::digest::{self, Seed};
 use kvorum_core::{KeyspaceId, Slot};
 
 use super::{SlotStats, Table};
+use crate::engine::corrupted;
 use crate::index::check::{Hashed, PIECE, PartialSlot};
 use crate::index::sums::{Hashing, Sums};
 use crate::index::{Entry, IndexKey, SlotId};
 
+/// A slot of up to so many keys, a few leaves, is verified at its first use. Larger ones wait for scrub.
+const MAX_VERIFIED_KEYS: u32 = 128;
+
 impl Table {
+    /// Compares a small slot with its count and digest, unless that was done since the start. A stale
+    /// or misdirected page may hold an earlier version of a leaf, which passes its checksum.
+    pub(super) fn verify_once(&self, unit: SlotId) {
+        let stats = self.stats(unit);
+        if stats.keys > MAX_VERIFIED_KEYS
+            || self.keeps_replaced
+            || !self.verified.lock().unwrap_or_else(PoisonError::into_inner).insert(unit)
+        {
+            return;
+        }
+        let hashing = self.hashing(unit.0);
+        let mut keys = 0;
+        let mut sum = 0_u64;
+        self.scan((unit, &[]), |(_, key), entry| {
+            keys += 1;
+            if let Some(hashing) = hashing {
+                sum = sum.wrapping_add(hashing.hash(digest::key_hash(hashing.seed, key), entry));
+            }
+            ControlFlow::Continue(())
+        });
+        if keys != stats.keys || hashing.is_some() && sum != stats.sum {
+            self.fail(corrupted("a slot of the index"));
+        }
+    }
+
     pub(super) fn stats(&self, (keyspace, slot): SlotId) -> SlotStats {
         let slots = self.keyspaces.get(&keyspace);
         let stats = slots.and_then(|slots| slots.get(usize::from(slot.get())));
@@ -174,8 +204,8 @@ impl Hashed for Table {
         // What could not be read says nothing of the sums.
         let wrong = self.failure().is_none() && sums.total() != self.stats(unit).sum;
         if wrong {
-            self.change_stats(unit, |stats| stats.sum = sums.total());
-            self.recounted.insert(unit);
+            // The rows may be what is stale. The journal restores both them and the sums.
+            self.fail(corrupted("a slot of the index"));
         }
         wrong
     }
