@@ -14,6 +14,7 @@ use bytes::Bytes;
 use kvorum_core::{Error, Expiry, KeyspaceId, Op, Reply, Want, format};
 use kvorum_storage::{Disk as _, MasterKey, SimDisk};
 
+use crate::mutations::Mutation;
 use crate::rng::Rng;
 use crate::script::{EVENTUAL, STRONG};
 use crate::settings::{Feed, Settings};
@@ -60,8 +61,10 @@ pub fn block_trial(seed: u64) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// They serve the old value, or the write is lost.
-pub fn lost_tail(seed: u64) -> anyhow::Result<()> {
-    let mut trial = Trial::new(seed, settings(seed, 3))?;
+pub fn lost_tail(seed: u64, mutation: Option<Mutation>) -> anyhow::Result<()> {
+    let mut settings = settings(seed, 3);
+    settings.leave_out(mutation);
+    let mut trial = Trial::new(seed, settings)?;
     trial.write_all()?;
     let Trial { world, model, .. } = &mut trial;
     let key = Bytes::from("last");

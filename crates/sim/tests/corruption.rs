@@ -3,6 +3,7 @@
 use kvorum_sim::corruption::{
     BLOCK_COMBINATIONS, COMBINATIONS, block_trial, lost_tail, lost_value, trial,
 };
+use kvorum_sim::mutations::Mutation;
 
 fn sweep(test: &str, trials: u64, trial: fn(u64) -> anyhow::Result<()>) {
     let number = |name, default| std::env::var(name).map_or(default, |n| n.parse().unwrap());
@@ -27,7 +28,10 @@ fn one_bad_block_anywhere_on_any_number_of_nodes_loses_nothing() {
 #[test]
 fn a_replica_that_loses_its_last_frames_elects_no_leader_without_them() {
     for seed in 0..4 {
-        lost_tail(seed).unwrap();
+        lost_tail(seed, None).unwrap();
+        let trusting = Mutation::Raft(kvorum_replication::raft::Mutation::TrustTail);
+        let error = lost_tail(seed, Some(trusting)).unwrap_err().to_string();
+        assert!(error.contains("without the replica that has the write"), "{error}");
     }
 }
 
