@@ -5,24 +5,25 @@ use kvorum_sim::corruption::{
 };
 use kvorum_sim::mutations::Mutation;
 
-fn sweep(test: &str, trials: u64, trial: fn(u64) -> anyhow::Result<()>) {
-    let number = |name, default| std::env::var(name).map_or(default, |n| n.parse().unwrap());
-    let first = number("KVORUM_FIRST_TRIAL", 0);
-    let seeds = first..first + number("KVORUM_TRIALS", trials);
+fn sweep(test: &str, trials: u64, trial: fn(u64) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    let number = |name, default| std::env::var(name).map_or(Ok(default), |n| n.parse::<u64>());
+    let first = number("KVORUM_FIRST_TRIAL", 0)?;
+    let seeds = first..first + number("KVORUM_TRIALS", trials)?;
     let failures: Vec<_> =
         seeds.filter_map(|seed| Some(format!("{:#}", trial(seed).err()?))).collect();
     let replay = "KVORUM_FIRST_TRIAL=N KVORUM_TRIALS=1 cargo test -p kvorum-sim --test corruption";
     assert!(failures.is_empty(), "{}\nreplay: {replay} {test}", failures.join("\n"));
+    Ok(())
 }
 
 #[test]
 fn one_flipped_bit_anywhere_on_any_number_of_nodes_loses_nothing() {
-    sweep("one_flipped_bit", COMBINATIONS, trial);
+    sweep("one_flipped_bit", COMBINATIONS, trial).unwrap();
 }
 
 #[test]
 fn one_bad_block_anywhere_on_any_number_of_nodes_loses_nothing() {
-    sweep("one_bad_block", BLOCK_COMBINATIONS, block_trial);
+    sweep("one_bad_block", BLOCK_COMBINATIONS, block_trial).unwrap();
 }
 
 #[test]

@@ -290,7 +290,7 @@ fn command(line: &str, wait: Option<Wait>) -> Op {
 }
 
 fn frame(outcome: Option<Outcome<Reply>>) -> Frame {
-    let Some(Ok(Reply::Txn(answer))) = &outcome else { panic!("{outcome:?}") };
+    let Reply::Txn(answer) = outcome.unwrap().unwrap() else { panic!("no transaction") };
     let Output::Command(reply) = &answer.steps[0].output else { panic!("{answer:?}") };
     reply.frame.clone()
 }
