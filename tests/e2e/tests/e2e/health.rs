@@ -272,8 +272,9 @@ fn await_problem(node: &Node, sentence: &str) {
     until(sentence, || {
         let (code, status) = status(node);
         let texts = [status, get(node, "/v1/problems")?].map(|document| document.to_string());
-        // A field name is no advice.
-        let texts = texts.map(|text| text.replace("\"waiting_for\":", ""));
+        // The name of a field or flag is no advice.
+        let texts =
+            texts.map(|text| text.replace("\"waiting_for\":", "").replace("--bootstrap-wait", ""));
         let named = texts.iter().all(|text| text.contains(sentence) && !text.contains("wait"));
         (code == 3 && named).then_some(())
     });
