@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use kvorum_control::Command;
 use kvorum_core::{KeyspaceId, Op, Reply, Slot, limits};
+use kvorum_shard::In;
 use kvorum_storage::SimDisk;
 
 use super::scaling;
@@ -112,6 +113,10 @@ pub(super) fn delete_during_split(world: &mut World) -> anyhow::Result<()> {
         let found = matches!(outcome, Ok(Reply::Written { was_live: true, .. }));
         require!(ReadsSeeAcknowledgedWrites, found, "request {}: {outcome:?}", ticket.0);
     }
+    // A split leaves missed writes to anti-entropy, whose next round is later than the final check.
+    world.pass(world.settings.shard.leaderless.settle)?;
+    world.settle()?;
+    (0..world.hosts.len()).for_each(|host| world.push(host, In::CompareNow(Vec::new())));
     Ok(())
 }
 
