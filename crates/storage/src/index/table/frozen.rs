@@ -184,13 +184,17 @@ impl SlotStats {
         mut visit: impl FnMut(SlotId, SlotStats),
     ) -> io::Result<()> {
         let mut whole = true;
+        let mut previous = None;
         engine.range(SLOTS, &mut |key, value| {
             if !key.starts_with(SLOTS) {
                 return ControlFlow::Break(());
             }
             let stats = SlotStats::decode(Reader::new(value));
             match (row::slot_of(key), stats) {
-                (Some(unit), Some(stats)) => visit(unit, stats),
+                // A misdirected page repeats other slots, whose counts may add up to the same total.
+                (Some(unit), Some(stats)) if previous.replace(unit) < Some(unit) => {
+                    visit(unit, stats);
+                }
                 _ => whole = false,
             }
             ControlFlow::Continue(())

@@ -8,8 +8,8 @@ use kvorum_core::{Header, Hlc, KeyspaceId, Lsn, Slot, ValueType, Version, Writer
 
 use super::*;
 use crate::disk::{Disk, SimDisk};
-use crate::engine::OpenEngine;
 use crate::engine::pages::Pages;
+use crate::engine::{Fill, OpenEngine, Visit};
 use crate::log::record::RecordRef;
 
 struct World {
@@ -216,4 +216,42 @@ fn a_row_that_is_missing_or_changed_is_never_an_absent_key() {
         engine.write(&mut |batch| batch.put(key, value)).unwrap();
     }
     assert!(load(&world.disk).is_ok());
+}
+
+/// Returns the first row of slot statistics in place of the second, as a misdirected page does.
+struct Misdirected(Arc<dyn Engine>);
+
+impl Engine for Misdirected {
+    fn range(&self, after: &[u8], visit: &mut Visit<'_>) -> io::Result<()> {
+        let mut first = None;
+        self.0.range(after, &mut |key, value| {
+            if !key.starts_with(row::SLOTS) {
+                return visit(key, value);
+            }
+            let (key, value) = first.get_or_insert_with(|| (key.to_vec(), value.to_vec()));
+            visit(key, value)
+        })
+    }
+
+    fn write(&self, fill: &mut Fill<'_>) -> io::Result<()> {
+        self.0.write(fill)
+    }
+
+    fn bytes(&self) -> u64 {
+        self.0.bytes()
+    }
+}
+
+#[test]
+fn repeated_slot_statistics_are_corrupt_even_if_their_total_is_right() {
+    let mut world = World::new();
+    while world.model.len() < 2 {
+        world.put(2);
+    }
+    world.freeze();
+    world.write();
+    load(&world.disk).unwrap();
+    let engine = Pages::default().open(&world.disk, false).unwrap();
+    let error = Table::load(Arc::new(Misdirected(engine))).unwrap_err();
+    assert_eq!(error.kind(), io::ErrorKind::InvalidData);
 }
