@@ -209,15 +209,13 @@ impl Barrier {
         assignment: &Assignment,
         missing: &[NodeId],
     ) -> bool {
-        let defaults = [keyspace.read, keyspace.write];
         let regions = self.base.layout.regions();
         let has_local_quorum = |node: &NodeId| {
             let local: Vec<_> = regions.within(regions.of(*node), &assignment.current).collect();
             // The only replica of a region promises no more than ONE does.
-            (local.len() > 1 || defaults.iter().any(|level| level.is_local()))
-                && has_majority(missing, &local)
+            (local.len() > 1 || reach(keyspace) == Reach::Region) && has_majority(missing, &local)
         };
-        defaults.iter().any(|level| level.is_one())
+        reach(keyspace) == Reach::Replica
             || has_majority(missing, &assignment.current)
             || missing.iter().any(has_local_quorum)
     }
@@ -235,9 +233,10 @@ impl Barrier {
             return Ok(());
         }
         let remedy = if is_discarded(gap.keyspace, &plan.metadata.layout) {
-            "reconnect the replicas, or make sure that they are stopped and use --accept-data-loss"
+            "reconnect the replicas, or make sure that they are stopped and use --accept-data-loss \
+             (in a restore, together with --replace)"
         } else {
-            "reconnect the replicas before you change its database number"
+            "reconnect or remove those nodes before you change its database number or raise its default levels"
         };
         Err(Error::invalid(format!("{risk}; {remedy}")))
     }
@@ -284,13 +283,36 @@ fn setting(keyspace: KeyspaceId) -> String {
     format!("{PREFIX}{}", keyspace.0)
 }
 
-/// The keyspaces that clients reach under `old` by a name or number that `new` takes from them.
+/// The keyspaces that clients reach under `old` by a name or number that `new` takes from them,
+/// and those whose default levels it raises.
 fn affected<'a>(old: &'a Layout, new: &'a Layout) -> impl Iterator<Item = &'a Keyspace> {
     old.keyspaces().iter().filter(|one| {
         let loses_number = one.database.is_some()
             && new.keyspace(one.id).is_some_and(|next| next.database != one.database);
-        loses_number || is_discarded(one, new)
+        // A later drop would count on the new levels, while a replica that is cut off uses the old.
+        let is_raised = one.mode == Mode::Eventual
+            && new.keyspace(one.id).is_some_and(|next| reach(next) > reach(one));
+        loses_number || is_raised || is_discarded(one, new)
     })
+}
+
+/// Whose answers the weaker default level of a keyspace needs.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Reach {
+    Replica,
+    Region,
+    Majority,
+}
+
+fn reach(keyspace: &Keyspace) -> Reach {
+    let defaults = [keyspace.read, keyspace.write];
+    if defaults.iter().any(|level| level.is_one()) {
+        Reach::Replica
+    } else if defaults.iter().any(|level| level.is_local()) {
+        Reach::Region
+    } else {
+        Reach::Majority
+    }
 }
 
 /// Whether `new` drops or retires a keyspace. Nodes that are behind know a retired one by its former

@@ -80,6 +80,18 @@ fn an_eventual_keyspace_needs_every_local_quorum_and_at_one_every_replica() {
 }
 
 #[test]
+fn a_default_of_one_is_not_raised_while_a_replica_would_go_on_using_it() {
+    let one = KeyspaceSpec { write: Some(Consistency::One), ..spec(Mode::Eventual, 3, 1) };
+    let mut cluster = cluster(SEALING_LEVEL, &[""; 3], one);
+    let quorum = KeyspaceSpec { write: Some(Consistency::Quorum), ..KeyspaceSpec::default() };
+    let raise = Command::AlterKeyspace("k".into(), quorum);
+    assert!(barrier(&cluster, &raise).is_ok());
+    cluster.down = [3].into();
+    let refusal = barrier(&cluster, &raise).unwrap_err().to_string();
+    assert!(refusal.contains("node 3") && refusal.contains("default levels"), "{refusal}");
+}
+
+#[test]
 fn a_moving_strong_partition_is_not_dropped_without_a_node_that_may_be_its_only_voter() {
     let mut cluster = three(Mode::Strong);
     let single = KeyspaceSpec { replication: Some(1), ..KeyspaceSpec::default() };
