@@ -320,7 +320,11 @@ impl Write {
         ctx.clock.observe(above);
         ctx.out.count(Event::Restamp);
         ctx.pace.retry_budget.owe();
-        self.record.version = ctx.clock.tick(ctx.now.wall_ms);
+        self.record.version = if ctx.clock_suspect {
+            ctx.clock.tick(ctx.now.wall_ms)
+        } else {
+            ctx.clock.tick_above(above.max(self.record.version.hlc), ctx.now.wall_ms)
+        };
         self.attempt = Attempt::Second;
     }
 

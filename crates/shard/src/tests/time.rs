@@ -241,6 +241,14 @@ fn a_version_from_a_fast_clock_takes_only_its_own_key_into_the_future() {
             panic!()
         };
         assert!(version.hlc.wall_ms() <= world.clocks(id(2)).wall_ms, "node {node}");
+        // Some of these are superseded and re-stamped.
+        let racing = [3, 3, 2, 2, 1].map(|node| world.ask(id(node), put("contended", "v")));
+        [3, 2, 1].into_iter().for_each(|node| world.end_turn(id(node)));
+        wait(world, 100);
+        for ticket in racing {
+            let Some(Ok(Reply::Written { version, .. })) = world.answer(ticket) else { panic!() };
+            assert!(version.hlc.wall_ms() <= world.clocks(id(2)).wall_ms, "node {node}");
+        }
         let value = format!("new {node}");
         run(world, node, put("alone", &value)).unwrap();
         assert!(
