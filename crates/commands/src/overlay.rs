@@ -55,6 +55,8 @@ struct Removals {
     count: u64,
     /// The bytes of the pages that were left to the sweep.
     garbage_bytes: u64,
+    /// The elements that were added to lists, less those that were taken from any collection.
+    enqueued: i64,
 }
 
 /// How the writes of an operation change the size of the live data.
@@ -62,7 +64,7 @@ struct Removals {
 pub struct Growth {
     /// Negative if it shrinks.
     pub bytes: i64,
-    /// They delete a key or take elements from a collection.
+    /// They delete a key or take elements from a collection, and enqueue no more than they take.
     pub consumes: bool,
 }
 
@@ -244,12 +246,18 @@ impl Overlay {
             bytes += size(new) - size(old);
         }
         let flushes = self.flushes.len() > savepoint.flushes;
-        Growth { bytes, consumes: flushes || self.removals.count > savepoint.removals.count }
+        let removes = flushes || self.removals.count > savepoint.removals.count;
+        Growth { bytes, consumes: removes && self.removals.enqueued <= savepoint.removals.enqueued }
     }
 
     /// Notes that a key is deleted, or that elements are taken from a collection.
     pub(crate) const fn note_removal(&mut self) {
         self.removals.count += 1;
+    }
+
+    /// Notes elements that are added to a list or, if negative, taken from any collection.
+    pub(crate) const fn note_enqueued(&mut self, elements: i64) {
+        self.removals.enqueued += elements;
     }
 
     /// Notes that pages of this size are left to the sweep.

@@ -138,6 +138,10 @@ impl Collection {
     pub(crate) fn save(self, evaluation: &mut Evaluation<'_>, event: Option<NotifyEvent>) {
         let Evaluation { overlay, store, version, .. } = evaluation;
         let old = self.header.or_else(|| overlay.header(*store, &self.key));
+        let added = self.len().cast_signed() - self.stored_len.cast_signed();
+        if added < 0 || self.value_type == ValueType::LIST {
+            overlay.note_enqueued(added);
+        }
         if self.len() == 0 && self.value_type != ValueType::STREAM {
             // Storing an empty result is only a deletion.
             if let Some(event) = event.filter(|event| !event.name().ends_with("store")) {

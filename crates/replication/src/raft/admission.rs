@@ -49,6 +49,8 @@ pub(crate) struct InFlight {
 pub(crate) fn draining_intent(growth: Growth, reply_bytes: usize) -> Option<Intent> {
     match usize::try_from(growth.bytes) {
         Err(_) => Some(Intent::Delete),
+        // A worker renews its lock, or counts down.
+        Ok(0) => Some(Intent::Consume),
         Ok(bytes) if growth.consumes && bytes <= CONSUMER_BYTES + reply_bytes => {
             Some(Intent::Consume)
         }

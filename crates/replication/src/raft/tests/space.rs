@@ -93,7 +93,9 @@ const SHRINKING: [&str; 13] = [
     "EVAL redis.call('lpop','l',5);redis.call('set','done',5) 0",
     "EVAL redis.call('del','s');redis.call('set','gone',1) 0",
 ];
-const CONSUMING: [&str; 5] = [
+const CONSUMING: [&str; 7] = [
+    "SET long 1",
+    "EXPIRE long 1000",
     "RPOPLPUSH l active",
     "LMOVE l l LEFT RIGHT",
     "XREADGROUP GROUP g c COUNT 5 STREAMS x >",
@@ -105,6 +107,7 @@ const CONSUMING: [&str; 5] = [
 fn a_full_store_admits_what_shrinks_or_consumes_and_nothing_else() {
     let refusal = Err(Error::DiskFull { executed: Executed::No });
     let smuggle = "EVAL redis.call('rpop','l');redis.call('set','big',string.rep('x',50000)) 0";
+    let enqueue = "EVAL redis.call('lpush','l',string.rep('x',2000));redis.call('del','done') 0";
     for full in [&[1][..], &[2, 3], &[1, 2, 3]] {
         let mut world = world_with_collections();
         fill(&mut world, full, Some(Intent::Append));
@@ -117,7 +120,8 @@ fn a_full_store_admits_what_shrinks_or_consumes_and_nothing_else() {
             // Another replica takes over, and has room for everything.
             continue;
         }
-        for line in ["RPUSH l a", "HSET h new a", "XADD x * f v", "APPEND long a", smuggle] {
+        for line in ["RPUSH l a", "HSET h new a", "XADD x * f v", "APPEND long a", smuggle, enqueue]
+        {
             assert_eq!(world.insist(command(line)), refusal, "{line} with {full:?} full");
         }
         let [first, second, third] = keys_after(&mut world, 1);
