@@ -56,7 +56,21 @@ struct State {
     mesh: Mesh,
     sources: Sources,
     confirmations: VecDeque<Confirmation>,
+    /// The version of the last confirmation that has ended.
+    confirmed: u64,
     published: u64,
+}
+
+impl State {
+    /// Disconnects the subscribers that may have missed the messages before a sequence number.
+    fn disconnect_after(&mut self, order: Order) {
+        match order {
+            Order::Repeated | Order::Expected => {}
+            Order::AfterGap => self.subscribers.lose_messages(u64::MAX),
+            // One that still waits for its confirmation has been promised no message yet.
+            Order::AfterUnknown => self.subscribers.lose_messages(self.confirmed),
+        }
+    }
 }
 
 /// A caller that waits until the peers have acknowledged a version.
@@ -87,7 +101,8 @@ impl Broker {
     /// Registers a client. `waker` is woken when its mailbox stops being empty, or overflows.
     #[must_use]
     pub fn subscriber(&self, waker: Waker) -> Subscriber {
-        Subscriber { id: self.0.borrow_mut().subscribers.open(waker), broker: self.clone() }
+        let state = &mut *self.0.borrow_mut();
+        Subscriber { id: state.subscribers.open(waker, state.mesh.version()), broker: self.clone() }
     }
 
     /// Sends a message to its subscribers in the whole cluster, and returns their number.
@@ -150,6 +165,8 @@ impl Broker {
         if waits {
             let confirmation = Confirmation { version, deadline: None, waker: waker.clone() };
             state.confirmations.push_back(confirmation);
+        } else {
+            state.confirmed = version;
         }
         waits
     }
@@ -268,19 +285,16 @@ impl Broker {
             }
             StreamItem::Numbered { sequence, publication, .. } => {
                 let Some(source) = state.mesh.source(path) else { return };
-                match state.sources.on_message(source, sequence) {
-                    Order::Repeated => {}
-                    Order::Expected => {
-                        state.subscribers.deliver(&publication, None, Some(source));
-                    }
-                    Order::AfterGap => state.subscribers.lose_messages(),
+                let order = state.sources.on_message(source, sequence);
+                state.disconnect_after(order);
+                if order != Order::Repeated {
+                    state.subscribers.deliver(&publication, None, Some(source));
                 }
             }
             StreamItem::Next { sequence, is_last, .. } => {
                 let Some(source) = state.mesh.source(path) else { return };
-                if state.sources.on_next(source, sequence, is_last) == Order::AfterGap {
-                    state.subscribers.lose_messages();
-                }
+                let order = state.sources.on_next(source, sequence, is_last);
+                state.disconnect_after(order);
                 if is_last {
                     state.subscribers.forget_source(source);
                 }
@@ -307,7 +321,7 @@ impl Broker {
     /// Opens new streams, ends the confirmations that are due, and offers `send` the queued
     /// messages of each link until it refuses one.
     pub(crate) fn end_of_turn(&self, now: Mono, send: impl FnMut(NodeId, &BrokerMessage) -> bool) {
-        let State { subscribers, scripts, mesh, sources, confirmations, .. } =
+        let State { subscribers, scripts, mesh, sources, confirmations, confirmed, .. } =
             &mut *self.0.borrow_mut();
         for peer in mesh.reroute() {
             for (topic, count) in subscribers.counts() {
@@ -326,6 +340,7 @@ impl Broker {
             .pop_front_if(|one| one.deadline <= Some(now) || mesh.has_confirmed(one.version))
         {
             mesh.stop_waiting(done.version);
+            *confirmed = done.version.max(*confirmed);
             done.waker.wake();
         }
         mesh.flush(send);

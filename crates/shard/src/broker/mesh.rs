@@ -360,6 +360,10 @@ impl Mesh {
         self.inbound.values().filter_map(|streams| Some(&streams.last()?.counts))
     }
 
+    pub(super) const fn version(&self) -> u64 {
+        self.version
+    }
+
     /// A version that covers everything sent so far.
     pub(super) fn next_version(&mut self) -> u64 {
         self.links.has_news |= !self.outbound.is_empty();

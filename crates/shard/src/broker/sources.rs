@@ -27,6 +27,8 @@ pub(super) enum Order {
     Repeated,
     Expected,
     AfterGap,
+    /// The first of a process that has published before it met this one.
+    AfterUnknown,
 }
 
 impl Sources {
@@ -67,8 +69,10 @@ impl Sources {
     }
 
     fn advance(&mut self, source: Source, sequence: u64, after: u64) -> Order {
-        let next = self.next.entry(source).or_insert(sequence);
+        let is_new = !self.next.contains_key(&source);
+        let next = self.next.entry(source).or_insert(0);
         let order = match sequence.cmp(next) {
+            std::cmp::Ordering::Greater if is_new => Order::AfterUnknown,
             std::cmp::Ordering::Less => Order::Repeated,
             std::cmp::Ordering::Equal => Order::Expected,
             std::cmp::Ordering::Greater => Order::AfterGap,

@@ -65,17 +65,20 @@ struct Client {
     bytes: Option<usize>,
     /// The other processes that it has received messages from.
     sources: BTreeSet<Source>,
+    /// The version of the mesh when it registered. Its first confirmation has a higher one.
+    version: u64,
     waker: Waker,
 }
 
 impl Subscribers {
-    pub(super) fn open(&mut self, waker: Waker) -> u64 {
+    pub(super) fn open(&mut self, waker: Waker, version: u64) -> u64 {
         self.opened += 1;
         let client = Client {
             topics: BTreeSet::new(),
             mailbox: VecDeque::new(),
             bytes: Some(0),
             sources: BTreeSet::new(),
+            version,
             waker,
         };
         self.clients.insert(self.opened, client);
@@ -158,9 +161,9 @@ impl Subscribers {
         self.disconnect(|client| client.topics.iter().any(is_affected));
     }
 
-    /// Disconnects all subscribers, because messages of unknown channels are missing.
-    pub(super) fn lose_messages(&mut self) {
-        self.disconnect(|client| !client.topics.is_empty());
+    /// Disconnects the subscribers from before a version, because messages of unknown channels are missing.
+    pub(super) fn lose_messages(&mut self, before: u64) {
+        self.disconnect(|client| !client.topics.is_empty() && client.version < before);
     }
 
     /// Disconnects the subscribers that have received messages from a process that is lost.

@@ -258,6 +258,22 @@ fn a_subscriber_is_disconnected_if_what_it_missed_cannot_be_resent() {
 }
 
 #[test]
+fn a_subscriber_is_disconnected_if_a_process_has_published_before_meeting_its_node() {
+    for restarted in [1, 2] {
+        let mut world = resending_cluster();
+        world.restart_blank(id(restarted));
+        world.isolate(restarted);
+        world.node(id(restarted)).shard.start_broker();
+        world.broker(restarted).enable_resending();
+        world.settle();
+        let subscriber = world.subscribe(2, TopicKind::Channel, "a");
+        assert_eq!(world.publish(1, "a", "missed"), 0);
+        world.reconnect(restarted);
+        assert_eq!(subscriber.backlog(), None, "node {restarted} restarted");
+    }
+}
+
+#[test]
 fn a_subscriber_is_disconnected_if_a_full_queue_drops_its_messages() {
     let mut world = resending_cluster();
     let subscriber = world.subscribe(2, TopicKind::Channel, "a");
@@ -295,7 +311,8 @@ fn a_restarted_process_is_not_sent_the_messages_of_its_predecessor() {
     let _old = world.subscribe(2, TopicKind::Channel, "a");
     assert_eq!(world.publish(1, "a", "old"), 1);
     world.restart_blank(id(2));
-    let subscriber = world.subscribe(2, TopicKind::Channel, "a");
+    let subscriber = world.broker(2).subscriber(Waker::noop().clone());
+    assert!(subscriber.subscribe(&topic(TopicKind::Channel, "a"), 0));
     world.settle();
     assert_eq!(world.publish(1, "a", "new"), 1);
     world.settle();
