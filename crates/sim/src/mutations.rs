@@ -37,7 +37,7 @@ impl Mutation {
             NotExecutedNeverShows as S2, PagesHaveOwners as S8, ReadersCatchUp as W2,
             ReadsNeverGoBack as E4, ReadsReturnWhatWasWritten as E6,
             ReadsSeeAcknowledgedWrites as E3, RecoversAfterHealing as E10, ReplicasConverge as E2,
-            StrongIsLinearizable as S1, StrongRecoversAfterHealing as S4,
+            StrongIsLinearizable as S1, StrongRecoversAfterHealing as S4, TurnsEnd as A6,
         };
         use kvorum_replication::leaderless::Mutation as Group;
         use kvorum_replication::raft::Mutation as Raft;
@@ -65,7 +65,7 @@ impl Mutation {
             (Group::PurgeAboveHorizon, &[E3, E4]),
             (Group::CountRemoteReplicas, &[E3]),
         ];
-        let raft: [(Raft, &[Property]); 9] = [
+        let raft: [(Raft, &[Property]); 10] = [
             (Raft::PromiseBeforeDurable, &[S1, S3]),
             (Raft::ReadWithoutRound, &[S1]),
             (Raft::RefuseProposed, &[S2, S3]),
@@ -73,6 +73,7 @@ impl Mutation {
             (Raft::StaleWithoutBound, &[S5]),
             (Raft::ApplyTwice, &[S1, S3]),
             (Raft::LeakPages, &[S8]),
+            (Raft::RequeueThrottledReads, &[A6]),
             (Raft::IgnoresHistoryFloor, &[W1]),
             (Raft::FeedIgnoresSplit, &[W3]),
         ];

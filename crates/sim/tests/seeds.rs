@@ -51,3 +51,14 @@ fn a_sweep_that_leaks_pages_is_noticed() {
     let noticed = (1..=20).any(|seed| !run(seed, 20, mutation).unwrap().violations.is_empty());
     assert!(noticed, "the workload has no collection with pages, or nothing checks them");
 }
+
+#[test]
+fn a_turn_that_does_not_end_is_noticed() {
+    let mutation = Some(Mutation::named("RequeueThrottledReads").unwrap());
+    // These seeds have a single node, which confirms a read index within the turn.
+    let noticed = [16, 50].into_iter().any(|seed| {
+        let violations = run(seed, 60, mutation).unwrap().violations;
+        violations.iter().any(|violation| violation.property.number() == "A6")
+    });
+    assert!(noticed, "no command is slow, or nothing checks that turns end");
+}

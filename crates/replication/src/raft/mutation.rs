@@ -167,6 +167,8 @@ pub enum Mutation {
     /// Sweep a garbage marker's slot without its pages.
     #[cfg(any(test, feature = "mutations"))]
     LeakPages,
+    /// Make a throttled read wait for a new read index.
+    RequeueThrottledReads,
     /// Leave out of a snapshot the history that is recorded while it is sent.
     #[cfg(any(test, feature = "mutations"))]
     SnapshotOmitsHistoryEffects,
@@ -181,7 +183,7 @@ pub enum Mutation {
 #[cfg(any(test, feature = "mutations"))]
 impl Mutation {
     /// Every mutation.
-    pub const ALL: [Mutation; 57] = [
+    pub const ALL: [Mutation; 58] = [
         Mutation::PromiseBeforeDurable,
         Mutation::ReadWithoutRound,
         Mutation::KeepIdentity,
@@ -236,6 +238,7 @@ impl Mutation {
         Mutation::ForgetTimeouts,
         Mutation::ExecuteUnblocked,
         Mutation::LeakPages,
+        Mutation::RequeueThrottledReads,
         Mutation::SnapshotOmitsHistoryEffects,
         Mutation::IgnoresHistoryFloor,
         Mutation::FeedIgnoresSplit,

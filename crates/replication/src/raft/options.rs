@@ -249,6 +249,7 @@ questions! {
     forgets_timeouts asks ForgetTimeouts;
     executes_unblocked asks ExecuteUnblocked;
     leaks_pages asks LeakPages;
+    requeues_throttled_reads asks RequeueThrottledReads;
     omits_history_effects asks SnapshotOmitsHistoryEffects;
     ignores_history_floor asks IgnoresHistoryFloor;
     feed_ignores_split asks FeedIgnoresSplit;

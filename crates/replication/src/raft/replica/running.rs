@@ -588,7 +588,11 @@ impl Running {
         if !ready.is_empty() {
             let resume = self.read_throttle.wait(&ctx.pace.runtime, ctx.now.mono);
             self.retry = self.retry.into_iter().chain(resume).min();
-            self.reads.put_back(ready);
+            if options.requeues_throttled_reads() {
+                ready.into_iter().for_each(|read| self.reads.push(read));
+            } else {
+                self.reads.put_back(ready);
+            }
         }
         for read in blocked {
             self.fetcher.hold(read, options, ctx);

@@ -530,6 +530,7 @@ fn every_broken_rule_is_noticed() {
         Mutation::ExecuteForeignSlots,
         Mutation::ForgetTimeouts,
         Mutation::ExecuteUnblocked,
+        Mutation::RequeueThrottledReads,
         Mutation::LeakPages,
         Mutation::SnapshotOmitsHistoryEffects,
         Mutation::IgnoresHistoryFloor,
