@@ -152,7 +152,7 @@ impl Config {
             evict_after: Duration::from_secs(600),
             background_rate: 64 << 20,
             name: None,
-            cluster: "kvorum".to_owned(),
+            cluster: kvorum_node::Options::DEFAULT_CLUSTER.to_owned(),
             data_dir: None,
             bind: IpAddr::V4(Ipv4Addr::LOCALHOST),
             advertise_host: None,

@@ -234,3 +234,8 @@ mod tests {
         assert_eq!(at("", 7), "");
     }
 }
+
+impl Options {
+    /// The name of a cluster whose operator has chosen none.
+    pub const DEFAULT_CLUSTER: &str = "kvorum";
+}

@@ -601,18 +601,48 @@ impl Bootstrap {
         (self.is_learning() || may_stop).then_some(Greeting::Name(name))
     }
 
-    /// Handles the response to [`Bootstrap::inquiry`].
-    pub(crate) fn inquired(&mut self, hello: &Hello, said: &Announcement, now: Mono) {
+    /// The address that the response to [`Bootstrap::inquiry`] lists for the member that was called,
+    /// if it is spelled differently from this node's. It may still lead here, under another host name.
+    pub(crate) fn possible_alias(&self, hello: &Hello, said: &Announcement) -> Option<PeerAddress> {
+        let Ok(Greeting::Hello(response)) = Greeting::decode(said.body.clone()) else {
+            return None;
+        };
+        let theirs = response.metadata?;
+        let listed = &theirs.nodes.get(&hello.to?)?.info.address;
+        let is_open = !self.is_learning() && *listed != self.options.advertised.grpc();
+        PeerAddress::parse_list(listed).ok()?.pop().filter(|_| is_open)
+    }
+
+    /// The greeting by which this process recognizes itself at another address.
+    pub(crate) fn self_greeting(&self) -> Greeting {
+        Greeting::Name(self.name())
+    }
+
+    /// Whether a response is this process's own.
+    pub(crate) fn is_own(&self, said: &Announcement) -> bool {
+        matches!(Greeting::decode(said.body.clone()), Ok(Greeting::Hello(hello)) if hello.mark.nonce == self.candidate.nonce)
+    }
+
+    /// Handles the response to [`Bootstrap::inquiry`]. `is_alias` says that this process has answered
+    /// at the [`Bootstrap::possible_alias`].
+    pub(crate) fn inquired(
+        &mut self,
+        hello: &Hello,
+        said: &Announcement,
+        is_alias: bool,
+        now: Mono,
+    ) {
         let Ok(Greeting::Hello(response)) = Greeting::decode(said.body.clone()) else { return };
         let is_caller = response.mark.nonce == hello.mark.nonce;
         let Some(theirs) = response.metadata.filter(|_| is_caller) else { return };
         let ourselves = &self.options.advertised;
+        let listed = claims::member_at(&theirs, ourselves).or(hello.to.filter(|_| is_alias));
         if self.is_learning() {
-            if let Some(member) = hello.to.or_else(|| claims::member_at(&theirs, ourselves)) {
+            if let Some(member) = hello.to.or(listed) {
                 self.take_place_of(member, hello, said, theirs, now);
             }
         } else if let Some(own) = self.own_cluster(hello)
-            && let Some(member) = self.claims.check(hello, &theirs, ourselves, own)
+            && let Some(member) = self.claims.check(hello, &theirs, listed, own)
         {
             let reason = claims::displaces(hello, &said.advertised, member);
             removal::mark_displaced(&self.options.data_dir, &reason);
@@ -650,13 +680,14 @@ impl Bootstrap {
             return None;
         }
         let is_founder = record.log_of(self.candidate.node) == Some(self.candidate.log_id);
+        // The default name may only be a forgotten flag.
+        let is_named = ![caller.cluster.as_str(), Options::DEFAULT_CLUSTER]
+            .contains(&self.candidate.cluster.as_str());
         match (self.started_blank && is_founder, core.nodes().len()) {
+            (_, 1) if is_named => Some(OwnCluster::NamedNode),
             (true, 1) => Some(OwnCluster::NewNode),
             (true, _) => Some(OwnCluster::NewCluster),
-            // Another name shows that it is a separate cluster on purpose.
-            (false, 1) if caller.cluster == self.candidate.cluster => {
-                Some(OwnCluster::EstablishedNode)
-            }
+            (false, 1) => Some(OwnCluster::EstablishedNode),
             (false, _) => None,
         }
     }

@@ -142,9 +142,22 @@ impl Connector {
     async fn inquire(self: Rc<Self>, hello: Hello, greeting: Greeting, address: PeerAddress) {
         let ours = Announcement { body: greeting.encode(), ..self.ourselves.clone() };
         if let Ok(response) = introduce(&address, ours, self.links.guard(), None).await {
-            self.bootstrap.borrow_mut().inquired(&hello, &response, self.links.mono());
+            let alias = self.bootstrap.borrow().possible_alias(&hello, &response);
+            let is_alias = match alias {
+                Some(alias) => self.leads_here(&alias).await,
+                None => false,
+            };
+            self.bootstrap.borrow_mut().inquired(&hello, &response, is_alias, self.links.mono());
             self.inbox.push(Arrival::Control(Control::HelloAnswered));
         }
+    }
+
+    /// Whether this process itself answers at an address.
+    async fn leads_here(&self, address: &PeerAddress) -> bool {
+        let body = self.bootstrap.borrow().self_greeting().encode();
+        let ours = Announcement { body, ..self.ourselves.clone() };
+        let response = introduce(address, ours, self.links.guard(), None).await;
+        response.is_ok_and(|response| self.bootstrap.borrow().is_own(&response))
     }
 
     /// Greets a node until both serve, dials it if that is this node's part, and starts over when the

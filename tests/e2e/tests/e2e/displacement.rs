@@ -200,6 +200,44 @@ fn a_node_that_bootstrapped_before_the_first_call_stops_and_stays_stopped() {
     assert_rejoins(&mut cluster, 1, &ledger);
 }
 
+/// Makes the first node of a grown cluster bootstrap another one while all members are down.
+fn bootstrap_in_place_of_first(cluster: &mut Cluster, change: impl FnOnce(&mut Node)) {
+    change(blank(cluster, 1));
+    cluster.kill_all();
+    cluster.node_mut(1).start();
+    cluster.node_mut(1).await_whole();
+}
+
+#[test]
+fn a_node_stops_although_the_members_know_its_address_by_another_host_name() {
+    let (mut cluster, _) = grown(Plan::nodes(1));
+    bootstrap_in_place_of_first(&mut cluster, |node| node.set("advertise_host", "localhost"));
+    cluster.node_mut(2).start();
+    assert_claimed(&cluster.node_mut(1).refused(), 1);
+}
+
+#[test]
+fn a_restarted_node_that_lacks_the_cluster_name_stops_when_the_members_call() {
+    let (mut cluster, _) = grown(Plan::nodes(1).with("cluster", "prod"));
+    bootstrap_in_place_of_first(&mut cluster, |node| node.unset("cluster"));
+    cluster.node_mut(1).stop();
+    for id in 1..=3 {
+        cluster.node_mut(id).start();
+    }
+    assert_claimed(&cluster.node_mut(1).refused(), 1);
+}
+
+#[test]
+fn a_node_with_a_cluster_name_of_its_own_yields_only_to_a_majority() {
+    let (mut cluster, _) = grown(Plan::nodes(1));
+    bootstrap_in_place_of_first(&mut cluster, |node| node.set("cluster", "other"));
+    cluster.node_mut(2).start();
+    await_log(cluster.node(2), "belongs to the cluster");
+    assert_undisturbed(cluster.node_mut(1));
+    cluster.node_mut(3).start();
+    assert_claimed(&cluster.node_mut(1).refused(), 1);
+}
+
 #[test]
 fn a_member_of_another_cluster_with_a_wrong_list_of_peers_stops_nobody() {
     let mut healthy = Plan::nodes(1).prepare();

@@ -34,6 +34,8 @@ pub(super) enum OwnCluster {
     EstablishedNode,
     /// Several nodes, bootstrapped while this process ran.
     NewCluster,
+    /// A single node that was given another cluster name, which suggests that it is meant to be apart.
+    NamedNode,
 }
 
 impl Claims {
@@ -44,7 +46,8 @@ impl Claims {
         })
     }
 
-    /// Checks a caller's metadata. Returns the member that this node displaces, if it must stop.
+    /// Counts a caller's claim for the `member` at this address, if it has one. Returns that member
+    /// if this node must stop.
     ///
     /// Addresses get reused and stale nodes get started, so how many claims it takes depends on how
     /// established the own cluster is.
@@ -52,10 +55,9 @@ impl Claims {
         &mut self,
         caller: &Hello,
         theirs: &Metadata,
-        ourselves: &Advertised,
+        member: Option<NodeId>,
         own: OwnCluster,
     ) -> Option<NodeId> {
-        let member = member_at(theirs, ourselves);
         let claimed_for = member.map(|_| theirs.cluster_id);
         let check =
             Check { process: caller.mark.nonce, metadata_version: caller.version, claimed_for };
@@ -65,7 +67,7 @@ impl Claims {
         member.filter(|_| match own {
             OwnCluster::NewNode => true,
             OwnCluster::EstablishedNode => 2 * callers >= members,
-            OwnCluster::NewCluster => 2 * callers > members,
+            OwnCluster::NewCluster | OwnCluster::NamedNode => 2 * callers > members,
         })
     }
 }
