@@ -168,7 +168,7 @@ impl<'a> Replay<'a> {
         let Some(found) = self.inventory.segments.get(&link.number) else { return Ok(()) };
         let mut bytes = self.load(found, link.limit)?;
         let frames = frame::scan(&mut bytes, &found.incarnation, MAX_LSN);
-        self.begin(link.number, frames.first());
+        self.begin(found, &mut bytes, frames.first());
         for frame in &frames {
             self.expect(link.number, frame);
             self.apply(link.number, frame, &bytes);
@@ -211,7 +211,7 @@ impl<'a> Replay<'a> {
         let mut bytes = self.load(found, None)?;
         let mut frames = self.scan_newest(&mut bytes, found);
         let corruption_before = self.out.corruption;
-        self.begin(link.number, frames.first());
+        self.begin(found, &mut bytes, frames.first());
         self.cut_tail(link.number, &mut frames);
         self.check_end(found, &frames, &mut bytes);
         let whole = corruption_before == self.out.corruption && frames.iter().all(Frame::is_intact);
@@ -242,10 +242,12 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// Takes over what the first frame of a segment says about the log.
-    fn begin(&mut self, number: u32, first: Option<&Frame>) {
-        let opening = first.filter(|frame| frame.offset == segment::DATA);
-        let Some((frame, opening)) = opening.and_then(|frame| Some((frame, frame.opening?))) else {
+    /// Takes over what the first frame of a segment says about the log. If only its records are
+    /// unreadable, they are a gap like any other, which the checkpoint may cover.
+    fn begin(&mut self, found: &Found, blocks: &mut Blocks, first: Option<&Frame>) {
+        let number = found.header.number;
+        let opening = frame::peek_opening(blocks, segment::DATA, &found.incarnation);
+        let Some((opening, first_lsn)) = opening else {
             let from = self.expected.unwrap_or_default();
             let to = first.map_or(from, |frame| Lsn(frame.summary.first.0.saturating_sub(1)));
             self.note(Cause::Frames, number, from, to);
@@ -258,7 +260,7 @@ impl<'a> Replay<'a> {
             _ => {}
         }
         // Behind corruption LSNs go on above every one that was seen; such a jump is said here.
-        self.expected = Some(frame.summary.first);
+        self.expected = Some(first_lsn);
         if !lacks!(self.options, ForgetMarker) {
             self.out.marker = opening.marker;
             self.marker_start = opening.start;

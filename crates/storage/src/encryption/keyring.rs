@@ -67,6 +67,14 @@ impl Keyring {
         Keyring { active: DataKey { id: KeyId::of(&secret), secret: Some(secret) }, former }
     }
 
+    /// With the keys of another keyring among the former ones.
+    pub(crate) fn with_keys_of(mut self, other: Keyring) -> Keyring {
+        self.former.extend(other.former);
+        self.former.insert(other.active.id, other.active);
+        self.former.remove(&self.active.id);
+        self
+    }
+
     /// Without the keys that nothing needs; the active one stays.
     pub(crate) fn reduced(&self, needed: impl Fn(KeyId) -> bool) -> Keyring {
         let mut reduced = self.clone();
@@ -157,17 +165,15 @@ impl Keyring {
         Ok(out)
     }
 
-    /// Reads the file with whichever master key fits, and tells which one that was and whether
-    /// both copies are whole.
+    /// Reads the first intact copy with whichever master key fits, and tells which one that was.
     ///
     /// # Errors
     /// [`KeyringError`].
     pub(crate) fn decode(
         file: &[u8],
         masters: &[MasterKey],
-    ) -> Result<(Keyring, KeyId, bool), KeyringError> {
+    ) -> Result<(Keyring, KeyId), KeyringError> {
         let copies = file.chunks(BLOCK).take(2);
-        let whole = copies.clone().filter(|copy| wrapped(copy).is_ok()).count() == 2;
         let Wrapped { master, salt, clear, secret } =
             copies.map(wrapped).reduce(Result::or).unwrap_or(Err(KeyringError::Corrupted))?;
         let Some(key) = masters.iter().find(|key| key.id() == master) else {
@@ -176,7 +182,7 @@ impl Keyring {
         let mut secret = secret.to_vec();
         let keyring = key.unwrap(&salt, clear, &mut secret).ok().and_then(Keyring::of);
         secret.zeroize();
-        Ok((keyring.ok_or(KeyringError::Corrupted)?, master, whole))
+        Ok((keyring.ok_or(KeyringError::Corrupted)?, master))
     }
 
     fn of(entries: &[u8]) -> Option<Keyring> {

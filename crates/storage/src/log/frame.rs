@@ -25,6 +25,9 @@ pub(crate) const OPENING: usize = 64;
 const OPENS: u16 = 1;
 /// The flag of the last frame of a clean stop.
 const CLOSES: u16 = 2;
+/// What stands for that flag in a segment without parity, whose readers may not know it: the start of
+/// the padding of an empty frame, which they ignore.
+const CLOSED: &[u8] = b"KEND";
 /// Offset of the hash that confirms a correction of the header.
 const HASH: usize = 36;
 /// The smallest unit that a disk writes atomically.
@@ -112,7 +115,8 @@ pub(crate) fn finish(
     front.put_u32_le(MAGIC);
     front.put_u32_le(0);
     let opens = if opening.is_some() { OPENS } else { 0 };
-    front.put_u16_le(opens | if summary.closes { CLOSES } else { 0 });
+    let marks_padding = summary.closes && !incarnation.parity && buffer.len() == HEADER;
+    front.put_u16_le(opens | if summary.closes && !marks_padding { CLOSES } else { 0 });
     front.put_u16_le(0);
     front.put_u32_le(u32::try_from(buffer.len() - front_len.min(buffer.len())).unwrap_or(u32::MAX));
     front.put_u64_le(summary.first.0);
@@ -129,6 +133,9 @@ pub(crate) fn finish(
     set_u32(&mut front, 4, sum);
     if let Some(to) = buffer.get_mut(..front.len()) {
         to.copy_from_slice(&front);
+    }
+    if marks_padding {
+        buffer.extend_from_slice(CLOSED);
     }
     if incarnation.parity {
         parity::append(buffer, incarnation.block(), placed_seed(offset, incarnation.seed));
@@ -382,8 +389,9 @@ impl Prefix {
         let reserved = reader.u16().ok()?;
         let len = usize::try_from(reader.u32().ok()?).ok()?;
         let (first, synced) = (Lsn(reader.u64().ok()?), Lsn(reader.u64().ok()?));
-        let summary =
-            Summary { first, synced, count: reader.u32().ok()?, closes: flags & CLOSES != 0 };
+        let is_marked = flags == 0 && len == 0 && bytes.get(HEADER..)?.starts_with(CLOSED);
+        let closes = is_marked || flags & CLOSES != 0;
+        let summary = Summary { first, synced, count: reader.u32().ok()?, closes };
         let _hash = reader.u32().ok()?;
         if flags & !(OPENS | CLOSES) != 0 || reserved != 0 {
             return None;
@@ -401,16 +409,19 @@ impl Prefix {
     }
 }
 
-/// What the first frame of a segment says, even if its records do not verify.
+/// The opening block and first LSN of a segment's first frame, even if its records do not verify.
 pub(crate) fn peek_opening(
     blocks: &mut Blocks,
     offset: usize,
     incarnation: &Incarnation,
-) -> Option<Preamble> {
-    match Prefix::at(blocks, offset, incarnation) {
-        Some(prefix) => prefix.opening,
-        None => Frame::expected_at(blocks, offset, incarnation)?.opening,
-    }
+) -> Option<(Preamble, Lsn)> {
+    let (opening, summary) = match Prefix::at(blocks, offset, incarnation) {
+        Some(prefix) => (prefix.opening, prefix.summary),
+        None => {
+            Frame::expected_at(blocks, offset, incarnation).map(|it| (it.opening, it.summary))?
+        }
+    };
+    Some((opening?, summary.first))
 }
 
 /// The padded length of the frame at `offset`, if its header verifies.

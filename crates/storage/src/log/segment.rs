@@ -25,7 +25,7 @@ const ENCRYPTED_V2: u32 = 2;
 const SUFFIX: &str = ".log";
 const FREE: &str = "free-";
 
-/// The first version in which frames and checkpoints have parity, and a log can be closed.
+/// The first version in which frames and checkpoints have parity.
 const PARITY_VERSION: u8 = 9;
 
 /// Where the first frame of a segment begins.

@@ -97,5 +97,5 @@ fn peek(found: &Found) -> Result<Option<Preamble>, OpenError> {
     let read = frame::read_from(file, incarnation, segment::DATA..*end, incarnation.block());
     let mut blocks =
         read.map_err(OpenError::io(format!("read {}", segment::name(header.number))))?;
-    Ok(frame::peek_opening(&mut blocks, segment::DATA, incarnation))
+    Ok(frame::peek_opening(&mut blocks, segment::DATA, incarnation).map(|(opening, _)| opening))
 }

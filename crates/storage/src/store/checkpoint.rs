@@ -24,6 +24,8 @@ const EPOCH: u64 = 1 << 48;
 
 /// An idle store writes a checkpoint after logging this many times its size.
 const LOG_PER_EARLY_CHECKPOINT: u64 = 4;
+/// But not after less than this.
+const MIN_LOG_BYTES: u64 = 32 << 10;
 
 /// The newest checkpoint, and the one being written.
 #[derive(Debug, Default)]
@@ -159,8 +161,10 @@ impl Store {
     /// For an idle log: asks for a checkpoint if that costs little beside the log that it covers. A
     /// hole that parity cannot repair then costs the values in it, instead of all replicas.
     pub fn checkpoint_if_cheap(&mut self) {
-        let size = len_with_parity(1 + self.index.keys() * ENTRY as u64 + self.index.key_bytes());
-        if self.maintenance.checkpoints.logged > size * LOG_PER_EARLY_CHECKPOINT {
+        let size = self.index.keys() * ENTRY as u64 + self.index.key_bytes();
+        // Without parity it is the only defence, so even the copies of a compaction are worth one.
+        let factor = if self.has_parity() { LOG_PER_EARLY_CHECKPOINT } else { 1 };
+        if self.maintenance.checkpoints.logged > (size * factor).max(MIN_LOG_BYTES) {
             self.maintenance.checkpoints.want();
         }
     }

@@ -82,10 +82,17 @@ impl Keys {
         };
         match read(disk).map_err(OpenError::io(format!("read {KEYRING}")))? {
             Some(file) => {
-                let (ring, master, whole) =
-                    Keyring::decode(&file, &keys.masters).map_err(refused)?;
-                (keys.ring, keys.wrapped_by) = (Arc::new(ring), Some(master));
-                keys.unwritten = !whole;
+                let decode = |bytes| Keyring::decode(bytes, &options.master_keys);
+                let mut copies = file.chunks(BLOCK).filter_map(|copy| decode(copy).ok());
+                let (mut ring, master) =
+                    copies.next().map_or_else(|| decode(&file), Ok).map_err(refused)?;
+                if let Some((other, _)) = copies.find(|(other, _)| !other.same_keys(&ring)) {
+                    // One copy is stale, and nothing says which. A retired key must not become active.
+                    ring = ring.with_keys_of(other).with_new_key(&seed.secret(DATA_KEY));
+                }
+                keys.ring = Arc::new(ring);
+                keys.wrapped_by = Some(master);
+                keys.unwritten = file.get(..BLOCK) != file.get(BLOCK..);
             }
             None if keys.masters.is_empty() => {}
             None => {

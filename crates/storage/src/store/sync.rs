@@ -181,7 +181,9 @@ impl Store {
     pub fn close(mut self) -> Result<(), Fatal> {
         self.tail.closing = true;
         self.tail.unproved = true;
-        match self.has_parity().then(|| self.settle()).flatten() {
+        // Without parity, only a frame that does not open a segment can close the log.
+        let can_close = self.has_parity() || self.empty_frame().is_some();
+        match can_close.then(|| self.settle()).flatten() {
             Some(job) => self.complete(job.run()).map(drop),
             None => Ok(()),
         }

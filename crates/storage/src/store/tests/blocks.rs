@@ -153,10 +153,30 @@ fn segments_without_parity_are_rewritten_after_the_upgrade() {
 }
 
 #[test]
+fn without_parity_an_idle_checkpoint_confines_a_bad_block_of_a_first_frame_to_its_records() {
+    let options = Options { segment_bytes: 256 << 10, checkpoint_min_bytes: 1 << 30, ..small() };
+    let disk = SimDisk::new();
+    let records: Vec<_> = (0..200).map(|n| numbered(n, 150)).collect();
+    write(&mut open(&disk, &options, 1).0, &records);
+    // This start carries all records into its first frame.
+    let (mut store, _) = open(&disk, &options, 2);
+    store.checkpoint_if_cheap();
+    rest(&mut store);
+    let name = segment::name(store.tail.segment);
+    drop(store);
+    disk.overwrite(&name, 3 * BLOCK, &[0; BLOCK]);
+    let (mut store, recovery) = open(&disk, &options, 3);
+    assert_eq!((recovery.corruption, store.stats().keys), (None, 200));
+    let lost = records.chunks(1).filter(|record| !holds(&mut store, record)).count();
+    assert!((1..=21).contains(&lost), "{lost} records are lost");
+}
+
+#[test]
 fn the_tail_is_ambiguous_unless_the_log_was_closed() {
-    for options in all() {
+    for (options, upgrades) in all().into_iter().flat_map(|it| [(it.clone(), true), (it, false)]) {
         let disk = SimDisk::new();
-        let mut store = upgraded(&disk, &options);
+        let mut store =
+            if upgrades { upgraded(&disk, &options) } else { open(&disk, &options, 1).0 };
         assert!(!store.has_ambiguous_tail(), "a blank store has lost nothing");
         write(&mut store, &[numbered(0, 10)]);
         store.close().unwrap();

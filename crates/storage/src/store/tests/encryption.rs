@@ -223,6 +223,32 @@ fn a_corrupted_copy_of_the_keyring_is_replaced_and_without_any_the_store_is_not_
     assert!(matches!(refused, Err(OpenError::Keyring(text)) if text.contains(".log")));
 }
 
+#[test]
+fn a_stale_copy_of_the_keyring_loses_no_key_and_revives_none() {
+    for (copy, rewraps) in [(0, false), (4096, false), (0, true), (4096, true)] {
+        let disk = SimDisk::new();
+        let mut options = encrypted();
+        let (mut store, _) = open(&disk, &options, 1);
+        put(&mut store, b"a", 1, Some(b"value")).unwrap();
+        let retired = store.key_status().unwrap().data;
+        let stale = disk.contents("keyring").unwrap();
+        if rewraps {
+            options.master_keys = vec![MasterKey::new(&[8; 32])];
+            store.rewrap_keys(options.master_keys.clone());
+        }
+        store.rotate_key();
+        super::rig::rest(&mut store);
+        drop(store);
+        disk.overwrite("keyring", copy, &stale[..4096]);
+        let (mut store, recovery) = open(&disk, &options, 2);
+        assert_eq!(recovery.corruption, None);
+        assert_eq!(super::rig::get(&mut store, b"a").unwrap().1, "value");
+        assert_ne!(store.key_status().unwrap().data, retired);
+        let repaired = disk.contents("keyring").unwrap();
+        assert_eq!(repaired[..4096], repaired[4096..]);
+    }
+}
+
 /// Exchanges two blocks of files.
 fn exchange(disk: &SimDisk, one: (&str, u64), other: (&str, u64)) {
     let block = |(name, block): (&str, u64)| {
