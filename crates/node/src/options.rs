@@ -219,6 +219,11 @@ impl Advertised {
     }
 }
 
+impl Options {
+    /// The name of a cluster whose operator has chosen none.
+    pub const DEFAULT_CLUSTER: &str = "kvorum";
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -233,9 +238,4 @@ mod tests {
         assert_eq!(at("node1", 0), "");
         assert_eq!(at("", 7), "");
     }
-}
-
-impl Options {
-    /// The name of a cluster whose operator has chosen none.
-    pub const DEFAULT_CLUSTER: &str = "kvorum";
 }
