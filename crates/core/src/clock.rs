@@ -3,16 +3,14 @@
 use crate::limits::MAX_SKEW_MS;
 use crate::{Hlc, Version, Writer};
 
-/// The first counter of the readings that follow the wall clock while the hybrid clock is ahead. An
-/// ordinary millisecond does not count so far, so they repeat none of its readings.
-const BEHIND_COUNTER: u64 = 1 << 15;
-
 /// A node's hybrid logical clock (HLC): monotonic and ahead of every timestamp it has observed.
 #[derive(Clone, Debug)]
 pub struct HybridClock {
     last: Hlc,
-    /// The last reading of [`HybridClock::tick_above`] that was below `last`.
+    /// No reading up to this one may be stamped any more.
     behind: Hlc,
+    /// The first and the last reading that [`HybridClock::tick`] has stamped above `behind`.
+    ticked: Option<(Hlc, Hlc)>,
     writer: Writer,
 }
 
@@ -20,12 +18,15 @@ impl HybridClock {
     /// A clock for `writer` that has already seen `highest` (restored from the log).
     #[must_use]
     pub const fn new(writer: Writer, highest: Hlc) -> HybridClock {
-        HybridClock { last: highest, behind: Hlc(0), writer }
+        HybridClock { last: highest, behind: Hlc(0), ticked: None, writer }
     }
 
     /// Stamps a new version, larger than everything stamped or observed before.
     pub fn tick(&mut self, wall_ms: u64) -> Version {
         self.last = self.last.next().max(Hlc::from_wall_ms(wall_ms));
+        self.retire_ticks(wall_ms);
+        let first = self.ticked.map_or(self.last, |(first, _)| first);
+        self.ticked = Some((first, self.last));
         Version { hlc: self.last, writer: self.writer }
     }
 
@@ -34,9 +35,13 @@ impl HybridClock {
     /// One version from a wrong clock takes this clock far ahead for good. If all later ones followed
     /// it, no tombstone could be collected until time had caught up. So they follow the wall clock.
     pub fn tick_above(&mut self, floor: Hlc, wall_ms: u64) -> Version {
-        let now = Hlc(Hlc::from_wall_ms(wall_ms).0 + BEHIND_COUNTER);
-        let hlc = now.max(self.behind.next()).max(floor.next());
-        if !self.is_ahead(wall_ms) || hlc.wall_ms() > wall_ms.saturating_add(MAX_SKEW_MS) {
+        self.retire_ticks(wall_ms);
+        let hlc = Hlc::from_wall_ms(wall_ms).max(self.behind.next()).max(floor.next());
+        let is_unused = self.ticked.is_none_or(|(first, _)| hlc < first);
+        if !self.is_ahead(wall_ms)
+            || !is_unused
+            || hlc.wall_ms() > wall_ms.saturating_add(MAX_SKEW_MS)
+        {
             return self.tick(wall_ms);
         }
         self.behind = hlc;
@@ -65,6 +70,15 @@ impl HybridClock {
     pub const fn latest(&self) -> Hlc {
         self.last
     }
+
+    /// Once the wall clock has reached the ticks, later readings only have to exceed them.
+    fn retire_ticks(&mut self, wall_ms: u64) {
+        let is_reached =
+            |(_, last): &mut (Hlc, Hlc)| last.wall_ms() <= wall_ms.saturating_add(MAX_SKEW_MS);
+        if let Some((_, last)) = self.ticked.take_if(is_reached) {
+            self.behind = self.behind.max(last);
+        }
+    }
 }
 
 #[cfg(test)]
@@ -82,6 +96,17 @@ mod tests {
         assert!(first < second && second.hlc.wall_ms() == now_ms);
         assert!(clock.tick_above(future, now_ms).hlc > future);
         assert_eq!(clock.tick_above(second.hlc, now_ms + 1).hlc.wall_ms(), now_ms + 1);
+    }
+
+    #[test]
+    fn no_reading_is_stamped_twice_when_time_reaches_those_from_the_future() {
+        let now_ms = 1_700_000_000_000;
+        let soon = Hlc::from_wall_ms(now_ms + 5000);
+        let mut clock = HybridClock::new(Writer::default(), soon);
+        let early = clock.tick(now_ms);
+        clock.observe(Hlc::from_wall_ms(now_ms + 86_400_000));
+        clock.tick(now_ms);
+        assert_ne!(clock.tick_above(soon, now_ms + 4900), early);
     }
 
     #[test]
