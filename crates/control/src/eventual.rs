@@ -8,6 +8,7 @@
 use kvorum_core::layout::{Assignment, MoveStage, Regions};
 use kvorum_core::{NodeId, PartitionId};
 
+use crate::local_lease::LocalLeases;
 use crate::regions::{LocalMove, is_gone, local_moves};
 use crate::view::{ClusterView, ReplicaReport};
 
@@ -18,6 +19,7 @@ pub(crate) fn advance(
     view: &ClusterView,
     regions: &Regions,
     abandoned: &dyn Fn(NodeId) -> bool,
+    leases: &LocalLeases,
     version: u64,
 ) -> Option<Assignment> {
     let replicas = Replicas { partition, assignment, view };
@@ -44,7 +46,7 @@ pub(crate) fn advance(
         _ if replicas.must_roll_back(abandoned) => {
             (new.stage, new.next, new.leaving) = (MoveStage::Stable, Vec::new(), Vec::new());
         }
-        _ if !replicas.pass_barrier(regions, abandoned) => return None,
+        _ if !replicas.pass_barrier(regions, abandoned, leases) => return None,
         MoveStage::Joint => (new.stage, new.fence) = (MoveStage::CatchUp, assignment.version),
         MoveStage::CatchUp => new.stage = MoveStage::Swap,
         MoveStage::Swap => (new.stage, new.fence) = (MoveStage::Fenced, assignment.version),
@@ -108,7 +110,12 @@ struct Replicas<'a> {
 }
 
 impl Replicas<'_> {
-    fn pass_barrier(&self, regions: &Regions, abandoned: &dyn Fn(NodeId) -> bool) -> bool {
+    fn pass_barrier(
+        &self,
+        regions: &Regions,
+        abandoned: &dyn Fn(NodeId) -> bool,
+        leases: &LocalLeases,
+    ) -> bool {
         let Assignment { current, next, stage, .. } = self.assignment;
         // Half of an even set is enough, but then one lost disk removes the fence.
         let fenced = is_majority(current, |node| self.has_adopted(node))
@@ -121,8 +128,9 @@ impl Replicas<'_> {
         // Local quorums need the same of each region whose replicas change.
         let passes_locally = |LocalMove { current, next }: &LocalMove| {
             let gone = |node| is_gone(regions, self.view, node);
+            let has_stopped = |node| gone(node) && (current.len() > 1 || leases.has_expired(node));
             (2 * count(current, |node| self.has_adopted(node)) >= current.len()
-                || current.iter().all(|&node| self.has_adopted(node) || gone(node)))
+                || current.iter().all(|&node| self.has_adopted(node) || has_stopped(node)))
                 && (is_majority(next, ready) || next.iter().all(|&node| ready(node) || gone(node)))
         };
         fenced
@@ -245,6 +253,7 @@ mod tests {
             view,
             &Regions::default(),
             &|node| abandoned.contains(&node.get()),
+            &LocalLeases::default(),
             old.version + 1,
         )
     }

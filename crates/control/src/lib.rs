@@ -15,6 +15,7 @@ mod eventual;
 mod health;
 mod leaders;
 mod lifecycle;
+mod local_lease;
 mod metadata;
 mod moves;
 mod placement;
@@ -29,6 +30,7 @@ mod view;
 
 pub use availability::PartitionHealth;
 pub use command::{Command, KeyspaceSpec, Restore, RestoredKeyspace, apply, staged};
+pub use local_lease::LOCAL_LEASE;
 pub use metadata::{METADATA_KEY, Metadata, NodeInfo, NodeRecord, NodeState};
 pub use plan::{Loss, Plan, PlannedMove};
 pub use policy::Policy;

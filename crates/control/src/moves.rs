@@ -7,6 +7,7 @@ use kvorum_core::{Mode, NodeId, PartitionId};
 
 use crate::draft::{Draft, same_set};
 use crate::health::Health;
+use crate::local_lease::LocalLeases;
 use crate::view::ClusterView;
 use crate::{eventual, regions};
 
@@ -22,6 +23,7 @@ pub(crate) fn advance(
     view: &ClusterView,
     failed: &BTreeSet<NodeId>,
     abandoned: &BTreeSet<NodeId>,
+    leases: &LocalLeases,
 ) -> BTreeSet<u16> {
     let (mut ended, regions) = (BTreeSet::new(), draft.metadata.regions());
     for (partition, old) in running(draft) {
@@ -36,9 +38,15 @@ pub(crate) fn advance(
         };
         let new = match draft.mode(partition.placement) {
             Mode::Strong => health.is_done().then(|| completed(&old)),
-            Mode::Eventual => {
-                eventual::advance(partition, &old, view, &regions, &given_up, draft.version())
-            }
+            Mode::Eventual => eventual::advance(
+                partition,
+                &old,
+                view,
+                &regions,
+                &given_up,
+                leases,
+                draft.version(),
+            ),
         };
         let Some(new) = new else { continue };
         if new.stage == MoveStage::Stable {

@@ -12,6 +12,7 @@ use crate::draft::Draft;
 use crate::health::{FULL_PERCENT, Health};
 use crate::leaders::{self, LoadBalancer};
 use crate::lifecycle::{self, Downtime};
+use crate::local_lease::LocalLeases;
 use crate::metadata::{Metadata, NodeInfo};
 use crate::moves;
 use crate::placement::{self, Scope};
@@ -30,6 +31,7 @@ const REPLAN_INTERVAL: Duration = Duration::from_secs(10);
 pub struct Reconciler {
     seed: u64,
     downtime: Downtime,
+    leases: LocalLeases,
     retirement: Retirement,
     seals: SealExpiry,
     load: LoadBalancer,
@@ -47,6 +49,7 @@ impl Reconciler {
         Reconciler {
             seed,
             downtime: Downtime::default(),
+            leases: LocalLeases::default(),
             retirement: Retirement::default(),
             seals: SealExpiry::default(),
             load: LoadBalancer::default(),
@@ -65,6 +68,7 @@ impl Reconciler {
         policy: &Policy,
         now: Mono,
     ) -> Option<Metadata> {
+        self.leases.observe(view, now);
         let input = (metadata.version(), view.reports.len());
         if self.idle.is_some_and(|(seen, at)| seen == input && now.since(at) < IDLE_INTERVAL) {
             return None;
@@ -82,7 +86,7 @@ impl Reconciler {
         let outdated = self.planned != Some(fingerprint(&draft, view, &failed));
 
         let abandoned = self.downtime.abandoned(&draft.metadata, policy);
-        let mut ended = moves::advance(&mut draft, view, &failed, &abandoned);
+        let mut ended = moves::advance(&mut draft, view, &failed, &abandoned, &self.leases);
         ended.extend(self.retirement.retire_parents(&mut draft, view, now));
         let running = draft.all_assignments().any(|one| one.stage != MoveStage::Stable);
         let due = !running && now.since(self.planned_at) >= REPLAN_INTERVAL;

@@ -81,7 +81,7 @@ pub(crate) fn allows_eviction(draft: &Draft, view: &ClusterView, node: NodeId) -
         && held.all(|(partition, assignment)| {
             let local: Vec<NodeId> = regions.within(region, &assignment.current).collect();
             let healthy = Health::new(view, partition, assignment).healthy(&local);
-            // The only replica of a region promises no more than ONE does.
+            // The only replica of a region is no more durable than a write at ONE.
             local.len() == 1 || 2 * healthy >= local.len()
         })
 }

@@ -39,6 +39,7 @@ impl Shard {
             let is_peer = |node: &NodeId| *node != self.options.me && self.links.is_up(*node);
             let peers: Vec<_> = self.time.nodes().iter().copied().filter(is_peer).collect();
             let probe = self.time.start_round(&peers, self.clock.latest(), &self.options);
+            self.contacts.on_probe(self.time.system_now());
             for peer in peers {
                 self.send_clock_message(peer, probe, turn);
             }
@@ -97,6 +98,7 @@ impl Shard {
             ClockMessage::Reading { round, reading } => {
                 if let Some(round_trip) = self.time.on_reading(from, round, reading) {
                     self.pace.measured(from, round_trip);
+                    self.contacts.on_answer(from);
                 }
                 turn.now = self.time.now();
             }

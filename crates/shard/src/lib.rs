@@ -28,6 +28,7 @@ mod groups;
 mod held;
 mod leaders;
 mod links;
+mod local_lease;
 mod locality;
 mod mutation;
 mod orphans;

@@ -57,12 +57,15 @@ pub enum Mutation {
     /// Confirm the seal of a keyspace, and go on serving it.
     #[cfg(any(test, feature = "mutations"))]
     IgnoreSeals,
+    /// Serve `LOCAL_QUORUM` as a region's only replica without a lease.
+    #[cfg(any(test, feature = "mutations"))]
+    IgnoreLocalLease,
 }
 
 #[cfg(any(test, feature = "mutations"))]
 impl Mutation {
     /// Every mutation.
-    pub const ALL: [Mutation; 16] = [
+    pub const ALL: [Mutation; 17] = [
         Mutation::TrustSuspectClock,
         Mutation::FollowOwnClock,
         Mutation::TrustClockAtStart,
@@ -79,6 +82,7 @@ impl Mutation {
         Mutation::KeepMovedData,
         Mutation::BlindMetadataWrite,
         Mutation::IgnoreSeals,
+        Mutation::IgnoreLocalLease,
     ];
 }
 
@@ -112,4 +116,5 @@ questions! {
     keeps_moved_data asks KeepMovedData;
     writes_metadata_blindly asks BlindMetadataWrite;
     ignores_seals asks IgnoreSeals;
+    ignores_local_lease asks IgnoreLocalLease;
 }

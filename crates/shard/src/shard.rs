@@ -17,6 +17,7 @@ use crate::groups::{self, Factory, Groups};
 use crate::held::{Effect, Held};
 use crate::leaders::Leaders;
 use crate::links::Links;
+use crate::local_lease::Contacts;
 use crate::orphans::Orphans;
 use crate::pending::{Origin, Pending, Requests, Stage};
 use crate::relay::Relays;
@@ -41,6 +42,7 @@ pub struct Shard {
     pub(crate) control: Option<Box<Control>>,
     pub(crate) clock: HybridClock,
     pub(crate) time: ClusterClock,
+    pub(crate) contacts: Contacts,
     pub(crate) delayed: DelayedRequests,
     slow_disk: bool,
     leaving: bool,
@@ -129,6 +131,7 @@ impl Shard {
             control: None,
             clock,
             time,
+            contacts: Contacts::default(),
             delayed: DelayedRequests::default(),
             slow_disk: false,
             leaving: false,
@@ -471,6 +474,7 @@ impl Shard {
             self.await_layout(pending, request, turn);
             return Ok(());
         };
+        self.check_local_lease(route)?;
         (pending.stage, pending.request) = (Stage::Group(group), Some(Box::new(request.clone())));
         let ticket = self.requests.insert(pending);
         self.handle(group, Input::Request { ticket, request, attempt: None }, 0, turn);

@@ -6,6 +6,7 @@ mod control;
 mod corpora;
 mod gateways;
 mod leaders;
+mod local_lease;
 mod mesh;
 mod overload;
 mod relay;

@@ -138,6 +138,8 @@ pub enum Scenario {
     LocalRebuild,
     /// One of the two replicas with a local write is drained.
     LocalMove,
+    /// A region's only replica is cut off, evicted and replaced while it keeps running.
+    LocalLease,
     /// Watchers resume at a leader that got its history in a snapshot.
     FeedAfterSnapshot,
     /// Watchers resume after two splits.
@@ -195,6 +197,7 @@ pub const PROOFS: &[(Scenario, Mutation, &[Property])] = &[
     (Scenario::LocalMinority, Mutation::Leaderless(Eventual::CountRemoteReplicas), &[E3]),
     (Scenario::LocalRebuild, Mutation::Leaderless(Eventual::RebuildIgnoresRegion), &[E3]),
     (Scenario::LocalMove, Mutation::Leaderless(Eventual::CatchUpIgnoresRegion), &[E3]),
+    (Scenario::LocalLease, Mutation::Shard(Shard::IgnoreLocalLease), &[E3]),
     (Scenario::FeedAfterSnapshot, Mutation::Raft(Raft::SnapshotOmitsHistoryEffects), &[W1]),
     (Scenario::FeedAfterSplits, Mutation::Raft(Raft::FeedIgnoresSplit), &[W3]),
     (Scenario::FeedCompacted, Mutation::Raft(Raft::IgnoresHistoryFloor), &[W1, W4]),
@@ -258,7 +261,10 @@ impl Scenario {
                 regions::configure(settings, 80);
             }
             Scenario::DistantRegions => regions::configure(settings, 150),
-            Scenario::LocalMinority | Scenario::LocalRebuild | Scenario::LocalMove => {
+            Scenario::LocalMinority
+            | Scenario::LocalRebuild
+            | Scenario::LocalMove
+            | Scenario::LocalLease => {
                 local_quorums::configure(settings);
             }
             Scenario::FeedAfterSnapshot | Scenario::FeedAfterSplits => feed::keep_history(settings),
@@ -320,6 +326,7 @@ impl Scenario {
             Scenario::LocalMinority => local_quorums::minority,
             Scenario::LocalRebuild => local_quorums::rebuild,
             Scenario::LocalMove => local_quorums::drain,
+            Scenario::LocalLease => local_quorums::replaced_while_running,
             Scenario::FeedAfterSnapshot => feed::after_snapshot,
             Scenario::FeedAfterSplits => feed::after_splits,
             Scenario::FeedCompacted => feed::compacted,

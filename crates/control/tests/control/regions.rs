@@ -1,8 +1,9 @@
 //! Placement by region, leader regions, and what a cut-off region may rely on.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use kvorum_control::{Command, KeyspaceSpec, Metadata, NodeReport, NodeState};
+use kvorum_control::{Command, KeyspaceSpec, LOCAL_LEASE, Metadata, NodeReport, NodeState};
 use kvorum_core::{Consistency, Mode, PartitionId};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -232,6 +233,33 @@ fn a_move_that_a_cut_interrupts_waits_for_the_region_at_every_stage() {
         cluster.settle();
         assert_eq!(hosted(&cluster, "carts", 3), 0);
     }
+}
+
+#[test]
+fn replacing_a_regions_only_replica_waits_out_its_lease() {
+    let mut cluster = three_regions(6);
+    cluster.create("carts", pinned(Mode::Eventual, &[("eu", 1), ("us", 1), ("ap", 1)]));
+    cluster.run(&Command::Remove(id(1)));
+    cluster.down = [1].into();
+    let step = |cluster: &mut Cluster, reached_by: Option<u32>| {
+        let mut view = cluster.view();
+        if let Some(report) = reached_by.and_then(|node| view.reports.get_mut(&id(node))) {
+            Arc::make_mut(report).unreachable.clear();
+        }
+        if let Some(next) = cluster.propose(&view) {
+            cluster.metadata = Arc::new(next);
+        }
+    };
+    let replicas = cluster.count("carts", 1);
+    assert!(replicas > 0);
+
+    // Node 4 renews the lease, although the leader does not reach node 1.
+    (0..60).for_each(|_| step(&mut cluster, Some(4)));
+    assert_eq!(cluster.count("carts", 1), replicas);
+    (0..LOCAL_LEASE.as_secs()).for_each(|_| step(&mut cluster, None));
+    assert_eq!(cluster.count("carts", 1), replicas);
+    cluster.settle();
+    assert_eq!(cluster.count("carts", 1), 0);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use kvorum_core::{Action, Error, Executed, Op, Reply, Step, Txn};
 use kvorum_replication::Ticket;
 
 use super::world::{TIMEOUT, World, get, id, key_in, put};
-use super::{bulk, control, relay, sessions, time};
+use super::{bulk, control, local_lease, relay, sessions, time};
 use crate::links::{Links, Received};
 use crate::wire::Envelope;
 use crate::{Class, In, Mutation, Options, Out};
@@ -30,6 +30,7 @@ fn keeps(rule: Mutation, broken: Option<Mutation>) -> bool {
         Mutation::KeepMovedData => control::frees_the_source_of_a_move(broken),
         Mutation::BlindMetadataWrite => control::keeps_concurrent_commands(broken),
         Mutation::IgnoreSeals => control::holds_requests_while_sealed(broken),
+        Mutation::IgnoreLocalLease => local_lease::refuses_when_isolated(broken),
         Mutation::KeepEpoch => sessions::fences_abandoned_writes(broken),
     }
 }

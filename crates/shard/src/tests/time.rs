@@ -32,7 +32,12 @@ fn isolate(world: &mut World, node: usize) {
     }
 }
 
-fn run_at(world: &mut World, node: usize, op: Op, level: Option<Consistency>) -> Outcome<Reply> {
+pub(super) fn run_at(
+    world: &mut World,
+    node: usize,
+    op: Op,
+    level: Option<Consistency>,
+) -> Outcome<Reply> {
     let request = Request { consistency: level, ..request(op, world.now + 3 * TIMEOUT) };
     let ticket = world.submit(id(node), request);
     world.end_turn(id(node));

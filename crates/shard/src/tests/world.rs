@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_core::layout::Placement;
+use kvorum_core::layout::Regions;
 use kvorum_core::{
     Consistency, Hlc, HybridClock, Identity, Keyspace, KeyspaceId, Layout, Mode, Mono, NodeId, Now,
     Op, Outcome, PartitionId, Reply, Request, Writer,
@@ -89,14 +90,32 @@ impl World {
         skews_ms: &[i64],
         adjust: impl Fn(&mut Options),
     ) -> World {
+        World::with_layout(mode, &layout_of(mode, skews_ms.len(), 1), skews_ms, adjust)
+    }
+
+    /// One node per region name, with an eventual keyspace.
+    pub(super) fn in_regions(names: &[&str], adjust: impl Fn(&mut Options)) -> World {
+        let count = names.len();
+        let names = (1..).map(id).zip(names.iter().map(|name| (*name).to_owned())).collect();
+        let regions = Regions { names, ..Regions::default() };
+        let layout = Arc::unwrap_or_clone(layout(count, 1)).with_regions(regions);
+        World::with_layout(Mode::Eventual, &Arc::new(layout), &vec![0; count], adjust)
+    }
+
+    fn with_layout(
+        mode: Mode,
+        layout: &Arc<Layout>,
+        skews_ms: &[i64],
+        adjust: impl Fn(&mut Options),
+    ) -> World {
         let count = skews_ms.len();
-        let layout = layout_of(mode, count, 1);
         let node = |n: usize| {
             let mut options =
                 Options { clock_sync_interval: Duration::ZERO, ..Options::new(id(n)) };
             adjust(&mut options);
             let clock = HybridClock::new(Writer::new(id(n), 1), Hlc::default());
-            let shard = Shard::new(options, Arc::clone(&layout), clock);
+            let mut shard = Shard::new(options, Arc::clone(layout), clock);
+            layout.regions().of(id(n)).clone_into(&mut shard.region);
             Node { shard, store: MemoryStore::default() }
         };
         let mut world = World {

@@ -169,6 +169,10 @@ impl ClusterClock {
         Now { mono: self.system.mono, wall_ms: self.latest_ms }
     }
 
+    pub(crate) const fn system_now(&self) -> Now {
+        self.system
+    }
+
     pub(crate) const fn system_ms(&self) -> u64 {
         self.system.wall_ms
     }

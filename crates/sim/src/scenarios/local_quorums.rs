@@ -1,10 +1,10 @@
-//! Scenarios in which a write at `LOCAL_QUORUM` is on two replicas only.
+//! Scenarios in which a write at `LOCAL_QUORUM` is on one or two replicas only.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use kvorum_control::{Command, Metadata};
+use kvorum_control::{Command, KeyspaceSpec, LOCAL_LEASE, Metadata};
 use kvorum_core::PartitionId;
 use kvorum_core::layout::MoveStage;
 use kvorum_shard::In;
@@ -13,7 +13,7 @@ use kvorum_storage::SimDisk;
 use super::regions::{self, LOCAL};
 use crate::host::Host;
 use crate::node::Node;
-use crate::script::{EVENTUAL, require};
+use crate::script::{EVENTUAL, NAMES, require};
 use crate::settings::Settings;
 use crate::values::Probe;
 use crate::world::World;
@@ -80,6 +80,37 @@ pub(super) fn drain(world: &mut World) -> anyhow::Result<()> {
     world.heal_network();
     world.settle()?;
     shows_without(world, target, holder)?;
+    converge(world)
+}
+
+/// A region's only replica serves while the region is cut off, but not once it may have a successor.
+pub(super) fn replaced_while_running(world: &mut World) -> anyhow::Result<()> {
+    let (leading, hosts) = prepare(world)?;
+    let names = (0..3).map(|region| world.settings.regions.name(region).to_owned());
+    let regions = Some(names.zip([1, 1, 1]).collect());
+    let spec = KeyspaceSpec { regions, ..KeyspaceSpec::default() };
+    world.administer(0, Command::AlterKeyspace(NAMES[0].to_owned(), spec))?;
+    world.settle()?;
+    let partition = partition(world)?;
+    let local_replica = |world: &World| {
+        world.replica_hosts(partition).into_iter().find(|host| hosts.contains(host))
+    };
+    let replaced = local_replica(world).context("the region has no replica")?;
+
+    world.cut_region((leading + 1) % 3);
+    world.pass(2 * LOCAL_LEASE)?;
+    let read = world.call_at(replaced, LOCAL, PROBE.get())?;
+    require!(AvailableDuringFault, read.is_ok(), "{read:?}");
+    world.heal_network();
+    world.settle()?;
+
+    world.isolate(replaced);
+    world.wait("the replica is replaced", |world| local_replica(world) != Some(replaced))?;
+    let successor = local_replica(world).context("the region has no replica")?;
+    world.pass_ms(1_000)?;
+    world.call_at(successor, LOCAL, PROBE.put())??;
+    let read = world.call_at(replaced, LOCAL, PROBE.get())?;
+    require!(ReadsSeeAcknowledgedWrites, read.is_err() || PROBE.is_in(&read), "{read:?}");
     converge(world)
 }
 

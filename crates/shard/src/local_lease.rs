@@ -1,0 +1,68 @@
+//! The lease under which a region's only replica serves `LOCAL_QUORUM`.
+//!
+//! That replica is a quorum by itself. If it is cut off and replaced, no other node can refuse its
+//! requests, and it would miss the writes of its successor. A replacement needs both a fence on the
+//! partition's other replicas and another node of the region, and the metadata leader first waits
+//! until none of them has reached this node for the length of the lease. So recent contact with
+//! either group proves that there is no successor.
+
+use std::collections::BTreeMap;
+
+use kvorum_control::LOCAL_LEASE;
+use kvorum_core::{Consistency, Error, NodeId, Now};
+
+use crate::admission::Route;
+use crate::shard::Shard;
+
+/// When the last clock probe that each peer answered was sent, by this machine's own clocks.
+#[derive(Debug, Default)]
+pub(crate) struct Contacts {
+    probe_sent: Now,
+    answered: BTreeMap<NodeId, Now>,
+}
+
+impl Contacts {
+    pub(crate) const fn on_probe(&mut self, now: Now) {
+        self.probe_sent = now;
+    }
+
+    /// Takes an answer to the latest probe. It may have waited in a socket, so its arrival proves nothing.
+    pub(crate) fn on_answer(&mut self, from: NodeId) {
+        self.answered.insert(from, self.probe_sent);
+    }
+
+    /// The wall clock reveals a suspension, during which the monotonic clock stands still.
+    fn is_recent(&self, node: NodeId, now: Now) -> bool {
+        self.answered.get(&node).is_some_and(|sent| {
+            now.mono.since(sent.mono) < LOCAL_LEASE
+                && u128::from(now.wall_ms.saturating_sub(sent.wall_ms)) < LOCAL_LEASE.as_millis()
+        })
+    }
+}
+
+impl Shard {
+    /// Checks that this replica may coordinate a request.
+    ///
+    /// # Errors
+    /// It would be the whole local quorum, and has no lease; nothing was executed.
+    pub(crate) fn check_local_lease(&self, route: Route) -> Result<(), Error> {
+        if route.level != Consistency::LocalQuorum || self.options.ignores_local_lease() {
+            return Ok(());
+        }
+        let me = self.options.me;
+        let regions = self.layout.regions();
+        let region = regions.of(me);
+        let replicas = self.layout.replicas(route.partition);
+        if regions.within(region, replicas).count() > 1 {
+            return Ok(());
+        }
+        let now = self.time.system_now();
+        let in_contact = |node: NodeId| node == me || self.contacts.is_recent(node, now);
+        let live = replicas.iter().filter(|node| in_contact(**node)).count();
+        let need = replicas.len() / 2 + 1;
+        if live >= need || regions.within(region, self.layout.nodes()).all(in_contact) {
+            return Ok(());
+        }
+        Err(Error::Unavailable { need, live })
+    }
+}
