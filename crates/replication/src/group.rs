@@ -9,7 +9,7 @@ use kvorum_core::{
 };
 
 use crate::pace::Pace;
-use crate::{Message, OpId, Report, WriteKind};
+use crate::{Message, OpId, PriorState, Report, WriteKind};
 
 /// One replica of one partition.
 pub trait Group {
@@ -38,6 +38,11 @@ pub trait Group {
     /// The clients' writes that it coordinates without a leader, and has not answered.
     fn sent_writes(&self) -> Vec<SentWrite> {
         Vec::new()
+    }
+
+    /// The client's request of which `op` is an attempt, if that is one of [`Group::sent_writes`].
+    fn write_ticket(&self, _op: OpId) -> Option<Ticket> {
+        None
     }
 
     /// Whether the last [`Input::Rebuild`] is in the node's log, so that a restart would continue
@@ -78,18 +83,14 @@ pub trait Group {
 }
 
 /// A leaderless write, and what the replicas have answered so far.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct SentWrite {
     /// The client's request.
     pub ticket: Ticket,
-    /// The id that further answers carry.
-    pub op: OpId,
-    /// It is a delete.
-    pub deletes: bool,
-    /// A replica has stored it.
-    pub stored: bool,
-    /// It has replaced a live value there.
-    pub was_live: bool,
+    /// The ids of its attempts, which further answers carry.
+    pub ops: Vec<OpId>,
+    /// Whether its key existed.
+    pub prior: PriorState,
 }
 
 /// The root digest of a replica. Equal hashes imply equal records, GC horizon and write fence.

@@ -24,6 +24,7 @@ pub mod linearizability;
 mod memory_store;
 mod message;
 pub mod pace;
+mod prior_state;
 mod questions;
 pub mod queue;
 mod quorum;
@@ -37,4 +38,5 @@ pub use group::{
     SentWrite, Ticket,
 };
 pub use message::{Found, Message, OpId, PageItem, ScannedPage, Status, WriteKind};
+pub use prior_state::PriorState;
 pub use report::Report;

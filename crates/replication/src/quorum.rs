@@ -49,11 +49,6 @@ impl Quorum {
         self.no.remove(members, node);
     }
 
-    /// The members whose answers count.
-    pub(crate) const fn accepted(&self) -> MemberSet {
-        self.yes
-    }
-
     /// How many members have been asked and may still answer.
     pub(crate) const fn outstanding(&self) -> usize {
         self.size.saturating_sub(self.yes.union(self.no).union(self.lost).len())
@@ -185,7 +180,7 @@ mod tests {
         quorum.accept(&members, members[0]);
         quorum.accept(&members, members[0]);
         quorum.accept(&members, NodeId::new(9).unwrap());
-        assert_eq!(quorum.accepted().len(), 1);
+        assert_eq!(quorum.yes.len(), 1);
         assert!(!quorum.reached());
         quorum.accept(&members, members[2]);
         assert!(quorum.reached());
@@ -203,6 +198,6 @@ mod tests {
         quorum.accept(&members, members[1]);
         assert!(!quorum.impossible(), "an answer may still come after all");
         quorum.lose(&members, members[1]);
-        assert_eq!(quorum.accepted().len(), 0);
+        assert_eq!(quorum.yes.len(), 0);
     }
 }

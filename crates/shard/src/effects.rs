@@ -23,6 +23,7 @@ impl Shard {
         if input.is_awaited() {
             self.pace.background.asked(turn.now.mono);
         }
+        self.observe_answer(group, &input);
         self.groups.gather(group);
         self.drive(group, cause, turn, |group, context| group.handle(context, input));
     }
@@ -131,10 +132,7 @@ impl Shard {
     pub(crate) fn carry_out(&mut self, effect: Effect, turn: &mut Turn<'_>) {
         match effect {
             Effect::Reply { ticket, outcome } => self.settle(ticket, outcome, turn),
-            Effect::Local { group, input } => {
-                self.orphans.on_local_input(group, &input);
-                self.local.push_back((group, input));
-            }
+            Effect::Local { group, input } => self.local.push_back((group, input)),
             Effect::Peer { to, incarnation, envelope } => {
                 if self.links.incarnation(to) == Some(incarnation) {
                     self.links.push(to, &envelope, turn.out);

@@ -1,19 +1,21 @@
-//! The first attempts of eventual writes whose partition was split while they were in flight.
+//! Eventual writes whose partition was split while they were in flight.
 //!
-//! Such a write is sent again to a child. A replica that stored the first attempt then reports that
-//! attempt as the key's previous state, so only its first answer tells whether the key existed. That
-//! answer is addressed to the dropped parent, and precedes the second one on the connection.
+//! Such a write is sent again to a child, which knows nothing of the earlier attempts. Whether its key
+//! existed follows from the answers to all attempts, those to the dropped parent included.
 
 use std::collections::BTreeMap;
 
-use kvorum_core::{Mono, Outcome, PartitionId, Reply, limits};
-use kvorum_replication::{Input, Message, OpId, SentWrite, Status, Ticket};
+use kvorum_core::{Mono, NodeId, Outcome, PartitionId, Reply, limits};
+use kvorum_replication::{Input, Message, OpId, PriorState, SentWrite, Status, Ticket};
 
-/// Collects the answers to first attempts. It has one entry per request that was pending at a split.
+use crate::shard::Shard;
+
+/// Collects the answers to those writes. It has one entry per request that was pending at a split.
 #[derive(Debug, Default)]
 pub(crate) struct Orphans {
     /// By the ticket of the first attempt.
-    writes: BTreeMap<Ticket, SentWrite>,
+    writes: BTreeMap<Ticket, PriorState>,
+    /// That ticket, for each attempt of a dropped group.
     tickets: BTreeMap<(PartitionId, OpId), Ticket>,
     /// The partitions of the dropped groups, by group index.
     partitions: BTreeMap<usize, PartitionId>,
@@ -32,41 +34,36 @@ impl Orphans {
     ) {
         self.expires = now + limits::MAX_DEADLINE;
         self.partitions.insert(group, partition);
-        let known = self.writes.entry(first).or_insert(SentWrite { stored: false, ..write });
-        if known.deletes || !known.stored {
-            known.stored |= write.stored;
-            known.was_live |= write.was_live;
-            self.tickets.insert((partition, write.op), first);
-        }
+        self.tickets.extend(write.ops.iter().map(|op| ((partition, *op), first)));
+        // After an earlier split, the entry has seen all answers already.
+        self.writes.entry(first).or_insert(write.prior);
     }
 
-    /// Takes a peer's answer for a partition that has no group here.
-    pub(crate) fn on_answer(&mut self, partition: PartitionId, message: &Message) {
-        if let Message::Written { op, status: Status::Applied { was_live } } = *message
-            && let Some(ticket) = self.tickets.get(&(partition, op))
-            && let Some(write) = self.writes.get_mut(ticket)
+    /// Takes an answer for a partition that has no group here.
+    pub(crate) fn on_parent_answer(
+        &mut self,
+        partition: PartitionId,
+        from: NodeId,
+        message: &Message,
+    ) {
+        if let Message::Written { op, status } = *message
+            && let Some(&first) = self.tickets.get(&(partition, op))
         {
-            write.stored = true;
-            write.was_live |= was_live;
+            self.on_answer(first, from, status);
         }
     }
 
-    /// Takes this node's own answer, if its group was dropped.
-    pub(crate) fn on_local_input(&mut self, group: usize, input: &Input) {
-        if let Some(&partition) = self.partitions.get(&group)
-            && let Input::Message { message, .. } = input
-        {
-            self.on_answer(partition, message);
-        }
+    /// The answers of a node to the dropped groups may be lost.
+    pub(crate) fn on_peer_lost(&mut self, node: NodeId) {
+        self.writes.values_mut().for_each(|prior| prior.may_hold(node));
     }
 
-    /// Corrects the reply to the last attempt by the answers to the earlier ones.
+    /// Corrects the reply to the last attempt.
     pub(crate) fn correct(&self, first: Ticket, outcome: &mut Outcome<Reply>) {
         if let Ok(Reply::Written { was_live, .. }) = outcome
-            && let Some(write) = self.writes.get(&first)
+            && let Some(prior) = self.writes.get(&first)
         {
-            let may_be_own_value = write.stored && !write.deletes;
-            *was_live = write.was_live || *was_live && !may_be_own_value;
+            *was_live = prior.was_live();
         }
     }
 
@@ -74,6 +71,34 @@ impl Orphans {
     pub(crate) fn expire(&mut self, now: Mono) {
         if self.expires < now && !self.writes.is_empty() {
             *self = Orphans::default();
+        }
+    }
+
+    fn on_answer(&mut self, first: Ticket, from: NodeId, status: Status) {
+        if let Some(prior) = self.writes.get_mut(&first) {
+            prior.on_answer(from, status);
+        }
+    }
+}
+
+impl Shard {
+    /// Lets the orphans see an answer before its group does. That group may have been dropped.
+    pub(crate) fn observe_answer(&mut self, group: usize, input: &Input) {
+        let Input::Message { from, message: message @ Message::Written { op, status } } = input
+        else {
+            return;
+        };
+        if self.orphans.writes.is_empty() {
+            return;
+        }
+        if let Some(entry) = self.groups.get_mut(group) {
+            let pending =
+                entry.group.write_ticket(*op).and_then(|ticket| self.requests.get(ticket));
+            if let Some(first) = pending.and_then(|pending| pending.stamped) {
+                self.orphans.on_answer(first, *from, *status);
+            }
+        } else if let Some(&partition) = self.orphans.partitions.get(&group) {
+            self.orphans.on_parent_answer(partition, *from, message);
         }
     }
 }

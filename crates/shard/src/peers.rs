@@ -146,7 +146,7 @@ impl Shard {
         if !message.asks() {
             match group {
                 Some(group) => self.handle(group, Input::Message { from, message }, 0, turn),
-                None => self.orphans.on_answer(partition, &message),
+                None => self.orphans.on_parent_answer(partition, from, &message),
             }
             return;
         }
@@ -239,6 +239,7 @@ impl Shard {
             self.answer(origin, Err(error), turn);
         }
         if was_up {
+            self.orphans.on_peer_lost(node);
             // Strong groups drop the blocked commands of a gateway.
             let groups =
                 if self.is_member(node) { self.groups.pending() } else { self.groups.strong() };

@@ -11,7 +11,7 @@ use super::hint::Missed;
 use super::read::Read;
 use super::scan::Scan;
 use super::write::Write;
-use crate::{Context, Found, OpId, ScannedPage, SentWrite, Status};
+use crate::{Context, Found, OpId, ScannedPage, SentWrite, Status, Ticket};
 
 /// The first pause before a write whose epoch was refused is retried. It grows with the time waited.
 const RETRY: Duration = Duration::from_millis(2);
@@ -25,11 +25,13 @@ pub(super) struct Pinned {
     operation: Operation,
     /// When a member first refused its epoch, and when to retry.
     refused: Option<(Mono, Mono)>,
+    /// The ids of a write's earlier attempts.
+    former: Vec<OpId>,
 }
 
 impl Pinned {
     pub(super) fn new(options: &Arc<Options>, operation: Operation) -> Pinned {
-        Pinned { options: Arc::clone(options), operation, refused: None }
+        Pinned { options: Arc::clone(options), operation, refused: None, former: Vec::new() }
     }
 
     /// When it wants to be woken.
@@ -76,18 +78,43 @@ impl Pinned {
         }
     }
 
-    /// Begins a write's next attempt, under `options`.
-    pub(super) fn send_again(&mut self, options: &Arc<Options>, at: &mut Coordinator<'_, '_>) {
+    /// Begins a write's next attempt, under `options`. The last one had the id `former`.
+    pub(super) fn send_again(
+        &mut self,
+        options: &Arc<Options>,
+        former: OpId,
+        at: &mut Coordinator<'_, '_>,
+    ) {
         (self.options, self.refused) = (Arc::clone(options), None);
+        self.former.push(former);
         if let Operation::Write(write) = &mut self.operation {
             write.send_again(at);
+        }
+    }
+
+    /// The ids of a write's earlier attempts.
+    pub(super) fn former(&self) -> &[OpId] {
+        &self.former
+    }
+
+    /// Takes an answer to one of those.
+    pub(super) fn on_late_answer(&mut self, from: NodeId, status: Status) {
+        if let Operation::Write(write) = &mut self.operation {
+            write.on_late_answer(from, status);
         }
     }
 
     /// The state of a write that is not answered yet.
     pub(super) fn sent_write(&self, op: OpId) -> Option<SentWrite> {
         let Operation::Write(write) = &self.operation else { return None };
-        write.sent(op)
+        let (ticket, prior) = write.unanswered()?;
+        Some(SentWrite { ticket, ops: [self.former(), &[op]].concat(), prior: prior.clone() })
+    }
+
+    /// The client's request of a write that is not answered yet.
+    pub(super) fn write_ticket(&self) -> Option<Ticket> {
+        let Operation::Write(write) = &self.operation else { return None };
+        write.unanswered().map(|(ticket, _)| ticket)
     }
 
     /// The members that may not hold what it wrote.

@@ -94,6 +94,10 @@ impl<T> Pending<T> {
         self.operations.keys().next().copied()
     }
 
+    pub(super) fn get(&self, id: OpId) -> Option<&T> {
+        self.operations.get(&id).map(|(_, operation)| &**operation)
+    }
+
     /// All operations, oldest first.
     pub(super) fn iter(&self) -> impl Iterator<Item = (OpId, &T)> {
         self.operations.iter().map(|(id, (_, operation))| (*id, &**operation))

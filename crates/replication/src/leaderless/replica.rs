@@ -1,5 +1,6 @@
 //! One replica of a leaderless partition, and the coordinator of the requests it is given.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kvorum_core::layout::ReplicaProgress;
@@ -37,6 +38,8 @@ pub struct Replica {
     options: Arc<Options>,
     ids: OpIds,
     pending: Pending<Pinned>,
+    /// The present id of each pending write that was sent again, by the ids of its earlier attempts.
+    resent: BTreeMap<OpId, OpId>,
     rebuild: Option<Rebuild>,
     /// Takes the place of `rebuild` during a move.
     catch_up: Option<CatchUp>,
@@ -65,6 +68,7 @@ impl Replica {
             options: Arc::new(options),
             ids: OpIds::default(),
             pending: Pending::default(),
+            resent: BTreeMap::new(),
             rebuild: None,
             catch_up: None,
             horizon: Horizon::default(),
@@ -203,7 +207,7 @@ impl Replica {
             Message::Written { op, status } if self.sync.has_sent(op) => {
                 self.synced(ctx, |sync, at| sync.on_written(at, from, op, status));
             }
-            Message::Written { .. } => ctx.out.count(Event::LateAck),
+            Message::Written { op, status } => self.late_answer(ctx, (from, op), status),
             Message::Held { op, found } if self.repair.awaits(op) => {
                 self.repair.on_held(ctx, from, op, found);
             }
@@ -301,10 +305,21 @@ impl Replica {
         }
     }
 
+    /// An answer to an earlier attempt of a write may still report whether its key existed.
+    fn late_answer(&mut self, ctx: &mut Context<'_>, (from, op): (NodeId, OpId), status: Status) {
+        ctx.out.count(Event::LateAck);
+        if let Some(write) = self.resent.get(&op).and_then(|id| self.pending.get_mut(*id)) {
+            write.on_late_answer(from, status);
+        }
+    }
+
     /// Ends an operation, and remembers who has missed what it wrote.
     fn finish(&mut self, ctx: &mut Context<'_>, id: OpId) {
-        if let Some(missed) = self.pending.remove(id).and_then(|operation| operation.missed(ctx.me))
-        {
+        let Some(operation) = self.pending.remove(id) else { return };
+        for former in operation.former() {
+            self.resent.remove(former);
+        }
+        if let Some(missed) = operation.missed(ctx.me) {
             self.hints.missed(&self.options, ctx, &missed);
             self.upkeep = self.upkeep.into_iter().chain(self.hints.wake()).min();
         }
@@ -324,8 +339,10 @@ impl Replica {
         let (options, rebuilding) = (&self.options, self.is_rebuilding());
         operation.send_again(
             options,
+            former,
             &mut Coordinator { options, rebuilding, fenced: false, op: id, ctx },
         );
+        self.resent.extend(operation.former().iter().map(|former| (*former, id)));
         self.pending.insert(id, operation.wake(), operation);
     }
 
@@ -553,6 +570,10 @@ impl Group for Replica {
 
     fn sent_writes(&self) -> Vec<SentWrite> {
         self.pending.iter().filter_map(|(op, operation)| operation.sent_write(op)).collect()
+    }
+
+    fn write_ticket(&self, op: OpId) -> Option<Ticket> {
+        self.pending.get(self.resent.get(&op).copied().unwrap_or(op))?.write_ticket()
     }
 
     fn has_recorded_loss(&self) -> bool {

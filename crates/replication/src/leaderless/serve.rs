@@ -66,7 +66,9 @@ impl Server<'_, '_> {
             return (Status::Rebuilding, None);
         }
         let stored = self.ctx.store.header(record.keyspace, record.slot, &record.key);
-        let was_live = stored.is_some_and(|s| s.header.live_at(self.ctx.now.wall_ms));
+        // A catch-up or a repair may have brought this very write, which is no previous state.
+        let previous = stored.filter(|stored| stored.header.version != record.version);
+        let was_live = previous.is_some_and(|stored| stored.header.live_at(self.ctx.now.wall_ms));
         if let Some(Stored { header, pending, corrupt }) = stored {
             if header.version > record.version {
                 return (Status::Superseded(header.version), pending);

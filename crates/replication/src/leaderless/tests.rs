@@ -7,4 +7,5 @@ mod regions;
 mod scripts;
 mod sync;
 mod text;
+mod was_live;
 mod world;

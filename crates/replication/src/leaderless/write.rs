@@ -29,7 +29,7 @@ use super::coordinator::{Client, Coordinator, Progress};
 use super::hint::Missed;
 use crate::pace::Lingering;
 use crate::quorum::{MemberSet, Quorum};
-use crate::{Event, Message, OpId, SentWrite, Status, WriteKind};
+use crate::{Event, Message, PriorState, Status, Ticket, WriteKind};
 
 /// A write that waits for answers.
 #[derive(Debug)]
@@ -47,10 +47,7 @@ pub(super) struct Write {
     former_may_be_held: bool,
     /// The clock reading of the newest version, or write fence, that stood in the way.
     overtaken: Option<Hlc>,
-    /// A replica whose answer counts held a live value before.
-    was_live: bool,
-    /// Replicas may hold this very write, and report its own value as `was_live`.
-    repeated: bool,
+    prior: PriorState,
     /// Members that refused the epoch of this attempt.
     fenced: MemberSet,
     /// The first refusal that gives a reason.
@@ -83,6 +80,7 @@ impl Write {
         Write {
             client,
             consistency,
+            prior: PriorState::new(record.value.is_none()),
             record,
             attempt: Attempt::First,
             votes: Quorum::new(size, options.quorum(consistency)),
@@ -90,8 +88,6 @@ impl Write {
             may_hold: MemberSet::EMPTY,
             former_may_be_held: false,
             overtaken: None,
-            was_live: false,
-            repeated: false,
             fenced: MemberSet::EMPTY,
             refusal: None,
             settled: MemberSet::EMPTY,
@@ -123,15 +119,14 @@ impl Write {
         self.send(at);
     }
 
-    /// Its state, unless the client has its answer.
-    pub(super) fn sent(&self, op: OpId) -> Option<SentWrite> {
-        (!self.answered).then(|| SentWrite {
-            ticket: self.client.ticket,
-            op,
-            deletes: self.record.value.is_none(),
-            stored: self.repeated || !self.votes.accepted().is_empty(),
-            was_live: self.was_live,
-        })
+    /// The client's request and what is known of the key, unless the client has its answer.
+    pub(super) fn unanswered(&self) -> Option<(Ticket, &PriorState)> {
+        (!self.answered).then_some((self.client.ticket, &self.prior))
+    }
+
+    /// Takes a member's answer to an earlier attempt. It counts in no quorum.
+    pub(super) fn on_late_answer(&mut self, from: NodeId, status: Status) {
+        self.prior.on_answer(from, status);
     }
 
     /// Whether a member may still answer.
@@ -146,7 +141,6 @@ impl Write {
             return Progress::Done;
         }
         if outdated {
-            self.repeated |= self.record.value.is_some() && !self.votes.accepted().is_empty();
             return Progress::SendAgain;
         }
         let (members, fenced) = (&at.options.members, std::mem::take(&mut self.fenced));
@@ -180,11 +174,9 @@ impl Write {
         status: Status,
     ) -> Progress {
         let members = &at.options.members;
+        self.prior.on_answer(from, status);
         match status {
-            Status::Applied { was_live } => {
-                self.was_live |= was_live && !self.repeated;
-                self.votes.accept(members, from);
-            }
+            Status::Applied { .. } => self.votes.accept(members, from),
             Status::Superseded(version) => {
                 self.overtaken = self.overtaken.max(Some(version.hlc));
                 self.may_hold.remove(members, from);
@@ -226,6 +218,9 @@ impl Write {
     /// A member's answer is not to be expected any more.
     pub(super) fn on_lost(&mut self, at: &mut Coordinator<'_, '_>, node: NodeId) -> Progress {
         let members = &at.options.members;
+        if self.may_hold.contains(members, node) {
+            self.prior.may_hold(node);
+        }
         if at.options.counts_the_lost() {
             self.votes.give_up(members, node);
         } else {
@@ -288,7 +283,7 @@ impl Write {
         }
         if self.votes.reached() {
             let (version, acked) = (self.record.version, self.votes.tally().0);
-            let written = Reply::Written { version, acked, was_live: self.was_live };
+            let written = Reply::Written { version, acked, was_live: self.prior.was_live() };
             return self.reply(at, Ok(written));
         }
         if !self.votes.impossible() {

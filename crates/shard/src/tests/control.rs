@@ -159,12 +159,19 @@ fn writes_in_flight_during_a_split_run_once() {
 
 #[test]
 fn eventual_writes_in_flight_during_a_split_report_whether_the_key_existed() {
-    let mut world = with_control(World::new(4, |_| {}));
+    let mut world = with_control(World::new(4, |options| options.leaderless.hints = false));
     let key = |round: usize| format!("k{round}");
     for round in 0..200 {
         world.ask(id(1), put(&key(round), "v"));
     }
     run(&mut world, 1);
+    // Node 4 misses these keys, so only the other replicas can tell that they exist.
+    (1..=3).for_each(|node| world.disconnect(id(node), id(4)));
+    for round in 0..200 {
+        world.ask(id(1), put(&format!("missed{round}"), "v"));
+    }
+    run(&mut world, 1);
+    (1..=3).for_each(|node| world.connect(id(node), id(4)));
     administer(&mut world, 2, Command::SplitKeyspace("default".into(), 32), false);
     let mut expected = Vec::new();
     for round in 0..200 {
@@ -173,6 +180,8 @@ fn eventual_writes_in_flight_during_a_split_report_whether_the_key_existed() {
         expected.push((world.ask(node, Op::Delete { key: key(round).into() }), true));
         expected.push((world.ask(node, Op::Delete { key: absent.into() }), false));
         expected.push((world.ask(node, put(&format!("new{round}"), "v")), false));
+        expected.push((world.ask(id(4), put(&format!("missed{round}"), "w")), true));
+        world.end_turn(id(4));
         world.sync(node);
         world.pass(Duration::from_millis(1));
         for stream in world.streams.keys().copied().collect::<Vec<_>>() {

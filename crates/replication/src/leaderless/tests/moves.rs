@@ -215,7 +215,7 @@ fn the_children_of_a_split_inherit_the_local_records() {
     assert_eq!(keys.map(|key| read(store, key)), [None, None, None, marks, None]);
 }
 
-fn cluster(mutation: Option<Mutation>) -> World {
+pub(super) fn cluster(mutation: Option<Mutation>) -> World {
     let mut world = World::new(4, mutation);
     for node in 1..=3 {
         world.assign(id(node), &Assignment::initial(ids(&[1, 2, 3])));
@@ -224,7 +224,7 @@ fn cluster(mutation: Option<Mutation>) -> World {
 }
 
 /// The assignment in a stage of the move; `Stable` is its end.
-fn stage(stage: MoveStage) -> Assignment {
+pub(super) fn stage(stage: MoveStage) -> Assignment {
     let (old, new) = (ids(&[1, 2, 3]), ids(&[1, 2, 4]));
     let (version, fence) = match stage {
         Joint => (2, 0),
@@ -248,7 +248,7 @@ fn stage(stage: MoveStage) -> Assignment {
     }
 }
 
-fn adopt(world: &mut World, nodes: &[usize], next: MoveStage) {
+pub(super) fn adopt(world: &mut World, nodes: &[usize], next: MoveStage) {
     for node in ids(nodes) {
         world.assign(node, &stage(next));
     }
@@ -276,7 +276,7 @@ fn restore_n2_from_before_a_purge(world: &mut World) {
 }
 
 /// Gives tombstone GC the time and the comparisons that it needs.
-fn collect(world: &mut World, members: &[usize]) {
+pub(super) fn collect(world: &mut World, members: &[usize]) {
     for _ in 0..5 {
         world.pass(Limits::SERVER.gc_lag);
         run(world, 10);
@@ -288,7 +288,7 @@ fn collect(world: &mut World, members: &[usize]) {
     }
 }
 
-fn run(world: &mut World, steps: usize) {
+pub(super) fn run(world: &mut World, steps: usize) {
     for _ in 0..steps {
         world.settle();
         world.pass(Duration::from_millis(10));
@@ -314,11 +314,11 @@ pub(super) fn ask(
     world.replies.remove(0).1
 }
 
-fn finds(world: &mut World, nodes: &[usize], key: &str) -> bool {
+pub(super) fn finds(world: &mut World, nodes: &[usize], key: &str) -> bool {
     matches!(ask(world, nodes, get(key), Quorum).unwrap(), Reply::Found(_))
 }
 
-fn holds(world: &mut World, node: usize, key: &str) -> bool {
+pub(super) fn holds(world: &mut World, node: usize, key: &str) -> bool {
     world.shown(id(node), Hlc(0)).contains_key(key.as_bytes())
 }
 

@@ -1,0 +1,64 @@
+//! Writes that are sent more than once still report whether their key existed.
+
+use std::time::Duration;
+
+use kvorum_core::Consistency::{One, Quorum};
+use kvorum_core::Reply;
+use kvorum_core::layout::MoveStage::CatchUp;
+
+use super::moves::{adopt, ask, cluster, run, stage};
+use super::world::{World, delete, id, put};
+
+#[test]
+fn a_put_that_a_move_resends_hears_the_replicas_that_refused_it_at_first() {
+    for existed in [true, false] {
+        let world = &mut cluster(None);
+        if existed {
+            ask(world, &[2, 3], put("a", "1"), Quorum).unwrap();
+        }
+        adopt(world, &[2, 3, 4], CatchUp);
+        world.request(id(1), put("a", "2"), Quorum, None);
+        run(world, 3);
+        assert_eq!(world.replies, []);
+        adopt(world, &[1], CatchUp);
+        assert_eq!(was_live(world), existed);
+    }
+}
+
+#[test]
+fn a_restamped_put_does_not_take_its_first_attempt_for_the_old_value() {
+    let world = &mut World::new(3, None);
+    world.node(id(2)).skew_ms = 50;
+    ask(world, &[2], delete("a"), One).unwrap();
+    world.cut(id(1), id(3));
+    world.request(id(1), put("a", "1"), Quorum, None);
+    run(world, 1);
+    assert!(!was_live(world));
+}
+
+#[test]
+fn a_resent_write_hears_a_late_answer_to_its_first_attempt() {
+    for (op, existed) in [(put("a", "2"), true), (delete("a"), true), (put("b", "2"), false)] {
+        let world = &mut cluster(None);
+        ask(world, &[2, 3], put("a", "1"), Quorum).unwrap();
+        world.assign(id(3), &stage(CatchUp));
+        world.request(id(1), op, Quorum, None);
+        // Node 3 refuses the epoch. Node 2 stores the write, but does not sync before the resend.
+        while !world.flights.is_empty() {
+            world.deliver(0);
+        }
+        world.cut(id(1), id(3));
+        world.assign(id(1), &stage(CatchUp));
+        world.pass(Duration::from_millis(300));
+        world.assign(id(2), &stage(CatchUp));
+        run(world, 3);
+        assert_eq!(was_live(world), existed);
+    }
+}
+
+fn was_live(world: &World) -> bool {
+    match world.replies[..] {
+        [(_, Ok(Reply::Written { was_live, .. }))] => was_live,
+        _ => panic!("not one successful write: {:?}", world.replies),
+    }
+}
