@@ -192,7 +192,7 @@ pub const PROOFS: &[(Scenario, Mutation, &[Property])] = &[
     (Scenario::StaleReader, Mutation::Leaderless(Eventual::NoSwapFence), &[E3]),
     (Scenario::DivergentSources, Mutation::Leaderless(Eventual::CatchUpFromOneSource), &[E3]),
     (Scenario::ReadAfterSplit, Mutation::Raft(Raft::ReadAfterSplit), &[S1]),
-    (Scenario::SplitLeaderDies, Mutation::Raft(Raft::SealedRefusesSnapshot), &[A1]),
+    (Scenario::SplitLeaderDies, Mutation::Raft(Raft::IgnoreSealedReplicas), &[A1]),
     (Scenario::ThreeRegions, Mutation::Leaderless(Eventual::LocalLevelsAreGlobal), &[A5]),
     (Scenario::LocalMinority, Mutation::Leaderless(Eventual::CountRemoteReplicas), &[E3]),
     (Scenario::LocalRebuild, Mutation::Leaderless(Eventual::RebuildIgnoresRegion), &[E3]),

@@ -12,6 +12,7 @@ use raft::eraftpb::{
 };
 use raft::{Config, Progress, ProgressState, RawNode, SnapshotStatus, StateRole, Storage};
 
+use crate::raft::commit_evidence::{CommitEvidence, is_snapshot_request};
 use crate::raft::error::Corrupted;
 use crate::raft::id::ReplicaId;
 use crate::raft::log::{Log, Milestone, Position};
@@ -63,6 +64,7 @@ pub(crate) struct Consensus {
     resigned_ticks: usize,
     /// The index of the last configuration entry applied since the start.
     conf_index: u64,
+    evidence: CommitEvidence,
 }
 
 impl Consensus {
@@ -103,6 +105,7 @@ impl Consensus {
             held_back: false,
             resigned_ticks: 0,
             conf_index: 0,
+            evidence: CommitEvidence::default(),
         };
         consensus.draw_timeout();
         Ok(consensus)
@@ -129,7 +132,7 @@ impl Consensus {
             let _ = self.node.step(message);
             return Ok(());
         }
-        self.update_snapshot_request(&message);
+        self.update_snapshot_request();
         let log = &self.node.raft.raft_log;
         let last = log.last_index();
         match message.get_msg_type() {
@@ -143,6 +146,15 @@ impl Consensus {
             // No replica has more than its leader has sent.
             MessageType::MsgAppendResponse
                 if message.index.max(message.request_snapshot) > last =>
+            {
+                return Ok(());
+            }
+            // The sender has acknowledged more since, so it has its snapshot.
+            MessageType::MsgAppendResponse
+                if is_snapshot_request(&message)
+                    && self
+                        .progress(message.from)
+                        .is_some_and(|p| message.reject_hint < p.matched) =>
             {
                 return Ok(());
             }
@@ -161,37 +173,23 @@ impl Consensus {
             }
             _ => {}
         }
+        if !self.evidence.observe(&mut self.node.raft, &message) {
+            return Ok(());
+        }
         // What the library refuses, an old message or one it has no use for, changes nothing.
         let _ = self.node.step(message);
+        self.evidence.commit_if_elected(&mut self.node.raft);
         self.draw_timeout();
         Ok(())
     }
 
-    /// Decides whether a leader's message is answered with a snapshot request. While one is pending,
-    /// the library refuses all entries.
-    fn update_snapshot_request(&mut self, message: &Message) {
-        let kind = message.get_msg_type();
-        if !matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat) {
-            return;
+    /// Makes an incomplete replica answer every leader with a snapshot request, and take no entries.
+    /// It cannot lead, and with the longest log it would refuse its vote to those that can.
+    fn update_snapshot_request(&mut self) {
+        if self.log().state().incomplete {
+            let raft = &mut self.node.raft;
+            raft.pending_request_snapshot = raft.raft_log.committed.max(1);
         }
-        let wants_snapshot = self.wants_snapshot();
-        let raft = &mut self.node.raft;
-        // A snapshot must cover this log. A new leader may not know that so much is committed, and
-        // may need this replica's acknowledgement to commit it.
-        if message.term > raft.term || raft.leader_id == NOBODY {
-            raft.pending_request_snapshot = 0;
-        }
-        // Otherwise the replica takes no entries. It cannot lead, and with the longest log it would
-        // refuse its vote to those that can.
-        let last = raft.raft_log.last_index();
-        if wants_snapshot && kind == MessageType::MsgAppend && message.commit >= last {
-            raft.pending_request_snapshot = last.max(1);
-        }
-    }
-
-    /// A sealed replica needs no data: its children get their own snapshots.
-    fn wants_snapshot(&self) -> bool {
-        self.log().state().incomplete && !self.log().state().is_sealed()
     }
 
     /// Whether entries differ from what was committed here.
@@ -215,9 +213,6 @@ impl Consensus {
             // must still run, or it would refuse votes for ever after losing its leader.
             let raft = &mut self.node.raft;
             raft.election_elapsed = raft.election_elapsed.saturating_add(1);
-            if raft.pending_request_snapshot == 0 && self.wants_snapshot() {
-                let _ = self.node.request_snapshot();
-            }
         }
         self.draw_timeout();
     }
@@ -388,14 +383,6 @@ impl Consensus {
         position.index <= log.committed || log.term(position.index) == Ok(position.term)
     }
 
-    /// Whether the current leader's snapshot at `position` may replace log and data. It must not
-    /// discard later entries that this replica may have acknowledged.
-    pub(crate) fn may_be_replaced_at(&self, position: Position) -> bool {
-        let log = &self.node.raft.raft_log;
-        let agrees = log.term(position.index) == Ok(position.term);
-        position.index >= log.committed && (position.index >= log.last_index() || !agrees)
-    }
-
     /// Reports that a snapshot was installed at an index, or has failed.
     pub(crate) fn report_snapshot(&mut self, to: NodeId, installed: Option<u64>) {
         let status = installed.map_or(SnapshotStatus::Failure, |_| SnapshotStatus::Finish);
@@ -433,8 +420,13 @@ impl Consensus {
             }
         }
         messages.retain_mut(admit);
-        // A heartbeat response promises nothing durable, and a slow disk must not depose the leader.
         let mut durable = found.take_persisted_messages();
+        if self.log().state().incomplete {
+            for message in &mut durable {
+                CommitEvidence::attach(&self.node.raft, message);
+            }
+        }
+        // A heartbeat response promises nothing durable, and a slow disk must not depose the leader.
         messages.extend(
             durable.extract_if(.., |m| m.get_msg_type() == MessageType::MsgHeartbeatResponse),
         );
@@ -482,6 +474,12 @@ impl Consensus {
         others
             .filter_map(|(id, progress)| Some((ReplicaId::node_of(*id)?, progress.matched)))
             .collect()
+    }
+
+    /// Whether a member on this node still waits for the snapshot that it was queued for.
+    pub(crate) fn awaits_snapshot(&self, node: NodeId) -> bool {
+        let mut members = self.replicas_on(node).into_iter().filter_map(|id| self.progress(id));
+        members.any(|progress| progress.state == ProgressState::Snapshot)
     }
 
     /// The other voters and their match indexes.

@@ -74,6 +74,7 @@
 //! | `read`, `snapshot`, `leadership`, `flow` | the protocols around the log |
 //! | `repair`, `history` | recovery of corrupt values and entries; the effects of recent entries |
 //! | `consensus` | raft-rs, guarded against panics |
+//! | `commit_evidence` | what a new leader learns from replicas that wait for a snapshot |
 //! | `message`, `dedup`, `admission` | wire format, reply cache, space checks |
 //! | `log` | entries and persistent state |
 //!
@@ -83,6 +84,7 @@
 mod admission;
 mod apply;
 mod blocking;
+mod commit_evidence;
 mod consensus;
 mod dedup;
 mod error;

@@ -149,9 +149,12 @@ pub enum Mutation {
     /// Send snapshots of a sealed parent, whose data its children have changed.
     #[cfg(any(test, feature = "mutations"))]
     SnapshotAfterSplit,
-    /// Let a replica that was sealed without the split entry refuse an unsealed leader's snapshot.
+    /// Ignore the responses of a replica that was sealed without the split entry.
     #[cfg(any(test, feature = "mutations"))]
-    SealedRefusesSnapshot,
+    IgnoreSealedReplicas,
+    /// Discard the entries after a snapshot's position when it is installed.
+    #[cfg(any(test, feature = "mutations"))]
+    DropEntriesAfterSnapshot,
     /// Let a snapshot that the quorum needs wait for those of moves.
     #[cfg(any(test, feature = "mutations"))]
     QueueUrgentSnapshots,
@@ -168,6 +171,7 @@ pub enum Mutation {
     #[cfg(any(test, feature = "mutations"))]
     LeakPages,
     /// Make a throttled read wait for a new read index.
+    #[cfg(any(test, feature = "mutations"))]
     RequeueThrottledReads,
     /// Leave out of a snapshot the history that is recorded while it is sent.
     #[cfg(any(test, feature = "mutations"))]
@@ -183,7 +187,7 @@ pub enum Mutation {
 #[cfg(any(test, feature = "mutations"))]
 impl Mutation {
     /// Every mutation.
-    pub const ALL: [Mutation; 58] = [
+    pub const ALL: [Mutation; 59] = [
         Mutation::PromiseBeforeDurable,
         Mutation::ReadWithoutRound,
         Mutation::KeepIdentity,
@@ -232,7 +236,8 @@ impl Mutation {
         Mutation::NoWaitForParentLease,
         Mutation::ForgetParentSessions,
         Mutation::SnapshotAfterSplit,
-        Mutation::SealedRefusesSnapshot,
+        Mutation::IgnoreSealedReplicas,
+        Mutation::DropEntriesAfterSnapshot,
         Mutation::QueueUrgentSnapshots,
         Mutation::ExecuteForeignSlots,
         Mutation::ForgetTimeouts,

@@ -146,7 +146,7 @@ pub struct Limits {
     pub history_bytes: usize,
     /// History of up to this age may exceed the limit, so that a burst does not outrun its readers.
     pub history_grace: Duration,
-    /// The size of a snapshot chunk.
+    /// The size of a snapshot chunk. Dedup and history records count only by their bytes.
     pub piece: ScanLimit,
 }
 
@@ -243,7 +243,8 @@ questions! {
     ignores_parent_lease asks NoWaitForParentLease;
     forgets_parent_sessions asks ForgetParentSessions;
     snapshots_after_split asks SnapshotAfterSplit;
-    refuses_snapshots_when_sealed asks SealedRefusesSnapshot;
+    ignores_sealed_replicas asks IgnoreSealedReplicas;
+    drops_entries_after_snapshot asks DropEntriesAfterSnapshot;
     queues_urgent_snapshots asks QueueUrgentSnapshots;
     executes_foreign_slots asks ExecuteForeignSlots;
     forgets_timeouts asks ForgetTimeouts;

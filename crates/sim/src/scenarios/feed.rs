@@ -22,7 +22,7 @@ const AWAY: Duration = Duration::from_secs(15);
 pub(super) fn keep_history(settings: &mut Settings) {
     let raft = &mut settings.shard.raft;
     (raft.history_bytes, raft.kept_log_bytes, raft.least_dropped) = (64 << 20, 0, 1);
-    (raft.piece.items, settings.strong.partitions) = (1, 1);
+    (raft.piece.items, raft.piece.bytes, settings.strong.partitions) = (1, 128, 1);
 }
 
 pub(super) const fn shorten_history(settings: &mut Settings) {

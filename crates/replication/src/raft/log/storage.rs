@@ -5,7 +5,8 @@ use std::collections::{BTreeSet, VecDeque};
 use bytes::{Bytes, BytesMut};
 use kvorum_core::codec::{get_varint, put_varint};
 use kvorum_core::{Change, Cursor, Hlc, KeyspaceId, Store, Version, Want, Writer, mirror};
-use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
+use protobuf::Message as _;
+use raft::eraftpb::{ConfChangeV2, ConfState, Entry, EntryType, HardState, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 
 use super::clock::LogClock;
@@ -93,6 +94,18 @@ impl Log {
         let changes =
             self.entries.iter().filter(|entry| entry.get_entry_type() != EntryType::EntryNormal);
         changes.rev().nth(1).map(|entry| Position { term: entry.term, index: entry.index })
+    }
+
+    /// The split entry, if the log holds one that is not applied.
+    pub(crate) fn split_entry(&self) -> Option<Position> {
+        let is_split = |entry: &&Entry| {
+            entry.get_entry_type() == EntryType::EntryConfChangeV2
+                && ConfChangeV2::parse_from_bytes(&entry.data).is_ok_and(|change| {
+                    matches!(Milestone::decode(change.context), Ok(Some(Milestone::Split)))
+                })
+        };
+        let entry = self.unapplied().filter(is_split).last()?;
+        Some(Position { term: entry.term, index: entry.index })
     }
 
     /// Changes the state other than by applying an entry. The changes must be committed together.
@@ -287,16 +300,20 @@ impl Log {
         }
     }
 
-    /// Resets the log to the position of an installed snapshot.
-    pub(crate) fn replace(&mut self, state: State, out: &mut Vec<Change>) {
-        out.push(self.keys.remove(self.state.compacted + 1, self.last() + 1));
-        self.entries.clear();
-        self.damaged.clear();
-        self.bytes = 0;
-        // Whatever was known to be committed lies before that.
+    /// Starts the log at the position of an installed snapshot. If it holds that entry, the later
+    /// ones stay, since this replica may have acknowledged them.
+    pub(crate) fn replace(&mut self, state: State, options: &Options, out: &mut Vec<Change>) {
+        let keeps_suffix = self.term(state.compacted) == Ok(state.compacted_term)
+            && !options.drops_entries_after_snapshot();
+        let end = if keeps_suffix { state.compacted } else { self.last() };
+        out.push(self.keys.remove(self.state.compacted + 1, end + 1));
+        while let Some(gone) = self.entries.pop_front_if(|entry| entry.index <= end) {
+            self.bytes -= weight(&gone);
+            self.damaged.remove(&gone.index);
+        }
+        // The commit index is learned again, as after a restart.
         self.hard.commit = state.applied;
-        self.state = state;
-        out.extend(self.state_record());
+        self.amend(|old| *old = state, out);
     }
 
     /// The record of the current state, and its mirror.

@@ -69,6 +69,9 @@ const SPACE: u8 = 32;
 /// Context of a `MsgTimeoutNow` whose sender has released its lease for this term.
 const RELEASED: &[u8] = b"released";
 
+/// Context of a snapshot request or pre-vote response whose sender was sealed without the split entry.
+const SEALED_SENDER: &[u8] = b"sealed";
+
 /// A message between replicas of a group. It may be lost, delayed or reordered.
 #[derive(Debug, PartialEq)]
 pub(crate) enum RaftMessage {
@@ -197,6 +200,16 @@ impl RaftMessage {
     /// Whether a message says that the leader of its term has no lease any more.
     pub(crate) fn releases(message: &Message) -> bool {
         message.get_msg_type() == MessageType::MsgTimeoutNow && message.context == RELEASED
+    }
+
+    /// Marks a response as coming from a sealed replica. Older releases ignore the mark.
+    pub(crate) fn mark_sealed(message: &mut Message) {
+        message.context = Bytes::from_static(SEALED_SENDER);
+    }
+
+    /// Whether a message says that its sender is sealed.
+    pub(crate) fn is_marked_sealed(message: &Message) -> bool {
+        message.context == SEALED_SENDER
     }
 
     /// Decodes a message from one node to another.

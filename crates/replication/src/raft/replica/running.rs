@@ -18,6 +18,7 @@ use crate::raft::error::Corrupted;
 use crate::raft::expiry::Sweep;
 use crate::raft::feed::FeedReads;
 use crate::raft::flow::AppendQueues;
+use crate::raft::id::ReplicaId;
 use crate::raft::leadership::{Balancer, Ticker};
 use crate::raft::log::{Log, LogKeys, LogWriter, PAGE, compact};
 use crate::raft::membership::{Membership, Mover};
@@ -297,10 +298,6 @@ impl Running {
     ) -> Result<(), Corrupted> {
         let to = ctx.me;
         match RaftMessage::decode(body, from, to) {
-            // While a snapshot arrives, the log it replaces must not move.
-            Ok(RaftMessage::Raft(message)) if self.receiver.is_active() && is_append(&message) => {
-                Ok(())
-            }
             Ok(RaftMessage::Raft(message))
                 if !options.is_metadata() && !self.space.admit(ctx, from, &message) =>
             {
@@ -309,6 +306,11 @@ impl Running {
             }
             Ok(RaftMessage::Raft(message))
                 if self.tail_guard.as_ref().is_some_and(|guard| guard.blocks(&message)) =>
+            {
+                Ok(())
+            }
+            Ok(RaftMessage::Raft(message))
+                if options.ignores_sealed_replicas() && RaftMessage::is_marked_sealed(&message) =>
             {
                 Ok(())
             }
@@ -347,8 +349,12 @@ impl Running {
                 Ok(())
             }
             Ok(RaftMessage::Join(join)) => {
+                // The request may be stale, so a leader waits for a member's snapshot request.
+                let id = ReplicaId::new(from, join.generation).raft();
+                let is_follower = self.consensus.leads() && self.consensus.progress(id).is_some();
                 if let Some(clock) = self.consensus.log().state().lineage.sealed
                     && !join.complete
+                    && !is_follower
                 {
                     ctx.out.send(from, Message::Raft(RaftMessage::Sealed(clock).encode()));
                 }
@@ -356,7 +362,11 @@ impl Running {
                 Ok(())
             }
             Ok(RaftMessage::Sealed(clock)) => {
-                self.seal(clock, options, ctx);
+                // Only the leader knows that a complete replica cannot catch up from the log.
+                if self.consensus.log().state().incomplete || self.consensus.leader() == Some(from)
+                {
+                    self.seal(clock, options, ctx);
+                }
                 Ok(())
             }
             Err(_) => {
@@ -609,6 +619,7 @@ impl Running {
         self.applier = Applier::new(log.state(), options);
         self.consensus =
             Consensus::new(self.membership.id(), log, &options.limits, self.random.fork())?;
+        self.consensus.commit_implied();
         self.writer.next_incarnation();
         self.expired_ancestors = 0;
         ctx.out.count(Event::SnapshotReceived);
@@ -777,9 +788,4 @@ impl Running {
         let (last, committed) = self.consensus.last_and_committed();
         last == committed || self.reads.lease().last_noted() == Some(last)
     }
-}
-
-/// Whether a message could change the log.
-fn is_append(message: &raft::eraftpb::Message) -> bool {
-    message.get_msg_type() == raft::eraftpb::MessageType::MsgAppend
 }

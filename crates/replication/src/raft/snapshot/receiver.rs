@@ -70,17 +70,13 @@ impl SnapshotReceiver {
             return None;
         }
         if consensus.log().state().is_sealed() {
-            let fits = incomplete && consensus.may_be_replaced_at(meta.position);
-            if !fits || options.refuses_snapshots_when_sealed() {
-                return None;
-            }
-            let log = install_position(consensus, writer, meta);
-            acknowledge(writer, from, ChunkAck { attempt, number, status: ChunkStatus::Complete });
-            return Some(log);
+            // Its data belongs to its children by now.
+            return None;
         }
         let begun = self.stream.iter().any(|stream| stream.is_of(from, meta));
         if number == 0 && !begun {
-            if ctx.now.mono < self.not_before || !consensus.may_be_replaced_at(meta.position) {
+            let (_, committed) = consensus.last_and_committed();
+            if ctx.now.mono < self.not_before || meta.position.index < committed {
                 return None;
             }
             let mut changes = Vec::from(consensus.log_mut().mark_incomplete());
@@ -106,7 +102,7 @@ impl SnapshotReceiver {
         }
         let status = self.take(writer, options, ctx, from, chunk)?;
         let installed =
-            (status == ChunkStatus::Complete).then(|| install(consensus, writer, &meta));
+            (status == ChunkStatus::Complete).then(|| install(consensus, writer, &meta, options));
         acknowledge(writer, from, ChunkAck { attempt, number, status });
         installed
     }
@@ -260,26 +256,13 @@ fn catch_up(effects: Vec<WriteBatch>, end: &FullKey) -> Vec<Change> {
 }
 
 /// Queues the switch to the snapshot's state and returns the new log.
-fn install(consensus: &Consensus, writer: &mut LogWriter, meta: &SnapshotMeta) -> Log {
-    replace_log(consensus, writer, snapshot_state(consensus, meta))
-}
-
-/// As [`install`] for a replica that was sealed without the split entry, whose data belongs to its
-/// children by now. The sender holds that entry and does not know that it is committed. So the replica
-/// takes only the log position, and acknowledges the following entries without applying them.
-fn install_position(consensus: &Consensus, writer: &mut LogWriter, meta: &SnapshotMeta) -> Log {
-    let own = consensus.log().state();
+fn install(
+    consensus: &Consensus,
+    writer: &mut LogWriter,
+    meta: &SnapshotMeta,
+    options: &Options,
+) -> Log {
     let state = State {
-        incomplete: true,
-        lineage: own.lineage.clone(),
-        replaced: own.replaced,
-        ..snapshot_state(consensus, meta)
-    };
-    replace_log(consensus, writer, state)
-}
-
-fn snapshot_state(consensus: &Consensus, meta: &SnapshotMeta) -> State {
-    State {
         applied: meta.position.index,
         ordinal: 0,
         clock: meta.clock,
@@ -290,15 +273,12 @@ fn snapshot_state(consensus: &Consensus, meta: &SnapshotMeta) -> State {
         conf: meta.conf.clone(),
         lineage: meta.lineage.clone(),
         ..State::default()
-    }
-}
-
-fn replace_log(consensus: &Consensus, writer: &mut LogWriter, state: State) -> Log {
+    };
     let mut log = consensus.log().clone();
     let mut changes = Vec::new();
     // The term of the snapshot may be new to this replica; it must not go back.
     log.set_hard(&consensus.hard(), &mut changes);
-    log.replace(state, &mut changes);
+    log.replace(state, options, &mut changes);
     // The new state counts only with everything before it, so it goes in one step.
     writer.write_atomic(changes);
     log

@@ -258,8 +258,11 @@ impl SnapshotSender {
         let state = consensus.log().state();
         if let Some(clock) = state.lineage.sealed.filter(|_| !options.snapshots_after_split()) {
             for to in std::mem::take(&mut self.behind) {
-                ctx.out.send(to, Message::Raft(RaftMessage::Sealed(clock).encode()));
-                consensus.report_snapshot(to, None);
+                // One that has caught up meanwhile may hold the only other copy of the split entry.
+                if consensus.awaits_snapshot(to) {
+                    ctx.out.send(to, Message::Raft(RaftMessage::Sealed(clock).encode()));
+                    consensus.report_snapshot(to, None);
+                }
             }
             return;
         }
@@ -417,11 +420,12 @@ impl Stream {
     fn next_records(&mut self, options: &Options, ctx: &mut Context<'_>) -> Vec<Record> {
         let (store, sends_history) = (&mut *ctx.store, ctx.peers.feature_level() >= FEED_LEVEL);
         let limit = self.size.limit(options.limits.piece);
-        // Dedup records are many and small: only their bytes limit a chunk, and they are not compared.
+        // Dedup and history records are many and small: only their bytes limit a chunk.
         let by_bytes = ScanLimit { items: limit.bytes.div_ceil(Change::OVERHEAD), ..limit };
         if let Some((_, page)) =
             self.dedup.iter_mut().find_map(|scan| scan.next_page(by_bytes, store))
         {
+            // Dedup records are not compared.
             self.digest_only = false;
             return page.into_iter().map(or_placeholder).collect();
         }
@@ -431,7 +435,7 @@ impl Stream {
             &Cursor { slot, key },
             *options.slots.end(),
             &[],
-            limit,
+            if keyspace.holds_history() { by_bytes } else { limit },
             Want::Value,
         );
         self.cursor = page.next.map(|next| (keyspace, next.slot, next.key)).or_else(|| {

@@ -138,7 +138,10 @@ fn a_cursor_survives_a_power_cut_of_all_nodes() {
 #[test]
 fn a_move_carries_the_history_including_what_is_written_meanwhile() {
     catches(Mutation::SnapshotOmitsHistoryEffects, |mutation| {
-        let mut cluster = Cluster::filled(&[1], mutation);
+        let mut cluster = Cluster::new(&[1], mutation);
+        // The history takes many chunks.
+        cluster.limits.piece.bytes = 256;
+        cluster.fill("old");
         let mut cursor = head(&mut cluster);
         let mut expected = Vec::new();
         for n in 0..200 {

@@ -276,3 +276,17 @@ fn the_preimages_of_an_older_release_are_deleted_on_restart() {
     world.run(Duration::from_secs(1));
     assert_eq!(world.nodes[&node(1)].store.header(record.keyspace, record.slot, &record.key), None);
 }
+
+#[test]
+fn a_long_history_of_small_writes_takes_few_chunks() {
+    let mut world = forgetful(29);
+    world.crash(node(3));
+    for n in 0..500 {
+        world.insist(put("k0", &n.to_string())).unwrap();
+    }
+    world.run(Duration::from_secs(1));
+    world.restart(node(3));
+    world.run(Duration::from_secs(5));
+    assert_eq!(stored(&mut world, b"k0"), vec![Some(b"499".to_vec()); 3]);
+    assert!(world.chunks < 10, "{} chunks for one key and its history", world.chunks);
+}
