@@ -125,6 +125,8 @@ fn settings(seed: u64, nodes: u32) -> Settings {
     (settings.strong.replicas, settings.strong.partitions) = (nodes as usize, partitions);
     (settings.clients, settings.strong.clients, settings.skew_ms) = (0, 0, 0);
     (settings.scripted, settings.sync_micros) = (true, 2_000);
+    // A trial retries no request, so none may be refused where a server would let it wait.
+    settings.waits_for_room = true;
     settings.disable_faults();
     settings.feed = Feed::default();
     // Most trials then have a checkpoint, and damage on either side of it.

@@ -172,7 +172,14 @@ impl Host {
             feature_levels: FEATURE_LEVELS,
         };
         let frame_room = settings.storage.segment_bytes as usize / 6;
-        let config = Config { shard: options, info, policy: settings.policy, proposal, frame_room };
+        let config = Config {
+            shard: options,
+            info,
+            policy: settings.policy,
+            proposal,
+            frame_room,
+            waits_for_room: settings.waits_for_room,
+        };
         self.node = Some(Node::new(store, recovery, config, now, nonce)?);
         Ok(recovery)
     }

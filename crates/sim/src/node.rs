@@ -40,6 +40,17 @@ pub struct Config {
     pub proposal: Arc<Layout>,
     /// How many bytes of records one turn may write.
     pub frame_room: usize,
+    /// See [`Settings::waits_for_room`](crate::settings::Settings::waits_for_room).
+    pub waits_for_room: bool,
+}
+
+impl Config {
+    /// Whether an input may join a frame into which inputs have put `filled` bytes.
+    fn admits(&self, store: &Store, filled: usize, input: &In) -> bool {
+        let cost = cost(input);
+        let has_budget = filled == 0 || filled + cost <= self.frame_room;
+        cost == 0 || has_budget && (!self.waits_for_room || store.takes(filled + cost, cost))
+    }
 }
 
 /// A running node.
@@ -360,11 +371,13 @@ impl Node {
         };
         stopwatch::begin_turn(&mut self.evaluation_rng);
         while let Some(input) = self.inbox.front() {
-            let cost = cost(input);
-            if cost > 0 && self.filled > 0 && self.filled + cost > self.config.frame_room {
+            if !self.config.admits(store.store, self.filled, input) {
                 break;
             }
-            self.filled += cost;
+            self.filled += cost(input);
+            if self.config.waits_for_room {
+                store.store.expect(self.filled);
+            }
             if let Some(input) = self.inbox.pop_front() {
                 shard.step(now, input, store, &mut out);
             }
@@ -376,7 +389,10 @@ impl Node {
     /// Whether a turn would find something to do.
     #[must_use]
     pub fn has_input(&self) -> bool {
-        let fits = |input| self.filled == 0 || self.filled + cost(input) <= self.config.frame_room;
+        let fits = |input| {
+            (self.filled == 0 || self.filled + cost(input) <= self.config.frame_room)
+                && self.config.admits(&self.store, self.filled, input)
+        };
         self.inbox.front().is_some_and(fits)
     }
 

@@ -54,6 +54,9 @@ pub struct Settings {
     pub zones: u32,
     /// The regions; none in most runs.
     pub regions: Regions,
+    /// Whether an input waits until the open frame has room for it, as in a server. Otherwise a short
+    /// frame at the end of a segment may refuse it, which exercises the handling of such refusals.
+    pub waits_for_room: bool,
     /// Whether there are two more keyspaces, for a scenario's own requests.
     pub scripted: bool,
     /// Their number of partitions, if not that of the clients' keyspaces.
@@ -222,6 +225,7 @@ impl Settings {
             strong: Strong::draw(seed, nodes, replicas),
             feed: Feed { readers: true, gateway: Rng::new(seed ^ 0x6761_7465).permille(300) },
             faults,
+            waits_for_room: false,
             scripted: false,
             script_partitions: None,
         }
