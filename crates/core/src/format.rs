@@ -26,8 +26,8 @@ pub struct Format {
 pub const SEGMENT: Format = Format { name: "log segment", oldest: 1, current: 9 };
 /// Checkpoints of the index: odd versions are plain, even ones encrypted.
 pub const CHECKPOINT: Format = Format { name: "checkpoint", oldest: 1, current: 4 };
-/// The index table of an on-disk engine.
-pub const INDEX_TABLE: Format = Format { name: "index table", oldest: 1, current: 2 };
+/// The index table of an on-disk engine. Version 3 is written from [`SEALING_LEVEL`] on.
+pub const INDEX_TABLE: Format = Format { name: "index table", oldest: 1, current: 3 };
 /// The wrapped data keys of an encrypted store.
 pub const KEYRING: Format = Format { name: "keyring", oldest: 1, current: 1 };
 /// The cluster that a node belongs to.
@@ -162,7 +162,7 @@ mod tests {
         (6, 5, &[5, 2, 1, 2, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (7, 5, &[5, 3, 2, 2, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (8, 5, &[5, 3, 2, 3, 1, 1, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
-        (9, 5, &[5, 3, 2, 3, 1, 1, 1, 1], &[4, 2, 1, 5, 2, 2, 1, 1, 1, 1]),
+        (9, 5, &[5, 3, 2, 3, 1, 1, 1, 1], &[4, 3, 1, 5, 2, 2, 1, 1, 1, 1]),
     ];
 
     #[test]

@@ -52,7 +52,7 @@ pub trait Batch {
     /// Those of the disk and of the library.
     fn put(&mut self, key: &[u8], value: &[u8]) -> io::Result<()>;
 
-    /// Removes a key that is there.
+    /// Removes a key that is there, unless a stale page has lost it.
     ///
     /// # Errors
     /// Those of the disk and of the library.

@@ -31,7 +31,9 @@ pub(crate) use key::IndexKey;
 pub(crate) use leaf::Row;
 pub(crate) use memory::{LoadedSlot, MemoryIndex};
 pub(crate) use slot::SlotIndex;
-pub(crate) use table::{Frozen, Head, Journal, Search, Table, UNFINISHED, UNFINISHED_JOURNAL};
+pub(crate) use table::{
+    Frozen, Head, Journal, Search, Table, UNFINISHED, UNFINISHED_JOURNAL, Verified,
+};
 pub(crate) use tally::Tally;
 
 /// A slot of a keyspace.

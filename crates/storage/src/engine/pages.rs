@@ -28,6 +28,8 @@ pub(crate) struct Pages(pub(crate) Arc<Watch>);
 pub(crate) struct Watch {
     /// They cannot be read.
     pub(crate) broken: AtomicBool,
+    /// The test takes rows away, so one that is removed may be missing.
+    pub(crate) loses_rows: bool,
     /// How many rows were read.
     pub(crate) read: AtomicU64,
 }
@@ -79,7 +81,8 @@ impl Engine for Table {
     }
 
     fn write(&self, fill: &mut Fill<'_>) -> io::Result<()> {
-        let mut changes = Changes { rows: Rows::clone(&self.rows.lock().unwrap()), last: None };
+        let rows = Rows::clone(&self.rows.lock().unwrap());
+        let mut changes = Changes { rows, last: None, loses_rows: self.watch.loses_rows };
         fill(&mut changes)?;
         let rows = changes.rows;
         let file = self.disk.create(UNFINISHED, 0)?;
@@ -99,6 +102,7 @@ impl Engine for Table {
 struct Changes {
     rows: Rows,
     last: Option<Vec<u8>>,
+    loses_rows: bool,
 }
 
 impl Changes {
@@ -117,7 +121,7 @@ impl Batch for Changes {
 
     fn remove(&mut self, key: &[u8]) -> io::Result<()> {
         self.follow(key);
-        assert!(self.rows.remove(key).is_some(), "there is no row {key:?}");
+        assert!(self.rows.remove(key).is_some() || self.loses_rows, "there is no row {key:?}");
         Ok(())
     }
 }

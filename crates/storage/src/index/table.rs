@@ -14,9 +14,12 @@ mod digests;
 mod frozen;
 mod journal;
 mod leaf;
+mod load;
+mod manifest;
 mod removal;
 mod row;
 mod search;
+mod verified;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -24,27 +27,26 @@ use std::io;
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use kvorum_core::format::INDEX_TABLE;
 use kvorum_core::{Cursor, KeyspaceId, Lsn, Slot, digest};
 
 use super::{Address, Entry, IndexKey, SlotId};
 use crate::checkpoint::SegmentEnd;
-use crate::engine::{Engine, corrupted};
 use crate::log::segment::Segment;
-use checked::Checked;
+use checked::Rows;
 use delta::{Delta, SlotDelta, over};
 pub(crate) use frozen::{Frozen, Head, UNFINISHED};
 use frozen::{SlotStats, Totals};
 pub(crate) use journal::{Journal, UNFINISHED_JOURNAL};
 use row::RowKey;
 pub(crate) use search::Search;
+pub(crate) use verified::Verified;
 
 /// A cache of the last table lookup, since writers read a key before writing it.
 type Recent = Option<(SlotId, Vec<u8>, Option<Entry>)>;
 
 /// All keys of a store with an engine.
 pub(crate) struct Table {
-    engine: Arc<Checked>,
+    engine: Arc<Verified>,
     /// There was no transaction yet: everything is in memory.
     blank: bool,
     delta: Delta,
@@ -55,44 +57,24 @@ pub(crate) struct Table {
     recounted: BTreeSet<SlotId>,
     keeps_replaced: bool,
     recent: Mutex<Recent>,
-    /// The slots that [`Table::verify_once`] has looked at.
-    verified: Mutex<BTreeSet<SlotId>>,
     failure: OnceLock<io::Error>,
 }
 
 impl Table {
-    /// The table of an engine, and its head if there ever was a transaction.
-    ///
-    /// # Errors
-    /// An engine error, or corruption.
-    pub(crate) fn load(engine: Arc<dyn Engine>) -> io::Result<(Table, Option<Head>)> {
-        let engine = Arc::new(Checked::new(engine));
-        let head = Head::read(&*engine)?;
-        let mut table = Table {
+    /// A blank table.
+    fn new(engine: Arc<Verified>) -> Table {
+        Table {
             engine,
-            blank: head.is_none(),
+            blank: true,
             delta: Delta::default(),
             frozen: None,
             keyspaces: BTreeMap::new(),
-            totals: head.as_ref().map_or_else(Totals::default, |head| head.totals.clone()),
+            totals: Totals::default(),
             recounted: BTreeSet::new(),
             keeps_replaced: false,
             recent: Mutex::default(),
-            verified: Mutex::default(),
             failure: OnceLock::new(),
-        };
-        if head.as_ref().is_some_and(|head| INDEX_TABLE.check(head.format).is_ok()) {
-            let engine = Arc::clone(&table.engine);
-            let mut keys = 0;
-            SlotStats::read_all(&*engine, |unit, stats| {
-                keys += u64::from(stats.keys);
-                table.change_stats(unit, |it| *it = stats);
-            })?;
-            if keys != table.totals.keys {
-                return Err(corrupted("the statistics record of the index"));
-            }
         }
-        Ok((table, head))
     }
 
     /// Why some of the table could not be read.
@@ -114,7 +96,6 @@ impl Table {
         if self.blank || self.stats(unit).keys == 0 {
             return None;
         }
-        self.verify_once(unit);
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         match &*recent {
             Some((at, known, entry)) if *at == unit && known == key => return *entry,
@@ -248,7 +229,6 @@ impl Table {
             if self.stats(unit).keys == 0 {
                 continue;
             }
-            self.verify_once(unit);
             let from_key = if slot == from.slot { from.key.as_ref() } else { &[] };
             let mut is_over = false;
             self.scan((unit, from_key.max(prefix)), |(_, key), entry| {
@@ -277,7 +257,7 @@ impl Table {
         let hidden = self.blank || layers.into_iter().flatten().any(SlotDelta::is_opaque);
         let [upper, lower] =
             layers.map(|layer| layer.map(|it| it.from(from)).into_iter().flatten());
-        let engine: &dyn Engine = &*self.engine;
+        let engine: &dyn Rows = &*self.engine;
         if let Err(error) = leaf::scan((!hidden).then_some(engine), from, over(upper, lower), visit)
         {
             self.fail(error);
@@ -285,8 +265,17 @@ impl Table {
     }
 
     /// Shows all keys in order.
-    fn scan_all(&self, mut visit: impl FnMut(RowKey<'_>, &Entry)) {
-        for (keyspace, slots) in &self.keyspaces {
+    fn scan_all(&self, visit: impl FnMut(RowKey<'_>, &Entry)) {
+        self.scan_keyspaces(|_| true, visit);
+    }
+
+    /// Shows all keys of the wanted keyspaces in order.
+    fn scan_keyspaces(
+        &self,
+        is_wanted: fn(KeyspaceId) -> bool,
+        mut visit: impl FnMut(RowKey<'_>, &Entry),
+    ) {
+        for (keyspace, slots) in self.keyspaces.iter().filter(|(id, _)| is_wanted(**id)) {
             for (slot, _) in (0..).map_while(Slot::new).zip(slots).filter(|(_, it)| it.keys > 0) {
                 self.scan(((*keyspace, slot), &[]), |place, entry| {
                     visit(place, entry);
@@ -313,7 +302,7 @@ impl Table {
 
     /// The number of rows corrected since the last call. The next transaction rewrites them.
     pub(crate) fn take_corrected(&self) -> u64 {
-        self.engine.take_corrected()
+        self.engine.unverified().take_corrected()
     }
 
     /// Looks for the keys whose records lie in a segment that transactions cover.
@@ -325,7 +314,7 @@ impl Table {
     /// memory. Until a transaction follows, the table says that it is unfinished.
     pub(crate) fn write_part(&mut self) {
         self.freeze(UNFINISHED);
-        let written = self.frozen.as_ref().map(|part| part.write(&*self.engine, Head::default()));
+        let written = self.frozen.as_ref().map(|part| part.write(&self.engine, Head::default()));
         match written {
             Some(Err(error)) => self.fail(error),
             _ => drop(self.thaw()),
@@ -337,8 +326,13 @@ impl Table {
         self.blank
     }
 
-    pub(crate) fn engine(&self) -> Arc<dyn Engine> {
-        self.engine.clone()
+    /// Whether a start would have to read every leaf.
+    pub(crate) fn lacks_manifest(&self) -> bool {
+        !self.blank && !self.engine.stores_manifest()
+    }
+
+    pub(crate) fn engine(&self) -> Arc<Verified> {
+        Arc::clone(&self.engine)
     }
 
     /// What is to be written, if anything.

@@ -169,6 +169,13 @@ fn load_table(
         if !*anew && known && head.as_ref().map(|head| head.lsn) < journaled {
             return Err(corrupted("the last transaction of the index"));
         }
+        if let (Some(head), Some(journal)) = (&head, &journal)
+            && !*anew
+            && !head.has_manifest()
+            && head.lsn == journal.lsn()
+        {
+            journal.verify_local_records(&table)?;
+        }
         Ok((table, head, bytes))
     });
     let (table, head, bytes) = match loaded {

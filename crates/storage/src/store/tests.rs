@@ -17,6 +17,7 @@ mod redb;
 mod reservations;
 mod rig;
 mod space;
+mod stale_rows;
 mod sums;
 mod table;
 mod versions;

@@ -13,8 +13,7 @@ use kvorum_core::Mono;
 use super::work::Task;
 use super::{Store, checkpoint};
 use crate::disk::Disk;
-use crate::engine::Engine;
-use crate::index::{Frozen, Head, Index, Journal};
+use crate::index::{Frozen, Head, Index, Journal, Verified};
 use crate::options::lacks;
 
 /// How long the last quarter of the memory for changes lasts at least, in milliseconds.
@@ -22,7 +21,7 @@ const LAST_QUARTER_MS: u64 = 10_000;
 
 /// A transaction to be written.
 pub(super) struct Transaction {
-    engine: Arc<dyn Engine>,
+    engine: Arc<Verified>,
     changes: Arc<Frozen>,
     head: Head,
 }
@@ -30,7 +29,7 @@ pub(super) struct Transaction {
 impl Transaction {
     /// Writes it, and returns how many bytes the table and its journal take then.
     pub(super) fn write(self, disk: &dyn Disk) -> io::Result<u64> {
-        let journal = Journal::commit(disk, &*self.engine, &self.changes, self.head)?;
+        let journal = Journal::commit(disk, &self.engine, &self.changes, self.head)?;
         Ok(self.engine.bytes() + journal)
     }
 }
@@ -40,10 +39,11 @@ impl Store {
     /// half of the memory for changes is used: the other half is for what changes meanwhile.
     pub(super) fn transaction_task(&mut self, now: Mono) -> Option<Task> {
         let is_half_full = self.index.bytes() >= self.options.index_limit_bytes / 2;
+        let parity = self.has_parity();
         let Index::Table(table) = &mut self.index else { return None };
         let checkpoints = &mut self.maintenance.checkpoints;
         if table.frozen().is_none() {
-            if is_half_full || table.has_cleared() {
+            if is_half_full || table.has_cleared() || parity && table.lacks_manifest() {
                 checkpoints.want();
             }
             if !checkpoints.begin(self.options.checkpoint_min_bytes, now) {
@@ -58,7 +58,7 @@ impl Store {
             return None;
         }
         let segments = checkpoint::ends(&self.segments);
-        let head = Head::of_log(self.store_id, self.start, self.highest, segments);
+        let head = Head::of_log(self.store_id, self.start, self.highest, segments, parity);
         let engine = table.engine();
         Some(Task::Transaction(Transaction { engine, changes, head }))
     }

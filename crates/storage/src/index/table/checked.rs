@@ -17,7 +17,26 @@ use crate::engine::{Batch, Engine, Fill, Visit, corrupted};
 /// How many corrected rows wait to be rewritten. Others are corrected again on their next read.
 const MAX_REPAIRS: usize = 256;
 
-/// An engine whose rows are verified.
+/// A row's key and value.
+pub(super) type Row = (Vec<u8>, Vec<u8>);
+
+/// Read access to the rows of a table.
+pub(super) trait Rows {
+    /// See [`Engine::range`].
+    fn range(&self, after: &[u8], visit: &mut Visit<'_>) -> io::Result<()>;
+
+    /// The first row after a key.
+    fn first(&self, after: &[u8]) -> io::Result<Option<Row>> {
+        let mut found = None;
+        self.range(after, &mut |key, value| {
+            found = Some((key.to_vec(), value.to_vec()));
+            ControlFlow::Break(())
+        })?;
+        Ok(found)
+    }
+}
+
+/// An engine whose rows have checksums.
 pub(super) struct Checked {
     engine: Arc<dyn Engine>,
     /// The keys of corrected rows, each with a lower key from which a scan reaches it.
@@ -33,6 +52,16 @@ impl Checked {
     /// The number of rows corrected since the last call. The next transaction rewrites them.
     pub(super) fn take_corrected(&self) -> u64 {
         self.corrected.swap(0, Ordering::Relaxed)
+    }
+
+    /// See [`Engine::write`].
+    pub(super) fn write(&self, fill: &mut Fill<'_>) -> io::Result<()> {
+        self.repair()?;
+        self.commit(fill)
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.engine.bytes()
     }
 
     fn repairs(&self) -> MutexGuard<'_, BTreeMap<Vec<u8>, Vec<u8>>> {
@@ -81,7 +110,7 @@ impl Checked {
     }
 }
 
-impl Engine for Checked {
+impl Rows for Checked {
     fn range(&self, after: &[u8], visit: &mut Visit<'_>) -> io::Result<()> {
         let mut intact = true;
         self.engine.range(after, &mut |key, row| {
@@ -95,15 +124,6 @@ impl Engine for Checked {
             flow.unwrap_or(ControlFlow::Break(()))
         })?;
         if intact { Ok(()) } else { Err(corrupted("a row of the index")) }
-    }
-
-    fn write(&self, fill: &mut Fill<'_>) -> io::Result<()> {
-        self.repair()?;
-        self.commit(fill)
-    }
-
-    fn bytes(&self) -> u64 {
-        self.engine.bytes()
     }
 }
 

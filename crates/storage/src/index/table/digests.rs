@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use std::sync::PoisonError;
 
 use kvorum_core::digest::{self, Seed};
 use kvorum_core::{KeyspaceId, Slot};
@@ -14,53 +13,24 @@ use crate::index::check::{Hashed, PIECE, PartialSlot};
 use crate::index::sums::{Hashing, Sums};
 use crate::index::{Entry, IndexKey, SlotId};
 
-/// A slot of up to so many keys, a few leaves, is verified at its first use. Larger ones wait for scrub.
-const MAX_VERIFIED_KEYS: u32 = 128;
-
 impl Table {
-    /// Compares a small slot with its count and digest, unless that was done since the start. A stale
-    /// or misdirected page may hold an earlier version of a leaf, which passes its checksum.
-    pub(super) fn verify_once(&self, unit: SlotId) {
-        let stats = self.stats(unit);
-        if stats.keys > MAX_VERIFIED_KEYS
-            || self.keeps_replaced
-            || !self.verified.lock().unwrap_or_else(PoisonError::into_inner).insert(unit)
-        {
-            return;
-        }
-        let hashing = self.hashing(unit.0);
-        let mut keys = 0;
-        let mut sum = 0_u64;
-        self.scan((unit, &[]), |(_, key), entry| {
-            keys += 1;
-            if let Some(hashing) = hashing {
-                sum = sum.wrapping_add(hashing.hash(digest::key_hash(hashing.seed, key), entry));
-            }
-            ControlFlow::Continue(())
-        });
-        if keys != stats.keys || hashing.is_some() && sum != stats.sum {
-            self.fail(corrupted("a slot of the index"));
-        }
-    }
-
     pub(super) fn stats(&self, (keyspace, slot): SlotId) -> SlotStats {
         let slots = self.keyspaces.get(&keyspace);
         let stats = slots.and_then(|slots| slots.get(usize::from(slot.get())));
         stats.copied().unwrap_or_default()
     }
 
-    pub(super) fn change_stats(
-        &mut self,
-        (keyspace, slot): SlotId,
-        change: impl FnOnce(&mut SlotStats),
-    ) {
+    pub(super) fn change_stats(&mut self, unit: SlotId, change: impl FnOnce(&mut SlotStats)) {
+        let (keyspace, slot) = unit;
         let place = usize::from(slot.get());
         let slots = self.keyspaces.entry(keyspace).or_default();
         if slots.len() <= place {
             slots.resize(place + 1, SlotStats::default());
         }
         if let Some(stats) = slots.get_mut(place) {
+            let others = self.totals.stats_sum.wrapping_sub(stats.hash(unit));
             change(stats);
+            self.totals.stats_sum = others.wrapping_add(stats.hash(unit));
         }
     }
 
@@ -113,13 +83,11 @@ impl Table {
     pub(crate) fn seed_digests(&mut self, seed: Seed, keeps_replaced: bool) {
         self.totals.seed = Some(seed);
         self.keeps_replaced = keeps_replaced;
-        for (keyspace, slots) in &mut self.keyspaces {
-            for (slot, stats) in (0..).map_while(Slot::new).zip(slots) {
-                stats.sum = 0;
-                self.recounted.insert((*keyspace, slot));
-            }
-        }
         let mut sums = BTreeMap::<SlotId, u64>::new();
+        for (keyspace, slots) in &self.keyspaces {
+            let slots = (0..).map_while(Slot::new).take(slots.len());
+            sums.extend(slots.map(|slot| ((*keyspace, slot), 0)));
+        }
         self.scan_all(|(unit, key), entry| {
             if let Some(hashing) = self.hashing(unit.0) {
                 let sum = sums.entry(unit).or_default();
@@ -128,6 +96,7 @@ impl Table {
         });
         for (unit, sum) in sums {
             self.change_stats(unit, |stats| stats.sum = sum);
+            self.recounted.insert(unit);
         }
     }
 
@@ -204,7 +173,7 @@ impl Hashed for Table {
         // What could not be read says nothing of the sums.
         let wrong = self.failure().is_none() && sums.total() != self.stats(unit).sum;
         if wrong {
-            // The rows may be what is stale. The journal restores both them and the sums.
+            // The rows may be what is wrong. The journal restores both them and the sums.
             self.fail(corrupted("a slot of the index"));
         }
         wrong

@@ -11,17 +11,21 @@ use kvorum_core::codec::Reader;
 use kvorum_core::digest::Seed;
 use kvorum_core::format::INDEX_TABLE;
 use kvorum_core::{Hlc, Lsn};
+use xxhash_rust::xxh3::xxh3_64;
 
+use super::checked::Rows;
 use super::delta::Delta;
-use super::leaf;
 use super::row::{self, HEAD, SLOTS};
+use super::{Verified, leaf};
 use crate::checkpoint::SegmentEnd;
-use crate::engine::{Engine, corrupted};
+use crate::engine::corrupted;
 use crate::index::SlotId;
 use crate::index::tally::{Live, Tally};
 
-/// The format of the table.
-const TABLE_FORMAT: u32 = INDEX_TABLE.current as u32;
+/// The format that is written while a node may still go back to a release that reads no other.
+const BASE_FORMAT: u32 = 2;
+/// The first format that stores the manifest and the checksum of the slot statistics.
+const MANIFEST_FORMAT: u32 = 3;
 
 /// The LSN in the head of a table that is being made again from the log.
 pub(crate) const UNFINISHED: Lsn = Lsn(0);
@@ -45,6 +49,8 @@ pub(super) struct Totals {
     pub(super) key_bytes: u64,
     /// What the sums of slots are keyed with, once that is known.
     pub(super) seed: Option<Seed>,
+    /// The sum of the hashes of all slot statistics.
+    pub(super) stats_sum: u64,
     /// Which records lie in each segment.
     pub(super) segments: BTreeMap<u32, Live>,
 }
@@ -78,28 +84,39 @@ pub(crate) struct Head {
 }
 
 impl Head {
-    /// What stands about the log; a transaction adds the rest.
+    /// What stands about the log; a transaction adds the rest. A log with `parity` keeps out the
+    /// releases that know no manifest.
     pub(crate) fn of_log(
         store_id: u128,
         start: u32,
         highest: Hlc,
         segments: BTreeMap<u32, SegmentEnd>,
+        parity: bool,
     ) -> Head {
-        Head { format: TABLE_FORMAT, store_id, start, highest, segments, ..Head::default() }
+        let format = if parity { MANIFEST_FORMAT } else { BASE_FORMAT };
+        Head { format, store_id, start, highest, segments, ..Head::default() }
+    }
+
+    /// Whether the table stores its manifest.
+    pub(crate) const fn has_manifest(&self) -> bool {
+        self.format >= MANIFEST_FORMAT
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
-        out.put_u32_le(TABLE_FORMAT);
+        out.put_u32_le(self.format);
         out.put_u128_le(self.store_id);
         out.put_u32_le(self.start);
         out.put_u64_le(self.lsn.0);
         out.put_u64_le(self.highest.0);
-        let Totals { keys, key_bytes, seed, segments } = &self.totals;
+        let Totals { keys, key_bytes, seed, stats_sum, segments } = &self.totals;
         out.put_u64_le(*keys);
         out.put_u64_le(*key_bytes);
         out.put_u8(u8::from(seed.is_some()));
         out.put_u64_le(seed.unwrap_or_default().0);
+        if self.has_manifest() {
+            out.put_u64_le(*stats_sum);
+        }
         out.put_u32_le(u32::try_from(self.segments.len()).unwrap_or(u32::MAX));
         for (segment, end) in &self.segments {
             out.put_u32_le(*segment);
@@ -123,6 +140,7 @@ impl Head {
         let (lsn, highest) = (Lsn(reader.u64().ok()?), Hlc(reader.u64().ok()?));
         let (keys, key_bytes) = (reader.u64().ok()?, reader.u64().ok()?);
         let (is_seeded, seed) = (reader.u8().ok()? == 1, Seed(reader.u64().ok()?));
+        let stats_sum = if format >= MANIFEST_FORMAT { reader.u64().ok()? } else { 0 };
         let end = |reader: &mut Reader<&[u8]>| {
             Some((
                 reader.u32().ok()?,
@@ -139,7 +157,7 @@ impl Head {
             );
         }
         let seed = is_seeded.then_some(seed);
-        let totals = Totals { keys, key_bytes, seed, segments: live };
+        let totals = Totals { keys, key_bytes, seed, stats_sum, segments: live };
         Some(Head { format, store_id, start, lsn, highest, segments, totals })
     }
 
@@ -147,26 +165,45 @@ impl Head {
     ///
     /// # Errors
     /// An engine error, or corruption.
-    pub(super) fn read(engine: &dyn Engine) -> io::Result<Option<Head>> {
-        let mut head = Ok(None);
-        engine.range(&[], &mut |key, value| {
-            // Whatever the table holds, the head comes first.
-            let read = Head::decode(Reader::new(value)).filter(|_| key == HEAD);
-            head = read.map(Some).ok_or_else(|| corrupted("the head of the index"));
-            ControlFlow::Break(())
-        })?;
-        head
+    pub(super) fn read(engine: &Verified) -> io::Result<Option<Head>> {
+        engine.first(&[])?.map(|(key, value)| Head::of_row(&key, &value)).transpose()
+    }
+
+    /// Decodes the first row of a table.
+    ///
+    /// # Errors
+    /// Corruption.
+    pub(super) fn of_row(key: &[u8], value: &[u8]) -> io::Result<Head> {
+        let head = Head::decode(Reader::new(value)).filter(|_| key == HEAD);
+        head.ok_or_else(|| corrupted("the head of the index"))
     }
 }
 
 impl SlotStats {
-    fn encode(&self, unit: SlotId) -> (Vec<u8>, Vec<u8>) {
-        let (key, mut out) = (row::of_slot(unit), Vec::new());
+    /// Its share of [`Totals::stats_sum`]. An empty slot, which need not have a row, has none.
+    pub(super) fn hash(&self, (keyspace, slot): SlotId) -> u64 {
+        if *self == SlotStats::default() {
+            return 0;
+        }
+        let mut bytes = [0; 26];
+        let mut fields = bytes.as_mut_slice();
+        fields.put_u32_le(keyspace.0);
+        fields.put_u16_le(slot.get());
+        self.put(&mut fields);
+        xxh3_64(&bytes)
+    }
+
+    fn put(&self, out: &mut impl BufMut) {
         out.put_u32_le(self.keys);
         out.put_u32_le(self.tombstones);
         out.put_u32_le(self.purgeable);
         out.put_u64_le(self.sum);
-        (key, out)
+    }
+
+    fn encode(&self, unit: SlotId) -> (Vec<u8>, Vec<u8>) {
+        let mut value = Vec::new();
+        self.put(&mut value);
+        (row::of_slot(unit), value)
     }
 
     fn decode(mut reader: Reader<&[u8]>) -> Option<SlotStats> {
@@ -180,21 +217,17 @@ impl SlotStats {
     /// # Errors
     /// An engine error, or corruption.
     pub(super) fn read_all(
-        engine: &dyn Engine,
+        engine: &dyn Rows,
         mut visit: impl FnMut(SlotId, SlotStats),
     ) -> io::Result<()> {
         let mut whole = true;
-        let mut previous = None;
         engine.range(SLOTS, &mut |key, value| {
             if !key.starts_with(SLOTS) {
                 return ControlFlow::Break(());
             }
             let stats = SlotStats::decode(Reader::new(value));
             match (row::slot_of(key), stats) {
-                // A misdirected page repeats other slots, whose counts may add up to the same total.
-                (Some(unit), Some(stats)) if previous.replace(unit) < Some(unit) => {
-                    visit(unit, stats);
-                }
+                (Some(unit), Some(stats)) => visit(unit, stats),
                 _ => whole = false,
             }
             ControlFlow::Continue(())
@@ -233,7 +266,7 @@ impl Frozen {
         !self.delta.cleared().is_empty()
     }
 
-    fn count_cleared(&self, engine: &dyn Engine, blank: bool) -> io::Result<&Tally> {
+    fn count_cleared(&self, engine: &dyn Rows, blank: bool) -> io::Result<&Tally> {
         if let Some(tally) = self.tally() {
             return Ok(tally);
         }
@@ -253,17 +286,21 @@ impl Frozen {
     ///
     /// # Errors
     /// An engine error, or corruption.
-    pub(crate) fn write(&self, engine: &dyn Engine, head: Head) -> io::Result<()> {
+    pub(crate) fn write(&self, engine: &Verified, head: Head) -> io::Result<()> {
         let blank = Head::read(engine)?.is_none();
         let mut head = Head { lsn: self.lsn, totals: self.totals.clone(), ..head };
         head.totals.subtract(self.count_cleared(engine, blank)?);
-        engine.write(&mut |batch| {
+        engine.write(head.has_manifest(), |batch| {
+            head.format = if batch.stores_manifest() { MANIFEST_FORMAT } else { BASE_FORMAT };
+            if !blank {
+                batch.take(&[])?;
+            }
             batch.put(HEAD, &head.encode())?;
             for (unit, stats) in &self.slots {
                 let (key, value) = stats.encode(*unit);
                 batch.put(&key, &value)?;
             }
-            leaf::merge(engine, batch, blank, &self.delta)
+            leaf::merge(batch, blank, &self.delta)
         })
     }
 }

@@ -4,21 +4,23 @@
 //! journal is a snapshot followed by the changes of each later transaction. An outdated one is as
 //! safe as an old checkpoint: recovery notices if the log does not reach back to it.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::BufMut;
-use kvorum_core::Lsn;
 use kvorum_core::codec::{Reader, set_u32};
+use kvorum_core::{KeyspaceId, Lsn};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::row::{self, RowKey};
-use super::{Frozen, Head, Table, UNFINISHED, leaf};
+use super::{Frozen, Head, Table, UNFINISHED, Verified, leaf};
 use crate::checkpoint::{put_entry, take_entry};
 use crate::checksum;
 use crate::disk::{Disk, DiskFile};
 use crate::engine::{Engine, corrupted};
-use crate::index::Entry;
+use crate::index::{Entry, SlotId};
 
 const JOURNAL: &str = "engine.journal";
 /// A snapshot that is being written.
@@ -79,7 +81,7 @@ impl Journal {
     /// A journal that cannot be written is deleted, so that it never blocks deletes on a full disk.
     pub(crate) fn commit(
         disk: &dyn Disk,
-        engine: &dyn Engine,
+        engine: &Verified,
         changes: &Frozen,
         head: Head,
     ) -> io::Result<u64> {
@@ -108,7 +110,11 @@ impl Journal {
         }
         let (mut table, mut head) = Table::load(engine)?;
         let whole = self.read(|chunk| {
-            replay(Reader::new(chunk), &mut table, &mut head)?;
+            decode(Reader::new(chunk), |operation| match operation {
+                Operation::Set((unit, key), entry) => _ = table.set(unit, key, entry),
+                Operation::Clear(unit) => table.clear(unit),
+                Operation::Head(newer) => head = Some(newer),
+            })?;
             if table.bytes() >= memory {
                 table.write_part();
             }
@@ -119,7 +125,45 @@ impl Journal {
         }
         let head = head.filter(|_| whole).ok_or_else(|| corrupted(JOURNAL))?;
         table.freeze(self.lsn);
-        table.frozen().map_or(Ok(()), |rest| rest.write(&*table.engine, head))
+        table.frozen().map_or(Ok(()), |rest| rest.write(&table.engine, head))
+    }
+
+    /// Compares the node's own records, which have no digests, with a table of the same LSN. A
+    /// corrupt journal proves nothing.
+    ///
+    /// # Errors
+    /// Those of the disk; corruption if they differ.
+    pub(crate) fn verify_local_records(&self, table: &Table) -> io::Result<()> {
+        let hash = |(unit, key): RowKey<'_>, entry: &Entry| {
+            let mut bytes = Vec::new();
+            row::put_unit(&mut bytes, unit);
+            put_entry(&mut bytes, key, entry);
+            xxh3_64(&bytes)
+        };
+        let mut slots = BTreeMap::<SlotId, BTreeMap<u64, u64>>::new();
+        let intact = self.read(|chunk| {
+            decode(Reader::new(chunk), |operation| match operation {
+                Operation::Set((unit, key), entry) if unit.0.is_local() => {
+                    let hashes = slots.entry(unit).or_default();
+                    match entry {
+                        Some(entry) => hashes.insert(xxh3_64(key), hash((unit, key), &entry)),
+                        None => hashes.remove(&xxh3_64(key)),
+                    };
+                }
+                Operation::Clear(unit) => _ = slots.remove(&unit),
+                Operation::Set(..) | Operation::Head(_) => {}
+            })
+        })?;
+        let journaled = slots.into_values().flat_map(BTreeMap::into_values);
+        let mut sum = 0_u64;
+        table.scan_keyspaces(KeyspaceId::is_local, |place, entry| {
+            sum = sum.wrapping_add(hash(place, entry));
+        });
+        // The caller finds a failed read in the table.
+        if intact && table.failure().is_none() && sum != journaled.fold(0, u64::wrapping_add) {
+            return Err(corrupted("a local record of the index"));
+        }
+        Ok(())
     }
 
     /// A snapshot replaces a journal that has grown to twice its size.
@@ -148,7 +192,7 @@ impl Journal {
     }
 }
 
-fn snapshot(disk: &dyn Disk, engine: &dyn Engine, head: &Head) -> io::Result<u64> {
+fn snapshot(disk: &dyn Disk, engine: &Verified, head: &Head) -> io::Result<u64> {
     let file = disk.create(UNFINISHED_JOURNAL, 0)?;
     let (mut writer, mut written) =
         (Writer { file: &*file, offset: 0, chunk: vec![0; FRONT] }, Ok(()));
@@ -163,20 +207,27 @@ fn snapshot(disk: &dyn Disk, engine: &dyn Engine, head: &Head) -> io::Result<u64
     Ok(len)
 }
 
-fn replay(mut reader: Reader<&[u8]>, table: &mut Table, head: &mut Option<Head>) -> Option<()> {
+/// An operation of a chunk.
+enum Operation<'a> {
+    Set(RowKey<'a>, Option<Entry>),
+    Clear(SlotId),
+    Head(Head),
+}
+
+fn decode(mut reader: Reader<&[u8]>, mut visit: impl FnMut(Operation<'_>)) -> Option<()> {
     while let Ok(kind) = reader.u8() {
         match kind {
             PUT => {
                 let (unit, (key, entry)) = (row::take_unit(&mut reader)?, take_entry(&mut reader)?);
-                table.set(unit, key, Some(entry));
+                visit(Operation::Set((unit, key), Some(entry)));
             }
             DELETE => {
                 let (unit, len) = (row::take_unit(&mut reader)?, reader.u16().ok()?);
-                table.set(unit, reader.bytes(len.into()).ok()?, None);
+                visit(Operation::Set((unit, reader.bytes(len.into()).ok()?), None));
             }
-            CLEAR => table.clear(row::take_unit(&mut reader)?),
+            CLEAR => visit(Operation::Clear(row::take_unit(&mut reader)?)),
             HEAD => {
-                *head = Some(Head::decode(reader)?);
+                visit(Operation::Head(Head::decode(reader)?));
                 break;
             }
             COMMIT => break,

@@ -10,10 +10,12 @@ use std::ops::ControlFlow;
 use bytes::BufMut;
 use kvorum_core::codec::Reader;
 
+use super::checked::Rows;
 use super::delta::{Delta, over};
 use super::row::{self, BEGIN, END, RowKey};
+use super::verified::Update;
 use crate::checkpoint::{put_entry, take_entry};
-use crate::engine::{Batch, Engine, corrupted};
+use crate::engine::corrupted;
 use crate::index::{Entry, SlotId};
 
 /// A leaf that would be longer is divided, into parts of about [`GOOD`] bytes. Two of them fit into
@@ -29,6 +31,8 @@ pub(super) struct Leaf<'a> {
     /// The row key of the place that it begins at.
     pub(super) from: &'a [u8],
     entries: &'a [u8],
+    /// The value of its row.
+    pub(super) row: &'a [u8],
 }
 
 impl<'a> Leaf<'a> {
@@ -36,7 +40,7 @@ impl<'a> Leaf<'a> {
     pub(super) fn covering(at: &[u8], to: &[u8], row: &'a [u8]) -> Option<Leaf<'a>> {
         let mut reader = Reader::new(row);
         let from_len = usize::try_from(reader.u32().ok()?).ok()?;
-        let leaf = Leaf { from: reader.bytes(from_len).ok()?, entries: reader.0 };
+        let leaf = Leaf { from: reader.bytes(from_len).ok()?, entries: reader.0, row };
         (leaf.from <= at && at < to).then_some(leaf)
     }
 
@@ -55,7 +59,7 @@ impl<'a> Leaf<'a> {
 ///
 /// # Errors
 /// An engine error, or corruption.
-pub(super) fn find(engine: &dyn Engine, place: RowKey<'_>) -> io::Result<Option<Entry>> {
+pub(super) fn find(engine: &dyn Rows, place: RowKey<'_>) -> io::Result<Option<Entry>> {
     let at = row::of_place(place);
     let mut found = None;
     engine.range(&at, &mut |to, row| {
@@ -72,7 +76,7 @@ pub(super) fn find(engine: &dyn Engine, place: RowKey<'_>) -> io::Result<Option<
 /// # Errors
 /// An engine error, or corruption: a gap, or an end that is not the end.
 pub(super) fn each(
-    engine: &dyn Engine,
+    engine: &dyn Rows,
     at: &[u8],
     mut visit: impl FnMut(&[u8], Leaf<'_>) -> ControlFlow<()>,
 ) -> io::Result<()> {
@@ -98,7 +102,7 @@ pub(super) fn each(
 /// # Errors
 /// An engine error, or corruption.
 pub(super) fn scan<'a>(
-    engine: Option<&dyn Engine>,
+    engine: Option<&dyn Rows>,
     from: RowKey<'_>,
     changes: impl Iterator<Item = (RowKey<'a>, Option<Entry>)>,
     mut visit: impl FnMut(RowKey<'_>, &Entry) -> ControlFlow<()>,
@@ -128,12 +132,7 @@ pub(super) fn scan<'a>(
 ///
 /// # Errors
 /// An engine error, or corruption.
-pub(super) fn merge(
-    engine: &dyn Engine,
-    batch: &mut dyn Batch,
-    blank: bool,
-    delta: &Delta,
-) -> io::Result<()> {
+pub(super) fn merge(batch: &mut Update<'_>, blank: bool, delta: &Delta) -> io::Result<()> {
     let mut changes = delta.changes().peekable();
     let mut writer = Writer { batch, value: Vec::new(), filled: 0, part: MOST };
     // The next leaf, if it must be written even without a change.
@@ -141,7 +140,7 @@ pub(super) fn merge(
     loop {
         let next = after.take().or_else(|| changes.peek().map(|(place, _)| row::of_place(*place)));
         let Some(at) = next else { return Ok(()) };
-        let (to, row) = if blank { first() } else { covering(engine, &at)? };
+        let (to, row) = if blank { first() } else { writer.batch.take(&at)? };
         let leaf =
             Leaf::covering(&at, &to, &row).ok_or_else(|| corrupted("a leaf of the index"))?;
         let end = row::place_of(&to);
@@ -179,24 +178,14 @@ fn first() -> (Vec<u8>, Vec<u8>) {
     (END.to_vec(), row)
 }
 
-/// The row of the leaf that covers a row key.
-fn covering(engine: &dyn Engine, at: &[u8]) -> io::Result<(Vec<u8>, Vec<u8>)> {
-    let mut found = None;
-    engine.range(at, &mut |to, row| {
-        found = Some((to.to_vec(), row.to_vec()));
-        ControlFlow::Break(())
-    })?;
-    found.ok_or_else(|| corrupted("a leaf of the index"))
-}
-
 fn begin(row: &mut Vec<u8>, from: &[u8]) {
     row.put_u32_le(u32::try_from(from.len()).unwrap_or(u32::MAX));
     row.extend_from_slice(from);
 }
 
 /// Writes consecutive leaves.
-struct Writer<'a> {
-    batch: &'a mut dyn Batch,
+struct Writer<'a, 'update> {
+    batch: &'a mut Update<'update>,
     /// The row that is being filled; empty between two.
     value: Vec<u8>,
     /// Bytes of entries in it.
@@ -205,7 +194,7 @@ struct Writer<'a> {
     part: usize,
 }
 
-impl Writer<'_> {
+impl Writer<'_, '_> {
     /// Begins a leaf, or goes on with the one before, which will have `more` bytes of entries more.
     /// Parts of equal length: a short rest would go on into the next leaf, and so on for ever.
     fn begin(&mut self, from: &[u8], more: usize) {

@@ -14,6 +14,10 @@ pub(super) const SLOTS: &[u8] = &[1];
 pub(super) const BEGIN: &[u8] = &[2];
 /// What lies behind all places: the key of the last leaf.
 pub(super) const END: &[u8] = &[3];
+/// A row of the manifest's log; its number follows.
+const MANIFEST: &[u8] = &[4];
+/// The checksum of the manifest.
+pub(super) const MANIFEST_SUM: &[u8] = &[5];
 
 /// A slot and key, in row order.
 pub(super) type RowKey<'a> = (SlotId, &'a [u8]);
@@ -36,6 +40,11 @@ pub(super) fn of_place(place: RowKey<'_>) -> Vec<u8> {
 /// The place that a leaf ends at; nothing if it is the last one.
 pub(super) fn place_of(key: &[u8]) -> Option<RowKey<'_>> {
     parse(BEGIN, key)
+}
+
+/// The key of a row of the manifest's log.
+pub(super) fn of_manifest(number: usize) -> Vec<u8> {
+    [MANIFEST, &(number as u64).to_be_bytes()].concat()
 }
 
 /// Big-endian, because rows are ordered by their bytes.

@@ -7,16 +7,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kvorum_core::{KeyspaceId, Slot};
 
-use super::leaf;
 use super::row::{BEGIN, END};
-use crate::engine::Engine;
+use super::{Verified, leaf};
 
 /// How many leaves are read in one piece: about a hundred thousand keys.
 const PIECE: usize = 4096;
 
 /// A search in flight.
 pub(crate) struct Search {
-    engine: Arc<dyn Engine>,
+    engine: Arc<Verified>,
     segment: u32,
     /// The row key of the place to go on from; nothing at the end.
     next: Option<Vec<u8>>,
@@ -24,7 +23,7 @@ pub(crate) struct Search {
 }
 
 impl Search {
-    pub(super) fn new(engine: Arc<dyn Engine>, segment: u32) -> Search {
+    pub(super) fn new(engine: Arc<Verified>, segment: u32) -> Search {
         Search { engine, segment, next: Some(BEGIN.to_vec()), found: Vec::new() }
     }
 

@@ -9,7 +9,7 @@ use kvorum_core::{Header, Hlc, KeyspaceId, Lsn, Slot, ValueType, Version, Writer
 use super::*;
 use crate::disk::{Disk, SimDisk};
 use crate::engine::pages::Pages;
-use crate::engine::{Fill, OpenEngine, Visit};
+use crate::engine::{Engine, Fill, OpenEngine, Visit};
 use crate::log::record::RecordRef;
 
 struct World {
@@ -18,6 +18,7 @@ struct World {
     model: BTreeMap<(SlotId, Vec<u8>), Entry>,
     random: u64,
     lsn: u64,
+    format: u32,
 }
 
 fn load(disk: &Arc<dyn Disk>) -> io::Result<(Table, Option<Head>)> {
@@ -25,11 +26,11 @@ fn load(disk: &Arc<dyn Disk>) -> io::Result<(Table, Option<Head>)> {
 }
 
 impl World {
-    fn new() -> World {
+    fn new(format: u32) -> World {
         let disk: Arc<dyn Disk> = Arc::new(SimDisk::new());
         let (table, head) = load(&disk).unwrap();
         assert!(head.is_none());
-        World { disk, table, model: BTreeMap::new(), random: 1, lsn: 0 }
+        World { disk, table, model: BTreeMap::new(), random: 1, lsn: 0, format }
     }
 
     fn below(&mut self, bound: u64) -> u64 {
@@ -80,8 +81,13 @@ impl World {
     }
 
     fn write(&mut self) {
+        self.try_write().unwrap();
+    }
+
+    fn try_write(&mut self) -> io::Result<()> {
         let frozen = Arc::clone(self.table.frozen().unwrap());
-        frozen.write(&*self.table.engine(), Head { store_id: 7, ..Head::default() }).unwrap();
+        let head = Head { format: self.format, store_id: 7, ..Head::default() };
+        frozen.write(&self.table.engine(), head)
     }
 
     fn compare(&mut self) {
@@ -113,8 +119,11 @@ impl World {
 
 #[test]
 fn all_layers_together_are_what_was_changed() {
-    let mut world = World::new();
+    let mut world = World::new(2);
     for round in 0..60 {
+        if round == 20 {
+            world.format = 3;
+        }
         // It grows, turns over, and shrinks.
         let puts = if round < 40 { 300 } else { 5 };
         for _ in 0..puts {
@@ -138,6 +147,9 @@ fn all_layers_together_are_what_was_changed() {
             2 => {
                 world.write();
                 world.table.thaw();
+                let (loaded, head) = load(&world.disk).unwrap();
+                assert_eq!(head.map(|head| head.format), Some(world.format));
+                assert_eq!(loaded.lacks_manifest(), world.format == 2);
                 let short = world.leaves().iter().filter(|len| **len < 300).count();
                 let (count, keys) = (world.leaves().len(), world.model.len());
                 assert!(short <= 1 + count / 10, "{short} of {count} leaves are short");
@@ -162,7 +174,7 @@ fn all_layers_together_are_what_was_changed() {
 
 #[test]
 fn what_came_and_went_between_two_transactions_leaves_no_trace() {
-    let mut world = World::new();
+    let mut world = World::new(3);
     for _ in 0..500 {
         world.put(300);
     }
@@ -177,7 +189,12 @@ fn what_came_and_went_between_two_transactions_leaves_no_trace() {
 
 #[test]
 fn a_row_that_is_missing_or_changed_is_never_an_absent_key() {
-    let mut world = World::new();
+    notices_every_missing_or_changed_row(2);
+    notices_every_missing_or_changed_row(3);
+}
+
+fn notices_every_missing_or_changed_row(format: u32) {
+    let mut world = World::new(format);
     for _ in 0..2000 {
         world.put(1000);
     }
@@ -218,6 +235,54 @@ fn a_row_that_is_missing_or_changed_is_never_an_absent_key() {
     assert!(load(&world.disk).is_ok());
 }
 
+/// Fails the transactions that a test names, before or after they commit.
+struct Unsure {
+    engine: Arc<dyn Engine>,
+    /// Whether the next transaction commits although it fails.
+    failure: Mutex<Option<bool>>,
+}
+
+impl Engine for Unsure {
+    fn range(&self, after: &[u8], visit: &mut Visit<'_>) -> io::Result<()> {
+        self.engine.range(after, visit)
+    }
+
+    fn write(&self, fill: &mut Fill<'_>) -> io::Result<()> {
+        let failure = self.failure.lock().unwrap().take();
+        let result = |fails: bool| if fails { Err(io::Error::other("injected")) } else { Ok(()) };
+        self.engine.write(&mut |batch| fill(batch).and(result(failure == Some(false))))?;
+        result(failure == Some(true))
+    }
+
+    fn bytes(&self) -> u64 {
+        self.engine.bytes()
+    }
+}
+
+#[test]
+fn the_manifest_follows_transactions_whose_outcome_is_unknown() {
+    for format in [2, 3] {
+        let mut world = World::new(format);
+        let engine = Pages::default().open(&world.disk, false).unwrap();
+        let unsure = Arc::new(Unsure { engine, failure: Mutex::default() });
+        world.table = Table::load(unsure.clone()).unwrap().0;
+        for commits in [[true, true], [false, true], [true, false], [false, false]] {
+            (0..200).for_each(|_| world.put(1000));
+            world.remove(1000, 200);
+            world.freeze();
+            for commits in commits {
+                *unsure.failure.lock().unwrap() = Some(commits);
+                assert_eq!(world.try_write().unwrap_err().to_string(), "injected");
+                world.compare();
+            }
+            world.write();
+            world.table.thaw();
+            world.compare();
+            load(&world.disk).unwrap();
+        }
+    }
+}
+
 /// Returns the first row of slot statistics in place of the second, as a misdirected page does.
 struct Misdirected(Arc<dyn Engine>);
 
@@ -244,7 +309,7 @@ impl Engine for Misdirected {
 
 #[test]
 fn repeated_slot_statistics_are_corrupt_even_if_their_total_is_right() {
-    let mut world = World::new();
+    let mut world = World::new(3);
     while world.model.len() < 2 {
         world.put(2);
     }

@@ -1,16 +1,16 @@
 //! Tests specific to the on-disk index. The other store tests run against it too.
 
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{Change, Cursor, Lsn, Mono, Refused, ScanLimit, Slot, Store as _, Want};
 
 use super::corruption::damaged_byte_of;
 use super::crashes::{eventful_run, every_call};
 use super::redb::Redb;
-use super::rig::{KEYSPACE, get, header, materialised, open, put, rest, seed, seeds, small, sync};
+use super::rig::{KEYSPACE, get, header, materialised, open, put, seed, seeds, small, sync};
 use super::world::Tolerated;
 use crate::engine::pages::{Pages, Watch};
 use crate::store::work::Task;
@@ -325,52 +325,12 @@ fn an_index_that_cannot_be_read_ends_the_store_and_says_nothing_is_absent() {
 }
 
 #[test]
-fn a_stale_leaf_is_noticed_at_first_use_or_by_scrub_and_restored_from_the_journal() {
-    for keys in [1, 500_u64] {
-        let disk = SimDisk::new();
-        let engine = || Pages::default().open(&(Arc::new(disk.clone()) as _), false).unwrap();
-        let key = |n: u64| format!("{{a}}{n:03}").into_bytes();
-        let mut last_rows = Vec::new();
-        for version in [1, 2] {
-            let (mut store, _) = open(&disk, &materialised(), version);
-            store.seed_digests(kvorum_core::digest::Seed::default());
-            for n in 0..keys {
-                put(&mut store, &key(n), version, Some(b"v")).unwrap();
-                if n % 50 == 0 {
-                    sync(&mut store);
-                }
-            }
-            write_all(&mut store, &mut 0);
-            let mut visit = |key: &[u8], value: &[u8]| {
-                if key == [3] {
-                    last_rows.push(value.to_vec());
-                }
-                ControlFlow::Continue(())
-            };
-            engine().range(&[2], &mut visit).unwrap();
-        }
-        engine().write(&mut |rows| rows.put(&[3], &last_rows[0])).unwrap();
-
-        let (mut store, _) = open(&disk, &materialised(), 3);
-        store.check_reads().unwrap();
-        header(&store, &key(keys - 1));
-        if keys > 1 {
-            rest(&mut store);
-        }
-        assert!(store.check_reads().is_err(), "{keys} keys");
-        drop(store);
-        let (store, recovery) = open(&disk, &materialised(), 4);
-        assert_eq!(recovery.corruption, None);
-        assert_eq!(header(&store, &key(keys - 1)).unwrap().header.version.hlc.0, 2);
-    }
-}
-
-#[test]
 fn a_start_reads_little_of_the_table_however_many_keys_there_are() {
     let watch = Arc::<Watch>::default();
     let options = Options { engine: Some(Arc::new(Pages(Arc::clone(&watch)))), ..small() };
     let disk = SimDisk::new();
     let (mut store, _) = open(&disk, &options, 1);
+    store.follow_feature_level(SEALING_LEVEL);
     for n in 0..5000_u64 {
         put(&mut store, format!("{{a}}{n}").as_bytes(), 1, Some(b"v")).unwrap();
         if n % 50 == 0 {
