@@ -1,5 +1,7 @@
 //! Conformance tests for every engine, alone and under a store.
 
+mod blocks;
+
 use std::cell::Cell;
 use std::fs;
 use std::io::{self, Read};
