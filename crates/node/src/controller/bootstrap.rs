@@ -2,34 +2,41 @@
 //! the membership and watermarks, and decides when to serve.
 
 mod addresses;
+mod calls;
 mod claims;
+mod gateway;
+mod greetings;
 mod joiner;
+mod records;
 mod remedy;
+mod stage;
 mod strangers;
 
 use std::collections::BTreeSet;
-use std::fmt::Display;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_cluster::bootstrap::{
-    Bootstrap as Core, Candidate, Decision, Greeting, Hello, JoinRequest, MEMBERSHIP_KEY, Name,
-    Persisted, Refusal, RefusalKind, WATERMARKS_KEY, check_feature_level,
+    Bootstrap as Core, Candidate, Decision, Greeting, Hello, JoinRequest, Name, Persisted, Refusal,
+    RefusalKind, check_feature_level,
 };
 use kvorum_cluster::gateway::{Gateway, Registration};
 use kvorum_cluster::placement::{self, BootstrapOptions};
 use kvorum_control::{Metadata, NodeInfo};
-use kvorum_core::{Hlc, HybridClock, Layout, Lsn, Mono, NodeId, Writer, digest};
+use kvorum_core::{Hlc, HybridClock, Layout, Lsn, Mono, NodeId, digest};
 use kvorum_storage::{Recovery, Store};
 
 use crate::announcement::Announcement;
 use crate::join::Joined;
 use crate::options::{Advertised, Options, PeerAddress};
+use crate::removal;
 use crate::start_error::{self, StartError};
-use crate::{local, removal};
 
 use self::addresses::Addresses;
-use self::claims::{Claims, OwnCluster};
+use self::calls::Calls;
+pub(crate) use self::greetings::Contact;
+use self::records::{Records, Stored};
+use self::stage::Stage;
 use self::strangers::Strangers;
 
 const AWAITING_CALL: &str = "waiting for an existing cluster to call first (bootstrap_wait)";
@@ -44,39 +51,14 @@ pub(crate) struct Bootstrap {
     stage: Stage,
     addresses: Addresses,
     strangers: Strangers,
-    claims: Claims,
-    /// The data directory had no membership when this process started.
-    started_blank: bool,
+    calls: Calls,
     /// Until then the node neither bootstraps a cluster nor serves as its only member, so that the
     /// members of an existing cluster can call it first.
     wait_until: Mono,
-    /// The call of an existing cluster, which keeps a blank node from bootstrapping for good.
-    called_by: Option<String>,
-    /// Why this node must not go on at its address.
-    displaced: Option<StartError>,
-    /// The membership that is on its way to the disk, and the LSN of its record.
-    writing: Option<(Bytes, Lsn)>,
     /// The newest metadata version that a member has announced.
     announced_version: u64,
-    /// How many membership records this process has made durable.
-    revision: u64,
-    /// The last record of watermarks: nothing else written since means nothing to add.
-    watermarks_at: Lsn,
-    durable: Lsn,
+    records: Records,
     clock: Hlc,
-}
-
-/// The progress of bootstrap.
-#[derive(Debug)]
-enum Stage {
-    /// A blank node asks the listed nodes for their ids, and listens for an existing cluster.
-    Learning,
-    /// The nodes are known.
-    Known(Box<Core>),
-    /// This node is a gateway: it takes no part in bootstrap, and registers with the members.
-    Gateway(Box<Gateway>),
-    /// The node must not go on.
-    Failed(StartError),
 }
 
 /// The controller's next action.
@@ -101,17 +83,6 @@ pub(crate) enum Step {
     Excluded(StartError),
 }
 
-/// The other side of a successful Hello.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Contact {
-    /// A node and the number of its process.
-    Peer(NodeId, u64),
-    /// A node whose process is not known yet, because it does not know the nodes yet.
-    NameOnly(NodeId),
-    /// This node itself.
-    Myself,
-}
-
 impl Bootstrap {
     /// The state at the start of the process `process`.
     ///
@@ -125,17 +96,8 @@ impl Bootstrap {
         joined: Option<Joined>,
         now: Mono,
     ) -> Result<Bootstrap, StartError> {
-        let mut corrupted = recovery.corruption.is_some();
-        let membership = readable(local::get(store, MEMBERSHIP_KEY), &mut corrupted);
-        let watermarks = readable(local::get(store, WATERMARKS_KEY), &mut corrupted);
-        let metadata = readable(local::metadata(store), &mut corrupted);
-        let own = local::membership(store);
-        let founded = own.as_ref().map(|own| &own.bootstrapped.layout);
-        let members = metadata.as_ref().map(|metadata| &*metadata.layout).or(founded);
-        let addresses = readable(
-            Addresses::read(members.map(Layout::nodes).unwrap_or_default(), store),
-            &mut corrupted,
-        );
+        let Stored { persisted, own, metadata, addresses, corrupted } =
+            Stored::read(recovery, store);
         let candidate = Candidate {
             cluster: options.cluster.clone(),
             node: options.id,
@@ -153,17 +115,11 @@ impl Bootstrap {
             stage: Stage::Learning,
             addresses,
             strangers: Strangers::default(),
-            claims: Claims::default(),
-            started_blank: membership.is_none(),
+            calls: Calls::new(persisted.membership.is_none()),
             // A node that admits no peers cannot be called.
             wait_until: if options.admits_peers { now + options.bootstrap_wait } else { now },
-            called_by: None,
-            displaced: None,
-            writing: None,
             announced_version: 0,
-            revision: 0,
-            watermarks_at: Lsn::default(),
-            durable: recovery.recovered,
+            records: Records::new(recovery.recovered),
             clock: recovery.highest,
         };
         if options.gateway {
@@ -175,15 +131,11 @@ impl Bootstrap {
         } else if let Some(Joined { response, seed }) = joined {
             bootstrap.addresses.note(response.seed, &seed);
             bootstrap.enter(response.metadata, now);
-        } else if membership.is_some() {
+        } else if persisted.membership.is_some() {
+            let founded = own.as_ref().map(|own| &own.bootstrapped.layout);
             // A member proposes nothing, and an undecodable record is refused.
             let proposal = founded.cloned().map_or_else(|| bootstrap.propose(Vec::new()), Ok)?;
-            let core = Core::new(
-                bootstrap.candidate.clone(),
-                proposal,
-                Persisted { membership, watermarks },
-                now,
-            );
+            let core = Core::new(bootstrap.candidate.clone(), proposal, persisted, now);
             let mut core = core.map_err(|Refusal { reason, .. }| {
                 let remedy = own.and_then(|own| remedy::for_directory(options, &own));
                 StartError::Refused(start_error::Refusal { reason, remedy })
@@ -226,7 +178,7 @@ impl Bootstrap {
     }
 
     fn know_if_all_are_learned(&mut self, now: Mono) {
-        if !self.is_learning() || now < self.wait_until || self.called_by.is_some() {
+        if !self.is_learning() || now < self.wait_until || self.calls.called_by().is_some() {
             return;
         }
         let Some(nodes) = listed_ids(&self.peers) else { return };
@@ -244,7 +196,7 @@ impl Bootstrap {
 
     /// What a node that is still learning waits for.
     fn awaited(&self) -> String {
-        if let Some(call) = &self.called_by {
+        if let Some(call) = self.calls.called_by() {
             return format!("not bootstrapping a new cluster: {call}");
         }
         match self.peers.iter().filter(|peer| peer.id.is_none()).count() {
@@ -268,20 +220,12 @@ impl Bootstrap {
 
     /// The newest metadata known.
     pub(crate) fn metadata(&self) -> Option<&Arc<Metadata>> {
-        match &self.stage {
-            Stage::Known(core) => core.metadata(),
-            Stage::Gateway(gateway) => gateway.metadata(),
-            Stage::Learning | Stage::Failed(_) => None,
-        }
+        self.stage.metadata()
     }
 
     /// Follows the metadata that the shard runs.
     pub(crate) fn adopt(&mut self, metadata: &Arc<Metadata>) {
-        match &mut self.stage {
-            Stage::Known(core) => core.adopt(metadata),
-            Stage::Gateway(gateway) => gateway.adopt(metadata),
-            Stage::Learning | Stage::Failed(_) => {}
-        }
+        self.stage.adopt(metadata);
     }
 
     /// This node's entry in the metadata.
@@ -325,7 +269,8 @@ impl Bootstrap {
 
     /// Notes how far the log is durable and what the hybrid clock reads.
     pub(crate) fn progress(&mut self, durable: Lsn, clock: Hlc) {
-        (self.durable, self.clock) = (durable, self.clock.max(clock));
+        self.records.set_durable(durable);
+        self.clock = self.clock.max(clock);
     }
 
     /// The name and the addresses of another node, as far as they are known.
@@ -343,7 +288,7 @@ impl Bootstrap {
         if let Err(refusal) = self.check_release(self.options.feature_levels) {
             return Step::Excluded(StartError::refused(refusal.reason));
         }
-        if let Some(error) = &self.displaced {
+        if let Some(error) = self.calls.displaced() {
             return Step::Excluded(error.clone());
         }
         self.know_if_all_are_learned(now);
@@ -354,7 +299,15 @@ impl Bootstrap {
             }
             Stage::Known(core) => core,
             Stage::Learning => return Step::Wait(self.awaited()),
-            Stage::Gateway(gateway) => return gateway_step(gateway),
+            Stage::Gateway(gateway) => {
+                return match gateway::is_admitted(gateway) {
+                    Ok(true) => Step::Serve,
+                    Ok(false) => {
+                        Step::Wait("waiting for a node of the cluster that serves".to_owned())
+                    }
+                    Err(error) => Step::Fail(error),
+                };
+            }
             Stage::Failed(error) => return Step::Fail(error.clone()),
         };
         match core.decide(now) {
@@ -376,11 +329,7 @@ impl Bootstrap {
             }
             Decision::Refuse(refusal) => Step::Wait(refusal.reason),
             Decision::Persist(record) => {
-                if self.writing.as_ref().is_none_or(|(writing, _)| *writing != record) {
-                    let lsn = local::put(store, MEMBERSHIP_KEY, record.clone());
-                    // If this turn's frame is full the next turn tries again.
-                    self.writing = lsn.ok().map(|lsn| (record, lsn));
-                }
+                self.records.write_membership(store, record);
                 Step::Wait("joining the cluster".to_owned())
             }
         }
@@ -388,23 +337,13 @@ impl Bootstrap {
 
     /// The log is durable up to here. True if that makes the membership durable.
     pub(crate) fn persisted(&mut self, now: Mono) -> bool {
-        let durable = self.durable;
-        let Some((record, _)) = self.writing.take_if(|(_, lsn)| *lsn <= durable) else {
-            return false;
-        };
         let Stage::Known(core) = &mut self.stage else { return false };
-        // What has changed meanwhile must become durable first.
-        let latest = core.decide(now) == Decision::Persist(record);
-        if latest {
-            core.persisted();
-            self.revision += 1;
-        }
-        latest
+        self.records.confirm_membership(core, now)
     }
 
     /// Changes with the durable membership, so that connectors send a new Hello.
     pub(crate) const fn revision(&self) -> u64 {
-        self.revision
+        self.records.revision()
     }
 
     /// Every replica knows that it is incomplete, so the store's corruption marker has done its job.
@@ -424,20 +363,12 @@ impl Bootstrap {
 
     /// The streams with a process of a node are complete.
     pub(crate) fn connected(&mut self, node: NodeId, process: u64, now: Mono) {
-        match &mut self.stage {
-            Stage::Known(core) => core.connected(node, process, now),
-            Stage::Gateway(gateway) => gateway.connected(node),
-            Stage::Learning | Stage::Failed(_) => {}
-        }
+        self.stage.connected(node, process, now);
     }
 
     /// The streams with a node are lost.
     pub(crate) fn disconnected(&mut self, node: NodeId) {
-        match &mut self.stage {
-            Stage::Known(core) => core.disconnected(node),
-            Stage::Gateway(gateway) => gateway.disconnected(node),
-            Stage::Learning | Stage::Failed(_) => {}
-        }
+        self.stage.disconnected(node);
     }
 
     /// A process of a node has given a sign of life.
@@ -467,19 +398,10 @@ impl Bootstrap {
         }
     }
 
-    /// Writes the other nodes' watermarks if it is time. On an idle node it is not: the record
-    /// would make this node's own watermark grow, which the others would write down in turn.
+    /// Writes the other nodes' watermarks if it is time.
     pub(crate) fn keep_watermarks(&mut self, store: &mut Store, now: Mono) {
-        let Stage::Known(core) = &mut self.stage else { return };
-        let urgent = core.next_watermarks() == Some(Mono::default());
-        if self.durable <= self.watermarks_at && !urgent {
-            return;
-        }
-        if let Some(record) = core.watermarks_due(now) {
-            match local::put(store, WATERMARKS_KEY, record) {
-                Ok(lsn) => self.watermarks_at = lsn,
-                Err(refused) => tracing::warn!("the watermarks were not written: {refused}"),
-            }
+        if let Stage::Known(core) = &mut self.stage {
+            self.records.write_watermarks(core, store, now);
         }
     }
 
@@ -493,7 +415,7 @@ impl Bootstrap {
     fn greeting(&self, to: Option<NodeId>, version: u64) -> Greeting {
         match &self.stage {
             Stage::Known(core) => {
-                let mut hello = core.hello(to, self.durable, self.clock);
+                let mut hello = core.hello(to, self.records.durable(), self.clock);
                 hello.metadata.take_if(|metadata| metadata.version() <= version);
                 Greeting::Hello(Box::new(hello))
             }
@@ -512,27 +434,9 @@ impl Bootstrap {
     /// The refusal to answer with.
     pub(crate) fn decode_request(&self, said: &Announcement) -> Result<Greeting, Refusal> {
         if self.is_gateway() {
-            return Err(gateway_refusal());
+            return Err(gateway::refusal());
         }
-        let greeting = Greeting::decode(said.body.clone())?;
-        // A node recognizes itself in a list without ids.
-        let nonce = match &greeting {
-            Greeting::Name(name) => Some(name.nonce),
-            Greeting::Hello(hello) => Some(hello.mark.nonce),
-            _ => None,
-        };
-        if !self.options.admits_peers && nonce != Some(self.candidate.nonce) {
-            let reason = format!(
-                "node {} cannot authenticate other nodes: set the same cluster_secret on all",
-                self.candidate.node
-            );
-            return Err(Refusal { kind: RefusalKind::OtherSettings, reason });
-        }
-        // The level only rises, so a stale copy can prove a release too old, but not too new.
-        if self.metadata().is_some_and(|own| said.feature_levels.1 < own.feature_level) {
-            self.check_release(said.feature_levels)?;
-        }
-        Ok(greeting)
+        greetings::decode_request(&self.options, &self.candidate, self.metadata(), said)
     }
 
     /// Checks a request to join, and returns the node's id if it has one already.
@@ -584,33 +488,19 @@ impl Bootstrap {
     /// Notes a member's Hello to a node that is still learning. It bootstraps no cluster afterwards,
     /// even if the caller goes silent.
     pub(crate) fn called(&mut self, hello: &Hello, from: &Advertised) {
-        if let (None, Some(member)) = (&self.called_by, hello.to) {
-            let call = claims::describe(hello, from, member);
-            tracing::info!("[CLUSTER] {call}");
-            self.called_by = Some(call);
-        }
+        self.calls.note(hello, from);
     }
 
     /// The greeting that asks a member of another cluster for its metadata, if that could make this
     /// node rejoin or stop. A name changes nothing at its receiver.
     pub(crate) fn inquiry(&self, hello: &Hello) -> Option<Greeting> {
-        let may_stop = self.own_cluster(hello).is_some() && !self.claims.is_checked(hello);
-        // Any id will do but the receiver's, which it would refuse as a duplicate.
-        let node = NodeId::new(hello.node.get() % 2 + 1)?;
-        let name = Name { cluster: hello.cluster.clone(), node, nonce: self.candidate.nonce };
-        (self.is_learning() || may_stop).then_some(Greeting::Name(name))
+        self.calls.inquiry(&self.stage, &self.candidate, hello)
     }
 
     /// The address that the response to [`Bootstrap::inquiry`] lists for the member that was called,
     /// if it is spelled differently from this node's. It may still lead here, under another host name.
     pub(crate) fn possible_alias(&self, hello: &Hello, said: &Announcement) -> Option<PeerAddress> {
-        let Ok(Greeting::Hello(response)) = Greeting::decode(said.body.clone()) else {
-            return None;
-        };
-        let theirs = response.metadata?;
-        let listed = &theirs.nodes.get(&hello.to?)?.info.address;
-        let is_open = !self.is_learning() && *listed != self.options.advertised.grpc();
-        PeerAddress::parse_list(listed).ok()?.pop().filter(|_| is_open)
+        calls::possible_alias(&self.options, hello, said).filter(|_| !self.is_learning())
     }
 
     /// The greeting by which this process recognizes itself at another address.
@@ -641,12 +531,8 @@ impl Bootstrap {
             if let Some(member) = hello.to.or(listed) {
                 self.take_place_of(member, hello, said, theirs, now);
             }
-        } else if let Some(own) = self.own_cluster(hello)
-            && let Some(member) = self.claims.check(hello, &theirs, listed, own)
-        {
-            let reason = claims::displaces(hello, &said.advertised, member);
-            removal::mark_displaced(&self.options.data_dir, &reason);
-            self.displaced = Some(StartError::refused(reason));
+        } else if let Some(own) = self.calls.own_cluster(&self.stage, &self.candidate, hello) {
+            self.calls.check_claim(&self.options, (hello, &said.advertised), &theirs, listed, own);
         }
     }
 
@@ -668,27 +554,7 @@ impl Bootstrap {
             self.stage = Stage::Failed(StartError::Refused(refusal));
         } else {
             // Two members may have swapped addresses: the listed nodes know where this one belongs.
-            self.called_by = Some(claims::describe(caller, &said.advertised, member));
-        }
-    }
-
-    /// This node's cluster, if the sender belongs to another one and its claim could stop this node.
-    fn own_cluster(&self, caller: &Hello) -> Option<OwnCluster> {
-        let Stage::Known(core) = &self.stage else { return None };
-        let record = &core.membership()?.bootstrapped;
-        if record.is_the_bootstrap_of(caller.bootstrapped.as_ref()?) {
-            return None;
-        }
-        let is_founder = record.log_of(self.candidate.node) == Some(self.candidate.log_id);
-        // The default name may only be a forgotten flag.
-        let is_named = ![caller.cluster.as_str(), Options::DEFAULT_CLUSTER]
-            .contains(&self.candidate.cluster.as_str());
-        match (self.started_blank && is_founder, core.nodes().len()) {
-            (_, 1) if is_named => Some(OwnCluster::NamedNode),
-            (true, 1) => Some(OwnCluster::NewNode),
-            (true, _) => Some(OwnCluster::NewCluster),
-            (false, 1) => Some(OwnCluster::EstablishedNode),
-            (false, _) => None,
+            self.calls.expects_other(caller, &said.advertised, member);
         }
     }
 
@@ -716,7 +582,7 @@ impl Bootstrap {
                     kind => !kind.is_fatal() || self.yields_to_stranger(from),
                 };
                 if concerns_me {
-                    self.note_refusal(refusal.clone());
+                    self.stage.refused(refusal.clone());
                 }
                 return Err(refusal.reason);
             }
@@ -745,21 +611,6 @@ impl Bootstrap {
             .is_none_or(|own| self.strangers.prevent_majority(own))
     }
 
-    fn note_refusal(&mut self, refusal: Refusal) {
-        match &mut self.stage {
-            Stage::Known(core) => core.refused(refusal),
-            Stage::Learning if refusal.kind.is_fatal() => {
-                self.stage = Stage::Failed(StartError::refused(refusal.reason));
-            }
-            Stage::Gateway(gateway) => {
-                if let Some(error) = Bootstrap::refused(gateway, refusal) {
-                    self.stage = Stage::Failed(error);
-                }
-            }
-            Stage::Learning | Stage::Failed(_) => {}
-        }
-    }
-
     /// Takes note of what a node has said.
     fn meet(&mut self, greeting: &Greeting, now: Mono) -> Result<Contact, Refusal> {
         match (greeting, &mut self.stage) {
@@ -769,11 +620,14 @@ impl Bootstrap {
                 Ok(Contact::Peer(hello.node, hello.mark.nonce))
             }
             (Greeting::Hello(hello), _) => {
-                let met = self.meet_by_name(&Name {
-                    cluster: hello.cluster.clone(),
-                    node: hello.node,
-                    nonce: hello.mark.nonce,
-                })?;
+                let met = greetings::meet_by_name(
+                    &self.candidate,
+                    &Name {
+                        cluster: hello.cluster.clone(),
+                        node: hello.node,
+                        nonce: hello.mark.nonce,
+                    },
+                )?;
                 // The cluster exists, so the rest of the list need not answer: it may have been removed.
                 if let (Stage::Learning, Some(metadata)) = (&self.stage, &hello.metadata)
                     && metadata.nodes.contains_key(&self.candidate.node)
@@ -782,7 +636,7 @@ impl Bootstrap {
                 }
                 Ok(met)
             }
-            (Greeting::Name(name), _) => self.meet_by_name(name),
+            (Greeting::Name(name), _) => greetings::meet_by_name(&self.candidate, name),
             (Greeting::Admission(admission), Stage::Gateway(gateway)) => {
                 gateway.receive(admission)?;
                 Ok(Contact::Peer(admission.node, admission.nonce))
@@ -795,26 +649,6 @@ impl Bootstrap {
         }
     }
 
-    fn meet_by_name(&self, name: &Name) -> Result<Contact, Refusal> {
-        let refuse = |kind, reason| Err(Refusal { kind, reason });
-        let Candidate { cluster, node, nonce, .. } = &self.candidate;
-        if name.cluster != *cluster {
-            let (other, theirs) = (name.node, &name.cluster);
-            let reason = format!(
-                "node {other} belongs to the cluster {theirs:?} and node {node} to {cluster:?}"
-            );
-            return refuse(RefusalKind::OtherCluster, reason);
-        }
-        match (name.node == *node, name.nonce == *nonce) {
-            (false, _) => Ok(Contact::NameOnly(name.node)),
-            (true, true) => Ok(Contact::Myself),
-            (true, false) => {
-                let reason = format!("another process already runs as node {node}");
-                refuse(RefusalKind::Duplicate, reason)
-            }
-        }
-    }
-
     /// Whether this node is a gateway.
     pub(crate) const fn is_gateway(&self) -> bool {
         matches!(self.stage, Stage::Gateway(_))
@@ -824,7 +658,7 @@ impl Bootstrap {
     pub(crate) fn admit(&self, registration: &Registration, serves: bool) -> Greeting {
         let admitted = match &self.stage {
             Stage::Known(core) if serves => core.admit(registration),
-            Stage::Gateway(_) => Err(gateway_refusal()),
+            Stage::Gateway(_) => Err(gateway::refusal()),
             Stage::Known(_) | Stage::Learning | Stage::Failed(_) => Ok(None),
         };
         match admitted {
@@ -843,37 +677,15 @@ impl Bootstrap {
         }
     }
 
-    /// Another node will not work with this gateway. Once it serves, the others are enough.
-    fn refused(gateway: &Gateway, refusal: Refusal) -> Option<StartError> {
-        let serves = gateway.admitted().is_some();
-        match refusal.kind {
-            _ if serves => None,
-            // The id was drawn at random: the next start draws another one.
-            RefusalKind::Busy => Some(StartError::Failed(refusal.reason)),
-            kind => kind.is_fatal().then_some(StartError::refused(refusal.reason)),
-        }
-    }
-
     /// The bootstrap layout, once the nodes are known.
     pub(crate) fn layout(&self) -> Option<&Layout> {
-        match &self.stage {
-            Stage::Known(core) => Some(core.layout()),
-            Stage::Gateway(gateway) => gateway.admitted(),
-            Stage::Learning | Stage::Failed(_) => None,
-        }
+        self.stage.layout()
     }
 
     /// The clock that this node stamps versions with, once the nodes are known and if it may stamp
     /// at `wall_ms`.
     pub(crate) fn clock(&self, wall_ms: u64) -> Option<HybridClock> {
-        match &self.stage {
-            Stage::Known(core) => core.clock(wall_ms),
-            // It stamps nothing.
-            Stage::Gateway(gateway) => {
-                gateway.admitted().map(|_| HybridClock::new(Writer::default(), Hlc::default()))
-            }
-            Stage::Learning | Stage::Failed(_) => None,
-        }
+        self.stage.clock(wall_ms)
     }
 
     /// The key of anti-entropy digests, once the cluster is known.
@@ -888,33 +700,6 @@ impl Bootstrap {
             self.layout().is_some_and(|first| remedy::differing(&self.options, first).is_empty());
         if original { Vec::new() } else { remedy::differing(&self.options, present) }
     }
-}
-
-/// Treats an unreadable local record as absent, and the log as corrupt.
-fn readable<T: Default>(read: Result<T, impl Display>, corrupted: &mut bool) -> T {
-    read.unwrap_or_else(|error| {
-        tracing::error!("a local metadata record is corrupt: {error}");
-        *corrupted = true;
-        T::default()
-    })
-}
-
-/// How far a gateway is.
-fn gateway_step(gateway: &Gateway) -> Step {
-    if gateway.is_lost() {
-        let text = "the nodes that answer belong to another cluster than those before";
-        return Step::Fail(StartError::Failed(text.to_owned()));
-    }
-    match gateway.admitted() {
-        Some(_) => Step::Serve,
-        None => Step::Wait("waiting for a node of the cluster that serves".to_owned()),
-    }
-}
-
-/// A gateway's reply to a caller that takes it for a member.
-fn gateway_refusal() -> Refusal {
-    let reason = "this is a gateway: it keeps no data and belongs in no list of peers".to_owned();
-    Refusal { kind: RefusalKind::Gateway, reason }
 }
 
 /// The ids of the peer list, if all of them are known.
