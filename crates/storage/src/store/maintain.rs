@@ -104,7 +104,22 @@ impl Store {
         self.space.in_work = u64::from(matches!(task, Task::Spare { .. } | Task::Free { .. }));
         self.space.checkpoint_bytes = self.maintenance.checkpoints.bytes();
         let keyring = self.keys.ring().clone();
-        Some(Work { disk: self.disk.clone(), task, keyring, lock: self.lock.clone() })
+        let compaction = self.urgent_compaction_beside(&task);
+        Some(Work { disk: self.disk.clone(), task, compaction, keyring, lock: self.lock.clone() })
+    }
+
+    /// While writes are about to be refused, compaction reads on in the same work that frees its
+    /// last segment or writes a checkpoint. Otherwise it would stand still for a whole checkpoint.
+    fn urgent_compaction_beside(&mut self, task: &Task) -> Option<Task> {
+        if !self.is_nearly_full() {
+            return None;
+        }
+        match task {
+            Task::Free { .. } => self.choose_victim(),
+            Task::CheckpointPart(_) | Task::CheckpointEnd(_) => {}
+            _ => return None,
+        }
+        self.compaction_task()
     }
 
     /// What gives space back comes first, then what keeps starts short, then scrub.
@@ -161,10 +176,16 @@ impl Store {
 
     /// Takes what came of a piece of background work.
     pub fn work_done(&mut self, done: WorkDone) {
-        let now = self.maintenance.now;
         self.maintenance.busy = false;
         self.space.in_work = 0;
-        let failed = match done.0 {
+        for outcome in done.0 {
+            self.task_done(outcome);
+        }
+    }
+
+    fn task_done(&mut self, outcome: Outcome) {
+        let now = self.maintenance.now;
+        let failed = match outcome {
             Outcome::Spare(Ok(name)) => {
                 self.space.spares.push(name);
                 false

@@ -345,6 +345,11 @@ impl Store {
         index || self.space.full || self.space.pressure != Pressure::None
     }
 
+    /// Whether values are being rejected for lack of disk space, or soon may be.
+    pub(super) fn is_nearly_full(&self) -> bool {
+        self.space.full || self.space.pressure == Pressure::High
+    }
+
     /// Whether dead records are worth a checkpoint and compaction ahead of schedule.
     pub(super) const fn must_reclaim(&self, mostly_dead: bool) -> bool {
         let pressed = match self.space.pressure {

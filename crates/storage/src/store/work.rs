@@ -24,6 +24,8 @@ const CHUNK: usize = 256 << 10;
 pub struct Work {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) task: Task,
+    /// A step of an urgent compaction, which runs after the task.
+    pub(super) compaction: Option<Task>,
     pub(super) keyring: Arc<Keyring>,
     /// Nobody else opens the directory while this work may still write to it.
     pub(super) lock: Arc<DirectoryLock>,
@@ -31,7 +33,7 @@ pub struct Work {
 
 /// The result of a [`Work`]; pass it to [`Store::work_done`](super::Store::work_done).
 #[must_use = "pass the result to Store::work_done"]
-pub struct WorkDone(pub(super) Outcome);
+pub struct WorkDone(pub(super) Vec<Outcome>);
 
 /// The kind and parameters of a task.
 pub(super) enum Task {
@@ -139,12 +141,20 @@ pub(super) struct Chunk {
 impl Work {
     /// Does the work.
     pub fn run(self) -> WorkDone {
-        let disk = &*self.disk;
-        let outcome = match self.task {
+        let run = |task: Task| task.run(&*self.disk, &self.keyring);
+        let outcomes = std::iter::once(self.task).chain(self.compaction).map(run).collect();
+        drop(self.lock);
+        WorkDone(outcomes)
+    }
+}
+
+impl Task {
+    fn run(self, disk: &dyn Disk, keyring: &Keyring) -> Outcome {
+        match self {
             Task::Spare { name, bytes } => Outcome::Spare(create_spare(disk, name, bytes)),
             Task::Free { name, spare } => Outcome::Free(free(disk, &name, spare)),
             Task::CheckpointPart(part) => Outcome::CheckpointPart(part.write(disk)),
-            Task::CheckpointEnd(end) => Outcome::CheckpointEnd(end.write(disk, &self.keyring)),
+            Task::CheckpointEnd(end) => Outcome::CheckpointEnd(end.write(disk, keyring)),
             Task::Transaction(transaction) => Outcome::Transaction(transaction.write(disk)),
             Task::Forget(changes) => {
                 drop(changes);
@@ -154,14 +164,12 @@ impl Work {
             Task::Search(mut search) => Outcome::Searched(search.run().map(|()| search)),
             Task::CheckpointRead { number } => Outcome::CheckpointRead(
                 disk.open(&checkpoint_name(number))
-                    .and_then(|file| checkpoint::verify(file, number, &self.keyring)),
+                    .and_then(|file| checkpoint::verify(file, number, keyring)),
             ),
             Task::JournalRead => Outcome::CheckpointRead(Journal::scrub(disk)),
             Task::Read(purpose, extent) => Outcome::Read(purpose, extent.segment, extent.read()),
             Task::Keyring { bytes } => Outcome::Keyring(keys::write(disk, &bytes)),
-        };
-        drop(self.lock);
-        WorkDone(outcome)
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use kvorum_core::{Intent, KeyspaceId, Lsn, Mono, Refused, Store as _};
 
 use super::rig::{all, get, open, put, record, small};
 use super::world::{Checked, check};
+use crate::store::work::{Purpose, Task};
 use crate::{Disk as _, Options, SimDisk, Store, Work};
 
 const VALUE: &[u8] = &[5; 4000];
@@ -503,4 +504,42 @@ fn pressure_begins_before_writes_are_rejected() {
         }
         assert!(pressed > 20 && calm > pressed, "{calm} writes without pressure, {pressed} with");
     }
+}
+
+#[test]
+fn compaction_of_a_full_disk_overlaps_checkpoints_and_frees() {
+    let options = small();
+    let disk = SimDisk::new();
+    disk.set_capacity(Some(24 * u64::from(options.segment_bytes)));
+    let (mut store, _) = open(&disk, &options, 1);
+    let mut now = 0;
+    let mut keys = 0u64;
+    for _ in 0..800 {
+        while !store.takes(VALUE.len() + 100, VALUE.len() + 100) {
+            turn(&mut store, &mut now).unwrap();
+        }
+        keys += u64::from(put(&mut store, &keys.to_le_bytes(), 1, Some(VALUE)).is_ok());
+        turn(&mut store, &mut now).unwrap();
+    }
+    assert!(store.stats().disk_full);
+    for n in (0..keys).filter(|n| n % 3 > 0) {
+        put(&mut store, &n.to_le_bytes(), 2, None).unwrap();
+    }
+
+    let mut beside_checkpoint = 0;
+    let mut beside_free = 0;
+    for _ in 0..40 {
+        now += 20_000;
+        super::rig::sync(&mut store);
+        store.maintenance.checkpoints.want();
+        let Some(work) = store.maintain(Mono(now)) else { continue };
+        match (&work.task, &work.compaction) {
+            (Task::Free { .. }, Some(Task::Read(Purpose::Compaction, _))) => beside_free += 1,
+            (_, Some(Task::Read(Purpose::Compaction, _))) => beside_checkpoint += 1,
+            _ => {}
+        }
+        store.work_done(work.run());
+    }
+    assert!(beside_checkpoint > 0 && beside_free > 0, "{beside_checkpoint}, {beside_free}");
+    assert!(!store.stats().disk_full);
 }
