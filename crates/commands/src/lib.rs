@@ -38,7 +38,8 @@ mod time_offset;
 
 pub use args::parse_integer;
 pub use collection::{
-    GARBAGE, PAGE, audited_pages, expire, page_prefix, pages_of_collection, pages_of_garbage,
+    Defect, GARBAGE, PAGE, audited_pages, expire, page_prefix, pages_of_collection,
+    pages_of_garbage, verify_collection,
 };
 pub use deletions::Deletions;
 pub use empty::read_empty;

@@ -13,6 +13,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::entry::{Cell, Element, Entry, entries, spliced};
 use super::pages::Pager;
+use super::verify::{Defect, Walk, ensure};
 use crate::error::Result;
 
 /// The limits of a packed map. The first is Redis's for a listpack.
@@ -72,6 +73,24 @@ impl MapRoot {
 
     pub(super) const fn root_bytes(&self) -> usize {
         self.packed.len()
+    }
+
+    /// Checks that the buckets hold as many elements as the root counts, each in its place.
+    pub(super) fn verify(&self, walk: &mut Walk<'_>) -> Result<(), Defect> {
+        let mut count = 0;
+        for bucket in 0..self.buckets.max(1) {
+            let page = if self.is_packed() {
+                self.packed.clone()
+            } else {
+                walk.read(FIRST_BUCKET + bucket)?
+            };
+            for entry in entries(&page) {
+                let key = walk.element(&entry, &page)?;
+                ensure(self.bucket(self.hash(&key)).0 == bucket)?;
+                count += 1;
+            }
+        }
+        ensure(count == self.len)
     }
 
     fn hash(&self, key: &[u8]) -> u32 {

@@ -19,6 +19,7 @@ mod pages;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod verify;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kvorum_core::codec::{DecodeError, Reader};
@@ -37,6 +38,7 @@ pub(crate) use self::pages::read_page;
 use self::pages::{CollectionId, Pager, Pages};
 pub(crate) use self::tree::Tree;
 use self::tree::TreeRoot;
+pub use self::verify::{Defect, verify_collection};
 use crate::action::Value;
 use crate::db::Db;
 use crate::error::CommandError;

@@ -118,7 +118,7 @@ impl Pages {
         }
     }
 
-    fn key(&self, number: u64) -> FullKey {
+    pub(super) fn key(&self, number: u64) -> FullKey {
         (self.keyspace, self.slot, self.id.key(PAGE, &number.to_be_bytes()))
     }
 }
@@ -179,6 +179,6 @@ pub(crate) fn read_page(
     Ok(evaluation.stored(key, true)?.map(|value| value.bytes))
 }
 
-const fn weight(len: usize) -> u64 {
+pub(super) const fn weight(len: usize) -> u64 {
     if len == 0 { 0 } else { (len + Change::OVERHEAD) as u64 }
 }

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use kvorum_core::{Frame, Hlc, KeyspaceId};
+use kvorum_core::{Frame, Hlc, KeyspaceId, Slot};
 use proptest::prelude::{Strategy, any, prop, proptest};
 use proptest::test_runner::Config;
 
-use super::{GARBAGE, expire, pages_of_garbage};
+use super::{GARBAGE, expire, pages_of_garbage, verify_collection};
 use crate::command_version;
 use crate::testing::{Client, text};
 
@@ -52,6 +52,11 @@ fn assert_no_leak(client: &mut Client, key: &str) {
     let stored: usize = records.map(|record| 64 + record.value.as_ref().unwrap().len()).sum();
     let expected = if stored == 0 { "nil".to_owned() } else { (stored + key.len()).to_string() };
     assert_eq!(client.run(&format!("MEMORY USAGE {key}")), expected);
+    if stored > 0 {
+        let full_key = (KeyspaceId::DEFAULT, Slot::of(key.as_bytes()), key.to_owned().into());
+        let reached = verify_collection(&mut client.store, &full_key);
+        assert_eq!(reached, Ok(pages(client).into_iter().collect()));
+    }
 }
 
 fn steps() -> impl Strategy<Value = Vec<(u8, u32, u32, bool)>> {

@@ -15,6 +15,7 @@ use kvorum_core::codec::{self, DecodeError, get_bytes, get_varint, put_bytes};
 
 use super::entry::{Cell, Element, Entry, MALFORMED, entries, put_varint, spliced, take_varint};
 use super::pages::Pager;
+use super::verify::{Defect, Walk, ensure};
 use crate::error::Result;
 
 /// A larger page is split; one below a quarter of this is merged with a neighbour.
@@ -52,6 +53,26 @@ impl TreeRoot {
 
     pub(super) const fn root_bytes(&self) -> usize {
         self.page.len()
+    }
+
+    /// Checks that every subtree holds as many elements as its parent counts.
+    pub(super) fn verify(&self, walk: &mut Walk<'_>) -> Result<(), Defect> {
+        let mut subtrees = vec![(self.page.clone(), self.height, self.len)];
+        while let Some((page, height, len)) = subtrees.pop() {
+            let mut count = 0;
+            for entry in entries(&page) {
+                if height == 0 {
+                    walk.element(&entry, &page)?;
+                    count += 1;
+                } else {
+                    let (elements, child) = link(&entry);
+                    subtrees.push((walk.read(child)?, height - 1, elements));
+                    count = elements.saturating_add(count);
+                }
+            }
+            ensure(count == len)?;
+        }
+        Ok(())
     }
 }
 

@@ -13,6 +13,7 @@
 
 use std::time::Duration;
 
+use kvorum_core::layout::Assignment;
 use kvorum_core::{BatchOp, BatchOpKind, Mono, NodeId, Store};
 use raft::eraftpb::Entry;
 
@@ -68,7 +69,21 @@ impl EntryRepair {
         if options.members.len() > 1 && ctx.now.mono < since + TIMEOUT {
             return Vec::new();
         }
-        // A forced recovery accepts the loss of an entry that has no other copy.
+        // A forced recovery accepts the loss of an entry that has no other copy. Later entries
+        // may build on its pages, so the survivor repeats the recovery, this time with a salvage.
+        let Assignment { current, fence, forced, .. } = &options.assignment;
+        let is_lost = |at: Position| {
+            (log.state().applied + 1..=log.state().forced_index).contains(&at.index)
+                && log.salvage(at.index, ctx.store).is_none()
+        };
+        if fence < forced && *current == [ctx.me] && log.damaged().any(is_lost) {
+            let mut changes = Vec::new();
+            log.amend(|state| (state.incomplete, state.lineage.forced) = (true, 0), &mut changes);
+            // The replica reopens before its writer would flush. If the store refuses this, the
+            // repeated recovery leads here again.
+            let _ = ctx.store.commit(&changes);
+            return Vec::new();
+        }
         let void = |Position { term, index }| {
             (index <= log.state().forced_index).then(|| Entry { term, index, ..Entry::default() })
         };

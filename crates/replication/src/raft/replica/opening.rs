@@ -5,7 +5,7 @@ use std::time::Duration;
 use kvorum_core::{Change, Lsn, Mono, NodeId, Store};
 use raft::eraftpb::ConfState;
 
-use super::recovery;
+use super::recovery::{self, Salvage};
 use crate::Context;
 use crate::raft::error::Corrupted;
 use crate::raft::id::ReplicaId;
@@ -27,6 +27,7 @@ pub(super) struct Opening {
     written: Option<Lsn>,
     /// The unsealed parent that it waits for, and that one's applied index.
     awaited: Option<(Parent, u64)>,
+    salvage: Option<Box<Salvage>>,
 }
 
 /// What must be committed before the log is read.
@@ -41,7 +42,7 @@ pub(super) enum Task {
 
 impl Opening {
     pub(super) const fn new(task: Task, incarnation: u64, again: Mono) -> Opening {
-        Opening { task, incarnation, again, written: None, awaited: None }
+        Opening { task, incarnation, again, written: None, awaited: None, salvage: None }
     }
 
     pub(super) const fn incarnation(&self) -> u64 {
@@ -83,6 +84,17 @@ impl Opening {
         }
         self.awaited = None;
         let initial = || initial_state(options);
+        if self.task == Task::Force && !recovery::is_survivor(options, ctx.me) {
+            // A later recovery has chosen another node, whose log may lack what was replayed here.
+            self.task = Task::Replace;
+        }
+        if self.task == Task::Force {
+            let salvage = self.salvage.get_or_insert_with(|| Box::new(Salvage::new(options)));
+            if !salvage.advance(|store| recover(keys, initial, store), options, ctx.store)? {
+                self.again = ctx.now.mono + RETRY;
+                return Ok(None);
+            }
+        }
         if self.task != Task::Resume {
             let (log, id) = (recover(keys, initial, ctx.store), self.new_id(options, ctx));
             let changes = match self.task {

@@ -3,9 +3,12 @@
 //! It takes a new id, so that nothing the old members send reaches it, and keeps its whole log. Only
 //! the configuration entries in it are void.
 
+mod salvage;
+
 use kvorum_core::{Change, Cursor, Hlc, KeyspaceId, NodeId, Store, Want};
 use raft::eraftpb::ConfState;
 
+pub(super) use self::salvage::Salvage;
 use crate::raft::dedup::kind;
 use crate::raft::history::history_removal;
 use crate::raft::id::ReplicaId;

@@ -1,8 +1,11 @@
 //! Forced recovery after the loss of a majority.
 
-use kvorum_core::{Change, Hlc, PartitionId, Record, Reply, Slot, Store};
+use kvorum_core::{
+    Change, Cursor, Hlc, PartitionId, Record, Reply, SLOTS, ScanLimit, Slot, Store, Want,
+};
 
-use super::cluster::{Cluster, catches};
+use super::cluster::{Cluster, catches, request};
+use super::collections::{command, text};
 use super::world::{KEYSPACE, PARTITION, WALL_MS};
 use crate::Group;
 use crate::memory_store::MemoryStore;
@@ -157,4 +160,114 @@ fn children_recover_at_any_point_of_their_split() {
         assert!(cluster.reads_all("old"), "{ms} ms, {keeps_parent}");
         cluster.fill("new");
     }
+}
+
+fn run(cluster: &mut Cluster, line: &str) -> String {
+    text(&cluster.insist("", &request(command(line)), None))
+}
+
+fn words(numbers: std::ops::Range<usize>) -> String {
+    numbers.map(|n| format!("element-{n:04}")).collect::<Vec<_>>().join(" ")
+}
+
+fn pages(store: &mut MemoryStore) -> Vec<Record> {
+    let last = Slot::new(SLOTS - 1).unwrap();
+    let limit = ScanLimit { items: usize::MAX, bytes: usize::MAX };
+    let from = Cursor::start_of(Slot::default());
+    let page = store.page(KEYSPACE.pages(), &from, last, b"", limit, Want::Value);
+    page.items.into_iter().map(|(record, _)| record).collect()
+}
+
+#[test]
+fn an_interrupted_snapshot_leaves_no_torn_collection() {
+    let mut cluster = Cluster::filled(&[1, 2, 3], None);
+    let large = "x".repeat(200);
+    run(&mut cluster, &format!("RPUSH list {} {large}", words(0..300)));
+    run(&mut cluster, &format!("HSET hash {} {large} {large}", words(0..400)));
+    run(&mut cluster, &format!("XADD stream 1-1 field {large}"));
+    run(&mut cluster, &format!("ZADD zset 1 {large} 2 b"));
+    cluster.run(1000);
+    let untouched = pages(&mut cluster.host(3).store);
+    run(&mut cluster, &format!("RPUSH queue {}", words(0..300)));
+    run(&mut cluster, &format!("SADD set {}", words(0..300)));
+    run(&mut cluster, &format!("RPUSH deleted {}", words(0..300)));
+    cluster.run(1000);
+    let old = pages(&mut cluster.host(3).store);
+    run(&mut cluster, &format!("RPUSH queue {}", words(300..600)));
+    run(&mut cluster, "LPOP queue 300");
+    run(&mut cluster, &format!("SADD set {}", words(300..320)));
+    run(&mut cluster, "DEL deleted");
+    cluster.run(3000);
+
+    // A snapshot copies the metadata before the pages.
+    let mut image = cluster.host(3).store.clone();
+    let last = Slot::new(SLOTS - 1).unwrap();
+    let clear = Change::Clear { keyspace: KEYSPACE.pages(), first: Slot::default(), last };
+    let changes: Vec<_> = [clear].into_iter().chain(old.into_iter().map(Change::Put)).collect();
+    for change in changes {
+        image.commit(&[change]).unwrap();
+    }
+    image.sync();
+    cluster.crash(1);
+    cluster.crash(2);
+    cluster.restore(3, image);
+    cluster.force(PARTITION, &[3]);
+    cluster.finish_move(PARTITION);
+
+    let torn = ["LRANGE queue 0 0", "SCARD set"].map(|line| run(&mut cluster, line));
+    assert_eq!(torn, ["[]", "0"]);
+    let intact = ["LLEN list", "HLEN hash", "XLEN stream", "ZCARD zset"];
+    assert_eq!(intact.map(|line| run(&mut cluster, line)), ["301", "201", "1", "2"]);
+    assert_eq!(pages(&mut cluster.host(3).store), untouched);
+}
+
+#[test]
+fn an_incomplete_survivor_applies_its_log_before_the_salvage() {
+    let mut cluster = Cluster::filled(&[1, 2, 3], None);
+    run(&mut cluster, &format!("RPUSH kept {}", words(0..300)));
+    cluster.run(1000);
+    let kept = pages(&mut cluster.host(3).store);
+    run(&mut cluster, &format!("RPUSH torn {}", words(0..300)));
+    cluster.run(1000);
+    let mut lost = pages(&mut cluster.host(3).store);
+    lost.retain(|page| !kept.contains(page));
+    // Node 3 does not learn that this entry is committed.
+    run(&mut cluster, "EVAL redis.call('rpush','kept','z');redis.call('rpush','torn','z') 0");
+    (1..=3).for_each(|id| cluster.crash(id));
+
+    let mut image = cluster.host(3).store.clone();
+    image.commit(&[Change::remove(KEYSPACE.pages(), lost[0].slot, lost[0].key.clone())]).unwrap();
+    image.sync();
+    cluster.restore(3, image);
+    cluster.force(PARTITION, &[3]);
+    cluster.finish_move(PARTITION);
+
+    assert_eq!(run(&mut cluster, "LINDEX kept 300"), "z");
+    assert_eq!(run(&mut cluster, "LLEN torn"), "0");
+}
+
+#[test]
+fn a_lost_entry_leaves_no_torn_collection() {
+    let mut cluster = Cluster::filled(&[1, 2, 3], None);
+    cluster.run(1000);
+    // Both entries reach node 3 before it learns that the first is committed.
+    let first = request(command(&format!("RPUSH list {}", words(0..300))));
+    let leader = cluster.leader(PARTITION).unwrap();
+    let (_, index) = cluster.hosts[&3].groups[&PARTITION].progress().last;
+    cluster.submit(leader, PARTITION, first, None);
+    cluster.step();
+    cluster.submit(leader, PARTITION, request(command("RPUSH list z")), None);
+    assert!(
+        cluster
+            .until(|cluster| cluster.hosts[&3].groups[&PARTITION].progress().last.1 == index + 2)
+    );
+    cluster.host(3).store.sync();
+    (1..=3).for_each(|id| cluster.crash(id));
+    cluster.host(3).store.corrupt_raft(|key| key.ends_with(&(index + 1).to_be_bytes()));
+    cluster.start(3);
+    cluster.force(PARTITION, &[3]);
+    cluster.finish_move(PARTITION);
+
+    assert_eq!(run(&mut cluster, "LLEN list"), "0");
+    assert!(cluster.reads_all("old"));
 }

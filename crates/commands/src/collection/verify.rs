@@ -1,0 +1,79 @@
+//! Checks that a collection's pages fit its metadata.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use kvorum_core::{Store, Stored};
+
+use super::Collection;
+use super::entry::{Cell, Entry};
+use super::pages::{Pages, weight};
+use crate::action::Value;
+use crate::overlay::FullKey;
+
+/// Why a collection cannot be verified.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Defect {
+    /// A record fails its checksum, or has an unknown format.
+    Unreadable,
+    /// The records are intact, but from different versions of the collection.
+    Torn,
+}
+
+/// Reads a whole collection, and returns the keys of the pages that its metadata reaches.
+///
+/// # Errors
+/// [`Defect`], if a page is unreadable or missing, or a count disagrees.
+pub fn verify_collection(store: &mut dyn Store, key: &FullKey) -> Result<BTreeSet<Bytes>, Defect> {
+    let stored = store.value(key.0, key.1, &key.2).ok().flatten();
+    let (Stored { header, .. }, bytes) = stored.ok_or(Defect::Unreadable)?;
+    let collection =
+        Collection::decode(key.clone(), Value { header, bytes }).map_err(|_| Defect::Unreadable)?;
+    let mut walk = Walk { store, pages: &collection.pages, reached: BTreeSet::new(), bytes: 0 };
+    collection.map.verify(&mut walk)?;
+    for tree in &collection.trees {
+        tree.verify(&mut walk)?;
+    }
+    ensure(walk.bytes == collection.pages.stored_bytes())?;
+    Ok(walk.reached)
+}
+
+/// The pages that a traversal has read.
+pub(super) struct Walk<'w> {
+    store: &'w mut dyn Store,
+    pages: &'w Pages,
+    reached: BTreeSet<Bytes>,
+    bytes: u64,
+}
+
+impl Walk<'_> {
+    /// A page; empty if it does not exist.
+    pub(super) fn read(&mut self, number: u64) -> Result<Bytes, Defect> {
+        let (keyspace, slot, key) = self.pages.key(number);
+        let stored = self.store.value(keyspace, slot, &key).map_err(|_| Defect::Unreadable)?;
+        let Some((_, page)) = stored else { return Ok(Bytes::new()) };
+        // Each page has one owner, which also rules out cycles.
+        ensure(self.reached.insert(key))?;
+        self.bytes += weight(page.len());
+        Ok(page)
+    }
+
+    /// Reads the overflow pages of an element, and returns its key.
+    pub(super) fn element(&mut self, entry: &Entry<'_>, within: &Bytes) -> Result<Bytes, Defect> {
+        self.cell(entry.value, within)?;
+        self.cell(entry.key, within)
+    }
+
+    fn cell(&mut self, cell: Cell<'_>, within: &Bytes) -> Result<Bytes, Defect> {
+        match cell {
+            Cell::Inline(bytes) => Ok(within.slice_ref(bytes)),
+            Cell::Overflow { page, len } => {
+                Some(self.read(page)?).filter(|bytes| bytes.len() == len).ok_or(Defect::Torn)
+            }
+        }
+    }
+}
+
+pub(super) fn ensure(holds: bool) -> Result<(), Defect> {
+    holds.then_some(()).ok_or(Defect::Torn)
+}
