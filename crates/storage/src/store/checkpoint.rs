@@ -34,6 +34,9 @@ pub(super) struct Checkpoints {
     run: Option<Run>,
     /// One is to be written soon, however little was logged.
     wanted: bool,
+    /// This start found the table ahead of its journal, which needs the log in between to restore it.
+    /// No segment is freed until a transaction has renewed the journal, or has failed.
+    pub(super) unjournaled: bool,
     /// Bytes of log since the newest one was begun.
     pub(super) logged: u64,
     /// The number of the next one.
@@ -78,6 +81,7 @@ impl Checkpoints {
             newest,
             next,
             wanted: base.corrected || base.unjournaled,
+            unjournaled: base.unjournaled,
             ..Checkpoints::default()
         }
     }

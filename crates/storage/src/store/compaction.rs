@@ -432,6 +432,9 @@ impl Store {
 
     /// A segment that nothing needs any more, to be made a spare: it is empty, durably.
     pub(super) fn free_task(&mut self) -> Option<Task> {
+        if self.maintenance.checkpoints.unjournaled {
+            return None;
+        }
         let copies_first = !lacks!(self.options, FreeBeforeCopies);
         let durable = self.tail.durable;
         // The log ends in a segment until the first frame of the next one is durable.

@@ -159,14 +159,17 @@ fn load_table(
     let journal = Journal::open(&**disk).map_err(OpenError::io("read the journal of the index"))?;
     let journaled = journal.as_ref().map(Journal::lsn);
     let loaded = engine.open(disk, *anew).and_then(|engine| {
-        if let Some(journal) = journal.as_ref().filter(|_| *anew) {
+        if *anew && let Some(journal) = Journal::intact_prefix(&**disk)? {
             journal.restore(Arc::clone(&engine), options.index_limit_bytes / 2)?;
         }
         let bytes = engine.bytes() + journal.as_ref().map_or(0, Journal::bytes);
         let (table, head) = Table::load(engine)?;
         // A library may answer corruption by silently going back to an earlier state.
-        let known = head.as_ref().is_none_or(|head| INDEX_TABLE.check(head.format).is_ok());
-        if !*anew && known && head.as_ref().map(|head| head.lsn) < journaled {
+        let is_behind = match &head {
+            Some(head) => INDEX_TABLE.check(head.format).is_ok() && Some(head.lsn) < journaled,
+            None => journaled.is_some() || Journal::intact_prefix(&**disk)?.is_some(),
+        };
+        if !*anew && is_behind {
             return Err(corrupted("the last transaction of the index"));
         }
         if let (Some(head), Some(journal)) = (&head, &journal)

@@ -89,6 +89,7 @@ impl Store {
     pub(super) fn transaction_done(&mut self, written: io::Result<u64>) -> bool {
         let now = self.maintenance.now();
         let Index::Table(table) = &mut self.index else { return false };
+        self.maintenance.checkpoints.unjournaled = false;
         match written {
             Ok(bytes) => {
                 let changes = table.thaw();

@@ -48,15 +48,24 @@ pub(crate) struct Journal {
 impl Journal {
     /// `None` if there is no journal or its end is torn.
     pub(crate) fn open(disk: &dyn Disk) -> io::Result<Option<Journal>> {
-        let file = match disk.open(JOURNAL) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            file => file?,
-        };
+        let Some(file) = open_file(disk)? else { return Ok(None) };
         let len = file.size()?;
         let trailer = read_chunk(&*file, len.saturating_sub(TRAILER), len)?.unwrap_or_default();
-        let mut reader = Reader::new(&trailer);
-        let (Ok(COMMIT), Ok(lsn)) = (reader.u8(), reader.u64()) else { return Ok(None) };
-        Ok(Some(Journal { file, len, lsn: Lsn(lsn) }).filter(|it| it.lsn != UNFINISHED))
+        Ok(committed(&trailer).map(|lsn| Journal { file, len, lsn }))
+    }
+
+    /// The journal up to its last intact transaction, if it has one. After a crash in an append, the
+    /// log still reaches back to that.
+    pub(crate) fn intact_prefix(disk: &dyn Disk) -> io::Result<Option<Journal>> {
+        let Some(file) = open_file(disk)? else { return Ok(None) };
+        let end = file.size()?;
+        let mut offset = 0;
+        let mut last = None;
+        while let Some(chunk) = read_chunk(&*file, offset, end)? {
+            offset += (FRONT + chunk.len()) as u64;
+            last = committed(&chunk).map(|lsn| (offset, lsn)).or(last);
+        }
+        Ok(last.map(|(len, lsn)| Journal { file, len, lsn }))
     }
 
     pub(crate) const fn lsn(&self) -> Lsn {
@@ -103,11 +112,8 @@ impl Journal {
         }
     }
 
-    /// Fills a blank table, in parts of `memory` bytes. A corrupt journal leaves it blank.
+    /// Fills a blank table, in parts of `memory` bytes.
     pub(crate) fn restore(&self, engine: Arc<dyn Engine>, memory: u64) -> io::Result<()> {
-        if !self.read(|_| Some(()))? {
-            return Ok(());
-        }
         let (mut table, mut head) = Table::load(engine)?;
         let whole = self.read(|chunk| {
             decode(Reader::new(chunk), |operation| match operation {
@@ -190,6 +196,19 @@ impl Journal {
         }
         Ok(offset == self.len)
     }
+}
+
+fn open_file(disk: &dyn Disk) -> io::Result<Option<Arc<dyn DiskFile>>> {
+    match disk.open(JOURNAL) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        file => file.map(Some),
+    }
+}
+
+/// The LSN of the transaction that a chunk ends, if it is a trailer.
+fn committed(chunk: &[u8]) -> Option<Lsn> {
+    let lsn = Reader::new(chunk.strip_prefix(&[COMMIT])?).u64().ok()?;
+    Some(Lsn(lsn)).filter(|lsn| *lsn != UNFINISHED)
 }
 
 fn snapshot(disk: &dyn Disk, engine: &Verified, head: &Head) -> io::Result<u64> {

@@ -10,7 +10,7 @@ use kvorum_core::{Change, Cursor, Lsn, Mono, Refused, ScanLimit, Slot, Store as 
 use super::corruption::damaged_byte_of;
 use super::crashes::{eventful_run, every_call};
 use super::redb::Redb;
-use super::rig::{KEYSPACE, get, header, materialised, open, put, seed, seeds, small, sync};
+use super::rig::{KEYSPACE, get, header, materialised, open, put, rest, seed, seeds, small, sync};
 use super::world::Tolerated;
 use crate::engine::pages::{Pages, Watch};
 use crate::store::work::Task;
@@ -448,5 +448,53 @@ fn a_lost_table_is_restored_from_its_journal_through_a_power_cut() {
         world.disk.remove("engine.pages").unwrap();
         world.disk.cut_power_at(world.disk.calls() + 1 + number % 10);
         assert_eq!(world.reopen(), Ok(()), "seed {number}");
+    }
+}
+
+#[test]
+fn a_table_that_is_lost_after_a_crash_in_a_transaction_is_restored_from_the_torn_journal() {
+    let options = Options { checkpoint_min_bytes: 1 << 30, ..materialised() };
+    let overwrite = |store: &mut Store, version| {
+        for n in 0..40 {
+            put(store, &[n], version, Some(&[n; 3000])).unwrap();
+            sync(store);
+        }
+    };
+    for call in 1.. {
+        let disk = SimDisk::new();
+        let (mut store, _) = open(&disk, &options, 1);
+        let mut now = 0;
+        overwrite(&mut store, 1);
+        overwrite(&mut store, 2);
+        write_all(&mut store, &mut now);
+        rest(&mut store);
+        assert!(!store.segments.contains_key(&1), "the log alone suffices");
+        // The transaction lets the segments of version 3 be freed.
+        overwrite(&mut store, 3);
+        overwrite(&mut store, 4);
+        store.maintenance.checkpoints.want();
+        let transaction = loop {
+            match store.maintain(Mono(store.maintenance.now().0 + 20_000)) {
+                Some(work) if matches!(work.task, Task::Transaction(_)) => break work,
+                Some(work) => store.work_done(work.run()),
+                None => _ = sync(&mut store),
+            }
+        };
+        disk.cut_power_at(disk.calls() + call);
+        drop((transaction.run(), store));
+        if !disk.is_off() {
+            break;
+        }
+        disk.power_cycle(Survival::Everything);
+        let (mut store, _) = open(&disk, &options, 2);
+        for step in 0..6 {
+            let copy = disk.snapshot();
+            copy.kill();
+            copy.remove("engine.pages").unwrap();
+            let (restored, recovery) = open(&copy, &options, 3);
+            assert_eq!(recovery.corruption, None, "call {call}, step {step}");
+            assert_eq!(header(&restored, &[0]).unwrap().header.version.hlc.0, 4);
+            turn(&mut store, &mut now);
+        }
     }
 }
