@@ -1,4 +1,5 @@
-//! The size of snapshot chunks. Only one is in flight, so a distant receiver needs larger ones.
+//! The size of snapshot chunks. Only one is in flight, so a receiver that is distant or syncs slowly
+//! needs larger ones.
 
 use std::time::Duration;
 
@@ -6,24 +7,31 @@ use kvorum_core::ScanLimit;
 
 /// The largest chunk, in base chunks. A node's two snapshots then take half of a link's send window.
 const MAX_FACTOR: usize = 8;
-/// Below this round trip, the disks limit a snapshot rather than the wait for acknowledgements.
+/// Chunks grow only if the round trip takes this long, or a base chunk [`MIN_BASE_TIME`].
 const MIN_ROUND_TRIP: Duration = Duration::from_millis(10);
+const MIN_BASE_TIME: Duration = Duration::from_millis(25);
 /// A chunk that takes longer does not grow, so that the next is acknowledged before it is resent.
 const MAX_TARGET: Duration = Duration::from_millis(500);
 
-/// Doubles while the round trip dominates a chunk's time, and halves when the bandwidth does.
+/// Doubles while the round trip or the sync dominates a chunk's time, and halves when the bandwidth does.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ChunkSize {
     factor: usize,
+    /// The time that the last chunk of the base size took, including the receiver's sync.
+    base_time: Duration,
 }
 
 impl ChunkSize {
-    pub(super) const BASE: ChunkSize = ChunkSize { factor: 1 };
+    pub(super) const BASE: ChunkSize = ChunkSize { factor: 1, base_time: Duration::ZERO };
 
     /// Adjusts to a chunk that was stored `took` after it was built.
     pub(super) fn adjust(&mut self, took: Duration, round_trip: Duration) {
-        let target = round_trip.saturating_mul(3).min(MAX_TARGET);
-        if round_trip < MIN_ROUND_TRIP || took > 2 * target {
+        if self.factor == 1 {
+            self.base_time = took;
+        }
+        let target = round_trip.saturating_mul(3).max(2 * self.base_time).min(MAX_TARGET);
+        let is_quick = round_trip < MIN_ROUND_TRIP && self.base_time < MIN_BASE_TIME;
+        if is_quick || took > 2 * target {
             self.factor = self.factor.div_ceil(2);
         } else if took < target {
             self.factor = MAX_FACTOR.min(2 * self.factor);
@@ -49,10 +57,12 @@ mod tests {
     }
 
     #[test]
-    fn chunks_grow_only_on_links_that_are_long_and_fast() {
+    fn chunks_grow_only_while_latency_dominates_their_time() {
         assert_eq!(factor(150, &[160, 300]), 4);
         assert_eq!(factor(150, &[160; 10]), MAX_FACTOR);
         assert_eq!(factor(1, &[2; 10]), 1, "a local network");
+        assert_eq!(factor(1, &[40; 10]), MAX_FACTOR, "slow syncs");
+        assert_eq!(factor(1, &[40, 80, 80, 80]), 2, "a disk with little bandwidth");
         assert_eq!(factor(150, &[600; 10]), 1, "a slow link");
         assert_eq!(factor(150, &[160, 160, 160, 1100, 1100]), 2, "a link that became slow");
     }

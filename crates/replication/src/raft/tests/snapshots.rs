@@ -113,6 +113,16 @@ fn a_distant_replica_gets_larger_chunks() {
 }
 
 #[test]
+fn a_replica_with_slow_syncs_gets_larger_chunks() {
+    let mut world = behind(13, 300);
+    (world.fastest_sync, world.slowest_sync) = (30_000, 40_000);
+    world.restart(node(3));
+    world.run(Duration::from_secs(5));
+    assert!(all_hold(&mut world, 300));
+    assert_eq!(world.largest_chunk, 8 * world.limits.piece.items);
+}
+
+#[test]
 fn a_replica_awaiting_a_snapshot_votes_when_its_sender_falls_silent() {
     let mut world = behind(28, 200);
     world.restart(node(3));
