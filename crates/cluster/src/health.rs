@@ -23,13 +23,14 @@ mod tests {
         initial_layout(&nodes, &bootstrap_options).unwrap()
     }
 
-    /// One letter per node: up, down or wiped.
+    /// One letter per node: up, down, wiped or awaiting a snapshot.
     fn assess(layout: &Layout, states: &str, led: bool) -> PartitionHealth {
         let state = |node: NodeId| states.as_bytes()[node.get() as usize - 1];
         PartitionHealth::assess(
             layout,
             |node| state(node) != b'd',
             |_, node| state(node) == b'w',
+            |_, node| state(node) == b's',
             |_| led,
         )
     }
@@ -66,6 +67,11 @@ mod tests {
             ("uuuww", false, (288, 32, 0), (0, 0)),
             ("uuu", false, (0, 16, 0), (0, 0)),
             ("uud", false, (272, 16, 0), (0, 0)),
+            ("uus", true, (0, 0, 0), (0, 0)),
+            ("usd", true, (272, 16, 0), (0, 0)),
+            ("us", true, (0, 16, 0), (0, 0)),
+            ("uuusd", true, (288, 0, 0), (0, 0)),
+            ("uussd", true, (288, 32, 0), (0, 0)),
             ("uuwww", false, (288, 288, 288), (0, 3)),
             ("uuwww", true, (288, 256, 256), (0, 3)),
         ] {
@@ -90,7 +96,7 @@ mod tests {
             partition.placement == 0
                 && [0..10, 8..12, 0..0][node.get() as usize - 1].contains(&partition.number)
         };
-        let found = PartitionHealth::assess(&three, |_| true, lost, |_| false);
+        let found = PartitionHealth::assess(&three, |_| true, lost, |_, _| false, |_| false);
         assert_eq!((found.total, found.under_replicated, found.quorum_lost), (272, 12, 2));
 
         let five = layout(5, 3);

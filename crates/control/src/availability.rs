@@ -10,7 +10,7 @@ pub struct PartitionHealth {
     /// All partitions.
     pub total: u32,
     /// Partitions without a leader, or with too few reachable voters for requests at the default
-    /// consistency.
+    /// consistency. A voter that awaits a snapshot does not count.
     pub unavailable: u32,
     /// Partitions with a replica that is unreachable or rebuilding.
     pub under_replicated: u32,
@@ -26,6 +26,8 @@ pub struct PartitionHealth {
 #[derive(Default)]
 struct Replicas {
     voters: usize,
+    /// The voters that acknowledge no entries until they have a snapshot.
+    awaiting_snapshot: usize,
     rebuilding: Vec<NodeId>,
     /// For each region that has a reachable replica, its voters and all its replicas.
     regions: Vec<(usize, usize)>,
@@ -49,6 +51,7 @@ impl PartitionHealth {
         layout: &Layout,
         is_reachable: impl Fn(NodeId) -> bool,
         is_rebuilding: impl Fn(PartitionId, NodeId) -> bool,
+        awaits_snapshot: impl Fn(PartitionId, NodeId) -> bool,
         has_leader: impl Fn(PartitionId) -> bool,
     ) -> PartitionHealth {
         let (mut health, mut placements) = (PartitionHealth::default(), BTreeSet::new());
@@ -65,6 +68,7 @@ impl PartitionHealth {
                         replicas.rebuilding.push(node);
                     } else {
                         replicas.voters += 1;
+                        replicas.awaiting_snapshot += usize::from(awaits_snapshot(partition, node));
                     }
                 }
                 if keyspace.read.is_local() || keyspace.write.is_local() {
@@ -87,13 +91,14 @@ impl PartitionHealth {
 
     fn add(&mut self, keyspace: &Keyspace, members: usize, replicas: Replicas, has_leader: bool) {
         let serves = [keyspace.read, keyspace.write].map(|level| replicas.serve(level, members));
-        let Replicas { voters, rebuilding, .. } = replicas;
+        let Replicas { voters, awaiting_snapshot, rebuilding, .. } = replicas;
+        let (majority, survivors) = (members / 2 + 1, members - rebuilding.len());
+        let commits = |quorum| has_leader && voters - awaiting_snapshot >= quorum;
         self.total += 1;
         if voters == members {
-            self.unavailable += u32::from(keyspace.mode == Mode::Strong && !has_leader);
+            self.unavailable += u32::from(keyspace.mode == Mode::Strong && !commits(majority));
             return;
         }
-        let (majority, survivors) = (members / 2 + 1, members - rebuilding.len());
         let to_rebuild = match keyspace.mode {
             // A leader demotes lost replicas to learners one by one, which shrinks the quorum.
             Mode::Strong if voters > 1 && has_leader => survivors / 2 + 1,
@@ -103,7 +108,7 @@ impl PartitionHealth {
         };
         self.under_replicated += 1;
         self.unavailable += u32::from(match keyspace.mode {
-            Mode::Strong => voters < to_rebuild || !has_leader,
+            Mode::Strong => !commits(to_rebuild),
             Mode::Eventual => serves.contains(&false),
         });
         if survivors < to_rebuild {

@@ -50,6 +50,10 @@ impl<'a> Health<'a> {
         self.replica(node).is_some_and(|replica| !replica.rebuilding)
     }
 
+    pub(crate) fn awaits_snapshot(self, node: NodeId) -> bool {
+        self.replica(node).is_some_and(|replica| replica.awaits_snapshot)
+    }
+
     pub(crate) fn healthy(self, set: &[NodeId]) -> usize {
         set.iter().filter(|&&node| self.is_healthy(node)).count()
     }

@@ -98,14 +98,27 @@ impl ClusterState {
         summary
     }
 
-    fn partition_health(&self) -> PartitionHealth {
+    /// The state of all partitions, by the nodes' reports.
+    #[must_use]
+    pub fn partition_health(&self) -> PartitionHealth {
         let layout = &self.metadata.layout;
         let is_rebuilding = |partition, node| {
             let assignment = layout.assignment(partition);
             assignment.is_some_and(|one| !Health::new(&self.view, partition, one).is_healthy(node))
         };
+        let awaits_snapshot = |partition, node| {
+            let assignment = layout.assignment(partition);
+            assignment
+                .is_some_and(|one| Health::new(&self.view, partition, one).awaits_snapshot(node))
+        };
         let has_leader = |partition| self.view.leader(partition).is_some();
-        PartitionHealth::assess(layout, |node| self.view.reaches(node), is_rebuilding, has_leader)
+        PartitionHealth::assess(
+            layout,
+            |node| self.view.reaches(node),
+            is_rebuilding,
+            awaits_snapshot,
+            has_leader,
+        )
     }
 
     /// Checks that every partition keeps its quorum without a node.
@@ -131,7 +144,9 @@ impl ClusterState {
                 .filter(|set| set.contains(&node))
             {
                 let others = || {
-                    set.iter().copied().filter(|&other| other != node && health.is_healthy(other))
+                    set.iter().copied().filter(|&other| {
+                        other != node && health.is_healthy(other) && !health.awaits_snapshot(other)
+                    })
                 };
                 let left = others().count();
                 let need = match (set.len(), keyspace.read, keyspace.write) {

@@ -48,6 +48,8 @@ pub struct ReplicaReport {
     pub progress: ReplicaProgress,
     /// It lacks data or a vote, and counts in no quorum.
     pub rebuilding: bool,
+    /// It acknowledges no Raft entries until it has a snapshot, although it may vote.
+    pub awaits_snapshot: bool,
     /// Its term, if it leads.
     pub leads: Option<u64>,
     /// Its live keys.
@@ -93,6 +95,8 @@ impl NodeReport {
         self.put(&mut out);
         self.info.region.put(&mut out);
         self.encrypted.put(&mut out);
+        let awaiting = self.replicas.iter().filter(|(_, replica)| replica.awaits_snapshot);
+        awaiting.map(|(partition, _)| *partition).collect::<Vec<_>>().put(&mut out);
         out.freeze()
     }
 
@@ -106,6 +110,12 @@ impl NodeReport {
         // Those before feature level 4 end here.
         if !bytes.is_empty() {
             report.encrypted = bool::get(&mut bytes)?;
+        }
+        // Those before feature level 5 end here.
+        if !bytes.is_empty() {
+            for partition in Vec::<PartitionId>::get(&mut bytes)? {
+                report.replicas.entry(partition).and_modify(|one| one.awaits_snapshot = true);
+            }
         }
         Ok(report)
     }
@@ -128,4 +138,4 @@ impl NodeReport {
 
 struct_codec!(NodeReport: version, info, unreachable, used_bytes, free_bytes, max_commit_bytes,
     cross_slot, replicas; encrypted);
-struct_codec!(ReplicaReport: progress, rebuilding, leads, keys, bytes, load);
+struct_codec!(ReplicaReport: progress, rebuilding, leads, keys, bytes, load; awaits_snapshot);

@@ -404,6 +404,7 @@ pub(crate) fn first_status(options: &Options, started_s: u64) -> Status {
         pending_requests: 0,
         leaders: Vec::new(),
         rebuilding: Vec::new(),
+        awaiting_snapshot: Vec::new(),
         repair: Repair::default(),
         activity: Activity::default(),
         encryption: None,

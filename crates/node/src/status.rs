@@ -121,6 +121,8 @@ pub struct Status {
     pub leaders: Vec<(PartitionId, NodeId)>,
     /// The replicas on reachable nodes that do not count in quorums yet, sorted.
     pub rebuilding: Vec<(PartitionId, NodeId)>,
+    /// The replicas on reachable nodes that acknowledge no entries until they have a snapshot, sorted.
+    pub awaiting_snapshot: Vec<(PartitionId, NodeId)>,
     /// Anti-entropy and garbage collection progress.
     pub repair: Repair,
     /// Recent hot keys and slow requests.
@@ -138,7 +140,9 @@ impl Status {
         let is_up = |id| self.nodes.iter().any(|node| node.id == id && node.up);
         let is_rebuilding =
             |partition, node| self.rebuilding.binary_search(&(partition, node)).is_ok();
-        PartitionHealth::assess(layout, is_up, is_rebuilding, |partition| {
+        let awaits_snapshot =
+            |partition, node| self.awaiting_snapshot.binary_search(&(partition, node)).is_ok();
+        PartitionHealth::assess(layout, is_up, is_rebuilding, awaits_snapshot, |partition| {
             self.leader_of(partition).is_some()
         })
     }

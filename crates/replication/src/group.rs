@@ -25,6 +25,11 @@ pub trait Group {
         false
     }
 
+    /// Whether the last [`Group::end_of_turn`] was cut short because it kept causing work for itself.
+    fn was_turn_cut_short(&self) -> bool {
+        false
+    }
+
     /// The log clock of a strong group on this replica; requests not yet sent get a later
     /// timestamp. The minimum for a group without a log.
     fn reached(&self) -> Hlc {
@@ -68,6 +73,11 @@ pub trait Group {
     /// Whether what this replica holds is incomplete, and it copies from others. A replica may find
     /// that out by itself. For status and metrics.
     fn is_rebuilding(&self) -> bool {
+        false
+    }
+
+    /// Whether this Raft replica acknowledges no entries until it has a snapshot. It may still vote.
+    fn awaits_snapshot(&self) -> bool {
         false
     }
 

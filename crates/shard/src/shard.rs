@@ -46,6 +46,8 @@ pub struct Shard {
     pub(crate) delayed: DelayedRequests,
     slow_disk: bool,
     leaving: bool,
+    /// A group reached its own bound in the last turn.
+    has_group_cut_turn: bool,
     pub(crate) groups: Groups,
     pub(crate) links: Links,
     pub(crate) requests: Requests,
@@ -135,6 +137,7 @@ impl Shard {
             delayed: DelayedRequests::default(),
             slow_disk: false,
             leaving: false,
+            has_group_cut_turn: false,
             groups,
             links,
             requests: Requests::default(),
@@ -267,13 +270,19 @@ impl Shard {
     }
 
     fn end_turn_of_groups(&mut self, turn: &mut Turn<'_>) {
+        self.has_group_cut_turn = false;
         for _ in 0..MAX_PASSES {
             if self.groups.gathering() == 0 {
                 return;
             }
             for _ in 0..self.groups.gathering() {
                 let Some(group) = self.groups.next_gathering() else { return };
-                self.drive(group, 0, turn, |group, context| group.end_of_turn(context));
+                let mut was_cut_short = false;
+                self.drive(group, 0, turn, |group, context| {
+                    group.end_of_turn(context);
+                    was_cut_short = group.was_turn_cut_short();
+                });
+                self.has_group_cut_turn |= was_cut_short;
                 self.tell_locally(turn);
             }
         }
@@ -283,7 +292,7 @@ impl Shard {
     /// bug; the work continues in the next turn, so that the node stays responsive.
     #[must_use]
     pub fn has_unfinished_turn(&self) -> bool {
-        !self.local.is_empty() || self.groups.gathering() > 0
+        self.has_group_cut_turn || !self.local.is_empty() || self.groups.gathering() > 0
     }
 
     /// Ends the turn: lets out what has gathered in groups, and closes the frames to all peers.

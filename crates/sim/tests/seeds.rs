@@ -53,6 +53,13 @@ fn a_sweep_that_leaks_pages_is_noticed() {
 }
 
 #[test]
+fn a_turn_that_does_not_end_within_a_raft_replica_is_noticed() {
+    let mutation = Some(Mutation::named("ConfirmInEveryPass").unwrap());
+    let violations = run(16, 1, mutation).unwrap().violations;
+    assert!(violations.iter().any(|violation| violation.property.number() == "A6"));
+}
+
+#[test]
 fn a_turn_that_does_not_end_is_noticed() {
     let mutation = Some(Mutation::named("RequeueThrottledReads").unwrap());
     // These seeds have a single node, which confirms a read index within the turn.

@@ -219,7 +219,7 @@ impl Survey<'_> {
     fn best(&self, partition: PartitionId) -> Option<NodeId> {
         let health = self.health(partition)?;
         let best = health.replicas().max_by_key(|(_, one)| {
-            let complete = !one.rebuilding && one.progress.last.1 > 0;
+            let complete = !one.rebuilding && !one.awaits_snapshot && one.progress.last.1 > 0;
             // Positions are sampled at different times, so a follower may seem ahead of its leader.
             let (term, index) = one.progress.last;
             (complete, term, one.leads, index, one.keys)

@@ -184,6 +184,18 @@ fn a_lagging_node_keeps_the_cluster_unsettled() {
 }
 
 #[test]
+fn a_voter_that_awaits_a_snapshot_makes_no_quorum() {
+    let mut cluster = Cluster::new(3, 1);
+    cluster.edit = Box::new(|node, partition, replica| {
+        replica.awaits_snapshot = node == 3 && partition == FIRST;
+    });
+    assert_eq!([2, 3].map(|node| cluster.state().can_stop(id(node)).is_ok()), [false, true]);
+    assert_eq!(cluster.state().partition_health().unavailable, 0);
+    cluster.down.insert(2);
+    assert_eq!(cluster.state().partition_health().unavailable, 1);
+}
+
+#[test]
 fn a_stop_must_leave_a_quorum_of_both_sets_and_of_the_metadata_group() {
     let mut cluster = Cluster::new(4, 1);
     assert_eq!(cluster.state().can_stop(id(2)), Ok(()));

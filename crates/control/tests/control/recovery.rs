@@ -72,6 +72,19 @@ fn the_complete_replica_with_the_newest_log_wins_and_the_others_start_afresh() {
 }
 
 #[test]
+fn a_complete_replica_outranks_one_in_the_middle_of_a_snapshot() {
+    let mut cluster = Cluster::new(4, 1);
+    cluster.run(&Command::Drain(id(1)));
+    cluster.wait(1);
+    cluster.down.extend([2, 4]);
+    cluster.edit = Box::new(|node, _, replica| {
+        (replica.progress.last, replica.leads) = ((2, node.into()), None);
+        replica.awaits_snapshot = node == 3;
+    });
+    assert_eq!(cluster.run(&Command::Recover).losses[0].sources, [id(1)]);
+}
+
+#[test]
 fn a_leader_outranks_a_follower_whose_position_was_sampled_later() {
     let mut cluster = Cluster::new(4, 1);
     cluster.run(&Command::Drain(id(1)));

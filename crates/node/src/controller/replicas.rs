@@ -12,6 +12,7 @@ pub(super) struct Roles {
     /// The term and node of each leader.
     leaders: BTreeMap<PartitionId, (u64, NodeId)>,
     rebuilding: BTreeSet<(PartitionId, NodeId)>,
+    awaiting_snapshot: BTreeSet<(PartitionId, NodeId)>,
 }
 
 impl Roles {
@@ -24,6 +25,9 @@ impl Roles {
                 if let Some(term) = replica.leads {
                     let claim = roles.leaders.entry(partition).or_insert((term, node));
                     *claim = (term, node).max(*claim);
+                }
+                if replica.awaits_snapshot {
+                    roles.awaiting_snapshot.insert((partition, node));
                 }
                 if replica.rebuilding && cluster.metadata.layout.replicas(partition).contains(&node)
                 {
@@ -49,6 +53,10 @@ impl Roles {
         });
         leaders.extend(local.copied());
         leaders.into_iter().filter_map(|(id, leader)| Some((id, leader?))).collect()
+    }
+
+    pub(super) fn awaiting_snapshot(&self) -> Vec<(PartitionId, NodeId)> {
+        self.awaiting_snapshot.iter().copied().collect()
     }
 
     /// The replicas that have lost data.

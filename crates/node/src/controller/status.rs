@@ -152,6 +152,7 @@ impl StatusPublisher {
             pending_requests: shard.pending_requests,
             leaders,
             rebuilding: rebuilding.unwrap_or_default(),
+            awaiting_snapshot: self.roles.awaiting_snapshot(),
             repair,
             activity: host.recorder().activity(),
             encryption: host.store().key_status(),

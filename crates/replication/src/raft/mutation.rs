@@ -173,6 +173,9 @@ pub enum Mutation {
     /// Make a throttled read wait for a new read index.
     #[cfg(any(test, feature = "mutations"))]
     RequeueThrottledReads,
+    /// Start a read round in every pass of a turn, so that another `Ready` follows.
+    #[cfg(any(test, feature = "mutations"))]
+    ConfirmInEveryPass,
     /// Leave out of a snapshot the history that is recorded while it is sent.
     #[cfg(any(test, feature = "mutations"))]
     SnapshotOmitsHistoryEffects,
@@ -187,7 +190,7 @@ pub enum Mutation {
 #[cfg(any(test, feature = "mutations"))]
 impl Mutation {
     /// Every mutation.
-    pub const ALL: [Mutation; 59] = [
+    pub const ALL: [Mutation; 60] = [
         Mutation::PromiseBeforeDurable,
         Mutation::ReadWithoutRound,
         Mutation::KeepIdentity,
@@ -244,6 +247,7 @@ impl Mutation {
         Mutation::ExecuteUnblocked,
         Mutation::LeakPages,
         Mutation::RequeueThrottledReads,
+        Mutation::ConfirmInEveryPass,
         Mutation::SnapshotOmitsHistoryEffects,
         Mutation::IgnoresHistoryFloor,
         Mutation::FeedIgnoresSplit,

@@ -251,6 +251,7 @@ questions! {
     executes_unblocked asks ExecuteUnblocked;
     leaks_pages asks LeakPages;
     requeues_throttled_reads asks RequeueThrottledReads;
+    confirms_in_every_pass asks ConfirmInEveryPass;
     omits_history_effects asks SnapshotOmitsHistoryEffects;
     ignores_history_floor asks IgnoresHistoryFloor;
     feed_ignores_split asks FeedIgnoresSplit;

@@ -286,6 +286,7 @@ impl NodeView for World {
             serving: Serving::Yes,
             nodes: self.nodes.borrow().clone(),
             rebuilding: Vec::new(),
+            awaiting_snapshot: Vec::new(),
             gateways: Vec::new(),
             replication_factor: 3,
             started_s: BEGINNING_MS / 1000 - 100,

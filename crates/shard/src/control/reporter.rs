@@ -124,6 +124,7 @@ impl Reporter {
             let mut report = self.last.replicas.get(&entry.partition).copied().unwrap_or_default();
             report.progress.done = entry.group.progress().done;
             (report.rebuilding, report.leads) = (entry.is_rebuilding(), entry.leads(me));
+            report.awaits_snapshot = entry.group.awaits_snapshot();
             (entry.partition, report)
         });
         reports.collect()

@@ -197,3 +197,39 @@ fn eventual_writes_in_flight_during_a_split_report_whether_the_key_existed() {
         assert!(is_right, "{ticket:?} should report {existed}: {answer:?}");
     }
 }
+
+#[test]
+fn a_partition_is_unavailable_while_its_quorum_awaits_a_snapshot() {
+    let mut world = with_control(World::strong(4, |options| {
+        (options.raft.kept_log_bytes, options.raft.least_dropped) = (0, 1);
+        options.raft.piece.items = 1;
+    }));
+    let (layout, key) = (Arc::clone(world.nodes[0].shard.layout()), key_in(0));
+    let partition = layout.partition_of(KeyspaceId::DEFAULT, Slot::of(key.as_bytes())).unwrap();
+    let [leader, follower, lagging] = layout.replicas(partition).try_into().unwrap();
+    let others = |node| (1..=4).map(id).filter(move |other| *other != node);
+    others(lagging).for_each(|other| world.disconnect(lagging, other));
+    run(&mut world, 3);
+    for n in 0..300 {
+        world.ask(leader, put(&format!("{{{key}}}{n}"), "v"));
+    }
+    run(&mut world, 2);
+    others(follower).for_each(|other| world.disconnect(follower, other));
+    others(lagging)
+        .filter(|other| *other != follower)
+        .for_each(|other| world.connect(lagging, other));
+    let mut seen: Vec<_> = (0..2000)
+        .map(|_| {
+            // One hop at a time, so that the snapshot takes seconds.
+            world.pass(Duration::from_millis(10));
+            for stream in world.streams.keys().copied().collect::<Vec<_>>() {
+                while world.deliver(stream) {}
+            }
+            (1..=4).for_each(|node| world.sync(id(node)));
+            let state = world.node(leader).shard.cluster().unwrap();
+            (state.view.leader(partition), state.partition_health().unavailable)
+        })
+        .collect();
+    seen.dedup();
+    assert!(seen.ends_with(&[(Some(leader), 1), (Some(leader), 0)]), "{seen:?}");
+}

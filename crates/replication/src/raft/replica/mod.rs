@@ -166,6 +166,10 @@ impl Group for Replica {
         true
     }
 
+    fn was_turn_cut_short(&self) -> bool {
+        matches!(&self.stage, Stage::Running(running) if running.was_turn_cut_short())
+    }
+
     fn reached(&self) -> Hlc {
         match &self.stage {
             Stage::Running(running) => running.consensus().log().state().clock,
@@ -196,6 +200,10 @@ impl Group for Replica {
             }
             Stage::Halted => true,
         }
+    }
+
+    fn awaits_snapshot(&self) -> bool {
+        matches!(&self.stage, Stage::Running(running) if running.consensus().log().state().incomplete)
     }
 
     fn leadership(&self) -> Option<Leadership> {

@@ -73,6 +73,8 @@ pub(crate) struct Running {
     /// Old history is removed at the end of this turn.
     trims_history: bool,
     stuck: bool,
+    /// The last turn spent half of [`MAX_PASSES`] on something other than committed entries.
+    was_turn_cut_short: bool,
 }
 
 impl Running {
@@ -137,6 +139,7 @@ impl Running {
             expired_ancestors: 0,
             trims_history: false,
             stuck: false,
+            was_turn_cut_short: false,
         })
     }
 
@@ -166,6 +169,10 @@ impl Running {
     /// Whether it needs a commit that can never fit into this store.
     pub(crate) const fn is_stuck(&self) -> bool {
         self.stuck
+    }
+
+    pub(crate) const fn was_turn_cut_short(&self) -> bool {
+        self.was_turn_cut_short
     }
 
     /// The next deadline.
@@ -462,6 +469,7 @@ impl Running {
             self.proposals.expire(keys);
         }
         self.trim_history(options, ctx);
+        let mut idle_passes = 0;
         for pass in 1.. {
             let mut refused = self.writer.flush(options, ctx).err();
             if refused.is_none() {
@@ -479,6 +487,9 @@ impl Running {
                 self.retry = Some(ctx.now.mono + std::time::Duration::from_millis(1));
                 break;
             }
+            if options.confirms_in_every_pass() {
+                self.consensus.confirm(0);
+            }
             // To apply a change of members may append an entry, which leaves with what is next.
             self.reads.note_created(&self.consensus, ctx);
             let releases = !self.reads.lease().is_silent(ctx.now.mono);
@@ -488,8 +499,10 @@ impl Running {
             else {
                 break;
             };
+            idle_passes += usize::from(ready.committed.is_empty());
             self.handle_ready(ready, options, ctx);
         }
+        self.was_turn_cut_short = idle_passes >= MAX_PASSES / 2;
         self.gathering = self.proposals.gathers_until(ctx.now.mono);
         if self.proposals.is_loading() {
             self.retry = Some(ctx.now.mono);

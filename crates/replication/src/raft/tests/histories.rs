@@ -533,6 +533,7 @@ fn every_broken_rule_is_noticed() {
         Mutation::ExecuteUnblocked,
         Mutation::RequeueThrottledReads,
         Mutation::LeakPages,
+        Mutation::ConfirmInEveryPass,
         Mutation::SnapshotOmitsHistoryEffects,
         Mutation::IgnoresHistoryFloor,
         Mutation::FeedIgnoresSplit,

@@ -42,6 +42,7 @@ pub(super) fn status(ids: &[NodeId]) -> Status {
         gateways: Vec::new(),
         replication_factor: 3,
         rebuilding: Vec::new(),
+        awaiting_snapshot: Vec::new(),
         started_s: WALL_MS / 1000 - 60,
         keys: 5,
         key_counts: Vec::new(),
