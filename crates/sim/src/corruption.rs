@@ -5,13 +5,15 @@
 //! correctly and to be writable, before and after a restart.
 
 mod damage;
+mod table;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
-use kvorum_core::{Error, Expiry, KeyspaceId, Op, Reply, Want, format};
+use kvorum_core::{Error, Expiry, KeyspaceId, Op, Outcome, Reply, Want, format};
 use kvorum_storage::{Disk as _, MasterKey, SimDisk};
 
 use crate::mutations::Mutation;
@@ -20,12 +22,15 @@ use crate::script::{EVENTUAL, STRONG};
 use crate::settings::{Feed, Settings};
 use crate::trace::Trace;
 use crate::world::World;
+use table::Table;
 
 /// This many consecutive seeds cover every combination of one to three damaged nodes, running or
 /// stopped, plain or encrypted, unsharded or sharded.
 pub const COMBINATIONS: u64 = 24;
 /// The same for [`block_trial`], whose clusters also have one or two nodes.
 pub const BLOCK_COMBINATIONS: u64 = 40;
+/// The same for [`table_trial`], which has no encryption.
+pub const TABLE_COMBINATIONS: u64 = 20;
 const KEYS: usize = 24;
 
 /// Runs the trial of a seed with flipped bits.
@@ -35,7 +40,7 @@ const KEYS: usize = 24;
 pub fn trial(seed: u64) -> anyhow::Result<()> {
     let mut trial = Trial::new(seed, settings(seed, 3))?;
     let damaged = usize::try_from(1 + seed % 3)?;
-    let result = trial.run(damaged, seed & 1 == 0, |disk, _, rng| damage::flip(disk, rng));
+    let result = trial.run(damaged, seed & 1 == 0, |_, disk, _, rng| damage::flip(disk, rng));
     result.with_context(|| format!("trial {seed}, after flipping {:?}", trial.damage))
 }
 
@@ -44,16 +49,46 @@ pub fn trial(seed: u64) -> anyhow::Result<()> {
 /// # Errors
 /// As [`trial`].
 pub fn block_trial(seed: u64) -> anyhow::Result<()> {
-    let (nodes, damaged) = match seed % 5 {
+    let (nodes, damaged) = cluster(seed);
+    let mut trial = Trial::new(seed, settings(seed, nodes))?;
+    let result = trial.run(damaged, seed & 1 == 0, |_, disk, earlier, rng| {
+        damage::spoil_block(disk, earlier, rng)
+    });
+    result.with_context(|| format!("trial {seed} of {nodes} nodes, after {:?}", trial.damage))
+}
+
+/// Runs the trial of a seed on nodes with an on-disk index. The damage is mostly a stale page of its
+/// table, else a bad block of the log or the journal.
+///
+/// # Errors
+/// As [`trial`].
+pub fn table_trial(seed: u64) -> anyhow::Result<()> {
+    let (nodes, damaged) = cluster(seed);
+    let mut settings = settings(seed, nodes);
+    settings.storage.master_keys.clear();
+    // Every round of writes then takes several transactions.
+    settings.storage.checkpoint_min_bytes = 16 << 10;
+    let tables: Vec<Table> = (0..nodes).map(|_| Table::default()).collect();
+    let mut trial = Trial::with_tables(seed, settings, &tables)?;
+    trial.write_all()?;
+    let result = trial.run(damaged, seed & 1 == 0, |host, disk, earlier, rng| {
+        if rng.permille(250) {
+            return damage::spoil_block(disk, earlier, rng);
+        }
+        tables.get(host).context("no such host")?.spoil_page(rng)
+    });
+    result.with_context(|| format!("trial {seed} of {nodes} nodes, after {:?}", trial.damage))
+}
+
+/// The number of nodes, and of those that are damaged.
+const fn cluster(seed: u64) -> (u32, usize) {
+    match seed % 5 {
         0 => (1, 1),
         1 => (2, 2),
         2 => (3, 1),
         3 => (3, 2),
         _ => (3, 3),
-    };
-    let mut trial = Trial::new(seed, settings(seed, nodes))?;
-    let result = trial.run(damaged, seed & 1 == 0, damage::spoil_block);
-    result.with_context(|| format!("trial {seed} of {nodes} nodes, after {:?}", trial.damage))
+    }
 }
 
 /// One of the two replicas that have acknowledged a write loses its last frames without a trace, and
@@ -143,15 +178,25 @@ struct Trial {
     /// The acknowledged value of each key; `None` after a delete.
     model: BTreeMap<(KeyspaceId, Bytes), Option<Bytes>>,
     damage: Vec<String>,
+    /// The index failures from which the cluster has recovered.
+    recovered: u32,
 }
 
 impl Trial {
     fn new(seed: u64, settings: Settings) -> anyhow::Result<Trial> {
+        Trial::with_tables(seed, settings, &[])
+    }
+
+    fn with_tables(seed: u64, settings: Settings, tables: &[Table]) -> anyhow::Result<Trial> {
         let mut world = World::new(seed, settings, Trace::default())?;
+        for (host, table) in world.hosts.iter_mut().zip(tables) {
+            host.engine = Some(Arc::new(table.clone()));
+        }
         world.network.steady((200, 2_000));
         world.begin();
+        let rng = Rng::new(!seed);
         let mut trial =
-            Trial { world, rng: Rng::new(!seed), model: BTreeMap::new(), damage: Vec::new() };
+            Trial { world, rng, model: BTreeMap::new(), damage: Vec::new(), recovered: 0 };
         trial.start()?;
         // A new cluster writes its first records before it has the feature level of parity.
         while !trial.has_only_current_segments() {
@@ -170,12 +215,12 @@ impl Trial {
         })
     }
 
-    /// `spoil` gets a disk and an earlier state of it, and says what it has done.
+    /// `spoil` gets a host, its disk and an earlier state of it, and says what it has done.
     fn run(
         &mut self,
         damaged: usize,
         running: bool,
-        spoil: fn(&SimDisk, &SimDisk, &mut Rng) -> anyhow::Result<String>,
+        spoil: impl Fn(usize, &SimDisk, &SimDisk, &mut Rng) -> anyhow::Result<String>,
     ) -> anyhow::Result<()> {
         let earlier: Vec<_> = self.world.hosts.iter().map(|host| host.disk.snapshot()).collect();
         // A stale block of the keyring then lacks the active key.
@@ -197,7 +242,8 @@ impl Trial {
         }
         for host in (leader..leader + damaged).map(|host| host % earlier.len()) {
             let disk = &self.world.hosts.get(host).context("no such host")?.disk;
-            let done = spoil(disk, earlier.get(host).context("no such host")?, &mut self.rng)?;
+            let earlier = earlier.get(host).context("no such host")?;
+            let done = spoil(host, disk, earlier, &mut self.rng)?;
             self.damage.push(format!("{done} on host {host}"));
         }
         if running {
@@ -224,6 +270,29 @@ impl Trial {
         Ok(())
     }
 
+    /// Sends a request, and sends it again only if a node has exited over its index meanwhile. Each
+    /// may do so once, because the next start restores its table.
+    fn call(
+        &mut self,
+        host: usize,
+        keyspace: KeyspaceId,
+        op: &Op,
+    ) -> anyhow::Result<Outcome<Reply>> {
+        let failures = |world: &World| world.hosts.iter().map(|it| it.index_failures).sum::<u32>();
+        loop {
+            while self.recovered < failures(&self.world) {
+                let once = self.world.hosts.iter().all(|host| host.index_failures <= 1);
+                ensure!(once, "a node has exited twice over its index");
+                self.recovered = failures(&self.world);
+                self.start()?;
+            }
+            let outcome = self.world.call(host, keyspace, op.clone())?;
+            if outcome.is_ok() || self.recovered == failures(&self.world) {
+                return Ok(outcome);
+            }
+        }
+    }
+
     fn write_all(&mut self) -> anyhow::Result<()> {
         for (keyspace, n) in (0..KEYS).flat_map(|n| [(EVENTUAL, n), (STRONG, n)]) {
             let key = Bytes::from(format!("key{n}"));
@@ -235,17 +304,17 @@ impl Trial {
                 Some(value) => Op::Put { key, value, expiry: Expiry::Never, tag: 0 },
                 None => Op::Delete { key },
             };
-            self.world.call(n % self.world.hosts.len(), keyspace, op)?.context("a write failed")?;
+            self.call(n % self.world.hosts.len(), keyspace, &op)?.context("a write failed")?;
         }
         Ok(())
     }
 
     /// Reads every key through every node, once.
     fn verify(&mut self) -> anyhow::Result<()> {
-        for ((keyspace, key), expected) in &self.model {
+        for ((keyspace, key), expected) in &self.model.clone() {
             for host in 0..self.world.hosts.len() {
                 let get = Op::Get { key: key.clone(), want: Want::Value };
-                let found = match self.world.call(host, *keyspace, get)? {
+                let found = match self.call(host, *keyspace, &get)? {
                     Ok(Reply::Found(item)) => Some(item.value),
                     Ok(Reply::Missing(_)) => None,
                     other => bail!("host {host} answers {other:?} for {key:?} of {keyspace:?}"),

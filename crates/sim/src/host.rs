@@ -29,6 +29,10 @@ pub struct Host {
     pub region: usize,
     /// The disk; it outlives the node's incarnations.
     pub disk: SimDisk,
+    /// The engine of its index, if that is on disk.
+    pub engine: Option<Arc<dyn kvorum_storage::OpenEngine>>,
+    /// How often a node has exited because it could not read its index.
+    pub index_failures: u32,
     /// The running node.
     pub node: Option<Node>,
     /// Counts the incarnations of the node; events of an earlier incarnation are void.
@@ -93,6 +97,8 @@ impl Host {
             id,
             region,
             disk: SimDisk::new(),
+            engine: None,
+            index_failures: 0,
             node: None,
             incarnation: 0,
             paused: false,
@@ -147,7 +153,9 @@ impl Host {
         let never = u64::MAX;
         let end = interrupted.map_or(never, |calls| self.disk.calls().saturating_add(calls));
         self.disk.cut_power_at(end);
-        let opened = Store::open(disk, settings.storage.clone(), seed);
+        let storage =
+            kvorum_storage::Options { engine: self.engine.clone(), ..settings.storage.clone() };
+        let opened = Store::open(disk, storage, seed);
         if self.disk.is_off() {
             return Err(StartError::Interrupted);
         }

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use kvorum_core::{Consistency, KeyspaceId, Op, Outcome, PartitionId, Reply, Request};
+use kvorum_core::{
+    Consistency, Error, Executed, KeyspaceId, Op, Outcome, PartitionId, Reply, Request,
+};
 use kvorum_replication::Ticket;
 use kvorum_shard::In;
 
@@ -45,6 +47,13 @@ impl Calls {
     /// Whether a request has been answered without an error.
     pub(crate) fn succeeded(&self, ticket: Ticket) -> bool {
         matches!(self.outcomes.get(&ticket), Some(Some(Ok(_))))
+    }
+
+    /// Fails the requests that wait for an outcome.
+    pub(crate) fn abandon(&mut self) {
+        for outcome in self.outcomes.values_mut() {
+            outcome.get_or_insert(Err(Error::CoordinatorLost { executed: Executed::Unknown }));
+        }
     }
 
     /// Keeps an outcome if the script waits for it.

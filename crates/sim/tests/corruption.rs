@@ -1,7 +1,8 @@
 //! The corruption sweep. `KVORUM_TRIALS` and `KVORUM_FIRST_TRIAL` select the seeds.
 
 use kvorum_sim::corruption::{
-    BLOCK_COMBINATIONS, COMBINATIONS, block_trial, lost_tail, lost_value, trial,
+    BLOCK_COMBINATIONS, COMBINATIONS, TABLE_COMBINATIONS, block_trial, lost_tail, lost_value,
+    table_trial, trial,
 };
 use kvorum_sim::mutations::Mutation;
 
@@ -24,6 +25,11 @@ fn one_flipped_bit_anywhere_on_any_number_of_nodes_loses_nothing() {
 #[test]
 fn one_bad_block_anywhere_on_any_number_of_nodes_loses_nothing() {
     sweep("one_bad_block", BLOCK_COMBINATIONS, block_trial).unwrap();
+}
+
+#[test]
+fn one_bad_block_under_an_on_disk_index_loses_nothing() {
+    sweep("under_an_on_disk_index", TABLE_COMBINATIONS, table_trial).unwrap();
 }
 
 #[test]

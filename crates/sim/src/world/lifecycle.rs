@@ -59,6 +59,9 @@ impl World {
             return;
         }
         let out = node.turn(now, &mut self.journal);
+        if node.store.check_reads().is_err() {
+            return self.exit_on_index_failure(host);
+        }
         if node.shard.as_ref().is_some_and(Shard::has_unfinished_turn) {
             self.violated(Property::TurnsEnd, format!("node {id} had to cut a turn short"));
             // It would spin through the rest of the run, a microsecond at a time.
@@ -280,6 +283,9 @@ impl World {
         let Some(target) = self.host(host).filter(|host| !host.paused) else { return };
         let now = target.now(mono);
         let Some(node) = &mut target.node else { return };
+        if node.store.check_reads().is_err() {
+            return self.exit_on_index_failure(host);
+        }
         if let Err(refusal) = node.advance(now) {
             match target.retired && refusal.kind == RefusalKind::Removed {
                 true => self.crash(host, false),
@@ -293,6 +299,17 @@ impl World {
         }
         self.write_log(host);
         self.wake(host);
+    }
+
+    /// A node that could not read its index exits before any result leaves it, and is restarted.
+    fn exit_on_index_failure(&mut self, host: usize) {
+        self.trace.note(self.now, || format!("host {host} cannot read its index"));
+        if let Some(target) = self.host(host) {
+            target.index_failures += 1;
+        }
+        self.crash(host, false);
+        self.calls.abandon();
+        self.after(100_000, Event::Start { host });
     }
 
     /// Ends the node of a host; the others notice soon.
