@@ -250,7 +250,10 @@ fn a_snapshot_that_the_quorum_needs_overtakes_those_of_moves() {
     catches(Mutation::QueueUrgentSnapshots, |mutation| {
         let mut cluster = Cluster::filled(&[1, 2, 3], mutation);
         cluster.crash(3);
-        cluster.fill("missed");
+        // So many keys that the throttled move takes many seconds, even in large chunks.
+        for n in 0..200 {
+            cluster.write(&format!("more{n}"), "missed").unwrap();
+        }
         let slow = BackgroundLimits { ceiling: 10, floor: 10, hints_to_one: 10, slice: 1 };
         cluster.host(1).pace = Pace::new(slow);
         cluster.begin_move(PARTITION, &[1, 2, 3, 4]);
