@@ -137,7 +137,7 @@ fn the_sqlite_engine_of_a4e0787_opens() {
 
 #[test]
 fn data_of_a4e0787_stays_whole_when_the_feature_level_rises() {
-    for variant in ["log", "encrypted"] {
+    for variant in ["log", "encrypted", "redb"] {
         let (mut cluster, manifest) = unpack(&format!("a4e0787/data/{variant}"));
         cluster.start_all();
         cluster.cli(1, &["cluster", "wait"]);
@@ -251,6 +251,11 @@ fn log_format_9_opens() {
 #[test]
 fn encrypted_log_format_9_opens() {
     opens_whole("log-9/data/encrypted");
+}
+
+#[test]
+fn the_index_table_of_log_format_9_opens_with_its_manifest() {
+    opens_whole("log-9/data/redb");
 }
 
 #[test]
