@@ -15,6 +15,8 @@
 //!   not seen. It then durably marks itself as *rebuilding* before it serves. A loss that a rebuild
 //!   covers is recorded as [`Settled`], so that a member that learns of it late does not trigger
 //!   another one.
+//! - **A disk that returns.** A complete log may come back in the place of one that was still being
+//!   rebuilt. It serves, but its eventual replicas are *stale*: they catch up before they count.
 //! - **Later changes.** The metadata lists the members, and a Hello carries it to a node that is
 //!   behind. A removed node is refused, and so is one that a recovery left out.
 //! - **Duplicate ids.** While one process is connected under an id, a second one is told to retry;
@@ -149,6 +151,8 @@ pub struct Bootstrap {
     durable_claim: (u32, Vec<Settled>),
     /// This process trusts replicas that an earlier one has reset.
     resumed: bool,
+    /// The driver has been told to mark the replicas as stale.
+    marking_stale: bool,
     reason: String,
     clock_above: Hlc,
     /// The peers that have sent a Hello, and their log ids.
@@ -208,6 +212,7 @@ impl Bootstrap {
             announced: false,
             durable_claim: (0, Vec::new()),
             resumed: false,
+            marking_stale: false,
             membership: None,
             durable: true,
             reason: "an earlier start found that data is missing".to_owned(),
@@ -422,6 +427,23 @@ impl Bootstrap {
         }
     }
 
+    /// Whether the driver must mark all eventual replicas as stale now, before they take another request.
+    /// It asks as soon as it serves and after every Hello, and then calls [`Bootstrap::marked_stale`].
+    pub fn must_mark_stale(&mut self) -> bool {
+        self.membership.as_ref().is_some_and(|membership| membership.stale)
+            && !std::mem::replace(&mut self.marking_stale, true)
+    }
+
+    /// Every eventual replica has logged that it is stale.
+    pub fn marked_stale(&mut self) {
+        if std::mem::take(&mut self.marking_stale)
+            && let Some(membership) = &mut self.membership
+        {
+            membership.stale = false;
+            self.durable = false;
+        }
+    }
+
     /// All partitions have been rebuilt, durably.
     pub fn rebuilt(&mut self) {
         let Some(membership) = self.membership.as_mut().filter(|known| known.rebuilding) else {
@@ -527,13 +549,20 @@ impl Bootstrap {
             };
             // A complete log may come back in the place of one that was still being rebuilt.
             let loss = claim.loss(mark).filter(|_| !is_interim || membership.rebuilding);
+            let is_stale = is_interim && !membership.rebuilding && claim.misses(mark);
             let overtaken = mark.nonce != me.nonce && membership.start_above(mark.start, me.start);
             if let Some(loss) = loss {
                 self.reason = loss.reason(hello.node, mark, me.recovered);
                 membership.settle(Settled { log_id: mark.log_id, nonce: mark.nonce });
                 membership.rebuilding = true;
             }
-            if overtaken || loss.is_some() {
+            if is_stale {
+                // Under this log's id: the other log must not be forgiven if it completes one day.
+                membership.settle(Settled { log_id: me.log_id, nonce: mark.nonce });
+                membership.stale = true;
+                self.marking_stale = false;
+            }
+            if overtaken || is_stale || loss.is_some() {
                 // Another process of this node may have acknowledged what the resumed replicas lack.
                 membership.replicas_reset &= !self.resumed;
                 self.durable = false;

@@ -45,8 +45,9 @@ pub const RAFT_SESSIONS: Format = Format { name: "Raft session record", oldest: 
 pub const RAFT_CLIENTS: Format = Format { name: "Raft client record", oldest: 1, current: 2 };
 /// The metadata of a collection, which also stands for its pages. Replicated.
 pub const COLLECTION: Format = Format { name: "collection", oldest: 1, current: 1 };
-/// The GC horizon and write fence of an eventual partition.
-pub const GC_HORIZON: Format = Format { name: "GC horizon record", oldest: 1, current: 1 };
+/// The GC horizon and write fence of an eventual partition. Version 2 is written only for a stale
+/// replica, from [`SEALING_LEVEL`] on.
+pub const GC_HORIZON: Format = Format { name: "GC horizon record", oldest: 1, current: 2 };
 /// The slots in which a peer may have missed writes.
 pub const DIRTY_SLOTS: Format = Format { name: "dirty-slot record", oldest: 1, current: 1 };
 /// The records of a keyspace's history. Replicated by snapshots.
@@ -162,7 +163,7 @@ mod tests {
         (6, 5, &[5, 2, 1, 2, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (7, 5, &[5, 3, 2, 2, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (8, 5, &[5, 3, 2, 3, 1, 1, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
-        (9, 5, &[5, 3, 2, 3, 1, 1, 1, 1], &[4, 3, 1, 5, 2, 2, 1, 1, 1, 1]),
+        (9, 5, &[5, 3, 2, 3, 1, 1, 1, 1], &[4, 3, 1, 5, 2, 2, 2, 1, 1, 1]),
     ];
 
     #[test]

@@ -40,6 +40,11 @@ pub trait Group {
     /// is in the node's log, but may not be durable yet.
     fn reconfigure(&mut self, _ctx: &mut Context<'_>, _layout: &Layout) {}
 
+    /// Another disk has served in the place of this one. A leaderless replica lacks what that disk has
+    /// acknowledged, and counts in no quorum until it has caught up. A Raft replica needs nothing: the
+    /// other disk has voted only under another identity.
+    fn mark_stale(&mut self, _ctx: &mut Context<'_>) {}
+
     /// The clients' writes that it coordinates without a leader, and has not answered.
     fn sent_writes(&self) -> Vec<SentWrite> {
         Vec::new()
@@ -50,8 +55,8 @@ pub trait Group {
         None
     }
 
-    /// Whether the last [`Input::Rebuild`] is in the node's log, so that a restart would continue
-    /// the rebuild.
+    /// Whether the last [`Input::Rebuild`] or [`Group::mark_stale`] is in the node's log, so that a
+    /// restart would continue the rebuild.
     fn has_recorded_loss(&self) -> bool {
         true
     }

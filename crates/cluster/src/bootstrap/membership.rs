@@ -18,8 +18,10 @@ use super::hello::{Settled, put_settled, take_settled};
 /// How many settled losses are remembered: a loss older than this many others would at worst be
 /// made good once more.
 const MAX_SETTLED: usize = 16;
-/// The format of a record without [`Membership::replicas_reset`].
+/// The format of a record without the flags below.
 const PLAIN_FORMAT: u8 = 4;
+const REPLICAS_RESET: u8 = 1;
+const STALE: u8 = 2;
 
 /// A cluster as it was bootstrapped.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,6 +51,9 @@ pub struct Membership {
     /// Every replica has been reset since the last loss, and records its own progress. Only from
     /// [`SEALING_LEVEL`](kvorum_core::format::SEALING_LEVEL) on.
     pub replicas_reset: bool,
+    /// Another disk has served in the place of this one, and not every eventual replica has logged
+    /// that yet. Only from that level on.
+    pub stale: bool,
     /// The losses a rebuild has made, or is making, good; the oldest first.
     pub settled: Vec<Settled>,
     /// Added to the log's start number so that none is reused: an earlier log of this node may have
@@ -129,6 +134,7 @@ impl Membership {
             bootstrapped,
             rebuilding: me.corrupted || !settled.is_empty(),
             replicas_reset: false,
+            stale: false,
             settled,
             metadata,
             start_offset: 0,
@@ -139,7 +145,9 @@ impl Membership {
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
-        out.put_u8(if self.replicas_reset { MEMBERSHIP.current } else { PLAIN_FORMAT });
+        let flags =
+            (u8::from(self.replicas_reset) * REPLICAS_RESET) | (u8::from(self.stale) * STALE);
+        out.put_u8(if flags == 0 { PLAIN_FORMAT } else { MEMBERSHIP.current });
         put_text(&mut out, &self.cluster);
         put_node(&mut out, self.node);
         out.put_u128_le(self.log_id);
@@ -148,8 +156,8 @@ impl Membership {
         put_settled(&mut out, &self.settled);
         out.put_u32_le(self.start_offset);
         put_optional(&mut out, self.metadata.as_deref(), put_metadata);
-        if self.replicas_reset {
-            out.put_u8(1);
+        if flags != 0 {
+            out.put_u8(flags);
         }
         out.freeze()
     }
@@ -164,7 +172,7 @@ impl Membership {
         if MEMBERSHIP.check(format.into()).is_err() {
             return Err(DecodeError("unknown format version"));
         }
-        let membership = Membership {
+        let mut membership = Membership {
             cluster: reader.text()?,
             node: reader.node()?,
             log_id: reader.u128()?,
@@ -173,8 +181,15 @@ impl Membership {
             settled: take_settled(&mut reader)?,
             start_offset: reader.u32()?,
             metadata: if format > 3 { reader.optional(take_metadata)? } else { None },
-            replicas_reset: format > PLAIN_FORMAT && reader.flag()?,
+            replicas_reset: false,
+            stale: false,
         };
+        let flags = if format > PLAIN_FORMAT { reader.u8()? } else { 0 };
+        if flags & !(REPLICAS_RESET | STALE) != 0 {
+            return Err(DecodeError("unknown flags"));
+        }
+        membership.replicas_reset = flags & REPLICAS_RESET != 0;
+        membership.stale = flags & STALE != 0;
         reader.end()?;
         Ok(membership)
     }

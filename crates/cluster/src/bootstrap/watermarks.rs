@@ -2,7 +2,8 @@
 //!
 //! While a peer rebuilds, its watermark stays that of its last complete log, so that this log may
 //! still come back. The rebuilding process gets an *interim* watermark. That one keeps start numbers
-//! unique, and shows whether a later process can continue the rebuild.
+//! unique, shows whether a later process can continue the rebuild, and tells a log that comes back that
+//! another one has served.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -74,6 +75,14 @@ impl Claim<'_> {
         }
     }
 
+    /// Whether the rebuilding process of an interim watermark may have acknowledged writes that the
+    /// claimant lacks, and the claimant has not recorded that yet.
+    pub(super) fn misses(&self, interim: &Watermark) -> bool {
+        // A log that was settled as a whole may have served again since.
+        Claim { settled: &[], ..*self }.loss(interim).is_some()
+            && self.settled.iter().all(|settled| settled.nonce != interim.nonce)
+    }
+
     /// Another log was replaced as a whole; of the same log only what one process held was lost.
     fn is_settled(&self, known: &Watermark) -> bool {
         self.settled.iter().any(|settled| {
@@ -139,9 +148,11 @@ impl Watermarks {
         let mark = hello.mark;
         self.urgent |= known.log_id != mark.log_id;
         self.dirty |= follow(known, mark);
-        // A complete log that comes back first raises its start number above the interim one.
+        // A complete log that comes back first raises its start number above the interim one, and
+        // records that it is stale.
         if let Entry::Occupied(interim) = self.interim.entry(hello.node)
             && (interim.get().nonce == mark.nonce || interim.get().start < mark.start)
+            && !hello.claim().misses(interim.get())
         {
             interim.remove();
             (self.dirty, self.urgent) = (true, true);

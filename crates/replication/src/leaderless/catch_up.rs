@@ -4,6 +4,10 @@
 //! survivors of a recovery, and restores a replica that loses data meanwhile (`plan`). Only differences
 //! are sent (`pass`), so a value crosses the network once and no progress needs to be stored.
 //!
+//! A *stale* replica is on a disk that was replaced for a while. It catches up without a move too. If
+//! too few members are complete, it ends once it has read all that have data, stale ones included:
+//! the others wait for it, and what only they held is gone. A member that is down is waited for.
+//!
 //! An incomplete replica treats GC horizons and leftovers as a `rebuild` does. A complete one ignores
 //! records at or below its horizon.
 //!
@@ -43,6 +47,7 @@ const MAX_PAUSE: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(super) struct CatchUp {
     plan: Plan,
+    stale: bool,
     sources: Vec<Source>,
     asked: Option<Request>,
     damaged: BTreeSet<Slot>,
@@ -64,24 +69,28 @@ struct Source {
     pass: Pass,
     /// Whether it was complete at its last response.
     complete: bool,
+    /// At its last response on this connection it was rebuilding, and had nothing to give.
+    refuses: bool,
     pause: Duration,
     not_before: Mono,
 }
 
 impl CatchUp {
     /// `None` if the stage asks nothing of this replica.
-    pub(super) fn new(options: &Options, me: NodeId, incomplete: bool) -> Option<CatchUp> {
-        let plan = Plan::new(options, me, incomplete)?;
+    pub(super) fn new(options: &Options, me: NodeId, horizon: &Horizon) -> Option<CatchUp> {
+        let plan = Plan::new(options, me, horizon.is_incomplete())?;
         let source = |&node| Source {
             node,
             pass: Pass::new(options),
             complete: true,
+            refuses: false,
             pause: Duration::ZERO,
             not_before: Mono(0),
         };
         let sources = plan.sources.iter().map(source).collect();
         Some(CatchUp {
             plan,
+            stale: horizon.is_stale(),
             sources,
             asked: None,
             damaged: BTreeSet::new(),
@@ -117,6 +126,7 @@ impl CatchUp {
             return true;
         }
         self.wake = now + MAX_PAUSE;
+        self.revisit_stale_sources(options, ctx);
         let usable = self
             .sources
             .iter_mut()
@@ -164,15 +174,24 @@ impl CatchUp {
             return;
         };
         let expected = std::mem::replace(&mut self.expected, body.weight());
+        let takes_incomplete = self.stale || self.plan.exhaustive;
         let mut difference = match body {
-            CatchUpMessage::Difference(difference) => *difference,
-            CatchUpMessage::Rebuilding => {
+            CatchUpMessage::Difference(difference) if difference.complete || takes_incomplete => {
+                *difference
+            }
+            CatchUpMessage::Difference(_) | CatchUpMessage::Rebuilding => {
                 // Its earlier responses may have been incomplete too.
-                (source.pass, source.complete) = (Pass::new(options), false);
+                (source.pass, source.complete, source.refuses) = (Pass::new(options), false, true);
                 return source.back_off(now, MAX_PAUSE);
             }
             _ => return source.back_off(now, MIN_PAUSE),
         };
+        let was_partial = !source.complete && !std::mem::take(&mut source.refuses);
+        if was_partial && difference.complete && !self.plan.exhaustive {
+            // It has caught up meanwhile, perhaps in the slots that this pass has left behind.
+            (source.pass, source.complete) = (Pass::new(options), true);
+            return;
+        }
         let page = &mut difference.page;
         ctx.pace.background.correct(expected, page.items.len(), self.expected);
         if horizon.is_incomplete() {
@@ -214,6 +233,22 @@ impl CatchUp {
     /// The connection to a node is lost. Its pass resumes where it was.
     pub(super) fn on_lost(&mut self, node: NodeId) {
         self.asked.take_if(|request| request.to == node);
+        // It may return with its original disk.
+        for source in self.sources.iter_mut().filter(|source| self.stale && source.node == node) {
+            source.refuses = false;
+        }
+    }
+
+    /// While a stale replica waits for a member that is down, its stale sources may become complete.
+    fn revisit_stale_sources(&mut self, options: &Options, ctx: &Context<'_>) {
+        let is_blocked = |source: &Source| !source.has_answered() && !ctx.peers.is_up(source.node);
+        if !self.stale || self.plan.exhaustive || !self.sources.iter().any(is_blocked) {
+            return;
+        }
+        for source in self.sources.iter_mut().filter(|one| one.pass.is_over() && !one.complete) {
+            source.pass = Pass::new(options);
+            source.back_off(ctx.now.mono, MAX_PAUSE);
+        }
     }
 
     fn is_over(&self, options: &Options, ctx: &Context<'_>) -> bool {
@@ -222,7 +257,7 @@ impl CatchUp {
             read().filter(|source| set.contains(&source.node)).count() >= *need
         };
         let is_skipped = |source: &Source| match self.plan.exhaustive {
-            true => !source.complete && !options.is_merging(),
+            true => source.refuses && !options.is_merging(),
             false => source.pause == MAX_PAUSE || !ctx.peers.is_up(source.node),
         };
         let source = |node| self.sources.iter().find(|source| source.node == node);
@@ -237,6 +272,7 @@ impl CatchUp {
         self.plan.covers.iter().all(is_covered)
             && self.plan.local_covers.iter().all(covers_region)
             && self.sources.iter().all(|source| source.pass.is_over() || is_skipped(source))
+            || self.stale && self.sources.iter().all(Source::has_answered)
             || options.catches_up_from_one() && read().next().is_some()
     }
 }
@@ -244,6 +280,11 @@ impl CatchUp {
 impl Source {
     const fn is_read(&self) -> bool {
         self.complete && self.pass.is_over()
+    }
+
+    /// Whether it has given all that it can.
+    const fn has_answered(&self) -> bool {
+        self.refuses || self.pass.is_over()
     }
 
     fn back_off(&mut self, now: Mono, least: Duration) {

@@ -191,6 +191,11 @@ impl Horizon {
         self.wanted.incomplete
     }
 
+    /// Whether it lacks only what another disk of this node has acknowledged.
+    pub(super) const fn is_stale(&self) -> bool {
+        self.wanted.stale
+    }
+
     /// Whether the stored state is that of the present incarnation.
     pub(super) fn is_incarnation_durable(&self) -> bool {
         self.durable.incarnation == self.wanted.incarnation
@@ -210,7 +215,7 @@ impl Horizon {
     }
 
     /// This replica has lost something: a new incarnation begins, which is incomplete at first.
-    pub(super) fn begin_rebuild(&mut self, ctx: &mut Context<'_>) {
+    pub(super) fn begin_rebuild(&mut self, ctx: &mut Context<'_>, stale: bool) {
         self.clean.clear();
         (self.round, self.asked) = (None, None);
         // The node's own clock is not moved: this may be done while the wall clock is wrong.
@@ -218,6 +223,7 @@ impl Horizon {
         clock.observe(self.wanted.incarnation.hlc);
         self.wanted.incarnation = clock.tick(ctx.now.wall_ms);
         self.wanted.incomplete = true;
+        self.wanted.stale = stale;
         self.lost = false;
     }
 
@@ -231,8 +237,10 @@ impl Horizon {
     /// the record that says so.
     pub(super) fn end_rebuild(&mut self, options: &Options, ctx: &mut Context<'_>) -> Option<Lsn> {
         self.wanted.incomplete = false;
+        let stale = std::mem::take(&mut self.wanted.stale);
         let lsn = self.keep(options, ctx);
         self.wanted.incomplete = lsn.is_none();
+        self.wanted.stale = stale && lsn.is_none();
         self.since = self.wanted.fence;
         lsn
     }

@@ -41,7 +41,7 @@ pub struct Replica {
     /// The present id of each pending write that was sent again, by the ids of its earlier attempts.
     resent: BTreeMap<OpId, OpId>,
     rebuild: Option<Rebuild>,
-    /// Takes the place of `rebuild` during a move.
+    /// Takes the place of `rebuild` during a move, and in a stale replica.
     catch_up: Option<CatchUp>,
     repair: ValueRepair,
     horizon: Horizon,
@@ -427,7 +427,7 @@ impl Replica {
     /// Writes down what has changed of the GC horizon, and notes when to look at the time.
     fn tend(&mut self, ctx: &mut Context<'_>) {
         if self.horizon.is_lost() {
-            self.begin_rebuild(ctx);
+            self.begin_rebuild(ctx, false);
         }
         self.horizon.keep(&self.options, ctx);
         self.horizon.drain(&self.options, ctx, self.pending.oldest());
@@ -444,9 +444,9 @@ impl Replica {
         self.upkeep = Some(wakes.into_iter().flatten().fold(self.horizon.wake(), Mono::min));
     }
 
-    /// Something stored here was lost: everything is copied from the others.
-    fn begin_rebuild(&mut self, ctx: &mut Context<'_>) {
-        self.horizon.begin_rebuild(ctx);
+    /// Something stored here was lost, or with `stale` on another disk: it is copied from the others.
+    fn begin_rebuild(&mut self, ctx: &mut Context<'_>, stale: bool) {
+        self.horizon.begin_rebuild(ctx, stale);
         self.purge.stop();
         self.probe.resume();
         self.synced(ctx, |sync, at| sync.abandon(at, "this replica needs a rebuild"));
@@ -459,7 +459,7 @@ impl Replica {
         self.leaving = self.options.assignment.leaving.contains(&ctx.me);
         self.hints.set_members(&self.options, ctx);
         if self.horizon.load(&self.options, ctx) {
-            self.begin_rebuild(ctx);
+            self.begin_rebuild(ctx, self.horizon.is_stale());
         } else {
             self.begin_stage(ctx);
         }
@@ -468,8 +468,8 @@ impl Replica {
     /// Starts to copy what the assignment and the state of the data call for.
     fn begin_stage(&mut self, ctx: &mut Context<'_>) {
         let (options, incomplete) = (&self.options, self.is_rebuilding());
-        (self.rebuild, self.catch_up) = match options.is_moving() {
-            true => (None, CatchUp::new(options, ctx.me, incomplete)),
+        (self.rebuild, self.catch_up) = match options.is_moving() || self.horizon.is_stale() {
+            true => (None, CatchUp::new(options, ctx.me, &self.horizon)),
             false => (incomplete.then(|| Rebuild::new(options, ctx.me)), None),
         };
         self.advance_rebuild(ctx);
@@ -535,7 +535,7 @@ impl Group for Replica {
             }
             Input::Compared { .. } => {}
             Input::Corrupt(keyspace, slot) => self.repair.suspect(keyspace, slot, ctx.now.mono),
-            Input::Rebuild => self.begin_rebuild(ctx),
+            Input::Rebuild => self.begin_rebuild(ctx, false),
         }
         if tends {
             self.tend(ctx);
@@ -565,6 +565,15 @@ impl Group for Replica {
             self.probe.resume();
             self.begin_stage(ctx);
         }
+        self.tend(ctx);
+    }
+
+    fn mark_stale(&mut self, ctx: &mut Context<'_>) {
+        if self.upkeep.is_none() {
+            self.open(ctx);
+        }
+        // A replica that has lost data of its own stays no source for the others.
+        self.begin_rebuild(ctx, self.horizon.is_stale() || !self.is_rebuilding());
         self.tend(ctx);
     }
 

@@ -5,6 +5,7 @@ mod moves;
 mod pressure;
 mod regions;
 mod scripts;
+mod stale;
 mod sync;
 mod text;
 mod was_live;

@@ -112,6 +112,44 @@ fn a_rebuild_is_not_resumed_after_another_disk_has_served() {
 }
 
 #[test]
+fn an_original_disk_is_stale_until_its_replicas_have_logged_that() {
+    let (mut world, mut original) = mid_rebuild(SEALING_LEVEL);
+    // Starts that met nobody have taken its start number above that of the other disk.
+    original.start += 3;
+    let replacement = swap(&mut world, original);
+    for _ in 0..2 {
+        assert_eq!(decision(&mut world), Decision::Serve);
+        assert_eq!(hello(world.processes[0].as_ref().unwrap(), 3).interim, None);
+        assert!(third(&mut world).must_mark_stale());
+        assert!(!third(&mut world).must_mark_stale());
+        world.start(2);
+        world.everybody_meets();
+    }
+    assert!(third(&mut world).must_mark_stale());
+    third(&mut world).marked_stale();
+    world.everybody_meets();
+    world.start(2);
+    world.everybody_meets();
+    assert!(!third(&mut world).must_mark_stale());
+
+    let original = swap(&mut world, replacement);
+    reset(&mut world);
+    swap(&mut world, original);
+    assert!(third(&mut world).must_mark_stale(), "the other disk has served again");
+}
+
+#[test]
+fn a_disk_that_has_finished_its_rebuild_unheard_is_not_stale() {
+    let (mut world, _) = mid_rebuild(SEALING_LEVEL);
+    third(&mut world).rebuilt();
+    world.carry_out(2, false);
+    world.start(2);
+    world.introduce(0, 2, true);
+    world.everybody_meets();
+    assert!(!third(&mut world).must_mark_stale());
+}
+
+#[test]
 fn corruption_during_a_rebuild_starts_it_over() {
     let (mut world, _) = mid_rebuild(SEALING_LEVEL);
     world.start(2);

@@ -25,7 +25,7 @@ pub(in super::super) fn serve(
     let after = ctx.store.commit(&[]).ok();
     let body = if !options.admits(epoch) || after.is_none() {
         CatchUpMessage::OtherEpoch
-    } else if horizon.is_incomplete() && !options.is_merging() {
+    } else if horizon.is_incomplete() && !horizon.is_stale() && !options.is_merging() {
         CatchUpMessage::Rebuilding
     } else {
         let mut page = ScannedPage {

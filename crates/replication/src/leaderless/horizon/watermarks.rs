@@ -4,21 +4,24 @@
 //!
 //! | offset | length | what |
 //! |---|---|---|
-//! | 0 | 1 | format version, 1 |
-//! | 1 | 1 | flags: bit 0, what the replica holds is incomplete |
+//! | 0 | 1 | format version: 2 if the replica is stale, else 1 |
+//! | 1 | 1 | flags: bit 0, what the replica holds is incomplete; bit 1, only with bit 0, it is stale |
 //! | 2 | 8 | GC horizon |
 //! | 10 | 8 | write fence |
 //! | 18 | 12 | incarnation: the version under which the record was begun |
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kvorum_core::codec::{get_hlc, get_version, put_hlc, put_version};
+use kvorum_core::format::GC_HORIZON;
 use kvorum_core::{
     Change, Hlc, KeyspaceId, Lsn, PartitionId, ReadError, Record, Refused, Slot, Store, ValueType,
     Version, Writer, mirror,
 };
 
-const FORMAT: u8 = kvorum_core::format::GC_HORIZON.current;
+/// The format of a record that is not stale.
+const PLAIN_FORMAT: u8 = 1;
 const INCOMPLETE: u8 = 1;
+const STALE: u8 = 2;
 
 /// A replica's persistent tombstone GC state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -31,6 +34,9 @@ pub(super) struct Watermarks {
     pub(super) incarnation: Version,
     /// Something was lost that is not made good yet.
     pub(super) incomplete: bool,
+    /// It is incomplete only because another disk may have acknowledged writes in its place. Only from
+    /// [`SEALING_LEVEL`](kvorum_core::format::SEALING_LEVEL) on.
+    pub(super) stale: bool,
 }
 
 /// The record is corrupt or has an unknown format.
@@ -87,8 +93,11 @@ impl Watermarks {
 
     fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
-        out.put_u8(FORMAT);
-        out.put_u8(if self.incomplete { INCOMPLETE } else { 0 });
+        out.put_slice(&match (self.incomplete, self.stale) {
+            (false, _) => [PLAIN_FORMAT, 0],
+            (true, false) => [PLAIN_FORMAT, INCOMPLETE],
+            (true, true) => [GC_HORIZON.current, INCOMPLETE | STALE],
+        });
         put_hlc(&mut out, self.horizon);
         put_hlc(&mut out, self.fence);
         put_version(&mut out, self.incarnation);
@@ -97,14 +106,15 @@ impl Watermarks {
 
     fn decode(mut input: Bytes) -> Option<Watermarks> {
         let (format, flags) = (input.try_get_u8().ok()?, input.try_get_u8().ok()?);
-        if format != FORMAT || flags & !INCOMPLETE != 0 {
+        let stale = (format, flags) == (GC_HORIZON.current, INCOMPLETE | STALE);
+        if !stale && (format != PLAIN_FORMAT || flags & !INCOMPLETE != 0) {
             return None;
         }
         let incomplete = flags & INCOMPLETE != 0;
         let (horizon, fence) = (get_hlc(&mut input).ok()?, get_hlc(&mut input).ok()?);
         let incarnation = get_version(&mut input).ok()?;
         let sound = input.is_empty() && horizon <= fence;
-        sound.then_some(Watermarks { horizon, fence, incarnation, incomplete })
+        sound.then_some(Watermarks { horizon, fence, incarnation, incomplete, stale })
     }
 }
 
@@ -139,7 +149,13 @@ mod tests {
     #[test]
     fn what_was_written_is_read_and_nothing_else() {
         let incarnation = Version { hlc: Hlc(7), writer: Writer(9) };
-        let marks = Watermarks { horizon: Hlc(3), fence: Hlc(5), incarnation, incomplete: true };
+        let marks = Watermarks {
+            horizon: Hlc(3),
+            fence: Hlc(5),
+            incarnation,
+            incomplete: true,
+            stale: false,
+        };
         let bytes = marks.encode();
         assert_eq!(bytes.len(), 30);
         assert_eq!(Watermarks::decode(bytes.clone()), Some(marks));
@@ -151,5 +167,14 @@ mod tests {
         let mut other = bytes.to_vec();
         other[0] = 2;
         assert_eq!(Watermarks::decode(other.into()), None, "another format");
+    }
+
+    #[test]
+    fn the_record_of_a_stale_replica_stays_readable() {
+        let stored = b"\x02\x03\x03\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x09\0\0\0";
+        let marks = Watermarks::decode(Bytes::from_static(stored)).unwrap();
+        assert!(marks.incomplete && marks.stale);
+        assert_eq!((marks.horizon, marks.fence), (Hlc(3), Hlc(5)));
+        assert_eq!(marks.encode(), stored[..]);
     }
 }

@@ -557,6 +557,19 @@ impl World {
         at.wiped = true;
     }
 
+    /// Restarts a node on its original disk, after another one has served in its place.
+    pub(super) fn put_back(&mut self, node: NodeId, original: MemoryStore) {
+        self.crash(node);
+        let at = self.node(node);
+        (at.store, at.rebuilding) = (original, false);
+        self.start(node);
+        let mut out = Outbox::default();
+        self.with_context(node, &mut out, |replica, ctx| replica.mark_stale(ctx));
+        self.node(node).rebuilding = true;
+        self.node(node).held.extend(std::iter::from_fn(|| Some((Lsn(0), out.pop()?))));
+        self.sync(node);
+    }
+
     /// Loses the connection between two nodes for a moment: what was in flight is gone.
     pub(super) fn part(&mut self, one: NodeId, other: NodeId) {
         if !self.connected(one, other) {

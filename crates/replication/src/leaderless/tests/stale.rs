@@ -1,0 +1,83 @@
+//! Replicas whose original disk returns after an empty one has served in its place.
+
+use kvorum_core::Consistency::Quorum;
+
+use super::moves::{ask, collect, holds, run};
+use super::world::{World, delete, id, put};
+use crate::Group;
+use crate::memory_store::MemoryStore;
+
+#[test]
+fn a_stale_replica_waits_for_a_member_that_is_down_and_resurrects_nothing() {
+    let world = &mut World::new(3, None);
+    ask(world, &[1, 2, 3], put("deleted", "1"), Quorum).unwrap();
+    let original = swap(world, 3);
+    ask(world, &[1, 2, 3], delete("deleted"), Quorum).unwrap();
+    collect(world, &[1, 2, 3]);
+    ask(world, &[2, 3], put("a", "1"), Quorum).unwrap();
+    world.crash(id(2));
+    world.put_back(id(3), original);
+    run(world, 300);
+    assert!(is_rebuilding(world, 3));
+    world.start(id(2));
+    run(world, 300);
+    assert!(!is_rebuilding(world, 3) && holds(world, 3, "a") && !holds(world, 3, "deleted"));
+}
+
+#[test]
+fn a_stale_replica_does_not_wait_for_one_that_waits_for_it_even_after_a_restart() {
+    let world = &mut World::new(3, None);
+    let original = swap(world, 3);
+    ask(world, &[1, 3], put("a", "1"), Quorum).unwrap();
+    world.crash(id(3));
+    swap(world, 2);
+    world.put_back(id(3), original);
+    world.crash(id(3));
+    world.node(id(3)).rebuilding = false;
+    world.start(id(3));
+    run(world, 300);
+    assert!([2, 3].iter().all(|node| !is_rebuilding(world, *node) && holds(world, *node, "a")));
+}
+
+#[test]
+fn two_stale_replicas_read_each_other() {
+    let world = &mut World::new(3, None);
+    let third = swap(world, 3);
+    ask(world, &[2, 3], put("a", "1"), Quorum).unwrap();
+    world.crash(id(3));
+    let second = swap(world, 2);
+    world.put_back(id(3), third);
+    world.put_back(id(2), second);
+    run(world, 300);
+    assert!([2, 3].iter().all(|node| !is_rebuilding(world, *node) && holds(world, *node, "a")));
+}
+
+#[test]
+fn a_stale_replica_does_not_count_among_the_sources_of_another_rebuild() {
+    let world = &mut World::new(5, None);
+    let original = swap(world, 3);
+    ask(world, &[2, 3, 4], put("a", "1"), Quorum).unwrap();
+    world.crash(id(4));
+    world.crash(id(2));
+    world.put_back(id(3), original);
+    swap(world, 2);
+    assert!(is_rebuilding(world, 2) && is_rebuilding(world, 3));
+    world.start(id(4));
+    run(world, 300);
+    assert!([2, 3].iter().all(|node| !is_rebuilding(world, *node) && holds(world, *node, "a")));
+}
+
+/// Restarts a node on an empty disk, and lets it rebuild if it can. Returns the original disk.
+fn swap(world: &mut World, node: usize) -> MemoryStore {
+    run(world, 1);
+    world.crash(id(node));
+    let original = world.node(id(node)).store.clone();
+    world.wipe(id(node));
+    world.start(id(node));
+    run(world, 300);
+    original
+}
+
+fn is_rebuilding(world: &mut World, node: usize) -> bool {
+    world.node(id(node)).replica.is_rebuilding()
+}
