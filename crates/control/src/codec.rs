@@ -21,14 +21,14 @@ pub(crate) trait Codec: Sized {
 /// Encodes a struct as the listed fields. Those after a semicolon came with a later format, which
 /// appends them to the whole message.
 macro_rules! struct_codec {
-    ($name:ident: $($field:ident),+ $(; $later:ident)?) => {
+    ($name:ident: $($field:ident),+ $(; $($later:ident),+)?) => {
         impl Codec for $name {
             fn put(&self, out: &mut BytesMut) {
                 $(Codec::put(&self.$field, out);)+
             }
 
             fn get(input: &mut Bytes) -> Result<Self, DecodeError> {
-                Ok($name { $($field: Codec::get(input)?,)+ $($later: Default::default())? })
+                Ok($name { $($field: Codec::get(input)?,)+ $($($later: Default::default(),)+)? })
             }
         }
     };

@@ -8,7 +8,7 @@ use kvorum_core::{Mono, NodeId};
 
 use crate::draft::Draft;
 use crate::health::{Health, RESERVE_PERCENT};
-use crate::metadata::{Metadata, NodeInfo, NodeState};
+use crate::metadata::{Metadata, NodeState};
 use crate::policy::Policy;
 use crate::view::ClusterView;
 use crate::{regions, split};
@@ -141,20 +141,12 @@ pub(crate) fn adopt_reports(draft: &mut Draft, view: &ClusterView) {
 }
 
 /// Gives a new cluster the highest feature level that all its nodes support: it has no earlier release
-/// to go back to. That happens once, in the version that records the last founder's first report.
+/// to go back to. The metadata cannot tell a new cluster, since an older release may have stopped before
+/// its first commit. So every node that was ever a member must vouch for its own data directory.
 fn set_initial_level(draft: &mut Draft, view: &ClusterView) {
-    let is_recorded = |info: &NodeInfo| info.log_id != 0;
-    if draft.metadata.members().all(|(_, record)| is_recorded(&record.info)) {
-        return;
-    }
-    let supported = draft.metadata.members().map(|(node, record)| {
-        let info = view.reports.get(&node).map_or(&record.info, |report| &report.info);
-        is_recorded(info).then_some(info.feature_levels.1)
-    });
-    // `None` sorts first, so a founder that has not reported leaves the level as it is.
-    if let Some(common) = supported.min().flatten() {
-        draft.metadata.feature_level = draft.metadata.feature_level.max(common);
-    }
+    let level = |node| view.reports.get(node).map_or(0, |report| report.initial_level);
+    let common = draft.metadata.nodes.keys().map(level).min().unwrap_or(0);
+    draft.metadata.feature_level = draft.metadata.feature_level.max(common);
 }
 
 /// Completes the removal of the nodes that have no replica left.

@@ -39,6 +39,9 @@ pub struct NodeReport {
     pub replicas: BTreeMap<PartitionId, ReplicaReport>,
     /// Whether it encrypts its data at rest.
     pub encrypted: bool,
+    /// The feature level that a new cluster may start at: the highest one that every process on its data
+    /// directory has supported. Zero if that is unknown, as after a release before level 5.
+    pub initial_level: u16,
 }
 
 /// The state of one replica.
@@ -97,6 +100,7 @@ impl NodeReport {
         self.encrypted.put(&mut out);
         let awaiting = self.replicas.iter().filter(|(_, replica)| replica.awaits_snapshot);
         awaiting.map(|(partition, _)| *partition).collect::<Vec<_>>().put(&mut out);
+        self.initial_level.put(&mut out);
         out.freeze()
     }
 
@@ -116,6 +120,9 @@ impl NodeReport {
             for partition in Vec::<PartitionId>::get(&mut bytes)? {
                 report.replicas.entry(partition).and_modify(|one| one.awaits_snapshot = true);
             }
+        }
+        if !bytes.is_empty() {
+            report.initial_level = u16::get(&mut bytes)?;
         }
         Ok(report)
     }
@@ -137,5 +144,5 @@ impl NodeReport {
 }
 
 struct_codec!(NodeReport: version, info, unreachable, used_bytes, free_bytes, max_commit_bytes,
-    cross_slot, replicas; encrypted);
+    cross_slot, replicas; encrypted, initial_level);
 struct_codec!(ReplicaReport: progress, rebuilding, leads, keys, bytes, load; awaits_snapshot);

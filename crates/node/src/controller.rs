@@ -243,6 +243,17 @@ impl Controller {
             Step::Fail(_) => {}
             Step::Excluded(error) => self.refuse(host, now, error),
         }
+        if host.shard_mut().is_some_and(Shard::take_marked_stale) {
+            self.bootstrap.borrow_mut().marked_stale();
+        }
+        if host.shard().is_some() && self.bootstrap.borrow_mut().must_mark_stale() {
+            tracing::warn!(
+                "[REPLICATE] another data directory has served as this node; its eventual partitions \
+                 catch up before they count in quorums"
+            );
+            host.step(now, In::Stale);
+            self.publish_status(host);
+        }
         self.connectors.follow();
         self.follow_metadata(host, now);
         // Not before there is a membership: a log without one is that of a node never bootstrapped.
@@ -273,6 +284,7 @@ impl Controller {
         let layout = Arc::clone(&metadata.layout);
         let control = ControlOptions {
             info: self.bootstrap.borrow().info(),
+            initial_level: self.bootstrap.borrow().initial_level(),
             policy: self.policy,
             bootstrap: Arc::clone(&founded),
             data_lost: self.readiness.is_incomplete(),

@@ -5,6 +5,7 @@
 //! | `membership` | the cluster this node belongs to (`kvorum_cluster::bootstrap`) |
 //! | `metadata`, `replicas` | the local copy of the metadata, and the replicas with state here (`kvorum_shard`) |
 //! | `watermarks` | how far the other nodes' logs were durable (the same) |
+//! | `origin` | the releases that have run here, until the cluster has its first feature level (`bootstrap::origin`) |
 //! | `address/{id}` | what another node said last of its name and addresses (`bootstrap::addresses`) |
 
 use std::sync::Arc;

@@ -101,6 +101,8 @@ pub struct ControlOptions {
     pub data_lost: bool,
     /// Whether the store is encrypted, for its reports.
     pub encrypted: bool,
+    /// For [`NodeReport::initial_level`](kvorum_control::NodeReport::initial_level).
+    pub initial_level: u16,
 }
 
 /// An input to a shard.
@@ -166,6 +168,9 @@ pub enum In {
     /// An earlier process has reset all replicas after a data loss: emit [`Out::Restored`] once none
     /// is incomplete.
     ResumeRebuild,
+    /// Another disk has served in the place of this one: let every eventual replica catch up before it
+    /// counts. See [`Shard::take_marked_stale`](crate::Shard::take_marked_stale).
+    Stale,
     /// A new layout for a shard without a control plane.
     #[cfg(test)]
     Layout(Arc<Layout>),

@@ -53,6 +53,10 @@ pub(crate) struct Control {
     updates: Updates,
     seals: Seals,
     loss: DataLoss,
+    /// The loss of what another disk has acknowledged. It ends when the replicas have logged it.
+    stale: DataLoss,
+    /// That has ended, and the driver has not asked since.
+    marked_stale: bool,
     leading: Option<Leading>,
     /// An update that this node started by itself is unfinished.
     updating: bool,
@@ -96,9 +100,11 @@ impl Control {
             seals: Seals::new(&metadata),
             copy: LocalCopy::new(me, metadata, options.bootstrap),
             exchange: Exchange::default(),
-            reporter: Reporter::new(options.info, options.encrypted),
+            reporter: Reporter::new(options.info, options.encrypted, options.initial_level),
             updates: Updates::default(),
             loss: if options.data_lost { DataLoss::Unconfirmed } else { DataLoss::None },
+            stale: DataLoss::None,
+            marked_stale: false,
             leading: None,
             updating: false,
             answers: Vec::new(),
@@ -154,6 +160,12 @@ impl Control {
         self.reporter.hasten();
     }
 
+    pub(crate) const fn on_stale(&mut self) {
+        self.stale = DataLoss::Unconfirmed;
+        self.marked_stale = false;
+        self.reporter.hasten();
+    }
+
     pub(crate) fn resume_rebuild(&mut self) {
         if self.loss == DataLoss::None {
             self.loss = DataLoss::Rebuilding;
@@ -162,7 +174,8 @@ impl Control {
 
     pub(crate) fn on_durable(&mut self, durable: Lsn) {
         let reported = self.reporter.awaited().is_some_and(|lsn| lsn <= durable);
-        let awaits_log = matches!(self.loss, DataLoss::Resetting | DataLoss::Syncing(_));
+        let awaits_log = matches!(self.loss, DataLoss::Resetting | DataLoss::Syncing(_))
+            || self.stale == DataLoss::Resetting;
         if reported || !self.answers.is_empty() || awaits_log {
             self.deadline = Mono(0);
         }
@@ -189,7 +202,7 @@ impl Control {
                 (Update::Admin { ticket, .. }, outcome) => {
                     turn.out.push(Out::Admin { ticket, outcome: outcome.map(Box::new) });
                 }
-                (Update::Confirm, Ok(plan)) => self.loss.confirm(plan.metadata.version()),
+                (Update::Confirm, Ok(plan)) => self.confirm(plan.metadata.version()),
                 (Update::Confirm | Update::Reconcile { .. } | Update::Unseal(_), _) => {}
             }
         }
@@ -234,10 +247,15 @@ impl Control {
         if others.all(|node| {
             self.exchange.version_of(*node).is_some_and(|theirs| theirs <= metadata.version())
         }) {
-            self.loss.confirm(metadata.version());
+            self.confirm(metadata.version());
         } else if !self.updating {
             self.start_update(Update::Confirm, now);
         }
+    }
+
+    fn confirm(&mut self, version: u64) {
+        self.loss.confirm(version);
+        self.stale.confirm(version);
     }
 
     fn release_answers(&mut self, turn: &mut Turn<'_>) {
@@ -277,6 +295,12 @@ impl Shard {
             metadata: Arc::clone(control.copy.running()),
             view: control.exchange.view().clone(),
         })
+    }
+
+    /// Returns true once after [`In::Stale`](crate::In::Stale), when every eventual replica has logged that
+    /// it is stale.
+    pub fn take_marked_stale(&mut self) -> bool {
+        self.control.as_mut().is_some_and(|control| std::mem::take(&mut control.marked_stale))
     }
 
     /// A fault for the simulator: newer metadata is not adopted while this is set.
@@ -407,6 +431,8 @@ impl Shard {
         let opened = self.groups.open(&self.options, &self.layout);
         if control.loss.distrusts_new_replicas() {
             self.rebuild(&opened, turn);
+        } else if control.stale.distrusts_new_replicas() {
+            self.mark_stale(&opened, turn);
         }
         // A replica must have read its state before it is reported.
         for partition in opened {
@@ -469,7 +495,7 @@ impl Shard {
         {
             control.exchange.publish(me, report);
         }
-        if control.loss == DataLoss::Unconfirmed {
+        if [control.loss, control.stale].contains(&DataLoss::Unconfirmed) {
             control.confirm_copy(me, now);
         }
         let is_reset = || groups.iter().all(|entry| entry.group.has_recorded_loss());
@@ -478,6 +504,10 @@ impl Shard {
                 !entry.is_rebuilding() || !layout.replicas(entry.partition).contains(&me)
             })
         };
+        if control.stale.has_reset(layout.version(), is_reset) {
+            control.stale = DataLoss::None;
+            control.marked_stale = true;
+        }
         while let Some(step) =
             control.loss.advance(layout.version(), is_reset, is_rebuilt, is_durable, turn.store)
         {

@@ -205,6 +205,11 @@ impl Shard {
                 let all: Vec<_> = self.groups.iter().map(|entry| entry.partition).collect();
                 self.rebuild(&all, turn);
             }
+            In::Stale => {
+                self.notify_control(Control::on_stale);
+                let all: Vec<_> = self.groups.iter().map(|entry| entry.partition).collect();
+                self.mark_stale(&all, turn);
+            }
             In::ResumeRebuild => self.notify_control(Control::resume_rebuild),
             #[cfg(test)]
             In::Layout(layout) => {
@@ -601,6 +606,20 @@ impl Shard {
                     self.handle(group, Input::Corrupt(keyspace, slot), 0, turn);
                 }
             }
+        }
+    }
+
+    pub(crate) fn mark_stale(&mut self, partitions: &[PartitionId], turn: &mut Turn<'_>) {
+        self.rounds.forget();
+        for &partition in partitions {
+            let is_eventual =
+                self.layout.keyspaces_on(partition.placement).any(|one| one.mode == Mode::Eventual);
+            let Some(group) = self.groups.index(partition).filter(|_| is_eventual) else {
+                continue;
+            };
+            self.groups.begin_rebuild(group);
+            self.groups.gather(group);
+            self.drive(group, 0, turn, |group, context| group.mark_stale(context));
         }
     }
 

@@ -64,6 +64,7 @@ impl Gateway {
             bootstrap: Arc::clone(bootstrap),
             data_lost: false,
             encrypted: false,
+            initial_level: 0,
         };
         let clock = HybridClock::new(Writer::default(), Hlc::default());
         let shard =

@@ -302,6 +302,12 @@ impl Node {
             Decision::Refuse(refusal) if refusal.kind.is_fatal() => return Err(refusal),
             Decision::Refuse(_) => {}
         }
+        if self.shard.as_mut().is_some_and(Shard::take_marked_stale) {
+            self.bootstrap.marked_stale();
+        }
+        if self.shard.is_some() && self.bootstrap.must_mark_stale() {
+            self.inbox.push_front(In::Stale);
+        }
         Ok(())
     }
 
@@ -327,6 +333,7 @@ impl Node {
             policy: self.config.policy,
             data_lost,
             encrypted: false,
+            initial_level: self.config.info.feature_levels.1,
             bootstrap: Arc::new(self.bootstrap.layout().clone()),
         };
         self.shard = Some(Shard::with_control(self.config.shard.clone(), control, metadata, clock));

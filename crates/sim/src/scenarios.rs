@@ -5,6 +5,7 @@
 //! strong keyspace is unsharded for odd seeds.
 
 mod clocks;
+mod disk_swaps;
 mod disks;
 mod feed;
 mod layouts;
@@ -118,6 +119,10 @@ pub enum Scenario {
     SplitLeaderDies,
     /// A node restarts while it has rebuilt only some replicas, and those are needed for a majority.
     RestartMidRebuild,
+    /// A node's original disk returns after an empty one has acknowledged eventual writes in its place.
+    OriginalDiskReturns,
+    /// Two of three nodes start on empty disks, and then one or both get their original ones back.
+    OriginalDiskRescues,
     /// A leader dies while replicas move to a node that has joined.
     JoinFailover,
     /// Eventual keys are deleted while their keyspace is split.
@@ -248,7 +253,10 @@ impl Scenario {
             Scenario::RefusedDrop | Scenario::SealedDrop => seals::configure(settings),
             Scenario::JoinCost => scaling::configure_join(settings),
             Scenario::SplitLeaderDies => majority::configure(settings, 3, 1),
-            Scenario::RestartMidRebuild => majority::configure(settings, 4, 16),
+            Scenario::RestartMidRebuild | Scenario::OriginalDiskReturns => {
+                majority::configure(settings, 4, 16);
+            }
+            Scenario::OriginalDiskRescues => majority::configure(settings, 3, 2),
             Scenario::JoinFailover => majority::configure(settings, 3, 16),
             Scenario::DeleteDuringSplit => majority::configure(settings, 4, 2),
             Scenario::FiftyNodes => scaling::configure_large(settings),
@@ -304,6 +312,8 @@ impl Scenario {
             Scenario::ReadAfterSplit => writes::read_after_split,
             Scenario::SplitLeaderDies => majority::split_leader_dies,
             Scenario::RestartMidRebuild => majority::restart_mid_rebuild,
+            Scenario::OriginalDiskReturns => disk_swaps::original_returns,
+            Scenario::OriginalDiskRescues => disk_swaps::original_rescues,
             Scenario::JoinFailover => majority::join_failover,
             Scenario::DeleteDuringSplit => majority::delete_during_split,
             Scenario::StaleWriter => layouts::stale_writer,

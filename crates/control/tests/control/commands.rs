@@ -158,6 +158,7 @@ fn a_new_cluster_takes_the_highest_common_level_once_every_founder_has_reported(
     cluster.metadata = Arc::new(Metadata::genesis(&bootstrap(3, 1)));
     for (node, highest) in [(1, 5), (2, 5), (3, 4)] {
         cluster.node(node).info.feature_levels = (1, highest);
+        cluster.node(node).initial_level = highest;
     }
     cluster.down.insert(3);
     cluster.wait(3);
@@ -168,6 +169,19 @@ fn a_new_cluster_takes_the_highest_common_level_once_every_founder_has_reported(
     cluster.node(3).info.feature_levels = (1, 5);
     cluster.wait(3);
     assert_eq!(cluster.metadata.feature_level, 4, "an upgrade waits for the command");
+}
+
+#[test]
+fn one_directory_of_an_older_release_keeps_a_cluster_without_reports_at_its_level() {
+    let mut cluster = Cluster::new(3, 1);
+    cluster.metadata = Arc::new(Metadata::genesis(&bootstrap(3, 1)));
+    for (node, initial_level) in [(1, 5), (2, 5), (3, 0)] {
+        cluster.node(node).info.feature_levels = (1, 5);
+        cluster.node(node).initial_level = initial_level;
+    }
+    cluster.wait(3);
+    assert_eq!(cluster.metadata.feature_level, 1);
+    assert_eq!(cluster.run(&Command::Upgrade).metadata.feature_level, 5);
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod claims;
 mod gateway;
 mod greetings;
 mod joiner;
+mod origin;
 mod records;
 mod remedy;
 mod stage;
@@ -58,6 +59,8 @@ pub(crate) struct Bootstrap {
     /// The newest metadata version that a member has announced.
     announced_version: u64,
     records: Records,
+    /// The feature level that every process on this directory has supported.
+    origin_level: u16,
     clock: Hlc,
 }
 
@@ -98,6 +101,12 @@ impl Bootstrap {
     ) -> Result<Bootstrap, StartError> {
         let Stored { persisted, own, metadata, addresses, corrupted } =
             Stored::read(recovery, store);
+        let origin_level = if options.gateway {
+            0
+        } else {
+            let reached = metadata.as_ref().map_or(0, |metadata| metadata.feature_level);
+            origin::record_start(recovery, store, options.feature_levels.1, reached)
+        };
         let candidate = Candidate {
             cluster: options.cluster.clone(),
             node: options.id,
@@ -120,6 +129,7 @@ impl Bootstrap {
             wait_until: if options.admits_peers { now + options.bootstrap_wait } else { now },
             announced_version: 0,
             records: Records::new(recovery.recovered),
+            origin_level,
             clock: recovery.highest,
         };
         if options.gateway {
@@ -242,6 +252,13 @@ impl Bootstrap {
         }
     }
 
+    /// The feature level that a new cluster may start at, as far as this node is concerned.
+    pub(crate) fn initial_level(&self) -> u16 {
+        let Stage::Known(core) = &self.stage else { return 0 };
+        // Nothing is known of a disk that this one has replaced.
+        core.membership().filter(|own| own.settled.is_empty()).map_or(0, |_| self.origin_level)
+    }
+
     /// The nodes to stay in contact with: the members, and listed ones that the metadata lacks so far.
     pub(crate) fn contacts(&self) -> BTreeSet<NodeId> {
         let metadata = self.metadata();
@@ -351,6 +368,19 @@ impl Bootstrap {
         store.rebuilt();
         if let Stage::Known(core) = &mut self.stage {
             core.replicas_reset();
+        }
+    }
+
+    /// Whether the shard must mark its eventual replicas as stale now.
+    pub(crate) fn must_mark_stale(&mut self) -> bool {
+        let Stage::Known(core) = &mut self.stage else { return false };
+        core.must_mark_stale()
+    }
+
+    /// They have all logged that.
+    pub(crate) fn marked_stale(&mut self) {
+        if let Stage::Known(core) = &mut self.stage {
+            core.marked_stale();
         }
     }
 

@@ -1,8 +1,14 @@
 //! Joins and rolling upgrades.
 
+use std::sync::Arc;
+
+use kvorum_cluster::bootstrap::{Bootstrap, Candidate, Decision, MEMBERSHIP_KEY, Persisted};
+use kvorum_cluster::placement::{BootstrapOptions, initial_layout};
 use kvorum_control::Command;
-use kvorum_core::{Error, NodeId};
+use kvorum_core::format::FEATURE_LEVELS;
+use kvorum_core::{Error, Mono, NodeId, mirror};
 use kvorum_node::{Node, NodeView, Options, Serving, StartError};
+use kvorum_storage::{RealDisk, Seed, Store};
 
 use crate::world::{Running, TIMEOUT, World, eventually};
 
@@ -52,6 +58,75 @@ async fn a_join_cannot_bypass_authentication() {
         assert!(refusal(unlisted(&world, 2, Some(1))).await.contains(advice));
         assert_eq!(first.node.layout().unwrap().nodes(), [NodeId::FIRST]);
         first.stop().await;
+    }
+}
+
+/// Opens the store of node 1 as a4e0787 does. With `bootstraps`, it stops right after it has founded a
+/// cluster of one node.
+fn run_older_release(world: &World, bootstraps: bool) {
+    let directory = world.data_dir(1).join("store");
+    std::fs::create_dir_all(&directory).unwrap();
+    let disk = Arc::new(RealDisk::open(&directory).unwrap());
+    let options = world.options(1);
+    let storage = kvorum_storage::Options {
+        segment_bytes: 1 << 20,
+        max_value: 1 << 10,
+        ..Default::default()
+    };
+    let (mut store, found) = Store::open(disk, storage, Seed { bytes: [1; 32] }).unwrap();
+    if !bootstraps {
+        return;
+    }
+    let me = Candidate {
+        cluster: options.cluster,
+        node: NodeId::FIRST,
+        nonce: 1,
+        log_id: found.log_id,
+        start: found.start,
+        recovered: found.recovered,
+        highest: found.highest,
+        corrupted: false,
+    };
+    let layout = initial_layout(&[NodeId::FIRST], &BootstrapOptions::default()).unwrap();
+    let bootstrap = Bootstrap::new(me, layout, Persisted::default(), Mono(0)).unwrap();
+    let Decision::Persist(record) = bootstrap.decide(Mono(0)) else { panic!("no bootstrap") };
+    mirror::put_local(&mut store, MEMBERSHIP_KEY, record).unwrap();
+    let synced = store.seal().unwrap().run();
+    store.complete(synced).unwrap();
+}
+
+/// The feature level in the first version of the metadata that has all nodes' reports.
+async fn settled_level(node: &Running) -> u16 {
+    let settled = || {
+        let metadata = Arc::clone(&node.node.cluster()?.metadata);
+        metadata.nodes.values().all(|one| one.info.log_id != 0).then_some(metadata.feature_level)
+    };
+    eventually("the reports are recorded", async || settled().is_some()).await;
+    settled().unwrap()
+}
+
+#[tokio::test]
+async fn a_cluster_that_an_older_release_has_only_just_founded_keeps_its_feature_level() {
+    let world = World::new(1);
+    run_older_release(&world, true);
+    let node = start(&world, unlisted(&world, 1, None)).await;
+    assert_eq!(settled_level(&node).await, 1);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_new_cluster_has_the_highest_level_unless_an_older_release_has_used_a_directory() {
+    for (goes_back, level) in [(false, FEATURE_LEVELS.1), (true, 1)] {
+        let world = World::new(2);
+        world.start(1).await.stop().await;
+        if goes_back {
+            run_older_release(&world, false);
+        }
+        let nodes = [world.start(1).await, world.start(2).await];
+        assert_eq!(settled_level(&nodes[0]).await, level);
+        for node in nodes {
+            node.stop().await;
+        }
     }
 }
 

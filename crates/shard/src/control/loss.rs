@@ -33,6 +33,14 @@ impl DataLoss {
         }
     }
 
+    /// Whether every replica that the lost copy had is reset now. All replicas of `version` must be open.
+    pub(super) fn has_reset(&mut self, version: u64, is_reset: impl Fn() -> bool) -> bool {
+        if matches!(*self, DataLoss::Adopting(needed) if needed <= version) {
+            *self = DataLoss::Resetting;
+        }
+        *self == DataLoss::Resetting && is_reset()
+    }
+
     /// Returns [`Out::Reset`] and later [`Out::Restored`], once each. All replicas of `version` must be
     /// open.
     pub(super) fn advance(
@@ -43,10 +51,7 @@ impl DataLoss {
         is_durable: impl Fn(Lsn) -> bool,
         store: &mut dyn Store,
     ) -> Option<Out> {
-        if matches!(*self, DataLoss::Adopting(needed) if needed <= version) {
-            *self = DataLoss::Resetting;
-        }
-        if *self == DataLoss::Resetting && is_reset() {
+        if self.has_reset(version, is_reset) {
             *self = DataLoss::Rebuilding;
             return Some(Out::Reset);
         }

@@ -33,9 +33,9 @@ pub(super) struct Reporter {
 }
 
 impl Reporter {
-    pub(super) fn new(info: NodeInfo, encrypted: bool) -> Reporter {
+    pub(super) fn new(info: NodeInfo, encrypted: bool, initial_level: u16) -> Reporter {
         Reporter {
-            last: Arc::new(NodeReport { info, encrypted, ..NodeReport::default() }),
+            last: Arc::new(NodeReport { info, encrypted, initial_level, ..NodeReport::default() }),
             ..Reporter::default()
         }
     }

@@ -31,6 +31,7 @@ fn with_control(mut world: World) -> World {
             bootstrap,
             data_lost: false,
             encrypted: false,
+            initial_level: 0,
         };
         node.shard = Shard::with_control(options, control, metadata, clock);
     }

@@ -120,11 +120,11 @@ pub(super) fn delete_during_split(world: &mut World) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn probes() -> impl Iterator<Item = Probe> {
+pub(super) fn probes() -> impl Iterator<Item = Probe> {
     (0..KEYS).map(|number| Probe::new(number, 200, 0))
 }
 
-fn fill(world: &mut World, host: usize, keyspace: KeyspaceId) -> anyhow::Result<()> {
+pub(super) fn fill(world: &mut World, host: usize, keyspace: KeyspaceId) -> anyhow::Result<()> {
     for probe in probes() {
         world.call(host, keyspace, probe.put())??;
     }
@@ -132,7 +132,7 @@ fn fill(world: &mut World, host: usize, keyspace: KeyspaceId) -> anyhow::Result<
 }
 
 /// Requires that all keys have kept their values and can be written again within `time`.
-fn require_served(
+pub(super) fn require_served(
     world: &mut World,
     host: usize,
     keys: Vec<(KeyspaceId, Probe)>,
