@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::entry::{Cell, Element, Entry, entries, spliced};
 use super::pages::Pager;
-use super::verify::{Defect, Walk, ensure};
+use super::verify::{Defect, Digest, Walk, ensure};
 use crate::error::Result;
 
 /// The limits of a packed map. The first is Redis's for a listpack.
@@ -76,7 +76,8 @@ impl MapRoot {
     }
 
     /// Checks that the buckets hold as many elements as the root counts, each in its place.
-    pub(super) fn verify(&self, walk: &mut Walk<'_>) -> Result<(), Defect> {
+    pub(super) fn verify(&self, walk: &mut Walk<'_>) -> Result<Digest, Defect> {
+        let mut digest = Digest::default();
         let mut count = 0;
         for bucket in 0..self.buckets.max(1) {
             let page = if self.is_packed() {
@@ -85,12 +86,14 @@ impl MapRoot {
                 walk.read(FIRST_BUCKET + bucket)?
             };
             for entry in entries(&page) {
-                let key = walk.element(&entry, &page)?;
-                ensure(self.bucket(self.hash(&key)).0 == bucket)?;
+                let element = walk.element(&entry, &page)?;
+                ensure(self.bucket(self.hash(&element.key)).0 == bucket)?;
+                digest.add(&element);
                 count += 1;
             }
         }
-        ensure(count == self.len)
+        ensure(count == self.len)?;
+        Ok(digest)
     }
 
     fn hash(&self, key: &[u8]) -> u32 {

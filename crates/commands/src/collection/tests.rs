@@ -7,7 +7,7 @@ use kvorum_core::{Frame, Hlc, KeyspaceId, Slot};
 use proptest::prelude::{Strategy, any, prop, proptest};
 use proptest::test_runner::Config;
 
-use super::{GARBAGE, expire, pages_of_garbage, verify_collection};
+use super::{Defect, GARBAGE, expire, pages_of_garbage, verify_collection};
 use crate::command_version;
 use crate::testing::{Client, text};
 
@@ -178,6 +178,24 @@ fn one_element_costs_a_few_pages_whatever_the_size() {
         let (reads, written) = (client.store.reads, client.apply());
         assert!(reads <= 8 && written <= 6 << 10, "{line}: {reads} reads, {written} bytes");
     }
+}
+
+#[test]
+fn a_sorted_set_with_an_outdated_tree_is_torn() {
+    let mut client = Client::default();
+    let members: Vec<_> = (0..100).map(|n| format!("{n} member-{n:03}")).collect();
+    client.run(&format!("ZADD z {}", members.join(" ")));
+    client.apply();
+    let key = (KeyspaceId::DEFAULT, Slot::of(b"z"), Bytes::from_static(b"z"));
+    assert!(verify_collection(&mut client.store, &key).is_ok());
+    let mut old_pages = client.store.records.clone();
+    old_pages.remove(&key);
+
+    // No count and no size changes.
+    client.run("ZINCRBY z 1.5 member-010");
+    client.apply();
+    client.store.records.extend(old_pages);
+    assert_eq!(verify_collection(&mut client.store, &key), Err(Defect::Torn));
 }
 
 #[test]

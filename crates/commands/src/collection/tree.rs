@@ -15,7 +15,7 @@ use kvorum_core::codec::{self, DecodeError, get_bytes, get_varint, put_bytes};
 
 use super::entry::{Cell, Element, Entry, MALFORMED, entries, put_varint, spliced, take_varint};
 use super::pages::Pager;
-use super::verify::{Defect, Walk, ensure};
+use super::verify::{Defect, Digest, Walk, ensure};
 use crate::error::Result;
 
 /// A larger page is split; one below a quarter of this is merged with a neighbour.
@@ -56,13 +56,14 @@ impl TreeRoot {
     }
 
     /// Checks that every subtree holds as many elements as its parent counts.
-    pub(super) fn verify(&self, walk: &mut Walk<'_>) -> Result<(), Defect> {
+    pub(super) fn verify(&self, walk: &mut Walk<'_>) -> Result<Digest, Defect> {
+        let mut digest = Digest::default();
         let mut subtrees = vec![(self.page.clone(), self.height, self.len)];
         while let Some((page, height, len)) = subtrees.pop() {
             let mut count = 0;
             for entry in entries(&page) {
                 if height == 0 {
-                    walk.element(&entry, &page)?;
+                    digest.add(&walk.element(&entry, &page)?);
                     count += 1;
                 } else {
                     let (elements, child) = link(&entry);
@@ -72,7 +73,7 @@ impl TreeRoot {
             }
             ensure(count == len)?;
         }
-        Ok(())
+        Ok(digest)
     }
 }
 

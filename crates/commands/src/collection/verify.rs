@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use kvorum_core::{Store, Stored};
+use kvorum_core::{Store, Stored, ValueType};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::Collection;
-use super::entry::{Cell, Entry};
+use super::entry::{Cell, Element, Entry};
 use super::pages::{Pages, weight};
 use crate::action::Value;
 use crate::overlay::FullKey;
@@ -30,10 +31,12 @@ pub fn verify_collection(store: &mut dyn Store, key: &FullKey) -> Result<BTreeSe
     let collection =
         Collection::decode(key.clone(), Value { header, bytes }).map_err(|_| Defect::Unreadable)?;
     let mut walk = Walk { store, pages: &collection.pages, reached: BTreeSet::new(), bytes: 0 };
-    collection.map.verify(&mut walk)?;
-    for tree in &collection.trees {
-        tree.verify(&mut walk)?;
-    }
+    let in_map = collection.map.verify(&mut walk)?;
+    let [elements, groups] = &collection.trees;
+    let in_tree = elements.verify(&mut walk)?;
+    groups.verify(&mut walk)?;
+    // A new score changes no count and no size, but both copies of the member.
+    ensure(header.value_type != ValueType::ZSET || in_map == in_tree)?;
     ensure(walk.bytes == collection.pages.stored_bytes())?;
     Ok(walk.reached)
 }
@@ -58,10 +61,9 @@ impl Walk<'_> {
         Ok(page)
     }
 
-    /// Reads the overflow pages of an element, and returns its key.
-    pub(super) fn element(&mut self, entry: &Entry<'_>, within: &Bytes) -> Result<Bytes, Defect> {
-        self.cell(entry.value, within)?;
-        self.cell(entry.key, within)
+    /// Reads an element, with its overflow pages.
+    pub(super) fn element(&mut self, entry: &Entry<'_>, within: &Bytes) -> Result<Element, Defect> {
+        Ok(Element { key: self.cell(entry.key, within)?, value: self.cell(entry.value, within)? })
     }
 
     fn cell(&mut self, cell: Cell<'_>, within: &Bytes) -> Result<Bytes, Defect> {
@@ -71,6 +73,17 @@ impl Walk<'_> {
                 Some(self.read(page)?).filter(|bytes| bytes.len() == len).ok_or(Defect::Torn)
             }
         }
+    }
+}
+
+/// A hash of a set of elements. A sorted set's map and tree have the same one, because the tree's
+/// keys are a value of the map followed by its key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Digest(u64);
+
+impl Digest {
+    pub(super) fn add(&mut self, Element { key, value }: &Element) {
+        self.0 = self.0.wrapping_add(xxh3_64(&[&value[..], key].concat()));
     }
 }
 

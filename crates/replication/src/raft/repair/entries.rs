@@ -76,7 +76,10 @@ impl EntryRepair {
             (log.state().applied + 1..=log.state().forced_index).contains(&at.index)
                 && log.salvage(at.index, ctx.store).is_none()
         };
-        if fence < forced && *current == [ctx.me] && log.damaged().any(is_lost) {
+        // A salvage stops at a legacy entry. Those are older than all collections.
+        let is_legacy = |entry| matches!(Payload::decode(entry), Ok(Payload::Legacy(_)));
+        let is_survivor = fence < forced && *current == [ctx.me];
+        if is_survivor && log.damaged().any(is_lost) && !log.unapplied().any(is_legacy) {
             let mut changes = Vec::new();
             log.amend(|state| (state.incomplete, state.lineage.forced) = (true, 0), &mut changes);
             // The replica reopens before its writer would flush. If the store refuses this, the

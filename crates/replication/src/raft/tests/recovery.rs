@@ -271,3 +271,34 @@ fn a_lost_entry_leaves_no_torn_collection() {
     assert_eq!(run(&mut cluster, "LLEN list"), "0");
     assert!(cluster.reads_all("old"));
 }
+
+#[test]
+fn the_salvage_keeps_a_collection_that_is_newer_than_the_log() {
+    let mut cluster = Cluster::filled(&[1, 2, 3], None);
+    run(&mut cluster, &format!("RPUSH queue {}", words(0..300)));
+    cluster.run(1000);
+    // Node 3 does not learn that this entry is committed.
+    run(&mut cluster, "RPUSH queue z");
+    cluster.crash(3);
+    run(&mut cluster, "LPOP queue 200");
+    cluster.run(1000);
+
+    // A snapshot has copied the whole queue.
+    let mut image = cluster.host(3).store.clone();
+    let slot = Slot::of(b"queue");
+    let source = &mut cluster.host(1).store;
+    let (stored, value) = source.value(KEYSPACE, slot, b"queue").unwrap().unwrap();
+    let metadata = Record::with_header(KEYSPACE, slot, "queue".into(), &stored.header, value);
+    image.commit(&[Change::Clear { keyspace: KEYSPACE.pages(), first: slot, last: slot }]).unwrap();
+    for record in pages(source).into_iter().chain([metadata]) {
+        image.commit(&[Change::Put(record)]).unwrap();
+    }
+    image.sync();
+    cluster.crash(1);
+    cluster.crash(2);
+    cluster.restore(3, image);
+    cluster.force(PARTITION, &[3]);
+    cluster.finish_move(PARTITION);
+
+    assert_eq!(run(&mut cluster, "LLEN queue"), "101");
+}

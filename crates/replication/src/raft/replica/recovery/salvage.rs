@@ -11,10 +11,13 @@ use bytes::Bytes;
 use kvorum_commands::{
     Defect, FullKey, page_prefix, pages_of_collection, pages_of_garbage, verify_collection,
 };
-use kvorum_core::{Change, Cursor, Hlc, KeyspaceId, Record, ScanLimit, Slot, Store, Want};
+use kvorum_core::{
+    BatchOp, BatchOpKind, Change, Cursor, Hlc, KeyspaceId, Record, ScanLimit, Slot, Store, Want,
+    WriteBatch,
+};
 
 use crate::raft::error::Corrupted;
-use crate::raft::log::{Log, LogKeys, PAGE, Payload, Position};
+use crate::raft::log::{Log, PAGE, Payload, Position};
 use crate::raft::options::Options;
 
 /// A step ends with the slot in which it has examined this many records.
@@ -49,7 +52,7 @@ impl Salvage {
             if !log.state().incomplete {
                 return Ok(true);
             }
-            self.is_replayed = replay(log, options, store)?;
+            self.is_replayed = replay(log, store)?;
         }
         let mut examined = 0;
         while self.is_replayed && examined < STEP_RECORDS {
@@ -122,8 +125,7 @@ impl Salvage {
 }
 
 /// Applies the unapplied entries. Returns false if the store must sync before it takes more.
-fn replay(mut log: Log, options: &Options, store: &mut dyn Store) -> Result<bool, Corrupted> {
-    let keys = LogKeys::of(options);
+fn replay(mut log: Log, store: &mut dyn Store) -> Result<bool, Corrupted> {
     let unapplied: Vec<Position> =
         log.unapplied().map(|entry| Position { term: entry.term, index: entry.index }).collect();
     for position in unapplied {
@@ -132,8 +134,7 @@ fn replay(mut log: Log, options: &Options, store: &mut dyn Store) -> Result<bool
         let mut changes = Vec::new();
         let stamp = match entry.as_ref().map(Payload::decode).transpose()? {
             Some(Payload::Effects { stamp, batch }) => {
-                let key = keys.key(b'e', Some(position.index));
-                changes.push(Change::Apply { slot: keys.slot, key, batch });
+                changes = effects_beneath_snapshot(stamp, &batch, store);
                 stamp
             }
             // These precede all collections, and only a running replica can execute them.
@@ -149,6 +150,24 @@ fn replay(mut log: Log, options: &Options, store: &mut dyn Store) -> Result<bool
         }
     }
     Ok(true)
+}
+
+/// The effects of an entry, without those on keys of which the snapshot has brought a later version.
+/// They would tear a collection that it has copied completely.
+fn effects_beneath_snapshot(stamp: Hlc, batch: &WriteBatch, store: &dyn Store) -> Vec<Change> {
+    let is_outdated = |op: &BatchOp<'_>| {
+        let (key, version) = match op.kind {
+            BatchOpKind::Put { key, header, .. } => (key, header.version),
+            BatchOpKind::Delete { key, version, .. } => (key, version),
+            BatchOpKind::DeleteRange { .. } | BatchOpKind::Clear { .. } => return false,
+        };
+        let stored = store.header(op.keyspace, op.slot, key);
+        op.keyspace != KeyspaceId::RAFT
+            && stored.is_some_and(|stored| stored.header.version.hlc > stamp.max(version.hlc))
+    };
+    let apply = Change::Apply { slot: Slot::default(), key: Bytes::new(), batch: batch.clone() };
+    let changes = batch.ops().zip(apply.flatten());
+    changes.filter(|(op, _)| !is_outdated(op)).map(|(_, change)| change).collect()
 }
 
 fn first_used(store: &mut dyn Store, keyspace: KeyspaceId, from: Slot, last: Slot) -> Option<Slot> {
