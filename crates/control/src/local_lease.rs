@@ -19,12 +19,18 @@ const MARGIN: Duration = Duration::from_millis(500);
 #[derive(Debug, Default)]
 pub(crate) struct LocalLeases {
     unreachable_since: BTreeMap<NodeId, Mono>,
+    reporters: Vec<NodeId>,
     now: Mono,
 }
 
 impl LocalLeases {
     /// Must see every change of the view, because a brief connection renews a lease.
     pub(crate) fn observe(&mut self, view: &ClusterView, now: Mono) {
+        // A node that was out of reach may have been connected to anybody until now.
+        if view.reports.keys().any(|node| !self.reporters.contains(node)) {
+            self.unreachable_since.clear();
+        }
+        self.reporters = view.reports.keys().copied().collect();
         let reports = || view.reports.values();
         let candidates = reports().take(1).flat_map(|report| &report.unreachable);
         self.unreachable_since = candidates

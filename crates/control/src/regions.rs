@@ -77,11 +77,14 @@ pub(crate) fn allows_eviction(draft: &Draft, view: &ClusterView, node: NodeId) -
     let eventual = draft.keyspaces().filter(|(keyspace, _)| keyspace.mode == Mode::Eventual);
     let partitions = eventual.flat_map(|(keyspace, _)| draft.assignments(keyspace.placement));
     let mut held = partitions.filter(|(_, assignment)| assignment.current.contains(&node));
-    draft.active_in(region).any(|other| view.reaches(other))
+    let neighbours = || draft.active_in(region).filter_map(|other| view.reports.get(&other));
+    // A region's only replica loses its lease only if it misses a node that it knows of.
+    let loses_lease = neighbours().any(|report| !report.never_met.contains(&node));
+    neighbours().next().is_some()
         && held.all(|(partition, assignment)| {
             let local: Vec<NodeId> = regions.within(region, &assignment.current).collect();
             let healthy = Health::new(view, partition, assignment).healthy(&local);
             // The only replica of a region is no more durable than a write at ONE.
-            local.len() == 1 || 2 * healthy >= local.len()
+            if local.len() == 1 { loses_lease } else { 2 * healthy >= local.len() }
         })
 }

@@ -42,6 +42,8 @@ pub struct NodeReport {
     /// The feature level that a new cluster may start at: the highest one that every process on its data
     /// directory has supported. Zero if that is unknown, as after a release before level 5.
     pub initial_level: u16,
+    /// The unreachable members to which this process has never been connected. They may not know it.
+    pub never_met: Vec<NodeId>,
 }
 
 /// The state of one replica.
@@ -101,6 +103,7 @@ impl NodeReport {
         let awaiting = self.replicas.iter().filter(|(_, replica)| replica.awaits_snapshot);
         awaiting.map(|(partition, _)| *partition).collect::<Vec<_>>().put(&mut out);
         self.initial_level.put(&mut out);
+        self.never_met.put(&mut out);
         out.freeze()
     }
 
@@ -124,6 +127,9 @@ impl NodeReport {
         if !bytes.is_empty() {
             report.initial_level = u16::get(&mut bytes)?;
         }
+        if !bytes.is_empty() {
+            report.never_met = Vec::get(&mut bytes)?;
+        }
         Ok(report)
     }
 
@@ -144,5 +150,5 @@ impl NodeReport {
 }
 
 struct_codec!(NodeReport: version, info, unreachable, used_bytes, free_bytes, max_commit_bytes,
-    cross_slot, replicas; encrypted, initial_level);
+    cross_slot, replicas; encrypted, initial_level, never_met);
 struct_codec!(ReplicaReport: progress, rebuilding, leads, keys, bytes, load; awaits_snapshot);

@@ -44,6 +44,7 @@ impl Shard {
                 self.send_clock_message(peer, probe, turn);
             }
         }
+        self.renew_local_lease();
         turn.now = self.time.now();
         let due = |deadline| deadline <= turn.now.mono || !self.time.delays_requests();
         if !self.delayed.deadline().is_some_and(due) {

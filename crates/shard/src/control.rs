@@ -143,6 +143,11 @@ impl Control {
         self.reporter.hasten();
     }
 
+    /// The metadata version that a connected peer has announced.
+    pub(crate) fn version_of(&self, node: NodeId) -> Option<u64> {
+        self.exchange.version_of(node)
+    }
+
     pub(crate) fn on_message(&mut self, from: NodeId, message: ControlMessage) {
         self.exchange.on_message(from, message, &mut self.copy);
     }

@@ -4,7 +4,7 @@
 //! requests, and it would miss the writes of its successor. A replacement needs both a fence on the
 //! partition's other replicas and another node of the region, and the metadata leader first waits
 //! until none of them has reached this node for the length of the lease. So recent contact with
-//! either group proves that there is no successor.
+//! either group proves that there is no successor, provided that this node has the peers' metadata.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +18,8 @@ use crate::shard::Shard;
 #[derive(Debug, Default)]
 pub(crate) struct Contacts {
     probe_sent: Now,
+    /// Answers of peers whose metadata may be newer than this node's.
+    pending: BTreeMap<NodeId, Now>,
     answered: BTreeMap<NodeId, Now>,
 }
 
@@ -28,7 +30,13 @@ impl Contacts {
 
     /// Takes an answer to the latest probe. It may have waited in a socket, so its arrival proves nothing.
     pub(crate) fn on_answer(&mut self, from: NodeId) {
-        self.answered.insert(from, self.probe_sent);
+        self.pending.insert(from, self.probe_sent);
+    }
+
+    /// Lets the answers count of those peers whose metadata this node has. When a cut heals, the
+    /// first answers arrive before the news of a replacement.
+    fn confirm(&mut self, has_metadata_of: impl Fn(NodeId) -> bool) {
+        self.answered.extend(self.pending.extract_if(.., |node, _| has_metadata_of(*node)));
     }
 
     /// The wall clock reveals a suspension, during which the monotonic clock stands still.
@@ -41,6 +49,16 @@ impl Contacts {
 }
 
 impl Shard {
+    pub(crate) fn renew_local_lease(&mut self) {
+        let control = self.control.as_deref();
+        let version = self.layout.version();
+        self.contacts.confirm(|node| {
+            control.is_none_or(|control| {
+                control.version_of(node).is_some_and(|theirs| theirs <= version)
+            })
+        });
+    }
+
     /// Checks that this replica may coordinate a request.
     ///
     /// # Errors
@@ -64,5 +82,26 @@ impl Shard {
             return Ok(());
         }
         Err(Error::Unavailable { need, live })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_core::Mono;
+
+    use super::*;
+
+    #[test]
+    fn an_answer_counts_once_the_peers_metadata_is_adopted() {
+        let peer = NodeId::new(2).unwrap();
+        let sent = Now { mono: Mono(1), wall_ms: 1 };
+        let mut contacts = Contacts::default();
+        contacts.on_probe(sent);
+        contacts.on_answer(peer);
+        contacts.confirm(|_| false);
+        assert!(!contacts.is_recent(peer, sent));
+        contacts.confirm(|_| true);
+        assert!(contacts.is_recent(peer, sent));
+        assert!(!contacts.is_recent(peer, Now { mono: sent.mono + LOCAL_LEASE, ..sent }));
     }
 }

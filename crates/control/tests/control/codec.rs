@@ -34,9 +34,9 @@ fn a_report_of_an_earlier_or_later_release_is_read() {
     let report = Cluster::new(3, 16).view().reports[&id(1)].as_ref().clone();
     let encoded = NodeReport { encrypted: true, ..report.clone() }.encode();
     assert!(NodeReport::decode(encoded.clone()).unwrap().encrypted);
-    assert!(NodeReport::decode(encoded.slice(..encoded.len() - 2)).unwrap().encrypted);
-    assert_eq!(NodeReport::decode(encoded.slice(..encoded.len() - 3)).unwrap(), report);
-    let founder = NodeReport { initial_level: 5, ..report.clone() };
+    assert!(NodeReport::decode(encoded.slice(..encoded.len() - 3)).unwrap().encrypted);
+    assert_eq!(NodeReport::decode(encoded.slice(..encoded.len() - 4)).unwrap(), report);
+    let founder = NodeReport { initial_level: 5, never_met: vec![id(2)], ..report.clone() };
     assert_eq!(NodeReport::decode(founder.encode()).unwrap(), founder);
     let mut awaiting = report.clone();
     awaiting.replicas.values_mut().next().unwrap().awaits_snapshot = true;

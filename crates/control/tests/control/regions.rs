@@ -110,7 +110,7 @@ fn regional_metadata_and_reports_survive_their_encoding() {
     let report = &cluster.view().reports[&id(1)];
     let encoded = report.encode();
     assert_eq!(NodeReport::decode(encoded.clone()).unwrap(), **report);
-    let older = NodeReport::decode(encoded.slice(..encoded.len() - 4)).unwrap();
+    let older = NodeReport::decode(encoded.slice(..encoded.len() - 7)).unwrap();
     assert_eq!((&*older.info.region, older.replicas), ("", report.replicas.clone()));
 }
 
@@ -260,6 +260,51 @@ fn replacing_a_regions_only_replica_waits_out_its_lease() {
     assert_eq!(cluster.count("carts", 1), replicas);
     cluster.settle();
     assert_eq!(cluster.count("carts", 1), 0);
+}
+
+#[test]
+fn a_node_that_reports_again_may_have_renewed_a_lease() {
+    let mut cluster = three_regions(9);
+    cluster.create("carts", pinned(Mode::Eventual, &[("eu", 1), ("us", 1), ("ap", 1)]));
+    cluster.run(&Command::Remove(id(1)));
+    // The moves wait for the second replica of their fence.
+    let outside: Vec<u32> = cluster
+        .sets("carts")
+        .into_iter()
+        .filter(|set| set.contains(&1))
+        .map(|set| set.into_iter().find(|node| region(*node) == "us").unwrap())
+        .collect();
+    cluster.down = [1, outside[0]].into();
+    cluster.wait(8);
+    let shared = |cluster: &Cluster| {
+        cluster
+            .sets("carts")
+            .iter()
+            .filter(|set| set.contains(&1) && set.contains(&outside[0]))
+            .count()
+    };
+    let before = shared(&cluster);
+    assert!(before > 0);
+
+    cluster.down = [1].into();
+    cluster.wait(u32::try_from(LOCAL_LEASE.as_secs()).unwrap());
+    assert_eq!(shared(&cluster), before);
+    cluster.settle();
+    assert_eq!(cluster.count("carts", 1), 0);
+}
+
+#[test]
+fn a_node_that_a_cut_off_region_does_not_know_replaces_none_of_its_replicas() {
+    let mut cluster = three_regions(4);
+    cluster.create("carts", pinned(Mode::Eventual, &[("eu", 1), ("us", 1), ("ap", 1)]));
+    cluster.down = [1].into();
+    cluster.node(4).never_met = vec![id(1)];
+    cluster.wait(120);
+    assert_eq!(cluster.node_state(1), NodeState::Active);
+
+    cluster.node(4).never_met.clear();
+    cluster.wait(2);
+    assert_eq!(cluster.node_state(1), NodeState::Evicted);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Builds this node's report by polling its replicas, which keeps it off the request path.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +27,8 @@ pub(super) struct Reporter {
     /// Used and free bytes.
     capacity: (u64, u64),
     cross_slot: BTreeMap<KeyspaceId, u64>,
+    /// The members that this process has been connected to.
+    met: BTreeSet<NodeId>,
     polled: Mono,
     measured: Mono,
     interval: Duration,
@@ -80,16 +82,14 @@ impl Reporter {
         now: Mono,
     ) {
         self.polled = now;
+        let members = || layout.nodes().iter().copied();
+        self.met = members().filter(|node| peers.is_up(*node) || self.met.contains(node)).collect();
         let mut report = NodeReport {
             version: layout.version(),
             max_commit_bytes: store.max_commit_bytes() as u64,
             info: self.last.info.clone(),
-            unreachable: layout
-                .nodes()
-                .iter()
-                .copied()
-                .filter(|node| !peers.is_up(*node))
-                .collect(),
+            unreachable: members().filter(|node| !peers.is_up(*node)).collect(),
+            never_met: members().filter(|node| !self.met.contains(node)).collect(),
             cross_slot: self.last.cross_slot.clone(),
             replicas: self.replicas(me, groups),
             ..*self.last
