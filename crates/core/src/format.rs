@@ -61,6 +61,8 @@ pub const METADATA: Format = Format { name: "cluster metadata", oldest: 1, curre
 pub const ACCESS: Format = Format { name: "user directory", oldest: 1, current: 1 };
 /// The list of the replicas that have state in this store.
 pub const REPLICA_LIST: Format = Format { name: "replica list", oldest: 1, current: 1 };
+/// The releases that have run on a data directory. Older releases ignore it.
+pub const ORIGIN: Format = Format { name: "origin record", oldest: 1, current: 1 };
 /// A quarantined record.
 pub const QUARANTINE: Format = Format { name: "quarantine record", oldest: 1, current: 1 };
 
@@ -141,7 +143,7 @@ mod tests {
         HISTORY,
         NOTIFICATIONS,
     ];
-    const LOCAL: [Format; 10] = [
+    const LOCAL: [Format; 11] = [
         CHECKPOINT,
         INDEX_TABLE,
         KEYRING,
@@ -152,6 +154,7 @@ mod tests {
         DIRTY_SLOTS,
         QUARANTINE,
         REPLICA_LIST,
+        ORIGIN,
     ];
 
     /// Segment, peer protocol, replicated and local versions, from b5e232b on. Append only.
@@ -163,7 +166,7 @@ mod tests {
         (6, 5, &[5, 2, 1, 2, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (7, 5, &[5, 3, 2, 2, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (8, 5, &[5, 3, 2, 3, 1, 1, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
-        (9, 5, &[5, 3, 2, 3, 1, 1, 1, 1], &[4, 3, 1, 5, 2, 2, 2, 1, 1, 1]),
+        (9, 5, &[5, 3, 2, 3, 1, 1, 1, 1], &[4, 3, 1, 5, 2, 2, 2, 1, 1, 1, 1]),
     ];
 
     #[test]

@@ -46,6 +46,7 @@ pub(crate) fn check_format(
         (KeyspaceId::QUARANTINE, _) => format::QUARANTINE,
         (_, MEMBERSHIP_KEY) => format::MEMBERSHIP,
         (KeyspaceId::LOCAL, METADATA_KEY) => format::METADATA,
+        _ if key == b"origin" => format::ORIGIN,
         _ if key == b"replicas" => format::REPLICA_LIST,
         (_, WATERMARKS_KEY) => format::WATERMARKS,
         _ if key.starts_with(b"floor/") => format::GC_HORIZON,

@@ -23,7 +23,7 @@ use crate::stopwatch;
 /// A maintenance task in flight.
 pub enum Maintenance {
     /// Nothing of it has reached the disk.
-    Begun(Work),
+    Begun(Box<Work>),
     /// All of it has; the node does not know yet.
     Ended(WorkDone),
 }

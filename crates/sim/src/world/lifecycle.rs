@@ -371,8 +371,11 @@ impl World {
             (target.incarnation, target.work_time(), target.works_at_once());
         let Some(node) = target.node.as_mut().filter(|node| node.job.is_none()) else { return };
         let Some(work) = node.store.maintain(mono) else { return };
-        node.maintenance =
-            Some(if at_once { Maintenance::Ended(work.run()) } else { Maintenance::Begun(work) });
+        node.maintenance = Some(if at_once {
+            Maintenance::Ended(work.run())
+        } else {
+            Maintenance::Begun(Box::new(work))
+        });
         self.after(time, Event::Worked { host, incarnation });
         self.work_begun(host, time);
     }

@@ -1,10 +1,11 @@
 //! Finds out whether an older release has used the data directory, so that only a new cluster raises its
 //! feature level by itself.
 //!
-//! Each start records its start number (u32) and the feature level that all starts so far have supported
-//! (u16). Older releases ignore the record, so a start of theirs leaves a gap in the numbers.
+//! Each start records a format version (u8), its start number (u32) and the feature level that all starts
+//! so far have supported (u16). Older releases ignore the record, so a start of theirs leaves a gap.
 
 use bytes::{Buf, BufMut, BytesMut};
+use kvorum_core::format::ORIGIN;
 use kvorum_storage::{Recovery, Store};
 
 use crate::local;
@@ -23,6 +24,7 @@ pub(super) fn record_start(
         if recovery.blank { highest } else { earlier(recovery, store).unwrap_or(0).min(highest) };
     if reached < level {
         let mut record = BytesMut::new();
+        record.put_u8(ORIGIN.current);
         record.put_u32_le(recovery.start);
         record.put_u16_le(level);
         if let Err(refused) = local::put(store, KEY, record.freeze()) {
@@ -35,6 +37,7 @@ pub(super) fn record_start(
 /// The level that the previous start has recorded.
 fn earlier(recovery: &Recovery, store: &mut Store) -> Option<u16> {
     let mut record = local::get(store, KEY).ok()??;
+    ORIGIN.check(record.try_get_u8().ok()?.into()).ok()?;
     let start = record.try_get_u32_le().ok()?;
     record.try_get_u16_le().ok().filter(|_| start.checked_add(1) == Some(recovery.start))
 }
