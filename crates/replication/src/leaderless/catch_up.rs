@@ -5,8 +5,8 @@
 //! are sent (`pass`), so a value crosses the network once and no progress needs to be stored.
 //!
 //! A *stale* replica is on a disk that was replaced for a while. It catches up without a move too. If
-//! too few members are complete, it ends once it has read all that have data, stale ones included:
-//! the others wait for it, and what only they held is gone. A member that is down is waited for.
+//! too few members are complete, it ends once it has read what all of them hold, incomplete ones
+//! included, because those wait for it. A member that is down is waited for.
 //!
 //! An incomplete replica treats GC horizons and leftovers as a `rebuild` does. A complete one ignores
 //! records at or below its horizon.

@@ -53,7 +53,7 @@ pub struct SlotSpan {
 /// How a source differs from the requester.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
-    /// Whether the source is complete. Incomplete ones respond only after a recovery.
+    /// Whether the source is complete. Only a stale replica or a merge reads an incomplete one.
     pub complete: bool,
     /// The fetched records, and the source's GC horizon and write fence.
     pub page: ScannedPage,

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use kvorum_core::layout::MoveStage;
 use kvorum_core::{Cursor, NodeId, Slot};
 
 use super::listing::{Listed, STEP, list};
@@ -23,9 +24,12 @@ pub(in super::super) fn serve(
     request: CatchUpMessage,
 ) {
     let after = ctx.store.commit(&[]).ok();
+    // An incomplete replica may still hold a write that a stale one needs. The requester sees that it
+    // is incomplete. Only a hand-over takes any source as it is, and so must get nothing.
+    let hands_over = options.assignment.stage == MoveStage::Cleanup && !options.is_merging();
     let body = if !options.admits(epoch) || after.is_none() {
         CatchUpMessage::OtherEpoch
-    } else if horizon.is_incomplete() && !horizon.is_stale() && !options.is_merging() {
+    } else if horizon.is_incomplete() && !horizon.is_stale() && hands_over {
         CatchUpMessage::Rebuilding
     } else {
         let mut page = ScannedPage {

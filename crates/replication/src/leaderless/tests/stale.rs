@@ -40,6 +40,21 @@ fn a_stale_replica_does_not_wait_for_one_that_waits_for_it_even_after_a_restart(
 }
 
 #[test]
+fn a_stale_replica_reads_what_a_rebuilding_one_still_holds() {
+    let world = &mut World::new(3, None);
+    let original = swap(world, 3);
+    ask(world, &[2, 3], put("a", "1"), Quorum).unwrap();
+    world.crash(id(3));
+    world.crash(id(2));
+    let damaged = world.node(id(2)).store.clone();
+    world.restore(id(2), damaged);
+    world.start(id(2));
+    world.put_back(id(3), original);
+    run(world, 300);
+    assert!(!is_rebuilding(world, 3) && holds(world, 3, "a"));
+}
+
+#[test]
 fn two_stale_replicas_read_each_other() {
     let world = &mut World::new(3, None);
     let third = swap(world, 3);
