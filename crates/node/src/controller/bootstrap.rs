@@ -105,7 +105,8 @@ impl Bootstrap {
             0
         } else {
             let reached = metadata.as_ref().map_or(0, |metadata| metadata.feature_level);
-            origin::record_start(recovery, store, options.feature_levels.1, reached)
+            let is_new = persisted.membership.is_none() && metadata.is_none() && !corrupted;
+            origin::record_start(recovery, store, is_new, options.feature_levels.1, reached)
         };
         let candidate = Candidate {
             cluster: options.cluster.clone(),

@@ -115,18 +115,18 @@ async fn a_cluster_that_an_older_release_has_only_just_founded_keeps_its_feature
 }
 
 #[tokio::test]
-async fn a_new_cluster_has_the_highest_level_unless_an_older_release_has_used_a_directory() {
-    for (goes_back, level) in [(false, FEATURE_LEVELS.1), (true, 1)] {
-        let world = World::new(2);
-        world.start(1).await.stop().await;
-        if goes_back {
-            run_older_release(&world, false);
-        }
-        let nodes = [world.start(1).await, world.start(2).await];
-        assert_eq!(settled_level(&nodes[0]).await, level);
-        for node in nodes {
-            node.stop().await;
-        }
+async fn a_new_cluster_has_the_highest_level_after_starts_that_founded_nothing() {
+    let world = World::new(2);
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let options = Options { peer_listen: taken.local_addr().unwrap(), ..world.options(1) };
+    assert!(world.start_with(options, Vec::new()).await.is_err());
+    world.start(1).await.stop().await;
+    run_older_release(&world, false);
+
+    let nodes = [world.start(1).await, world.start(2).await];
+    assert_eq!(settled_level(&nodes[0]).await, FEATURE_LEVELS.1);
+    for node in nodes {
+        node.stop().await;
     }
 }
 

@@ -14,14 +14,17 @@ const KEY: &[u8] = b"origin";
 
 /// The highest feature level that every process on this directory has supported; zero if one is unknown.
 /// This one supports `highest`. Nothing is recorded once the cluster, at `reached`, has that level.
+///
+/// Earlier starts do not count for a directory that `is_new` to any cluster. They may have failed before
+/// they got here, and have left nothing that an older release could go back to.
 pub(super) fn record_start(
     recovery: &Recovery,
     store: &mut Store,
+    is_new: bool,
     highest: u16,
     reached: u16,
 ) -> u16 {
-    let level =
-        if recovery.blank { highest } else { earlier(recovery, store).unwrap_or(0).min(highest) };
+    let level = if is_new { highest } else { earlier(recovery, store).unwrap_or(0).min(highest) };
     if reached < level {
         let mut record = BytesMut::new();
         record.put_u8(ORIGIN.current);
