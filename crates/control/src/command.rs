@@ -136,6 +136,10 @@ pub fn apply(
         lifecycle::raise_replication(&mut draft, policy);
         lifecycle::adopt_reports(&mut draft, view);
     }
+    if *command == Command::EnableCollections {
+        // Pub/sub resends only at the highest level, so a new cluster must not stop below it.
+        lifecycle::set_initial_level(&mut draft, view);
+    }
     if let Some((level, features)) = command.needs_level() {
         nodes::enable(&mut draft, view, level, features)?;
     }

@@ -143,7 +143,7 @@ pub(crate) fn adopt_reports(draft: &mut Draft, view: &ClusterView) {
 /// Gives a new cluster the highest feature level that all its nodes support: it has no earlier release
 /// to go back to. The metadata cannot tell a new cluster, since an older release may have stopped before
 /// its first commit. So every node that was ever a member must vouch for its own data directory.
-fn set_initial_level(draft: &mut Draft, view: &ClusterView) {
+pub(crate) fn set_initial_level(draft: &mut Draft, view: &ClusterView) {
     let level = |node| view.reports.get(node).map_or(0, |report| report.initial_level);
     let common = draft.metadata.nodes.keys().map(level).min().unwrap_or(0);
     draft.metadata.feature_level = draft.metadata.feature_level.max(common);

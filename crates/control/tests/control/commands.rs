@@ -199,6 +199,17 @@ fn collections_are_enabled_once_every_recorded_release_supports_them() {
 }
 
 #[test]
+fn the_first_subscription_takes_a_new_cluster_to_its_highest_level() {
+    let mut cluster = Cluster::new(3, 1);
+    for node in 1..=3 {
+        let report = cluster.node(node);
+        report.info.feature_levels = (1, 5);
+        report.initial_level = 5;
+    }
+    assert_eq!(cluster.run(&Command::EnableCollections).metadata.feature_level, 5);
+}
+
+#[test]
 fn a_stop_is_unsafe_if_it_leaves_writes_to_a_full_node_or_they_need_all_replicas() {
     let mut cluster = Cluster::new(3, 1);
     let all = KeyspaceSpec { write: Some(Consistency::All), ..spec(Mode::Eventual, 3, 1) };
