@@ -206,22 +206,25 @@ impl Proposals {
             evaluator.release(state);
         }
         let splits = options.children.is_some() && consensus.may_change_members();
-        // A last entry trims the reply cache.
-        self.renews |= splits;
+        // An entry just before the split trims the reply cache. It is empty only if no write waits:
+        // behind a throttled one, every pass would log another.
+        let mut needs_entry = splits;
         // An entry costs every replica a sync, so a few writes wait for more.
         let gathers = !splits
             && self.gathers_until(ctx.now.mono).is_some()
             && self.queued_bytes < options.limits.entry_bytes / 8;
-        while self.has_work()
+        while (self.has_work() || needs_entry)
             && evaluator.is_ready()
             && !gathers
             && self.throttled.is_none()
             && (self.proposed_bytes as u64) < options.limits.max_uncommitted_bytes
         {
+            self.renews |= !self.has_work();
             let queued = self.queued.len();
             let built =
                 self.build_entry(&mut evaluator, consensus, applier.deletions(), options, ctx);
             let Some(entry) = built else { continue };
+            needs_entry = false;
             if consensus.propose(evaluator.finish(LogKeys::of(options))).is_some() {
                 ctx.out.count(Event::Proposed);
                 self.proposed_bytes += entry.bytes;
@@ -235,7 +238,7 @@ impl Proposals {
                 }
             }
         }
-        if splits && !self.has_work() {
+        if splits && !needs_entry && !self.has_work() {
             // No effects follow: the next evaluator would start after this entry is applied.
             consensus.propose_members(&[], Milestone::Split);
         } else {

@@ -7,7 +7,7 @@ use kvorum_core::{Mono, Op, Slot};
 
 use super::cluster::{Cluster, request};
 use super::collections::{command, text};
-use super::world::KEYSPACE;
+use super::world::{KEYSPACE, PARTITION};
 use crate::{Group as _, Ticket};
 
 /// It runs until the time limit.
@@ -129,4 +129,22 @@ fn endless_scripts_of_several_queues_take_turns() {
         assert!(answers.len() > 3, "{op:?}: {answers:?}");
         assert!(answers.iter().all(|answer| answer.contains("runs longer than")), "{answers:?}");
     }
+}
+
+#[test]
+fn a_split_that_waits_for_a_throttled_script_logs_no_empty_entries() {
+    let mut cluster = Cluster::filled(&[1, 2, 3], None);
+    let leader = cluster.leader(PARTITION).unwrap();
+    cluster.host(leader).pace.runtime.stopwatch = Some(stopwatch);
+    let scripts = [format!("EVAL {LOOP} 1 a"), "EVAL return(1) 1 a".to_owned()];
+    let [_, throttled] =
+        scripts.map(|line| cluster.submit(leader, PARTITION, request(command(&line)), None));
+    cluster.run(10);
+    let before = cluster.host(leader).store.last();
+    cluster.split();
+    cluster.run(10);
+    assert!(!cluster.is_answered(throttled));
+    assert_eq!(cluster.host(leader).store.since(before).len(), 0);
+    cluster.write("a", "new").unwrap();
+    assert_eq!(text(&cluster.answer(throttled)), "1");
 }
