@@ -130,6 +130,7 @@ impl World {
         self.operator.recoveries.push(Recovery::new(self.now, &plan));
         self.strong.retire_objects(self.now);
         self.restart_some_readers();
+        self.move_backup_ends();
         let gone =
             self.hosts.iter().map(|host| host.id).filter(|id| !self.layout.nodes().contains(id));
         for id in gone.collect::<Vec<_>>() {
