@@ -200,10 +200,13 @@ fn check_departure(draft: &Draft, view: &ClusterView, node: NodeId) -> Outcome<(
                  copy from; start its nodes, or run `kvorum cluster recover --accept-data-loss`"
             );
         }
-        // A node that died before it got a replica may go, unless a drain counts on it.
+        // A node that died before it got a replica may go, unless a drain counts on it. That holds
+        // for an evicted one too, which becomes active when it returns.
         let outnumbered = placement.partitions.iter().any(|one| one.current.len() > left);
+        let is_active = draft.is_active(node);
+        let may_return = is_active || draft.metadata.state(node) == NodeState::Evicted;
         let needed =
-            held().next().is_some() || draft.is_active(node) && (view.reaches(node) || outnumbered);
+            held().next().is_some() || is_active && view.reaches(node) || may_return && outnumbered;
         let region = draft.region(node);
         let local = draft.active_in(region).filter(|other| *other != node).count();
         if let Some(&wanted) = placement.regions.replicas.get(region)
