@@ -136,11 +136,9 @@ pub fn apply(
         lifecycle::raise_replication(&mut draft, policy);
         lifecycle::adopt_reports(&mut draft, view);
     }
-    if *command == Command::EnableCollections {
+    if let Some((level, features)) = command.needs_level() {
         // Pub/sub resends only at the highest level, so a new cluster must not stop below it.
         lifecycle::set_initial_level(&mut draft, view);
-    }
-    if let Some((level, features)) = command.needs_level() {
         nodes::enable(&mut draft, view, level, features)?;
     }
     match command {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_control::{Command, KeyspaceSpec, Metadata, NodeInfo};
+use kvorum_control::{Command, KeyspaceSpec, Metadata, NodeInfo, NodeState};
 use kvorum_core::{Consistency, Keyspace, KeyspaceId, Layout, Mode};
 
 use crate::cluster::{Cluster, bootstrap, id, info, spec, split};
@@ -85,6 +85,11 @@ fn a_dead_node_without_replicas_can_be_removed_unless_a_drain_needs_it() {
     let mut cluster = Cluster::new(4, 1);
     cluster.run(&Command::Drain(id(1)));
     cluster.down.insert(4);
+    cluster.refuses(&Command::Remove(id(4)), "replication factor");
+    // An evicted node becomes active when it returns, so the drain still needs it.
+    cluster.wait(12);
+    assert_eq!(cluster.node_state(4), NodeState::Evicted);
+    cluster.refuses(&Command::Drain(id(4)), "replication factor");
     cluster.refuses(&Command::Remove(id(4)), "replication factor");
 
     let mut cluster = Cluster::new(1, 1);
@@ -199,14 +204,16 @@ fn collections_are_enabled_once_every_recorded_release_supports_them() {
 }
 
 #[test]
-fn the_first_subscription_takes_a_new_cluster_to_its_highest_level() {
-    let mut cluster = Cluster::new(3, 1);
-    for node in 1..=3 {
-        let report = cluster.node(node);
-        report.info.feature_levels = (1, 5);
-        report.initial_level = 5;
+fn the_first_use_of_any_feature_takes_a_new_cluster_to_its_highest_level() {
+    for command in [Command::EnableCollections, Command::EnableFeed, Command::RecordBackup(1)] {
+        let mut cluster = Cluster::new(3, 1);
+        for node in 1..=3 {
+            let report = cluster.node(node);
+            report.info.feature_levels = (1, 5);
+            report.initial_level = 5;
+        }
+        assert_eq!(cluster.run(&command).metadata.feature_level, 5, "{command:?}");
     }
-    assert_eq!(cluster.run(&Command::EnableCollections).metadata.feature_level, 5);
 }
 
 #[test]
