@@ -16,7 +16,7 @@ use crate::raft::commit_evidence::{CommitEvidence, is_snapshot_request};
 use crate::raft::error::Corrupted;
 use crate::raft::id::ReplicaId;
 use crate::raft::log::{Log, Milestone, Position};
-use crate::raft::message::{RaftMessage, encode_all};
+use crate::raft::message::{RaftMessage, Suffix, encode_all};
 use crate::raft::options::Limits;
 use crate::raft::random::SplitMix;
 
@@ -24,7 +24,7 @@ use crate::raft::random::SplitMix;
 const NOBODY: u64 = 0;
 
 /// Bytes of entries in one message.
-const MESSAGE_BYTES: u64 = 256 << 10;
+pub(crate) const MESSAGE_BYTES: u64 = 256 << 10;
 /// Messages with entries in flight to one replica.
 const MESSAGES_IN_FLIGHT: usize = 256;
 /// Ticks between two heartbeats.
@@ -181,6 +181,34 @@ impl Consensus {
         self.evidence.commit_if_elected(&mut self.node.raft);
         self.draw_timeout();
         Ok(())
+    }
+
+    /// Appends entries of a replica that cannot lead, if this one has no leader and an older log.
+    ///
+    /// A newer log holds every committed entry of an older one, so none is lost.
+    pub(crate) fn take_suffix(&mut self, Suffix { last, append }: &Suffix) {
+        let own = self.last();
+        let raft = &self.node.raft;
+        if append.to != raft.id
+            || raft.leader_id != NOBODY
+            || raft.state == StateRole::Candidate
+            || !self.log().is_whole()
+            || (last.term, last.index) <= (own.term, own.index)
+            || !raft.raft_log.match_term(append.index, append.log_term)
+            // An entry at or below the commit index may be compacted, and cannot be compared.
+            || append.index < raft.raft_log.committed
+        {
+            return;
+        }
+        self.observe_term(append.term);
+        let conflict = self.node.raft.raft_log.find_conflict(&append.entries);
+        if (1..=own.index).contains(&conflict) {
+            // A leader of this term may count on the entries that go. Its heartbeats would commit
+            // their replacements unchecked, so they must be refused from now on.
+            self.observe_term(self.term() + 1);
+        }
+        let log = &mut self.node.raft.raft_log;
+        log.maybe_append(append.index, append.log_term, append.commit, &append.entries);
     }
 
     /// Makes an incomplete replica answer every leader with a snapshot request, and take no entries.

@@ -11,6 +11,7 @@
 //! 19    read index request   number
 //! 20    read index response  number | term | leads u8 | index | commit
 //! 21    sealed               log clock of the split entry
+//! 22    log suffix           last term | last index | an append, with its kind
 //! 24    log repair           see `repair`
 //! 32    space report         short u8 | intent u8 | disk u8
 //! ```
@@ -37,7 +38,7 @@ pub(crate) use self::chunk::{Chunk, ChunkAck, ChunkStatus, Content, SnapshotMeta
 pub(crate) use self::digest::{RangeDigest, RangeHasher};
 pub(crate) use self::repair::RepairMessage;
 use crate::raft::id::ReplicaId;
-use crate::raft::log::{check_entry, get_entry, put_entry};
+use crate::raft::log::{Position, check_entry, get_entry, put_entry};
 use crate::wire::WireError;
 
 /// The Raft message types that are sent, indexed by wire code. The others are local or unused:
@@ -63,6 +64,7 @@ const JOIN: u8 = 18;
 const READ_INDEX_REQUEST: u8 = 19;
 const READ_INDEX_RESPONSE: u8 = 20;
 const SEALED: u8 = 21;
+const SUFFIX: u8 = 22;
 const REPAIR: u8 = 24;
 const SPACE: u8 = 32;
 
@@ -81,11 +83,20 @@ pub(crate) enum RaftMessage {
     Join(Join),
     /// The group has split, so the receiver will get no snapshot of it.
     Sealed(Hlc),
+    Suffix(Suffix),
     Repair(RepairMessage),
     /// A follower is short of space, or no longer.
     Space(Option<Shortage>),
     ReadIndexRequest(u64),
     ReadIndexResponse(ReadIndexResponse),
+}
+
+/// Entries from a replica that does not lead, for a candidate with a shorter log.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Suffix {
+    /// The end of the sender's log.
+    pub(crate) last: Position,
+    pub(crate) append: Message,
 }
 
 /// The writes that a replica has no room for. Deletes are never among them.
@@ -149,6 +160,12 @@ impl RaftMessage {
                 put_varint(&mut out, ack.attempt);
                 put_varint(&mut out, ack.number);
                 out.put_u8(ack.status.number());
+            }
+            RaftMessage::Suffix(Suffix { last, append }) => {
+                out.put_u8(SUFFIX);
+                put_varint(&mut out, last.term);
+                put_varint(&mut out, last.index);
+                put_message(&mut out, append);
             }
             RaftMessage::Repair(message) => {
                 out.put_u8(REPAIR);
@@ -230,6 +247,16 @@ impl RaftMessage {
                 let status = status.ok_or(WireError("unknown snapshot chunk status"))?;
                 RaftMessage::ChunkAck(ChunkAck { attempt, number, status })
             }
+            SUFFIX => {
+                let term = get_varint(&mut input)?;
+                let last = Position { term, index: get_varint(&mut input)? };
+                let kind = input.try_get_u8()?;
+                let append = get_message(&mut input, kind, from, to)?;
+                if append.entries.is_empty() {
+                    return Err(WireError("a log suffix without entries"));
+                }
+                RaftMessage::Suffix(Suffix { last, append })
+            }
             REPAIR => RaftMessage::Repair(RepairMessage::decode(&mut input)?),
             SPACE => RaftMessage::Space(get_optional(&mut input, get_shortage)?),
             JOIN => {
@@ -268,7 +295,8 @@ impl RaftMessage {
 #[must_use]
 pub fn is_ordered(message: &[u8]) -> bool {
     message.first().is_some_and(|&kind| {
-        kind == CHUNK || KINDS.get(usize::from(kind)) == Some(&MessageType::MsgAppend)
+        matches!(kind, CHUNK | SUFFIX)
+            || KINDS.get(usize::from(kind)) == Some(&MessageType::MsgAppend)
     })
 }
 

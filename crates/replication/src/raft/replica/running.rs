@@ -27,7 +27,9 @@ use crate::raft::options::Options;
 use crate::raft::proposals::Proposals;
 use crate::raft::random::SplitMix;
 use crate::raft::read::{PendingRead, Reads, serve_reads};
-use crate::raft::repair::{Blocked, EntryRepair, TailGuard, ValueFetcher, answer_fetch};
+use crate::raft::repair::{
+    Blocked, EntryRepair, TailGuard, ValueFetcher, answer_fetch, offer_suffix,
+};
 use crate::raft::snapshot::{SnapshotReceiver, SnapshotSender};
 use crate::raft::space::{FollowerSpace, SpaceReporter};
 use crate::raft::split::own_prefix;
@@ -329,7 +331,15 @@ impl Running {
                 if !message.entries.is_empty() {
                     self.reads.lease_mut().received(ctx.now.mono);
                 }
+                offer_suffix(&self.consensus, options, ctx, from, &message);
                 self.consensus.step(message)
+            }
+            Ok(RaftMessage::Suffix(suffix)) => {
+                if options.is_metadata() || self.space.admit(ctx, from, &suffix.append) {
+                    self.reads.lease_mut().received(ctx.now.mono);
+                    self.consensus.take_suffix(&suffix);
+                }
+                Ok(())
             }
             Ok(RaftMessage::ReadIndexRequest(number)) => {
                 self.reads.on_request(&self.consensus, ctx, from, number);

@@ -261,6 +261,41 @@ fn a_damaged_entry_is_fetched_or_replaced_by_a_snapshot() {
 }
 
 #[test]
+fn a_damaged_replica_with_the_longest_log_does_not_block_the_election() {
+    for diverges in [false, true] {
+        let mut world = group(None, true);
+        world.insist(put("key", "new")).unwrap();
+        world.run(SECOND / 100);
+        world.crash(node(2));
+        damage_last_entry(&mut world, 2);
+        // The others compact that entry, so only a snapshot can repair node 2.
+        world.run(2 * SECOND);
+        if diverges {
+            world.transfer_leadership(node(1), node(3));
+            world.run(SECOND / 10);
+            world.crash(node(1));
+            world.ask(node(3), put("key", "uncommitted"), SECOND);
+            world.run(SECOND / 10);
+        }
+        let lagging = world.last(node(3));
+        world.crash(node(3));
+        world.restart(node(2));
+        if diverges {
+            world.restart(node(1));
+        }
+        world.insist(put("other", "acknowledged")).unwrap();
+        assert!(world.last(node(2)) > lagging);
+        assert_eq!(world.counted(Event::SnapshotReceived), 0);
+        world.crash(node(1));
+        world.restart(node(3));
+        world.run(5 * SECOND);
+        assert!(serves(&mut world, "new"), "diverges: {diverges}");
+        let other = world.insist(Op::Get { key: "other".into(), want: Want::Value });
+        assert!(matches!(other, Ok(Reply::Found(item)) if item.value == "acknowledged"));
+    }
+}
+
+#[test]
 fn a_leader_overwrites_a_damaged_entry_that_was_not_committed() {
     let mut world = group(None, false);
     (2..=3).for_each(|id| world.crash(node(id)));

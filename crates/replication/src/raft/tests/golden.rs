@@ -159,6 +159,7 @@ fn describe(message: &RaftMessage) -> Option<String> {
         }
         RaftMessage::ChunkAck(ack) => format!("chunk {} {:?}", ack.number, ack.status),
         RaftMessage::Repair(message) => format!("{message:?}"),
+        RaftMessage::Suffix(suffix) => format!("suffix after {}", suffix.append.index),
         RaftMessage::Sealed(_) => "sealed".to_owned(),
         RaftMessage::Join(_) => "join".to_owned(),
         RaftMessage::Space(_) => "space report".to_owned(),
