@@ -66,6 +66,8 @@ mod status {
     pub(super) const OVERLOADED: u8 = 7;
     pub(super) const NOT_REPLICA: u8 = 8;
     pub(super) const LATE: u8 = 9;
+    pub(super) const REPLACED_DEAD: u8 = 10;
+    pub(super) const REPLACED_LIVE: u8 = 11;
 }
 
 /// What a replica holds.

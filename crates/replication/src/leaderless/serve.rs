@@ -1,6 +1,7 @@
 //! Replica-side handlers for writes, reads and scans.
 
 use bytes::Bytes;
+use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{
     Change, Cursor, Hlc, Intent, KeyspaceId, Lsn, NodeId, ReadError, Record, Refused, ScanLimit,
     Slot, Stored, Want, limits,
@@ -69,6 +70,9 @@ impl Server<'_, '_> {
         // A catch-up or a repair may have brought this very write, which is no previous state.
         let previous = stored.filter(|stored| stored.header.version != record.version);
         let was_live = previous.is_some_and(|stored| stored.header.live_at(self.ctx.now.wall_ms));
+        let tells_version =
+            kind == WriteKind::Client && self.ctx.peers.feature_level() >= SEALING_LEVEL;
+        let previous = previous.filter(|_| tells_version).map(|stored| stored.header.version);
         if let Some(Stored { header, pending, corrupt }) = stored {
             if header.version > record.version {
                 return (Status::Superseded(header.version), pending);
@@ -85,7 +89,7 @@ impl Server<'_, '_> {
                     return (Status::Late(fence), pending);
                 }
                 if !corrupt {
-                    return (Status::Applied { was_live }, pending);
+                    return (Status::Applied { was_live, previous }, pending);
                 }
             }
         }
@@ -106,7 +110,7 @@ impl Server<'_, '_> {
         match written {
             Ok(lsn) => {
                 self.ctx.clock.observe(version.hlc);
-                (Status::Applied { was_live }, Some(lsn))
+                (Status::Applied { was_live, previous }, Some(lsn))
             }
             Err(Refused::DiskFull | Refused::TooLarge) => (Status::DiskFull, None),
             Err(Refused::IndexFull) => (Status::IndexFull, None),

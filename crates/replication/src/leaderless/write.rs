@@ -80,7 +80,7 @@ impl Write {
         Write {
             client,
             consistency,
-            prior: PriorState::new(record.value.is_none()),
+            prior: PriorState::new(&record),
             record,
             attempt: Attempt::First,
             votes: Quorum::new(size, options.quorum(consistency)),

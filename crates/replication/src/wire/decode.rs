@@ -80,8 +80,14 @@ pub(super) fn record(input: &mut Bytes) -> Result<Record, WireError> {
 
 fn status(input: &mut Bytes) -> Result<Status, WireError> {
     Ok(match input.try_get_u8()? {
-        status::APPLIED => Status::Applied { was_live: false },
-        status::APPLIED_OVER_LIVE => Status::Applied { was_live: true },
+        status::APPLIED => Status::Applied { was_live: false, previous: None },
+        status::APPLIED_OVER_LIVE => Status::Applied { was_live: true, previous: None },
+        status::REPLACED_DEAD => {
+            Status::Applied { was_live: false, previous: Some(get_version(input)?) }
+        }
+        status::REPLACED_LIVE => {
+            Status::Applied { was_live: true, previous: Some(get_version(input)?) }
+        }
         status::SUPERSEDED => Status::Superseded(get_version(input)?),
         status::REBUILDING => Status::Rebuilding,
         status::LATE => Status::Late(get_hlc(input)?),

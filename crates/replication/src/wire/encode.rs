@@ -84,8 +84,10 @@ fn begin(out: &mut BytesMut, kind: u8, op: OpId) {
 
 fn put_status(out: &mut BytesMut, status: Status) {
     out.put_u8(match status {
-        Status::Applied { was_live: false } => status::APPLIED,
-        Status::Applied { was_live: true } => status::APPLIED_OVER_LIVE,
+        Status::Applied { was_live: false, previous: None } => status::APPLIED,
+        Status::Applied { was_live: true, previous: None } => status::APPLIED_OVER_LIVE,
+        Status::Applied { was_live: false, previous: Some(_) } => status::REPLACED_DEAD,
+        Status::Applied { was_live: true, previous: Some(_) } => status::REPLACED_LIVE,
         Status::Superseded(_) => status::SUPERSEDED,
         Status::Rebuilding => status::REBUILDING,
         Status::Late(_) => status::LATE,
@@ -96,7 +98,9 @@ fn put_status(out: &mut BytesMut, status: Status) {
         Status::NotReplica => status::NOT_REPLICA,
     });
     match status {
-        Status::Superseded(version) => put_version(out, version),
+        Status::Superseded(version) | Status::Applied { previous: Some(version), .. } => {
+            put_version(out, version)
+        }
         Status::Late(reading) => put_hlc(out, reading),
         _ => {}
     }

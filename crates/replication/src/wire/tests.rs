@@ -101,7 +101,8 @@ prop_compose! {
 
 fn status() -> impl Strategy<Value = Status> {
     prop_oneof![
-        any::<bool>().prop_map(|was_live| Status::Applied { was_live }),
+        (any::<bool>(), proptest::option::of(version()))
+            .prop_map(|(was_live, previous)| Status::Applied { was_live, previous }),
         version().prop_map(Status::Superseded),
         Just(Status::Rebuilding),
         reading().prop_map(Status::Late),

@@ -217,8 +217,8 @@ fn operation(op: OpId) -> String {
 
 fn status(status: Status) -> String {
     match status {
-        Status::Applied { was_live: false } => "applied".to_owned(),
-        Status::Applied { was_live: true } => "applied over a live value".to_owned(),
+        Status::Applied { was_live: false, .. } => "applied".to_owned(),
+        Status::Applied { was_live: true, .. } => "applied over a live value".to_owned(),
         Status::Superseded(newer) => format!("superseded by @{}", version(newer)),
         Status::Late(above) => format!("late: nothing is taken up to {}", reading(above)),
         other => format!("{other:?}"),

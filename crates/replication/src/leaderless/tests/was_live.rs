@@ -56,6 +56,26 @@ fn a_resent_write_hears_a_late_answer_to_its_first_attempt() {
     }
 }
 
+#[test]
+fn a_replica_that_missed_a_delete_does_not_make_the_key_exist_again() {
+    for op in [delete("a"), put("a", "2")] {
+        let world = &mut World::new(3, None);
+        ask(world, &[1, 2, 3], put("a", "1"), Quorum).unwrap();
+        ask(world, &[1, 2], delete("a"), Quorum).unwrap();
+        let outcome = ask(world, &[3, 2], op, Quorum);
+        assert!(matches!(outcome, Ok(Reply::Written { was_live: false, .. })), "{outcome:?}");
+    }
+}
+
+#[test]
+fn a_replica_that_missed_a_put_does_not_hide_the_key() {
+    let world = &mut World::new(3, None);
+    ask(world, &[1, 2, 3], delete("a"), Quorum).unwrap();
+    ask(world, &[1, 2], put("a", "1"), Quorum).unwrap();
+    let outcome = ask(world, &[3, 2], delete("a"), Quorum);
+    assert!(matches!(outcome, Ok(Reply::Written { was_live: true, .. })), "{outcome:?}");
+}
+
 fn was_live(world: &World) -> bool {
     match world.replies[..] {
         [(_, Ok(Reply::Written { was_live, .. }))] => was_live,
