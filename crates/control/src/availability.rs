@@ -108,7 +108,8 @@ impl PartitionHealth {
         };
         self.under_replicated += 1;
         self.unavailable += u32::from(match keyspace.mode {
-            Mode::Strong => !commits(to_rebuild),
+            // A voter that awaits a snapshot keeps the leader in office, but commits no demotion.
+            Mode::Strong => !commits(if awaiting_snapshot > 0 { majority } else { to_rebuild }),
             Mode::Eventual => serves.contains(&false),
         });
         if survivors < to_rebuild {

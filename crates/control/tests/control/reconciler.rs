@@ -196,6 +196,20 @@ fn a_voter_that_awaits_a_snapshot_makes_no_quorum() {
 }
 
 #[test]
+fn lost_replicas_do_not_shrink_a_quorum_that_cannot_commit_their_demotion() {
+    let mut cluster = Cluster::new(5, 1);
+    cluster.create("wide", spec(Mode::Strong, 5, 1));
+    cluster.settle();
+    let wide = cluster.metadata.layout.keyspace_named("wide").unwrap().placement;
+    let set = cluster.sets("wide").remove(0);
+    cluster.edit = Box::new(move |node, partition, replica| {
+        replica.awaits_snapshot = partition.placement == wide && node == set[2];
+        replica.rebuilding = partition.placement == wide && set[3..].contains(&node);
+    });
+    assert_eq!(cluster.state().partition_health().unavailable, 1);
+}
+
+#[test]
 fn a_stop_must_leave_a_quorum_of_both_sets_and_of_the_metadata_group() {
     let mut cluster = Cluster::new(4, 1);
     assert_eq!(cluster.state().can_stop(id(2)), Ok(()));
