@@ -202,13 +202,17 @@ fn check_departure(draft: &Draft, view: &ClusterView, node: NodeId) -> Outcome<(
         }
         // A node that died before it got a replica may go, unless a drain counts on it. That holds
         // for an evicted one too, which becomes active when it returns.
-        let outnumbered = placement.partitions.iter().any(|one| one.current.len() > left);
+        let region = draft.region(node);
+        let local = draft.active_in(region).filter(|other| *other != node).count();
+        let is_pinned = placement.regions.replicas.contains_key(region);
+        let outnumbered = placement.partitions.iter().any(|one| {
+            let in_region = one.current.iter().filter(|other| draft.region(**other) == region);
+            one.current.len() > left || is_pinned && in_region.count() > local
+        });
         let is_active = draft.is_active(node);
         let may_return = is_active || draft.metadata.state(node) == NodeState::Evicted;
         let needed =
             held().next().is_some() || is_active && view.reaches(node) || may_return && outnumbered;
-        let region = draft.region(node);
-        let local = draft.active_in(region).filter(|other| *other != node).count();
         if let Some(&wanted) = placement.regions.replicas.get(region)
             && needed
             && local < wanted.into()

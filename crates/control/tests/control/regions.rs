@@ -183,6 +183,18 @@ fn impossible_regions_are_refused_with_the_reason() {
 }
 
 #[test]
+fn an_empty_dead_node_stays_while_a_drain_in_its_region_needs_it() {
+    let mut cluster = three_regions(6);
+    let regions = [("eu", 1), ("us", 1), ("ap", 1)];
+    cluster.create("carts", KeyspaceSpec { partitions: Some(1), ..pinned(Mode::Strong, &regions) });
+    cluster.settle();
+    let [holder, spare] = if cluster.count("carts", 1) == 1 { [1, 4] } else { [4, 1] };
+    cluster.run(&Command::Drain(id(holder)));
+    cluster.down.insert(spare);
+    cluster.refuses(&Command::Remove(id(spare)), "region eu");
+}
+
+#[test]
 fn a_node_is_evicted_within_its_region_but_a_local_majority_never() {
     let mut cluster = three_regions(12);
     cluster.create("carts", pinned(Mode::Eventual, &[("eu", 3), ("us", 3), ("ap", 3)]));
