@@ -1,10 +1,12 @@
 //! Tests of authentication and hot reload.
 
 use http::header::AUTHORIZATION;
+use http::{Extensions, HeaderMap};
 
 use super::testing::{SECRET, World, basic, first_keys};
 use super::*;
-use crate::tokens::{Audience, issue};
+use crate::tokens::{Audience, Claims, issue};
+use crate::{Editor, Privilege};
 
 fn token(change: impl FnOnce(&mut Claims)) -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
