@@ -25,6 +25,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 
 use self::bearer::VerifiedToken;
 pub use self::changes::{Author, UsersError};
+pub use self::passwords::UnverifiedPassword;
 use self::reload::FileStamps;
 use self::replication::Suspension;
 use crate::address_limit::AddressLimits;
@@ -66,6 +67,8 @@ pub struct Settings {
     pub requests_per_address: Option<u64>,
     /// The reverse proxies that may report client addresses.
     pub trusted_proxies: TrustedProxies,
+    /// How long users may go unconfirmed by the metadata group; `None` for no limit.
+    pub max_staleness: Option<Duration>,
 }
 
 /// Authenticates clients against the current policy. Clones share state.
@@ -90,6 +93,8 @@ struct Inner {
     changing: tokio::sync::Mutex<()>,
     /// Counts the changes of the policy.
     generation: AtomicU64,
+    /// The generation in which each user appeared. An older login of that name was somebody else's.
+    added: Mutex<HashMap<String, u64>>,
     tokens: Tokens,
     keys: watch::Sender<Arc<KeySet>>,
     /// A token named a key that is not known.
@@ -143,6 +148,7 @@ impl Authenticator {
             edited: Notify::new(),
             changing: tokio::sync::Mutex::default(),
             generation: AtomicU64::new(0),
+            added: Mutex::default(),
             tokens,
             keys: watch::Sender::default(),
             key_wanted: Notify::new(),
@@ -195,6 +201,7 @@ impl Authenticator {
         if !matches!(credentials, Credentials::None) && self.suspension().is_some() {
             self.await_users().await?;
         }
+        let invalid = || Error::Unauthenticated("the credentials are invalid or expired".into());
         let (user, found) = match credentials {
             Credentials::None => {
                 let text = "this needs credentials: a token or a user with a password";
@@ -206,17 +213,28 @@ impl Authenticator {
             }
             Credentials::Certified(user) => (Some(user.to_string()), self.by_name(&user)),
             Credentials::Password { user, password } => {
-                let found = self.by_password(&user, password, from).await?;
-                (Some(user), found)
+                return match self.cached_password(user, password, from) {
+                    Ok(login) => Ok(login),
+                    Err(login) => self.verify_password(*login).await?.ok_or_else(invalid),
+                };
             }
         };
         found.map_err(|reason| {
             self.record("login_failed", user, from, reason);
-            Error::Unauthenticated("the credentials are invalid or expired".into())
+            invalid()
         })
     }
 
-    /// Lets in a user whose name is proven, by a certificate or an earlier login.
+    /// The present permissions of a user who logged in during `generation`; `None` if that user has been
+    /// removed or disabled since, or logins are suspended.
+    #[must_use]
+    pub fn renew(&self, user: &str, generation: u64) -> Option<Login> {
+        let login = self.by_name(user).ok()?;
+        let added = self.0.added.lock().unwrap_or_else(PoisonError::into_inner);
+        (*added.get(user)? <= generation).then_some(login)
+    }
+
+    /// Lets in a user whose name is proven by a certificate or a signature.
     ///
     /// # Errors
     /// Why not, for the audit log.

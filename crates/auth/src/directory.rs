@@ -52,6 +52,8 @@ pub(crate) struct Directory {
     /// The last valid contents of the file.
     file: Option<UsersFile>,
     file_is_valid: bool,
+    /// The file has nothing but comments, as after a failed write or a slip of the shell.
+    file_is_blank: bool,
     /// `committed` with the file merged in, if that differs.
     pending: Option<Access>,
 }
@@ -92,11 +94,20 @@ impl Directory {
         Ok(changed)
     }
 
-    /// Reads the file, and returns whether its entries have changed.
+    /// Whether the file is ignored because it is blank. Anything written to it would remove the rest.
+    pub const fn file_is_blank(&self) -> bool {
+        self.file_is_blank
+    }
+
+    /// Reads the file, and returns whether its entries have changed. A blank file changes none.
     pub fn read_file(&mut self, path: &Path) -> Result<bool, String> {
         self.file_is_valid = false;
         let text = File::open(path).and_then(text::read).map_err(|error| error.to_string())?;
         let entries = Entries::parse(&text).map_err(|fault| fault.to_string())?;
+        self.file_is_blank = text.parse::<toml::Table>().is_ok_and(|table| table.is_empty());
+        if self.file_is_blank && self.file.is_some() {
+            return Ok(false);
+        }
         let changed = self.file.as_ref().is_none_or(|file| file.entries != entries);
         if let Some(file) = &mut self.file {
             file.entries = entries;
@@ -104,7 +115,7 @@ impl Directory {
             let id = file_id(path).map_err(|error| error.to_string())?;
             self.file = Some(UsersFile { id, previous: entries.clone(), entries, merged: false });
         }
-        self.file_is_valid = true;
+        self.file_is_valid = !self.file_is_blank;
         Ok(changed)
     }
 

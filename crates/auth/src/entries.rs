@@ -80,6 +80,12 @@ impl Entries {
         }
     }
 
+    /// Whether both have a user, and it was not created anew in between.
+    pub fn is_same_user(&self, other: &Entries, name: &str) -> bool {
+        let rows = self.users.get(name).zip(other.users.get(name));
+        rows.is_some_and(|(one, other)| one.get("created") == other.get("created"))
+    }
+
     /// Names the users and roles that `other` lacks or defines differently.
     pub fn differences(&self, other: &Entries) -> BTreeSet<String> {
         let rows = self.rows().filter(|(kind, name, row)| other.row(kind, name) != Some(row));

@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use kvorum_core::network_of;
@@ -17,9 +17,26 @@ const CREDIT: Duration = Duration::from_secs(60);
 /// remembered longer than the others.
 const MOST: usize = 100_000;
 
-/// The time at which each origin's failures will have drained.
-#[derive(Debug, Default)]
-pub struct LoginThrottle(Mutex<HashMap<Origin, Instant>>);
+/// The failed logins of each origin. Clones share state.
+#[derive(Clone, Debug, Default)]
+pub struct LoginThrottle(Arc<Mutex<HashMap<Origin, Failures>>>);
+
+#[derive(Clone, Copy, Debug)]
+struct Failures {
+    /// When they will have drained.
+    drained: Instant,
+    /// The attempts in progress, which may fail too.
+    pending: u32,
+}
+
+/// A password that is being checked. It counts as a failure unless [`Attempt::succeed`] is called, so a
+/// client gains nothing by leaving early.
+#[derive(Debug)]
+pub struct Attempt {
+    throttle: LoginThrottle,
+    origin: Option<Origin>,
+    has_failed: bool,
+}
 
 /// The key under which failed logins are counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -44,24 +61,62 @@ impl Origin {
 
 impl LoginThrottle {
     /// Whether a client may try at all. Without an address there is nobody to slow down.
-    pub fn may_try(&self, from: Option<Origin>, now: Instant) -> bool {
-        let Some(from) = from else { return true };
-        let paid = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        paid.get(&from).is_none_or(|paid| paid.saturating_duration_since(now) + COST <= CREDIT)
+    pub fn may_try(&self, origin: Option<Origin>, now: Instant) -> bool {
+        self.failures(origin).is_none_or(|failures| failures.allow(1, now))
     }
 
-    /// Notes a failed login.
-    pub fn note(&self, from: Option<Origin>, now: Instant) {
-        let Some(from) = from else { return };
-        let mut paid = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if paid.len() >= MOST {
-            paid.retain(|_, paid| *paid > now);
-            if paid.len() >= MOST {
-                paid.clear();
+    /// Whether it could still try if all its attempts in progress failed.
+    pub fn has_room(&self, origin: Option<Origin>, now: Instant) -> bool {
+        self.failures(origin).is_none_or(|failures| failures.allow(failures.pending + 1, now))
+    }
+
+    /// Begins an attempt.
+    pub fn begin(&self, origin: Option<Origin>, now: Instant) -> Attempt {
+        if let Some(origin) = origin {
+            let mut origins = self.lock();
+            if origins.len() >= MOST {
+                origins.retain(|_, failures| failures.drained > now || failures.pending > 0);
             }
+            if origins.len() >= MOST {
+                origins.retain(|_, failures| failures.pending > 0);
+            }
+            origins.entry(origin).or_insert(Failures { drained: now, pending: 0 }).pending += 1;
         }
-        let own = paid.entry(from).or_insert(now);
-        *own = (*own).max(now) + COST;
+        Attempt { throttle: self.clone(), origin, has_failed: true }
+    }
+
+    fn failures(&self, origin: Option<Origin>) -> Option<Failures> {
+        self.lock().get(&origin?).copied()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<Origin, Failures>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Failures {
+    fn allow(self, attempts: u32, now: Instant) -> bool {
+        self.drained.saturating_duration_since(now) + COST * attempts <= CREDIT
+    }
+}
+
+impl Attempt {
+    /// The password was right.
+    pub fn succeed(mut self) {
+        self.has_failed = false;
+    }
+}
+
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        let mut origins = self.throttle.lock();
+        let Some(failures) = self.origin.and_then(|origin| origins.get_mut(&origin)) else {
+            return;
+        };
+        failures.pending -= 1;
+        if self.has_failed {
+            failures.drained = failures.drained.max(Instant::now()) + COST;
+        }
     }
 }
 
@@ -71,18 +126,20 @@ mod tests {
 
     #[test]
     fn ten_failures_are_free_and_time_pays_for_more() {
-        let (failures, now) = (LoginThrottle::default(), Instant::now());
+        let failures = LoginThrottle::default();
+        // Ahead of the clock, so that the time which the test takes drains nothing.
+        let now = Instant::now() + Duration::from_secs(3600);
         let eve = Some(Origin::client(IpAddr::from([10, 0, 0, 1])));
         let tries = |now| {
             let tried = (0..50).take_while(|_| failures.may_try(eve, now));
-            tried.map(|_| failures.note(eve, now)).count()
+            tried.map(|_| drop(failures.begin(eve, now))).count()
         };
         assert_eq!(tries(now), 10);
         assert!(failures.may_try(Some(Origin::client(IpAddr::from([10, 0, 0, 2]))), now));
         assert!(failures.may_try(None, now));
         assert_eq!(tries(now + Duration::from_secs(13)), 2);
         let one = Some(Origin::client("2001:db8::1".parse().unwrap()));
-        (0..10).for_each(|_| failures.note(one, now));
+        (0..10).for_each(|_| drop(failures.begin(one, now)));
         assert!(!failures.may_try(Some(Origin::client("2001:db8::2".parse().unwrap())), now));
         assert!(failures.may_try(Some(Origin::client("2001:db8:0:1::1".parse().unwrap())), now));
     }

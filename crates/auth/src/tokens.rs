@@ -390,4 +390,4 @@ pub fn unexpiring_user(secret: &[u8], token: &str) -> Option<String> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -219,6 +219,13 @@ pub fn evict_after(text: &str) -> Parsed<Duration> {
     span.map_err(|_| "a duration from 10s to 365d, or 0 for never, is needed".to_owned())
 }
 
+/// Zero, or long enough to outlast an election.
+pub fn users_max_staleness(text: &str) -> Parsed<Duration> {
+    let span =
+        seconds_between(0.0, 0.0, text).or_else(|_| seconds_between(5.0, 31_536_000.0, text));
+    span.map_err(|_| "a duration from 5s to 365d, or 0 for no limit, is needed".to_owned())
+}
+
 /// The seconds between two probes.
 pub fn interval(text: &str) -> Parsed<Duration> {
     seconds_between(0.1, 10.0, text)

@@ -4,6 +4,7 @@ use std::fmt;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use http::HeaderValue;
 use kvorum_auth::{Authenticator, ClaimNames, KeySource, MIN_SECRET_BYTES, Tokens, TrustedProxies};
@@ -16,6 +17,7 @@ use crate::{Config, ConfigError, Setting, parse};
 pub struct Users {
     required: bool,
     file: Option<PathBuf>,
+    max_staleness: Duration,
     secret: Option<TokenSecret>,
     secret_file: Option<PathBuf>,
     keys: Option<KeySource>,
@@ -60,6 +62,7 @@ impl Default for Users {
         Users {
             required: false,
             file: None,
+            max_staleness: Duration::ZERO,
             secret: None,
             secret_file: None,
             keys: None,
@@ -173,6 +176,7 @@ impl Config {
             audit_log: audit_log.as_deref().map(Arc::from),
             requests_per_address: (requests > 0).then_some(requests),
             trusted_proxies: self.users.trusted_proxies.clone(),
+            max_staleness: Some(self.users.max_staleness).filter(|span| !span.is_zero()),
         };
         Authenticator::start(settings, tokens)
     }
@@ -202,7 +206,7 @@ fn shown(path: Option<&Path>) -> String {
 const MODES: [(&str, bool); 2] = [("off", false), ("required", true)];
 
 /// The settings, in documentation order.
-pub(crate) static SETTINGS: [Setting; 16] = [
+pub(crate) static SETTINGS: [Setting; 17] = [
     Setting {
         name: "auth",
         compat: &[],
@@ -223,6 +227,18 @@ pub(crate) static SETTINGS: [Setting; 16] = [
         switch: false,
         apply: |config, text| parse::path(text).map(|path| config.users.file = Some(path)),
         show: |config| shown(config.users.file.as_deref()),
+    },
+    Setting {
+        name: "users_max_staleness",
+        compat: &[],
+        help: "How long a node that cannot reach the metadata quorum goes on accepting the credentials \
+               it knows: at least 5s, or 0 for no limit. After that it refuses all clients.",
+        default: "0",
+        switch: false,
+        apply: |config, text| {
+            parse::users_max_staleness(text).map(|span| config.users.max_staleness = span)
+        },
+        show: |config| humantime::format_duration(config.users.max_staleness).to_string(),
     },
     Setting {
         name: "jwt_secret",

@@ -4,8 +4,8 @@
 
 use std::sync::{Arc, OnceLock};
 
-use kvorum_auth::{Credentials, Login};
-use kvorum_core::{Error, Outcome, Reply};
+use kvorum_auth::Login;
+use kvorum_core::{Outcome, Reply};
 
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
@@ -114,28 +114,33 @@ fn log_in(call: &mut Call<'_, '_>, shown: LoginArgs, answer: Answer) -> Handled 
     let principal = &mut *call.calls.principal;
     // Before the password is checked: who is removed meanwhile does not stay.
     let generation = principal.authenticator.generation();
-    let known = if principal.authenticator.is_required() {
-        principal.authenticator.remembered(&user, &password)
+    let cached = if principal.authenticator.is_required() {
+        principal.authenticator.cached_password(user, password, Some(principal.address()))
     } else if user == DEFAULT_USER {
         // Without users the default one may give any password.
-        Some(principal.authenticator.unauthenticated())
+        Ok(principal.authenticator.unauthenticated())
     } else {
         return Err(wrong_password());
     };
-    if let Some(login) = known {
-        select(keyspace.as_deref(), call.client, call.calls.node())?;
-        call.calls.principal.enter(login, generation).map_err(|full| ErrorReply::from(&full))?;
-        note_user(call.client, call.calls.principal.name());
-        answer.say(call.reply, call.client, call.server.mode());
-        return Ok(Step::Replied);
-    }
+    let unverified = match cached {
+        Ok(login) => {
+            select(keyspace.as_deref(), call.client, call.calls.node())?;
+            call.calls
+                .principal
+                .enter(login, generation)
+                .map_err(|full| ErrorReply::from(&full))?;
+            note_user(call.client, call.calls.principal.name());
+            answer.say(call.reply, call.client, call.server.mode());
+            return Ok(Step::Replied);
+        }
+        Err(unverified) => unverified,
+    };
     let found = Arc::new(OnceLock::new());
-    let (authenticator, from) = (principal.authenticator.clone(), principal.address());
+    let authenticator = principal.authenticator.clone();
     let place = Arc::clone(&found);
     principal.offloaded_task = Some(Box::pin(async move {
-        let shown = Credentials::Password { user, password };
         // Nobody else fills the place.
-        let _ = place.set(authenticator.identify(shown, Some(from)).await);
+        let _ = place.set(authenticator.verify_password(*unverified).await);
     }));
     Ok(Step::Standalone(Box::new(PendingLogin { found, generation, keyspace, answer })))
 }
@@ -160,7 +165,7 @@ fn wrong_password() -> ErrorReply {
 
 /// A login whose password is being checked.
 struct PendingLogin {
-    found: Arc<OnceLock<Outcome<Login>>>,
+    found: Arc<OnceLock<Outcome<Option<Login>>>>,
     /// That of the policy when the check began.
     generation: u64,
     keyspace: Option<String>,
@@ -175,11 +180,9 @@ impl Job for PendingLogin {
 
     fn reply(self: Box<Self>, finish: &mut Finish<'_>) -> Result<(), ErrorReply> {
         let login = match self.found.get() {
-            Some(Ok(login)) => login.clone(),
-            Some(Err(error @ (Error::Overloaded { .. } | Error::NotServing(_)))) => {
-                return Err(ErrorReply::from(error));
-            }
-            Some(Err(_)) | None => return Err(wrong_password()),
+            Some(Ok(Some(login))) => login.clone(),
+            Some(Err(error)) => return Err(ErrorReply::from(error)),
+            Some(Ok(None)) | None => return Err(wrong_password()),
         };
         select(self.keyspace.as_deref(), finish.client, finish.node)?;
         finish.principal.enter(login, self.generation).map_err(|full| ErrorReply::from(&full))?;

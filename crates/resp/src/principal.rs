@@ -22,6 +22,8 @@ pub(crate) struct Principal {
     login: Login,
     /// The user of its certificate, while logins are suspended.
     certified: Option<Arc<str>>,
+    /// The user whose login is suspended. It resumes without another `AUTH`, which clients would not send.
+    suspended: Option<String>,
     /// It has not said who it is although it must.
     stranger: bool,
     /// It has logged in at least once.
@@ -50,6 +52,7 @@ impl Principal {
             pace: authenticator.address_limit(address),
             login,
             certified,
+            suspended: None,
             stranger,
             welcomed: !stranger,
             generation,
@@ -61,9 +64,9 @@ impl Principal {
         principal
     }
 
-    /// Why the user of its certificate cannot be logged in yet.
+    /// Why its user, who is known, cannot be logged in at present.
     pub(crate) fn suspension(&self) -> Option<Error> {
-        self.certified.as_ref()?;
+        self.certified.as_deref().or(self.suspended.as_deref())?;
         self.authenticator.suspension().map(|why| Error::NotServing(why.into()))
     }
 
@@ -100,6 +103,7 @@ impl Principal {
                 own.map(|own| own.connect().ok_or_else(|| own.exceeded(what))).transpose()?;
         }
         (self.generation, self.certified) = (generation, None);
+        self.suspended = None;
         (self.login, self.stranger, self.welcomed) = (login, false, true);
         Ok(())
     }
@@ -108,19 +112,25 @@ impl Principal {
     pub(crate) fn leave(&mut self) {
         (self.login, self.place) = (self.authenticator.unauthenticated(), None);
         self.stranger = self.authenticator.is_required();
+        self.suspended = None;
     }
 
     /// Takes over what has changed about its user since the last turn.
     pub(crate) fn renew(&mut self) {
         self.log_in_by_certificate();
         let generation = self.authenticator.generation();
-        if self.generation == generation || self.stranger {
+        if self.generation == generation || self.stranger && self.suspended.is_none() {
             return;
         }
-        let Some(user) = self.identity().user() else { return };
-        let login = self.authenticator.by_name(user).ok();
+        let user = self.suspended.take().or_else(|| self.identity().user().map(str::to_owned));
+        let Some(user) = user else { return };
+        let was_suspended = self.authenticator.suspension().is_some();
+        let login = self.authenticator.renew(&user, self.generation);
         if login.is_none_or(|login| self.enter(login, generation).is_err()) {
             self.leave();
+            if was_suspended || self.authenticator.suspension().is_some() {
+                self.suspended = Some(user);
+            }
         }
     }
 

@@ -1,6 +1,7 @@
 //! Connects the [`Authenticator`] to the users in the cluster's metadata.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use kvorum_auth::{AccessSnapshot, AccessStore, Authenticator, PendingSnapshot};
 use kvorum_control::{Command, Metadata, NodeState};
 use kvorum_core::{Error, Outcome};
 use kvorum_node::{Node, NodeView};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// Why a starting node refuses logins.
 pub const LOADING: &str = "it is loading the users of its cluster";
@@ -17,6 +18,8 @@ pub const LOADING: &str = "it is loading the users of its cluster";
 /// How long a starting node waits for a metadata quorum before it trusts the newest copy it has seen.
 const CATCH_UP: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_millis(50);
+/// How often the users are confirmed within `users_max_staleness`.
+const CONFIRMATIONS: u32 = 10;
 
 /// Resumes logins once the users are current, and keeps them so. Returns only if they are unreadable.
 pub async fn replicate(node: Node, authenticator: Authenticator) -> Error {
@@ -49,16 +52,22 @@ async fn follow(node: &Node, authenticator: &Authenticator) -> Outcome<()> {
     }
     authenticator.suspend(LOADING);
     let store = MetadataStore(node.clone());
-    if let Ok(committed) = timeout(CATCH_UP, store.read_with_retries()).await {
-        authenticator.adopt(committed)?;
-    }
+    let committed = timeout(CATCH_UP, store.read_with_retries()).await.ok();
+    let is_confirmed = committed.is_some();
+    committed.map_or(Ok(()), |(committed, _)| authenticator.adopt(committed))?;
     authenticator.attach(store);
     let adopt = |known: Option<Arc<Metadata>>| {
         known.map_or(Ok(()), |known| authenticator.adopt(snapshot(node, &known)))
     };
     let known = changes.borrow_and_update().clone();
     adopt(known)?;
-    authenticator.resume();
+    let confirming = async {
+        let Some(limit) = authenticator.max_staleness() else {
+            authenticator.resume();
+            return std::future::pending().await;
+        };
+        bound_staleness(&MetadataStore(node.clone()), authenticator, limit, is_confirmed).await
+    };
     let adopting = async {
         while changes.changed().await.is_ok() {
             // The shard thread must not wait for this borrow.
@@ -69,7 +78,41 @@ async fn follow(node: &Node, authenticator: &Authenticator) -> Outcome<()> {
     };
     tokio::select! {
         ended = adopting => ended,
+        Err(error) = confirming => Err(error),
         never = authenticator.publish_edits() => match never {},
+    }
+}
+
+/// Accepts logins only for `limit` after each linearizable read of the users. A starting node cannot
+/// tell the age of its copy, so it accepts none before the first.
+async fn bound_staleness(
+    store: &MetadataStore,
+    authenticator: &Authenticator,
+    limit: Duration,
+    has_quorum: bool,
+) -> Outcome<Infallible> {
+    let expire = || {
+        let reason = "it cannot confirm its users with the metadata quorum (users_max_staleness)";
+        tracing::error!("this node refuses all clients: {reason}");
+        authenticator.expire(reason.to_owned());
+    };
+    if !has_quorum {
+        expire();
+    }
+    loop {
+        let (committed, mut asked) = store.read_with_retries().await;
+        authenticator.adopt(committed)?;
+        authenticator.resume();
+        tracing::info!("the metadata quorum has confirmed the users");
+        let confirm = async || {
+            sleep(limit / CONFIRMATIONS).await;
+            store.read_with_retries().await
+        };
+        while let Ok((committed, at)) = timeout_at(asked + limit, confirm()).await {
+            authenticator.adopt(committed)?;
+            asked = at;
+        }
+        expire();
     }
 }
 
@@ -82,10 +125,12 @@ impl MetadataStore {
         Box::pin(async move { Ok(snapshot(&node, &plan.await?.metadata)) })
     }
 
-    async fn read_with_retries(&self) -> AccessSnapshot {
+    /// Returns the committed users, and a time at which no newer ones were.
+    async fn read_with_retries(&self) -> (AccessSnapshot, Instant) {
         loop {
+            let asked = Instant::now();
             match self.read().await {
-                Ok(snapshot) => return snapshot,
+                Ok(snapshot) => return (snapshot, asked),
                 Err(_) => sleep(RETRY).await,
             }
         }

@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 use super::{Authenticator, Reason, now_s};
 use crate::policy::{Denied, Login};
 use crate::privilege::Privilege;
-use crate::tokens::{Claims, LEEWAY_S, TokenError};
+use crate::tokens::{Claims, KeySet, LEEWAY_S, TokenError};
 
 /// How many tokens are remembered that were right.
 const MAX_CACHED_TOKENS: usize = 10_000;
@@ -21,6 +21,8 @@ const NEW_KEY_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug)]
 pub(super) struct VerifiedToken {
     claims: Arc<Claims>,
+    /// The key set at its verification. With any other, its key may have been withdrawn.
+    keys: Arc<KeySet>,
     generation: u64,
     login: Login,
 }
@@ -34,12 +36,15 @@ impl Authenticator {
         let digest: [u8; 32] = Sha256::digest(token).into();
         let known = self.checked().get(&digest).cloned();
         let now_s = now_s();
-        let known = known.filter(|known| known.claims.exp.saturating_add(LEEWAY_S) > now_s);
+        let known = known.filter(|known| {
+            known.claims.exp.saturating_add(LEEWAY_S) > now_s
+                && Arc::ptr_eq(&known.keys, &self.0.keys.borrow())
+        });
         let generation = self.generation();
-        let claims = match known {
+        let (claims, keys) = match known {
             Some(known) if known.generation == generation => return Ok(known.login),
-            Some(known) => known.claims,
-            None => Arc::new(self.check(token).await.map_err(|error| error.to_string())?),
+            Some(known) => (known.claims, known.keys),
+            None => self.check(token).await.map_err(|error| error.to_string())?,
         };
         let user = &claims.sub;
         let login = self.policy().log_in_with(&claims).map_err(|denied| match denied {
@@ -59,23 +64,24 @@ impl Authenticator {
         if checked.len() >= MAX_CACHED_TOKENS {
             checked.clear();
         }
-        checked.insert(digest, VerifiedToken { claims, generation, login: login.clone() });
+        checked.insert(digest, VerifiedToken { claims, keys, generation, login: login.clone() });
         Ok(login)
     }
 
-    async fn check(&self, token: &str) -> Result<Claims, TokenError> {
-        let mut keys = self.0.keys.subscribe();
-        let present = Arc::clone(&keys.borrow_and_update());
-        let first = self.0.tokens.check(token, &present);
-        if first != Err(TokenError::UnknownKey) || self.0.settings.keys.is_none() {
-            return first;
+    /// Returns the claims, and the key set that they were checked with.
+    async fn check(&self, token: &str) -> Result<(Arc<Claims>, Arc<KeySet>), TokenError> {
+        let mut changes = self.0.keys.subscribe();
+        let mut keys = Arc::clone(&changes.borrow_and_update());
+        let mut claims = self.0.tokens.check(token, &keys);
+        if claims == Err(TokenError::UnknownKey) && self.0.settings.keys.is_some() {
+            // The issuer may have a new key.
+            self.0.key_wanted.notify_one();
+            if let Ok(Ok(())) = tokio::time::timeout(NEW_KEY_TIMEOUT, changes.changed()).await {
+                keys = Arc::clone(&changes.borrow());
+                claims = self.0.tokens.check(token, &keys);
+            }
         }
-        // The issuer may have a new key.
-        self.0.key_wanted.notify_one();
-        match tokio::time::timeout(NEW_KEY_TIMEOUT, keys.changed()).await {
-            Ok(Ok(())) => self.0.tokens.check(token, &Arc::clone(&keys.borrow())),
-            _ => first,
-        }
+        Ok((Arc::new(claims?), keys))
     }
 
     /// Tells the operator what the client is not told.

@@ -166,6 +166,9 @@ impl Authenticator {
         let Some(path) = self.0.settings.users_file.clone().filter(|path| path.exists()) else {
             return;
         };
+        if self.directory().file_is_blank() {
+            return;
+        }
         let written = tokio::task::spawn_blocking(move || {
             let mut editor = Editor::open(&path)?;
             change(&mut editor)?;
@@ -203,6 +206,6 @@ impl Authenticator {
     }
 }
 
-fn may_change_users(policy: &Policy, name: &str) -> bool {
+pub(super) fn may_change_users(policy: &Policy, name: &str) -> bool {
     policy.log_in(name).is_ok_and(|login| Privilege::Everything.check(&login.identity, "").is_ok())
 }

@@ -1,4 +1,7 @@
 //! Password logins: the cache of verified passwords, the throttle and the queue for hashing.
+//!
+//! **Invariant:** every password that is compared with a user's, through the cache or by hashing, is
+//! one that the throttle has allowed, and counts as a failure unless it is right.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -6,60 +9,105 @@ use std::time::Instant;
 
 use kvorum_core::{Error, Executed, Outcome};
 
-use super::{Authenticator, Reason};
-use crate::login_throttle::Origin;
+use super::Authenticator;
+use crate::login_throttle::{Attempt, Origin};
 use crate::password::Hash;
 use crate::policy::Login;
 
-impl Authenticator {
-    /// Lets in a user whose password was checked a short time ago; `None` if it must be checked.
-    #[must_use]
-    pub fn remembered(&self, user: &str, password: &[u8]) -> Option<Login> {
-        let policy = self.policy();
-        let hash = policy.user(user)?.hash.as_ref()?;
-        let known = self.0.passwords.knows(hash, password, Instant::now());
-        policy.log_in(user).ok().filter(|_| known)
-    }
+/// A login that the cache cannot decide, for [`Authenticator::verify_password`].
+pub struct UnverifiedPassword {
+    user: String,
+    password: Vec<u8>,
+    from: Option<IpAddr>,
+    origin: Option<Origin>,
+    /// Set if it has missed the cache: a client learns from that alone that its guess is wrong.
+    attempt: Option<Attempt>,
+}
 
-    /// The error is that of a client that may not even try; the inner one is for the audit log.
-    pub(super) async fn by_password(
+impl Authenticator {
+    /// Lets in a user whose password was verified a short time ago. It does not block.
+    ///
+    /// # Errors
+    /// The login, if it must be verified.
+    pub fn cached_password(
         &self,
-        user: &str,
+        user: String,
         password: Vec<u8>,
         from: Option<IpAddr>,
-    ) -> Outcome<Result<Login, Reason>> {
-        if let Some(login) = self.remembered(user, &password) {
-            return Ok(Ok(login));
-        }
+    ) -> Result<Login, Box<UnverifiedPassword>> {
         let is_proxy = from.is_some_and(|from| self.0.settings.trusted_proxies.contains(from));
-        let origin = if is_proxy { Some(Origin::proxied(user)) } else { from.map(Origin::client) };
-        if !self.0.failures.may_try(origin, Instant::now()) {
-            self.record("login_failed", Some(user.to_owned()), from, "not tried".to_owned());
+        let origin = if is_proxy { Some(Origin::proxied(&user)) } else { from.map(Origin::client) };
+        let now = Instant::now();
+        let mut attempt = None;
+        if self.suspension().is_none() && self.0.failures.has_room(origin, now) {
+            let policy = self.policy();
+            let hash = policy.user(&user).and_then(|user| user.hash.as_ref());
+            if hash.is_some_and(|hash| self.0.passwords.knows(hash, &password, now))
+                && let Ok(login) = policy.log_in(&user)
+            {
+                return Ok(login);
+            }
+            attempt = Some(self.0.failures.begin(origin, now));
+        }
+        Err(Box::new(UnverifiedPassword { user, password, from, origin, attempt }))
+    }
+
+    /// Hashes a password off the async threads. `None` if it is wrong, or its user may not log in.
+    ///
+    /// # Errors
+    /// It was not checked: [`Error::Unauthenticated`] if its client is throttled, else
+    /// [`Error::Overloaded`] or [`Error::NotServing`].
+    pub async fn verify_password(&self, login: UnverifiedPassword) -> Outcome<Option<Login>> {
+        let UnverifiedPassword { user, password, from, origin, attempt } = login;
+        if self.suspension().is_some() {
+            self.await_users().await?;
+        }
+        let check_throttle = || {
+            if attempt.is_some() || self.0.failures.may_try(origin, Instant::now()) {
+                return Ok(());
+            }
+            self.record("login_failed", Some(user.clone()), from, "not tried".to_owned());
             let text =
                 "too many logins have failed (the limit is 10 a minute); try again in a minute";
-            return Err(Error::Unauthenticated(text.into()));
-        }
-        let hash = self.policy().user(user).and_then(|user| user.hash.clone());
-        // Who does not exist is refused as slowly as who does.
-        let hash = hash.unwrap_or_else(Hash::of_nobody);
+            Err(Error::Unauthenticated(text.into()))
+        };
+        check_throttle()?;
         let what = "the login queue (limit: 256)";
         let full = || Error::Overloaded { what, executed: Executed::No };
         let _place = self.0.waiting.try_acquire().map_err(|_| full())?;
         let permit = Arc::clone(&self.0.hashing).acquire_owned().await.map_err(|_| full())?;
+        // The guesses ahead of it in the queue may have used up the limit.
+        check_throttle()?;
+        let attempt = attempt.unwrap_or_else(|| self.0.failures.begin(origin, Instant::now()));
+        // An unknown user is refused as slowly as a known one.
+        let hash = self.hash_of(&user).unwrap_or_else(Hash::of_nobody);
         let inner = Arc::clone(&self.0);
-        let checked = tokio::task::spawn_blocking(move || {
-            let right = hash.is_of(&password);
-            if right {
+        let verified = tokio::task::spawn_blocking(move || {
+            // Held until the attempt has been counted, even if the client has gone.
+            let _permit = permit;
+            let attempt = attempt;
+            // Of a pool of connections that log in at once, only the first needs the hash.
+            if !inner.passwords.knows(&hash, &password, Instant::now()) {
+                if !hash.is_of(&password) {
+                    return None;
+                }
                 inner.passwords.remember(&hash, &password, Instant::now());
             }
-            // Held until here, even if the client has gone.
-            drop(permit);
-            right
+            attempt.succeed();
+            Some(hash)
         });
-        if checked.await.unwrap_or(false) {
-            return Ok(self.by_name(user));
-        }
-        self.0.failures.note(origin, Instant::now());
-        Ok(Err("no such user, or not its secret".to_owned()))
+        let found = match verified.await.ok().flatten() {
+            // The password may have been replaced meanwhile.
+            Some(hash) if self.hash_of(&user).as_ref() == Some(&hash) => {
+                self.check_suspension()?;
+                self.by_name(&user)
+            }
+            _ => Err("no such user, or a wrong password".to_owned()),
+        };
+        Ok(found.map_err(|reason| self.record("login_failed", Some(user), from, reason)).ok())
+    }
+
+    fn hash_of(&self, user: &str) -> Option<Hash> {
+        self.policy().user(user)?.hash.clone()
     }
 }

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use kvorum_core::text;
 use sha2::{Digest, Sha256};
 
+use super::changes::may_change_users;
 use super::{Authenticator, Settings, now_s};
 use crate::directory::Directory;
 use crate::entries::Entries;
@@ -79,7 +80,21 @@ impl Authenticator {
     pub(super) fn load_users(&self) -> Result<(), String> {
         let mut directory = self.directory();
         let before = directory.effective().entries().clone();
-        self.refresh(&mut directory, &before)
+        let had_administrator = has_administrator(&self.policy());
+        self.refresh(&mut directory, &before)?;
+        let users = &directory.effective().entries().users;
+        let removed = before.users.keys().filter(|name| !users.contains_key(*name));
+        let removed = Vec::from_iter(removed.map(String::as_str)).join(", ");
+        if !removed.is_empty() {
+            tracing::warn!("users_file removes these users from the cluster: {removed}");
+        }
+        if had_administrator && !has_administrator(&self.policy()) {
+            tracing::error!(
+                "users_file has left the cluster without an administrator; undo the edit, or run \
+                 `kvorum user add NAME --role admin --users-file FILE`"
+            );
+        }
+        Ok(())
     }
 
     /// Reads the users file, and puts the result of merging it in force.
@@ -89,7 +104,15 @@ impl Authenticator {
         before: &Entries,
     ) -> Result<(), String> {
         let read = self.0.settings.users_file.as_ref().map_or(Ok(false), |path| {
+            let was_blank = directory.file_is_blank();
             let read = directory.read_file(path);
+            if directory.file_is_blank() && !was_blank {
+                tracing::warn!(
+                    "users_file, {}: it is empty, so it is ignored; to remove all its users and \
+                     roles, leave the line [users] in it",
+                    path.display()
+                );
+            }
             if read == Ok(true) {
                 self.record("users_changed", None, None, format!("{} was read", path.display()));
             }
@@ -100,6 +123,11 @@ impl Authenticator {
         if entries != before || self.generation() == 0 {
             let policy = Policy::parse(&entries.text());
             assert!(policy.is_ok(), "a merge of valid users is valid");
+            let mut added = self.0.added.lock().unwrap_or_else(PoisonError::into_inner);
+            added.retain(|name, _| entries.is_same_user(before, name));
+            for name in entries.users.keys() {
+                added.entry(name.clone()).or_insert(self.generation() + 1);
+            }
             *self.0.policy.write().unwrap_or_else(PoisonError::into_inner) =
                 Arc::new(policy.unwrap_or_default());
             self.0.generation.fetch_add(1, Ordering::AcqRel);
@@ -124,11 +152,11 @@ impl Authenticator {
         digest.iter().take(4).map(|byte| format!("{byte:02x}")).collect()
     }
 
-    fn put_keys(&self, keys: KeySet) {
+    pub(super) fn put_keys(&self, keys: KeySet) {
         self.record("keys_changed", None, None, format!("{keys:?}"));
-        // A token of a key that is gone is checked again.
-        self.checked().clear();
         self.0.keys.send_replace(Arc::new(keys));
+        // Only to free the memory: each entry names the keys that it is valid with.
+        self.checked().clear();
     }
 
     /// Follows the files and the server forever.
@@ -188,6 +216,10 @@ impl Authenticator {
             }
         }
     }
+}
+
+fn has_administrator(policy: &Policy) -> bool {
+    policy.users().any(|(name, _)| may_change_users(policy, name))
 }
 
 pub(super) fn warn_of_overridden(directory: &Directory) {

@@ -1,6 +1,7 @@
 //! Keeps the users in force in step with the cluster's, and suspends logins while they may be outdated.
 
 use std::convert::Infallible;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -37,6 +38,20 @@ impl Authenticator {
         self.0.suspended.send_replace(Some(Suspension { reason, brief: false }));
     }
 
+    /// How long the users may go unconfirmed by the cluster before [`Authenticator::expire`] is due.
+    #[must_use]
+    pub fn max_staleness(&self) -> Option<Duration> {
+        self.0.settings.max_staleness
+    }
+
+    /// Suspends logins, and those of open connections too, until [`Authenticator::resume`].
+    pub fn expire(&self, reason: String) {
+        self.suspend_indefinitely(reason);
+        // Under the lock of all other changes of the generation.
+        let _directory = self.directory();
+        self.0.generation.fetch_add(1, Ordering::AcqRel);
+    }
+
     /// Accepts logins again.
     pub fn resume(&self) {
         warn_of_overridden(&self.directory());
@@ -61,6 +76,10 @@ impl Authenticator {
         if tokio::time::timeout(NO_CLUSTER_TIMEOUT, brief).await.is_ok() {
             let _ = tokio::time::timeout(LOAD_TIMEOUT, self.resumed()).await;
         }
+        self.check_suspension()
+    }
+
+    pub(super) fn check_suspension(&self) -> Outcome<()> {
         self.suspension().map_or(Ok(()), |reason| Err(Error::NotServing(reason.into())))
     }
 

@@ -2,9 +2,11 @@
 
 use http::header::AUTHORIZATION;
 use http::{Extensions, HeaderMap};
+use tokio::task::JoinSet;
 
 use super::testing::{SECRET, World, basic, first_keys};
 use super::*;
+use crate::tokens::tests::Pairs;
 use crate::tokens::{Audience, Claims, issue};
 use crate::{Editor, Privilege};
 
@@ -87,7 +89,72 @@ async fn whoever_guesses_passwords_is_not_listened_to_any_more() {
     let told = guess("password", from).await.unwrap_err().to_string();
     assert!(told.contains("too many logins"), "even the right one: {told}");
     assert!(guess("password", Some(IpAddr::from([10, 0, 0, 2]))).await.is_ok());
-    assert!(guess("password", from).await.is_ok(), "it is known to be right by now");
+    let told = guess("password", from).await.unwrap_err().to_string();
+    assert!(told.contains("too many logins"), "although it is cached by now: {told}");
+}
+
+fn password_login(
+    world: &World,
+    password: String,
+    last_byte: u8,
+) -> impl Future<Output = Outcome<Login>> + use<> {
+    let authenticator = world.authenticator.clone();
+    let credentials = Credentials::Password { user: "ann".to_owned(), password: password.into() };
+    async move { authenticator.identify(credentials, Some([10, 0, 0, last_byte].into())).await }
+}
+
+#[tokio::test]
+async fn concurrent_guesses_are_throttled_and_concurrent_logins_are_not() {
+    let world = World::new();
+    let logins = (0..100).map(|_| password_login(&world, "password".to_owned(), 1));
+    assert!(JoinSet::from_iter(logins).join_all().await.iter().all(Result::is_ok));
+
+    let guesses = (0..100).map(|number| password_login(&world, format!("guess {number}"), 2));
+    let refusals = JoinSet::from_iter(guesses).join_all().await;
+    let is_checked = |refusal: &&Outcome<Login>| {
+        !refusal.as_ref().unwrap_err().to_string().contains("too many logins")
+    };
+    let checked = refusals.iter().filter(is_checked).count();
+    assert!((10..10 + HASHES_AT_ONCE).contains(&checked), "{checked}");
+}
+
+#[tokio::test]
+async fn a_guess_that_misses_the_cache_counts_even_if_its_client_leaves() {
+    let world = World::new();
+    password_login(&world, "password".to_owned(), 1).await.unwrap();
+    let busy = world.authenticator.0.hashing.acquire_many(2).await.unwrap();
+    for number in 0..10 {
+        let guess = password_login(&world, format!("guess {number}"), 2);
+        assert!(tokio::time::timeout(Duration::ZERO, guess).await.is_err());
+    }
+    drop(busy);
+    let told = password_login(&world, "password".to_owned(), 2).await.unwrap_err().to_string();
+    assert!(told.contains("too many logins"), "{told}");
+}
+
+#[tokio::test]
+async fn a_token_that_was_verified_while_its_key_was_withdrawn_is_refused() {
+    let world = World::new();
+    let pairs = Pairs::new();
+    let authenticator = &world.authenticator;
+    authenticator.put_keys(KeySet::parse(pairs.set.to_string().as_bytes()).unwrap());
+    let token = pairs.es256(&serde_json::json!({ "alg": "ES256", "kid": "e" }));
+    authenticator.by_token(&token, None).await.unwrap();
+    // As if the verification had ended only after the withdrawal.
+    let verified = authenticator.checked().clone();
+    authenticator.put_keys(KeySet::default());
+    *authenticator.checked() = verified;
+    authenticator.by_token(&token, None).await.unwrap_err();
+}
+
+#[tokio::test]
+async fn an_emptied_users_file_removes_nobody_unless_it_says_so() {
+    let world = World::new();
+    for (text, keeps) in [("", true), ("\n# Users.\n", true), ("[users]\n", false)] {
+        std::fs::write(world.file(), text).unwrap();
+        world.authenticator.reload().unwrap();
+        assert_eq!(world.authenticator.by_name("admin").is_ok(), keeps, "{text:?}");
+    }
 }
 
 #[tokio::test]

@@ -97,14 +97,14 @@ fn every_wrong_token_is_refused_for_its_own_reason() {
 }
 
 /// A set with one key of each kind, and what signs for them.
-struct Pairs {
+pub(crate) struct Pairs {
     rsa: aws_lc_rs::rsa::KeyPair,
     ec: EcdsaKeyPair,
-    set: Value,
+    pub set: Value,
 }
 
 impl Pairs {
-    fn new() -> Pairs {
+    pub fn new() -> Pairs {
         let rsa = aws_lc_rs::rsa::KeyPair::generate(aws_lc_rs::rsa::KeySize::Rsa2048).unwrap();
         let ec = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).unwrap();
         let encode = |bytes: &[u8]| URL_SAFE_NO_PAD.encode(bytes);
@@ -131,7 +131,7 @@ impl Pairs {
         })
     }
 
-    fn es256(&self, header: &Value) -> String {
+    pub fn es256(&self, header: &Value) -> String {
         signed_by(header, &claims(), |message| {
             self.ec.sign(&SystemRandom::new(), message).unwrap().as_ref().to_vec()
         })

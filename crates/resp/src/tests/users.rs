@@ -150,9 +150,23 @@ fn an_open_connection_loses_its_permissions_as_soon_as_the_file_says_so() {
     std::fs::write(users.file(), text.replace("roles = [\"ann\"]", "roles = []")).unwrap();
     users.authenticator.reload().unwrap();
     assert!(ann.say("GET ann:1").starts_with("-NOPERM "));
-    std::fs::write(users.file(), "").unwrap();
+    std::fs::write(users.file(), "[users]").unwrap();
     users.authenticator.reload().unwrap();
     assert!(ann.say("GET ann:1").starts_with("-NOAUTH "));
+}
+
+#[test]
+fn an_idle_connection_of_a_removed_user_does_not_become_a_new_user_of_that_name() {
+    let users = Users::new();
+    let world = World::new();
+    let mut client = Client::logged_in(&users, &world, "ann");
+    let text = std::fs::read_to_string(users.file()).unwrap();
+    for name in ["users.eva", "users.ann"] {
+        std::fs::write(users.file(), text.replace("users.ann", name)).unwrap();
+        users.authenticator.reload().unwrap();
+    }
+    assert!(client.say("GET ann:1").starts_with("-NOAUTH"));
+    assert_eq!(client.say("AUTH ann password"), "+OK\r\n");
 }
 
 #[test]
@@ -210,7 +224,7 @@ fn a_login_that_began_before_its_user_was_removed_does_not_last() {
     client.connection.settle(&world);
     let offloaded_task = client.connection.session.offloaded_task().unwrap();
     client.runtime.block_on(offloaded_task);
-    std::fs::write(users.file(), "").unwrap();
+    std::fs::write(users.file(), "[users]").unwrap();
     users.authenticator.reload().unwrap();
     let Connection { session, next_call, calls, .. } = &mut client.connection;
     session.offloaded_task_done(&mut Port::new(&world, next_call, calls));

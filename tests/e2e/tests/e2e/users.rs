@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use kvorum_e2e::resp::Resp;
+use kvorum_e2e::resp::{Answer, Resp};
 use kvorum_e2e::{Cluster, Node, Plan, http, run_with, until};
 use serde_json::{Value, json};
 
@@ -203,4 +203,78 @@ fn a_node_without_its_cluster_does_not_trust_its_file_and_says_what_it_waits_for
     });
     let answer = node.resp().say(&["AUTH", "ann", "old"]);
     assert!(answer.error().unwrap().contains("not serving"), "{answer:?}");
+}
+
+#[test]
+fn a_node_that_cannot_confirm_its_users_refuses_clients_until_it_can() {
+    let mut cluster = prepare();
+    cluster.node_mut(1).set("users_max_staleness", "5s");
+    cluster.nodes_mut().iter_mut().for_each(Node::start);
+    cluster.nodes_mut().iter_mut().for_each(Node::await_whole);
+    let token = format!("Bearer {}", edit(cluster.node(1), "token issue ann", ""));
+    let mut open = ["ann", "bob"].map(|user| {
+        assert!(accepts(cluster.node(1), user, "old"));
+        let mut resp = cluster.node(1).resp();
+        assert!(resp.say(&["AUTH", user, "old"]).is_ok());
+        resp
+    });
+    let whoami = |resp: &mut Resp| resp.say(&["ACL", "WHOAMI"]);
+    let is_stale =
+        |answer: Answer| answer.error().is_some_and(|text| text.contains("users_max_staleness"));
+
+    cluster.node_mut(2).kill();
+    cluster.node_mut(3).kill();
+    for resp in &mut open {
+        until("the open connection is refused", || is_stale(whoami(resp)).then_some(()));
+    }
+    assert!(is_stale(cluster.node(1).resp().say(&["AUTH", "ann", "old"])));
+    let headers = [("Authorization", token.as_str())];
+    let answer = http::request(cluster.node(1).ports().http, "GET", "/v1/whoami", &headers, b"");
+    assert_eq!(answer.unwrap().status, 503);
+
+    cluster.node(1).freeze();
+    cluster.node_mut(2).start();
+    cluster.node_mut(3).start();
+    administer(cluster.node(2), "DELETE", "/v1/users/bob", &Value::Null);
+    cluster.node(1).thaw();
+    let [ann, bob] = &mut open;
+    until("ann goes on without a new login", || (whoami(ann).value()? == b"ann").then_some(()));
+    assert!(whoami(bob).error().unwrap().starts_with("NOAUTH"));
+
+    // A restart does not begin a new period.
+    cluster.kill_all();
+    cluster.node_mut(1).start();
+    until("the restarted node says why it refuses", || {
+        let answer = Resp::connect(cluster.node(1).ports().resp).ok()?.say(&["AUTH", "ann", "old"]);
+        assert!(!answer.is_ok());
+        is_stale(answer).then_some(())
+    });
+}
+
+#[test]
+fn a_throttled_client_is_told_so_even_if_the_password_is_cached() {
+    let cluster = start();
+    assert!(accepts(cluster.node(1), "ann", "old"));
+    let mut resp = cluster.node(1).resp();
+    let mut guess =
+        |password: &str| resp.say(&["AUTH", "ann", password]).error().map(str::to_owned);
+    let is_throttled =
+        |error: Option<String>| error.is_some_and(|text| text.contains("too many logins"));
+    // The allowance for one more guess may return between the two.
+    let mut rounds = (0..30).map(|number| [guess(&format!("guess {number}")), guess("old")]);
+    assert!(rounds.any(|answers| answers.into_iter().all(is_throttled)));
+}
+
+#[test]
+fn an_emptied_file_is_reported_and_removes_nobody_also_after_a_restart_or_a_change() {
+    let mut cluster = start();
+    await_user(cluster.node(1), "ann");
+    fs::write(file(cluster.node(1)), "").unwrap();
+    until("the node reports it", || cluster.node(1).log().contains("it is empty").then_some(()));
+    cluster.node_mut(1).kill();
+    cluster.node_mut(1).start();
+    administer(cluster.node(1), "PUT", "/v1/users/eva", &json!({ "roles": [] }));
+    for node in cluster.nodes() {
+        assert!(accepts(node, "ann", "old") && accepts(node, "bob", "old"));
+    }
 }
