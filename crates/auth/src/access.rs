@@ -116,6 +116,19 @@ impl Access {
         self.files.extend(node.map(|node| (node, merged)));
     }
 
+    /// Whether an entry that is absent was removed, or its tombstone may have been dropped.
+    pub fn may_have_removed(&self, kind: &str, name: &str) -> bool {
+        self.tombstones.len() >= MAX_TOMBSTONES || self.has_tombstone(kind, name)
+    }
+
+    /// Takes over the tombstones of a backup as the oldest ones, as far as there is room.
+    pub fn inherit_tombstones(&mut self, backup: &Access) {
+        let known: BTreeSet<_> = self.tombstones.iter().map(|one| one.credential).collect();
+        let unknown = backup.tombstones.iter().filter(|one| !known.contains(&one.credential));
+        self.tombstones.splice(..0, unknown.map(|one| Tombstone { file: None, ..*one }));
+        self.tombstones.drain(..self.tombstones.len().saturating_sub(MAX_TOMBSTONES));
+    }
+
     /// Drops the baselines of nodes that have left the cluster.
     pub fn retain_files(&mut self, members: &BTreeSet<NodeId>) {
         self.files.retain(|node, _| members.contains(node));

@@ -4,7 +4,7 @@
 //! - [`Policy`]: users and roles, compiled to [`kvorum_core::Permissions`].
 //! - [`AccessStore`]: the cluster's users, into which each node merges the edits of its file.
 //! - [`Editor`]: atomic edits of the users file.
-//! - [`restore_users`]: the merge of a backup's users.
+//! - [`UsersRestore`]: the merge of a backup's users.
 //! - [`password`]: argon2id hashes, and a short-lived cache of verified passwords.
 //! - [`Tokens`]: JSON Web Tokens, with one algorithm per key.
 //! - [`RateLimit`]: quotas per user and per address.
@@ -39,7 +39,9 @@ mod tokens;
 pub use address_limit::AddressLimit;
 #[cfg(any(test, feature = "testing"))]
 pub use authenticator::testing;
-pub use authenticator::{Authenticator, Author, LOGIN_TIMEOUT, Settings, UsersError};
+pub use authenticator::{
+    Authenticator, Author, LOGIN_TIMEOUT, Settings, UnverifiedPassword, UsersError,
+};
 pub use credentials::{Credentials, client_of, on_behalf_of};
 pub use directory::{AccessSnapshot, AccessStore, PendingSnapshot};
 pub use editor::{EditError, Editor, RoleGrant};
@@ -48,7 +50,7 @@ pub use policy::{Denied, Fault, Login, Policy, User};
 pub use privilege::Privilege;
 pub use proxies::TrustedProxies;
 pub use rate_limit::{ConnectionPermit, RateLimit};
-pub use restore::restore_users;
+pub use restore::UsersRestore;
 pub use tokens::{
     Audience, ClaimNames, Claims, KeySet, MIN_SECRET_BYTES, TokenError, Tokens, issue, peek,
     unexpiring_user,

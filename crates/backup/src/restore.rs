@@ -32,8 +32,10 @@ pub struct RestoreOptions {
     pub keyspace: Option<String>,
     /// The new name of that keyspace.
     pub rename: Option<String>,
-    /// Replaces keyspaces that hold keys, and users and roles of the same names.
+    /// Replaces keyspaces that hold keys.
     pub replace: bool,
+    /// Sets users and roles back to the backup, removed ones included.
+    pub replace_users: bool,
     /// Replaces a keyspace even if unreachable replicas could go on serving it.
     pub accept_data_loss: bool,
     /// Decrypts the backup.
@@ -50,6 +52,7 @@ pub struct Restore<'a> {
     /// Under their final names.
     keyspaces: Vec<Keyspace>,
     users: Bytes,
+    cluster_users: Bytes,
     occupied: Vec<(String, u64)>,
 }
 
@@ -106,7 +109,17 @@ impl<'a> Restore<'a> {
                 names.join(", ")
             )));
         }
-        Ok(Restore { service, observer, options, listing, reader, keyspaces, users, occupied })
+        Ok(Restore {
+            service,
+            observer,
+            options,
+            listing,
+            reader,
+            keyspaces,
+            users,
+            cluster_users: catalog.users,
+            occupied,
+        })
     }
 
     /// The id of the chosen backup.
@@ -121,10 +134,21 @@ impl<'a> Restore<'a> {
         &self.occupied
     }
 
-    /// Whether users and roles of the same names will be overwritten.
+    /// The users that the cluster has, in the stored format.
     #[must_use]
-    pub fn replaces_users(&self) -> bool {
-        self.options.replace && !self.users.is_empty()
+    pub const fn cluster_users(&self) -> &Bytes {
+        &self.cluster_users
+    }
+
+    /// The users to restore, in the stored format; empty for none.
+    #[must_use]
+    pub const fn users(&self) -> &Bytes {
+        &self.users
+    }
+
+    /// Restores these users instead.
+    pub fn set_users(&mut self, users: Bytes) {
+        self.users = users;
     }
 
     /// Loads and publishes. If that fails or `stop` completes first, the staging keyspaces are dropped.
@@ -180,8 +204,9 @@ impl<'a> Restore<'a> {
             loaded = self.load(staged) => loaded?,
         }
         let (keyspaces, users) = (staged.values().cloned().collect(), self.users.clone());
-        let RestoreOptions { replace, accept_data_loss, .. } = *self.options;
-        let request = CommitRestoreRequest { keyspaces, users, replace, accept_data_loss };
+        let RestoreOptions { replace, accept_data_loss, replace_users, .. } = *self.options;
+        let request =
+            CommitRestoreRequest { keyspaces, users, replace, accept_data_loss, replace_users };
         notes.extend(self.service.commit_restore(request).await.map_err(|error| match error {
             kvorum_client::Error::Invalid { .. } => Error::Cluster(error),
             error => Error::OutcomeUnknown(error),

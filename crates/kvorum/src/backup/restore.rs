@@ -1,6 +1,7 @@
 //! `kvorum backup restore`.
 
 use clap::Args;
+use kvorum_auth::UsersRestore;
 use kvorum_backup::{Event, Location, Restore, RestoreOptions, parse_time, with_members};
 use serde_json::json;
 
@@ -28,9 +29,12 @@ pub struct Options {
     /// Give that keyspace a new name.
     #[arg(long = "as", value_name = "NEW", requires = "keyspace")]
     rename: Option<String>,
-    /// Overwrite keyspaces that hold keys, and users and roles of the same names.
+    /// Overwrite keyspaces that hold keys.
     #[arg(long)]
     replace: bool,
+    /// Set users and roles back to the backup, including removed users and old passwords.
+    #[arg(long, conflicts_with = "keyspace")]
+    users: bool,
     /// Replace a keyspace even if unreachable replicas may go on acknowledging writes.
     #[arg(long, requires = "replace")]
     accept_data_loss: bool,
@@ -55,6 +59,7 @@ pub fn run(flags: Options) -> anyhow::Result<Exit> {
         keyspace,
         rename,
         replace,
+        users: replace_users,
         accept_data_loss,
         yes,
         key,
@@ -66,6 +71,7 @@ pub fn run(flags: Options) -> anyhow::Result<Exit> {
         keyspace,
         rename,
         replace,
+        replace_users,
         accept_data_loss,
         keys: key.read()?,
     };
@@ -75,12 +81,18 @@ pub fn run(flags: Options) -> anyhow::Result<Exit> {
     let restored = runtime.block_on(async {
         let location = Location::open(&location).await?;
         let client = with_members(&client).await?;
-        let restore = Restore::prepare(&client, &location, &options, observer).await?;
-        if let Some(question) = question(&restore).filter(|_| !yes) {
+        let mut restore = Restore::prepare(&client, &location, &options, observer).await?;
+        let users =
+            UsersRestore::plan(restore.cluster_users(), restore.users(), replace_users, None)?;
+        // Only what the question lists is sent. A node of an older release would restore all of it.
+        restore.set_users(users.selection.clone());
+        if let Some(question) = question(&restore, &users).filter(|_| !yes) {
             // On another thread, so that the connections stay alive meanwhile.
             tokio::task::spawn_blocking(move || confirm(&question)).await??;
         }
-        anyhow::Ok(restore.run(stop_signal()?).await?)
+        let mut restored = restore.run(stop_signal()?).await?;
+        restored.notes.extend(users.note_on_skipped());
+        anyhow::Ok(restored)
     })?;
     progress.clear();
     let users = if restored.users { ", and the users" } else { "" };
@@ -92,12 +104,16 @@ pub fn run(flags: Options) -> anyhow::Result<Exit> {
 }
 
 /// `None` if the restore overwrites nothing.
-fn question(restore: &Restore<'_>) -> Option<String> {
+fn question(restore: &Restore<'_>, users: &UsersRestore) -> Option<String> {
     let deletion =
         |(name, keys): &(String, u64)| format!("delete all keys of {name} (about {keys})");
     let mut effects: Vec<_> = restore.occupied().iter().map(deletion).collect();
-    if restore.replaces_users() {
-        effects.push("overwrite users and roles of the same names".to_owned());
+    if !users.reverted.is_empty() {
+        let names = users.reverted.join(", ");
+        effects.push(format!("undo the removal or the changes of {names} (your own login stays)"));
+    }
+    if !effects.is_empty() && !users.added.is_empty() {
+        effects.push(format!("add {}", users.added.join(", ")));
     }
     let (id, effects) = (restore.id(), effects.join(", and "));
     (!effects.is_empty()).then(|| format!("Restoring backup {id} will {effects}. Continue?"))

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_auth::Author;
+use kvorum_auth::{Author, UsersRestore};
 use kvorum_control::{Command, Restore, RestoredKeyspace, staged};
 use kvorum_core::{
     Consistency, Error, FeedRead, Hlc, Keyspace, Layout, Load, Mode, Op, Outcome, Reply, Slot,
@@ -27,6 +27,14 @@ const CLOCK_MARGIN_MS: u64 = 1000;
 const RETRY: Duration = Duration::from_millis(50);
 /// The most keyspaces in one call.
 const MAX_KEYSPACES: usize = 4096;
+
+/// The users of a backup.
+pub struct BackupUsers {
+    /// In the stored format; empty for none.
+    pub stored: Bytes,
+    /// Whether they win over the cluster's later changes.
+    pub replace: bool,
+}
 
 impl Data {
     /// Creates the staging keyspace for `name`, whose versions will lie above `newest`. Returns its
@@ -70,7 +78,7 @@ impl Data {
         &self,
         author: Author,
         keyspaces: Vec<RestoredKeyspace>,
-        users: Bytes,
+        users: BackupUsers,
         replace: bool,
         accept_data_loss: bool,
     ) -> Outcome<Plan> {
@@ -80,20 +88,26 @@ impl Data {
         }
         let names: Vec<_> = keyspaces.iter().map(|one| one.name.as_str()).collect();
         let entry = format!(
-            "restore keyspaces={:.1024} users={} replace={replace}{}",
+            "restore keyspaces={:.1024} users={} replace={replace}{}{}",
             names.join(","),
-            !users.is_empty(),
+            !users.stored.is_empty(),
+            if users.replace { " replace_users=true" } else { "" },
             acceptance(accept_data_loss)
         );
         let caller = author.identity.user().map(str::to_owned);
         let plan = self.audited(author, entry, async move |data| {
             let before = data.backend.administer(Command::Read, false).await?.metadata;
-            let (merged, mut notes) =
-                kvorum_auth::restore_users(&before.access, &users, replace, caller.as_deref())?;
+            let users = UsersRestore::plan(
+                &before.access,
+                &users.stored,
+                users.replace,
+                caller.as_deref(),
+            )?;
+            let mut notes = users.notes();
             for one in keyspaces.iter().filter(|one| !one.is_published(&before.layout)) {
                 data.check_replacement(&before.layout, one, replace).await?;
             }
-            let access = merged.map(|merged| (before.access.clone(), merged));
+            let access = users.merged.map(|merged| (before.access.clone(), merged));
             let restore = Restore { keyspaces: keyspaces.clone(), drop_replaced: replace, access };
             let command = accepting(accept_data_loss, Command::Publish(restore));
             let mut plan = data.backend.administer(command, false).await?;

@@ -15,7 +15,7 @@ use super::RpcResult;
 use super::caller::Gate;
 use super::cluster::{plan, settings};
 use super::status::refuse;
-use crate::data::Catalog;
+use crate::data::{BackupUsers, Catalog};
 
 /// The longest request: the largest log entry, after a full batch of others.
 pub const MAX_MESSAGE: usize = 2 * limits::HARD_MAX_VALUE + (4 << 20);
@@ -117,8 +117,10 @@ impl Backup for BackupService {
         &self,
         request: Request<v1::CommitRestoreRequest>,
     ) -> RpcResult<v1::Plan> {
-        let (author, v1::CommitRestoreRequest { keyspaces, users, replace, accept_data_loss }) =
-            self.open(request)?;
+        let (author, request) = self.open(request)?;
+        let v1::CommitRestoreRequest { keyspaces, users, replace, accept_data_loss, replace_users } =
+            request;
+        let users = BackupUsers { stored: users, replace: replace_users };
         let keyspaces =
             keyspaces.into_iter().map(restored).collect::<Outcome<_>>().map_err(refuse)?;
         let outcome = self

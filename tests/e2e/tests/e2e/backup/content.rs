@@ -101,7 +101,7 @@ fn every_type_of_an_encrypted_cluster_is_restored_into_another_engine() {
 }
 
 #[test]
-fn users_are_restored() {
+fn users_are_restored_unless_the_cluster_has_changed_them() {
     let secret = "0123456789abcdef0123456789abcdef-of-the-nodes";
     let start = |user: &str| {
         let plan = Plan::nodes(1).with("auth", "required").with("jwt_secret", secret);
@@ -123,6 +123,29 @@ fn users_are_restored() {
     for user in ["ann", "bob"] {
         assert!(say(&target, &format!("AUTH {user} pw")).is_ok());
     }
+
+    // From here on the cluster has a later word on both than the backup.
+    let location = location.at(&target).with("KVORUM_TOKEN", &bob);
+    let administer = |method, path, body: &str| {
+        let header = format!("Bearer {bob}");
+        let headers = [("Authorization", header.as_str())];
+        let port = target.node(1).ports().http;
+        let answer = kvorum_e2e::http::request(port, method, path, &headers, body.as_bytes());
+        assert_eq!(answer.unwrap().status, 200, "{method} {path}");
+    };
+    administer("PUT", "/v1/users/eve", r#"{"password": "pw", "roles": ["admin"]}"#);
+    location.run("create", 0);
+    administer("DELETE", "/v1/users/eve", "");
+    administer("PUT", "/v1/users/ann/password", r#"{"password": "new"}"#);
+    let logins = || {
+        ["eve pw", "ann pw", "ann new"].map(|login| say(&target, &format!("AUTH {login}")).is_ok())
+    };
+    let output = location.run("restore --replace --yes", 0);
+    assert_eq!(logins(), [false, false, true]);
+    assert!(output.contains("(--users overrides that): user ann, user eve"), "{output}");
+    location.fails("restore --users", 2, "the changes of user ann, user eve");
+    location.run("restore --users --yes", 0);
+    assert_eq!(logins(), [true, true, false]);
 }
 
 #[test]
