@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::{Frame, NodeId, Permissions, Verbs};
+use crate::{Frame, Grant, NodeId, Permissions, Verbs};
 
 /// The pseudo keyspace on which grants for pub/sub channels are given.
 pub const CHANNELS: &str = "@channels";
@@ -45,6 +45,27 @@ pub struct Access {
     pub keyspace: String,
     /// The grants that cover it or [`CHANNELS`].
     pub permissions: Permissions,
+}
+
+impl Access {
+    /// The pseudo keyspace of the grant, without verbs, whose prefix lists denied commands.
+    const DENIED: &str = "@denied";
+
+    /// Forbids a script to call these commands, whose names are separated by spaces.
+    pub fn deny(&mut self, commands: Bytes) {
+        let list = Grant { keyspaces: Access::DENIED.into(), prefix: commands, verbs: Verbs::NONE };
+        let grants = self.permissions.grants().iter().cloned().chain([list]);
+        self.permissions = Permissions::new(grants.collect());
+    }
+
+    /// Whether [`Access::deny`] has named a command.
+    #[must_use]
+    pub fn denies(&self, command: &str) -> bool {
+        let grants = self.permissions.grants().iter();
+        let lists = grants.filter(|grant| &*grant.keyspaces == Access::DENIED);
+        let mut names = lists.flat_map(|list| list.prefix.split(|byte| *byte == b' '));
+        names.any(|name| name == command.as_bytes())
+    }
 }
 
 /// One round of a blocking command. A client that waits longer sends another.

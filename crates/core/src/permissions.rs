@@ -99,6 +99,10 @@ impl fmt::Display for Verbs {
     }
 }
 
+/// Before a keyspace pattern, this excludes [`CHANNELS`] from it. Releases that do not know it match
+/// no keyspace, and so deny.
+pub const KEYS_ONLY: &str = "@keys:";
+
 /// Permits a set of operations on a key prefix in matching keyspaces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Grant {
@@ -112,7 +116,10 @@ pub struct Grant {
 
 impl Grant {
     fn covers(&self, keyspace: &str) -> bool {
-        &*self.keyspaces == "*" || matches(&self.keyspaces, keyspace)
+        match self.keyspaces.strip_prefix(KEYS_ONLY) {
+            Some(pattern) => keyspace != CHANNELS && matches(pattern, keyspace),
+            None => &*self.keyspaces == "*" || matches(&self.keyspaces, keyspace),
+        }
     }
 }
 
