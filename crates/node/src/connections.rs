@@ -65,6 +65,10 @@ impl NodeView for View {
         Mono(0) + crate::clock::stopwatch()
     }
 
+    fn clock_resolution(&self) -> Option<Duration> {
+        Some(Duration::from_millis(1))
+    }
+
     fn layout(&self) -> Option<Arc<Layout>> {
         self.node.layout()
     }

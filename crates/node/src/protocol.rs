@@ -134,6 +134,11 @@ pub trait NodeView {
         self.now().mono
     }
 
+    /// A sleep after which [`Now::wall_ms`] has advanced; `None` if sleeping does not advance it.
+    fn clock_resolution(&self) -> Option<Duration> {
+        None
+    }
+
     /// The layout in force; nothing before the node knows its cluster.
     fn layout(&self) -> Option<Arc<Layout>>;
 
