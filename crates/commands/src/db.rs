@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use kvorum_core::{
-    Command, CommandReply, Cursor, Frame, Header, KeyspaceId, NotifyEvent, Publication, SLOTS,
-    Slot, ValueType, Verbs, glob, limits,
+    Command, CommandReply, Cursor, Denial, Frame, Header, KeyspaceId, NotifyEvent, Permissions,
+    Publication, SLOTS, Slot, ValueType, Verbs, glob, limits,
 };
 
 use crate::action::Value;
@@ -240,8 +240,22 @@ impl<'a> Db<'_, 'a> {
         self.evaluation.overlay.notify(&(self.keyspace, Slot::of(key), key.clone()), event);
     }
 
-    /// Whether the user may do this to a key, or with an empty one to all keys.
-    pub(crate) fn may(&self, key: &[u8], verbs: Verbs) -> bool {
+    /// Checks the user's permissions, which `check` gets with the name of the keyspace.
+    pub(crate) fn authorize(
+        &self,
+        check: impl FnOnce(&Permissions, &str) -> Result<(), Denial>,
+    ) -> Result<()> {
+        let Some(access) = self.command.access.as_deref() else { return Ok(()) };
+        check(&access.permissions, &access.keyspace)
+            .map_err(|denial| ErrorReply::denied(&denial, self.in_script).into())
+    }
+
+    /// Checks that the user may do this to a key.
+    pub(crate) fn authorize_key(&self, key: &[u8], verbs: Verbs) -> Result<()> {
+        self.authorize(|permissions, keyspace| permissions.check_key(keyspace, key, verbs))
+    }
+
+    fn may(&self, key: &[u8], verbs: Verbs) -> bool {
         let access = self.command.access.as_deref();
         access.is_none_or(|access| access.permissions.allow(&access.keyspace, key, verbs))
     }
@@ -293,7 +307,7 @@ impl<'a> Db<'_, 'a> {
         let is_target =
             || self.command.keys.iter().any(|(own, verbs)| own == key && *verbs == Verbs::WRITE);
         if !self.may(key, Verbs::READ) && !is_target() {
-            return Err(ErrorReply::no_key().into());
+            self.authorize_key(key, Verbs::READ)?;
         }
         let key = self.locate(key)?;
         let value = self.evaluation.stored(&key, bytes)?;
@@ -307,6 +321,6 @@ impl<'a> Db<'_, 'a> {
         if !self.command.writes {
             return fail("a read-only command tried to write");
         }
-        if self.may(key, Verbs::WRITE) { Ok(()) } else { Err(ErrorReply::no_key().into()) }
+        self.authorize_key(key, Verbs::WRITE)
     }
 }

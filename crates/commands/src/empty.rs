@@ -1,13 +1,18 @@
-//! Reads of a keyspace that does not exist yet.
+//! Operations on a keyspace that does not exist yet.
+
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use kvorum_core::digest::Seed;
 use kvorum_core::{
-    Change, Cursor, Error, Hlc, Intent, KeyspaceId, Lsn, Op, Outcome, Page, ReadError, Record,
-    Refused, Reply, SLOTS, ScanLimit, Slot, Store, Stored, Want,
+    Answer, Change, Cursor, Error, Hlc, Intent, KeyspaceId, Lsn, Op, Outcome, Page, ReadError,
+    Record, Refused, Reply, SLOTS, ScanLimit, Slot, Store, Stored, Txn, Want, limits,
 };
 
 use crate::deletions::Deletions;
+use crate::error::CommandError;
+use crate::evaluate::{Evaluation, command_version};
+use crate::overlay::Overlay;
 use crate::reader::Reader;
 use crate::runtime::{Environment, Runtime};
 
@@ -18,7 +23,7 @@ use crate::runtime::{Environment, Runtime};
 pub fn read_empty(op: &Op, now_ms: u64) -> Outcome<Reply> {
     let answer = Reader {
         store: &mut Empty,
-        slots: &(Slot::default()..=Slot::new(SLOTS - 1).unwrap_or_default()),
+        slots: &all_slots(),
         deletions: &Deletions::new(Hlc(0), 1, 0),
         clock: Hlc(0),
         wall_ms: now_ms,
@@ -26,6 +31,40 @@ pub fn read_empty(op: &Op, now_ms: u64) -> Outcome<Reply> {
     }
     .answer(KeyspaceId::DEFAULT, op);
     answer.unwrap_or(Err(Error::NotLeader { leader: None }))
+}
+
+/// Evaluates a transaction as [`read_empty`] does a read. Returns `None` if it has effects, which
+/// are discarded: it then needs a real keyspace.
+pub fn evaluate_empty(
+    txn: &Txn,
+    now_ms: u64,
+    environment: Environment<'_>,
+) -> Option<Outcome<Answer>> {
+    // The empty log has no timestamp to seed random numbers.
+    environment.runtime.seed(environment.now.0);
+    let mut overlay = Overlay::default();
+    let answer = Evaluation {
+        store: &mut Empty,
+        overlay: &mut overlay,
+        deletions: &Deletions::new(Hlc(0), 1, 0),
+        slots: &all_slots(),
+        version: command_version(Hlc(0), u32::MAX),
+        max_bytes: limits::MAX_STRONG_WRITE,
+        majority: 0,
+        wall_ms: now_ms,
+        environment: Environment { runtime: environment.runtime, ..environment },
+    }
+    .txn(KeyspaceId::DEFAULT, txn);
+    match answer {
+        Ok(answer) => (overlay.weight() == 0).then_some(Ok(answer)),
+        Err(CommandError::Refused(error)) => Some(Err(error)),
+        // Both need a value, which the transaction has written itself.
+        Err(CommandError::LogTimeBehind | CommandError::Corrupt(_)) => None,
+    }
+}
+
+fn all_slots() -> RangeInclusive<Slot> {
+    Slot::default()..=Slot::new(SLOTS - 1).unwrap_or_default()
 }
 
 /// A store without records or room.

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use kvorum_core::codec::DecodeError;
-use kvorum_core::{Error, Executed, Frame};
+use kvorum_core::{Denial, Error, Executed, Frame};
 
 use crate::overlay::CorruptValue;
 
@@ -51,12 +51,10 @@ impl ErrorReply {
         ErrorReply::new("WRONGTYPE", "Operation against a key holding the wrong kind of value")
     }
 
-    /// A key that the user may not touch.
-    #[must_use]
-    pub fn no_key() -> ErrorReply {
-        let text = "this user has no permissions to access one of the keys used as arguments; \
-                    nothing was executed";
-        ErrorReply::new("NOPERM", text)
+    /// A denial on the leader, which does not know the user's name. A script keeps its earlier writes.
+    pub(crate) fn denied(denial: &Denial, in_script: bool) -> ErrorReply {
+        let outcome = if in_script { "this call was not" } else { "nothing was" };
+        ErrorReply::new("NOPERM", format!("this user lacks {denial}; {outcome} executed"))
     }
 
     /// A key or value beyond the [limits](kvorum_core::limits).

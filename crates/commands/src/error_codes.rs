@@ -25,7 +25,7 @@ impl From<&Error> for ErrorReply {
             Error::Corrupt { .. } => "CORRUPT",
             Error::NotServing(_) => "CLUSTERDOWN",
             Error::Unauthenticated(_) => "NOAUTH",
-            Error::Forbidden(_) => return ErrorReply::no_key(),
+            Error::Forbidden(_) => "NOPERM",
             Error::WrongType(_) => return ErrorReply::wrong_type(),
         };
         let text = match error {

@@ -100,7 +100,7 @@ impl KeySpec {
         match self.flags {
             ["RO", ..] => Verbs::READ,
             ["RM", ..] => Verbs::DELETE,
-            [_, "access", ..] => Verbs::READ | Verbs::WRITE | Verbs::TXN,
+            [_, "access", ..] => Verbs::READ | Verbs::WRITE,
             _ => Verbs::WRITE,
         }
     }

@@ -42,7 +42,7 @@ pub use collection::{
     pages_of_garbage, verify_collection,
 };
 pub use deletions::Deletions;
-pub use empty::read_empty;
+pub use empty::{evaluate_empty, read_empty};
 pub use error::{CommandError, ErrorReply};
 pub use evaluate::{Evaluation, command_version};
 pub use key_spec::{BeginSearch, FindKeys, KeySpec};

@@ -75,6 +75,10 @@ impl Runtime {
         self.paid_at = self.paid_at.max(now) + spent + spent / 2;
     }
 
+    pub(crate) const fn seed(&mut self, seed: u64) {
+        self.random = seed;
+    }
+
     pub(crate) fn random(&mut self, seed: u64) -> u64 {
         self.random = self.random.wrapping_add(1);
         xxhash_rust::xxh3::xxh3_64_with_seed(&self.random.to_le_bytes(), seed)

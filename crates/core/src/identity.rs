@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::{Op, Outcome, Permissions, Verbs};
+use crate::{Denial, Op, Permissions, Verbs};
 
 /// The authenticated user of a request; passed with every request from the front end on.
 ///
@@ -55,12 +55,19 @@ impl Identity {
     /// Lets an operation on a keyspace pass, or narrows it to what may be seen.
     ///
     /// # Errors
-    /// [`Error::Forbidden`](crate::Error::Forbidden).
-    pub fn admit(&self, keyspace: &str, op: &mut Op) -> Outcome<()> {
-        match self.0.as_deref() {
-            None => Ok(()),
-            Some(user) => user.permissions.admit(&user.name, keyspace, op),
-        }
+    /// The permission that is missing.
+    pub fn admit(&self, keyspace: &str, op: &mut Op) -> Result<(), Denial> {
+        let check = Permissions::check_transaction;
+        self.permissions().map_or(Ok(()), |permissions| permissions.admit(keyspace, op, check))
+    }
+
+    /// As [`Identity::admit`], for an operation that stands for one Redis command.
+    ///
+    /// # Errors
+    /// The permission that is missing.
+    pub fn admit_command(&self, keyspace: &str, op: &mut Op) -> Result<(), Denial> {
+        let check = Permissions::check_command;
+        self.permissions().map_or(Ok(()), |permissions| permissions.admit(keyspace, op, check))
     }
 }
 

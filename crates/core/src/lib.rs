@@ -56,7 +56,7 @@ pub use layout::{Layout, PartitionId};
 pub use node::NodeId;
 pub use notification::{Notification, NotifyEvent, NotifyFlags};
 pub use op::{Expiry, Item, Op, Reply, Request, Want};
-pub use permissions::{Grant, KEYS_ONLY, Permissions, Verbs};
+pub use permissions::{Denial, Grant, KEYS_ONLY, Permissions, Verbs};
 pub use record::{Header, Record, ValueType};
 pub use session::{IdempotencyKey, RequestId};
 pub use slot::{SLOTS, Slot};

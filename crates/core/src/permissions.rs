@@ -3,6 +3,8 @@
 //! Access is denied by default. Grants are additive: the permissions on a key are the union of all
 //! grants that cover it.
 
+mod denial;
+
 use std::fmt;
 use std::iter::successors;
 use std::ops::{BitOr, BitOrAssign};
@@ -10,7 +12,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::{Access, Action, CHANNELS, Cursor, Error, Item, Op, Outcome, Slot, Step, Txn, Want};
+pub use self::denial::Denial;
+use self::denial::Scope;
+use crate::{Access, Action, CHANNELS, Cursor, Item, Op, Slot, Step, Txn, Want};
 
 /// A set of operation kinds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -27,7 +31,7 @@ impl Verbs {
     pub const DELETE: Verbs = Verbs(1 << 2);
     /// To list and count keys.
     pub const SCAN: Verbs = Verbs(1 << 3);
-    /// To compare or read, and write, in one step.
+    /// To write from a script, or from a transaction of several operations that also reads.
     pub const TXN: Verbs = Verbs(1 << 4);
     /// To change how a cluster or a keyspace works, and to empty a keyspace.
     pub const ADMIN: Verbs = Verbs(1 << 5);
@@ -192,6 +196,33 @@ impl Permissions {
         })
     }
 
+    /// Checks operations on a key.
+    ///
+    /// # Errors
+    /// The verbs that are not granted.
+    pub fn check_key(&self, keyspace: &str, key: &[u8], verbs: Verbs) -> Result<(), Denial> {
+        self.check(keyspace, Scope::Key, key, verbs)
+    }
+
+    /// Checks operations on all keys with a prefix, which may be empty.
+    ///
+    /// # Errors
+    /// The verbs that are not granted.
+    pub fn check_prefix(&self, keyspace: &str, prefix: &[u8], verbs: Verbs) -> Result<(), Denial> {
+        let scope = if prefix.is_empty() { Scope::All } else { Scope::Prefix };
+        self.check(keyspace, scope, prefix, verbs)
+    }
+
+    fn check(&self, keyspace: &str, scope: Scope, key: &[u8], verbs: Verbs) -> Result<(), Denial> {
+        if self.allow(keyspace, key, verbs) {
+            return Ok(());
+        }
+        let each = (0..Verbs::NAMES.len()).map(|at| Verbs(1 << at));
+        let missing =
+            each.filter(|verb| verbs.contains(*verb) && !self.allow(keyspace, key, *verb));
+        Err(Denial::new(missing.fold(Verbs::NONE, Verbs::and), keyspace, scope, key))
+    }
+
     /// Leaves in a page of a scan what may be seen.
     pub fn hide(&self, keyspace: &str, want: Want, items: &mut Vec<Item>) {
         items.retain(|item| self.allow(keyspace, &item.key, needed_to_list(want)));
@@ -215,33 +246,37 @@ impl Permissions {
     }
 
     /// Lets an operation pass, or narrows it to what may be seen.
-    pub(crate) fn admit(&self, user: &str, keyspace: &str, op: &mut Op) -> Outcome<()> {
-        let allowed = match op {
-            Op::Get { key, .. } => self.allow(keyspace, key, Verbs::READ),
-            Op::Put { key, .. } => self.allow(keyspace, key, Verbs::WRITE),
-            Op::Delete { key } => self.allow(keyspace, key, Verbs::DELETE),
+    pub(crate) fn admit(
+        &self,
+        keyspace: &str,
+        op: &mut Op,
+        check_txn: fn(&Permissions, &str, &Txn) -> Result<(), Denial>,
+    ) -> Result<(), Denial> {
+        match op {
+            Op::Get { key, .. } => self.check_key(keyspace, key, Verbs::READ),
+            Op::Put { key, .. } => self.check_key(keyspace, key, Verbs::WRITE),
+            Op::Delete { key } => self.check_key(keyspace, key, Verbs::DELETE),
             Op::Txn(txn) => {
                 self.attach(keyspace, txn, &mut None);
-                self.allow_txn(keyspace, txn)
+                check_txn(self, keyspace, txn)
             }
-            Op::Flush { .. } => self.all_of(keyspace, Verbs::SCAN | Verbs::DELETE),
+            Op::Flush { .. } => self.check_prefix(keyspace, b"", Verbs::SCAN | Verbs::DELETE),
             Op::Batch(ops) => {
-                return Arc::make_mut(ops)
-                    .iter_mut()
-                    .try_for_each(|op| self.admit(user, keyspace, op));
+                Arc::make_mut(ops).iter_mut().try_for_each(|op| self.admit(keyspace, op, check_txn))
             }
-            Op::Count { .. } => self.all_of(keyspace, Verbs::SCAN),
+            Op::Count { .. } => self.check_prefix(keyspace, b"", Verbs::SCAN),
             // They are unfiltered, so only the server itself sends them.
-            Op::Feed(_) | Op::Dump(_) | Op::Load(_) => false,
+            Op::Feed(_) | Op::Dump(_) | Op::Load(_) => {
+                Err(Denial::new(Verbs::ALL, keyspace, Scope::All, b""))
+            }
             Op::Scan { prefix, want, .. } => match self.narrowed(keyspace, prefix, *want) {
                 Some(narrowed) => {
                     *prefix = narrowed;
-                    true
+                    Ok(())
                 }
-                None => false,
+                None => self.check_prefix(keyspace, prefix, needed_to_list(*want)),
             },
-        };
-        if allowed { Ok(()) } else { Err(forbidden(user, keyspace, op)) }
+        }
     }
 
     /// What the keys of a scan must begin with so that it sees as little as possible of what is
@@ -281,31 +316,69 @@ impl Permissions {
         Access { keyspace: keyspace.to_owned(), permissions }
     }
 
-    /// Whether all comparisons and steps of a transaction are allowed.
-    #[must_use]
-    pub fn allow_txn(&self, keyspace: &str, txn: &Txn) -> bool {
-        let together = if is_conditional(txn) { Verbs::TXN } else { Verbs::NONE };
-        let compared = txn.compare.iter().map(|compare| (&compare.key, Verbs::READ));
-        let steps = txn.then.iter().chain(&txn.otherwise);
-        // The key of a command's step may only route it.
-        let steps = steps.filter(|step| !matches!(step.action, Action::Command(_)));
-        let mut compared = compared.chain(steps.map(needed));
-        compared.all(|(key, verbs)| self.allow(keyspace, key, verbs | together))
-            && txn.then.iter().chain(&txn.otherwise).all(|step| match &step.action {
-                Action::Copy { from } => self.allow(keyspace, from, Verbs::READ),
-                Action::Txn(inner) => self.allow_txn(keyspace, inner),
-                Action::Command(command) => {
-                    let mut keys = command.keys.iter();
-                    keys.all(|(key, verbs)| self.allow(keyspace, key, *verbs | together))
+    /// Checks a transaction that a client has composed. Unless it is one operation on one key, it
+    /// needs [`Verbs::TXN`] where its writes may depend on what is stored.
+    ///
+    /// # Errors
+    /// What is missing on the first key that lacks something.
+    pub fn check_transaction(&self, keyspace: &str, txn: &Txn) -> Result<(), Denial> {
+        let is_single = txn.then.len() <= 1
+            && txn.otherwise.len() <= 1
+            && txn.keys().is_sorted_by(|one, other| one == other);
+        self.check_steps(keyspace, txn, if is_single { Verbs::NONE } else { Verbs::TXN })
+    }
+
+    /// Checks the plan of one Redis command, which never needs [`Verbs::TXN`].
+    ///
+    /// # Errors
+    /// What is missing on the first key that lacks something.
+    pub fn check_command(&self, keyspace: &str, txn: &Txn) -> Result<(), Denial> {
+        self.check_steps(keyspace, txn, Verbs::NONE)
+    }
+
+    fn check_steps(&self, keyspace: &str, txn: &Txn, dependent: Verbs) -> Result<(), Denial> {
+        let mut denied: Option<(&Bytes, Verbs)> = None;
+        for_each_need(txn, dependent, &mut |key, verbs| {
+            if let Some((first, all)) = &mut denied {
+                if *first == key {
+                    *all |= verbs;
                 }
-                _ => true,
-            })
+            } else if verbs != Verbs::NONE && !self.allow(keyspace, key, verbs) {
+                denied = Some((key, verbs));
+            }
+        });
+        denied.map_or(Ok(()), |(key, verbs)| self.check_key(keyspace, key, verbs))
+    }
+}
+
+/// Visits the keys of a transaction with the verbs that each use needs, plus `dependent` where a
+/// write may depend on what is stored.
+fn for_each_need<'t>(txn: &'t Txn, dependent: Verbs, visit: &mut impl FnMut(&'t Bytes, Verbs)) {
+    let together = if is_conditional(txn) { dependent } else { Verbs::NONE };
+    for compare in &txn.compare {
+        visit(&compare.key, Verbs::READ | together);
+    }
+    for step in txn.then.iter().chain(&txn.otherwise) {
+        // The key of a command's step may only route it.
+        if !matches!(step.action, Action::Command(_)) {
+            visit(&step.key, needed(step) | together);
+        }
+        match &step.action {
+            Action::Copy { from } => visit(from, Verbs::READ),
+            Action::Txn(inner) => for_each_need(inner, dependent, visit),
+            Action::Command(command) => {
+                for (key, verbs) in &command.keys {
+                    visit(key, *verbs | if *verbs == BUILDS { dependent } else { together });
+                }
+            }
+            _ => {}
+        }
     }
 }
 
 /// Whether what a transaction writes may depend on what is stored.
 fn is_conditional(txn: &Txn) -> bool {
-    let plain = |step: &Step| !step.previous && needed(step).1 != BUILDS;
+    let plain = |step: &Step| !step.previous && needed(step) != BUILDS;
     txn.is_write() && !(txn.compare.is_empty() && txn.then.iter().chain(&txn.otherwise).all(plain))
 }
 
@@ -320,7 +393,7 @@ fn needed_to_list(want: Want) -> Verbs {
 const BUILDS: Verbs = Verbs::READ.and(Verbs::WRITE);
 
 /// What a step needs on its own key.
-fn needed(step: &Step) -> (&Bytes, Verbs) {
+fn needed(step: &Step) -> Verbs {
     let verbs = match &step.action {
         Action::Read | Action::Watch => Verbs::READ,
         Action::Put { expiry: Some(_), .. } => Verbs::WRITE,
@@ -329,22 +402,7 @@ fn needed(step: &Step) -> (&Bytes, Verbs) {
         Action::Txn(_) | Action::Command(_) | Action::Unblock(_) => Verbs::NONE,
         _ => BUILDS,
     };
-    (&step.key, if step.previous { verbs | Verbs::READ } else { verbs })
-}
-
-fn forbidden(user: &str, keyspace: &str, op: &Op) -> Error {
-    let what = match op {
-        Op::Get { .. } => "read this key",
-        Op::Put { .. } => "write this key",
-        Op::Delete { .. } => "delete this key",
-        Op::Txn(_) => "do all steps of this transaction",
-        Op::Scan { .. } => "list these keys",
-        Op::Count { .. } => "count the keys",
-        Op::Flush { .. } => "delete all keys",
-        Op::Batch(_) => "run this batch",
-        Op::Feed(_) | Op::Dump(_) | Op::Load(_) => "transfer records",
-    };
-    Error::Forbidden(format!("user {user} may not {what} in keyspace {keyspace}"))
+    if step.previous { verbs | Verbs::READ } else { verbs }
 }
 
 #[cfg(test)]

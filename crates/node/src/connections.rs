@@ -65,6 +65,10 @@ impl NodeView for View {
         Mono(0) + crate::clock::stopwatch()
     }
 
+    fn script_stopwatch(&self) -> Option<fn() -> Duration> {
+        Some(crate::clock::stopwatch)
+    }
+
     fn clock_resolution(&self) -> Option<Duration> {
         Some(Duration::from_millis(1))
     }

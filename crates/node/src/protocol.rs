@@ -139,6 +139,12 @@ pub trait NodeView {
         None
     }
 
+    /// The same clock as a function, which limits the time of a script. Without it, only the
+    /// script's instructions count.
+    fn script_stopwatch(&self) -> Option<fn() -> Duration> {
+        None
+    }
+
     /// The layout in force; nothing before the node knows its cluster.
     fn layout(&self) -> Option<Arc<Layout>>;
 

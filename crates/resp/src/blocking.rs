@@ -1,5 +1,8 @@
 //! Blocking commands: a series of rounds, each of which the leader holds until it can serve it.
 //!
+//! A database without a keyspace has no leader, and a read must not create one. There, XREAD polls
+//! this node's layout until somebody else has.
+//!
 //! **Invariant:** a blocking command is the only pending command of its connection, so each round
 //! is alone in its request.
 //!
@@ -99,11 +102,13 @@ pub(crate) fn start(
         },
         round_began: now.mono,
         failing_since: None,
+        polls: false,
         reply: Ok(None),
     };
     call.calls.blocked.running = Some((job.waiter, key));
-    if resolves_ids {
-        // A round that is repeated after a failover would resolve `$` again and miss entries.
+    // A round that is repeated after a failover would resolve `$` again and miss entries. And polling
+    // would not check the arguments or permissions.
+    if resolves_ids || job.awaits_keyspace(&call.calls) {
         job.submit(job.command.clone(), &mut call.calls);
     } else {
         job.start_round(Duration::ZERO, &mut call.calls);
@@ -129,6 +134,8 @@ struct Blocking {
     timeout: Duration,
     round_began: Mono,
     failing_since: Option<Mono>,
+    /// The next answer only ends a pause.
+    polls: bool,
     /// A client that is gone gets none.
     reply: Result<Option<Frame>, ErrorReply>,
 }
@@ -148,7 +155,17 @@ impl Blocking {
         self.round_began = now + pause;
     }
 
+    fn awaits_keyspace(&self, calls: &Calls<'_, '_>) -> bool {
+        !self.command.writes && calls.is_unassigned(self.aim)
+    }
+
     fn start_round(&mut self, pause: Duration, calls: &mut Calls<'_, '_>) {
+        calls.blocked.waits = true;
+        if self.awaits_keyspace(calls) {
+            self.polls = true;
+            self.delay(RETRY_PAUSE, calls);
+            return calls.wake_after_pause();
+        }
         self.delay(pause, calls);
         let remaining = self.remaining(self.round_began);
         let wait = Wait {
@@ -157,7 +174,6 @@ impl Blocking {
             duration: remaining.clamp(Duration::from_millis(1), Wait::ROUND),
             renews: remaining > Wait::ROUND,
         };
-        calls.blocked.waits = true;
         self.submit(Command { wait: Some(wait), writes: true, ..self.command.clone() }, calls);
     }
 
@@ -173,7 +189,9 @@ impl Blocking {
     ) -> Result<Progress, ErrorReply> {
         let now = calls.now().mono;
         let timed_out = self.remaining(now).is_zero();
+        let polled = std::mem::take(&mut self.polls);
         let pause = match outcome {
+            _ if polled => Duration::ZERO,
             Ok(Reply::Txn(mut answer)) => {
                 let Some(Output::Command(reply)) = answer.steps.pop().map(|done| done.output)
                 else {

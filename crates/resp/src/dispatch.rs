@@ -8,7 +8,9 @@ use crate::client::Client;
 use crate::error::{ErrorReply, layout_unknown};
 use crate::parser::{self, Rejection};
 use crate::table::{COMMANDS, Command, Run, index_of};
-use crate::{introspection, permission, plan, pubsub, redirect, strong_only, transactions};
+use crate::{
+    introspection, permission, plan, pubsub, redirect, strong_only, transactions, unassigned,
+};
 
 /// Bytes of an unknown command that its error repeats.
 const EXCERPT: usize = 128;
@@ -111,8 +113,8 @@ pub(crate) fn handle(call: &mut Call<'_, '_>) -> Handled {
             Err(error) => return Err(call.client.spoil(error.into())),
         }
     }
-    let (server, start) =
-        (call.server, call.command.uses_broker.then(|| call.calls.node().stopwatch()));
+    let server = call.server;
+    let start = is_budgeted(call.command, call.client).then(|| call.calls.node().stopwatch());
     let queues = call.client.transaction.is_some() && !transactions::passes(call.command);
     let handled = if queues { transactions::queue(call) } else { execute(call) };
     if let Some(start) = start {
@@ -123,7 +125,14 @@ pub(crate) fn handle(call: &mut Call<'_, '_>) -> Handled {
 
 /// Whether a command must not start before the earlier ones have replied.
 pub(crate) fn must_wait(command: &Command, client: &Client) -> bool {
-    (command.waits && client.transaction.is_none()) || pubsub::must_wait(command, client)
+    (command.waits && client.transaction.is_none())
+        || pubsub::must_wait(command, client)
+        || unassigned::evaluates(command, client)
+}
+
+/// Whether a command counts against the [time budget](crate::time_budget).
+pub(crate) fn is_budgeted(command: &Command, client: &Client) -> bool {
+    command.uses_broker || unassigned::evaluates(command, client)
 }
 
 /// Whether nodes of older releases would not understand what a command sends.

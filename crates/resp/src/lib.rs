@@ -78,6 +78,7 @@ mod time_budget;
 mod topology;
 mod transactions;
 mod tunables;
+mod unassigned;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

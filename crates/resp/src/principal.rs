@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_auth::{AddressLimit, Authenticator, ConnectionPermit, Login, Privilege};
-use kvorum_core::{Error, Identity, Item, KeyspaceId, Now, Op, Outcome, Verbs, Want};
+use kvorum_core::{
+    Denial, Error, Identity, Item, KeyspaceId, Now, Op, Outcome, Permissions, Verbs, Want,
+};
 use kvorum_node::{NodeView, OffloadedTask};
 
 use crate::database::{name_of, unassigned_number};
@@ -157,11 +159,33 @@ impl Principal {
             return Ok(());
         }
         self.look_up(keyspace, node);
-        let admitted = self.login.identity.admit(&self.keyspace.1, op);
-        if let Err(error) = &admitted {
-            self.authenticator.refused(self.identity(), Some(self.address), &error.to_string());
+        self.identity().admit_command(&self.keyspace.1, op).map_err(|denial| self.deny(&denial))
+    }
+
+    /// Checks its permissions, which `check` gets with the name of the keyspace.
+    pub(crate) fn check(
+        &mut self,
+        keyspace: KeyspaceId,
+        node: &dyn NodeView,
+        check: impl FnOnce(&Permissions, &str) -> Result<(), Denial>,
+    ) -> Outcome<()> {
+        if self.identity().permissions().is_some() {
+            self.look_up(keyspace, node);
         }
-        admitted
+        let Some(permissions) = self.identity().permissions() else { return Ok(()) };
+        check(permissions, &self.keyspace.1).map_err(|denial| self.deny(&denial))
+    }
+
+    /// Whether it may neither write anywhere nor administer.
+    pub(crate) fn is_read_only(&self) -> bool {
+        Privilege::Writer.check(self.identity(), "").is_err()
+    }
+
+    /// Records a denial in the audit log, and returns its error.
+    fn deny(&self, denial: &Denial) -> Error {
+        let entry = denial.redacted().describe(self.name());
+        self.authenticator.refused(self.identity(), Some(self.address), &entry);
+        denial.error(self.name())
     }
 
     /// Counts one operation of so many bytes against the rate limits.

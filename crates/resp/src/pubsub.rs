@@ -1,7 +1,7 @@
 //! The SUBSCRIBE and PUBLISH families, and PUBSUB. Channels are cluster-wide.
 
 use bytes::Bytes;
-use kvorum_core::{Error, Executed, Publication, Verbs, glob};
+use kvorum_core::{CHANNELS, Error, Executed, Publication, Verbs, glob};
 use kvorum_node::{MAX_CHANNEL, MAX_SUBSCRIPTIONS, Topic, TopicKind};
 
 use crate::arg::Arg;
@@ -12,7 +12,7 @@ use crate::encoder::{Encoder, Version};
 use crate::error::ErrorReply;
 use crate::notifications;
 use crate::queue::Finish;
-use crate::subscriptions::{begin_push, may_read, may_use};
+use crate::subscriptions::{begin_push, may_read};
 use crate::table::Command;
 
 /// Whether a command must not start before the earlier ones have replied, because messages would
@@ -42,13 +42,34 @@ pub(crate) fn check_restriction(call: &Call<'_, '_>) -> Result<(), ErrorReply> {
     )))
 }
 
+/// Checks the user's permissions on the channels and patterns that a command names.
+pub(crate) fn check_channels(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
+    let (names, verbs) = match call.command.name {
+        "publish" | "spublish" => (call.args.get(1..2), Verbs::WRITE),
+        "subscribe" | "psubscribe" | "ssubscribe" => (call.args.get(1..), Verbs::READ),
+        "pubsub|numsub" | "pubsub|shardnumsub" => (call.args.get(2..), Verbs::READ),
+        _ => return Ok(()),
+    };
+    let kind = kind(call.command);
+    Ok(call.calls.check(call.client.keyspace, |permissions, _| {
+        names.unwrap_or_default().iter().try_for_each(|name| match kind {
+            TopicKind::Pattern => {
+                let prefix = Topic { kind, name: name.clone().take() }.prefix();
+                permissions.check_prefix(CHANNELS, &prefix, verbs)
+            }
+            TopicKind::Channel | TopicKind::Shard => {
+                permissions.check_key(CHANNELS, name.as_slice(), verbs)
+            }
+        })
+    })?)
+}
+
 /// `SUBSCRIBE channel [channel …]`, `PSUBSCRIBE pattern [pattern …]` and `SSUBSCRIBE`
 pub(crate) fn subscribe(call: &mut Call<'_, '_>) -> Handled {
     let topics = topics(call, 1);
     for topic in &topics {
         check_name(&topic.name)?;
     }
-    check_readable(call, &topics)?;
     topics.iter().try_for_each(|topic| notifications::check_topic(topic, call.calls.node()))?;
     charge(call)?;
     let broker = broker(call.calls.node())?;
@@ -96,9 +117,6 @@ pub(crate) fn unsubscribe(call: &mut Call<'_, '_>) -> Handled {
 /// connection are done.
 pub(crate) fn publish(call: &mut Call<'_, '_>) -> Handled {
     check_name(call.arg(1))?;
-    if !may_use(call.calls.principal, call.arg(1), Verbs::WRITE) {
-        return Err(no_channel(call));
-    }
     charge(call)?;
     let broker = broker(call.calls.node())?;
     let publication = Publication {
@@ -146,7 +164,6 @@ pub(crate) fn channels(call: &mut Call<'_, '_>) -> Handled {
 /// `PUBSUB NUMSUB [channel …]` and `PUBSUB SHARDNUMSUB [channel …]`
 pub(crate) fn numsub(call: &mut Call<'_, '_>) -> Handled {
     let (broker, topics) = (broker(call.calls.node())?, topics(call, 2));
-    check_readable(call, &topics)?;
     call.reply.array(2 * topics.len());
     for topic in &topics {
         call.reply.bulk(&topic.name);
@@ -196,25 +213,10 @@ fn check_name(name: &[u8]) -> Result<(), ErrorReply> {
     }
 }
 
-fn check_readable(call: &Call<'_, '_>, topics: &[Topic]) -> Result<(), ErrorReply> {
-    let allowed = topics.iter().all(|topic| may_read(call.calls.principal, topic));
-    if allowed { Ok(()) } else { Err(no_channel(call)) }
-}
-
 /// Counts the command against the rate limits.
 fn charge(call: &Call<'_, '_>) -> Result<(), ErrorReply> {
     let bytes = || call.args.iter().map(Arg::len).sum();
     Ok(call.calls.principal.charge(bytes, call.calls.now())?)
-}
-
-/// Records a refusal in the audit log, and returns redis-server's text for it.
-fn no_channel(call: &Call<'_, '_>) -> ErrorReply {
-    let principal = &*call.calls.principal;
-    let what = format!("user {} may not {} this channel", principal.name(), call.command.name);
-    principal.authenticator.refused(principal.identity(), Some(principal.address()), &what);
-    let text = "this user has no permissions to access one of the channels used as arguments; \
-                nothing was executed";
-    ErrorReply { code: "NOPERM", text: text.into() }
 }
 
 fn write_confirmation(out: &mut Encoder, command: &str, name: Option<&[u8]>, count: usize) {

@@ -7,8 +7,10 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_commands::read_empty;
-use kvorum_core::{Consistency, Frame, KeyspaceId, Mono, Now, Op, Outcome, Reply, Request, Verbs};
+use kvorum_core::{
+    Consistency, Denial, Frame, KeyspaceId, Mono, Now, Op, Outcome, Permissions, Reply, Request,
+    Verbs,
+};
 use kvorum_node::{CallId, NodeView, Port};
 
 use crate::blocking::{Blocked, Unblock};
@@ -17,10 +19,10 @@ use crate::control_plane::ControlPlane;
 use crate::database::unassigned_number;
 use crate::encoder::{Encoder, Version};
 use crate::error::{CODES, ErrorReply};
-use crate::eval::has_script;
 use crate::principal::Principal;
 use crate::scheduler::{Owner, Scheduler, value_bytes};
 use crate::server::Server;
+use crate::unassigned;
 
 /// The most bytes of values or keys that one reply holds.
 pub(crate) const MAX_REPLY: usize = 32 << 20;
@@ -143,11 +145,7 @@ impl Calls<'_, '_> {
     pub(crate) fn submit(&mut self, mut aim: Target, mut op: Op, part: u32) {
         let node = self.port.node();
         let owner = Owner { command: self.entry, part };
-        if let Some(created) = unassigned_number(aim.keyspace)
-            .and_then(|number| Some(node.layout()?.database(number)?.id))
-        {
-            aim.keyspace = created;
-        }
+        aim.keyspace = self.resolve(aim.keyspace);
         if let Err(error) = self.principal.admit(aim.keyspace, &mut op, self.now, node) {
             return self.scheduler.finish(owner, Err(error));
         }
@@ -172,15 +170,25 @@ impl Calls<'_, '_> {
 
     fn submit_unassigned(&mut self, number: u16, owner: Owner, op: Op) -> Outcome<()> {
         self.check_unassigned()?;
-        // Only a leader limits the time that scripts take together.
-        if !op.is_write() && !has_script(&op) {
-            self.scheduler.finish(owner, read_empty(&op, self.now.wall_ms));
+        if let Some(outcome) = unassigned::answer(&op, self.now, self.port.node()) {
+            self.scheduler.finish(owner, outcome);
             return Ok(());
         }
         if !self.control.is_waiting() {
             self.principal.note_administration(&format!("create database {number}"));
         }
         self.control.create(number, (owner, op), self.port.node())
+    }
+
+    /// Follows the placeholder of a database to the keyspace that has been created for it.
+    fn resolve(&self, keyspace: KeyspaceId) -> KeyspaceId {
+        let created = |number| Some(self.node().layout()?.database(number)?.id);
+        unassigned_number(keyspace).and_then(created).unwrap_or(keyspace)
+    }
+
+    /// Whether a target is a database that has no keyspace, as far as this node knows.
+    pub(crate) fn is_unassigned(&self, aim: Target) -> bool {
+        unassigned_number(self.resolve(aim.keyspace)).is_some()
     }
 
     /// Fails if a database that is unassigned on this node may exist elsewhere.
@@ -196,6 +204,20 @@ impl Calls<'_, '_> {
     /// Delays the start of the connection's next call.
     pub(crate) fn pause(&mut self, pause: Duration) {
         self.scheduler.pause(pause);
+    }
+
+    /// Gives the job an empty answer once the pause has passed, without a request.
+    pub(crate) fn wake_after_pause(&mut self) {
+        self.scheduler.wake_after_pause(Owner { command: self.entry, part: 0 });
+    }
+
+    /// Checks the user's permissions, which `check` gets with the name of the keyspace.
+    pub(crate) fn check(
+        &mut self,
+        keyspace: KeyspaceId,
+        check: impl FnOnce(&Permissions, &str) -> Result<(), Denial>,
+    ) -> Outcome<()> {
+        self.principal.check(keyspace, self.port.node(), check)
     }
 
     /// Whether the user may do this with all these keys of a keyspace.

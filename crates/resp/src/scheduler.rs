@@ -56,6 +56,8 @@ pub(crate) struct Scheduler {
     routing: Option<(KeyspaceId, Option<usize>)>,
     /// The lanes are those of a placement that was split.
     split: bool,
+    /// The command that gets an empty answer when the pause ends.
+    sleeper: Option<Owner>,
 }
 
 /// How a request travels.
@@ -118,6 +120,7 @@ impl Scheduler {
 
     /// Fails the requests that wait for or in a lane, unless one is in flight.
     pub(crate) fn cancel(&mut self) {
+        self.wake();
         if self.has_in_flight() {
             return;
         }
@@ -137,6 +140,11 @@ impl Scheduler {
     /// Starts nothing until a pause has passed.
     pub(crate) const fn pause(&mut self, pause: Duration) {
         self.context.backoff.start(pause);
+    }
+
+    /// Answers a command, without a request, when the pause ends or is cancelled.
+    pub(crate) const fn wake_after_pause(&mut self, owner: Owner) {
+        self.sleeper = Some(owner);
     }
 
     /// Adopts a new layout.
@@ -217,6 +225,13 @@ impl Scheduler {
     /// Ends the backoff.
     pub(crate) fn resume(&mut self) {
         self.context.backoff.resume();
+        self.wake();
+    }
+
+    fn wake(&mut self) {
+        if let Some(owner) = self.sleeper.take() {
+            self.finish(owner, Ok(Reply::Missing(None)));
+        }
     }
 
     fn has_in_flight(&self) -> bool {

@@ -12,7 +12,9 @@ pub(crate) fn load(call: &mut Call<'_, '_>) -> Handled {
     if broker.script(sha.as_bytes()).is_none() {
         check(&source)?;
     }
-    broker.cache_script(sha.as_bytes(), &source, true, now);
+    // A read-only user's scripts are evicted first, so that they do not push out those of others.
+    let loaded = !call.calls.principal.is_read_only();
+    broker.cache_script(sha.as_bytes(), &source, loaded, now);
     if call.client.transaction.is_some() {
         // It is cached when queued, so that an EVALSHA in the same transaction finds it.
         call.reply.bulk(sha.as_bytes());

@@ -17,7 +17,7 @@ use crate::call::{Call, Handled, Step};
 use crate::client::{Client, Replies};
 use crate::clients::Interrupt;
 use crate::control_plane::Waiting;
-use crate::dispatch::{handle, is_browser, lookup, must_wait, rejected};
+use crate::dispatch::{handle, is_browser, is_budgeted, lookup, must_wait, rejected};
 use crate::encoder::{Encoder, Version};
 use crate::error::ErrorReply;
 use crate::parser::{self, Parser};
@@ -322,7 +322,7 @@ impl Session {
         let found = lookup(&parsed.args);
         if found.command.as_ref().is_ok_and(|command| {
             !self.queue.is_empty() && must_wait(command, &self.client)
-                || command.uses_broker && self.must_pause(port.node())
+                || is_budgeted(command, &self.client) && self.must_pause(port.node())
         }) {
             self.held = Some(parsed);
             return;
@@ -371,7 +371,7 @@ impl Session {
             if skipped {
                 self.client.replies = Replies::SkipNext;
             }
-            return self.queue.control.enable_collections(parsed, port.node());
+            return self.queue.control.enable_collections(parsed, &self.principal, port.node());
         }
         // HELLO and RESET change the version for all replies behind them.
         self.version = if direct { self.out.version } else { self.aside.version };

@@ -169,13 +169,7 @@ impl Subscriptions {
 
 /// Whether a user may read every channel of a topic.
 pub(crate) fn may_read(principal: &Principal, topic: &Topic) -> bool {
-    may_use(principal, &topic.prefix(), Verbs::READ)
-}
-
-/// Whether a user has a permission on a channel.
-pub(crate) fn may_use(principal: &Principal, channel: &[u8], verbs: Verbs) -> bool {
-    let permissions = principal.identity().permissions();
-    !principal.is_stranger() && permissions.is_none_or(|own| own.allow(CHANNELS, channel, verbs))
+    !principal.is_stranger() && principal.identity().may(CHANNELS, &topic.prefix(), Verbs::READ)
 }
 
 /// Begins a message or confirmation of `items` items, the first being `kind`.

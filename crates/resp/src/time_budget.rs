@@ -1,5 +1,6 @@
 //! The share of the node's time for what the front end computes itself: matching channel patterns
-//! and compiling scripts. Beyond it, such commands wait, so that heartbeats leave in time.
+//! and compiling scripts, and running them in a database without a keyspace. Beyond it, such commands
+//! wait, so that heartbeats leave in time.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -273,6 +273,9 @@ pub(crate) fn exec(call: &mut Call<'_, '_>) -> Handled {
     if call.is_sharded() && txn.keys().any(|key| Slot::of(key) != slot) {
         return Err(ErrorReply::from(Error::CrossSlot));
     }
+    call.calls.check(call.client.keyspace, |permissions, keyspace| {
+        permissions.check_transaction(keyspace, &txn)
+    })?;
     let written = written(&txn);
     call.calls.submit(call.client.aim(call.calls.node()), Op::Txn(txn), 0);
     Ok(Step::MultiKey(Box::new(Exec { parts, written, outcome: None })))

@@ -7,7 +7,7 @@ use kvorum_core::{Cursor, Frame, SLOTS, Slot, ValueType, Verbs, glob};
 use super::scan::{self, Options};
 use crate::args::{Args, is};
 use crate::db::Db;
-use crate::error::{ErrorReply, Result, fail, syntax};
+use crate::error::{Result, fail, syntax};
 use crate::spec::{Kind, Spec, row};
 
 const WALK: Kind = ("generic", &["readonly"]);
@@ -34,11 +34,10 @@ fn check(db: &Db<'_, '_>, verbs: Verbs) -> Result<()> {
     if db.slot.is_some() {
         return fail("in a sharded keyspace this command is not allowed in scripts or MULTI");
     }
-    if verbs == Verbs::NONE || db.may(b"", verbs) {
-        Ok(())
-    } else {
-        Err(ErrorReply::no_key().into())
+    if verbs == Verbs::NONE {
+        return Ok(());
     }
+    db.authorize(|permissions, keyspace| permissions.check_prefix(keyspace, b"", verbs))
 }
 
 /// The matching keys of whole slots from `first` on, until `count` are examined, and the next slot.

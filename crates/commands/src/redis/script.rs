@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_core::limits::MAX_COMMAND_REPLY;
-use kvorum_core::{Action, Frame, Refusal, Txn, Verbs};
+use kvorum_core::{Access, Action, Frame, Refusal, Txn, Verbs};
 use kvorum_script::{Aborted, Host, MAX_MEMORY, Script};
 
 use crate::args::{Args, is};
@@ -127,13 +127,12 @@ impl Caller<'_, '_, '_> {
         let (now_ms, max_value) =
             (self.db.now_ms(), self.db.evaluation.environment.runtime.max_value);
         let plan = spec.plan(Invocation { args, now_ms, max_value })?;
-        if let Some(access) = &self.db.command.access {
+        if let Some(Access { keyspace, permissions }) = self.db.command.access.as_deref() {
+            let denied = |denial| ErrorReply::denied(&denial, true);
+            permissions.check_command(keyspace, &plan.txn).map_err(denied)?;
             // Whatever a script writes may depend on what it has read.
-            let may_combine = || keys(&plan.txn).all(|key| self.db.may(key, Verbs::TXN));
-            if !access.permissions.allow_txn(&access.keyspace, &plan.txn)
-                || spec.writes() && !may_combine()
-            {
-                return Err(ErrorReply::no_key());
+            for key in keys(&plan.txn).filter(|_| spec.writes()) {
+                permissions.check_key(keyspace, key, Verbs::TXN).map_err(denied)?;
             }
         }
         Ok(plan)

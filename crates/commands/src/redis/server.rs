@@ -38,11 +38,7 @@ fn time(db: &mut Db<'_, '_>, _: Args<'_>) -> Result<Frame> {
 /// The message leaves with the reply, so only once the writes beside it are committed.
 fn publish<const SHARDED: bool>(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     let (channel, message) = (args.at(1).clone(), args.at(2).clone());
-    let access = db.command.access.as_deref();
-    if access.is_some_and(|access| !access.permissions.allow(CHANNELS, &channel, Verbs::WRITE)) {
-        let text = "this user has no permissions to access one of the channels used as arguments";
-        return Err(ErrorReply::new("NOPERM", text).into());
-    }
+    db.authorize(|permissions, _| permissions.check_key(CHANNELS, &channel, Verbs::WRITE))?;
     // The count matches every pattern in the cluster, so the time is checked each time.
     db.work(usize::MAX)?;
     let receivers = (db.evaluation.environment.receivers)(&channel, SHARDED);

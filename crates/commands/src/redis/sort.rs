@@ -10,7 +10,7 @@ use super::sorted_set::SortedSet;
 use crate::args::{Args, integer, is, parse_double};
 use crate::collection::Element;
 use crate::db::Db;
-use crate::error::{ErrorReply, Result, fail, syntax};
+use crate::error::{Result, fail, syntax};
 use crate::key_spec::{BeginSearch, KeySpec};
 use crate::spec::{Spec, first, row};
 
@@ -248,9 +248,7 @@ impl<'a> Pattern<'a> {
         let key = Bytes::from(parts.concat());
         db.work(key.len() + field.map_or(0, <[u8]>::len))?;
         // The destination is open to a user who may only write it, but not through a pattern.
-        if !db.may(&key, Verbs::READ) {
-            return Err(ErrorReply::no_key().into());
-        }
+        db.authorize_key(&key, Verbs::READ)?;
         let Some(field) = field else { return db.string(&key) };
         if db.header(&key)?.is_none_or(|header| header.value_type != ValueType::HASH) {
             return Ok(None);

@@ -32,7 +32,8 @@ fn scan(prefix: &'static str, want: Want) -> Op {
 
 fn admits(permissions: &Permissions, keyspace: &str, op: &Op) -> bool {
     let admitted = Identity::new("ann", permissions.clone()).admit(keyspace, &mut op.clone());
-    if let Err(error) = &admitted {
+    if let Err(denial) = &admitted {
+        let error = denial.error("ann");
         assert_eq!((error.code(), error.executed()), ("NOPERM", Executed::No));
     }
     admitted.is_ok()
@@ -115,6 +116,51 @@ fn a_transaction_needs_what_each_of_its_steps_needs() {
     assert!(!admits(&may(write | txn), "default", &Op::Txn(Txn::always(inner))));
     let copy = Step::new("a:1".into(), Action::Copy { from: "b:1".into() });
     assert!(!admits(&may(Verbs::ALL), "default", &Op::Txn(Txn::always(copy))));
+}
+
+#[test]
+fn only_a_transaction_of_several_operations_needs_txn() {
+    let own = permissions(&[("*", "", Verbs::READ | Verbs::WRITE)]);
+    let add = |key: &'static str| Step::new(key.into(), Action::Add(1));
+    let absent =
+        |key: &'static str| vec![Compare { key: key.into(), condition: Condition::Absent }];
+    let single = Txn { compare: absent("a"), ..Txn::always(add("a")) };
+    assert_eq!(own.check_transaction("default", &single), Ok(()));
+    let two_keys = Txn { compare: absent("b"), ..single };
+    let two_steps = Txn { then: vec![add("b"), add("b")], ..Txn::default() };
+    for txn in [two_keys, two_steps] {
+        let denial = own.check_transaction("default", &txn).unwrap_err();
+        assert_eq!(denial.to_string(), "txn permission on key \"b\" in keyspace default");
+        assert_eq!(own.check_command("default", &txn), Ok(()));
+    }
+}
+
+#[test]
+fn a_denial_names_only_the_missing_verbs_and_where_they_are_missing() {
+    let own = permissions(&[("*", "a:", Verbs::READ)]);
+    let three = Verbs::READ | Verbs::WRITE | Verbs::DELETE;
+    let text = |checked: Result<(), Denial>| checked.unwrap_err().to_string();
+    for (checked, expected) in [
+        (
+            own.check_key("x", b"a:\r\n", three),
+            "write and delete permission on key \"a:\\r\\n\" in keyspace x",
+        ),
+        (
+            own.check_prefix("x", b"b", three),
+            "read, write and delete permission on the keys with prefix \"b\" in keyspace x",
+        ),
+        (own.check_prefix("x", b"", Verbs::SCAN), "scan permission on all keys in keyspace x"),
+        (own.check_prefix("*", b"", Verbs::ADMIN), "admin permission on all keyspaces"),
+        (
+            own.check_key(CHANNELS, b"c", Verbs::READ),
+            "read permission on channel \"c\" in keyspace @channels",
+        ),
+    ] {
+        assert_eq!(text(checked), expected);
+    }
+    let long = own.check_key("x", &[b'k'; 4096], Verbs::READ).unwrap_err();
+    assert!(long.to_string().len() < 128, "{long}");
+    assert_eq!(long.redacted().to_string(), "read permission on a key in keyspace x");
 }
 
 #[test]

@@ -79,7 +79,7 @@ fn who_may_do_nothing_is_refused_every_command() {
     for (command, line) in every_line() {
         if !["quit", "reset", "auth", "hello"].contains(&command.name) {
             let told = Client::logged_in(&users, &world, "nobody").say(&line);
-            assert!(told.starts_with("-NOPERM this user has no permissions to run"), "{line}");
+            assert!(told.starts_with("-NOPERM user nobody lacks a role with any"), "{line}");
             assert!(told.ends_with("nothing was executed\r\n"), "{told}");
         }
     }
@@ -111,16 +111,25 @@ fn a_user_works_with_its_own_keys_and_sees_no_others() {
     let mut ann = Client::logged_in(&users, &world, "ann@default");
     assert_eq!(ann.say("GET ann:1"), "$1\r\na\r\n");
     assert_eq!(ann.say("INCR ann:n"), ":1\r\n");
-    let refused = "-NOPERM this user has no permissions to access one of the keys used as \
-                   arguments; nothing was executed\r\n";
-    for line in ["GET bob:1", "MSET ann:2 x bob:1 y", "DEL ann:1 bob:1", "RENAME ann:1 bob:1"] {
-        assert_eq!(ann.say(line), refused, "{line}");
+    let refused = |verbs| {
+        format!(
+            "-NOPERM user ann lacks {verbs} permission on key \"bob:1\" in keyspace default; \
+             nothing was executed\r\n"
+        )
+    };
+    for (line, verbs) in [
+        ("GET bob:1", "read"),
+        ("MSET ann:2 x bob:1 y", "write"),
+        ("DEL ann:1 bob:1", "delete"),
+        ("RENAME ann:1 bob:1", "read and write"),
+    ] {
+        assert_eq!(ann.say(line), refused(verbs), "{line}");
     }
     assert_eq!(ann.say("GET ann:2"), "$-1\r\n", "nothing of MSET was done");
     assert_eq!(ann.say("KEYS *1"), "*1\r\n$5\r\nann:1\r\n");
     assert_eq!(ann.say("MULTI"), "+OK\r\n");
     assert_eq!(ann.say("SET bob:1 x"), "+QUEUED\r\n");
-    assert_eq!(ann.say("EXEC"), refused);
+    assert_eq!(ann.say("EXEC"), refused("write"));
     for line in ["FLUSHDB", "FLUSHALL", "CONFIG GET *", "ACL LIST", "CLIENT LIST", "INFO"] {
         assert!(ann.say(line).starts_with("-NOPERM "), "{line}");
     }

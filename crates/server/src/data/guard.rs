@@ -111,9 +111,9 @@ impl Guard {
         let keyspace = layout.as_ref().and_then(|layout| layout.keyspace(request.keyspace));
         // Where nobody knows the keyspace, the node says so itself.
         let keyspace = keyspace.map(|keyspace| keyspace.name.clone()).unwrap_or_default();
-        if let Err(error) = request.identity.admit(&keyspace, &mut request.op) {
-            self.authenticator.refused(&request.identity, None, &error.to_string());
-            return Err(error);
+        if let Err(denial) = request.identity.admit(&keyspace, &mut request.op) {
+            self.authenticator.refused(&request.identity, None, &denial.redacted().describe(user));
+            return Err(denial.error(user));
         }
         Ok(match &request.op {
             Op::Scan { want, .. } => {

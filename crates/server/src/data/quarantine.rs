@@ -81,15 +81,13 @@ impl Data {
         version: Version,
     ) -> Outcome<Option<QuarantinedRecord>> {
         let found = self.in_quarantine(version).await?;
-        match &found {
-            Some(one) if !identity.may(&one.keyspace, &one.record.key, Verbs::READ) => {
-                let user = identity.user().unwrap_or_default();
-                let text =
-                    format!("user {user} may not read this key in keyspace {}", one.keyspace);
-                Err(Error::Forbidden(text))
-            }
-            _ => Ok(found),
+        if let Some((one, permissions)) = found.as_ref().zip(identity.permissions()) {
+            let checked = permissions.check_key(&one.keyspace, &one.record.key, Verbs::READ);
+            // The caller has named a version, and may not be allowed to learn its key.
+            checked
+                .map_err(|denial| denial.redacted().error(identity.user().unwrap_or_default()))?;
         }
+        Ok(found)
     }
 
     async fn in_quarantine(&self, version: Version) -> Outcome<Option<QuarantinedRecord>> {

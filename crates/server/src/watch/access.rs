@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kvorum_auth::{Authenticator, Credentials};
-use kvorum_core::{Error, EventKind, Identity, KeyEvent, Mono, Outcome, Verbs, Want};
+use kvorum_core::{EventKind, Identity, KeyEvent, Mono, Outcome, Verbs, Want};
 use tokio::time::Instant;
 
 use super::index::Target;
@@ -85,20 +85,23 @@ impl Access {
         else {
             return Ok(());
         };
-        let allows = |key: &[u8]| permissions.allow(keyspace, key, self.verbs(target));
-        let allowed = match target {
-            Target::Key(key) => allows(key),
+        let verbs = self.verbs(target);
+        let checked = match target {
+            Target::Key(key) => permissions.check_key(keyspace, key, verbs),
             Target::Prefix(prefix) => {
                 let mut granted = permissions.grants().iter().map(|grant| &grant.prefix);
-                allows(prefix) || granted.any(|inner| inner.starts_with(prefix) && allows(inner))
+                if granted.any(|inner| {
+                    inner.starts_with(prefix) && permissions.allow(keyspace, inner, verbs)
+                }) {
+                    return Ok(());
+                }
+                permissions.check_prefix(keyspace, prefix, verbs)
             }
         };
-        if allowed {
-            return Ok(());
-        }
-        let refusal = format!("user {user} may not watch these keys in keyspace {keyspace}");
-        self.authenticator.refused(&self.identity, None, &refusal);
-        Err(Error::Forbidden(refusal))
+        checked.map_err(|denial| {
+            self.authenticator.refused(&self.identity, None, &denial.redacted().describe(user));
+            denial.error(user)
+        })
     }
 
     const fn verbs(&self, target: &Target) -> Verbs {

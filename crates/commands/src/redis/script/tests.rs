@@ -45,7 +45,8 @@ fn a_script_reaches_only_the_keys_and_channels_of_its_user() {
         "'publish', 'own:c', 'm'",
     ] {
         let reply = client.eval(&format!("return redis.call({call})"));
-        assert!(reply.starts_with("-NOPERM") || reply.contains("denied"), "{call}: {reply}");
+        assert!(reply.starts_with("-NOPERM this user lacks "), "{call}: {reply}");
+        assert!(reply.contains("this call was not executed"), "{call}: {reply}");
     }
     assert_eq!(client.eval("return redis.call('keys', '*')"), "[own:l]");
     assert_eq!(client.eval("return redis.call('incr', 'own:n')"), "1");
