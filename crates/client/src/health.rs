@@ -43,4 +43,14 @@ impl Client {
         });
         Ok((node_status(status), partitions))
     }
+
+    /// The nodes that have no cluster secret in common with the node that happens to be asked.
+    ///
+    /// # Errors
+    /// [`Error`].
+    pub async fn nodes_with_other_secret(&self) -> Result<Vec<u32>, Error> {
+        let answer = self
+            .run(Effect::Reads, async |attempt| attempt.admin().status(v1::StatusRequest {}).await);
+        Ok(answer.await?.nodes_with_other_secret)
+    }
 }

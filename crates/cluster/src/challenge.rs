@@ -13,7 +13,10 @@
 //!
 //! This keeps unauthenticated peers out. A man in the middle can still read and hijack the
 //! connection; only TLS prevents that.
+//!
+//! With TLS there is no challenge. Nodes compare their secrets by [`Secrets::name_proofs`] instead.
 
+use bytes::Bytes;
 use hmac::Mac;
 
 use crate::membership::Secret;
@@ -26,6 +29,7 @@ pub const NUMBER_BYTES: usize = 32;
 pub const PROOF_BYTES: usize = 32;
 /// The domain separation label, so that the secret can serve other purposes too.
 const PURPOSE: &[u8] = b"kvorum connections 1";
+const NAME_PURPOSE: &[u8] = b"kvorum names 1";
 
 /// The current cluster secret and, during rotation, the previous one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,6 +105,23 @@ impl Challenge {
 }
 
 impl Secrets {
+    /// An HMAC of a node's name under each secret. A certificate binds the name to that node, so no
+    /// other can reuse the proofs.
+    #[must_use]
+    pub fn name_proofs(&self, name: &str) -> Vec<Bytes> {
+        let mac = |secret: &Secret| secret.key(NAME_PURPOSE).chain_update(name).finalize();
+        self.all().map(|secret| Bytes::copy_from_slice(&mac(secret).into_bytes())).collect()
+    }
+
+    /// Whether the [`Secrets::name_proofs`] of another node show a secret in common with it.
+    #[must_use]
+    pub fn are_shared_with(&self, name: &str, proofs: &[Bytes]) -> bool {
+        self.all().any(|secret| {
+            let mac = secret.key(NAME_PURPOSE).chain_update(name);
+            proofs.iter().take(2).any(|proof| mac.clone().verify_slice(proof).is_ok())
+        })
+    }
+
     fn all(&self) -> impl Iterator<Item = &Secret> {
         std::iter::once(&self.current).chain(&self.former)
     }
@@ -108,8 +129,6 @@ impl Secrets {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-
     use super::*;
 
     fn secrets(current: &'static str, former: Option<&'static str>) -> Secrets {
@@ -137,6 +156,9 @@ mod tests {
             let answer = FIRST.answer(answers, &FIRST.prove(dials));
             assert_eq!(answer.is_some(), known);
             assert!(answer.is_none_or(|answer| FIRST.is_answered(dials, &answer)));
+            let proofs = dials.name_proofs("node-1");
+            assert_eq!(answers.are_shared_with("node-1", &proofs), known);
+            assert!(!answers.are_shared_with("node-2", &proofs));
         }
     }
 

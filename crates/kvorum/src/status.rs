@@ -43,13 +43,15 @@ pub struct Row {
     pub partitions: Option<PartitionHealth>,
     /// Whether it is out of service and has no replica left.
     pub vacant: bool,
+    /// Whether it has no cluster secret in common with the node that was asked.
+    pub other_secret: bool,
 }
 
 impl Row {
     /// A row without partition counts.
     #[must_use]
     pub const fn new(node: NodeInfo, status: Option<NodeStatus>) -> Row {
-        Row { node, status, partitions: None, vacant: false }
+        Row { node, status, partitions: None, vacant: false, other_secret: false }
     }
 
     /// How it is, in a word.
@@ -107,12 +109,18 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
 /// If no node answers.
 pub async fn ask_all(client: &Client) -> Result<Vec<Row>, Error> {
     let members = nodes::cluster_status(client).await.unwrap_or_default().nodes;
+    let answers = nodes::ask_each(client, |own| async move { own.health().await }).await?;
+    // A node that fails to answer this shows as a problem in its own row.
+    let with_other_secret = client.nodes_with_other_secret().await.unwrap_or_default();
     let mut rows = Vec::new();
-    for (node, answer) in nodes::ask_each(client, |own| async move { own.health().await }).await? {
+    for (node, answer) in answers {
         let vacant = members.iter().any(|member| member.id == node.id && member.vacant);
+        let other_secret = with_other_secret.contains(&node.id);
         // Another node may have taken over the address.
         rows.push(match answer.filter(|(status, _)| status.id == node.id) {
-            Some((status, partitions)) => Row { node, status: Some(status), partitions, vacant },
+            Some((status, partitions)) => {
+                Row { node, status: Some(status), partitions, vacant, other_secret }
+            }
             None => Row { vacant, ..Row::new(node, None) },
         });
     }
@@ -122,7 +130,7 @@ pub async fn ask_all(client: &Client) -> Result<Vec<Row>, Error> {
 /// What is wrong, as the admin UI says it too.
 #[must_use]
 pub fn problems(rows: &[Row]) -> Vec<Problem> {
-    let patient = |Row { node, status, partitions, vacant }: &Row| {
+    let patient = |Row { node, status, partitions, vacant, other_secret }: &Row| {
         let health = partitions.clone().unwrap_or_default();
         let pulse = node.pulse.unwrap_or_default();
         let idle = status.as_ref().filter(|status| !status.serving);
@@ -132,6 +140,7 @@ pub fn problems(rows: &[Row]) -> Vec<Problem> {
             start_command: node.start_command.clone(),
             state: node.state.clone(),
             connected: node.up,
+            other_secret: *other_secret,
             vacant: *vacant,
             answers: status.is_some(),
             idle: idle.map(|status| status.detail.clone()),

@@ -98,11 +98,7 @@ impl Guard {
     /// The authentication method for these options.
     #[must_use]
     pub fn of(options: &Options) -> Guard {
-        let secrets = || {
-            let (current, former) =
-                (options.cluster_secret.clone()?, options.former_secret.clone());
-            Some(Guard::Secret(Arc::new(Secrets { current, former })))
-        };
+        let secrets = || options.secrets().map(|secrets| Guard::Secret(Arc::new(secrets)));
         let tls = options.tls.as_ref().map(|tls| Guard::Tls(Arc::clone(tls)));
         tls.or_else(secrets).unwrap_or(Guard::Nothing)
     }

@@ -239,8 +239,8 @@ impl Node {
     /// far it is.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if the data is not encrypted, if the source gives no master key, or while an
-    /// earlier new data key is not in use everywhere; [`Error::NotServing`].
+    /// [`Error::Invalid`] if the data is not encrypted, if the source gives no master key or its
+    /// first one is in use already, or while an earlier new data key is not in use everywhere; [`Error::NotServing`].
     pub async fn change_keys(&self, change: KeyChange) -> Outcome<()> {
         let source = self.shared.master_key.as_ref();
         let source =
@@ -393,6 +393,7 @@ pub(crate) fn first_status(options: &Options, started_s: u64) -> Status {
         serving: Serving::No("starting".to_owned()),
         nodes: Vec::new(),
         gateways: Vec::new(),
+        nodes_with_other_secret: Vec::new(),
         replication_factor: 0,
         started_s,
         keys: 0,

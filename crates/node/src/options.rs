@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_cluster::challenge::Secrets;
 use kvorum_cluster::membership::Secret;
 use kvorum_cluster::peers::Peer;
 use kvorum_core::{Mode, NodeId};
@@ -222,6 +223,11 @@ impl Advertised {
 impl Options {
     /// The name of a cluster whose operator has chosen none.
     pub const DEFAULT_CLUSTER: &str = "kvorum";
+
+    /// The cluster secret and the former one.
+    pub(crate) fn secrets(&self) -> Option<Secrets> {
+        Some(Secrets { current: self.cluster_secret.clone()?, former: self.former_secret.clone() })
+    }
 }
 
 #[cfg(test)]

@@ -261,8 +261,10 @@ fn announcement(options: &Options, peer_port: u16, gossip_port: u16) -> Announce
     if advertised.gossip_port == 0 {
         advertised.gossip_port = gossip_port;
     }
+    let proofs = options.secrets().map(|secrets| secrets.name_proofs(&options.name));
     Announcement {
         name: options.name.clone(),
+        secret_proofs: options.tls.is_some().then(|| proofs.unwrap_or_default()),
         advertised,
         feature_levels: options.feature_levels,
         body: Bytes::new(),

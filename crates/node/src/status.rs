@@ -99,6 +99,8 @@ pub struct Status {
     pub nodes: Vec<NodeStatus>,
     /// The gateways that are connected to this node, or this node itself if it is one.
     pub gateways: Vec<NodeStatus>,
+    /// The connected nodes that have no cluster secret in common with this one.
+    pub nodes_with_other_secret: Vec<NodeId>,
     /// The replication factor.
     pub replication_factor: usize,
     /// When this node's process started, in seconds since 1970.

@@ -14,6 +14,8 @@ pub struct NodeObservation {
     pub state: String,
     /// Whether it is connected to whoever looks.
     pub connected: bool,
+    /// Whether it has no cluster secret in common with the node that was asked.
+    pub other_secret: bool,
     /// Whether it answers.
     pub answers: bool,
     /// Whether it is drained or evicted and has no replica left, so that it may be down.
@@ -109,6 +111,9 @@ fn problem(node: &NodeObservation, all: &[NodeObservation]) -> Option<Problem> {
             format!("node {id} answers, but is not connected to the node that was asked");
         return found(sentence, "let the nodes reach each other's peer ports", look());
     }
+    if let Some(problem) = wrong_secret(node, all) {
+        return Some(problem);
+    }
     if state == "suspect" || state == "down" {
         let sentence =
             format!("node {id} answers, but is {state} according to the node that was asked");
@@ -124,6 +129,25 @@ fn problem(node: &NodeObservation, all: &[NodeObservation]) -> Option<Problem> {
     }
     let sentence = format!("node {id} is still rebuilding {} partitions", node.rebuilding);
     found(sentence, "wait until it is ready before you stop another node", String::new())
+}
+
+/// The node that was asked may itself have the wrong secret, so the minority is taken to be wrong.
+fn wrong_secret(node: &NodeObservation, all: &[NodeObservation]) -> Option<Problem> {
+    let connected = all.iter().filter(|other| other.connected && other.answers);
+    let (same, others): (Vec<_>, Vec<_>) =
+        connected.partition(|other| other.other_secret == node.other_secret);
+    let is_minority = same.len() < others.len() || same.len() == others.len() && node.other_secret;
+    let other = others.first().filter(|_| is_minority)?;
+    Some(Problem {
+        node: node.id,
+        sentence: format!(
+            "the cluster_secret of node {} differs from that of node {}",
+            node.id, other.id
+        ),
+        advice: "restart it with the secret of the other nodes; during a rotation, set the old one \
+                 as former_cluster_secret",
+        command: String::new(),
+    })
 }
 
 /// What keeps a node that is there from doing its part.
@@ -226,6 +250,17 @@ mod tests {
         assert!(problems(&[well(1), down(2), down(3)])[0].advice.contains("cluster recover"));
         let wiped = NodeObservation { unrecoverable: true, ..well(2) };
         assert!(problems(&[wiped])[0].command.starts_with("kvorum cluster recover"));
+    }
+
+    #[test]
+    fn a_wrong_secret_is_blamed_on_the_minority_whichever_node_was_asked() {
+        let other = |id| NodeObservation { other_secret: true, ..well(id) };
+        let blamed = |nodes: &[NodeObservation]| -> Vec<u32> {
+            problems(nodes).iter().map(|problem| problem.node).collect()
+        };
+        assert_eq!(blamed(&[well(1), well(2), other(3)]), [3]);
+        assert_eq!(blamed(&[other(1), other(2), well(3)]), [3]);
+        assert_eq!(sentence(other(2)), "the cluster_secret of node 2 differs from that of node 1");
     }
 
     #[test]

@@ -51,6 +51,8 @@ pub(crate) struct Bootstrap {
     peers: Vec<PeerAddress>,
     stage: Stage,
     addresses: Addresses,
+    /// The nodes whose last Hello showed no cluster secret in common with this one.
+    other_secret: BTreeSet<NodeId>,
     strangers: Strangers,
     calls: Calls,
     /// Until then the node neither bootstraps a cluster nor serves as its only member, so that the
@@ -124,6 +126,7 @@ impl Bootstrap {
             peers: options.peers.clone(),
             stage: Stage::Learning,
             addresses,
+            other_secret: BTreeSet::new(),
             strangers: Strangers::default(),
             calls: Calls::new(persisted.membership.is_none()),
             // A node that admits no peers cannot be called.
@@ -409,6 +412,20 @@ impl Bootstrap {
         }
     }
 
+    fn note_hello(&mut self, node: NodeId, said: &Announcement) {
+        self.addresses.note(node, said);
+        if said.has_other_secret(&self.options) {
+            self.other_secret.insert(node);
+        } else {
+            self.other_secret.remove(&node);
+        }
+    }
+
+    /// The nodes whose last Hello showed no cluster secret in common with this one.
+    pub(crate) const fn nodes_with_other_secret(&self) -> &BTreeSet<NodeId> {
+        &self.other_secret
+    }
+
     /// Records the addresses that a peer has gossiped.
     pub(crate) fn published(&mut self, node: NodeId, said: &Announcement) {
         self.addresses.note_published(node, said);
@@ -491,7 +508,7 @@ impl Bootstrap {
         if request.bootstrapped.is_some() {
             return Ok(node);
         }
-        joiner::check_settings(&self.options, request)?;
+        joiner::check_settings(&self.options, said, request)?;
         self.check_release(said.feature_levels).map(|()| node)
     }
 
@@ -508,7 +525,7 @@ impl Bootstrap {
         let met = self.meet(greeting, now)?;
         let answer = match (met, greeting) {
             (Contact::Peer(id, _), Greeting::Hello(hello)) => {
-                self.addresses.note(id, said);
+                self.note_hello(id, said);
                 self.greeting(Some(id), hello.version)
             }
             _ => self.greeting(None, 0),
@@ -620,7 +637,7 @@ impl Bootstrap {
         };
         let id = match met {
             Contact::Peer(id, _) => {
-                self.addresses.note(id, said);
+                self.note_hello(id, said);
                 id
             }
             Contact::NameOnly(id) => id,

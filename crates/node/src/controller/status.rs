@@ -141,6 +141,7 @@ impl StatusPublisher {
             serving: condition.serving,
             nodes: self.nodes(host, shard, &leaders),
             gateways,
+            nodes_with_other_secret: self.nodes_with_other_secret(),
             replication_factor: layout.map_or(0, replicas::replication),
             started_s: known.started_s,
             keys,
@@ -335,6 +336,13 @@ impl StatusPublisher {
         }
         nodes.sort_unstable_by_key(|node| node.id);
         nodes
+    }
+
+    /// A node that is not connected may have been given the right secret since its last Hello.
+    fn nodes_with_other_secret(&self) -> Vec<NodeId> {
+        let bootstrap = self.bootstrap.borrow();
+        let nodes = bootstrap.nodes_with_other_secret().iter().copied();
+        nodes.filter(|id| self.links.is_up(*id)).collect()
     }
 
     /// The gateways that are connected to this node, and itself if it is one.

@@ -142,11 +142,12 @@ pub(crate) fn decode_announcement(bytes: Bytes) -> Result<Announcement, String> 
 
 impl From<Announcement> for wire::Announcement {
     fn from(ours: Announcement) -> wire::Announcement {
-        let Announcement { name, advertised, feature_levels, body } = ours;
+        let Announcement { name, advertised, feature_levels, secret_proofs, body } = ours;
         wire::Announcement {
             body,
             name,
             feature_levels: Some(encode_levels(feature_levels)),
+            secret_proofs: secret_proofs.map(|proofs| wire::SecretProofs { proofs }),
             host: advertised.host,
             resp_cluster_port: advertised.resp_cluster_port.into(),
             resp_port: advertised.resp_port.into(),
@@ -196,6 +197,7 @@ impl TryFrom<wire::Announcement> for Announcement {
                 region: said.region,
             },
             feature_levels: decode_levels(said.feature_levels),
+            secret_proofs: said.secret_proofs.map(|sent| sent.proofs),
             body: said.body,
         })
     }

@@ -288,6 +288,7 @@ impl NodeView for World {
             rebuilding: Vec::new(),
             awaiting_snapshot: Vec::new(),
             gateways: Vec::new(),
+            nodes_with_other_secret: Vec::new(),
             replication_factor: 3,
             started_s: BEGINNING_MS / 1000 - 100,
             keys: self.data.borrow().len() as u64,

@@ -54,6 +54,7 @@ impl Data {
                 },
                 state: node.standing.name().to_owned(),
                 connected: node.up,
+                other_secret: status.nodes_with_other_secret.contains(&node.id),
                 answers: node.standing == MemberState::Alive && (node.up || heard(node)),
                 vacant: self.is_vacant(node.id),
                 idle,

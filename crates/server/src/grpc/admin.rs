@@ -54,6 +54,11 @@ impl Admin for AdminService {
             waiting: status.nodes.iter().filter_map(waiting).collect(),
             certificate_until_s: status.certificate_until_s.unwrap_or_default(),
             engine: status.engine.to_string(),
+            nodes_with_other_secret: status
+                .nodes_with_other_secret
+                .iter()
+                .map(|id| id.get())
+                .collect(),
             partitions: self.gate.data.partition_health().map(partition_health),
         }))
     }

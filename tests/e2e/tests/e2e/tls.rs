@@ -415,6 +415,49 @@ fn without_tls_nodes_know_each_other_by_their_secret_and_a_recording_proves_noth
 }
 
 #[test]
+fn a_wrong_cluster_secret_fails_a_join_and_shows_in_the_status_but_a_rotation_does_not() {
+    const OLD: &str = "the secret of the cluster";
+    const NEW: &str = "the secret of somebody else";
+    let mut cluster = Plan::nodes(2).with("cluster_secret", OLD).prepare();
+    let certs = Certs::new(cluster.scratch().join("certs"));
+    for id in 1..=2 {
+        certs.give(&mut cluster, id, "365d");
+        cluster.node_mut(id).start();
+    }
+    await_all(&cluster, &certs);
+
+    cluster.joiner(1).set("cluster_secret", NEW);
+    certs.give(&mut cluster, 3, "365d");
+    let refusal = cluster.node(3).refuse();
+    let is_clear = refusal.sentence.contains("cluster_secret of this node differs");
+    assert!(refusal.code == Some(78) && is_clear, "{refusal:?}");
+    assert!(!text(&ask(&cluster, &certs, "status", &[]).stdout).contains("node-3"));
+
+    cluster.node_mut(3).set("former_cluster_secret", OLD);
+    cluster.node_mut(3).start();
+    await_log(&cluster, 3, "serving in a cluster of 3 nodes");
+    await_all(&cluster, &certs);
+
+    cluster.node_mut(3).stop();
+    cluster.node_mut(3).unset("former_cluster_secret");
+    cluster.node_mut(3).start();
+    for asked in [1, 3] {
+        let endpoint = cluster.node(asked).endpoint();
+        until("the status names the node with the wrong secret", || {
+            let output =
+                exec("status", &["--endpoint", &endpoint, "--tls-ca", &certs.file("ca.crt")]);
+            let is_named = text(&output.stdout).contains("the cluster_secret of node 3 differs");
+            (is_named && output.status.code() == Some(3)).then_some(())
+        });
+    }
+
+    cluster.node_mut(3).stop();
+    cluster.node_mut(3).set("cluster_secret", OLD);
+    cluster.node_mut(3).start();
+    await_all(&cluster, &certs);
+}
+
+#[test]
 fn dev_makes_a_secure_cluster_that_commands_find() {
     let dev = Dev::start(&["--secure", "--auto-ports", "--base-port-offset", "12000"]);
     let ready = dev.event("ready");

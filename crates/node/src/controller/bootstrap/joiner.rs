@@ -10,13 +10,23 @@ use crate::options::Options;
 /// A segment of this size takes the largest Raft entry.
 const AMPLE_SEGMENT: u64 = 64 << 20;
 
-/// Refuses a node that would bypass authentication, or could not store what this one commits.
-pub(super) fn check_settings(own: &Options, request: &JoinRequest) -> Result<(), Refusal> {
+/// Refuses a node that would bypass authentication, could not gossip, or could not store what this
+/// one commits.
+pub(super) fn check_settings(
+    own: &Options,
+    said: &Announcement,
+    request: &JoinRequest,
+) -> Result<(), Refusal> {
     let needed = own.segment_bytes.min(AMPLE_SEGMENT.max(8 * own.max_value as u64));
     let reason = if own.requires_auth && !request.requires_auth {
         "the cluster requires authentication: start this node with auth=required; it receives the \
          users from the cluster"
             .to_owned()
+    } else if said.has_other_secret(own) {
+        format!(
+            "the cluster_secret of this node differs from that of node {}: set the same on all",
+            own.id
+        )
     } else if request.segment_bytes < needed {
         format!(
             "this node could not store the cluster's largest writes: set segment_size to at least \

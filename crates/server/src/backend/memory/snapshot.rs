@@ -40,6 +40,7 @@ pub(super) fn status(ids: &[NodeId]) -> Status {
         serving: Serving::Yes,
         nodes: ids.iter().map(node).collect(),
         gateways: Vec::new(),
+        nodes_with_other_secret: Vec::new(),
         replication_factor: 3,
         rebuilding: Vec::new(),
         awaiting_snapshot: Vec::new(),
