@@ -3,7 +3,10 @@
 mod change;
 mod status;
 
+use std::path::{Path, PathBuf};
+
 use clap::Subcommand;
+use kvorum_node::MasterKeySource;
 
 use crate::exit::Exit;
 use crate::output;
@@ -17,6 +20,16 @@ Example:
   (umask 077; kvorum key new > master.key)
   kvorum server --master-key-file master.key")]
     New,
+    /// Print the id of each master key in a file, in their order.
+    #[command(after_help = "\
+Example:
+  kvorum key show master.key
+
+`kvorum key status` names the master keys that the nodes need by these ids.")]
+    Show {
+        /// A `master_key_file`.
+        file: PathBuf,
+    },
     /// Show each node's encryption keys and rotation progress.
     Status(status::Options),
     /// Encrypt the data of every node with a new data key.
@@ -29,8 +42,12 @@ Example:
     Rotate(change::Options),
     /// Wrap the data keys of every node with a new master key.
     #[command(after_help = "\
-First put the new key before the current one in master_key_file, or in the output of
-master_key_command. Once this command has finished, the old key can be removed.
+On every node, first put the new key before the current one in master_key_file, or in the output
+of master_key_command. The command lists the master keys that are still needed, and those that
+can be removed.
+
+Exit code 0 if every node changed its master key, 1 if one had nothing to rewrap because its first
+key was in use already, 3 if one did not answer or finish.
 
 Example:
   (umask 077; kvorum key new | cat - master.key > both.key; mv both.key master.key)
@@ -48,10 +65,20 @@ pub fn run(command: &Command) -> anyhow::Result<Exit> {
             output::line(&new()?)?;
             Ok(Exit::Ok)
         }
+        Command::Show { file } => show(file),
         Command::Status(options) => status::run(options),
         Command::Rotate(options) => change::run(kvorum_client::KeyChange::Rotate, options),
         Command::Rewrap(options) => change::run(kvorum_client::KeyChange::Rewrap, options),
     }
+}
+
+fn show(file: &Path) -> anyhow::Result<Exit> {
+    let runtime = tokio::runtime::Builder::new_current_thread().build()?;
+    let keys = runtime.block_on(MasterKeySource::File(file.to_owned()).read());
+    for key in keys.map_err(anyhow::Error::msg)? {
+        output::line(&key.id().to_string())?;
+    }
+    Ok(Exit::Ok)
 }
 
 /// 32 bytes that nobody can guess, as 64 hexadecimal digits.

@@ -165,7 +165,10 @@ impl Controller {
                 self.quarantine.handle(host, &self.readiness, request)?;
             }
             Control::Keys { masters, answer } => {
-                let _ = answer.send(change_keys(host.store_mut(), masters));
+                let begun = change_keys(host.store_mut(), masters);
+                // Whoever asks for the status after the answer must see the change.
+                self.publish_status(host);
+                let _ = answer.send(begun);
             }
             Control::Leave { answer } => {
                 if self.shutdown.leave(host, now, answer) {
@@ -722,7 +725,22 @@ fn record_watermarks(host: &Host, bootstrap: &mut Bootstrap) {
 /// Starts rotating the data key, or rewrapping it with a new master key.
 fn change_keys(store: &mut Store, masters: Option<Vec<MasterKey>>) -> Outcome<()> {
     match masters {
-        Some(masters) => store.rewrap_keys(masters),
+        Some(masters) => {
+            let first = masters.first().map(MasterKey::id);
+            // Success would tell the operator that the key in use can be removed.
+            if let Some(keys) = store.key_status()
+                && first == Some(keys.master)
+                && !keys.pending
+            {
+                return Err(Error::invalid(format!(
+                    "nothing to rewrap: its first master key, {}, already wraps the data keys and \
+                     is the only one that it needs; a new key must come first in master_key_file \
+                     or in the output of master_key_command",
+                    keys.master
+                )));
+            }
+            store.rewrap_keys(masters);
+        }
         None if store.rotate_key() => {}
         None => {
             let text = "a data key rotation is still in progress: kvorum key status";

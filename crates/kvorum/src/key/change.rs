@@ -1,6 +1,7 @@
 //! `kvorum key rotate` and `kvorum key rewrap`: change a key on every node and wait until the old
 //! one is unused.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -14,6 +15,9 @@ use crate::{duration, nodes, output};
 
 /// How often the nodes are asked how far they are.
 const ASK: Duration = Duration::from_millis(250);
+/// How long a node of release a4e0787 may report its state from before a change. It also accepts a
+/// rewrap that has no effect, which shows only in an unchanged key after this time.
+const STALE_FOR: Duration = Duration::from_secs(3);
 
 /// Options of `kvorum key rotate` and `kvorum key rewrap`.
 #[derive(Args, Debug)]
@@ -25,58 +29,149 @@ pub struct Options {
     target: Target,
 }
 
+/// The change on one node.
+struct NodeChange {
+    client: Option<Client>,
+    before: Option<KeyStatus>,
+    after: NodeReply,
+    progress: Progress,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Progress {
+    Done,
+    Running,
+    /// It accepted the change, and then did not answer.
+    Unknown,
+    /// It accepted a rewrap, and kept its master key.
+    Unchanged,
+    Failed(Error),
+}
+
 /// Has every node change a key.
 ///
 /// # Errors
 /// If no node answers.
 pub fn run(change: KeyChange, options: &Options) -> anyhow::Result<Exit> {
     let (client, runtime) = options.target.connect()?;
-    let (told, problems) =
-        runtime.block_on(change_all(change, options, &client)).map_err(Failure::from)?;
-    show(&told, options.target.output)?;
-    for problem in &problems {
-        output::complain(problem);
+    let nodes = runtime.block_on(change_all(change, options, &client)).map_err(Failure::from)?;
+    let after: Vec<NodeReply> = nodes.iter().map(|node| node.after.clone()).collect();
+    // A node whose earlier key is unknown may have been starting, and still need it.
+    let before: Option<BTreeSet<&str>> =
+        nodes.iter().map(|node| Some(node.before.as_ref()?.master_key.as_str())).collect();
+    show(&after, &before.unwrap_or_default(), options.target.output)?;
+    let mut exit = Exit::Ok;
+    for node in &nodes {
+        if let Some((code, why)) = node.progress.problem() {
+            output::complain(&format!("kvorum: node {}: {why}", node.after.node));
+            if exit != Exit::Unavailable {
+                exit = code;
+            }
+        }
     }
-    let over = told.iter().all(|told| !is_under_way(told));
-    Ok(if over && problems.is_empty() { Exit::Ok } else { Exit::Unavailable })
+    Ok(exit)
 }
 
-/// What the nodes tell in the end, and which did not begin.
 async fn change_all(
     change: KeyChange,
     options: &Options,
     client: &Client,
-) -> Result<(Vec<NodeReply>, Vec<String>), Error> {
-    let deadline = Instant::now() + options.wait;
-    let (mut begun, mut problems) = (Vec::new(), Vec::new());
-    for (node, its_client) in nodes::each(client).await? {
-        let answer = match &its_client {
-            Some(its_client) => its_client.change_key(change).await.map_err(|it| it.to_string()),
-            None => Err("its address is not known".to_owned()),
-        };
-        if let Err(why) = answer {
-            problems.push(format!("node {}: {why}", node.id));
-        }
-        begun.extend(its_client.map(|its_client| (node.id, its_client)));
+) -> Result<Vec<NodeChange>, Error> {
+    let started = Instant::now();
+    let mut nodes = Vec::new();
+    for (node, client) in nodes::each(client).await? {
+        let (before, progress) = begin(change, client.as_ref()).await;
+        let after = NodeReply { node: node.id, keys: None };
+        nodes.push(NodeChange { client, before, after, progress });
     }
+    let begun = Instant::now();
     let bar = progress_bar();
     loop {
-        let mut told = Vec::new();
-        for (node, its_client) in &begun {
-            told.push(NodeReply { node: *node, keys: its_client.key_status().await.ok() });
+        let is_fresh = begun.elapsed() >= STALE_FOR;
+        for node in &mut nodes {
+            let Some(client) = &node.client else { continue };
+            node.after.keys = client.key_status().await.ok();
+            if node.progress.is_open() {
+                node.progress = Progress::of(change, node.before.as_ref(), &node.after, is_fresh);
+            }
         }
-        advance(&bar, &told);
-        if !told.iter().any(is_under_way) || Instant::now() >= deadline {
+        advance(&bar, &nodes);
+        if !nodes.iter().any(|node| node.progress.is_open()) || started.elapsed() >= options.wait {
             bar.finish_and_clear();
-            return Ok((told, problems));
+            return Ok(nodes);
         }
         // Nobody tells when a node has got further.
         tokio::time::sleep(ASK).await;
     }
 }
 
-fn is_under_way(told: &NodeReply) -> bool {
-    told.keys.iter().flatten().any(|keys| keys.pending || keys.has_former)
+/// Requests the change, and returns the keys that the node had before.
+async fn begin(change: KeyChange, client: Option<&Client>) -> (Option<KeyStatus>, Progress) {
+    let Some(client) = client else {
+        let message = "its address is not known".to_owned();
+        return (
+            None,
+            Progress::Failed(Error::Unavailable { code: "UNREACHABLE".into(), message }),
+        );
+    };
+    match client.key_status().await {
+        Ok(before) => {
+            let begun = client.change_key(change).await;
+            (before, begun.map_or_else(Progress::Failed, |()| Progress::Running))
+        }
+        Err(error) => (None, Progress::Failed(error)),
+    }
+}
+
+impl Progress {
+    /// A change is done only when the node reports another key than before.
+    fn of(
+        change: KeyChange,
+        before: Option<&KeyStatus>,
+        after: &NodeReply,
+        is_fresh: bool,
+    ) -> Progress {
+        let Some(Some(after)) = &after.keys else { return Progress::Unknown };
+        let is_same = before.is_some_and(|before| match change {
+            KeyChange::Rotate => before.data_key == after.data_key,
+            KeyChange::Rewrap => before.master_key == after.master_key,
+        });
+        match change {
+            _ if after.pending => Progress::Running,
+            KeyChange::Rotate if after.has_former => Progress::Running,
+            KeyChange::Rewrap if is_same && is_fresh => Progress::Unchanged,
+            _ if is_same => Progress::Running,
+            _ => Progress::Done,
+        }
+    }
+
+    const fn is_open(&self) -> bool {
+        matches!(self, Progress::Running | Progress::Unknown)
+    }
+
+    fn problem(&self) -> Option<(Exit, String)> {
+        let (exit, why) = match self {
+            Progress::Done => return None,
+            Progress::Running => (
+                Exit::Unavailable,
+                "the change has not finished, and continues; see `kvorum key status`",
+            ),
+            Progress::Unknown => (
+                Exit::Unavailable,
+                "it stopped answering, so the outcome is unknown; see `kvorum key status`",
+            ),
+            Progress::Unchanged => (
+                Exit::Failed,
+                "nothing was rewrapped: its first master key already wraps the data keys; put the \
+                 new key first",
+            ),
+            Progress::Failed(error) => {
+                let failure = anyhow::Error::from(Failure::from(error.clone()));
+                return Some((Exit::of(&failure), failure.to_string()));
+            }
+        };
+        Some((exit, why.to_owned()))
+    }
 }
 
 fn progress_bar() -> ProgressBar {
@@ -87,8 +182,8 @@ fn progress_bar() -> ProgressBar {
     }
 }
 
-fn advance(bar: &ProgressBar, told: &[NodeReply]) {
-    let keys = || told.iter().filter_map(|told| told.keys.as_ref()?.as_ref());
+fn advance(bar: &ProgressBar, nodes: &[NodeChange]) {
+    let keys = || nodes.iter().filter_map(|node| node.after.keys.as_ref()?.as_ref());
     let total: u64 = keys().map(|keys| keys.log_bytes).sum();
     let left: u64 = keys().map(|KeyStatus { former_bytes, .. }| former_bytes).sum();
     bar.set_length(total);
@@ -100,12 +195,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_is_over_when_no_node_that_answers_needs_a_former_key() {
-        let told = |keys| NodeReply { node: 1, keys };
-        let keys = KeyStatus::default();
-        assert!(!is_under_way(&told(None)) && !is_under_way(&told(Some(None))));
-        assert!(!is_under_way(&told(Some(Some(keys.clone())))));
-        assert!(is_under_way(&told(Some(Some(KeyStatus { pending: true, ..keys.clone() })))));
-        assert!(is_under_way(&told(Some(Some(KeyStatus { has_former: true, ..keys })))));
+    fn a_change_is_done_only_when_the_node_reports_its_new_key() {
+        use KeyChange::{Rewrap, Rotate};
+        let old = KeyStatus::default();
+        let rotated = KeyStatus { data_key: "new".to_owned(), ..old.clone() };
+        let rewrapped = KeyStatus { master_key: "new".to_owned(), ..old.clone() };
+        for (change, after, is_fresh, expected) in [
+            (Rotate, old.clone(), true, Progress::Running),
+            (Rotate, KeyStatus { has_former: true, ..rotated.clone() }, true, Progress::Running),
+            (Rotate, rotated, false, Progress::Done),
+            (Rewrap, old.clone(), false, Progress::Running),
+            (Rewrap, old.clone(), true, Progress::Unchanged),
+            (Rewrap, KeyStatus { pending: true, ..old.clone() }, true, Progress::Running),
+            (Rewrap, KeyStatus { has_former: true, ..rewrapped }, false, Progress::Done),
+        ] {
+            let after = NodeReply { node: 1, keys: Some(Some(after)) };
+            assert_eq!(Progress::of(change, Some(&old), &after, is_fresh), expected, "{after:?}");
+        }
+        let silent = NodeReply { node: 1, keys: None };
+        assert_eq!(Progress::of(Rewrap, Some(&old), &silent, true), Progress::Unknown);
     }
 }

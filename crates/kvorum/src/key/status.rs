@@ -1,5 +1,7 @@
 //! `kvorum key status`: one line per node.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 use kvorum_client::{Client, Error, KeyStatus};
 use serde_json::{Value, json};
@@ -36,7 +38,7 @@ pub(super) struct NodeReply {
 pub fn run(options: &Options) -> anyhow::Result<Exit> {
     let (client, runtime) = options.target.connect()?;
     let told = runtime.block_on(ask_all(&client)).map_err(Failure::from)?;
-    show(&told, options.target.output)?;
+    show(&told, &BTreeSet::new(), options.target.output)?;
     let all_answer = told.iter().all(|told| told.keys.is_some());
     Ok(if all_answer { Exit::Ok } else { Exit::Unavailable })
 }
@@ -53,14 +55,51 @@ async fn ask_all(client: &Client) -> Result<Vec<NodeReply>, Error> {
     Ok(all)
 }
 
-pub(super) fn show(told: &[NodeReply], format: Format) -> anyhow::Result<()> {
-    match format {
-        Format::Text => output::line(&text(told))?,
-        Format::Json => {
-            output::json(&json!({ "nodes": told.iter().map(document).collect::<Vec<_>>() }))?
-        }
-    };
+/// Prints the nodes' keys, and which of the `former` master keys no node needs any more.
+pub(super) fn show(
+    told: &[NodeReply],
+    former: &BTreeSet<&str>,
+    format: Format,
+) -> anyhow::Result<()> {
+    let masters = MasterKeys::of(told, former);
+    let document = json!({
+        "nodes": told.iter().map(document).collect::<Vec<_>>(),
+        "needed_master_keys": masters.is_complete.then_some(&masters.needed),
+        "retired_master_keys": masters.retired,
+    });
+    output::print(format, &(text(told) + &masters.text()), &document)?;
     Ok(())
+}
+
+/// The ids of the master keys that an operator must keep, and may remove.
+struct MasterKeys<'a> {
+    needed: BTreeSet<&'a str>,
+    /// Every node has answered, and none is about to change its key.
+    is_complete: bool,
+    retired: BTreeSet<&'a str>,
+}
+
+impl<'a> MasterKeys<'a> {
+    fn of(told: &'a [NodeReply], former: &BTreeSet<&'a str>) -> MasterKeys<'a> {
+        let keys = || told.iter().filter_map(|told| told.keys.as_ref()?.as_ref());
+        let needed: BTreeSet<&str> = keys().map(|keys| keys.master_key.as_str()).collect();
+        let is_complete =
+            told.iter().all(|told| told.keys.is_some()) && !keys().any(|keys| keys.pending);
+        let retired = former.difference(&needed).copied().filter(|_| is_complete).collect();
+        MasterKeys { needed, is_complete, retired }
+    }
+
+    fn text(&self) -> String {
+        if !self.is_complete {
+            return "\nkeep all master keys: a node does not answer, or is changing a key"
+                .to_owned();
+        }
+        let line = |label: &str, ids: &BTreeSet<&str>| match ids.is_empty() {
+            true => String::new(),
+            false => format!("\n{label}: {}", Vec::from_iter(ids.iter().copied()).join(", ")),
+        };
+        line("master keys still needed", &self.needed) + &line("no longer needed", &self.retired)
+    }
 }
 
 fn text(told: &[NodeReply]) -> String {
@@ -107,6 +146,27 @@ fn document(told: &NodeReply) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_master_key_is_retired_only_when_no_node_can_need_it() {
+        let with = |master: &str, pending| {
+            Some(Some(KeyStatus { master_key: master.to_owned(), pending, ..KeyStatus::default() }))
+        };
+        for (second, expected) in [
+            (with("new", false), "\nmaster keys still needed: new\nno longer needed: old"),
+            (with("old", false), "\nmaster keys still needed: new, old"),
+            (
+                with("new", true),
+                "\nkeep all master keys: a node does not answer, or is changing a key",
+            ),
+            (None, "\nkeep all master keys: a node does not answer, or is changing a key"),
+        ] {
+            let told = [with("new", false), second].map(|keys| NodeReply { node: 1, keys });
+            let masters = MasterKeys::of(&told, &["old"].into());
+            assert_eq!(masters.text(), expected);
+            assert_eq!(masters.retired.is_empty(), !expected.contains("no longer"));
+        }
+    }
 
     #[test]
     fn each_node_has_a_line() {

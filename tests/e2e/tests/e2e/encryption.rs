@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use kvorum_e2e::{Cluster, Ledger, Plan, run};
+use kvorum_e2e::{Cluster, Ledger, Plan, http, run, run_with};
 use serde_json::json;
 
 const KEY: &str = "0f0e0d0c0b0a09080706050403020100f0e0d0c0b0a090807060504030201000";
@@ -26,9 +26,11 @@ fn is_readable(cluster: &Cluster, text: &str) -> bool {
 
 fn rotate(cluster: &Cluster) {
     let endpoint = format!("127.0.0.1:{}", cluster.node(1).ports().grpc);
+    let (_, before) = run("key", &["status", "--endpoint", &endpoint]);
     let (code, told) = run("key", &["rotate", "--endpoint", &endpoint]);
     assert_eq!(code, 0, "{told}");
-    for node in told["nodes"].as_array().unwrap() {
+    for (at, node) in told["nodes"].as_array().unwrap().iter().enumerate() {
+        assert_ne!(node["keys"]["data_key"], before["nodes"][at]["keys"]["data_key"], "{told}");
         assert_eq!(node["keys"]["has_former"], json!(false), "{told}");
         assert_eq!(node["keys"]["former_bytes"], json!(0), "{told}");
     }
@@ -76,4 +78,57 @@ fn without_its_master_key_a_node_is_refused_and_says_where_it_looked() {
     cluster.node_mut(1).set("master_key", KEY);
     cluster.start_all();
     ledger.verify(&cluster.resp_ports());
+}
+
+#[test]
+fn a_rewrap_succeeds_only_where_it_changed_the_master_key_and_names_the_keys_to_keep() {
+    let mut cluster = Plan::nodes(2).prepare();
+    let files = [1, 2].map(|id| cluster.scratch().join(format!("master{id}.key")));
+    for (id, file) in (1..).zip(&files) {
+        fs::write(file, KEY).unwrap();
+        cluster.node_mut(id).set("master_key_file", file.to_str().unwrap());
+    }
+    cluster.start_all();
+    let ledger = Ledger::write(cluster.node(1).ports().resp, 10, 100);
+    let endpoint = cluster.node(1).endpoint();
+    let rewrap = || run_with(&["key", "rewrap", "--endpoint", &endpoint], &[], "");
+
+    // The new key is the first on one node, and was appended on the other.
+    fs::write(&files[0], format!("{OTHER}\n{KEY}")).unwrap();
+    fs::write(&files[1], format!("{KEY}\n{OTHER}")).unwrap();
+    let (code, said) = rewrap();
+    assert_eq!((code, said.contains("node 2: nothing to rewrap")), (1, true), "{said}");
+    let (_, ids) = run_with(&["key", "show", files[0].to_str().unwrap()], &[], "");
+    let (new, old) = ids.trim().split_once('\n').unwrap();
+    let needed = said.lines().find(|line| line.contains("still needed")).unwrap();
+    assert!(needed.contains(new) && needed.contains(old), "{said}");
+    assert!(!said.contains("no longer needed"), "{said}");
+
+    fs::write(&files[1], format!("{OTHER}\n{KEY}")).unwrap();
+    let (code, said) = rewrap();
+    assert_eq!((code, said.contains("node 1: nothing to rewrap")), (1, true), "{said}");
+    assert!(said.contains(&format!("still needed: {new}\nno longer needed: {old}")), "{said}");
+
+    for file in &files {
+        fs::write(file, format!("{KEY}\n{OTHER}")).unwrap();
+    }
+    let (code, told) = run("key", &["rewrap", "--endpoint", &endpoint]);
+    assert_eq!((code, &told["needed_master_keys"]), (0, &json!([old])), "{told}");
+    assert_eq!(told["retired_master_keys"], json!([new]));
+    cluster.kill_all();
+    for file in &files {
+        fs::write(file, KEY).unwrap();
+    }
+    cluster.start_all();
+    ledger.verify(&cluster.resp_ports());
+}
+
+#[test]
+fn the_answer_to_a_rotation_shows_the_state_after_it() {
+    let cluster = Plan::nodes(1).with("master_key", KEY).start();
+    let port = cluster.node(1).ports().http;
+    let before = http::get(port, "/v1/encryption").unwrap().json();
+    let after = http::request(port, "POST", "/v1/encryption/rotate", &[], b"").unwrap().json();
+    let is_rotated = after["keys"]["data_key"] != before["keys"]["data_key"];
+    assert!(after["keys"]["pending"] == json!(true) || is_rotated, "{after}");
 }
