@@ -31,6 +31,7 @@ use self::replication::Suspension;
 use crate::address_limit::AddressLimits;
 use crate::audit::Audit;
 use crate::credentials::Credentials;
+use crate::denials::Denials;
 use crate::directory::{AccessStore, Directory};
 use crate::jwks::KeySource;
 use crate::login_throttle::LoginThrottle;
@@ -109,6 +110,7 @@ struct Inner {
     started: Instant,
     addresses: Option<AddressLimits>,
     audit: Option<Audit>,
+    denials: Denials,
 }
 
 /// The reason for a failed login, for the audit log.
@@ -160,6 +162,7 @@ impl Authenticator {
             warnings: RateLimit::new(Some(WARNINGS_PER_SECOND), None, None),
             started: Instant::now(),
             audit,
+            denials: Denials::default(),
         }))
     }
 

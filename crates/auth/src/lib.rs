@@ -19,9 +19,11 @@ mod address_limit;
 pub mod audit;
 mod authenticator;
 mod credentials;
+mod denials;
 mod directory;
 mod editor;
 mod entries;
+mod erasure;
 #[cfg(any(test, feature = "fuzzing"))]
 #[allow(clippy::expect_used)]
 pub mod fuzzing;
@@ -43,8 +45,10 @@ pub use authenticator::{
     Authenticator, Author, LOGIN_TIMEOUT, Settings, UnverifiedPassword, UsersError,
 };
 pub use credentials::{Credentials, client_of, on_behalf_of};
+pub use denials::{DenialEntry, DenialGroup, DenialReason, Denials};
 pub use directory::{AccessSnapshot, AccessStore, PendingSnapshot};
 pub use editor::{EditError, Editor, RoleGrant};
+pub use erasure::{ERASURE_TARGET, Erasure};
 pub use jwks::KeySource;
 pub use policy::{Denied, Fault, Login, Policy, User};
 pub use privilege::Privilege;

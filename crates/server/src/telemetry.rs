@@ -7,6 +7,7 @@ use std::io::IsTerminal;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use kvorum_auth::ERASURE_TARGET;
 use kvorum_config::Config;
 use metrics::{counter, describe_counter, describe_gauge, describe_histogram, gauge};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
@@ -156,7 +157,8 @@ fn describe() {
 pub fn start_logging(config: &Config) {
     let (level, json) = config.logging();
     // The libraries below speak of single frames at levels where we speak of requests.
-    let filter = EnvFilter::new(format!("{level},h2=warn,hyper=warn,hyper_util=warn,tower=warn"));
+    let libraries = "h2=warn,hyper=warn,hyper_util=warn,tower=warn";
+    let filter = EnvFilter::new(format!("{level},{libraries},{ERASURE_TARGET}=info"));
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_ansi(std::io::stderr().is_terminal())

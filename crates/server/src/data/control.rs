@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_auth::Author;
+use kvorum_auth::{Author, Erasure};
 use kvorum_control::{ClusterState, Command};
 use kvorum_core::{Error, Executed, NodeId, Outcome};
 
@@ -33,10 +33,14 @@ impl Data {
             }
             _ => None,
         };
-        let plan = self.audited(author, entry, async move |data| {
+        let dropped = keyspace.clone().filter(|_| matches!(change, Change::DropKeyspace { .. }));
+        let work = async move |data: Data| {
             data.backend.administer(change.validate(dry_run)?, dry_run).await
-        });
-        let plan = plan.await?;
+        };
+        let plan = match dropped {
+            Some(name) => self.erasing(author, entry, ("drop", vec![name]), work).await?,
+            None => self.audited(author, entry, work).await?,
+        };
         if let Some(name) = keyspace {
             self.await_propagation(&name, plan.metadata.version()).await;
         }
@@ -107,6 +111,31 @@ impl Data {
         task.await.map_err(|_| answer::lost(true))?
     }
 
+    /// Like [`Data::audited`], for an action that erases keyspaces, which is always logged too.
+    pub(super) async fn erasing<T, F>(
+        &self,
+        author: Author,
+        entry: String,
+        (action, keyspaces): (&'static str, Vec<String>),
+        work: impl FnOnce(Data) -> F,
+    ) -> Outcome<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Outcome<T>> + Send + 'static,
+    {
+        let before_ms = self.backend.now().wall_ms;
+        let erasure = Erasure { author: author.clone(), action, keyspaces, before_ms };
+        let logged = |data| {
+            let work = work(data);
+            async move {
+                let outcome = work.await;
+                erasure.log(outcome.as_ref().err().map(Error::executed));
+                outcome
+            }
+        };
+        self.audited(author, entry, logged).await
+    }
+
     /// Waits until the connected nodes run `version`, and the keyspace is ready if it exists. The
     /// change is committed, so a slow node only ends the wait.
     pub(super) async fn await_propagation(&self, keyspace: &str, version: u64) {
@@ -126,7 +155,7 @@ impl Data {
         match error {
             None => log.administered(identity, *from, entry),
             Some(error) if error.executed() == Executed::No => {
-                log.refused(identity, *from, &format!("{entry}: {error}"));
+                log.audit_refusal(identity, *from, &format!("{entry}: {error}"));
             }
             Some(error) => log.administered(identity, *from, &format!("{entry}: {error}")),
         }

@@ -95,7 +95,8 @@ impl Data {
             acceptance(accept_data_loss)
         );
         let caller = author.identity.user().map(str::to_owned);
-        let plan = self.audited(author, entry, async move |data| {
+        let erased = ("restore", keyspaces.iter().map(|one| one.name.clone()).collect());
+        let plan = self.erasing(author, entry, erased, async move |data| {
             let before = data.backend.administer(Command::Read, false).await?.metadata;
             let users = UsersRestore::plan(
                 &before.access,
