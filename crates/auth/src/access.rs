@@ -10,6 +10,8 @@
 //! ```
 //! The metadata record that holds the value provides its checksum.
 
+mod successors;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -24,6 +26,7 @@ use toml::Table;
 use crate::entries::{
     Entries, Fingerprint, REVOCATION, ROLE, USER, fingerprint, value_fingerprint,
 };
+use crate::mirrored::Mirrored;
 
 /// The limit of the encoding. No list within it can reach the 65,535 elements of [`put_list`].
 const MAX_BYTES: usize = 512 << 10;
@@ -65,6 +68,8 @@ pub(crate) struct UsersFile {
     pub previous: Entries,
     /// Whether a merge of it has been committed since startup.
     pub merged: bool,
+    /// The differences from its baseline that are no edits.
+    pub mirrored: Mirrored,
 }
 
 impl Access {
@@ -108,6 +113,7 @@ impl Access {
                 Arc::new(file.previous.fingerprints())
             }
         };
+        let baseline = file.mirrored.rebase(&baseline);
         self.replace(self.with_edits(file, &baseline, expired_s), Some(file.id));
         let merged = (file.id, Arc::new(file.entries.fingerprints()));
         for known in self.files.values_mut().filter(|(id, _)| *id == file.id) {

@@ -13,6 +13,8 @@ use kvorum_core::{NodeId, Outcome, text};
 
 use crate::access::{Access, FileId, UsersFile};
 use crate::entries::{Entries, fingerprint};
+use crate::mirrored::Mirrored;
+use crate::tokens::LEEWAY_S;
 
 /// The linearizable register that holds the cluster's users.
 pub trait AccessStore: fmt::Debug + Send + Sync {
@@ -113,10 +115,23 @@ impl Directory {
             file.entries = entries;
         } else {
             let id = file_id(path).map_err(|error| error.to_string())?;
-            self.file = Some(UsersFile { id, previous: entries.clone(), entries, merged: false });
+            self.file = Some(UsersFile {
+                id,
+                previous: entries.clone(),
+                entries,
+                merged: false,
+                mirrored: Mirrored::default(),
+            });
         }
         self.file_is_valid = !self.file_is_blank;
         Ok(changed)
+    }
+
+    /// Records that this node has copied a committed change to the file.
+    pub fn note_mirrored(&mut self, old: &Entries, new: &Entries) {
+        if let Some(file) = &mut self.file {
+            file.mirrored.note(old, new);
+        }
     }
 
     /// Recomputes the users in force.
@@ -126,10 +141,12 @@ impl Directory {
         let Some(file) = self.file.as_mut().filter(|_| usable) else { return };
         let mut merged = self.committed.clone();
         merged.merge(file, self.snapshot.node, expired_s);
+        merged.revoke_predecessors(&self.committed, expired_s + LEEWAY_S);
         self.pending = (merged != self.committed).then_some(merged);
         if self.pending.is_none() {
             file.previous.clone_from(&file.entries);
             file.merged = true;
+            file.mirrored = Mirrored::default();
         }
     }
 }

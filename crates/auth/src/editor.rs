@@ -1,15 +1,21 @@
 //! Editing of the users file. Comments and formatting are preserved, the file is replaced
 //! atomically, and an invalid file is never written.
 
+mod mirror;
+
+use std::fmt;
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
-use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, Value, value};
+use kvorum_core::{Grant, Verbs};
+use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, TableLike, Value, value};
 
 use crate::entries::Entries;
 use crate::password::Hash;
 use crate::tokens::LEEWAY_S;
+use crate::user_revocation::{self, FOREVER_S};
 use crate::{Fault, Policy};
 
 /// A users file, locked for editing.
@@ -46,6 +52,9 @@ pub enum EditError {
     /// There is one of that name already.
     #[error("{0} exists already")]
     Exists(String),
+    /// The change is not allowed, or would have no effect.
+    #[error("{0}")]
+    Refused(String),
 }
 
 /// A role's grant, as written in the users file.
@@ -57,6 +66,30 @@ pub struct RoleGrant {
     pub prefix: String,
     /// What is allowed.
     pub verbs: Vec<String>,
+}
+
+impl RoleGrant {
+    /// A grant of other verbs on the same keys.
+    pub(crate) fn with_verbs(&self, verbs: Verbs) -> RoleGrant {
+        RoleGrant { verbs: verb_names(verbs), ..self.clone() }
+    }
+}
+
+impl From<&Grant> for RoleGrant {
+    fn from(grant: &Grant) -> RoleGrant {
+        RoleGrant {
+            keyspaces: grant.keyspaces.to_string(),
+            prefix: String::from_utf8_lossy(&grant.prefix).into_owned(),
+            verbs: verb_names(grant.verbs),
+        }
+    }
+}
+
+impl fmt::Display for RoleGrant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.verbs.iter().try_for_each(|verb| write!(f, "{verb} "))?;
+        write!(f, "on {}* in {}", self.prefix, self.keyspaces)
+    }
 }
 
 impl Editor {
@@ -72,11 +105,20 @@ impl Editor {
         };
         let lock = File::open(folder).map_err(|why| failed(folder, why))?;
         lock.lock().map_err(|why| failed(folder, why))?;
+        Editor::read(path, Some(lock))
+    }
+
+    /// Reads the file again, and keeps the lock.
+    pub(crate) fn reopen(self) -> Result<Editor, EditError> {
+        Editor::read(&self.path, self.folder)
+    }
+
+    fn read(path: &Path, folder: Option<File>) -> Result<Editor, EditError> {
         let text = match File::open(path).and_then(kvorum_core::text::read) {
             Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
-            text => text.map_err(|why| failed(path, why))?,
+            text => text.map_err(|why| EditError::File { path: path.to_owned(), why })?,
         };
-        Ok(Editor { folder: Some(lock), ..Editor::in_memory(path, &text)? })
+        Ok(Editor { folder, ..Editor::in_memory(path, &text)? })
     }
 
     /// Edits a text instead of a file; `path` names it in errors.
@@ -137,6 +179,27 @@ impl Editor {
         self.set(name, "password", value(password.to_string()))
     }
 
+    /// Takes a user's password away, if it has one.
+    ///
+    /// # Errors
+    /// [`EditError::Unknown`].
+    pub fn remove_password(&mut self, name: &str) -> Result<(), EditError> {
+        self.user(name)?.remove("password");
+        Ok(())
+    }
+
+    /// Refuses a user's logins, or allows them again.
+    ///
+    /// # Errors
+    /// [`EditError::Unknown`].
+    pub fn set_disabled(&mut self, name: &str, disabled: bool) -> Result<(), EditError> {
+        if disabled {
+            return self.set(name, "disabled", value(true));
+        }
+        self.user(name)?.remove("disabled");
+        Ok(())
+    }
+
     /// Gives a user other roles.
     ///
     /// # Errors
@@ -145,12 +208,22 @@ impl Editor {
         self.set(name, "roles", value(roles.iter().collect::<Array>()))
     }
 
-    /// Removes a user.
+    /// Removes a user, and revokes its tokens so that a later user of that name does not revive them.
+    /// The role `acl:NAME`, which `ACL SETUSER` makes for it, goes too unless another user has it.
     ///
     /// # Errors
     /// [`EditError::Unknown`].
     pub fn remove_user(&mut self, name: &str) -> Result<(), EditError> {
-        self.remove("users", "user", name)
+        let role = format!("acl:{name}");
+        let is_sole_holder = self.policy().is_ok_and(|policy| {
+            let holders = policy.users().filter(|(_, user)| user.roles.contains(&role));
+            holders.map(|(holder, _)| holder).eq([name])
+        });
+        self.remove("users", "user", name)?;
+        if is_sole_holder {
+            self.remove_role(&role)?;
+        }
+        self.revoke_tokens_of(name)
     }
 
     /// Adds a role.
@@ -158,16 +231,31 @@ impl Editor {
     /// # Errors
     /// [`EditError::Exists`].
     pub fn add_role(&mut self, name: &str, grants: &[RoleGrant]) -> Result<(), EditError> {
-        let grant = |grant: &RoleGrant| {
-            let mut row = InlineTable::new();
-            row.insert("keyspaces", grant.keyspaces.as_str().into());
-            row.insert("prefix", grant.prefix.as_str().into());
-            row.insert("verbs", Value::Array(grant.verbs.iter().collect()));
-            Value::InlineTable(row)
-        };
         let mut role = Table::new();
-        role.insert("grants", value(grants.iter().map(grant).collect::<Array>()));
+        role.insert("grants", grants_item(grants));
         self.add("roles", "role", name, role)
+    }
+
+    /// The grants of a role, sorted by prefix.
+    ///
+    /// # Errors
+    /// [`EditError::Unknown`], and as [`Editor::policy`].
+    pub fn grants(&self, role: &str) -> Result<Vec<RoleGrant>, EditError> {
+        let policy = self.policy()?;
+        let found = policy.roles().find(|(name, _)| *name == role);
+        let (_, permissions) = found.ok_or_else(|| EditError::Unknown(format!("role {role}")))?;
+        Ok(permissions.grants().iter().map(RoleGrant::from).collect())
+    }
+
+    /// Replaces the grants of a role.
+    ///
+    /// # Errors
+    /// [`EditError::Unknown`].
+    pub fn set_grants(&mut self, role: &str, grants: &[RoleGrant]) -> Result<(), EditError> {
+        let row = self.section("roles")?.get_mut(role).and_then(Item::as_table_like_mut);
+        let row = row.ok_or_else(|| EditError::Unknown(format!("role {role}")))?;
+        row.insert("grants", grants_item(grants));
+        Ok(())
     }
 
     /// Removes a role. One that a user has stays: the change is refused when it is saved.
@@ -189,8 +277,21 @@ impl Editor {
             let until = until.as_integer().and_then(|until| u64::try_from(until).ok());
             until.is_none_or(|until| until.saturating_add(LEEWAY_S) >= now_s)
         });
-        revoked.insert(id, value(i64::try_from(until_s).unwrap_or(i64::MAX)));
+        // A shorter revocation would let the token back in.
+        let known_s = revoked.get(id).and_then(Item::as_integer).unwrap_or_default();
+        revoked.insert(id, value(i64::try_from(until_s).unwrap_or(i64::MAX).max(known_s)));
+        let obsolete = user_revocation::obsolete(revoked.iter().map(|(id, _)| id));
+        revoked.retain(|id, _| !obsolete.contains(id));
         Ok(())
+    }
+
+    /// Revokes all tokens that have been issued to a user so far.
+    ///
+    /// # Errors
+    /// [`EditError`].
+    pub fn revoke_tokens_of(&mut self, user: &str) -> Result<(), EditError> {
+        let now_s = now_s();
+        self.revoke(&user_revocation::id(user, now_s), FOREVER_S, now_s)
     }
 
     /// Replaces the file: afterwards it is the old one or the new one, readable by its owner only.
@@ -198,7 +299,11 @@ impl Editor {
     /// # Errors
     /// [`EditError`]; the file is as it was.
     pub fn save(self) -> Result<(), EditError> {
-        let text = self.document.to_string();
+        let mut text = self.document.to_string();
+        if text.parse::<toml::Table>().is_ok_and(|table| table.is_empty()) {
+            // A node would ignore a blank file, and keep the entry that was removed last.
+            text.push_str("[users]\n");
+        }
         check(&self.path, &text)?;
         let replace = || {
             let folder = self.path.parent().filter(|folder| *folder != Path::new(""));
@@ -226,10 +331,13 @@ impl Editor {
 
     /// Changes what the file says about a user.
     fn set(&mut self, name: &str, field: &str, to: Item) -> Result<(), EditError> {
-        let user = self.section("users")?.get_mut(name).and_then(Item::as_table_like_mut);
-        let user = user.ok_or_else(|| EditError::Unknown(format!("user {name}")))?;
-        user.insert(field, to);
+        self.user(name)?.insert(field, to);
         Ok(())
+    }
+
+    fn user(&mut self, name: &str) -> Result<&mut dyn TableLike, EditError> {
+        let user = self.section("users")?.get_mut(name).and_then(Item::as_table_like_mut);
+        user.ok_or_else(|| EditError::Unknown(format!("user {name}")))
     }
 
     fn add(&mut self, section: &str, what: &str, name: &str, row: Table) -> Result<(), EditError> {
@@ -245,6 +353,25 @@ impl Editor {
         let removed = self.section(section)?.remove(name);
         removed.map(drop).ok_or_else(|| EditError::Unknown(format!("{what} {name}")))
     }
+}
+
+fn grants_item(grants: &[RoleGrant]) -> Item {
+    let grant = |grant: &RoleGrant| {
+        let mut row = InlineTable::new();
+        row.insert("keyspaces", grant.keyspaces.as_str().into());
+        row.insert("prefix", grant.prefix.as_str().into());
+        row.insert("verbs", Value::Array(grant.verbs.iter().collect()));
+        Value::InlineTable(row)
+    };
+    value(grants.iter().map(grant).collect::<Array>())
+}
+
+fn verb_names(verbs: Verbs) -> Vec<String> {
+    verbs.to_string().split_whitespace().map(str::to_owned).collect()
+}
+
+fn now_s() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
 }
 
 fn check(path: &Path, text: &str) -> Result<Policy, EditError> {
@@ -282,13 +409,14 @@ mod tests {
         let text = std::fs::read_to_string(&path).unwrap();
         std::fs::write(&path, format!("# Ours.\n{text}")).unwrap();
         edit(&path, |file| {
-            file.revoke("in leeway", 6, 1).unwrap();
-            file.revoke("new", 99, 66).unwrap();
             file.add_user("bob", None, &[]).unwrap();
             file.set_roles("bob", &["shop".to_owned()]).unwrap();
             file.remove_user("ann").unwrap();
             assert!(file.remove_user("ann").is_err() && file.add_user("bob", None, &[]).is_err());
             assert!(file.set_roles("ann", &[]).is_err());
+            file.revoke("old", 5, 1).unwrap();
+            file.revoke("in leeway", 6, 1).unwrap();
+            file.revoke("new", 99, 66).unwrap();
         })
         .unwrap();
         let text = std::fs::read_to_string(&path).unwrap();
@@ -296,7 +424,9 @@ mod tests {
         let policy = Policy::parse(&text).unwrap();
         let users: Vec<_> = policy.users().map(|(name, user)| (name, &*user.roles)).collect();
         assert_eq!(users, [("bob", &["shop".to_owned()][..])]);
-        assert_eq!(policy.revoked().collect::<Vec<_>>(), [("in leeway", 6), ("new", 99)]);
+        let revoked = Vec::from_iter(policy.revoked());
+        assert_eq!(revoked[..2], [("in leeway", 6), ("new", 99)]);
+        assert!(revoked.len() == 3 && revoked[2].0.starts_with("tokens of ann until "));
         assert_eq!(std::fs::metadata(&path).unwrap().mode() & 0o777, 0o600);
     }
 

@@ -4,6 +4,7 @@
 //! - [`Policy`]: users and roles, compiled to [`kvorum_core::Permissions`].
 //! - [`AccessStore`]: the cluster's users, into which each node merges the edits of its file.
 //! - [`Editor`]: atomic edits of the users file.
+//! - [`UsersChange`]: the changes that the APIs and the CLI offer.
 //! - [`UsersRestore`]: the merge of a backup's users.
 //! - [`password`]: argon2id hashes, and a short-lived cache of verified passwords.
 //! - [`Tokens`]: JSON Web Tokens, with one algorithm per key.
@@ -29,6 +30,7 @@ mod erasure;
 pub mod fuzzing;
 mod jwks;
 mod login_throttle;
+mod mirrored;
 pub mod outgoing;
 pub mod password;
 mod policy;
@@ -37,6 +39,8 @@ mod proxies;
 mod rate_limit;
 mod restore;
 mod tokens;
+mod user_revocation;
+mod users_change;
 
 pub use address_limit::AddressLimit;
 #[cfg(any(test, feature = "testing"))]
@@ -59,3 +63,4 @@ pub use tokens::{
     Audience, ClaimNames, Claims, KeySet, MIN_SECRET_BYTES, TokenError, Tokens, issue, peek,
     unexpiring_user,
 };
+pub use users_change::UsersChange;

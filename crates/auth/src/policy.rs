@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use kvorum_core::text::lookalike_hint;
@@ -10,7 +11,7 @@ use serde::Deserialize;
 use toml::Spanned;
 
 use crate::password::Hash;
-use crate::{Claims, RateLimit};
+use crate::{Claims, RateLimit, user_revocation};
 
 /// The roles that every cluster has.
 const BUILT_IN: [(&str, Verbs); 3] =
@@ -27,6 +28,8 @@ pub struct Policy {
     roles: BTreeMap<String, Permissions>,
     /// Ids of tokens, and when they would have expired, in seconds since 1970.
     revoked: BTreeMap<String, u64>,
+    /// Users whose tokens are revoked, and the last second of issue that this covers.
+    revoked_users: BTreeMap<String, u64>,
 }
 
 /// A user of the file.
@@ -128,6 +131,10 @@ impl Policy {
             fault(text, start, &[error.message(), lookalike_hint(text, start)].concat())
         })?;
         let mut policy = Policy { revoked: document.revoked, ..Policy::default() };
+        for (user, until_s) in policy.revoked.keys().filter_map(|id| user_revocation::parse(id)) {
+            let known_s = policy.revoked_users.entry(user.to_owned()).or_default();
+            *known_s = until_s.max(*known_s);
+        }
         for (name, verbs) in BUILT_IN {
             let grant = Grant { keyspaces: "*".into(), prefix: Bytes::new(), verbs };
             policy.roles.insert(name.to_owned(), Permissions::new(vec![grant]));
@@ -198,6 +205,25 @@ impl Policy {
         self.revoked.iter().map(|(id, until)| (id.as_str(), *until))
     }
 
+    /// The last second up to which all tokens of a user are revoked. It rises when the user is removed.
+    #[must_use]
+    pub fn revoked_until_s(&self, user: &str) -> Option<u64> {
+        self.revoked_users.get(user).copied()
+    }
+
+    /// How long a change has to wait before it is reported, so that tokens issued afterwards are valid.
+    /// Tokens carry whole seconds, so a revocation of a user's tokens covers the rest of its second.
+    #[must_use]
+    pub fn token_delay(&self) -> Duration {
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+        let mut revoked = self.revoked_users.iter();
+        if revoked.any(|(user, until_s)| *until_s == now.as_secs() && self.users.contains_key(user))
+        {
+            return Duration::from_secs(now.as_secs() + 1).saturating_sub(now);
+        }
+        Duration::ZERO
+    }
+
     /// The user with a name.
     #[must_use]
     pub fn user(&self, name: &str) -> Option<&User> {
@@ -219,7 +245,9 @@ impl Policy {
     /// # Errors
     /// [`Denied`].
     pub fn log_in_with(&self, claims: &Claims) -> Result<Login, Denied> {
-        if claims.jti.as_ref().is_some_and(|id| self.revoked.contains_key(id)) {
+        if claims.jti.as_ref().is_some_and(|id| self.revoked.contains_key(id))
+            || self.revoked_until_s(&claims.sub).is_some_and(|until_s| claims.nbf <= until_s)
+        {
             return Err(Denied::Revoked);
         }
         let known = match self.log_in(&claims.sub) {

@@ -36,7 +36,7 @@ pub struct Claims {
     pub aud: Audience,
     /// When it ends, in seconds since 1970.
     pub exp: u64,
-    /// When it begins; 0 if it does not say.
+    /// When it was issued: by its `iat`, else by its `nbf`; 0 if it says neither.
     pub nbf: u64,
     /// Its id, by which it can be revoked.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -15,6 +15,7 @@ use v1::admin_client::AdminClient;
 use v1::backup_client::BackupClient;
 use v1::cluster_client::ClusterClient;
 use v1::kv_client::KvClient;
+use v1::users_client::UsersClient;
 
 use crate::credentials::Authorization;
 use crate::endpoints::{Choice, Endpoints};
@@ -80,6 +81,10 @@ impl Attempt {
 
     pub(crate) fn backup(&self) -> BackupClient<Authorized> {
         BackupClient::new(self.authorized()).max_decoding_message_size(MAX_ANSWER_BYTES)
+    }
+
+    pub(crate) fn users(&self) -> UsersClient<Authorized> {
+        UsersClient::new(self.authorized()).max_decoding_message_size(MAX_ANSWER_BYTES)
     }
 
     fn authorized(&self) -> Authorized {

@@ -160,9 +160,8 @@ impl Error {
         let certainly_not = executed == Some("no") || effect == Effect::Reads;
         match code.as_ref() {
             "INVALID" | "NOKEYSPACE" | "NOTSTRONG" | "CROSSSLOT" | "KEYREUSED" | "NOAUTH"
-            | "NOPERM" | "UNIMPLEMENTED" | "WRONGTYPE" | "COMPACTED" => {
-                Error::Invalid { code, message }
-            }
+            | "NOPERM" | "UNIMPLEMENTED" | "WRONGTYPE" | "COMPACTED" | "NOUSERS" | "NOTFOUND"
+            | "EXISTS" => Error::Invalid { code, message },
             _ if certainly_not => Error::Unavailable { code, message },
             _ => Error::Unknown { code, message },
         }

@@ -43,6 +43,7 @@ mod routing;
 mod scan;
 mod txn;
 mod types;
+pub mod users;
 mod watch;
 
 pub use admin::{Change, KeyspaceSettings};

@@ -1,24 +1,16 @@
-//! `kvorum user` and `kvorum role`: edit the users file, whose edits its node replicates.
+//! `kvorum user` and `kvorum role`.
 
-use std::path::PathBuf;
-use std::time::UNIX_EPOCH;
+pub mod directory;
+pub mod selection;
 
 use clap::{Args, Subcommand};
-use kvorum_auth::password::Hash;
-use kvorum_auth::{EditError, Editor, Policy, RoleGrant};
+use kvorum_auth::{RoleGrant, UsersChange};
 use serde_json::json;
 
+use self::directory::{Directory, Location};
 use crate::exit::Exit;
 use crate::login::new_password;
-use crate::output::{self, Format};
-
-/// The users file to edit.
-#[derive(Args, Clone, Debug)]
-pub struct UsersFile {
-    /// File of users and roles (the `users_file` setting); its node replicates the edits.
-    #[arg(long, env = "KVORUM_USERS_FILE", default_value = "users.toml", value_name = "FILE")]
-    pub users_file: PathBuf,
-}
+use crate::output;
 
 /// The commands below `kvorum user`.
 #[derive(Debug, Subcommand)]
@@ -29,6 +21,7 @@ Examples:
   kvorum user add ann --role admin
   kvorum user add shop --role shop < password.txt
   kvorum user add ci --role metrics --no-password
+  kvorum user add rescue --role admin --users-file /etc/kvorum/users.toml
 
 The password is asked for, or is the first line of standard input.")]
     Add {
@@ -41,7 +34,7 @@ The password is asked for, or is the first line of standard input.")]
         #[arg(long)]
         no_password: bool,
         #[command(flatten)]
-        file: UsersFile,
+        location: Location,
     },
     /// Change a user's password.
     #[command(after_help = "\
@@ -51,14 +44,24 @@ Example:
         /// User name.
         name: String,
         #[command(flatten)]
-        file: UsersFile,
+        location: Location,
     },
+    /// Give a user more roles.
+    #[command(after_help = "\
+Example:
+  kvorum user grant ann --role shop --role metrics")]
+    Grant(RolesOptions),
+    /// Take roles from a user.
+    #[command(after_help = "\
+Example:
+  kvorum user revoke ann --role shop")]
+    Revoke(RolesOptions),
     /// List users and their roles.
     #[command(after_help = "\
 Example:
   kvorum user list")]
-    List(ListOptions),
-    /// Remove a user. Its connections lose their permissions within a second.
+    List(Location),
+    /// Remove a user and revoke its tokens. Its connections lose their permissions within a second.
     #[command(after_help = "\
 Example:
   kvorum user remove ann")]
@@ -66,8 +69,20 @@ Example:
         /// User name.
         name: String,
         #[command(flatten)]
-        file: UsersFile,
+        location: Location,
     },
+}
+
+/// Options of `kvorum user grant` and `revoke`.
+#[derive(Args, Debug)]
+pub struct RolesOptions {
+    /// User name.
+    name: String,
+    /// A role; may be given several times.
+    #[arg(long = "role", value_name = "NAME", required = true)]
+    roles: Vec<String>,
+    #[command(flatten)]
+    location: Location,
 }
 
 /// The commands below `kvorum role`.
@@ -79,28 +94,39 @@ Examples:
   kvorum role add shop --keyspace 'shop-*' --prefix cart: --allow read,write,delete,scan
   kvorum role add reader --allow read,scan
 
-The verbs: read, write, delete, scan (to list keys), txn (to compare or read, and write, in one step),
-admin, metrics. Every cluster has the roles admin (everything), operator (no data) and metrics.")]
-    Add {
+The verbs are read, write, delete, scan (to list keys), txn (scripts that write, and transactions
+that read and write), admin and metrics. Every cluster has the roles admin (everything), operator
+(no data) and metrics.")]
+    Add(GrantOptions),
+    /// Give a role more permissions.
+    #[command(after_help = "\
+Example:
+  kvorum role grant shop --keyspace 'shop-*' --prefix price: --allow read")]
+    Grant(GrantOptions),
+    /// Take permissions from a role.
+    #[command(after_help = "\
+Examples:
+  kvorum role revoke shop --keyspace 'shop-*' --prefix price:
+  kvorum role revoke reader --verbs scan
+
+The keyspace pattern and the prefix must equal those of a grant in `kvorum role list`. The role's
+other grants stay, even if they cover the same keys.")]
+    Revoke {
         /// Role name.
         name: String,
-        /// Permitted verbs.
-        #[arg(long, value_name = "VERBS", value_delimiter = ',', required = true)]
-        allow: Vec<String>,
-        /// Keyspace pattern; * matches any characters.
-        #[arg(long, default_value = "*", value_name = "PATTERN")]
-        keyspace: String,
-        /// Key prefix.
-        #[arg(long, default_value = "", value_name = "TEXT")]
-        prefix: String,
+        /// The verbs to take away [default: the whole grant]
+        #[arg(long, value_name = "VERBS", value_delimiter = ',')]
+        verbs: Vec<String>,
         #[command(flatten)]
-        file: UsersFile,
+        keys: Keys,
+        #[command(flatten)]
+        location: Location,
     },
     /// List roles and their permissions.
     #[command(after_help = "\
 Example:
   kvorum role list")]
-    List(ListOptions),
+    List(Location),
     /// Remove a role that no user has.
     #[command(after_help = "\
 Example:
@@ -109,118 +135,122 @@ Example:
         /// Role name.
         name: String,
         #[command(flatten)]
-        file: UsersFile,
+        location: Location,
     },
 }
 
-/// Options of the commands that list.
-#[derive(Args, Clone, Debug)]
-pub struct ListOptions {
-    /// Output format.
-    #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
-    output: Format,
+/// Options of `kvorum role add` and `grant`.
+#[derive(Args, Debug)]
+pub struct GrantOptions {
+    /// Role name.
+    name: String,
+    /// Permitted verbs.
+    #[arg(long, value_name = "VERBS", value_delimiter = ',', required = true)]
+    allow: Vec<String>,
     #[command(flatten)]
-    file: UsersFile,
+    keys: Keys,
+    #[command(flatten)]
+    location: Location,
+}
+
+/// The keys of a grant.
+#[derive(Args, Debug)]
+pub struct Keys {
+    /// Keyspace pattern; * matches any characters.
+    #[arg(long, default_value = "*", value_name = "PATTERN")]
+    keyspace: String,
+    /// Key prefix.
+    #[arg(long, default_value = "", value_name = "TEXT")]
+    prefix: String,
+}
+
+impl Keys {
+    fn grant(&self, verbs: &[String]) -> RoleGrant {
+        RoleGrant {
+            keyspaces: self.keyspace.clone(),
+            prefix: self.prefix.clone(),
+            verbs: verbs.to_vec(),
+        }
+    }
 }
 
 /// Runs a command below `kvorum user`.
 ///
 /// # Errors
-/// The file is as it was.
+/// Those of the request; a file is as it was.
 pub fn run_user(command: &UserCommand) -> anyhow::Result<Exit> {
     match command {
-        UserCommand::Add { name, roles, no_password, file } => {
-            let hash = if *no_password { None } else { Some(new_hash()?) };
-            change(file, |editor| {
-                editor.add_user(name, hash.as_ref(), roles)?;
-                if *no_password { editor.set_created(name, now_ms()) } else { Ok(()) }
+        UserCommand::Add { name, roles, no_password, location } => {
+            let directory = Directory::at(location)?;
+            let password = if *no_password { None } else { Some(new_password()?) };
+            directory.change(UsersChange::AddUser {
+                user: name.clone(),
+                password,
+                roles: roles.clone(),
             })
         }
-        UserCommand::Password { name, file } => {
-            let hash = new_hash()?;
-            change(file, |editor| editor.set_password(name, &hash))
+        UserCommand::Password { name, location } => {
+            let directory = Directory::at(location)?;
+            directory
+                .change(UsersChange::SetPassword { user: name.clone(), password: new_password()? })
         }
-        UserCommand::Remove { name, file } => change(file, |editor| editor.remove_user(name)),
-        UserCommand::List(options) => list(options, |policy| {
-            let users = policy.users().map(|(name, user)| {
-                let what = if user.disabled { " (disabled)" } else { "" };
-                let text = format!("{name}\t{}{what}", user.roles.join(", "));
-                (text, json!({"name": name, "roles": user.roles, "disabled": user.disabled}))
-            });
-            users.collect()
-        }),
+        UserCommand::Grant(RolesOptions { name, roles, location }) => {
+            Directory::at(location)?.change(UsersChange::GrantRoles(name.clone(), roles.clone()))
+        }
+        UserCommand::Revoke(RolesOptions { name, roles, location }) => {
+            Directory::at(location)?.change(UsersChange::RevokeRoles(name.clone(), roles.clone()))
+        }
+        UserCommand::Remove { name, location } => {
+            Directory::at(location)?.change(UsersChange::RemoveUser(name.clone()))
+        }
+        UserCommand::List(location) => list_users(location),
     }
 }
 
 /// Runs a command below `kvorum role`.
 ///
 /// # Errors
-/// The file is as it was.
+/// Those of the request; a file is as it was.
 pub fn run_role(command: &RoleCommand) -> anyhow::Result<Exit> {
-    match command {
-        RoleCommand::Add { name, allow, keyspace, prefix, file } => {
-            let (keyspaces, prefix, verbs) = (keyspace.clone(), prefix.clone(), allow.clone());
-            let grant = RoleGrant { keyspaces, prefix, verbs };
-            change(file, |editor| editor.add_role(name, &[grant]))
+    let (location, change) = match command {
+        RoleCommand::Add(GrantOptions { name, allow, keys, location }) => {
+            (location, UsersChange::AddRole(name.clone(), vec![keys.grant(allow)]))
         }
-        RoleCommand::Remove { name, file } => change(file, |editor| editor.remove_role(name)),
-        RoleCommand::List(options) => list(options, |policy| {
-            let rows = policy.roles().flat_map(|(name, permissions)| {
-                permissions.grants().iter().map(move |grant| {
-                    let prefix = String::from_utf8_lossy(&grant.prefix).into_owned();
-                    let (keyspaces, verbs) = (&*grant.keyspaces, grant.verbs.to_string());
-                    let text = format!("{name}\t{verbs} on {prefix}* in {keyspaces}");
-                    let verbs: Vec<&str> = verbs.split(' ').collect();
-                    let document = json!({
-                        "name": name, "keyspaces": keyspaces, "prefix": prefix, "verbs": verbs,
-                    });
-                    (text, document)
-                })
-            });
-            rows.collect()
-        }),
+        RoleCommand::Grant(GrantOptions { name, allow, keys, location }) => {
+            (location, UsersChange::Grant(name.clone(), keys.grant(allow)))
+        }
+        RoleCommand::Revoke { name, verbs, keys, location } => {
+            (location, UsersChange::Revoke(name.clone(), keys.grant(verbs)))
+        }
+        RoleCommand::Remove { name, location } => (location, UsersChange::RemoveRole(name.clone())),
+        RoleCommand::List(location) => return list_roles(location),
+    };
+    Directory::at(location)?.change(change)
+}
+
+fn list_users(location: &Location) -> anyhow::Result<Exit> {
+    for (name, roles, disabled) in Directory::at(location)?.list()?.users {
+        let text =
+            format!("{name}\t{}{}", roles.join(", "), if disabled { " (disabled)" } else { "" });
+        let document = json!({"name": name, "roles": roles, "disabled": disabled});
+        output::print(location.target.output, &text, &document)?;
     }
-}
-
-fn now_ms() -> i64 {
-    UNIX_EPOCH.elapsed().unwrap_or_default().as_millis().try_into().unwrap_or(i64::MAX)
-}
-
-fn new_hash() -> anyhow::Result<Hash> {
-    Ok(Hash::of(new_password()?.as_bytes())?)
-}
-
-/// Changes the file as a whole or not at all.
-///
-/// # Errors
-/// [`EditError`].
-pub fn change(
-    file: &UsersFile,
-    change: impl FnOnce(&mut Editor) -> Result<(), EditError>,
-) -> anyhow::Result<Exit> {
-    let mut editor = Editor::open(&file.users_file)?;
-    change(&mut editor).map_err(|error| match error {
-        EditError::Unknown(_) => anyhow::anyhow!(
-            "{error} in {}; one that came from another node or a backup can be changed in the UI \
-             or under /v1/users",
-            file.users_file.display()
-        ),
-        error => error.into(),
-    })?;
-    editor.save()?;
     Ok(Exit::Ok)
 }
 
-/// One row as text and as JSON.
-type Row = (String, serde_json::Value);
-
-fn list(options: &ListOptions, rows: impl FnOnce(&Policy) -> Vec<Row>) -> anyhow::Result<Exit> {
-    let policy = Editor::open(&options.file.users_file)?.policy()?;
-    for (text, document) in rows(&policy) {
-        match options.output {
-            Format::Text => output::line(&text)?,
-            Format::Json => output::json(&document)?,
-        };
+fn list_roles(location: &Location) -> anyhow::Result<Exit> {
+    let format = location.target.output;
+    for (name, grants) in Directory::at(location)?.list()?.roles {
+        if grants.is_empty() {
+            let document = json!({"name": name, "keyspaces": "", "prefix": "", "verbs": []});
+            output::print(format, &format!("{name}\t(no grants)"), &document)?;
+        }
+        for grant in grants {
+            let RoleGrant { keyspaces, prefix, verbs } = &grant;
+            let document =
+                json!({"name": name, "keyspaces": keyspaces, "prefix": prefix, "verbs": verbs});
+            output::print(format, &format!("{name}\t{grant}"), &document)?;
+        }
     }
     Ok(Exit::Ok)
 }

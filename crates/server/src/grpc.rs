@@ -16,6 +16,7 @@ mod login_timeout;
 mod measure;
 mod refusal;
 mod status;
+mod users;
 
 use std::future::Future;
 use std::io;
@@ -31,6 +32,7 @@ use kvorum_proto::kvorum::v1::admin_server::AdminServer;
 use kvorum_proto::kvorum::v1::backup_server::BackupServer;
 use kvorum_proto::kvorum::v1::cluster_server::ClusterServer;
 use kvorum_proto::kvorum::v1::kv_server::KvServer;
+use kvorum_proto::kvorum::v1::users_server::UsersServer;
 use tokio_stream::{Stream, StreamExt};
 use tonic::codec::CompressionEncoding::Gzip;
 use tonic::service::Routes;
@@ -66,11 +68,12 @@ const DESCRIPTORS: [&[u8]; 4] = [
 ];
 
 /// The services that reflection lists.
-const LISTED: [&str; 11] = [
+const LISTED: [&str; 12] = [
     "kvorum.v1.Kv",
     "kvorum.v1.Admin",
     "kvorum.v1.Cluster",
     "kvorum.v1.Backup",
+    "kvorum.v1.Users",
     "kvorum.peer.v1.Introduction",
     "kv.KeyValue",
     "kv.KVStore",
@@ -131,6 +134,7 @@ impl Grpc {
         let cluster = ClusterServer::new(cluster::ClusterService::new(gate.clone()));
         let backup = BackupServer::new(backup::BackupService::new(gate.clone()))
             .max_decoding_message_size(backup::MAX_MESSAGE);
+        let users = UsersServer::new(users::UsersService::new(gate.clone(), authenticator.clone()));
         // Both read whole parts of the data, and share the time that the node has for that.
         let scan_budget = compat::ScanBudget::new();
         let key_value = compat::KeyValueService::new(gate.clone(), scan_budget.clone());
@@ -145,6 +149,7 @@ impl Grpc {
             .add_service(AdminServer::new(admin::AdminService::new(gate)).accept_compressed(Gzip))
             .add_service(cluster.accept_compressed(Gzip))
             .add_service(backup.accept_compressed(Gzip))
+            .add_service(users.accept_compressed(Gzip))
             .add_service(key_value.max_decoding_message_size(longest).accept_compressed(Gzip))
             .add_service(kv_store.max_decoding_message_size(longest).accept_compressed(Gzip))
             .add_service(replicator.max_decoding_message_size(longest).accept_compressed(Gzip))

@@ -1,21 +1,28 @@
 //! User management. It needs every permission, since its callers could grant themselves any.
 
+use std::fmt;
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_core::{Error, Executed, Identity};
+use kvorum_core::{Error, Executed, Identity, Outcome};
 
-use super::Authenticator;
+use super::{Authenticator, now_s};
 use crate::editor::{EditError, Editor};
+use crate::entries::Entries;
 use crate::password::{Hash, HashError};
 use crate::policy::{Denied, Policy};
 use crate::privilege::Privilege;
 use crate::tokens::Claims;
+use crate::users_change::UsersChange;
 
 /// How often a change of users is tried while concurrent changes win.
 const CHANGE_ATTEMPTS: usize = 32;
+/// How long a change waits for the lock on the users file before it goes ahead without the file.
+const FILE_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
+/// The longest lifetime of an issued token, in seconds: a year.
+const MAX_TTL_S: u64 = 366 * 86_400;
 
 /// A failure to change users or issue a token.
 #[derive(Debug, thiserror::Error)]
@@ -41,12 +48,48 @@ pub enum UsersError {
              do that"
     )]
     Own,
+    /// No user would be left who may change users.
+    #[error("the cluster would lose its last administrator; add another one first")]
+    LastAdministrator,
     /// No token can be made.
     #[error("{0}")]
     Token(String),
     /// It was broken off, and may have been made.
     #[error("the change was interrupted; check the list of users to see whether it was applied")]
     Lost,
+}
+
+impl UsersError {
+    /// The stable code, the same in every protocol.
+    #[must_use]
+    pub const fn code(&self) -> &'static str {
+        match self {
+            UsersError::Commit(error) => error.code(),
+            UsersError::NoUsers => "NOUSERS",
+            UsersError::Edit(EditError::Exists(_)) => "EXISTS",
+            UsersError::Edit(EditError::Unknown(_)) | UsersError::Denied(Denied::Unknown) => {
+                "NOTFOUND"
+            }
+            UsersError::Edit(EditError::File { .. }) => "USERSFILE",
+            UsersError::Lost => "LOST",
+            UsersError::Edit(EditError::Fault { .. } | EditError::Refused(_))
+            | UsersError::Password(_)
+            | UsersError::Denied(_)
+            | UsersError::Own
+            | UsersError::LastAdministrator
+            | UsersError::Token(_) => "INVALID",
+        }
+    }
+
+    /// Whether the change may have been made.
+    #[must_use]
+    pub fn executed(&self) -> Executed {
+        match self {
+            UsersError::Commit(error) => error.executed(),
+            UsersError::Lost => Executed::Unknown,
+            _ => Executed::No,
+        }
+    }
 }
 
 /// The author of a change, for the audit log.
@@ -94,8 +137,34 @@ impl Authenticator {
         Ok(hashed.await.map_err(|_| UsersError::Lost)??)
     }
 
-    /// Commits a change of the cluster's users, then repeats it in this node's file if possible. `what`
-    /// goes to the audit log. Authors cannot remove their own permission to do this.
+    /// Reads the committed users and puts them in force, so that [`Authenticator::policy`] shows every
+    /// change that any node has acknowledged.
+    ///
+    /// # Errors
+    /// Those of a metadata read; nothing was executed.
+    pub async fn read_users(&self) -> Outcome<()> {
+        match self.0.store.get() {
+            Some(store) => self.adopt(store.read().await.map_err(|error| error.for_read())?),
+            None => Ok(()),
+        }
+    }
+
+    /// Commits one of the changes that the APIs offer.
+    ///
+    /// # Errors
+    /// As [`Authenticator::change_users`].
+    pub async fn apply(&self, author: Author, change: UsersChange) -> Result<(), UsersError> {
+        let hash = match change.password() {
+            Some(password) => Some(self.hash(password.to_owned()).await?),
+            None => None,
+        };
+        let what = change.to_string();
+        self.change_users(author, what, move |editor| change.apply(editor, hash.as_ref())).await
+    }
+
+    /// Commits a change of the cluster's users, then copies it to this node's file if possible. `what`
+    /// goes to the audit log. Authors cannot remove their own permission to do this, and nobody can
+    /// remove that of the last administrator.
     ///
     /// # Errors
     /// [`UsersError`]; nothing has changed unless it says that the outcome is unknown.
@@ -110,102 +179,177 @@ impl Authenticator {
         // In a task, so that the change is audited even if the client has gone.
         let changed = tokio::spawn(async move {
             // Without a quorum, requests fail here side by side instead of queueing for the lock.
-            if let Some(store) = this.0.store.get() {
-                this.adopt(store.read().await.map_err(|error| error.for_read())?)?;
-            }
-            let _turn = this.0.changing.lock().await;
+            this.read_users().await?;
+            let turn = this.0.changing.lock().await;
+            let file = this.lock_file().await;
             let own = author.identity.user().unwrap_or_default();
             let audit =
                 |what| this.record("users_changed", Some(own.to_owned()), author.from, what);
-            if let Err(error) = this.commit_change(own, &change).await {
-                if matches!(&error, UsersError::Commit(why) if why.executed() == Executed::Unknown)
-                {
-                    audit(format!("outcome unknown: {what}"));
+            let (before, after) = match this.commit_change(own, &change).await {
+                Ok(entries) => entries,
+                Err(error) => {
+                    if error.executed() == Executed::Unknown {
+                        audit(format!("outcome unknown: {what}"));
+                    }
+                    return Err(error);
                 }
-                return Err(error);
-            }
+            };
             audit(what);
-            this.repeat_in_file(change).await;
+            if let Some(file) = file {
+                this.mirror(file, before, after).await;
+            }
+            drop(turn);
+            let delay = this.policy().token_delay();
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
+            }
             Ok(())
         });
         changed.await.unwrap_or(Err(UsersError::Lost))
     }
 
+    /// Returns the entries before and after the change.
     async fn commit_change(
         &self,
         author: &str,
         change: &impl Fn(&mut Editor) -> Result<(), EditError>,
-    ) -> Result<(), UsersError> {
+    ) -> Result<(Entries, Entries), UsersError> {
         // An edit of the file that has not been polled yet comes first.
         let _ = self.load_users();
         for _ in 0..CHANGE_ATTEMPTS {
-            let (base, mut access) = {
+            let (base, previous) = {
                 let directory = self.directory();
                 (directory.snapshot().clone(), directory.effective().clone())
             };
-            let mut editor =
-                Editor::in_memory(Path::new("the cluster's users"), &access.entries().text())?;
-            let may_before = may_change_users(&editor.policy()?, author);
+            let before = previous.entries().clone();
+            let mut access = previous.clone();
+            let mut editor = Editor::in_memory(Path::new("the cluster's users"), &before.text())?;
+            let old = editor.policy()?;
             change(&mut editor)?;
-            access.replace(editor.entries().map_err(|fault| Error::invalid(fault.why))?, None);
-            if may_before && !may_change_users(&editor.policy()?, author) {
-                return Err(UsersError::Own);
-            }
+            let after = editor.entries().map_err(|fault| Error::invalid(fault.why))?;
+            check_administrators(&old, &editor.policy()?, author)?;
+            access.replace(after.clone(), None);
+            access.revoke_predecessors(&previous, now_s());
             if self.commit(base, access.encode()?).await? {
-                return Ok(());
+                return Ok((before, after));
             }
         }
         Err(Error::Overloaded { what: "the queue of user changes", executed: Executed::No }.into())
     }
 
-    /// Lets `kvorum user` see a committed change. The file may be read-only or lack the user.
-    async fn repeat_in_file(
-        &self,
-        change: impl Fn(&mut Editor) -> Result<(), EditError> + Send + 'static,
-    ) {
-        let Some(path) = self.0.settings.users_file.clone().filter(|path| path.exists()) else {
-            return;
+    /// Locks this node's file before a commit, so that nodes that share it write their changes to it in
+    /// the order of their commits. `None` if there is no usable file.
+    async fn lock_file(&self) -> Option<Editor> {
+        let path = self.0.settings.users_file.clone().filter(|path| path.exists())?;
+        let opened = tokio::task::spawn_blocking(move || Editor::open(&path));
+        let Ok(opened) = tokio::time::timeout(FILE_LOCK_TIMEOUT, opened).await else {
+            note_unwritten(&"another process holds the lock on its directory");
+            return None;
         };
-        if self.directory().file_is_blank() {
-            return;
-        }
+        opened.ok()?.inspect_err(note_unwritten).ok()
+    }
+
+    /// Copies a committed change to the file, which may be read-only or stale.
+    async fn mirror(&self, file: Editor, before: Entries, after: Entries) {
+        let this = self.clone();
         let written = tokio::task::spawn_blocking(move || {
-            let mut editor = Editor::open(&path)?;
-            change(&mut editor)?;
-            editor.save()
+            let mut file = file.reopen()?;
+            let old = file.entries();
+            file.mirror(&before, &after)?;
+            let new = file.entries();
+            if new == old {
+                return Ok(());
+            }
+            // Locked first, so that no merge takes the new contents for an edit.
+            let mut directory = this.directory();
+            if directory.file_is_blank() {
+                return Ok(());
+            }
+            file.save()?;
+            if let (Ok(old), Ok(new)) = (old, new) {
+                directory.note_mirrored(&old, &new);
+            }
+            Ok::<(), EditError>(())
         });
         if let Ok(Err(error)) = written.await {
-            tracing::info!(
-                "the change of users is replicated, but not written to users_file: {error}"
-            );
+            note_unwritten(&error);
         } else if self.load_users().is_ok() {
-            // Before the reply, or this edit could override the client's next change through another
-            // node. `publish_edits` reports a failure.
+            // Commits the file's new baseline before the reply: a restart forgets what was mirrored.
+            // `publish_edits` reports a failure.
             while self.directory().pending().is_some() && self.publish().await.is_ok() {}
         }
     }
 
-    /// Makes a token with the permissions of a user.
+    /// Makes a token with the permissions of a user, valid for `ttl_s` seconds.
     ///
     /// # Errors
     /// [`UsersError`].
-    pub fn issue_token(
+    pub async fn issue_token(
         &self,
         author: &Author,
         user: &str,
-        ttl: Duration,
+        ttl_s: u64,
     ) -> Result<(String, Claims), UsersError> {
         self.users_file()?;
-        self.policy().log_in(user)?;
-        let (token, claims) = self.0.tokens.issue(user, ttl).map_err(UsersError::Token)?;
+        if !(1..=MAX_TTL_S).contains(&ttl_s) {
+            let text = format!("ttl_s is {ttl_s}; a token is valid for 1 to {MAX_TTL_S} seconds");
+            return Err(UsersError::Token(text));
+        }
+        if self.policy().log_in(user).is_err() {
+            // The user may just have been added through another node.
+            self.read_users().await?;
+        }
+        let issued = self.0.tokens.issue(user, Duration::from_secs(ttl_s));
+        let policy = self.policy();
+        policy.log_in(user)?;
+        let (token, claims) = issued.map_err(UsersError::Token)?;
+        if policy.log_in_with(&claims).is_err() {
+            return Err(UsersError::Token(format!(
+                "the tokens of user {user} are revoked up to a time that this node's clock has not \
+                 passed yet; try again"
+            )));
+        }
         let id = claims.jti.as_deref().unwrap_or_default();
         let what = format!("token {id} was issued for user {user}");
         let by = author.identity.user().map(str::to_owned);
         self.record("users_changed", by, author.from, what);
         Ok((token, claims))
     }
+
+    /// Checks a password against a hash, within the limit that logins have.
+    ///
+    /// # Errors
+    /// [`UsersError::Lost`] if the runtime is stopping.
+    pub async fn verify(&self, hash: Hash, password: String) -> Result<bool, UsersError> {
+        let permit = Arc::clone(&self.0.hashing).acquire_owned().await;
+        let verified = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            hash.is_of(password.as_bytes())
+        });
+        verified.await.map_err(|_| UsersError::Lost)
+    }
+}
+
+fn note_unwritten(why: &impl fmt::Display) {
+    tracing::info!("a change of users is not written to users_file: {why}");
+}
+
+/// Refuses a change that its author, or anybody, could not undo.
+fn check_administrators(old: &Policy, new: &Policy, author: &str) -> Result<(), UsersError> {
+    if may_change_users(old, author) && !may_change_users(new, author) {
+        return Err(UsersError::Own);
+    }
+    // The author's permissions may come from a token, or have been removed by a concurrent change.
+    let has_one = |policy: &Policy| policy.users().any(|(name, _)| may_change_users(policy, name));
+    if has_one(old) && !has_one(new) {
+        return Err(UsersError::LastAdministrator);
+    }
+    Ok(())
 }
 
 pub(super) fn may_change_users(policy: &Policy, name: &str) -> bool {
     policy.log_in(name).is_ok_and(|login| Privilege::Everything.check(&login.identity, "").is_ok())
 }
+
+#[cfg(test)]
+mod tests;

@@ -42,13 +42,14 @@ impl ClaimNames {
             Some(Value::String(role)) => Some(vec![role.clone()]),
             _ => optional(payload, &self.roles)?,
         };
+        let issued = payload.get("iat").and_then(Value::as_f64);
         Ok(Claims {
             sub,
             iss: required(payload, "iss")?,
             aud: required::<Audience>(payload, &self.audience)?,
             // Times may have fractions (RFC 7519, section 2).
             exp: required::<f64>(payload, "exp")? as u64,
-            nbf: optional::<f64>(payload, "nbf")?.unwrap_or_default() as u64,
+            nbf: issued.or(optional(payload, "nbf")?).unwrap_or_default() as u64,
             jti: optional(payload, "jti")?,
             roles,
         })

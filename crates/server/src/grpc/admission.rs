@@ -67,6 +67,8 @@ fn need(path: &str) -> Privilege {
         ("kvorum.v1.Cluster", "GetClusterStatus" | "CanStop") => Privilege::User,
         // A backup reads all data and password hashes, and a restore writes them.
         ("kvorum.v1.Backup", _) => Privilege::Everything,
+        // Who manages users can give themselves any permission.
+        ("kvorum.v1.Users", _) => Privilege::Everything,
         (service, _) if service.starts_with("grpc.reflection.") => Privilege::User,
         _ => Privilege::Admin,
     }

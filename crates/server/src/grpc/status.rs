@@ -1,5 +1,6 @@
 //! The one table from errors to gRPC status codes.
 
+use kvorum_auth::UsersError;
 use kvorum_core::{Error, Executed};
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Status};
@@ -46,6 +47,23 @@ pub fn refuse(error: Error) -> Status {
         Executed::Unknown => "unknown",
     };
     with_metadata(code(&error), error.to_string(), error.code(), executed)
+}
+
+/// Like [`refuse`], for user management.
+#[must_use]
+pub fn refuse_users(error: UsersError) -> Status {
+    if let UsersError::Commit(error) = error {
+        return refuse(error);
+    }
+    let status = match error.code() {
+        "NOUSERS" => Code::FailedPrecondition,
+        "EXISTS" => Code::AlreadyExists,
+        "NOTFOUND" => Code::NotFound,
+        "INVALID" => Code::InvalidArgument,
+        _ => Code::Unknown,
+    };
+    let executed = if error.executed() == Executed::No { "no" } else { "unknown" };
+    with_metadata(status, error.to_string(), error.code(), executed)
 }
 
 /// The status of a call that the node has no time for at present; nothing was executed.

@@ -85,7 +85,10 @@ pub(super) fn need(method: &Method, path: Option<&str>) -> Privilege {
         | "/v1/users/{user}"
         | "/v1/users/{user}/password"
         | "/v1/users/{user}/roles"
+        | "/v1/users/{user}/roles/{role}"
         | "/v1/users/{user}/tokens"
+        | "/v1/roles/{role}"
+        | "/v1/roles/{role}/grants"
         | "/v1/tokens/{id}" => Privilege::Everything,
         // The interfaces of the reference systems. What is posted there about nodes changes nothing.
         "/api/kv/{key}"

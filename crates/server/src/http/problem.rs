@@ -4,7 +4,7 @@ use axum::Json;
 use axum::http::{HeaderValue, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use http::header::{CONTENT_TYPE, ETAG, RETRY_AFTER, WWW_AUTHENTICATE};
-use kvorum_auth::{Denied, EditError, UsersError};
+use kvorum_auth::UsersError;
 use kvorum_core::{Error, Executed, Refusal, Version};
 use serde_json::{Value, json};
 
@@ -123,26 +123,19 @@ impl From<Refusal> for Problem {
 
 impl From<UsersError> for Problem {
     fn from(error: UsersError) -> Problem {
-        let (status, code) = match &error {
-            UsersError::Commit(error) => return error.clone().into(),
-            UsersError::NoUsers => (StatusCode::CONFLICT, "NOUSERS"),
-            UsersError::Edit(EditError::Exists(_)) => (StatusCode::CONFLICT, "EXISTS"),
-            UsersError::Edit(EditError::Unknown(_)) | UsersError::Denied(Denied::Unknown) => {
-                (StatusCode::NOT_FOUND, "NOTFOUND")
-            }
-            UsersError::Edit(EditError::File { .. }) => {
-                (StatusCode::INTERNAL_SERVER_ERROR, "USERSFILE")
-            }
-            UsersError::Lost => (StatusCode::INTERNAL_SERVER_ERROR, "LOST"),
-            UsersError::Edit(EditError::Fault { .. })
-            | UsersError::Password(_)
-            | UsersError::Denied(_)
-            | UsersError::Own
-            | UsersError::Token(_) => (StatusCode::BAD_REQUEST, "INVALID"),
+        if let UsersError::Commit(error) = error {
+            return error.into();
+        }
+        let status = match error.code() {
+            "NOUSERS" | "EXISTS" => StatusCode::CONFLICT,
+            "NOTFOUND" => StatusCode::NOT_FOUND,
+            "INVALID" => StatusCode::BAD_REQUEST,
+            _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
-        let executed =
-            if matches!(error, UsersError::Lost) { Executed::Unknown } else { Executed::No };
-        Problem { executed, ..Problem::new(status, code, error.to_string()) }
+        Problem {
+            executed: error.executed(),
+            ..Problem::new(status, error.code(), error.to_string())
+        }
     }
 }
 

@@ -1,12 +1,13 @@
-//! Users, roles and tokens: `/v1/users`, `/v1/tokens`, `/v1/whoami`.
+//! Users, roles and tokens: `/v1/users`, `/v1/roles`, `/v1/tokens`, `/v1/whoami`.
 
 use std::convert::Infallible;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::Json;
 use axum::extract::{FromRequestParts, State};
 use http::request::Parts;
-use kvorum_auth::{Author, Editor, Privilege, User, client_of};
+use kvorum_auth::{
+    Author, EditError, Privilege, RoleGrant, User, UsersChange, UsersError, client_of,
+};
 use kvorum_core::{Error, Permissions};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -17,9 +18,6 @@ use super::body;
 use super::payload::Payload;
 use super::problem::Problem;
 use super::uri::{Path, Query};
-
-/// The longest time that a token is valid, in seconds: a year.
-const LONGEST_TTL_S: u64 = 366 * 86_400;
 
 pub fn routes(api: Api) -> Api {
     let json = "application/json";
@@ -32,12 +30,23 @@ pub fn routes(api: Api) -> Api {
     let add = answers("Add a user.").takes::<NewUser>(json);
     let password = answers("Set a user's password.").takes::<NewPassword>(json);
     let roles = answers("Set a user's roles.").takes::<NewRoles>(json);
-    let remove = answers("Remove a user.");
+    let remove = answers("Remove a user and revoke its tokens.");
     let issue = Doc::new("Issue a token for a user; it is shown only once.")
         .takes::<NewToken>(json)
         .answers::<body::Token>(json);
     let revoke = answers("Revoke a token by its `jti` claim.")
         .query("until_s", "The token's `exp` claim, after which the revocation is dropped.");
+    let revoke_all = answers("Revoke all tokens that have been issued to a user.");
+    let give = answers("Give a user another role.");
+    let take = answers("Take a role from a user.");
+    let new_role = answers("Add a role.").takes::<NewRole>(json);
+    let old_role = answers("Remove a role that no user has.");
+    let grant =
+        answers("Give a role more verbs on a keyspace pattern and prefix.").takes::<NewGrant>(json);
+    let ungrant = answers("Take verbs from the role's grant with exactly this pattern and prefix.")
+        .query("keyspaces", "The keyspace pattern of the grant; required.")
+        .query("prefix", "The key prefix of the grant; empty by default.")
+        .query("verbs", "Comma-separated; by default the whole grant is removed.");
     api.route(Verb::Get, "/v1/whoami", whoami, &who)
         .route(Verb::Get, "/v1/users", list_users, &list)
         .route(Verb::Put, "/v1/users/{user}", add_user, &add)
@@ -45,6 +54,13 @@ pub fn routes(api: Api) -> Api {
         .route(Verb::Put, "/v1/users/{user}/password", set_password, &password)
         .route(Verb::Put, "/v1/users/{user}/roles", set_roles, &roles)
         .route(Verb::Post, "/v1/users/{user}/tokens", issue_token, &issue)
+        .route(Verb::Delete, "/v1/users/{user}/tokens", revoke_tokens_of, &revoke_all)
+        .route(Verb::Put, "/v1/users/{user}/roles/{role}", grant_role, &give)
+        .route(Verb::Delete, "/v1/users/{user}/roles/{role}", revoke_role, &take)
+        .route(Verb::Put, "/v1/roles/{role}", add_role, &new_role)
+        .route(Verb::Delete, "/v1/roles/{role}", remove_role, &old_role)
+        .route(Verb::Post, "/v1/roles/{role}/grants", add_grant, &grant)
+        .route(Verb::Delete, "/v1/roles/{role}/grants", remove_grant, &ungrant)
         .route(Verb::Delete, "/v1/tokens/{id}", revoke_token, &revoke)
 }
 
@@ -79,10 +95,35 @@ struct NewRoles {
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+struct NewRole {
+    grants: Vec<NewGrant>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct NewGrant {
+    /// A pattern in which `*` matches any characters.
+    keyspaces: String,
+    #[serde(default)]
+    prefix: String,
+    verbs: Vec<String>,
+}
+
+impl From<NewGrant> for RoleGrant {
+    fn from(NewGrant { keyspaces, prefix, verbs }: NewGrant) -> RoleGrant {
+        RoleGrant { keyspaces, prefix, verbs }
+    }
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 struct NewToken {
     /// Lifetime in seconds.
     ttl_s: u64,
 }
+
+/// The response to a change: the users and roles afterwards.
+type Listed = Result<Json<body::Users>, Problem>;
 
 async fn whoami(State(app): State<App>, Caller(identity): Caller) -> Json<body::Caller> {
     let may = Privilege::Everything.check(&identity, "").is_ok();
@@ -94,7 +135,7 @@ async fn whoami(State(app): State<App>, Caller(identity): Caller) -> Json<body::
     })
 }
 
-async fn list_users(State(app): State<App>) -> Result<Json<body::Users>, Problem> {
+async fn list_users(State(app): State<App>) -> Listed {
     let authenticator = app.authenticator();
     let file =
         authenticator.users_file()?.map(|path| path.display().to_string()).unwrap_or_default();
@@ -127,70 +168,76 @@ async fn list_users(State(app): State<App>) -> Result<Json<body::Users>, Problem
 
 fn role((name, permissions): (&str, &Permissions)) -> body::Role {
     let grants = permissions.grants().iter().map(|grant| {
-        let verbs = grant.verbs.to_string();
-        body::Grant {
-            keyspaces: grant.keyspaces.to_string(),
-            prefix: String::from_utf8_lossy(&grant.prefix).into_owned(),
-            verbs: verbs.split_whitespace().map(str::to_owned).collect(),
-        }
+        let RoleGrant { keyspaces, prefix, verbs } = grant.into();
+        body::Grant { keyspaces, prefix, verbs }
     });
     body::Role { name: name.to_owned(), grants: grants.collect() }
 }
 
-async fn add_user(
-    state: State<App>,
-    author: Author,
-    path: Path,
-    payload: Payload,
-) -> Result<Json<body::Users>, Problem> {
-    let (name, NewUser { roles, password }) = (path.text("user")?, payload.json().await?);
-    let what = format!("user {name} was added with the roles {roles:?}");
-    let hash = match password {
-        Some(password) => Some(state.authenticator().hash(password).await?),
-        None => None,
+async fn apply(state: State<App>, author: Author, change: UsersChange) -> Listed {
+    state.authenticator().apply(author, change).await?;
+    list_users(state).await
+}
+
+async fn add_user(state: State<App>, author: Author, path: Path, payload: Payload) -> Listed {
+    let user = path.text("user")?;
+    let NewUser { roles, password } = payload.json().await?;
+    apply(state, author, UsersChange::AddUser { user, password, roles }).await
+}
+
+async fn set_password(state: State<App>, author: Author, path: Path, payload: Payload) -> Listed {
+    let user = path.text("user")?;
+    let NewPassword { password } = payload.json().await?;
+    apply(state, author, UsersChange::SetPassword { user, password }).await
+}
+
+async fn set_roles(state: State<App>, author: Author, path: Path, payload: Payload) -> Listed {
+    let user = path.text("user")?;
+    let NewRoles { roles } = payload.json().await?;
+    apply(state, author, UsersChange::SetRoles(user, roles)).await
+}
+
+async fn grant_role(state: State<App>, author: Author, path: Path) -> Listed {
+    apply(state, author, UsersChange::GrantRoles(path.text("user")?, vec![path.text("role")?]))
+        .await
+}
+
+async fn revoke_role(state: State<App>, author: Author, path: Path) -> Listed {
+    apply(state, author, UsersChange::RevokeRoles(path.text("user")?, vec![path.text("role")?]))
+        .await
+}
+
+async fn remove_user(state: State<App>, author: Author, path: Path) -> Listed {
+    apply(state, author, UsersChange::RemoveUser(path.text("user")?)).await
+}
+
+async fn add_role(state: State<App>, author: Author, path: Path, payload: Payload) -> Listed {
+    let role = path.text("role")?;
+    let NewRole { grants } = payload.json().await?;
+    let grants = grants.into_iter().map(RoleGrant::from).collect();
+    apply(state, author, UsersChange::AddRole(role, grants)).await
+}
+
+async fn remove_role(state: State<App>, author: Author, path: Path) -> Listed {
+    apply(state, author, UsersChange::RemoveRole(path.text("role")?)).await
+}
+
+async fn add_grant(state: State<App>, author: Author, path: Path, payload: Payload) -> Listed {
+    let role = path.text("role")?;
+    let grant: NewGrant = payload.json().await?;
+    apply(state, author, UsersChange::Grant(role, grant.into())).await
+}
+
+async fn remove_grant(state: State<App>, author: Author, path: Path, query: Query) -> Listed {
+    query.only(&["keyspaces", "prefix", "verbs"])?;
+    let missing = || Error::invalid("the parameter keyspaces is required");
+    let verbs = query.text("verbs")?.map(|verbs| verbs.split(',').map(str::to_owned).collect());
+    let grant = RoleGrant {
+        keyspaces: query.text("keyspaces")?.ok_or_else(missing)?,
+        prefix: query.text("prefix")?.unwrap_or_default(),
+        verbs: verbs.unwrap_or_default(),
     };
-    let change = move |editor: &mut Editor| editor.add_user(&name, hash.as_ref(), &roles);
-    state.authenticator().change_users(author, what, change).await?;
-    list_users(state).await
-}
-
-async fn set_password(
-    state: State<App>,
-    author: Author,
-    path: Path,
-    payload: Payload,
-) -> Result<Json<body::Users>, Problem> {
-    let (name, NewPassword { password }) = (path.text("user")?, payload.json().await?);
-    let what = format!("user {name} has another password");
-    let hash = state.authenticator().hash(password).await?;
-    let change = move |editor: &mut Editor| editor.set_password(&name, &hash);
-    state.authenticator().change_users(author, what, change).await?;
-    list_users(state).await
-}
-
-async fn set_roles(
-    state: State<App>,
-    author: Author,
-    path: Path,
-    payload: Payload,
-) -> Result<Json<body::Users>, Problem> {
-    let (name, NewRoles { roles }) = (path.text("user")?, payload.json().await?);
-    let what = format!("user {name} has the roles {roles:?} now");
-    let change = move |editor: &mut Editor| editor.set_roles(&name, &roles);
-    state.authenticator().change_users(author, what, change).await?;
-    list_users(state).await
-}
-
-async fn remove_user(
-    state: State<App>,
-    author: Author,
-    path: Path,
-) -> Result<Json<body::Users>, Problem> {
-    let name = path.text("user")?;
-    let what = format!("user {name} was removed");
-    let change = move |editor: &mut Editor| editor.remove_user(&name);
-    state.authenticator().change_users(author, what, change).await?;
-    list_users(state).await
+    apply(state, author, UsersChange::Revoke(path.text("role")?, grant)).await
 }
 
 async fn issue_token(
@@ -199,31 +246,25 @@ async fn issue_token(
     path: Path,
     payload: Payload,
 ) -> Result<Json<body::Token>, Problem> {
-    let (name, NewToken { ttl_s }) = (path.text("user")?, payload.json().await?);
-    if !(1..=LONGEST_TTL_S).contains(&ttl_s) {
-        let text = format!("ttl_s is {ttl_s}; a token is valid for 1 to {LONGEST_TTL_S} seconds");
-        return Err(Error::invalid(text).into());
-    }
-    let ttl = Duration::from_secs(ttl_s);
-    let (token, claims) = app.authenticator().issue_token(&author, &name, ttl)?;
+    let user = path.text("user")?;
+    let NewToken { ttl_s } = payload.json().await?;
+    let (token, claims) = app.authenticator().issue_token(&author, &user, ttl_s).await?;
     Ok(Json(body::Token { token, id: claims.jti, until_s: claims.exp }))
 }
 
-async fn revoke_token(
-    state: State<App>,
-    author: Author,
-    path: Path,
-    query: Query,
-) -> Result<Json<body::Users>, Problem> {
+async fn revoke_token(state: State<App>, author: Author, path: Path, query: Query) -> Listed {
     query.only(&["until_s"])?;
-    let id = path.text("id")?;
-    // Without its end nobody knows when it may be forgotten.
-    let until_s = query.number("until_s")?.unwrap_or(i64::MAX.unsigned_abs());
-    let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    let what = format!("token {id} was revoked");
-    let change = move |editor: &mut Editor| editor.revoke(&id, until_s, now_s);
-    state.authenticator().change_users(author, what, change).await?;
-    list_users(state).await
+    let change =
+        UsersChange::RevokeToken { id: path.text("id")?, until_s: query.number("until_s")? };
+    match state.authenticator().apply(author, change).await {
+        // This route is idempotent.
+        Ok(()) | Err(UsersError::Edit(EditError::Exists(_))) => list_users(state).await,
+        Err(error) => Err(error.into()),
+    }
+}
+
+async fn revoke_tokens_of(state: State<App>, author: Author, path: Path) -> Listed {
+    apply(state, author, UsersChange::RevokeTokensOf(path.text("user")?)).await
 }
 
 #[cfg(test)]

@@ -143,3 +143,44 @@ async fn a_token_works_until_it_is_revoked() {
     assert!(record.contains(&format!("token {id} was issued for user ann")), "{record}");
     assert!(record.contains(&format!("token {id} was revoked")) && !record.contains("eyJ"));
 }
+
+#[tokio::test]
+async fn roles_gain_and_lose_grants_and_users_gain_and_lose_roles() {
+    let world = World::new();
+    let page = Page::with_users(&world.authenticator);
+    let grant = json!({ "keyspaces": "*", "prefix": "bob:", "verbs": ["read"] });
+    let revoke = "/v1/roles/bob/grants?keyspaces=*&prefix=bob:&verbs=read";
+    for (method, uri, body, expected, read) in [
+        ("PUT", "/v1/roles/bob", json!({ "grants": [] }), 200, 403),
+        ("PUT", "/v1/users/ann/roles/bob", json!(null), 200, 403),
+        ("POST", "/v1/roles/bob/grants", grant.clone(), 200, 404),
+        ("DELETE", "/v1/roles/bob", json!(null), 400, 404),
+        ("DELETE", revoke, json!(null), 200, 403),
+        ("DELETE", revoke, json!(null), 404, 403),
+        ("POST", "/v1/roles/bob/grants", grant, 200, 404),
+        ("DELETE", "/v1/users/ann/roles/bob", json!(null), 200, 403),
+        ("DELETE", "/v1/roles/bob", json!(null), 200, 403),
+    ] {
+        assert_eq!(
+            status(&page, "operator", method, uri, body.clone()).await,
+            403,
+            "{method} {uri}"
+        );
+        assert_eq!(status(&page, "admin", method, uri, body).await, expected, "{method} {uri}");
+        assert_eq!(status(&page, "ann", "GET", OTHER, json!(null)).await, read, "{method} {uri}");
+    }
+}
+
+#[tokio::test]
+async fn a_token_is_revoked_with_all_others_of_its_user_and_a_repeated_revocation_succeeds() {
+    let world = World::new();
+    let page = Page::with_users(&world.authenticator);
+    let issued = ask(&page, "admin", "POST", "/v1/users/ann/tokens", json!({ "ttl_s": 60 })).await;
+    let bearer = format!("Bearer {}", issued.json()["token"].as_str().unwrap());
+    assert_eq!(status(&page, "admin", "DELETE", "/v1/users/ann/tokens", json!(null)).await, 200);
+    let answer = page.send("GET", "/v1/whoami", &[("authorization", &bearer)], "").await;
+    assert_eq!(answer.status, StatusCode::UNAUTHORIZED);
+    for _ in 0..2 {
+        assert_eq!(status(&page, "admin", "DELETE", "/v1/tokens/1", json!(null)).await, 200);
+    }
+}
