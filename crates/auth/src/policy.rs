@@ -224,6 +224,12 @@ impl Policy {
         Duration::ZERO
     }
 
+    /// The role with a name.
+    #[must_use]
+    pub fn role(&self, name: &str) -> Option<&Permissions> {
+        self.roles.get(name)
+    }
+
     /// The user with a name.
     #[must_use]
     pub fn user(&self, name: &str) -> Option<&User> {

@@ -1,14 +1,29 @@
-//! The read-only ACL subcommands. Users are changed in the users file.
+//! The ACL command, on the cluster's users. This file has the subcommands that change none.
+//!
+//! SETUSER stores a user's [`rules`] in a role of its own, together with the [`grants`] that follow
+//! from them. The [`filter`] denies the single commands that grants cannot tell apart.
 
-use kvorum_auth::User;
-use kvorum_core::{Grant, Permissions, Verbs};
+mod denial;
+mod filter;
+mod grants;
+mod manage;
+mod rules;
+mod setuser;
+
+pub(crate) use denial::DenialRecorder;
+pub(crate) use filter::{CommandFilter, check};
+pub(crate) use manage::{deluser, setuser};
+
+use kvorum_auth::{Policy, User};
+use kvorum_core::{Grant, Verbs};
 
 use crate::call::{Call, Handled, Step};
 use crate::error::ErrorReply;
 use crate::introspection::{categories, every_command};
+use rules::Rules;
 
-/// redis-server's categories, as far as commands here have them.
-const CATEGORIES: [&str; 19] = [
+/// redis-server's categories. No command here is in `hyperloglog` or `geo`.
+const CATEGORIES: [&str; 21] = [
     "keyspace",
     "read",
     "write",
@@ -18,6 +33,8 @@ const CATEGORIES: [&str; 19] = [
     "hash",
     "string",
     "bitmap",
+    "hyperloglog",
+    "geo",
     "stream",
     "pubsub",
     "admin",
@@ -29,6 +46,9 @@ const CATEGORIES: [&str; 19] = [
     "transaction",
     "scripting",
 ];
+
+/// The most bits of a generated password.
+const MAX_PASSWORD_BITS: usize = 4096;
 
 /// `ACL WHOAMI`
 pub(crate) fn whoami(call: &mut Call<'_, '_>) -> Handled {
@@ -68,16 +88,13 @@ pub(crate) fn users(call: &mut Call<'_, '_>) -> Handled {
     Ok(Step::Replied)
 }
 
-/// `ACL LIST`: a line for each user, in redis-server's form. Hashes of passwords are not told.
+/// `ACL LIST`: a line for each user, in redis-server's form, without password hashes.
 pub(crate) fn list(call: &mut Call<'_, '_>) -> Handled {
     let policy = call.calls.principal.authenticator.policy();
     let line = |(name, user): (&str, &User)| {
-        let login = policy.log_in(name);
-        let permissions = login.as_ref().ok().and_then(|login| login.identity.permissions());
-        let state = if user.disabled { "off" } else { "on" };
-        format!("user {name} {state} {}", permissions.map(told).unwrap_or_default())
-            .trim()
-            .to_owned()
+        let (rules, grants) = describe(&policy, name, user);
+        let rules = rules.map(|rules| format!(" {rules}")).unwrap_or_default();
+        format!("user {name} {}{rules}{grants}", state(user))
     };
     let mut lines: Vec<String> = policy.users().map(line).collect();
     if !call.calls.principal.authenticator.is_required() {
@@ -96,30 +113,129 @@ pub(crate) fn getuser(call: &mut Call<'_, '_>) -> Handled {
         call.reply.null();
         return Ok(Step::Replied);
     };
-    let login = policy.log_in(&name);
-    let permissions = login.as_ref().ok().and_then(|login| login.identity.permissions());
+    let (rules, grants) = describe(&policy, &name, user);
+    let text = |part: fn(&Rules) -> String| rules.as_ref().map(part).unwrap_or_default();
     let reply = &mut *call.reply;
-    reply.map(4);
+    reply.map(7);
     reply.bulk(b"flags");
     reply.array(1);
-    reply.bulk(if user.disabled { &b"off"[..] } else { b"on" });
+    reply.bulk(state(user).as_bytes());
     // Not even their hashes.
     reply.bulk(b"passwords");
     reply.array(0);
     reply.bulk(b"commands");
-    reply.bulk(permissions.map(told).unwrap_or_default().as_bytes());
+    reply.bulk((text(Rules::commands_text) + &grants).trim_start().as_bytes());
+    reply.bulk(b"keys");
+    reply.bulk(text(Rules::keys_text).as_bytes());
+    reply.bulk(b"channels");
+    reply.bulk(text(Rules::channels_text).as_bytes());
+    reply.bulk(b"selectors");
+    reply.array(0);
     reply.bulk(b"roles");
     reply.array(user.roles.len());
     user.roles.iter().for_each(|role| reply.bulk(role.as_bytes()));
     Ok(Step::Replied)
 }
 
-/// Permissions in the words of redis-server: keys by pattern, kinds of commands.
-fn told(permissions: &Permissions) -> String {
-    let grant = |Grant { keyspaces, prefix, verbs }: &Grant| {
+/// `ACL GENPASS [bits]`
+pub(crate) fn genpass(call: &mut Call<'_, '_>) -> Handled {
+    let bits = match call.args.len() {
+        2 => 256,
+        3 => usize::try_from(call.integer(2)?).unwrap_or(0),
+        _ => return Err(ErrorReply::syntax()),
+    };
+    if !(1..=MAX_PASSWORD_BITS).contains(&bits) {
+        return Err(ErrorReply::err(format!(
+            "ACL GENPASS argument must be the number of bits for the output password, a positive \
+             number up to {MAX_PASSWORD_BITS}"
+        )));
+    }
+    let mut random = vec![0; bits.div_ceil(4)];
+    getrandom::fill(&mut random).map_err(|error| {
+        ErrorReply::err(format!(
+            "the random number generator failed: {error}; nothing was executed"
+        ))
+    })?;
+    let digits = random.iter().filter_map(|byte| char::from_digit(u32::from(byte % 16), 16));
+    call.reply.bulk(String::from_iter(digits).as_bytes());
+    Ok(Step::Replied)
+}
+
+/// `ACL LOG [count | RESET]`: this node's denials and failed logins, the latest first.
+pub(crate) fn log(call: &mut Call<'_, '_>) -> Handled {
+    require_users(call)?;
+    let denials = call.server.authenticator.denials();
+    let count = match call.args_from(2) {
+        [] => 10,
+        [word] if word.is("RESET") => {
+            call.calls.principal.note_administration("ACL LOG RESET");
+            denials.clear();
+            return call.simple("OK");
+        }
+        [_] => usize::try_from(call.integer(2)?).unwrap_or(0),
+        _ => return Err(ErrorReply::syntax()),
+    };
+    let groups = denials.latest(count);
+    let reply = &mut *call.reply;
+    reply.array(groups.len());
+    for group in groups {
+        let denial = &group.denial;
+        reply.map(7);
+        reply.bulk(b"count");
+        reply.count(group.count);
+        for (field, value) in [
+            ("reason", denial.reason.name()),
+            ("context", denial.context),
+            ("object", &denial.object),
+            ("username", &denial.user),
+        ] {
+            reply.bulk(field.as_bytes());
+            reply.bulk(value.as_bytes());
+        }
+        reply.bulk(b"age-seconds");
+        reply.double(&format!("{:.3}", group.last.elapsed().as_secs_f64()));
+        reply.bulk(b"client-info");
+        reply.bulk(denial.client.as_bytes());
+    }
+    Ok(Step::Replied)
+}
+
+fn require_users(call: &Call<'_, '_>) -> Result<(), ErrorReply> {
+    if call.server.authenticator.is_required() {
+        return Ok(());
+    }
+    Err(ErrorReply::err(
+        "this node runs with auth=off, so it admits everyone and has no users; start it with \
+         auth=required; nothing was executed",
+    ))
+}
+
+const fn state(user: &User) -> &'static str {
+    if user.disabled { "off" } else { "on" }
+}
+
+/// The role that stores a user's rules. Removing the user removes it too.
+fn acl_role(user: &str) -> String {
+    format!("acl:{user}")
+}
+
+/// The rules that a role stores.
+fn stored_rules(policy: &Policy, role: &str) -> Option<Rules> {
+    policy.role(role)?.grants().iter().find_map(Rules::stored_in)
+}
+
+/// A user's rules, and the grants that do not follow from them, each after a space.
+fn describe(policy: &Policy, name: &str, user: &User) -> (Option<Rules>, String) {
+    let own = acl_role(name);
+    let rules = user.roles.contains(&own).then(|| stored_rules(policy, &own)).flatten();
+    let implied = rules.as_ref().and_then(|rules| grants::of(rules).ok()).unwrap_or_default();
+    let roles = user.roles.iter().filter_map(|role| policy.role(role));
+    let others =
+        roles.flat_map(|role| role.grants()).filter(|one| !implied.contains(&(*one).into()));
+    let text = others.map(|Grant { keyspaces, prefix, verbs }| {
         let allowed =
             if verbs.contains(Verbs::ALL) { "+@all".to_owned() } else { verbs.to_string() };
-        format!("({keyspaces} ~{}* {allowed})", prefix.escape_ascii())
-    };
-    permissions.grants().iter().map(grant).collect::<Vec<_>>().join(" ")
+        format!(" ({keyspaces} ~{}* {allowed})", prefix.escape_ascii())
+    });
+    (rules.or_else(|| user.roles.is_empty().then(Rules::default)), text.collect())
 }

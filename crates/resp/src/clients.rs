@@ -117,6 +117,14 @@ impl Entry {
         lock(&self.activity)
     }
 
+    /// Its line in `CLIENT LIST` as of its last input, without the line end.
+    pub(crate) fn line(&self) -> String {
+        let mut line = String::new();
+        self.describe(self.active_ms.load(Ordering::Relaxed), &mut line);
+        line.pop();
+        line
+    }
+
     /// Adds its line, in the form of redis-server, to `text`. Figures that do not exist here are 0,
     /// and `fd` is -1.
     pub(crate) fn describe(&self, wall_ms: u64, text: &mut String) {

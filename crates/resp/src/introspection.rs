@@ -155,8 +155,22 @@ const fn subcommands(command: &Command) -> &'static [Command] {
 
 /// The ACL categories of a command, in redis-server's order.
 pub(crate) fn categories(command: &Command) -> impl Iterator<Item = &'static str> {
-    let (name, group) = (command.name, command.group);
-    let has = |flag: &str| command.flags.contains(&flag);
+    let name = command.name;
+    // ACL rules must mean what they mean in redis-server, also where the flags here differ.
+    let (group, flags): (&str, &[&str]) = match name {
+        "client|kill" | "client|list" | "client|unblock" | "client|no-evict" => {
+            ("connection", &["admin"])
+        }
+        "cluster|replicas" => ("cluster", &["admin"]),
+        "readonly" | "readwrite" | "asking" => ("connection", &["fast"]),
+        "function|flush" => ("scripting", &["write"]),
+        "wait" => ("connection", &[]),
+        "exec" => ("transactions", &[]),
+        _ if name.starts_with("command") => ("connection", &[]),
+        _ if name.starts_with("cluster") => ("cluster", &[]),
+        _ => (command.group, command.flags),
+    };
+    let has = |flag: &str| flags.contains(&flag);
     let sorts = name.starts_with("sort");
     let whole = matches!(name, "flushdb" | "flushall" | "keys");
     let candidates = [

@@ -8,11 +8,11 @@ use kvorum_core::Verbs;
 use crate::arg::Arg;
 use crate::call::Call;
 use crate::error::ErrorReply;
-use crate::pubsub;
 use crate::table::{Command, Run};
+use crate::{acl, pubsub};
 
 /// What a command needs. One that touches no keys and is not named here is for administrators.
-fn need(command: &Command) -> Privilege {
+pub(crate) fn need(command: &Command) -> Privilege {
     match (command.name, command.group) {
         ("auth" | "hello" | "quit" | "reset", _) => Privilege::Nothing,
         ("acl|setuser" | "acl|deluser" | "acl|genpass" | "acl|log", _) => Privilege::Everything,
@@ -47,7 +47,8 @@ pub(crate) fn check(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
     if principal.is_stranger() {
         return Err(principal.suspension().map_or_else(no_login, ErrorReply::from));
     }
-    principal.authorize(need, command.name)?;
+    acl::check(call)?;
+    call.calls.principal.authorize(need, command.name)?;
     check_flush(call)?;
     pubsub::check_channels(call)?;
     check_keys(call)

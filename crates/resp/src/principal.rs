@@ -4,12 +4,16 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_auth::{AddressLimit, Authenticator, ConnectionPermit, Login, Privilege};
+use kvorum_auth::{
+    AddressLimit, Authenticator, Author, ConnectionPermit, DenialReason, Login, Privilege,
+};
 use kvorum_core::{
     Denial, Error, Identity, Item, KeyspaceId, Now, Op, Outcome, Permissions, Verbs, Want,
 };
 use kvorum_node::{NodeView, OffloadedTask};
 
+use crate::acl::{CommandFilter, DenialRecorder};
+use crate::clients::Entry;
 use crate::database::{name_of, unassigned_number};
 
 /// The user of a connection.
@@ -18,6 +22,10 @@ pub(crate) struct Principal {
     pub(crate) authenticator: Authenticator,
     /// What the connection waits for beside the shard thread.
     pub(crate) offloaded_task: Option<OffloadedTask>,
+    /// The commands that its ACL rules deny.
+    pub(crate) filter: CommandFilter,
+    /// Describes its denials for `ACL LOG`.
+    pub(crate) recorder: DenialRecorder,
     address: IpAddr,
     /// How many requests its address may still make, if that is limited.
     pace: Option<AddressLimit>,
@@ -42,14 +50,17 @@ impl Principal {
     /// The user of a new connection: nobody, or whom its certificate names.
     pub(crate) fn new(
         authenticator: Authenticator,
-        address: IpAddr,
+        connection: Arc<Entry>,
         certified: Option<Arc<str>>,
     ) -> Principal {
+        let address = connection.address.ip();
         let login = authenticator.unauthenticated();
         let stranger = authenticator.is_required();
         let generation = authenticator.generation();
         let mut principal = Principal {
             offloaded_task: None,
+            filter: CommandFilter::default(),
+            recorder: DenialRecorder::new(connection),
             address,
             pace: authenticator.address_limit(address),
             login,
@@ -87,6 +98,11 @@ impl Principal {
         &self.login.identity
     }
 
+    /// Who it is and where it comes from, for logs.
+    pub(crate) fn author(&self) -> Author {
+        Author { identity: self.identity().clone(), from: Some(self.address) }
+    }
+
     /// Its name, as redis-server would tell it.
     pub(crate) fn name(&self) -> &str {
         self.identity().user().unwrap_or("default")
@@ -106,6 +122,7 @@ impl Principal {
         }
         (self.generation, self.certified) = (generation, None);
         self.suspended = None;
+        self.filter = CommandFilter::of(&login.identity);
         (self.login, self.stranger, self.welcomed) = (login, false, true);
         Ok(())
     }
@@ -114,6 +131,7 @@ impl Principal {
     pub(crate) fn leave(&mut self) {
         (self.login, self.place) = (self.authenticator.unauthenticated(), None);
         self.stranger = self.authenticator.is_required();
+        self.filter = CommandFilter::default();
         self.suspended = None;
     }
 
@@ -138,7 +156,20 @@ impl Principal {
 
     /// Whether it may do what needs more than permissions on keys.
     pub(crate) fn authorize(&self, need: Privilege, command: &str) -> Outcome<()> {
+        need.check(self.identity(), command)
+            .inspect_err(|_| self.refuse(DenialReason::Command, command, command))?;
         self.authenticator.authorize(need, command, self.identity(), Some(self.address))
+    }
+
+    /// Records a denial: its object in `ACL LOG`, and `what` in the audit log.
+    pub(crate) fn refuse(&self, reason: DenialReason, object: &str, what: &str) {
+        self.recorder.record(self.authenticator.denials(), self.name(), reason, object);
+        self.authenticator.audit_refusal(self.identity(), Some(self.address), what);
+    }
+
+    /// Records a denial in `ACL LOG`, given its text.
+    pub(crate) fn note_denial(&self, text: &str) {
+        self.recorder.record_text(self.authenticator.denials(), self.name(), text);
     }
 
     /// Records that it does something that only administrators may.
@@ -159,7 +190,9 @@ impl Principal {
             return Ok(());
         }
         self.look_up(keyspace, node);
-        self.identity().admit_command(&self.keyspace.1, op).map_err(|denial| self.deny(&denial))
+        self.identity().admit_command(&self.keyspace.1, op).map_err(|denial| self.deny(&denial))?;
+        self.filter.attach(op);
+        Ok(())
     }
 
     /// Checks its permissions, which `check` gets with the name of the keyspace.
@@ -184,7 +217,8 @@ impl Principal {
     /// Records a denial in the audit log, and returns its error.
     fn deny(&self, denial: &Denial) -> Error {
         let entry = denial.redacted().describe(self.name());
-        self.authenticator.refused(self.identity(), Some(self.address), &entry);
+        self.authenticator.audit_refusal(self.identity(), Some(self.address), &entry);
+        self.note_denial(&denial.to_string());
         denial.error(self.name())
     }
 

@@ -85,7 +85,8 @@ impl Session {
         certified: Option<Arc<str>>,
     ) -> Session {
         let client = Client::new(server.clients.open(address));
-        let principal = Principal::new(server.authenticator.clone(), address.ip(), certified);
+        let principal =
+            Principal::new(server.authenticator.clone(), Arc::clone(&client.entry), certified);
         server.meters.connected();
         Session {
             server,

@@ -8,6 +8,7 @@
 //! answers calls in reverse order: replies must come out the same. Scripts whose first line says so
 //! are what redis-server 7.0.15 answers, word for word.
 
+mod acl;
 mod batches;
 mod blocking;
 mod cluster;

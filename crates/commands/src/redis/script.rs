@@ -121,6 +121,13 @@ impl Caller<'_, '_, '_> {
         if spec.has("noscript") {
             return Err(not_allowed());
         }
+        if self.db.command.access.as_ref().is_some_and(|access| access.denies(spec.name)) {
+            let text = format!(
+                "this user has no permissions to run the {:?} command; this call was not executed",
+                spec.name
+            );
+            return Err(ErrorReply::new("NOPERM", text));
+        }
         if !self.writes && spec.writes() {
             return Err(ErrorReply::err("Write commands are not allowed from read-only scripts."));
         }

@@ -69,7 +69,7 @@ pub(super) const OTHER: &[Command] = &[
         SERVER,
         &[],
         Run::Subcommands(subcommands::OF_ACL),
-        "Shows the current user and, to administrators, all users.",
+        "Shows the current user; lets administrators list and change users.",
     ),
     row(
         ("client", -2),

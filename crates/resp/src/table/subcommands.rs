@@ -57,6 +57,10 @@ pub(super) const OF_ACL: &[Command] = &[
     sub(("acl|users", 2), ADMIN, acl::users, "Lists the names of the users."),
     sub(("acl|list", 2), ADMIN, acl::list, "Lists the users and what they may do."),
     sub(("acl|getuser", 3), ADMIN, acl::getuser, "Describes a user."),
+    sub(("acl|setuser", -3), ADMIN, acl::setuser, "Creates or changes a user of the cluster."),
+    sub(("acl|deluser", -3), ADMIN, acl::deluser, "Removes users from the cluster."),
+    sub(("acl|genpass", -2), SERVER, acl::genpass, "Generates a random password."),
+    sub(("acl|log", -2), ADMIN, acl::log, "Lists this node's denials and failed logins."),
 ];
 
 /// Those of CLIENT.

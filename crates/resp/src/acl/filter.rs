@@ -1,0 +1,87 @@
+//! Enforces the command rules of a user that ACL SETUSER has made, in addition to its grants.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kvorum_auth::DenialReason;
+use kvorum_core::{Action, Identity, Op};
+
+use super::rules::Rules;
+use crate::call::Call;
+use crate::error::ErrorReply;
+use crate::introspection::every_command;
+use crate::table::Command;
+
+/// What the ACL rules of a user forbid, whatever its grants allow.
+#[derive(Default)]
+pub(crate) struct CommandFilter {
+    denied: BTreeSet<&'static str>,
+    /// Those of them that a script can call, separated by spaces.
+    denied_in_scripts: Bytes,
+    /// For each set of rules without `&*`, its channel prefixes.
+    channels: Vec<BTreeSet<String>>,
+}
+
+impl CommandFilter {
+    /// The filter of a user. It is empty unless one of its roles stores rules.
+    pub(crate) fn of(identity: &Identity) -> CommandFilter {
+        let grants = identity.permissions().into_iter().flat_map(|all| all.grants());
+        let mut all: Vec<Rules> = grants.filter_map(Rules::stored_in).collect();
+        if all.is_empty() {
+            return CommandFilter::default();
+        }
+        let is_denied = |command: &&Command| !all.iter().all(|rules| rules.allow(command));
+        let denied: Vec<&Command> = every_command().filter(is_denied).collect();
+        let in_scripts = denied.iter().filter_map(|command| Some(command.spec?.name));
+        all.retain(|rules| !rules.channels.contains(""));
+        CommandFilter {
+            denied: denied.iter().map(|command| command.name).collect(),
+            denied_in_scripts: Vec::from_iter(in_scripts).join(" ").into(),
+            channels: all.into_iter().map(|rules| rules.channels).collect(),
+        }
+    }
+
+    /// Sends the denied commands along with the scripts of an admitted operation.
+    pub(crate) fn attach(&self, op: &mut Op) {
+        let Op::Txn(txn) = op else { return };
+        if self.denied_in_scripts.is_empty() {
+            return;
+        }
+        for step in &mut txn.then {
+            if let Action::Command(command) = &mut step.action
+                && command.args.first().is_some_and(|name| name.starts_with(b"eval"))
+                && let Some(access) = &mut Arc::make_mut(command).access
+            {
+                Arc::make_mut(access).deny(self.denied_in_scripts.clone());
+            }
+        }
+    }
+
+    /// Redis allows PSUBSCRIBE only with the very patterns of the rules.
+    fn allows_pattern(&self, pattern: &[u8]) -> bool {
+        let prefix = pattern.strip_suffix(b"*").and_then(|prefix| str::from_utf8(prefix).ok());
+        self.channels.iter().all(|prefixes| prefix.is_some_and(|own| prefixes.contains(own)))
+    }
+}
+
+/// Refuses a command that the user's rules forbid.
+pub(crate) fn check(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
+    call.calls.principal.recorder.in_transaction = call.client.transaction.is_some();
+    let principal = &*call.calls.principal;
+    let filter = &principal.filter;
+    let name = call.command.name;
+    let patterns = if name == "psubscribe" { call.args_from(1) } else { &[] };
+    let (reason, object, what) = if filter.denied.contains(name) {
+        (DenialReason::Command, name.to_owned(), format!("run the '{name}' command"))
+    } else if let Some(pattern) = patterns.iter().find(|one| !filter.allows_pattern(one.as_slice()))
+    {
+        let what = "access one of the channels used as arguments".to_owned();
+        (DenialReason::Channel, pattern.text(), what)
+    } else {
+        return Ok(());
+    };
+    principal.refuse(reason, &object, &format!("the ACL rules of the user forbid {name}"));
+    let text = format!("this user has no permissions to {what}; nothing was executed");
+    Err(ErrorReply::new("NOPERM", text))
+}
