@@ -10,6 +10,7 @@ use kvorum_core::{
 
 use crate::call::{Call, Handled, Step};
 use crate::error::{ErrorReply, layout_unknown, unexpected};
+use crate::flush_log;
 use crate::queue::{Calls, Finish, Job, Target};
 use crate::scan::behind;
 
@@ -26,8 +27,8 @@ pub(crate) fn flushdb(call: &mut Call<'_, '_>) -> Handled {
     if call.client.is_unassigned() {
         call.calls.check_unassigned()?;
     }
-    let keyspaces = vec![call.client.keyspace];
-    start(call, layout, keyspaces)
+    let keyspaces = [call.client.keyspace];
+    start(call, "FLUSHDB", layout, &keyspaces)
 }
 
 /// `FLUSHALL [ASYNC | SYNC]`: empties the selected keyspace and all that have a database number.
@@ -37,8 +38,8 @@ pub(crate) fn flushall(call: &mut Call<'_, '_>) -> Handled {
         .keyspaces()
         .iter()
         .filter(|one| one.database.is_some() || one.id == call.client.keyspace);
-    let keyspaces = databases.map(|keyspace| keyspace.id).collect();
-    start(call, layout, keyspaces)
+    let keyspaces: Vec<_> = databases.map(|keyspace| keyspace.id).collect();
+    start(call, "FLUSHALL", layout, &keyspaces)
 }
 
 /// Checks the options and returns the layout.
@@ -51,12 +52,17 @@ fn check(call: &Call<'_, '_>) -> Result<Arc<Layout>, ErrorReply> {
     call.calls.node().layout().ok_or_else(layout_unknown)
 }
 
-fn start(call: &mut Call<'_, '_>, layout: Arc<Layout>, keyspaces: Vec<KeyspaceId>) -> Handled {
+fn start(
+    call: &mut Call<'_, '_>,
+    action: &'static str,
+    layout: Arc<Layout>,
+    keyspaces: &[KeyspaceId],
+) -> Handled {
     let whole = |keyspace| Range { keyspace, from: Cursor::start_of(Slot::default()), end: SLOTS };
     let mut flush = Flush {
         layout,
         write: call.client.write,
-        rest: keyspaces.into_iter().rev().map(whole).collect(),
+        rest: keyspaces.iter().copied().rev().map(whole).collect(),
         lanes: Vec::new(),
         open: 0,
         deleted: 0,
@@ -70,7 +76,7 @@ fn start(call: &mut Call<'_, '_>, layout: Arc<Layout>, keyspaces: Vec<KeyspaceId
     if flush.open == 0 {
         return call.simple("OK");
     }
-    Ok(Step::Standalone(Box::new(flush)))
+    Ok(Step::Standalone(flush_log::logged(call, action, keyspaces, Box::new(flush))))
 }
 
 /// Keys that remain to be deleted.

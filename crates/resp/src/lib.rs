@@ -45,6 +45,7 @@ mod encoder;
 mod error;
 mod eval;
 mod flush;
+mod flush_log;
 #[cfg(test)]
 mod fuzzing;
 

@@ -13,7 +13,7 @@ use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
 use crate::error::{ErrorReply, unexpected};
 use crate::queue::{Calls, Finish, Job};
-use crate::{blocking, eval};
+use crate::{blocking, eval, flush_log};
 
 /// Plans and submits a command outside MULTI. The read of one value is a plain get, which every
 /// keyspace supports.
@@ -25,6 +25,7 @@ pub(crate) fn run(call: &mut Call<'_, '_>) -> Handled {
         return blocking::start(call, (**command).clone(), timeout);
     }
     let written = written(&txn);
+    let flush = flush_log::action_of(&txn, call);
     let op = match (&*txn.compare, &*txn.then) {
         ([], [TxnStep { key, action: Action::Read, previous: true }]) => {
             Op::Get { key: key.clone(), want: Want::Value }
@@ -32,7 +33,8 @@ pub(crate) fn run(call: &mut Call<'_, '_>) -> Handled {
         _ => Op::Txn(txn),
     };
     call.calls.submit(call.client.aim(call.calls.node()), op, 0);
-    Ok(Step::MultiKey(Box::new(Standalone { render, written, outcome: None })))
+    let job = Box::new(Standalone { render, written, outcome: None });
+    Ok(Step::MultiKey(flush_log::logged_if(call, flush, job)))
 }
 
 /// Takes the arguments of a command and plans it.

@@ -35,7 +35,8 @@ pub(crate) struct Command {
     pub(crate) run: Run,
     /// Its definition in `kvorum_commands`, which runs in MULTI whatever `run` is.
     pub(crate) spec: Option<&'static Spec>,
-    /// Whether it starts only after the earlier commands: it blocks, or may change what they notify.
+    /// Whether it starts only after the earlier commands: it blocks, may change what they notify, or
+    /// is logged with a time after theirs.
     pub(crate) waits: bool,
     /// Whether it is about pub/sub or scripts, and so counts against the
     /// [time budget](crate::time_budget).
@@ -163,7 +164,7 @@ fn classify(command: Command) -> Command {
             }
             run => run,
         },
-        waits: flags.contains(&"blocking") || name == "config|set",
+        waits: flags.contains(&"blocking") || matches!(name, "config|set" | "flushdb" | "flushall"),
         uses_broker: matches!(group, "pubsub" | "scripting"),
         changes_subscriptions: group == "pubsub" && name.ends_with("subscribe"),
         ..command

@@ -22,7 +22,7 @@ use crate::error::{ErrorReply, layout_unknown, unexpected};
 use crate::plan::{self, note_write, written};
 use crate::queue::{Calls, Finish, Job};
 use crate::table::Command;
-use crate::{dispatch, strong_only};
+use crate::{dispatch, flush_log, strong_only};
 
 /// Bytes of keys and values that a transaction may hold before EXEC.
 const MAX_QUEUED: usize = 8 << 20;
@@ -277,8 +277,10 @@ pub(crate) fn exec(call: &mut Call<'_, '_>) -> Handled {
         permissions.check_transaction(keyspace, &txn)
     })?;
     let written = written(&txn);
+    let flush = flush_log::action_of(&txn, call);
     call.calls.submit(call.client.aim(call.calls.node()), Op::Txn(txn), 0);
-    Ok(Step::MultiKey(Box::new(Exec { parts, written, outcome: None })))
+    let job = Box::new(Exec { parts, written, outcome: None });
+    Ok(Step::MultiKey(flush_log::logged_if(call, flush, job)))
 }
 
 /// Replies to a transaction that touches no data.

@@ -1,0 +1,146 @@
+//! Logs every flush with the time that `kvorum backup restore --at` needs to undo it.
+//!
+//! A restore applies the changes up to and including a millisecond. So the logged time is the
+//! millisecond before the flush's own version, whichever clock stamped that, and the flush waits
+//! for a new millisecond, so that no write acknowledged before it shares its own.
+
+use kvorum_auth::Erasure;
+use kvorum_core::{Action, Command, Executed, KeyspaceId, Outcome, Reply, Txn, Verbs, Version};
+
+use crate::call::Call;
+use crate::database::name_of;
+use crate::error::ErrorReply;
+use crate::queue::{Calls, Finish, Job};
+
+/// A version further ahead of this node's clock is in log time, which a restore does not compare.
+const MAX_SKEW_MS: u64 = 100;
+const FLUSHDB: &[u8] = b"flushdb";
+
+/// Makes a job that flushes these keyspaces log that. Its calls must not have started.
+pub(crate) fn logged(
+    call: &mut Call<'_, '_>,
+    action: &'static str,
+    keyspaces: &[KeyspaceId],
+    job: Box<dyn Job>,
+) -> Box<dyn Job> {
+    if let Some(pause) = call.calls.node().clock_resolution() {
+        call.calls.pause(pause);
+    }
+    let layout = call.calls.node().layout();
+    let erasure = Erasure {
+        author: call.calls.principal.author(),
+        action,
+        keyspaces: keyspaces.iter().filter_map(|id| name_of(*id, layout.as_deref())).collect(),
+        before_ms: call.calls.now().wall_ms,
+    };
+    let entry =
+        Entry { erasure, stamped_ms: None, answered: false, executed: false, failed: false };
+    Box::new(Logged { job, entry })
+}
+
+/// The job of a transaction, [`logged`] if [`action_of`] has found a flush in it.
+pub(crate) fn logged_if(
+    call: &mut Call<'_, '_>,
+    action: Option<&'static str>,
+    job: Box<dyn Job>,
+) -> Box<dyn Job> {
+    let Some(action) = action else { return job };
+    let keyspaces = [call.client.keyspace];
+    logged(call, action, &keyspaces, job)
+}
+
+/// How a transaction may flush the selected keyspace, if it may. A script's calls are known only to the
+/// leader, so it counts if its source or an argument names FLUSHDB and its user may flush.
+pub(crate) fn action_of(txn: &Txn, call: &Call<'_, '_>) -> Option<&'static str> {
+    let is_flush = |word: &[u8]| word.eq_ignore_ascii_case(FLUSHDB);
+    let may_flush = || {
+        let name = name_of(call.client.keyspace, call.calls.node().layout().as_deref());
+        name.is_some_and(|name| call.calls.principal.identity().may(&name, b"", Verbs::ADMIN))
+    };
+    txn.then.iter().find_map(|step| {
+        let Action::Command(command) = &step.action else { return None };
+        let Command { args, script, .. } = &**command;
+        let names_flush = || {
+            args.iter().any(|arg| is_flush(arg))
+                || script.as_ref().is_some_and(|source| source.windows(FLUSHDB.len()).any(is_flush))
+        };
+        match &**args.first()? {
+            FLUSHDB => Some("FLUSHDB"),
+            b"evalsha" if may_flush() && names_flush() => Some("script with FLUSHDB"),
+            _ => None,
+        }
+    })
+}
+
+struct Logged {
+    job: Box<dyn Job>,
+    entry: Entry,
+}
+
+impl Job for Logged {
+    fn answer(&mut self, part: u32, outcome: Outcome<Reply>, calls: &mut Calls<'_, '_>) -> bool {
+        self.entry.observe(&outcome, calls.now().wall_ms);
+        self.entry.answered = self.job.answer(part, outcome, calls);
+        self.entry.answered
+    }
+
+    fn reply(self: Box<Self>, finish: &mut Finish<'_>) -> Result<(), ErrorReply> {
+        let Logged { job, mut entry } = *self;
+        let replied = job.reply(finish);
+        entry.failed |= replied.is_err();
+        replied
+    }
+}
+
+/// Is logged when it is dropped, so also if the client disconnects first.
+struct Entry {
+    /// With the time at which the command started on this node.
+    erasure: Erasure,
+    /// The millisecond before the earliest version of the flush.
+    stamped_ms: Option<u64>,
+    /// No call is in flight.
+    answered: bool,
+    /// A call was executed, or may have been.
+    executed: bool,
+    /// Not all of it is known to have been executed.
+    failed: bool,
+}
+
+impl Entry {
+    fn observe(&mut self, outcome: &Outcome<Reply>, now_ms: u64) {
+        let version = match outcome {
+            Ok(Reply::Written { version, .. }) => Some(*version),
+            Ok(Reply::Txn(answer)) if !answer.held => return,
+            Ok(Reply::Txn(answer)) => answer.steps.iter().filter_map(|step| step.version).max(),
+            Ok(_) => None,
+            Err(error) if error.executed() == Executed::No => return,
+            Err(_) => {
+                self.failed = true;
+                None
+            }
+        };
+        self.executed = true;
+        let Some(Version { hlc, .. }) = version else { return };
+        let is_plausible = hlc.wall_ms() <= now_ms + MAX_SKEW_MS;
+        let before_ms =
+            if is_plausible { hlc.wall_ms().saturating_sub(1) } else { self.erasure.before_ms };
+        self.stamped_ms = Some(self.stamped_ms.map_or(before_ms, |other| other.min(before_ms)));
+    }
+}
+
+impl Drop for Entry {
+    fn drop(&mut self) {
+        let is_done = self.answered && !self.failed;
+        if let Some(stamped_ms) = self.stamped_ms {
+            // A call without an answer may have been stamped earlier than those with one.
+            let started_ms = if is_done { u64::MAX } else { self.erasure.before_ms };
+            self.erasure.before_ms = stamped_ms.min(started_ms);
+        }
+        let failure = if self.answered && !self.executed {
+            Some(Executed::No)
+        } else {
+            (!is_done).then_some(Executed::Unknown)
+        };
+        self.erasure.log(failure);
+    }
+}
