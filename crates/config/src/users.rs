@@ -233,7 +233,7 @@ pub(crate) static SETTINGS: [Setting; 17] = [
         compat: &[],
         help: "How long a node that cannot reach the metadata quorum goes on accepting the credentials \
                it knows: at least 5s, or 0 for no limit. After that it refuses all clients.",
-        default: "0",
+        default: "0s",
         switch: false,
         apply: |config, text| {
             parse::users_max_staleness(text).map(|span| config.users.max_staleness = span)

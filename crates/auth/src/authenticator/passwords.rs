@@ -102,7 +102,7 @@ impl Authenticator {
                 self.check_suspension()?;
                 self.by_name(&user)
             }
-            _ => Err("no such user, or a wrong password".to_owned()),
+            _ => Err("no such user, or not its secret".to_owned()),
         };
         Ok(found.map_err(|reason| self.record("login_failed", Some(user), from, reason)).ok())
     }

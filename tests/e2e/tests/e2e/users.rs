@@ -238,7 +238,8 @@ fn a_node_that_cannot_confirm_its_users_refuses_clients_until_it_can() {
     administer(cluster.node(2), "DELETE", "/v1/users/bob", &Value::Null);
     cluster.node(1).thaw();
     let [ann, bob] = &mut open;
-    until("ann goes on without a new login", || (whoami(ann).value()? == b"ann").then_some(()));
+    until("ann goes on without a new login", || whoami(ann).error().is_none().then_some(()));
+    assert_eq!(whoami(ann).value(), Some(&b"ann"[..]));
     assert!(whoami(bob).error().unwrap().starts_with("NOAUTH"));
 
     // A restart does not begin a new period.

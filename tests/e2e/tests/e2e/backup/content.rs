@@ -138,7 +138,8 @@ fn users_are_restored_unless_the_cluster_has_changed_them() {
     administer("DELETE", "/v1/users/eve", "");
     administer("PUT", "/v1/users/ann/password", r#"{"password": "new"}"#);
     let logins = || {
-        ["eve pw", "ann pw", "ann new"].map(|login| say(&target, &format!("AUTH {login}")).is_ok())
+        [("eve", "pw"), ("ann", "pw"), ("ann", "new")]
+            .map(|(user, password)| target.node(1).resp().say(&["AUTH", user, password]).is_ok())
     };
     let output = location.run("restore --replace --yes", 0);
     assert_eq!(logins(), [false, false, true]);
