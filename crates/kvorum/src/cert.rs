@@ -11,17 +11,20 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
-use kvorum_tls::CertificateAuthority;
+use kvorum_tls::{CertificateAuthority, read_pem};
 
 use crate::duration;
-use crate::exit::Exit;
+use crate::exit::{Exit, WrongUsage};
 use crate::output;
 
 /// Where certificates are made unless told otherwise.
 const DIRECTORY: &str = "kvorum-certs";
-/// The CA of a cluster and its key, in that directory.
+/// The certificate of the CA, in its directory.
 pub const CA_CERT: &str = "ca.crt";
-const CA_KEY: &str = "ca.key";
+/// The private key of the CA, in its directory.
+pub const CA_KEY: &str = "ca.key";
+/// Its subdirectory for the certificates of invited nodes, whose keys are on their own hosts.
+pub const INVITED: &str = "invited";
 
 /// The commands below `kvorum cert`.
 #[derive(Debug, Subcommand)]
@@ -96,11 +99,21 @@ pub fn found(dir: &Path, cluster: &str, lifetime: Duration) -> anyhow::Result<()
 /// # Errors
 /// There is none, or it is of no use.
 pub fn authority(dir: &Path) -> anyhow::Result<CertificateAuthority> {
-    let read = |name| {
-        kvorum_tls::read_pem(&dir.join(name))
-            .context("a CA is needed; make it with `kvorum cert init`")
-    };
-    Ok(CertificateAuthority::open(&read(CA_CERT)?, &read(CA_KEY)?)?)
+    let cert = dir.join(CA_CERT);
+    let key = dir.join(CA_KEY);
+    ensure!(
+        cert.try_exists()?,
+        "there is no CA in {}: name the directory of the cluster's CA, or create one for a new \
+         cluster with `kvorum cert init`",
+        dir.display()
+    );
+    ensure!(
+        key.try_exists()?,
+        "the key of the CA is not in {}: run this command on the host that has {CA_KEY}, where \
+         `kvorum init` set up node 1",
+        dir.display()
+    );
+    Ok(CertificateAuthority::open(&read_pem(&cert)?, &read_pem(&key)?)?)
 }
 
 pub use issue::{Kind, LOCAL, issue};
@@ -112,6 +125,17 @@ pub enum Readers {
     All,
     /// Nobody but its owner.
     Owner,
+}
+
+/// Refuses to replace a file without `--force`.
+///
+/// # Errors
+/// [`WrongUsage`] if it exists.
+pub fn refuse_existing(path: &Path, force: bool) -> Result<(), WrongUsage> {
+    if path.exists() && !force {
+        return Err(WrongUsage(format!("{} already exists; --force replaces it", path.display())));
+    }
+    Ok(())
 }
 
 /// Writes a file in place of the one before, which is never seen half written.
@@ -126,7 +150,9 @@ pub fn write(path: &Path, content: &str, readers: Readers) -> anyhow::Result<()>
             File::options().write(true).create_new(true).mode(mode).open(&temporary)?;
         file.write_all(content.as_bytes())?;
         file.sync_all()?;
-        fs::rename(&temporary, path)
+        fs::rename(&temporary, path)?;
+        // Data that is encrypted with a new master key must not outlive it in a power failure.
+        File::open(path.with_file_name("."))?.sync_all()
     };
     written().with_context(|| format!("cannot write {}", path.display()))
 }

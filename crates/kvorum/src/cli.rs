@@ -6,8 +6,8 @@ use kvorum_server::escape;
 
 use crate::exit::Exit;
 use crate::{
-    audit, backup, bench, cert, cluster, config, data, dev, export, healthcheck, import, init, key,
-    keyspace, man, output, repair, secrets, server, status, token, top, users, watch,
+    audit, backup, bench, cert, cluster, config, data, dev, export, healthcheck, import, init,
+    invite, key, keyspace, man, output, repair, secrets, server, status, token, top, users, watch,
 };
 
 /// A distributed key-value store: start a cluster, run a node, read and write.
@@ -35,6 +35,8 @@ pub enum Command {
     Server(server::Options),
     /// Write a node's configuration interactively.
     Init(init::Options),
+    /// Issue the file with which a new node joins a secure cluster.
+    Invite(invite::Options),
     /// Inspect a node's configuration.
     #[command(subcommand)]
     Config(config::Command),
@@ -146,6 +148,7 @@ pub fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Dev(options) => dev::run(&options),
         Command::Server(options) => server::run(options),
         Command::Init(options) => init::run(&options),
+        Command::Invite(options) => invite::run(&options),
         Command::Config(command) => config::run(command),
         Command::Healthcheck(options) => healthcheck::run(options),
         Command::Secrets(options) => secrets::run(&options),

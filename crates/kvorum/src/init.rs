@@ -1,19 +1,24 @@
 //! `kvorum init`: interactive setup of a node's configuration.
 //!
-//! Each question has a flag. The same answers with another number set up the next node.
+//! Each question has a flag. A secure node on another host takes its answers from a join file.
 
 mod answers;
+mod join;
 mod questions;
+mod settings;
 
 use std::io::BufReader;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::Args;
-use kvorum_server::config::{Config, Inputs, file_with};
+use kvorum_server::config::{Config, Inputs, file_with, quoted};
 
 use crate::exit::{Exit, WrongUsage};
-use crate::{output, server};
+use crate::invite::Member;
+use crate::join_file::JoinFile;
+use crate::secrets::MASTER_KEY;
+use crate::{cert, output, server};
 use answers::{Answers, Hosts, YesNo};
 use questions::Questions;
 
@@ -24,12 +29,20 @@ Examples:
   kvorum init
   kvorum init --nodes 3 --node 1 --hosts db1.example.org,db2.example.org,db3.example.org --yes
   kvorum init --nodes 1 --yes --run
+  kvorum init --join node-2.join
 
 Prompts for anything not given as a flag and writes a file for `kvorum server --config`. Nodes
-on one machine get separate ports. Give every node the same answers except for its number. Start
-with node 1: it generates the certificates and secrets of all nodes, which you copy to their
-hosts.")]
+on one machine get separate ports. Start with node 1, which prints the steps for the others. In a
+secure cluster it creates the CA and the administrator's credentials, which stay on its host, and
+a join file for each other host. `kvorum invite` issues the join files of later nodes.")]
 pub struct Options {
+    /// Set up the node of this join file, with a master key of its own, without prompting.
+    #[arg(
+        long,
+        value_name = "FILE",
+        conflicts_with_all = ["nodes", "hosts", "node", "replication_factor", "secure"]
+    )]
+    join: Option<PathBuf>,
     /// Number of nodes in the cluster.
     #[arg(long, value_name = "NUMBER")]
     nodes: Option<u32>,
@@ -55,7 +68,7 @@ pub struct Options {
     /// The file to write [default: kvorum.toml, or nodeN.toml for several nodes on one machine]
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Overwrite an existing file.
+    /// Overwrite existing files, except the master key.
     #[arg(long)]
     force: bool,
     /// Accept the defaults instead of prompting.
@@ -71,27 +84,104 @@ pub struct Options {
 /// # Errors
 /// An answer makes no sense, the file is there already, or the node does not start.
 pub fn run(options: &Options) -> anyhow::Result<Exit> {
+    let file = match &options.join {
+        Some(path) => set_up_from_join_file(path, options)?,
+        None => set_up_from_answers(options)?,
+    };
+    if options.run {
+        return server::run(server::Options::of_file(file));
+    }
+    Ok(Exit::Ok)
+}
+
+/// Returns the configuration file.
+fn set_up_from_answers(options: &Options) -> anyhow::Result<PathBuf> {
     let input = BufReader::new(std::io::stdin());
     let mut questions = Questions::new(input, std::io::stderr(), options.yes);
     let answers = Answers::of(options, &mut questions)?;
     let file = options.file.clone().unwrap_or_else(|| answers.usual_file());
-    if file.exists() && !options.force {
-        let said = format!("{} already exists; --force replaces it", file.display());
-        return Err(WrongUsage(said).into());
+    cert::refuse_existing(&file, options.force)?;
+    let dir = &options.secrets;
+    if answers.secure && !answers.are_secrets_in(dir) {
+        let copied = JoinFile::path(dir, answers.node);
+        if copied.exists() && dir.join(cert::CA_CERT).exists() {
+            // Scripts for earlier releases copy the directory of node 1 to every host.
+            join::unpack(&JoinFile::read(&copied)?, dir, false)?;
+        } else {
+            answers.may_make_secrets(dir).map_err(WrongUsage)?;
+            answers.make_secrets(dir)?;
+            output::line(&format!("{}: certificates, users and secrets", dir.display()))?;
+        }
     }
-    if answers.secure && !answers.are_secrets_in(&options.secrets) {
-        answers.may_make_secrets(&options.secrets).map_err(WrongUsage)?;
-        answers.make_secrets(&options.secrets)?;
-        output::line(&format!("{}: certificates, users and secrets", options.secrets.display()))?;
+    write_config(&file, &answers.settings(dir)?, answers.node)?;
+    let invited = invite_initial_nodes(&answers, &file, options)?;
+    output::write(answers.other_nodes(dir, &invited).as_bytes())?;
+    print_start(&file, options, answers.secure)?;
+    output::write(answers.login(dir)?.as_bytes())?;
+    Ok(file)
+}
+
+/// Issues the join files of the other hosts, and returns those that wait to be moved.
+fn invite_initial_nodes<'a>(
+    answers: &'a Answers,
+    config: &Path,
+    options: &Options,
+) -> anyhow::Result<Vec<(&'a str, PathBuf)>> {
+    let mut files = Vec::new();
+    if !answers.secure || answers.node != 1 || !options.secrets.join(cert::CA_KEY).exists() {
+        return Ok(files);
     }
-    std::fs::write(&file, file_with(&answers.settings(&options.secrets)?))
+    let member = Member::load(config, Some(&options.secrets))?;
+    for (node, host) in answers.other_hosts() {
+        let file = JoinFile::path(&options.secrets, node);
+        // A node whose file was moved may be running with the key in it.
+        let is_due = if file.exists() { options.force } else { !member.has_invited(node) };
+        if is_due {
+            member.invite(node, host, &file)?;
+            output::line(&format!("{}: the join file of node {node}", file.display()))?;
+        }
+        if file.exists() {
+            files.push((host, file));
+        }
+    }
+    Ok(files)
+}
+
+/// Returns the configuration file.
+fn set_up_from_join_file(path: &Path, options: &Options) -> anyhow::Result<PathBuf> {
+    let join = JoinFile::read(path)?;
+    let node = join.node;
+    let file = options.file.clone();
+    let file = file.unwrap_or_else(|| settings::usual_file(node, join.host.is_none()));
+    cert::refuse_existing(&file, options.force)?;
+    let data_dir = options.data_dir.clone().unwrap_or_else(|| settings::usual_data_dir(node));
+    let settings = join::settings(&join, &options.secrets, &data_dir)?;
+    join::unpack(&join, &options.secrets, options.force)?;
+    let dir = options.secrets.display();
+    output::line(&format!("{dir}: the certificate, secrets and master key of node {node}"))?;
+    write_config(&file, &settings, node)?;
+    output::line(&format!("{} is no longer needed: delete it.", path.display()))?;
+    print_start(&file, options, true)?;
+    Ok(file)
+}
+
+fn write_config(file: &Path, settings: &[(&str, String)], node: u32) -> anyhow::Result<()> {
+    std::fs::write(file, file_with(settings))
         .with_context(|| format!("cannot write {}", file.display()))?;
     // A mistake shows now, and not when the node is started.
-    Config::load(&Inputs { file: Some(file.clone()), ..Inputs::default() })?;
-    output::line(&format!("{}: the settings of node {}", file.display(), answers.node))?;
-    if options.run {
-        return server::run(server::Options::of_file(file));
+    Config::load(&Inputs { file: Some(file.to_owned()), ..Inputs::default() })?.tls()?;
+    output::line(&format!("{}: the settings of node {node}", file.display()))?;
+    Ok(())
+}
+
+fn print_start(file: &Path, options: &Options, is_encrypted: bool) -> anyhow::Result<()> {
+    if is_encrypted {
+        let key = options.secrets.join(MASTER_KEY);
+        output::line(&format!("\nBack up {}: this node's data needs it.", key.display()))?;
     }
-    output::write(answers.next_steps(&file, &options.secrets).as_bytes())?;
-    Ok(Exit::Ok)
+    if !options.run {
+        let file = quoted(&file.to_string_lossy());
+        output::line(&format!("\nStart this node:\n  kvorum server --config {file}"))?;
+    }
+    Ok(())
 }

@@ -23,6 +23,8 @@ mod healthcheck;
 mod import;
 mod import_export;
 mod init;
+mod invite;
+mod join_file;
 mod key;
 mod keyspace;
 mod login;

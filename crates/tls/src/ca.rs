@@ -5,10 +5,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use rcgen::string::Ia5String;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, SanType, SerialNumber,
+    Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SanType, SerialNumber, SubjectPublicKeyInfo,
 };
 use time::OffsetDateTime;
+use x509_parser::certificate::X509Certificate;
+use x509_parser::prelude::FromDer;
 
+use crate::files::certificates;
 use crate::{Certificate, Role, Subject, TlsError, provider};
 
 /// Certificates are valid from a little earlier on: clocks differ.
@@ -80,12 +83,41 @@ impl CertificateAuthority {
     /// A name is none for a certificate, or the key cannot be read.
     pub fn issue(
         &self,
-        (role, name): (Role, &str),
+        holder: (Role, &str),
         hosts: &[String],
         lifetime: Duration,
         key: Option<&str>,
     ) -> Result<Issued, TlsError> {
         let key = key.map_or_else(KeyPair::generate, KeyPair::from_pem).map_err(failed)?;
+        Ok(Issued { cert: self.sign(holder, hosts, lifetime, &key)?, key: key.serialize_pem() })
+    }
+
+    /// Like [`CertificateAuthority::issue`] for the public key of the certificate `former`, whose
+    /// private key is elsewhere. Returns the new certificate as PEM.
+    ///
+    /// # Errors
+    /// A name is invalid in a certificate, or `former` cannot be read.
+    pub fn renew(
+        &self,
+        holder: (Role, &str),
+        hosts: &[String],
+        lifetime: Duration,
+        former: &str,
+    ) -> Result<String, TlsError> {
+        let chain = certificates(former)?;
+        let leaf = chain.first().and_then(|der| X509Certificate::from_der(der).ok());
+        let (_, leaf) = leaf.ok_or_else(|| TlsError("cannot parse a certificate".to_owned()))?;
+        let key = SubjectPublicKeyInfo::from_der(leaf.public_key().raw).map_err(failed)?;
+        self.sign(holder, hosts, lifetime, &key)
+    }
+
+    fn sign(
+        &self,
+        (role, name): (Role, &str),
+        hosts: &[String],
+        lifetime: Duration,
+        key: &impl PublicKeyData,
+    ) -> Result<String, TlsError> {
         let holder = Subject { cluster: self.cluster.as_str().into(), role, name: name.into() };
         let mut params = validity(lifetime, Some(self.until))?;
         params.distinguished_name = common_name(name);
@@ -97,8 +129,7 @@ impl CertificateAuthority {
         if role == Role::Node {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
-        let cert = params.signed_by(&key, &self.issuer).map_err(failed)?;
-        Ok(Issued { cert: cert.pem(), key: key.serialize_pem() })
+        Ok(params.signed_by(key, &self.issuer).map_err(failed)?.pem())
     }
 }
 

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use clap::Args;
+use kvorum_server::config::Inputs;
 use kvorum_tls::{Certificate, CertificateAuthority, Role, read_pem};
 
-use super::{DIRECTORY, Readers, authority, write};
+use super::{CA_CERT, DIRECTORY, INVITED, Readers, authority, write};
 use crate::duration;
 use crate::exit::Exit;
 use crate::output;
@@ -23,7 +24,8 @@ Examples:
   kvorum cert issue --user alice --lifetime 30d
 
 Run the command again to renew the certificate. The key and hosts are kept, and a running node
-reloads it automatically.")]
+reloads it automatically. For a node that was set up with a join file, only the certificate is
+written: copy it to that node's host.")]
 pub struct Options {
     #[command(flatten)]
     kind: Kind,
@@ -34,9 +36,10 @@ pub struct Options {
     /// Validity period, capped at the CA's.
     #[arg(long, default_value = "365d", value_name = "TIME", value_parser = duration::parse)]
     lifetime: Duration,
-    /// Directory of the CA.
-    #[arg(long, default_value = DIRECTORY, value_name = "DIR")]
-    dir: PathBuf,
+    /// Directory of the CA [default: kvorum-certs, else the one that `kvorum init` or `kvorum
+    /// secrets` made here]
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
 }
 
 /// The subject of a certificate.
@@ -80,12 +83,33 @@ impl Kind {
 
 pub fn run(options: &Options) -> anyhow::Result<Exit> {
     let Options { kind, host, lifetime, dir } = options;
+    let dir = &dir.clone().unwrap_or_else(find_authority);
     let authority = authority(dir)?;
     let hosts: Vec<String> =
         host.iter().flat_map(|host| host.split_whitespace()).map(str::to_owned).collect();
+    let (invited, _) = kind.files(&dir.join(INVITED));
+    if invited.try_exists()? && !kind.files(dir).1.try_exists()? {
+        let former = read_pem(&invited)?;
+        let hosts = if hosts.is_empty() { hosts_of(&former).unwrap_or_default() } else { hosts };
+        write(&invited, &authority.renew(kind.who(), &hosts, *lifetime, &former)?, Readers::All)?;
+        output::line(&invited.display().to_string())?;
+        return Ok(Exit::Ok);
+    }
     let (cert, key) = issue(&authority, dir, kind, &hosts, *lifetime)?;
     output::line(&format!("{}\n{}", cert.display(), key.display()))?;
     Ok(Exit::Ok)
+}
+
+/// The first of the usual directories that has a CA certificate.
+fn find_authority() -> PathBuf {
+    let node = Inputs { file: Some("kvorum.toml".into()), ..Inputs::default() };
+    let configured = node.value("tls_ca").and_then(|ca| Some(Path::new(&ca).parent()?.to_owned()));
+    let mut usual = [DIRECTORY, "kvorum-secrets"].map(PathBuf::from).into_iter().chain(configured);
+    usual.find(|dir| dir.join(CA_CERT).exists()).unwrap_or_else(|| DIRECTORY.into())
+}
+
+fn hosts_of(pem: &str) -> Option<Vec<String>> {
+    Some(Certificate::read_all(pem).ok()?.into_iter().next()?.hosts)
 }
 
 /// Makes or renews a certificate in a directory; returns where it and its key are.
@@ -106,8 +130,7 @@ pub fn issue(
     let is_name = (1..=longest).contains(&name.len()) && name.chars().all(good);
     ensure!(is_name, "a name has 1 to {longest} letters, digits and characters from {symbols}");
     let (cert, key) = kind.files(dir);
-    let former = read_pem(&cert).ok().and_then(|pem| Certificate::read_all(&pem).ok());
-    let former = former.and_then(|all| all.into_iter().next()).map(|own| own.hosts);
+    let former = read_pem(&cert).ok().and_then(|pem| hosts_of(&pem));
     let hosts = match (role, hosts) {
         (Role::User, _) => Vec::new(),
         (Role::Node, []) => former.unwrap_or_else(|| LOCAL.map(str::to_owned).to_vec()),

@@ -3,16 +3,18 @@
 use std::convert::Infallible;
 use std::fmt;
 use std::io::{BufRead, Write};
-use std::path::{Path, PathBuf, absolute};
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use anyhow::Context;
+use kvorum_server::config::quoted;
 
 use super::Options;
 use super::questions::Questions;
-use crate::cert::Kind;
+use super::settings::{self, Settings};
+use crate::cert::{CA_CERT, Kind};
 use crate::dev::ports::NodePorts;
-use crate::secrets::{self, SecretsSpec, TOKEN, node_name};
+use crate::invite;
+use crate::secrets::{SecretsSpec, TOKEN, node_name};
 
 /// What all nodes on this machine have in common.
 const LOCAL: &str = "localhost";
@@ -117,7 +119,7 @@ impl Answers {
         let data_dir = questions.answer(
             "Which data directory?",
             options.data_dir.clone(),
-            format!("data/node{node}"),
+            settings::usual_data_dir(node),
             |_| Ok(()),
         )?;
         let YesNo(secure) = questions.answer(
@@ -134,7 +136,7 @@ impl Answers {
     ///
     /// # Errors
     /// The ports end before the nodes do, or there is no working directory.
-    pub fn settings(&self, secrets: &Path) -> anyhow::Result<Vec<(&'static str, String)>> {
+    pub fn settings(&self, secrets: &Path) -> anyhow::Result<Settings> {
         let mut settings = vec![("node_num", self.node.to_string())];
         let peers = (1..=self.nodes).map(|id| Ok(format!("{id}={}", self.address(id)?)));
         let peers = peers.collect::<anyhow::Result<Vec<String>>>()?.join(",");
@@ -142,35 +144,11 @@ impl Answers {
             settings.push(("peers", peers));
             settings.push(("replication_factor", self.replication_factor.to_string()));
         }
-        let whole = |path: &Path| -> anyhow::Result<String> {
-            let path = absolute(path).with_context(|| format!("no path: {}", path.display()))?;
-            Ok(path.display().to_string())
-        };
-        settings.push(("data_dir", whole(Path::new(&self.data_dir))?));
-        match self.host(self.node) {
-            Some(host) => {
-                settings.push(("bind", "0.0.0.0".to_owned()));
-                settings.push(("advertise_host", host.to_owned()));
-                if !self.secure {
-                    settings.push(("insecure", "true".to_owned()));
-                }
-            }
-            None if self.node > 1 => {
-                let ports = NodePorts::of(self.node, 0)?;
-                settings.push(("resp_port", ports.resp.to_string()));
-                settings.push(("grpc_port", ports.grpc.to_string()));
-                settings.push(("http_port", ports.http.to_string()));
-                settings.push(("peer_port", ports.peer.to_string()));
-            }
-            None => {}
-        }
-        let ports = NodePorts::of(if self.hosts.is_some() { 1 } else { self.node }, 0)?;
-        settings.push(("resp_cluster_port", ports.cluster_resp.to_string()));
+        settings.extend(settings::placement(self.node, self.host(self.node), &self.data_dir)?);
         if self.secure {
-            for (name, file) in secrets::settings(secrets, &node_name(self.node)) {
-                settings.push((name, whole(&file)?));
-            }
-            settings.push(("auth", "required".to_owned()));
+            settings.extend(settings::security(self.node, secrets)?);
+        } else if self.hosts.is_some() {
+            settings.push(("insecure", "true".to_owned()));
         }
         Ok(settings)
     }
@@ -194,17 +172,19 @@ impl Answers {
         let dir = dir.display();
         Err(format!(
             "{dir} has no certificate for node {id}: run `kvorum init` for node 1 on its host, \
-             which issues those of all nodes, and copy {dir} from there, except ca.key"
+             move the file node-{id}.join from there to this host, and run `kvorum init --join \
+             node-{id}.join`"
         ))
     }
 
-    /// Makes what protects all nodes.
+    /// Makes the CA, the secrets, and the certificates of the users and of the nodes on this host.
     ///
     /// # Errors
     /// Those of [`SecretsSpec::make`].
     pub fn make_secrets(&self, dir: &Path) -> anyhow::Result<()> {
+        let nodes_here = if self.hosts.is_some() { 1 } else { self.nodes };
         let hosts =
-            (1..=self.nodes).map(|id| self.host(id).map(str::to_owned).into_iter().collect());
+            (1..=nodes_here).map(|id| self.host(id).map(str::to_owned).into_iter().collect());
         let wanted = SecretsSpec {
             cluster: "kvorum",
             authority: dir,
@@ -218,36 +198,50 @@ impl Answers {
     /// The file that is written unless another one is named.
     #[must_use]
     pub fn usual_file(&self) -> PathBuf {
-        if self.nodes > 1 && self.hosts.is_none() {
-            return format!("node{}.toml", self.node).into();
-        }
-        "kvorum.toml".into()
+        settings::usual_file(self.node, self.nodes > 1 && self.hosts.is_none())
     }
 
-    /// What to do now.
-    #[must_use]
-    pub fn next_steps(&self, file: &Path, secrets: &Path) -> String {
-        let mut text = format!("\nStart it:\n  kvorum server --config {}\n", file.display());
+    /// The number and host of each node on another machine.
+    pub fn other_hosts(&self) -> impl Iterator<Item = (u32, &str)> {
         let others = (1..=self.nodes).filter(|id| *id != self.node);
-        let command = |id| format!("  {}\n", self.command(id, secrets));
-        let others: Vec<String> = others.map(command).collect();
-        if !others.is_empty() {
+        others.filter_map(|id| Some((id, self.host(id)?)))
+    }
+
+    /// The steps that set up the other nodes, given the hosts that have a join file waiting.
+    #[must_use]
+    pub fn other_nodes(&self, secrets: &Path, invited: &[(&str, PathBuf)]) -> String {
+        if self.nodes == 1 {
+            return String::new();
+        }
+        let steps = if !invited.is_empty() {
+            invite::steps(invited)
+        } else if self.secure && self.hosts.is_some() {
+            "\n`kvorum invite HOST --node NUMBER` issues the join file of another node.\n"
+                .to_owned()
+        } else {
+            let others = (1..=self.nodes).filter(|id| *id != self.node);
+            let others: String = others.map(|id| self.command(id, secrets) + "\n").collect();
             let there = if self.hosts.is_some() { ", each on its host" } else { "" };
-            text += &format!("\nSet up the other nodes{there}:\n{}", others.concat());
+            format!("\nSet up the other nodes{there}:\n{others}")
+        };
+        format!("{steps}\nThe cluster serves once all {} nodes have started.\n", self.nodes)
+    }
+
+    /// The step that lets commands act as the administrator; empty unless the node is secure.
+    ///
+    /// # Errors
+    /// The node's ports exceed 65535.
+    pub fn login(&self, secrets: &Path) -> anyhow::Result<String> {
+        if !self.secure {
+            return Ok(String::new());
         }
-        if self.secure {
-            let dir = secrets.display();
-            if self.hosts.is_some() {
-                text += &format!("\nFirst copy {dir} to their hosts, except ca.key.\n");
-            }
-            text += &format!(
-                "\nWithout {dir}/{} nobody can read the data: keep a copy of it.\n\
-                 To run commands as admin:\n  \
-                 export KVORUM_TLS_CA={dir}/ca.crt KVORUM_TOKEN_FILE={dir}/{TOKEN}\n",
-                secrets::MASTER_KEY
-            );
-        }
-        text
+        let endpoint = quoted(&self.address(self.node)?);
+        let [ca, token] =
+            [CA_CERT, TOKEN].map(|name| quoted(&secrets.join(name).to_string_lossy()));
+        Ok(format!(
+            "\nThen run commands as admin:\n  export KVORUM_ENDPOINT={endpoint} \
+             KVORUM_TLS_CA={ca} KVORUM_TOKEN_FILE={token}\n"
+        ))
     }
 
     /// The command that sets up another node with the same answers.
@@ -259,7 +253,7 @@ impl Answers {
             false => "no".to_owned(),
         };
         format!(
-            "kvorum init --nodes {nodes} --hosts {hosts} --node {id} \
+            "  kvorum init --nodes {nodes} --hosts {hosts} --node {id} \
              --replication-factor {replication_factor} --secure {secure} --yes"
         )
     }

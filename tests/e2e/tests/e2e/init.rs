@@ -1,8 +1,13 @@
 //! Nodes that are set up by `kvorum init`.
 
-use std::path::Path;
+mod guide;
 
-use kvorum_e2e::{Plan, exec, run_with};
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::process::Command;
+
+use kvorum_e2e::{Plan, exec, kvorum, run_with};
 
 #[test]
 fn three_nodes_that_were_set_up_one_by_one_are_a_cluster_with_users() {
@@ -52,6 +57,73 @@ fn a_node_on_another_host_waits_for_the_secrets_of_the_first() {
     assert_eq!(init("2").0, 0, "the folder is there now");
 }
 
+/// Runs a command line in a directory; returns its exit code and all that it printed.
+fn run_in(dir: &Path, line: &str) -> (i32, String) {
+    fs::create_dir_all(dir).unwrap();
+    let mut command = Command::new(kvorum());
+    let output = command.args(line.split(' ')).env_clear().current_dir(dir).output().unwrap();
+    let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    (output.status.code().unwrap(), said)
+}
+
+#[track_caller]
+fn expect(dir: &Path, line: &str, code: i32, words: &str) {
+    let (found, said) = run_in(dir, line);
+    assert!(found == code && said.contains(words), "{line}: {found}: {said}");
+}
+
+#[test]
+fn an_invitation_carries_the_shared_settings_and_replaces_nothing_silently() {
+    let root = tempfile::tempdir().unwrap();
+    let [first, second] = ["first", "second"].map(|name| root.path().join(name));
+    expect(&first, "init --hosts db1 --yes --secrets vault", 0, "KVORUM_ENDPOINT=db1:50051");
+    let config = fs::read_to_string(first.join("kvorum.toml")).unwrap();
+    fs::write(first.join("kvorum.toml"), config + "segment_size = \"128MiB\"\nzone = \"a\"\n")
+        .unwrap();
+    expect(&first, "cert issue --user ann", 0, "vault/user-ann.crt");
+    expect(&first, "invite db2:50051", 2, "without a port");
+    expect(&first, "invite localhost", 2, "cannot reach localhost");
+    expect(&first, "invite db2 --node 1", 2, "the member on this host");
+    expect(&first, "invite db2 --file ../two", 0, "lacks these settings of kvorum.toml: zone\n");
+    assert_eq!(fs::metadata(root.path().join("two")).unwrap().mode() & 0o777, 0o600);
+    expect(&first, "invite db3 --file ../two", 2, "--force replaces it");
+    expect(&first, "invite db3", 0, "the join file of node 3");
+
+    let whole = fs::read_to_string(root.path().join("two")).unwrap();
+    fs::write(root.path().join("half"), &whole[..whole.len() / 2]).unwrap();
+    expect(&second, "init --join ../half", 1, "truncated");
+    assert_eq!(fs::read_dir(&second).unwrap().count(), 0);
+    expect(&second, "init --join ../two", 0, "kvorum server --config kvorum.toml");
+    let config = fs::read_to_string(second.join("kvorum.toml")).unwrap();
+    for line in ["node_num = 2", "join = \"db1:50051\"", "segment_size = \"128MiB\""] {
+        assert!(config.contains(line), "{config}");
+    }
+    expect(&second, "invite db4", 1, "run this command on the host that has ca.key");
+    expect(&second, "cert issue --node node-2", 1, "run this command on the host that has ca.key");
+
+    let read = |name: &str| fs::read(second.join("kvorum-secrets").join(name)).unwrap();
+    let before = [read("master.key"), read("node-2.key")];
+    expect(&first, "invite db2 --node 2 --file ../two --force", 0, "node 2");
+    expect(&second, "init --join ../two", 2, "kvorum.toml already exists");
+    expect(&second, "init --join ../two --file other.toml", 2, "node-2.key already exists");
+    assert_eq!([read("master.key"), read("node-2.key")], before);
+    expect(&second, "init --join ../two --force", 0, "node 2");
+    assert!(read("master.key") == before[0] && read("node-2.key") != before[1]);
+}
+
+#[test]
+fn a_node_that_is_invited_on_the_same_machine_gets_ports_of_its_own() {
+    let root = tempfile::tempdir().unwrap();
+    let dir = root.path();
+    expect(dir, "init --nodes 1 --secure no --yes", 0, "node 1");
+    expect(dir, "invite localhost", 2, "kvorum server --join");
+    expect(dir, "init --nodes 1 --secure yes --yes --force", 0, "node 1");
+    expect(dir, "invite db2", 2, "loopback only");
+    expect(dir, "invite localhost", 0, "kvorum init --join");
+    expect(dir, "init --join kvorum-secrets/node-2.join", 0, "--config node2.toml");
+    expect(dir, "config check --config node2.toml", 0, "grpc_port = 50052");
+}
+
 #[test]
 fn questions_are_asked_and_an_existing_file_is_kept() {
     let folder = tempfile::tempdir().unwrap();
@@ -62,9 +134,9 @@ fn questions_are_asked_and_an_existing_file_is_kept() {
     let (code, said) = run_with(&["init", "--file", file], &[], &typed);
     assert_eq!(code, 0, "{said}");
     assert!(said.contains("How many nodes"), "{said}");
-    let written = std::fs::read_to_string(file).unwrap();
+    let written = fs::read_to_string(file).unwrap();
     assert!(written.contains(&format!("data_dir = \"{}\"", data.display())), "{written}");
     let (code, said) = run_with(&["init", "--file", file, "--yes"], &[], "");
     assert_eq!((code, said.contains("--force replaces it")), (2, true), "{said}");
-    assert_eq!(std::fs::read_to_string(file).unwrap(), written);
+    assert_eq!(fs::read_to_string(file).unwrap(), written);
 }

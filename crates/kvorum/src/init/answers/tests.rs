@@ -35,12 +35,13 @@ fn nodes_on_one_machine_have_ports_of_their_own_and_find_each_other() {
 #[test]
 fn nodes_on_several_hosts_are_reached_by_their_names() {
     let hosts = ["db1", "db2", "fd00::3"];
-    let options = loaded(&answers(3, 2, Some(&hosts), true)).node_options();
-    assert_eq!((options.advertised.host.as_str(), options.advertised.grpc_port), ("db2", 50051));
+    let options = loaded(&answers(3, 1, Some(&hosts), true)).node_options();
+    assert_eq!((options.advertised.host.as_str(), options.advertised.grpc_port), ("db1", 50051));
     let peers: Vec<String> = options.peers.iter().map(ToString::to_string).collect();
     assert_eq!(peers, ["1=db1:50051", "2=db2:50051", "3=[fd00::3]:50051"]);
     // Whoever wants no protection has said so, and the node starts all the same.
-    loaded(&answers(3, 2, Some(&hosts), false));
+    let options = loaded(&answers(3, 2, Some(&hosts), false)).node_options();
+    assert_eq!((options.advertised.host.as_str(), options.advertised.grpc_port), ("db2", 50051));
 }
 
 #[test]
@@ -69,12 +70,15 @@ fn each_node_has_one_host() {
 }
 
 #[test]
-fn what_is_to_be_done_next_is_said_for_each_node() {
-    let steps = answers(2, 1, Some(&["db1", "db2"]), true);
-    let steps = steps.next_steps(Path::new("kvorum.toml"), Path::new("secrets"));
-    assert!(steps.contains("kvorum server --config kvorum.toml"), "{steps}");
+fn the_steps_for_other_hosts_depend_on_whether_they_need_secrets() {
+    let hosts = ["db1", "fd00::2"];
+    let steps = answers(2, 1, Some(&hosts), false).other_nodes(Path::new("secrets"), &[]);
     let other =
-        "kvorum init --nodes 2 --hosts db1,db2 --node 2 --replication-factor 2 --secure yes";
+        "kvorum init --nodes 2 --hosts db1,fd00::2 --node 2 --replication-factor 2 --secure no";
     assert!(steps.contains(other), "{steps}");
-    assert!(steps.contains("First copy secrets to their hosts"), "{steps}");
+    let invited = [("fd00::2", PathBuf::from("secrets/node-2.join"))];
+    let steps = answers(2, 1, Some(&hosts), true).other_nodes(Path::new("secrets"), &invited);
+    let commands: Vec<&str> = steps.lines().filter_map(|line| line.strip_prefix("  ")).collect();
+    let moved = "scp secrets/node-2.join [fd00::2]: && rm secrets/node-2.join";
+    assert_eq!(commands, [moved, "kvorum init --join node-2.join"]);
 }
