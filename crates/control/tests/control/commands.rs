@@ -205,7 +205,8 @@ fn collections_are_enabled_once_every_recorded_release_supports_them() {
 
 #[test]
 fn the_first_use_of_any_feature_takes_a_new_cluster_to_its_highest_level() {
-    for command in [Command::EnableCollections, Command::EnableFeed, Command::RecordBackup(1)] {
+    let uses = [Command::EnableCollections, Command::EnableFeed, Command::RecordBackup(1)];
+    for command in uses.into_iter().chain([Command::SetInitialLevel]) {
         let mut cluster = Cluster::new(3, 1);
         for node in 1..=3 {
             let report = cluster.node(node);

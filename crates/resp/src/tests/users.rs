@@ -79,7 +79,7 @@ fn who_may_do_nothing_is_refused_every_command() {
     for (command, line) in every_line() {
         if !["quit", "reset", "auth", "hello"].contains(&command.name) {
             let told = Client::logged_in(&users, &world, "nobody").say(&line);
-            assert!(told.starts_with("-NOPERM user nobody lacks a role with any"), "{line}");
+            assert!(told.starts_with("-NOPERM user nobody lacks "), "{line}");
             assert!(told.ends_with("nothing was executed\r\n"), "{told}");
         }
     }

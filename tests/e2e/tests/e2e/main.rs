@@ -48,6 +48,7 @@ mod migrate;
 mod notifications;
 mod partial_faults;
 mod partitions;
+mod permissions;
 mod pipeline_order;
 mod pipelines;
 mod protocols;

@@ -51,18 +51,4 @@ async fn no_method_but_health_and_introductions_is_open_to_strangers_or_to_who_m
         }
     }
     assert!(refused > 20);
-    let ann = basic("ann", "password");
-    for (path, _) in kvorum_proto::methods(kvorum_proto::DESCRIPTORS).unwrap() {
-        if let Some(method) = path.strip_prefix("/kvorum.v1.Cluster/") {
-            let denied = code(&grpc, &path, Some(&ann)).await == Code::PermissionDenied;
-            assert_eq!(denied, !["GetClusterStatus", "CanStop"].contains(&method), "{path}");
-        }
-        if path.starts_with("/kvorum.v1.Backup/") {
-            assert_eq!(need(&path), Privilege::Everything);
-            assert_eq!(code(&grpc, &path, Some(&ann)).await, Code::PermissionDenied, "{path}");
-        }
-    }
-    let admins = "/kvorum.v1.Admin/Repair";
-    assert_eq!(code(&grpc, admins, Some(&ann)).await, Code::PermissionDenied);
-    assert_eq!(code(&grpc, "/kvorum.v1.Admin/Status", Some(&ann)).await, Code::Ok);
 }

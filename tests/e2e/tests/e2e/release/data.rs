@@ -9,9 +9,10 @@ use std::process::Command;
 
 use kvorum_client::Watch;
 use kvorum_e2e::resp::Answer;
-use kvorum_e2e::{Cluster, Plan, http, oldest_segment, until};
+use kvorum_e2e::{Cluster, Node, Plan, http, oldest_segment, until};
 use serde_json::{Value, json};
 
+use crate::permissions::{authorization, cluster_status, log_in, require_login};
 use crate::watch::Watching;
 
 /// Unpacks a fixture into a cluster that is not running; also returns its manifest.
@@ -180,6 +181,37 @@ fn the_users_of_a4e0787_keep_their_passwords_and_roles() {
     }
     assert!(client.say(&["AUTH", "ann", password]).is_ok());
     until("ann writes", || client.say(&["SET", "k20", "v"]).is_ok().then_some(()));
+}
+
+#[test]
+fn neither_a_read_only_user_nor_a_denied_command_raises_the_feature_level() {
+    let (mut cluster, _) = unpack("b5e232b/data/log");
+    require_login(&mut cluster);
+    cluster.nodes_mut().iter_mut().for_each(Node::start);
+    cluster.nodes_mut().iter_mut().for_each(Node::await_whole);
+    let node = cluster.node(1);
+    let level = || cluster_status(node)["feature_level"].as_u64().unwrap();
+    let before = level();
+    assert!(before < 3);
+    let [mut reader, mut shop] = ["reader", "shop"].map(|user| log_in(node, user));
+    for line in ["HGET h f", "EVAL_RO return(1) 0", "SCRIPT LOAD return(1)", "SUBSCRIBE c"] {
+        let answer = reader.say(&line.split(' ').collect::<Vec<_>>());
+        assert!(format!("{answer:?}").contains("raises the feature level"), "{line}: {answer:?}");
+    }
+    let headers = [("authorization", authorization("reader"))];
+    let watch =
+        http::request(node.ports().http, "GET", "/v1/keyspaces/default/watch", &headers, b"");
+    assert_eq!(watch.unwrap().status, 403);
+    for denied in [&["HSET", "h", "f", "v"][..], &["PUBLISH", "c", "m"], &["SUBSCRIBE", "c"]] {
+        assert!(shop.say(denied).error().unwrap().starts_with("NOPERM"), "{denied:?}");
+    }
+    assert_eq!(level(), before);
+    until("shop writes", || {
+        shop.say(&["HSET", "cart:h", "f", "v"]).error().is_none().then_some(())
+    });
+    assert_eq!(level(), 3);
+    let mut elsewhere = log_in(cluster.node(2), "reader");
+    assert_eq!(elsewhere.say(&["HLEN", "cart:h"]), Answer::Integer(1));
 }
 
 #[test]
