@@ -3,6 +3,7 @@
 mod bank;
 mod content;
 mod cut_off;
+mod erasure;
 mod follow;
 mod s3;
 

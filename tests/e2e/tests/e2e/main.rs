@@ -9,6 +9,7 @@
     reason = "all of this is tests, also the functions that are called by several"
 )]
 
+mod acl;
 mod administration;
 mod advice;
 mod backup;
