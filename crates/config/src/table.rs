@@ -160,8 +160,8 @@ pub(crate) static SETTINGS: [Setting; 46] = [
     Setting {
         name: "cluster_secret",
         compat: &[],
-        help: "The shared secret that authenticates nodes and gossip, at least 16 bytes. Avoid the \
-               flag: other processes can read it.",
+        help: "The shared secret that authenticates nodes and gossip, at least 16 bytes. It has no flag, \
+               which other processes could read.",
         default: "",
         switch: false,
         apply: |config, text| {

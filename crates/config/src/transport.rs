@@ -51,8 +51,8 @@ pub(crate) static SETTINGS: [Setting; 4] = [
     Setting {
         name: "former_cluster_secret",
         compat: &[],
-        help: "The previous `cluster_secret`, still accepted during a rotation. Avoid the flag: \
-               other processes can read it.",
+        help: "The previous `cluster_secret`, still accepted during a rotation. It has no flag, \
+               which other processes could read.",
         default: "",
         switch: false,
         apply: |config, text| {

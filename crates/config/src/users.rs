@@ -243,8 +243,8 @@ pub(crate) static SETTINGS: [Setting; 17] = [
     Setting {
         name: "jwt_secret",
         compat: &[],
-        help: "The HS256 secret for tokens, at least 32 bytes. Avoid the flag: other processes can \
-               read it.",
+        help: "The HS256 secret for tokens, at least 32 bytes. It has no flag, \
+               which other processes could read.",
         default: "",
         switch: false,
         apply: |config, text| {
