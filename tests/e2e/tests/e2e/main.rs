@@ -69,6 +69,7 @@ mod strong_commands;
 mod terminal;
 mod tls;
 mod users;
+mod users_online;
 mod watch;
 mod web_api;
 mod wide_area;

@@ -1,0 +1,201 @@
+//! `kvorum user`, `role` and `token` through the cluster, and their choice between it and a file.
+
+use std::fs;
+use std::io::Write;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use kvorum_e2e::resp::Answer;
+use kvorum_e2e::{Cluster, Node, Plan, http, kvorum, until};
+
+const SECRET: &str = "0123456789abcdef0123456789abcdef-of-the-nodes";
+
+/// Runs a command in a directory, from which it can discover no `kvorum dev` cluster.
+fn run(directory: &Path, line: &str, environment: &[(&str, &str)], input: &str) -> (i32, String) {
+    let mut command = Command::new(kvorum());
+    command.args(line.split(' ')).current_dir(directory).env_clear();
+    command.env("XDG_RUNTIME_DIR", directory).envs(environment.iter().copied());
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().unwrap();
+    // A command that reads nothing may have ended before this.
+    let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
+    let output = child.wait_with_output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    (output.status.code().unwrap(), text.trim().to_owned())
+}
+
+fn succeed((code, text): (i32, String)) -> String {
+    assert_eq!(code, 0, "{text}");
+    text
+}
+
+/// Nodes whose only user is `root`, with its token in `root.token`. Only node 1 has a users file.
+fn start(nodes: u32) -> Cluster {
+    let plan = Plan::nodes(nodes).with("auth", "required").with("jwt_secret", SECRET);
+    let mut cluster = plan.with("cluster_secret", SECRET).prepare();
+    let directory = cluster.scratch().to_owned();
+    let local = |line| succeed(run(&directory, line, &[("KVORUM_JWT_SECRET", SECRET)], ""));
+    local("user add root --role admin --no-password --users-file node.toml");
+    fs::write(directory.join("root.token"), local("token issue root")).unwrap();
+    for (name, file) in [("users_file", "node.toml"), ("audit_log", "audit.log")] {
+        cluster.node_mut(1).set(name, directory.join(file).to_str().unwrap());
+    }
+    cluster.nodes_mut().iter_mut().for_each(Node::start);
+    cluster.nodes_mut().iter_mut().for_each(Node::await_whole);
+    for node in 1..=nodes {
+        until("the node knows root", || {
+            (as_root(&cluster, node, "user list", "") == (0, "root\tadmin".to_owned()))
+                .then_some(())
+        });
+    }
+    cluster
+}
+
+/// Runs a command with the variables that `kvorum init` prints.
+fn as_root(cluster: &Cluster, node: u32, line: &str, input: &str) -> (i32, String) {
+    let endpoint = cluster.node(node).endpoint();
+    let environment = [("KVORUM_ENDPOINT", &*endpoint), ("KVORUM_TOKEN_FILE", "root.token")];
+    run(cluster.scratch(), line, &environment, input)
+}
+
+/// Waits until every node answers a token's read of a key with this status.
+fn await_status(cluster: &Cluster, token: &str, key: &str, status: u16) {
+    let header = format!("Bearer {token}");
+    let path = format!("/v1/keyspaces/default/keys/{key}");
+    for node in cluster.nodes() {
+        until(&format!("node {} answers {status} for {key}", node.id()), || {
+            let headers = [("Authorization", header.as_str())];
+            let answer = http::request(node.ports().http, "GET", &path, &headers, b"").ok()?;
+            (answer.status == status).then_some(())
+        });
+    }
+}
+
+#[test]
+fn a_change_through_any_node_is_in_force_on_all_and_fails_clearly_without_a_quorum() {
+    let mut cluster = start(3);
+    let root = |node, line: &str| succeed(as_root(&cluster, node, line, "secret of ann"));
+    root(2, "role add shop --prefix cart: --allow read,write");
+    let added = root(1, "user add ann --role shop");
+    assert_eq!(added, r#"user ann was added with the roles ["shop"] in the cluster"#);
+    assert_eq!(root(3, "user list"), "ann\tshop\nroot\tadmin");
+    assert!(cluster.node(3).resp().say(&["AUTH", "ann", "secret of ann"]).is_ok());
+    let token = root(2, "token issue ann");
+    await_status(&cluster, &token, "cart:1", 404);
+    await_status(&cluster, &token, "price:1", 403);
+
+    root(3, "role grant shop --prefix price: --allow read");
+    await_status(&cluster, &token, "price:1", 404);
+    root(1, "role revoke shop --prefix cart: --verbs read");
+    await_status(&cluster, &token, "cart:1", 403);
+    assert!(
+        root(2, "role list").ends_with("shop\twrite on cart:* in *\nshop\tread on price:* in *")
+    );
+    root(2, "user grant ann --role admin");
+    await_status(&cluster, &token, "cart:1", 404);
+    root(3, "user revoke ann --role admin");
+    await_status(&cluster, &token, "cart:1", 403);
+    for line in ["user revoke ann --role admin", "role remove shop", "user remove root"] {
+        let (code, text) = as_root(&cluster, 1, line, "");
+        assert!(code == 1 && text.contains("executed: no"), "{line}: {text}");
+    }
+
+    cluster.node_mut(2).kill();
+    cluster.node_mut(3).kill();
+    // Until the leader's lease has run out, a change could still be proposed.
+    until("the list is marked", || {
+        let (_, text) = as_root(&cluster, 1, "user list", "");
+        (text.starts_with("ann\tshop") && text.contains("may be outdated")).then_some(())
+    });
+    let (code, text) = as_root(&cluster, 1, "user remove ann", "");
+    let is_clear = text.contains("no quorum") && text.contains("executed: no")
+        || text.contains("executed: unknown");
+    assert!(code == 3 && is_clear, "{text}");
+
+    let audit = fs::read_to_string(cluster.scratch().join("audit.log")).unwrap();
+    assert!(audit.contains("role shop lost the grant (read on cart:* in *)"), "{audit}");
+    for secret in ["secret of ann", "argon2id", "eyJ"] {
+        assert!(!audit.contains(secret) && !cluster.node(1).log().contains(secret), "{secret}");
+    }
+}
+
+#[test]
+fn a_revocation_without_a_users_file_reaches_the_cluster_and_is_final() {
+    let cluster = start(1);
+    let directory = cluster.scratch();
+    let root = |line: &str| succeed(as_root(&cluster, 1, line, "pw"));
+    let stale = fs::read(directory.join("node.toml")).unwrap();
+    let leaked = succeed(run(directory, "token issue root", &[("KVORUM_JWT_SECRET", SECRET)], ""));
+    fs::write(directory.join("leaked"), &leaked).unwrap();
+    let endpoint = cluster.node(1).endpoint();
+    let revoke = format!("token revoke --token-file leaked --endpoint {endpoint}");
+    let (code, text) = run(directory, &revoke, &[], "");
+    assert!(code == 1 && text.contains("NOAUTH"), "it is not the caller's login: {text}");
+    await_status(&cluster, &leaked, "k", 404);
+    assert!(root("token revoke --token-file leaked").ends_with("was revoked in the cluster"));
+    await_status(&cluster, &leaked, "k", 401);
+    assert!(!directory.join("users.toml").exists());
+    let (code, text) = run(directory, &format!("{revoke} --login-token-file root.token"), &[], "");
+    assert!(code == 1 && text.contains("exists already"), "{text}");
+
+    root("user add ann --role admin");
+    let first = root("token issue ann");
+    let mut idle = cluster.node(1).resp();
+    assert!(idle.say(&["AUTH", "ann", "pw"]).is_ok());
+    root("user remove ann");
+    root("user add ann --role admin --no-password");
+    let second = root("token issue ann");
+    await_status(&cluster, &second, "k", 404);
+    await_status(&cluster, &first, "k", 401);
+    let answer = idle.say(&["GET", "k"]);
+    assert!(matches!(&answer, Answer::Error(text) if text.starts_with("NOAUTH")), "{answer:?}");
+    root("token revoke --issued-to ann");
+    let third = root("token issue ann");
+    await_status(&cluster, &third, "k", 404);
+    await_status(&cluster, &second, "k", 401);
+
+    // The file loses ann and all revocations; then another ann is added to it.
+    fs::write(directory.join("stale.toml"), stale).unwrap();
+    fs::rename(directory.join("stale.toml"), directory.join("node.toml")).unwrap();
+    await_status(&cluster, &third, "k", 401);
+    root("user add ann --role admin --no-password --users-file node.toml");
+    until("ann is back", || root("user list").contains("ann").then_some(()));
+    for token in [&leaked, &first, &second] {
+        await_status(&cluster, token, "k", 401);
+    }
+}
+
+#[test]
+fn flags_beat_the_environment_and_no_stray_file_is_made_while_a_cluster_is_configured() {
+    let cluster = Plan::nodes(1).start();
+    let directory = cluster.scratch();
+    let endpoint = cluster.node(1).endpoint();
+    let add = |flags: &str, environment: &[(&str, &str)]| {
+        run(directory, format!("user add ann --no-password {flags}").trim(), environment, "")
+    };
+    let at = format!("--endpoint {endpoint}");
+    let in_cluster = ("KVORUM_ENDPOINT", &*endpoint);
+    let in_file = ("KVORUM_USERS_FILE", "variable.toml");
+    for (code, text) in [add("", &[in_cluster]), add(&at, &[in_file])] {
+        assert!(code == 1 && text.contains("NOUSERS") && text.contains("--users-file"), "{text}");
+    }
+    assert_eq!(add(&format!("{at} --users-file flag.toml"), &[]).0, 2);
+    assert_eq!(run(directory, "token revoke --id 1", &[], "").0, 2);
+    fs::create_dir(directory.join("kvorum-secrets")).unwrap();
+    assert_eq!(add("--users-file kvorum-secrets/users.toml", &[]), (0, String::new()));
+    assert_eq!(add("", &[]).0, 2);
+    let exists = |name| directory.join(name).exists();
+    assert!(!exists("users.toml") && !exists("variable.toml") && !exists("flag.toml"));
+
+    assert_eq!(add("--users-file flag.toml", &[in_cluster, in_file]), (0, String::new()));
+    assert!(succeed(add("", &[in_cluster, in_file])).contains("in variable.toml"));
+    fs::remove_dir_all(directory.join("kvorum-secrets")).unwrap();
+    assert!(succeed(add("", &[])).contains("in users.toml"));
+    assert!(exists("users.toml") && exists("variable.toml") && exists("flag.toml"));
+    let file = |line| succeed(run(directory, line, &[in_file], ""));
+    file("role add shop --allow read,scan");
+    file("role revoke shop --verbs scan");
+    file("user grant ann --role shop");
+    assert_eq!(file("user list"), "ann\tshop");
+    assert!(file("role list").ends_with("shop\tread on * in *"));
+}
