@@ -5,11 +5,15 @@ import time
 import unittest
 
 import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 PORTS = [int(port) for port in sys.argv[1:]]
 
 
 def connect(node, user, password, **options):
+    # By default a failed login is retried until the address is throttled.
+    options["retry"] = Retry(NoBackoff(), 0)
     return redis.Redis("127.0.0.1", PORTS[node], username=user, password=password, **options)
 
 
@@ -56,7 +60,8 @@ class Acl(unittest.TestCase):
                 self.assertRaises(redis.exceptions.NoPermissionError, app.get, "other")
             [entry] = root.acl_log(1)
             self.assertEqual([entry[field] for field in ("reason", "object")], ["key", "other"])
-            self.assertEqual((int(entry["count"]), entry["client-info"]["user"]), (2, name))
+            self.assertEqual((int(entry["count"]), entry["username"]), (2, name))
+            self.assertIn("127.0.0.1:", str(entry["client-info"]))
 
         roots[2].execute_command("ACL SETUSER", name, "resetpass", ">new")
         self.assertTrue(connect(2, name, "new").ping())
