@@ -205,12 +205,6 @@ impl Policy {
         self.revoked.iter().map(|(id, until)| (id.as_str(), *until))
     }
 
-    /// The last second up to which all tokens of a user are revoked. It rises when the user is removed.
-    #[must_use]
-    pub fn revoked_until_s(&self, user: &str) -> Option<u64> {
-        self.revoked_users.get(user).copied()
-    }
-
     /// How long a change has to wait before it is reported, so that tokens issued afterwards are valid.
     /// Tokens carry whole seconds, so a revocation of a user's tokens covers the rest of its second.
     #[must_use]
@@ -252,7 +246,7 @@ impl Policy {
     /// [`Denied`].
     pub fn log_in_with(&self, claims: &Claims) -> Result<Login, Denied> {
         if claims.jti.as_ref().is_some_and(|id| self.revoked.contains_key(id))
-            || self.revoked_until_s(&claims.sub).is_some_and(|until_s| claims.nbf <= until_s)
+            || self.revoked_users.get(&claims.sub).is_some_and(|until_s| claims.nbf <= *until_s)
         {
             return Err(Denied::Revoked);
         }

@@ -8,6 +8,7 @@ use kvorum_core::{Error, Outcome};
 
 use crate::access::Access;
 use crate::entries::{Entries, USER};
+use crate::user_revocation;
 
 /// What a restore does to users and roles. Each is named with its kind: `user ann`. It holds password
 /// hashes, and so has no `Debug`.
@@ -78,7 +79,11 @@ impl UsersRestore {
                 (false, _) => selection.section(kind).remove(name),
             };
         }
-        for (id, until_s) in &backup.entries().revoked {
+        // The backup's cluster may have removed a namesake of the caller after the caller's token was issued.
+        selection.revoked.retain(|id, _| {
+            user_revocation::parse(id).is_none_or(|(user, _)| caller != Some(user))
+        });
+        for (id, until_s) in &selection.revoked {
             let known_s = merged.revoked.entry(id.clone()).or_default();
             *known_s = (*known_s).max(*until_s);
         }
@@ -160,6 +165,21 @@ mod tests {
         let mut access = Access::decode(stored(BACKUP)).unwrap();
         access.replace(Entries::parse("users.me.roles = []").unwrap(), None);
         access.encode().unwrap()
+    }
+
+    #[test]
+    fn the_removal_of_a_namesake_in_the_backup_does_not_revoke_the_callers_tokens() {
+        let revoked = |users: &[&str]| {
+            let ids = users
+                .iter()
+                .map(|user| format!("revoked.'{}' = 1\n", user_revocation::id(user, 7)));
+            ids.collect::<String>()
+        };
+        let current = "users.me.roles = []\n";
+        let backup = stored(&revoked(&["me", "eve"]));
+        let plan = UsersRestore::plan(&stored(current), &backup, true, Some("me")).unwrap();
+        let expected = stored(&format!("{current}{}", revoked(&["eve"])));
+        assert_eq!(entries(&plan.merged.unwrap()), entries(&expected));
     }
 
     #[test]
