@@ -87,7 +87,7 @@ impl ControlPlane {
             return self.start(Command::EnableCollections, waiting, node);
         }
         // This node's copy may be stale, or the cluster so new that it has no level yet.
-        let plan = node.administer(Command::SetInitialLevel, false);
+        let plan = node.administer(Command::EnableIfNew(COLLECTIONS_LEVEL), false);
         let authenticator = principal.authenticator.clone();
         let identity = principal.identity().clone();
         let from = Some(principal.address());

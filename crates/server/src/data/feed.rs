@@ -23,7 +23,7 @@ impl Data {
             return Ok(());
         }
         // This node's copy may be stale, or the cluster so new that it has no level yet.
-        let plan = self.backend.administer(Command::SetInitialLevel, false).await;
+        let plan = self.backend.administer(Command::EnableIfNew(FEED_LEVEL), false).await;
         if plan.map_err(|error| error.for_read())?.metadata.feature_level >= FEED_LEVEL {
             return Ok(());
         }
