@@ -14,8 +14,8 @@ const MIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A client of the users service, which needs the admin role. Clones share its connections.
 ///
-/// A method that changes something returns a description of the change. It is not retried once its
-/// outcome is unknown. A change that would have no effect fails with [`Error::Invalid`].
+/// A change is not retried once its outcome is unknown. A grant or revocation that would have no effect
+/// fails with [`Error::Invalid`].
 #[derive(Clone, Debug)]
 pub struct Users(Client);
 
@@ -64,6 +64,16 @@ pub struct Grant {
     pub prefix: String,
     /// Some of `read`, `write`, `delete`, `scan`, `txn`, `admin` and `metrics`.
     pub verbs: Vec<String>,
+}
+
+/// A committed change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Changed {
+    /// What was changed, in the words of the audit log.
+    pub description: String,
+    /// Set if the change may not be fully in force on nodes of an older release.
+    pub warning: Option<String>,
 }
 
 /// A newly issued token. `Debug` shows only its id.
@@ -123,7 +133,7 @@ impl Users {
         name: String,
         password: Option<String>,
         roles: Vec<String>,
-    ) -> Result<String, Error> {
+    ) -> Result<Changed, Error> {
         self.change(Change::AddUser(v1::NewUser { name, password, roles })).await
     }
 
@@ -131,7 +141,7 @@ impl Users {
     ///
     /// # Errors
     /// [`Error`]; the code is `NOTFOUND` if there is no such user.
-    pub async fn set_password(&self, user: String, password: String) -> Result<String, Error> {
+    pub async fn set_password(&self, user: String, password: String) -> Result<Changed, Error> {
         self.change(Change::SetPassword(v1::NewPassword { user, password })).await
     }
 
@@ -139,7 +149,7 @@ impl Users {
     ///
     /// # Errors
     /// As [`Users::set_password`].
-    pub async fn set_roles(&self, user: String, roles: Vec<String>) -> Result<String, Error> {
+    pub async fn set_roles(&self, user: String, roles: Vec<String>) -> Result<Changed, Error> {
         self.change(Change::SetRoles(v1::UserRoles { user, roles })).await
     }
 
@@ -147,7 +157,7 @@ impl Users {
     ///
     /// # Errors
     /// As [`Users::set_password`].
-    pub async fn grant_roles(&self, user: String, roles: Vec<String>) -> Result<String, Error> {
+    pub async fn grant_roles(&self, user: String, roles: Vec<String>) -> Result<Changed, Error> {
         self.change(Change::GrantRoles(v1::UserRoles { user, roles })).await
     }
 
@@ -155,7 +165,7 @@ impl Users {
     ///
     /// # Errors
     /// As [`Users::set_password`].
-    pub async fn revoke_roles(&self, user: String, roles: Vec<String>) -> Result<String, Error> {
+    pub async fn revoke_roles(&self, user: String, roles: Vec<String>) -> Result<Changed, Error> {
         self.change(Change::RevokeRoles(v1::UserRoles { user, roles })).await
     }
 
@@ -163,7 +173,7 @@ impl Users {
     ///
     /// # Errors
     /// As [`Users::set_password`].
-    pub async fn remove_user(&self, user: String) -> Result<String, Error> {
+    pub async fn remove_user(&self, user: String) -> Result<Changed, Error> {
         self.change(Change::RemoveUser(user)).await
     }
 
@@ -171,7 +181,7 @@ impl Users {
     ///
     /// # Errors
     /// As [`Users::add_user`].
-    pub async fn add_role(&self, name: String, grants: Vec<Grant>) -> Result<String, Error> {
+    pub async fn add_role(&self, name: String, grants: Vec<Grant>) -> Result<Changed, Error> {
         let grants = grants.into_iter().map(wire_grant).collect();
         self.change(Change::AddRole(v1::Role { name, grants })).await
     }
@@ -180,7 +190,7 @@ impl Users {
     ///
     /// # Errors
     /// [`Error`]; the code is `NOTFOUND` if there is no such role.
-    pub async fn grant(&self, role: String, grant: Grant) -> Result<String, Error> {
+    pub async fn grant(&self, role: String, grant: Grant) -> Result<Changed, Error> {
         self.change(Change::Grant(v1::RoleGrant { role, grant: Some(wire_grant(grant)) })).await
     }
 
@@ -188,7 +198,7 @@ impl Users {
     ///
     /// # Errors
     /// [`Error`]; the code is `NOTFOUND` if there is no such role or grant.
-    pub async fn revoke(&self, role: String, grant: Grant) -> Result<String, Error> {
+    pub async fn revoke(&self, role: String, grant: Grant) -> Result<Changed, Error> {
         self.change(Change::Revoke(v1::RoleGrant { role, grant: Some(wire_grant(grant)) })).await
     }
 
@@ -196,7 +206,7 @@ impl Users {
     ///
     /// # Errors
     /// As [`Users::grant`].
-    pub async fn remove_role(&self, role: String) -> Result<String, Error> {
+    pub async fn remove_role(&self, role: String) -> Result<Changed, Error> {
         self.change(Change::RemoveRole(role)).await
     }
 
@@ -218,7 +228,7 @@ impl Users {
     ///
     /// # Errors
     /// [`Error`]; the code is `EXISTS` if it has been revoked already.
-    pub async fn revoke_token(&self, id: String, until_s: Option<u64>) -> Result<String, Error> {
+    pub async fn revoke_token(&self, id: String, until_s: Option<u64>) -> Result<Changed, Error> {
         self.change(Change::RevokeToken(v1::RevokedToken { id, until_s })).await
     }
 
@@ -226,18 +236,19 @@ impl Users {
     ///
     /// # Errors
     /// As [`Users::set_password`].
-    pub async fn revoke_tokens_of(&self, user: String) -> Result<String, Error> {
+    pub async fn revoke_tokens_of(&self, user: String) -> Result<Changed, Error> {
         self.change(Change::RevokeTokensOf(user)).await
     }
 
-    async fn change(&self, change: Change) -> Result<String, Error> {
+    async fn change(&self, change: Change) -> Result<Changed, Error> {
         let changed = self.0.run_within(self.timeout(), None, Effect::WritesOnce, |attempt| {
             let quorum_timeout_ms = attempt.timeout_ms().div_ceil(2);
             let request =
                 v1::ChangeUsersRequest { quorum_timeout_ms, change: Some(change.clone()) };
             async move { attempt.users().change_users(request).await }
         });
-        Ok(changed.await.map_err(explain)?.description)
+        let v1::ChangeUsersResponse { description, warning } = changed.await.map_err(explain)?;
+        Ok(Changed { description, warning })
     }
 
     fn timeout(&self) -> Duration {

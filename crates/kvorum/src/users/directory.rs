@@ -6,7 +6,7 @@ use clap::Args;
 use kvorum_auth::password::Hash;
 use kvorum_auth::{EditError, Editor, RoleGrant, UsersChange};
 use kvorum_client::Error;
-use kvorum_client::users::{Grant, Users};
+use kvorum_client::users::{Changed, Grant, Users};
 use serde_json::json;
 
 use super::selection::Selection;
@@ -107,9 +107,13 @@ impl<'a> Directory<'a> {
     pub fn change(&self, change: UsersChange) -> anyhow::Result<Exit> {
         let target = &self.location.target;
         let Some(path) = self.file else {
-            let what = call(target, async |users| send(&users, change).await)?;
+            let Changed { description: what, warning, .. } =
+                call(target, async |users| send(&users, change).await)?;
             let document = json!({"change": what, "users_file": null});
             output::print(target.output, &format!("{what} in the cluster"), &document)?;
+            if let Some(warning) = warning {
+                output::complain(&format!("kvorum: warning: {warning}"));
+            }
             return Ok(Exit::Ok);
         };
         let is_revocation = matches!(change, UsersChange::RevokeToken { .. });
@@ -164,7 +168,7 @@ pub fn call<T>(
     })
 }
 
-async fn send(users: &Users, change: UsersChange) -> Result<String, Error> {
+async fn send(users: &Users, change: UsersChange) -> Result<Changed, Error> {
     let grant = |RoleGrant { keyspaces, prefix, verbs }| Grant { keyspaces, prefix, verbs };
     match change {
         UsersChange::AddUser { user, password, roles } => {

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_auth::{Author, Erasure};
+use kvorum_auth::{Author, Erasure, UsersChange};
 use kvorum_control::{ClusterState, Command};
+use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{Error, Executed, NodeId, Outcome};
 
 use super::change::{Change, node_id};
@@ -68,6 +69,26 @@ impl Data {
             Err(reason) => Some(reason),
         };
         Ok(StopCheck { safe: reason.is_none(), reason })
+    }
+
+    /// What the author of a change of users has to know about its effect on older nodes.
+    #[must_use]
+    pub fn users_warning(&self, change: &UsersChange) -> Option<String> {
+        let (UsersChange::RemoveUser(user) | UsersChange::RevokeTokensOf(user)) = change else {
+            return None;
+        };
+        let tokens = match change {
+            UsersChange::RemoveUser(_) => {
+                "that carry their own roles, and all of them if the name is used again"
+            }
+            _ => "that were not revoked by their id",
+        };
+        (self.backend.feature_level() < SEALING_LEVEL).then(|| {
+            format!(
+                "the feature level is below {SEALING_LEVEL}, so nodes of an older release may be running; \
+                 until they are upgraded, they accept the tokens of user {user} {tokens}"
+            )
+        })
     }
 
     /// Whether a node is drained or evicted, so that the cluster is healthy without it.

@@ -78,8 +78,9 @@ impl Users for UsersService {
             return Err(refuse(Error::NotServing(why.into())));
         }
         let description = change.to_string();
+        let warning = self.gate.data.users_warning(&change);
         self.authenticator.apply(author, change).await.map_err(refuse_users)?;
-        Ok(Response::new(v1::ChangeUsersResponse { description }))
+        Ok(Response::new(v1::ChangeUsersResponse { description, warning }))
     }
 
     async fn issue_token(

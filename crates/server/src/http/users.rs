@@ -163,6 +163,7 @@ async fn list_users(State(app): State<App>) -> Listed {
         issues_tokens: authenticator.issues_tokens(),
         users: policy.users().map(user).collect(),
         roles: policy.roles().map(role).collect(),
+        warning: None,
     }))
 }
 
@@ -175,8 +176,10 @@ fn role((name, permissions): (&str, &Permissions)) -> body::Role {
 }
 
 async fn apply(state: State<App>, author: Author, change: UsersChange) -> Listed {
+    let warning = state.data().users_warning(&change);
     state.authenticator().apply(author, change).await?;
-    list_users(state).await
+    let Json(users) = list_users(state).await?;
+    Ok(Json(body::Users { warning, ..users }))
 }
 
 async fn add_user(state: State<App>, author: Author, path: Path, payload: Payload) -> Listed {

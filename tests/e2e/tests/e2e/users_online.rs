@@ -149,7 +149,10 @@ fn a_revocation_without_a_users_file_reaches_the_cluster_and_is_final() {
     await_status(&cluster, &first, "k", 401);
     let answer = idle.say(&["GET", "k"]);
     assert!(matches!(&answer, Answer::Error(text) if text.starts_with("NOAUTH")), "{answer:?}");
-    root("token revoke --issued-to ann");
+    assert_eq!(
+        root("token revoke --issued-to ann"),
+        "the tokens of user ann were revoked in the cluster"
+    );
     let third = root("token issue ann");
     await_status(&cluster, &third, "k", 404);
     await_status(&cluster, &second, "k", 401);

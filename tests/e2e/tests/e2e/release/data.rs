@@ -181,6 +181,11 @@ fn the_users_of_a4e0787_keep_their_passwords_and_roles() {
     }
     assert!(client.say(&["AUTH", "ann", password]).is_ok());
     until("ann writes", || client.say(&["SET", "k20", "v"]).is_ok().then_some(()));
+    let endpoint = joined.endpoint();
+    let login = ["--user", "ann", "--password-file", "/dev/stdin", "--endpoint", &endpoint];
+    let revoke = [&["token", "revoke", "--issued-to", "bob"], &login[..]].concat();
+    let (code, text) = kvorum_e2e::run_with(&revoke, &[], password);
+    assert!(code == 0 && text.contains("nodes of an older release may be running"), "{text}");
 }
 
 #[test]
