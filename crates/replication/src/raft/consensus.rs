@@ -200,13 +200,16 @@ impl Consensus {
         {
             return;
         }
-        self.observe_term(append.term);
-        let conflict = self.node.raft.raft_log.find_conflict(&append.entries);
-        if (1..=own.index).contains(&conflict) {
-            // A leader of this term may count on the entries that go. Its heartbeats would commit
-            // their replacements unchecked, so they must be refused from now on.
-            self.observe_term(self.term() + 1);
+        let first_new = raft.raft_log.find_conflict(&append.entries);
+        if first_new == 0 {
+            return;
         }
+        // A leader of this term may count on entries that are replaced. Its heartbeats would commit
+        // the replacements unchecked, so they must be refused from now on.
+        let term = raft.term.max(append.term) + u64::from(first_new <= own.index);
+        // This also ends a pre-vote. Only a new one checks for configuration entries to apply first.
+        self.node.raft.become_follower(term, NOBODY);
+        self.set_timeout();
         let log = &mut self.node.raft.raft_log;
         log.maybe_append(append.index, append.log_term, append.commit, &append.entries);
     }

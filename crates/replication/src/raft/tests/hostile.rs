@@ -9,8 +9,8 @@ use kvorum_core::{
 use raft::eraftpb::{Entry, Message as RawMessage, MessageType};
 
 use super::super::id::ReplicaId;
-use super::super::log::Payload;
-use super::super::message::{Join, RaftMessage};
+use super::super::log::{Payload, Position};
+use super::super::message::{Join, RaftMessage, Suffix};
 use super::world::{PARTITION, WALL_MS, World, stored};
 use crate::raft::Mutation;
 use crate::{Event, Input, Message};
@@ -136,6 +136,26 @@ fn a_vote_that_nobody_can_have_asked_for_yet_does_not_count() {
     let inputs = letters.map(|message| Input::Message { from: node(3), message });
     world.turn(node(2), inputs.into());
     world.insist(put("k", "v")).unwrap();
+}
+
+/// A late grant would skip the library's check for configuration entries that are not applied.
+#[test]
+fn a_pre_vote_that_began_before_a_log_suffix_arrived_starts_no_election() {
+    let mut world = led();
+    world.crash(node(1));
+    world.crash(node(3));
+    world.run(Duration::from_secs(3));
+    let (term, index) = world.last(node(2));
+    let mut append = message(MessageType::MsgAppend, 1, 2, term);
+    (append.log_term, append.index) = (term, index);
+    append.entries = vec![entry(term, index + 1)].into();
+    let last = Position { term, index: index + 1 };
+    world.deliver(node(1), node(2), &RaftMessage::Suffix(Suffix { last, append }));
+    for kind in [MessageType::MsgRequestPreVoteResponse, MessageType::MsgRequestVoteResponse] {
+        world.run(Duration::from_millis(20));
+        world.deliver(node(3), node(2), &RaftMessage::Raft(message(kind, 3, 2, term + 1)));
+    }
+    assert_eq!((world.last(node(2)), world.some_leader()), ((term, index + 1), None));
 }
 
 #[test]
