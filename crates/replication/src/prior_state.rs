@@ -48,13 +48,12 @@ impl PriorState {
     pub fn on_answer(&mut self, from: NodeId, status: Status) {
         match status {
             Status::Applied { was_live, previous } => {
-                let may_be_own = match previous {
-                    Some(version) if !was_live => {
-                        version.writer == self.first.writer && version >= self.first
-                    }
+                let is_later = match previous {
+                    // An own attempt, or a concurrent delete that may in turn have met this one.
+                    Some(version) if !was_live => version >= self.first,
                     _ => previous == Some(self.first) || self.holders.contains(&from),
                 };
-                if !may_be_own {
+                if !is_later {
                     self.newest = self.newest.max(previous.map(|version| (version, was_live)));
                     self.any_live |= was_live && previous.is_none();
                 }

@@ -76,6 +76,25 @@ fn a_replica_that_missed_a_put_does_not_hide_the_key() {
     assert!(matches!(outcome, Ok(Reply::Written { was_live: true, .. })), "{outcome:?}");
 }
 
+#[test]
+fn one_of_two_concurrent_deletes_finds_the_key() {
+    let world = &mut World::new(3, None);
+    ask(world, &[1, 2, 3], put("a", "1"), Quorum).unwrap();
+    run(world, 1);
+    world.cut(id(1), id(3));
+    world.cut(id(2), id(3));
+    // Each coordinator stores its own delete first.
+    for node in [id(1), id(2)] {
+        world.request(node, delete("a"), Quorum, None);
+        while let Some(own) = world.flights.iter().position(|flight| flight.from == flight.to) {
+            world.deliver(own);
+        }
+    }
+    run(world, 3);
+    let found = |outcome: &_| matches!(outcome, Ok(Reply::Written { was_live: true, .. }));
+    assert!(world.replies.iter().any(|(_, outcome)| found(outcome)), "{:?}", world.replies);
+}
+
 fn was_live(world: &World) -> bool {
     match world.replies[..] {
         [(_, Ok(Reply::Written { was_live, .. }))] => was_live,
