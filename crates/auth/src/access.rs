@@ -68,6 +68,8 @@ pub(crate) struct UsersFile {
     pub previous: Entries,
     /// Whether a merge of it has been committed since startup.
     pub merged: bool,
+    /// It has been blank since the last merge. What it lacks now was lost with that, not removed.
+    pub was_emptied: bool,
     /// The differences from its baseline that are no edits.
     pub mirrored: Mirrored,
 }
@@ -156,10 +158,13 @@ impl Access {
     fn with_edits(&self, file: &UsersFile, baseline: &Baseline, expired_s: u64) -> Entries {
         let had = |parts: &[&str]| baseline.contains(&fingerprint(parts));
         let mut entries = self.entries.clone();
-        for kind in [USER, ROLE] {
-            entries
-                .section(kind)
-                .retain(|name, _| file.entries.row(kind, name).is_some() || !had(&[kind, name]));
+        // A bare `[users]` is the way to say that the file was emptied on purpose.
+        if !file.was_emptied || file.entries == Entries::default() {
+            for kind in [USER, ROLE] {
+                entries.section(kind).retain(|name, _| {
+                    file.entries.row(kind, name).is_some() || !had(&[kind, name])
+                });
+            }
         }
         for (kind, name, row) in file.entries.rows() {
             let mut edits = row.clone();

@@ -6,6 +6,7 @@ use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::pin::Pin;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kvorum_core::codec::DecodeError;
@@ -15,6 +16,9 @@ use crate::access::{Access, FileId, UsersFile};
 use crate::entries::{Entries, fingerprint};
 use crate::mirrored::Mirrored;
 use crate::tokens::LEEWAY_S;
+
+/// An editor that saves in place leaves the file blank for less than this.
+const SAVE_TIME: Duration = Duration::from_secs(1);
 
 /// The linearizable register that holds the cluster's users.
 pub trait AccessStore: fmt::Debug + Send + Sync {
@@ -54,8 +58,8 @@ pub(crate) struct Directory {
     /// The last valid contents of the file.
     file: Option<UsersFile>,
     file_is_valid: bool,
-    /// The file has nothing but comments, as after a failed write or a slip of the shell.
-    file_is_blank: bool,
+    /// Since when the file has nothing but comments, as after a failed write or a slip of the shell.
+    blank_since: Option<Instant>,
     /// `committed` with the file merged in, if that differs.
     pending: Option<Access>,
 }
@@ -98,7 +102,7 @@ impl Directory {
 
     /// Whether the file is ignored because it is blank. Anything written to it would remove the rest.
     pub const fn file_is_blank(&self) -> bool {
-        self.file_is_blank
+        self.blank_since.is_some()
     }
 
     /// Reads the file, and returns whether its entries have changed. A blank file changes none.
@@ -106,13 +110,16 @@ impl Directory {
         self.file_is_valid = false;
         let text = File::open(path).and_then(text::read).map_err(|error| error.to_string())?;
         let entries = Entries::parse(&text).map_err(|fault| fault.to_string())?;
-        self.file_is_blank = text.parse::<toml::Table>().is_ok_and(|table| table.is_empty());
-        if self.file_is_blank && self.file.is_some() {
+        let is_blank = text.parse::<toml::Table>().is_ok_and(|table| table.is_empty());
+        let was_emptied = self.blank_since.is_some_and(|since| since.elapsed() > SAVE_TIME);
+        self.blank_since = is_blank.then(|| self.blank_since.unwrap_or_else(Instant::now));
+        if is_blank && self.file.is_some() {
             return Ok(false);
         }
         let changed = self.file.as_ref().is_none_or(|file| file.entries != entries);
         if let Some(file) = &mut self.file {
             file.entries = entries;
+            file.was_emptied |= was_emptied;
         } else {
             let id = file_id(path).map_err(|error| error.to_string())?;
             self.file = Some(UsersFile {
@@ -120,10 +127,11 @@ impl Directory {
                 previous: entries.clone(),
                 entries,
                 merged: false,
+                was_emptied: is_blank,
                 mirrored: Mirrored::default(),
             });
         }
-        self.file_is_valid = !self.file_is_blank;
+        self.file_is_valid = !is_blank;
         Ok(changed)
     }
 
@@ -146,6 +154,7 @@ impl Directory {
         if self.pending.is_none() {
             file.previous.clone_from(&file.entries);
             file.merged = true;
+            file.was_emptied = false;
             file.mirrored = Mirrored::default();
         }
     }

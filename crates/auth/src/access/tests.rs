@@ -15,8 +15,14 @@ fn users(words: &str) -> Entries {
 
 /// Merges, and checks that the result is stable and survives its encoding.
 fn merge(access: &mut Access, node: u32, id: FileId, entries: Entries, merged: bool) {
-    let file =
-        UsersFile { id, previous: entries.clone(), entries, merged, mirrored: Mirrored::default() };
+    let file = UsersFile {
+        id,
+        previous: entries.clone(),
+        entries,
+        merged,
+        was_emptied: false,
+        mirrored: Mirrored::default(),
+    };
     access.merge(&file, NodeId::new(node), 100);
     let mut again = Access::decode(access.encode().unwrap()).unwrap();
     again.merge(&file, NodeId::new(node), 100);

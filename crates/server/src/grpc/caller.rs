@@ -156,7 +156,7 @@ mod tests {
         request.extensions_mut().insert(Generation(world.authenticator.generation()));
         let caller = gate.caller(&request).unwrap();
         assert_eq!(gate.check_still(&caller), Ok(()));
-        std::fs::write(world.file(), "").unwrap();
+        std::fs::write(world.file(), "[users]").unwrap();
         world.authenticator.reload().unwrap();
         assert!(matches!(gate.check_still(&caller), Err(Error::NotServing(_))));
     }

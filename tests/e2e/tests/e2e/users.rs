@@ -275,7 +275,9 @@ fn an_emptied_file_is_reported_and_removes_nobody_also_after_a_restart_or_a_chan
     cluster.node_mut(1).kill();
     cluster.node_mut(1).start();
     administer(cluster.node(1), "PUT", "/v1/users/eva", &json!({ "roles": [] }));
+    edit(cluster.node(1), "user add rescue --role admin", "new");
     for node in cluster.nodes() {
+        await_user(node, "rescue");
         assert!(accepts(node, "ann", "old") && accepts(node, "bob", "old"));
     }
 }
