@@ -3,12 +3,14 @@
 use clap::Args;
 use kvorum_auth::UsersRestore;
 use kvorum_backup::{Event, Location, Restore, RestoreOptions, parse_time, with_members};
+use kvorum_client::{Client, Member};
+use kvorum_core::format::SEALING_LEVEL;
 use serde_json::json;
 
 use super::progress::Progress;
 use super::{KeyFlag, stop_signal};
 use crate::cluster::change::confirm;
-use crate::exit::Exit;
+use crate::exit::{Exit, Failure};
 use crate::output;
 use crate::target::Target;
 
@@ -84,6 +86,9 @@ pub fn run(flags: Options) -> anyhow::Result<Exit> {
         let mut restore = Restore::prepare(&client, &location, &options, observer).await?;
         let users =
             UsersRestore::plan(restore.cluster_users(), restore.users(), replace_users, None)?;
+        if !users.reverted.is_empty() {
+            check_releases(&client).await?;
+        }
         // Only what the question lists is sent. A node of an older release would restore all of it.
         restore.set_users(users.selection.clone());
         if let Some(question) = question(&restore, &users).filter(|_| !yes) {
@@ -101,6 +106,18 @@ pub fn run(flags: Options) -> anyhow::Result<Exit> {
     let text = format!("restored backup {id} as of {time}: {names}{users}{notes}");
     output::print(target.output, &text, &json!(restored))?;
     Ok(Exit::Ok)
+}
+
+/// A node of an older release ignores `--users`, and would report success.
+async fn check_releases(client: &Client) -> anyhow::Result<()> {
+    let nodes = client.cluster_status(false).await.map_err(Failure::from)?.nodes;
+    let is_old = |node: &&Member| node.max_feature_level < SEALING_LEVEL.into();
+    if let Some(Member { id, .. }) =
+        nodes.iter().filter(|node| node.state != "removed").find(is_old)
+    {
+        anyhow::bail!("node {id} does not support --users; upgrade it first. Nothing was changed");
+    }
+    Ok(())
 }
 
 /// `None` if the restore overwrites nothing.
