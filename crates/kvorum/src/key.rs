@@ -44,7 +44,7 @@ Example:
     #[command(after_help = "\
 On every node, first put the new key before the current one in master_key_file, or in the output
 of master_key_command. The command lists the master keys that are still needed, and those that
-can be removed.
+the nodes can do without. Keep a copy of those while backups or disk snapshots made with them exist.
 
 Exit code 0 if every node changed its master key, 1 if one had nothing to rewrap because its first
 key was in use already, 3 if one did not answer or finish.

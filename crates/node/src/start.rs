@@ -138,6 +138,8 @@ async fn prepare(
     let gossip_port = socket.local_addr().map_or(0, |address| address.port());
     let (commands, mut taken) = mpsc::channel(QUEUED_BATCHES);
     let shared = share(&options, commands, peer_address, ended);
+    // A node that waits for its seeds needs its master key too, and `key status` must say so.
+    shared.publish(Status { encryption: store.key_status(), ..Status::clone(&shared.status()) });
     shared.metadata.send_replace(local::metadata(&mut store).unwrap_or_default());
     let (node, clock, guard) = (Node::new(Arc::clone(&shared)), shared.clock, shared.guard.clone());
     let listeners = bind_all(protocols, &options, &guard).await?;
@@ -156,7 +158,8 @@ async fn prepare(
     }
     if let Some(joined) = &joined {
         join::assume_id(&mut options, joined.response.node);
-        shared.publish(handle::first_status(&options, shared.status().started_s));
+        let status = handle::first_status(&options, shared.status().started_s);
+        shared.publish(Status { encryption: store.key_status(), ..status });
     }
     let bootstrap = Bootstrap::open(&options, process, &recovery, &mut store, joined, clock.mono());
     store.check_reads().map_err(|error| StartError::Failed(error.to_string()))?;

@@ -98,7 +98,8 @@ impl<'a> MasterKeys<'a> {
             true => String::new(),
             false => format!("\n{label}: {}", Vec::from_iter(ids.iter().copied()).join(", ")),
         };
-        line("master keys still needed", &self.needed) + &line("no longer needed", &self.retired)
+        line("master keys still needed", &self.needed)
+            + &line("needed only for older backups", &self.retired)
     }
 }
 
@@ -153,7 +154,10 @@ mod tests {
             Some(Some(KeyStatus { master_key: master.to_owned(), pending, ..KeyStatus::default() }))
         };
         for (second, expected) in [
-            (with("new", false), "\nmaster keys still needed: new\nno longer needed: old"),
+            (
+                with("new", false),
+                "\nmaster keys still needed: new\nneeded only for older backups: old",
+            ),
             (with("old", false), "\nmaster keys still needed: new, old"),
             (
                 with("new", true),
@@ -164,7 +168,7 @@ mod tests {
             let told = [with("new", false), second].map(|keys| NodeReply { node: 1, keys });
             let masters = MasterKeys::of(&told, &["old"].into());
             assert_eq!(masters.text(), expected);
-            assert_eq!(masters.retired.is_empty(), !expected.contains("no longer"));
+            assert_eq!(masters.retired.is_empty(), !expected.contains("older backups"));
         }
     }
 

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use kvorum_e2e::{Cluster, Ledger, Plan, http, run, run_with};
+use kvorum_e2e::{Cluster, Ledger, Plan, http, run, run_with, until};
 use serde_json::json;
 
 const KEY: &str = "0f0e0d0c0b0a09080706050403020100f0e0d0c0b0a090807060504030201000";
@@ -81,6 +81,18 @@ fn without_its_master_key_a_node_is_refused_and_says_where_it_looked() {
 }
 
 #[test]
+fn a_node_that_waits_for_its_seeds_reports_its_master_key() {
+    let mut cluster = Plan::nodes(1).with("master_key", KEY).prepare();
+    let joiner = cluster.joiner(1);
+    joiner.set("master_key", KEY);
+    joiner.start();
+    let port = joiner.ports().http;
+    let answer =
+        until("it answers", || http::request(port, "GET", "/v1/encryption", &[], b"").ok());
+    assert!(answer.text().contains("\"master_key\":\""), "{}", answer.text());
+}
+
+#[test]
 fn a_rewrap_succeeds_only_where_it_changed_the_master_key_and_names_the_keys_to_keep() {
     let mut cluster = Plan::nodes(2).prepare();
     let files = [1, 2].map(|id| cluster.scratch().join(format!("master{id}.key")));
@@ -102,12 +114,15 @@ fn a_rewrap_succeeds_only_where_it_changed_the_master_key_and_names_the_keys_to_
     let (new, old) = ids.trim().split_once('\n').unwrap();
     let needed = said.lines().find(|line| line.contains("still needed")).unwrap();
     assert!(needed.contains(new) && needed.contains(old), "{said}");
-    assert!(!said.contains("no longer needed"), "{said}");
+    assert!(!said.contains("older backups"), "{said}");
 
     fs::write(&files[1], format!("{OTHER}\n{KEY}")).unwrap();
     let (code, said) = rewrap();
     assert_eq!((code, said.contains("node 1: nothing to rewrap")), (1, true), "{said}");
-    assert!(said.contains(&format!("still needed: {new}\nno longer needed: {old}")), "{said}");
+    assert!(
+        said.contains(&format!("still needed: {new}\nneeded only for older backups: {old}")),
+        "{said}"
+    );
 
     for file in &files {
         fs::write(file, format!("{KEY}\n{OTHER}")).unwrap();
