@@ -85,8 +85,16 @@ impl From<&Grant> for RoleGrant {
     }
 }
 
+impl RoleGrant {
+    /// The pseudo keyspace of a grant without verbs whose prefix is the text of Redis ACL rules.
+    pub const ACL_RULES: &str = "@acl";
+}
+
 impl fmt::Display for RoleGrant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.keyspaces == RoleGrant::ACL_RULES {
+            return write!(f, "Redis ACL rules: {}", self.prefix);
+        }
         self.verbs.iter().try_for_each(|verb| write!(f, "{verb} "))?;
         write!(f, "on {}* in {}", self.prefix, self.keyspaces)
     }

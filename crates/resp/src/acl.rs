@@ -11,7 +11,7 @@ mod rules;
 mod setuser;
 
 pub(crate) use denial::DenialRecorder;
-pub(crate) use filter::{CommandFilter, check};
+pub(crate) use filter::{CommandFilter, check, check_name};
 pub(crate) use manage::{deluser, setuser};
 
 use kvorum_auth::{Policy, User};

@@ -22,7 +22,7 @@ use crate::error::{ErrorReply, layout_unknown, unexpected};
 use crate::plan::{self, note_write, written};
 use crate::queue::{Calls, Finish, Job};
 use crate::table::Command;
-use crate::{dispatch, flush_log, strong_only};
+use crate::{acl, dispatch, flush_log, strong_only};
 
 /// Bytes of keys and values that a transaction may hold before EXEC.
 const MAX_QUEUED: usize = 8 << 20;
@@ -40,6 +40,8 @@ pub(crate) struct Transaction {
     bytes: usize,
     /// The scripts whose source an earlier step carries, and whether that step may write.
     scripts: BTreeSet<(Bytes, bool)>,
+    /// The names of its commands, which EXEC checks again: the user's rules may have changed.
+    names: BTreeSet<&'static str>,
     /// A command could not be queued: nothing will be executed.
     aborted: bool,
 }
@@ -113,6 +115,7 @@ pub(crate) fn queue(call: &mut Call<'_, '_>) -> Handled {
         transaction.abort();
         return Err(error);
     }
+    transaction.names.insert(call.command.name);
     call.simple("QUEUED")
 }
 
@@ -232,6 +235,7 @@ pub(crate) fn exec(call: &mut Call<'_, '_>) -> Handled {
         let text = "Transaction discarded because of previous errors.";
         return Err(ErrorReply { code: "EXECABORT", text: text.into() });
     }
+    transaction.names.iter().try_for_each(|name| acl::check_name(call.calls.principal, name))?;
     if let Some(other) = watched.iter().find(|watched| watched.keyspace != call.client.keyspace) {
         // A restore has replaced the keyspace, and so modified the watched keys.
         let is_gone =

@@ -11,6 +11,7 @@ use super::rules::Rules;
 use crate::call::Call;
 use crate::error::ErrorReply;
 use crate::introspection::every_command;
+use crate::principal::Principal;
 use crate::table::Command;
 
 /// What the ACL rules of a user forbid, whatever its grants allow.
@@ -69,19 +70,27 @@ impl CommandFilter {
 pub(crate) fn check(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
     call.calls.principal.recorder.in_transaction = call.client.transaction.is_some();
     let principal = &*call.calls.principal;
-    let filter = &principal.filter;
-    let name = call.command.name;
-    let patterns = if name == "psubscribe" { call.args_from(1) } else { &[] };
-    let (reason, object, what) = if filter.denied.contains(name) {
-        (DenialReason::Command, name.to_owned(), format!("run the '{name}' command"))
-    } else if let Some(pattern) = patterns.iter().find(|one| !filter.allows_pattern(one.as_slice()))
-    {
-        let what = "access one of the channels used as arguments".to_owned();
-        (DenialReason::Channel, pattern.text(), what)
-    } else {
+    check_name(principal, call.command.name)?;
+    let patterns = if call.command.name == "psubscribe" { call.args_from(1) } else { &[] };
+    let Some(pattern) =
+        patterns.iter().find(|one| !principal.filter.allows_pattern(one.as_slice()))
+    else {
         return Ok(());
     };
-    principal.refuse(reason, &object, &format!("the ACL rules of the user forbid {name}"));
-    let text = format!("this user has no permissions to {what}; nothing was executed");
-    Err(ErrorReply::new("NOPERM", text))
+    principal.refuse(DenialReason::Channel, &pattern.text(), "the ACL rules forbid a pattern");
+    Err(no_permission("access one of the channels used as arguments"))
+}
+
+/// Refuses a command by its name alone.
+pub(crate) fn check_name(principal: &Principal, name: &str) -> Result<(), ErrorReply> {
+    if !principal.filter.denied.contains(name) {
+        return Ok(());
+    }
+    principal.refuse(DenialReason::Command, name, &format!("the ACL rules forbid {name}"));
+    Err(no_permission(&format!("run the '{name}' command")))
+}
+
+fn no_permission(action: &str) -> ErrorReply {
+    let text = format!("this user has no permissions to {action}; nothing was executed");
+    ErrorReply::new("NOPERM", text)
 }

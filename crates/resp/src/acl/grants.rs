@@ -8,7 +8,7 @@
 use kvorum_auth::{Privilege, RoleGrant};
 use kvorum_core::{CHANNELS, KEYS_ONLY, Verbs};
 
-use super::rules::{RULES, Refusal, Rules, key_rule};
+use super::rules::{Refusal, Rules, key_rule};
 use crate::introspection::{categories, every_command};
 use crate::permission::need;
 use crate::table::Command;
@@ -50,7 +50,7 @@ pub(super) fn of(rules: &Rules) -> Result<Vec<RoleGrant>, Refusal> {
     let on_channels = rules.channels.iter().map(|prefix| grant(CHANNELS, prefix, for_channels));
     let on_cluster = grant(&format!("{KEYS_ONLY}*"), "", for_cluster);
     let grants = on_keys.chain(on_channels).chain([on_cluster]);
-    let text = grant(RULES, &rules.to_string(), Verbs::NONE);
+    let text = grant(RoleGrant::ACL_RULES, &rules.to_string(), Verbs::NONE);
     Ok([text].into_iter().chain(grants.filter(|grant| !grant.verbs.is_empty())).collect())
 }
 

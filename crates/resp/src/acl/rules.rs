@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use kvorum_auth::RoleGrant;
 use kvorum_core::{Grant, Verbs, glob, limits};
 
 use super::CATEGORIES;
@@ -10,8 +11,6 @@ use crate::error::ErrorReply;
 use crate::introspection::{categories, every_command};
 use crate::table::Command;
 
-/// The pseudo keyspace of the grant, without verbs, whose prefix is the text of a user's rules.
-pub(super) const RULES: &str = "@acl";
 /// The most key and channel patterns of a user.
 const MAX_PATTERNS: usize = 256;
 /// Characters of a rule that its error repeats.
@@ -57,9 +56,9 @@ impl From<Refusal> for ErrorReply {
 }
 
 impl Rules {
-    /// The rules that a grant stores, if it is one on [`RULES`]. Unreadable rules allow nothing.
+    /// The rules that a grant stores, if it is one on [`RoleGrant::ACL_RULES`]. Unreadable rules allow nothing.
     pub(super) fn stored_in(grant: &Grant) -> Option<Rules> {
-        if &*grant.keyspaces != RULES {
+        if &*grant.keyspaces != RoleGrant::ACL_RULES {
             return None;
         }
         let mut rules = Rules::default();

@@ -181,6 +181,17 @@ fn rules_do_not_pretend_to_limit_an_ordinary_role() {
 }
 
 #[test]
+fn a_queued_command_is_not_executed_once_the_rules_forbid_it() {
+    let mut node = Node::new();
+    node.set("on ~* +@all");
+    let mut open = certified(&node.users, "app");
+    assert_eq!(open.say("MULTI\nINCR k", &node.world), "+OK +QUEUED");
+    node.set("-incr");
+    assert!(open.say("EXEC", &node.world).starts_with("-NOPERM"));
+    assert_eq!(open.say("GET k", &node.world), "$-1");
+}
+
+#[test]
 fn a_removed_user_is_counted_and_loses_its_role_and_its_connections() {
     let mut node = Node::new();
     node.set("on ~* +@all -@admin");
