@@ -1,6 +1,6 @@
 //! The RBAC check for routes, methods and commands. Access to keys is checked later, per key.
 
-use kvorum_core::{Error, Grant, Identity, Outcome, Verbs};
+use kvorum_core::{Error, Identity, Outcome, Verbs};
 
 /// The privilege that a route, method or command requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -9,8 +9,6 @@ pub enum Privilege {
     Nothing,
     /// To be a user who may do something.
     User,
-    /// Permission to write somewhere or to administer: for a first use that raises the feature level.
-    Writer,
     /// Permission to see statistics and the state of the cluster.
     Metrics,
     /// Permission to change how the cluster works, for looking at what only administrators may see.
@@ -32,15 +30,10 @@ impl Privilege {
             let denial = permissions.check_prefix("*", b"", verbs).err()?;
             Some(format!("{denial} (role {role})"))
         };
-        let writes = |grant: &Grant| {
-            grant.verbs.contains(Verbs::WRITE) || grant.verbs.contains(Verbs::ADMIN)
-        };
-        let grants = permissions.grants();
         let missing = match self {
             Privilege::Nothing => None,
-            Privilege::User => grants.is_empty().then(|| "a role with any permission".to_owned()),
-            Privilege::Writer => {
-                (!grants.iter().any(writes)).then(|| "write or admin permission".to_owned())
+            Privilege::User => {
+                permissions.grants().is_empty().then(|| "a role with any permission".to_owned())
             }
             Privilege::Metrics => everywhere(Verbs::METRICS, "metrics"),
             Privilege::Insight | Privilege::Admin => everywhere(Verbs::ADMIN, "operator"),

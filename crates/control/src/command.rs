@@ -53,9 +53,6 @@ pub enum Command {
     DropKeyspace(String),
     /// Raises the feature level to the highest that all nodes support.
     Upgrade,
-    /// Raises the feature level to at least this one if the cluster is new, and so about to get there by
-    /// itself. It changes nothing once a node has reported that an older release may have run.
-    EnableIfNew(u16),
     /// Raises the feature level to that of collections, scripts and pub/sub.
     EnableCollections,
     /// Raises the feature level to that of the change feed. The next four commands do so too.
@@ -128,7 +125,6 @@ pub fn apply(
         command,
         Command::Join(..)
             | Command::Upgrade
-            | Command::EnableIfNew(_)
             | Command::EnableCollections
             | Command::EnableFeed
             | Command::Set { .. }
@@ -162,7 +158,6 @@ pub fn apply(
         Command::SplitKeyspace(name, count) => keyspaces::split(&mut draft, view, name, *count)?,
         Command::DropKeyspace(name) => keyspaces::remove(&mut draft, name)?,
         Command::Upgrade => nodes::upgrade(&mut draft, view)?,
-        Command::EnableIfNew(level) => nodes::enable_if_new(&mut draft, view, *level)?,
         Command::Set { name, value } => settings::set(&mut draft, name, value)?,
         Command::RecordBackup(time_ms) => settings::record_backup(&mut draft, *time_ms),
         Command::Stage(name, spec) => restore::stage(&mut draft, view, name, spec)?,

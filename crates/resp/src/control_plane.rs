@@ -5,23 +5,16 @@
 //! it. If the number is still unassigned, reads find nothing, and writes wait for its creation.
 //!
 //! The first command on collections, scripts or channels is held until the feature level is raised.
-//! That cannot be undone, so a read-only user's command is denied instead.
 
 use std::sync::{Arc, OnceLock};
 
-use kvorum_auth::Privilege;
 use kvorum_control::Command;
 use kvorum_core::format::COLLECTIONS_LEVEL;
 use kvorum_core::{Error, Op, Outcome};
 use kvorum_node::{NodeView, OffloadedTask};
 
 use crate::parser;
-use crate::principal::Principal;
 use crate::scheduler::Owner;
-
-/// What a read-only user is refused below the feature level of collections.
-const FIRST_USE: &str = "the first use of collections, scripts or pub/sub, which raises the feature \
-                         level, as `kvorum cluster upgrade` does";
 
 /// A connection's requests to the control plane, and what waits for them.
 #[derive(Default)]
@@ -69,34 +62,12 @@ impl ControlPlane {
         if self.collections != Some(Ok(())) && node.feature_level() >= COLLECTIONS_LEVEL {
             self.collections = Some(Ok(()));
         }
-        // The next command may be another user's.
-        let denial =
-            self.collections.take_if(|outcome| matches!(outcome, Err(Error::Forbidden(_))));
-        denial.or_else(|| self.collections.clone()).transpose().map(|raised| raised.is_some())
+        self.collections.clone().transpose().map(|raised| raised.is_some())
     }
 
     /// Holds a command until the feature level is raised.
-    pub(crate) fn enable_collections(
-        &mut self,
-        command: parser::Command,
-        principal: &Principal,
-        node: &dyn NodeView,
-    ) {
-        let waiting = Waiting::Level(command);
-        if !principal.is_read_only() {
-            return self.start(Command::EnableCollections, waiting, node);
-        }
-        // This node's copy may be stale, or the cluster so new that it has no level yet.
-        let plan = node.administer(Command::EnableIfNew(COLLECTIONS_LEVEL), false);
-        let authenticator = principal.authenticator.clone();
-        let identity = principal.identity().clone();
-        let from = Some(principal.address());
-        self.hold(waiting, async move {
-            if plan.await?.metadata.feature_level >= COLLECTIONS_LEVEL {
-                return Ok(());
-            }
-            authenticator.authorize(Privilege::Writer, FIRST_USE, &identity, from)
-        });
+    pub(crate) fn enable_collections(&mut self, command: parser::Command, node: &dyn NodeView) {
+        self.start(Command::EnableCollections, Waiting::Level(command), node);
     }
 
     /// Fails if the metadata could not be read.
@@ -147,20 +118,11 @@ impl ControlPlane {
     }
 
     fn start(&mut self, command: Command, waiting: Waiting, node: &dyn NodeView) {
-        let plan = node.administer(command, false);
-        self.hold(waiting, async move { plan.await.map(drop) });
-    }
-
-    fn hold(
-        &mut self,
-        waiting: Waiting,
-        request: impl Future<Output = Outcome<()>> + Send + 'static,
-    ) {
         (self.waiting, self.outcome) = (Some(waiting), Arc::default());
-        let outcome = Arc::clone(&self.outcome);
+        let (plan, outcome) = (node.administer(command, false), Arc::clone(&self.outcome));
         self.task = Some(Box::pin(async move {
             // Whatever became of the request, the client's command has not run.
-            let result = request.await.map_err(|error| error.for_read());
+            let result = plan.await.map(drop).map_err(|error| error.for_read());
             outcome.get_or_init(|| result);
         }));
     }

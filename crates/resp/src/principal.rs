@@ -211,7 +211,9 @@ impl Principal {
 
     /// Whether it may neither write anywhere nor administer.
     pub(crate) fn is_read_only(&self) -> bool {
-        Privilege::Writer.check(self.identity(), "").is_err()
+        let changes = |verbs: Verbs| verbs.contains(Verbs::WRITE) || verbs.contains(Verbs::ADMIN);
+        let permissions = self.identity().permissions();
+        permissions.is_some_and(|own| !own.grants().iter().any(|grant| changes(grant.verbs)))
     }
 
     /// Records a denial in the audit log, and returns its error.

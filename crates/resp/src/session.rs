@@ -372,7 +372,7 @@ impl Session {
             if skipped {
                 self.client.replies = Replies::SkipNext;
             }
-            return self.queue.control.enable_collections(parsed, &self.principal, port.node());
+            return self.queue.control.enable_collections(parsed, port.node());
         }
         // HELLO and RESET change the version for all replies behind them.
         self.version = if direct { self.out.version } else { self.aside.version };

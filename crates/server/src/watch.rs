@@ -83,7 +83,6 @@ impl Watches {
         let authenticator = self.authenticator.clone();
         let access = Access::new(authenticator, identity, credentials, request.want);
         access.admit(name, &target, self.data.mono())?;
-        self.data.authorize_feed(access.identity()).await?;
         let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| TOO_MANY)?;
         let source = Source::open(self.data.clone(), name, self.readers.clone()).await?;
         let subscription = self.hub(&source).subscribe(target.clone(), permit);

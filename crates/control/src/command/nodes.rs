@@ -1,10 +1,10 @@
 //! Commands on nodes.
 
-use kvorum_core::{Error, Mode, NodeId, Outcome, PartitionId};
+use kvorum_core::{Mode, NodeId, Outcome, PartitionId};
 
 use crate::draft::{Draft, refuse};
 use crate::health::Health;
-use crate::lifecycle::{raise_level, set_initial_level};
+use crate::lifecycle::raise_level;
 use crate::metadata::{NodeInfo, NodeRecord, NodeState};
 use crate::plan::counted;
 use crate::view::ClusterView;
@@ -172,21 +172,6 @@ pub(super) fn enable(
 ) -> Outcome<()> {
     if let Err(node) = raise_level(draft, view, level) {
         refuse!("node {node} is not known to support {features}; start, upgrade or remove it");
-    }
-    Ok(())
-}
-
-/// The clients of a new cluster may come before the reports of all its nodes, so those at hand decide.
-pub(super) fn enable_if_new(draft: &mut Draft, view: &ClusterView, level: u16) -> Outcome<()> {
-    set_initial_level(draft, view);
-    if draft.metadata.feature_level >= level {
-        return Ok(());
-    }
-    if view.reports.is_empty() {
-        return Err(Error::NotServing("waiting for the reports of the nodes".into()));
-    }
-    if view.reports.values().all(|report| report.initial_level >= level) {
-        enable(draft, view, level, "this feature")?;
     }
     Ok(())
 }

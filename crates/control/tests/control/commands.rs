@@ -205,8 +205,7 @@ fn collections_are_enabled_once_every_recorded_release_supports_them() {
 
 #[test]
 fn the_first_use_of_any_feature_takes_a_new_cluster_to_its_highest_level() {
-    let uses = [Command::EnableCollections, Command::EnableFeed, Command::RecordBackup(1)];
-    for command in uses.into_iter().chain([Command::EnableIfNew(3)]) {
+    for command in [Command::EnableCollections, Command::EnableFeed, Command::RecordBackup(1)] {
         let mut cluster = Cluster::new(3, 1);
         for node in 1..=3 {
             let report = cluster.node(node);
@@ -214,19 +213,6 @@ fn the_first_use_of_any_feature_takes_a_new_cluster_to_its_highest_level() {
             report.initial_level = 5;
         }
         assert_eq!(cluster.run(&command).metadata.feature_level, 5, "{command:?}");
-    }
-}
-
-#[test]
-fn a_cluster_counts_as_new_before_all_have_reported_unless_one_says_otherwise() {
-    for (second, expected) in [(5, 3), (0, 1)] {
-        let mut cluster = Cluster::new(3, 1);
-        (1..=3).for_each(|node| cluster.node(node).info.feature_levels = (1, 5));
-        cluster.settle();
-        cluster.down.insert(3);
-        cluster.node(1).initial_level = 5;
-        cluster.node(2).initial_level = second;
-        assert_eq!(cluster.run(&Command::EnableIfNew(3)).metadata.feature_level, expected);
     }
 }
 

@@ -1,35 +1,12 @@
 //! Reads of the change feed, for watch and backup. The callers check permissions.
 
-use kvorum_auth::Privilege;
 use kvorum_control::Command;
 use kvorum_core::format::FEED_LEVEL;
-use kvorum_core::{FeedPage, FeedRead, Identity, KeyspaceId, Op, Outcome, Reply, limits};
+use kvorum_core::{FeedPage, FeedRead, KeyspaceId, Op, Outcome, Reply, limits};
 
 use super::{Data, answer};
 
-/// What a read-only user is refused below the feature level of the feed.
-const FIRST_USE: &str =
-    "the first watch, which raises the feature level, as `kvorum cluster upgrade` does";
-
 impl Data {
-    /// Denies a watch if it would raise the feature level for a read-only user.
-    ///
-    /// # Errors
-    /// [`Error::Forbidden`](kvorum_core::Error::Forbidden), and those of a read of the metadata.
-    pub async fn authorize_feed(&self, identity: &Identity) -> Outcome<()> {
-        if self.backend.feature_level() >= FEED_LEVEL
-            || Privilege::Writer.check(identity, FIRST_USE).is_ok()
-        {
-            return Ok(());
-        }
-        // This node's copy may be stale, or the cluster so new that it has no level yet.
-        let plan = self.backend.administer(Command::EnableIfNew(FEED_LEVEL), false).await;
-        if plan.map_err(|error| error.for_read())?.metadata.feature_level >= FEED_LEVEL {
-            return Ok(());
-        }
-        self.backend.authenticator().authorize(Privilege::Writer, FIRST_USE, identity, None)
-    }
-
     /// Raises the feature level to that of the feed, unless it is there.
     ///
     /// # Errors

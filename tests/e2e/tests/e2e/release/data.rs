@@ -189,7 +189,7 @@ fn the_users_of_a4e0787_keep_their_passwords_and_roles() {
 }
 
 #[test]
-fn neither_a_read_only_user_nor_a_denied_command_raises_the_feature_level() {
+fn only_a_permitted_command_raises_the_feature_level() {
     let (mut cluster, _) = unpack("b5e232b/data/log");
     require_login(&mut cluster);
     cluster.nodes_mut().iter_mut().for_each(Node::start);
@@ -199,24 +199,16 @@ fn neither_a_read_only_user_nor_a_denied_command_raises_the_feature_level() {
     let before = level();
     assert!(before < 3);
     let [mut reader, mut shop] = ["reader", "shop"].map(|user| log_in(node, user));
-    for line in ["HGET h f", "EVAL_RO return(1) 0", "SCRIPT LOAD return(1)", "SUBSCRIBE c"] {
-        let answer = reader.say(&line.split(' ').collect::<Vec<_>>());
-        assert!(format!("{answer:?}").contains("raises the feature level"), "{line}: {answer:?}");
-    }
-    let headers = [("authorization", authorization("reader"))];
-    let watch =
-        http::request(node.ports().http, "GET", "/v1/keyspaces/default/watch", &headers, b"");
-    assert_eq!(watch.unwrap().status, 403);
-    for denied in [&["HSET", "h", "f", "v"][..], &["PUBLISH", "c", "m"], &["SUBSCRIBE", "c"]] {
-        assert!(shop.say(denied).error().unwrap().starts_with("NOPERM"), "{denied:?}");
+    let headers = [("authorization", authorization("shop"))];
+    let path = "/v1/keyspaces/default/watch?prefix=other:";
+    assert_eq!(http::request(node.ports().http, "GET", path, &headers, b"").unwrap().status, 403);
+    for line in ["HSET h f v", "EVAL return(1) 1 k", "PUBLISH c m", "SUBSCRIBE c", "SCRIPT FLUSH"] {
+        let answer = shop.say(&line.split(' ').collect::<Vec<_>>());
+        assert!(answer.error().unwrap().starts_with("NOPERM"), "{line}: {answer:?}");
     }
     assert_eq!(level(), before);
-    until("shop writes", || {
-        shop.say(&["HSET", "cart:h", "f", "v"]).error().is_none().then_some(())
-    });
+    until("reader reads", || (reader.say(&["HLEN", "h"]) == Answer::Integer(0)).then_some(()));
     assert_eq!(level(), 3);
-    let mut elsewhere = log_in(cluster.node(2), "reader");
-    assert_eq!(elsewhere.say(&["HLEN", "cart:h"]), Answer::Integer(1));
 }
 
 #[test]
