@@ -3,6 +3,7 @@
 
 mod mirror;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
@@ -15,7 +16,7 @@ use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, TableLike, Value, 
 use crate::entries::Entries;
 use crate::password::Hash;
 use crate::tokens::LEEWAY_S;
-use crate::user_revocation::{self, FOREVER_S};
+use crate::user_revocation::{self, FOREVER_S, IMPLIED_S};
 use crate::{Fault, Policy};
 
 /// A users file, locked for editing.
@@ -231,7 +232,8 @@ impl Editor {
         if is_sole_holder {
             self.remove_role(&role)?;
         }
-        self.revoke_tokens_of(name)
+        let now_s = now_s();
+        self.revoke(&user_revocation::id(name, now_s), IMPLIED_S, now_s)
     }
 
     /// Adds a role.
@@ -280,6 +282,9 @@ impl Editor {
     /// # Errors
     /// [`EditError`].
     pub fn revoke(&mut self, id: &str, until_s: u64, now_s: u64) -> Result<(), EditError> {
+        let users = self.document.get("users").and_then(Item::as_table_like);
+        let users: BTreeSet<String> =
+            users.into_iter().flat_map(|users| users.iter()).map(|(name, _)| name.into()).collect();
         let revoked = self.section("revoked")?;
         revoked.retain(|_, until| {
             let until = until.as_integer().and_then(|until| u64::try_from(until).ok());
@@ -288,7 +293,9 @@ impl Editor {
         // A shorter revocation would let the token back in.
         let known_s = revoked.get(id).and_then(Item::as_integer).unwrap_or_default();
         revoked.insert(id, value(i64::try_from(until_s).unwrap_or(i64::MAX).max(known_s)));
-        let obsolete = user_revocation::obsolete(revoked.iter().map(|(id, _)| id));
+        let entries =
+            revoked.iter().filter_map(|(id, until)| Some((id, until.as_integer()?.unsigned_abs())));
+        let obsolete = user_revocation::obsolete(entries, |user| users.contains(user));
         revoked.retain(|id, _| !obsolete.contains(id));
         Ok(())
     }

@@ -5,7 +5,7 @@
 
 use super::{Access, CREATED, credential};
 use crate::entries::USER;
-use crate::user_revocation::{self, FOREVER_S};
+use crate::user_revocation::{self, IMPLIED_S};
 
 /// A `created` before 2020 is a counter, not a time.
 const EARLIEST_S: u64 = 1_577_836_800;
@@ -27,8 +27,10 @@ impl Access {
             // A token of the same second may be the new user's own.
             let id = user_revocation::id(name, created_s.unwrap_or(now_s).saturating_sub(1));
             let revoked = &mut self.entries.revoked;
-            revoked.insert(id, FOREVER_S);
-            let obsolete = user_revocation::obsolete(revoked.keys().map(String::as_str));
+            revoked.entry(id).or_insert(IMPLIED_S);
+            let entries = revoked.iter().map(|(id, expiry_s)| (id.as_str(), *expiry_s));
+            let obsolete =
+                user_revocation::obsolete(entries, |user| self.entries.users.contains_key(user));
             revoked.retain(|id, _| !obsolete.contains(id));
         }
     }
