@@ -49,7 +49,9 @@ fn the_time_in_the_log_undoes_a_flush_and_keeps_the_write_just_before_it() {
         let values = vec![bulk(&round.to_string()); 2];
         assert_eq!(say(&cluster, "MGET first last"), Answer::Array(values), "{time}");
     }
-    assert!(logged(cluster.node(1), "restore").contains("keyspace=\"default\""));
+    // A restore commits through any node.
+    let logs = String::from_iter(cluster.nodes().iter().map(Node::log));
+    assert_eq!(logs.matches(r#"action="restore" keyspace="default""#).count(), times.len());
 }
 
 #[test]
