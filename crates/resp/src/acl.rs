@@ -14,7 +14,7 @@ pub(crate) use denial::DenialRecorder;
 pub(crate) use filter::{CommandFilter, check, check_name};
 pub(crate) use manage::{deluser, setuser};
 
-use kvorum_auth::{Policy, User};
+use kvorum_auth::{Policy, RoleGrant, User};
 use kvorum_core::{Grant, Verbs};
 
 use crate::call::{Call, Handled, Step};
@@ -224,18 +224,27 @@ fn stored_rules(policy: &Policy, role: &str) -> Option<Rules> {
     policy.role(role)?.grants().iter().find_map(Rules::stored_in)
 }
 
-/// A user's rules, and the grants that do not follow from them, each after a space.
+/// Whether a role has exactly the grants that follow from these rules.
+fn is_unedited(policy: &Policy, role: &str, rules: &Rules) -> bool {
+    let grants = policy.role(role).into_iter().flat_map(|role| role.grants());
+    let actual: Vec<RoleGrant> = grants.map(RoleGrant::from).collect();
+    grants::of(rules).is_ok_and(|implied| {
+        implied.len() == actual.len() && implied.iter().all(|grant| actual.contains(grant))
+    })
+}
+
+/// A user's rules, and the grants that they do not describe, each after a space.
 fn describe(policy: &Policy, name: &str, user: &User) -> (Option<Rules>, String) {
     let own = acl_role(name);
-    let rules = user.roles.contains(&own).then(|| stored_rules(policy, &own)).flatten();
-    let implied = rules.as_ref().and_then(|rules| grants::of(rules).ok()).unwrap_or_default();
-    let roles = user.roles.iter().filter_map(|role| policy.role(role));
-    let others =
-        roles.flat_map(|role| role.grants()).filter(|one| !implied.contains(&(*one).into()));
+    let rules = stored_rules(policy, &own)
+        .filter(|rules| user.roles.contains(&own) && is_unedited(policy, &own, rules));
+    let roles = user.roles.iter().filter(|role| rules.is_none() || **role != own);
+    let others = roles.filter_map(|role| policy.role(role)).flat_map(|role| role.grants());
     let text = others.map(|Grant { keyspaces, prefix, verbs }| {
         let allowed =
             if verbs.contains(Verbs::ALL) { "+@all".to_owned() } else { verbs.to_string() };
         format!(" ({keyspaces} ~{}* {allowed})", prefix.escape_ascii())
     });
-    (rules.or_else(|| user.roles.is_empty().then(Rules::default)), text.collect())
+    let text = text.collect();
+    (rules.or_else(|| user.roles.is_empty().then(Rules::default)), text)
 }

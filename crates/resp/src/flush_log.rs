@@ -14,6 +14,8 @@ use crate::queue::{Calls, Finish, Job};
 
 /// A version further ahead of this node's clock is in log time, which a restore does not compare.
 const MAX_SKEW_MS: u64 = 100;
+/// The action of a script that may have flushed. Its reply does not tell, so its outcome is unknown.
+const SCRIPT: &str = "script with FLUSHDB";
 const FLUSHDB: &[u8] = b"flushdb";
 
 /// Makes a job that flushes these keyspaces log that. Its calls must not have started.
@@ -66,7 +68,7 @@ pub(crate) fn action_of(txn: &Txn, call: &Call<'_, '_>) -> Option<&'static str> 
         };
         match &**args.first()? {
             FLUSHDB => Some("FLUSHDB"),
-            b"evalsha" if may_flush() && names_flush() => Some("script with FLUSHDB"),
+            b"evalsha" if may_flush() && names_flush() => Some(SCRIPT),
             _ => None,
         }
     })
@@ -139,7 +141,7 @@ impl Drop for Entry {
         let failure = if self.answered && !self.executed {
             Some(Executed::No)
         } else {
-            (!is_done).then_some(Executed::Unknown)
+            (!is_done || self.erasure.action == SCRIPT).then_some(Executed::Unknown)
         };
         self.erasure.log(failure);
     }

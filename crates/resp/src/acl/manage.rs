@@ -22,6 +22,7 @@ static THREADS: Semaphore = Semaphore::const_new(8);
 pub(crate) fn setuser(call: &mut Call<'_, '_>) -> Handled {
     require_users(call)?;
     let request = Request::parse(call.arg(2), call.args_from(3))?;
+    request.check_level(call.calls.node().feature_level())?;
     let now_ms = call.calls.now().wall_ms.cast_signed();
     offload(call, async move |authenticator, author| {
         let what = request.to_string();

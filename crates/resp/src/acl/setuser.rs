@@ -5,10 +5,11 @@ use std::fmt;
 
 use kvorum_auth::password::Hash;
 use kvorum_auth::{Authenticator, Author, EditError, Editor, Policy};
+use kvorum_core::format::SEALING_LEVEL;
 
 use super::manage::failure;
 use super::rules::{Refusal, Rules};
-use super::{acl_role, grants, stored_rules};
+use super::{acl_role, grants, is_unedited, stored_rules};
 use crate::arg::Arg;
 use crate::error::ErrorReply;
 
@@ -88,6 +89,18 @@ impl Request {
             }
         }
         Ok(())
+    }
+
+    /// Refuses rules on keys, channels and commands while a node may run a release that ignores some.
+    pub(super) fn check_level(&self, feature_level: u16) -> Result<(), Refusal> {
+        let Some(rule) = self.permissions.first().filter(|_| feature_level < SEALING_LEVEL) else {
+            return Ok(());
+        };
+        let why = format!(
+            "it needs feature level {SEALING_LEVEL}, and the cluster is at {feature_level}; upgrade \
+             all nodes, then run `kvorum cluster upgrade`"
+        );
+        Err(Refusal::new(rule, why))
     }
 
     const fn changes_password(&self) -> bool {
@@ -213,14 +226,23 @@ impl Update {
             );
             return Err(refused(Refusal::new(first, why)));
         }
-        let mut rules = stored.filter(|_| roles.contains(&role)).unwrap_or_default();
+        let stored = stored.filter(|_| roles.contains(&role));
+        // The rules would bring back a grant that was revoked.
+        if stored.as_ref().is_some_and(|rules| !is_unedited(policy, &role, rules)) {
+            let why = format!("the grants of the role {role} were edited; begin with reset");
+            return Err(refused(Refusal::new(first, why)));
+        }
+        let sharer = policy.users().find(|(name, one)| name != user && one.roles.contains(&role));
+        let mut rules = stored.unwrap_or_default();
         permissions.iter().try_for_each(|rule| rules.apply(rule)).map_err(refused)?;
         // Even a grant without verbs lets its user list the nodes.
         if rules == Rules::default() {
             editor.set_roles(user, &[])?;
-            let is_shared =
-                policy.users().any(|(name, other)| name != user && other.roles.contains(&role));
-            return if exists && !is_shared { editor.remove_role(&role) } else { Ok(()) };
+            return if exists && sharer.is_none() { editor.remove_role(&role) } else { Ok(()) };
+        }
+        if let Some((other, _)) = sharer {
+            let why = format!("it would also change {other}, who has the role {role}");
+            return Err(refused(Refusal::new(first, why)));
         }
         let grants = grants::of(&rules).map_err(refused)?;
         if exists {

@@ -3,6 +3,7 @@
 mod model;
 
 use kvorum_auth::testing::World as Users;
+use kvorum_core::format::SEALING_LEVEL;
 
 use super::*;
 
@@ -18,6 +19,7 @@ impl Node {
         let users = Users::new();
         let world = World::new();
         world.obey("unshard");
+        world.feature_level.set(SEALING_LEVEL);
         Node { admin: certified(&users, "admin"), users, world }
     }
 
@@ -178,6 +180,43 @@ fn rules_do_not_pretend_to_limit_an_ordinary_role() {
     assert_eq!(ann.say("SET ann:1 x", &node.world), "+OK");
     assert_eq!(node.say("ACL SETUSER ann reset on ~ann:* +@read"), "+OK");
     assert!(ann.say("GET ann:1\nSET ann:1 y", &node.world).starts_with("$1 x -NOPERM"));
+}
+
+#[test]
+fn rules_wait_for_the_feature_level_at_which_every_node_enforces_them() {
+    let mut node = Node::new();
+    node.world.feature_level.set(SEALING_LEVEL - 1);
+    let reply = node.say("ACL SETUSER app on &news.* +subscribe");
+    assert!(reply.contains("'&news.*'") && reply.contains("kvorum cluster upgrade"), "{reply}");
+    assert!(node.users.authenticator.policy().user("app").is_none());
+    assert_eq!(node.say("ACL SETUSER ann off\nACL DELUSER ann"), "+OK :1");
+}
+
+#[test]
+fn rules_change_no_other_user_and_bring_back_no_revoked_grant() {
+    let mut node = Node::new();
+    let edit = |users: &Users, change: &dyn Fn(&mut kvorum_auth::Editor)| {
+        let mut editor = kvorum_auth::Editor::open(&users.file()).unwrap();
+        change(&mut editor);
+        editor.save().unwrap();
+        users.authenticator.reload().unwrap();
+    };
+    node.set("on ~a* ~b* +@read");
+    edit(&node.users, &|editor| {
+        let policy = editor.policy().unwrap();
+        let kept = policy.role("acl:app").unwrap().grants().iter().filter(|one| one.prefix != "b");
+        editor.set_grants("acl:app", &Vec::from_iter(kept.map(Into::into))).unwrap();
+    });
+    assert!(node.say("ACL SETUSER app +ping").contains("were edited; begin with reset"));
+    node.check(&["GET a"], &["GET b"]);
+    node.set("reset on ~a* +@read");
+
+    edit(&node.users, &|editor| editor.set_roles("nobody", &["acl:app".to_owned()]).unwrap());
+    for before in ["PING", "ACL DELUSER app"] {
+        node.say(before);
+        assert!(node.say("ACL SETUSER app reset ~* +@all").contains("would also change nobody"));
+    }
+    assert!(certified(&node.users, "nobody").say("GET b", &node.world).starts_with("-NOPERM"));
 }
 
 #[test]

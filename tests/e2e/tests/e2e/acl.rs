@@ -23,6 +23,13 @@ fn redis_py_manages_users_through_any_node() {
     }
     cluster.nodes_mut().iter_mut().for_each(Node::start);
     cluster.nodes_mut().iter_mut().for_each(Node::await_whole);
+    for mut resp in cluster.nodes().iter().map(Node::resp) {
+        assert!(resp.say(&["AUTH", "root", "secret"]).is_ok());
+        until("the node knows the feature level of the new cluster", || {
+            resp.say(&["ACL", "SETUSER", "probe", "+ping"]).is_ok().then_some(())
+        });
+        assert_eq!(resp.say(&["ACL", "DELUSER", "probe"]), Answer::Integer(1));
+    }
     succeed(command.args(cluster.resp_ports().iter().map(u16::to_string)));
 }
 

@@ -37,8 +37,9 @@ fn the_time_in_the_log_undoes_a_flush_and_keeps_the_write_just_before_it() {
         let answers = [resp.pipeline(acknowledged), resp.pipeline(pipelined)].concat();
         assert!(answers.iter().all(|answer| answer.error().is_none()), "{answers:?}");
         let line = logged(node, action);
-        let fields = r#"keyspace="default" user="anonymous" client=127.0.0.1 outcome="done""#;
-        assert!(line.contains(fields), "{line}");
+        let outcome = if action.starts_with("script") { "unknown" } else { "done" };
+        let fields = r#"keyspace="default" user="anonymous" client=127.0.0.1"#;
+        assert!(line.contains(&format!("{fields} outcome={outcome:?}")), "{line}");
         times.push(line.split_once("restore_at=").unwrap().1.to_owned());
     }
     assert_eq!(say(&cluster, "DBSIZE"), Answer::Integer(0));
