@@ -15,6 +15,7 @@ use kvorum_shard::TimeBase;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::activity::Activity;
+use crate::administer;
 use crate::announcement::Announcement;
 use crate::clock::Clock;
 use crate::guard::Guard;
@@ -329,16 +330,7 @@ impl NodeView for Node {
 
     fn administer(&self, command: Command, dry_run: bool) -> PendingPlan {
         let commands = self.shared.commands.clone();
-        Box::pin(async move {
-            let (answer, answered) = oneshot::channel();
-            let control = Control::Admin { command: Box::new(command), dry_run, answer };
-            commands
-                .send(Arrival::Control(control))
-                .await
-                .map_err(|_| Error::NotServing("stopped".into()))?;
-            let executed = if dry_run { Executed::No } else { Executed::Unknown };
-            answered.await.unwrap_or(Err(Error::CoordinatorLost { executed }))
-        })
+        Box::pin(administer::run(commands, self.shared.metadata.subscribe(), command, dry_run))
     }
 }
 

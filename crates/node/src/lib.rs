@@ -19,6 +19,7 @@
 //! | `inbox` | the queue through which all input reaches the loop |
 
 mod activity;
+mod administer;
 mod announcement;
 mod client_tls;
 mod clock;
