@@ -38,7 +38,7 @@ pub fn read_empty(op: &Op, now_ms: u64) -> Outcome<Reply> {
 pub fn evaluate_empty(
     txn: &Txn,
     now_ms: u64,
-    environment: Environment<'_>,
+    environment: &mut Environment<'_>,
 ) -> Option<Outcome<Answer>> {
     // The empty log has no timestamp to seed random numbers.
     environment.runtime.seed(environment.now.0);
@@ -52,7 +52,7 @@ pub fn evaluate_empty(
         max_bytes: limits::MAX_STRONG_WRITE,
         majority: 0,
         wall_ms: now_ms,
-        environment: Environment { runtime: environment.runtime, ..environment },
+        environment: Environment { runtime: environment.runtime, ..*environment },
     }
     .txn(KeyspaceId::DEFAULT, txn);
     match answer {

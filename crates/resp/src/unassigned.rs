@@ -27,9 +27,9 @@ pub(crate) fn answer(op: &Op, now: Now, node: &dyn NodeView) -> Option<Outcome<R
     let broker = node.broker();
     let receivers =
         |channel: &[u8], sharded| broker.map_or(0, |broker| broker.receivers(channel, sharded));
-    let environment =
+    let mut environment =
         Environment { now: now.mono, receivers: &receivers, ..Environment::new(&mut runtime) };
-    let answer = evaluate_empty(txn, now.wall_ms, environment)?;
+    let answer = evaluate_empty(txn, now.wall_ms, &mut environment)?;
     for done in answer.iter().flat_map(|answer| &answer.steps) {
         if let (Output::Command(reply), Some(broker)) = (&done.output, broker) {
             for publication in &reply.published {

@@ -99,7 +99,7 @@ fn put_status(out: &mut BytesMut, status: Status) {
     });
     match status {
         Status::Superseded(version) | Status::Applied { previous: Some(version), .. } => {
-            put_version(out, version)
+            put_version(out, version);
         }
         Status::Late(reading) => put_hlc(out, reading),
         _ => {}
