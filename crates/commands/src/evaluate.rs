@@ -191,6 +191,7 @@ impl Evaluation<'_> {
         position: Position<'_>,
         budget: &mut Budget,
     ) -> Result<Done, CommandError> {
+        let flushes = self.overlay.flush_count();
         let (version, output) = match &step.action {
             Action::Txn(inner) => {
                 (None, Output::Txn(Box::new(self.within(keyspace, inner, budget)?)))
@@ -201,7 +202,8 @@ impl Evaluation<'_> {
             }
             _ => return self.key_step(full_key(keyspace, &step.key), step, position, budget),
         };
-        Ok(Done { existed: false, previous: None, version, output })
+        let existed = self.overlay.flush_count() > flushes;
+        Ok(Done { existed, previous: None, version, output })
     }
 
     fn key_step(

@@ -449,6 +449,11 @@ impl Overlay {
         self.flushes.push(Flush { keyspace, stamp, sequence: self.sequence });
     }
 
+    /// The number of flushes so far.
+    pub(crate) const fn flush_count(&self) -> u64 {
+        self.sequence
+    }
+
     fn insert(&mut self, key: FullKey, write: Write, intent: Intent, wakes: bool) {
         self.newest = write.stamp;
         let wakes = wakes && !key.0.holds_pages();

@@ -5,7 +5,10 @@
 //! for a new millisecond, so that no write acknowledged before it shares its own.
 
 use kvorum_auth::Erasure;
-use kvorum_core::{Action, Command, Executed, KeyspaceId, Outcome, Reply, Txn, Verbs, Version};
+use kvorum_core::format::SEALING_LEVEL;
+use kvorum_core::{
+    Action, Answer, Command, Executed, KeyspaceId, Outcome, Output, Reply, Txn, Verbs, Version,
+};
 
 use crate::call::Call;
 use crate::database::name_of;
@@ -14,9 +17,18 @@ use crate::queue::{Calls, Finish, Job};
 
 /// A version further ahead of this node's clock is in log time, which a restore does not compare.
 const MAX_SKEW_MS: u64 = 100;
-/// The action of a script that may have flushed. Its reply does not tell, so its outcome is unknown.
+/// The action of a script that flushes.
 const SCRIPT: &str = "script with FLUSHDB";
 const FLUSHDB: &[u8] = b"flushdb";
+
+/// How a transaction may flush the selected keyspace.
+#[derive(Clone, Copy)]
+pub(crate) enum Suspicion {
+    /// It holds FLUSHDB, or a script that names it.
+    Named(&'static str),
+    /// It holds another script, which may assemble the name as it runs.
+    Script,
+}
 
 /// Makes a job that flushes these keyspaces log that. Its calls must not have started.
 pub(crate) fn logged(
@@ -28,50 +40,78 @@ pub(crate) fn logged(
     if let Some(pause) = call.calls.node().clock_resolution() {
         call.calls.pause(pause);
     }
-    let layout = call.calls.node().layout();
-    let erasure = Erasure {
-        author: call.calls.principal.author(),
-        action,
-        keyspaces: keyspaces.iter().filter_map(|id| name_of(*id, layout.as_deref())).collect(),
-        before_ms: call.calls.now().wall_ms,
-    };
-    let entry =
-        Entry { erasure, stamped_ms: None, answered: false, executed: false, failed: false };
-    Box::new(Logged { job, entry })
+    Box::new(Logged { job, entry: Entry::new(&call.calls, action, keyspaces) })
 }
 
 /// The job of a transaction, [`logged`] if [`action_of`] has found a flush in it.
 pub(crate) fn logged_if(
     call: &mut Call<'_, '_>,
-    action: Option<&'static str>,
+    suspicion: Option<Suspicion>,
     job: Box<dyn Job>,
 ) -> Box<dyn Job> {
-    let Some(action) = action else { return job };
-    let keyspaces = [call.client.keyspace];
-    logged(call, action, &keyspaces, job)
+    let keyspace = call.client.keyspace;
+    match suspicion {
+        None => job,
+        Some(Suspicion::Named(action)) => logged(call, action, &[keyspace], job),
+        Some(Suspicion::Script) => Box::new(Watched { job, keyspace }),
+    }
 }
 
 /// How a transaction may flush the selected keyspace, if it may. A script's calls are known only to the
-/// leader, so it counts if its source or an argument names FLUSHDB and its user may flush.
-pub(crate) fn action_of(txn: &Txn, call: &Call<'_, '_>) -> Option<&'static str> {
+/// leader, so it counts as named if its source or an argument says FLUSHDB and its user may flush.
+pub(crate) fn action_of(txn: &Txn, call: &Call<'_, '_>) -> Option<Suspicion> {
     let is_flush = |word: &[u8]| word.eq_ignore_ascii_case(FLUSHDB);
     let may_flush = || {
         let name = name_of(call.client.keyspace, call.calls.node().layout().as_deref());
         name.is_some_and(|name| call.calls.principal.identity().may(&name, b"", Verbs::ADMIN))
     };
-    txn.then.iter().find_map(|step| {
+    let mut has_script = false;
+    let named = txn.then.iter().find_map(|step| {
         let Action::Command(command) = &step.action else { return None };
         let Command { args, script, .. } = &**command;
         let names_flush = || {
             args.iter().any(|arg| is_flush(arg))
                 || script.as_ref().is_some_and(|source| source.windows(FLUSHDB.len()).any(is_flush))
         };
+        has_script |= &**args.first()? == b"evalsha";
         match &**args.first()? {
             FLUSHDB => Some("FLUSHDB"),
             b"evalsha" if may_flush() && names_flush() => Some(SCRIPT),
             _ => None,
         }
-    })
+    });
+    named.map(Suspicion::Named).or(has_script.then_some(Suspicion::Script))
+}
+
+/// Whether the leader reports a flush by a command of the transaction.
+fn has_flushed(answer: &Answer) -> bool {
+    answer.steps.iter().any(|step| step.existed && matches!(step.output, Output::Command(_)))
+}
+
+/// A script that is logged only if its answer reports a flush.
+struct Watched {
+    job: Box<dyn Job>,
+    keyspace: KeyspaceId,
+}
+
+impl Job for Watched {
+    fn answer(&mut self, part: u32, outcome: Outcome<Reply>, calls: &mut Calls<'_, '_>) -> bool {
+        if matches!(&outcome, Ok(Reply::Txn(answer)) if has_flushed(answer)) {
+            let mut entry = Entry::new(calls, SCRIPT, &[self.keyspace]);
+            entry.observe(&outcome, calls.now().wall_ms);
+            entry.answered = true;
+            drop(entry);
+        }
+        self.job.answer(part, outcome, calls)
+    }
+
+    fn key_bytes(&self) -> usize {
+        self.job.key_bytes()
+    }
+
+    fn reply(self: Box<Self>, finish: &mut Finish<'_>) -> Result<(), ErrorReply> {
+        self.job.reply(finish)
+    }
 }
 
 struct Logged {
@@ -106,10 +146,37 @@ struct Entry {
     executed: bool,
     /// Not all of it is known to have been executed.
     failed: bool,
+    script: ScriptFlush,
+}
+
+/// What the answer has said about a script's flush.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ScriptFlush {
+    Reported,
+    /// Not so far, and every leader would report one.
+    Absent,
+    /// Not so far, but the leader may run an older release, which reports none.
+    Unknown,
 }
 
 impl Entry {
+    fn new(calls: &Calls<'_, '_>, action: &'static str, keyspaces: &[KeyspaceId]) -> Entry {
+        let layout = calls.node().layout();
+        let erasure = Erasure {
+            author: calls.principal.author(),
+            action,
+            keyspaces: keyspaces.iter().filter_map(|id| name_of(*id, layout.as_deref())).collect(),
+            before_ms: calls.now().wall_ms,
+        };
+        let is_reported = calls.node().feature_level() >= SEALING_LEVEL;
+        let script = if is_reported { ScriptFlush::Absent } else { ScriptFlush::Unknown };
+        Entry { erasure, stamped_ms: None, answered: false, executed: false, failed: false, script }
+    }
+
     fn observe(&mut self, outcome: &Outcome<Reply>, now_ms: u64) {
+        if matches!(outcome, Ok(Reply::Txn(answer)) if has_flushed(answer)) {
+            self.script = ScriptFlush::Reported;
+        }
         let version = match outcome {
             Ok(Reply::Written { version, .. }) => Some(*version),
             Ok(Reply::Txn(answer)) if !answer.held => return,
@@ -133,6 +200,10 @@ impl Entry {
 impl Drop for Entry {
     fn drop(&mut self) {
         let is_done = self.answered && !self.failed;
+        let script = (self.erasure.action == SCRIPT).then_some(self.script);
+        if is_done && script == Some(ScriptFlush::Absent) {
+            return;
+        }
         if let Some(stamped_ms) = self.stamped_ms {
             // A call without an answer may have been stamped earlier than those with one.
             let started_ms = if is_done { u64::MAX } else { self.erasure.before_ms };
@@ -141,7 +212,7 @@ impl Drop for Entry {
         let failure = if self.answered && !self.executed {
             Some(Executed::No)
         } else {
-            (!is_done || self.erasure.action == SCRIPT).then_some(Executed::Unknown)
+            (!is_done || script == Some(ScriptFlush::Unknown)).then_some(Executed::Unknown)
         };
         self.erasure.log(failure);
     }

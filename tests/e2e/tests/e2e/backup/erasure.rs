@@ -37,9 +37,8 @@ fn the_time_in_the_log_undoes_a_flush_and_keeps_the_write_just_before_it() {
         let answers = [resp.pipeline(acknowledged), resp.pipeline(pipelined)].concat();
         assert!(answers.iter().all(|answer| answer.error().is_none()), "{answers:?}");
         let line = logged(node, action);
-        let outcome = if action.starts_with("script") { "unknown" } else { "done" };
         let fields = r#"keyspace="default" user="anonymous" client=127.0.0.1"#;
-        assert!(line.contains(&format!("{fields} outcome={outcome:?}")), "{line}");
+        assert!(line.contains(&format!("{fields} outcome=\"done\"")), "{line}");
         times.push(line.split_once("restore_at=").unwrap().1.to_owned());
     }
     assert_eq!(say(&cluster, "DBSIZE"), Answer::Integer(0));
@@ -88,4 +87,17 @@ fn a_flush_and_a_drop_are_logged_with_their_user_unless_they_are_refused() {
         assert!(line.contains(fields), "{line}");
     }
     assert_eq!(node.log().matches("restore_at=").count(), 2, "{}", node.log());
+}
+
+#[test]
+fn a_script_is_logged_if_it_flushes_whatever_its_text_says() {
+    let cluster = Plan::nodes(1).start();
+    let node = cluster.node(1);
+    let mut resp = node.resp();
+    for script in ["return 'flushdb'", "return redis.call('flush' .. ARGV[1])"] {
+        assert!(!node.log().contains("restore_at"));
+        assert_eq!(resp.say(&["EVAL", script, "0", "db"]).error(), None);
+    }
+    assert!(logged(node, "script with FLUSHDB").contains(r#"outcome="done""#));
+    assert_eq!(node.log().matches("restore_at").count(), 1);
 }
