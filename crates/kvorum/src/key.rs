@@ -92,6 +92,14 @@ pub fn new() -> anyhow::Result<String> {
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
+/// A new master key as the first line of a key file, to which another can be appended.
+///
+/// # Errors
+/// As [`new`].
+pub fn new_line() -> anyhow::Result<String> {
+    Ok(new()? + "\n")
+}
+
 #[cfg(test)]
 mod tests {
     use kvorum_server::config::{Config, Inputs};

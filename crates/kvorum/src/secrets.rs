@@ -100,7 +100,8 @@ impl SecretsSpec<'_> {
         for file in [CLUSTER_SECRET, TOKEN_SECRET, MASTER_KEY] {
             let path = dir.join(file);
             if !path.exists() {
-                cert::write(&path, &key::new()?, Readers::Owner)?;
+                let secret = if file == MASTER_KEY { key::new_line()? } else { key::new()? };
+                cert::write(&path, &secret, Readers::Owner)?;
             }
         }
         let users = dir.join(USERS);

@@ -68,7 +68,7 @@ pub fn unpack(join: &JoinFile, dir: &Path, force: bool) -> anyhow::Result<()> {
     }
     let master_key = dir.join(MASTER_KEY);
     if !master_key.try_exists()? {
-        cert::write(&master_key, &key::new()?, Readers::Owner)?;
+        cert::write(&master_key, &key::new_line()?, Readers::Owner)?;
     }
     Ok(())
 }

@@ -103,6 +103,7 @@ fn an_invitation_carries_the_shared_settings_and_replaces_nothing_silently() {
 
     let read = |name: &str| fs::read(second.join("kvorum-secrets").join(name)).unwrap();
     let before = [read("master.key"), read("node-2.key")];
+    assert_eq!(before[0].len(), 65, "a key that is appended needs a line of its own");
     expect(&first, "invite db2 --node 2 --file ../two --force", 0, "node 2");
     expect(&second, "init --join ../two", 2, "kvorum.toml already exists");
     expect(&second, "init --join ../two --file other.toml", 2, "node-2.key already exists");
