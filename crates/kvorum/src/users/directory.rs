@@ -1,12 +1,14 @@
 //! Reads and changes users where the command line says: in the cluster, or in a users file.
 
-use std::path::{Path, PathBuf};
+use std::fs::File;
+use std::path::{self, Path, PathBuf};
 
 use clap::Args;
 use kvorum_auth::password::Hash;
 use kvorum_auth::{EditError, Editor, RoleGrant, UsersChange};
 use kvorum_client::Error;
 use kvorum_client::users::{Changed, Grant, Users};
+use kvorum_core::text;
 use serde_json::json;
 
 use super::selection::Selection;
@@ -16,8 +18,10 @@ use crate::target::Target;
 
 /// The file that is used if nothing names a file or a cluster.
 const DEFAULT_FILE: &str = "users.toml";
-/// Where `kvorum init` and `kvorum secrets` put the file by default.
-const GENERATED_FILE: &str = "kvorum-secrets/users.toml";
+/// Where `kvorum init` and `kvorum secrets` put a node's secrets by default.
+const SECRETS: &str = "kvorum-secrets";
+/// Where `kvorum init` puts a node's settings by default.
+const CONFIG: &str = "kvorum.toml";
 
 /// The users file to edit.
 #[derive(Args, Clone, Debug)]
@@ -59,10 +63,14 @@ impl<'a> Directory<'a> {
             return Ok(Directory { location, file: None });
         }
         let file = named.unwrap_or(Path::new(DEFAULT_FILE));
-        if named.is_none() && !file.exists() && Path::new(GENERATED_FILE).exists() {
+        if named.is_none()
+            && !file.exists()
+            && let Some(sign) = sign_of_a_node()
+        {
             return Err(WrongUsage(format!(
-                "connect to the cluster with --endpoint and credentials, or pass --users-file \
-                 {GENERATED_FILE}; nothing was executed"
+                "{} belongs to a node that would not read ./{DEFAULT_FILE}: connect to its cluster with \
+                 --endpoint and credentials, or pass --users-file; nothing was executed",
+                sign.display()
             )));
         }
         Ok(Directory { location, file: Some(file) })
@@ -145,6 +153,21 @@ impl<'a> Directory<'a> {
             "kvorum: note: {what}, because {why}; --endpoint selects a cluster"
         ));
     }
+}
+
+/// The secrets or the settings of a node on this host, unless those name the default users file.
+fn sign_of_a_node() -> Option<PathBuf> {
+    let config = std::env::var_os("KVORUM_CONFIG").map_or(CONFIG.into(), PathBuf::from);
+    let names_default_file = || {
+        let text = File::open(&config).and_then(text::read).ok()?;
+        let settings: toml::Table = text.parse().ok()?;
+        let named = path::absolute(settings.get("users_file")?.as_str()?).ok()?;
+        Some(named == path::absolute(DEFAULT_FILE).ok()?)
+    };
+    if names_default_file() == Some(true) {
+        return None;
+    }
+    [config, SECRETS.into()].into_iter().find(|path| path.exists())
 }
 
 /// Makes one call of the users service.

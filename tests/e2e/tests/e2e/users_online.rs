@@ -184,7 +184,11 @@ fn flags_beat_the_environment_and_no_stray_file_is_made_while_a_cluster_is_confi
     }
     assert_eq!(add(&format!("{at} --users-file flag.toml"), &[]).0, 2);
     assert_eq!(run(directory, "token revoke --id 1", &[], "").0, 2);
+    fs::write(directory.join("node.toml"), "auth = 'required'").unwrap();
+    assert_eq!(add("", &[("KVORUM_CONFIG", "node.toml")]).0, 2);
+    // As on a host that has joined, which has no users file.
     fs::create_dir(directory.join("kvorum-secrets")).unwrap();
+    assert_eq!(add("", &[]).0, 2);
     assert_eq!(add("--users-file kvorum-secrets/users.toml", &[]), (0, String::new()));
     assert_eq!(add("", &[]).0, 2);
     let exists = |name| directory.join(name).exists();
@@ -193,6 +197,9 @@ fn flags_beat_the_environment_and_no_stray_file_is_made_while_a_cluster_is_confi
     assert_eq!(add("--users-file flag.toml", &[in_cluster, in_file]), (0, String::new()));
     assert!(succeed(add("", &[in_cluster, in_file])).contains("in variable.toml"));
     fs::remove_dir_all(directory.join("kvorum-secrets")).unwrap();
+    assert!(succeed(add("", &[])).contains("in users.toml"));
+    fs::remove_file(directory.join("users.toml")).unwrap();
+    fs::write(directory.join("kvorum.toml"), "users_file = './users.toml'").unwrap();
     assert!(succeed(add("", &[])).contains("in users.toml"));
     assert!(exists("users.toml") && exists("variable.toml") && exists("flag.toml"));
     let file = |line| succeed(run(directory, line, &[in_file], ""));
