@@ -54,8 +54,8 @@ class Acl(unittest.TestCase):
             self.assertEqual(app.eval("return redis.call('get', KEYS[1])", 1, "app:1"), "1")
             with self.assertRaisesRegex(redis.ResponseError, "no permissions to run"):
                 app.eval("return redis.call('incrby', KEYS[1], 1)", 1, "app:1")
-            for denied in (app.keys, app.flushdb, lambda: app.publish("app:1", "x")):
-                self.assertRaises(redis.exceptions.NoPermissionError, denied)
+            for denied, arguments in ((app.keys, ()), (app.flushdb, ()), (app.publish, ("app:1", "x"))):
+                self.assertRaises(redis.exceptions.NoPermissionError, denied, *arguments)
             for _ in range(2):
                 self.assertRaises(redis.exceptions.NoPermissionError, app.get, "other")
             [entry] = root.acl_log(1)
