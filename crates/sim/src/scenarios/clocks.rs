@@ -15,7 +15,7 @@ const LOCK: Probe = Probe::new(1, 20, 1_000);
 /// A value that lasts less long than an outage.
 const LEASE: Probe = Probe::new(2, 20, 20_000);
 /// How long replicas that have crashed wait for an absent one before they elect a leader.
-const TAIL_GUARD_MS: u64 = 10_000;
+pub(super) const TAIL_GUARD_MS: u64 = 10_000;
 const BOTH: [KeyspaceId; 2] = [STRONG, EVENTUAL];
 
 /// Each clock jumps in turn, so the leader's does too.

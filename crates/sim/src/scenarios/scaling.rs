@@ -9,6 +9,7 @@ use kvorum_control::{Command, KeyspaceSpec};
 use kvorum_core::{Executed, KeyspaceId, NodeId, PartitionId, Slot, limits};
 use kvorum_storage::SimDisk;
 
+use super::clocks::TAIL_GUARD_MS;
 use crate::script::{EVENTUAL, NAMES, STRONG, require};
 use crate::settings::{Feed, Settings};
 use crate::values::Probe;
@@ -59,7 +60,8 @@ pub(super) fn no_metadata_quorum(world: &mut World) -> anyhow::Result<()> {
     living.iter().for_each(|host| world.crash(*host, true));
     living.retain(|host| !dead.contains(host));
     living.iter().for_each(|host| world.start(*host));
-    world.pass_ms(10_000)?;
+    // The guard begins once a node has given up waiting for the dead ones, and an election follows it.
+    world.pass_ms(TAIL_GUARD_MS + 4_000)?;
     let ticket = world.command(third, Command::CreateDatabase(9));
     let refusal = world.plan(ticket)?.err();
     require!(
