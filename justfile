@@ -65,6 +65,10 @@ bench-watch *ARGS:
 bench-backup *KEYS:
     cargo xtask bench backup {{KEYS}}
 
+# Measure imports of one and of ten million keys; writes a section of docs/migration.md.
+bench-import *KEYS:
+    cargo xtask bench import {{KEYS}}
+
 # Run redis-server's own test suite against a cluster (needs Debian's apt, and tcl).
 redis-suite *ARGS:
     cargo xtask redis-suite {{ARGS}}

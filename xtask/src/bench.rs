@@ -11,6 +11,7 @@ pub mod engines;
 pub mod failover;
 mod generator;
 mod h2load;
+pub mod import;
 mod load;
 pub mod moves;
 mod nodes;

@@ -21,6 +21,9 @@ cargo xtask COMMAND
   bench collections [--rounds N] [--scale X]
                   measure HSET, LPUSH, SADD and ZADD beside SET, and write their section there
   bench failover  kill leaders, measure how long writes stand still, and write its section there
+  bench import [KEYS …]
+                  measure imports of one and ten million keys, or as many as said, from an RDB file
+                  and a live redis-server, and write a section of docs/migration.md
   bench moves     add and kill a node, measure what the moves cost, and write its section there
   bench convergence [--scale X]
                   measure what it costs to keep replicas equal, and how soon they are after a node
@@ -66,6 +69,7 @@ fn main() -> Result<ExitCode> {
         ["bench", "collections", rest @ ..] => {
             done(bench::collections::run(root()?, &bench::Options::parse(rest)?))
         }
+        ["bench", "import", keys @ ..] => done(bench::import::run(root()?, keys)),
         ["bench", "moves"] => done(bench::moves::run(root()?)),
         ["bench", "failover"] => done(bench::failover::run(root()?)),
         ["bench", "convergence", rest @ ..] => {

@@ -23,10 +23,10 @@ use kvorum_core::format::ACCESS;
 use kvorum_core::{Error, NodeId, Outcome};
 use toml::Table;
 
+use crate::copy_mark::{self, CopyMark};
 use crate::entries::{
     Entries, Fingerprint, REVOCATION, ROLE, USER, fingerprint, value_fingerprint,
 };
-use crate::mirrored::Mirrored;
 
 /// The limit of the encoding. No list within it can reach the 65,535 elements of [`put_list`].
 const MAX_BYTES: usize = 512 << 10;
@@ -49,6 +49,7 @@ pub(crate) struct Access {
 /// Equal on nodes that read the very same file, so that an edit of it is applied once.
 pub(crate) type FileId = u64;
 
+/// The fingerprints of a file, and from feature level 5 on the id of its latest [`CopyMark`].
 type Baseline = BTreeSet<Fingerprint>;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -60,18 +61,19 @@ struct Tombstone {
 }
 
 /// A node's users file.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct UsersFile {
     pub id: FileId,
     pub entries: Entries,
     /// Its entries at startup or when last merged. They stand in for a missing baseline.
     pub previous: Entries,
+    pub mark: Option<CopyMark>,
+    /// The last mark up to `previous`.
+    pub previous_mark: Option<CopyMark>,
     /// Whether a merge of it has been committed since startup.
     pub merged: bool,
     /// It has been blank since the last merge. What it lacks now was lost with that, not removed.
     pub was_emptied: bool,
-    /// The differences from its baseline that are no edits.
-    pub mirrored: Mirrored,
 }
 
 impl Access {
@@ -103,25 +105,80 @@ impl Access {
 
     /// Applies the edits of a file. A gateway has no lasting `node` id, and so no baseline of its own.
     /// A new revocation drops those of tokens that expired before `expired_s`.
-    pub fn merge(&mut self, file: &UsersFile, node: Option<NodeId>, expired_s: u64) {
+    ///
+    /// Names the entries that the file has lost and the cluster keeps, because a new mark lacks them too.
+    pub fn merge(&mut self, file: &UsersFile, node: Option<NodeId>, expired_s: u64) -> Vec<String> {
         let shared = self.files.values().find(|(id, _)| *id == file.id);
         let known = shared.or_else(|| self.files.get(&node?)).map(|(_, baseline)| baseline);
-        let baseline = match known {
+        let (baseline, mark) = match known {
             Some(baseline) if file.merged || !self.is_old_copy(&file.previous, baseline) => {
-                Arc::clone(baseline)
+                // `expect_write` has told this baseline of an early copy, and it may have moved on since.
+                (Arc::clone(baseline), file.mark.as_ref().filter(|mark| !mark.is_early))
             }
             _ => {
                 self.import(&file.previous);
-                Arc::new(file.previous.fingerprints())
+                let mut baseline = file.previous.fingerprints();
+                baseline.extend(file.previous_mark.iter().map(CopyMark::id));
+                (Arc::new(baseline), file.mark.as_ref())
             }
         };
-        let baseline = file.mirrored.rebase(&baseline);
-        self.replace(self.with_edits(file, &baseline, expired_s), Some(file.id));
-        let merged = (file.id, Arc::new(file.entries.fingerprints()));
+        // A node has rewritten the file, or it is an old copy. What the mark lists is no edit.
+        let new_mark = mark.filter(|mark| !baseline.contains(&mark.id()));
+        let written = new_mark.map_or(&*baseline, |mark| &mark.fingerprints);
+        self.replace(self.with_edits(file, &baseline, written, expired_s), Some(file.id));
+        let kept = self.entries.rows().filter(|(kind, name, _)| {
+            let entry = fingerprint(&[kind, name]);
+            baseline.contains(&entry)
+                && !written.contains(&entry)
+                && file.entries.row(kind, name).is_none()
+        });
+        let kept = kept.map(|(kind, name, _)| format!("{kind} {name}")).collect();
+        let mut next = file.entries.fingerprints();
+        match mark {
+            Some(mark) => next.extend((!mark.is_early).then(|| mark.id())),
+            // A save in place hides the mark for a moment.
+            None => next.extend(copy_mark::seen_in(&baseline)),
+        }
+        let merged = (file.id, Arc::new(next));
         for known in self.files.values_mut().filter(|(id, _)| *id == file.id) {
             known.clone_from(&merged);
         }
         self.files.extend(node.map(|node| (node, merged)));
+        kept
+    }
+
+    /// Prepares the baseline of a file for a write that takes it from `old` to `new`, so that neither
+    /// counts as an edit. Returns false if the file has no baseline.
+    pub fn expect_write(&mut self, id: FileId, old: &Entries, new: &Entries) -> bool {
+        let mut has_baseline = false;
+        for (_, baseline) in self.files.values_mut().filter(|(known, _)| *known == id) {
+            has_baseline = true;
+            let baseline = Arc::make_mut(baseline);
+            // A value is an edit if the baseline lacks it.
+            baseline.extend(new.revoked.keys().map(|id| fingerprint(&[REVOCATION, id])));
+            for (kind, name, row) in new.rows() {
+                let values = row.iter();
+                baseline.extend(
+                    values.map(|(field, value)| value_fingerprint(kind, name, field, Some(value))),
+                );
+            }
+            // A missing entry or field is an edit if the baseline has its name.
+            for (kind, name, row) in old.rows() {
+                let Some(kept) = new.row(kind, name) else {
+                    baseline.remove(&fingerprint(&[kind, name]));
+                    continue;
+                };
+                for field in row.keys().filter(|field| !kept.contains_key(*field)) {
+                    baseline.remove(&fingerprint(&[kind, name, field]));
+                }
+            }
+        }
+        has_baseline
+    }
+
+    /// Whether a member has a file with another id, which may be the same file on another machine.
+    pub fn has_other_file(&self, id: FileId) -> bool {
+        self.files.values().any(|(known, _)| *known != id)
     }
 
     /// Whether an entry that is absent was removed, or its tombstone may have been dropped.
@@ -145,7 +202,7 @@ impl Access {
     /// Adds the entries that the cluster has never had.
     fn import(&mut self, file: &Entries) {
         for (kind, name, row) in file.rows() {
-            if self.entries.row(kind, name).is_none() && !self.has_tombstone(kind, name) {
+            if self.entries.row(kind, name).is_none() && !self.may_have_removed(kind, name) {
                 self.entries.section(kind).insert(name.to_owned(), row.clone());
             }
         }
@@ -155,25 +212,35 @@ impl Access {
         self.entries.drop_unknown_roles();
     }
 
-    fn with_edits(&self, file: &UsersFile, baseline: &Baseline, expired_s: u64) -> Entries {
-        let had = |parts: &[&str]| baseline.contains(&fingerprint(parts));
+    /// `written` are the fingerprints of a new mark, or else the baseline. Either may be the older one, so
+    /// a field is edited only if it differs from both.
+    fn with_edits(
+        &self,
+        file: &UsersFile,
+        baseline: &Baseline,
+        written: &Baseline,
+        expired_s: u64,
+    ) -> Entries {
+        let known = &(baseline | written);
+        let in_both = baseline & written;
+        let had = |parts: &[&str]| in_both.contains(&fingerprint(parts));
         let mut entries = self.entries.clone();
         // A bare `[users]` is the way to say that the file was emptied on purpose.
         if !file.was_emptied || file.entries == Entries::default() {
             for kind in [USER, ROLE] {
                 entries.section(kind).retain(|name, _| {
-                    file.entries.row(kind, name).is_some() || !had(&[kind, name])
+                    file.entries.row(kind, name).is_some()
+                        || !written.contains(&fingerprint(&[kind, name]))
                 });
             }
         }
         for (kind, name, row) in file.entries.rows() {
             let mut edits = row.clone();
             edits.retain(|field, value| {
-                !baseline.contains(&value_fingerprint(kind, name, field, Some(value)))
+                !known.contains(&value_fingerprint(kind, name, field, Some(value)))
             });
             let is_fresh = || {
-                has_new_credential(name, row, baseline)
-                    && !self.is_retired(name, row, Some(file.id))
+                has_new_credential(name, row, known) && !self.is_retired(name, row, Some(file.id))
             };
             if let Some(current) = entries.section(kind).get_mut(name) {
                 edits.retain(|field, _| field != PASSWORD || is_fresh());
@@ -184,7 +251,7 @@ impl Access {
             }
         }
         let revoked = &file.entries.revoked;
-        if revoked.keys().any(|id| !had(&[REVOCATION, id])) {
+        if revoked.keys().any(|id| !known.contains(&fingerprint(&[REVOCATION, id]))) {
             entries.revoked.retain(|_, until_s| *until_s >= expired_s);
             for (id, until_s) in revoked {
                 let known_s = entries.revoked.entry(id.clone()).or_default();
@@ -212,9 +279,20 @@ impl Access {
         if let Some(tombstone) = self.tombstones.iter().find(|old| old.credential == offered) {
             return undoing.is_none() || tombstone.file != undoing;
         }
+        if self.may_be_forgotten_password(name, row) || self.predates_forgotten_removal(name, row) {
+            return true;
+        }
         // Another node's file may hold the old password under a salt that was never in force.
         self.has_tombstone(USER, name)
             && self.files.values().any(|(_, baseline)| baseline.contains(&offered))
+    }
+
+    /// A hash carries no time. So once tombstones have been dropped, one that is offered for an existing
+    /// user cannot be told from a password that the user has replaced.
+    fn may_be_forgotten_password(&self, name: &str, row: &Table) -> bool {
+        self.tombstones.len() >= MAX_TOMBSTONES
+            && row.contains_key(PASSWORD)
+            && self.entries.users.contains_key(name)
     }
 
     fn has_tombstone(&self, kind: &str, name: &str) -> bool {

@@ -110,7 +110,7 @@ impl Audit {
             complain,
             counts: Arc::clone(&counts),
         };
-        let run = move || writer.run(&waiting);
+        let run = move || writer.run(&waiting, SYNC);
         let writer = std::thread::Builder::new().name("audit".to_owned()).spawn(run)?;
         Ok(Audit { events: Some(events), writer: Some(writer), counts })
     }
@@ -161,10 +161,11 @@ struct Writer {
 }
 
 impl Writer {
-    fn run(mut self, events: &Receiver<Event>) {
+    /// Writes until the log is closed. It syncs, and counts events anew, after each `period`.
+    fn run(mut self, events: &Receiver<Event>, period: Duration) {
         let (mut begun, mut cheap) = (Instant::now(), 0_u32);
         loop {
-            let event = events.recv_timeout(SYNC.saturating_sub(begun.elapsed()));
+            let event = events.recv_timeout(period.saturating_sub(begun.elapsed()));
             if let Ok(event) = &event {
                 if event.is_cheap() {
                     cheap += 1;
@@ -177,7 +178,7 @@ impl Writer {
                 }
             }
             let ended = matches!(event, Err(RecvTimeoutError::Disconnected));
-            if ended || begun.elapsed() >= SYNC {
+            if ended || begun.elapsed() >= period {
                 (begun, cheap) = (Instant::now(), 0);
                 self.end_second();
             }

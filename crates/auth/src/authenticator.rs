@@ -20,9 +20,10 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use kvorum_core::{Error, Identity, Outcome};
-use kvorum_tls::ClientTls;
+use kvorum_tls::{ClientTls, UserCertificate};
 use tokio::sync::{Notify, Semaphore, watch};
 
+pub use self::bearer::HeldToken;
 use self::bearer::VerifiedToken;
 pub use self::changes::{Author, UsersError};
 pub use self::passwords::UnverifiedPassword;
@@ -36,7 +37,7 @@ use crate::directory::{AccessStore, Directory};
 use crate::jwks::KeySource;
 use crate::login_throttle::LoginThrottle;
 use crate::password::PasswordCache;
-use crate::policy::{Login, Policy};
+use crate::policy::{Denied, Login, Policy};
 use crate::proxies::TrustedProxies;
 use crate::rate_limit::RateLimit;
 use crate::tokens::{KeySet, Tokens};
@@ -214,7 +215,9 @@ impl Authenticator {
                 let found = self.by_token(&token, from).await;
                 (None, found.inspect_err(|reason| self.warn("token refused", from, reason)))
             }
-            Credentials::Certified(user) => (Some(user.to_string()), self.by_name(&user)),
+            Credentials::Certified(certificate) => {
+                (Some(certificate.user.to_string()), self.by_certificate(&certificate))
+            }
             Credentials::Password { user, password } => {
                 return match self.cached_password(user, password, from) {
                     Ok(login) => Ok(login),
@@ -223,8 +226,15 @@ impl Authenticator {
             }
         };
         found.map_err(|reason| {
+            // Its holder has a genuine credential, which may be new, and has to know how to get a valid one.
+            let advice = Denied::WithinSkew.to_string();
+            let error = if reason.ends_with(&advice) {
+                Error::Unauthenticated(advice.into())
+            } else {
+                invalid()
+            };
             self.record("login_failed", user, from, reason);
-            invalid()
+            error
         })
     }
 
@@ -237,7 +247,26 @@ impl Authenticator {
         (*added.get(user)? <= generation).then_some(login)
     }
 
-    /// Lets in a user whose name is proven by a certificate or a signature.
+    /// Lets in the holder of a verified certificate.
+    ///
+    /// # Errors
+    /// Why not, for the audit log.
+    pub fn by_certificate(&self, certificate: &UserCertificate) -> Result<Login, Reason> {
+        self.suspension().map_or(Ok(()), Err)?;
+        self.policy().log_in_by_certificate(certificate).map_err(|denied| {
+            if denied == Denied::WithinSkew {
+                // A Redis client is only told to log in.
+                self.warn(
+                    "certificate refused",
+                    None,
+                    &format!("{:?}: {denied}", certificate.user),
+                );
+            }
+            denied.to_string()
+        })
+    }
+
+    /// Lets in a user whose name is proven. It checks no revocation.
     ///
     /// # Errors
     /// Why not, for the audit log.

@@ -2,12 +2,12 @@
 
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::header::AUTHORIZATION;
 use http::{Extensions, HeaderMap};
+use kvorum_tls::UserCertificate;
 use tonic::transport::server::TcpConnectInfo;
 
 /// The credentials that a client presented.
@@ -25,7 +25,7 @@ pub enum Credentials {
         password: Vec<u8>,
     },
     /// A certificate for a user, which has been verified.
-    Certified(Arc<str>),
+    Certified(UserCertificate),
 }
 
 impl fmt::Debug for Credentials {
@@ -40,9 +40,17 @@ impl fmt::Debug for Credentials {
 }
 
 impl Credentials {
-    /// The credentials in the head of a request: `Authorization` with `Bearer` or `Basic`.
+    /// The credentials of a request: those in its head, else the certificate that its listener has verified.
     #[must_use]
-    pub fn of_headers(headers: &HeaderMap) -> Credentials {
+    pub fn of_request(headers: &HeaderMap, extensions: &Extensions) -> Credentials {
+        match (Credentials::of_headers(headers), extensions.get::<UserCertificate>()) {
+            (Credentials::None, Some(certificate)) => Credentials::Certified(certificate.clone()),
+            (credentials, _) => credentials,
+        }
+    }
+
+    /// The credentials in the head of a request: `Authorization` with `Bearer` or `Basic`.
+    fn of_headers(headers: &HeaderMap) -> Credentials {
         let value = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
         match value.and_then(|value| value.split_once(' ')) {
             Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => {

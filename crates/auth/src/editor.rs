@@ -13,10 +13,11 @@ use std::time::UNIX_EPOCH;
 use kvorum_core::{Grant, Verbs};
 use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, TableLike, Value, value};
 
+use crate::copy_mark::CopyMark;
 use crate::entries::Entries;
 use crate::password::Hash;
 use crate::tokens::LEEWAY_S;
-use crate::user_revocation::{self, FOREVER_S, IMPLIED_S};
+use crate::user_revocation::{self, FOREVER_S, IMPLIED_S, Revoked};
 use crate::{Fault, Policy};
 
 /// A users file, locked for editing.
@@ -24,6 +25,8 @@ use crate::{Fault, Policy};
 pub struct Editor {
     path: PathBuf,
     document: DocumentMut,
+    /// Kept outside the document, where it would be removed with the entry that follows it.
+    mark: Option<CopyMark>,
     /// The directory, locked; the file itself is replaced, and a lock on it with it. `None` in memory.
     folder: Option<File>,
 }
@@ -108,10 +111,7 @@ impl Editor {
     /// [`EditError`].
     pub fn open(path: &Path) -> Result<Editor, EditError> {
         let failed = |path: &Path, why| EditError::File { path: path.to_owned(), why };
-        let folder = match path.parent() {
-            Some(folder) if folder != Path::new("") => folder,
-            _ => Path::new("."),
-        };
+        let folder = folder_of(path);
         let lock = File::open(folder).map_err(|why| failed(folder, why))?;
         lock.lock().map_err(|why| failed(folder, why))?;
         Editor::read(path, Some(lock))
@@ -133,11 +133,11 @@ impl Editor {
     /// Edits a text instead of a file; `path` names it in errors.
     pub(crate) fn in_memory(path: &Path, text: &str) -> Result<Editor, EditError> {
         check(path, text)?;
-        let document = text.parse().map_err(|error: toml_edit::TomlError| {
+        let document = CopyMark::strip(text).parse().map_err(|error: toml_edit::TomlError| {
             let fault = Fault { line: 1, why: error.message().to_owned() };
             EditError::Fault { path: path.to_owned(), fault }
         })?;
-        Ok(Editor { path: path.to_owned(), document, folder: None })
+        Ok(Editor { path: path.to_owned(), document, mark: CopyMark::find(text), folder: None })
     }
 
     /// The entries after the edits.
@@ -217,7 +217,7 @@ impl Editor {
         self.set(name, "roles", value(roles.iter().collect::<Array>()))
     }
 
-    /// Removes a user, and revokes its tokens so that a later user of that name does not revive them.
+    /// Removes a user, and revokes its tokens and certificates, for later users of that name too.
     /// The role `acl:NAME`, which `ACL SETUSER` makes for it, goes too unless another user has it.
     ///
     /// # Errors
@@ -232,15 +232,15 @@ impl Editor {
         if is_sole_holder {
             self.remove_role(&role)?;
         }
-        let now_s = now_s();
-        self.revoke(&user_revocation::id(name, now_s), IMPLIED_S, now_s)
+        self.revoke_user(name, IMPLIED_S)
     }
 
     /// Adds a role.
     ///
     /// # Errors
-    /// [`EditError::Exists`].
+    /// [`EditError::Exists`]; [`EditError::Refused`] for a control character in a grant.
     pub fn add_role(&mut self, name: &str, grants: &[RoleGrant]) -> Result<(), EditError> {
+        check_characters(grants, &[])?;
         let mut role = Table::new();
         role.insert("grants", grants_item(grants));
         self.add("roles", "role", name, role)
@@ -260,8 +260,9 @@ impl Editor {
     /// Replaces the grants of a role.
     ///
     /// # Errors
-    /// [`EditError::Unknown`].
+    /// [`EditError::Unknown`]; [`EditError::Refused`] for a control character in a new grant.
     pub fn set_grants(&mut self, role: &str, grants: &[RoleGrant]) -> Result<(), EditError> {
+        check_characters(grants, &self.grants(role).unwrap_or_default())?;
         let row = self.section("roles")?.get_mut(role).and_then(Item::as_table_like_mut);
         let row = row.ok_or_else(|| EditError::Unknown(format!("role {role}")))?;
         row.insert("grants", grants_item(grants));
@@ -293,10 +294,13 @@ impl Editor {
         // A shorter revocation would let the token back in.
         let known_s = revoked.get(id).and_then(Item::as_integer).unwrap_or_default();
         revoked.insert(id, value(i64::try_from(until_s).unwrap_or(i64::MAX).max(known_s)));
-        let entries =
-            revoked.iter().filter_map(|(id, until)| Some((id, until.as_integer()?.unsigned_abs())));
-        let obsolete = user_revocation::obsolete(entries, |user| users.contains(user));
-        revoked.retain(|id, _| !obsolete.contains(id));
+        let mut kept = revocations(revoked);
+        user_revocation::compact(&mut kept, |user| users.contains(user));
+        revoked.retain(|id, _| kept.remove(id).is_some());
+        // What is left is a raised floor.
+        for (id, expiry_s) in kept {
+            revoked.insert(&id, value(i64::try_from(expiry_s).unwrap_or(i64::MAX)));
+        }
         Ok(())
     }
 
@@ -305,8 +309,7 @@ impl Editor {
     /// # Errors
     /// [`EditError`].
     pub fn revoke_tokens_of(&mut self, user: &str) -> Result<(), EditError> {
-        let now_s = now_s();
-        self.revoke(&user_revocation::id(user, now_s), FOREVER_S, now_s)
+        self.revoke_user(user, FOREVER_S)
     }
 
     /// Replaces the file: afterwards it is the old one or the new one, readable by its owner only.
@@ -319,17 +322,25 @@ impl Editor {
             // A node would ignore a blank file, and keep the entry that was removed last.
             text.push_str("[users]\n");
         }
+        if let Some(mark) = &self.mark {
+            text = format!("{}\n{mark}\n", text.trim_end());
+        }
         check(&self.path, &text)?;
         let replace = || {
-            let folder = self.path.parent().filter(|folder| *folder != Path::new(""));
             // Such files are made with mode 0600.
-            let mut file = tempfile::NamedTempFile::new_in(folder.unwrap_or(Path::new(".")))?;
+            let mut file = tempfile::NamedTempFile::new_in(folder_of(&self.path))?;
             file.write_all(text.as_bytes())?;
             file.as_file().sync_all()?;
             file.persist(&self.path).map_err(|error| error.error)?;
             self.folder.as_ref().map_or(Ok(()), File::sync_all)
         };
         replace().map_err(|why| EditError::File { path: self.path.clone(), why })
+    }
+
+    fn revoke_user(&mut self, user: &str, expiry_s: u64) -> Result<(), EditError> {
+        let now_s = now_s();
+        let id = user_revocation::next_id(&revocations(self.section("revoked")?), user, now_s);
+        self.revoke(&id, expiry_s, now_s)
     }
 
     fn section(&mut self, name: &str) -> Result<&mut Table, EditError> {
@@ -368,6 +379,32 @@ impl Editor {
         let removed = self.section(section)?.remove(name);
         removed.map(drop).ok_or_else(|| EditError::Unknown(format!("{what} {name}")))
     }
+}
+
+/// The directory of a users file, which its editors lock.
+pub(crate) fn folder_of(path: &Path) -> &Path {
+    path.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."))
+}
+
+fn revocations(section: &Table) -> Revoked {
+    let entry = |(id, until): (&str, &Item)| Some((id.into(), until.as_integer()?.unsigned_abs()));
+    section.iter().filter_map(entry).collect()
+}
+
+/// Refuses a control character in a grant, unless one of the `known` grants names the same keys: those
+/// that are stored stay usable.
+pub(crate) fn check_characters(grants: &[RoleGrant], known: &[RoleGrant]) -> Result<(), EditError> {
+    let is_refused = |grant: &&RoleGrant| {
+        grant.keyspaces.chars().chain(grant.prefix.chars()).any(char::is_control)
+            && !known
+                .iter()
+                .any(|old| old.keyspaces == grant.keyspaces && old.prefix == grant.prefix)
+    };
+    grants.iter().find(is_refused).map_or(Ok(()), |RoleGrant { keyspaces, prefix, .. }| {
+        Err(EditError::Refused(format!(
+            "the grant on the prefix {prefix:?} in {keyspaces:?} has a control character"
+        )))
+    })
 }
 
 fn grants_item(grants: &[RoleGrant]) -> Item {

@@ -1,17 +1,11 @@
-//! The log line for an action that erases a keyspace: a flush, a drop or a restore. It is written
+//! The log lines for an action that erases a keyspace: a flush, a drop or a restore. They are written
 //! whatever the log level and with or without users, because undoing the action needs its time.
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use kvorum_core::Executed;
+use kvorum_core::{ERASURE_TARGET, Executed, MAX_TIME_MS};
 
 use crate::Author;
-
-/// The `tracing` target of these lines, which the log filter always enables.
-pub const ERASURE_TARGET: &str = "kvorum::erasure";
-
-/// The end of the year 9999, the last time that RFC 3339 can express.
-const MAX_TIME_MS: u64 = 253_402_300_799_999;
 
 /// An action that erases keyspaces.
 #[derive(Clone, Debug)]
@@ -27,14 +21,23 @@ pub struct Erasure {
 }
 
 impl Erasure {
-    /// Writes the line, unless the action failed and nothing was executed.
-    pub fn log(&self, failure: Option<Executed>) {
-        let outcome = match failure {
-            None => "done",
-            Some(Executed::Unknown) => "unknown",
-            Some(Executed::No) => return,
-        };
+    /// Writes the line that precedes the action, so that a crash cannot leave it unlogged.
+    pub fn log_intent(&self) {
+        self.write("started", true);
+    }
+
+    /// Writes the line that follows the action. If nothing was executed, there is no time to restore.
+    pub fn log_outcome(&self, failure: Option<Executed>) {
+        match failure {
+            None => self.write("done", true),
+            Some(Executed::Unknown) => self.write("unknown", true),
+            Some(Executed::No) => self.write("not executed", false),
+        }
+    }
+
+    fn write(&self, outcome: &str, has_time: bool) {
         let before = UNIX_EPOCH + Duration::from_millis(self.before_ms.min(MAX_TIME_MS));
+        let restore_at = has_time.then(|| humantime::format_rfc3339_millis(before));
         tracing::info!(
             target: ERASURE_TARGET,
             action = self.action,
@@ -42,7 +45,7 @@ impl Erasure {
             user = self.author.identity.user().unwrap_or("anonymous"),
             client = self.author.from.map(tracing::field::display),
             outcome,
-            restore_at = %humantime::format_rfc3339_millis(before),
+            restore_at = restore_at.map(tracing::field::display),
             "erasing data"
         );
     }

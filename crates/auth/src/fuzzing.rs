@@ -2,7 +2,7 @@
 
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
 
-use crate::{Audience, KeySet, Policy, Tokens, peek, unexpiring_user};
+use crate::{Audience, KeySet, Policy, Tokens, legacy_claims, peek};
 
 const SECRET: &[u8] = b"a secret that is long enough for HS256";
 
@@ -16,7 +16,7 @@ pub fn credentials(input: &[u8]) {
     let tokens = Tokens::new(Some(SECRET), "kvorum", "shop");
     let keys = KeySet::parse(input).unwrap_or_default();
     assert!(tokens.check(text, &keys).is_err(), "nobody has signed this");
-    assert_eq!(unexpiring_user(SECRET, text), None);
+    assert_eq!(legacy_claims(SECRET, text), None);
     let _ = peek(text);
     if let Ok(claims) = serde_json::from_str::<serde_json::Value>(text) {
         let signed = jsonwebtoken::encode(

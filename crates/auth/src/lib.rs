@@ -19,18 +19,19 @@ mod access;
 mod address_limit;
 pub mod audit;
 mod authenticator;
+mod copy_mark;
 mod credentials;
 mod denials;
 mod directory;
 mod editor;
 mod entries;
 mod erasure;
+mod file_copy;
 #[cfg(any(test, feature = "fuzzing"))]
 #[allow(clippy::expect_used)]
 pub mod fuzzing;
 mod jwks;
 mod login_throttle;
-mod mirrored;
 pub mod outgoing;
 pub mod password;
 mod policy;
@@ -41,26 +42,28 @@ mod restore;
 mod tokens;
 mod user_revocation;
 mod users_change;
+mod withheld_roles;
 
 pub use address_limit::AddressLimit;
 #[cfg(any(test, feature = "testing"))]
 pub use authenticator::testing;
 pub use authenticator::{
-    Authenticator, Author, LOGIN_TIMEOUT, Settings, UnverifiedPassword, UsersError,
+    Authenticator, Author, HeldToken, LOGIN_TIMEOUT, Settings, UnverifiedPassword, UsersError,
 };
 pub use credentials::{Credentials, client_of, on_behalf_of};
 pub use denials::{DenialEntry, DenialGroup, DenialReason, Denials};
 pub use directory::{AccessSnapshot, AccessStore, PendingSnapshot};
 pub use editor::{EditError, Editor, RoleGrant};
-pub use erasure::{ERASURE_TARGET, Erasure};
+pub use erasure::Erasure;
 pub use jwks::KeySource;
+pub use kvorum_tls::UserCertificate;
 pub use policy::{Denied, Fault, Login, Policy, User};
 pub use privilege::Privilege;
 pub use proxies::TrustedProxies;
 pub use rate_limit::{ConnectionPermit, RateLimit};
 pub use restore::UsersRestore;
 pub use tokens::{
-    Audience, ClaimNames, Claims, KeySet, MIN_SECRET_BYTES, TokenError, Tokens, issue, peek,
-    unexpiring_user,
+    Audience, ClaimNames, Claims, KeySet, MAX_TOKEN_BYTES, MIN_SECRET_BYTES, TokenError, Tokens,
+    issue, legacy_claims, peek,
 };
 pub use users_change::UsersChange;

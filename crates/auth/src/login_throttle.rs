@@ -4,10 +4,11 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use kvorum_core::network_of;
 use sha2::{Digest, Sha256};
+use tokio::time::Instant;
 
 /// What a failed login costs an address.
 const COST: Duration = Duration::from_secs(6);

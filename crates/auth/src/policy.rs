@@ -2,16 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use kvorum_core::text::lookalike_hint;
 use kvorum_core::{Grant, Identity, Permissions, Verbs};
+use kvorum_tls::UserCertificate;
 use serde::Deserialize;
 use toml::Spanned;
 
 use crate::password::Hash;
-use crate::{Claims, RateLimit, user_revocation};
+use crate::tokens::LEEWAY_S;
+use crate::user_revocation::{self, FLOOR, PROVISIONAL_S};
+use crate::{Claims, RateLimit};
 
 /// The roles that every cluster has.
 const BUILT_IN: [(&str, Verbs); 3] =
@@ -30,6 +32,8 @@ pub struct Policy {
     revoked: BTreeMap<String, u64>,
     /// Users whose tokens are revoked, and the last second of issue that this covers.
     revoked_users: BTreeMap<String, u64>,
+    /// The same for certificates, which only a removal revokes.
+    removed_users: BTreeMap<String, u64>,
 }
 
 /// A user of the file.
@@ -53,7 +57,7 @@ pub struct Login {
     pub rate_limit: Option<Arc<RateLimit>>,
 }
 
-/// The reason for a denied login. It goes to the audit log, never to the client.
+/// The reason for a denied login. It goes to the audit log; clients learn only of [`Denied::WithinSkew`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
     /// There is no such user.
@@ -65,6 +69,16 @@ pub enum Denied {
     /// The token was revoked.
     #[error("the token was revoked")]
     Revoked,
+    /// The certificate belongs to an earlier user of that name.
+    #[error("the certificate was issued before a user of that name was removed")]
+    Superseded,
+    /// The credential is dated after a revocation, but may be an older one from a clock that is ahead.
+    #[error(
+        "the credential is dated within a minute after its user was removed or its tokens were \
+         revoked, and clocks may differ by that much; issue a new one after that minute, or a token \
+         through the cluster"
+    )]
+    WithinSkew,
 }
 
 /// An error in the users file.
@@ -131,10 +145,6 @@ impl Policy {
             fault(text, start, &[error.message(), lookalike_hint(text, start)].concat())
         })?;
         let mut policy = Policy { revoked: document.revoked, ..Policy::default() };
-        for (user, until_s) in policy.revoked.keys().filter_map(|id| user_revocation::parse(id)) {
-            let known_s = policy.revoked_users.entry(user.to_owned()).or_default();
-            *known_s = until_s.max(*known_s);
-        }
         for (name, verbs) in BUILT_IN {
             let grant = Grant { keyspaces: "*".into(), prefix: Bytes::new(), verbs };
             policy.roles.insert(name.to_owned(), Permissions::new(vec![grant]));
@@ -154,6 +164,18 @@ impl Policy {
             check_name(name.get_ref()).map_err(|why| fault(text, name.span().start, why))?;
             let user = policy.compile(text, name.get_ref(), row)?;
             policy.users.insert(name.into_inner(), user);
+        }
+        for (id, expiry_s) in &policy.revoked {
+            let Some((user, until_s)) = user_revocation::parse(id) else { continue };
+            if *expiry_s == PROVISIONAL_S && policy.users.contains_key(user) {
+                continue;
+            }
+            let removed =
+                user_revocation::is_removal(*expiry_s).then_some(&mut policy.removed_users);
+            for users in removed.into_iter().chain([&mut policy.revoked_users]) {
+                let known_s = users.entry(user.to_owned()).or_default();
+                *known_s = until_s.max(*known_s);
+            }
         }
         Ok(policy)
     }
@@ -205,19 +227,6 @@ impl Policy {
         self.revoked.iter().map(|(id, until)| (id.as_str(), *until))
     }
 
-    /// How long a change has to wait before it is reported, so that tokens issued afterwards are valid.
-    /// Tokens carry whole seconds, so a revocation of a user's tokens covers the rest of its second.
-    #[must_use]
-    pub fn token_delay(&self) -> Duration {
-        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
-        let mut revoked = self.revoked_users.iter();
-        if revoked.any(|(user, until_s)| *until_s == now.as_secs() && self.users.contains_key(user))
-        {
-            return Duration::from_secs(now.as_secs() + 1).saturating_sub(now);
-        }
-        Duration::ZERO
-    }
-
     /// The role with a name.
     #[must_use]
     pub fn role(&self, name: &str) -> Option<&Permissions> {
@@ -239,16 +248,43 @@ impl Policy {
         if user.disabled { Err(Denied::Disabled) } else { Ok(user.login.clone()) }
     }
 
+    /// Lets in the holder of a verified certificate.
+    ///
+    /// # Errors
+    /// [`Denied`].
+    pub fn log_in_by_certificate(&self, certificate: &UserCertificate) -> Result<Login, Denied> {
+        let login = self.log_in(&certificate.user)?;
+        match self.removed_users.get(&*certificate.user) {
+            Some(until_s) if certificate.issued_s <= *until_s => Err(Denied::Superseded),
+            Some(until_s) if is_within_skew(certificate.issued_s, *until_s) => {
+                Err(Denied::WithinSkew)
+            }
+            _ => Ok(login),
+        }
+    }
+
+    /// The last second of issue up to which the tokens of a user are revoked.
+    pub(crate) fn revoked_until_s(&self, user: &str) -> Option<u64> {
+        let floor = self.revoked_users.get(FLOOR).filter(|_| !self.users.contains_key(user));
+        self.revoked_users.get(user).max(floor).copied()
+    }
+
     /// Lets in whoever holds a token with these claims. Roles in the token count instead of those
     /// in the file, so that users who are managed elsewhere need no line here.
     ///
     /// # Errors
     /// [`Denied`].
     pub fn log_in_with(&self, claims: &Claims) -> Result<Login, Denied> {
+        let until_s = self.revoked_until_s(&claims.sub);
         if claims.jti.as_ref().is_some_and(|id| self.revoked.contains_key(id))
-            || self.revoked_users.get(&claims.sub).is_some_and(|until_s| claims.nbf <= *until_s)
+            || until_s.is_some_and(|until_s| claims.nbf <= until_s)
         {
             return Err(Denied::Revoked);
+        }
+        if !claims.is_backdated
+            && until_s.is_some_and(|until_s| is_within_skew(claims.nbf, until_s))
+        {
+            return Err(Denied::WithinSkew);
         }
         let known = match self.log_in(&claims.sub) {
             Err(Denied::Unknown) => None,
@@ -258,6 +294,11 @@ impl Policy {
         let identity = Identity::new(claims.sub.as_str(), self.permissions_of(roles));
         Ok(Login { identity, rate_limit: known.and_then(|login| login.rate_limit) })
     }
+}
+
+/// Whether a credential may be from before a revocation, if its issuer's clock is ahead.
+const fn is_within_skew(issued_s: u64, until_s: u64) -> bool {
+    issued_s.saturating_sub(LEEWAY_S) <= until_s
 }
 
 pub(crate) fn is_built_in(role: &str) -> bool {

@@ -93,6 +93,7 @@ impl UsersRestore {
         plan.selection = selected.encode()?;
         let mut access = cluster.clone();
         access.replace(validated(merged)?, None);
+        access.pass_on_floor(&cluster);
         access.inherit_tombstones(&backup);
         plan.merged = (access != cluster).then(|| access.encode()).transpose()?;
         Ok(plan)

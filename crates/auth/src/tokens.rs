@@ -22,8 +22,11 @@ pub use mapping::ClaimNames;
 pub const MIN_SECRET_BYTES: usize = 32;
 /// By how much clocks may differ, in seconds.
 pub(crate) const LEEWAY_S: u64 = 60;
+/// The `kid` of the tokens that nodes issue. An additional claim would make older nodes read them with the
+/// claim names of an identity provider.
+const BACKDATED_KID: &str = "kvorum-node";
 /// The longest token, in bytes.
-const MAX_BYTES: usize = 8 << 10;
+pub const MAX_TOKEN_BYTES: usize = 8 << 10;
 
 /// The claims of a token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,7 +39,7 @@ pub struct Claims {
     pub aud: Audience,
     /// When it ends, in seconds since 1970.
     pub exp: u64,
-    /// When it was issued: by its `iat`, else by its `nbf`; 0 if it says neither.
+    /// When it was issued: the `nbf` of kvorum's own tokens, and the `iat` of others; 0 without that.
     pub nbf: u64,
     /// Its id, by which it can be revoked.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -44,6 +47,9 @@ pub struct Claims {
     /// The roles that count instead of those the user has in the file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub roles: Option<Vec<String>>,
+    /// Whether a node has issued it, and has backdated `nbf` so that it allows for clock skew already.
+    #[serde(skip)]
+    pub is_backdated: bool,
 }
 
 impl Claims {
@@ -59,7 +65,7 @@ impl Claims {
     ) -> Result<Claims, String> {
         let mut id = [0; 16];
         getrandom::fill(&mut id).map_err(|error| format!("no random numbers: {error}"))?;
-        let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        let now_s = now_s();
         Ok(Claims {
             sub: user.to_owned(),
             iss: issuer.to_owned(),
@@ -68,6 +74,7 @@ impl Claims {
             nbf: now_s,
             jti: Some(id.iter().map(|byte| format!("{byte:02x}")).collect()),
             roles: None,
+            is_backdated: false,
         })
     }
 }
@@ -122,7 +129,7 @@ pub enum TokenError {
     #[error("its claim \"email_verified\" is not true")]
     UnverifiedEmail,
     /// It is too long.
-    #[error("it exceeds the limit of {MAX_BYTES} bytes")]
+    #[error("it exceeds the limit of {MAX_TOKEN_BYTES} bytes")]
     TooLong,
     /// It is not a signed JWT.
     #[error("it is not a well-formed signed JWT")]
@@ -268,8 +275,20 @@ impl Tokens {
     /// # Errors
     /// What is wrong, in words: there is no secret, for instance.
     pub fn issue(&self, user: &str, ttl: Duration) -> Result<(String, Claims), String> {
+        self.issue_as_of(user, ttl, None)
+    }
+
+    /// Like [`Tokens::issue`], with a backdated time of issue.
+    pub(crate) fn issue_as_of(
+        &self,
+        user: &str,
+        ttl: Duration,
+        issued_s: Option<u64>,
+    ) -> Result<(String, Claims), String> {
         let key = self.signing.as_ref().ok_or("there is no jwt_secret to sign tokens with")?;
-        let claims = Claims::fresh(user, &self.issuer, &self.audience, ttl)?;
+        let mut claims = Claims::fresh(user, &self.issuer, &self.audience, ttl)?;
+        claims.nbf = issued_s.unwrap_or(claims.nbf);
+        claims.is_backdated = issued_s.is_some();
         Ok((sign(key, &claims)?, claims))
     }
 
@@ -278,7 +297,7 @@ impl Tokens {
     /// # Errors
     /// [`TokenError`].
     pub fn check(&self, token: &str, keys: &KeySet) -> Result<Claims, TokenError> {
-        if token.len() > MAX_BYTES {
+        if token.len() > MAX_TOKEN_BYTES {
             return Err(TokenError::TooLong);
         }
         let header = decode_header(token).map_err(|_| TokenError::Malformed)?;
@@ -294,10 +313,16 @@ impl Tokens {
             None => return Err(TokenError::UnknownKey),
         };
         let claims = if header.alg == Algorithm::HS256 && mapping::is_native(&payload) {
-            ClaimNames::default().extract(&payload)?
+            let nbf = mapping::seconds(&payload, "nbf");
+            let is_backdated = header.kid.as_deref() == Some(BACKDATED_KID);
+            Claims { nbf, is_backdated, ..ClaimNames::default().extract(&payload)? }
         } else {
             self.names.extract(&payload)?
         };
+        // No revocation would cover it.
+        if claims.nbf > now_s() + LEEWAY_S {
+            return Err(TokenError::Early);
+        }
         if claims.iss != self.issuer {
             return Err(TokenError::Issuer(claims.iss));
         }
@@ -354,8 +379,15 @@ pub fn issue(secret: &[u8], claims: &Claims) -> Result<String, String> {
 }
 
 fn sign(key: &EncodingKey, claims: &Claims) -> Result<String, String> {
-    let token = jsonwebtoken::encode(&Header::new(Algorithm::HS256), claims, key);
+    let mut header = Header::new(Algorithm::HS256);
+    header.kid = claims.is_backdated.then(|| BACKDATED_KID.to_owned());
+    let token = jsonwebtoken::encode(&header, claims, key);
     token.map_err(|error| error.to_string())
+}
+
+/// The text of a password that has the form of a token.
+pub(crate) fn in_password(password: &[u8]) -> Option<&str> {
+    str::from_utf8(password).ok().filter(|text| decode_header(text).is_ok())
 }
 
 /// What a token claims, whoever signed it: for people who look at their own.
@@ -370,23 +402,30 @@ pub fn peek(token: &str) -> Result<Value, TokenError> {
     serde_json::from_slice(&claims).map_err(|_| TokenError::Malformed)
 }
 
-#[derive(Deserialize)]
-struct Username {
-    username: String,
-}
-
-/// The user of a token of distributed-key-value-store: signed by a secret of any length, with the
+/// The claims of a token of distributed-key-value-store: signed by a secret of any length, with the
 /// claim `username`, for everybody and perhaps forever.
 #[must_use]
-pub fn unexpiring_user(secret: &[u8], token: &str) -> Option<String> {
+pub fn legacy_claims(secret: &[u8], token: &str) -> Option<Claims> {
     let mut rules = Validation::new(Algorithm::HS256);
     rules.required_spec_claims.clear();
     rules.validate_aud = false;
-    let token = Some(token).filter(|token| token.len() <= MAX_BYTES)?;
-    secret_forms(secret, 1).find_map(|secret| {
+    let token = Some(token).filter(|token| token.len() <= MAX_TOKEN_BYTES)?;
+    let payload = secret_forms(secret, 1).find_map(|secret| {
         let key = DecodingKey::from_secret(secret).ok()?;
-        Some(decode::<Username>(token, &key, &rules).ok()?.claims.username)
-    })
+        Some(decode::<Value>(token, &key, &rules).ok()?.claims)
+    })?;
+    let text = |name| payload.get(name).and_then(Value::as_str).map(str::to_owned);
+    let claims = Claims {
+        sub: text("username")?,
+        nbf: mapping::seconds(&payload, "iat"),
+        jti: text("jti"),
+        ..Claims::default()
+    };
+    (claims.nbf <= now_s() + LEEWAY_S).then_some(claims)
+}
+
+fn now_s() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
 #[cfg(test)]

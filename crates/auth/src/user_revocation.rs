@@ -1,18 +1,26 @@
-//! The revocation of all tokens that were issued to a user up to some time.
+//! The revocation of all credentials that were issued to a user up to some time.
 //!
-//! It is stored among the revoked token ids, as `tokens of NAME until SECONDS`. So it is merged, backed
-//! up and restored like them, and no edit of a file takes it back.
+//! It is stored among the revoked token ids, as `tokens of NAME until SECONDS`, and its expiry tells its
+//! kind. So it is merged, backed up and restored like them, and no edit of a file takes it back.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// The expiry of a revocation that is never dropped for its age.
+/// The expiry of a revocation that is never dropped for its age. That of a user covers only tokens.
 pub(crate) const FOREVER_S: u64 = i64::MAX.unsigned_abs();
-/// The expiry that marks a revocation which came with a user's removal, and was not asked for by name.
+/// The expiry that marks a revocation which came with a user's removal. It covers certificates too.
 pub(crate) const IMPLIED_S: u64 = FOREVER_S - 1;
-/// How many implied revocations of absent users are kept, so that they cannot fill the replicated value.
+/// The same for a deletion from a file, which may be undone. It applies while the user is absent.
+pub(crate) const PROVISIONAL_S: u64 = FOREVER_S - 2;
+/// The name in the floor: the revocation for all absent users, which replaces the evicted ones. No user
+/// can have it.
+pub(crate) const FLOOR: &str = "all absent users";
+/// How many removals of absent users are kept, so that they cannot fill the replicated value.
 const MAX_USERS: usize = 1024;
 
-/// The entry that revokes a user's tokens up to and including a second.
+/// Ids and their expiry in seconds since 1970.
+pub(crate) type Revoked = BTreeMap<String, u64>;
+
+/// The entry that revokes a user's credentials up to and including a second.
 pub(crate) fn id(user: &str, until_s: u64) -> String {
     format!("tokens of {user} until {until_s}")
 }
@@ -23,34 +31,49 @@ pub(crate) fn parse(id: &str) -> Option<(&str, u64)> {
     Some((user, until_s.parse().ok()?))
 }
 
-/// The entries to drop, given each with its expiry: those that a later one covers, and the oldest implied
-/// ones of absent users. If such a name is used again, its tombstone renews the revocation.
-pub(crate) fn obsolete<'a>(
-    entries: impl Iterator<Item = (&'a str, u64)>,
-    exists: impl Fn(&str) -> bool,
-) -> BTreeSet<String> {
-    let parsed = entries.filter_map(|(id, expiry_s)| {
-        parse(id).map(|(user, until_s)| (until_s, user, id, expiry_s == IMPLIED_S))
+/// The revocations of one user: the last second that each covers, and its expiry.
+pub(crate) fn of_user(revoked: &Revoked, user: &str) -> Vec<(u64, u64)> {
+    let prefix = format!("tokens of {user} until ");
+    let entries = revoked.range(prefix.clone()..);
+    let entries = entries.map_while(|(id, expiry_s)| Some((id.strip_prefix(&prefix)?, *expiry_s)));
+    entries.filter_map(|(until_s, expiry_s)| Some((until_s.parse().ok()?, expiry_s))).collect()
+}
+
+/// The id of a new revocation. It is later than the user's others whatever the clocks say, because a
+/// token may be dated one second after those.
+pub(crate) fn next_id(revoked: &Revoked, user: &str, now_s: u64) -> String {
+    let earlier = of_user(revoked, user).into_iter().map(|(until_s, _)| until_s.saturating_add(1));
+    id(user, earlier.fold(now_s, u64::max))
+}
+
+/// Keeps the latest revocation of each user and kind, and folds the oldest removals of absent users
+/// into the [`FLOOR`].
+pub(crate) fn compact(revoked: &mut Revoked, exists: impl Fn(&str) -> bool) {
+    let parsed = revoked.iter().filter_map(|(id, expiry_s)| {
+        parse(id).map(|(user, until_s)| (until_s, user, id, *expiry_s))
     });
     let mut covered = BTreeSet::new();
-    let mut covered_for_good = BTreeSet::new();
     let mut absent = 0;
+    let mut floor_s = None;
     let mut dropped = BTreeSet::new();
-    for (_, user, id, is_implied) in BTreeSet::from_iter(parsed).into_iter().rev() {
-        let is_latest = covered.insert(user);
-        let is_kept = if !is_implied {
-            covered_for_good.insert(user)
-        } else if is_latest && !exists(user) {
-            absent += 1;
-            absent <= MAX_USERS
-        } else {
-            is_latest
-        };
-        if !is_kept {
-            dropped.insert(id.to_owned());
+    for (until_s, user, id, expiry_s) in BTreeSet::from_iter(parsed).into_iter().rev() {
+        let is_latest = covered.insert((user, expiry_s));
+        let is_absent = is_latest && user != FLOOR && is_removal(expiry_s) && !exists(user);
+        absent += usize::from(is_absent);
+        let is_folded = user == FLOOR || is_absent && absent > MAX_USERS;
+        if is_folded {
+            floor_s.get_or_insert(until_s);
+        }
+        if is_folded || !is_latest {
+            dropped.insert(id.clone());
         }
     }
-    dropped
+    revoked.retain(|id, _| !dropped.contains(id));
+    revoked.extend(floor_s.map(|floor_s| (id(FLOOR, floor_s), IMPLIED_S)));
+}
+
+pub(crate) const fn is_removal(expiry_s: u64) -> bool {
+    matches!(expiry_s, IMPLIED_S | PROVISIONAL_S)
 }
 
 #[cfg(test)]
@@ -58,25 +81,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_old_implied_revocations_of_absent_users_make_room() {
+    fn only_old_removals_of_absent_users_make_room_and_they_raise_the_floor() {
         let removed = (0..MAX_USERS).map(|n| (id(&format!("u{n}"), 100 + n as u64), IMPLIED_S));
-        let mut entries = Vec::from_iter(removed);
-        entries.extend([
+        let mut revoked = Revoked::from_iter(removed);
+        revoked.extend([
             ("an ordinary id".to_owned(), 5),
             (id("asked", 1), FOREVER_S),
             (id("u9", 1), FOREVER_S),
             (id("present", 1), IMPLIED_S),
+            (id("present", 2), FOREVER_S),
+            (id(FLOOR, 50), IMPLIED_S),
         ]);
-        let dropped = |entries: &[(String, u64)]| {
-            let entries = entries.iter().map(|(id, expiry_s)| (id.as_str(), *expiry_s));
-            obsolete(entries, |user| user == "present")
+        let compacted = |revoked: &Revoked| {
+            let mut revoked = revoked.clone();
+            compact(&mut revoked, |user| user == "present");
+            revoked
         };
-        assert!(dropped(&entries).is_empty());
-        entries.extend([
+        assert_eq!(compacted(&revoked), revoked);
+        revoked.extend([
             (id("u7", 9000), IMPLIED_S),
-            (id("new", 9000), IMPLIED_S),
+            (id("new", 9000), PROVISIONAL_S),
             (id("asked", 2), FOREVER_S),
         ]);
-        assert_eq!(dropped(&entries), [id("u0", 100), id("u7", 107), id("asked", 1)].into());
+        let mut expected = revoked.clone();
+        for dropped in [id("u0", 100), id("u7", 107), id("asked", 1), id(FLOOR, 50)] {
+            expected.remove(&dropped).unwrap();
+        }
+        expected.insert(id(FLOOR, 100), IMPLIED_S);
+        assert_eq!(compacted(&revoked), expected);
     }
 }

@@ -1,6 +1,7 @@
 //! Creation of a backup: a fuzzy dump, and the changes made meanwhile, which make it consistent.
 
 use std::cell::{Cell, OnceCell};
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -13,8 +14,11 @@ use crate::dump::Dump;
 use crate::file::Codec;
 use crate::manifest::{Keyspace, Manifest};
 use crate::names::{self, Name};
+use crate::reads::Reads;
 use crate::tail::{Tail, check_cluster};
-use crate::{Error, Event, Keys, Location, Observer, Rate, Summary, prune};
+use crate::traffic::Traffic;
+use crate::uploads::{QueuedBytes, Uploads};
+use crate::{Error, Event, Keys, Location, Observer, Rate, Summary, feature_level, prune};
 
 /// The limit for steps whose failure does not harm a backup.
 pub(crate) const OPTIONAL_STEP: Duration = Duration::from_secs(10);
@@ -28,6 +32,8 @@ pub struct CreateOptions {
     pub keys: Option<Keys>,
     /// Limits the dump.
     pub rate: Rate,
+    /// Raises the feature level of the cluster if a backup needs that.
+    pub raise_feature_level: bool,
 }
 
 /// Creates one backup. If it fails or `stop` completes first, its files are deleted.
@@ -69,6 +75,8 @@ pub(crate) struct Creator<'a> {
     unfinished: Cell<Option<String>>,
     /// The cluster of the first backup.
     cluster_id: OnceCell<String>,
+    reads: Rc<Reads>,
+    queued: QueuedBytes,
 }
 
 impl<'a> Creator<'a> {
@@ -79,12 +87,15 @@ impl<'a> Creator<'a> {
         observer: Observer<'a>,
     ) -> Creator<'a> {
         let (unfinished, cluster_id) = (Cell::new(None), OnceCell::new());
-        Creator { client, location, options, observer, unfinished, cluster_id }
+        let reads = Rc::new(Reads::new());
+        let queued = QueuedBytes::default();
+        Creator { client, location, options, observer, unfinished, cluster_id, reads, queued }
     }
 
     /// Writes a backup. With `follows`, the caller continues its tail.
     pub(crate) async fn create(&self, follows: bool) -> Result<Created<'a>, Error> {
         let (service, location) = (self.client.backup(), self.location);
+        feature_level::check(self.client, self.options.raise_feature_level).await?;
         let catalog = service.catalog().await?;
         check_cluster(
             self.cluster_id.get_or_init(|| catalog.cluster_id.clone()),
@@ -97,36 +108,24 @@ impl<'a> Creator<'a> {
         let codec = Rc::new(codec);
 
         let strong = keyspaces.iter().filter(|one| one.is_strong()).map(|one| one.id);
+        let reads = Rc::clone(&self.reads);
+        let uploads = Uploads::new(location, Rc::clone(&self.queued));
         let mut tail =
-            Tail::start(self.client, location, Rc::clone(&codec), strong, &summary).await?;
+            Tail::start(self.client, reads, uploads, Rc::clone(&codec), strong, &summary).await?;
         self.unfinished.set(Some(codec.id.clone()));
         // Finds out at once whether the location is writable, and makes the backup show in it.
-        tail.flush(false).await?;
-        let progress = &|done| (self.observer)(Event::Progress { done, total });
-        let rate = self.options.rate;
-        let dump = Dump { service: &service, location, codec: &codec, rate, progress };
-        let dumping = async {
-            for keyspace in &mut keyspaces {
-                dump.run(keyspace, &mut summary).await?;
-            }
-            Ok::<_, Error>(())
-        };
-        let tailing = async {
-            loop {
-                if let Err(error) = tail.step().await {
-                    break error;
-                }
-            }
-        };
+        tail.seal(false)?;
+        tail.flush().await?;
         tokio::select! {
-            dumped = dumping => dumped?,
-            error = tailing => return Err(error),
+            dumped = self.dump(&codec, &mut keyspaces, &mut summary, total) => dumped?,
+            error = tail.run() => return Err(error),
         }
         tail.catch_up().await?;
-        tail.flush(!follows).await?;
+        tail.seal(!follows)?;
 
         let (segments, last_segment) = tail.segments();
         (summary.segments, summary.consistent_ms) = (segments, tail.latest_ms());
+        tail.flush().await?;
         let users = if summary.partial { String::new() } else { STANDARD.encode(&catalog.users) };
         let names = keyspaces.iter().map(|one| one.name.clone()).collect();
         let body = serde_json::to_vec(&Manifest { keyspaces, users, last_segment })
@@ -134,9 +133,47 @@ impl<'a> Creator<'a> {
         let manifest = codec.seal(Name::Manifest, &summary, &body)?;
         // A write that fails or is cancelled may still arrive, and then needs the other files.
         self.unfinished.set(None);
-        location.write(&manifest).await?;
+        let mut writing = pin!(location.write(&manifest));
+        tokio::select! {
+            written = &mut writing => written?,
+            // The backup is whole without later changes. The follower meets a lasting error again.
+            _ = tail.run(), if follows => writing.await?,
+        }
         (self.observer)(Event::Created { id: &codec.id, summary: &summary });
         Ok(Created { started_ms: summary.started_ms, keyspaces: names, tail })
+    }
+
+    /// `total` is an estimate of the keys.
+    async fn dump(
+        &self,
+        codec: &Codec,
+        keyspaces: &mut [Keyspace],
+        summary: &mut Summary,
+        total: u64,
+    ) -> Result<(), Error> {
+        let has_paused = Cell::new(false);
+        let progress = &|done, pauses| {
+            if pauses && !has_paused.replace(true) {
+                let text = "the backup pauses between pages while the cluster is busy; --rate \
+                            overrides that";
+                (self.observer)(Event::Note(text));
+            }
+            (self.observer)(Event::Progress { done, total });
+        };
+        let traffic = &Traffic::start(self.client).await;
+        let service = &self.client.backup();
+        let rate = self.options.rate;
+        let dump = Dump { service, location: self.location, codec, rate, traffic, progress };
+        let dumping = async {
+            for keyspace in keyspaces {
+                dump.run(keyspace, summary).await?;
+            }
+            Ok(())
+        };
+        tokio::select! {
+            dumped = dumping => dumped,
+            never = traffic.watch(self.client) => match never {},
+        }
     }
 
     /// Deletes the files of a backup that failed. What remains is pruned as abandoned.
@@ -148,8 +185,16 @@ impl<'a> Creator<'a> {
 
     /// Updates the metric of the last backup's time.
     pub(crate) async fn report(&self, time_ms: u64) {
-        let service = self.client.backup();
-        let why = match tokio::time::timeout(OPTIONAL_STEP, service.report(time_ms)).await {
+        self.send_report(self.client.backup().report(time_ms)).await;
+    }
+
+    /// Also tells the cluster that a drop or a replacing restore should wait for the next poll.
+    pub(crate) async fn report_following(&self, time_ms: u64) {
+        self.send_report(self.client.backup().report_following(time_ms)).await;
+    }
+
+    async fn send_report(&self, call: impl Future<Output = Result<(), kvorum_client::Error>>) {
+        let why = match tokio::time::timeout(OPTIONAL_STEP, call).await {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error.to_string(),
             Err(_) => "timeout".to_owned(),

@@ -11,9 +11,10 @@ use crate::block::Block;
 use crate::file::{Codec, FULL_BODY};
 use crate::manifest::Keyspace;
 use crate::names::Name;
+use crate::traffic::Traffic;
 use crate::{Error, Location, Summary};
 
-/// With [`Rate::Paced`], the dump idles this many times as long as it works.
+/// With [`Rate::Paced`], the dump of a busy cluster idles this many times as long as it works.
 const IDLE_FACTOR: u32 = 9;
 /// A slower call waited for the network or a failover, which costs the cluster nothing.
 const MAX_IDLE: Duration = Duration::from_millis(250);
@@ -21,7 +22,7 @@ const MAX_IDLE: Duration = Duration::from_millis(250);
 /// How fast a dump reads. The change feed is never limited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Rate {
-    /// It works a tenth of the time, so it slows down when the cluster is busy.
+    /// As fast as it can while the cluster is idle; otherwise it works a tenth of the time.
     #[default]
     Paced,
     /// At most this many uncompressed bytes per second.
@@ -32,13 +33,13 @@ pub enum Rate {
 
 impl Rate {
     /// The pause after a page.
-    fn pause(self, bytes: usize, took: Duration) -> Duration {
+    fn pause(self, bytes: usize, took: Duration, is_busy: bool) -> Duration {
         match self {
-            Rate::Paced => (took * IDLE_FACTOR).min(MAX_IDLE),
+            Rate::Paced if is_busy => (took * IDLE_FACTOR).min(MAX_IDLE),
             Rate::Limited(rate) => {
                 Duration::from_secs_f64(bytes as f64 / rate.get() as f64).saturating_sub(took)
             }
-            Rate::Unlimited => Duration::ZERO,
+            Rate::Paced | Rate::Unlimited => Duration::ZERO,
         }
     }
 }
@@ -49,8 +50,9 @@ pub(crate) struct Dump<'a> {
     pub(crate) location: &'a Location,
     pub(crate) codec: &'a Codec,
     pub(crate) rate: Rate,
-    /// Takes the number of keys so far.
-    pub(crate) progress: &'a dyn Fn(u64),
+    pub(crate) traffic: &'a Traffic,
+    /// Takes the number of keys so far, and whether it pauses for other clients.
+    pub(crate) progress: &'a dyn Fn(u64, bool),
 }
 
 impl Dump<'_> {
@@ -73,17 +75,25 @@ impl Dump<'_> {
             }
             keyspace.newest = keyspace.newest.max(block.newest());
             summary.keys += block.keys();
-            (self.progress)(summary.keys);
-            let resume = Instant::now() + self.rate.pause(bytes, began.elapsed());
+            self.traffic.count_page(block.batch.ops().count(), bytes);
+            let is_busy = self.traffic.is_busy();
+            (self.progress)(summary.keys, is_busy && self.rate == Rate::Paced);
+            drop(block);
+            let resume = Instant::now() + self.rate.pause(bytes, began.elapsed(), is_busy);
             if body.len() >= FULL_BODY || (is_last && !body.is_empty()) {
                 let file = self.codec.seal(Name::Chunk(summary.chunks), &(), &body)?;
+                // The write may stall, and a large record may have grown the buffer.
+                body.clear();
+                body.shrink_to(2 * FULL_BODY);
                 self.location.write(&file).await?;
                 keyspace.chunks.insert(summary.chunks, file.digest());
                 summary.chunks += 1;
                 summary.bytes += file.bytes.len() as u64;
-                body.clear();
             }
-            tokio::time::sleep_until(resume.into()).await;
+            // A timer would round even no pause up to its next tick.
+            if resume > Instant::now() {
+                tokio::time::sleep_until(resume.into()).await;
+            }
             if is_last {
                 return Ok(());
             }
@@ -100,7 +110,14 @@ mod tests {
     fn a_pause_keeps_the_rate_or_the_share_of_time() {
         let ms = Duration::from_millis;
         let limited = Rate::Limited(NonZeroU64::new(1000).unwrap());
-        assert_eq!([ms(100), ms(900)].map(|took| limited.pause(500, took)), [ms(400), ms(0)]);
-        assert_eq!([ms(2), ms(5000)].map(|took| Rate::Paced.pause(500, took)), [ms(18), MAX_IDLE]);
+        assert_eq!(
+            [ms(100), ms(900)].map(|took| limited.pause(500, took, false)),
+            [ms(400), ms(0)]
+        );
+        assert_eq!(
+            [ms(2), ms(5000)].map(|took| Rate::Paced.pause(500, took, true)),
+            [ms(18), MAX_IDLE]
+        );
+        assert_eq!(Rate::Paced.pause(500, ms(2), false), ms(0));
     }
 }

@@ -1,5 +1,7 @@
 //! Errors of backups and restores.
 
+use crate::uploads::LEASE;
+
 /// Why an operation failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -31,6 +33,9 @@ pub enum Error {
     /// The last step of a restore got no answer.
     #[error("the restore was either published whole or not at all; check the keyspaces ({0})")]
     OutcomeUnknown(kvorum_client::Error),
+    /// The writer of a backup was silent for so long that `prune` may have deleted it.
+    #[error("nothing was written to the backup for {} hours, so it was given up", LEASE.as_secs() / 3600)]
+    Abandoned,
     /// The caller asked to stop.
     #[error("interrupted; nothing was changed")]
     Interrupted,
@@ -51,8 +56,11 @@ impl Error {
         matches!(self, Error::Storage(_) | Error::Cluster(Unavailable { .. } | Unknown { .. }))
     }
 
-    /// Whether the change feed has a gap, which only a new backup gets past.
+    /// Whether the archive has a gap, which only a new backup gets past.
     pub(crate) fn is_gap(&self) -> bool {
-        matches!(self, Error::Cluster(error) if matches!(error.code(), "COMPACTED" | "NOKEYSPACE"))
+        match self {
+            Error::Cluster(error) => matches!(error.code(), "COMPACTED" | "NOKEYSPACE"),
+            error => *error == Error::Abandoned,
+        }
     }
 }

@@ -71,6 +71,7 @@ impl Codec {
 }
 
 /// A file whose checksum is right.
+#[derive(Clone)]
 pub(crate) struct File {
     /// Within the location.
     pub(crate) path: String,

@@ -15,7 +15,7 @@ use crate::create::{Created, Creator, OPTIONAL_STEP};
 use crate::tail::Tail;
 use crate::{CreateOptions, Error, Event, Location, Observer};
 
-/// Each report is a write to the metadata.
+/// Each report writes to the metadata. The nodes take a follower for stopped after 150 s without one.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 const KEYSPACE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -75,15 +75,15 @@ impl<'a> Follower<'a> {
                     break created?;
                 }
             };
-            let complete_ms = tail.complete_ms();
-            self.archived_ms.set(Some(complete_ms));
+            let archived_ms = tail.archived_ms();
+            self.archived_ms.set(Some(archived_ms));
             // The last read of the old tail makes the two windows overlap.
             let old = current.replace(tail);
             let waiting = async {
                 if let Err(error) = self.close(old).await {
                     self.note(&error.to_string());
                 }
-                self.creator.report(complete_ms).await;
+                self.creator.report_following(archived_ms).await;
                 self.until_next_backup(keyspaces.into_iter().collect()).await;
             };
             self.archive_during(current, pin!(waiting)).await?;
@@ -126,7 +126,7 @@ impl<'a> Follower<'a> {
             error => error.to_string(),
         };
         self.note(&format!("the change feed has a gap, so a new backup is needed: {why}"));
-        if let Err(error) = tail.flush(true).await {
+        if let Err(error) = tail.finish().await {
             self.note(&error.to_string());
         }
         *current = None;
@@ -136,7 +136,7 @@ impl<'a> Follower<'a> {
     async fn archive(&self, tail: &mut Tail<'a>) -> Error {
         loop {
             match tail.step().await {
-                Ok(time_ms) => self.archived_ms.set(Some(time_ms)),
+                Ok(()) => self.archived_ms.set(Some(tail.archived_ms())),
                 Err(error) if error.is_transient() => self.note(&format!("retrying: {error}")),
                 Err(error) => return error,
             }
@@ -146,7 +146,7 @@ impl<'a> Follower<'a> {
     async fn report_regularly(&self) -> Infallible {
         loop {
             sleep(REPORT_INTERVAL).await;
-            self.creator.report(self.archived_ms.get().unwrap_or_default()).await;
+            self.creator.report_following(self.archived_ms.get().unwrap_or_default()).await;
         }
     }
 
@@ -173,7 +173,7 @@ impl<'a> Follower<'a> {
             let end = crate::format_time(tail.complete_ms());
             self.note(&format!("the last changes could not be read; the backup ends at {end}"));
         }
-        tail.flush(true).await?;
+        tail.finish().await?;
         self.archived_ms.set(self.archived_ms.get().max(Some(tail.complete_ms())));
         Ok(())
     }

@@ -5,12 +5,14 @@ use std::collections::btree_map::Entry;
 use std::ops::RangeInclusive;
 use std::time::{Duration, SystemTime};
 
+use kvorum_core::Hlc;
+
 use crate::manifest::SegmentHeader;
 use crate::names::Name;
 use crate::time::millis;
 use crate::{Error, Location, Summary};
 
-/// A follower that has written nothing for this long is taken for dead.
+/// After this long without a write, a backup is no longer listed as following.
 const FOLLOWER_SILENCE: Duration = Duration::from_secs(600);
 
 /// One backup.
@@ -22,6 +24,8 @@ pub struct Listing {
     pub state: State,
     /// The header of its manifest, if that is readable.
     pub summary: Option<Summary>,
+    /// The names of its keyspaces, once [`read_keyspaces`](crate::read_keyspaces) has read them.
+    pub keyspaces: Option<Vec<String>>,
     /// The size of all its files.
     pub bytes: u64,
     /// When its newest file was written, by the clock of the location.
@@ -41,17 +45,19 @@ pub enum State {
     Complete,
     /// It can be restored, and changes are still being added.
     Following,
-    /// A file is missing or unreadable. The times before a bad segment can still be restored.
+    /// A file is missing or corrupt. The times before a bad segment can still be restored.
     Damaged(Error),
+    /// The location refuses to read it, as for an archived object or the directory of another owner.
+    Unreadable(Error),
 }
 
-/// Lists the backups, oldest first.
+/// Lists the backups, oldest first. With an `id`, no other backup is read.
 ///
 /// # Errors
-/// [`Error::Storage`].
-pub async fn list(location: &Location) -> Result<Vec<Listing>, Error> {
+/// [`Error::Storage`] if the location itself cannot be listed.
+pub async fn list(location: &Location, id: Option<&str>) -> Result<Vec<Listing>, Error> {
     let mut listings = Vec::new();
-    for id in location.ids().await? {
+    for id in location.ids().await?.into_iter().filter(|one| id.is_none_or(|id| id == one)) {
         listings.extend(Listing::read(location, id).await?);
     }
     Ok(listings)
@@ -72,39 +78,74 @@ impl Listing {
         (from < to).then_some(from..=to)
     }
 
+    /// Whether it is known to hold only selected keyspaces.
+    #[must_use]
+    pub fn is_partial(&self) -> bool {
+        self.summary.as_ref().is_some_and(|summary| summary.partial)
+    }
+
+    /// Whether it may hold a change that was acknowledged after the end of `other`. Log time is never
+    /// behind cluster time, so none is missed.
+    pub(crate) fn has_changes_after(&self, other: &Listing) -> bool {
+        let end_ms = other.complete_ms();
+        self.complete_ms() > end_ms && Some(Hlc(self.end.newest).wall_ms()) >= end_ms
+    }
+
     /// The time since its newest file was written.
     pub(crate) fn age(&self, now: SystemTime) -> Duration {
         Duration::from_millis(millis(now).saturating_sub(self.modified_ms))
     }
 
-    /// `None` if the folder holds no file of a backup.
-    pub(crate) async fn read(location: &Location, id: String) -> Result<Option<Listing>, Error> {
-        let entries = location.entries(&id).await?;
-        if entries.is_empty() {
-            return Ok(None);
+    /// Why it cannot be restored whole, unless it is merely unfinished.
+    #[must_use]
+    pub const fn problem(&self) -> Option<&Error> {
+        match &self.state {
+            State::Damaged(error) | State::Unreadable(error) => Some(error),
+            State::Unfinished | State::Complete | State::Following => None,
         }
+    }
+
+    /// `None` if the folder holds no file of a backup. Fails only if the whole location does.
+    pub(crate) async fn read(location: &Location, id: String) -> Result<Option<Listing>, Error> {
         let mut listing = Listing {
             id,
             state: State::Unfinished,
             summary: None,
-            bytes: entries.iter().map(|entry| entry.size).sum(),
-            modified_ms: entries.iter().map(|entry| entry.modified_ms).max().unwrap_or_default(),
+            keyspaces: None,
+            bytes: 0,
+            modified_ms: 0,
             segments: 0,
             end: SegmentHeader::default(),
         };
+        listing.state = match listing.read_state(location).await {
+            Ok(None) => return Ok(None),
+            Ok(Some(state)) => state,
+            Err(error @ Error::Storage(_)) => {
+                // In an outage, every further backup would be retried for minutes.
+                location.ids().await?;
+                State::Unreadable(error)
+            }
+            Err(error) => State::Damaged(error),
+        };
+        Ok(Some(listing))
+    }
+
+    async fn read_state(&mut self, location: &Location) -> Result<Option<State>, Error> {
+        let entries = location.entries(&self.id).await?;
+        let Some(modified_ms) = entries.iter().map(|entry| entry.modified_ms).max() else {
+            return Ok(None);
+        };
+        self.modified_ms = modified_ms;
+        self.bytes = entries.iter().map(|entry| entry.size).sum();
         let sizes =
             entries.iter().filter_map(|entry| Some((Name::parse(&entry.name)?, entry.size)));
         let sizes: BTreeMap<Name, u64> = sizes.collect();
-        if sizes.contains_key(&Name::Manifest) {
-            listing.state = match listing.read_headers(location, sizes).await {
-                Err(error @ Error::Storage(_)) => return Err(error),
-                Err(error) => State::Damaged(error),
-                Ok(()) if listing.end.last => State::Complete,
-                Ok(()) if listing.age(SystemTime::now()) > FOLLOWER_SILENCE => State::Complete,
-                Ok(()) => State::Following,
-            };
+        if !sizes.contains_key(&Name::Manifest) {
+            return Ok(Some(State::Unfinished));
         }
-        Ok(Some(listing))
+        self.read_headers(location, sizes).await?;
+        let has_ended = self.end.last || self.age(SystemTime::now()) > FOLLOWER_SILENCE;
+        Ok(Some(if has_ended { State::Complete } else { State::Following }))
     }
 
     async fn read_headers(

@@ -15,6 +15,7 @@ mod dump;
 mod encryption;
 mod error;
 mod event;
+mod feature_level;
 mod file;
 mod follow;
 #[cfg(any(test, feature = "fuzzing"))]
@@ -26,11 +27,14 @@ mod members;
 mod names;
 mod prune;
 mod reader;
+mod reads;
 mod restore;
 mod tail;
 #[cfg(test)]
 mod tests;
 mod time;
+mod traffic;
+mod uploads;
 
 pub use create::{CreateOptions, create};
 pub use dump::Rate;
@@ -42,7 +46,7 @@ pub use inventory::{Listing, State, list};
 pub use location::Location;
 pub use manifest::Summary;
 pub use members::with_members;
-pub use prune::{Retention, delete};
+pub use prune::{Retention, delete, read_keyspaces};
 pub use reader::verify;
 pub use restore::{Restore, RestoreOptions, Restored};
 pub use time::{format_time, parse_time};

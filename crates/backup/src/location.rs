@@ -2,6 +2,8 @@
 
 mod bucket;
 mod directory;
+mod environment;
+mod retry;
 
 use std::fmt;
 
@@ -13,14 +15,15 @@ use crate::Error;
 use crate::file::{File, MAX_FILE};
 use crate::names::{self, Name};
 
+/// Receives a sentence whenever a request begins to be retried.
+type Notes = Box<dyn Fn(&str)>;
+
 /// An opened location.
-#[derive(Debug)]
 pub struct Location {
     name: String,
     store: Store,
 }
 
-#[derive(Debug)]
 enum Store {
     Directory(Directory),
     Bucket(Bucket),
@@ -43,16 +46,17 @@ enum Content {
 
 impl Location {
     /// Opens a path, a `file://` URL, or `s3://BUCKET/PREFIX` with the `AWS_*` environment variables.
+    /// `notes` is told of requests that are being retried.
     ///
     /// # Errors
     /// [`Error::Invalid`] for anything else, [`Error::Storage`] if the bucket cannot be listed.
-    pub async fn open(name: &str) -> Result<Location, Error> {
+    pub async fn open(name: &str, notes: impl Fn(&str) + 'static) -> Result<Location, Error> {
         let store = match name.split_once("://") {
             None if !name.is_empty() && !name.starts_with("s3:") => {
                 Store::Directory(Directory::new(name.into()))
             }
             Some(("file", rest)) => Store::Directory(Directory::from_url(rest)?),
-            Some(("s3", rest)) => Store::Bucket(Bucket::open(rest).await?),
+            Some(("s3", rest)) => Store::Bucket(Bucket::open(rest, Box::new(notes)).await?),
             _ => {
                 let forms = "a directory, file:///PATH or s3://BUCKET/PREFIX";
                 return Err(Error::Invalid(format!("the location must be {forms}")));

@@ -13,7 +13,7 @@ use crate::block::Block;
 use crate::file::{Codec, File};
 use crate::manifest::{Keyspace, Manifest, SegmentHeader};
 use crate::names::Name;
-use crate::{Error, Event, Keys, Listing, Location, Observer, State, Summary};
+use crate::{Error, Event, Keys, Listing, Location, Observer, Summary};
 
 /// How many files are fetched at once.
 const READ_AHEAD: usize = 3;
@@ -28,7 +28,7 @@ pub async fn verify(
     keys: Option<&Keys>,
     observer: Observer<'_>,
 ) -> Result<(), Error> {
-    if let State::Damaged(error) = &listing.state {
+    if let Some(error) = listing.problem() {
         return Err(error.clone());
     }
     let reader = Reader::open(location, listing, keys, observer).await?;

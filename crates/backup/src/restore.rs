@@ -9,17 +9,22 @@ use bytes::{Bytes, BytesMut};
 use futures::TryStreamExt;
 use kvorum_client::Client;
 use kvorum_client::backup::{
-    Backup, BeginRestoreRequest, CommitRestoreRequest, LoadRequest, RestoredKeyspace,
+    Backup, BeginRestoreRequest, Catalog, CommitRestoreRequest, KeyspaceRequest, LoadRequest,
+    RestoredKeyspace,
 };
 
 use crate::manifest::Keyspace;
 use crate::reader::Reader;
-use crate::{Error, Event, Keys, Listing, Location, Observer, format_time};
+use crate::{Error, Event, Keys, Listing, Location, Observer, feature_level, format_time};
 
 /// How many pages of a dump are loaded at once.
 const LOADS_AT_ONCE: usize = 4;
 /// Changes are merged into calls of up to this size.
 const LOAD_BYTES: usize = 512 << 10;
+/// The refusal of a node that cannot plan a restore.
+const NO_DRY_RUN: &str = "a restore has no dry run";
+/// How a node's plan begins to report a rise of the feature level, once for each keyspace.
+const LEVEL_RISES: &str = "the feature level rises";
 
 /// What to restore.
 #[derive(Debug, Default)]
@@ -38,6 +43,10 @@ pub struct RestoreOptions {
     pub replace_users: bool,
     /// Replaces a keyspace even if unreachable replicas could go on serving it.
     pub accept_data_loss: bool,
+    /// Raises the feature level of the cluster if a restore needs that.
+    pub raise_feature_level: bool,
+    /// Only plans, and never raises the feature level.
+    pub dry_run: bool,
     /// Decrypts the backup.
     pub keys: Option<Keys>,
 }
@@ -54,9 +63,12 @@ pub struct Restore<'a> {
     users: Bytes,
     cluster_users: Bytes,
     occupied: Vec<(String, u64)>,
+    is_compared: bool,
+    /// In a dry run, if the feature level would have to rise.
+    level_note: Option<String>,
 }
 
-/// The result of a restore.
+/// The result of a restore, or its plan.
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Restored {
     /// The backup.
@@ -91,8 +103,22 @@ impl<'a> Restore<'a> {
                 (keyspace.name, keyspace.database) = (name, None);
             }
         }
+        let level_note = if options.dry_run {
+            feature_level::note(client).await?
+        } else {
+            feature_level::check(client, options.raise_feature_level).await?;
+            None
+        };
         let service = client.backup();
-        let catalog = service.catalog().await?;
+        let catalog = match level_note {
+            None => Some(service.catalog().await?),
+            Some(_) => match service.peek_catalog().await {
+                Err(error) if error.code() == "UNIMPLEMENTED" => None,
+                catalog => Some(catalog?),
+            },
+        };
+        let is_compared = catalog.is_some();
+        let catalog: Catalog = catalog.unwrap_or_default();
         for name in &catalog.staging {
             observer(Event::Note(&leftover(name)));
         }
@@ -119,6 +145,8 @@ impl<'a> Restore<'a> {
             users,
             cluster_users: catalog.users,
             occupied,
+            is_compared,
+            level_note,
         })
     }
 
@@ -132,6 +160,13 @@ impl<'a> Restore<'a> {
     #[must_use]
     pub fn occupied(&self) -> &[(String, u64)] {
         &self.occupied
+    }
+
+    /// False if the keys and users of the cluster are unknown. That happens in a dry run below the
+    /// feature level of backups, on a node of an older release.
+    #[must_use]
+    pub const fn is_compared(&self) -> bool {
+        self.is_compared
     }
 
     /// The users that the cluster has, in the stored format.
@@ -164,13 +199,43 @@ impl<'a> Restore<'a> {
                 names.iter().for_each(|name| (self.observer)(Event::Note(&leftover(name))));
             }
         }
-        let mut notes = outcome?;
+        Ok(self.result(outcome?))
+    }
+
+    /// What [`Restore::run`] would return. It changes nothing, and reads no chunk.
+    ///
+    /// # Errors
+    /// Those of the cluster, which refuses a keyspace that it could not create.
+    pub async fn plan(&self) -> Result<Restored, Error> {
+        let mut notes = Vec::from_iter(self.level_note.clone());
+        if !self.is_compared {
+            let text = "the cluster's keys, users and settings were not checked: the node runs an \
+                        older release";
+            notes.push(text.to_owned());
+            return Ok(self.result(notes));
+        }
+        for keyspace in &self.keyspaces {
+            let definition = Some(KeyspaceRequest { dry_run: true, ..keyspace.definition() });
+            match self.service.begin_restore(BeginRestoreRequest { definition, newest: 0 }).await {
+                Ok(planned) => notes.extend(planned.notes),
+                Err(error) if error.to_string().contains(NO_DRY_RUN) => notes.push(format!(
+                    "the settings of keyspace {} were not checked: the node runs an older release",
+                    keyspace.name
+                )),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        notes.retain(|note| !note.starts_with(LEVEL_RISES));
+        Ok(self.result(notes))
+    }
+
+    fn result(&self, mut notes: Vec<String>) -> Restored {
         let started_ms = self.listing.summary.as_ref().map_or(0, |summary| summary.started_ms);
         notes.extend(self.keyspaces.iter().filter(|one| !one.is_strong()).map(|one| {
             let (name, time) = (&one.name, format_time(started_ms));
             format!("eventual keyspace {name} has no change feed; it is as of the dump at {time}")
         }));
-        Ok(Restored {
+        Restored {
             id: self.listing.id.clone(),
             keyspaces: self.keyspaces.iter().map(|one| one.name.clone()).collect(),
             users: !self.users.is_empty(),
@@ -178,7 +243,7 @@ impl<'a> Restore<'a> {
                 self.options.at_ms.or(self.listing.complete_ms()).unwrap_or_default(),
             ),
             notes,
-        })
+        }
     }
 
     /// `staged` is keyed by the ids in the backup. Returns the cluster's notes.

@@ -4,7 +4,7 @@
 //! segment is kept until it is written. So every future here may be cancelled, and retried after an
 //! error.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -15,41 +15,42 @@ use kvorum_client::Client;
 use kvorum_client::backup::{ChangesRequest, ChangesResponse};
 use kvorum_core::codec::DecodeError;
 use kvorum_core::{Slot, WriteBatch};
-use tokio::time::{sleep, timeout_at};
+use tokio::time::{sleep, timeout, timeout_at};
 
 use crate::block::{self, Block};
-use crate::file::{Codec, FULL_BODY, File};
+use crate::file::{Codec, FULL_BODY};
 use crate::manifest::SegmentHeader;
 use crate::names::Name;
-use crate::{Error, Location, Summary};
+use crate::reads::Reads;
+use crate::uploads::Uploads;
+use crate::{Error, Summary};
 
 /// Well within the time for which a partition always keeps its history.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a segment without changes advances the time.
 const HEARTBEAT: Duration = Duration::from_secs(10);
-/// Each response may hold a log entry of the largest size.
-const READS_AT_ONCE: usize = 4;
 
 /// Reads the feed and writes segments.
 pub(crate) struct Tail<'a> {
     client: &'a Client,
     cluster_id: String,
-    location: &'a Location,
     codec: Rc<Codec>,
+    reads: Rc<Reads>,
     feed: Feed,
     /// The header of the next segment.
     header: SegmentHeader,
     /// The number of sealed segments.
     sealed: u64,
-    unwritten: Option<File>,
-    written_at: Instant,
+    sealed_at: Instant,
+    uploads: Uploads<'a>,
 }
 
 impl<'a> Tail<'a> {
     /// Starts at the current position of each partition of these keyspaces.
     pub(crate) async fn start(
         client: &'a Client,
-        location: &'a Location,
+        reads: Rc<Reads>,
+        uploads: Uploads<'a>,
         codec: Rc<Codec>,
         keyspaces: impl Iterator<Item = u32>,
         summary: &Summary,
@@ -57,66 +58,76 @@ impl<'a> Tail<'a> {
         let mut tail = Tail {
             client,
             cluster_id: summary.cluster_id.clone(),
-            location,
             codec,
+            reads,
             feed: Feed::new(keyspaces, summary.started_ms),
             header: SegmentHeader { complete_ms: summary.started_ms, ..SegmentHeader::default() },
             sealed: 0,
-            unwritten: None,
-            written_at: Instant::now(),
+            sealed_at: Instant::now(),
+            uploads,
         };
         tail.catch_up().await?;
         Ok(tail)
     }
 
-    /// Waits for the next poll, and archives what has changed. Returns the time up to which the
-    /// archive is complete.
-    pub(crate) async fn step(&mut self) -> Result<u64, Error> {
-        sleep(POLL_INTERVAL).await;
+    /// Waits for the next poll, and queues what has changed.
+    pub(crate) async fn step(&mut self) -> Result<(), Error> {
+        self.uploads.during(sleep(POLL_INTERVAL)).await;
         self.catch_up().await?;
-        self.flush_if_due().await?;
-        Ok(self.header.complete_ms)
+        self.seal_if_due()?;
+        self.uploads.take_failure()
+    }
+
+    /// Steps until one fails, and returns its error.
+    pub(crate) async fn run(&mut self) -> Error {
+        loop {
+            if let Err(error) = self.step().await {
+                return error;
+            }
+        }
     }
 
     /// Reads every change that was acknowledged before the call.
     pub(crate) async fn catch_up(&mut self) -> Result<(), Error> {
-        self.write_sealed().await?;
         let service = self.client.backup();
-        let read = async |index, request| (index, service.read_changes(request).await);
-        let mut due: VecDeque<usize> = (0..self.feed.ranges.len()).collect();
+        let limit = Rc::clone(&self.reads);
+        let call = async |request| service.read_changes(request).await;
+        let read = async |index, (request, last)| (index, limit.read(request, last, &call).await);
+        let mut due: Vec<usize> = (0..self.feed.ranges.len()).collect();
         let mut reads = FuturesUnordered::new();
         // The time up to which each range is complete, and those that no read is queued for.
         let (mut complete, mut idle) = (BTreeMap::new(), Vec::new());
-        let (mut overdue, mut next_poll) = (0, Instant::now() + POLL_INTERVAL);
+        let mut next_poll = Instant::now() + POLL_INTERVAL;
         while complete.len() < self.feed.ranges.len() {
             if self.feed.body.len() >= FULL_BODY {
-                self.flush(false).await?;
+                self.uploads.await_capacity(self.feed.body.len()).await?;
+                self.seal(false)?;
             }
-            while reads.len() < READS_AT_ONCE + overdue
-                && let Some(index) = due.pop_front()
-            {
+            for index in due.drain(..) {
                 reads.extend(self.feed.request(index).map(|request| read(index, request)));
             }
-            let Ok(next) = timeout_at(next_poll.into(), reads.next()).await else {
+            let next = timeout_at(next_poll.into(), reads.next());
+            let Ok(next) = self.uploads.during(next).await else {
                 // While a partition is unavailable, the others must not outrun their history, and
                 // the backup must not look abandoned.
-                due.extend(idle.drain(..));
+                due.append(&mut idle);
                 if self.sealed > 0 {
-                    self.flush_if_due().await?;
+                    self.seal_if_due()?;
                 }
-                (overdue, next_poll) = (reads.len(), Instant::now() + POLL_INTERVAL);
+                next_poll = Instant::now() + POLL_INTERVAL;
                 continue;
             };
             let Some((index, response)) = next else { break };
-            let (response, known) = (response?, self.feed.ranges.len());
+            let (response, took) = response?;
+            let known = self.feed.ranges.len();
             check_cluster(&self.cluster_id, &response.cluster_id)?;
             if response.complete_at_ms == 0 {
-                due.push_back(index);
+                due.push(index);
             } else {
                 complete.insert(index, response.complete_at_ms);
                 idle.push(index);
             }
-            let consumed = self.feed.consume(index, response);
+            let consumed = self.feed.consume(index, response, took);
             consumed.map_err(|error| Error::malformed("the cluster's change feed", error))?;
             due.extend(known..self.feed.ranges.len());
         }
@@ -125,16 +136,41 @@ impl<'a> Tail<'a> {
         Ok(())
     }
 
-    /// Writes a segment. `last` marks the end of the backup.
-    pub(crate) async fn flush(&mut self, last: bool) -> Result<(), Error> {
-        self.write_sealed().await?;
+    /// Queues a segment. `last` marks the end of the backup.
+    pub(crate) fn seal(&mut self, last: bool) -> Result<(), Error> {
         (self.header.last, self.header.newest) = (last, self.feed.newest);
         let file = self.codec.seal(Name::Segment(self.sealed), &self.header, &self.feed.body)?;
         self.feed.body.clear();
+        self.feed.body.shrink_to(2 * FULL_BODY);
         self.header.previous = file.digest();
         self.sealed += 1;
-        self.unwritten = Some(file);
-        self.write_sealed().await
+        self.sealed_at = Instant::now();
+        self.uploads.push(file, self.header.complete_ms);
+        Ok(())
+    }
+
+    /// Waits until the segments sealed so far are durable. Unless the backup has ended, the feed is
+    /// read meanwhile.
+    pub(crate) async fn flush(&mut self) -> Result<(), Error> {
+        let count = self.sealed;
+        loop {
+            match timeout(POLL_INTERVAL, self.uploads.await_written(count)).await {
+                Ok(outcome) => return outcome,
+                Err(_) if self.header.last => {}
+                Err(_) => self.catch_up().await?,
+            }
+        }
+    }
+
+    /// Marks the backup as finished, and writes all that has been read.
+    pub(crate) async fn finish(&mut self) -> Result<(), Error> {
+        self.seal(true)?;
+        self.flush().await
+    }
+
+    /// The time up to which the location holds every change.
+    pub(crate) const fn archived_ms(&self) -> u64 {
+        self.uploads.archived_ms()
     }
 
     /// The number of segments, and the checksum of the last.
@@ -152,19 +188,10 @@ impl<'a> Tail<'a> {
         self.feed.latest_ms
     }
 
-    async fn flush_if_due(&mut self) -> Result<(), Error> {
-        if self.feed.body.is_empty() && self.written_at.elapsed() < HEARTBEAT {
-            return Ok(());
-        }
-        self.flush(false).await
-    }
-
-    async fn write_sealed(&mut self) -> Result<(), Error> {
-        if let Some(file) = &self.unwritten {
-            self.location.write(file).await?;
-            (self.unwritten, self.written_at) = (None, Instant::now());
-        }
-        Ok(())
+    /// While the location is behind, changes collect in the body instead of in many small segments.
+    fn seal_if_due(&mut self) -> Result<(), Error> {
+        let is_due = !self.feed.body.is_empty() || self.sealed_at.elapsed() >= HEARTBEAT;
+        if is_due && self.uploads.is_empty() { self.seal(false) } else { Ok(()) }
     }
 }
 
@@ -192,22 +219,35 @@ struct Range {
     keyspace: u32,
     slots: RangeInclusive<Slot>,
     after: Option<u64>,
+    /// How long its last read took.
+    took: Duration,
 }
 
 impl Feed {
     fn new(keyspaces: impl Iterator<Item = u32>, latest_ms: u64) -> Feed {
-        let ranges = keyspaces.map(|keyspace| Range { keyspace, slots: Slot::ALL, after: None });
+        let ranges = keyspaces.map(|keyspace| Range {
+            keyspace,
+            slots: Slot::ALL,
+            after: None,
+            took: Duration::ZERO,
+        });
         Feed { ranges: ranges.collect(), body: Vec::new(), newest: 0, latest_ms }
     }
 
-    fn request(&self, index: usize) -> Option<ChangesRequest> {
-        let Range { keyspace, slots, after } = self.ranges.get(index)?;
+    /// The next request of a range, and how long its last took.
+    fn request(&self, index: usize) -> Option<(ChangesRequest, Duration)> {
+        let Range { keyspace, slots, after, took } = self.ranges.get(index)?;
         let slot = slots.start().get().into();
-        Some(ChangesRequest { keyspace_id: *keyspace, slot, after: *after, wait_ms: 0 })
+        Some((ChangesRequest { keyspace_id: *keyspace, slot, after: *after, wait_ms: 0 }, *took))
     }
 
     /// Buffers the changes of a response. Slots that it does not cover become a range of their own.
-    fn consume(&mut self, index: usize, response: ChangesResponse) -> Result<(), DecodeError> {
+    fn consume(
+        &mut self,
+        index: usize,
+        response: ChangesResponse,
+        took: Duration,
+    ) -> Result<(), DecodeError> {
         const FOREIGN: DecodeError = DecodeError("the response is for other slots");
         let range = self.ranges.get_mut(index).ok_or(FOREIGN)?;
         let slots = block::slots(response.first_slot, response.last_slot)?;
@@ -229,6 +269,7 @@ impl Feed {
         let next = Slot::new(slots.end().get() + 1).filter(|next| range.slots.contains(next));
         let rest = next.map(|next| Range { slots: next..=*range.slots.end(), ..range.clone() });
         (range.slots, range.after) = (slots, Some(response.through));
+        range.took = took;
         self.ranges.extend(rest);
         Ok(())
     }
@@ -247,10 +288,10 @@ mod tests {
             through,
             ..ChangesResponse::default()
         };
-        feed.consume(0, page(0, 16383, 10)).unwrap();
-        feed.consume(0, page(0, 8191, 20)).unwrap();
-        let asked = |index| feed.request(index).map(|request| (request.slot, request.after));
+        feed.consume(0, page(0, 16383, 10), Duration::ZERO).unwrap();
+        feed.consume(0, page(0, 8191, 20), Duration::ZERO).unwrap();
+        let asked = |index| feed.request(index).map(|(request, _)| (request.slot, request.after));
         assert_eq!([0, 1, 2].map(asked), [Some((0, Some(20))), Some((8192, Some(10))), None]);
-        assert!(feed.consume(1, page(0, 16383, 30)).is_err());
+        assert!(feed.consume(1, page(0, 16383, 30), Duration::ZERO).is_err());
     }
 }

@@ -6,6 +6,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
 use futures::TryStreamExt;
 use kvorum_core::BatchOpKind;
@@ -16,7 +17,7 @@ use crate::file::{Codec, File, append_checksum};
 use crate::fuzzing::{self, KEY};
 use crate::names::Name;
 use crate::reader::Reader;
-use crate::{Error, Keys, Listing, Location, State, delete, list, verify};
+use crate::{Error, Keys, Listing, Location, Retention, State, delete, list, verify};
 
 /// A copy of a fixture.
 struct Fixture {
@@ -35,7 +36,8 @@ impl Fixture {
         for file in files(&folder) {
             fs::copy(&file, root.path().join(&id).join(name(&file))).unwrap();
         }
-        let location = Location::open(&format!("file://{}", root.path().display())).await.unwrap();
+        let url = format!("file://{}", root.path().display());
+        let location = Location::open(&url, |_| ()).await.unwrap();
         Fixture { root, location, id, keys: Keys::parse(KEY).filter(|_| kind == "encrypted") }
     }
 
@@ -48,7 +50,7 @@ impl Fixture {
     }
 
     async fn listing(&self) -> Listing {
-        list(&self.location).await.unwrap().remove(0)
+        list(&self.location, None).await.unwrap().remove(0)
     }
 
     async fn verify(&self) -> Result<(), Error> {
@@ -237,7 +239,22 @@ async fn deleting_a_backup_leaves_the_files_of_others() {
     }
     delete(&fixture.location, &fixture.id).await.unwrap();
     assert_eq!(fixture.files(), ["data-1", "manifest.bak"].map(|name| folder.join(name)));
-    assert!(list(&fixture.location).await.unwrap().is_empty());
+    assert!(list(&fixture.location, None).await.unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn a_backup_without_an_end_expires_only_after_a_day_of_silence() {
+    let fixture = Fixture::copy("plain").await;
+    let whole = fixture.listing().await;
+    let expires = async |hours: u64| {
+        let listings =
+            vec![Listing { state: State::Complete, ..fixture.listing().await }, whole.clone()];
+        let now = SystemTime::now() + Duration::from_secs(hours * 3600);
+        !Retention::default().expired(listings, now).is_empty()
+    };
+    assert!(expires(1).await);
+    fs::remove_file(fixture.path(Name::Segment(whole.segments - 1))).unwrap();
+    assert_eq!([expires(23).await, expires(25).await], [false, true]);
 }
 
 #[test]

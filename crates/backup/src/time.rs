@@ -2,13 +2,12 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The end of the year 9999.
-const MAX_MS: u64 = 253_402_300_799_999;
+use kvorum_core::MAX_TIME_MS;
 
 /// Formats a time in UTC: `2026-03-01T14:30:00.250Z`.
 #[must_use]
 pub fn format_time(time_ms: u64) -> String {
-    let time = UNIX_EPOCH + Duration::from_millis(time_ms.min(MAX_MS));
+    let time = UNIX_EPOCH + Duration::from_millis(time_ms.min(MAX_TIME_MS));
     humantime::format_rfc3339_millis(time).to_string()
 }
 

@@ -12,8 +12,9 @@ use crate::cluster::{self, ClusterStatus, KeyspaceInfo, Partition, Plan, StopChe
 use crate::error::Effect;
 use crate::{Client, Consistency, Error, Locality};
 
-/// The least timeout of a change: a node waits up to 8 s for the commit and 5 s for its peers.
-const MIN_TIMEOUT: Duration = Duration::from_secs(15);
+/// The least timeout of a change: a node waits up to 3 s for a following backup, 8 s for the commit
+/// and 5 s for its peers.
+const MIN_TIMEOUT: Duration = Duration::from_secs(18);
 
 /// An administrative command, for [`Client::plan`] and [`Client::apply`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,7 +85,7 @@ impl Client {
     }
 
     /// Commits a command; [`Client::cluster_status`] follows its moves. It needs the admin role, has a
-    /// timeout of at least 15 s, and is not retried after an unknown outcome.
+    /// timeout of at least 18 s, and is not retried after an unknown outcome.
     ///
     /// # Errors
     /// [`Error`].

@@ -34,13 +34,25 @@ impl Client {
 }
 
 impl Backup {
-    /// The keyspaces and users of the cluster. Call it before the other methods.
+    /// The keyspaces and users of the cluster. Call it before the other methods: it raises the
+    /// feature level to 4 for them, which cannot be undone.
     ///
     /// # Errors
     /// [`Error`].
     pub async fn catalog(&self) -> Result<Catalog, Error> {
         self.run(Effect::Reads, async |attempt| {
             attempt.backup().get_catalog(v1::CatalogRequest {}).await
+        })
+        .await
+    }
+
+    /// Like [`Backup::catalog`], but it leaves the feature level alone.
+    ///
+    /// # Errors
+    /// [`Error`]; the code is `UNIMPLEMENTED` if the node runs an older release.
+    pub async fn peek_catalog(&self) -> Result<Catalog, Error> {
+        self.run(Effect::Reads, async |attempt| {
+            attempt.backup().peek_catalog(v1::CatalogRequest {}).await
         })
         .await
     }
@@ -73,7 +85,20 @@ impl Backup {
     /// # Errors
     /// As [`Backup::dump`].
     pub async fn report(&self, time_ms: u64) -> Result<(), Error> {
-        let reported = self.persist(v1::BackupReport { time_ms }, |attempt, report| async move {
+        self.send_report(v1::BackupReport { time_ms, following: false }).await
+    }
+
+    /// Like [`Backup::report`], for a backup that keeps reading the changes every second. While it
+    /// reports every minute, a drop or a replacing restore first gives it time to read the last ones.
+    ///
+    /// # Errors
+    /// As [`Backup::dump`].
+    pub async fn report_following(&self, time_ms: u64) -> Result<(), Error> {
+        self.send_report(v1::BackupReport { time_ms, following: true }).await
+    }
+
+    async fn send_report(&self, report: v1::BackupReport) -> Result<(), Error> {
+        let reported = self.persist(report, |attempt, report| async move {
             attempt.backup().report_backup(report).await
         });
         reported.await.map(drop)

@@ -89,6 +89,32 @@ impl Client {
         Ok(results.await?.into_iter().map(|result| result.map(found)).collect())
     }
 
+    /// The string of each key, if it has one, in one batch. A key fails if it holds a collection, or
+    /// its value does not fit into the response.
+    ///
+    /// # Errors
+    /// [`Error`] if the call as a whole failed.
+    pub async fn get_records(
+        &self,
+        keys: &[Bytes],
+    ) -> Result<Vec<Result<Option<Record>, Error>>, Error> {
+        let route = keys.first().and_then(|first| self.route(first, Effect::Reads));
+        let results = self.batch_of(route, Effect::Reads, keys, |key, timeout_ms| {
+            operation::Kind::Get(self.get_request(key.clone(), timeout_ms))
+        });
+        let record = |key: &Bytes, kind| match kind {
+            operation_result::Kind::Get(answer) if answer.found => Some(Record {
+                key: key.clone(),
+                value: answer.value,
+                expires_at_ms: expiry(answer.expires_at_ms),
+                tag: answer.tag,
+            }),
+            _ => None,
+        };
+        let results = keys.iter().zip(results.await?);
+        Ok(results.map(|(key, result)| result.map(|kind| record(key, kind))).collect())
+    }
+
     async fn batch_of<T>(
         &self,
         route: Option<Route>,

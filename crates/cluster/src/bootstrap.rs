@@ -25,11 +25,14 @@
 //! **Invariant:** a node announces only durable state: a [`Hello`] never carries a bootstrap record
 //! that [`Bootstrap::persisted`] has not confirmed.
 
+mod admission;
 mod duplicates;
 mod exclusion;
 mod hello;
 mod join;
+mod losses;
 mod membership;
+mod starts;
 mod watermarks;
 
 #[cfg(test)]
@@ -41,12 +44,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_control::{Metadata, NodeState};
-use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{Hlc, HybridClock, Layout, Lsn, Mono, NodeId, Writer};
 
 use duplicates::Duplicates;
 pub use exclusion::check_feature_level;
-use exclusion::{check_not_removed, check_survivor};
+use exclusion::check_not_removed;
 pub use hello::{
     Greeting, Hello, HelloError, Name, PROTOCOL, Refusal, RefusalKind, Settled, Watermark,
 };
@@ -54,9 +56,8 @@ pub use join::{JoinRequest, JoinResponse};
 pub use kvorum_core::codec::DecodeError;
 pub use membership::{BootstrapRecord, Membership};
 pub(crate) use membership::{put_metadata, take_metadata};
-use watermarks::{Claim, Watermarks};
+use watermarks::Watermarks;
 
-use crate::gateway::{Admission, Registration};
 use crate::peers;
 
 /// The key of the record that holds the membership, in [`kvorum_core::KeyspaceId::LOCAL`].
@@ -181,7 +182,7 @@ impl Bootstrap {
         let membership = persisted.membership.map(Membership::decode).transpose();
         let membership = membership.map_err(unreadable)?;
         if let Some(membership) = &membership {
-            directory(&me, membership)?;
+            admission::check_directory(&me, membership)?;
         }
         let watermarks = persisted.watermarks.map(Watermarks::decode).transpose();
         let mut bootstrap = Bootstrap {
@@ -192,6 +193,7 @@ impl Bootstrap {
         };
         bootstrap.note_durable_claim();
         bootstrap.resume();
+        bootstrap.record_start();
         bootstrap.bootstrap_if_all_are_met();
         Ok(bootstrap)
     }
@@ -234,6 +236,7 @@ impl Bootstrap {
         }
         self.metadata = Some(Arc::clone(metadata));
         self.track_members();
+        self.record_start();
     }
 
     /// The newest metadata known. A member always has some.
@@ -274,36 +277,6 @@ impl Bootstrap {
         }
     }
 
-    /// Brings a membership of an earlier start up to date with the log of this one.
-    fn resume(&mut self) {
-        self.track_members();
-        let Some(membership) = &mut self.membership else { return };
-        let replaced = membership.log_id != self.me.log_id;
-        if replaced {
-            membership.settle(Settled { log_id: membership.log_id, nonce: 0 });
-            membership.log_id = self.me.log_id;
-        }
-        if replaced || (self.me.corrupted && (!membership.rebuilding || membership.replicas_reset))
-        {
-            membership.rebuilding = true;
-            membership.replicas_reset = false;
-            self.durable = false;
-            "this node's log is corrupt".clone_into(&mut self.reason);
-        }
-        self.resumed = membership.replicas_reset;
-    }
-
-    fn note_durable_claim(&mut self) {
-        if let Some(membership) = &self.membership {
-            self.durable_claim = (membership.start_offset, membership.settled.clone());
-        }
-    }
-
-    /// Whether the cluster tracks rebuilding processes, so that a rebuild may survive a restart.
-    fn tracks_rebuilds(&self) -> bool {
-        self.metadata.as_ref().is_some_and(|metadata| metadata.feature_level >= SEALING_LEVEL)
-    }
-
     /// The Hello for `to`, or for an address whose node is not known yet. `durable` is this node's
     /// durable LSN, `clock` its hybrid clock.
     #[must_use]
@@ -316,7 +289,11 @@ impl Bootstrap {
             cluster,
             node,
             mark: Watermark { log_id, nonce, start, durable },
-            recovered,
+            recovered: if to.is_some_and(|to| self.is_provisional(to)) {
+                Lsn(0)
+            } else {
+                recovered
+            },
             clock,
             peers: peers::fingerprint(self.layout().nodes()),
             replication: membership::replication(self.layout()),
@@ -337,8 +314,8 @@ impl Bootstrap {
     }
 
     /// Takes note of the introduction of another node. If that came as a request, its answer is
-    /// [`Bootstrap::hello`] to that node; if it came as an answer and is refused, the refusal is to
-    /// be noted with [`Bootstrap::refused`].
+    /// [`Bootstrap::hello`]; if it came as an answer and is refused, the refusal is to be noted with
+    /// [`Bootstrap::refused`].
     ///
     /// # Errors
     /// [`Refusal`]: this node will not work with the other one, and should tell it.
@@ -416,49 +393,6 @@ impl Bootstrap {
         self.note_durable_claim();
     }
 
-    /// This process has reset all replicas, and that is in the log. Those that it goes on to rebuild
-    /// stay valid after a restart.
-    pub fn replicas_reset(&mut self) {
-        self.resumed = false;
-        let is_tracked = self.tracks_rebuilds();
-        if let Some(membership) = self.membership.as_mut().filter(|known| known.rebuilding) {
-            membership.replicas_reset = is_tracked;
-            self.durable &= !is_tracked;
-        }
-    }
-
-    /// Whether the driver must mark all eventual replicas as stale now, before they take another request.
-    /// It asks as soon as it serves and after every Hello, and then calls [`Bootstrap::marked_stale`].
-    pub fn must_mark_stale(&mut self) -> bool {
-        self.membership.as_ref().is_some_and(|membership| membership.stale)
-            && !std::mem::replace(&mut self.marking_stale, true)
-    }
-
-    /// Every eventual replica has logged that it is stale.
-    pub fn marked_stale(&mut self) {
-        if std::mem::take(&mut self.marking_stale)
-            && let Some(membership) = &mut self.membership
-        {
-            membership.stale = false;
-            self.durable = false;
-        }
-    }
-
-    /// All partitions have been rebuilt, durably.
-    pub fn rebuilt(&mut self) {
-        let Some(membership) = self.membership.as_mut().filter(|known| known.rebuilding) else {
-            return;
-        };
-        // A peer has reported a new loss since the rebuild was resumed.
-        if self.resumed && !membership.replicas_reset {
-            return;
-        }
-        membership.rebuilding = false;
-        membership.replicas_reset = false;
-        self.resumed = false;
-        self.durable = false;
-    }
-
     /// The bootstrap layout of the cluster, or the one this node would found it with.
     #[must_use]
     pub fn layout(&self) -> &Layout {
@@ -481,27 +415,10 @@ impl Bootstrap {
         self.duplicates.heard(node, nonce, now);
     }
 
-    /// Records a connected peer's durable LSN, which may be stale.
-    pub fn told(&mut self, node: NodeId, durable: Lsn) {
-        if let Some(nonce) = self.duplicates.process(node) {
-            self.watermarks.reported(node, nonce, durable);
-        }
-    }
-
-    /// The stream is lost.
+    /// The stream is lost. The node may come back on an old disk image, so its watermark is due.
     pub fn disconnected(&mut self, node: NodeId) {
         self.duplicates.disconnected(node);
-    }
-
-    /// The record to write under [`WATERMARKS_KEY`], if it is time to.
-    pub fn watermarks_due(&mut self, now: Mono) -> Option<Bytes> {
-        self.watermarks.due(now)
-    }
-
-    /// When [`Bootstrap::watermarks_due`] may have something.
-    #[must_use]
-    pub fn next_watermarks(&self) -> Option<Mono> {
-        self.watermarks.next_due()
+        self.watermarks.hurry();
     }
 
     fn missing(&self) -> Vec<NodeId> {
@@ -526,249 +443,6 @@ impl Bootstrap {
         self.membership = Some(Membership::new(&self.me, bootstrapped, metadata));
         self.track_members();
         self.durable = false;
-    }
-
-    /// Adopts the bootstrap a member tells of, and takes to heart what it remembers of this node.
-    fn learn(&mut self, hello: &Hello, bootstrapped: &BootstrapRecord, known: &Watermark) {
-        if self.membership.is_none() {
-            self.join(bootstrapped.clone());
-        }
-        let start = self.start();
-        let Some(membership) = &mut self.membership else { return };
-        // Others may know only the account of this node, so they hear of the change.
-        self.durable &= !membership.bootstrapped.agree(bootstrapped);
-        let me = &self.me;
-        let interim = hello.interim.iter().map(|mark| (mark, true));
-        for (mark, is_interim) in std::iter::once((known, false)).chain(interim) {
-            let claim = Claim {
-                log_id: me.log_id,
-                nonce: me.nonce,
-                start,
-                recovered: me.recovered,
-                settled: &membership.settled,
-            };
-            // A complete log may come back in the place of one that was still being rebuilt.
-            let loss = claim.loss(mark).filter(|_| !is_interim || membership.rebuilding);
-            let is_stale = is_interim && !membership.rebuilding && claim.misses(mark);
-            let overtaken = mark.nonce != me.nonce && membership.start_above(mark.start, me.start);
-            if let Some(loss) = loss {
-                self.reason = loss.reason(hello.node, mark, me.recovered);
-                membership.settle(Settled { log_id: mark.log_id, nonce: mark.nonce });
-                membership.rebuilding = true;
-            }
-            if is_stale {
-                // Under this log's id: the other log must not be forgiven if it completes one day.
-                membership.settle(Settled { log_id: me.log_id, nonce: mark.nonce });
-                membership.stale = true;
-                self.marking_stale = false;
-            }
-            if overtaken || is_stale || loss.is_some() {
-                // Another process of this node may have acknowledged what the resumed replicas lack.
-                membership.replicas_reset &= !self.resumed;
-                self.durable = false;
-            }
-        }
-    }
-
-    /// Refuses a node of another cluster, an excluded one, and one with this node's id.
-    fn check_sender(&self, hello: &Hello) -> Result<(), Refusal> {
-        let refuse = |kind, reason| Err(Refusal { kind, reason });
-        let (me, other) = (&self.me, hello.node);
-        if hello.cluster != me.cluster {
-            let (ours, theirs) = (&me.cluster, &hello.cluster);
-            let reason = format!(
-                "node {other} belongs to the cluster {theirs:?} and node {} to {ours:?}",
-                me.node
-            );
-            return refuse(RefusalKind::OtherCluster, reason);
-        }
-        if other == me.node && hello.mark.nonce == me.nonce {
-            return refuse(RefusalKind::Myself, "this is the node itself".to_owned());
-        }
-        if let (Some(ours), Some(theirs)) = (&self.membership, &hello.bootstrapped)
-            && (hello.layout != membership::fingerprint(self.layout())
-                || !ours.bootstrapped.is_the_bootstrap_of(theirs))
-        {
-            let reason =
-                format!("the nodes {} and {other} bootstrapped different clusters", me.node);
-            return refuse(RefusalKind::OtherCluster, reason);
-        }
-        if let Some(metadata) =
-            self.metadata.as_ref().filter(|ours| hello.version <= ours.version())
-        {
-            if hello.bootstrapped.is_some() {
-                // An exclusion is permanent, and only a member knows that the sender is of its cluster.
-                let kind = if self.membership.is_some() {
-                    RefusalKind::Removed
-                } else {
-                    RefusalKind::Behind
-                };
-                check_survivor(metadata, other, hello.mark.log_id, hello.epoch)
-                    .and(check_not_removed(metadata, other))
-                    .map_err(|refusal| Refusal { kind, ..refusal })?;
-            }
-            check_not_removed(metadata, other)?;
-        }
-        if other == me.node {
-            let reason = format!("another process already runs as node {other}");
-            return refuse(RefusalKind::Duplicate, reason);
-        }
-        Ok(())
-    }
-
-    /// Adopts the sender's metadata if it is newer.
-    fn catch_up(&mut self, hello: &Hello) -> Result<(), Refusal> {
-        let (me, is_member) = (self.me.node, self.membership.is_some());
-        let behind = |reason| Err(Refusal { kind: RefusalKind::Behind, reason });
-        let theirs = match (&hello.bootstrapped, &hello.metadata) {
-            _ if hello.version <= self.version() => return Ok(()),
-            (Some(_), Some(metadata)) => Arc::clone(metadata),
-            (Some(record), None) if hello.version == GENESIS => {
-                Arc::new(Metadata::genesis(&record.layout))
-            }
-            _ if hello.version == GENESIS => return Ok(()),
-            // The stream will bring it.
-            _ if is_member && hello.epoch == self.epoch() && self.nodes().contains(&hello.node) => {
-                return Ok(());
-            }
-            _ => return behind(format!("node {me} is fetching newer metadata")),
-        };
-        let epoch = if is_member { self.epoch() } else { theirs.epoch() };
-        if let Err(refusal) =
-            check_survivor(&theirs, me, self.me.log_id, epoch).and(check_not_removed(&theirs, me))
-        {
-            self.refused(refusal);
-        } else if theirs.nodes.contains_key(&me) {
-            self.adopt(&theirs);
-            return Ok(());
-        }
-        behind(format!("node {me} is not a member of the cluster"))
-    }
-
-    /// The sender must be a member, and two blank nodes must agree on the cluster to bootstrap.
-    fn check_member(&self, hello: &Hello) -> Result<(), Refusal> {
-        let refuse = |kind, reason| Err(Refusal { kind, reason });
-        let (me, other) = (self.me.node, hello.node);
-        if !self.nodes().contains(&other) {
-            let reason = format!(
-                "node {other} is not in the list of peers of node {me}; add a node to a running cluster \
-                 with --join instead"
-            );
-            refuse(RefusalKind::OtherNode, reason)
-        } else if self.metadata.is_some() {
-            Ok(())
-        } else if hello.peers != peers::fingerprint(self.nodes()) {
-            refuse(
-                RefusalKind::OtherPeers,
-                format!("the nodes {me} and {other} have different lists of peers"),
-            )
-        } else if hello.layout != membership::fingerprint(self.layout()) {
-            refuse(RefusalKind::OtherSettings, self.disagreement(hello))
-        } else {
-            Ok(())
-        }
-    }
-
-    /// Checks a request to join. Returns the node's id if it needs no change of the metadata: it is a
-    /// member already, or replaces the lost disk of one.
-    ///
-    /// # Errors
-    /// [`Refusal`]: it belongs to another cluster, or its id is in use or was removed.
-    pub fn check_join(
-        &mut self,
-        request: &JoinRequest,
-        now: Mono,
-    ) -> Result<Option<NodeId>, Refusal> {
-        let refuse = |kind, reason| Err(Refusal { kind, reason });
-        let me = self.me.node;
-        let (Some(membership), Some(metadata)) = (&self.membership, &self.metadata) else {
-            return refuse(RefusalKind::Behind, format!("node {me} has no cluster yet"));
-        };
-        if request.cluster != self.me.cluster {
-            let (ours, theirs) = (&self.me.cluster, &request.cluster);
-            return refuse(
-                RefusalKind::OtherCluster,
-                format!("node {me} belongs to the cluster {ours:?}, not to {theirs:?}"),
-            );
-        }
-        if let Some(theirs) = &request.bootstrapped {
-            if membership.bootstrapped.is_the_bootstrap_of(theirs) {
-                return Ok(request.node);
-            }
-            let reason =
-                "the data directory belongs to another cluster; only an empty one can join";
-            return refuse(RefusalKind::OtherCluster, reason.to_owned());
-        }
-        let repeated = || {
-            metadata
-                .nodes
-                .iter()
-                .find(|(_, record)| record.info.log_id == request.log_id)
-                .map(|(node, _)| *node)
-        };
-        let Some(node) =
-            request.node.or_else(repeated).filter(|node| metadata.nodes.contains_key(node))
-        else {
-            return Ok(None);
-        };
-        check_not_removed(metadata, node)?;
-        if node == me {
-            return refuse(
-                RefusalKind::Duplicate,
-                format!("another process already runs as node {node}"),
-            );
-        }
-        self.duplicates.introduced(node, request.nonce, now).map(|()| Some(node))
-    }
-
-    /// Names the settings in which two blank nodes differ.
-    fn disagreement(&self, hello: &Hello) -> String {
-        let replicas = membership::replication(&self.proposal);
-        let partitions = membership::partitions(&self.proposal);
-        let (ours, theirs, settings) = if replicas != hello.replication {
-            (
-                format!("{replicas} replicas of each key"),
-                hello.replication.to_string(),
-                "replication_factor",
-            )
-        } else if partitions != hello.partitions {
-            (
-                format!("a partition count of {partitions}"),
-                hello.partitions.to_string(),
-                "default_partitions and default_mode",
-            )
-        } else {
-            ("one set of keyspaces".to_owned(), "another".to_owned(), "default_mode and showcase")
-        };
-        format!(
-            "node {} would bootstrap the cluster with {ours} and node {} with {theirs}; give all \
-             nodes the same {settings}",
-            self.me.node, hello.node
-        )
-    }
-
-    /// Admits a gateway. It does not become a member. There is no reply before bootstrap.
-    ///
-    /// # Errors
-    /// [`Refusal`]: it looks for another cluster, or has drawn the id of a node.
-    pub fn admit(&self, registration: &Registration) -> Result<Option<Admission>, Refusal> {
-        let (me, nonce) = (self.me.node, self.me.nonce);
-        if registration.cluster != self.me.cluster {
-            let (ours, theirs) = (&self.me.cluster, &registration.cluster);
-            let reason = format!(
-                "node {me} belongs to the cluster {ours:?}; the gateway looks for {theirs:?}"
-            );
-            return Err(Refusal { kind: RefusalKind::OtherCluster, reason });
-        }
-        if self.nodes().contains(&registration.gateway) {
-            let reason = format!("node {} is not a gateway; restart it", registration.gateway);
-            return Err(Refusal { kind: RefusalKind::Busy, reason });
-        }
-        let known = self.membership.as_ref().filter(|_| self.announced);
-        Ok(known.zip(self.metadata.clone()).map(|(known, metadata)| {
-            let bootstrapped = known.bootstrapped.clone();
-            Admission { node: me, nonce, bootstrapped, metadata }
-        }))
     }
 
     /// The start number of this process: that of its log, unless an earlier log of this node was
@@ -799,21 +473,4 @@ impl Bootstrap {
         }
         Some(clock)
     }
-}
-
-/// Whether a data directory is the one this process should have.
-fn directory(me: &Candidate, found: &Membership) -> Result<(), Refusal> {
-    let refuse = |kind, reason| Err(Refusal { kind, reason });
-    if found.cluster != me.cluster {
-        let reason = format!(
-            "the data directory belongs to the cluster {:?}, not to {:?}",
-            found.cluster, me.cluster
-        );
-        return refuse(RefusalKind::OtherCluster, reason);
-    }
-    if found.node != me.node {
-        let reason = format!("the data directory belongs to node {}, not {}", found.node, me.node);
-        return refuse(RefusalKind::OtherNode, reason);
-    }
-    Ok(())
 }

@@ -54,11 +54,13 @@ pub(crate) fn interpret(
         in_script: false,
         event: None,
     };
+    let flushes = db.evaluation.overlay.flush_count();
     let frame = db.run()?;
     let reply = CommandReply {
         frame,
         blocked: db.blocked.take(),
         published: std::mem::take(&mut db.published),
+        flushed: db.evaluation.overlay.flush_count() > flushes,
     };
     db.meter().reply(reply.frame.weight())?;
     Ok(reply)

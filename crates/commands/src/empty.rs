@@ -1,12 +1,10 @@
 //! Operations on a keyspace that does not exist yet.
 
-use std::ops::RangeInclusive;
-
 use bytes::Bytes;
 use kvorum_core::digest::Seed;
 use kvorum_core::{
     Answer, Change, Cursor, Error, Hlc, Intent, KeyspaceId, Lsn, Op, Outcome, Page, ReadError,
-    Record, Refused, Reply, SLOTS, ScanLimit, Slot, Store, Stored, Txn, Want, limits,
+    Record, Refused, Reply, ScanLimit, Slot, Store, Stored, Txn, Want, limits,
 };
 
 use crate::deletions::Deletions;
@@ -23,7 +21,7 @@ use crate::runtime::{Environment, Runtime};
 pub fn read_empty(op: &Op, now_ms: u64) -> Outcome<Reply> {
     let answer = Reader {
         store: &mut Empty,
-        slots: &all_slots(),
+        slots: &Slot::ALL,
         deletions: &Deletions::new(Hlc(0), 1, 0),
         clock: Hlc(0),
         wall_ms: now_ms,
@@ -47,7 +45,7 @@ pub fn evaluate_empty(
         store: &mut Empty,
         overlay: &mut overlay,
         deletions: &Deletions::new(Hlc(0), 1, 0),
-        slots: &all_slots(),
+        slots: &Slot::ALL,
         version: command_version(Hlc(0), u32::MAX),
         max_bytes: limits::MAX_STRONG_WRITE,
         majority: 0,
@@ -61,10 +59,6 @@ pub fn evaluate_empty(
         // Both need a value, which the transaction has written itself.
         Err(CommandError::LogTimeBehind | CommandError::Corrupt(_)) => None,
     }
-}
-
-fn all_slots() -> RangeInclusive<Slot> {
-    Slot::default()..=Slot::new(SLOTS - 1).unwrap_or_default()
 }
 
 /// A store without records or room.

@@ -191,7 +191,6 @@ impl Evaluation<'_> {
         position: Position<'_>,
         budget: &mut Budget,
     ) -> Result<Done, CommandError> {
-        let flushes = self.overlay.flush_count();
         let (version, output) = match &step.action {
             Action::Txn(inner) => {
                 (None, Output::Txn(Box::new(self.within(keyspace, inner, budget)?)))
@@ -202,8 +201,7 @@ impl Evaluation<'_> {
             }
             _ => return self.key_step(full_key(keyspace, &step.key), step, position, budget),
         };
-        let existed = self.overlay.flush_count() > flushes;
-        Ok(Done { existed, previous: None, version, output })
+        Ok(Done { existed: false, previous: None, version, output })
     }
 
     fn key_step(

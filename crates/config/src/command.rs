@@ -53,6 +53,7 @@ mod tests {
                 pair("NODE_NUM", "2"),
             ],
             file: Some("kvorum.toml".into()),
+            memory_limit: None,
         };
         assert_eq!(
             given.command_line("kvorum", &[("resp_port", "7002".to_owned())]),

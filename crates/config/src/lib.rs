@@ -12,6 +12,7 @@ mod error;
 pub mod fuzzing;
 mod load;
 mod logging;
+mod memory;
 mod outgoing;
 mod parse;
 mod ports;

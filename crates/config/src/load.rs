@@ -57,15 +57,22 @@ pub struct Inputs {
     pub environment: Vec<(String, String)>,
     /// The file of `--config`; otherwise the environment may name one.
     pub file: Option<PathBuf>,
+    /// The memory limit of the process's cgroup, in bytes.
+    pub memory_limit: Option<u64>,
 }
 
 impl Inputs {
-    /// Flags and file of a command line, together with the environment of this process.
+    /// Flags and file of a command line, together with the environment and limit of this process.
     #[must_use]
     pub fn from_process(flags: Vec<(String, String)>, file: Option<PathBuf>) -> Inputs {
         let text = |os: std::ffi::OsString| os.to_string_lossy().into_owned();
         let environment = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
-        Inputs { flags, environment: environment.collect(), file }
+        Inputs {
+            flags,
+            environment: environment.collect(),
+            file,
+            memory_limit: crate::memory::cgroup_limit(),
+        }
     }
 
     /// The file of settings, whoever named it.
@@ -154,6 +161,9 @@ impl Config {
         let file = given.config_file();
         let from_file = file.as_deref().map(read_file).transpose()?.unwrap_or_default();
         let mut config = Config::defaults();
+        if let Some(limit) = given.memory_limit {
+            config.fit_defaults(limit);
+        }
         config.host_name = given.variable("HOSTNAME").map(str::to_owned);
         config.unknown = given.unknown_variables();
         let mut sources = Vec::with_capacity(settings().len());

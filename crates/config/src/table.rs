@@ -205,7 +205,8 @@ pub(crate) static SETTINGS: [Setting; 46] = [
         name: "client_buffer_limit",
         compat: &[],
         help: "Memory for the unread replies and unexecuted commands of all Redis connections together. \
-               Beyond it, clients that do not read their replies are slowed down, then refused.",
+               Beyond it, clients that do not read their replies are slowed down, then refused. \
+               The default is at most an eighth of the container's memory.",
         default: "256MiB",
         switch: false,
         apply: |config, text| {
@@ -383,7 +384,8 @@ pub(crate) static SETTINGS: [Setting; 46] = [
         name: "index_limit",
         compat: &[],
         help: "The memory limit of the index. With the `log` engine, new keys are refused at the \
-               limit. Other engines use it for recent changes and their cache.",
+               limit. Other engines use it for recent changes and their cache. \
+               The default is at most a third of the container's memory.",
         default: "1GiB",
         switch: false,
         apply: |config, text| {
@@ -394,7 +396,8 @@ pub(crate) static SETTINGS: [Setting; 46] = [
     Setting {
         name: "value_cache",
         compat: &[],
-        help: "The memory limit of the cache of recently read values; 0 turns it off.",
+        help: "The memory limit of the cache of recently read values; 0 turns it off. \
+               The default is at most a sixteenth of the container's memory.",
         default: "64MiB",
         switch: false,
         apply: |config, text| parse::bytes(text, 0, 1 << 40).map(|size| config.value_cache = size),

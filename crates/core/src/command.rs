@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::{Frame, Grant, NodeId, Permissions, Verbs};
+use crate::{Frame, NodeId, Permissions, Verbs};
 
 /// The pseudo keyspace on which grants for pub/sub channels are given.
 pub const CHANNELS: &str = "@channels";
@@ -45,26 +45,15 @@ pub struct Access {
     pub keyspace: String,
     /// The grants that cover it or [`CHANNELS`].
     pub permissions: Permissions,
+    /// The names of the commands that a script may not call, separated by spaces.
+    pub denied_commands: Bytes,
 }
 
 impl Access {
-    /// The pseudo keyspace of the grant, without verbs, whose prefix lists denied commands.
-    const DENIED: &str = "@denied";
-
-    /// Forbids a script to call these commands, whose names are separated by spaces.
-    pub fn deny(&mut self, commands: Bytes) {
-        let list = Grant { keyspaces: Access::DENIED.into(), prefix: commands, verbs: Verbs::NONE };
-        let grants = self.permissions.grants().iter().cloned().chain([list]);
-        self.permissions = Permissions::new(grants.collect());
-    }
-
-    /// Whether [`Access::deny`] has named a command.
+    /// Whether a script may not call a command.
     #[must_use]
     pub fn denies(&self, command: &str) -> bool {
-        let grants = self.permissions.grants().iter();
-        let lists = grants.filter(|grant| &*grant.keyspaces == Access::DENIED);
-        let mut names = lists.flat_map(|list| list.prefix.split(|byte| *byte == b' '));
-        names.any(|name| name == command.as_bytes())
+        self.denied_commands.split(|byte| *byte == b' ').any(|name| name == command.as_bytes())
     }
 }
 
@@ -106,6 +95,8 @@ pub struct CommandReply {
     pub blocked: Option<Vec<Bytes>>,
     /// Messages that the requesting node must deliver.
     pub published: Vec<Publication>,
+    /// Whether it flushed the keyspace, which only the leader can tell of a script.
+    pub flushed: bool,
 }
 
 impl CommandReply {

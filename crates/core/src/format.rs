@@ -33,7 +33,7 @@ pub const KEYRING: Format = Format { name: "keyring", oldest: 1, current: 1 };
 /// The cluster that a node belongs to.
 pub const MEMBERSHIP: Format = Format { name: "membership record", oldest: 3, current: 5 };
 /// How far the logs of the peers were durable.
-pub const WATERMARKS: Format = Format { name: "watermark record", oldest: 1, current: 2 };
+pub const WATERMARKS: Format = Format { name: "watermark record", oldest: 1, current: 3 };
 /// The payload of a Raft entry: commands up to version 3, then effects. Replicated.
 pub const RAFT_ENTRY: Format = Format { name: "Raft entry", oldest: 2, current: 5 };
 /// The applied index and membership of a Raft replica.
@@ -166,7 +166,7 @@ mod tests {
         (6, 5, &[5, 2, 1, 2, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (7, 5, &[5, 3, 2, 2, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (8, 5, &[5, 3, 2, 3, 1, 1, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
-        (9, 5, &[5, 3, 2, 3, 1, 1, 1, 1], &[4, 3, 1, 5, 2, 2, 2, 1, 1, 1, 1]),
+        (9, 5, &[5, 3, 2, 3, 1, 1, 1, 1], &[4, 3, 1, 5, 3, 2, 2, 1, 1, 1, 1]),
     ];
 
     #[test]

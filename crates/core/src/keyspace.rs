@@ -4,6 +4,9 @@ use std::fmt;
 
 use crate::Consistency;
 
+/// The log target of flushes, drops and restores of a keyspace, which the log filter always enables.
+pub const ERASURE_TARGET: &str = "kvorum::erasure";
+
 /// Identifies a keyspace; never reused within a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyspaceId(pub u32);

@@ -51,7 +51,7 @@ pub use error::{Error, Executed, Outcome};
 pub use feed::{EventKind, FeedCursor, FeedEntry, FeedPage, FeedRead, KeyEvent};
 pub use frame::{Frame, format_double};
 pub use identity::Identity;
-pub use keyspace::{Keyspace, KeyspaceId, Mode};
+pub use keyspace::{ERASURE_TARGET, Keyspace, KeyspaceId, Mode};
 pub use layout::{Layout, PartitionId};
 pub use node::NodeId;
 pub use notification::{Notification, NotifyEvent, NotifyFlags};
@@ -64,6 +64,6 @@ pub use store::{
     Change, Cursor, Intent, Lookups, Lsn, PREFETCHED, Page, ReadError, Refused, ScanLimit, Store,
     Stored,
 };
-pub use time::{Mono, Now};
+pub use time::{MAX_TIME_MS, Mono, Now};
 pub use txn::{Action, Answer, Compare, Condition, Done, ExpiryIs, Output, Refusal, Step, Txn};
 pub use version::{Hlc, Version, Writer};

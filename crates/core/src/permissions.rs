@@ -313,7 +313,7 @@ impl Permissions {
     fn access(&self, keyspace: &str) -> Access {
         let relevant = |grant: &&Grant| grant.covers(keyspace) || grant.covers(CHANNELS);
         let permissions = Permissions::new(self.grants.iter().filter(relevant).cloned().collect());
-        Access { keyspace: keyspace.to_owned(), permissions }
+        Access { keyspace: keyspace.to_owned(), permissions, denied_commands: Bytes::new() }
     }
 
     /// Checks a transaction that a client has composed. Unless it is one operation on one key, it

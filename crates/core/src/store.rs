@@ -317,6 +317,12 @@ pub trait Store {
     /// [`Refused`] says why the record was not taken.
     fn put(&mut self, record: Record) -> Result<Lsn, Refused>;
 
+    /// Whether [`Store::put`] would find room for a record in the open frame of the log. If not, that
+    /// frame is written as soon as possible, and its becoming durable starts a turn.
+    fn fits_in_frame(&mut self, _record: &Record) -> bool {
+        true
+    }
+
     /// Makes all changes, one behind the other, and returns the LSN of the last (without any, that
     /// of the newest record in the log). After a crash either all of them are there or none.
     ///
@@ -350,6 +356,11 @@ pub trait Store {
     /// # Errors
     /// [`Refused::DiskFull`] and [`Refused::IndexFull`].
     fn room_for(&self, intent: Intent, commits: usize, bytes: usize) -> Result<(), Refused>;
+
+    /// The size of the live records in the log; zero if it is not measured.
+    fn live_bytes(&self) -> u64 {
+        0
+    }
 
     /// Whether disk space or index memory is running out, so that deleted and expired data and
     /// retained log entries should be released now. It turns true before writes are rejected.

@@ -3,6 +3,9 @@
 use std::ops::Add;
 use std::time::Duration;
 
+/// The end of the year 9999, the last time that RFC 3339 can express, in milliseconds since 1970.
+pub const MAX_TIME_MS: u64 = 253_402_300_799_999;
+
 /// A reading of a monotonic clock, in microseconds since an arbitrary start of the process.
 ///
 /// Only differences between two readings of the same process mean anything.

@@ -345,8 +345,7 @@ impl Done {
 /// The result of a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Done {
-    /// Whether the key had a value before. A command or nested transaction has no single key; there it
-    /// says that the step flushed the keyspace, which only the leader can tell of a script.
+    /// Whether the key had a value before; false for a command or a nested transaction.
     pub existed: bool,
     /// The previous item, if it was requested and existed. A collection has an empty value, and
     /// [`Action::Read`] always returns it; an atomic transaction refuses to read its value.

@@ -37,13 +37,15 @@ Example:
     #[command(after_help = "\
 Examples:
   kvorum backup restore /var/backups/kvorum
+  kvorum backup restore /var/backups/kvorum --replace --dry-run
   kvorum backup restore /var/backups/kvorum --keyspace orders --as orders-copy
   kvorum backup restore s3://backups/kvorum --at 2026-03-01T14:30:00Z --replace")]
     Restore(restore::Options),
     /// Delete old backups.
     #[command(after_help = "\
-The newest complete backup and those being written always stay. With both --keep and --older-than,
-a backup stays if either keeps it.
+The backups with the newest data of each keyspace, unreadable ones and those that may still grow
+always stay. With both --keep and --older-than, a backup stays if either keeps it. The key is
+needed only to read which keyspaces an encrypted backup of some keyspaces holds.
 
 Example:
   kvorum backup prune /var/backups/kvorum --keep 7 --yes")]

@@ -74,7 +74,7 @@ Example:
     Scan(data::ScanOptions),
     /// Print the changes of a key or prefix (strong keyspaces).
     Watch(watch::Options),
-    /// Copy keys from a live Redis or Valkey, or from JSON Lines.
+    /// Copy keys from a live Redis or Valkey, an RDB file or JSON Lines.
     Import(import::Options),
     /// Write the keys of a keyspace as JSON Lines.
     Export(export::Options),

@@ -65,7 +65,10 @@ pub struct Report {
     /// Standard output carries the data, so the report goes to standard error.
     stdout_is_taken: bool,
     bar: ProgressBar,
+    /// Added to the counts of a run that fails.
+    advice: &'static str,
     copied: u64,
+    unchanged: u64,
     expired: u64,
     skipped: u64,
 }
@@ -88,14 +91,31 @@ impl Report {
         if let Ok(style) = ProgressStyle::with_template(template) {
             bar.set_style(style.progress_chars("=> "));
         }
-        Report { verb, format, stdout_is_taken, bar, copied: 0, expired: 0, skipped: 0 }
+        Report {
+            verb,
+            format,
+            stdout_is_taken,
+            bar,
+            advice: "",
+            copied: 0,
+            unchanged: 0,
+            expired: 0,
+            skipped: 0,
+        }
+    }
+
+    /// The report of a command whose work is not lost if it fails.
+    pub fn resumable(self) -> Report {
+        Report { advice: "; a rerun continues", ..self }
     }
 
     /// Takes note of an event.
     pub fn note(&mut self, event: Event<'_>) {
-        self.bar.inc(1);
+        let is_key = !matches!(event, Event::SkippedLibrary(_) | Event::SkippedModuleData(_));
+        self.bar.inc(u64::from(is_key));
         match event {
             Event::Copied => self.copied += 1,
+            Event::Unchanged => self.unchanged += 1,
             Event::Expired => self.expired += 1,
             Event::SkippedKey { keyspace, key, reason } => {
                 let mut document = json!({ "keyspace": keyspace, "reason": reason });
@@ -103,6 +123,11 @@ impl Report {
                 let shown = escape::field(key.get(..SHOWN_KEY_BYTES).unwrap_or(key));
                 let cut = if key.len() > SHOWN_KEY_BYTES { "..." } else { "" };
                 self.skip(&format!("key \"{shown}{cut}\" ({keyspace}): {reason}"), &document);
+            }
+            Event::SkippedModuleData(module) => {
+                let reason = "kvorum has no Redis modules";
+                let document = json!({ "module": module, "reason": reason });
+                self.skip(&format!("the data of module {module}: {reason}"), &document);
             }
             Event::SkippedLibrary(name) => {
                 let reason = "kvorum has no Redis functions";
@@ -118,19 +143,30 @@ impl Report {
     /// # Errors
     /// That of `outcome`, or of standard output.
     pub fn finish(self, outcome: anyhow::Result<()>) -> anyhow::Result<Exit> {
+        let remaining = self.bar.length().map(|total| total.saturating_sub(self.bar.position()));
         self.bar.finish_and_clear();
-        let Report { verb, copied, expired, skipped, .. } = self;
+        let Report { verb, advice, copied, unchanged, expired, skipped, .. } = self;
         let keys = if copied == 1 { "key" } else { "keys" };
         let mut text = format!("{verb} {copied} {keys}, skipped {skipped}");
+        let mut document = json!({ verb: copied, "skipped": skipped, "expired": expired });
+        if unchanged > 0 {
+            text.push_str(&format!("; {unchanged} had been {verb} before"));
+            if let Some(counts) = document.as_object_mut() {
+                counts.insert("unchanged".to_owned(), unchanged.into());
+            }
+        }
         if expired > 0 {
             text.push_str(&format!("; {expired} had expired or been deleted"));
         }
         match outcome {
-            Err(error) if copied + skipped == 0 => return Err(error),
-            Err(error) => return Err(error.context(format!("incomplete ({text})"))),
+            Err(error) if copied + unchanged + skipped == 0 => return Err(error),
+            Err(error) => {
+                text.extend(remaining.map(|keys| format!("; {keys} remain")));
+                return Err(error.context(format!("incomplete ({text}{advice})")));
+            }
             Ok(()) => {}
         }
-        self.print(&text, &json!({ verb: copied, "skipped": skipped, "expired": expired }))?;
+        self.print(&text, &document)?;
         Ok(if skipped == 0 { Exit::Ok } else { Exit::Failed })
     }
 

@@ -1,5 +1,8 @@
 //! The kvorum cluster of an import or export: its keyspaces, Redis ports and time.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use kvorum_client::{Change, Client, ClientTls, KeyspaceInfo, KeyspaceSettings, Locality, Mode};
@@ -12,6 +15,8 @@ use crate::session::{Ports, Session};
 const MIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the Redis ports may take to tell the time.
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(3);
+/// The highest database number that a keyspace can have.
+const MAX_DATABASE: u32 = 15;
 
 /// A cluster, reached over gRPC and, for collections, over RESP.
 #[derive(Debug)]
@@ -21,6 +26,7 @@ pub struct Cluster {
     ports: Ports,
     keyspaces: Vec<KeyspaceInfo>,
     clock: Clock,
+    stop: Arc<AtomicBool>,
 }
 
 /// The connections to one keyspace.
@@ -29,6 +35,7 @@ pub(crate) struct Keyspace {
     pub client: Client,
     pub session: Session,
     pub clock: Clock,
+    pub stop: Arc<AtomicBool>,
 }
 
 impl Cluster {
@@ -53,7 +60,13 @@ impl Cluster {
             time.time_ms()
         });
         let clock = Clock::at(time.await.ok().and_then(Result::ok).unwrap_or_else(local_time_ms));
-        Ok(Cluster { client, locality, ports, keyspaces, clock })
+        Ok(Cluster { client, locality, ports, keyspaces, clock, stop: Arc::default() })
+    }
+
+    /// Once this is set, an import deletes its temporary key and ends with [`Error::Interrupted`].
+    #[must_use]
+    pub fn stop_flag(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.stop)
     }
 
     pub(crate) fn keyspace(&self, name: &str) -> Result<Keyspace> {
@@ -63,12 +76,44 @@ impl Cluster {
         (options.keyspace, options.timeout) = (name.to_owned(), options.timeout.max(MIN_TIMEOUT));
         let client = Client::new(options)?.with_locality(self.locality);
         let session = Session::new(self.ports.clone(), info.clone());
-        Ok(Keyspace { info, client, session, clock: self.clock })
+        Ok(Keyspace { info, client, session, clock: self.clock, stop: self.stop_flag() })
+    }
+
+    /// The keyspace of each database: the one that is named, or that with its number. `advice` says
+    /// how to choose one database.
+    pub(crate) async fn destinations(
+        &mut self,
+        databases: &BTreeSet<u32>,
+        keyspace: Option<&str>,
+        advice: &str,
+    ) -> Result<BTreeMap<u32, String>> {
+        if keyspace.is_some() && databases.len() > 1 {
+            return Err(Error::Usage(format!(
+                "--keyspace takes one database, and the source has {databases:?}; {advice}"
+            )));
+        }
+        let excess: BTreeSet<_> = databases.range(MAX_DATABASE + 1..).collect();
+        if keyspace.is_none() && !excess.is_empty() {
+            return Err(Error::Failed(format!(
+                "the source has the databases {excess:?}, and kvorum has only 0 to {MAX_DATABASE}. \
+                 Import one database at a time: {advice}. For each above {MAX_DATABASE}, run \
+                 `kvorum keyspace create NAME` and pass --keyspace NAME"
+            )));
+        }
+        let mut destinations = BTreeMap::new();
+        for &database in databases {
+            let name = match keyspace {
+                Some(name) => name.to_owned(),
+                None => self.database(database).await?,
+            };
+            destinations.insert(database, name);
+        }
+        Ok(destinations)
     }
 
     /// The name of the keyspace with a database number. One that is missing is created as a write
     /// over RESP would: strong and unsharded.
-    pub(crate) async fn database(&mut self, number: u32) -> Result<String> {
+    async fn database(&mut self, number: u32) -> Result<String> {
         if let Some(found) = self.keyspaces.iter().find(|one| one.database == Some(number)) {
             return Ok(found.name.clone());
         }

@@ -16,6 +16,9 @@ pub enum Error {
         /// What is wrong with it.
         reason: String,
     },
+    /// An RDB file is invalid.
+    #[error(transparent)]
+    Rdb(#[from] kvorum_rdb::Error),
     /// The input or output failed.
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -39,6 +42,9 @@ pub enum Error {
     /// A key was changed between two requests about it.
     #[error("it keeps changing while it is copied")]
     Changed,
+    /// [`Cluster::stop_flag`](crate::Cluster::stop_flag) was set.
+    #[error("interrupted")]
+    Interrupted,
     /// Anything else.
     #[error("{0}")]
     Failed(String),
@@ -59,11 +65,21 @@ impl Error {
             // Requests are small, so only a stalled leader exceeds its time limit.
             Error::Reply { code, message } if code == "ERR" => message.contains("runs longer than"),
             Error::Reply { code, .. } => {
-                ["UNAVAILABLE", "CLUSTERDOWN", "TIMEOUT", "OVERLOAD", "CLOCKSKEW"]
+                ["UNAVAILABLE", "CLUSTERDOWN", "TIMEOUT", "OVERLOAD", "CLOCKSKEW", "BUSY"]
                     .contains(&code.as_str())
             }
             _ => false,
         }
+    }
+
+    /// A key of a type that is named as by `TYPE`.
+    pub(crate) fn unknown_type(name: &str) -> Error {
+        Error::Key(format!("kvorum has no type {name}"))
+    }
+
+    /// A hash whose fields expire.
+    pub(crate) fn field_ttls() -> Error {
+        Error::Key("it has fields with a TTL, which kvorum lacks".to_owned())
     }
 
     /// Whether the key that was being read has been deleted or replaced.

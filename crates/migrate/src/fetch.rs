@@ -127,10 +127,7 @@ impl<S: Server> Fetcher<S> {
                 sink.expired();
                 None
             }
-            None => {
-                let name = String::from_utf8_lossy(&name);
-                return Err(Error::Key(format!("kvorum has no type {name}")));
-            }
+            None => return Err(Error::unknown_type(&String::from_utf8_lossy(&name))),
             // Redis may allocate twice the length of a string.
             Some(ValueType::STRING) if size.parse().unwrap_or(0) > 2 * HARD_MAX_VALUE => {
                 return Err(Error::Key(format!("its value exceeds {HARD_MAX_VALUE} bytes")));
@@ -247,7 +244,7 @@ fn next(replies: &mut impl Iterator<Item = Reply>) -> Reply {
 fn no_field_ttls(ttls: Reply) -> Result<()> {
     for ttl in ttls.list()? {
         if ttl.parse::<i64>()? >= 0 {
-            return Err(Error::Key("it has fields with a TTL, which kvorum lacks".to_owned()));
+            return Err(Error::field_ttls());
         }
     }
     Ok(())

@@ -1,10 +1,12 @@
 //! Writes records into a keyspace: small ones in batches, large collections and streams one by one.
 
 mod commands;
+mod comparison;
 mod staging;
 
 use std::collections::BTreeSet;
 use std::io::BufRead;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use kvorum_core::limits::{self, HARD_MAX_VALUE, MAX_TTL_MS};
@@ -18,6 +20,7 @@ use crate::retry::{per_key, retry};
 use crate::sink::{Event, Events, Sink};
 
 use commands::{Builder, expire_at, transaction};
+use comparison::{Digest, are_stored};
 use staging::Staging;
 
 const BATCH_KEYS: usize = 1000;
@@ -29,7 +32,7 @@ const MAX_SMALL_BYTES: usize = 64 << 10;
 /// What an import does with a key that the keyspace has already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Existing {
-    /// Keeps it, and reports the imported one as skipped.
+    /// Keeps it, and reports the imported one as skipped if it differs.
     Keep,
     /// Replaces it.
     Replace,
@@ -38,7 +41,7 @@ pub enum Existing {
 /// Imports JSON Lines into a keyspace.
 ///
 /// # Errors
-/// [`Error`]. At a bad line, the keys before it have been imported; [`check_lines`](crate::check_lines)
+/// [`Error`]. At a bad line, the keys before it have been imported; [`Input::open`](crate::Input::open)
 /// finds it beforehand.
 pub async fn import_lines(
     input: impl BufRead,
@@ -67,7 +70,10 @@ pub(crate) struct Importer<'a> {
     existing: Existing,
     events: Events<'a>,
     batch: Batch,
+    /// The collection that is being written.
     staging: Option<Staging>,
+    /// Or the one that exists already, and is being compared.
+    compared: Option<Digest>,
 }
 
 /// Whole records with distinct keys.
@@ -87,6 +93,7 @@ impl Sink for Importer<'_> {
     }
 
     async fn abandon(&mut self) {
+        self.compared = None;
         if let Some(staging) = self.staging.take() {
             staging.discard(&mut self.keyspace.session).await;
         }
@@ -103,28 +110,40 @@ impl Sink for Importer<'_> {
 
 impl<'a> Importer<'a> {
     pub(crate) fn new(keyspace: Keyspace, existing: Existing, events: Events<'a>) -> Importer<'a> {
-        Importer { keyspace, existing, events, batch: Batch::default(), staging: None }
+        Importer {
+            keyspace,
+            existing,
+            events,
+            batch: Batch::default(),
+            staging: None,
+            compared: None,
+        }
     }
 
     /// Writes the records that wait for their batch to fill.
     pub(crate) async fn flush(&mut self) -> Result<()> {
         let records = std::mem::take(&mut self.batch).records;
-        let vacant = self.check_vacant(records.iter().map(|record| record.key.clone()).collect());
-        let (mut strings, mut collections) = (Vec::new(), Vec::new());
-        for (vacant, record) in vacant.await?.into_iter().zip(records) {
+        let kept = self.are_kept(records.iter().map(|record| record.key.clone()).collect());
+        let (mut strings, mut collections, mut existing) = (Vec::new(), Vec::new(), Vec::new());
+        for (is_kept, record) in kept.await?.into_iter().zip(records) {
             match record {
-                _ if vacant.is_err() => self.report(&record.key, vacant)?,
+                _ if is_kept.is_err() => self.report(&record.key, is_kept.map(drop))?,
+                _ if matches!(is_kept, Ok(true)) => existing.push(Digest::of(&record)),
                 Record { key, value: Value::String(value), expires_at_ms, tag, .. } => {
                     strings.push(kvorum_client::Record { key, value: value.0, expires_at_ms, tag });
                 }
                 _ => collections.push(record),
             }
         }
+        self.compare(&existing).await?;
         self.write_strings(&strings).await?;
         self.write_collections(&collections).await
     }
 
     async fn write(&mut self, record: Record) -> Result<()> {
+        if self.keyspace.stop.load(Ordering::Relaxed) {
+            return Err(Error::Interrupted);
+        }
         self.check(&record)?;
         let now_ms = self.keyspace.clock.now_ms();
         if record.expires_at_ms.is_some_and(|ms| ms <= now_ms) {
@@ -136,7 +155,7 @@ impl<'a> Importer<'a> {
         let is_small = match record.value {
             Value::String(_) => true,
             Value::Stream(_) => false,
-            _ => size <= MAX_SMALL_BYTES && !record.more && self.staging.is_none(),
+            _ => size <= MAX_SMALL_BYTES && !record.more && !self.is_inside_key(),
         };
         let Batch { records, keys, bytes } = &self.batch;
         let is_full = is_small && (records.len() >= BATCH_KEYS || bytes + size > BATCH_BYTES);
@@ -167,14 +186,30 @@ impl<'a> Importer<'a> {
         Ok(())
     }
 
-    /// For each key, whether it may be written.
-    async fn check_vacant(&self, keys: Vec<Bytes>) -> Result<Vec<Result<()>>> {
+    const fn is_inside_key(&self) -> bool {
+        self.staging.is_some() || self.compared.is_some()
+    }
+
+    /// For each key, whether it exists and must not be replaced.
+    async fn are_kept(&self, keys: Vec<Bytes>) -> Result<Vec<Result<bool>>> {
         if self.existing == Existing::Replace || keys.is_empty() {
-            return Ok(keys.iter().map(|_| Ok(())).collect());
+            return Ok(keys.iter().map(|_| Ok(false)).collect());
         }
         let found = retry(async || per_key(self.keyspace.client.keys_exist(&keys).await?));
-        let found = found.await.map_err(fatal)?;
-        Ok(found.into_iter().map(|found| if found? { Err(exists()) } else { Ok(()) }).collect())
+        found.await.map_err(fatal)
+    }
+
+    /// Reports keys that are kept as unchanged or as skipped.
+    async fn compare(&mut self, digests: &[Digest]) -> Result<()> {
+        let stored = are_stored(&mut self.keyspace, digests).await.map_err(fatal)?;
+        for (digest, is_stored) in digests.iter().zip(stored) {
+            if is_stored {
+                (self.events)(Event::Unchanged);
+            } else {
+                self.report(digest.key(), Err(exists()))?;
+            }
+        }
+        Ok(())
     }
 
     async fn write_strings(&mut self, strings: &[kvorum_client::Record]) -> Result<()> {
@@ -213,10 +248,18 @@ impl<'a> Importer<'a> {
     }
 
     async fn write_staged(&mut self, record: Record) -> Result<()> {
-        let Record { key, value, expires_at_ms, more, .. } = record;
-        if self.staging.is_none() {
-            self.check_vacant(vec![key.clone()]).await?.into_iter().collect::<Result<()>>()?;
+        if let Some(digest) = &mut self.compared {
+            digest.add(&record);
+        } else if self.staging.is_none()
+            && self.are_kept(vec![record.key.clone()]).await?.pop().transpose()? == Some(true)
+        {
+            self.compared = Some(Digest::of(&record));
         }
+        if self.compared.is_some() {
+            let whole = self.compared.take_if(|_| !record.more);
+            return self.compare(whole.as_slice()).await;
+        }
+        let Record { key, value, expires_at_ms, more, .. } = record;
         let now_ms = self.keyspace.clock.now_ms();
         let staging = self.staging.get_or_insert_with(|| Staging::new(&key, now_ms));
         staging.append(&mut self.keyspace, &value).await?;

@@ -21,7 +21,7 @@ use lines::Lines;
 ///
 /// # Errors
 /// [`Error::Line`] for the first bad line, or [`Error::Io`].
-pub fn check_lines(input: impl BufRead) -> Result<u64, Error> {
+pub(crate) fn check_lines(input: impl BufRead) -> Result<u64, Error> {
     let (mut reader, mut keys) = (Reader::new(input), 0);
     while let Some(record) = reader.next()? {
         keys += u64::from(!record.more);

@@ -1,15 +1,15 @@
-//! Import from Redis, and import and export of JSON Lines.
+//! Import from Redis and RDB files, and import and export of JSON Lines.
 //!
-//! Keys travel as records from a source (`source`, `jsonl`, `export`) to a sink (`import`,
-//! `export`), a large collection in several. kvorum's strings are read and written over gRPC, which
+//! Keys travel as records from a source (`source`, `rdb`, `jsonl`, `export`) to a sink
+//! (`import`, `export`), a large collection in several. kvorum's strings are read and written over gRPC, which
 //! has their tags, and its collections over RESP, which has their elements.
 //!
 //! **Invariant:** the source is only read.
 //!
 //! **Invariant:** a key appears under its name whole or not at all, and no retry duplicates an element.
 //!
-//! **Invariant:** every key that is found is copied, has expired, or is reported as skipped, unless
-//! the run ends with an error.
+//! **Invariant:** every key that is found is copied, exists with the same contents, has expired, or
+//! is reported as skipped, unless the run ends with an error.
 
 mod cluster;
 mod error;
@@ -18,8 +18,10 @@ mod fetch;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 mod import;
+mod input;
 mod jsonl;
 mod link;
+mod rdb;
 mod record;
 mod retry;
 mod session;
@@ -30,6 +32,7 @@ pub use cluster::Cluster;
 pub use error::Error;
 pub use export::export;
 pub use import::{Existing, import_lines};
-pub use jsonl::check_lines;
+pub use input::Input;
+pub use rdb::{Rdb, import_rdb};
 pub use sink::Event;
 pub use source::{Source, import_redis};

@@ -25,6 +25,12 @@ pub(crate) trait Server {
     }
 }
 
+impl<S: Server> Server for &mut S {
+    async fn pipeline(&mut self, commands: &[Cmd]) -> Result<Vec<Reply>> {
+        S::pipeline(self, commands).await
+    }
+}
+
 /// A command from its words.
 pub(crate) fn command(words: &[&[u8]]) -> Cmd {
     let mut command = Cmd::new();

@@ -8,7 +8,7 @@ use kvorum_core::ValueType;
 use serde::{Deserialize, Serialize};
 
 /// What an element counts for besides its bytes.
-const ELEMENT_OVERHEAD: usize = 32;
+pub(crate) const ELEMENT_OVERHEAD: usize = 32;
 
 /// A key, or one of the consecutive parts of a collection.
 #[derive(Clone, Debug, PartialEq)]
@@ -176,11 +176,15 @@ pub(crate) struct Pending {
 }
 
 /// The id of a stream entry: milliseconds in the upper half, the sequence number in the lower.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Id(u128);
 
 impl Id {
     pub(crate) const MIN: Id = Id(0);
+
+    pub(crate) fn new(ms: u64, sequence: u64) -> Id {
+        Id(u128::from(ms) << 64 | u128::from(sequence))
+    }
 
     pub(crate) fn next(self) -> Option<Id> {
         self.0.checked_add(1).map(Id)
@@ -197,8 +201,8 @@ impl FromStr for Id {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Id, &'static str> {
-        let half = |text: &str| text.parse::<u64>().ok().map(u128::from);
-        let id = text.split_once('-').and_then(|(ms, seq)| Some(half(ms)? << 64 | half(seq)?));
-        id.map(Id).ok_or("invalid stream id, expected one like \"1700000000000-0\"")
+        let half = |text: &str| text.parse::<u64>().ok();
+        let id = text.split_once('-').and_then(|(ms, seq)| Some(Id::new(half(ms)?, half(seq)?)));
+        id.ok_or("invalid stream id, expected one like \"1700000000000-0\"")
     }
 }

@@ -51,19 +51,23 @@ impl Ports {
         };
         let unnumbered = keyspace.filter(|keyspace| keyspace.database.is_none());
         let suffix = unnumbered.map(|keyspace| format!("@{}", keyspace.name)).unwrap_or_default();
-        let use_password = "use --user to copy collections";
         match &self.credentials {
             Credentials::Password { user, password } => {
                 link.log_in(Some(&format!("{user}{suffix}")), password).await?;
             }
+            Credentials::Token(token) if needs_login || unnumbered.is_some() => {
+                link.log_in(Some(&format!("default{suffix}")), token).await?;
+            }
             _ if needs_login => {
-                return Err(Error::Usage(format!("the Redis port takes no token; {use_password}")));
+                return Err(Error::Usage(format!(
+                    "{address} needs a login; use --user or a token"
+                )));
             }
             _ if unnumbered.is_some() => {
                 let [user] = link.call([command(&[b"ACL", b"WHOAMI"])]).await?;
                 if user.bytes().is_ok_and(|user| user != "default") {
                     let why = "a certificate cannot select a keyspace without a database number";
-                    return Err(Error::Usage(format!("{why}; {use_password}")));
+                    return Err(Error::Usage(format!("{why}; use --user or a token")));
                 }
                 link.log_in(Some(&format!("default{suffix}")), "").await?;
             }

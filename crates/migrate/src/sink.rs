@@ -8,6 +8,8 @@ use crate::record::Record;
 pub enum Event<'a> {
     /// A key was copied.
     Copied,
+    /// A key exists already with the same contents, as after an earlier run.
+    Unchanged,
     /// A key expired or was deleted before it could be copied.
     Expired,
     /// A key was not copied.
@@ -21,6 +23,8 @@ pub enum Event<'a> {
     },
     /// A library of Redis functions, with this name, was not copied.
     SkippedLibrary(&'a [u8]),
+    /// The data that a module with this name keeps beside the keys was not copied.
+    SkippedModuleData(&'a str),
 }
 
 pub(crate) type Events<'a> = &'a mut dyn FnMut(Event<'_>);

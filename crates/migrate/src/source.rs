@@ -1,9 +1,10 @@
 //! Copies the databases of a live Redis, Valkey or Redis Cluster.
 
+mod connection;
 mod topology;
 mod url;
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashSet};
 
 use bytes::Bytes;
 
@@ -11,10 +12,11 @@ use crate::cluster::{Clock, Cluster};
 use crate::error::{Error, Result};
 use crate::fetch::Fetcher;
 use crate::import::{Existing, Importer};
-use crate::link::{Link, Reply, Server, command};
+use crate::link::{Server, command};
 use crate::sink::Event;
 
-use topology::{Info, required};
+use connection::Connection;
+use topology::required;
 pub use url::Source;
 
 /// Clocks that are this close count as equal.
@@ -38,7 +40,9 @@ pub async fn import_redis(
     let (mut databases, mut libraries) = (BTreeSet::new(), BTreeSet::new());
     for master in masters.keys() {
         let mut link = source.connect(master).await?;
-        databases.extend(Info::read(&mut link).await?.databases());
+        if source.database.is_none() {
+            databases.extend(topology::databases(&mut link).await?);
+        }
         libraries.extend(function_libraries(&mut link).await?);
     }
     if let Some(database) = source.database {
@@ -46,23 +50,13 @@ pub async fn import_redis(
             .await?;
         databases = [database].into();
     }
-    if keyspace.is_some() && databases.len() > 1 {
-        return Err(Error::Usage(format!(
-            "--keyspace takes one database, and the source has {databases:?}; end the URL with /NUMBER"
-        )));
-    }
-    let mut destinations = BTreeMap::new();
-    for database in databases {
-        let name = match keyspace {
-            Some(name) => name.to_owned(),
-            None => cluster.database(database).await?,
-        };
-        destinations.insert(database, cluster.keyspace(&name)?);
-    }
+    let destinations =
+        cluster.destinations(&databases, keyspace, "end the URL with /NUMBER").await?;
     for library in &libraries {
         events(Event::SkippedLibrary(library));
     }
-    for (database, keyspace) in destinations {
+    for (database, name) in destinations {
+        let keyspace = cluster.keyspace(&name)?;
         let (clock, mut importer) = (keyspace.clock, Importer::new(keyspace, existing, events));
         for master in masters.keys() {
             copy_database(source.connect(master).await?, database, clock, &mut importer).await?;
@@ -76,9 +70,8 @@ pub async fn import_redis(
     Ok(())
 }
 
-/// The connection is not reopened: a cursor means nothing to a server that has restarted.
 async fn copy_database(
-    mut link: Link,
+    mut link: Connection,
     database: u32,
     clock: Clock,
     importer: &mut Importer<'_>,
@@ -98,19 +91,17 @@ async fn copy_database(
     let mut fetcher = Fetcher { server: link, clock, absolute_expiry, field_ttls };
     let (mut cursor, mut recent) = (Bytes::from("0"), RecentKeys::default());
     loop {
-        let [page] = fetcher.server.call([command(&[b"SCAN", &cursor, b"COUNT", b"1000"])]).await?;
-        let [next, keys] = required("SCAN", page)?.tuple()?;
-        let mut keys: Vec<_> = keys.list()?.into_iter().map(Reply::bytes).collect::<Result<_>>()?;
+        let (next, mut keys) = topology::scan(&mut fetcher.server, &cursor).await?;
         keys.retain(|key| recent.insert(key));
         fetcher.copy(&keys, importer).await?;
-        cursor = next.bytes()?;
+        cursor = next;
         if cursor == "0" {
             return Ok(());
         }
     }
 }
 
-async fn select(link: &mut Link, database: u32) -> Result<()> {
+async fn select(link: &mut Connection, database: u32) -> Result<()> {
     if database != 0 {
         let [reply] = link.call([command(&[b"SELECT", database.to_string().as_bytes()])]).await?;
         required(&format!("SELECT {database}"), reply)?;
@@ -119,7 +110,7 @@ async fn select(link: &mut Link, database: u32) -> Result<()> {
 }
 
 /// The names of the function libraries; none if the server cannot list any.
-async fn function_libraries(link: &mut Link) -> Result<Vec<Bytes>> {
+async fn function_libraries(link: &mut Connection) -> Result<Vec<Bytes>> {
     let [libraries] = link.call([command(&[b"FUNCTION", b"LIST"])]).await?;
     let names = libraries.list().unwrap_or_default().into_iter().map(|library| {
         let [name] = library.fields(["library_name"])?;

@@ -40,7 +40,7 @@ use tokio::net::UdpSocket;
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 
-pub(crate) use self::bootstrap::Bootstrap;
+pub(crate) use self::bootstrap::{Bootstrap, Occasion};
 use self::bootstrap::{Contact, Step};
 use self::connector::Connectors;
 use self::gossip::GossipTask;
@@ -189,9 +189,8 @@ impl Controller {
             for (peer, process) in self.members.take_answered() {
                 bootstrap.heard(peer, process, now.mono);
             }
-            record_watermarks(host, &mut bootstrap);
-            bootstrap.keep_watermarks(host.store_mut(), now.mono);
         }
+        self.keep_watermarks(host, Occasion::Tick);
         self.advance_bootstrap(host, now);
         self.check_clock(host);
         self.check_disk(host, now);
@@ -207,10 +206,17 @@ impl Controller {
         self.status.send_cluster_report();
     }
 
+    /// Writes the peers' latest watermarks, if the occasion allows it.
+    pub(crate) fn keep_watermarks(&self, host: &mut Host, occasion: Occasion) {
+        let mut bootstrap = self.bootstrap.borrow_mut();
+        record_watermarks(host, &mut bootstrap);
+        bootstrap.keep_watermarks(host.store_mut(), occasion, self.clock.mono());
+    }
+
     /// Whether client requests may enter the shard.
     #[inline]
     pub(crate) const fn accepts_requests(&self, host: &Host) -> bool {
-        !self.shutdown.is_stopping() && host.shard().is_some()
+        !self.shutdown.is_stopping() && host.shard().is_some() && !self.readiness.is_suspended()
     }
 
     /// The error for a request that is not accepted.
@@ -228,6 +234,7 @@ impl Controller {
             return;
         }
         let step = self.bootstrap.borrow_mut().step(host.store_mut(), now.mono);
+        self.readiness.set_suspension(self.bootstrap.borrow().suspension());
         match step {
             Step::Wait(reason) => self.readiness.wait_for(reason),
             Step::Serve => {
@@ -400,6 +407,7 @@ impl Controller {
         let reply = move |greeting: Greeting| {
             drop(answer.send(Announcement { body: greeting.encode(), ..ourselves }));
         };
+        self.bootstrap.borrow().note_unadmitted(&said, from);
         let request = self.bootstrap.borrow().decode_request(&said);
         match request {
             Ok(Greeting::Registration(registration)) => {
@@ -490,10 +498,11 @@ impl Controller {
     }
 
     /// Must be called before the shard learns of the loss, while it knows the peer's durable LSN.
-    pub(crate) fn peer_disconnected(&self, host: &Host, peer: NodeId) {
+    pub(crate) fn peer_disconnected(&self, host: &mut Host, peer: NodeId) {
         let mut bootstrap = self.bootstrap.borrow_mut();
         record_watermarks(host, &mut bootstrap);
         bootstrap.disconnected(peer);
+        bootstrap.keep_watermarks(host.store_mut(), Occasion::Tick, self.clock.mono());
     }
 
     /// A sync has started on the WAL thread.
@@ -635,8 +644,14 @@ impl Controller {
     }
 
     /// Logs and counts a replica's report, and adds it to the status.
-    pub(crate) fn report(&mut self, now: Now, partition: PartitionId, report: &Report) {
-        self.reports.take(partition, report);
+    pub(crate) fn report(
+        &mut self,
+        host: &Host,
+        now: Now,
+        partition: PartitionId,
+        report: &Report,
+    ) {
+        self.reports.take(partition, report, host.shard().map(|shard| &**shard.layout()));
         self.status.report(now, partition, report);
     }
 

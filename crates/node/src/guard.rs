@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use kvorum_cluster::challenge::{Challenge, GREETING, NUMBER_BYTES, PROOF_BYTES, Secrets};
-use kvorum_tls::{ListenerKind, NodeTls, Role, Subject, TlsAcceptor, TlsStream};
+use kvorum_tls::{ListenerKind, NodeTls, Role, Subject, TlsAcceptor, TlsStream, UserCertificate};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::transport::server::TcpConnectInfo;
@@ -42,8 +42,10 @@ pub enum Proof {
     Nothing,
     /// That it knows the secret of the cluster.
     Secret,
-    /// That it holds the certificate of a node or a user.
+    /// That it holds the certificate of a node.
     Certificate(Subject),
+    /// That it holds the certificate of a user.
+    User(UserCertificate),
 }
 
 /// The other end of a connection.
@@ -78,17 +80,19 @@ impl Remote {
     }
 
     /// Notes with a request where it comes from ([`TcpConnectInfo`]) and whose certificate was shown
-    /// ([`Remote::user`], an `Option<Arc<str>>`).
+    /// ([`UserCertificate`]).
     pub fn mark(&self, request: &mut http::Extensions) {
         request.insert(self.info.clone());
-        request.insert(self.user());
+        if let Some(certificate) = self.user() {
+            request.insert(certificate);
+        }
     }
 
-    /// The name of the user whose certificate it has shown, if it has shown one.
+    /// The certificate of a user, if it has shown one.
     #[must_use]
-    pub fn user(&self) -> Option<Arc<str>> {
+    pub fn user(&self) -> Option<UserCertificate> {
         match &self.proof {
-            Proof::Certificate(Subject { role: Role::User, name, .. }) => Some(Arc::clone(name)),
+            Proof::User(certificate) => Some(certificate.clone()),
             Proof::Certificate(_) | Proof::Secret | Proof::Nothing => None,
         }
     }
@@ -149,14 +153,8 @@ impl Guard {
         let Guard::Secret(secrets) = self else {
             return Ok((Socket::Plain(stream), Proof::Nothing));
         };
-        match prove_secret(secrets, &mut stream).await {
-            Ok(true) => Ok((Socket::Plain(stream), Proof::Secret)),
-            Ok(false) => Err(refused("it does not know the cluster_secret of this node")),
-            Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
-                Err(refused("it does not accept the cluster_secret of this node"))
-            }
-            Err(error) => Err(error),
-        }
+        prove_secret(secrets, &mut stream).await?;
+        Ok((Socket::Plain(stream), Proof::Secret))
     }
 
     /// Decides whether the other end may act as the node of this name.
@@ -183,6 +181,9 @@ impl fmt::Display for Proof {
             Proof::Nothing => f.write_str("it has shown neither certificate nor cluster_secret"),
             Proof::Secret => f.write_str("it has shown that it knows the cluster_secret"),
             Proof::Certificate(holder) => write!(f, "its certificate is for {holder}"),
+            Proof::User(certificate) => {
+                write!(f, "its certificate is for user {}", certificate.user)
+            }
         }
     }
 }
@@ -222,8 +223,9 @@ async fn greet_by_tls(
         return Err(refused("it does not speak TLS"));
     }
     let stream = TlsAcceptor::from(tls.server(listener_kind)).accept(stream).await?;
-    let holder = tls.holder(stream.get_ref().1.peer_certificates());
-    let proof = holder.map_or(Proof::Nothing, Proof::Certificate);
+    let shown = stream.get_ref().1.peer_certificates();
+    let node = || tls.holder(shown).map_or(Proof::Nothing, Proof::Certificate);
+    let proof = tls.user(shown).map_or_else(node, Proof::User);
     let is_node = matches!(&proof, Proof::Certificate(Subject { role: Role::Node, .. }));
     if listener_kind == ListenerKind::Peers && !is_node {
         return Err(refused(&format!("only nodes may connect to this port: {proof}")));
@@ -265,17 +267,28 @@ async fn greet_by_secret(
     Ok((Socket::Plain(stream), Proof::Secret))
 }
 
-/// Proves to the node at the other end that this one knows the secret; says whether that one does.
-async fn prove_secret(secrets: &Secrets, stream: &mut TcpStream) -> io::Result<bool> {
+/// Proves to the node at the other end that this one knows the secret, and checks that one's proof.
+/// Only a failure after the challenge is [`ErrorKind::PermissionDenied`]: a full listener, or a proxy
+/// before a node that is down, closes the connection earlier.
+async fn prove_secret(secrets: &Secrets, stream: &mut TcpStream) -> io::Result<()> {
     let dialling = number()?;
     stream.write_all(&[&GREETING[..], &dialling].concat()).await?;
     let mut answering = [0; NUMBER_BYTES];
-    stream.read_exact(&mut answering).await?;
+    stream.read_exact(&mut answering).await.map_err(|error| {
+        let why = "it did not ask for the cluster_secret; it may have none, use TLS or be down";
+        io::Error::new(error.kind(), format!("{why} ({error})"))
+    })?;
     let challenge = Challenge { dialling, answering };
     stream.write_all(&challenge.prove(secrets).concat()).await?;
     let mut answer = [0; PROOF_BYTES];
-    stream.read_exact(&mut answer).await?;
-    Ok(challenge.is_answered(secrets, &answer))
+    match stream.read_exact(&mut answer).await {
+        Ok(_) if challenge.is_answered(secrets, &answer) => Ok(()),
+        Ok(_) => Err(refused("it does not know the cluster_secret of this node")),
+        Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
+            Err(refused("it does not accept the cluster_secret of this node"))
+        }
+        Err(error) => Err(error),
+    }
 }
 
 /// A random number for one connection.

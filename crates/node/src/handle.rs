@@ -21,6 +21,7 @@ use crate::clock::Clock;
 use crate::guard::Guard;
 use crate::inbox::{self, Arrival, Control};
 use crate::keys::{KeyChange, MasterKeySource};
+use crate::knock::Knocks;
 use crate::options::Options;
 use crate::protocol::{NodeView, PendingPlan};
 use crate::quarantine::{Quarantine, QuarantinePage};
@@ -57,6 +58,7 @@ pub(crate) struct Shared {
     pub(crate) master_key: Option<MasterKeySource>,
     /// The transport authentication method.
     pub(crate) guard: Guard,
+    pub(crate) knocks: Arc<Knocks>,
     /// Set if requests are traced.
     pub(crate) tracer: Option<Tracer>,
     /// Why the shard thread has ended, once it has.
@@ -292,6 +294,12 @@ impl Node {
     #[must_use]
     pub fn guard(&self) -> &Guard {
         &self.shared.guard
+    }
+
+    /// Where its client listeners report the knocks of another cluster's members.
+    #[must_use]
+    pub fn knocks(&self) -> &Arc<Knocks> {
+        &self.shared.knocks
     }
 
     pub(crate) async fn greet(

@@ -19,7 +19,7 @@ use std::time::Duration;
 use kvorum_core::network_of;
 use kvorum_tls::{ListenerKind, ServerConnection};
 use metrics::{Counter, Gauge};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
@@ -28,6 +28,7 @@ use tokio_stream::Stream;
 use tonic::transport::server::Connected;
 
 use crate::guard::{Guard, Remote};
+use crate::knock::Knocks;
 use crate::socket::Socket;
 
 /// How long to wait when accepting fails (too many open files).
@@ -36,6 +37,12 @@ const PAUSE: Duration = Duration::from_millis(100);
 const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the log says why connections were refused: anybody can cause it.
 const WARNING_PERIOD: Duration = Duration::from_secs(1);
+/// How long a connection over the limit has to send its header, if the refusal depends on that.
+const REFUSAL_TIMEOUT: Duration = Duration::from_millis(500);
+/// How much of that header is read, in bytes.
+const MAX_REFUSED_HEADER: usize = 16 << 10;
+/// How many such connections are open at once. Further ones are closed without the refusal.
+const MAX_REFUSALS: usize = 8;
 
 /// The connections of one listener.
 #[derive(Debug)]
@@ -44,6 +51,9 @@ pub struct Incoming {
     listener: TcpListener,
     /// Sent to a connection over the limit.
     refusal: &'static [u8],
+    /// A request that contains this text is not sent the refusal.
+    silent_for: Option<&'static str>,
+    refusals: JoinSet<()>,
     permits: Arc<Semaphore>,
     limit: usize,
     addresses: Arc<Addresses>,
@@ -53,7 +63,9 @@ pub struct Incoming {
     /// The handshake that precedes serving a connection.
     guard: Guard,
     listener_kind: ListenerKind,
-    greetings: JoinSet<(io::Result<Connection>, SocketAddr)>,
+    knocks: Option<Arc<Knocks>>,
+    /// A knock yields no connection.
+    greetings: JoinSet<(io::Result<Option<Connection>>, SocketAddr)>,
     /// The log is silent about refusals until then.
     silent_until: Option<Instant>,
     open: Gauge,
@@ -130,6 +142,8 @@ impl Incoming {
             name,
             listener,
             refusal,
+            silent_for: None,
+            refusals: JoinSet::new(),
             permits: Arc::new(Semaphore::new(limit.min(Semaphore::MAX_PERMITS))),
             limit,
             addresses: Arc::default(),
@@ -137,6 +151,7 @@ impl Incoming {
             pause: None,
             guard: Guard::Nothing,
             listener_kind: ListenerKind::Redis,
+            knocks: None,
             greetings: JoinSet::new(),
             silent_until: None,
             open: metrics::gauge!("kvorum_connections", "protocol" => name),
@@ -152,10 +167,23 @@ impl Incoming {
         self
     }
 
+    /// Closes a connection over the limit without the refusal if its request contains `text`: for
+    /// clients that retry after a failed connection, but not after an error.
+    #[must_use]
+    pub fn closing_silently_for(self, text: &'static str) -> Incoming {
+        Incoming { silent_for: Some(text), ..self }
+    }
+
     /// Requires the guard's handshake for this kind of listener.
     #[must_use]
     pub fn guarded(self, guard: &Guard, listener_kind: ListenerKind) -> Incoming {
         Incoming { guard: guard.clone(), listener_kind, ..self }
+    }
+
+    /// Reports the connections that are knocks instead of serving them, while `knocks` listens.
+    #[must_use]
+    pub fn reporting(self, knocks: &Arc<Knocks>) -> Incoming {
+        Incoming { knocks: Some(Arc::clone(knocks)), ..self }
     }
 
     /// The next connection that has a permit and has completed its handshake, and its address.
@@ -175,7 +203,8 @@ impl Incoming {
         loop {
             if let Poll::Ready(Some(greeted)) = self.greetings.poll_join_next(context) {
                 match greeted {
-                    Ok((Ok(connection), client)) => return Poll::Ready((connection, client)),
+                    Ok((Ok(Some(connection)), client)) => return Poll::Ready((connection, client)),
+                    Ok((Ok(None), _)) => {}
                     Ok((Err(error), client)) => self.note_refusal(client, &error),
                     Err(error) => tracing::error!(%error, "a handshake task failed"),
                 }
@@ -188,12 +217,13 @@ impl Incoming {
             match ready!(self.listener.poll_accept(context)) {
                 Ok((stream, client)) => {
                     let Some(connection) = self.admit(stream, client.ip()) else { continue };
-                    if !self.guard.greets(self.listener_kind) {
+                    let knocks = self.knocks.clone().filter(|knocks| knocks.is_listening());
+                    if knocks.is_none() && !self.guard.greets(self.listener_kind) {
                         return Poll::Ready((connection, client));
                     }
                     let (guard, listener_kind) = (self.guard.clone(), self.listener_kind);
                     self.greetings.spawn(async move {
-                        (greet(&guard, listener_kind, connection).await, client)
+                        (greet(&guard, listener_kind, knocks, connection).await, client)
                     });
                 }
                 Err(error) => {
@@ -227,12 +257,12 @@ impl Incoming {
                 let (protocol, limit) = (self.name, self.limit);
                 tracing::warn!(protocol, "connections are refused: {limit} are open");
             }
-            self.refuse(&stream);
+            self.refuse(stream);
             return None;
         };
         self.full = false;
         if !self.addresses.admit(network_of(client)) {
-            self.refuse(&stream);
+            self.refuse(stream);
             return None;
         }
         // Without it small answers would wait for the client's acknowledgements.
@@ -248,27 +278,59 @@ impl Incoming {
 
 impl Incoming {
     /// Counts a connection over the limit and sends it the refusal, unless that would need TLS.
-    fn refuse(&self, stream: &TcpStream) {
+    fn refuse(&mut self, stream: TcpStream) {
         self.refused.increment(1);
-        if !matches!(self.guard, Guard::Tls(_)) {
+        if matches!(self.guard, Guard::Tls(_)) {
+            return;
+        }
+        let Some(text) = self.silent_for else {
             // A socket that does not even take this has nobody who reads it.
             let _ = stream.try_write(self.refusal);
+            return;
+        };
+        while self.refusals.try_join_next().is_some() {}
+        if self.refusals.len() < MAX_REFUSALS {
+            self.refusals.spawn(refuse_unless(text, stream, self.refusal));
         }
     }
 }
 
-/// Has a connection prove what it must, in time.
+/// Sends the refusal, unless the HTTP header of the request contains `text`.
+async fn refuse_unless(text: &str, mut stream: TcpStream, refusal: &[u8]) {
+    let mut request = Vec::with_capacity(MAX_REFUSED_HEADER);
+    let read_header = async {
+        while request.len() < MAX_REFUSED_HEADER
+            && !request.windows(4).any(|bytes| bytes == b"\r\n\r\n")
+            && stream.read_buf(&mut request).await.is_ok_and(|read| read > 0)
+        {}
+    };
+    let _ = timeout(REFUSAL_TIMEOUT, read_header).await;
+    if !String::from_utf8_lossy(&request).contains(text) {
+        let _ = stream.try_write(refusal);
+    }
+}
+
+/// Has a connection prove what it must, in time; `None` if it is a knock.
 async fn greet(
     guard: &Guard,
     listener_kind: ListenerKind,
+    knocks: Option<Arc<Knocks>>,
     connection: Connection,
-) -> io::Result<Connection> {
+) -> io::Result<Option<Connection>> {
     let Connection { socket, remote, permit } = connection;
+    let stream = socket.into_parts().0;
+    if let Some(knocks) = knocks
+        && knocks.receive(&stream).await
+    {
+        return Ok(None);
+    }
+    if !guard.greets(listener_kind) {
+        return Ok(Some(Connection { socket: Socket::Plain(stream), remote, permit }));
+    }
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, "handshake timed out");
-    let greeted =
-        timeout(GREETING_TIMEOUT, guard.greet(listener_kind, socket.into_parts().0)).await;
+    let greeted = timeout(GREETING_TIMEOUT, guard.greet(listener_kind, stream)).await;
     let (socket, proof) = greeted.map_err(late)??;
-    Ok(Connection { socket, remote: remote.proving(proof), permit })
+    Ok(Some(Connection { socket, remote: remote.proving(proof), permit }))
 }
 
 impl Stream for Incoming {

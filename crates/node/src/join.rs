@@ -9,7 +9,7 @@ use kvorum_core::NodeId;
 use crate::announcement::Announcement;
 use crate::guard::Guard;
 use crate::options::{Options, PeerAddress};
-use crate::peer::introduce;
+use crate::peer::{CallError, introduce};
 use crate::start_error::StartError;
 
 /// The pause between two rounds over the seeds.
@@ -75,7 +75,23 @@ pub(crate) async fn run(
     let mut obstacles = BTreeMap::new();
     loop {
         for (index, seed) in options.join.iter().enumerate() {
-            match ask(seed, ours.clone(), &guard).await {
+            let outcome = match introduce(seed, ours.clone(), &guard, None).await {
+                Ok(response) => read_response(response),
+                // A seed that dies in the handshake looks the same, but not twice in a row.
+                Err(CallError::Unauthenticated(why)) if obstacles.get(&index) == Some(&why) => {
+                    let advice =
+                        "give this node the cluster_secret and certificates of the cluster";
+                    Err(StartError::refused(format!("{why}; {advice}")))
+                }
+                Err(_) if !is_member && lacks_authentication(seed, &guard).await => {
+                    Err(StartError::refused(
+                        "it has neither a cluster_secret nor certificates, but this node has: set \
+                         the same on all",
+                    ))
+                }
+                Err(error) => Err(StartError::Failed(error.into())),
+            };
+            match outcome {
                 Ok(_) if is_member => return Ok(None),
                 Ok(joined) => {
                     let JoinResponse { node, notes, .. } = &joined.response;
@@ -106,8 +122,15 @@ pub(crate) async fn run(
     }
 }
 
-async fn ask(seed: &PeerAddress, ours: Announcement, guard: &Guard) -> Result<Joined, StartError> {
-    let seed = introduce(seed, ours, guard, None).await.map_err(StartError::Failed)?;
+/// Whether a seed answers a stranger although this node authenticates its peers. Such a seed breaks off
+/// the handshake as one that is going down does.
+async fn lacks_authentication(seed: &PeerAddress, guard: &Guard) -> bool {
+    // It travels in plaintext, so it tells nothing; an empty greeting changes nothing at its receiver.
+    let probe = Announcement { name: "joiner".to_owned(), ..Announcement::default() };
+    !matches!(guard, Guard::Nothing) && introduce(seed, probe, &Guard::Nothing, None).await.is_ok()
+}
+
+fn read_response(seed: Announcement) -> Result<Joined, StartError> {
     Err(match Greeting::decode(seed.body.clone()) {
         Ok(Greeting::Joined(response)) => return Ok(Joined { response, seed }),
         Ok(Greeting::Refused(refusal)) if refusal.kind.is_fatal() => {

@@ -33,6 +33,7 @@ mod inbox;
 mod incoming;
 mod join;
 mod keys;
+mod knock;
 mod listener;
 mod local;
 mod notifier;
@@ -64,6 +65,7 @@ pub use kvorum_replication::leaderless::quarantine::{Cause, Entry as Quarantined
 pub use guard::{Guard, Proof, Remote};
 pub use incoming::{Connection, Incoming, Permit};
 pub use keys::{KeyChange, MasterKeySource};
+pub use knock::Knocks;
 pub use kvorum_shard::{
     Broker, BrokerStats, Databases, Delivery, MAX_CHANNEL, MAX_MAILBOX, MAX_SUBSCRIPTIONS, Origin,
     Subscriber, Topic, TopicKind,

@@ -18,6 +18,7 @@ mod outgoing;
 mod stream;
 
 pub(crate) use accept::listen;
+pub(crate) use channel::CallError;
 pub(crate) use dial::connect;
 pub(crate) use handshake::LocalNode;
 pub use introduction::{IntroductionService, introduction_service};

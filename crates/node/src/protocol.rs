@@ -14,6 +14,7 @@ use bytes::{Bytes, BytesMut};
 use kvorum_control::{ClusterState, Command, Plan};
 use kvorum_core::{Layout, Mono, NodeId, Now, Outcome, Reply, Request};
 use kvorum_shard::Broker;
+use kvorum_tls::UserCertificate;
 
 use crate::status::Status;
 
@@ -25,9 +26,8 @@ pub trait Protocol: Send + 'static {
     /// The bytes sent to a client over the connection limit.
     fn refusal(&self) -> &'static [u8];
 
-    /// A session for a new connection. `user` is whom the client's certificate is for, if it has
-    /// shown one.
-    fn open(&mut self, client: SocketAddr, user: Option<Arc<str>>) -> Box<dyn Session>;
+    /// A session for a new connection. `user` is the client's certificate, if it has shown one.
+    fn open(&mut self, client: SocketAddr, user: Option<UserCertificate>) -> Box<dyn Session>;
 
     /// Periodic work, about once a second.
     fn tick(&mut self) {}

@@ -34,7 +34,7 @@ use self::maintenance::Maintenance;
 use self::wal::Wal;
 use crate::clock::Clock;
 use crate::connections::Connections;
-use crate::controller::Controller;
+use crate::controller::{Controller, Occasion};
 use crate::handle::{Ending, Shared};
 use crate::host::Host;
 use crate::inbox::{Arrival, Inbox, SyncDone};
@@ -116,6 +116,7 @@ impl ShardLoop {
             self.inbox.gather().await;
             self.turn(&mut arrivals).await?;
         }
+        self.controller.keep_watermarks(&mut self.host, Occasion::Stop);
         let ending = self.controller.close();
         self.host.close(self.clock.mono())?;
         Ok(ending)
@@ -202,7 +203,7 @@ impl ShardLoop {
                 }
             }
             Arrival::PeerDown { peer } => {
-                self.controller.peer_disconnected(&self.host, peer);
+                self.controller.peer_disconnected(&mut self.host, peer);
                 self.link_changed(now, In::PeerDown(peer))?;
             }
             Arrival::Synced(done) => {
@@ -392,7 +393,7 @@ impl ShardLoop {
                         self.controller.replica_failed(partition, reason);
                     }
                     Out::Report { partition, report } => {
-                        self.controller.report(now, partition, &report);
+                        self.controller.report(&self.host, now, partition, &report);
                     }
                     Out::Count(event) => {
                         self.events.count(event);
@@ -411,6 +412,9 @@ impl ShardLoop {
         let unawaited = self.host.store().is_unawaited() && !self.backlog.waits();
         if unawaited || !self.wal.should_sync(!self.inbox.is_empty()) {
             return Ok(());
+        }
+        if self.host.store().newest() > self.host.durable() {
+            self.controller.keep_watermarks(&mut self.host, Occasion::Frame);
         }
         let bytes = self.backlog.sealed();
         self.host.store_mut().seal().map_or(Ok(()), |job| self.start_sync(job, bytes))

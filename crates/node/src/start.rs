@@ -32,6 +32,7 @@ use crate::host::Host;
 use crate::inbox::{Arrival, Control, Inbox};
 use crate::incoming::Incoming;
 use crate::join;
+use crate::knock::Knocks;
 use crate::options::{Options, STORE_DIRECTORY};
 use crate::peer::{self, Links, LocalNode};
 use crate::protocol::Protocol;
@@ -142,7 +143,7 @@ async fn prepare(
     shared.publish(Status { encryption: store.key_status(), ..Status::clone(&shared.status()) });
     shared.metadata.send_replace(local::metadata(&mut store).unwrap_or_default());
     let (node, clock, guard) = (Node::new(Arc::clone(&shared)), shared.clock, shared.guard.clone());
-    let listeners = bind_all(protocols, &options, &guard).await?;
+    let listeners = bind_all(protocols, &options, &node).await?;
     let mut joined = None;
     if !options.gateway && !options.join.is_empty() {
         // Health probes and signals are answered while the seeds are down.
@@ -161,7 +162,9 @@ async fn prepare(
         let status = handle::first_status(&options, shared.status().started_s);
         shared.publish(Status { encryption: store.key_status(), ..status });
     }
-    let bootstrap = Bootstrap::open(&options, process, &recovery, &mut store, joined, clock.mono());
+    let knocks = Arc::clone(&shared.knocks);
+    let bootstrap =
+        Bootstrap::open(&options, process, &recovery, &mut store, joined, knocks, clock.mono());
     store.check_reads().map_err(|error| StartError::Failed(error.to_string()))?;
     let bootstrap = bootstrap?;
     let inbox = Rc::new(Inbox::default());
@@ -212,6 +215,7 @@ fn share(
         peer_address,
         master_key: options.master_key.clone(),
         guard: Guard::of(options),
+        knocks: Arc::new(Knocks::new(!options.bootstrap_wait.is_zero())),
         tracer: options.tracer.clone(),
         ended,
     })
@@ -283,6 +287,7 @@ fn cannot_open(path: &Path, error: &io::Error) -> StartError {
         | ErrorKind::NotADirectory
         | ErrorKind::AlreadyExists
         | ErrorKind::PermissionDenied
+        | ErrorKind::Unsupported
         | ErrorKind::ReadOnlyFilesystem => StartError::refused(text),
         _ => StartError::Failed(text),
     }
@@ -351,6 +356,13 @@ async fn open_store(options: &Options) -> Result<(Store, Recovery), StartError> 
         _ => "none of master_key_file, master_key and master_key_command is set".to_owned(),
     };
     let disk = RealDisk::open(&path).map_err(|error| cannot_open(&path, &error))?;
+    if disk.copies_on_write() && options.max_disk_bytes == 0 {
+        tracing::warn!(
+            "{} is on a copy-on-write file system, where the node exits if the disk becomes full; \
+             set max_disk to well below the free space",
+            path.display()
+        );
+    }
     let segment_bytes = u32::try_from(options.segment_bytes);
     let (engine, index_limit_bytes) = engine(options);
     let store_options = kvorum_storage::Options {
@@ -402,7 +414,7 @@ async fn open_store(options: &Options) -> Result<(Store, Recovery), StartError> 
 async fn bind_all(
     protocols: Protocols,
     options: &Options,
-    guard: &Guard,
+    node: &Node,
 ) -> Result<Vec<(Incoming, Box<dyn Protocol>)>, StartError> {
     let mut listeners = Vec::new();
     for (address, protocol) in protocols {
@@ -410,7 +422,8 @@ async fn bind_all(
         let (name, refusal) = (protocol.name(), protocol.refusal());
         let incoming = Incoming::new(name, listener, options.max_connections, refusal);
         let incoming = incoming.per_address(options.max_connections_per_address);
-        listeners.push((incoming.guarded(guard, ListenerKind::Redis), protocol));
+        let incoming = incoming.guarded(node.guard(), ListenerKind::Redis);
+        listeners.push((incoming.reporting(node.knocks()), protocol));
     }
     Ok(listeners)
 }

@@ -3,8 +3,10 @@
 //! The newest previous version that a replica reports decides, as it would for a read.
 //!
 //! A replica that has stored one attempt reports that attempt as the key's previous state in the next.
-//! So a put counts only the first answer in which each replica stored it. A replica's answers arrive in
+//! So only the first answer in which each replica stored the write counts. A replica's answers arrive in
 //! order, even if the coordinator has begun another attempt meanwhile.
+//!
+//! A delete that has read its key before its first attempt goes by that read alone.
 
 use kvorum_core::{NodeId, Record, Version};
 
@@ -13,7 +15,7 @@ use crate::Status;
 /// What the replicas have reported of a key's state before a write.
 #[derive(Clone, Debug)]
 pub struct PriorState {
-    /// A tombstone cannot be mistaken for a live value, so every answer to a delete counts.
+    /// A tombstone cannot be mistaken for a live value, so a delete counts every report of one.
     deletes: bool,
     /// The version of the first attempt.
     first: Version,
@@ -23,6 +25,8 @@ pub struct PriorState {
     newest: Option<(Version, bool)>,
     /// A replica reported a live value without its version.
     any_live: bool,
+    /// A quorum read has decided.
+    decided: bool,
 }
 
 impl PriorState {
@@ -35,6 +39,7 @@ impl PriorState {
             holders: Vec::new(),
             newest: None,
             any_live: false,
+            decided: false,
         }
     }
 
@@ -44,16 +49,22 @@ impl PriorState {
         self.any_live || matches!(self.newest, Some((_, true)))
     }
 
+    /// Takes what a replica held before the first attempt was sent.
+    pub(crate) fn on_read(&mut self, version: Version, is_live: bool) {
+        self.newest = self.newest.max(Some((version, is_live)));
+    }
+
+    /// A quorum has been read, so the answers to the write change nothing.
+    pub(crate) const fn decide(&mut self) {
+        self.decided = true;
+    }
+
     /// Takes a replica's answer to any attempt.
     pub fn on_answer(&mut self, from: NodeId, status: Status) {
         match status {
-            Status::Applied { was_live, previous } => {
-                let is_later = match previous {
-                    // An own attempt, or a concurrent delete that may in turn have met this one.
-                    Some(version) if !was_live => version >= self.first,
-                    _ => previous == Some(self.first) || self.holders.contains(&from),
-                };
-                if !is_later {
+            Status::Applied { was_live, previous } if !self.decided => {
+                let may_be_own = previous == Some(self.first) || self.holders.contains(&from);
+                if !may_be_own || (self.deletes && was_live) {
                     self.newest = self.newest.max(previous.map(|version| (version, was_live)));
                     self.any_live |= was_live && previous.is_none();
                 }
@@ -66,7 +77,7 @@ impl PriorState {
 
     /// Notes a replica that may have stored an attempt without reporting what it replaced.
     pub fn may_hold(&mut self, node: NodeId) {
-        if !self.deletes && !self.any_live && !self.holders.contains(&node) {
+        if !self.holders.contains(&node) {
             self.holders.push(node);
         }
     }

@@ -2,7 +2,8 @@
 //!
 //! A forwarded error carries the name as text, and the node that receives it looks it up in [`ALL`].
 
-pub(crate) const TO_REPLICA: &str = "the queue to a replica";
+/// The send windows of too many replicas are full, so nothing was sent.
+pub const TO_REPLICA: &str = "the queue to a replica";
 pub(crate) const REPLICA: &str = "a replica";
 pub(crate) const LOG: &str = "the log of the partition";
 pub(crate) const BLOCKED_COMMANDS: &str = "the queue of blocked commands";

@@ -10,6 +10,16 @@ use crate::WriteKind;
 pub enum Report {
     /// A Raft replica has stopped, because a commit exceeds what its `segment_size` allows.
     Halted,
+    /// A leader is about to propose a flush that a script has run. The client's node learns of it only
+    /// from the reply.
+    ScriptFlush {
+        /// The flushed keyspace.
+        keyspace: KeyspaceId,
+        /// Who sent the script.
+        user: Option<Box<str>>,
+        /// The cluster time just before the flush, in milliseconds since 1970.
+        before_ms: u64,
+    },
     /// A write came when everything up to its version was settled, and would have brought back
     /// something that was deleted or overwritten. It was not taken.
     LateRefused {

@@ -9,7 +9,8 @@ use crate::error::{ErrorReply, layout_unknown};
 use crate::parser::{self, Rejection};
 use crate::table::{COMMANDS, Command, Run, index_of};
 use crate::{
-    introspection, permission, plan, pubsub, redirect, strong_only, transactions, unassigned,
+    feature_level, introspection, permission, plan, pubsub, redirect, strong_only, transactions,
+    unassigned,
 };
 
 /// Bytes of an unknown command that its error repeats.
@@ -106,12 +107,15 @@ pub(crate) fn handle(call: &mut Call<'_, '_>) -> Handled {
     if let Err(error) = admit(call) {
         return Err(call.client.spoil(error));
     }
-    if needs_collections(call) {
-        match call.calls.has_collections() {
-            Ok(true) => {}
-            Ok(false) => return Ok(Step::NeedsCollections),
-            Err(error) => return Err(call.client.spoil(error.into())),
+    match feature_level::must_wait(call) {
+        Ok(false) => {}
+        Ok(true) => return Ok(Step::NeedsCollections),
+        Err(error) if call.command.name == "exec" => {
+            call.client.transaction = None;
+            call.client.watched.clear();
+            return Err(error);
         }
+        Err(error) => return Err(call.client.spoil(error)),
     }
     let server = call.server;
     let start = is_budgeted(call.command, call.client).then(|| call.calls.node().stopwatch());
@@ -133,19 +137,6 @@ pub(crate) fn must_wait(command: &Command, client: &Client) -> bool {
 /// Whether a command counts against the [time budget](crate::time_budget).
 pub(crate) fn is_budgeted(command: &Command, client: &Client) -> bool {
     command.uses_broker || unassigned::evaluates(command, client)
-}
-
-/// Whether nodes of older releases would not understand what a command sends.
-fn needs_collections(call: &Call<'_, '_>) -> bool {
-    let command = call.command;
-    let interpreted = match &call.client.transaction {
-        None => command.is_interpreted() && matches!(command.run, Run::Strong),
-        Some(_) if transactions::passes(command) || transactions::is_said_at_once(command) => false,
-        Some(transaction) => {
-            command.is_interpreted() || transaction.outgrows_older_releases(call.args.len())
-        }
-    };
-    if interpreted { call.is_strong() } else { command.uses_broker }
 }
 
 /// Checks that the user may run the command, and that it can run here.

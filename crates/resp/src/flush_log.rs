@@ -19,6 +19,8 @@ use crate::queue::{Calls, Finish, Job};
 const MAX_SKEW_MS: u64 = 100;
 /// The action of a script that flushes.
 const SCRIPT: &str = "script with FLUSHDB";
+/// The action of a script that does not name FLUSHDB, and whose answer is lost.
+const UNANSWERED_SCRIPT: &str = "script that may flush";
 const FLUSHDB: &[u8] = b"flushdb";
 
 /// How a transaction may flush the selected keyspace.
@@ -30,7 +32,7 @@ pub(crate) enum Suspicion {
     Script,
 }
 
-/// Makes a job that flushes these keyspaces log that. Its calls must not have started.
+/// Logs the intent to flush these keyspaces, and makes the job log its outcome. Its calls must not have started.
 pub(crate) fn logged(
     call: &mut Call<'_, '_>,
     action: &'static str,
@@ -40,7 +42,9 @@ pub(crate) fn logged(
     if let Some(pause) = call.calls.node().clock_resolution() {
         call.calls.pause(pause);
     }
-    Box::new(Logged { job, entry: Entry::new(&call.calls, action, keyspaces) })
+    let entry = Entry::new(&call.calls, action, keyspaces);
+    entry.erasure.log_intent();
+    Box::new(Logged { job, entry })
 }
 
 /// The job of a transaction, [`logged`] if [`action_of`] has found a flush in it.
@@ -53,7 +57,11 @@ pub(crate) fn logged_if(
     match suspicion {
         None => job,
         Some(Suspicion::Named(action)) => logged(call, action, &[keyspace], job),
-        Some(Suspicion::Script) => Box::new(Watched { job, keyspace }),
+        Some(Suspicion::Script) => {
+            let erasure =
+                may_flush(call).then(|| erasure_of(&call.calls, UNANSWERED_SCRIPT, &[keyspace]));
+            Box::new(Watched { job, keyspace, unanswered: Unanswered(erasure) })
+        }
     }
 }
 
@@ -61,10 +69,6 @@ pub(crate) fn logged_if(
 /// leader, so it counts as named if its source or an argument says FLUSHDB and its user may flush.
 pub(crate) fn action_of(txn: &Txn, call: &Call<'_, '_>) -> Option<Suspicion> {
     let is_flush = |word: &[u8]| word.eq_ignore_ascii_case(FLUSHDB);
-    let may_flush = || {
-        let name = name_of(call.client.keyspace, call.calls.node().layout().as_deref());
-        name.is_some_and(|name| call.calls.principal.identity().may(&name, b"", Verbs::ADMIN))
-    };
     let mut has_script = false;
     let named = txn.then.iter().find_map(|step| {
         let Action::Command(command) = &step.action else { return None };
@@ -76,22 +80,51 @@ pub(crate) fn action_of(txn: &Txn, call: &Call<'_, '_>) -> Option<Suspicion> {
         has_script |= &**args.first()? == b"evalsha";
         match &**args.first()? {
             FLUSHDB => Some("FLUSHDB"),
-            b"evalsha" if may_flush() && names_flush() => Some(SCRIPT),
+            b"evalsha" if names_flush() && may_flush(call) => Some(SCRIPT),
             _ => None,
         }
     });
     named.map(Suspicion::Named).or(has_script.then_some(Suspicion::Script))
 }
 
-/// Whether the leader reports a flush by a command of the transaction.
-fn has_flushed(answer: &Answer) -> bool {
-    answer.steps.iter().any(|step| step.existed && matches!(step.output, Output::Command(_)))
+fn may_flush(call: &Call<'_, '_>) -> bool {
+    let name = name_of(call.client.keyspace, call.calls.node().layout().as_deref());
+    name.is_some_and(|name| call.calls.principal.identity().may(&name, b"", Verbs::ADMIN))
 }
 
-/// A script that is logged only if its answer reports a flush.
+/// An erasure by this client that starts now.
+fn erasure_of(calls: &Calls<'_, '_>, action: &'static str, keyspaces: &[KeyspaceId]) -> Erasure {
+    let layout = calls.node().layout();
+    Erasure {
+        author: calls.principal.author(),
+        action,
+        keyspaces: keyspaces.iter().filter_map(|id| name_of(*id, layout.as_deref())).collect(),
+        before_ms: calls.now().wall_ms,
+    }
+}
+
+/// Whether the leader reports a flush by a command of the transaction.
+fn has_flushed(answer: &Answer) -> bool {
+    answer.steps.iter().any(|step| matches!(&step.output, Output::Command(reply) if reply.flushed))
+}
+
+/// A script that is logged if its answer reports a flush, or if its outcome stays unknown.
 struct Watched {
     job: Box<dyn Job>,
     keyspace: KeyspaceId,
+    unanswered: Unanswered,
+}
+
+/// The flush that a script may have made, until its outcome is known. Is logged when it is dropped, so
+/// also if the client disconnects first.
+struct Unanswered(Option<Erasure>);
+
+impl Drop for Unanswered {
+    fn drop(&mut self) {
+        if let Some(erasure) = &self.0 {
+            erasure.log_outcome(Some(Executed::Unknown));
+        }
+    }
 }
 
 impl Job for Watched {
@@ -101,6 +134,9 @@ impl Job for Watched {
             entry.observe(&outcome, calls.now().wall_ms);
             entry.answered = true;
             drop(entry);
+        }
+        if !matches!(&outcome, Err(error) if error.executed() == Executed::Unknown) {
+            self.unanswered.0 = None;
         }
         self.job.answer(part, outcome, calls)
     }
@@ -161,13 +197,7 @@ enum ScriptFlush {
 
 impl Entry {
     fn new(calls: &Calls<'_, '_>, action: &'static str, keyspaces: &[KeyspaceId]) -> Entry {
-        let layout = calls.node().layout();
-        let erasure = Erasure {
-            author: calls.principal.author(),
-            action,
-            keyspaces: keyspaces.iter().filter_map(|id| name_of(*id, layout.as_deref())).collect(),
-            before_ms: calls.now().wall_ms,
-        };
+        let erasure = erasure_of(calls, action, keyspaces);
         let is_reported = calls.node().feature_level() >= SEALING_LEVEL;
         let script = if is_reported { ScriptFlush::Absent } else { ScriptFlush::Unknown };
         Entry { erasure, stamped_ms: None, answered: false, executed: false, failed: false, script }
@@ -202,7 +232,7 @@ impl Drop for Entry {
         let is_done = self.answered && !self.failed;
         let script = (self.erasure.action == SCRIPT).then_some(self.script);
         if is_done && script == Some(ScriptFlush::Absent) {
-            return;
+            return self.erasure.log_outcome(Some(Executed::No));
         }
         if let Some(stamped_ms) = self.stamped_ms {
             // A call without an answer may have been stamped earlier than those with one.
@@ -214,6 +244,6 @@ impl Drop for Entry {
         } else {
             (!is_done || script == Some(ScriptFlush::Unknown)).then_some(Executed::Unknown)
         };
-        self.erasure.log(failure);
+        self.erasure.log_outcome(failure);
     }
 }

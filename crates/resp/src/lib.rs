@@ -44,6 +44,7 @@ mod dispatch;
 mod encoder;
 mod error;
 mod eval;
+mod feature_level;
 mod flush;
 mod flush_log;
 #[cfg(test)]
@@ -84,7 +85,7 @@ mod unassigned;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use kvorum_auth::Authenticator;
+use kvorum_auth::{Authenticator, UserCertificate};
 use kvorum_node::{Protocol, Session};
 
 /// Its name in metrics, logs and traces.
@@ -120,7 +121,7 @@ impl Protocol for Resp {
         b"-ERR max number of clients reached\r\n"
     }
 
-    fn open(&mut self, client: SocketAddr, user: Option<Arc<str>>) -> Box<dyn Session> {
+    fn open(&mut self, client: SocketAddr, user: Option<UserCertificate>) -> Box<dyn Session> {
         Box::new(session::Session::new(Arc::clone(&self.server), client, user))
     }
 

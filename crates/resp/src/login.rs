@@ -1,10 +1,10 @@
 //! AUTH and HELLO: authentication and protocol negotiation.
 //!
-//! Passwords are verified off the shard thread; later commands wait for the result.
+//! A password may be a token. Both are verified off the shard thread; later commands wait for the result.
 
 use std::sync::{Arc, OnceLock};
 
-use kvorum_auth::Login;
+use kvorum_auth::{HeldToken, Login};
 use kvorum_core::{Outcome, Reply};
 
 use crate::arg::Arg;
@@ -140,7 +140,7 @@ fn log_in(call: &mut Call<'_, '_>, shown: LoginArgs, answer: Answer) -> Handled 
     let place = Arc::clone(&found);
     principal.offloaded_task = Some(Box::pin(async move {
         // Nobody else fills the place.
-        let _ = place.set(authenticator.verify_password(*unverified).await);
+        let _ = place.set(authenticator.verify_password_or_token(*unverified, DEFAULT_USER).await);
     }));
     Ok(Step::Standalone(Box::new(PendingLogin { found, generation, keyspace, answer })))
 }
@@ -163,9 +163,12 @@ fn wrong_password() -> ErrorReply {
     ErrorReply { code: "WRONGPASS", text: text.into() }
 }
 
+/// A login, with its token if the password was one.
+type Verified = (Login, Option<HeldToken>);
+
 /// A login whose password is being checked.
 struct PendingLogin {
-    found: Arc<OnceLock<Outcome<Option<Login>>>>,
+    found: Arc<OnceLock<Outcome<Option<Verified>>>>,
     /// That of the policy when the check began.
     generation: u64,
     keyspace: Option<String>,
@@ -179,13 +182,14 @@ impl Job for PendingLogin {
     }
 
     fn reply(self: Box<Self>, finish: &mut Finish<'_>) -> Result<(), ErrorReply> {
-        let login = match self.found.get() {
-            Some(Ok(Some(login))) => login.clone(),
+        let (login, token) = match self.found.get() {
+            Some(Ok(Some(verified))) => verified.clone(),
             Some(Err(error)) => return Err(ErrorReply::from(error)),
             Some(Ok(None)) | None => return Err(wrong_password()),
         };
         select(self.keyspace.as_deref(), finish.client, finish.node)?;
         finish.principal.enter(login, self.generation).map_err(|full| ErrorReply::from(&full))?;
+        finish.principal.hold(token);
         note_user(finish.client, finish.principal.name());
         self.answer.say(finish.out, finish.client, finish.server.mode());
         Ok(())

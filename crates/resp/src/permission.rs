@@ -73,7 +73,10 @@ fn check_flush(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
 fn check_keys(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
     let command = call.command;
     let is_variadic = |keys: &&KeySpec| matches!(keys.find, FindKeys::Range { last: ..0, .. });
-    let checked = command.keys.iter().filter(|keys| command.is_interpreted() || is_variadic(keys));
+    // The plan of a GETEX that sets no expiry only reads, but Redis's rules treat every GETEX as a write.
+    let by_key_spec = command.is_interpreted()
+        || command.name == "getex" && call.calls.principal.filter.has_rules();
+    let checked = command.keys.iter().filter(|keys| by_key_spec || is_variadic(keys));
     for spec in checked.filter(|keys| !keys.flags.contains(&"not_key")) {
         let mut keys =
             spec.indexes(call.args).filter_map(|at| call.args.get(at)).map(Arg::as_slice);

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_auth::{
-    AddressLimit, Authenticator, Author, ConnectionPermit, DenialReason, Login, Privilege,
+    AddressLimit, Authenticator, Author, ConnectionPermit, DenialReason, HeldToken, Login,
+    Privilege, UserCertificate,
 };
 use kvorum_core::{
     Denial, Error, Identity, Item, KeyspaceId, Now, Op, Outcome, Permissions, Verbs, Want,
@@ -30,8 +31,14 @@ pub(crate) struct Principal {
     /// How many requests its address may still make, if that is limited.
     pace: Option<AddressLimit>,
     login: Login,
-    /// The user of its certificate, while logins are suspended.
-    certified: Option<Arc<str>>,
+    /// Its certificate, while logins are suspended.
+    certified: Option<UserCertificate>,
+    /// The certificate that it has logged in with, until another login.
+    certificate: Option<UserCertificate>,
+    /// The token that it has logged in with, until another login.
+    token: Option<HeldToken>,
+    /// Counts the changes of `login`.
+    revision: u64,
     /// The user whose login is suspended. It resumes without another `AUTH`, which clients would not send.
     suspended: Option<String>,
     /// It has not said who it is although it must.
@@ -51,7 +58,7 @@ impl Principal {
     pub(crate) fn new(
         authenticator: Authenticator,
         connection: Arc<Entry>,
-        certified: Option<Arc<str>>,
+        certified: Option<UserCertificate>,
     ) -> Principal {
         let address = connection.address.ip();
         let login = authenticator.unauthenticated();
@@ -65,6 +72,9 @@ impl Principal {
             pace: authenticator.address_limit(address),
             login,
             certified,
+            certificate: None,
+            token: None,
+            revision: 0,
             suspended: None,
             stranger,
             welcomed: !stranger,
@@ -79,7 +89,10 @@ impl Principal {
 
     /// Why its user, who is known, cannot be logged in at present.
     pub(crate) fn suspension(&self) -> Option<Error> {
-        self.certified.as_deref().or(self.suspended.as_deref())?;
+        self.certified
+            .as_ref()
+            .map(|certificate| &*certificate.user)
+            .or(self.suspended.as_deref())?;
         self.authenticator.suspension().map(|why| Error::NotServing(why.into()))
     }
 
@@ -121,10 +134,23 @@ impl Principal {
                 own.map(|own| own.connect().ok_or_else(|| own.exceeded(what))).transpose()?;
         }
         (self.generation, self.certified) = (generation, None);
+        self.certificate = None;
         self.suspended = None;
+        self.token = None;
+        self.revision += 1;
         self.filter = CommandFilter::of(&login.identity);
         (self.login, self.stranger, self.welcomed) = (login, false, true);
         Ok(())
+    }
+
+    /// Makes the login that has just begun depend on a token.
+    pub(crate) fn hold(&mut self, token: Option<HeldToken>) {
+        self.token = token;
+    }
+
+    /// Rises whenever its permissions may have changed.
+    pub(crate) const fn revision(&self) -> u64 {
+        self.revision
     }
 
     /// Goes back to what a new connection is.
@@ -133,25 +159,38 @@ impl Principal {
         self.stranger = self.authenticator.is_required();
         self.filter = CommandFilter::default();
         self.suspended = None;
+        self.token = None;
+        self.revision += 1;
     }
 
     /// Takes over what has changed about its user since the last turn.
     pub(crate) fn renew(&mut self) {
         self.log_in_by_certificate();
         let generation = self.authenticator.generation();
-        if self.generation == generation || self.stranger && self.suspended.is_none() {
+        let is_current = self.generation == generation
+            && self.token.as_ref().is_none_or(|token| self.authenticator.is_current(token));
+        if is_current || self.stranger && self.suspended.is_none() {
             return;
         }
         let user = self.suspended.take().or_else(|| self.identity().user().map(str::to_owned));
         let Some(user) = user else { return };
         let was_suspended = self.authenticator.suspension().is_some();
-        let login = self.authenticator.renew(&user, self.generation);
+        let certificate = self.certificate.take();
+        // This node may have seen only the result of a removal and a restore of the user.
+        let is_valid = certificate.iter().all(|one| self.authenticator.by_certificate(one).is_ok());
+        let mut token = self.token.take();
+        let login = match &mut token {
+            Some(token) => self.authenticator.renew_token(token),
+            None => self.authenticator.renew(&user, self.generation).filter(|_| is_valid),
+        };
         if login.is_none_or(|login| self.enter(login, generation).is_err()) {
             self.leave();
             if was_suspended || self.authenticator.suspension().is_some() {
                 self.suspended = Some(user);
             }
         }
+        self.certificate = certificate;
+        self.token = token;
     }
 
     /// Whether it may do what needs more than permissions on keys.
@@ -266,14 +305,15 @@ impl Principal {
     }
 
     fn log_in_by_certificate(&mut self) {
-        let Some(user) = self.certified.take_if(|_| self.authenticator.suspension().is_none())
+        let Some(certificate) =
+            self.certified.take_if(|_| self.authenticator.suspension().is_none())
         else {
             return;
         };
         let generation = self.authenticator.generation();
-        if let Ok(login) = self.authenticator.by_name(&user) {
+        if let Ok(login) = self.authenticator.by_certificate(&certificate) {
             // A user with too many connections stays unauthenticated, and is told when logging in.
-            let _ = self.enter(login, generation);
+            self.certificate = self.enter(login, generation).is_ok().then_some(certificate);
         }
     }
 

@@ -6,7 +6,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use kvorum_auth::LOGIN_TIMEOUT;
+use kvorum_auth::{LOGIN_TIMEOUT, MAX_TOKEN_BYTES, UserCertificate};
 use kvorum_core::{Error, Now, Outcome, Reply};
 use kvorum_node::{CallId, Flow, NodeView, OffloadedTask, Port};
 
@@ -34,7 +34,7 @@ const MAX_PENDING: usize = 1 << 20;
 /// Bytes of values that may wait behind an unanswered call before no more calls start.
 const MAX_UNENCODED: usize = 4 << 20;
 /// The longest argument of a client that has not logged in, in bytes.
-const STRANGER_ARGUMENT: usize = 1 << 10;
+const STRANGER_ARGUMENT: usize = MAX_TOKEN_BYTES;
 /// Bytes that such a client can make a connection hold.
 const STRANGER_BYTES: usize = 16 << 10;
 /// What each waiting command counts on top of its bytes.
@@ -82,7 +82,7 @@ impl Session {
     pub(crate) fn new(
         server: Arc<Server>,
         address: SocketAddr,
-        certified: Option<Arc<str>>,
+        certified: Option<UserCertificate>,
     ) -> Session {
         let client = Client::new(server.clients.open(address));
         let principal =

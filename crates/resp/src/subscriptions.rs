@@ -20,8 +20,8 @@ pub(crate) struct Subscriptions {
     counts: Counts,
     /// Messages wait, because they must not precede the reply to a SUBSCRIBE.
     held: bool,
-    /// The policy generation and the user for which all of them were last found allowed.
-    checked: Option<(u64, String)>,
+    /// The revision of the principal whose permissions were checked last.
+    checked: Option<u64>,
     /// Each PUBLISH that waits for earlier commands holds a clone.
     publishing: Rc<()>,
 }
@@ -140,15 +140,13 @@ impl Subscriptions {
         node_is_full: bool,
     ) -> Result<(), Eviction> {
         let Some(subscriber) = &self.subscriber else { return Ok(()) };
-        let generation = principal.authenticator.generation();
         principal.renew();
-        let user = principal.name();
-        if self.checked.as_ref().is_none_or(|(at, of)| *at != generation || of != user) {
+        if self.checked != Some(principal.revision()) {
             let is_open = !principal.is_stranger() && principal.identity().permissions().is_none();
             if !is_open && !subscriber.topics().iter().all(|topic| may_read(principal, topic)) {
                 return Err(Eviction::Revoked);
             }
-            self.checked = Some((generation, user.to_owned()));
+            self.checked = Some(principal.revision());
         }
         while !self.held
             && out.len() < limit

@@ -19,6 +19,7 @@ use kvorum_core::{
 use crate::call::{Call, Handled, Step};
 use crate::database::unassigned_number;
 use crate::error::{ErrorReply, layout_unknown, unexpected};
+use crate::feature_level::{LevelNeed, need_of_interpreted};
 use crate::plan::{self, note_write, written};
 use crate::queue::{Calls, Finish, Job};
 use crate::table::Command;
@@ -42,6 +43,8 @@ pub(crate) struct Transaction {
     scripts: BTreeSet<(Bytes, bool)>,
     /// The names of its commands, which EXEC checks again: the user's rules may have changed.
     names: BTreeSet<&'static str>,
+    /// What its interpreted commands need of the feature level.
+    interpreted: LevelNeed,
     /// A command could not be queued: nothing will be executed.
     aborted: bool,
 }
@@ -107,6 +110,8 @@ pub(crate) fn multi(call: &mut Call<'_, '_>) -> Handled {
 
 /// Keeps a command for EXEC.
 pub(crate) fn queue(call: &mut Call<'_, '_>) -> Handled {
+    let is_interpreted = call.command.is_interpreted() && !is_said_at_once(call.command);
+    let need = if is_interpreted { need_of_interpreted(call) } else { LevelNeed::None };
     let (queued, sharded) = (understood(call), call.is_sharded());
     let Some(transaction) = &mut call.client.transaction else {
         return Err(ErrorReply::incomplete());
@@ -116,6 +121,7 @@ pub(crate) fn queue(call: &mut Call<'_, '_>) -> Handled {
         return Err(error);
     }
     transaction.names.insert(call.command.name);
+    transaction.interpreted = transaction.interpreted.max(need);
     call.simple("QUEUED")
 }
 
@@ -153,9 +159,15 @@ impl Transaction {
         self.queued.len()
     }
 
-    /// Whether a command of so many words may take it beyond the steps that older releases accept.
-    pub(crate) const fn outgrows_older_releases(&self, words: usize) -> bool {
-        self.operations + words > limits::MAX_TXN_OPS
+    /// What its EXEC needs of the feature level. Older releases accept fewer steps and comparisons.
+    pub(crate) fn level_need(&self, watched: usize) -> LevelNeed {
+        if self.aborted {
+            LevelNeed::None
+        } else if self.operations + watched > limits::MAX_TXN_OPS {
+            self.interpreted.max(LevelNeed::CheckedBefore)
+        } else {
+            self.interpreted
+        }
     }
 
     fn add(&mut self, mut queued: Queued, sharded: bool) -> Result<(), ErrorReply> {
@@ -256,21 +268,14 @@ pub(crate) fn exec(call: &mut Call<'_, '_>) -> Handled {
         parts.push(match queued {
             Queued::Said(said) => Part::Said(said),
             Queued::Wrong(error) => Part::Wrong(error),
-            Queued::Plan(plan) if is_one_step(&plan.txn) => {
-                txn.then.extend(plan.txn.then);
-                Part::Step(plan.render)
-            }
             Queued::Plan(Plan { txn: own, render }) => {
-                let key = own.keys().next().cloned().unwrap_or_default();
-                txn.then.push(TxnStep::new(key, Action::Txn(Box::new(own))));
-                Part::Txn(render)
+                let part = if is_one_step(&own) { Part::Step(render) } else { Part::Txn(render) };
+                append(&mut txn, own);
+                part
             }
         });
     }
-    let steps = txn.then.iter().filter(|step| !is_keyless(step)).map(|step| &step.key);
-    if let Some(key) = steps.chain(txn.compare.iter().map(|compare| &compare.key)).next().cloned() {
-        txn.then.iter_mut().filter(|step| is_keyless(step)).for_each(|step| step.key = key.clone());
-    }
+    route_keyless(&mut txn);
     let Some(slot) = txn.keys().next().map(|key| Slot::of(key)) else {
         return say_at_once(parts, call);
     };
@@ -285,6 +290,41 @@ pub(crate) fn exec(call: &mut Call<'_, '_>) -> Handled {
     call.calls.submit(call.client.aim(call.calls.node()), Op::Txn(txn), 0);
     let job = Box::new(Exec { parts, written, outcome: None });
     Ok(Step::MultiKey(flush_log::logged_if(call, flush, job)))
+}
+
+/// Makes the permission checks of EXEC, and leaves the transaction open.
+pub(crate) fn authorize_queued(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
+    let Some(transaction) = &call.client.transaction else { return Ok(()) };
+    transaction.names.iter().try_for_each(|name| acl::check_name(call.calls.principal, name))?;
+    let compare = call.client.watched.iter().map(|watched| watched.unchanged.clone()).collect();
+    let mut txn = Txn { compare, ..Txn::default() };
+    for queued in &transaction.queued {
+        if let Queued::Plan(plan) = queued {
+            append(&mut txn, plan.txn.clone());
+        }
+    }
+    route_keyless(&mut txn);
+    Ok(call.calls.check(call.client.keyspace, |permissions, keyspace| {
+        permissions.check_transaction(keyspace, &txn)
+    })?)
+}
+
+/// Adds the transaction of one command as the next step.
+fn append(txn: &mut Txn, own: Txn) {
+    if is_one_step(&own) {
+        txn.then.extend(own.then);
+    } else {
+        let key = own.keys().next().cloned().unwrap_or_default();
+        txn.then.push(TxnStep::new(key, Action::Txn(Box::new(own))));
+    }
+}
+
+/// Routes the commands that declare no keys by the first key of the transaction.
+fn route_keyless(txn: &mut Txn) {
+    let steps = txn.then.iter().filter(|step| !is_keyless(step)).map(|step| &step.key);
+    if let Some(key) = steps.chain(txn.compare.iter().map(|compare| &compare.key)).next().cloned() {
+        txn.then.iter_mut().filter(|step| is_keyless(step)).for_each(|step| step.key = key.clone());
+    }
 }
 
 /// Replies to a transaction that touches no data.

@@ -14,6 +14,7 @@ mod collections;
 mod compat;
 mod control;
 mod encryption;
+mod event_source;
 mod health;
 mod keys;
 mod list;
@@ -55,6 +56,7 @@ use crate::watch::Watches;
 
 use api::Api;
 use app::App;
+pub use event_source::MEDIA_TYPE as EVENT_STREAM;
 
 /// What a client is told that connects when too many are connected.
 pub const FULL: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nretry-after: 1\r\nconnection: \

@@ -160,11 +160,11 @@ impl Json {
     }
 
     fn identify(&self, token: &str) -> Option<Identity> {
-        let user = kvorum_auth::unexpiring_user(self.secret.bytes(), token)?;
+        let claims = kvorum_auth::legacy_claims(self.secret.bytes(), token)?;
         if !self.authenticator.is_required() {
             return Some(self.authenticator.unauthenticated().identity);
         }
-        self.authenticator.by_name(&user).ok().map(|login| login.identity)
+        self.authenticator.by_claims(&claims).ok().map(|login| login.identity)
     }
 
     async fn run(

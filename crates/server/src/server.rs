@@ -197,9 +197,10 @@ impl Server {
         let stopped = told(stopping.clone());
         let incoming = |name, listener, refusal, listener_kind| {
             let incoming = Incoming::new(name, listener, limit, refusal).per_address(per_address);
-            incoming.guarded(node.guard(), listener_kind)
+            incoming.guarded(node.guard(), listener_kind).reporting(node.knocks())
         };
-        let http_listener = incoming("http", bound.http, http::FULL, ListenerKind::Http);
+        let http_listener = incoming("http", bound.http, http::FULL, ListenerKind::Http)
+            .closing_silently_for(http::EVENT_STREAM);
         let grpc_listener = incoming("grpc", bound.grpc, b"", ListenerKind::Grpc);
         let services = grpc.services();
         tasks.spawn(async move { Ok(grpc.serve(grpc_listener, served, stopped).await?) });

@@ -7,8 +7,8 @@ use std::io::IsTerminal;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use kvorum_auth::ERASURE_TARGET;
 use kvorum_config::Config;
+use kvorum_core::ERASURE_TARGET;
 use metrics::{counter, describe_counter, describe_gauge, describe_histogram, gauge};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use tracing_subscriber::EnvFilter;

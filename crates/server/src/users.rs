@@ -151,5 +151,12 @@ fn snapshot(node: &Node, metadata: &Metadata) -> AccessSnapshot {
     let members = metadata.nodes.iter().filter(|(_, record)| record.state != NodeState::Removed);
     let members: BTreeSet<_> = members.map(|(id, _)| *id).collect();
     let node = members.get(&node.status().id).copied();
-    AccessSnapshot { version: metadata.version(), value: metadata.access.clone(), members, node }
+    AccessSnapshot {
+        version: metadata.version(),
+        value: metadata.access.clone(),
+        members,
+        node,
+        cluster_id: metadata.cluster_id,
+        feature_level: Some(metadata.feature_level),
+    }
 }

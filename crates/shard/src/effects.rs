@@ -14,6 +14,24 @@ impl Shard {
     /// Hands an input to a group and carries out what follows. `cause` is how many bytes a peer
     /// makes this node hold if that has to wait for the log.
     pub(crate) fn handle(&mut self, group: usize, input: Input, cause: usize, turn: &mut Turn<'_>) {
+        match input {
+            Input::Message { from, message } if self.deferred.must_wait(&message, turn.store) => {
+                if let Some(entry) = self.groups.get_mut(group) {
+                    self.deferred.push(from, entry.partition, message, turn.now.mono);
+                }
+            }
+            input => self.deliver(group, input, cause, turn),
+        }
+    }
+
+    /// [`Shard::handle`] for an input that need not wait for a log frame.
+    pub(crate) fn deliver(
+        &mut self,
+        group: usize,
+        input: Input,
+        cause: usize,
+        turn: &mut Turn<'_>,
+    ) {
         if let Input::Request { ticket, request, .. } = &input
             && self.is_sealed(request.keyspace)
         {

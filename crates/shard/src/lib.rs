@@ -18,6 +18,7 @@ mod broker;
 mod brokering;
 mod clock_sync;
 mod control;
+mod deferred;
 mod effects;
 mod forwarding;
 mod frame;

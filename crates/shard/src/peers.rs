@@ -184,7 +184,7 @@ impl Shard {
     }
 
     fn log_capacity(&self) -> Capacity {
-        if self.held.bytes() > self.options.max_pending_bytes {
+        if self.held.bytes() + self.deferred.bytes() > self.options.max_pending_bytes {
             Capacity::Full
         } else {
             Capacity::Enough
@@ -229,6 +229,7 @@ impl Shard {
         self.rounds.down(node);
         self.notify_control(|control| control.on_link(node, false));
         self.pace.forget(node);
+        self.deferred.forget(node);
         for pending in seeking {
             self.not_led(pending, Error::NotLeader { leader: None }, turn);
         }
@@ -251,7 +252,7 @@ impl Shard {
 }
 
 /// The answer to a request for a partition that is not here.
-fn not_a_replica(request: &Message) -> Option<Message> {
+pub(crate) fn not_a_replica(request: &Message) -> Option<Message> {
     match *request {
         Message::Write { op, .. } => Some(Message::Written { op, status: Status::NotReplica }),
         Message::Read { op, .. } | Message::Scan { op, .. } => {

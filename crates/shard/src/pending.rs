@@ -4,11 +4,15 @@
 //! that every request is answered exactly once.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use kvorum_core::{Error, Executed, Hlc, Mono, NodeId, PartitionId, Request, RequestId};
 use kvorum_replication::Ticket;
 
 use crate::links::{FramePosition, Incarnation};
+
+/// The first pause of a request that waits for a send window. It doubles up to the second.
+const WINDOW_BACKOFF: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(160));
 
 /// A pending request.
 #[derive(Clone, Debug)]
@@ -31,6 +35,8 @@ pub(crate) struct Pending {
     pub(crate) request: Option<Box<Request>>,
     /// How often it was sent on.
     pub(crate) hops: u8,
+    /// How often it has waited for a send window.
+    pub(crate) window_waits: u8,
     /// The name of a write of a strong keyspace, under which it may be sent again.
     pub(crate) attempt: Option<RequestId>,
     /// What the clock of the partition's log was known to show before it was first sent.
@@ -54,6 +60,7 @@ impl Pending {
             seeks,
             request,
             hops,
+            window_waits: 0,
             attempt,
             known,
             stamped: None,
@@ -86,6 +93,19 @@ impl Pending {
     /// is, and is not zero again.
     pub(crate) fn hop(&mut self) {
         self.hops = self.hops.checked_add(1).unwrap_or(1);
+    }
+
+    /// The next pause while the send windows to the replicas are full.
+    pub(crate) fn window_backoff(&self) -> Duration {
+        let (first, most) = WINDOW_BACKOFF;
+        first.saturating_mul(2_u32.saturating_pow(self.window_waits.into())).min(most)
+    }
+
+    /// Whether this node coordinates the request and has time for that pause.
+    pub(crate) fn may_await_window(&self, now: Mono) -> bool {
+        let until = now + self.window_backoff();
+        matches!(self.stage, Stage::Group(_))
+            && self.request.as_ref().is_some_and(|request| until < request.deadline)
     }
 
     /// An attempt may have taken effect; whatever is sent from now on says so.

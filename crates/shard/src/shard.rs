@@ -9,10 +9,12 @@ use kvorum_core::{
     Outcome, PartitionId, Reply, Request, RequestId, Slot, Store, limits, mirror,
 };
 use kvorum_replication::pace::Pace;
+use kvorum_replication::queue::TO_REPLICA;
 use kvorum_replication::{Event, Input, LeaderPreference, Outbox, Peers, Ticket};
 
 use crate::admission::{self, Route};
 use crate::control::{CONTROL_TICKET, Control};
+use crate::deferred::DeferredWrites;
 use crate::groups::{self, Factory, Groups};
 use crate::held::{Effect, Held};
 use crate::leaders::Leaders;
@@ -53,6 +55,7 @@ pub struct Shard {
     pub(crate) requests: Requests,
     pub(crate) orphans: Orphans,
     pub(crate) held: Held,
+    pub(crate) deferred: DeferredWrites,
     pub(crate) pace: Pace,
     shedding: Shedding,
     /// What groups are to be told by this node itself, before the step ends.
@@ -143,6 +146,7 @@ impl Shard {
             requests: Requests::default(),
             orphans: Orphans::default(),
             held: Held::default(),
+            deferred: DeferredWrites::default(),
             pace,
             shedding: Shedding::new(max_wait, overload_interval, seed),
             local: VecDeque::new(),
@@ -163,6 +167,7 @@ impl Shard {
         if self.control.as_ref().is_some_and(|control| control.is_opening()) {
             self.adopt_metadata(turn);
         }
+        self.resume_writes(turn);
         match input {
             In::Request { ticket, request } => {
                 self.submit(Origin::Client(ticket), request, None, turn);
@@ -394,7 +399,7 @@ impl Shard {
         Stats {
             pending_requests: self.requests.count(),
             pending_bytes: self.requests.bytes(),
-            waiting_for_log: self.held.count(),
+            waiting_for_log: self.held.count() + self.deferred.count(),
             peer_bytes: self.links.in_flight(),
             comparisons: self.rounds.comparisons(),
             sent_records: self.sent_records,
@@ -524,6 +529,11 @@ impl Shard {
             Err(error) if error == Error::STALE_LAYOUT || matches!(error, Error::NoKeyspace(_)) => {
                 self.retry_stale(pending, turn);
             }
+            Err(Error::Overloaded { what: TO_REPLICA, executed: Executed::No })
+                if pending.may_await_window(turn.now.mono) =>
+            {
+                self.await_window(pending, turn);
+            }
             Err(error) if Shard::must_seek(&pending, &error) => self.not_led(pending, error, turn),
             Err(error) if Shard::may_go_elsewhere(&pending, &error) => {
                 self.go_elsewhere(pending, error, turn);
@@ -537,6 +547,14 @@ impl Shard {
                 self.answer(pending.origin, outcome, turn);
             }
         }
+    }
+
+    /// Lets an eventual request wait for room in the send windows. One large frame can fill a window,
+    /// and its acknowledgement empties it.
+    fn await_window(&mut self, mut pending: Pending, turn: &Turn<'_>) {
+        pending.stage = Stage::Resting { until: turn.now.mono + pending.window_backoff() };
+        pending.window_waits = pending.window_waits.saturating_add(1);
+        self.requests.insert(pending);
     }
 
     pub(crate) fn answer(&mut self, origin: Origin, outcome: Outcome<Reply>, turn: &mut Turn<'_>) {

@@ -219,6 +219,12 @@ impl Node {
         self.joining.is_none().then(|| self.bootstrap.hello(Some(to), self.store.durable(), clock))
     }
 
+    /// Whether its Hello for `to` must be followed by another one.
+    #[must_use]
+    pub fn is_provisional(&self, to: NodeId) -> bool {
+        self.bootstrap.is_provisional(to)
+    }
+
     /// Takes the introduction of another node.
     ///
     /// # Errors

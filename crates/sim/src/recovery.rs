@@ -24,6 +24,11 @@ impl Recovery {
         Recovery { at, losses: losses.collect() }
     }
 
+    /// One that has announced no loss yet.
+    pub const fn without_losses(at: Mono) -> Recovery {
+        Recovery { at, losses: Vec::new() }
+    }
+
     /// When the first node adopted it.
     pub const fn at(&self) -> Mono {
         self.at

@@ -4,7 +4,10 @@
 //! of its own, and a footer with the block count.
 
 mod format;
+mod stream;
 mod stripes;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -80,7 +83,7 @@ impl Base {
         let Some(reader) = CheckpointReader::open(file, number, keyring)? else { return Ok(None) };
         let (mut blocks, mut index) = (Blocks::new(reader), MemoryIndex::new(parallel));
         for (range, slots) in parallel.map(&mut blocks, |(range, it)| (range, it.decode())) {
-            let Some(slots) = slots else { return Ok(None) };
+            let Some(slots) = slots? else { return Ok(None) };
             base.ranges.push(range);
             slots.into_iter().for_each(|slot| index.add_loaded(slot));
         }

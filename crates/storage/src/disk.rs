@@ -25,6 +25,12 @@ pub trait Disk: Send + Sync {
     /// Those of the operating system.
     fn lock(&self) -> io::Result<Option<DirectoryLock>>;
 
+    /// False if overwriting this file needs new space and overwriting a new one would not. Such a
+    /// file must not be a spare.
+    fn is_recyclable(&self, _name: &str) -> bool {
+        true
+    }
+
     /// The names of all files, sorted.
     ///
     /// # Errors

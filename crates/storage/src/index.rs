@@ -28,7 +28,7 @@ use crate::log::segment::Segment;
 pub(crate) use check::Check;
 pub(crate) use entry::Entry;
 pub(crate) use key::IndexKey;
-pub(crate) use leaf::Row;
+pub(crate) use leaf::{MAX_BUILT, Row};
 pub(crate) use memory::{LoadedSlot, MemoryIndex};
 pub(crate) use slot::SlotIndex;
 pub(crate) use table::{

@@ -152,7 +152,7 @@ impl Store {
     /// Current statistics. Queries the disk for its free space.
     #[must_use]
     pub fn stats(&self) -> Stats {
-        let live_bytes = self.segments.values().map(|segment| segment.live_bytes).sum();
+        let live_bytes = kvorum_core::Store::live_bytes(self);
         let used: u64 = self.segments.values().map(Segment::used).sum();
         Stats {
             disk_bytes: self.used_bytes(),

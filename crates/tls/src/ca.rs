@@ -15,7 +15,7 @@ use crate::files::certificates;
 use crate::{Certificate, Role, Subject, TlsError, provider};
 
 /// Certificates are valid from a little earlier on: clocks differ.
-const BACKDATED: Duration = Duration::from_secs(3600);
+pub(crate) const BACKDATED: Duration = Duration::from_secs(3600);
 
 /// A certificate and its key, as PEM.
 #[derive(Clone, Debug)]
@@ -44,7 +44,8 @@ impl CertificateAuthority {
         let mut params = validity(lifetime, None)?;
         // Two CAs of one cluster, of which one follows the other, have different names.
         let number = params.serial_number.as_ref().map(SerialNumber::to_bytes).unwrap_or_default();
-        let number: String = number.iter().take(4).map(|byte| format!("{byte:02x}")).collect();
+        let number: String =
+            number.iter().rev().take(4).map(|byte| format!("{byte:02x}")).collect();
         let name = format!("authority {number} of the cluster {cluster}");
         params.distinguished_name = common_name(&name);
         params.subject_alt_names = vec![uri(format!("spiffe://{cluster}"))?];
@@ -148,6 +149,14 @@ fn common_name(name: &str) -> DistinguishedName {
     names
 }
 
+/// A serial number begins with the time of issue. That tells a backdated certificate of this CA from one
+/// whose `notBefore` is that time.
+pub(crate) fn serial_prefix(issued: SystemTime) -> Vec<u8> {
+    let issued_s = issued.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    // The first byte keeps the number positive, and its length fixed.
+    [&[1][..], &issued_s.to_be_bytes()].concat()
+}
+
 /// The parameters of a certificate that is valid from now on, and a number of its own.
 fn validity(lifetime: Duration, most: Option<SystemTime>) -> Result<CertificateParams, TlsError> {
     let now = SystemTime::now();
@@ -158,11 +167,10 @@ fn validity(lifetime: Duration, most: Option<SystemTime>) -> Result<CertificateP
         let since = time.duration_since(UNIX_EPOCH).ok()?.as_secs();
         OffsetDateTime::from_unix_timestamp(since.try_into().ok()?).ok()
     };
-    let mut number = [0; 16];
-    let drawn = provider().secure_random.fill(&mut number);
+    let mut random = [0; 11];
+    let drawn = provider().secure_random.fill(&mut random);
     drawn.map_err(|_| TlsError("the system random number generator failed".to_owned()))?;
-    // It is a positive number.
-    number = (u128::from_be_bytes(number) >> 1).to_be_bytes();
+    let number = [serial_prefix(now), random.to_vec()].concat();
     let mut params = CertificateParams::default();
     params.not_before = date(now - BACKDATED).ok_or_else(wrong)?;
     params.not_after = date(until).ok_or_else(wrong)?;

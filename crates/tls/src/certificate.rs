@@ -1,6 +1,7 @@
 //! X.509 certificate parsing.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustls::pki_types::CertificateDer;
@@ -9,6 +10,7 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer;
 
 use crate::Subject;
+use crate::ca::{BACKDATED, serial_prefix};
 use crate::files::{TlsError, certificates};
 
 /// The fields of a parsed certificate.
@@ -30,6 +32,17 @@ pub struct Certificate {
     pub from: SystemTime,
     /// Until when.
     pub until: SystemTime,
+    /// When it was issued; `from` unless its serial number tells that it is backdated.
+    pub issued: SystemTime,
+}
+
+/// What a verified client certificate says about its user.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UserCertificate {
+    /// The name of the user.
+    pub user: Arc<str>,
+    /// When it was issued, in seconds since 1970.
+    pub issued_s: u64,
 }
 
 impl Certificate {
@@ -48,6 +61,8 @@ impl Certificate {
             X509Certificate::from_der(der).map_err(|error| wrong(error.to_string()))?;
         let names = parsed.subject_alternative_name().map_err(|error| wrong(error.to_string()))?;
         let names = names.map_or(&[][..], |names| &names.value.general_names);
+        let from = time(parsed.validity().not_before.timestamp());
+        let is_backdated = parsed.raw_serial().starts_with(&serial_prefix(from + BACKDATED));
         let mut certificate = Certificate {
             subject: parsed.subject().to_string(),
             issuer: parsed.issuer().to_string(),
@@ -55,7 +70,8 @@ impl Certificate {
             signs_for: None,
             is_ca: parsed.is_ca(),
             hosts: Vec::new(),
-            from: time(parsed.validity().not_before.timestamp()),
+            from,
+            issued: if is_backdated { from + BACKDATED } else { from },
             until: time(parsed.validity().not_after.timestamp()),
         };
         for name in names {

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use rustls::crypto::CryptoProvider;
 
 pub use ca::{CertificateAuthority, Issued};
-pub use certificate::Certificate;
+pub use certificate::{Certificate, UserCertificate};
 pub use client::{ClientFiles, ClientTls};
 pub use files::{Files, TlsError, read as read_pem};
 pub use node::{ListenerKind, NodeTls};

@@ -19,7 +19,7 @@ use tokio_rustls::client::TlsStream;
 
 use crate::chain::Chain;
 use crate::files::{Contents, about, authorities, certificates, key};
-use crate::{Certificate, Files, Role, Subject, TlsError, client, provider};
+use crate::{Certificate, Files, Role, Subject, TlsError, UserCertificate, client, provider};
 
 /// A node's listeners, by protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,6 +136,16 @@ impl NodeTls {
     pub fn holder(&self, shown: Option<&[CertificateDer<'_>]>) -> Option<Subject> {
         let holder = Certificate::of(shown?.first()?).ok()?.holder?;
         (holder.cluster == self.us.cluster).then_some(holder)
+    }
+
+    /// The user of this cluster whom the certificates of a connection name, if they name one.
+    #[must_use]
+    pub fn user(&self, shown: Option<&[CertificateDer<'_>]>) -> Option<UserCertificate> {
+        let Certificate { holder, issued, .. } = Certificate::of(shown?.first()?).ok()?;
+        let Subject { cluster, role, name } = holder?;
+        let issued_s = issued.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_secs();
+        let is_user = cluster == self.us.cluster && role == Role::User;
+        is_user.then_some(UserCertificate { user: name, issued_s })
     }
 
     /// Connects to another node of the cluster, at `host:port`; tells which one it is.

@@ -1,4 +1,4 @@
-//! A disk of its own, to fail: a file with an ext4 file system in it.
+//! A disk of its own, to fail: a file with a file system in it.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -22,17 +22,27 @@ pub struct LoopDisk {
 }
 
 impl LoopDisk {
-    /// Mounts a new disk of `size` bytes; nothing if this process may not mount.
+    /// Mounts a new ext4 disk of `size` bytes; nothing if this process may not mount.
     ///
     /// # Panics
     /// There is no temporary directory, or no space in it.
     #[must_use]
     pub fn mount(size: u64) -> Option<LoopDisk> {
+        LoopDisk::formatted_by(&["mkfs.ext4", "-q", "-F"], size)
+    }
+
+    /// The same with btrfs, which needs at least 109 MiB.
+    #[must_use]
+    pub fn mount_btrfs(size: u64) -> Option<LoopDisk> {
+        LoopDisk::formatted_by(&["mkfs.btrfs", "--quiet"], size)
+    }
+
+    fn formatted_by(mkfs: &[&str], size: u64) -> Option<LoopDisk> {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let (image, place) = (directory.path().join("image"), directory.path().join("disk"));
         fs::create_dir(&place).expect("a directory can be made");
         File::create(&image).and_then(|file| file.set_len(size)).expect("a file can be created");
-        let made = Command::new("mkfs.ext4").args(["-q", "-F"]).arg(&image).output();
+        let made = Command::new(mkfs[0]).args(&mkfs[1..]).arg(&image).output();
         let made = made.is_ok_and(|output| output.status.success());
         let disk = LoopDisk { image, place, _directory: directory };
         (made && disk.attach()).then_some(disk)

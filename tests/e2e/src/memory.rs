@@ -28,12 +28,17 @@ pub struct MemoryGroup {
 }
 
 impl MemoryGroup {
-    /// An empty one; nothing if this process may not make any.
+    /// An empty one inside the group of this process, whose limits still hold; nothing if this process may not make any.
     #[must_use]
     pub fn new() -> Option<MemoryGroup> {
         static MADE: AtomicU32 = AtomicU32::new(0);
         let number = MADE.fetch_add(1, Ordering::Relaxed);
-        let path = PathBuf::from(GROUPS).join(format!("kvorum-e2e-{}-{number}", id()));
+        let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
+        let (_, own) = groups.lines().find_map(|line| line.split_once(":memory:/"))?;
+        // A container has only its own group mounted.
+        let own = Some(PathBuf::from(GROUPS).join(own)).filter(|own| own.exists());
+        let path =
+            own.unwrap_or_else(|| GROUPS.into()).join(format!("kvorum-e2e-{}-{number}", id()));
         fs::create_dir(&path).ok()?;
         Some(MemoryGroup { path })
     }

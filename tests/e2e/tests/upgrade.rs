@@ -35,8 +35,54 @@ fn an_index_on_disk_is_upgraded_under_load() {
     upgrade(Plan::nodes(3).with("engine", "redb"));
 }
 
+#[test]
+fn a_restore_through_the_old_release_revives_no_user_and_refuses_to_on_request() {
+    let secret = "0123456789abcdef0123456789abcdef-of-the-nodes";
+    let plan = Plan::nodes(1).with("auth", "required").with("jwt_secret", secret);
+    let mut cluster = plan.with("cluster_secret", secret).prepare();
+    let path = |name| cluster.scratch().join(name).to_str().unwrap().to_owned();
+    let file = path("users.toml");
+    let location = path("backups");
+    let local = [("KVORUM_USERS_FILE", file.as_str()), ("KVORUM_JWT_SECRET", secret)];
+    for user in ["root", "eve"] {
+        assert_eq!(run_with(&["user", "add", user, "--role", "admin"], &local, "pw").0, 0);
+    }
+    let (_, token) = run_with(&["token", "issue", "root"], &local, "");
+    let node = cluster.node_mut(1);
+    node.set("users_file", &file);
+    node.set_binary(&old_binary());
+    node.start();
+    node.await_whole();
+    let endpoint = node.endpoint();
+    let backup = |line: &str| {
+        let words = Vec::from_iter(line.split(' ').chain([location.as_str()]));
+        run_with(&words, &[("KVORUM_ENDPOINT", &endpoint), ("KVORUM_TOKEN", token.trim())], "")
+    };
+    let (code, text) = backup("backup create --raise-feature-level");
+    assert_eq!(code, 0, "{text}");
+    let header = format!("Bearer {}", token.trim());
+    let headers = [("Authorization", header.as_str())];
+    let removed = http::request(node.ports().http, "DELETE", "/v1/users/eve", &headers, b"");
+    assert_eq!(removed.unwrap().status, 200);
+
+    for (line, succeeds, words) in [
+        ("backup restore --replace --dry-run", true, "the node runs an older release"),
+        ("backup restore --replace --yes --users", false, "node 1 does not support --users"),
+        ("backup restore --replace --yes", true, "(--users overrides that): user eve"),
+    ] {
+        let (code, text) = backup(line);
+        assert!((code == 0) == succeeds && text.contains(words), "{line}: {text}");
+        let logins = ["root", "eve"].map(|user| node.resp().say(&["AUTH", user, "pw"]).is_ok());
+        assert_eq!(logins, [true, false], "{line}");
+    }
+}
+
+fn old_binary() -> PathBuf {
+    std::env::var_os("KVORUM_OLD_BIN").expect("KVORUM_OLD_BIN is set").into()
+}
+
 fn upgrade(plan: Plan) {
-    let old = PathBuf::from(std::env::var_os("KVORUM_OLD_BIN").expect("KVORUM_OLD_BIN is set"));
+    let old = old_binary();
     let mut run = Run::start(plan, &old);
     run.replace(1, kvorum(), Node::stop);
     run.replace(2, kvorum(), Node::kill);

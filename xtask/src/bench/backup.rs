@@ -11,6 +11,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 
 use super::generator::{Generator, Protocol};
 use super::section;
+use super::writer::Client;
 use crate::server::{self, Server};
 
 const SIZES: [u32; 2] = [1_000_000, 10_000_000];
@@ -20,11 +21,13 @@ const FLAGS: [&str; 1] = ["--index-limit=8GiB"];
 const WINDOW: Duration = Duration::from_secs(5);
 /// The windows with a backup. Each lies between two without.
 const WINDOWS: u32 = 2;
+/// The nodes take this long to report that they are idle.
+const SETTLING: Duration = Duration::from_secs(3);
 
 const HEAD: &str = "\
-`just bench-backup`: three nodes, unsharded, and a directory on the same disk. All keys have the same 100-byte value,
-so the backup compresses well. The SETs (16 clients, pipelining 64) and the restore each fill an empty cluster.
-*Create* is timed with `--rate unlimited`; the default takes about ten times as long. *Throughput* is that of 50 clients,
+`just bench-backup`: three nodes, unsharded, and a directory on the same disk. Each key has 100 random bytes,
+which do not compress. The SETs (one client, pipelining 2000) and the restore each fill an empty cluster.
+*Create* is timed with the default rate on the idle cluster. *Throughput* is that of 50 clients,
 half reads and half writes, while default backups run back to back, relative to the periods before and after.
 Memory is the command's peak RSS.
 
@@ -60,9 +63,10 @@ fn row(root: &Path, folder: &Path, keys: u32) -> Result<String> {
     let (binary, location) = (server::binary(root)?, folder.join("backup"));
     let source = Server::cluster(root, &folder.join("source"), &FLAGS)?;
     let began = Instant::now();
-    Generator::new(&binary, Protocol::Redis(0), &source.ports).with("keys", keys).fill()?;
+    Client::connect(source.port)?.fill_random(0..keys)?;
     let sets = began.elapsed().as_secs_f64();
-    let create = backup(&binary, &source, &["create", "--rate=unlimited"], &location, || false)?;
+    thread::sleep(SETTLING);
+    let create = backup(&binary, &source, &["create"], &location, || false)?;
     let throughput = relative_throughput(&binary, &source, keys, &folder.join("discarded"))?;
     drop(source);
     fs::remove_dir_all(folder.join("source"))?;
@@ -133,7 +137,7 @@ fn backup(
 }
 
 /// Nothing once the process has ended.
-fn peak_rss_mib(process: u32) -> Option<f64> {
+pub(super) fn peak_rss_mib(process: u32) -> Option<f64> {
     let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
     Some(line.split_whitespace().next()?.parse::<f64>().ok()? / 1024.0)

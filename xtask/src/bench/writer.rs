@@ -1,6 +1,7 @@
 //! Clients that write many keys, over the Redis protocol.
 
 use std::fmt::Write as _;
+use std::hash::{BuildHasher, RandomState};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::ops::Range;
@@ -59,11 +60,24 @@ impl Client {
 
     /// Writes these keys of redis-benchmark, in deep pipelines.
     pub(super) fn fill(&mut self, keys: Range<u32>) -> Result<()> {
+        self.fill_with(keys, |client, key| client.set(key).into_bytes())
+    }
+
+    /// As [`Client::fill`], with random values, which do not compress.
+    pub(super) fn fill_random(&mut self, keys: Range<u32>) -> Result<()> {
+        let hasher = RandomState::new();
+        self.fill_with(keys, |_, key| {
+            let head = format!("*3\r\n$3\r\nSET\r\n$16\r\nkey:{key:012}\r\n${VALUE_BYTES}\r\n");
+            let random =
+                (0..VALUE_BYTES).flat_map(|word| hasher.hash_one((key, word)).to_le_bytes());
+            head.bytes().chain(random.take(VALUE_BYTES as usize)).chain(*b"\r\n").collect()
+        })
+    }
+
+    fn fill_with(&mut self, keys: Range<u32>, set: impl Fn(&Client, u32) -> Vec<u8>) -> Result<()> {
         for from in keys.clone().step_by(FILLED_AHEAD as usize) {
-            let (keys, mut commands) = (from..keys.end.min(from + FILLED_AHEAD), String::new());
-            for key in keys.clone() {
-                commands += &self.set(key);
-            }
+            let keys = from..keys.end.min(from + FILLED_AHEAD);
+            let commands: Vec<u8> = keys.clone().flat_map(|key| set(self, key)).collect();
             for attempt in 1.. {
                 let mut is_whole = true;
                 self.ask(&commands, keys.len(), |line| {
@@ -153,11 +167,11 @@ impl Client {
 
     fn ask(
         &mut self,
-        commands: &str,
+        commands: &impl AsRef<[u8]>,
         answers: usize,
         mut take: impl FnMut(&str) -> Result<()>,
     ) -> Result<()> {
-        self.stream.get_mut().write_all(commands.as_bytes())?;
+        self.stream.get_mut().write_all(commands.as_ref())?;
         let mut line = String::new();
         for _ in 0..answers {
             line.clear();

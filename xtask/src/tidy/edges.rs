@@ -64,7 +64,8 @@ const ALLOWED: &[Row] = &[
     ),
     ("kvorum-client", &["kvorum-core", "kvorum-proto", "kvorum-tls"]),
     ("kvorum-backup", &["kvorum-core", "kvorum-client"]),
-    ("kvorum-migrate", &["kvorum-core", "kvorum-client"]),
+    ("kvorum-rdb", &[]),
+    ("kvorum-migrate", &["kvorum-core", "kvorum-client", "kvorum-rdb"]),
     (
         "kvorum",
         &[
@@ -100,6 +101,7 @@ const ALLOWED: &[Row] = &[
         &[
             "kvorum-backup",
             "kvorum-migrate",
+            "kvorum-rdb",
             "kvorum-core",
             "kvorum-script",
             "kvorum-storage",

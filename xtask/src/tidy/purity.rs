@@ -79,10 +79,16 @@ const PURE_CRATES: &[PureCrate] = &[
         folder: "crates/shard",
         libraries: &["bytes", "crc32c", "thiserror"],
     },
+    PureCrate {
+        package: "kvorum-rdb",
+        folder: "crates/rdb",
+        libraries: &["bytes", "crc-fast", "thiserror"],
+    },
 ];
 
-/// The one file of the pure crates that touches the operating system: the real disk.
-const REAL_DISK: &str = "crates/storage/src/disk/real.rs";
+/// The one module of the pure crates that touches the operating system: the real disk.
+const REAL_DISK: [&str; 2] =
+    ["crates/storage/src/disk/real.rs", "crates/storage/src/disk/real/file_system.rs"];
 
 /// Names that product code of a pure crate does not contain, and what to do instead.
 const FORBIDDEN: &[(&str, &str)] = &[
@@ -141,7 +147,7 @@ impl Rule for PureSources {
 
     fn check(&self, tree: &Tree, report: &mut Report) {
         let sources = PURE_CRATES.iter().flat_map(|pure| tree.sources(pure.folder));
-        for (file, source) in sources.filter(|(file, _)| file.path != REAL_DISK) {
+        for (file, source) in sources.filter(|(file, _)| !REAL_DISK.contains(&file.path.as_str())) {
             for (line, code) in source.product_code() {
                 let named = FORBIDDEN.iter().find(|(name, _)| uses(code, name));
                 if let Some((name, fix)) = named {
@@ -189,7 +195,7 @@ mod tests {
     #[test]
     fn only_the_real_disk_of_storage_touches_files() {
         let text = "use std::fs;\n";
-        assert!(violations_of(&PureSources, &[(REAL_DISK, text)]).is_empty());
+        assert!(violations_of(&PureSources, &[(REAL_DISK[0], text)]).is_empty());
         let other = "crates/storage/src/disk/memory.rs";
         assert_eq!(violations_of(&PureSources, &[(other, text)]).len(), 1);
     }

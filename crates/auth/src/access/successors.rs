@@ -1,37 +1,84 @@
-//! Keeps the tokens of a removed user from passing to a new user of the same name.
+//! Keeps the tokens and certificates of a removed user from working on, or passing to a new user of the
+//! same name.
 //!
-//! Commands revoke them when they remove the user. Deleting its lines from a file does not, because that
-//! edit may be undone; then they are revoked when the name is used again.
+//! Commands revoke them when they remove the user. Deleting its lines from a file may be undone, so that
+//! revocation is provisional until the name is used again.
 
-use super::{Access, CREATED, credential};
+use toml::Table;
+
+use super::{Access, CREATED, MAX_TOMBSTONES, credential};
 use crate::entries::USER;
-use crate::user_revocation::{self, IMPLIED_S};
+use crate::user_revocation::{self, FLOOR, IMPLIED_S, PROVISIONAL_S, id, next_id, of_user};
 
 /// A `created` before 2020 is a counter, not a time.
 const EARLIEST_S: u64 = 1_577_836_800;
 
 impl Access {
-    /// Revokes the earlier tokens of each user that `before` had removed and that is here anew.
+    /// Revokes the credentials of each user that is gone since `before`, or has a successor here.
     pub fn revoke_predecessors(&mut self, before: &Access, now_s: u64) {
-        for (name, row) in &self.entries.users {
-            if before.entries.users.contains_key(name) || !before.has_tombstone(USER, name) {
-                continue;
+        let users = &self.entries.users;
+        let revoked = &mut self.entries.revoked;
+        let unchanged = revoked.clone();
+        for name in before.entries.users.keys().filter(|name| !users.contains_key(*name)) {
+            let known = of_user(&before.entries.revoked, name);
+            let is_new_removal =
+                |entry: &(u64, u64)| entry.1 == IMPLIED_S && !known.contains(entry);
+            if !of_user(revoked, name).iter().any(is_new_removal) {
+                revoked.insert(next_id(revoked, name, now_s), PROVISIONAL_S);
             }
-            let offered = credential(name, row);
-            if before.tombstones.iter().any(|old| old.credential == offered && old.file.is_some()) {
-                continue;
+        }
+        for (name, row) in users {
+            let has_predecessor = if let Some(old) = before.entries.users.get(name) {
+                row.contains_key(CREATED) && row.get(CREATED) != old.get(CREATED)
+            } else {
+                let offered = credential(name, row);
+                let mut tombstones = before.tombstones.iter();
+                let is_undo = tombstones.any(|old| old.credential == offered && old.file.is_some());
+                for (until_s, expiry_s) in of_user(revoked, name) {
+                    if expiry_s == PROVISIONAL_S {
+                        revoked.remove(&id(name, until_s));
+                        revoked.extend((!is_undo).then(|| (id(name, until_s), IMPLIED_S)));
+                    }
+                }
+                !is_undo && before.has_tombstone(USER, name)
+            };
+            if has_predecessor {
+                // A token of the same second may be the new user's own.
+                let created_s = created_s(row).filter(|s| (EARLIEST_S..=now_s).contains(s));
+                let until_s = created_s.unwrap_or(now_s).saturating_sub(1);
+                revoked.entry(id(name, until_s)).or_insert(IMPLIED_S);
             }
-            let created_ms = row.get(CREATED).and_then(|ms| u64::try_from(ms.as_integer()?).ok());
-            let created_s =
-                created_ms.map(|ms| ms / 1000).filter(|s| (EARLIEST_S..=now_s).contains(s));
-            // A token of the same second may be the new user's own.
-            let id = user_revocation::id(name, created_s.unwrap_or(now_s).saturating_sub(1));
-            let revoked = &mut self.entries.revoked;
-            revoked.entry(id).or_insert(IMPLIED_S);
-            let entries = revoked.iter().map(|(id, expiry_s)| (id.as_str(), *expiry_s));
-            let obsolete =
-                user_revocation::obsolete(entries, |user| self.entries.users.contains_key(user));
-            revoked.retain(|id, _| !obsolete.contains(id));
+        }
+        self.pass_on_floor(before);
+        let users = &self.entries.users;
+        if self.entries.revoked != unchanged {
+            user_revocation::compact(&mut self.entries.revoked, |user| users.contains_key(user));
         }
     }
+
+    /// The floor covers only absent users, so a new one whose name it may stand for gets a copy.
+    pub fn pass_on_floor(&mut self, before: &Access) {
+        let Some((floor_s, _)) = of_user(&before.entries.revoked, FLOOR).into_iter().max() else {
+            return;
+        };
+        for name in self.entries.users.keys() {
+            if !before.entries.users.contains_key(name) && before.may_have_removed(USER, name) {
+                self.entries.revoked.entry(id(name, floor_s)).or_insert(IMPLIED_S);
+            }
+        }
+    }
+
+    /// Whether an absent user was created before a removal of its name whose tombstone may have been dropped.
+    pub(super) fn predates_forgotten_removal(&self, name: &str, row: &Table) -> bool {
+        if self.tombstones.len() < MAX_TOMBSTONES || self.entries.users.contains_key(name) {
+            return false;
+        }
+        let mut removals =
+            [name, FLOOR].into_iter().flat_map(|one| of_user(&self.entries.revoked, one));
+        removals.any(|(until_s, _)| created_s(row).is_none_or(|created_s| created_s < until_s))
+    }
+}
+
+fn created_s(row: &Table) -> Option<u64> {
+    Some(u64::try_from(row.get(CREATED)?.as_integer()?).ok()? / 1000)
 }

@@ -15,14 +15,7 @@ fn users(words: &str) -> Entries {
 
 /// Merges, and checks that the result is stable and survives its encoding.
 fn merge(access: &mut Access, node: u32, id: FileId, entries: Entries, merged: bool) {
-    let file = UsersFile {
-        id,
-        previous: entries.clone(),
-        entries,
-        merged,
-        was_emptied: false,
-        mirrored: Mirrored::default(),
-    };
+    let file = UsersFile { id, previous: entries.clone(), entries, merged, ..UsersFile::default() };
     access.merge(&file, NodeId::new(node), 100);
     let mut again = Access::decode(access.encode().unwrap()).unwrap();
     again.merge(&file, NodeId::new(node), 100);
@@ -77,6 +70,44 @@ fn an_old_copy_restores_no_user_and_no_password() {
              expect - ann:b:admin"
         ));
     }
+}
+
+#[test]
+fn a_stale_file_adds_nobody_once_removals_have_been_forgotten() {
+    let mut access = run("start 1 ann:a:admin\nedit 1");
+    let many = (0..MAX_TOMBSTONES).map(|number| (format!("u{number}"), Table::new()));
+    access.replace(Entries { users: many.collect(), ..Entries::default() }, None);
+    let before = access.clone();
+    access.replace(Entries::default(), None);
+    access.revoke_predecessors(&before, 1000);
+    let mut file = users("ann:a:admin");
+    for (node, is_edit) in [(2, false), (1, true)] {
+        merge(&mut access, node, node.into(), file.clone(), is_edit);
+        assert!(access.entries.users.is_empty(), "node {node}");
+    }
+    file = users("ann:b:admin");
+    file.users.get_mut("ann").unwrap().insert(CREATED.to_owned(), 1_001_000.into());
+    merge(&mut access, 1, 1, file.clone(), true);
+    assert_eq!(access.entries.users, file.users);
+}
+
+#[test]
+fn an_old_copy_restores_no_password_whose_tombstone_was_dropped() {
+    let mut access = run("start 1 ann:a:admin\napi - ann:b:admin\nedit 1 ann:b:admin");
+    let current = access.entries.clone();
+    let mut crowded = current.clone();
+    crowded.users.extend((0..MAX_TOMBSTONES).map(|number| (format!("u{number}"), Table::new())));
+    access.replace(crowded, None);
+    access.replace(current.clone(), None);
+    assert!(!access.has_tombstone(USER, "ann"));
+    for is_edit in [false, true] {
+        let mut access = access.clone();
+        merge(&mut access, 1, 1, users("ann:a:admin"), is_edit);
+        assert_eq!(access.entries, current, "edit: {is_edit}");
+    }
+    // The file still changes other fields, and adds an administrator.
+    merge(&mut access, 1, 1, users("ann:b:metrics new:a:admin"), true);
+    assert_eq!(access.entries, users("ann:b:metrics new:a:admin"));
 }
 
 #[test]

@@ -54,13 +54,24 @@ fn a_line_that_was_changed_removed_or_moved_is_found() {
 fn a_storm_of_refusals_is_counted_and_hides_nothing_else() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("audit.log");
-    let long = event("refused", &"x".repeat(1 << 20));
-    let mut events = vec![long; 3 * WAITING];
-    events.push(event("users_changed", "y"));
-    record(&path, &events);
+    let (events, waiting) = sync_channel(WAITING);
+    let counts = Arc::<Counts>::default();
+    let audit = Audit { events: Some(events), writer: None, counts: Arc::clone(&counts) };
+    // The worst case: the disk takes nothing during the storm, and all of it falls into one period.
+    let long = event("refused", &"x".repeat(64 << 10));
+    (0..3 * WAITING).for_each(|_| audit.record(long.clone()));
+    audit.record(event("users_changed", "y"));
+    drop(audit);
+    let log = Some(Log::open(&path).unwrap());
+    let writer =
+        Writer { log, path: path.clone(), retry_at: Instant::now(), complain: never, counts };
+    writer.run(&waiting, Duration::MAX);
     let text = std::fs::read_to_string(&path).unwrap();
-    assert!(text.contains("users_changed") && text.contains("suppressed"), "{text}");
-    assert!(text.lines().count() <= PER_SECOND as usize + 2 && text.len() < 200_000);
+    let suppressed =
+        format!("{} failed logins and refusals more", 3 * WAITING - PER_SECOND as usize);
+    assert!(text.contains("users_changed") && text.contains(&suppressed), "{text}");
+    assert_eq!(text.lines().count(), PER_SECOND as usize + 2);
+    assert!(text.len() < 200_000);
     verify(&path).unwrap();
 }
 

@@ -1,7 +1,6 @@
 //! Admission of requests: rate limits, and the login and privilege check of HTTP and gRPC.
 
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use http::{Extensions, HeaderMap, Request};
@@ -39,12 +38,7 @@ impl Authenticator {
             return Ok(self.unauthenticated().identity);
         }
         let from = client_of(extensions);
-        // The listener that has verified a certificate says whose it is.
-        let certified = extensions.get::<Option<Arc<str>>>().cloned().flatten();
-        let credentials = match (Credentials::of_headers(headers), certified) {
-            (Credentials::None, Some(user)) => Credentials::Certified(user),
-            (credentials, _) => credentials,
-        };
+        let credentials = Credentials::of_request(headers, extensions);
         let Login { identity, .. } = self.identify(credentials, from).await?;
         self.authorize(privilege, what, &identity, from)?;
         Ok(identity)

@@ -27,22 +27,68 @@ pub(super) struct VerifiedToken {
     login: Login,
 }
 
+/// The token with which a connection has logged in. The login lasts only as long as it is valid.
+#[derive(Clone)]
+pub struct HeldToken {
+    text: Box<str>,
+    claims: Arc<Claims>,
+    keys: Arc<KeySet>,
+}
+
 impl Authenticator {
+    /// Whether a held token has not expired, and the keys have not changed since it was checked.
+    #[must_use]
+    pub fn is_current(&self, token: &HeldToken) -> bool {
+        self.is_verified(&token.claims, &token.keys)
+    }
+
+    /// The present permissions of a held token; `None` if it would no longer log in.
+    pub fn renew_token(&self, token: &mut HeldToken) -> Option<Login> {
+        if !self.is_current(token) {
+            let keys = Arc::clone(&self.0.keys.borrow());
+            self.0.tokens.check(&token.text, &keys).ok()?;
+            token.keys = keys;
+        }
+        self.by_claims(&token.claims).ok()
+    }
+
     pub(super) async fn by_token(
         &self,
         token: &str,
         from: Option<IpAddr>,
     ) -> Result<Login, Reason> {
+        Ok(self.verify_token(token, from).await?.login)
+    }
+
+    /// Logs in a connection. If it names a user, the token must be that user's.
+    pub(super) async fn hold_token(
+        &self,
+        user: Option<&str>,
+        token: &str,
+        from: Option<IpAddr>,
+    ) -> Result<(Login, HeldToken), Reason> {
+        let VerifiedToken { claims, keys, login, .. } = self.verify_token(token, from).await?;
+        if user.is_some_and(|user| user != claims.sub) {
+            return Err(format!("it belongs to another user, {:?}", claims.sub));
+        }
+        Ok((login, HeldToken { text: token.into(), claims, keys }))
+    }
+
+    fn is_verified(&self, claims: &Claims, keys: &Arc<KeySet>) -> bool {
+        claims.exp.saturating_add(LEEWAY_S) > now_s() && Arc::ptr_eq(keys, &self.0.keys.borrow())
+    }
+
+    async fn verify_token(
+        &self,
+        token: &str,
+        from: Option<IpAddr>,
+    ) -> Result<VerifiedToken, Reason> {
         let digest: [u8; 32] = Sha256::digest(token).into();
         let known = self.checked().get(&digest).cloned();
-        let now_s = now_s();
-        let known = known.filter(|known| {
-            known.claims.exp.saturating_add(LEEWAY_S) > now_s
-                && Arc::ptr_eq(&known.keys, &self.0.keys.borrow())
-        });
+        let known = known.filter(|known| self.is_verified(&known.claims, &known.keys));
         let generation = self.generation();
         let (claims, keys) = match known {
-            Some(known) if known.generation == generation => return Ok(known.login),
+            Some(known) if known.generation == generation => return Ok(known),
             Some(known) => (known.claims, known.keys),
             None => self.check(token).await.map_err(|error| error.to_string())?,
         };
@@ -51,7 +97,9 @@ impl Authenticator {
             Denied::Unknown => {
                 format!("{user:?} is not in users_file, and it lacks jwt_roles_claim")
             }
-            Denied::Disabled | Denied::Revoked => format!("{user:?}: {denied}"),
+            Denied::Disabled | Denied::Revoked | Denied::Superseded | Denied::WithinSkew => {
+                format!("{user:?}: {denied}")
+            }
         })?;
         if let Some(roles) = &claims.roles
             && Privilege::User.check(&login.identity, "").is_err()
@@ -64,8 +112,18 @@ impl Authenticator {
         if checked.len() >= MAX_CACHED_TOKENS {
             checked.clear();
         }
-        checked.insert(digest, VerifiedToken { claims, keys, generation, login: login.clone() });
-        Ok(login)
+        let verified = VerifiedToken { claims, keys, generation, login };
+        checked.insert(digest, verified.clone());
+        Ok(verified)
+    }
+
+    /// Lets in a user of the directory by the claims of a token that was verified elsewhere.
+    ///
+    /// # Errors
+    /// Why not, for the audit log.
+    pub fn by_claims(&self, claims: &Claims) -> Result<Login, Reason> {
+        self.suspension().map_or(Ok(()), Err)?;
+        self.policy().log_in_with(claims).map_err(|denied| denied.to_string())
     }
 
     /// Returns the claims, and the key set that they were checked with.
@@ -95,3 +153,6 @@ impl Authenticator {
         self.0.checked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
+
+#[cfg(test)]
+mod tests;

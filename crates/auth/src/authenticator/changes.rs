@@ -10,17 +10,19 @@ use kvorum_core::{Error, Executed, Identity, Outcome};
 
 use super::{Authenticator, now_s};
 use crate::editor::{EditError, Editor};
-use crate::entries::Entries;
+use crate::file_copy::FileCopy;
 use crate::password::{Hash, HashError};
 use crate::policy::{Denied, Policy};
 use crate::privilege::Privilege;
-use crate::tokens::Claims;
+use crate::tokens::{Claims, LEEWAY_S};
 use crate::users_change::UsersChange;
 
 /// How often a change of users is tried while concurrent changes win.
 const CHANGE_ATTEMPTS: usize = 32;
 /// How long a change waits for the lock on the users file before it goes ahead without the file.
 const FILE_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the issue of a token waits for the latest revocations before it uses this node's copy.
+const REVOCATIONS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The longest lifetime of an issued token, in seconds: a year.
 const MAX_TTL_S: u64 = 366 * 86_400;
 
@@ -180,13 +182,13 @@ impl Authenticator {
         let changed = tokio::spawn(async move {
             // Without a quorum, requests fail here side by side instead of queueing for the lock.
             this.read_users().await?;
-            let turn = this.0.changing.lock().await;
+            let _turn = this.0.changing.lock().await;
             let file = this.lock_file().await;
             let own = author.identity.user().unwrap_or_default();
             let audit =
                 |what| this.record("users_changed", Some(own.to_owned()), author.from, what);
-            let (before, after) = match this.commit_change(own, &change).await {
-                Ok(entries) => entries,
+            let copy = match this.commit_change(own, &change, file.is_some()).await {
+                Ok(copy) => copy,
                 Err(error) => {
                     if error.executed() == Executed::Unknown {
                         audit(format!("outcome unknown: {what}"));
@@ -195,31 +197,28 @@ impl Authenticator {
                 }
             };
             audit(what);
-            if let Some(file) = file {
-                this.mirror(file, before, after).await;
-            }
-            drop(turn);
-            let delay = this.policy().token_delay();
-            if !delay.is_zero() {
-                tokio::time::sleep(delay).await;
+            if let Some((file, copy)) = file.zip(copy) {
+                this.mirror(file, copy).await;
             }
             Ok(())
         });
         changed.await.unwrap_or(Err(UsersError::Lost))
     }
 
-    /// Returns the entries before and after the change.
+    /// Returns what is to be copied to the file.
     async fn commit_change(
         &self,
         author: &str,
         change: &impl Fn(&mut Editor) -> Result<(), EditError>,
-    ) -> Result<(Entries, Entries), UsersError> {
+        holds_file: bool,
+    ) -> Result<Option<FileCopy>, UsersError> {
         // An edit of the file that has not been polled yet comes first.
         let _ = self.load_users();
         for _ in 0..CHANGE_ATTEMPTS {
-            let (base, previous) = {
+            let (base, previous, file) = {
                 let directory = self.directory();
-                (directory.snapshot().clone(), directory.effective().clone())
+                let file = directory.merged_file().filter(|_| holds_file);
+                (directory.snapshot().clone(), directory.effective().clone(), file)
             };
             let before = previous.entries().clone();
             let mut access = previous.clone();
@@ -230,8 +229,10 @@ impl Authenticator {
             check_administrators(&old, &editor.policy()?, author)?;
             access.replace(after.clone(), None);
             access.revoke_predecessors(&previous, now_s());
+            let copy =
+                file.and_then(|file| FileCopy::plan(&base, &before, after, &mut access, file));
             if self.commit(base, access.encode()?).await? {
-                return Ok((before, after));
+                return Ok(copy);
             }
         }
         Err(Error::Overloaded { what: "the queue of user changes", executed: Executed::No }.into())
@@ -250,33 +251,19 @@ impl Authenticator {
     }
 
     /// Copies a committed change to the file, which may be read-only or stale.
-    async fn mirror(&self, file: Editor, before: Entries, after: Entries) {
-        let this = self.clone();
-        let written = tokio::task::spawn_blocking(move || {
-            let mut file = file.reopen()?;
-            let old = file.entries();
-            file.mirror(&before, &after)?;
-            let new = file.entries();
-            if new == old {
-                return Ok(());
-            }
-            // Locked first, so that no merge takes the new contents for an edit.
-            let mut directory = this.directory();
-            if directory.file_is_blank() {
-                return Ok(());
-            }
-            file.save()?;
-            if let (Ok(old), Ok(new)) = (old, new) {
-                directory.note_mirrored(&old, &new);
-            }
-            Ok::<(), EditError>(())
-        });
+    async fn mirror(&self, file: Editor, copy: FileCopy) {
+        let written = tokio::task::spawn_blocking(move || copy.write(file));
         if let Ok(Err(error)) = written.await {
             note_unwritten(&error);
-        } else if self.load_users().is_ok() {
-            // Commits the file's new baseline before the reply: a restart forgets what was mirrored.
-            // `publish_edits` reports a failure.
-            while self.directory().pending().is_some() && self.publish().await.is_ok() {}
+        }
+        // Commits the file's new baseline before the reply, so that an edit which undoes the copy is seen.
+        // `publish_edits` reports a failure.
+        let is_due = || {
+            let directory = self.directory();
+            directory.pending().is_some() && !directory.awaits_write()
+        };
+        if self.load_users().is_ok() {
+            while is_due() && self.publish().await.is_ok() {}
         }
     }
 
@@ -298,17 +285,26 @@ impl Authenticator {
         if self.policy().log_in(user).is_err() {
             // The user may just have been added through another node.
             self.read_users().await?;
+        } else {
+            let _ = tokio::time::timeout(REVOCATIONS_TIMEOUT, self.read_users()).await;
         }
-        let issued = self.0.tokens.issue(user, Duration::from_secs(ttl_s));
         let policy = self.policy();
         policy.log_in(user)?;
-        let (token, claims) = issued.map_err(UsersError::Token)?;
-        if policy.log_in_with(&claims).is_err() {
+        // Backdated as far as the last revocation allows, so that the next one covers the token even if it
+        // is made by a clock that is behind.
+        let now_s = now_s();
+        let earliest_s = now_s.saturating_sub(LEEWAY_S);
+        let unrevoked_s =
+            policy.revoked_until_s(user).map_or(0, |until_s| until_s.saturating_add(1));
+        if unrevoked_s > now_s + LEEWAY_S {
             return Err(UsersError::Token(format!(
                 "the tokens of user {user} are revoked up to a time that this node's clock has not \
                  passed yet; try again"
             )));
         }
+        let issued_s = Some(earliest_s.max(unrevoked_s));
+        let issued = self.0.tokens.issue_as_of(user, Duration::from_secs(ttl_s), issued_s);
+        let (token, claims) = issued.map_err(UsersError::Token)?;
         let id = claims.jti.as_deref().unwrap_or_default();
         let what = format!("token {id} was issued for user {user}");
         let by = author.identity.user().map(str::to_owned);

@@ -5,14 +5,15 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Instant;
 
 use kvorum_core::{Error, Executed, Outcome};
+use tokio::time::Instant;
 
-use super::Authenticator;
+use super::{Authenticator, HeldToken};
 use crate::login_throttle::{Attempt, Origin};
 use crate::password::Hash;
 use crate::policy::Login;
+use crate::tokens;
 
 /// A login that the cache cannot decide, for [`Authenticator::verify_password`].
 pub struct UnverifiedPassword {
@@ -42,7 +43,7 @@ impl Authenticator {
         if self.suspension().is_none() && self.0.failures.has_room(origin, now) {
             let policy = self.policy();
             let hash = policy.user(&user).and_then(|user| user.hash.as_ref());
-            if hash.is_some_and(|hash| self.0.passwords.knows(hash, &password, now))
+            if hash.is_some_and(|hash| self.0.passwords.knows(hash, &password, now.into_std()))
                 && let Ok(login) = policy.log_in(&user)
             {
                 return Ok(login);
@@ -50,6 +51,37 @@ impl Authenticator {
             attempt = Some(self.0.failures.begin(origin, now));
         }
         Err(Box::new(UnverifiedPassword { user, password, from, origin, attempt }))
+    }
+
+    /// [`Authenticator::verify_password`] for a protocol without a field for tokens: the password may
+    /// be a token of the user, or of anybody if the user is `any_user`.
+    ///
+    /// # Errors
+    /// As [`Authenticator::verify_password`].
+    pub async fn verify_password_or_token(
+        &self,
+        login: UnverifiedPassword,
+        any_user: &str,
+    ) -> Outcome<Option<(Login, Option<HeldToken>)>> {
+        if let Some(token) = tokens::in_password(&login.password)
+            && (login.attempt.is_some() || self.0.failures.may_try(login.origin, Instant::now()))
+        {
+            if self.suspension().is_some() {
+                self.await_users().await?;
+            }
+            let user = Some(login.user.as_str()).filter(|user| *user != any_user);
+            match self.hold_token(user, token, login.from).await {
+                Ok((found, token)) => {
+                    if let Some(attempt) = login.attempt {
+                        attempt.succeed();
+                    }
+                    return Ok(Some((found, Some(token))));
+                }
+                Err(reason) => self.warn("token refused", login.from, &reason),
+            }
+        }
+        // A password may look like a token. This also throttles, counts and records the failure.
+        Ok(self.verify_password(login).await?.map(|login| (login, None)))
     }
 
     /// Hashes a password off the async threads. `None` if it is wrong, or its user may not log in.
@@ -87,11 +119,11 @@ impl Authenticator {
             let _permit = permit;
             let attempt = attempt;
             // Of a pool of connections that log in at once, only the first needs the hash.
-            if !inner.passwords.knows(&hash, &password, Instant::now()) {
+            if !inner.passwords.knows(&hash, &password, Instant::now().into_std()) {
                 if !hash.is_of(&password) {
                     return None;
                 }
-                inner.passwords.remember(&hash, &password, Instant::now());
+                inner.passwords.remember(&hash, &password, Instant::now().into_std());
             }
             attempt.succeed();
             Some(hash)

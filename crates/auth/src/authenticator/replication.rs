@@ -15,6 +15,8 @@ use crate::directory::{AccessSnapshot, AccessStore};
 const LOAD_TIMEOUT: Duration = Duration::from_secs(4);
 /// The same while it has no cluster to load them from, so that clients learn why before they time out.
 const NO_CLUSTER_TIMEOUT: Duration = Duration::from_millis(200);
+/// How often a locked users file is read again.
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
 pub(super) struct Suspension {
@@ -118,6 +120,11 @@ impl Authenticator {
     pub async fn publish_edits(&self) -> Infallible {
         loop {
             self.0.edited.notified().await;
+            while self.directory().awaits_write() {
+                tokio::time::sleep(LOCK_POLL_INTERVAL).await;
+                // `follow_files` reports an invalid file.
+                let _ = self.load_users();
+            }
             let mut warned = false;
             while let Err(error) = self.publish().await {
                 if !std::mem::replace(&mut warned, true) {
@@ -137,7 +144,8 @@ impl Authenticator {
     pub(super) async fn publish(&self) -> Outcome<()> {
         let (base, new) = {
             let directory = self.directory();
-            let Some(pending) = directory.pending() else { return Ok(()) };
+            let pending = directory.pending().filter(|_| !directory.awaits_write());
+            let Some(pending) = pending else { return Ok(()) };
             (directory.snapshot().clone(), pending.encode()?)
         };
         self.commit(base, new).await.map(drop)

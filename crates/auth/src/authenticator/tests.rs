@@ -20,6 +20,7 @@ fn token(change: impl FnOnce(&mut Claims)) -> String {
         nbf: now,
         jti: Some("1".to_owned()),
         roles: None,
+        is_backdated: false,
     };
     change(&mut claims);
     issue(SECRET, &claims).unwrap()
@@ -75,7 +76,7 @@ async fn wrong_credentials_are_all_refused_in_the_same_words() {
     assert!(told.iter().all(|text| *text == told[0]), "{told:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn whoever_guesses_passwords_is_not_listened_to_any_more() {
     let world = World::new();
     let from = Some(IpAddr::from([10, 0, 0, 1]));
@@ -103,7 +104,7 @@ fn password_login(
     async move { authenticator.identify(credentials, Some([10, 0, 0, last_byte].into())).await }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn concurrent_guesses_are_throttled_and_concurrent_logins_are_not() {
     let world = World::new();
     let logins = (0..100).map(|_| password_login(&world, "password".to_owned(), 1));
@@ -118,7 +119,7 @@ async fn concurrent_guesses_are_throttled_and_concurrent_logins_are_not() {
     assert!((10..10 + HASHES_AT_ONCE).contains(&checked), "{checked}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_guess_that_misses_the_cache_counts_even_if_its_client_leaves() {
     let world = World::new();
     password_login(&world, "password".to_owned(), 1).await.unwrap();
@@ -219,7 +220,7 @@ async fn keys_come_from_a_server_and_a_new_one_is_fetched_when_a_token_names_it(
     served.abort();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_login_during_startup_is_checked_against_the_users_of_the_cluster() {
     let (running, starting) = (World::new(), World::new());
     let author = Author { identity: Identity::named("admin"), from: None };

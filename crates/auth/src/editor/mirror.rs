@@ -3,6 +3,7 @@
 use toml_edit::{Item, Table, Value};
 
 use super::{EditError, Editor, now_s};
+use crate::copy_mark::CopyMark;
 use crate::entries::{Entries, USER};
 
 impl Editor {
@@ -46,5 +47,10 @@ impl Editor {
             }
         }
         Ok(())
+    }
+
+    /// Tells other nodes that the present contents are no edit.
+    pub(crate) fn set_mark(&mut self, mark: CopyMark) {
+        self.mark = Some(mark);
     }
 }

@@ -42,18 +42,24 @@ impl ClaimNames {
             Some(Value::String(role)) => Some(vec![role.clone()]),
             _ => optional(payload, &self.roles)?,
         };
-        let issued = payload.get("iat").and_then(Value::as_f64);
         Ok(Claims {
             sub,
             iss: required(payload, "iss")?,
             aud: required::<Audience>(payload, &self.audience)?,
             // Times may have fractions (RFC 7519, section 2).
             exp: required::<f64>(payload, "exp")? as u64,
-            nbf: issued.or(optional(payload, "nbf")?).unwrap_or_default() as u64,
+            // Not `nbf`, which an issuer may set to any later time.
+            nbf: seconds(payload, "iat"),
             jti: optional(payload, "jti")?,
             roles,
+            is_backdated: false,
         })
     }
+}
+
+/// A time claim in whole seconds; 0 if there is none.
+pub(super) fn seconds(payload: &Value, name: &str) -> u64 {
+    payload.get(name).and_then(Value::as_f64).unwrap_or_default() as u64
 }
 
 /// Whether a payload has only the claims that kvorum itself writes.

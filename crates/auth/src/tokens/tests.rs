@@ -72,8 +72,6 @@ fn every_wrong_token_is_refused_for_its_own_reason() {
     no_end.as_object_mut().unwrap().remove("exp");
     let none = json!({ "alg": "none" });
     for (token, error) in [
-        (of(with("exp", now_s() - 61)), TokenError::Expired),
-        (of(with("nbf", now_s() + 70)), TokenError::Early),
         (of(with("iss", "eve")), TokenError::Issuer("eve".into())),
         (of(with("aud", "another cluster")), TokenError::Audience(vec!["another cluster".into()])),
         (of(no_end), TokenError::MissingClaim("exp".into())),
@@ -84,12 +82,21 @@ fn every_wrong_token_is_refused_for_its_own_reason() {
         (signed_by(&none, &claims(), |_| Vec::new()), TokenError::Malformed),
         (hs256(b"the secret of another cluster: long", &header, &claims()), TokenError::Signature),
         (hs256(SECRET, &json!({ "alg": "HS512" }), &claims()), TokenError::UnknownKey),
-        ("x".repeat(MAX_BYTES + 1), TokenError::TooLong),
+        ("x".repeat(MAX_TOKEN_BYTES + 1), TokenError::TooLong),
         (String::new(), TokenError::Malformed),
     ] {
         assert_eq!(check(&token), Err(error), "{token}");
     }
-    assert!(check(&of(with("exp", now_s() - 50))).is_ok(), "clocks differ by up to a minute");
+    // Clocks differ by up to a minute. Only a check within the second of issue counts.
+    let dated = |claim: &str, offset_s: i64| loop {
+        let issued_s = now_s();
+        let checked = check(&of(with(claim, issued_s.saturating_add_signed(offset_s))));
+        if now_s() == issued_s {
+            break checked.map(drop);
+        }
+    };
+    assert_eq!([dated("exp", -61), dated("exp", -50)], [Err(TokenError::Expired), Ok(())]);
+    assert_eq!([dated("nbf", 61), dated("nbf", 60)], [Err(TokenError::Early), Ok(())]);
     assert!(check(&of(with("aud", json!(["x", "shop"])))).is_ok());
     let short = Tokens::new(Some(b"short"), "kvorum", "shop");
     let token = hs256(b"short", &header, &claims());
@@ -173,14 +180,16 @@ fn a_set_without_a_key_of_use_is_refused() {
 #[test]
 fn the_tokens_of_the_reference_system_need_no_end_and_no_long_secret() {
     let header = json!({ "alg": "HS256" });
-    let of = |claims: Value| unexpiring_user(b"key", &hs256(b"key", &header, &claims));
+    let of = |claims: Value| {
+        legacy_claims(b"key", &hs256(b"key", &header, &claims)).map(|claims| claims.sub)
+    };
     assert_eq!(of(json!({ "username": "ann" })).as_deref(), Some("ann"));
     assert_eq!(of(json!({ "username": "ann", "exp": 5 })), None);
     assert_eq!(of(json!({ "name": "ann" })), None);
     let other = hs256(b"yek", &header, &json!({ "username": "ann" }));
-    assert_eq!(unexpiring_user(b"key", &other), None);
+    assert_eq!(legacy_claims(b"key", &other), None);
     let none = signed_by(&json!({ "alg": "none" }), &json!({ "username": "ann" }), |_| vec![]);
-    assert_eq!(unexpiring_user(b"key", &none), None);
+    assert_eq!(legacy_claims(b"key", &none), None);
 }
 
 #[test]
@@ -264,7 +273,7 @@ fn a_secret_with_a_bom_verifies_tokens_signed_with_or_without_it() {
     for secret in [SECRET, &marked] {
         let token = hs256(secret, &header, &with("username", "ann"));
         assert!(tokens.check(&token, &KeySet::default()).is_ok());
-        assert_eq!(unexpiring_user(&marked, &token).as_deref(), Some("ann"));
+        assert_eq!(legacy_claims(&marked, &token).unwrap().sub, "ann");
     }
     assert!(check(&tokens.issue("ann", Duration::from_secs(600)).unwrap().0).is_ok());
     // Long enough only with its BOM.

@@ -2,7 +2,11 @@
 
 use std::path::Path;
 
+use kvorum_tls::UserCertificate;
+
 use super::*;
+use crate::tokens::LEEWAY_S;
+use crate::user_revocation::IMPLIED_S;
 use crate::{Claims, Denied};
 
 const USERS: &str = "users.ann.roles = ['shop']\n\
@@ -62,6 +66,8 @@ fn a_change_without_its_effect_is_refused() {
         (UsersChange::RevokeRoles("ann".into(), words("shop admni")), "it has [\"shop\"]"),
         (UsersChange::Grant("shop".into(), grant("a:", "scan")), "already"),
         (UsersChange::Grant("shop".into(), grant("b:", "")), "at least one verb"),
+        (UsersChange::Grant("shop".into(), grant("\u{1b}[2J", "read")), "control character"),
+        (UsersChange::AddRole("new".into(), vec![grant("a\n", "read")]), "control character"),
         (UsersChange::Grant("admin".into(), grant("", "read")), "built in"),
         (UsersChange::Revoke("shop".into(), grant("a:1", "read")), "there is no grant"),
         (UsersChange::Revoke("shop".into(), grant("a:", "read write")), "there is no grant"),
@@ -77,6 +83,16 @@ fn a_change_without_its_effect_is_refused() {
         assert!(error.contains(why), "{change}: {error}");
         assert_eq!(edited.entries(), editor().entries());
     }
+}
+
+#[test]
+fn a_stored_grant_with_a_control_character_can_be_narrowed_and_removed() {
+    let text = USERS.replace("'a:'", "\"a\\t\"");
+    let mut editor = Editor::in_memory(Path::new("users"), &text).unwrap();
+    for verbs in ["scan", ""] {
+        UsersChange::Revoke("shop".into(), grant("a\t", verbs)).apply(&mut editor, None).unwrap();
+    }
+    assert_eq!(editor.grants("shop").unwrap(), []);
 }
 
 #[test]
@@ -100,7 +116,44 @@ fn the_tokens_of_a_removed_user_stay_revoked_when_its_name_is_used_again() {
     add.apply(&mut editor, None).unwrap();
     let policy = editor.policy().unwrap();
     assert_eq!(policy.log_in_with(&old).unwrap_err(), Denied::Revoked);
-    let delay = policy.token_delay();
-    let nbf = (UNIX_EPOCH.elapsed().unwrap() + delay).as_secs();
+    let nbf = now_s() + LEEWAY_S + 1;
     assert!(policy.log_in_with(&Claims { nbf, ..old }).is_ok());
+}
+
+#[test]
+fn a_revocation_that_makes_room_for_others_stays_in_force() {
+    let line =
+        |n: u64| format!("'{}' = {IMPLIED_S}\n", user_revocation::id(&format!("u{n}"), 1000 + n));
+    let removals: String = (0..1024).map(line).collect();
+    let text = format!("{USERS}[users.eva]\n[revoked]\n{removals}");
+    let mut editor = Editor::in_memory(Path::new("users"), &text).unwrap();
+    editor.remove_user("ann").unwrap();
+    let policy = editor.policy().unwrap();
+    for (user, nbf, is_valid) in
+        [("u0", 1000, false), ("new", 1001 + LEEWAY_S, true), ("eva", 1, true)]
+    {
+        let claims =
+            Claims { sub: user.into(), nbf, roles: Some(words("admin")), ..Claims::default() };
+        assert_eq!(policy.log_in_with(&claims).is_ok(), is_valid, "{user}");
+    }
+}
+
+#[test]
+fn only_the_removal_of_a_user_revokes_its_certificates() {
+    let mut editor = editor();
+    let issued_s = UNIX_EPOCH.elapsed().unwrap().as_secs();
+    let old = UserCertificate { user: "ann".into(), issued_s };
+    editor.revoke_tokens_of("ann").unwrap();
+    editor.policy().unwrap().log_in_by_certificate(&old).unwrap();
+    editor.remove_user("ann").unwrap();
+    editor.add_user("ann", None, &[]).unwrap();
+    let policy = editor.policy().unwrap();
+    let removed_s = policy.revoked_until_s("ann").unwrap();
+    let ahead = UserCertificate { issued_s: removed_s + LEEWAY_S, ..old.clone() };
+    assert_eq!(policy.log_in_by_certificate(&ahead).unwrap_err(), Denied::WithinSkew);
+    let issued_s = ahead.issued_s + 1;
+    policy.log_in_by_certificate(&UserCertificate { issued_s, ..old.clone() }).unwrap();
+    editor.revoke_tokens_of("ann").unwrap();
+    let refusal = editor.policy().unwrap().log_in_by_certificate(&old).unwrap_err();
+    assert_eq!(refusal, Denied::Superseded);
 }

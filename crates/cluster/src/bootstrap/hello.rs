@@ -46,7 +46,8 @@ pub struct Hello {
     pub node: NodeId,
     /// Which log it has, and how far that is durable now.
     pub mark: Watermark,
-    /// How far its log was durable when this process began.
+    /// How far its log was durable when this process began; zero in a
+    /// [provisional](super::Bootstrap::is_provisional) Hello.
     pub recovered: Lsn,
     /// The reading of its hybrid clock.
     pub clock: Hlc,

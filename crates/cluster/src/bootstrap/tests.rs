@@ -1,11 +1,14 @@
 //! Births, losses and duplicates, among others in all orders a random scheduler comes up with.
 
 mod changes;
+mod images;
 mod rebuilds;
 
 use proptest::prelude::{ProptestConfig, any, prop_assert, prop_assert_eq, proptest};
 
+use super::watermarks::{Claim, PERSIST_EVERY};
 use super::*;
+use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::layout::Placement;
 use kvorum_core::{Consistency, Keyspace, KeyspaceId, Mode, Writer};
 
@@ -70,6 +73,19 @@ impl World {
         };
         (0..count).for_each(|at| world.start(at));
         world
+    }
+
+    /// A cluster of three nodes at a feature level, and its metadata.
+    fn at_level(feature_level: u16) -> (World, Arc<Metadata>) {
+        let mut world = World::new(3);
+        world.everybody_meets();
+        let genesis = Metadata::genesis(&world.proposal);
+        let mut parts = genesis.layout.to_parts();
+        parts.version += 1;
+        let layout = Arc::new(Layout::from_parts(parts).unwrap());
+        let metadata = Arc::new(Metadata { feature_level, layout, ..genesis });
+        world.processes.iter_mut().flatten().for_each(|process| process.adopt(&metadata));
+        (world, metadata)
     }
 
     fn start(&mut self, at: usize) {

@@ -15,11 +15,14 @@ use kvorum_core::format::WATERMARKS;
 use kvorum_core::{Lsn, Mono, NodeId};
 
 use super::hello::{Hello, Settled, Watermark, put_watermark, take_watermark};
+use super::starts::Starts;
 
 /// The format of a record without interim watermarks.
 const PLAIN_FORMAT: u8 = 1;
-/// How often changed watermarks are persisted, unless a log was replaced.
-const PERSIST_EVERY: Duration = Duration::from_secs(1);
+/// The format of a record with interim watermarks, but without this node's starts.
+const INTERIM_FORMAT: u8 = 2;
+/// How often changed watermarks are persisted at least, unless the change is urgent.
+pub(super) const PERSIST_EVERY: Duration = Duration::from_secs(1);
 
 /// The log state that a node reports in its Hello.
 #[derive(Clone, Copy, Debug)]
@@ -109,6 +112,7 @@ impl Hello {
 pub(super) struct Watermarks {
     marks: BTreeMap<NodeId, Watermark>,
     interim: BTreeMap<NodeId, Watermark>,
+    starts: Starts,
     dirty: bool,
     urgent: bool,
     persisted_at: Option<Mono>,
@@ -121,6 +125,40 @@ impl Watermarks {
 
     pub(super) fn interim(&self, node: NodeId) -> Option<Watermark> {
         self.interim.get(&node).copied()
+    }
+
+    /// Records a start of this node, with the LSN that it recovered.
+    pub(super) fn record_start(&mut self, start: Watermark) {
+        if self.starts.record(start) {
+            (self.dirty, self.urgent) = (true, true);
+        }
+    }
+
+    /// Whether a start of another process than `nonce` is recorded.
+    pub(super) fn has_earlier_start(&self, nonce: u64) -> bool {
+        self.starts.has_other_than(nonce)
+    }
+
+    /// Every member has told this process its watermark.
+    pub(super) fn starts_checked(&mut self) {
+        self.dirty |= self.starts.mark_checked();
+    }
+
+    /// This node's rebuild has made good what earlier starts lacked.
+    pub(super) fn forget_starts(&mut self) {
+        self.dirty |= self.starts.needs_persisting();
+        self.starts.clear();
+    }
+
+    /// The loss that an earlier start of this node's log shows, and the LSN which that start recovered.
+    pub(super) fn earlier_loss(&self, me: Claim<'_>, known: &Watermark) -> Option<(Loss, Lsn)> {
+        if known.nonce == me.nonce || known.log_id != me.log_id {
+            return None;
+        }
+        self.starts.since(*known).find_map(|own| {
+            let claim = Claim { nonce: own.nonce, start: own.start, recovered: own.durable, ..me };
+            Some((claim.loss(known)?, own.durable))
+        })
     }
 
     /// Remembers the log a node had when it became a member, unless more is known.
@@ -146,7 +184,8 @@ impl Watermarks {
             return;
         }
         let mark = hello.mark;
-        self.urgent |= known.log_id != mark.log_id;
+        // A new start exposes every image from before it, so it must be durable with the first write.
+        self.urgent |= known.nonce != mark.nonce;
         self.dirty |= follow(known, mark);
         // A complete log that comes back first raises its start number above the interim one, and
         // records that it is stale.
@@ -187,9 +226,19 @@ impl Watermarks {
         }
     }
 
-    /// The bytes to persist, if it is time to.
-    pub(super) fn due(&mut self, now: Mono) -> Option<Bytes> {
-        let recent = self.persisted_at.is_some_and(|at| now < at + PERSIST_EVERY);
+    /// Makes the changes so far due at once.
+    pub(super) const fn hurry(&mut self) {
+        self.urgent |= self.dirty;
+    }
+
+    /// The last record could not be written.
+    pub(super) const fn unwritten(&mut self) {
+        (self.dirty, self.urgent) = (true, true);
+    }
+
+    /// The bytes to persist, if a change is urgent or the last record is `interval` old.
+    pub(super) fn due(&mut self, now: Mono, interval: Duration) -> Option<Bytes> {
+        let recent = self.persisted_at.is_some_and(|at| now < at + interval);
         if !self.dirty || (recent && !self.urgent) {
             return None;
         }
@@ -205,11 +254,18 @@ impl Watermarks {
 
     fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
-        let is_plain = self.interim.is_empty();
-        out.put_u8(if is_plain { PLAIN_FORMAT } else { WATERMARKS.current });
+        let format = match (self.starts.needs_persisting(), self.interim.is_empty()) {
+            (true, _) => WATERMARKS.current,
+            (false, false) => INTERIM_FORMAT,
+            (false, true) => PLAIN_FORMAT,
+        };
+        out.put_u8(format);
         put_marks(&mut out, &self.marks);
-        if !is_plain {
+        if format > PLAIN_FORMAT {
             put_marks(&mut out, &self.interim);
+        }
+        if format > INTERIM_FORMAT {
+            self.starts.encode(&mut out);
         }
         out.freeze()
     }
@@ -223,8 +279,10 @@ impl Watermarks {
         let marks = take_marks(&mut reader)?;
         let interim =
             if format > PLAIN_FORMAT { take_marks(&mut reader)? } else { BTreeMap::new() };
+        let starts =
+            if format > INTERIM_FORMAT { Starts::decode(&mut reader)? } else { Starts::default() };
         reader.end()?;
-        Ok(Watermarks { marks, interim, ..Watermarks::default() })
+        Ok(Watermarks { marks, interim, starts, ..Watermarks::default() })
     }
 }
 

@@ -134,7 +134,7 @@ impl Caller<'_, '_, '_> {
         let (now_ms, max_value) =
             (self.db.now_ms(), self.db.evaluation.environment.runtime.max_value);
         let plan = spec.plan(Invocation { args, now_ms, max_value })?;
-        if let Some(Access { keyspace, permissions }) = self.db.command.access.as_deref() {
+        if let Some(Access { keyspace, permissions, .. }) = self.db.command.access.as_deref() {
             let denied = |denial| ErrorReply::denied(&denial, true);
             permissions.check_command(keyspace, &plan.txn).map_err(denied)?;
             // Whatever a script writes may depend on what it has read.

@@ -71,16 +71,23 @@ pub(super) fn stage(
     keyspaces::check_name(name)?;
     let mut spec = KeyspaceSpec { database: None, ..spec.clone() };
     fit_regions(draft, name, &mut spec);
-    if spec.regions.is_none() {
-        fit_replication(draft, name, &mut spec);
-    }
+    let asked = spec.replication.filter(|asked| *asked > 0 && spec.regions.is_none());
+    let replication = asked.map(|asked| fit_replication(draft, name, asked));
+    // A keyspace is created with no more replicas than there are nodes.
+    let nodes = u8::try_from(keyspaces::usable_nodes(draft)).unwrap_or(u8::MAX);
+    spec.replication = replication.map(|fitted| fitted.min(nodes)).or(spec.replication);
     let max = keyspaces::max_partitions(draft, spec.mode.unwrap_or(Mode::Strong));
     if let Some(asked) = spec.partitions.filter(|asked| *asked > max) {
         draft.note(format!("keyspace {name} gets {max} partitions instead of {asked}"));
         spec.partitions = Some(max);
     }
     let staging = format!("{}{}", Keyspace::STAGING, draft.metadata.next_keyspace);
-    keyspaces::add(draft, view, &staging, &spec)
+    keyspaces::add(draft, view, &staging, &spec)?;
+    if let Some(replication) = replication {
+        let (Keyspace { placement, .. }, ..) = keyspaces::find(draft, &staging)?;
+        draft.layout.placements.entry(placement).and_modify(|one| one.replication = replication);
+    }
+    Ok(())
 }
 
 pub(super) fn publish(draft: &mut Draft, restore: &Restore) -> Outcome<()> {
@@ -160,15 +167,20 @@ fn fit_regions(draft: &mut Draft, name: &str, spec: &mut KeyspaceSpec) {
     }
 }
 
-/// Keeps the replication factor within the cluster, and no lower than that of the replaced keyspace.
-fn fit_replication(draft: &mut Draft, name: &str, spec: &mut KeyspaceSpec) {
-    let Some(asked) = spec.replication.filter(|asked| *asked > 0) else { return };
-    let nodes = keyspaces::usable_nodes(draft);
-    let max = u8::try_from(nodes).unwrap_or(u8::MAX).min(MAX_REPLICATION);
+/// The replication factor, no lower than that of the replaced keyspace. It exceeds the number of nodes
+/// only up to the cluster's default, which a small cluster grows to.
+fn fit_replication(draft: &mut Draft, name: &str, asked: u8) -> u8 {
+    let count = keyspaces::usable_nodes(draft);
+    let max = u8::try_from(count).unwrap_or(u8::MAX).max(draft.metadata.default_replication);
     let present = keyspaces::find(draft, name).map_or(0, |(_, replication, _)| replication);
-    let fitted = asked.max(present).min(max);
-    spec.replication = Some(fitted);
-    let nodes = counted(nodes, "node");
+    let fitted = asked.max(present).min(max).min(MAX_REPLICATION);
+    let nodes = counted(count, "node");
+    if usize::from(fitted) > count {
+        draft.note(format!(
+            "keyspace {name} has replication factor {fitted} on {nodes}; it gets its other \
+             replicas as nodes join"
+        ));
+    }
     if fitted < asked {
         draft.note(format!(
             "keyspace {name} gets replication factor {fitted} instead of {asked}: the cluster has \
@@ -184,4 +196,5 @@ fn fit_replication(draft: &mut Draft, name: &str, spec: &mut KeyspaceSpec) {
              `kvorum keyspace alter {name}` raises it"
         ));
     }
+    fitted
 }

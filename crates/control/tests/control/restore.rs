@@ -3,12 +3,14 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use kvorum_control::{Command, KeyspaceSpec, Metadata, Restore, RestoredKeyspace, staged};
+use kvorum_control::{
+    Command, KeyspaceSpec, Metadata, NodeInfo, NodeReport, Restore, RestoredKeyspace, staged,
+};
 use kvorum_core::format::FEED_LEVEL;
 use kvorum_core::{Consistency, Keyspace, KeyspaceId, Mode};
 use proptest::prelude::*;
 
-use crate::cluster::{Cluster, spec};
+use crate::cluster::{Cluster, info, spec};
 
 fn upgraded(nodes: u32) -> Cluster {
     let mut cluster = Cluster::new(nodes, 1);
@@ -74,13 +76,34 @@ fn a_definition_is_reduced_to_the_cluster() {
         ..spec(Mode::Eventual, 5, 16)
     };
     let (restored, notes) = stage(&mut cluster, "a", wanted);
-    assert!(notes.contains("loses its regions") && notes.contains("1 instead of 5"), "{notes}");
+    assert!(notes.contains("loses its regions") && notes.contains("3 instead of 5"), "{notes}");
     assert_eq!(named(&cluster, &restored.staging).read, Consistency::Quorum);
     let wanted =
         KeyspaceSpec { leader_region: Some(Some("eu".into())), ..spec(Mode::Strong, 1, 512) };
     let (restored, notes) = stage(&mut cluster, "b", wanted);
     assert!(notes.contains("loses its leader region"), "{notes}");
     assert_eq!(cluster.sets(&restored.staging).len(), 256);
+}
+
+#[test]
+fn a_keyspace_that_is_restored_into_one_node_gets_its_replicas_as_nodes_join() {
+    let mut cluster = upgraded(1);
+    let wanted =
+        [("default", Mode::Strong, 3), ("two", Mode::Eventual, 2), ("one", Mode::Strong, 1)];
+    for (name, mode, replication) in wanted {
+        let (restored, notes) = stage(&mut cluster, name, spec(mode, replication, 1));
+        assert_eq!(notes.contains("as nodes join"), replication > 1, "{notes}");
+        cluster.run(&publish(&[restored], true));
+    }
+    for node in [2, 3] {
+        let info = NodeInfo { feature_levels: (1, FEED_LEVEL), ..info(node) };
+        cluster.run(&Command::Join(None, info.clone()));
+        cluster.nodes.insert(node, NodeReport { info, ..NodeReport::default() });
+    }
+    cluster.settle();
+    for (name, _, replication) in wanted {
+        assert_eq!(cluster.sets(name)[0].len(), usize::from(replication), "{name}");
+    }
 }
 
 #[test]

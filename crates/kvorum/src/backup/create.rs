@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use clap::Args;
-use kvorum_backup::{CreateOptions, Event, Location, Rate, create, follow, with_members};
+use kvorum_backup::{CreateOptions, Event, Rate, create, follow, with_members};
 
 use super::progress::Progress;
 use super::{KeyFlag, stop_signal};
@@ -28,9 +28,12 @@ pub struct Options {
     #[arg(long, default_value = "24h", value_name = "TIME", requires = "follow", value_parser = parse_interval)]
     full_every: Duration,
     /// Read at most this much per second, such as 20MiB, or `unlimited`
-    /// [default: work a tenth of the time]
+    /// [default: unlimited while the cluster is idle, else a tenth of the time]
     #[arg(long, value_name = "SIZE", value_parser = parse_rate)]
     rate: Option<Rate>,
+    /// Raise the cluster's feature level to that of backups if it is lower. This cannot be undone.
+    #[arg(long)]
+    raise_feature_level: bool,
     #[command(flatten)]
     key: KeyFlag,
     #[command(flatten)]
@@ -43,12 +46,13 @@ pub struct Options {
 /// What the user is told.
 pub fn run(flags: Options) -> anyhow::Result<Exit> {
     let (keys, rate) = (flags.key.read()?, flags.rate.unwrap_or_default());
-    let options = CreateOptions { keyspaces: flags.keyspace, keys, rate };
+    let raise_feature_level = flags.raise_feature_level;
+    let options = CreateOptions { keyspaces: flags.keyspace, keys, rate, raise_feature_level };
     let (client, runtime) = flags.target.connect()?;
     let progress = Progress::new(flags.target.output);
     let observer = &|event: Event<'_>| progress.show(event);
     runtime.block_on(async {
-        let location = Location::open(&flags.location).await?;
+        let location = progress.open(&flags.location).await?;
         let (client, stop) = (with_members(&client).await?, stop_signal()?);
         if flags.follow {
             follow(&client, &location, &options, flags.full_every, observer, stop).await?;

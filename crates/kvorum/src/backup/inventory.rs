@@ -54,14 +54,21 @@ pub struct PruneOptions {
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
+    key: KeyFlag,
+    #[command(flatten)]
     offline: Offline,
 }
 
 impl Offline {
-    fn open(&self) -> anyhow::Result<(Location, Vec<Listing>, Runtime)> {
+    /// Lists all backups, or the one with this id.
+    fn open(
+        &self,
+        id: Option<&str>,
+        progress: &Progress,
+    ) -> anyhow::Result<(Location, Vec<Listing>, Runtime)> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let location = runtime.block_on(Location::open(&self.location))?;
-        let listings = runtime.block_on(kvorum_backup::list(&location))?;
+        let location = runtime.block_on(progress.open(&self.location))?;
+        let listings = runtime.block_on(kvorum_backup::list(&location, id))?;
         Ok((location, listings, runtime))
     }
 }
@@ -71,7 +78,7 @@ impl Offline {
 /// # Errors
 /// If the location cannot be read.
 pub fn list(options: &Offline) -> anyhow::Result<Exit> {
-    let (location, listings, _) = options.open()?;
+    let (location, listings, _) = options.open(None, &Progress::new(options.output))?;
     let text =
         if listings.is_empty() { format!("no backups in {location}") } else { table(&listings) };
     output::print(options.output, &text, &json!({ "backups": documents(&listings) }))?;
@@ -84,15 +91,12 @@ pub fn list(options: &Offline) -> anyhow::Result<Exit> {
 /// If the location cannot be read or has no such backup.
 pub fn verify(options: &VerifyOptions) -> anyhow::Result<Exit> {
     let (keys, format) = (options.key.read()?, options.offline.output);
-    let (location, listings, runtime) = options.offline.open()?;
     let progress = Progress::new(format);
+    let (location, listings, runtime) = options.offline.open(options.id.as_deref(), &progress)?;
     let observer = &|event: Event<'_>| progress.show(event);
     let (mut lines, mut results, mut exit) = (Vec::new(), Vec::new(), Exit::Ok);
     for listing in &listings {
         let id = &listing.id;
-        if options.id.as_ref().is_some_and(|wanted| wanted != id) {
-            continue;
-        }
         if options.id.is_none() && listing.state == State::Unfinished {
             observer(Event::Note(&format!("{id}/manifest is missing: the backup is unfinished")));
             continue;
@@ -117,10 +121,33 @@ pub fn verify(options: &VerifyOptions) -> anyhow::Result<Exit> {
 /// # Errors
 /// If the user declines, or a file cannot be deleted.
 pub fn prune(options: &PruneOptions) -> anyhow::Result<Exit> {
-    let (location, listings, runtime) = options.offline.open()?;
+    let progress = Progress::new(options.offline.output);
+    let (location, mut listings, runtime) = options.offline.open(None, &progress)?;
+    let needs_key =
+        |one: &Listing| one.summary.as_ref().is_some_and(|its| its.partial && its.is_encrypted());
+    let keys = if listings.iter().any(needs_key) { options.key.read()? } else { None };
+    let mut unknown = Vec::new();
+    for listing in listings.iter_mut().filter(|one| one.is_partial()) {
+        let read = kvorum_backup::read_keyspaces(&location, listing, keys.as_ref());
+        if let Err(error) = runtime.block_on(read) {
+            unknown.push((listing.id.clone(), error));
+        }
+    }
+    for Listing { id, state, .. } in &listings {
+        if let State::Unreadable(error) = state {
+            progress.show(Event::Note(&format!("{id} stays, because it is unreadable: {error}")));
+        }
+    }
     let (keep, max_age) = (options.keep.unwrap_or(1), options.older_than.unwrap_or_default());
     let total = listings.len();
     let expired = Retention { keep, max_age }.expired(listings, SystemTime::now());
+    if let Some((_, error)) = unknown.iter().find(|(id, _)| expired.iter().all(|one| one.id != *id))
+    {
+        progress.show(Event::Note(&format!(
+            "a backup whose keyspaces are unknown stays until there is a newer one of all keyspaces: \
+             {error}"
+        )));
+    }
     let count = format!("{} of {total} backups", expired.len());
     let rows = if expired.is_empty() { String::new() } else { format!("{}\n", table(&expired)) };
     if !options.dry_run && !expired.is_empty() {
@@ -178,11 +205,12 @@ const fn state(listing: &Listing) -> &'static str {
         State::Complete => "complete",
         State::Following => "following",
         State::Damaged(_) => "damaged",
+        State::Unreadable(_) => "unreadable",
     }
 }
 
 fn problem(listing: &Listing) -> Option<String> {
-    if let State::Damaged(error) = &listing.state { Some(error.to_string()) } else { None }
+    listing.problem().map(ToString::to_string)
 }
 
 fn window(listing: &Listing) -> [Option<String>; 2] {

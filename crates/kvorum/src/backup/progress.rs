@@ -1,12 +1,13 @@
 //! The progress bar and the notes of a running backup command.
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
-use kvorum_backup::{Event, format_time};
+use kvorum_backup::{Error, Event, Location, format_time};
 use serde_json::json;
 
 use crate::output::{self, Format};
 
 /// Shows events. The bar is drawn only if standard error is a terminal.
+#[derive(Clone)]
 pub struct Progress {
     bar: ProgressBar,
     format: Format,
@@ -21,6 +22,12 @@ impl Progress {
             bar: bar.with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar())),
             format,
         }
+    }
+
+    /// Opens a location whose retries are shown.
+    pub async fn open(&self, location: &str) -> Result<Location, Error> {
+        let progress = self.clone();
+        Location::open(location, move |text| progress.show(Event::Note(text))).await
     }
 
     /// Shows one event.

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use kvorum_auth::UsersRestore;
-use kvorum_backup::{Event, Location, Restore, RestoreOptions, parse_time, with_members};
+use kvorum_backup::{Event, Restore, RestoreOptions, parse_time, with_members};
 use kvorum_client::{Client, Member};
 use kvorum_core::format::SEALING_LEVEL;
 use serde_json::json;
@@ -40,6 +40,12 @@ pub struct Options {
     /// Replace a keyspace even if unreachable replicas may go on acknowledging writes.
     #[arg(long, requires = "replace")]
     accept_data_loss: bool,
+    /// Raise the cluster's feature level to that of backups if it is lower. This cannot be undone.
+    #[arg(long)]
+    raise_feature_level: bool,
+    /// Show what would be restored and overwritten, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
     /// Do not ask for confirmation.
     #[arg(long, short)]
     yes: bool,
@@ -54,43 +60,46 @@ pub struct Options {
 /// # Errors
 /// What the user is told.
 pub fn run(flags: Options) -> anyhow::Result<Exit> {
-    let Options {
-        location,
-        id,
-        at: at_ms,
-        keyspace,
-        rename,
-        replace,
-        users: replace_users,
-        accept_data_loss,
-        yes,
-        key,
-        target,
-    } = flags;
     let options = RestoreOptions {
-        id,
-        at_ms,
-        keyspace,
-        rename,
-        replace,
-        replace_users,
-        accept_data_loss,
-        keys: key.read()?,
+        id: flags.id,
+        at_ms: flags.at,
+        keyspace: flags.keyspace,
+        rename: flags.rename,
+        replace: flags.replace,
+        replace_users: flags.users,
+        accept_data_loss: flags.accept_data_loss,
+        raise_feature_level: flags.raise_feature_level,
+        dry_run: flags.dry_run,
+        keys: flags.key.read()?,
     };
+    let Options { location, dry_run, yes, target, .. } = flags;
     let (client, runtime) = target.connect()?;
     let progress = Progress::new(target.output);
     let observer = &|event: Event<'_>| progress.show(event);
     let restored = runtime.block_on(async {
-        let location = Location::open(&location).await?;
+        let location = progress.open(&location).await?;
         let client = with_members(&client).await?;
         let mut restore = Restore::prepare(&client, &location, &options, observer).await?;
-        let users =
-            UsersRestore::plan(restore.cluster_users(), restore.users(), replace_users, None)?;
+        let users = UsersRestore::plan(
+            restore.cluster_users(),
+            restore.users(),
+            options.replace_users,
+            None,
+        )?;
         if !users.reverted.is_empty() {
             check_releases(&client).await?;
         }
         // Only what the question lists is sent. A node of an older release would restore all of it.
         restore.set_users(users.selection.clone());
+        if dry_run {
+            let mut planned = restore.plan().await?;
+            if restore.is_compared() {
+                let effects = effects(&restore, &users).into_iter();
+                planned.notes.splice(..0, effects.map(|effect| format!("it would {effect}")));
+            }
+            planned.notes.extend(users.note_on_skipped());
+            return Ok(planned);
+        }
         if let Some(question) = question(&restore, &users).filter(|_| !yes) {
             // On another thread, so that the connections stay alive meanwhile.
             tokio::task::spawn_blocking(move || confirm(&question)).await??;
@@ -103,8 +112,13 @@ pub fn run(flags: Options) -> anyhow::Result<Exit> {
     let users = if restored.users { ", and the users" } else { "" };
     let (id, time, names) = (&restored.id, &restored.time, restored.keyspaces.join(", "));
     let notes: String = restored.notes.iter().map(|note| format!("\nnote: {note}")).collect();
-    let text = format!("restored backup {id} as of {time}: {names}{users}{notes}");
-    output::print(target.output, &text, &json!(restored))?;
+    let verb = if dry_run { "would restore" } else { "restored" };
+    let text = format!("{verb} backup {id} as of {time}: {names}{users}{notes}");
+    let mut document = json!(restored);
+    if let Some(fields) = document.as_object_mut() {
+        fields.insert("dry_run".to_owned(), dry_run.into());
+    }
+    output::print(target.output, &text, &document)?;
     Ok(Exit::Ok)
 }
 
@@ -122,6 +136,13 @@ async fn check_releases(client: &Client) -> anyhow::Result<()> {
 
 /// `None` if the restore overwrites nothing.
 fn question(restore: &Restore<'_>, users: &UsersRestore) -> Option<String> {
+    let overwrites = !restore.occupied().is_empty() || !users.reverted.is_empty();
+    let effects = effects(restore, users).join(", and ");
+    overwrites.then(|| format!("Restoring backup {} will {effects}. Continue?", restore.id()))
+}
+
+/// What the restore does to existing keys and to the users, each as a predicate.
+fn effects(restore: &Restore<'_>, users: &UsersRestore) -> Vec<String> {
     let deletion =
         |(name, keys): &(String, u64)| format!("delete all keys of {name} (about {keys})");
     let mut effects: Vec<_> = restore.occupied().iter().map(deletion).collect();
@@ -129,9 +150,8 @@ fn question(restore: &Restore<'_>, users: &UsersRestore) -> Option<String> {
         let names = users.reverted.join(", ");
         effects.push(format!("undo the removal or the changes of {names} (your own login stays)"));
     }
-    if !effects.is_empty() && !users.added.is_empty() {
+    if !users.added.is_empty() {
         effects.push(format!("add {}", users.added.join(", ")));
     }
-    let (id, effects) = (restore.id(), effects.join(", and "));
-    (!effects.is_empty()).then(|| format!("Restoring backup {id} will {effects}. Continue?"))
+    effects
 }

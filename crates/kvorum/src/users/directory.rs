@@ -226,8 +226,5 @@ fn edit(path: &Path, change: &UsersChange) -> anyhow::Result<()> {
         ),
         result => result?,
     }
-    let delay = editor.policy()?.token_delay();
-    editor.save()?;
-    std::thread::sleep(delay);
-    Ok(())
+    Ok(editor.save()?)
 }

@@ -2,11 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use kvorum_core::SLOTS;
 
+use super::connection::Connection;
 use super::url::{Source, address};
 use crate::error::{Error, Result};
-use crate::link::{Link, Reply, Server, command};
+use crate::link::{Reply, Server, command};
+
+/// How many databases are probed on a server that does not list them.
+const MAX_PROBED_DATABASES: u32 = 1024;
 
 /// The servers that hold the source's keys, with their ranges of slots in a cluster.
 pub(super) type Masters = BTreeMap<String, BTreeSet<(u16, u16)>>;
@@ -22,10 +27,18 @@ pub(super) async fn masters(source: &Source) -> Result<Masters> {
             "{seed} is a Sentinel; name the master that it monitors"
         )));
     }
-    if info.get("cluster_enabled") != Some("1") {
+    let cluster_enabled = info.get("cluster_enabled");
+    let [slots] = match cluster_enabled {
+        Some("0") => [Reply::default()],
+        _ => link.call([command(&[b"CLUSTER", b"SLOTS"])]).await?,
+    };
+    // The `INFO` of a proxy or a managed service may not say whether it is a cluster.
+    let is_unknown_command =
+        matches!(slots.error(), Some(Error::Reply { code, .. }) if code == "ERR");
+    if cluster_enabled.map_or(is_unknown_command, |enabled| enabled == "0") {
+        info.check_complete(&seed)?;
         return Ok([(seed, BTreeSet::new())].into());
     }
-    let [slots] = link.call([command(&[b"CLUSTER", b"SLOTS"])]).await?;
     let (mut masters, mut served) = (Masters::new(), 0);
     for range in required("CLUSTER SLOTS", slots)?.list()? {
         let [first, last, master] = range.tuple()?;
@@ -39,8 +52,9 @@ pub(super) async fn masters(source: &Source) -> Result<Masters> {
         return Err(Error::Failed(format!("the Redis Cluster serves {served} of {SLOTS} slots")));
     }
     for master in masters.keys() {
-        let [nodes] =
-            source.connect(master).await?.call([command(&[b"CLUSTER", b"NODES"])]).await?;
+        let mut link = source.connect(master).await?;
+        Info::read(&mut link).await?.check_complete(master)?;
+        let [nodes] = link.call([command(&[b"CLUSTER", b"NODES"])]).await?;
         let nodes: String = required("CLUSTER NODES", nodes)?.parse()?;
         if nodes.contains("->-") || nodes.contains("-<-") {
             return Err(Error::Failed(format!("{master} is migrating slots; import after that")));
@@ -49,22 +63,75 @@ pub(super) async fn masters(source: &Source) -> Result<Masters> {
     Ok(masters)
 }
 
+/// The databases that have keys. If `INFO` lists none, each is probed until `SELECT` fails.
+pub(super) async fn databases(link: &mut Connection) -> Result<BTreeSet<u32>> {
+    let mut databases: BTreeSet<u32> = Info::read(link).await?.databases().collect();
+    let is_listed = !databases.is_empty();
+    if has_keys(link).await? {
+        databases.insert(0);
+    }
+    if is_listed {
+        return Ok(databases);
+    }
+    for database in 1..=MAX_PROBED_DATABASES {
+        let [reply] = link.call([command(&[b"SELECT", database.to_string().as_bytes()])]).await?;
+        match reply.error() {
+            None if has_keys(link).await? => databases.extend([database]),
+            None => {}
+            Some(Error::Reply { code, .. }) if code == "ERR" => return Ok(databases),
+            Some(_) => break,
+        }
+    }
+    let text = "cannot find out which databases the source has; end the URL with /NUMBER";
+    Err(Error::Usage(text.to_owned()))
+}
+
+async fn has_keys(link: &mut Connection) -> Result<bool> {
+    let mut cursor = Bytes::from("0");
+    loop {
+        let (next, keys) = scan(link, &cursor).await?;
+        if !keys.is_empty() || next == "0" {
+            return Ok(!keys.is_empty());
+        }
+        cursor = next;
+    }
+}
+
+/// The next cursor, and a page of the keys of the selected database.
+pub(super) async fn scan(link: &mut Connection, cursor: &[u8]) -> Result<(Bytes, Vec<Bytes>)> {
+    let [page] = link.call([command(&[b"SCAN", cursor, b"COUNT", b"1000"])]).await?;
+    let [next, keys] = required("SCAN", page)?.tuple()?;
+    Ok((next.bytes()?, keys.list()?.into_iter().map(Reply::bytes).collect::<Result<_>>()?))
+}
+
 /// The reply of a command without which nothing can be copied.
 pub(super) fn required(name: &str, reply: Reply) -> Result<Reply> {
     reply.ok().map_err(|error| Error::Failed(format!("the source refuses {name}: {error}")))
 }
 
 /// The reply of `INFO`.
-pub(super) struct Info(String);
+struct Info(String);
 
 impl Info {
-    pub(super) async fn read(link: &mut Link) -> Result<Info> {
+    async fn read(link: &mut Connection) -> Result<Info> {
         let [info] = link.call([command(&[b"INFO"])]).await?;
         Ok(Info(String::from_utf8_lossy(&required("INFO", info)?.bytes()?).into_owned()))
     }
 
-    /// The databases that have keys.
-    pub(super) fn databases(&self) -> impl Iterator<Item = u32> {
+    /// Refuses a server that would answer a scan with only some keys, or with stale ones.
+    fn check_complete(&self, server: &str) -> Result<()> {
+        let problem = if self.get("master_link_status").is_some_and(|status| status != "up") {
+            "is a replica that is not in sync with its master; wait for that, or name the master"
+        } else if self.get("loading") == Some("1") {
+            "is loading its data; import after that"
+        } else {
+            return Ok(());
+        };
+        Err(Error::Failed(format!("{server} {problem}")))
+    }
+
+    /// The databases that it lists.
+    fn databases(&self) -> impl Iterator<Item = u32> {
         self.fields().filter_map(|(name, _)| name.strip_prefix("db")?.parse().ok())
     }
 

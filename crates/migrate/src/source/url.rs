@@ -6,6 +6,7 @@ use std::time::Duration;
 use kvorum_client::ClientTls;
 use redis::{ConnectionAddr, IntoConnectionInfo};
 
+use super::connection::Connection;
 use crate::error::{Error, Result};
 use crate::link::Link;
 
@@ -67,13 +68,20 @@ impl Source {
     }
 
     /// Connects and logs in to this server, or to another node of its cluster.
-    pub(super) async fn connect(&self, address: &str) -> Result<Link> {
-        let mut link = Link::open(address, self.tls.as_ref(), TIMEOUT).await?;
+    pub(super) async fn connect(&self, node: &str) -> Result<Connection> {
+        let mut link = match (Link::open(node, self.tls.as_ref(), TIMEOUT).await, &self.tls) {
+            // A cluster may announce IP addresses, and have one certificate for the name in the URL.
+            (Err(error), Some(tls)) if node != address(&self.host, self.port) => {
+                let tls = tls.clone().expecting(&self.host);
+                Link::open(node, Some(&tls), TIMEOUT).await.map_err(|_| error)?
+            }
+            (link, _) => link?,
+        };
         match (self.user.as_deref(), self.password.as_deref()) {
             (None, None) => {}
             (user, password) => link.log_in(user, password.unwrap_or_default()).await?,
         }
-        Ok(link)
+        Ok(Connection(link))
     }
 }
 

@@ -3,22 +3,26 @@
 
 mod addresses;
 mod calls;
+mod canvass;
 mod claims;
+mod displacement;
 mod gateway;
 mod greetings;
 mod joiner;
+mod losses;
 mod origin;
 mod records;
 mod remedy;
 mod stage;
 mod strangers;
+mod suspension;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_cluster::bootstrap::{
-    Bootstrap as Core, Candidate, Decision, Greeting, Hello, JoinRequest, Name, Persisted, Refusal,
+    Bootstrap as Core, Candidate, Decision, Greeting, JoinRequest, Name, Persisted, Refusal,
     RefusalKind, check_feature_level,
 };
 use kvorum_cluster::gateway::{Gateway, Registration};
@@ -29,16 +33,20 @@ use kvorum_storage::{Recovery, Store};
 
 use crate::announcement::Announcement;
 use crate::join::Joined;
+use crate::knock::Knocks;
 use crate::options::{Advertised, Options, PeerAddress};
 use crate::removal;
 use crate::start_error::{self, StartError};
 
 use self::addresses::Addresses;
 use self::calls::Calls;
+use self::canvass::Canvass;
 pub(crate) use self::greetings::Contact;
+pub(crate) use self::records::Occasion;
 use self::records::{Records, Stored};
 use self::stage::Stage;
 use self::strangers::Strangers;
+use self::suspension::Suspension;
 
 const AWAITING_CALL: &str = "waiting for an existing cluster to call first (bootstrap_wait)";
 
@@ -55,6 +63,9 @@ pub(crate) struct Bootstrap {
     other_secret: BTreeSet<NodeId>,
     strangers: Strangers,
     calls: Calls,
+    suspension: Suspension,
+    /// Present until a restarted member serves.
+    canvass: Option<Canvass>,
     /// Until then the node neither bootstraps a cluster nor serves as its only member, so that the
     /// members of an existing cluster can call it first.
     wait_until: Mono,
@@ -99,6 +110,7 @@ impl Bootstrap {
         recovery: &Recovery,
         store: &mut Store,
         joined: Option<Joined>,
+        knocks: Arc<Knocks>,
         now: Mono,
     ) -> Result<Bootstrap, StartError> {
         let Stored { persisted, own, metadata, addresses, corrupted } =
@@ -120,6 +132,8 @@ impl Bootstrap {
             highest: recovery.highest,
             corrupted,
         };
+        let is_secured =
+            options.requires_auth || options.tls.is_some() || options.cluster_secret.is_some();
         let mut bootstrap = Bootstrap {
             candidate,
             options: options.clone(),
@@ -129,8 +143,9 @@ impl Bootstrap {
             other_secret: BTreeSet::new(),
             strangers: Strangers::default(),
             calls: Calls::new(persisted.membership.is_none()),
-            // A node that admits no peers cannot be called.
-            wait_until: if options.admits_peers { now + options.bootstrap_wait } else { now },
+            suspension: Suspension::new(knocks, is_secured),
+            canvass: persisted.membership.is_some().then(|| Canvass::new(now)),
+            wait_until: now + options.bootstrap_wait,
             announced_version: 0,
             records: Records::new(recovery.recovered),
             origin_level,
@@ -157,6 +172,7 @@ impl Bootstrap {
             if let Some(metadata) = &metadata {
                 core.adopt(metadata);
             }
+            bootstrap.records.sync_start(&mut core, store, now)?;
             bootstrap.stage = Stage::Known(Box::new(core));
         } else {
             bootstrap.know_if_all_are_learned(now);
@@ -192,7 +208,8 @@ impl Bootstrap {
     }
 
     fn know_if_all_are_learned(&mut self, now: Mono) {
-        if !self.is_learning() || now < self.wait_until || self.calls.called_by().is_some() {
+        let is_expected = self.calls.called_by().or(self.suspension()).is_some();
+        if !self.is_learning() || now < self.wait_until || is_expected {
             return;
         }
         let Some(nodes) = listed_ids(&self.peers) else { return };
@@ -210,7 +227,7 @@ impl Bootstrap {
 
     /// What a node that is still learning waits for.
     fn awaited(&self) -> String {
-        if let Some(call) = self.calls.called_by() {
+        if let Some(call) = self.calls.called_by().or(self.suspension()) {
             return format!("not bootstrapping a new cluster: {call}");
         }
         match self.peers.iter().filter(|peer| peer.id.is_none()).count() {
@@ -312,7 +329,9 @@ impl Bootstrap {
         if let Some(error) = self.calls.displaced() {
             return Step::Excluded(error.clone());
         }
+        self.suspension.update(self.standing(), now);
         self.know_if_all_are_learned(now);
+        let is_canvassing = self.is_canvassing(now);
         let core = match &mut self.stage {
             // Nobody's vote is needed here, but the directory may be from before the cluster grew.
             Stage::Known(core) if core.nodes().len() == 1 && now < self.wait_until => {
@@ -331,7 +350,17 @@ impl Bootstrap {
             }
             Stage::Failed(error) => return Step::Fail(error.clone()),
         };
-        match core.decide(now) {
+        if let Some(reason) = self.suspension.reason() {
+            return Step::Wait(reason.to_owned());
+        }
+        let decision = core.decide(now);
+        if matches!(decision, Decision::Serve | Decision::Resume) && is_canvassing {
+            return Step::Wait("asking the other nodes whether this disk is up to date".to_owned());
+        }
+        if matches!(decision, Decision::Serve | Decision::Resume | Decision::Rebuild { .. }) {
+            self.canvass = None;
+        }
+        match decision {
             Decision::Serve => Step::Serve,
             Decision::Resume => Step::Resume,
             Decision::Rebuild { reason, clock_above } => Step::Rebuild { reason, clock_above },
@@ -365,34 +394,6 @@ impl Bootstrap {
     /// Changes with the durable membership, so that connectors send a new Hello.
     pub(crate) const fn revision(&self) -> u64 {
         self.records.revision()
-    }
-
-    /// Every replica knows that it is incomplete, so the store's corruption marker has done its job.
-    pub(crate) fn replicas_reset(&mut self, store: &mut Store) {
-        store.rebuilt();
-        if let Stage::Known(core) = &mut self.stage {
-            core.replicas_reset();
-        }
-    }
-
-    /// Whether the shard must mark its eventual replicas as stale now.
-    pub(crate) fn must_mark_stale(&mut self) -> bool {
-        let Stage::Known(core) = &mut self.stage else { return false };
-        core.must_mark_stale()
-    }
-
-    /// They have all logged that.
-    pub(crate) fn marked_stale(&mut self) {
-        if let Stage::Known(core) = &mut self.stage {
-            core.marked_stale();
-        }
-    }
-
-    /// Everything this node holds is complete again.
-    pub(crate) fn all_rebuilt(&mut self) {
-        if let Stage::Known(core) = &mut self.stage {
-            core.rebuilt();
-        }
     }
 
     /// The streams with a process of a node are complete.
@@ -439,28 +440,14 @@ impl Bootstrap {
         }
     }
 
-    /// Records the durable LSN from a connected peer's frames.
-    pub(crate) fn told(&mut self, node: NodeId, durable: Lsn) {
-        if let Stage::Known(core) = &mut self.stage {
-            core.told(node, durable);
-        }
-    }
-
-    /// Writes the other nodes' watermarks if it is time.
-    pub(crate) fn keep_watermarks(&mut self, store: &mut Store, now: Mono) {
-        if let Stage::Known(core) = &mut self.stage {
-            self.records.write_watermarks(core, store, now);
-        }
-    }
-
     /// The encoded request for a node, or for an address whose node is unknown. Requests are limited in
     /// size, so only responses carry metadata.
     pub(crate) fn hello(&self, to: Option<NodeId>) -> Bytes {
-        self.greeting(to, u64::MAX).encode()
+        self.greeting(u64::MAX, to).encode()
     }
 
     /// The greeting for a node that has metadata of `version`.
-    fn greeting(&self, to: Option<NodeId>, version: u64) -> Greeting {
+    fn greeting(&self, version: u64, to: Option<NodeId>) -> Greeting {
         match &self.stage {
             Stage::Known(core) => {
                 let mut hello = core.hello(to, self.records.durable(), self.clock);
@@ -526,84 +513,11 @@ impl Bootstrap {
         let answer = match (met, greeting) {
             (Contact::Peer(id, _), Greeting::Hello(hello)) => {
                 self.note_hello(id, said);
-                self.greeting(Some(id), hello.version)
+                self.greeting(hello.version, Some(id))
             }
-            _ => self.greeting(None, 0),
+            _ => self.greeting(0, None),
         };
         Ok((answer, met))
-    }
-
-    /// Notes a member's Hello to a node that is still learning. It bootstraps no cluster afterwards,
-    /// even if the caller goes silent.
-    pub(crate) fn called(&mut self, hello: &Hello, from: &Advertised) {
-        self.calls.note(hello, from);
-    }
-
-    /// The greeting that asks a member of another cluster for its metadata, if that could make this
-    /// node rejoin or stop. A name changes nothing at its receiver.
-    pub(crate) fn inquiry(&self, hello: &Hello) -> Option<Greeting> {
-        self.calls.inquiry(&self.stage, &self.candidate, hello)
-    }
-
-    /// The address that the response to [`Bootstrap::inquiry`] lists for the member that was called,
-    /// if it is spelled differently from this node's. It may still lead here, under another host name.
-    pub(crate) fn possible_alias(&self, hello: &Hello, said: &Announcement) -> Option<PeerAddress> {
-        calls::possible_alias(&self.options, hello, said).filter(|_| !self.is_learning())
-    }
-
-    /// The greeting by which this process recognizes itself at another address.
-    pub(crate) fn self_greeting(&self) -> Greeting {
-        Greeting::Name(self.name())
-    }
-
-    /// Whether a response is this process's own.
-    pub(crate) fn is_own(&self, said: &Announcement) -> bool {
-        matches!(Greeting::decode(said.body.clone()), Ok(Greeting::Hello(hello)) if hello.mark.nonce == self.candidate.nonce)
-    }
-
-    /// Handles the response to [`Bootstrap::inquiry`]. `is_alias` says that this process has answered
-    /// at the [`Bootstrap::possible_alias`].
-    pub(crate) fn inquired(
-        &mut self,
-        hello: &Hello,
-        said: &Announcement,
-        is_alias: bool,
-        now: Mono,
-    ) {
-        let Ok(Greeting::Hello(response)) = Greeting::decode(said.body.clone()) else { return };
-        let is_caller = response.mark.nonce == hello.mark.nonce;
-        let Some(theirs) = response.metadata.filter(|_| is_caller) else { return };
-        let ourselves = &self.options.advertised;
-        let listed = claims::member_at(&theirs, ourselves).or(hello.to.filter(|_| is_alias));
-        if self.is_learning() {
-            if let Some(member) = hello.to.or(listed) {
-                self.take_place_of(member, hello, said, theirs, now);
-            }
-        } else if let Some(own) = self.calls.own_cluster(&self.stage, &self.candidate, hello) {
-            self.calls.check_claim(&self.options, (hello, &said.advertised), &theirs, listed, own);
-        }
-    }
-
-    /// A blank node rejoins as the member that a caller expects, if it has that id and cluster name.
-    fn take_place_of(
-        &mut self,
-        member: NodeId,
-        caller: &Hello,
-        said: &Announcement,
-        metadata: Arc<Metadata>,
-        now: Mono,
-    ) {
-        let me = self.candidate.node;
-        if member == me && caller.cluster == self.candidate.cluster {
-            self.addresses.note(caller.node, said);
-            self.enter(metadata, now);
-        } else if self.peers.iter().all(|peer| peer.id == Some(me)) {
-            let refusal = claims::refuse_blank(&self.options, caller, &said.advertised, member);
-            self.stage = Stage::Failed(StartError::Refused(refusal));
-        } else {
-            // Two members may have swapped addresses: the listed nodes know where this one belongs.
-            self.calls.expects_other(caller, &said.advertised, member);
-        }
     }
 
     /// Handles the response from an address.
@@ -618,7 +532,12 @@ impl Bootstrap {
     ) -> Result<Contact, String> {
         let greeting = Greeting::decode(said.body.clone()).map_err(Refusal::from);
         let by_peer = matches!(greeting, Ok(Greeting::Refused(_)));
-        let met = match greeting.and_then(|greeting| self.meet(&greeting, now)) {
+        let met = greeting.and_then(|greeting| self.meet(&greeting, now));
+        // A member that is behind tells its watermark at the next attempt.
+        if !met.as_ref().is_err_and(|refusal| refusal.kind == RefusalKind::Behind) {
+            self.note_asked(from);
+        }
+        let met = match met {
             Ok(met) => met,
             Err(refusal) if refusal.kind == RefusalKind::Myself => Contact::Myself,
             Err(refusal) => {
@@ -638,6 +557,9 @@ impl Bootstrap {
         let id = match met {
             Contact::Peer(id, _) => {
                 self.note_hello(id, said);
+                if let Some(canvass) = &mut self.canvass {
+                    canvass.note_answer(id);
+                }
                 id
             }
             Contact::NameOnly(id) => id,

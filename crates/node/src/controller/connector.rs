@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use super::bootstrap::{Bootstrap, Contact};
 use crate::announcement::Announcement;
 use crate::inbox::{Arrival, Control, Inbox};
+use crate::knock;
 use crate::options::{Advertised, Options, PeerAddress};
 use crate::peer::{Links, connect, introduce};
 
@@ -196,6 +197,10 @@ impl Connector {
     }
 
     async fn attempt(&self, id: NodeId, address: &PeerAddress) -> Result<(), String> {
+        if self.bootstrap.borrow().is_provisional(id) {
+            // This fetches the node's watermark. Only the next Hello moves it.
+            self.greet(address).await?;
+        }
         let (met, peer_port) = self.greet(address).await?;
         // The node with the lower id dials, so that there is one connection; the other one prompts it
         // by its Hello.
@@ -214,7 +219,8 @@ impl Connector {
         let body = self.bootstrap.borrow().hello(address.id);
         let ours = Announcement { body, ..self.ourselves.clone() };
         let gate = address.id.and_then(|id| self.links.gate(id));
-        let answer = introduce(address, ours, self.links.guard(), gate).await?;
+        let answer = introduce(address, ours, self.links.guard(), gate).await;
+        let answer = answer.inspect_err(|_| self.unanswered(address))?;
         let met = self.bootstrap.borrow_mut().answered(address, &answer, self.links.mono());
         self.inbox.push(Arrival::Control(Control::HelloAnswered));
         if let Ok(Contact::Peer(id, process)) = met {
@@ -224,6 +230,15 @@ impl Connector {
             }
         }
         Ok((met?, answer.advertised.peer_port))
+    }
+
+    /// Knocks at the client ports of a member that does not answer, in case another node has them.
+    fn unanswered(&self, address: &PeerAddress) {
+        let ports = self.bootstrap.borrow_mut().unanswered(address);
+        let Some(id) = address.id.filter(|id| !self.links.is_up(*id)) else { return };
+        for port in ports {
+            spawn_local(knock::send(id, address.host.clone(), port, self.links.gate(id)));
+        }
     }
 }
 

@@ -29,6 +29,8 @@ pub(super) struct Readiness {
     gateway: bool,
     /// The reason why bootstrap is not complete.
     waiting: String,
+    /// Why the node rejects requests although bootstrap is complete.
+    suspension: Option<String>,
     bootstrapped: Option<Mono>,
     /// A majority of the nodes was connected once, or the wait for it timed out.
     connected: bool,
@@ -45,9 +47,20 @@ impl Readiness {
         self.waiting = reason;
     }
 
-    /// The error for a request that arrives before bootstrap is complete.
+    pub(super) fn set_suspension(&mut self, reason: Option<&str>) {
+        if self.suspension.as_deref() != reason {
+            self.suspension = reason.map(str::to_owned);
+            self.changed = true;
+        }
+    }
+
+    pub(super) const fn is_suspended(&self) -> bool {
+        self.suspension.is_some()
+    }
+
+    /// The error for a request that arrives before bootstrap is complete, or during a suspension.
     pub(super) fn not_serving(&self) -> Error {
-        Error::NotServing(self.waiting.clone().into())
+        Error::NotServing(self.suspension.as_ref().unwrap_or(&self.waiting).clone().into())
     }
 
     pub(super) const fn bootstrapped(&mut self, now: Mono) {
@@ -97,6 +110,8 @@ impl Readiness {
             Serving::No("stopping".to_owned())
         } else if shard.is_none() {
             Serving::No(self.waiting.clone())
+        } else if let Some(reason) = &self.suspension {
+            Serving::No(reason.clone())
         } else if self.unreached {
             Serving::No(UNREACHED.to_owned())
         } else if !connected {

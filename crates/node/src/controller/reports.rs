@@ -1,8 +1,8 @@
 //! Turns the replicas' reports into log lines and counters.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
-use kvorum_core::{KeyspaceId, Mono, PartitionId, Slot};
+use kvorum_core::{ERASURE_TARGET, KeyspaceId, Layout, MAX_TIME_MS, Mono, PartitionId, Slot};
 use kvorum_replication::Report;
 use metrics::{Counter, counter, describe_counter};
 
@@ -166,7 +166,12 @@ impl Reports {
     }
 
     /// Logs and counts what the replica of a partition reports.
-    pub(super) fn take(&mut self, partition: PartitionId, report: &Report) {
+    pub(super) fn take(
+        &mut self,
+        partition: PartitionId,
+        report: &Report,
+        layout: Option<&Layout>,
+    ) {
         let PartitionId { placement, number } = partition;
         match report {
             Report::LateRefused { keyspace, slot, key, version, .. } => {
@@ -228,6 +233,17 @@ impl Reports {
                      {}; rebuilding it from the other nodes",
                     floor.wall_ms(),
                     promise.wall_ms()
+                );
+            }
+            Report::ScriptFlush { keyspace, user, before_ms } => {
+                let keyspace = layout.and_then(|layout| layout.keyspace(*keyspace));
+                let before = UNIX_EPOCH + Duration::from_millis(MAX_TIME_MS.min(*before_ms));
+                tracing::info!(
+                    target: ERASURE_TARGET,
+                    keyspace = keyspace.map(|keyspace| keyspace.name.as_str()),
+                    user = user.as_deref().unwrap_or("anonymous"),
+                    restore_at = %humantime::format_rfc3339_millis(before),
+                    "proposing a flush by a script"
                 );
             }
             Report::Halted => tracing::error!(

@@ -10,6 +10,28 @@ use tower::service_fn;
 use crate::cuts::{Dialled, Gate};
 use crate::guard::{Guard, Proof};
 
+/// Why a call to another node failed, in words for the log.
+#[derive(Debug)]
+pub(crate) enum CallError {
+    /// One side does not accept the other's credentials.
+    Unauthenticated(String),
+    /// Anything else, which may pass.
+    Failed(String),
+}
+
+impl From<String> for CallError {
+    fn from(reason: String) -> CallError {
+        CallError::Failed(reason)
+    }
+}
+
+impl From<CallError> for String {
+    fn from(error: CallError) -> String {
+        let (CallError::Unauthenticated(reason) | CallError::Failed(reason)) = error;
+        reason
+    }
+}
+
 /// The URI of a host and port; an IPv6 address gets its brackets.
 pub(super) fn uri(host: &str, port: u16) -> String {
     if host.contains(':') && !host.starts_with('[') {
@@ -22,12 +44,12 @@ pub(super) fn uri(host: &str, port: u16) -> String {
 /// Connects to a node, and tells what it has proved.
 ///
 /// # Errors
-/// What went wrong, in words for the log.
+/// [`CallError`].
 pub(super) async fn open(
     endpoint: &Endpoint,
     guard: &Guard,
     gate: Option<Gate>,
-) -> Result<(Channel, Proof), String> {
+) -> Result<(Channel, Proof), CallError> {
     let proved = Arc::new(OnceLock::new());
     let (guard, told) = (guard.clone(), Arc::clone(&proved));
     let connector = service_fn(move |uri: Uri| {
@@ -46,8 +68,21 @@ pub(super) async fn open(
         }
     });
     let channel = endpoint.connect_with_connector(connector).await;
-    let channel = channel.map_err(|error| describe(&error))?;
+    let channel = channel.map_err(|error| {
+        let kind =
+            if is_rejection(&error) { CallError::Unauthenticated } else { CallError::Failed };
+        kind(describe(&error))
+    })?;
     Ok((channel, proved.get().cloned().unwrap_or(Proof::Nothing)))
+}
+
+/// Whether the guard's handshake caused an error. A firewall gives the same kind, but with an OS code.
+fn is_rejection(error: &(dyn std::error::Error + 'static)) -> bool {
+    std::iter::successors(Some(error), |error| error.source())
+        .filter_map(|error| error.downcast_ref::<io::Error>())
+        .any(|error| {
+            error.kind() == io::ErrorKind::PermissionDenied && error.raw_os_error().is_none()
+        })
 }
 
 /// An error with its causes: the outermost alone says only "transport error".

@@ -12,11 +12,11 @@ use kvorum_proto::kvorum::peer::v1 as wire;
 use prost::Message;
 use tonic::codec::CompressionEncoding::Gzip;
 use tonic::transport::Endpoint;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 use wire::introduction_client::IntroductionClient;
 use wire::introduction_server::{Introduction, IntroductionServer};
 
-use super::channel::{self, describe, uri};
+use super::channel::{self, CallError, describe, uri};
 use super::handshake::{decode_levels, encode_levels};
 use crate::announcement::Announcement;
 use crate::cuts::Gate;
@@ -91,16 +91,16 @@ impl Introduction for IntroductionService {
 /// Introduces this node to a peer.
 ///
 /// # Errors
-/// What went wrong, in words for the log.
+/// [`CallError`].
 pub(crate) async fn introduce(
     to: &PeerAddress,
     ours: Announcement,
     guard: &Guard,
     gate: Option<Gate>,
-) -> Result<Announcement, String> {
+) -> Result<Announcement, CallError> {
     match tokio::time::timeout(TIMEOUT, attempt(to, ours, guard, gate)).await {
         Ok(answer) => answer,
-        Err(_) => Err(format!("{}:{} did not answer in time", to.host, to.port)),
+        Err(_) => Err(format!("{}:{} did not answer in time", to.host, to.port).into()),
     }
 }
 
@@ -109,14 +109,17 @@ async fn attempt(
     ours: Announcement,
     guard: &Guard,
     gate: Option<Gate>,
-) -> Result<Announcement, String> {
+) -> Result<Announcement, CallError> {
     let endpoint = Endpoint::from_shared(uri(&to.host, to.port));
     let endpoint = endpoint.map_err(|error| describe(&error))?.connect_timeout(TIMEOUT);
     let (channel, proof) = channel::open(&endpoint, guard, gate).await?;
     let mut client = IntroductionClient::new(channel).max_decoding_message_size(LONGEST_RESPONSE);
     let answer = client.hello(wire::Announcement::from(ours)).await;
-    let said = answer.map_err(|status| status.message().to_owned())?.into_inner();
-    let said = Announcement::try_from(said)?;
+    let said = answer.map_err(|status| match status.code() {
+        Code::PermissionDenied => CallError::Unauthenticated(status.message().to_owned()),
+        _ => CallError::Failed(status.message().to_owned()),
+    })?;
+    let said = Announcement::try_from(said.into_inner()).map_err(str::to_owned)?;
     guard.check_node(&proof, &said.name)?;
     Ok(said.without_command_unless(proof != Proof::Nothing || is_this_machine(&to.host)))
 }

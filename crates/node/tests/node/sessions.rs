@@ -1,7 +1,6 @@
 //! A toy protocol on a raw socket: how the driver treats sessions.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
@@ -34,7 +33,7 @@ impl Protocol for Toy {
         b"full\n"
     }
 
-    fn open(&mut self, _: SocketAddr, _: Option<Arc<str>>) -> Box<dyn Session> {
+    fn open(&mut self, _: SocketAddr, _: Option<kvorum_tls::UserCertificate>) -> Box<dyn Session> {
         Box::new(ToySession::default())
     }
 }

@@ -157,6 +157,7 @@ impl Operation {
             (Operation::Write(write), Step::Written(from, status)) => {
                 write.on_answer(at, from, status)
             }
+            (Operation::Write(write), Step::Held(from, found)) => write.on_held(at, from, &found),
             (Operation::Write(write), Step::Lost(node)) => write.on_lost(at, node),
             (Operation::Write(write), Step::Wake) => write.on_wake(at),
             (Operation::Read(read), Step::Held(from, found)) => read.on_held(at, from, found),
@@ -171,8 +172,7 @@ impl Operation {
             }
             (Operation::Scan(scan), Step::Wake) => scan.on_wake(at),
             // Only a faulty peer answers a question with the answer to another.
-            (Operation::Write(_), Step::Held(..) | Step::Scanned(..))
-            | (Operation::Read(_), Step::Scanned(..))
+            (Operation::Write(_) | Operation::Read(_), Step::Scanned(..))
             | (Operation::Scan(_), Step::Written(..) | Step::Held(..)) => Progress::Wait,
         }
     }

@@ -16,20 +16,24 @@
 //! At a local level, all of this holds for the replicas of the coordinator's region. The others are
 //! sent the write too, but not waited for.
 //!
+//! A delete that needs several replicas first reads its key from a quorum, to report whether it existed.
+//! The answers to the write cannot tell: a tombstone on one replica and a value on another may be
+//! a finished delete that one of them missed, or a concurrent one that also counts on this to find the key.
+//!
 //! A write whose epoch is refused is sent again with the same version, once the layouts agree.
 //!
 //! After the client is answered, the write keeps its key until the last member responds or the
 //! deadline passes, to learn which members need a hint.
 
 use bytes::Bytes;
-use kvorum_core::{Consistency, Error, Executed, Hlc, Mono, NodeId, Outcome, Record, Reply};
+use kvorum_core::{Consistency, Error, Executed, Hlc, Mono, NodeId, Outcome, Record, Reply, Want};
 
 use super::Options;
 use super::coordinator::{Client, Coordinator, Progress};
 use super::hint::Missed;
 use crate::pace::Lingering;
 use crate::quorum::{MemberSet, Quorum};
-use crate::{Event, Message, PriorState, Status, Ticket, WriteKind};
+use crate::{Event, Found, Message, PriorState, Status, Ticket, WriteKind};
 
 /// A write that waits for answers.
 #[derive(Debug)]
@@ -38,6 +42,8 @@ pub(super) struct Write {
     consistency: Consistency,
     record: Record,
     attempt: Attempt,
+    /// The votes are those of the read that precedes a delete. Nothing has been written.
+    reading: bool,
     votes: Quorum,
     /// Members that have compared the version with theirs in this attempt.
     compared: MemberSet,
@@ -77,13 +83,16 @@ impl Write {
         record: Record,
     ) -> Write {
         let size = options.members.len();
+        let rule = options.quorum(consistency);
+        let (_, need) = rule.tally(MemberSet::EMPTY);
         Write {
             client,
             consistency,
+            reading: record.value.is_none() && need > 1,
             prior: PriorState::new(&record),
             record,
             attempt: Attempt::First,
-            votes: Quorum::new(size, options.quorum(consistency)),
+            votes: Quorum::new(size, rule),
             compared: MemberSet::EMPTY,
             may_hold: MemberSet::EMPTY,
             former_may_be_held: false,
@@ -119,9 +128,10 @@ impl Write {
         self.send(at);
     }
 
-    /// The client's request and what is known of the key, unless the client has its answer.
+    /// The client's request and what is known of the key, from the first attempt until the client has
+    /// its answer.
     pub(super) fn unanswered(&self) -> Option<(Ticket, &PriorState)> {
-        (!self.answered).then_some((self.client.ticket, &self.prior))
+        (!self.answered && !self.reading).then_some((self.client.ticket, &self.prior))
     }
 
     /// Takes a member's answer to an earlier attempt. It counts in no quorum.
@@ -152,6 +162,9 @@ impl Write {
     }
 
     fn send_to(&mut self, at: &mut Coordinator<'_, '_>, node: NodeId) {
+        if self.reading {
+            return self.read_from(at, node);
+        }
         let members = &at.options.members;
         // A rebuilding replica stores writes too, this node's own included.
         if at.ctx.peers.is_up(node) && at.ctx.peers.has_room(node) {
@@ -166,6 +179,56 @@ impl Write {
         }
     }
 
+    fn read_from(&mut self, at: &mut Coordinator<'_, '_>, node: NodeId) {
+        let members = &at.options.members;
+        let counts = at.options.quorum(self.consistency).members().contains(members, node);
+        if !counts || !at.can_ask(node) {
+            return self.votes.lose(members, node);
+        }
+        let read = Message::Read {
+            op: at.op,
+            epoch: at.options.epoch(),
+            keyspace: self.record.keyspace,
+            slot: self.record.slot,
+            key: self.record.key.clone(),
+            want: Want::Header,
+            timeout: self.client.deadline.since(at.ctx.now.mono),
+        };
+        at.send(node, read);
+    }
+
+    /// Takes a member's answer to the read that precedes a delete.
+    pub(super) fn on_held(
+        &mut self,
+        at: &mut Coordinator<'_, '_>,
+        from: NodeId,
+        found: &Found,
+    ) -> Progress {
+        if !self.reading {
+            return Progress::Wait;
+        }
+        let members = &at.options.members;
+        match found {
+            Found::Header(header) | Found::Record(header, _) | Found::Corrupt(header) => {
+                self.prior.on_read(header.version, header.live_at(at.ctx.now.wall_ms));
+                self.votes.accept(members, from);
+            }
+            Found::Absent { .. } => self.votes.accept(members, from),
+            Found::Rebuilding => self.votes.refuse(members, from),
+            Found::NotReplica => {
+                self.fenced.insert(members, from);
+                self.votes.refuse(members, from);
+            }
+        }
+        if self.votes.reached() {
+            self.reading = false;
+            self.prior.decide();
+            // No write was sent under this operation id, so it serves for the first attempt too.
+            self.send_again(at);
+        }
+        self.decide(at)
+    }
+
     /// Takes a member's answer to the present attempt.
     pub(super) fn on_answer(
         &mut self,
@@ -173,6 +236,9 @@ impl Write {
         from: NodeId,
         status: Status,
     ) -> Progress {
+        if self.reading {
+            return Progress::Wait;
+        }
         let members = &at.options.members;
         self.prior.on_answer(from, status);
         match status {
@@ -234,7 +300,8 @@ impl Write {
         if self.answered {
             return Progress::Done;
         }
-        at.reply(self.client, Err(self.timeout(Executed::Unknown)))
+        let executed = if self.reading { Executed::No } else { Executed::Unknown };
+        at.reply(self.client, Err(self.timeout(executed)))
     }
 
     /// Who may not hold the write, now that it is over; nothing if nobody does.

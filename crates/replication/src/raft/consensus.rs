@@ -65,6 +65,8 @@ pub(crate) struct Consensus {
     /// The index of the last configuration entry applied since the start.
     conf_index: u64,
     evidence: CommitEvidence,
+    /// The members that have sent nothing since their node's connection was lost.
+    disconnected: Vec<u64>,
 }
 
 impl Consensus {
@@ -106,6 +108,7 @@ impl Consensus {
             resigned_ticks: 0,
             conf_index: 0,
             evidence: CommitEvidence::default(),
+            disconnected: Vec::new(),
         };
         consensus.draw_timeout();
         Ok(consensus)
@@ -132,6 +135,7 @@ impl Consensus {
             let _ = self.node.step(message);
             return Ok(());
         }
+        self.disconnected.retain(|id| *id != message.from);
         self.update_snapshot_request();
         let log = &self.node.raft.raft_log;
         let last = log.last_index();
@@ -320,6 +324,8 @@ impl Consensus {
     /// Handles a lost connection. Returns whether that node was the leader.
     pub(crate) fn lost(&mut self, node: NodeId) -> bool {
         self.report_unreachable(node);
+        self.disconnected.retain(|id| ReplicaId::node_of(*id) != Some(node));
+        self.disconnected.extend(self.replicas_on(node));
         self.abort_transfer_to(node);
         let led = !self.leads() && self.leader() == Some(node);
         if led {
@@ -332,7 +338,7 @@ impl Consensus {
     }
 
     /// Reports that messages to a node may have been dropped.
-    fn report_unreachable(&mut self, node: NodeId) {
+    pub(crate) fn report_unreachable(&mut self, node: NodeId) {
         for replica in self.replicas_on(node) {
             self.node.report_unreachable(replica);
         }
@@ -450,8 +456,12 @@ impl Consensus {
                 RaftMessage::release(message);
             }
         }
-        messages.retain_mut(admit);
         let mut durable = found.take_persisted_messages();
+        // Another member on this node is on a disk that does not run.
+        for messages in [&mut messages, &mut durable] {
+            messages.retain(|message| !self.is_local(message.to));
+        }
+        messages.retain_mut(admit);
         if self.log().state().incomplete {
             for message in &mut durable {
                 CommitEvidence::attach(&self.node.raft, message);
@@ -490,20 +500,29 @@ impl Consensus {
         self.node.advance_apply_to(applied);
     }
 
+    fn is_local(&self, replica: u64) -> bool {
+        ReplicaId::node_of(replica) == ReplicaId::node_of(self.id())
+    }
+
+    /// One member of each other node: a learner stands for the voter that it is to replace.
+    fn remote_members(&self) -> impl Iterator<Item = (NodeId, u64, &Progress)> {
+        self.node.raft.prs().iter().filter_map(|(&id, progress)| {
+            let node = ReplicaId::node_of(id).filter(|_| !self.is_local(id))?;
+            let learner = self.log().state().learner_on(node);
+            learner.is_none_or(|learner| learner == id).then_some((node, id, progress))
+        })
+    }
+
     /// The other members and their match indexes.
     pub(crate) fn others(&self) -> Vec<(NodeId, u64)> {
-        let others = self.node.raft.prs().iter().filter(|(id, _)| **id != self.node.raft.id);
-        let node = |id: u64| ReplicaId::from_raft(id).map(ReplicaId::node);
-        others.filter_map(|(id, progress)| Some((node(*id)?, progress.matched))).collect()
+        self.remote_members().map(|(node, _, progress)| (node, progress.matched)).collect()
     }
 
     /// As [`Self::others`], without those that wait for a snapshot and so need no entries yet.
     pub(crate) fn log_followers(&self) -> Vec<(NodeId, u64)> {
-        let others = self.node.raft.prs().iter().filter(|(id, progress)| {
-            **id != self.id() && progress.state != ProgressState::Snapshot
-        });
-        others
-            .filter_map(|(id, progress)| Some((ReplicaId::node_of(*id)?, progress.matched)))
+        self.remote_members()
+            .filter(|(_, _, progress)| progress.state != ProgressState::Snapshot)
+            .map(|(node, _, progress)| (node, progress.matched))
             .collect()
     }
 
@@ -515,7 +534,16 @@ impl Consensus {
 
     /// The other voters and their match indexes.
     pub(crate) fn other_voters(&self) -> impl Iterator<Item = (NodeId, u64)> {
-        self.others().into_iter().filter(|(node, _)| self.log().state().has_voter_on(*node))
+        self.remote_members()
+            .filter(|(_, id, _)| self.log().state().voters().any(|voter| voter == *id))
+            .map(|(node, _, progress)| (node, progress.matched))
+    }
+
+    /// Whether a member has responded since the last quorum check and the last lost connection.
+    pub(crate) fn is_active(&self, replica: u64) -> bool {
+        replica == self.id()
+            || self.progress(replica).is_some_and(|progress| progress.recent_active)
+                && !self.disconnected.contains(&replica)
     }
 
     /// The replication progress of a member.

@@ -11,11 +11,10 @@ use kvorum_commands::{
     command_version, ends_batch, expire,
 };
 use kvorum_core::{
-    Answer, BatchOpKind, Change, CommandReply, Done, Error, Executed, Frame, Hlc, IdempotencyKey,
-    Intent, KeyspaceId, Mono, Op, Outcome, Output, Reply, RequestId, Slot, Store,
+    Action, Answer, BatchOpKind, Change, CommandReply, Done, Error, Executed, Frame, Hlc,
+    IdempotencyKey, Intent, KeyspaceId, Mono, Op, Outcome, Output, Reply, RequestId, Slot, Store,
 };
 
-use crate::Context;
 use crate::raft::admission::{
     InFlight, admit_effects, batch_bytes, check_size, draining_intent, entry_bytes, mark_entry,
     reply_room,
@@ -29,6 +28,7 @@ use crate::raft::options::Options;
 use crate::raft::split::own_prefix;
 use crate::raft::waiters::{QueuedWrite, Waiters};
 use crate::wire::reply::{needs_collections, put_batch_reply, put_reply};
+use crate::{Context, Report};
 
 /// The replies of reads before a write are logged with it. Beyond this size the batch ends instead.
 const MAX_LOGGED_READS: usize = 4 << 10;
@@ -279,6 +279,13 @@ impl Evaluator {
                 return Ok(None);
             }
         }
+        if has_flushed(&reply) && ops.iter().any(has_script) {
+            ctx.out.report(Report::ScriptFlush {
+                keyspace: request.keyspace,
+                user: request.identity.user().map(Box::from),
+                before_ms: at.stamp.wall_ms().min(ctx.now.wall_ms).saturating_sub(1),
+            });
+        }
         if options.forgets_no_op_replies() && self.overlay.weight() == before {
             return Ok(Some(Ok(reply)));
         }
@@ -298,7 +305,12 @@ impl Evaluator {
         store: &dyn Store,
     ) -> Reply {
         let blocked = write.blocking().map(|(command, _)| command.args.clone());
-        let reply = CommandReply { frame: Frame::NullArray, blocked, published: Vec::new() };
+        let reply = CommandReply {
+            frame: Frame::NullArray,
+            blocked,
+            published: Vec::new(),
+            flushed: false,
+        };
         let output = Output::Command(Box::new(reply));
         let done = Done { existed: false, previous: None, version: None, output };
         let reply = Reply::Txn(Answer { held: true, steps: vec![done] });
@@ -482,4 +494,19 @@ pub(crate) fn blocked_args(reply: &Reply) -> Option<&[Bytes]> {
 fn to_last_write<'a>(ops: &[Op], replies: &'a [Reply]) -> &'a [Reply] {
     let last = ops.iter().take(replies.len()).rposition(Op::is_write);
     last.and_then(|last| replies.get(..=last)).unwrap_or_default()
+}
+
+fn has_flushed(reply: &Reply) -> bool {
+    let flushed = |step: &Done| matches!(&step.output, Output::Command(reply) if reply.flushed);
+    match reply {
+        Reply::Txn(answer) => answer.steps.iter().any(flushed),
+        Reply::Batch(replies) => replies.iter().any(has_flushed),
+        _ => false,
+    }
+}
+
+fn has_script(op: &Op) -> bool {
+    let Op::Txn(txn) = op else { return false };
+    let mut actions = txn.then.iter().chain(&txn.otherwise).map(|step| &step.action);
+    actions.any(|action| matches!(action, Action::Command(command) if command.script.is_some()))
 }

@@ -127,7 +127,7 @@ fn read_page(
     if page.redirect {
         return Ok(Some(page));
     }
-    if after < history.floor(state.clock) && after < end && !options.ignores_history_floor() {
+    if after < history.floor(state.clock) && after != end && !options.ignores_history_floor() {
         return Err(Failure::Refused(Error::Compacted));
     }
     let mut bytes = 0;

@@ -27,10 +27,17 @@ const STALLED_AFTER: Duration = Duration::from_secs(2);
 /// The follower's side: admits appends and reports to the leader.
 #[derive(Debug, Default)]
 pub(crate) struct SpaceReporter {
-    /// Why an append was last dropped, and when.
-    dropped: Option<(Refused, Mono)>,
+    dropped: Option<DroppedAppend>,
     /// The last report was of a shortage.
     reported: bool,
+}
+
+/// The last append that found no room.
+#[derive(Clone, Copy, Debug)]
+struct DroppedAppend {
+    reason: Refused,
+    last_index: u64,
+    at: Mono,
 }
 
 impl SpaceReporter {
@@ -45,11 +52,22 @@ impl SpaceReporter {
             return true;
         }
         let admitted = admit_entries(&message.entries, ctx.store);
-        if let Err(reason @ (Refused::DiskFull | Refused::IndexFull)) = admitted {
-            self.dropped = Some((reason, ctx.now.mono));
+        match (admitted, message.entries.last()) {
+            (Err(reason @ (Refused::DiskFull | Refused::IndexFull)), Some(last)) => {
+                self.dropped =
+                    Some(DroppedAppend { reason, last_index: last.index, at: ctx.now.mono });
+            }
+            // Only the retransmission shows that there is room again: a later delete fits anyway.
+            (Ok(()), _) => {
+                self.dropped.take_if(|dropped| {
+                    message.entries.iter().any(|entry| entry.index == dropped.last_index)
+                });
+            }
+            _ => {}
         }
-        self.dropped.take_if(|(_, at)| ctx.now.mono.since(*at) > REPORT_TTL);
-        let dropped = self.dropped.map(|(reason, _)| Shortage { intent: Intent::Append, reason });
+        self.dropped.take_if(|dropped| ctx.now.mono.since(dropped.at) > REPORT_TTL);
+        let dropped =
+            self.dropped.map(|dropped| Shortage { intent: Intent::Append, reason: dropped.reason });
         let shortage = dropped.or_else(|| shortage_of(ctx.store));
         if std::mem::replace(&mut self.reported, shortage.is_some()) || self.reported {
             ctx.out.send(from, Message::Raft(RaftMessage::Space(shortage).encode()));

@@ -20,6 +20,10 @@ use kvorum_core::{
 
 use super::WireError;
 
+/// [`Access::denied_commands`] is encoded as the prefix of a last grant, without verbs, on this pseudo
+/// keyspace. That keeps the format readable for releases without the field.
+const DENIED_COMMANDS: &str = "@denied";
+
 pub(super) fn put_command(out: &mut BytesMut, command: &Command) {
     put_words(out, &command.args);
     put_all(out, &command.keys, |out, (key, verbs)| {
@@ -28,14 +32,7 @@ pub(super) fn put_command(out: &mut BytesMut, command: &Command) {
     });
     put_flag(out, command.writes);
     put_optional(out, command.script.as_deref(), put_bytes);
-    put_optional(out, command.access.as_deref(), |out, access| {
-        put_bytes(out, access.keyspace.as_bytes());
-        put_all(out, access.permissions.grants(), |out, grant| {
-            put_bytes(out, grant.keyspaces.as_bytes());
-            put_bytes(out, &grant.prefix);
-            out.put_u8(grant.verbs.bits());
-        });
-    });
+    put_optional(out, command.access.as_deref(), put_access);
     put_optional(out, command.wait, |out, wait| {
         put_waiter(out, wait.waiter);
         out.put_u64_le(wait.since_ms);
@@ -82,7 +79,11 @@ pub(super) fn put_command_reply(out: &mut BytesMut, reply: &CommandReply) {
     });
 }
 
-pub(super) fn get_command_reply(input: &mut Bytes) -> Result<CommandReply, WireError> {
+/// `flushed` is encoded in the enclosing step.
+pub(super) fn get_command_reply(
+    input: &mut Bytes,
+    flushed: bool,
+) -> Result<CommandReply, WireError> {
     Ok(CommandReply {
         frame: Frame::decode(input)?,
         blocked: get_optional(input, |input| get_all(input, get_bytes))?,
@@ -93,19 +94,40 @@ pub(super) fn get_command_reply(input: &mut Bytes) -> Result<CommandReply, WireE
                 sharded: get_flag(input)?,
             })
         })?,
+        flushed,
     })
+}
+
+fn put_access(out: &mut BytesMut, access: &Access) {
+    let put_grant = |out: &mut BytesMut, keyspaces: &str, prefix: &[u8], verbs: Verbs| {
+        put_bytes(out, keyspaces.as_bytes());
+        put_bytes(out, prefix);
+        out.put_u8(verbs.bits());
+    };
+    let grants = access.permissions.grants();
+    let has_denied = !access.denied_commands.is_empty();
+    put_bytes(out, access.keyspace.as_bytes());
+    put_size(out, grants.len() + usize::from(has_denied));
+    for grant in grants {
+        put_grant(out, &grant.keyspaces, &grant.prefix, grant.verbs);
+    }
+    if has_denied {
+        put_grant(out, DENIED_COMMANDS, &access.denied_commands, Verbs::NONE);
+    }
 }
 
 fn get_access(input: &mut Bytes) -> Result<Access, WireError> {
     let keyspace = get_name(input)?;
-    let grants = get_all(input, |input| {
+    let mut grants = get_all(input, |input| {
         Ok(Grant {
             keyspaces: get_name(input)?.into(),
             prefix: get_bytes(input)?,
             verbs: get_verbs(input)?,
         })
     })?;
-    Ok(Access { keyspace, permissions: Permissions::new(grants) })
+    let denied = grants.iter().rposition(|grant| &*grant.keyspaces == DENIED_COMMANDS);
+    let denied_commands = denied.map(|index| grants.remove(index).prefix).unwrap_or_default();
+    Ok(Access { keyspace, permissions: Permissions::new(grants), denied_commands })
 }
 
 fn get_name(input: &mut Bytes) -> Result<String, WireError> {

@@ -397,7 +397,11 @@ fn a_count_without_items_allocates_nothing() {
 /// A command with every optional field.
 fn command() -> Command {
     let grant = Grant { keyspaces: "app*".into(), prefix: "jobs:".into(), verbs: Verbs::READ };
-    let access = Access { keyspace: "app".into(), permissions: Permissions::new(vec![grant]) };
+    let access = Access {
+        keyspace: "app".into(),
+        permissions: Permissions::new(vec![grant]),
+        denied_commands: "del keys".into(),
+    };
     let waiter = WaiterId { node: NodeId::FIRST, number: 1 << 40 };
     Command {
         args: vec!["blpop".into(), "k".into(), Bytes::new()],
@@ -415,6 +419,7 @@ fn command_reply() -> CommandReply {
         frame: Frame::Map(vec![(Frame::text("k"), Frame::Array(vec![Frame::Integer(-1)]))]),
         blocked: Some(vec!["xread".into(), "1-0".into()]),
         published: vec![Publication { channel: "c".into(), message: "m".into(), sharded: true }],
+        flushed: true,
     }
 }
 
@@ -437,7 +442,7 @@ fn a_truncated_command_or_reply_is_refused_and_a_corrupted_one_causes_no_panic()
     out.clear();
     command::put_command_reply(&mut out, &command_reply());
     assert!(out.len() <= command_reply().weight());
-    check(&out, |input| command::get_command_reply(input).is_ok());
+    check(&out, |input| command::get_command_reply(input, true).is_ok());
 }
 
 #[test]
@@ -485,7 +490,12 @@ fn every_transaction_and_every_answer_survives_the_wire() {
     txn::put_txn(&mut out, &Txn { then: steps(Some(deep)), ..Txn::default() });
     assert!(txn::get_txn(&mut out.freeze()).is_err(), "transactions lie three deep");
 
-    let done = |output| Done { existed: true, previous: None, version: None, output };
+    let done = |output| Done {
+        existed: !matches!(output, Output::Command(_)),
+        previous: None,
+        version: None,
+        output,
+    };
     let refusals = [
         Refusal::NotAnInteger,
         Refusal::Overflow,
@@ -498,7 +508,8 @@ fn every_transaction_and_every_answer_survives_the_wire() {
     ];
     let mut outputs = vec![Output::Done, Output::Integer(-1), Output::Value("0.5".into())];
     outputs.extend(refusals.map(Output::Refused));
-    let plain = CommandReply { frame: Frame::Null, blocked: None, published: Vec::new() };
+    let plain =
+        CommandReply { frame: Frame::Null, blocked: None, published: Vec::new(), flushed: false };
     outputs.extend([plain, command_reply()].map(|reply| Output::Command(reply.into())));
     let flat = Answer { held: false, steps: outputs.into_iter().map(done).collect() };
     let deep = Answer { held: true, steps: vec![done(Output::Txn(Box::new(flat)))] };

@@ -250,7 +250,12 @@ pub fn put_answer(out: &mut BytesMut, answer: &Answer) {
     put_flag(out, answer.held);
     put_size(out, answer.steps.len());
     for done in &answer.steps {
-        put_flag(out, done.existed);
+        // A command has no key of its own, so its flag carries `flushed`.
+        let flag = match &done.output {
+            Output::Command(reply) => reply.flushed,
+            _ => done.existed,
+        };
+        put_flag(out, flag);
         put_optional(out, done.previous.as_ref(), put_item);
         put_optional(out, done.version, put_version);
         match &done.output {
@@ -291,7 +296,7 @@ fn answer_within(input: &mut Bytes, depth: usize) -> Result<Answer, WireError> {
     let Some(depth) = depth.checked_sub(1) else { return Err(TOO_DEEP) };
     let mut answer = Answer { held: get_flag(input)?, steps: Vec::new() };
     for _ in 0..get_size(input)? {
-        let existed = get_flag(input)?;
+        let flag = get_flag(input)?;
         let previous = get_optional(input, get_item)?;
         let version = get_optional(input, get_version)?;
         let output = match input.try_get_u8()? {
@@ -300,9 +305,10 @@ fn answer_within(input: &mut Bytes, depth: usize) -> Result<Answer, WireError> {
             3 => Output::Refused(numbered(&REFUSALS, input, "unknown refusal")?),
             4 => Output::Value(get_bytes(input)?),
             5 => Output::Txn(Box::new(answer_within(input, depth)?)),
-            6 => Output::Command(Box::new(get_command_reply(input)?)),
+            6 => Output::Command(Box::new(get_command_reply(input, flag)?)),
             _ => return Err(WireError("unknown output of a step")),
         };
+        let existed = flag && !matches!(output, Output::Command(_));
         answer.steps.push(Done { existed, previous, version, output });
     }
     Ok(answer)

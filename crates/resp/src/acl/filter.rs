@@ -17,6 +17,7 @@ use crate::table::Command;
 /// What the ACL rules of a user forbid, whatever its grants allow.
 #[derive(Default)]
 pub(crate) struct CommandFilter {
+    has_rules: bool,
     denied: BTreeSet<&'static str>,
     /// Those of them that a script can call, separated by spaces.
     denied_in_scripts: Bytes,
@@ -37,10 +38,16 @@ impl CommandFilter {
         let in_scripts = denied.iter().filter_map(|command| Some(command.spec?.name));
         all.retain(|rules| !rules.channels.contains(""));
         CommandFilter {
+            has_rules: true,
             denied: denied.iter().map(|command| command.name).collect(),
             denied_in_scripts: Vec::from_iter(in_scripts).join(" ").into(),
             channels: all.into_iter().map(|rules| rules.channels).collect(),
         }
+    }
+
+    /// Whether the user has ACL rules.
+    pub(crate) const fn has_rules(&self) -> bool {
+        self.has_rules
     }
 
     /// Sends the denied commands along with the scripts of an admitted operation.
@@ -54,7 +61,7 @@ impl CommandFilter {
                 && command.args.first().is_some_and(|name| name.starts_with(b"eval"))
                 && let Some(access) = &mut Arc::make_mut(command).access
             {
-                Arc::make_mut(access).deny(self.denied_in_scripts.clone());
+                Arc::make_mut(access).denied_commands = self.denied_in_scripts.clone();
             }
         }
     }

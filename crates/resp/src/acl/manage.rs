@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use kvorum_auth::{Authenticator, Author, Editor, UsersError};
+use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{Executed, Frame, Outcome, Reply};
 use tokio::sync::Semaphore;
 
@@ -37,6 +38,7 @@ pub(crate) fn setuser(call: &mut Call<'_, '_>) -> Handled {
 pub(crate) fn deluser(call: &mut Call<'_, '_>) -> Handled {
     require_users(call)?;
     let mut names: BTreeSet<String> = call.args_from(2).iter().map(Arg::text).collect();
+    let may_have_old_nodes = call.calls.node().feature_level() < SEALING_LEVEL;
     offload(call, async move |authenticator, author| {
         authenticator.read_users().await?;
         let policy = authenticator.policy();
@@ -44,7 +46,8 @@ pub(crate) fn deluser(call: &mut Call<'_, '_>) -> Handled {
         if names.is_empty() {
             return Ok(Frame::count(0));
         }
-        let what = format!("ACL DELUSER {}", Vec::from_iter(names.iter().cloned()).join(" "));
+        let users = Vec::from_iter(names.iter().cloned()).join(" ");
+        let what = format!("ACL DELUSER {users}");
         let removed = Arc::new(AtomicU64::new(0));
         let count = Arc::clone(&removed);
         let change = move |editor: &mut Editor| {
@@ -55,6 +58,16 @@ pub(crate) fn deluser(call: &mut Call<'_, '_>) -> Handled {
             present.try_for_each(|name| editor.remove_user(name))
         };
         authenticator.change_users(author, what, change).await.map_err(failure)?;
+        // The reply is a number, and has no room for the warning.
+        if may_have_old_nodes {
+            tracing::warn!(
+                users,
+                "the feature level is below {SEALING_LEVEL}, so nodes of an older release may be \
+                 running; until they are upgraded, they accept those tokens of a removed user that \
+                 carry their own roles, and all of them and its certificates if the name is used \
+                 again"
+            );
+        }
         Ok(Frame::count(removed.load(Ordering::Relaxed)))
     })
 }

@@ -55,10 +55,11 @@ impl Node {
 }
 
 /// A connection whose certificate names a user, which saves hashing a password.
-fn certified(users: &Users, user: &str) -> Connection {
+pub(super) fn certified(users: &Users, user: &str) -> Connection {
     let mut protocol = protocol(6379, users.authenticator.clone());
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 50_000));
-    let session = protocol.open(address, Some(user.into()));
+    let certificate = kvorum_auth::UserCertificate { user: user.into(), issued_s: u64::MAX };
+    let session = protocol.open(address, Some(certificate));
     Connection { session, ..Connection::open(&mut protocol) }
 }
 
@@ -308,4 +309,11 @@ fn without_authentication_there_are_no_users_to_change() {
         let reply = connect().say(line, &World::new());
         assert!(reply.starts_with("-ERR this node runs with auth=off"), "{reply}");
     }
+}
+
+#[test]
+fn getex_needs_write_access_even_if_it_sets_no_expiry() {
+    let mut node = Node::new();
+    node.set("on %R~a* ~b* +@all");
+    node.check(&["GET a", "GETEX b"], &["GETEX a", "GETEX a EX 0", "MULTI\nGETEX a\nEXEC"]);
 }

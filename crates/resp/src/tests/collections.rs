@@ -1,8 +1,13 @@
 //! What interpreted commands need of the front end: the feature level, scripts and large MULTIs.
 
-use kvorum_control::Command;
-use kvorum_core::{Action, limits};
+use std::sync::Arc;
 
+use kvorum_auth::testing::World as Users;
+use kvorum_control::{ClusterState, ClusterView, Command, Metadata, NodeReport};
+use kvorum_core::{Action, NodeId, limits};
+use kvorum_node::NodeView;
+
+use super::acl::certified;
 use super::*;
 
 #[test]
@@ -21,6 +26,36 @@ fn the_first_command_that_needs_it_raises_the_feature_level() {
 }
 
 #[test]
+fn a_limited_users_script_raises_the_level_only_of_a_cluster_that_is_known_to_be_new() {
+    let users = Users::new();
+    // The initial level in the report of each of two nodes, if it has arrived.
+    for (reported, expected) in [
+        (None, "-CLUSTERDOWN"),
+        (Some([None, None]), "-CLUSTERDOWN"),
+        (Some([Some(5), None]), "-CLUSTERDOWN"),
+        (Some([Some(5), Some(0)]), "kvorum cluster upgrade"),
+        (Some([Some(5), Some(5)]), ":7"),
+    ] {
+        let world = World::new();
+        world.feature_level.set(1);
+        let ids = [1, 2].map(|id| NodeId::new(id).unwrap());
+        let mut metadata = Metadata::genesis(&world.layout().unwrap());
+        let record = metadata.nodes.pop_first().unwrap().1;
+        metadata.nodes = ids.map(|id| (id, record.clone())).into();
+        world.cluster.replace(reported.map(|levels| {
+            let reports = ids.into_iter().zip(levels).filter_map(|(id, level)| {
+                Some((id, Arc::new(NodeReport { initial_level: level?, ..NodeReport::default() })))
+            });
+            let view = ClusterView { reports: reports.collect() };
+            Arc::new(ClusterState { metadata: Arc::new(metadata), view })
+        }));
+        let reply = certified(&users, "ann").say("EVAL \"return 7\" 1 ann:1", &world);
+        assert!(reply.contains(expected), "{reported:?}: {reply}");
+        assert_eq!(world.administered.take().is_empty(), expected != ":7", "{reported:?}");
+    }
+}
+
+#[test]
 fn nothing_new_is_sent_while_the_feature_level_cannot_be_raised() {
     let world = World::new();
     world.feature_level.set(1);
@@ -29,7 +64,7 @@ fn nothing_new_is_sent_while_the_feature_level_cannot_be_raised() {
     let lines = "LPUSH l a\r\nEVAL return 0\r\nMULTI\r\nSET s 1\r\nSADD s a\r\nEXEC";
     let replies = connection.say(lines, &world);
     assert_eq!(replies.matches("-UNAVAILABLE").count(), 3, "{replies}");
-    assert!(replies.contains("-EXECABORT"), "{replies}");
+    assert!(replies.contains("+QUEUED +QUEUED -UNAVAILABLE"), "{replies}");
     assert_eq!(world.administered.take(), [Command::EnableCollections]);
     assert_eq!(connection.say("SET s 1\r\nOBJECT ENCODING s", &world), "+OK $3 int");
     assert!(world.seen.take().iter().all(|request| !request.op.has_commands()));

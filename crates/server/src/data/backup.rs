@@ -22,6 +22,12 @@ pub(super) const BULK_TIMEOUT: Duration = Duration::from_secs(8);
 const DUMP_BYTES: usize = 512 << 10;
 /// The most keys in one page of an eventual keyspace.
 const SCAN_ITEMS: usize = 4096;
+/// The setting that holds the cluster time of the last report of a following backup.
+const FOLLOWED_AT: &str = "backup-followed-ms";
+/// A follower reports every minute, and counts as stopped after this long without a report.
+const FOLLOWER_TIMEOUT_MS: u64 = 150_000;
+/// The time that a follower, which polls every second, gets to complete another poll.
+const FOLLOWER_GRACE: Duration = Duration::from_secs(3);
 
 /// What a backup needs to know of the cluster.
 #[derive(Debug)]
@@ -36,13 +42,14 @@ pub struct Catalog {
 }
 
 impl Data {
-    /// Reads the metadata linearizably, and raises the feature level for the other methods.
+    /// Reads the metadata linearizably, and with `raises_level` enables the other methods.
     ///
     /// # Errors
     /// Those of [`Data::enable_feed`].
-    pub async fn catalog(&self, author: Author) -> Outcome<Catalog> {
-        let plan = self.audited(author, "read the backup catalog".into(), async |data| {
-            data.backend.administer(Command::EnableFeed, false).await
+    pub async fn catalog(&self, author: Author, raises_level: bool) -> Outcome<Catalog> {
+        let plan = self.audited(author, "read the backup catalog".into(), async move |data| {
+            let command = if raises_level { Command::EnableFeed } else { Command::Read };
+            data.backend.administer(command, false).await
         });
         let metadata = plan.await?.metadata;
         let mut counts = JoinSet::new();
@@ -97,17 +104,41 @@ impl Data {
         Ok((layout, keyspace))
     }
 
-    /// Records a backup that holds every write up to `time_ms`.
+    /// Records a backup that holds every write up to `time_ms`, and whether it follows the feed.
     ///
     /// # Errors
     /// Those of [`Data::enable_feed`].
-    pub async fn record_backup(&self, author: Author, time_ms: u64) -> Outcome<Plan> {
+    pub async fn record_backup(
+        &self,
+        author: Author,
+        time_ms: u64,
+        following: bool,
+    ) -> Outcome<Plan> {
         // A time in the future would silence the alert.
         let time_ms = time_ms.min(self.wall_ms());
         let plan = self.audited(author, "record a backup".into(), async move |data| {
+            if following {
+                let value = data.wall_ms().to_string();
+                let command = Command::Set { name: FOLLOWED_AT.to_owned(), value };
+                data.backend.administer(command, false).await?;
+            }
             data.backend.administer(Command::RecordBackup(time_ms), false).await
         });
         Ok(Plan::new(plan.await?, false))
+    }
+
+    /// Gives a following backup, if there is one, the time to archive these keyspaces up to now. Their
+    /// feed ends when they are dropped or replaced.
+    pub(super) async fn await_follower(&self, keyspaces: &[String]) {
+        let Some(state) = self.backend.cluster() else { return };
+        let Metadata { layout, settings, .. } = &*state.metadata;
+        let reported_ms = settings.get(FOLLOWED_AT).and_then(|time| time.parse().ok());
+        let is_followed = reported_ms
+            .is_some_and(|time_ms| self.wall_ms().saturating_sub(time_ms) < FOLLOWER_TIMEOUT_MS);
+        let mut existing = keyspaces.iter().filter_map(|name| layout.keyspace_named(name));
+        if is_followed && existing.any(|one| one.mode == Mode::Strong && !one.is_staging()) {
+            tokio::time::sleep(FOLLOWER_GRACE).await;
+        }
     }
 
     /// Whether a keyspace has a live key at a consistency level.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_auth::{Author, Erasure, UsersChange};
+use kvorum_auth::{Author, Erasure, RoleGrant, UsersChange};
 use kvorum_control::{ClusterState, Command};
 use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{Error, Executed, NodeId, Outcome};
@@ -71,6 +71,22 @@ impl Data {
         Ok(StopCheck { safe: reason.is_none(), reason })
     }
 
+    /// Refuses a grant that stores Redis ACL rules while a node may run a release that ignores them.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`].
+    pub fn check_users_change(&self, change: &UsersChange) -> Outcome<()> {
+        let grants = match change {
+            UsersChange::AddRole(_, grants) => grants.as_slice(),
+            UsersChange::Grant(_, grant) => std::slice::from_ref(grant),
+            _ => &[],
+        };
+        if grants.iter().any(|grant| grant.keyspaces == RoleGrant::ACL_RULES) {
+            check_acl_level("the grant", self.backend.feature_level())?;
+        }
+        Ok(())
+    }
+
     /// What the author of a change of users has to know about its effect on older nodes.
     #[must_use]
     pub fn users_warning(&self, change: &UsersChange) -> Option<String> {
@@ -79,7 +95,7 @@ impl Data {
         };
         let tokens = match change {
             UsersChange::RemoveUser(_) => {
-                "that carry their own roles, and all of them if the name is used again"
+                "that carry their own roles, and all of them and its certificates if the name is used again"
             }
             _ => "that were not revoked by their id",
         };
@@ -132,7 +148,8 @@ impl Data {
         task.await.map_err(|_| answer::lost(true))?
     }
 
-    /// Like [`Data::audited`], for an action that erases keyspaces, which is always logged too.
+    /// Like [`Data::audited`], for an action that erases keyspaces. It is always logged, and waits for
+    /// a following backup to reach the logged time.
     pub(super) async fn erasing<T, F>(
         &self,
         author: Author,
@@ -146,11 +163,13 @@ impl Data {
     {
         let before_ms = self.backend.now().wall_ms;
         let erasure = Erasure { author: author.clone(), action, keyspaces, before_ms };
-        let logged = |data| {
-            let work = work(data);
+        let logged = |data: Data| {
+            let work = work(data.clone());
             async move {
+                erasure.log_intent();
+                data.await_follower(&erasure.keyspaces).await;
                 let outcome = work.await;
-                erasure.log(outcome.as_ref().err().map(Error::executed));
+                erasure.log_outcome(outcome.as_ref().err().map(Error::executed));
                 outcome
             }
         };
@@ -181,4 +200,15 @@ impl Data {
             Some(error) => log.administered(identity, *from, &format!("{entry}: {error}")),
         }
     }
+}
+
+/// Refuses the Redis ACL rules in `holder` below the feature level at which every node enforces them.
+pub(super) fn check_acl_level(holder: &str, level: u16) -> Outcome<()> {
+    if level < SEALING_LEVEL {
+        return Err(Error::invalid(format!(
+            "{holder} holds Redis ACL rules, which need feature level {SEALING_LEVEL}, and the \
+             cluster is at {level}; upgrade all nodes, then run `kvorum cluster upgrade`"
+        )));
+    }
+    Ok(())
 }

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 
 use super::backup::{BULK_TIMEOUT, current};
 use super::change::{acceptance, accepting, bounded};
+use super::control::check_acl_level;
 use super::report::Plan;
 use super::{Data, KeyspaceSettings, answer};
 
@@ -27,6 +28,8 @@ const CLOCK_MARGIN_MS: u64 = 1000;
 const RETRY: Duration = Duration::from_millis(50);
 /// The most keyspaces in one call.
 const MAX_KEYSPACES: usize = 4096;
+/// How [`UsersRestore`] lists a role that `ACL SETUSER` has made, up to the name of its user.
+const ACL_ROLE: &str = "role acl:";
 
 /// The users of a backup.
 pub struct BackupUsers {
@@ -68,6 +71,24 @@ impl Data {
         begun.await
     }
 
+    /// The notes of [`Data::begin_restore`] on the keyspace's settings, without any change.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] for an impossible keyspace, and those of a read of the metadata.
+    pub async fn plan_restore(
+        &self,
+        author: Author,
+        name: String,
+        settings: KeyspaceSettings,
+    ) -> Outcome<Vec<String>> {
+        let entry = format!("begin a restore of keyspace {name:.64}{settings} (dry run)");
+        let plan = self.audited(author, entry, async move |data| {
+            let command = Command::Stage(bounded("name", name)?, settings.validate()?);
+            data.backend.administer(command, true).await
+        });
+        Ok(plan.await?.notes)
+    }
+
     /// Publishes staging keyspaces and the users of a backup in one change of the metadata.
     ///
     /// # Errors
@@ -104,6 +125,10 @@ impl Data {
                 users.replace,
                 caller.as_deref(),
             )?;
+            let mut restored = users.added.iter().chain(&users.reverted);
+            if let Some(role) = restored.find(|entry| entry.starts_with(ACL_ROLE)) {
+                check_acl_level(&format!("the backup's {role}"), before.feature_level)?;
+            }
             let mut notes = users.notes();
             for one in keyspaces.iter().filter(|one| !one.is_published(&before.layout)) {
                 data.check_replacement(&before.layout, one, replace).await?;

@@ -35,6 +35,18 @@ impl BackupService {
         Ok((self.gate.author(&request).map_err(refuse)?, request.into_inner()))
     }
 
+    async fn catalog(
+        &self,
+        request: Request<v1::CatalogRequest>,
+        raises_level: bool,
+    ) -> RpcResult<v1::Catalog> {
+        let (author, _) = self.open(request)?;
+        // Whatever was acknowledged before this time is in the catalog, and in later dumps.
+        let time_ms = self.gate.data.wall_ms();
+        let found = self.gate.data.catalog(author, raises_level).await.map_err(refuse)?;
+        Ok(Response::new(catalog(&found, time_ms)))
+    }
+
     async fn changes(&self, request: v1::ChangesRequest) -> Outcome<v1::ChangesResponse> {
         let data = &self.gate.data;
         let slot = u16::try_from(request.slot).ok().and_then(Slot::new).ok_or_else(|| {
@@ -64,11 +76,11 @@ impl BackupService {
 #[tonic::async_trait]
 impl Backup for BackupService {
     async fn get_catalog(&self, request: Request<v1::CatalogRequest>) -> RpcResult<v1::Catalog> {
-        let (author, _) = self.open(request)?;
-        // Whatever was acknowledged before this time is in the catalog, and in later dumps.
-        let time_ms = self.gate.data.wall_ms();
-        let found = self.gate.data.catalog(author).await.map_err(refuse)?;
-        Ok(Response::new(catalog(&found, time_ms)))
+        self.catalog(request, true).await
+    }
+
+    async fn peek_catalog(&self, request: Request<v1::CatalogRequest>) -> RpcResult<v1::Catalog> {
+        self.catalog(request, false).await
     }
 
     async fn dump(&self, request: Request<v1::DumpRequest>) -> RpcResult<v1::DumpResponse> {
@@ -86,8 +98,8 @@ impl Backup for BackupService {
     }
 
     async fn report_backup(&self, request: Request<v1::BackupReport>) -> RpcResult<v1::Plan> {
-        let (author, v1::BackupReport { time_ms }) = self.open(request)?;
-        let outcome = self.gate.data.record_backup(author, time_ms).await;
+        let (author, v1::BackupReport { time_ms, following }) = self.open(request)?;
+        let outcome = self.gate.data.record_backup(author, time_ms, following).await;
         Ok(Response::new(plan(outcome.map_err(refuse)?)))
     }
 
@@ -97,10 +109,14 @@ impl Backup for BackupService {
     ) -> RpcResult<v1::Restore> {
         let (author, v1::BeginRestoreRequest { definition, newest }) = self.open(request)?;
         let definition = definition.unwrap_or_default();
-        if definition.dry_run {
-            return Err(refuse(Error::invalid("a restore has no dry run")));
-        }
         let settings = settings(&definition).map_err(refuse)?;
+        if definition.dry_run {
+            let notes = self.gate.data.plan_restore(author, definition.name, settings).await;
+            return Ok(Response::new(v1::Restore {
+                staging: String::new(),
+                notes: notes.map_err(refuse)?,
+            }));
+        }
         let begun = self.gate.data.begin_restore(author, definition.name, settings, Hlc(newest));
         let (staging, notes) = begun.await.map_err(refuse)?;
         Ok(Response::new(v1::Restore { staging, notes }))

@@ -8,18 +8,19 @@ use axum::response::Response;
 
 use super::app::App;
 use super::payload::discard_body;
-use super::{admission, origin, unsupported};
+use super::{admission, event_source, origin, unsupported};
 use crate::listen::hold_reservation;
 
 /// Measures a request, checks its origin, credentials and headers, and runs it.
 pub async fn run(State(app): State<App>, request: Request, next: Next) -> Response {
     let measurement = app.meters().begin(&request);
+    let is_event_source = event_source::is_sent_by_one(&request);
     let response = match origin::refusal(&request) {
         Some(refusal) => refusal,
         None => admission::admit(&app, request, |request| admitted(request, next)).await,
     };
     measurement.end();
-    response
+    if is_event_source { event_source::with_retry(response).await } else { response }
 }
 
 async fn admitted(request: Request, next: Next) -> Response {

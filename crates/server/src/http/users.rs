@@ -176,6 +176,7 @@ fn role((name, permissions): (&str, &Permissions)) -> body::Role {
 }
 
 async fn apply(state: State<App>, author: Author, change: UsersChange) -> Listed {
+    state.data().check_users_change(&change)?;
     let warning = state.data().users_warning(&change);
     state.authenticator().apply(author, change).await?;
     let Json(users) = list_users(state).await?;

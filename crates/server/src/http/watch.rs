@@ -6,7 +6,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use futures::StreamExt;
-use http::HeaderMap;
+use http::{Extensions, HeaderMap};
 use kvorum_auth::Credentials;
 use kvorum_core::{Error, EventKind, KeyEvent, Outcome, Want};
 use schemars::JsonSchema;
@@ -14,12 +14,11 @@ use serde::Serialize;
 
 use super::api::{Api, Doc, Verb};
 use super::app::{App, Caller};
+use super::event_source::MEDIA_TYPE;
 use super::problem::Problem;
 use super::uri::{Path, Query};
 use super::{schema, text};
 use crate::watch::{Changes, WatchRequest};
-
-const MEDIA_TYPE: &str = "text/event-stream";
 
 pub fn routes(api: Api) -> Api {
     let doc = Doc::new("Watch a key or prefix, as server-sent events; needs a strong keyspace.")
@@ -89,6 +88,7 @@ async fn watch(
     path: Path,
     query: Query,
     headers: HeaderMap,
+    extensions: Extensions,
 ) -> Result<Response, Problem> {
     query.only(&["key", "prefix", "cursor", "after_version", "initial_state", "header_only"])?;
     let want = if query.flag("header_only")? { Want::Header } else { Want::Value };
@@ -104,7 +104,8 @@ async fn watch(
         initial_state: query.flag("initial_state")?,
         want,
     };
-    let watcher = app.watches().open(identity, Credentials::of_headers(&headers), request).await?;
+    let credentials = Credentials::of_request(&headers, &extensions);
+    let watcher = app.watches().open(identity, credentials, request).await?;
     let body = Body::from_stream(watcher.into_stream().map(move |next| message(next, want)));
     // The last one keeps nginx from buffering the stream.
     let headers =

@@ -29,10 +29,6 @@ impl Access {
         credentials: Credentials,
         want: Want,
     ) -> Access {
-        let credentials = match (credentials, identity.user()) {
-            (Credentials::None, Some(user)) => Credentials::Certified(user.into()),
-            (credentials, _) => credentials,
-        };
         Access { authenticator, identity, credentials, want, checked: None }
     }
 

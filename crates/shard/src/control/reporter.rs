@@ -43,7 +43,7 @@ impl Reporter {
     }
 
     pub(super) const fn set_capacity(&mut self, used_bytes: u64, free_bytes: u64) {
-        self.capacity = (coarse(used_bytes), coarse(free_bytes));
+        self.capacity = (used_bytes, free_bytes);
     }
 
     pub(super) fn count_cross_slot(&mut self, keyspace: KeyspaceId) {
@@ -149,7 +149,13 @@ impl Reporter {
         groups: &Groups,
         store: &dyn Store,
     ) {
-        (report.used_bytes, report.free_bytes) = self.capacity;
+        let (used, free) = self.capacity;
+        // A move can finish between two measurements. The report that ends its reservation must
+        // count its data, or the planner would fill the same space again.
+        let grown =
+            if (used, free) == (0, 0) { 0 } else { store.live_bytes().saturating_sub(used) };
+        report.used_bytes = coarse(used + grown);
+        report.free_bytes = coarse(free.saturating_sub(grown));
         for (&partition, replica) in &mut report.replicas {
             let (Some(entry), Some(slots)) = (groups.of(partition), layout.slots(partition)) else {
                 continue;

@@ -234,3 +234,15 @@ fn a_partition_is_unavailable_while_its_quorum_awaits_a_snapshot() {
     seen.dedup();
     assert!(seen.ends_with(&[(Some(leader), 1), (Some(leader), 0)]), "{seen:?}");
 }
+
+#[test]
+fn a_report_counts_what_was_stored_since_the_capacity_was_measured() {
+    let mut world = cluster(None);
+    let used_bytes = world.nodes[0].store.live_bytes();
+    world.turn(id(1), In::Capacity { used_bytes, free_bytes: 100_000 });
+    world.ask(id(1), put(&key_in(0), &"v".repeat(30_000)));
+    run(&mut world, 2);
+    let view = world.nodes[0].shard.cluster().unwrap().view;
+    let report = &view.reports[&id(1)];
+    assert!(report.used_bytes >= 30_000 && report.free_bytes <= 70_000, "{report:?}");
+}

@@ -1,14 +1,15 @@
-//! Tests of load shedding.
+//! Tests of load shedding and backpressure.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_core::{Cursor, Error, Executed, Op, PartitionId, Reply, ScanLimit, Slot, Want};
 use kvorum_replication::Event;
+use kvorum_replication::queue::TO_REPLICA;
 
-use super::world::{World, get, id, key_in, put};
+use super::world::{TIMEOUT, World, get, id, key_in, put};
 use crate::wire::queue;
-use crate::{In, Out};
+use crate::{Class, In, Out};
 
 /// Requests at node 1 wait for so long in every turn of ten seconds.
 fn wait(world: &mut World, waited: Duration) {
@@ -84,4 +85,75 @@ fn the_pages_of_all_scans_together_are_bounded() {
     let refused = |ticket: &_| world.answer(*ticket) == Some(Err(refused.clone()));
     // Two pages of 4000 bytes each, and what is kept beside them.
     assert_eq!(tickets.iter().filter(|ticket| !refused(ticket)).count(), 2);
+}
+
+#[test]
+fn writes_that_find_the_log_frame_full_wait_for_the_next() {
+    let mut world = World::new(3, |_| {});
+    for node in 1..=3 {
+        world.sync(id(node));
+        world.node(id(node)).store.frame_records = Some(2);
+    }
+    let tickets: Vec<_> = (0..40).map(|n| world.ask(id(1), put(&format!("k{n}"), "v"))).collect();
+    world.end_turn(id(1));
+    world.settle();
+    for ticket in tickets {
+        let answer = world.answer(ticket);
+        assert!(matches!(answer, Some(Ok(Reply::Written { .. }))), "{answer:?}");
+    }
+    for node in 1..=3 {
+        assert_eq!(world.node(id(node)).store.records(), 40);
+    }
+}
+
+#[test]
+fn waiting_writes_are_bounded_and_end_with_their_connection() {
+    let mut world = World::new(3, |options| options.max_pending_bytes = 20_000);
+    world.sync(id(2));
+    world.node(id(2)).store.frame_records = Some(1);
+    for n in 0..100 {
+        world.ask(id(1), put(&format!("k{n}"), &"v".repeat(1000)));
+        world.end_turn(id(1));
+        world.deliver((id(1), id(2), Class::Data));
+        // Nodes 1 and 3 complete the write, while the log of node 2 stands still.
+        world.deliver((id(1), id(3), Class::Data));
+        world.sync(id(1));
+        world.sync(id(3));
+        world.deliver((id(3), id(1), Class::Data));
+    }
+    let waiting = world.node(id(2)).shard.deferred.bytes();
+    assert!((10_000..22_000).contains(&waiting), "{waiting}");
+    world.disconnect(id(1), id(2));
+    assert_eq!(world.node(id(2)).shard.deferred.bytes(), 0);
+}
+
+/// Node 1, whose only live peer has not acknowledged a frame larger than the send window.
+fn with_full_window() -> World {
+    let mut world = World::new(3, |options| options.max_peer_bytes = 4096);
+    world.disconnect(id(1), id(3));
+    world.ask(id(1), put("large", &"v".repeat(6000)));
+    world.end_turn(id(1));
+    world
+}
+
+#[test]
+fn a_request_waits_for_room_in_the_send_window() {
+    let mut world = with_full_window();
+    let tickets = [world.ask(id(1), get("k")), world.ask(id(1), put("k", "v"))];
+    world.end_turn(id(1));
+    world.live(Duration::from_millis(50));
+    for ticket in tickets {
+        let answer = world.answer(ticket);
+        assert!(matches!(answer, Some(Ok(_))), "{answer:?}");
+    }
+}
+
+#[test]
+fn a_send_window_that_stays_full_is_reported_as_overload() {
+    let mut world = with_full_window();
+    let ticket = world.ask(id(1), put("k", "v"));
+    world.end_turn(id(1));
+    world.pass(TIMEOUT);
+    let refused = Error::Overloaded { what: TO_REPLICA, executed: Executed::No };
+    assert_eq!(world.answer(ticket), Some(Err(refused)));
 }

@@ -16,6 +16,8 @@ pub(super) struct MemoryStore {
     records: BTreeMap<FramePosition, (Lsn, Record)>,
     written: Lsn,
     durable: Lsn,
+    /// How many puts a log frame takes, if that is limited. A sync begins the next frame.
+    pub(super) frame_records: Option<u64>,
 }
 
 impl MemoryStore {
@@ -136,7 +138,18 @@ impl Store for MemoryStore {
         self.sums(keyspace, slot, slot, bits.min(self.bucket_bits(keyspace, slot)))
     }
 
+    fn fits_in_frame(&mut self, _: &Record) -> bool {
+        self.frame_records.is_none_or(|most| self.written.0 - self.durable.0 < most)
+    }
+
+    fn live_bytes(&self) -> u64 {
+        self.records.values().map(|(_, record)| record.weight() as u64).sum()
+    }
+
     fn put(&mut self, record: Record) -> Result<Lsn, Refused> {
+        if !record.keyspace.is_local() && !self.fits_in_frame(&record) {
+            return Err(Refused::FrameFull);
+        }
         self.written.0 += 1;
         let place = (record.keyspace, record.slot, record.key.clone());
         self.records.insert(place, (self.written, record));

@@ -28,13 +28,6 @@ impl Backup {
             && tail.ranges().chain(self.end.ranges()).all(|(slots, _)| is_reached(slots.start()))
     }
 
-    /// Reads the end positions again. Returns whether it had stopped asking.
-    pub(super) fn forget_end(&mut self) -> bool {
-        let had_stopped = self.next_op().is_none();
-        self.end = FeedCursor::new(&all_slots(), UNKNOWN);
-        had_stopped
-    }
-
     /// The next request; `None` once only the tail is missing.
     pub(super) fn next_op(&self) -> Option<Op> {
         self.next.clone().map(Op::Dump).or_else(|| {

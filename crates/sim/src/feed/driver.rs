@@ -10,7 +10,7 @@ use kvorum_replication::Ticket;
 use kvorum_shard::In;
 
 use super::acknowledged::{Acknowledged, Acknowledgements};
-use super::{Backup, Role, Session, UNKNOWN, Via};
+use super::{Role, Session, UNKNOWN, Via};
 use crate::rng::Rng;
 use crate::world::{Event, World};
 use crate::{script, strong, trace};
@@ -102,6 +102,11 @@ impl World {
         }
     }
 
+    /// Ends all sessions. What they have read is still checked.
+    pub(crate) fn end_readers(&mut self) {
+        self.readers.sessions.iter_mut().for_each(|session| session.is_over = true);
+    }
+
     /// Restarts every other session, so that a recovery cannot excuse what it misses afterwards.
     pub(crate) fn restart_some_readers(&mut self) {
         let sessions = self.readers.sessions.iter_mut().filter(|session| !session.is_over);
@@ -111,20 +116,6 @@ impl World {
         });
         for (keyspace, role) in restarted.collect::<Vec<_>>() {
             self.begin_session(keyspace, role);
-        }
-    }
-
-    /// Lets running backups end at the present positions, as `kvorum backup create` does with its
-    /// last read. A recovery may have lost the entries at those that they read before it.
-    pub(crate) fn move_backup_ends(&mut self) {
-        let mut stopped = Vec::new();
-        for (number, session) in self.readers.sessions.iter_mut().enumerate() {
-            if !session.is_over && session.backup.as_mut().is_some_and(Backup::forget_end) {
-                stopped.push(number);
-            }
-        }
-        for session in stopped {
-            self.after(100, Event::Poll(Poller { session, task: Task::Dump }));
         }
     }
 

@@ -146,6 +146,14 @@ impl Store for Recorder<'_> {
         self.store.put(record)
     }
 
+    fn fits_in_frame(&mut self, record: &Record) -> bool {
+        self.store.fits_in_frame(record)
+    }
+
+    fn live_bytes(&self) -> u64 {
+        self.store.live_bytes()
+    }
+
     fn max_commit_bytes(&self) -> usize {
         self.store.max_commit_bytes()
     }

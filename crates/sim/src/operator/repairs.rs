@@ -126,11 +126,14 @@ impl World {
 
     /// The first node has adopted a recovery. Those that it left out are stopped and replaced.
     pub(crate) fn recovered(&mut self) {
-        let Some(plan) = self.operator.confirmed.take() else { return };
+        let Some(plan) = self.operator.confirmed.take() else {
+            // A queued repeat has made a second recovery. Its answer must not replace the first one's.
+            self.operator.recoveries.push(Recovery::without_losses(self.now));
+            return;
+        };
         self.operator.recoveries.push(Recovery::new(self.now, &plan));
         self.strong.retire_objects(self.now);
         self.restart_some_readers();
-        self.move_backup_ends();
         let gone =
             self.hosts.iter().map(|host| host.id).filter(|id| !self.layout.nodes().contains(id));
         for id in gone.collect::<Vec<_>>() {

@@ -112,6 +112,8 @@ fn converge(world: &mut World) -> anyhow::Result<()> {
     world.heal_network();
     world.delay_metadata(LEAVING, false);
     world.pass_ms(3_000)?;
+    // A comparison skips younger records, and there is no second one.
+    world.pass(world.settings.shard.leaderless.settle)?;
     world.settle()?;
     (0..world.hosts.len()).for_each(|host| world.push(host, In::CompareNow(Vec::new())));
     Ok(())

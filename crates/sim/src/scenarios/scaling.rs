@@ -182,7 +182,11 @@ pub(super) fn two_disks_lost(world: &mut World) -> anyhow::Result<()> {
     }
     world.pass_ms(8_000)?;
     let via = world.rng.index(3);
+    // A recovery invalidates all cursors. The checkers are not told of it, so they excuse nothing for
+    // the readers that start after it.
+    world.end_readers();
     ensure!(!world.administer(via, Command::Recover)?.losses.is_empty(), "the plan names no loss");
+    world.begin_readers();
     world.settle()?;
     fill(world, 16..32)?;
     verify(world, 0..32)

@@ -94,6 +94,15 @@ impl World {
 
     /// Introduces two nodes to each other. Returns whether they will work together.
     pub(super) fn introduce(&mut self, a: NodeId, b: NodeId) -> bool {
+        let is_provisional = |from, to| {
+            let node = self.hosts.get(self.host_of(from)).and_then(|host| host.node.as_ref());
+            node.is_some_and(|node| node.is_provisional(to))
+        };
+        let repeats = is_provisional(a, b) || is_provisional(b, a);
+        self.exchange_hellos(a, b) && (!repeats || self.exchange_hellos(a, b))
+    }
+
+    fn exchange_hellos(&mut self, a: NodeId, b: NodeId) -> bool {
         let hellos = (self.hello(a, b), self.hello(b, a));
         let (Some(from_a), Some(from_b)) = hellos else { return false };
         let met = (self.receive(a, &from_b), self.receive(b, &from_a));

@@ -9,11 +9,12 @@ use kvorum_core::codec::{Reader, set_u32};
 use kvorum_core::format::{CHECKPOINT, UnknownFormat};
 use kvorum_core::{Header, Hlc, KeyspaceId, Lsn, Slot, ValueType, Version, Writer};
 
+use super::stream::{Extent, Payload, WINDOW};
 use super::{SegmentEnd, len_with_parity};
 use crate::checksum;
 use crate::disk::DiskFile;
 use crate::encryption::{BlockFile, Incarnation, KeyId, Keyring};
-use crate::index::{Address, Entry, LoadedSlot, Row, SlotId, SlotIndex};
+use crate::index::{Address, Entry, LoadedSlot, MAX_BUILT, Row, SlotId, SlotIndex};
 use crate::log::{self, MAX_LSN};
 
 /// The first version with hashes. Odd versions are plain and even ones encrypted.
@@ -151,6 +152,11 @@ impl BlockWriter {
     /// Adds all keys of a slot.
     pub(crate) fn add(&mut self, (keyspace, slot): SlotId, keys: &SlotIndex) {
         let out = &mut self.bytes;
+        if keys.len() > MAX_BUILT {
+            // A large collection may be most of the index, and growing would copy the block.
+            let entries = keys.unordered().map(|(key, _)| ENTRY + key.as_slice().len());
+            out.reserve(entries.sum::<usize>() + 2 * log::BLOCK);
+        }
         self.slots += 1;
         out.put_u32_le(keyspace.0);
         out.put_u16_le(slot.get());
@@ -263,29 +269,41 @@ pub(super) enum Part {
 /// The slots of a block.
 pub(super) struct Entries {
     slots: u32,
-    /// The front and the payload.
-    block: Vec<u8>,
+    payload: Payload,
+    /// The length of the hash that ends the payload, if it does.
+    trailer: usize,
 }
 
 impl Entries {
     /// Builds their index; nothing if they make no sense.
-    pub(super) fn decode(&self) -> Option<Vec<LoadedSlot>> {
-        let (mut reader, mut slots) = (Reader::new(self.block.get(FRONT..)?), Vec::new());
-        for _ in 0..self.slots {
-            let (keyspace, slot) = (KeyspaceId(reader.u32().ok()?), Slot::new(reader.u16().ok()?)?);
+    pub(super) fn decode(mut self) -> io::Result<Option<Vec<LoadedSlot>>> {
+        let slots: Option<Vec<_>> = (0..self.slots).map(|_| self.decode_slot()).collect();
+        let skip = |reader: &mut Reader<&[u8]>| reader.bytes(self.trailer).ok().map(drop);
+        let slots = slots.filter(|_| self.payload.take(skip).is_some());
+        Ok(if self.payload.finish()? { slots } else { None })
+    }
+
+    fn decode_slot(&mut self) -> Option<LoadedSlot> {
+        let (id, count) = self.payload.take(|reader| {
+            let id = (KeyspaceId(reader.u32().ok()?), Slot::new(reader.u16().ok()?)?);
             let (reserved, count) = (reader.u16().ok()?, reader.u32().ok()?);
-            if reserved != 0 {
-                return None;
+            (reserved == 0).then_some((id, count as usize))
+        })?;
+        // One run per leaf, so that no row is held twice.
+        let mut runs = Vec::new();
+        for first in (0..count).step_by(MAX_BUILT) {
+            let len = (count - first).min(MAX_BUILT);
+            let mut rows = Row::list(len);
+            for _ in 0..len {
+                rows.push(
+                    self.payload.take(|reader| {
+                        take_entry(reader).map(|(key, entry)| Row::new(key, entry))
+                    })?,
+                );
             }
-            let mut rows = Row::list((count as usize).min(reader.0.len() / ENTRY));
-            for _ in 0..count {
-                let (key, entry) = take_entry(&mut reader)?;
-                rows.push(Row::new(key, entry));
-            }
-            let rows = Some(rows).filter(|rows| Row::are_sorted(rows))?;
-            slots.push(LoadedSlot::new((keyspace, slot), rows));
+            runs.push(rows);
         }
-        reader.0.is_empty().then_some(slots)
+        Row::are_sorted(runs.iter().flatten()).then(|| LoadedSlot::new(id, runs))
     }
 }
 
@@ -379,9 +397,35 @@ impl CheckpointReader {
         }
     }
 
+    /// The length of the hash behind a payload.
+    const fn trailer(&self) -> usize {
+        if self.format < FORMAT { 0 } else { 4 }
+    }
+
+    /// Verifies the block whose front was just read, if it is longer than a window, and moves on.
+    /// Nothing if it is not, or needs a correction.
+    fn large_block(&mut self) -> io::Result<Option<Part>> {
+        let is_large = |it: &Prefix| it.magic == BLOCK && it.len > WINDOW && it.number <= MAX_LSN.0;
+        let Some(front) = Prefix::decode(&self.buffer).filter(is_large) else { return Ok(None) };
+        let len = FRONT + front.len + self.trailer();
+        let padded = self.incarnation.padded(len) as u64;
+        let mut summed = Reader::new(self.buffer.get(4..).unwrap_or_default());
+        let Ok(sum) = summed.u32() else { return Ok(None) };
+        let crc = crc32c::crc32c_append(self.incarnation.seed, summed.0);
+        let range = self.offset + FRONT as u64..self.offset + len as u64;
+        let extent = Extent::new(self.file.clone(), range, crc, sum);
+        if padded > self.size.saturating_sub(self.offset) || !extent.clone().verify()? {
+            return Ok(None);
+        }
+        self.offset += padded;
+        let payload = Payload::stored(extent);
+        let entries = Entries { slots: front.count, payload, trailer: self.trailer() };
+        Ok(Some(Part::Block(front.unit, Lsn(front.number), entries)))
+    }
+
     /// Reads a part, assuming the length of its payload, and moves on if it verifies.
     fn read_part(&mut self, payload: u32) -> io::Result<bool> {
-        let len = FRONT + payload as usize + if self.format < FORMAT { 0 } else { 4 };
+        let len = FRONT + payload as usize + self.trailer();
         let (padded, seed) = (self.incarnation.padded(len) as u64, self.incarnation.seed);
         if padded > self.size.saturating_sub(self.offset) || self.read(len)?.is_none() {
             return Ok(false);
@@ -407,6 +451,9 @@ impl CheckpointReader {
         if left < FRONT as u64 || self.read(FRONT)?.is_none() {
             return Ok(None);
         }
+        if let Some(block) = self.large_block()? {
+            return Ok(Some(block));
+        }
         let stated = Reader::new(self.buffer.get(8..).unwrap_or_default()).u32().unwrap_or(0);
         let mut intact = self.read_part(stated)?;
         for bit in 0..u32::BITS {
@@ -420,8 +467,8 @@ impl CheckpointReader {
         Ok(match nearest.unwrap_or(front.magic) {
             BLOCK if front.number <= MAX_LSN.0 => {
                 self.buffer.truncate(FRONT + front.len);
-                let entries =
-                    Entries { slots: front.count, block: std::mem::take(&mut self.buffer) };
+                let payload = Payload::in_memory(std::mem::take(&mut self.buffer), FRONT);
+                let entries = Entries { slots: front.count, payload, trailer: 0 };
                 Some(Part::Block(front.unit, Lsn(front.number), entries))
             }
             FOOTER => Footer::decode(&front, payload).map(Part::Footer),

@@ -1,5 +1,7 @@
 //! A disk backed by one file system directory.
 
+mod file_system;
+
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -11,6 +13,8 @@ use rustix::io::Errno;
 
 use super::{DirectoryLock, Disk, DiskFile};
 
+/// An empty file that is locked along with the directory.
+const LOCK_FILE: &str = ".lock";
 /// How many zero bytes are written at once when a file is created.
 const ZEROS: usize = 128 << 10;
 /// How many are handed to the device at once: a longer burst would hold up the log's own syncs.
@@ -27,7 +31,7 @@ impl RealDisk {
     /// Opens the directory, and creates it (durably) if it does not exist.
     ///
     /// # Errors
-    /// Those of the operating system.
+    /// Those of the operating system, and [`io::ErrorKind::Unsupported`] if it cannot be locked.
     pub fn open(path: &Path) -> io::Result<RealDisk> {
         if !path.exists() {
             fs::create_dir_all(path)?;
@@ -35,7 +39,19 @@ impl RealDisk {
                 File::open(parent)?.sync_all()?;
             }
         }
-        Ok(RealDisk { path: path.to_owned(), directory: Arc::new(File::open(path)?) })
+        let directory = File::open(path)?;
+        file_system::check_locking(&directory)?;
+        if file_system::lacks_nocow(&directory) {
+            // Without the flag the store works until the disk is full: see `copies_on_write`.
+            let _ = file_system::set_nocow(&directory);
+        }
+        Ok(RealDisk { path: path.to_owned(), directory: Arc::new(directory) })
+    }
+
+    /// Whether overwrites need new space, so that a write to the log can hit a full disk.
+    #[must_use]
+    pub fn copies_on_write(&self) -> bool {
+        file_system::copies_on_write(&self.directory)
     }
 }
 
@@ -43,11 +59,29 @@ impl Disk for RealDisk {
     fn lock(&self) -> io::Result<Option<DirectoryLock>> {
         // A descriptor of its own: the lock ends with the guard, not with the disk.
         let directory = File::open(&self.path)?;
-        match rustix::fs::flock(&directory, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => Ok(Some(DirectoryLock::new(directory))),
-            Err(Errno::WOULDBLOCK) => Ok(None),
-            Err(error) => Err(error.into()),
+        if !try_lock(&directory)? {
+            return Ok(None);
         }
+        // Older releases lock only the directory. NFS shares only the lock of a writable file.
+        let path = self.path.join(LOCK_FILE);
+        let file = OpenOptions::new().write(true).create(true).truncate(false).open(path);
+        match file.map_err(no_space) {
+            Ok(file) => Ok(try_lock(&file)?.then(|| DirectoryLock::new((file, directory)))),
+            // A node must start on a full disk, or nothing can be deleted.
+            Err(error)
+                if error.kind() == io::ErrorKind::StorageFull
+                    && !file_system::is_nfs(&directory) =>
+            {
+                Ok(Some(DirectoryLock::new(directory)))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    fn is_recyclable(&self, name: &str) -> bool {
+        // On btrfs, a file inherits NOCOW from its directory only when it is created.
+        self.copies_on_write()
+            || !File::open(self.path.join(name)).is_ok_and(|file| file_system::lacks_nocow(&file))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
@@ -55,6 +89,7 @@ impl Disk for RealDisk {
         for entry in fs::read_dir(&self.path)? {
             names.push(entry?.file_name().to_string_lossy().into_owned());
         }
+        names.retain(|name| name != LOCK_FILE);
         names.sort_unstable();
         Ok(names)
     }
@@ -93,6 +128,15 @@ impl Disk for RealDisk {
     fn free_bytes(&self) -> io::Result<u64> {
         let stats = rustix::fs::fstatvfs(&*self.directory)?;
         Ok(stats.f_bavail.saturating_mul(stats.f_frsize))
+    }
+}
+
+/// False if another process holds the lock.
+fn try_lock(file: &File) -> io::Result<bool> {
+    match rustix::fs::flock(file, FlockOperation::NonBlockingLockExclusive) {
+        Ok(()) => Ok(true),
+        Err(Errno::WOULDBLOCK) => Ok(false),
+        Err(error) => Err(error.into()),
     }
 }
 

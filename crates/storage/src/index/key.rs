@@ -5,8 +5,8 @@ use std::cmp::Ordering;
 
 /// The longest key that needs no allocation, in bytes.
 const INLINE: usize = 22;
-/// What the allocator takes beside the bytes of a long key.
-const HEAP_OVERHEAD: usize = 16;
+/// The allocator's smallest step between two block sizes.
+const MIN_STEP: usize = 16;
 
 /// A key with a 24-byte inline representation, ordered bytewise.
 #[derive(Clone, Debug)]
@@ -46,9 +46,14 @@ impl IndexKey {
         ))
     }
 
-    /// Bytes on the heap that a key of this length takes.
+    /// Bytes on the heap that a key of this length takes. The allocator has four block sizes per
+    /// doubling, so that is up to a quarter more than the length.
     pub(crate) const fn heap_bytes(len: usize) -> usize {
-        if len <= INLINE { 0 } else { len + HEAP_OVERHEAD }
+        if len <= INLINE {
+            return 0;
+        }
+        let step = len.next_power_of_two() / 8;
+        len.next_multiple_of(if step > MIN_STEP { step } else { MIN_STEP })
     }
 }
 
@@ -94,6 +99,12 @@ mod tests {
         for (one, other) in keys.iter().flat_map(|one| keys.iter().map(move |other| (one, other))) {
             assert_eq!(IndexKey::new(one).cmp(&IndexKey::new(other)), one.cmp(other));
         }
+    }
+
+    #[test]
+    fn a_long_key_counts_as_the_block_that_the_allocator_gives_it() {
+        let counted = [22, 23, 64, 65, 129, 1024, 1025, 2049, 4096].map(IndexKey::heap_bytes);
+        assert_eq!(counted, [0, 32, 64, 80, 160, 1024, 1280, 2560, 4096]);
     }
 
     #[test]

@@ -15,7 +15,7 @@ const MAX_ROWS: usize = 1 << ROW_BITS;
 const EMPTY: u16 = 0;
 
 /// The most keys that a leaf is built with, which leaves it room to grow.
-pub(super) const MAX_BUILT: usize = MAX_ROWS / 8 * 7;
+pub(crate) const MAX_BUILT: usize = MAX_ROWS / 8 * 7;
 
 const _: () = assert!(size_of::<Row>() == 64, "a row is one cache line");
 
@@ -43,7 +43,7 @@ impl Row {
     }
 
     /// Whether rows are in strictly ascending order.
-    pub(crate) fn are_sorted(rows: &[Row]) -> bool {
+    pub(crate) fn are_sorted<'a>(rows: impl Iterator<Item = &'a Row>) -> bool {
         rows.is_sorted_by(|a, b| a.key < b.key)
     }
 

@@ -25,15 +25,15 @@ impl Default for KeyMap {
 }
 
 impl KeyMap {
-    /// The map of rows in ascending order.
-    pub(super) fn from_sorted(rows: Vec<Row>) -> KeyMap {
-        if rows.len() <= MAX_BUILT {
-            return KeyMap::One(Leaf::new(rows, 0));
+    /// The map of rows in ascending order. Each run, of 1 to [`MAX_BUILT`] rows, becomes a leaf.
+    pub(super) fn from_sorted(mut runs: Vec<Vec<Row>>) -> KeyMap {
+        if runs.len() <= 1 {
+            return KeyMap::One(Leaf::new(runs.pop().unwrap_or_default(), 0));
         }
-        let bounds = rows.iter().step_by(MAX_BUILT).skip(1).map(|row| row.key.clone()).collect();
-        let (count, mut rows) = (rows.len().div_ceil(MAX_BUILT), rows.into_iter());
-        let leaves = (0..count).map(|_| Leaf::new(rows.by_ref().take(MAX_BUILT).collect(), 0));
-        KeyMap::Many(Box::new(Leaves { bounds, leaves: leaves.collect() }))
+        let firsts = runs.iter().skip(1).filter_map(|rows| rows.first());
+        let bounds = firsts.map(|row| row.key.clone()).collect();
+        let leaves = runs.into_iter().map(|rows| Leaf::new(rows, 0)).collect();
+        KeyMap::Many(Box::new(Leaves { bounds, leaves }))
     }
 
     /// The leaf that a key belongs in.

@@ -48,15 +48,15 @@ pub(crate) struct LoadedSlot {
 }
 
 impl LoadedSlot {
-    /// A slot of rows in ascending order.
-    pub(crate) fn new(id: SlotId, rows: Vec<Row>) -> LoadedSlot {
+    /// A slot of rows in ascending order, in runs of at most [`super::MAX_BUILT`].
+    pub(crate) fn new(id: SlotId, runs: Vec<Vec<Row>>) -> LoadedSlot {
         let (mut key_bytes, mut heap_bytes, mut longest_value) = (0, 0, 0);
-        for (key, entry) in rows.iter().filter_map(Row::occupied) {
+        for (key, entry) in runs.iter().flatten().filter_map(Row::occupied) {
             longest_value = entry.header().value_len.max(longest_value);
             key_bytes += key.as_slice().len() as u64;
             heap_bytes += IndexKey::heap_bytes(key.as_slice().len()) as u64;
         }
-        LoadedSlot { id, index: SlotIndex::new(rows), key_bytes, heap_bytes, longest_value }
+        LoadedSlot { id, index: SlotIndex::new(runs), key_bytes, heap_bytes, longest_value }
     }
 }
 

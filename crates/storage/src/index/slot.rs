@@ -21,8 +21,9 @@ pub(crate) struct SlotIndex {
 
 impl SlotIndex {
     /// A slot with these keys, in their order, that is not hashed yet.
-    pub(super) fn new(rows: Vec<Row>) -> SlotIndex {
-        let (len, entries) = (rows.len(), KeyMap::from_sorted(rows));
+    pub(super) fn new(runs: Vec<Vec<Row>>) -> SlotIndex {
+        let len = runs.iter().map(Vec::len).sum();
+        let entries = KeyMap::from_sorted(runs);
         let (mut tombstones, mut purgeable) = (0, 0);
         for (_, entry) in entries.unordered() {
             tombstones += u32::from(entry.tombstone());

@@ -99,13 +99,26 @@ impl Store {
         if self.maintenance.busy {
             return None;
         }
-        let task = self.next_task(now)?;
+        let task = self.next_task(now).or_else(|| self.hurry_compaction(now))?;
         self.maintenance.busy = true;
         self.space.in_work = u64::from(matches!(task, Task::Spare { .. } | Task::Free { .. }));
         self.space.checkpoint_bytes = self.maintenance.checkpoints.bytes();
         let keyring = self.keys.ring().clone();
         let compaction = self.urgent_compaction_beside(&task);
         Some(Work { disk: self.disk.clone(), task, compaction, keyring, lock: self.lock.clone() })
+    }
+
+    /// Takes the steps of compaction that need no background work: copying what a walk of the index has
+    /// found, and choosing the next segment. A store that refuses writes may get a turn only per tick.
+    fn hurry_compaction(&mut self, now: Mono) -> Option<Task> {
+        if !self.space.full || self.maintenance.compaction.is_none() {
+            return None;
+        }
+        (0..2).find_map(|_| {
+            self.copy();
+            self.count_returning();
+            self.next_task(now)
+        })
     }
 
     /// While writes are about to be refused, compaction reads on in the same work that frees its

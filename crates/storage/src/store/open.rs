@@ -200,17 +200,20 @@ impl Start {
     }
 
     /// The spare segments. Those of a store that was not encrypted may hold what was once stored
-    /// there, so they are deleted.
+    /// there, so they are deleted. So are copy-on-write ones: on a full disk, the first segment
+    /// needs their space.
     fn spares(&self) -> Result<Vec<String>, OpenError> {
-        let spares = &self.inventory.spares;
-        if !self.keys.ring().is_converting() || lacks!(self.options, RecyclePlain) {
-            return Ok(spares.clone());
-        }
-        for name in spares {
+        let are_plain = self.keys.ring().is_converting() && !lacks!(self.options, RecyclePlain);
+        let spares = self.inventory.spares.iter().cloned();
+        let (kept, deleted): (Vec<_>, Vec<_>) =
+            spares.partition(|name| !are_plain && self.disk.is_recyclable(name));
+        for name in &deleted {
             self.disk.remove(name).map_err(OpenError::io(format!("remove {name}")))?;
         }
-        self.sync_names()?;
-        Ok(Vec::new())
+        if are_plain || !deleted.is_empty() {
+            self.sync_names()?;
+        }
+        Ok(kept)
     }
 
     fn init(&self, space: &mut Space) -> Result<Initialized, OpenError> {
@@ -240,6 +243,7 @@ impl Start {
                 found.header.bytes == self.header.bytes
                     && !found.incarnation.corrected.get()
                     && self.keys.may_recycle(found.header.key, &self.options)
+                    && self.disk.is_recyclable(&name)
             };
             if self.inventory.segments.get(number).is_some_and(may_recycle) {
                 let spare = space.spare_name();

@@ -132,6 +132,17 @@ impl kvorum_core::Store for Store {
         Ok(self.tail.last())
     }
 
+    fn fits_in_frame(&mut self, record: &Record) -> bool {
+        let need = RecordRef::of(record).len();
+        // Waiting helps neither a record that is too large nor one that an empty frame refuses.
+        let is_filled = self.tail.open.as_ref().is_some_and(|open| open.count > 0);
+        !is_filled || need > self.options.frame_bytes() || self.open_frame(need).is_ok()
+    }
+
+    fn live_bytes(&self) -> u64 {
+        self.segments.values().map(|segment| segment.live_bytes).sum()
+    }
+
     fn commit(&mut self, changes: &[Change]) -> Result<Lsn, Refused> {
         self.make_all(changes)
     }

@@ -186,6 +186,7 @@ fn create_spare(disk: &dyn Disk, name: String, bytes: u64) -> io::Result<String>
 
 /// The new name is durable before the file is used under yet another one.
 fn free(disk: &dyn Disk, name: &str, spare: Option<String>) -> io::Result<Option<String>> {
+    let spare = spare.filter(|_| disk.is_recyclable(name));
     match &spare {
         Some(spare) => disk.rename(name, spare)?,
         None => disk.remove(name)?,
@@ -193,6 +194,9 @@ fn free(disk: &dyn Disk, name: &str, spare: Option<String>) -> io::Result<Option
     disk.sync_dir()?;
     Ok(spare)
 }
+
+/// How many disk blocks of a checkpoint are written at once.
+const BLOCKS_PER_WRITE: usize = 1024;
 
 impl CheckpointPart {
     fn write(self, disk: &dyn Disk) -> io::Result<()> {
@@ -203,10 +207,13 @@ impl CheckpointPart {
         let begins = self.header.is_some();
         let file = if begins { disk.create(UNFINISHED, 0)? } else { disk.open(UNFINISHED)? };
         let file = self.incarnation.of(file)?;
-        let written = match &self.header {
-            Some(header) => file.begin(header, &self.bytes),
-            None => file.write_at(&self.bytes, self.offset),
-        };
+        // A write may copy its bytes, and the block of a large collection may be most of the index.
+        let step = BLOCKS_PER_WRITE * self.incarnation.block();
+        let mut chunks = self.bytes.chunks(step).zip((self.offset..).step_by(step));
+        let written = chunks.try_for_each(|(chunk, offset)| match &self.header {
+            Some(header) if offset == self.offset => file.begin(header, chunk),
+            _ => file.write_at(chunk, offset),
+        });
         if written.is_err() {
             // The next attempt begins again, and until then the log may need the space.
             let _ = disk.remove(UNFINISHED);

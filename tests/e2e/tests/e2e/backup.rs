@@ -5,6 +5,8 @@ mod content;
 mod cut_off;
 mod erasure;
 mod follow;
+mod proxy;
+mod retention;
 mod s3;
 
 use std::fs::{self, File};

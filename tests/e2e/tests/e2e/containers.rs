@@ -1,9 +1,10 @@
-//! What containers start with: secrets that are made for them, and the question whether they are well.
+//! Nodes in containers: generated secrets, health checks and memory limits.
 
 use std::fs;
 use std::path::Path;
 
-use kvorum_e2e::{Cluster, Plan, exec, run_with, until};
+use kvorum_e2e::resp::Answer;
+use kvorum_e2e::{Cluster, MemoryGroup, Plan, checkpoint, exec, run_with, until};
 
 /// Asks a node for its health, with the certificates in `certs` if it has some.
 fn health(cluster: &Cluster, id: u32, certs: Option<&Path>) -> (i32, String) {
@@ -75,4 +76,44 @@ fn what_secrets_makes_is_all_that_nodes_need() {
         ["--endpoint", &endpoint, "--tls-ca", &file("ca.crt"), "--token-file", &file("token")];
     let put = exec("put", &[&["greeting", "hello"][..], &with].concat());
     assert!(put.status.success(), "{put:?}");
+}
+
+#[test]
+fn a_node_with_default_settings_refuses_new_keys_before_its_container_runs_out_of_memory() {
+    // With the hash tag all keys are in one slot, like the members of a collection. A checkpoint
+    // copies a slot as a whole.
+    for prefix in ["", "{tag}"] {
+        let Some(group) = MemoryGroup::new() else {
+            eprintln!("skipped: this process may not make a memory cgroup");
+            return;
+        };
+        group.cap(256 << 20);
+        let mut cluster = Plan::nodes(1).with("default_mode", "eventual").prepare();
+        let node = cluster.node_mut(1);
+        node.start_with(&group.lead().each_ref().map(String::as_str));
+        node.start();
+        node.await_whole();
+        let padding = "k".repeat(4000);
+        let key = |number: usize| format!("{prefix}{number}{padding}");
+        let mut client = node.resp();
+        let refusal = (0..1000).find_map(|batch| {
+            let keys = Vec::from_iter((batch * 100..).take(100).map(key));
+            let sets = Vec::from_iter(keys.iter().map(|key| vec![b"SET", key.as_bytes(), b"v"]));
+            client.pipeline(&sets).iter().find_map(|answer| answer.error().map(str::to_owned))
+        });
+        assert!(refusal.as_ref().is_some_and(|text| text.starts_with("INDEXFULL ")), "{refusal:?}");
+        // Overwrites need no memory, and make a checkpoint of the full index due.
+        let older = checkpoint(node.data_dir());
+        until("the full index has a checkpoint", || {
+            let value = vec![b'v'; 1 << 20];
+            for _ in 0..8 {
+                assert!(client.call(&[b"SET", key(0).as_bytes(), &value]).unwrap().is_ok());
+            }
+            (checkpoint(node.data_dir()) > older).then_some(())
+        });
+        node.kill();
+        node.start();
+        node.await_whole();
+        assert_eq!(node.resp().say(&["DEL", &key(1)]), Answer::Integer(1));
+    }
 }

@@ -154,7 +154,8 @@ fn tombstones(cluster: &Cluster, id: u32) -> Option<u64> {
     answer.json()["keyspaces"][0]["tombstones"].as_u64()
 }
 
-fn copy(from: &Path, to: &Path) {
+/// Copies a directory with all that it holds.
+pub fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a directory can be made");
     for entry in fs::read_dir(from).expect("the data is there") {
         let entry = entry.expect("an entry can be read");

@@ -6,10 +6,14 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use kvorum_e2e::resp::Resp;
-use kvorum_e2e::{Cluster, Ledger, Node, Plan, Reader, Refusal, http, until};
+use kvorum_e2e::{Cluster, Ledger, Node, Plan, Reader, Refusal, exec, http, until};
 
 /// Long enough that a busy machine cannot make a blank node bootstrap before it is called.
 const LONG_WAIT: &str = "10m";
+const SECRET: &str = "the secret of the cluster";
+const OTHER_SECRET: &str = "the secret of somebody else";
+/// What a node says when members knock.
+const KNOCKED: &str = "expects its member 1 at this address but cannot connect";
 
 /// A single node without `peers` that has grown to three, and what was written to it.
 fn grown(plan: Plan) -> (Cluster, Ledger) {
@@ -258,12 +262,140 @@ fn a_member_of_another_cluster_with_a_wrong_list_of_peers_stops_nobody() {
 }
 
 #[test]
-fn callers_that_cannot_authenticate_stop_nobody() {
+fn callers_that_cannot_authenticate_stop_no_established_node() {
     let (mut cluster, _) = grown(Plan::nodes(1));
-    let node = blank(&mut cluster, 1);
-    node.set("cluster_secret", "0123456789abcdef");
+    bootstrap_in_place_of_first(&mut cluster, |node| node.set("cluster_secret", SECRET));
+    for id in [2, 3] {
+        cluster.node_mut(id).start();
+    }
+    await_log(cluster.node(1), "is not authenticated as a node");
+    assert_undisturbed(cluster.node_mut(1));
+    // Nor do their knocks keep it from starting on its data.
+    cluster.node_mut(1).stop();
+    cluster.node_mut(1).set("bootstrap_wait", "2s");
+    cluster.node_mut(1).start();
+    cluster.node_mut(1).await_whole();
+}
+
+/// Gives a node a certificate of the CA in the scratch directory `ca`.
+fn give_certificate(cluster: &mut Cluster, id: u32, ca: &str) {
+    let dir = cluster.scratch().join(ca);
+    let path = dir.to_str().unwrap();
+    let name = format!("node-{id}");
+    if !dir.exists() {
+        assert!(exec("cert", &["init", "--dir", path]).status.success());
+    }
+    assert!(exec("cert", &["issue", "--dir", path, "--node", &name]).status.success());
+    let node = cluster.node_mut(id);
+    node.set("tls_ca", &format!("{path}/ca.crt"));
+    node.set("tls_cert", &format!("{path}/{name}.crt"));
+    node.set("tls_key", &format!("{path}/{name}.key"));
+}
+
+/// Starts the blank node 1, waits until it says that members knock, and makes it blank again.
+fn assert_knocked(cluster: &mut Cluster) {
+    let node = cluster.node_mut(1);
+    node.set("bootstrap_wait", LONG_WAIT);
+    let before = node.log().len();
     node.start();
-    node.await_whole();
-    await_log(node, "is not authenticated as a node");
-    assert_undisturbed(node);
+    until("the members knock", || node.log()[before..].contains(KNOCKED).then_some(()));
+    blank(cluster, 1);
+}
+
+fn await_suspension(node: &Node) {
+    until("the node is not ready and says why", || {
+        http::get(node.ports().http, "/readyz").ok()?.text().contains(KNOCKED).then_some(())
+    });
+    assert!(node.resp().say(&["SET", "stray", "write"]).is_not_executed());
+}
+
+#[test]
+fn a_wiped_founder_without_the_secret_serves_only_once_the_members_stop_calling() {
+    let (mut cluster, _) = grown(Plan::nodes(1).with("cluster_secret", SECRET));
+    let node = blank(&mut cluster, 1);
+    node.unset("cluster_secret");
+    node.unset("bootstrap_wait");
+    node.start();
+    await_suspension(node);
+    let since = Instant::now();
+    until("bootstrap_wait has passed", || {
+        assert!(node.resp().say(&["SET", "stray", "write"]).is_not_executed());
+        (since.elapsed() > Duration::from_secs(3)).then_some(())
+    });
+    for id in [2, 3] {
+        cluster.node_mut(id).kill();
+    }
+    cluster.node_mut(1).await_whole();
+    assert!(cluster.node(1).resp().say(&["SET", "own", "write"]).is_ok());
+
+    // It has no credentials, so members that come back late suspend it too.
+    cluster.node_mut(2).start();
+    await_suspension(cluster.node(1));
+}
+
+#[test]
+fn a_wiped_founder_hears_the_members_whatever_its_credentials() {
+    let mut cluster = Plan::nodes(2).with("cluster_secret", SECRET).start();
+    blank(&mut cluster, 1).set("cluster_secret", OTHER_SECRET);
+    assert_knocked(&mut cluster);
+    give_certificate(&mut cluster, 1, "other");
+    assert_knocked(&mut cluster);
+
+    cluster.node_mut(2).kill();
+    give_certificate(&mut cluster, 2, "own");
+    cluster.node_mut(2).start();
+    assert_knocked(&mut cluster);
+    for setting in ["tls_ca", "tls_cert", "tls_key", "cluster_secret"] {
+        cluster.node_mut(1).unset(setting);
+    }
+    assert_knocked(&mut cluster);
+}
+
+#[test]
+fn a_wiped_founder_that_admits_no_peers_hears_the_members() {
+    let mut cluster = Plan::nodes(2).start();
+    let users = cluster.scratch().join("users.toml");
+    let users = users.to_str().unwrap();
+    let added =
+        exec("user", &["add", "root", "--role", "admin", "--no-password", "--users-file", users]);
+    assert!(added.status.success(), "{added:?}");
+    blank(&mut cluster, 1).set("users_file", users);
+    cluster.node_mut(1).set("auth", "required");
+    assert_knocked(&mut cluster);
+}
+
+#[test]
+fn a_wiped_founder_on_another_grpc_port_does_not_serve_the_members_clients() {
+    let (mut cluster, ledger) = grown(Plan::nodes(1));
+    let seed = cluster.node(2).endpoint();
+    let moved = cluster.stranger(4, "").ports().grpc;
+    let node = blank(&mut cluster, 1);
+    node.set_flag("grpc_port", &moved.to_string());
+    node.unset("bootstrap_wait");
+    node.start();
+    await_suspension(node);
+    blank(&mut cluster, 1).set_flag("join", &seed);
+    assert_rejoins(&mut cluster, 1, &ledger);
+}
+
+#[test]
+fn a_joiner_without_the_right_secret_exits_and_does_not_suspend_its_seed() {
+    let mut cluster = Plan::nodes(1).with("cluster_secret", SECRET).prepare();
+    cluster.node_mut(1).set("bootstrap_wait", "100ms");
+    cluster.start_all();
+    cluster.joiner(1).set("cluster_secret", OTHER_SECRET);
+    let wrong = cluster.node(2).refuse();
+    cluster.node_mut(2).unset("cluster_secret");
+    for refusal in [wrong, cluster.node(2).refuse()] {
+        let is_clear = refusal.sentence.contains("give this node the cluster_secret");
+        assert!(refusal.code == Some(78) && is_clear, "{refusal:?}");
+    }
+    assert!(!cluster.node(1).log().contains("expects its member"));
+
+    cluster.node_mut(1).stop();
+    cluster.node_mut(1).unset("cluster_secret");
+    cluster.node_mut(1).start();
+    cluster.node_mut(2).set("cluster_secret", SECRET);
+    let refusal = cluster.node(2).refuse();
+    assert!(refusal.code == Some(78) && refusal.sentence.contains("cluster_secret"), "{refusal:?}");
 }

@@ -2,9 +2,12 @@
 //! back is used.
 
 use std::fs;
+use std::io::Write;
+use std::path::Path;
+use std::process::Command;
 
 use kvorum_e2e::resp::{Answer, Resp};
-use kvorum_e2e::{Cluster, Layout, Load, Plan, Tmpfs, until};
+use kvorum_e2e::{Cluster, Layout, Load, LoopDisk, Plan, Tmpfs, until};
 
 use crate::keyspaces::Keyspace;
 
@@ -149,4 +152,59 @@ fn workers_drain_a_queue_that_has_filled_the_disk() {
         assert_eq!(client.say(&["EXISTS", "{q}jobs", "{q}active"]), Answer::Integer(0));
         drain(client, &format!("RPUSH {{q}}jobs {job}"));
     }
+}
+
+/// Takes all free space, as another program would.
+fn fill(disk: &Path) {
+    let mut filler =
+        fs::File::options().create(true).append(true).open(disk.join("filler")).unwrap();
+    for size in [1 << 20, 4 << 10] {
+        while filler.write_all(&vec![1; size]).and_then(|()| filler.sync_all()).is_ok() {}
+    }
+}
+
+#[test]
+fn a_full_btrfs_refuses_writes_and_the_node_starts_again_on_it() {
+    let Some(disk) = LoopDisk::mount_btrfs(128 << 20) else {
+        eprintln!("skipped: this process cannot make or mount a btrfs");
+        return;
+    };
+    let mut cluster = small(Plan::nodes(1)).start();
+    let node = cluster.node_mut(1);
+    assert!(node.resp().say(&["SET", "old", "kept"]).is_ok());
+    let overwrite = |client: &mut Resp| {
+        for _ in 0..200 {
+            drain(client, &format!("SET overwritten {}", "v".repeat(VALUE.len())));
+        }
+    };
+    overwrite(&mut node.resp());
+    until("it has spares", || {
+        let files = fs::read_dir(node.data_dir().join("store")).unwrap().flatten();
+        let spares = files.filter(|file| file.file_name().to_string_lossy().starts_with("free-"));
+        (spares.count() > 4).then_some(())
+    });
+    node.stop();
+    // Like those of an older release, the copied files are copy-on-write.
+    let data_dir = disk.path().join("data");
+    let mut copy = Command::new("cp");
+    copy.args(["-r", "--sparse=never"]).arg(node.data_dir()).arg(&data_dir);
+    assert!(copy.status().unwrap().success());
+    fill(disk.path());
+    node.set_data_dir(&data_dir);
+    node.start();
+    node.await_whole();
+    assert_eq!(node.resp().say(&["GET", "old"]).value(), Some(b"kept".as_slice()));
+
+    // Compaction frees the copied segments, which must not become spares.
+    fs::remove_file(disk.path().join("filler")).unwrap();
+    let mut client = node.resp();
+    overwrite(&mut client);
+    fill(disk.path());
+    write_until_full(&mut client);
+    assert_eq!(client.say(&["DEL", "overwritten"]), Answer::Integer(1));
+    node.kill();
+    node.start();
+    node.await_whole();
+    assert_eq!(node.resp().say(&["GET", "old"]).value(), Some(b"kept".as_slice()));
+    assert_eq!(node.resp().say(&["GET", "overwritten"]), Answer::Null);
 }

@@ -47,6 +47,7 @@ mod linearizability;
 mod membership;
 mod migrate;
 mod notifications;
+mod old_images;
 mod partial_faults;
 mod partitions;
 mod permissions;

@@ -1,5 +1,9 @@
 //! `kvorum import` from a real redis-server and from JSON Lines, and `kvorum export`.
 
+mod rdb;
+mod rerun;
+mod sources;
+
 use std::fs;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,20 +23,24 @@ struct Redis {
     url: String,
     port: u16,
     _process: Process,
-    _directory: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 impl Redis {
     fn start(port: u16, options: &[&str]) -> Redis {
+        Redis::start_program("redis-server", port, options)
+    }
+
+    fn start_program(program: &str, port: u16, options: &[&str]) -> Redis {
         let directory = tempfile::tempdir().unwrap();
-        let mut command = Command::new("redis-server");
+        let mut command = Command::new(program);
         command.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--save", ""]);
         command.args(["--requirepass", PASSWORD]).args(options);
         let process = Process::start(command.current_dir(directory.path()).stdout(Stdio::null()));
         let mut resp = until("redis-server listens", || Resp::connect(port).ok());
         assert!(resp.say(&["AUTH", PASSWORD]).is_ok());
         let url = format!("redis://:{PASSWORD}@127.0.0.1:{port}");
-        Redis { resp, url, port, _process: process, _directory: directory }
+        Redis { resp, url, port, _process: process, directory }
     }
 
     /// Runs commands, one per line, that must succeed.
@@ -156,6 +164,9 @@ fn every_type_arrives_from_redis_and_survives_export_and_import() {
     assert!(fs::read_to_string(&file).unwrap().contains(r#""more":true"#));
     cluster.cli(1, &["keyspace", "create", "copy"]);
     assert_eq!(kvorum(&cluster, &["import", file.to_str().unwrap(), "-k", "copy"], ""), done(2513));
+
+    let again = (0, "imported 0 keys, skipped 0; 2514 had been imported before\n".to_owned());
+    assert_eq!(kvorum(&cluster, &["import", &redis.url], ""), again);
 
     let keys = "string:77 binary volatile hash list set zset big:hash big:list big:set big:zset \
                 events empty drained";

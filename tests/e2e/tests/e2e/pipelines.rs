@@ -95,7 +95,8 @@ fn send_then_read(node: &Node, counter: &str, pairs: i64) -> (i64, Option<String
 #[test]
 fn an_unread_pipeline_is_buffered_up_to_the_limit_and_refused_beyond_it() {
     let group = MemoryGroup::new();
-    let mut cluster = Plan::nodes(1).with("showcase", "true").prepare();
+    let plan = Plan::nodes(1).with("showcase", "true").with("client_buffer_limit", "256MiB");
+    let mut cluster = plan.prepare();
     if let Some(group) = &group {
         group.cap(512 << 20);
         cluster.node_mut(1).start_with(&group.lead().each_ref().map(String::as_str));

@@ -68,6 +68,19 @@ fn a_node_waits_for_a_process_that_is_only_just_ending() {
 }
 
 #[test]
+fn a_node_waits_for_the_lock_that_nfs_shares_between_machines() {
+    let mut cluster = Plan::nodes(1).start();
+    let node = cluster.node_mut(1);
+    node.stop();
+    let file = File::create(node.data_dir().join("store/.lock")).unwrap();
+    file.lock().unwrap();
+    node.start();
+    until("it waits", || node.log().contains("waiting for it to exit").then_some(()));
+    drop(file);
+    node.await_whole();
+}
+
+#[test]
 fn busy_ports_are_refused_and_named_with_their_settings() {
     let mut cluster = Plan::nodes(1).prepare();
     for (purpose, port) in cluster.node(1).ports().all() {

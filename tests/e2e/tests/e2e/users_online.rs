@@ -1,12 +1,14 @@
 //! `kvorum user`, `role` and `token` through the cluster, and their choice between it and a file.
 
+mod redis_tokens;
+
 use std::fs;
-use std::io::Write;
+use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use kvorum_e2e::resp::Answer;
-use kvorum_e2e::{Cluster, Node, Plan, http, kvorum, until};
+use kvorum_e2e::{Cluster, Node, Plan, Process, http, kvorum, until};
 
 const SECRET: &str = "0123456789abcdef0123456789abcdef-of-the-nodes";
 
@@ -166,6 +168,102 @@ fn a_revocation_without_a_users_file_reaches_the_cluster_and_is_final() {
     for token in [&leaked, &first, &second] {
         await_status(&cluster, token, "k", 401);
     }
+}
+
+#[test]
+fn the_certificate_of_a_removed_user_does_not_pass_to_a_new_user_of_that_name() {
+    let mut cluster = Plan::nodes(1).with("auth", "required").prepare();
+    let directory = cluster.scratch().to_owned();
+    let local = |line: &str| succeed(run(&directory, line, &[], ""));
+    local("cert init --dir .");
+    for holder in ["--node node-1", "--user root", "--user ann"] {
+        local(&format!("cert issue --dir . {holder}"));
+    }
+    for user in ["root", "ann"] {
+        local(&format!("user add {user} --role admin --no-password --users-file node.toml"));
+    }
+    let node = cluster.node_mut(1);
+    for (name, file) in [
+        ("users_file", "node.toml"),
+        ("tls_ca", "ca.crt"),
+        ("tls_cert", "node-1.crt"),
+        ("tls_key", "node-1.key"),
+    ] {
+        node.set(name, directory.join(file).to_str().unwrap());
+    }
+    node.start();
+    let ports = node.ports();
+    let grpc = |holder: &str, line: &str| {
+        let tls = format!("--tls-ca ca.crt --tls-cert {holder}.crt --tls-key {holder}.key");
+        run(
+            &directory,
+            &format!("{line} --endpoint https://127.0.0.1:{} {tls}", ports.grpc),
+            &[],
+            "",
+        )
+    };
+    let client = |program: &str, holder: &str, line: &str| {
+        let line = format!("--cacert ca.crt --cert {holder}.crt --key {holder}.key {line}");
+        let mut command = Command::new(program);
+        command.args(line.split(' ')).current_dir(&directory).stdout(Stdio::piped());
+        command
+    };
+    let url =
+        |path| format!("-si -N -m 60 https://127.0.0.1:{}/v1/keyspaces/default/{path}", ports.http);
+    let redis = format!("--tls -p {}", ports.resp);
+    let is_accepted = |holder: &str| {
+        let says = |program, line: &str, words| {
+            let output = client(program, holder, line).output().unwrap();
+            String::from_utf8_lossy(&output.stdout).contains(words)
+        };
+        [
+            grpc(holder, "get k").0 == 0,
+            says("curl", &url("keys/k"), " 200"),
+            says("redis-cli", &format!("{redis} GET k"), "stored"),
+        ]
+    };
+    until("the node serves", || (grpc("user-root", "put k stored").0 == 0).then_some(()));
+    for extension in ["crt", "key"] {
+        let path = |holder| directory.join(format!("{holder}.{extension}"));
+        fs::rename(path("user-ann"), path("removed")).unwrap();
+    }
+    succeed(grpc("user-root", "token revoke --issued-to ann"));
+    assert_eq!(is_accepted("removed"), [true; 3]);
+    let mut session = Process::start(client("redis-cli", "removed", &redis).stdin(Stdio::piped()));
+    let mut commands = session.take_stdin();
+    let mut answers = BufReader::new(session.take_stdout()).lines();
+    let mut get = || {
+        writeln!(commands, "GET k").unwrap();
+        answers.next().unwrap().unwrap()
+    };
+    assert_eq!(get(), "stored");
+    let mut watch = Process::start(&mut client("curl", "removed", &url("watch?key=k")));
+    let mut events = BufReader::new(watch.take_stdout()).lines().map(Result::unwrap);
+    assert!(events.next().unwrap().contains(" 200"));
+    succeed(grpc("user-root", "put k stored"));
+    assert!(events.any(|line| line.contains("stored")));
+
+    succeed(grpc("user-root", "user remove ann"));
+    succeed(grpc("user-root", "user add ann --role admin --no-password"));
+    assert_eq!(is_accepted("removed"), [false; 3]);
+    assert!(get().starts_with("NOAUTH"));
+    assert!(events.any(|line| line.contains("NOAUTH")));
+
+    let Some(faketime) = crate::faults::faketime() else {
+        return eprintln!("skipped: the rest needs faketime");
+    };
+    let issue_at = |offset| {
+        let clock = [("LD_PRELOAD", faketime.to_str().unwrap()), ("FAKETIME", offset)];
+        succeed(run(&directory, "cert issue --dir . --user ann", &clock, ""));
+    };
+    issue_at("+55");
+    succeed(grpc("user-root", "user remove ann"));
+    succeed(grpc("user-root", "user add ann --role admin --no-password"));
+    assert_eq!(is_accepted("user-ann"), [false; 3]);
+    let (_, refusal) = grpc("user-ann", "get k");
+    assert!(refusal.contains("issue a new one after that minute"), "{refusal}");
+    issue_at("+70");
+    assert_eq!(is_accepted("user-ann"), [true; 3]);
 }
 
 #[test]

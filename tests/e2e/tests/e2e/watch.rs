@@ -455,3 +455,42 @@ fn the_cli_prints_one_line_per_event_and_exits_when_its_pipe_closes() {
     let (mut resumed, _process) = watch(&["k", "--cursor", &cursor]);
     assert_eq!(resumed.next().unwrap(), "put\tk\tmissed");
 }
+
+#[test]
+fn an_event_source_is_told_to_retry_while_the_node_does_not_serve() {
+    let mut cluster = Plan::nodes(3).prepare();
+    let node = cluster.node_mut(1);
+    node.start();
+    let path = "/v1/keyspaces/default/watch";
+    assert_eq!(until("it listens", || http::get(node.ports().http, path).ok()).status, 503);
+    let accept = [("Accept", "text/event-stream")];
+    let answer = http::request(node.ports().http, "GET", path, &accept, b"").unwrap();
+    assert_eq!((answer.status, answer.header("content-type")), (200, Some("text/event-stream")));
+    let stream = answer.text();
+    assert!(stream.starts_with("retry: 1000\nevent: error\ndata: {"), "{stream}");
+    assert!(stream.contains("NOTSERVING") && stream.ends_with("}\n\n"), "{stream}");
+}
+
+#[test]
+fn an_event_source_gets_no_status_at_the_connection_limit() {
+    let plan = Plan::nodes(1).with("max_connections", "4");
+    let cluster = plan.with("max_connections_per_address", "4").start();
+    let port = cluster.node(1).ports().http;
+    // An error that no retry helps keeps its status, which stops the browser.
+    let accept = [("Accept", "text/event-stream")];
+    let missing = http::request(port, "GET", "/v1/keyspaces/missing/watch", &accept, b"");
+    assert_eq!(missing.unwrap().status, 404);
+    let send = |accept: &str| {
+        let head = "GET /v1/keyspaces/default/watch?initial_state HTTP/1.0\r\nHost: localhost";
+        let mut socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
+        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.write_all(format!("{head}\r\nAccept: {accept}\r\n\r\n").as_bytes()).unwrap();
+        let mut status = String::new();
+        BufReader::new(&socket).read_line(&mut status).unwrap();
+        (socket, status)
+    };
+    let open_watch = || Some(send("*/*")).filter(|(_, status)| status.contains(" 200 "));
+    let _watches = [(); 4].map(|()| until("a watch is open", open_watch));
+    assert_eq!(send("text/event-stream").1, "");
+    assert_eq!(send("*/*").1, "HTTP/1.1 503 Service Unavailable\r\n");
+}

@@ -1,16 +1,21 @@
 //! Tests of changes against concurrent ones, stale files and lockouts.
 
+mod stale_files;
+
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
-use kvorum_core::{Identity, NodeId};
+use kvorum_core::format::SEALING_LEVEL;
+use kvorum_core::{Error, Identity, NodeId, Verbs};
 
 use crate::access::Access;
 use crate::entries::Entries;
 use crate::testing::World;
 use crate::{
-    AccessSnapshot, AccessStore, Author, Claims, PendingSnapshot, UsersChange, UsersError,
+    AccessSnapshot, AccessStore, Authenticator, Author, Claims, Editor, PendingSnapshot, Policy,
+    Settings, Tokens, UsersChange, UsersError,
 };
 
 /// The cluster's register, which another node changes too.
@@ -26,18 +31,30 @@ struct State {
 
 impl State {
     fn set_roles(&mut self, roles: &[&str]) {
+        self.change(|entries| {
+            entries.users.get_mut("ann").unwrap().insert("roles".to_owned(), roles.to_vec().into());
+        });
+    }
+
+    fn change(&mut self, change: impl FnOnce(&mut Entries)) -> Entries {
         let mut access = Access::decode(self.snapshot.value.clone()).unwrap();
         let mut entries = access.entries().clone();
-        entries.users.get_mut("ann").unwrap().insert("roles".to_owned(), roles.to_vec().into());
-        access.replace(entries, None);
+        change(&mut entries);
+        access.replace(entries.clone(), None);
         self.set(access.encode().unwrap());
+        entries
     }
 
     fn set(&mut self, value: Bytes) {
         self.snapshot.value = value;
         self.snapshot.version += 1;
         self.snapshot.node = NodeId::new(1);
-        self.snapshot.members = NodeId::new(1).into_iter().collect();
+        self.snapshot.members = [1, 2].into_iter().filter_map(NodeId::new).collect();
+    }
+
+    fn set_level(&mut self, level: u16) {
+        self.snapshot.feature_level = Some(level);
+        self.set(self.snapshot.value.clone());
     }
 }
 
@@ -70,8 +87,13 @@ fn grant(role: &str) -> UsersChange {
 
 /// A node whose file has been merged, in which `ann` has the roles `ann` and `metrics`.
 async fn in_cluster() -> (World, Register) {
+    at_level(SEALING_LEVEL).await
+}
+
+async fn at_level(level: u16) -> (World, Register) {
     let world = World::new();
     let register = Register::default();
+    register.0.lock().unwrap().set_level(level);
     world.authenticator.attach(register.clone());
     apply(&world, "admin", grant("metrics")).await.unwrap();
     (world, register)
@@ -82,7 +104,7 @@ async fn roles_in_force(world: &World) -> Vec<String> {
     world.authenticator.policy().user("ann").unwrap().roles.clone()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_grant_does_not_bring_back_a_role_from_a_stale_file() {
     let (world, register) = in_cluster().await;
     register.0.lock().unwrap().set_roles(&["ann"]);
@@ -92,7 +114,7 @@ async fn a_grant_does_not_bring_back_a_role_from_a_stale_file() {
     assert_eq!(file.users["ann"]["roles"], vec!["ann", "elsewhere"].into());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn copying_a_change_to_the_file_does_not_undo_a_later_one() {
     let (world, register) = in_cluster().await;
     register.0.lock().unwrap().next_roles = Some(&[]);
@@ -100,7 +122,243 @@ async fn copying_a_change_to_the_file_does_not_undo_a_later_one() {
     assert!(roles_in_force(&world).await.is_empty());
 }
 
-#[tokio::test]
+/// The register as a node sees it that is cut off after one commit, before whose reply `sharer` merges
+/// the same file.
+#[derive(Debug)]
+struct LastCommit {
+    register: Register,
+    sharer: Mutex<Option<Authenticator>>,
+}
+
+impl AccessStore for LastCommit {
+    fn read(&self) -> PendingSnapshot {
+        self.register.read()
+    }
+
+    fn compare_and_set(&self, expected: Bytes, new: Bytes) -> PendingSnapshot {
+        let Some(sharer) = self.sharer.lock().unwrap().take() else {
+            return Box::pin(std::future::ready(Err(Error::NotServing("cut off".into()))));
+        };
+        let reply = self.register.compare_and_set(expected, new);
+        Box::pin(async move {
+            merge(&sharer).await;
+            reply.await
+        })
+    }
+}
+
+fn start_on_file_of(world: &World, store: impl AccessStore + 'static) -> Authenticator {
+    start_on(&world.file(), store)
+}
+
+fn start_on(file: &Path, store: impl AccessStore + 'static) -> Authenticator {
+    let users_file = Some(file.into());
+    let settings = Settings { required: true, users_file, ..Settings::default() };
+    let node = Authenticator::start(settings, Tokens::new(None, "", "")).unwrap();
+    node.attach(store);
+    node
+}
+
+async fn merge(node: &Authenticator) {
+    node.read_users().await.unwrap();
+    node.reload().unwrap();
+    node.publish().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_in_the_file_undoes_no_later_change_after_a_crash_or_on_a_node_that_shares_it() {
+    let changes: [fn(&mut Editor); 4] = [
+        |editor| editor.set_roles("ann", &["admin".to_owned()]).unwrap(),
+        |editor| editor.set_disabled("nobody", false).unwrap(),
+        |editor| editor.remove_user("both").unwrap(),
+        |editor| editor.add_role("new", &[]).unwrap(),
+    ];
+    let levels = [SEALING_LEVEL - 1, SEALING_LEVEL];
+    let cases = changes.into_iter().flat_map(|one| levels.map(|level| (one, level)));
+    for ((change, level), restarts) in cases.flat_map(|one| [(one, true), (one, false)]) {
+        let (world, register) = at_level(level).await;
+        let author = Author { identity: Identity::named("admin"), from: None };
+        let disable = |editor: &mut Editor| editor.set_disabled("nobody", true);
+        world.authenticator.change_users(author.clone(), String::new(), disable).await.unwrap();
+        let original = register.0.lock().unwrap().change(|_| {});
+        let text = std::fs::read_to_string(world.file()).unwrap();
+
+        let sharer = Mutex::new(Some(world.authenticator.clone()));
+        let node = start_on_file_of(&world, LastCommit { register: register.clone(), sharer });
+        let change = move |editor: &mut Editor| {
+            change(editor);
+            Ok(())
+        };
+        node.change_users(author, String::new(), change).await.unwrap();
+        assert_ne!(std::fs::read_to_string(world.file()).unwrap(), text);
+
+        // A node with another file takes the change back.
+        let later = register.0.lock().unwrap().change(|entries| {
+            entries.users = original.users;
+            entries.roles = original.roles;
+        });
+        let survivor = if restarts {
+            start_on_file_of(&world, register.clone())
+        } else {
+            world.authenticator.clone()
+        };
+        merge(&survivor).await;
+        assert_eq!(register.0.lock().unwrap().change(|_| {}).text(), later.text());
+    }
+}
+
+/// The register as member 2 or a gateway sees it.
+#[derive(Debug)]
+struct Remote(Register, Option<NodeId>);
+
+impl Remote {
+    fn relabel(&self, reply: PendingSnapshot) -> PendingSnapshot {
+        let node = self.1;
+        Box::pin(async move { Ok(AccessSnapshot { node, ..reply.await? }) })
+    }
+}
+
+impl AccessStore for Remote {
+    fn read(&self) -> PendingSnapshot {
+        self.relabel(self.0.read())
+    }
+
+    fn compare_and_set(&self, expected: Bytes, new: Bytes) -> PendingSnapshot {
+        self.relabel(self.0.compare_and_set(expected, new))
+    }
+}
+
+/// A node on another machine that mounts the same file: it has another file id and another lock, and
+/// sees a write only after [`Mount::fetch`].
+struct Mount {
+    node: Authenticator,
+    cache: World,
+}
+
+impl Mount {
+    async fn new(world: &World, register: &Register, id: Option<NodeId>) -> Mount {
+        let cache = World::new();
+        std::fs::copy(world.file(), cache.file()).unwrap();
+        let node = start_on_file_of(&cache, Remote(register.clone(), id));
+        merge(&node).await;
+        Mount { node, cache }
+    }
+
+    async fn fetch(&self, world: &World) {
+        std::fs::copy(world.file(), self.cache.file()).unwrap();
+        merge(&self.node).await;
+    }
+}
+
+fn committed(register: &Register) -> Entries {
+    Access::decode(register.0.lock().unwrap().snapshot.value.clone()).unwrap().entries().clone()
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_machine_takes_a_copy_for_no_edit_but_applies_the_edits_after_it() {
+    let cases = [(NodeId::new(2), SEALING_LEVEL), (None, SEALING_LEVEL), (None, SEALING_LEVEL - 1)];
+    for (id, level) in cases {
+        let (world, register) = at_level(level).await;
+        let mount = Mount::new(&world, &register, id).await;
+        apply(&world, "admin", grant("admin")).await.unwrap();
+        register.0.lock().unwrap().set_roles(&[]);
+        let mut editor = Editor::open(&world.file()).unwrap();
+        editor.set_disabled("both", true).unwrap();
+        editor.save().unwrap();
+        mount.fetch(&world).await;
+        assert!(roles_in_force(&world).await.is_empty(), "{id:?}");
+        assert!(committed(&register).users["both"].contains_key("disabled"), "{id:?}");
+
+        // The mark counts once, also if a save in place hides it for a moment.
+        let whole = std::fs::read_to_string(world.file()).unwrap();
+        let (start, _) = whole.split_once("[roles.ann]").unwrap();
+        std::fs::write(world.file(), start.replace("\"ann\"", "\"metrics\"")).unwrap();
+        mount.fetch(&world).await;
+        assert!(!committed(&register).roles.contains_key("ann"), "{id:?}");
+        std::fs::write(world.file(), whole).unwrap();
+        mount.fetch(&world).await;
+        assert!(committed(&register).roles.contains_key("ann"), "{id:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_that_overwrites_that_of_another_machine_does_not_undo_its_change() {
+    let (world, register) = in_cluster().await;
+    let mount = Mount::new(&world, &register, NodeId::new(2)).await;
+    let revoke = UsersChange::RevokeRoles("ann".to_owned(), vec!["metrics".to_owned()]);
+    apply(&world, "admin", revoke).await.unwrap();
+    let author = Author { identity: Identity::named("admin"), from: None };
+    mount.node.apply(author, UsersChange::RemoveUser("both".to_owned())).await.unwrap();
+    let expected = committed(&register).text();
+    std::fs::copy(mount.cache.file(), world.file()).unwrap();
+    assert!(!std::fs::read_to_string(world.file()).unwrap().contains("[users.both]"));
+    merge(&world.authenticator).await;
+    assert_eq!(committed(&register).text(), expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_copy_is_made_while_an_old_node_with_another_file_could_take_it_for_an_edit() {
+    let (world, register) = at_level(SEALING_LEVEL - 1).await;
+    let mount = Mount::new(&world, &register, NodeId::new(2)).await;
+    apply(&world, "admin", grant("admin")).await.unwrap();
+    register.0.lock().unwrap().set_roles(&[]);
+    mount.fetch(&world).await;
+    assert!(roles_in_force(&world).await.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_mark_of_another_cluster_hides_no_edit() {
+    let (world, register) = in_cluster().await;
+    let (staging, other) = in_cluster().await;
+    other.0.lock().unwrap().snapshot.cluster_id = 7;
+    other.0.lock().unwrap().set_level(SEALING_LEVEL);
+    apply(&staging, "admin", UsersChange::RemoveUser("both".to_owned())).await.unwrap();
+    std::fs::copy(staging.file(), world.file()).unwrap();
+    merge(&world.authenticator).await;
+    assert!(!committed(&register).users.contains_key("both"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_role_with_acl_rules_from_a_file_grants_nothing_until_every_node_enforces_them() {
+    const ROLE: &str = "\n[users.app]\nroles = ['acl:app']\n[roles.'acl:app']\ngrants = [\
+        { keyspaces = '@acl', prefix = '&* +subscribe', verbs = [] },\
+        { keyspaces = '@channels', verbs = ['read'] }]\n";
+    for is_edit in [true, false] {
+        let (world, register) = at_level(SEALING_LEVEL - 1).await;
+        let file = if is_edit { world.file() } else { world.file().with_extension("other") };
+        std::fs::write(&file, std::fs::read_to_string(world.file()).unwrap() + ROLE).unwrap();
+        let node =
+            start_on(&file, Remote(register.clone(), NodeId::new(if is_edit { 1 } else { 2 })));
+        let grants = || committed(&register).roles["acl:app"]["grants"].as_array().unwrap().len();
+        merge(&node).await;
+        let allows_nothing = |policy: &Policy| {
+            policy.role("acl:app").unwrap().grants().iter().all(|one| one.verbs == Verbs::NONE)
+        };
+        assert!(allows_nothing(&Policy::parse(&committed(&register).text()).unwrap()));
+        assert!(allows_nothing(&node.policy()));
+        register.0.lock().unwrap().set_level(SEALING_LEVEL);
+        node.read_users().await.unwrap();
+        node.publish().await.unwrap();
+        assert_eq!(grants(), 2);
+        assert_eq!(node.policy().user("app").unwrap().roles, ["acl:app"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_edit_of_the_file_adds_no_control_character_to_a_grant_and_a_stored_one_stays_readable()
+{
+    let world = World::new();
+    let text = std::fs::read_to_string(world.file()).unwrap();
+    let text = text.replace("prefix = \"ann:\"", "prefix = \"\\u001b[2J\"");
+    std::fs::write(world.file(), &text).unwrap();
+    assert!(world.authenticator.reload().unwrap_err().contains("control character"));
+    let started = start_on_file_of(&world, Register::default());
+    std::fs::write(world.file(), format!("{text}[users.eva]")).unwrap();
+    merge(&started).await;
+    started.by_name("eva").unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn nobody_removes_the_last_administrator() {
     let world = World::new();
     apply(&world, "admin", UsersChange::RemoveUser("slow".to_owned())).await.unwrap();
@@ -115,7 +373,7 @@ async fn nobody_removes_the_last_administrator() {
     assert_eq!(world.authenticator.policy().user("admin").unwrap().roles, ["admin"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_user_deleted_from_the_file_keeps_its_tokens_only_if_that_edit_is_undone() {
     let (world, _register) = in_cluster().await;
     let nbf = UNIX_EPOCH.elapsed().unwrap().as_secs() - 10;

@@ -7,14 +7,7 @@ use super::*;
 /// Three nodes at a feature level. Node 3 has a new disk and has reset its replicas; the old disk is
 /// returned.
 fn mid_rebuild(feature_level: u16) -> (World, Disk) {
-    let mut world = World::new(3);
-    world.everybody_meets();
-    let genesis = Metadata::genesis(&world.proposal);
-    let mut parts = genesis.layout.to_parts();
-    parts.version += 1;
-    let layout = Arc::new(Layout::from_parts(parts).unwrap());
-    let metadata = Arc::new(Metadata { feature_level, layout, ..genesis });
-    world.processes.iter_mut().flatten().for_each(|process| process.adopt(&metadata));
+    let (mut world, _) = World::at_level(feature_level);
     let original = world.disks[2].clone();
     world.wipe(2);
     world.everybody_meets();

@@ -32,7 +32,8 @@ fn a_script_reaches_only_the_keys_and_channels_of_its_user() {
     let verbs = Verbs::READ | Verbs::WRITE | Verbs::DELETE | Verbs::SCAN | Verbs::TXN;
     let permissions =
         Permissions::new(vec![Grant { keyspaces: "k".into(), prefix: "own:".into(), verbs }]);
-    client.access = Some(Access { keyspace: "k".to_owned(), permissions });
+    client.access =
+        Some(Access { keyspace: "k".to_owned(), permissions, denied_commands: Default::default() });
     for call in [
         "'get', 'secret'",
         "'del', 'secret'",

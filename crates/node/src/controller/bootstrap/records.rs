@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_cluster::bootstrap::{
@@ -13,6 +14,14 @@ use kvorum_storage::{Recovery, Store};
 
 use super::addresses::Addresses;
 use crate::local;
+use crate::start_error::StartError;
+
+/// How often frames that are written anyway carry the watermarks, per member: the record grows with
+/// the cluster, and its share of the log must not.
+const PIGGYBACK_INTERVAL: Duration = Duration::from_millis(4);
+/// How many records of watermarks get a frame of their own after the last other record. The first may
+/// come before a peer has reported its sync of the same write.
+const TRAILING_RECORDS: u8 = 2;
 
 /// What the data directory holds at the start.
 pub(super) struct Stored {
@@ -54,14 +63,16 @@ pub(super) struct Records {
     /// The membership that is on its way to the disk, and the LSN of its record.
     writing: Option<(Bytes, Lsn)>,
     revision: u64,
-    /// The last record of watermarks: nothing else written since means nothing to add.
+    /// The last record of watermarks.
     watermarks_at: Lsn,
+    /// How many more of them may be written before any other record is.
+    trailing: u8,
     durable: Lsn,
 }
 
 impl Records {
     pub(super) fn new(durable: Lsn) -> Records {
-        Records { writing: None, revision: 0, watermarks_at: Lsn::default(), durable }
+        Records { writing: None, revision: 0, watermarks_at: Lsn::default(), trailing: 0, durable }
     }
 
     /// How far the log is durable.
@@ -76,6 +87,28 @@ impl Records {
     /// How many membership records this process has made durable.
     pub(super) const fn revision(&self) -> u64 {
         self.revision
+    }
+
+    /// Makes the record of this start durable before any Hello. Every watermark of this process then
+    /// lies beyond the end of every older image, and a crash cannot erase what the start recovered.
+    ///
+    /// # Errors
+    /// [`StartError::Failed`] if the log cannot be synced.
+    pub(super) fn sync_start(
+        &mut self,
+        core: &mut Core,
+        store: &mut Store,
+        now: Mono,
+    ) -> Result<(), StartError> {
+        if core.next_watermarks().is_none() {
+            return Ok(());
+        }
+        self.write_watermarks(core, store, Occasion::Tick, now);
+        if let Some(job) = store.seal() {
+            let durable = store.complete(job.run());
+            self.durable = durable.map_err(|error| StartError::Failed(error.to_string()))?;
+        }
+        Ok(())
     }
 
     /// Writes a membership record, unless it is on its way already.
@@ -102,20 +135,49 @@ impl Records {
         latest
     }
 
-    /// Writes the other nodes' watermarks if it is time. On an idle node it is not: the record
-    /// would make this node's own watermark grow, which the others would write down in turn.
-    pub(super) fn write_watermarks(&mut self, core: &mut Core, store: &mut Store, now: Mono) {
-        let urgent = core.next_watermarks() == Some(Mono::default());
-        if self.durable <= self.watermarks_at && !urgent {
-            return;
+    /// Writes the other nodes' watermarks if they have changed. An idle node soon stops: the record
+    /// makes its own watermark grow, which the others would write down in turn.
+    pub(super) fn write_watermarks(
+        &mut self,
+        core: &mut Core,
+        store: &mut Store,
+        occasion: Occasion,
+        now: Mono,
+    ) {
+        let has_other_records = store.newest() > self.watermarks_at;
+        if has_other_records {
+            self.trailing = TRAILING_RECORDS;
         }
-        if let Some(record) = core.watermarks_due(now) {
-            match local::put(store, WATERMARKS_KEY, record) {
-                Ok(lsn) => self.watermarks_at = lsn,
-                Err(refused) => tracing::warn!("the watermarks were not written: {refused}"),
+        let urgent = core.next_watermarks() == Some(Mono::default());
+        let interval = match occasion {
+            Occasion::Frame if has_other_records => {
+                PIGGYBACK_INTERVAL * u32::try_from(core.nodes().len()).unwrap_or(u32::MAX)
             }
+            Occasion::Tick if self.trailing > 0 => Duration::ZERO,
+            Occasion::Frame | Occasion::Tick if !urgent => return,
+            Occasion::Frame | Occasion::Tick | Occasion::Stop => Duration::ZERO,
+        };
+        let Some(record) = core.watermarks_due_every(interval, now) else { return };
+        match local::put(store, WATERMARKS_KEY, record) {
+            Ok(_) => {
+                self.watermarks_at = store.newest();
+                self.trailing = self.trailing.saturating_sub((occasion == Occasion::Tick).into());
+            }
+            // This turn's frame is full.
+            Err(_) => core.watermarks_unwritten(),
         }
     }
+}
+
+/// An opportunity to write the watermarks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Occasion {
+    /// A log frame is about to be synced anyway.
+    Frame,
+    /// The periodic timer, or a lost connection.
+    Tick,
+    /// The log is about to be closed.
+    Stop,
 }
 
 /// Treats an unreadable local record as absent, and the log as corrupt.

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use kvorum_core::Consistency::{One, Quorum};
-use kvorum_core::Reply;
 use kvorum_core::layout::MoveStage::CatchUp;
+use kvorum_core::{Error, Executed, Reply};
 
 use super::moves::{adopt, ask, cluster, run, stage};
-use super::world::{World, delete, id, put};
+use super::world::{Flight, World, delete, get, id, put};
 
 #[test]
 fn a_put_that_a_move_resends_hears_the_replicas_that_refused_it_at_first() {
@@ -93,6 +93,57 @@ fn one_of_two_concurrent_deletes_finds_the_key() {
     run(world, 3);
     let found = |outcome: &_| matches!(outcome, Ok(Reply::Written { was_live: true, .. }));
     assert!(world.replies.iter().any(|(_, outcome)| found(outcome)), "{:?}", world.replies);
+}
+
+#[test]
+fn a_slow_clock_does_not_hide_a_delete_that_one_replica_missed() {
+    for op in [delete("a"), put("a", "2")] {
+        let world = &mut World::new(3, None);
+        ask(world, &[1, 2, 3], put("a", "1"), Quorum).unwrap();
+        world.node(id(1)).skew_ms = 200;
+        ask(world, &[1, 2], delete("a"), Quorum).unwrap();
+        let outcome = ask(world, &[3, 2], op, Quorum);
+        assert!(matches!(outcome, Ok(Reply::Written { was_live: false, .. })), "{outcome:?}");
+    }
+}
+
+#[test]
+fn one_of_two_concurrent_deletes_finds_the_key_although_an_answer_is_lost() {
+    let world = &mut World::new(5, None);
+    ask(world, &[2, 3, 4, 5], put("a", "1"), Quorum).unwrap();
+    world.request(id(1), delete("a"), Quorum, None);
+    world.request(id(2), delete("a"), Quorum, None);
+    // The first delete replaces the value only on node 3, whose answers to it are lost.
+    let rank = |flight: &Flight| match (flight.from.get(), flight.to.get()) {
+        (1, 3) => 0,
+        (2, 3) | (3, _) => 1,
+        (2, _) => 2,
+        _ => 3,
+    };
+    for _ in 0..200 {
+        world.flights.retain(|flight| (flight.from, flight.to) != (id(3), id(1)));
+        if let Some(next) = (0..world.flights.len()).min_by_key(|at| rank(&world.flights[*at])) {
+            let to = world.flights[next].to;
+            world.deliver(next);
+            world.sync(to);
+        }
+    }
+    let found =
+        |(_, outcome): &(_, _)| matches!(outcome, Ok(Reply::Written { was_live: true, .. }));
+    assert_eq!(world.replies.len(), 2);
+    assert!(world.replies.iter().any(found), "{:?}", world.replies);
+}
+
+#[test]
+fn a_delete_that_cannot_read_its_key_is_not_executed() {
+    let world = &mut World::new(3, None);
+    ask(world, &[1, 2, 3], put("a", "1"), Quorum).unwrap();
+    world.request(id(1), delete("a"), Quorum, None);
+    world.flights.retain(|flight| flight.from == flight.to);
+    run(world, 1_000);
+    let not_executed = Error::Timeout { need: 2, acked: 1, executed: Executed::No };
+    assert_eq!(world.replies.remove(0).1, Err(not_executed));
+    assert!(matches!(ask(world, &[1, 2], get("a"), Quorum), Ok(Reply::Found(_))));
 }
 
 fn was_live(world: &World) -> bool {

@@ -38,6 +38,11 @@ impl Payload {
         out
     }
 
+    /// An entry that only advances the log clock.
+    pub(crate) fn without_effects(stamp: Hlc) -> Bytes {
+        [&[RAFT_ENTRY.current][..], &stamp.0.to_le_bytes()].concat().into()
+    }
+
     pub(crate) fn decode(entry: &Entry) -> Result<Payload, WireError> {
         if entry.get_entry_type() != EntryType::EntryNormal {
             return Ok(Payload::Membership);

@@ -55,7 +55,15 @@ impl State {
     }
 
     pub(crate) fn has_voter_on(&self, node: NodeId) -> bool {
-        self.voters().any(|id| ReplicaId::node_of(id) == Some(node))
+        self.voter_on(node).is_some()
+    }
+
+    pub(crate) fn voter_on(&self, node: NodeId) -> Option<u64> {
+        self.voters().find(|id| ReplicaId::node_of(*id) == Some(node))
+    }
+
+    pub(crate) fn learner_on(&self, node: NodeId) -> Option<u64> {
+        self.conf.learners.iter().copied().find(|id| ReplicaId::node_of(*id) == Some(node))
     }
 
     /// Advances the clock for the next entry: by at least one, and to at least `stamp`.

@@ -121,6 +121,11 @@ impl Log {
         self.hard.term
     }
 
+    /// The term of the last entry.
+    pub(crate) fn last_term(&self) -> u64 {
+        self.term(self.last()).unwrap_or(0)
+    }
+
     /// The term of the last applied entry.
     pub(crate) fn applied_term(&self) -> u64 {
         self.term(self.state.applied).unwrap_or(0)

@@ -18,17 +18,20 @@ use crate::{Context, Message};
 
 /// Ticks between join requests.
 const JOIN_TICKS: u64 = 2;
+/// Election timeouts without a leader after which a voter doubts that it still is one.
+const DOUBT_TIMEOUTS: usize = 3;
 
 /// This replica's identity, and whether it is a voter yet.
 pub(crate) struct Membership {
     me: ReplicaId,
     is_member: bool,
+    leaderless_ticks: usize,
 }
 
 impl Membership {
     pub(crate) fn new(node: NodeId, state: &State) -> Membership {
         let me = ReplicaId::new(node, state.generation);
-        Membership { me, is_member: state.conf.voters.contains(&me.raft()) }
+        Membership { me, is_member: state.conf.voters.contains(&me.raft()), leaderless_ticks: 0 }
     }
 
     pub(crate) const fn id(&self) -> ReplicaId {
@@ -41,7 +44,7 @@ impl Membership {
 
     /// Periodically asks to join, until this replica is a voter.
     pub(crate) fn join(
-        &self,
+        &mut self,
         consensus: &Consensus,
         written: Option<Lsn>,
         ticks: u64,
@@ -49,8 +52,11 @@ impl Membership {
         ctx: &mut Context<'_>,
     ) {
         let (state, assignment) = (consensus.log().state(), &options.assignment);
-        // A removed replica may never hear of its removal, and the move may be reversed.
-        let in_doubt = state.lineage.done < assignment.version && !consensus.has_heard();
+        self.leaderless_ticks = consensus.leader().map_or(self.leaderless_ticks + 1, |_| 0);
+        // A removed replica may never hear of its removal: its move is reversed, or its node ran on
+        // another disk meanwhile.
+        let in_doubt = self.leaderless_ticks > DOUBT_TIMEOUTS * options.limits.election_ticks
+            || state.lineage.done < assignment.version && !consensus.has_heard();
         if self.is_member && !in_doubt || state.is_sealed() || !ticks.is_multiple_of(JOIN_TICKS) {
             return;
         }

@@ -1,6 +1,7 @@
 //! The leader's side of membership: one configuration entry at a time towards the assignment's target.
 //!
-//! 1. A replica that asks to join becomes a learner, in place of its node's previous one.
+//! 1. A replica that asks to join becomes a learner. Its node's previous voter, the *predecessor*,
+//!    stays until the learner is promoted, because that disk may return and be needed for a quorum.
 //! 2. Once all target replicas have caught up, one joint change makes them and the leader the voters.
 //! 3. A leader outside the target transfers leadership, and its successor removes it.
 //! 4. A last entry records that the move is done. A majority that has it knows that the joint
@@ -12,6 +13,7 @@
 use std::collections::BTreeMap;
 
 use kvorum_core::NodeId;
+use kvorum_core::format::SEALING_LEVEL;
 use raft::ProgressState;
 use raft::eraftpb::ConfChangeType::{self, AddLearnerNode, AddNode, RemoveNode};
 
@@ -57,6 +59,7 @@ impl Mover {
         &mut self,
         consensus: &mut Consensus,
         options: &Options,
+        ctx: &Context<'_>,
         node: NodeId,
         join: Join,
     ) {
@@ -75,9 +78,17 @@ impl Mover {
         let stays = |&other: &u64| {
             other == id || consensus.progress(other).is_some_and(|p| p.recent_active)
         };
-        if wanted && may_act(consensus, options) && !former.iter().any(stays) {
-            let mut changes: Vec<_> = former.into_iter().map(|id| (RemoveNode, id)).collect();
+        let may_replace =
+            former.is_empty() || !former.iter().any(stays) && has_active_quorum(consensus);
+        if wanted && may_act(consensus, options) && may_replace {
+            // A leader of an earlier release would promote the learner and keep its predecessor too.
+            let keeps_voter = ctx.peers.feature_level() >= SEALING_LEVEL;
+            let kept = consensus.log().state().voter_on(node).filter(|_| keeps_voter);
+            let removed = former.into_iter().filter(|&id| Some(id) != kept);
+            let mut changes: Vec<_> = removed.map(|id| (RemoveNode, id)).collect();
             changes.push((AddLearnerNode, id));
+            // Stop streaming entries to the predecessor.
+            consensus.report_unreachable(node);
             consensus.propose_members(&changes, Milestone::Step(assignment.version));
         }
     }
@@ -111,7 +122,9 @@ impl Mover {
         let ready = self.is_target_ready(consensus, options);
         let changes = self.changes(consensus, ready, options);
         if !changes.is_empty() {
-            if self.keeps_quorum(consensus, &changes, ctx) || options.promotes_early() {
+            let is_safe =
+                has_active_quorum(consensus) && self.keeps_quorum(consensus, &changes, ctx);
+            if is_safe || options.promotes_early() {
                 consensus.propose_members(&changes, Milestone::Step(version));
             }
         } else if ready && target.contains(&ctx.me) {
@@ -144,10 +157,14 @@ impl Mover {
         let voting = if ready { assignment.target() } else { &assignment.current };
         let mut changes = Vec::new();
         for &id in &conf.learners {
-            if !is_in(voting, id) && !is_in(assignment.target(), id) {
+            let predecessor = predecessor(consensus, id);
+            let has_returned =
+                predecessor.is_some_and(|old| consensus.is_active(old)) && !consensus.is_active(id);
+            if has_returned || !is_in(voting, id) && !is_in(assignment.target(), id) {
                 changes.push((RemoveNode, id));
             } else if is_in(voting, id) && self.is_promotable(consensus, id, options) {
                 changes.push((AddNode, id));
+                changes.extend(predecessor.map(|old| (RemoveNode, old)));
             }
         }
         let leaving =
@@ -168,19 +185,17 @@ impl Mover {
         voters.retain(|&id| !changes.contains(&(RemoveNode, id)));
         let is_live = |id: u64| {
             ReplicaId::node_of(id).is_some_and(|node| ctx.peers.is_up(node))
-                && consensus.progress(id).is_some_and(|p| p.recent_active)
+                && consensus.is_active(id)
                 && self.is_caught_up(consensus, id)
         };
         2 * voters.iter().filter(|&&id| id == consensus.id() || is_live(id)).count() > voters.len()
     }
 
     fn is_target_ready(&self, consensus: &Consensus, options: &Options) -> bool {
-        options.assignment.target().iter().all(|&node| {
-            consensus.log().state().has_voter_on(node)
-                || consensus
-                    .replicas_on(node)
-                    .iter()
-                    .any(|&id| self.is_promotable(consensus, id, options))
+        let state = consensus.log().state();
+        options.assignment.target().iter().all(|&node| match state.learner_on(node) {
+            Some(id) => self.is_promotable(consensus, id, options),
+            None => state.has_voter_on(node),
         })
     }
 
@@ -188,7 +203,10 @@ impl Mover {
         let complete = self.joins.iter().any(|(node, join)| {
             join.complete && ReplicaId::new(*node, join.generation).raft() == id
         });
-        complete && self.is_caught_up(consensus, id) || options.promotes_early()
+        // Of two replicas on a node, only the one that runs may end up with the vote.
+        let runs = predecessor(consensus, id)
+            .is_none_or(|old| consensus.is_active(id) && !consensus.is_active(old));
+        complete && runs && self.is_caught_up(consensus, id) || options.promotes_early()
     }
 
     fn is_caught_up(&self, consensus: &Consensus, id: u64) -> bool {
@@ -207,4 +225,16 @@ fn may_act(consensus: &Consensus, options: &Options) -> bool {
         && options.children.is_none()
         && !state.is_sealed()
         && (state.lineage.version <= options.assignment.version || options.follows_stale_layout())
+}
+
+/// The voter that a learner is to replace.
+fn predecessor(consensus: &Consensus, learner: u64) -> Option<u64> {
+    consensus.log().state().voter_on(ReplicaId::node_of(learner)?)
+}
+
+/// Whether a majority of the voters responds. Without one, a voter's removal would stay in the log.
+/// Its disk could return, commit that entry, and take the quorum away again.
+fn has_active_quorum(consensus: &Consensus) -> bool {
+    let voters = &consensus.log().state().conf.voters;
+    2 * voters.iter().filter(|&&id| consensus.is_active(id)).count() > voters.len()
 }

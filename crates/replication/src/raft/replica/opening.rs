@@ -17,6 +17,9 @@ use crate::raft::split::child_state;
 
 /// How long a replica waits for room in the store's frame.
 const RETRY: Duration = Duration::from_millis(1);
+/// How long a forced recovery waits for cluster time, and how often it looks.
+const CLOCK_WAIT: Duration = Duration::from_secs(3);
+const CLOCK_POLL: Duration = Duration::from_millis(20);
 
 /// A replica that is not running yet. It neither votes nor answers.
 #[derive(Debug)]
@@ -28,6 +31,24 @@ pub(super) struct Opening {
     /// The unsealed parent that it waits for, and that one's applied index.
     awaited: Option<(Parent, u64)>,
     salvage: Option<Box<Salvage>>,
+    forcing: Option<Forcing>,
+}
+
+/// A forced recovery that has begun.
+#[derive(Clone, Copy, Debug)]
+struct Forcing {
+    /// When it stops waiting for cluster time.
+    clock_wait: Mono,
+    /// The end of the log. A repeated recovery must not take this replica for an empty one.
+    last: (u64, u64),
+}
+
+impl Forcing {
+    fn begin(log: Option<&Log>, now: Mono) -> Forcing {
+        let last =
+            log.map_or((0, 0), |log| log.state().replaced.max((log.last_term(), log.last())));
+        Forcing { clock_wait: now + CLOCK_WAIT, last }
+    }
 }
 
 /// What must be committed before the log is read.
@@ -42,7 +63,15 @@ pub(super) enum Task {
 
 impl Opening {
     pub(super) const fn new(task: Task, incarnation: u64, again: Mono) -> Opening {
-        Opening { task, incarnation, again, written: None, awaited: None, salvage: None }
+        Opening {
+            task,
+            incarnation,
+            again,
+            written: None,
+            awaited: None,
+            salvage: None,
+            forcing: None,
+        }
     }
 
     pub(super) const fn incarnation(&self) -> u64 {
@@ -65,7 +94,10 @@ impl Opening {
 
     /// Ranks a waiting child below those that have started.
     pub(super) fn position(&self) -> (u64, u64) {
-        (0, self.awaited.as_ref().map_or(0, |(_, applied)| *applied))
+        match self.forcing {
+            Some(forcing) => forcing.last,
+            None => (0, self.awaited.as_ref().map_or(0, |(_, applied)| *applied)),
+        }
     }
 
     /// Returns the log to run on, or `None` to be called again at the deadline.
@@ -89,6 +121,14 @@ impl Opening {
             self.task = Task::Replace;
         }
         if self.task == Task::Force {
+            let Forcing { clock_wait, .. } = *self.forcing.get_or_insert_with(|| {
+                Forcing::begin(recover(keys, initial, ctx.store).ok().as_ref(), ctx.now.mono)
+            });
+            // The recovery logs the time, which the survivors may have yet to agree on.
+            if !ctx.clock_synchronized && !options.is_metadata() && ctx.now.mono < clock_wait {
+                self.again = ctx.now.mono + CLOCK_POLL;
+                return Ok(None);
+            }
             let salvage = self.salvage.get_or_insert_with(|| Box::new(Salvage::new(options)));
             if !salvage.advance(|store| recover(keys, initial, store), options, ctx.store)? {
                 self.again = ctx.now.mono + RETRY;
@@ -98,7 +138,7 @@ impl Opening {
         if self.task != Task::Resume {
             let (log, id) = (recover(keys, initial, ctx.store), self.new_id(options, ctx));
             let changes = match self.task {
-                Task::Force => recovery::force(log?, id, options, ctx.store),
+                Task::Force => recovery::force(log?, id, options, ctx),
                 _ => replace(log.ok(), id, options),
             };
             if self.commit(&changes, ctx).is_none() {

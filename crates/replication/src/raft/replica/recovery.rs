@@ -1,18 +1,20 @@
 //! Forced recovery: after the loss of a majority, the survivor makes itself the only voter.
 //!
 //! It takes a new id, so that nothing the old members send reaches it, and keeps its whole log. Only
-//! the configuration entries in it are void.
+//! the configuration entries in it are void. Its history ends there, so that no reader of the feed
+//! continues from entries that were lost.
 
 mod salvage;
 
 use kvorum_core::{Change, Cursor, Hlc, KeyspaceId, NodeId, Store, Want};
-use raft::eraftpb::ConfState;
+use raft::eraftpb::{ConfState, Entry};
 
 pub(super) use self::salvage::Salvage;
+use crate::Context;
 use crate::raft::dedup::kind;
-use crate::raft::history::history_removal;
+use crate::raft::history::{History, history_removal};
 use crate::raft::id::ReplicaId;
-use crate::raft::log::{Log, LogKeys, PAGE, State};
+use crate::raft::log::{Log, LogKeys, PAGE, Payload, State};
 use crate::raft::membership::Mover;
 use crate::raft::options::Options;
 
@@ -46,7 +48,7 @@ pub(super) fn force(
     mut log: Log,
     mut me: ReplicaId,
     options: &Options,
-    store: &mut dyn Store,
+    ctx: &mut Context<'_>,
 ) -> Vec<Change> {
     let (keys, mut state, mut changes) = (LogKeys::of(options), log.state().clone(), Vec::new());
     let mut term = log.current_term().max(state.replaced.0) + TERM_GAP;
@@ -60,7 +62,7 @@ pub(super) fn force(
     state.forced_index = log.last().max(state.applied);
     if std::mem::take(&mut state.incomplete) {
         // A partial snapshot or an earlier replica may have left records from beyond this log.
-        state.clock = state.clock.max(newest_stamp(options, store));
+        state.clock = state.clock.max(newest_stamp(options, ctx.store));
         let (from, to) = (
             keys.key(kind::REPLIES, Some(state.forced_index + 1)),
             keys.key(kind::REPLIES + 1, None),
@@ -78,7 +80,28 @@ pub(super) fn force(
     state.lineage.sealed = None;
     log.raise_term(term, &mut changes);
     log.amend(|old| *old = state, &mut changes);
+    end_history(&mut log, options, ctx, &mut changes);
     changes
+}
+
+/// Raises the history's floor to the present, which is later than the lost entries and the cursors
+/// that have passed them.
+fn end_history(log: &mut Log, options: &Options, ctx: &mut Context<'_>, out: &mut Vec<Change>) {
+    let Some(mut history) = History::load(options, ctx.store).filter(|_| !options.is_staging)
+    else {
+        return;
+    };
+    let clock = log.state().clock;
+    let floor = Hlc::from_wall_ms(ctx.now.wall_ms).max(history.floor(clock).max(clock).next());
+    history.raise_floor(floor, out);
+    // An entry takes the log clock there, behind those that are yet to be applied. With a wrong
+    // clock it would expire keys early, so then the feed is refused until the log has caught up.
+    if ctx.clock_synchronized {
+        let data = Payload::without_effects(floor);
+        let entry =
+            Entry { term: log.current_term(), index: log.last() + 1, data, ..Entry::default() };
+        log.append(&[entry], out);
+    }
 }
 
 /// The highest timestamp among the partition's stored keys.

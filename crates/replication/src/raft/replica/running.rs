@@ -375,7 +375,7 @@ impl Running {
                 {
                     ctx.out.send(from, Message::Raft(RaftMessage::Sealed(clock).encode()));
                 }
-                self.mover.on_join(&mut self.consensus, options, from, join);
+                self.mover.on_join(&mut self.consensus, options, ctx, from, join);
                 Ok(())
             }
             Ok(RaftMessage::Sealed(clock)) => {

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use kvorum_core::format::FEATURE_LEVELS;
 use kvorum_core::layout::{Assignment, LayoutParts, MoveStage, Placement};
 use kvorum_core::{
     Change, Error, Expiry, Hlc, HybridClock, Identity, Layout, Mono, NodeId, Now, Op, Outcome,
@@ -30,6 +31,8 @@ pub(super) struct Cluster {
     pub(super) isolated: BTreeSet<u32>,
     pub(super) snapshots: usize,
     pub(super) limits: Limits,
+    pub(super) feature_level: u16,
+    pub(super) clock_synchronized: bool,
     mutation: Option<Mutation>,
     answers: BTreeMap<Ticket, Outcome<Reply>>,
     tickets: u64,
@@ -46,11 +49,18 @@ pub(super) struct Host {
     unsynced: Vec<(PartitionId, Effect)>,
 }
 
-struct Reachable(Vec<u32>);
+struct Reachable {
+    nodes: Vec<u32>,
+    feature_level: u16,
+}
 
 impl Peers for Reachable {
     fn is_up(&self, node: NodeId) -> bool {
-        self.0.contains(&node.get())
+        self.nodes.contains(&node.get())
+    }
+
+    fn feature_level(&self) -> u16 {
+        self.feature_level
     }
 
     fn has_room(&self, _: NodeId) -> bool {
@@ -91,6 +101,8 @@ impl Cluster {
             isolated: BTreeSet::new(),
             snapshots: 0,
             limits,
+            feature_level: FEATURE_LEVELS.1,
+            clock_synchronized: true,
             mutation,
             answers: BTreeMap::new(),
             tickets: 0,
@@ -345,8 +357,9 @@ impl Cluster {
     }
 
     fn turn(&mut self, id: u32) -> Vec<(PartitionId, Effect)> {
-        let (me, peers) =
-            (node(id), &Reachable((1..=6).filter(|to| self.reaches(id, *to)).collect()));
+        let me = node(id);
+        let nodes = (1..=6).filter(|to| self.reaches(id, *to)).collect();
+        let peers = &Reachable { nodes, feature_level: self.feature_level };
         let host = self.hosts.get_mut(&id).unwrap();
         let adopts = host.layout.version() < self.layout.version() && !self.stale.contains(&id);
         if adopts {
@@ -383,7 +396,7 @@ impl Cluster {
                 me,
                 system_ms: now.wall_ms,
                 clock_suspect: false,
-                clock_synchronized: true,
+                clock_synchronized: self.clock_synchronized,
                 leader_preference: LeaderPreference::Willing,
                 clock: &mut HybridClock::new(Writer::new(me, 1), Hlc::default()),
                 store: &mut host.store,

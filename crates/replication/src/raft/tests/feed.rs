@@ -217,3 +217,46 @@ fn history_is_bounded_and_an_old_cursor_is_refused() {
         follow(&mut cluster, &mut old) == Err(Error::Compacted)
     });
 }
+
+#[test]
+fn a_forced_recovery_refuses_the_cursors_that_have_passed_lost_entries() {
+    for survivor in [3, 4] {
+        let mut cluster = Cluster::filled(&[1, 2, 3], None);
+        cluster.crash(3);
+        cluster.run(1000);
+        cluster.write("lost", "1").unwrap();
+        let mut old = head(&mut cluster);
+        cluster.run(1000);
+        cluster.crash(1);
+        cluster.crash(2);
+        cluster.start(3);
+        cluster.force(PARTITION, &[survivor, 5]);
+        cluster.finish_move(PARTITION);
+        assert_eq!(follow(&mut cluster, &mut old.clone()), Err(Error::Compacted));
+        let new = head(&mut cluster);
+        cluster.write("a", "1").unwrap();
+        // The replica that has joined knows the floor too.
+        cluster.begin_move(PARTITION, &[5]);
+        cluster.finish_move(PARTITION);
+        assert_eq!(follow(&mut cluster, &mut old), Err(Error::Compacted));
+        assert!(yields(&mut cluster, &new, &["a=1"]));
+    }
+}
+
+#[test]
+fn a_forced_recovery_without_cluster_time_serves_and_refuses_old_cursors() {
+    let mut cluster = Cluster::filled(&[1, 2, 3], None);
+    cluster.run(1000);
+    cluster.crash(3);
+    cluster.run(1000);
+    cluster.write("lost", "1").unwrap();
+    let mut old = head(&mut cluster);
+    cluster.crash(1);
+    cluster.crash(2);
+    cluster.clock_synchronized = false;
+    cluster.start(3);
+    cluster.force(PARTITION, &[3]);
+    cluster.finish_move(PARTITION);
+    assert!(cluster.reads_all("old"));
+    assert_eq!(follow(&mut cluster, &mut old), Err(Error::Compacted));
+}

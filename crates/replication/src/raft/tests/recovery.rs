@@ -302,3 +302,15 @@ fn the_salvage_keeps_a_collection_that_is_newer_than_the_log() {
 
     assert_eq!(run(&mut cluster, "LLEN queue"), "101");
 }
+
+#[test]
+fn a_survivor_reports_its_log_while_it_waits_for_cluster_time() {
+    let mut cluster = survivor(None);
+    let last = |cluster: &Cluster| cluster.hosts[&3].groups[&PARTITION].progress().last;
+    let before = last(&cluster);
+    cluster.clock_synchronized = false;
+    cluster.force(PARTITION, &[3]);
+    cluster.run(1000);
+    assert!(before.1 > 0);
+    assert_eq!(last(&cluster), before);
+}

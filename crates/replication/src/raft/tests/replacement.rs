@@ -1,10 +1,15 @@
-//! A replica reports that it is rebuilt only once the group can afford to lose another one.
+//! Replacing a replica that lost its disk never costs the group its quorum, even if that disk returns.
 
 use std::time::Duration;
 
+use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{Expiry, NodeId, Op};
+use raft::eraftpb::ConfState;
 
-use super::world::World;
+use super::cluster::Cluster;
+use super::world::{PARTITION, World};
+use crate::memory_store::MemoryStore;
+use crate::raft::log::{Log, LogKeys};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -58,4 +63,120 @@ fn a_replica_that_restarts_before_it_votes_again_is_still_rebuilding() {
     world.restart(second);
     world.run(TIMEOUT);
     assert!(!world.is_rebuilding(third));
+}
+
+/// Restarts a node on an empty disk, and returns its original one.
+fn swap_in_empty_disk(cluster: &mut Cluster, id: u32) -> MemoryStore {
+    cluster.crash(id);
+    let original = cluster.host(id).store.clone();
+    cluster.restore(id, MemoryStore::default());
+    original
+}
+
+fn put_back(cluster: &mut Cluster, id: u32, original: MemoryStore) {
+    cluster.crash(id);
+    cluster.host(id).store = original;
+    cluster.start(id);
+}
+
+#[test]
+fn a_leader_without_a_quorum_does_not_log_the_removal_of_a_disk_that_may_return() {
+    for delay_ms in (0..1_000).step_by(50) {
+        for returning in 0..2 {
+            let mut cluster = Cluster::filled(&[1, 2, 3], None);
+            cluster.run(delay_ms);
+            let leader = cluster.leader(PARTITION).unwrap();
+            let followers = (1..=3).filter(|id| *id != leader);
+            let mut originals: Vec<_> =
+                followers.map(|id| (id, swap_in_empty_disk(&mut cluster, id))).collect();
+            cluster.run(5_000);
+            let (id, original) = originals.remove(returning);
+            put_back(&mut cluster, id, original);
+            assert!(cluster.write("after", "v").is_ok(), "node {id} after {delay_ms} ms");
+            assert!(cluster.reads_all("old"));
+        }
+    }
+}
+
+#[test]
+fn an_original_disk_that_returns_after_its_replacement_rejoins() {
+    let mut cluster = Cluster::filled(&[1, 2, 3], None);
+    let original = swap_in_empty_disk(&mut cluster, 3);
+    cluster.run(5_000);
+    cluster.fill("new");
+    put_back(&mut cluster, 3, original);
+    cluster.run(5_000);
+    cluster.crash(1);
+    assert!(cluster.reads_all("new"));
+}
+
+/// The configuration that a node has applied.
+fn conf(cluster: &mut Cluster, id: u32) -> ConfState {
+    let keys = LogKeys::new(PARTITION, &cluster.layout.slots(PARTITION).unwrap());
+    Log::load_state(keys, &mut cluster.host(id).store).unwrap().unwrap_or_default().conf
+}
+
+/// A group whose leader has just made an empty disk a learner. Returns the leader, that disk's
+/// node, the third node, and the original disk.
+fn mid_replacement(feature_level: u16) -> (Cluster, [u32; 3], MemoryStore) {
+    let mut cluster = Cluster::filled(&[1, 2, 3], None);
+    cluster.feature_level = feature_level;
+    let leader = cluster.leader(PARTITION).unwrap();
+    let (first, second) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let original = swap_in_empty_disk(&mut cluster, first);
+    while conf(&mut cluster, leader).learners.is_empty() {
+        assert!(cluster.now.0 < 60_000_000, "the empty disk is not admitted");
+        cluster.step();
+    }
+    (cluster, [leader, first, second], original)
+}
+
+#[test]
+fn an_original_disk_restores_the_quorum_until_its_replacement_is_promoted() {
+    for delay_ms in (0..).step_by(20) {
+        let (mut cluster, [leader, first, second], original) = mid_replacement(SEALING_LEVEL);
+        cluster.run(delay_ms);
+        if cluster.snapshots > 0 {
+            assert!(delay_ms > 0);
+            break;
+        }
+        swap_in_empty_disk(&mut cluster, second);
+        cluster.run(3_000);
+        put_back(&mut cluster, first, original);
+        assert!(cluster.write("after", "v").is_ok(), "after {delay_ms} ms");
+        assert!(cluster.until(|cluster| cluster.voters() == [1, 2, 3]), "after {delay_ms} ms");
+        cluster.crash(leader);
+        assert!(cluster.reads_all("old") && cluster.reads("after", "v"));
+    }
+}
+
+#[test]
+fn an_original_disk_that_returns_in_mid_replacement_keeps_its_vote_and_may_lead() {
+    for crashes_leader in [false, true] {
+        let (mut cluster, [leader, first, second], original) = mid_replacement(SEALING_LEVEL);
+        put_back(&mut cluster, first, original);
+        if crashes_leader {
+            cluster.crash(leader);
+        }
+        cluster.fill("new");
+        cluster.run(3_000);
+        let conf = conf(&mut cluster, second);
+        assert_eq!((conf.voters, conf.learners), (vec![1, 2, 3], Vec::new()));
+    }
+}
+
+#[test]
+fn below_the_feature_level_a_node_never_has_two_members() {
+    let (mut cluster, [leader, first, _], _) = mid_replacement(SEALING_LEVEL - 1);
+    assert!(!conf(&mut cluster, leader).voters.contains(&first.into()));
+    assert!(cluster.until(|cluster| cluster.voters() == [1, 2, 3]));
+}
+
+#[test]
+fn below_the_feature_level_a_removed_original_disk_does_not_count() {
+    let (mut cluster, [_, first, second], original) = mid_replacement(SEALING_LEVEL - 1);
+    swap_in_empty_disk(&mut cluster, second);
+    cluster.run(3_000);
+    put_back(&mut cluster, first, original);
+    assert!(cluster.write("after", "v").is_err());
 }

@@ -154,6 +154,21 @@ fn a_value_in_flight_to_full_followers_does_not_block_deletes() {
 }
 
 #[test]
+fn values_are_admitted_once_followers_have_stored_what_they_dropped() {
+    for seed in 0..20 {
+        let mut world = world(seed);
+        fill(&mut world, &[2, 3], Some(Intent::Append));
+        world.ask(node(1), put("b", 1, Expiry::Never), SECOND);
+        world.run(SECOND / 4);
+        fill(&mut world, &[2, 3], None);
+        world.run(SECOND / 2);
+        assert_eq!(world.count(node(1)), 2, "seed {seed}");
+        let outcome = world.insist(put("c", 1, Expiry::Never));
+        assert!(outcome.is_ok(), "seed {seed}: {outcome:?}");
+    }
+}
+
+#[test]
 fn a_full_follower_installs_no_partial_snapshot_and_catches_up_after_a_flush() {
     let mut world = world(2);
     fill(&mut world, &[3], Some(Intent::Append));

@@ -22,6 +22,7 @@ const COMMANDS: &[(&str, &str, &str, &str)] = &[
     ("unlink", "keyspace write fast", "w", "UNLINK K"),
     ("incr", "write string fast", "rw", "INCR K"),
     ("getdel", "write string fast", "rw", "GETDEL K"),
+    ("getex", "write string fast", "rw", "GETEX K"),
     ("scan", "keyspace read slow", "", "SCAN 0"),
     ("keys", "keyspace read slow dangerous", "", "KEYS *"),
     ("flushdb", "keyspace write slow dangerous", "", "FLUSHDB"),

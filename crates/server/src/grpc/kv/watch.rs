@@ -19,8 +19,8 @@ pub async fn open(
     identity: Identity,
     request: Request<v1::WatchRequest>,
 ) -> Outcome<Responses> {
-    let (metadata, _, request) = request.into_parts();
-    let credentials = Credentials::of_headers(&metadata.into_headers());
+    let (metadata, extensions, request) = request.into_parts();
+    let credentials = Credentials::of_request(&metadata.into_headers(), &extensions);
     let want = convert::want(request.header_only);
     // Copied, or the watch would keep the whole message in memory.
     let copy = |bytes: &[u8]| bytes.to_vec().into();

@@ -116,7 +116,8 @@ fn a_loaded_map_takes_changes() {
         let mut model = Model::new(len);
         (0..len).for_each(|number| model.insert(2 * number));
         let rows = model.expected.iter().map(|(key, entry)| Row::new(key, *entry));
-        model.map = KeyMap::from_sorted(rows.collect());
+        let rows = Vec::from_iter(rows);
+        model.map = KeyMap::from_sorted(rows.chunks(MAX_BUILT).map(<[Row]>::to_vec).collect());
         model.compare(2 * len + 2);
         (0..=len).rev().for_each(|number| model.insert(2 * number + 1));
         model.compare(2 * len + 2);

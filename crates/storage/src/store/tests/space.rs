@@ -2,7 +2,7 @@
 
 use kvorum_core::{Intent, KeyspaceId, Lsn, Mono, Refused, Store as _};
 
-use super::rig::{all, get, open, put, record, small};
+use super::rig::{all, get, open, put, record, small, sync};
 use super::world::{Checked, check};
 use crate::store::work::{Purpose, Task};
 use crate::{Disk as _, Options, SimDisk, Store, Work};
@@ -542,4 +542,41 @@ fn compaction_of_a_full_disk_overlaps_checkpoints_and_frees() {
     }
     assert!(beside_checkpoint > 0 && beside_free > 0, "{beside_checkpoint}, {beside_free}");
     assert!(!store.stats().disk_full);
+}
+
+/// A full node may have few turns, since it refuses writes. One copies, and the next frees.
+#[test]
+fn a_full_store_frees_nearly_dead_segments_in_two_turns() {
+    let options = Options { max_disk_bytes: 40 * (64 << 10), ..small() };
+    let (mut store, _) = open(&SimDisk::new(), &options, 1);
+    let mut now = 0;
+    for n in 0..1000_u64 {
+        // The short values outlive the long ones, so no segment empties by itself.
+        let _ = put(&mut store, &n.to_le_bytes(), 1, Some(VALUE));
+        if n % 3 == 0 {
+            let _ = put(&mut store, &[&n.to_le_bytes()[..], b"+"].concat(), 1, Some(b"short"));
+        }
+        turn(&mut store, &mut now).unwrap();
+    }
+    assert!(store.stats().disk_full);
+    for n in 0..1000_u64 {
+        let key = n.to_le_bytes();
+        if get(&mut store, &key).is_some() {
+            put(&mut store, &key, 2, None).unwrap();
+        }
+        if n % 100 == 99 {
+            sync(&mut store);
+        }
+    }
+    let mut turns = 0;
+    while store.stats().disk_full {
+        turns += 1;
+        now += 20_000;
+        while let Some(work) = store.maintain(Mono(now)) {
+            store.work_done(work.run());
+        }
+        sync(&mut store);
+        assert!(turns < 100);
+    }
+    assert_eq!(turns, 2);
 }

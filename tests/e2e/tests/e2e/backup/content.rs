@@ -3,9 +3,10 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::thread;
 
 use kvorum_e2e::resp::Answer;
-use kvorum_e2e::{Cluster, Plan, run_with};
+use kvorum_e2e::{Cluster, Plan, run_with, until};
 use kvorum_proto::kvorum::v1;
 use kvorum_proto::kvorum::v1::kv_client::KvClient;
 use rustix::process::Signal;
@@ -227,4 +228,53 @@ fn the_fixture_of_format_1_is_restored() {
     );
     assert_eq!(say(&cluster, "HGET profile name"), bulk("ann"));
     assert_eq!(cluster.cli(1, &["get", "cart", "--keyspace", "carts"]).trim(), "3");
+}
+
+#[test]
+fn a_dry_run_shows_the_plan_and_a_restore_into_one_node_keeps_three_replicas() {
+    let mut cluster = Plan::nodes(1).start();
+    let location = Location::directory(&cluster).at(&cluster);
+    say(&cluster, "SET key old");
+    location.run("create", 0);
+    say(&cluster, "MSET key new extra new");
+    let keyspaces = |cluster: &Cluster| cluster.cli(1, &["keyspace", "list", "--output", "json"]);
+    let before = keyspaces(&cluster);
+    location.fails("restore --dry-run", 1, "these keyspaces hold keys: default");
+    let plan = location.run("restore --replace --dry-run", 0);
+    let id = location.list()[0]["id"].as_str().unwrap().to_owned();
+    for part in
+        [&format!("would restore backup {id}"), "all keys of default (about 2)", "as nodes join"]
+    {
+        assert!(plan.contains(part), "{plan}");
+    }
+    location.fails("restore --keyspace default --as _copy --dry-run", 1, "a keyspace name has");
+    assert_eq!(say(&cluster, "GET key"), bulk("new"));
+    assert_eq!(keyspaces(&cluster), before);
+
+    let text = location.run("restore --replace --yes", 0);
+    assert!(!text.contains("keyspace drop"), "the dry run left a staging keyspace: {text}");
+    cluster.join();
+    cluster.join();
+    cluster.cli(1, &["cluster", "wait"]);
+    cluster.node_mut(1).kill();
+    until("the other nodes serve the key", || {
+        (cluster.node(2).resp().say(&["GET", "key"]) == bulk("old")).then_some(())
+    });
+}
+
+#[test]
+fn a_backup_pauses_only_while_the_cluster_is_busy() {
+    let cluster = Plan::nodes(1).start();
+    let location = Location::directory(&cluster).at(&cluster);
+    let pauses = |line| location.run(line, 0).contains("while the cluster is busy");
+    thread::scope(|scope| {
+        let backups = scope.spawn(|| {
+            until("a backup pauses", || pauses("create").then_some(()));
+            assert!(!pauses("create --rate unlimited"));
+        });
+        while !backups.is_finished() {
+            fill(&cluster, 100);
+        }
+    });
+    until("a backup does not pause", || (!pauses("create")).then_some(()));
 }

@@ -1,15 +1,34 @@
 //! The log lines of flushes, drops and restores, and undoing a flush by the time in its line.
 
+use std::io::Write;
+use std::net::TcpStream;
+
 use kvorum_e2e::resp::Answer;
 use kvorum_e2e::{Node, Plan, run_with, until};
 use rustix::process::Signal;
 
 use super::{Location, bulk, say};
 
-/// Waits for a node's line about an action, and returns it.
+/// Waits until a node's latest line about an action says that it is done, and returns it.
 fn logged(node: &Node, action: &str) -> String {
     let action = format!("action=\"{action}\"");
-    until(&action, || node.log().lines().rfind(|line| line.contains(&action)).map(str::to_owned))
+    until(&action, || {
+        let log = node.log();
+        let line = log.lines().rfind(|line| line.contains(&action))?;
+        line.contains(r#"outcome="done""#).then(|| line.to_owned())
+    })
+}
+
+fn restore_at(line: &str) -> String {
+    line.split_once("restore_at=").unwrap().1.to_owned()
+}
+
+/// The outcomes in a node's lines, in order.
+fn outcomes(node: &Node) -> Vec<String> {
+    let log = node.log();
+    let lines = log.lines().filter(|line| line.contains("erasing data"));
+    let outcome = |line: &str| Some(line.split_once("outcome=\"")?.1.split_once('"')?.0.to_owned());
+    lines.filter_map(outcome).collect()
 }
 
 #[test]
@@ -39,7 +58,7 @@ fn the_time_in_the_log_undoes_a_flush_and_keeps_the_write_just_before_it() {
         let line = logged(node, action);
         let fields = r#"keyspace="default" user="anonymous" client=127.0.0.1"#;
         assert!(line.contains(&format!("{fields} outcome=\"done\"")), "{line}");
-        times.push(line.split_once("restore_at=").unwrap().1.to_owned());
+        times.push(restore_at(&line));
     }
     assert_eq!(say(&cluster, "DBSIZE"), Answer::Integer(0));
     follower.process.signal(Signal::TERM);
@@ -51,7 +70,57 @@ fn the_time_in_the_log_undoes_a_flush_and_keeps_the_write_just_before_it() {
     }
     // A restore commits through any node.
     let logs = String::from_iter(cluster.nodes().iter().map(Node::log));
-    assert_eq!(logs.matches(r#"action="restore" keyspace="default""#).count(), times.len());
+    let restores = logs.lines().filter(|line| line.contains(r#""restore" keyspace="default""#));
+    assert_eq!(restores.filter(|line| line.contains(r#"outcome="done""#)).count(), times.len());
+}
+
+#[test]
+fn the_time_in_the_log_undoes_a_drop_and_a_replacing_restore() {
+    let cluster = Plan::nodes(1).start();
+    let node = cluster.node(1);
+    let location = Location::directory(&cluster).at(&cluster);
+    cluster.cli(1, &["keyspace", "create", "orders", "--database", "5"]);
+    let _follower = location.start("create --follow");
+    let reported = || node.metric("kvorum_last_backup_timestamp_seconds");
+    until("the follower reports", || (reported() > 0.0).then_some(()));
+    let mut resp = node.resp();
+    assert!(resp.say(&["SELECT", "5"]).is_ok());
+    assert!(resp.say(&["SET", "last", "before the drop"]).is_ok());
+    cluster.cli(1, &["keyspace", "drop", "orders", "--yes"]);
+    let time = restore_at(&logged(node, "drop"));
+    location.await_states(&["complete", "following"]);
+
+    let oldest = location.list()[0]["id"].as_str().unwrap().to_owned();
+    say(&cluster, "SET last before-the-restore");
+    location
+        .run(&format!("restore --replace --yes --keyspace default --at {time} --id {oldest}"), 0);
+    assert_eq!(say(&cluster, "EXISTS last"), Answer::Integer(0));
+    let replaced_at = restore_at(&logged(node, "restore"));
+    location.await_states(&["complete", "complete", "following"]);
+    location.run(&format!("restore --replace --yes --at {replaced_at}"), 0);
+    assert_eq!(say(&cluster, "GET last"), bulk("before-the-restore"));
+
+    location.run(&format!("restore --yes --keyspace orders --at {time}"), 0);
+    let mut resp = node.resp();
+    assert!(resp.say(&["SELECT", "5"]).is_ok());
+    assert_eq!(resp.say(&["GET", "last"]), bulk("before the drop"));
+}
+
+#[test]
+fn a_flush_is_logged_although_its_node_crashes_before_the_reply() {
+    let mut cluster = Plan::nodes(3).start();
+    say(&cluster, "SET k v");
+    // Without a quorum the flush cannot be answered.
+    cluster.node_mut(2).kill();
+    cluster.node_mut(3).kill();
+    let mut stream = TcpStream::connect(("127.0.0.1", cluster.node(1).ports().resp)).unwrap();
+    stream.write_all(b"FLUSHDB\r\n").unwrap();
+    until("the flush is logged", || outcomes(cluster.node(1)).pop());
+    cluster.node_mut(1).kill();
+    let log = cluster.node(1).log();
+    let line = log.lines().find(|line| line.contains("erasing data")).unwrap();
+    let fields = r#"user="anonymous" client=127.0.0.1 outcome="started" restore_at=2"#;
+    assert!(line.contains(fields), "{line}");
 }
 
 #[test]
@@ -86,7 +155,7 @@ fn a_flush_and_a_drop_are_logged_with_their_user_unless_they_are_refused() {
             r#"keyspace="orders" user="root" client=127.0.0.1 outcome="done" restore_at=2"#;
         assert!(line.contains(fields), "{line}");
     }
-    assert_eq!(node.log().matches("restore_at=").count(), 2, "{}", node.log());
+    assert_eq!(outcomes(node), ["started", "done", "started", "done"]);
 }
 
 #[test]
@@ -95,9 +164,43 @@ fn a_script_is_logged_if_it_flushes_whatever_its_text_says() {
     let node = cluster.node(1);
     let mut resp = node.resp();
     for script in ["return 'flushdb'", "return redis.call('flush' .. ARGV[1])"] {
-        assert!(!node.log().contains("restore_at"));
         assert_eq!(resp.say(&["EVAL", script, "0", "db"]).error(), None);
     }
     assert!(logged(node, "script with FLUSHDB").contains(r#"outcome="done""#));
-    assert_eq!(node.log().matches("restore_at").count(), 1);
+    assert_eq!(outcomes(node), ["started", "not executed", "done"]);
+}
+
+#[test]
+fn a_script_with_an_unknown_outcome_is_logged_as_a_possible_flush() {
+    let cluster = Plan::nodes(3).start();
+    let leader = until("a leader is known", || cluster.node(1).leader_of("k"));
+    let node = cluster.node(leader);
+    let mut resp = node.resp();
+    assert_eq!(resp.say(&["EVAL", "return redis.call('set', KEYS[1], 1)", "1", "k"]).error(), None);
+    // The leader runs the script, and cannot commit it.
+    for follower in (1..=3).filter(|id| *id != leader) {
+        cluster.node(follower).freeze();
+    }
+    let answer = resp.say(&["EVAL", "return redis.call('flush' .. 'db')", "1", "k"]);
+    assert!(answer.error().is_some(), "{answer:?}");
+    let fields = r#"action="script that may flush" keyspace="default" user="anonymous""#;
+    until(&format!("{answer:?} is logged"), || node.log().contains(fields).then_some(()));
+    assert_eq!(outcomes(node), ["unknown"]);
+}
+
+#[test]
+fn a_leader_logs_the_flush_of_a_script_before_it_commits() {
+    let mut cluster = Plan::nodes(3).with("log_level", "error").start();
+    let leader = until("a leader is known", || cluster.node(1).leader_of("k"));
+    let answer =
+        cluster.node(leader).resp().say(&["EVAL", "return redis.call('set', 'k', 1)", "1", "k"]);
+    assert_eq!(answer.error(), None);
+    let mut stream = TcpStream::connect(("127.0.0.1", cluster.node(leader).ports().resp)).unwrap();
+    for follower in (1..=3).filter(|id| *id != leader) {
+        cluster.node(follower).freeze();
+    }
+    stream.write_all(b"EVAL \"return redis.call('flush' .. 'db')\" 1 k\r\n").unwrap();
+    let fields = r#"by a script keyspace="default" user="anonymous" restore_at=2"#;
+    until("the leader logs it", || cluster.node(leader).log().contains(fields).then_some(()));
+    cluster.node_mut(leader).kill();
 }

@@ -1,6 +1,7 @@
 //! Continuous archiving and point-in-time restore.
 
-use std::fs;
+use std::fs::{self, File};
+use std::time::{Duration, SystemTime};
 
 use kvorum_e2e::resp::Answer;
 use kvorum_e2e::{Cluster, Plan, until};
@@ -156,4 +157,32 @@ fn a_follower_does_not_archive_a_cluster_that_was_rebuilt_at_the_same_address() 
     assert!(follower.finish(1).contains("was replaced by cluster"));
     location.run("restore --replace --yes", 0);
     assert_eq!(say(&cluster, "GET key"), bulk("old"));
+}
+
+#[test]
+fn a_backup_whose_follower_is_silent_is_not_pruned() {
+    let cluster = Plan::nodes(1).start();
+    let location = Location::directory(&cluster).at(&cluster);
+    let follower = location.start("create --follow");
+    location.await_states(&["following"]);
+    await_archived(&location, &cluster);
+    follower.process.signal(Signal::STOP);
+    let followed = location.newest();
+    location.run("create", 0);
+    for entry in fs::read_dir(&followed).unwrap() {
+        let file = File::open(entry.unwrap().path()).unwrap();
+        file.set_modified(SystemTime::now() - Duration::from_secs(3600)).unwrap();
+    }
+    assert!(location.run("prune --keep 1 --yes", 0).contains("deleted 0 of 2"));
+
+    say(&cluster, "SET key late");
+    follower.process.signal(Signal::CONT);
+    follower.process.signal(Signal::TERM);
+    follower.finish(0);
+    let id = followed.file_name().unwrap().to_str().unwrap();
+    say(&cluster, "FLUSHDB");
+    location.run(&format!("restore --id {id}"), 0);
+    assert_eq!(say(&cluster, "GET key"), bulk("late"));
+    location.run("create", 0);
+    assert!(location.run("prune --keep 1 --yes", 0).contains("deleted 2 of 3"));
 }

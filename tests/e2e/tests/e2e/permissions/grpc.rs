@@ -61,6 +61,7 @@ const TABLE: &[Rows] = &[
         "kvorum.v1.Backup/GetCatalog", "kvorum.v1.Backup/Dump", "kvorum.v1.Backup/ReadChanges",
         "kvorum.v1.Backup/ReportBackup", "kvorum.v1.Backup/BeginRestore", "kvorum.v1.Backup/Load",
         "kvorum.v1.Backup/CommitRestore", "kvorum.v1.Backup/AbortRestore",
+        "kvorum.v1.Backup/PeekCatalog",
         "kvorum.v1.Users/ListUsers", "kvorum.v1.Users/ChangeUsers", "kvorum.v1.Users/IssueToken",
     ]),
 ];
@@ -112,7 +113,7 @@ fn message(path: &str, prefix: &'static str, port: u32, staging: String) -> Vec<
         "Cluster/DropKeyspace" => encode!(v1::DropKeyspaceRequest { name: keyspace.name }),
         "Backup/Dump" => encode!(v1::DumpRequest { keyspace_id: 1 }),
         "Backup/ReadChanges" => encode!(v1::ChangesRequest { keyspace_id: 1 }),
-        "Backup/ReportBackup" => encode!(v1::BackupReport { time_ms: 1 }),
+        "Backup/ReportBackup" => encode!(v1::BackupReport { time_ms: 1, following: false }),
         "Backup/BeginRestore" => encode!(v1::BeginRestoreRequest { definition: Some(keyspace) }),
         "Backup/Load" => encode!(v1::LoadRequest { staging: staging }),
         "Backup/CommitRestore" => {

@@ -186,6 +186,10 @@ fn the_users_of_a4e0787_keep_their_passwords_and_roles() {
     let revoke = [&["token", "revoke", "--issued-to", "bob"], &login[..]].concat();
     let (code, text) = kvorum_e2e::run_with(&revoke, &[], password);
     assert!(code == 0 && text.contains("nodes of an older release may be running"), "{text}");
+    assert_eq!(client.say(&["ACL", "DELUSER", "bob"]), Answer::Integer(1));
+    let log = joined.log();
+    let warning = log.lines().find(|line| line.contains("nodes of an older release may be"));
+    assert!(warning.is_some_and(|line| line.contains("WARN") && line.contains("bob")), "{log}");
 }
 
 #[test]
@@ -209,6 +213,44 @@ fn only_a_permitted_command_raises_the_feature_level() {
     assert_eq!(level(), before);
     until("reader reads", || (reader.say(&["HLEN", "h"]) == Answer::Integer(0)).then_some(()));
     assert_eq!(level(), 3);
+}
+
+#[test]
+fn a_backup_or_restore_raises_the_feature_level_only_on_request() {
+    let (mut cluster, _) = unpack("b5e232b/data/log");
+    cluster.start_all();
+    cluster.cli(1, &["cluster", "wait"]);
+    let node = cluster.node(1);
+    let level = || {
+        let status = http::get(node.ports().http, "/v1/cluster/rebalance").unwrap();
+        status.json()["feature_level"].as_u64().unwrap()
+    };
+    let before = level();
+    let backup = |line: &str, location: &Path| {
+        let words = Vec::from_iter(line.split(' ').chain(location.to_str()));
+        kvorum_e2e::run_with(&words, &[("KVORUM_ENDPOINT", &node.endpoint())], "")
+    };
+    let location = cluster.scratch().join("backups");
+    let fixture =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/backup/fixtures/format-1/plain");
+    for (line, location) in [("backup create", &location), ("backup restore", &fixture)] {
+        let (code, text) = backup(line, location);
+        assert!(code == 1 && text.contains("Pass --raise-feature-level"), "{line}: {text}");
+        assert_eq!(level(), before);
+    }
+    for line in ["backup restore --dry-run", "backup restore --dry-run --raise-feature-level"] {
+        let (code, text) = backup(&format!("{line} --replace"), &fixture);
+        assert_eq!((code, level()), (0, before), "{line}: {text}");
+        for part in ["would restore", "delete all keys of default", "level would have to rise"] {
+            assert!(text.contains(part), "{line}: {text}");
+        }
+        assert_eq!(text.matches("cannot be undone").count(), 1, "{line}: {text}");
+    }
+    // The command of a4e0787 makes the same calls, without a flag.
+    let (code, text) = backup("backup create --raise-feature-level", &location);
+    assert_eq!((code, level()), (0, 4), "{text}");
+    let (code, text) = backup("backup create", &location);
+    assert_eq!((code, level()), (0, 4), "{text}");
 }
 
 #[test]
@@ -326,6 +368,8 @@ fn a_segment_of_an_unknown_version_stops_the_node_and_changes_no_byte() {
         bytes[header + 8] = 99;
     }
     fs::write(&segment, bytes).unwrap();
+    // The lock is taken before anything is read, and that release had no file for it.
+    fs::write(segment.with_file_name(".lock"), "").unwrap();
     let files = || -> Vec<(Vec<u8>, PathBuf)> {
         let entries = fs::read_dir(segment.parent().unwrap()).unwrap();
         entries
@@ -338,4 +382,66 @@ fn a_segment_of_an_unknown_version_stops_the_node_and_changes_no_byte() {
     assert_eq!(refusal.code, Some(78));
     assert!(refusal.sentence.contains("unknown log segment format version 99"), "{refusal:?}");
     assert!(files() == before, "the data has changed");
+}
+
+#[test]
+fn a_script_or_transaction_that_is_denied_does_not_raise_the_feature_level() {
+    let (mut cluster, _) = unpack("b5e232b/data/log");
+    require_login(&mut cluster);
+    cluster.nodes_mut().iter_mut().for_each(Node::start);
+    cluster.nodes_mut().iter_mut().for_each(Node::await_whole);
+    let node = cluster.node(1);
+    let level = || cluster_status(node)["feature_level"].as_u64().unwrap();
+    let before = level();
+    let mut reader = log_in(node, "reader");
+    for (lines, error) in [
+        (&["MULTI", "HLEN h", "SET h v", "EXEC"][..], "NOPERM"),
+        (&["MULTI", "HLEN h", "HSET h f v", "EXEC"], "EXECABORT"),
+        (&["MULTI", "SCRIPT LOAD return(1)", "SET h v", "EXEC"], "EXECABORT"),
+        (&["EVAL redis.call('set','k','v') 0"], "kvorum cluster upgrade"),
+        (&["MULTI", "EVAL redis.call('set','k','v') 0", "EXEC"], "EXECABORT"),
+        (&["MULTI", "SORT_RO l BY w*", "EXEC"], "kvorum cluster upgrade"),
+    ] {
+        let answers = lines.iter().map(|line| reader.say(&Vec::from_iter(line.split(' '))));
+        let answers = Vec::from_iter(answers);
+        assert_eq!(level(), before, "{lines:?}");
+        assert!(answers.last().unwrap().error().unwrap().contains(error), "{answers:?}");
+    }
+    until("a permitted transaction runs", || {
+        assert!(reader.say(&["MULTI"]).is_ok());
+        assert_eq!(reader.say(&["HLEN", "h"]).error(), None);
+        (reader.say(&["EXEC"]) == Answer::Array(vec![Answer::Integer(0)])).then_some(())
+    });
+    assert_eq!(level(), 3);
+    assert_eq!(reader.say(&["EVAL", "return 1", "0"]), Answer::Integer(1));
+}
+
+#[test]
+fn no_grant_or_restore_brings_acl_rules_to_a_cluster_that_may_have_older_nodes() {
+    let mut source = Plan::nodes(1).prepare();
+    let (mut target, _) = unpack("b5e232b/data/log");
+    for cluster in [&mut source, &mut target] {
+        require_login(cluster);
+        cluster.nodes_mut().iter_mut().for_each(Node::start);
+        cluster.nodes_mut().iter_mut().for_each(Node::await_whole);
+    }
+    let mut root = log_in(source.node(1), "root");
+    until("the new cluster takes rules", || {
+        root.say(&["ACL", "SETUSER", "app", "on", "&news.*", "+publish"]).is_ok().then_some(())
+    });
+    let run = |cluster: &Cluster, line: &str| {
+        let endpoint = cluster.node(1).endpoint();
+        let login = ["--user", "root", "--password-file", "/dev/stdin", "--endpoint", &endpoint];
+        kvorum_e2e::run_with(&Vec::from_iter(line.split(' ').chain(login)), &[], "password")
+    };
+    let location = source.scratch().join("backups");
+    let (code, text) = run(&source, &format!("backup create {}", location.display()));
+    assert_eq!(code, 0, "{text}");
+    let restore =
+        format!("backup restore {} --replace --yes --raise-feature-level", location.display());
+    let grant = "role add rules --keyspace @acl --prefix +publish --allow read";
+    for line in [&restore, grant] {
+        let (code, text) = run(&target, line);
+        assert!(code != 0 && text.contains("need feature level 5"), "{line}: {text}");
+    }
 }

@@ -1,0 +1,146 @@
+//! What a file contains, independent of its encodings.
+
+use std::fmt;
+
+use bytes::Bytes;
+
+/// A record that holds a user's data.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Item {
+    /// A key. Its value follows as [`Element`]s.
+    Key(Key),
+    /// A library of `FUNCTION LOAD`. Its code is skipped.
+    Library {
+        /// The name in the first line of the code.
+        name: String,
+    },
+    /// A module's global data, or its metadata for the next key. It is skipped.
+    ModuleData {
+        /// The name that the module registered for the data.
+        module: String,
+    },
+}
+
+/// A key without its value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Key {
+    /// The number of its database.
+    pub db: u64,
+    /// Any bytes.
+    pub name: Bytes,
+    /// Unix time, which may have passed.
+    pub expires_at_ms: Option<u64>,
+    /// The type of its value.
+    pub kind: Kind,
+}
+
+/// The type of a value. Old servers could save a collection without elements.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// Exactly one [`Element::Value`].
+    String,
+    /// [`Element::Value`]s from head to tail.
+    List,
+    /// [`Element::Value`]s.
+    Set,
+    /// [`Element::Scored`] members, in any order.
+    SortedSet,
+    /// [`Element::Field`]s.
+    Hash,
+    /// The entries in order, then the counters, then the groups. A group is followed by its
+    /// consumers, each with its pending entries, and then by the pending entries of no consumer.
+    Stream,
+    /// A type that is skipped, with the name that `TYPE` gives it. It has no elements.
+    Unsupported(String),
+}
+
+/// A piece of a value. Members and fields are not checked for duplicates.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Element {
+    /// A string, an element of a list or a member of a set.
+    Value(Bytes),
+    /// A member of a sorted set.
+    Scored {
+        /// Any bytes.
+        member: Bytes,
+        /// Never NaN.
+        score: f64,
+    },
+    /// A field of a hash.
+    Field {
+        /// Any bytes.
+        name: Bytes,
+        /// Any bytes.
+        value: Bytes,
+        /// Unix time, which may have passed.
+        expires_at_ms: Option<u64>,
+    },
+    /// An entry of a stream.
+    Entry {
+        /// Greater than that of the previous entry.
+        id: StreamId,
+        /// Names and values in order. A name may repeat.
+        fields: Vec<(Bytes, Bytes)>,
+    },
+    /// The counters of a stream.
+    Counters {
+        /// The greatest id that was ever added.
+        last_id: StreamId,
+        /// How many entries were ever added. For a file older than Redis 7, the stream's length.
+        entries_added: u64,
+        /// The greatest id that was deleted. For a file older than Redis 7, 0-0.
+        max_deleted_id: StreamId,
+    },
+    /// A consumer group of a stream.
+    Group {
+        /// Any bytes.
+        name: Bytes,
+        /// The group reads on after this id.
+        last_delivered_id: StreamId,
+        /// How many entries the group has read, if the server knew.
+        entries_read: Option<u64>,
+    },
+    /// A consumer of the last group.
+    Consumer {
+        /// Any bytes.
+        name: Bytes,
+    },
+    /// An entry that the last group has not acknowledged. The stream may no longer have it.
+    Pending {
+        /// The id of the entry.
+        id: StreamId,
+        /// `None` if its consumer released it with `XNACK`.
+        consumer: Option<Bytes>,
+        /// Unix time of the last delivery.
+        delivered_at_ms: u64,
+        /// How often it was delivered.
+        deliveries: u64,
+    },
+    /// Takes the place of elements that were skipped because they exceed the reader's limit.
+    Oversized {
+        /// The memory that they would have needed.
+        bytes: u64,
+    },
+}
+
+/// The id of a stream entry.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct StreamId {
+    /// The first half, usually a Unix time.
+    pub ms: u64,
+    /// The sequence number.
+    pub seq: u64,
+}
+
+impl StreamId {
+    pub(crate) fn from_be_bytes(bytes: [u8; 16]) -> StreamId {
+        let id = u128::from_be_bytes(bytes);
+        StreamId { ms: (id >> 64) as u64, seq: id as u64 }
+    }
+}
+
+impl fmt::Display for StreamId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.ms, self.seq)
+    }
+}

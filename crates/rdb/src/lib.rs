@@ -1,0 +1,31 @@
+//! A streaming reader of the RDB files of Redis and Valkey.
+//!
+//! `reader` walks the records of a file, and `value` and `stream` decode the value of a key, one
+//! element at a time. Below them `input` reads lengths and strings, and `packed` reads the
+//! containers that are stored as one string.
+//!
+//! **Invariant:** memory is bounded by a small multiple of the caller's limit, whatever the size of
+//! a collection and whatever a length in the input claims.
+//!
+//! **Invariant:** every key is returned, even one whose value is skipped, or reading fails with an
+//! offset. The end is reported only after the checksum has been verified.
+
+mod error;
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod fuzzing;
+mod header;
+mod input;
+mod item;
+mod lzf;
+mod opaque;
+mod packed;
+mod reader;
+mod stream;
+#[cfg(test)]
+mod tests;
+mod value;
+
+pub use error::{Error, ErrorKind};
+pub use header::is_rdb;
+pub use item::{Element, Item, Key, Kind, StreamId};
+pub use reader::Reader;

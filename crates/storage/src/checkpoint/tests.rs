@@ -1,0 +1,144 @@
+//! Checkpoints of a slot that is much larger than a block's target.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use kvorum_core::{Header, ValueType, Version, Writer};
+
+use super::*;
+use crate::disk::{Disk, MemDisk};
+use crate::encryption::Secret;
+use crate::index::{Address, Entry};
+
+const NUMBER: u64 = 3;
+const KEYS: u32 = 1200;
+
+/// Notes its longest read, and fails as it is told to at one of them.
+struct Observed {
+    file: Arc<dyn DiskFile>,
+    longest_read: AtomicUsize,
+    reads: AtomicUsize,
+    fault: Option<(usize, Fault)>,
+}
+
+#[derive(Clone, Copy)]
+enum Fault {
+    Error,
+    WrongBit,
+}
+
+impl DiskFile for Observed {
+    fn size(&self) -> io::Result<u64> {
+        self.file.size()
+    }
+
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.longest_read.fetch_max(buffer.len(), Ordering::Relaxed);
+        let number = self.reads.fetch_add(1, Ordering::Relaxed);
+        self.file.read_at(buffer, offset)?;
+        match self.fault {
+            Some((at, Fault::Error)) if at == number => return Err(io::Error::other("EIO")),
+            Some((at, Fault::WrongBit)) if at == number => buffer[buffer.len() / 2] ^= 1,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.file.write_at(bytes, offset)
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.file.set_len(len)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.file.sync()
+    }
+
+    fn drop_cache(&self) {}
+}
+
+fn observe(file: &Arc<dyn DiskFile>, fault: Option<(usize, Fault)>) -> Arc<Observed> {
+    let file = Arc::clone(file);
+    Arc::new(Observed { file, longest_read: 0.into(), reads: 0.into(), fault })
+}
+
+fn key(number: u32) -> Vec<u8> {
+    let mut key = number.to_be_bytes().to_vec();
+    key.resize(2000 + number as usize, 7);
+    key
+}
+
+/// A checkpoint of one slot of 3 MB.
+fn write(keyring: &Keyring) -> Arc<dyn DiskFile> {
+    let id = (KeyspaceId(0), Slot::default());
+    let header = Header {
+        version: Version { hlc: Hlc(1), writer: Writer(1) },
+        tombstone: false,
+        value_type: ValueType::STRING,
+        tag: 0,
+        expire_ms: 0,
+        value_len: 7,
+    };
+    let mut index = MemoryIndex::default();
+    for number in 0..KEYS {
+        index.insert(id.0, id.1, &key(number), Entry::new(&header, Address::NOWHERE));
+    }
+    let header =
+        FileHeader { number: NUMBER, store_id: 1, start: 1, epoch: 0, key: keyring.active() };
+    let incarnation = header.new_incarnation(keyring);
+    let mut block = BlockWriter::new();
+    block.add(id, index.slot(id.0, id.1).unwrap());
+    let mut parts = block.finish(id, Lsn(9), &incarnation);
+    let footer = Footer { blocks: 1, highest: Hlc(1), segments: BTreeMap::new() };
+    parts.extend(footer.encode(&incarnation));
+    let file = MemDisk::default().create("checkpoint", 0).unwrap();
+    incarnation.of(Arc::clone(&file)).unwrap().begin(&header.encode(), &parts).unwrap();
+    file
+}
+
+/// Whether it loads, which must be with all keys, and if so whether it was corrected.
+fn load(file: Arc<dyn DiskFile>, keyring: &Keyring) -> io::Result<Option<bool>> {
+    let base = Base::load(file, NUMBER, keyring, Parallel::default())?;
+    Ok(base.map(|base| {
+        let slot = base.index.memory().unwrap().slot(KeyspaceId(0), Slot::default()).unwrap();
+        let keys = slot.range(b"", None).map(|(key, _)| key.as_slice().to_vec());
+        assert!(keys.eq((0..KEYS).map(key)));
+        base.corrected
+    }))
+}
+
+#[test]
+fn a_large_slot_is_loaded_and_verified_without_a_copy_of_it_in_memory() {
+    for keyring in [Keyring::plain(), Keyring::plain().with_new_key(&Secret::new([5; 32]))] {
+        let file = observe(&write(&keyring), None);
+        assert_eq!(load(file.clone(), &keyring).unwrap(), Some(false));
+        assert!(verify(file.clone(), NUMBER, &keyring).unwrap());
+        let longest = file.longest_read.load(Ordering::Relaxed);
+        assert!(longest <= 1 << 20, "{longest} bytes were read at once");
+    }
+}
+
+#[test]
+fn a_wrong_bit_of_a_large_slot_is_corrected() {
+    let keyring = Keyring::plain();
+    let file = write(&keyring);
+    let mut byte = [0];
+    let offset = file.size().unwrap() - 1000;
+    file.read_at(&mut byte, offset).unwrap();
+    file.write_at(&[byte[0] ^ 4], offset).unwrap();
+    assert!(!verify(Arc::clone(&file), NUMBER, &keyring).unwrap());
+    assert_eq!(load(file, &keyring).unwrap(), Some(true));
+}
+
+#[test]
+fn no_failed_read_of_a_large_slot_yields_wrong_keys_or_passes_for_corruption() {
+    let keyring = Keyring::plain();
+    let file = write(&keyring);
+    let intact = observe(&file, None);
+    load(intact.clone(), &keyring).unwrap();
+    for read in 0..intact.reads.load(Ordering::Relaxed) {
+        assert!(load(observe(&file, Some((read, Fault::Error))), &keyring).is_err());
+        load(observe(&file, Some((read, Fault::WrongBit))), &keyring).unwrap();
+    }
+}

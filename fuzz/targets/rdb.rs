@@ -1,0 +1,8 @@
+//! RDB files for `kvorum import`.
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| kvorum_fuzz::within(
+    0,
+    input,
+    kvorum_rdb::fuzzing::file
+));

@@ -1,0 +1,142 @@
+//! Measures the time and memory of imports from an RDB file and from a live redis-server.
+
+use std::fmt::Write as _;
+use std::fs;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+
+use super::backup::peak_rss_mib;
+use super::section;
+use crate::server::{self, Server};
+
+const SIZES: [u32; 2] = [1_000_000, 10_000_000];
+/// The default limit of the index is too small for ten million keys.
+const FLAGS: [&str; 1] = ["--index-limit=8GiB"];
+const VALUE_BYTES: usize = 100;
+/// The values in one command that fills the source.
+const VALUES_PER_COMMAND: usize = 1000;
+
+const HEAD: &str = "\
+`just bench-import`: three nodes, unsharded, with the source on the same machine. Every value is 100 random bytes. Each import fills an
+empty cluster, except the rerun, which finds every key there. The time of a file includes its check. Memory is the command's peak RSS.
+
+| source | keys or elements | s | µs each | MiB |
+|---|--:|--:|--:|--:|
+";
+
+/// How the values are stored in the source.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Shape {
+    Strings,
+    OneList,
+}
+
+/// Measures with these numbers of keys, and writes a section of `docs/migration.md` below `root`.
+///
+/// # Errors
+/// If a server does not start, or an import fails or lacks keys.
+pub fn run(root: &Path, sizes: &[&str]) -> Result<()> {
+    let parse = |size: &&str| size.parse().with_context(|| format!("{size} is no number of keys"));
+    let sizes: Vec<u32> = sizes.iter().map(parse).collect::<Result<_>>()?;
+    section::measure_into(&root.join("docs/migration.md"), "Performance", |scratch| {
+        let mut text = HEAD.to_owned();
+        for shape in [Shape::Strings, Shape::OneList] {
+            for &count in if sizes.is_empty() { &SIZES } else { sizes.as_slice() } {
+                let directory = scratch.join("run");
+                text += &rows(root, &directory, shape, count)?;
+                fs::remove_dir_all(&directory)?;
+            }
+        }
+        Ok(text)
+    })
+}
+
+fn rows(root: &Path, directory: &Path, shape: Shape, count: u32) -> Result<String> {
+    let binary = server::binary(root)?;
+    let redis = Server::redis_with(&directory.join("redis"), &[])?;
+    fill(&redis, shape, count)?;
+    let file = directory.join("redis/dump.rdb").display().to_string();
+    let url = format!("redis://{}", server::local(redis.port));
+    let (question, clusters) = match shape {
+        Shape::Strings => (
+            "DBSIZE\r\n",
+            vec![vec![("RDB file", &file), ("RDB file, rerun", &file)], vec![("live Redis", &url)]],
+        ),
+        Shape::OneList => ("LLEN list\r\n", vec![vec![("RDB file with one list", &file)]]),
+    };
+    let mut text = String::new();
+    for imports in clusters {
+        let cluster = Server::cluster(root, &directory.join("cluster"), &FLAGS)?;
+        for (name, source) in imports {
+            let (seconds, peak_mib) = import(&binary, &cluster, source)?;
+            let counted = server::await_answer(cluster.port, question, &format!(":{count}\r\n"));
+            counted.with_context(|| format!("{name}: the cluster does not have {count} values"))?;
+            let micros = seconds * 1e6 / f64::from(count);
+            writeln!(text, "| {name} | {count} | {seconds:.1} | {micros:.2} | {peak_mib:.0} |")?;
+        }
+        drop(cluster);
+        fs::remove_dir_all(directory.join("cluster"))?;
+    }
+    Ok(text)
+}
+
+/// Writes random values, and saves the RDB file.
+fn fill(redis: &Server, shape: Shape, count: u32) -> Result<()> {
+    let mut connection = BufReader::new(TcpStream::connect(server::local(redis.port))?);
+    let mut random = BufReader::new(fs::File::open("/dev/urandom")?);
+    for first in (0..count).step_by(VALUES_PER_COMMAND) {
+        let mut words = match shape {
+            Shape::Strings => vec![b"MSET".to_vec()],
+            Shape::OneList => vec![b"RPUSH".to_vec(), b"list".to_vec()],
+        };
+        for number in (first..count).take(VALUES_PER_COMMAND) {
+            let mut value = vec![0; VALUE_BYTES];
+            random.read_exact(&mut value)?;
+            words.extend(
+                (shape == Shape::Strings).then(|| format!("key:{number:012}").into_bytes()),
+            );
+            words.push(value);
+        }
+        call(&mut connection, &words)?;
+    }
+    call(&mut connection, &[b"SAVE".to_vec()])
+}
+
+/// Sends a command whose reply is one line.
+fn call(connection: &mut BufReader<TcpStream>, words: &[Vec<u8>]) -> Result<()> {
+    let mut request = format!("*{}\r\n", words.len()).into_bytes();
+    for word in words {
+        write!(request, "${}\r\n", word.len())?;
+        request.extend(word);
+        request.extend(b"\r\n");
+    }
+    connection.get_mut().write_all(&request)?;
+    let mut reply = String::new();
+    connection.read_line(&mut reply)?;
+    ensure!(reply.starts_with(['+', ':']), "redis-server answers {reply:?}");
+    Ok(())
+}
+
+/// The seconds and the peak MiB of `kvorum import SOURCE`.
+fn import(binary: &Path, cluster: &Server, source: &str) -> Result<(f64, f64)> {
+    let mut command = Command::new(binary);
+    command.args(["import", source]);
+    command.arg(format!("--endpoint={}", server::local(cluster.grpc_port(1)?)));
+    let began = Instant::now();
+    let mut child = command.stdin(Stdio::null()).stdout(Stdio::null()).spawn()?;
+    let mut peak_mib = 0.0;
+    loop {
+        peak_mib = peak_rss_mib(child.id()).unwrap_or(peak_mib);
+        if let Some(status) = child.try_wait()? {
+            ensure!(status.success(), "kvorum import {source} failed");
+            return Ok((began.elapsed().as_secs_f64(), peak_mib));
+        }
+        thread::sleep(Duration::from_millis(10));
+    }
+}
