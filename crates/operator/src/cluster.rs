@@ -5,9 +5,11 @@
 
 mod backup;
 mod credentials;
+pub mod deletion;
 mod execute;
 mod gateways;
 mod manifests;
+mod network;
 mod observe;
 mod pod;
 mod provision;
@@ -19,8 +21,6 @@ mod tests;
 
 use std::sync::Arc;
 
-use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Secret};
 use kube::ResourceExt;
 use kube::runtime::controller::Action;
 use kube::runtime::events::EventType;
@@ -29,11 +29,12 @@ use kvorum_client::Client;
 use self::manifests::Manifests;
 use self::state::State;
 use self::status::Progress;
-use crate::controller::{BUSY, Context, IDLE, RETRY, has_finalizer, set_finalizer, write_status};
-use crate::error::Result;
+use crate::controller::{BUSY, Context, IDLE, RETRY, write_status};
+use crate::deletion::follow_policy;
+use crate::error::{Error, Result};
+use crate::keyspace::drops;
 use crate::names::Names;
 use crate::objects::Objects;
-use crate::resources::DeletionPolicy;
 use crate::resources::cluster::KvorumCluster;
 
 /// Brings a cluster one step closer to its spec.
@@ -42,30 +43,34 @@ pub async fn reconcile(cached: Arc<KvorumCluster>, context: Arc<Context>) -> Res
     let Some(resource) = objects.api::<KvorumCluster>().get_opt(&cached.name_any()).await? else {
         return Ok(Action::await_change());
     };
-    let deletes = resource.spec.deletion_policy == DeletionPolicy::Delete;
-    if resource.metadata.deletion_timestamp.is_some() {
-        if deletes && has_finalizer(&resource) {
-            delete_data(&objects).await?;
-        }
-        set_finalizer(&objects, &resource, false).await?;
+    let record = deletion::record(&objects, &resource);
+    let Some((resource, doomed)) = follow_policy(&objects, &resource, record).await? else {
         return Ok(Action::await_change());
-    }
-    set_finalizer(&objects, &resource, deletes).await?;
+    };
 
     let manifests = Manifests::new(&resource, &objects.names);
     let (mut state, client) = observe::observe(&objects, &manifests).await?;
     let old = resource.status.clone().unwrap_or_default();
     state.current_revision.clone_from(&old.current_revision);
     let outcome: Result<Progress> = async {
+        if let Some(name) = doomed {
+            let text = format!("waiting for the deletion of {name}, of an earlier cluster");
+            return Err(Error::Unavailable(text));
+        }
         credentials::provision(&objects, &manifests, &state).await?;
         pod::validate(&resource.spec)?;
+        // The policy comes before the first pod, but its failure holds up no running cluster.
+        let isolated = match network::provision(&objects, &manifests, &state).await {
+            Err(error) if state.is_idle() => return Err(error),
+            other => other,
+        };
         provision::provision(&objects, &manifests, &state).await?;
         let (maintained, progress) =
             advance(&objects, &manifests, &mut state, client.as_ref()).await;
         if let Ok(Progress { reason, message, acted: true }) = &progress {
             context.event(&resource, EventType::Normal, reason, message).await;
         }
-        maintained.and(progress)
+        isolated.and(maintained).and(progress)
     }
     .await;
 
@@ -81,8 +86,8 @@ pub async fn reconcile(cached: Arc<KvorumCluster>, context: Arc<Context>) -> Res
     }))
 }
 
-/// Expands the volumes, schedules the backups and takes the next step. None holds up another: a
-/// larger volume may be what a refused drain needs.
+/// Expands the volumes, schedules the backups, drops keyspaces and takes the next step. None holds
+/// up another: a larger volume may be what a refused drain needs.
 async fn advance(
     objects: &Objects,
     manifests: &Manifests<'_>,
@@ -91,6 +96,10 @@ async fn advance(
 ) -> (Result<()>, Result<Progress>) {
     let expanded = provision::expand_volumes(objects, manifests, state).await;
     let scheduled = backup::provision(objects, manifests, state).await;
+    let dropped = match client {
+        Some(client) => drops::execute(objects, client).await,
+        None => Ok(()),
+    };
     let progress = async {
         let mut step = step::next(manifests.spec(), state);
         while let Some((node, why)) = execute::refusal(state, client, &step).await? {
@@ -99,21 +108,5 @@ async fn advance(
         }
         execute::execute(objects, manifests, state, client, step).await
     };
-    (expanded.and(scheduled), progress.await)
-}
-
-/// Deletes what has no owner reference, and so would outlive the resource.
-async fn delete_data(objects: &Objects) -> Result<()> {
-    for set in objects.list::<StatefulSet>("node").await? {
-        objects.delete::<StatefulSet>(&set.name_any()).await?;
-    }
-    for component in ["node", "retired"] {
-        for claim in objects.list::<PersistentVolumeClaim>(component).await? {
-            objects.delete::<PersistentVolumeClaim>(&claim.name_any()).await?;
-        }
-    }
-    for suffix in ["ca", "secrets"] {
-        objects.delete::<Secret>(&objects.names.of(suffix)).await?;
-    }
-    Ok(())
+    (expanded.and(scheduled).and(dropped), progress.await)
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures::future::{LocalBoxFuture, select_all};
 use futures::{FutureExt, StreamExt};
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
-use kube::api::{PartialObjectMeta, Patch, PatchParams};
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod};
+use kube::api::{ListParams, PartialObjectMeta, Patch, PatchParams};
 use kube::runtime::controller::{self, Action};
 use kube::runtime::events::{Event, EventType, Recorder, Reporter};
 use kube::runtime::reflector::ObjectRef;
@@ -18,9 +18,10 @@ use serde_json::json;
 use tokio::sync::OwnedMutexGuard;
 
 use crate::error::{Error, Result};
-use crate::names::{CLUSTER, Names};
+use crate::names::{CLUSTER, COMPONENT, Names};
 use crate::objects::{Kind, MANAGER, Objects};
 use crate::resources::cluster::KvorumCluster;
+use crate::resources::keyspace::KvorumKeyspace;
 use crate::{cluster, keyspace, rebalance};
 
 /// The polling interval while kvorum works on a change.
@@ -29,8 +30,6 @@ pub const BUSY: Duration = Duration::from_secs(2);
 pub const IDLE: Duration = Duration::from_secs(15);
 /// The delay after an error.
 pub const RETRY: Duration = Duration::from_secs(5);
-/// Set only on resources whose spec asks for their data to be deleted with them.
-const FINALIZER: &str = "kvorum.io/delete-data";
 /// Kubernetes limits the note of an event to 1,024 bytes.
 const MAX_NOTE: usize = 1024;
 
@@ -48,11 +47,16 @@ pub async fn run(client: Client, namespaces: &[String], identity: String) {
                 context.scoped::<PartialObjectMeta<PersistentVolumeClaim>>(scope),
                 ours(),
                 cluster_of,
-            );
+            )
+            // The cluster's reconciler drops the keyspace of a deleted resource.
+            .watches(context.scoped::<KvorumKeyspace>(scope), all(), |keyspace| {
+                Some(ObjectRef::new(&keyspace.spec.cluster).within(&keyspace.namespace()?))
+            });
         [
             drive(clusters, cluster::reconcile, &context),
             drive(Controller::new(context.scoped(scope), all()), keyspace::reconcile, &context),
             drive(Controller::new(context.scoped(scope), all()), rebalance::reconcile, &context),
+            finish_deletions(context.scoped(scope), Arc::clone(&context)).boxed_local(),
         ]
     });
     select_all(controllers).await;
@@ -113,22 +117,6 @@ pub async fn write_status<K: Kind, S: PartialEq + Serialize>(
     Ok(())
 }
 
-/// Adds or removes the finalizer.
-pub async fn set_finalizer<K: Kind>(objects: &Objects, object: &K, wanted: bool) -> Result<()> {
-    if has_finalizer(object) == wanted {
-        return Ok(());
-    }
-    let others = object.finalizers().iter().map(String::as_str).filter(|one| *one != FINALIZER);
-    let finalizers: Vec<&str> = others.chain(wanted.then_some(FINALIZER)).collect();
-    let metadata = json!({"finalizers": finalizers, "resourceVersion": object.resource_version()});
-    objects.merge::<K>(&object.name_any(), json!({"metadata": metadata})).await
-}
-
-/// Whether the operator holds up the deletion of a resource.
-pub fn has_finalizer(object: &impl Resource) -> bool {
-    object.finalizers().iter().any(|one| one == FINALIZER)
-}
-
 fn drive<K, F>(
     controller: Controller<K>,
     reconcile: fn(Arc<K>, Arc<Context>) -> F,
@@ -148,6 +136,24 @@ where
         }
     });
     logged.boxed_local()
+}
+
+/// Polls the deletion records of clusters, because no controller reconciles a resource that is gone.
+async fn finish_deletions(records: Api<ConfigMap>, context: Arc<Context>) {
+    let params = ListParams::default()
+        .labels(&format!("{CLUSTER},{COMPONENT}={}", cluster::deletion::RECORD));
+    loop {
+        let found = records.list_metadata(&params).await.map(|list| list.items);
+        let found = found.inspect_err(|error| tracing::warn!(%error, "cannot list deletions"));
+        for record in found.unwrap_or_default() {
+            let Some(name) = record.labels().get(CLUSTER) else { continue };
+            let (objects, _lock) = context.lock(Names::beside(&record, name)).await;
+            if let Err(error) = cluster::deletion::execute(&objects).await {
+                tracing::warn!(name, %error, "cannot delete the data of a cluster");
+            }
+        }
+        tokio::time::sleep(RETRY).await;
+    }
 }
 
 #[allow(clippy::needless_pass_by_value, reason = "the signature of a watch mapper")]

@@ -1,5 +1,7 @@
 //! The reconciler of `KvorumKeyspace`.
 
+pub mod drops;
+
 use std::sync::Arc;
 
 use kube::ResourceExt;
@@ -9,32 +11,24 @@ use kube::runtime::events::EventType;
 use kvorum_client::{Change, Consistency, KeyspaceInfo, KeyspaceSettings, Locality, Mode};
 
 use crate::connection::connect;
-use crate::controller::{BUSY, Context, IDLE, RETRY, has_finalizer, set_finalizer, write_status};
+use crate::controller::{BUSY, Context, IDLE, RETRY, write_status};
+use crate::deletion::follow_policy;
 use crate::error::{Error, Result};
 use crate::names::Names;
 use crate::objects::Objects;
-use crate::resources::DeletionPolicy;
-use crate::resources::cluster::KvorumCluster;
 use crate::resources::keyspace::{KvorumKeyspace, Spec, Status};
 
-const DEFAULT: &str = "default";
-
-/// Creates, alters, splits or drops a keyspace.
+/// Creates, alters or splits a keyspace.
 pub async fn reconcile(cached: Arc<KvorumKeyspace>, context: Arc<Context>) -> Result<Action> {
     let (objects, _lock) = context.lock(Names::beside(&*cached, &cached.spec.cluster)).await;
     let all = objects.api::<KvorumKeyspace>().list(&ListParams::default()).await?.items;
     let Some(resource) = all.iter().find(|live| live.uid() == cached.uid()) else {
         return Ok(Action::await_change());
     };
-    let deletes = resource.spec.deletion_policy == DeletionPolicy::Delete;
-    if resource.metadata.deletion_timestamp.is_some() {
-        if deletes && has_finalizer(resource) {
-            drop_keyspace(&objects, resource).await?;
-        }
-        set_finalizer(&objects, resource, false).await?;
+    let tie = drops::record(&objects, resource, resource.status.as_ref().and_then(|one| one.id));
+    let Some((resource, ())) = &follow_policy(&objects, resource, tie).await? else {
         return Ok(Action::await_change());
-    }
-    set_finalizer(&objects, resource, deletes).await?;
+    };
     let old = resource.status.clone().unwrap_or_default();
     let mut status = old.clone();
     let outcome = match rival(resource, &all) {
@@ -63,6 +57,8 @@ async fn converge(
 ) -> Result<Option<String>> {
     let (name, client) = (name_of(resource), connect(objects).await?);
     let cluster = client.cluster_status(true).await?;
+    // A resource that was created again must not adopt a keyspace that is about to be dropped.
+    drops::execute(objects, &client).await?;
     let actual = client.keyspaces().await?.into_iter().find(|one| one.name == name);
     if let Some(change) = next_change(&name, &resource.spec, actual.as_ref())? {
         let notes = client.apply(&change).await?.notes;
@@ -73,26 +69,15 @@ async fn converge(
         }));
     }
     if let Some(actual) = actual {
+        if status.id != Some(actual.id) {
+            drops::record(objects, resource, Some(actual.id)).await?;
+        }
         status.id = Some(actual.id);
         status.mode = actual.mode;
         status.replication_factor = actual.replication_factor;
         status.partitions = actual.partitions;
     }
     Ok(cluster.unready_keyspaces.contains(&name).then(|| "waiting for leaders".to_owned()))
-}
-
-/// Drops the keyspace only if it is the one that the resource has managed.
-async fn drop_keyspace(objects: &Objects, resource: &KvorumKeyspace) -> Result<()> {
-    let name = name_of(resource);
-    let cluster = objects.api::<KvorumCluster>().get_opt(&resource.spec.cluster).await?;
-    let id = resource.status.as_ref().and_then(|status| status.id);
-    let Some(id) = id.filter(|_| cluster.is_some() && name != DEFAULT) else { return Ok(()) };
-    let client = connect(objects).await?;
-    if client.keyspaces().await?.iter().any(|one| one.name == name && one.id == id) {
-        client.apply(&Change::DropKeyspace(name.clone())).await?;
-        tracing::info!(name, "dropped the keyspace");
-    }
-    Ok(())
 }
 
 /// The command that brings a keyspace closer to its spec.

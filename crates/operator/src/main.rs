@@ -9,6 +9,7 @@ extern crate schemars1 as schemars;
 mod cluster;
 mod connection;
 mod controller;
+mod deletion;
 mod election;
 mod error;
 mod keyspace;

@@ -5,6 +5,7 @@ use std::fmt::Debug;
 
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{Node, Pod, Secret};
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::api::{
     ApiResource, DeleteParams, DynamicObject, EvictParams, ListParams, Patch, PatchParams,
     Preconditions,
@@ -54,6 +55,11 @@ impl Objects {
         Api::namespaced(self.client.clone(), &self.names.namespace)
     }
 
+    /// The namespace that the operator runs in.
+    pub fn operator_namespace(&self) -> &str {
+        self.client.default_namespace()
+    }
+
     /// The objects of a component.
     pub async fn list<K: Kind>(&self, component: &str) -> Result<Vec<K>> {
         let params = ListParams::default().labels(&self.names.selector(component));
@@ -73,6 +79,14 @@ impl Objects {
     pub async fn node_labels(&self, name: &str) -> Result<Option<BTreeMap<String, String>>> {
         let node = Api::<Node>::all(self.client.clone()).get_metadata_opt(name).await?;
         Ok(node.map(|node| node.metadata.labels.unwrap_or_default()))
+    }
+
+    /// The UID of a kind's CRD, unless that is gone or being deleted.
+    pub async fn definition_uid<K: Kind>(&self) -> Result<Option<String>> {
+        let name = format!("{}.{}", K::plural(&()), K::group(&()));
+        let api = Api::<CustomResourceDefinition>::all(self.client.clone());
+        let metadata = api.get_metadata_opt(&name).await?.map(|found| found.metadata);
+        Ok(metadata.filter(|it| it.deletion_timestamp.is_none()).and_then(|it| it.uid))
     }
 
     /// Server-side apply, unless the object is up to date. Never takes over a foreign object.
@@ -141,12 +155,13 @@ impl Objects {
         Ok(())
     }
 
-    fn dynamic(&self, kind: &ApiResource) -> Api<DynamicObject> {
-        Api::namespaced_with(self.client.clone(), &self.names.namespace, kind)
+    /// Whether an object is part of the cluster.
+    pub fn owns(&self, object: &impl Resource) -> bool {
+        object.labels().get(CLUSTER) == Some(&self.names.cluster)
     }
 
-    fn owns(&self, object: &DynamicObject) -> bool {
-        object.labels().get(CLUSTER) == Some(&self.names.cluster)
+    fn dynamic(&self, kind: &ApiResource) -> Api<DynamicObject> {
+        Api::namespaced_with(self.client.clone(), &self.names.namespace, kind)
     }
 }
 

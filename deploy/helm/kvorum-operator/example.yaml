@@ -14,6 +14,9 @@ spec:
     limits: { memory: 2Gi }
   # Sharded, so that new nodes take load.
   partitions: 16
+  # networkPolicy:
+  #   clients:
+  #     - namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: shop } }
   # backup:
   #   schedule: "0 3 * * *"
   #   s3: { url: "s3://backups/kv", secretName: kv-s3 }

@@ -19,6 +19,8 @@ from control_plane import HOST, PORT, ApiError, ControlPlane, Object, run
 # For dynamically linked builds; those in the images are static.
 LIBRARIES = [path for path in ["/lib", "/lib64", "/usr/lib"] if Path(path).exists()]
 BACKOFF = 3
+# A pod with this annotation has no IPv4 address.
+IPV6_ONLY = "test.kvorum.io/ipv6-only"
 
 
 @dataclass
@@ -27,6 +29,8 @@ class Image:
 
     binary: Path
     environment: dict[str, str] = field(default_factory=dict)
+    # Whether its pods keep running after their container has ended, as with an injected sidecar.
+    sidecar: bool = False
 
 
 class CannotStart(Exception):
@@ -53,7 +57,10 @@ class PodRunner(threading.Thread):
         self.namespace = pod["metadata"]["namespace"]
         self.prefix = f"/api/v1/namespaces/{self.namespace}"
         self.network = f"pod{number}"
-        self.address = f"10.77.{number // 250}.{number % 250 + 2}"
+        self.addresses = [f"10.77.{number // 250}.{number % 250 + 2}/16", f"fd00:77::{number}/64 nodad"]
+        if IPV6_ONLY in pod["metadata"].get("annotations", {}):
+            del self.addresses[0]
+        self.address = self.addresses[0].split("/")[0]
         self.directory = api.scratch / "pods" / self.network
         self.log = api.logs / f"{self.name}.{number}.log"
         self.deleted = threading.Event()
@@ -68,7 +75,8 @@ class PodRunner(threading.Thread):
         run("ip", "netns", "add", self.network)
         run("ip", "link", "add", self.network, "type", "veth", "peer", "name", "eth0", "netns", self.network)
         run("ip", "link", "set", self.network, "master", "pods", "up")
-        setup = f"address add {self.address}/16 dev eth0\nlink set eth0 up\nlink set lo up\n"
+        setup = "".join(f"address add {address} dev eth0\n" for address in self.addresses)
+        setup += "link set eth0 up\nlink set lo up\n"
         run("ip", "-n", self.network, "-batch", "-", stdin=setup)
         while not self.deleted.is_set():
             try:
@@ -83,7 +91,8 @@ class PodRunner(threading.Thread):
             if process.returncode == 0 and self.later:
                 self.container = self.later.pop(0)
             elif policy == "Never" or (process.returncode == 0 and policy == "OnFailure"):
-                self.report("Failed" if process.returncode else "Succeeded", ended)
+                phase = "Failed" if process.returncode else "Succeeded"
+                self.report("Running" if self.image and self.image.sidecar else phase, ended)
                 self.deleted.wait()
             else:
                 self.last_state = ended

@@ -19,7 +19,7 @@ HOST = "10.77.0.1"
 PORT = 6443
 CONTROLLERS = (
     "statefulset,deployment,replicaset,serviceaccount,disruption,endpointslice,garbagecollector,"
-    "persistentvolume-binder,pvc-protection,horizontalpodautoscaling,cronjob,job"
+    "persistentvolume-binder,pvc-protection,horizontalpodautoscaling,cronjob,job,namespace,resourcequota"
 )
 
 
@@ -70,6 +70,9 @@ class ControlPlane:
         self.create_network()
         self.start_api_server()
         self.write_kubeconfig()
+        # The controller manager exits if the API server is not healthy within ten seconds.
+        health = [str(tool("kubectl")), "get", "--raw=/healthz"]
+        until("a healthy API server", lambda: not subprocess.run(health, capture_output=True, check=False).returncode)
         common = [f"--kubeconfig={os.environ['KUBECONFIG']}", "--secure-port=0", "--leader-elect=false"]
         self.start("kube-scheduler", *common)
         self.start(
@@ -121,6 +124,7 @@ class ControlPlane:
         # A fixed address, or the bridge would take that of a pod that comes and goes.
         run("ip", "link", "add", "pods", "address", "02:00:00:00:00:01", "type", "bridge")
         run("ip", "address", "add", f"{HOST}/16", "dev", "pods")
+        run("ip", "address", "add", "fd00:77::1/64", "dev", "pods", "nodad")
         run("ip", "link", "set", "pods", "up")
 
     def start_api_server(self) -> None:
@@ -142,7 +146,7 @@ class ControlPlane:
             f"--service-account-key-file={key}",
             f"--service-account-signing-key-file={key}",
             "--service-account-issuer=https://kubernetes.default.svc",
-            "--service-cluster-ip-range=10.96.0.0/24",
+            "--service-cluster-ip-range=10.96.0.0/24,fd00:96::/112",
         )
         until("the API server starts", lambda: self.get("/api/v1/namespaces/default"))
 

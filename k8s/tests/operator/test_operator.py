@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import functools
 import json
 import os
 import subprocess
@@ -10,7 +11,7 @@ import threading
 import time
 from pathlib import Path
 
-from container import Image
+from container import IPV6_ONLY, Image
 from control_plane import ApiError, ControlPlane, run, tool, until
 from machines import REGION, ZONE, ZONES, Machines
 from metrics_api import MetricsApi
@@ -19,11 +20,15 @@ from workload import Client, Load
 CORE = "/api/v1/namespaces/kv"
 APPS = "/apis/apps/v1/namespaces/kv"
 CUSTOM = "/apis/kvorum.io/v1alpha1/namespaces/kv"
+BUDGET = "/apis/policy/v1/namespaces/kv/poddisruptionbudgets/kv"
+POLICIES = "/apis/networking.k8s.io/v1/namespaces/kv/networkpolicies"
 LEASE = "/apis/coordination.k8s.io/v1/namespaces/operator/leases/kvorum-operator"
 CLUSTER, KEYSPACE, REBALANCE = "KvorumCluster", "KvorumKeyspace", "KeyspaceRebalance"
 SETTINGS = {"segment_size": "4MiB", "max_value": "64KiB", "log_format": "text", "background_rate": "1MiB"}
 SPEC = {"image": "kvorum:old", "storage": {"size": "1Gi"}, "partitions": 16, "settings": SETTINGS}
+CHART = "deploy/helm/kvorum-operator"
 MEMORY_LIMIT_MIB = 64
+NAMESPACE_NAME = "kubernetes.io/metadata.name"
 
 
 def path(kind, name=""):
@@ -104,11 +109,26 @@ def operators():
     return [runner for runner in machines.runners.values() if runner.namespace == "operator"]
 
 
-def rejected(text, action):
+def run_operators(replicas):
+    deployment = "/apis/apps/v1/namespaces/operator/deployments/kvorum-operator"
+    api.request("PATCH", deployment, {"spec": {"replicas": replicas}})
+    until("the operators", lambda: len(api.items("/api/v1/namespaces/operator/pods")) == replicas)
+
+
+def deletes_data(kind, name):
+    conditions = api.request("GET", path(kind, name))["status"]["conditions"]
+    return any(one["type"] == "DeletesData" for one in conditions)
+
+
+def records(component="deletion"):
+    return objects(f"{CORE}/configmaps", component=component)
+
+
+def rejected(text, action, status=422):
     try:
         action()
     except ApiError as error:
-        assert error.status == 422 and text in str(error), error
+        assert error.status == status and text in str(error), error
     else:
         raise AssertionError(f"accepted, but expected {text}")
 
@@ -152,6 +172,41 @@ def one_pod_at_a_time():
     assert min(samples) == len(names) - 1, samples
 
 
+def allows_one_eviction():
+    until("one eviction is allowed", lambda: api.request("GET", BUDGET)["status"]["disruptionsAllowed"] == 1)
+
+
+def evict(pod):
+    """Whether the budget grants an eviction."""
+    eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}}
+    try:
+        api.request("POST", f"{CORE}/pods/{pod}/eviction", eviction)
+    except ApiError as error:
+        assert error.status == 429, error
+        return False
+    return True
+
+
+def admitted(source, port, protocol="TCP"):
+    """Whether the NetworkPolicy lets a pod, given by its metadata, reach a node. Nothing here enforces it."""
+
+    def selects(selector, labels):
+        return selector.get("matchLabels", {}).items() <= labels.items()
+
+    def is_source(peer):
+        scope = peer.get("namespaceSelector", {"matchLabels": {NAMESPACE_NAME: "kv"}})
+        in_scope = selects(scope, {NAMESPACE_NAME: source["namespace"]})
+        return in_scope and selects(peer.get("podSelector", {}), source["labels"])
+
+    def admits(rule):
+        has_port = not rule.get("ports") or {"port": port, "protocol": protocol} in rule["ports"]
+        return has_port and (not rule.get("from") or any(map(is_source, rule["from"])))
+
+    policy = api.request("GET", f"{POLICIES}/kv")["spec"]
+    assert all(selects(policy["podSelector"], pod["metadata"]["labels"]) for pod in objects(f"{CORE}/pods").values())
+    return any(map(admits, policy["ingress"]))
+
+
 def lose_volume(cluster, node):
     """Kills a node, destroys its volume, and waits until it is back on a new one."""
     claim, pod = f"{CORE}/persistentvolumeclaims/data-{cluster}-{node}", f"{cluster}-{node}-0"
@@ -169,22 +224,21 @@ def install():
     for name in ["kv", "operator"]:
         labels = {"pod-security.kubernetes.io/enforce": "restricted"}
         api.request("POST", "/api/v1/namespaces", {"metadata": {"name": name, "labels": labels}})
-    chart = "deploy/helm/kvorum-operator"
     run(
         tool("helm"),
         "install",
         "kvorum-operator",
-        chart,
+        CHART,
         "--namespace=operator",
         "--set=namespaces={kv},image.tag=test",
     )
     for overlap in ["namespaces={default,kv}", "allNamespaces=true"]:
-        second = [tool("helm"), "install", "second", chart, "--namespace=default", f"--set={overlap}"]
+        second = [tool("helm"), "install", "second", CHART, "--namespace=default", f"--set={overlap}"]
         refusal = subprocess.run(second, capture_output=True, text=True, check=False)
         assert refusal.returncode and "already manages kv" in refusal.stderr, refusal
-    run(tool("helm"), "upgrade", "kvorum-operator", chart, "--namespace=operator", "--reuse-values")
-    run(tool("helm"), "install", "second", chart, "--namespace=default", "--dry-run=server")
-    example = [tool("kubectl"), "apply", "--namespace=kv", "--dry-run=server", f"--filename={chart}/example.yaml"]
+    run(tool("helm"), "upgrade", "kvorum-operator", CHART, "--namespace=operator", "--reuse-values")
+    run(tool("helm"), "install", "second", CHART, "--namespace=default", "--dry-run=server")
+    example = [tool("kubectl"), "apply", "--namespace=kv", "--dry-run=server", f"--filename={CHART}/example.yaml"]
     assert run(*example).count("created") == 3
     until("a leader", leader)
     until(
@@ -213,8 +267,7 @@ def bootstrap():
     client = Client(api, "kv")
     assert [node["zone"] for node in members().values()] == ZONES
     assert keyspaces()["default"]["partitions"] == 16
-    budget = "/apis/policy/v1/namespaces/kv/poddisruptionbudgets/kv"
-    until("one eviction is allowed", lambda: api.request("GET", budget)["status"]["disruptionsAllowed"] == 1)
+    allows_one_eviction()
     load = Load(Client(api, "kv"), ["default", "sessions"])
     # With the low background rate, this makes a drain last long enough to be interrupted.
     for _ in range(256):
@@ -256,11 +309,28 @@ def invalid():
     assert uids() == before
 
 
+def evictions():
+    """while an evicted pod cannot be created again, the budget refuses every further eviction"""
+    first, *others = uids()
+    quota = f"{CORE}/resourcequotas"
+    api.request("POST", quota, {"metadata": {"name": "none"}, "spec": {"hard": {"pods": "0"}}})
+    until("the quota counts", lambda: api.request("GET", f"{quota}/none")["status"].get("used"))
+    allows_one_eviction()
+    assert evict(first)
+    until("the budget misses the pod", lambda: api.request("GET", BUDGET)["status"]["expectedPods"] == 2)
+    assert not any(evict(pod) for pod in others)
+    api.request("DELETE", f"{quota}/none")
+    until("the pod is back", lambda: first in uids() and machines.runner(first).ready)
+    stable()
+    allows_one_eviction()
+
+
 def scaling():
     """3 -> 5 -> 3 through the scale subresource, with the operator killed during a drain"""
     first = stable()
     scale(5)
     stable(5)
+    allows_one_eviction()
     assert all(node["replicas"] > 0 for node in members().values()) and len(members()) == 5
     with one_drain_at_a_time():
         killed = leader()
@@ -272,6 +342,7 @@ def scaling():
         assert stable() == first
     assert api.request("GET", LEASE)["spec"]["leaseTransitions"] == transitions + 1
     assert list(members()) == first
+    allows_one_eviction()
     until("the claims are gone", lambda: len(uids(f"{CORE}/persistentvolumeclaims")) == 3)
     notes = [event["message"] for event in api.items(f"{CORE}/events?fieldSelector=reason=ScalingIn")]
     assert sum("has left" in note for note in notes) >= 2, notes
@@ -392,6 +463,33 @@ def certificates():
     assert uids() == before
 
 
+def network():
+    """the NetworkPolicy closes the ports between nodes, follows the spec, and is never added unasked"""
+    before = uids()
+    node = next(iter(objects(f"{CORE}/pods").values()))["metadata"]
+    operator = api.items("/api/v1/namespaces/operator/pods")[0]["metadata"]
+    shop, stranger = ({"namespace": name, "labels": {}} for name in ["shop", "kv"])
+
+    def open_to(source):
+        ports = [(6379, "TCP"), (8001, "TCP"), (50051, "TCP"), (51051, "TCP"), (8001, "UDP")]
+        return sum(admitted(source, *port) for port in ports)
+
+    assert [open_to(one) for one in [node, operator, shop, stranger]] == [5, 3, 3, 3]
+    assert not admitted(stranger, 51051) and not admitted(stranger, 8001, "UDP")
+    for clients, ports in [([{"namespaceSelector": {"matchLabels": {NAMESPACE_NAME: "shop"}}}], 3), ([], 0)]:
+        change(networkPolicy={"clients": clients})
+        stable()
+        assert [open_to(one) for one in [node, operator, shop, stranger]] == [5, 1, ports, 0]
+        assert admitted(operator, 50051)
+    change(networkPolicy={"clients": [{"ipBlock": {"cidr": "nonsense"}}]})
+    expect("SpecValid", "InvalidSpec", "nonsense")
+    for policy, exists in [({"enabled": False, "clients": None}, False), (None, False), ({}, True), (None, True)]:
+        change(networkPolicy=policy)
+        stable()
+        assert bool(api.get(f"{POLICIES}/kv")) == exists, policy
+    assert uids() == before
+
+
 def backups():
     """a schedule takes encrypted backups, prunes them, and goes with its field"""
     before, batch = uids(), "/apis/batch/v1/namespaces/kv"
@@ -472,6 +570,9 @@ def keyspace():
     create(KEYSPACE, "orders", cluster="kv", deletionPolicy="Delete")
     assert applied("orders")["id"] == orders["id"]
     delete(KEYSPACE, "orders")
+    create(KEYSPACE, "orders", cluster="kv", deletionPolicy="Delete")
+    assert applied("orders")["id"] != orders["id"]
+    delete(KEYSPACE, "orders")
     until("the keyspace is dropped", lambda: "orders" not in keyspaces())
 
 
@@ -514,6 +615,27 @@ def single():
     assert api.get(f"{CORE}/secrets/own-ca") and api.get(f"{CORE}/secrets/own-secrets")
 
 
+def neighbours():
+    """a cluster with a gateway and a service account runs on IPv6 alone, and rolls out beside a sidecar"""
+    spec = SPEC | {"image": "kvorum:new", "partitions": 1, "ipFamily": "IPv6", "podAnnotations": {IPV6_ONLY: ""}}
+    spec |= {"security": {"extraHosts": ["2001:DB8:0::1"]}, "gateways": {"replicas": 1}, "deletionPolicy": "Delete"}
+    create(CLUSTER, "six", **spec, serviceAccountName="role")
+    expect("SpecValid", "InvalidSpec", "ServiceAccount role", name="six")
+    api.request("POST", f"{CORE}/serviceaccounts", {"metadata": {"name": "role"}})
+    stable(3, "six")
+    pods = objects(f"{CORE}/pods", "six") | objects(f"{CORE}/pods", "six", "gateway")
+    assert all(":" in pod["status"]["podIP"] and pod["spec"]["serviceAccountName"] == "role" for pod in pods.values())
+    six, key = Client(api, "six"), "/v1/keyspaces/default/keys/greeting"
+    six.host = "2001:db8::1"
+    assert six.retry("PUT", key, b"hello")[0] < 300
+    assert Client(api, "six", "six-gateway").retry("GET", key) == (200, b"hello")
+    assert all(node["up"] for node in members(six).values())
+    change(name="six", image="kvorum:meshed")
+    until("the check passes", lambda: api.request("GET", path(CLUSTER, "six"))["status"]["updatedReplicas"] == 1)
+    delete(CLUSTER, "six")
+    until("the claims are gone", lambda: not objects(f"{CORE}/persistentvolumeclaims", "six"))
+
+
 def handover():
     """a leader that is stopped releases the lease"""
     stopped = leader()
@@ -522,9 +644,89 @@ def handover():
     assert stopped.process.wait() == 0 and "cannot release" not in stopped.log.read_text()
 
 
+def policies():
+    """a deletion waits for a change to Retain to be applied, and one with Delete does not need the operator"""
+    before = uids()
+    change(deletionPolicy="Delete")
+    for name in ["kept", "dropped", "finalized"]:
+        create(KEYSPACE, name, cluster="kv", deletionPolicy="Delete")
+        expect("Ready", "Ready", kind=KEYSPACE, name=name)
+    expect("DeletesData", "Delete")
+    stable()
+    assert records()
+    run_operators(0)
+    # The garbage collector would follow this reference under any policy.
+    owner = {"apiVersion": "kvorum.io/v1alpha1", "kind": CLUSTER, "name": "kv"}
+    owner["uid"] = api.request("GET", path(CLUSTER, "kv"))["metadata"]["uid"]
+    api.request("PATCH", f"{CORE}/secrets/kv-ca", {"metadata": {"ownerReferences": [owner]}})
+    for kind, name in [(CLUSTER, "kv"), (KEYSPACE, "kept")]:
+        change(kind, name, deletionPolicy="Retain")
+        rejected("has not applied", functools.partial(api.request, "DELETE", path(kind, name)), 403)
+    delete(KEYSPACE, "dropped")
+    # As an earlier release of the operator leaves them: with its finalizer, and without a record of the drop.
+    for kind, name in [(CLUSTER, "kv"), (KEYSPACE, "finalized")]:
+        patched = api.request("PATCH", path(kind, name), {"metadata": {"finalizers": ["kvorum.io/delete-data"]}})
+    api.request("DELETE", f"{CORE}/configmaps/kv-drop-{patched['metadata']['uid']}")
+    api.request("DELETE", path(KEYSPACE, "finalized"))
+    run_operators(2)
+    until("Retain is applied", lambda: not deletes_data(CLUSTER, "kv") and not deletes_data(KEYSPACE, "kept"))
+    assert not records() and not api.request("GET", f"{CORE}/secrets/kv-ca")["metadata"].get("ownerReferences")
+    delete(KEYSPACE, "kept")
+    until("no drop is due", lambda: not records("keyspace-drop"))
+    until("the keyspaces are dropped", lambda: not {"dropped", "finalized"} & set(keyspaces()))
+    stable()
+    assert "finalizers" not in api.request("GET", path(CLUSTER, "kv"))["metadata"]
+    assert "kept" in keyspaces() and uids() == before
+
+
+def data():
+    """The UIDs of the claims and generated secrets that are not being deleted."""
+    found = [*objects(f"{CORE}/persistentvolumeclaims").values()]
+    found += [api.get(f"{CORE}/secrets/kv-{one}") for one in ["ca", "secrets"]]
+    return {one["metadata"]["uid"] for one in found if one and "deletionTimestamp" not in one["metadata"]}
+
+
+def definitions():
+    """deleting a CRD, which bypasses admission, deletes no data after a change to Retain that is not applied yet"""
+    load.stop()
+    before = data()
+    change(deletionPolicy="Delete")
+    create(KEYSPACE, "spared", cluster="kv", deletionPolicy="Delete")
+    expect("Ready", "Ready", kind=KEYSPACE, name="spared")
+    stable()
+
+    def retain_and_replace_definition(kind, name):
+        run_operators(0)
+        change(kind, name, deletionPolicy="Retain")
+        run(tool("kubectl"), "delete", "crd", f"{kind.lower()}s.kvorum.io")
+        run(tool("kubectl"), "apply", "--server-side", "--force-conflicts", f"--filename={CHART}/crds")
+        until("the CRD is served", lambda: api.get(path(kind)))
+        run_operators(2)
+
+    retain_and_replace_definition(KEYSPACE, "spared")
+    until("no drop is due", lambda: not records("keyspace-drop"))
+    is_spared = "spared" in keyspaces()
+    spec = api.request("GET", path(CLUSTER, "kv"))["spec"]
+    retain_and_replace_definition(CLUSTER, "kv")
+    until("the pods are gone, and no deletion is due", lambda: not uids() and not records())
+    assert (is_spared, data()) == (True, before), (is_spared, data(), before)
+    create(CLUSTER, "kv", **spec)
+    stable()
+
+    pods = uids()
+    api.request("DELETE", f"{path(CLUSTER, 'kv')}?propagationPolicy=Orphan")
+    until("the nodes are orphaned", lambda: not api.get(path(CLUSTER, "kv")) and not records())
+    assert data() == before
+    create(CLUSTER, "kv", **spec | {"deletionPolicy": "Retain"})
+    stable()
+    owner = api.request("GET", path(CLUSTER, "kv"))["metadata"]["uid"]
+    for one in objects(f"{APPS}/statefulsets").values():
+        assert [ref["uid"] for ref in one["metadata"].get("ownerReferences", [])] == [owner], one["metadata"]
+    assert uids() == pods
+
+
 def deletion():
     """deleting the resource keeps the data, and no acknowledged write is lost"""
-    load.stop()
     nodes, claims = stable(), uids(f"{CORE}/persistentvolumeclaims")
     spec = api.request("GET", path(CLUSTER, "kv"))["spec"]
     delete(CLUSTER, "kv")
@@ -534,9 +736,28 @@ def deletion():
     assert stable() == nodes
     assert load.ledger and load.lost(client) == []
     print(f"{len(load.ledger)} acknowledged writes, none lost; the slowest took {load.slowest:.1f} s")
+    run_operators(0)
     delete(CLUSTER, "kv")
+    run_operators(2)
     until("the claims are gone", lambda: not api.items(f"{CORE}/persistentvolumeclaims"))
-    assert not api.get(f"{CORE}/secrets/kv-ca") and not api.get(f"{CORE}/secrets/kv-secrets")
+    until("the secrets are gone", lambda: not any(api.get(f"{CORE}/secrets/kv-{one}") for one in ["ca", "secrets"]))
+    until("the record is gone", lambda: not records())
+
+
+def namespace():
+    """the namespace can be deleted without the operator, whatever the policies in it"""
+    closed = {"metadata": {"name": "closed"}, "spec": {"podSelector": {}, "policyTypes": ["Ingress"]}}
+    api.request("POST", POLICIES, closed)
+    create(CLUSTER, "last", **SPEC | {"partitions": 1}, replicas=1, deletionPolicy="Delete")
+    for name in ["one", "other"]:
+        create(KEYSPACE, name, cluster="last", replicationFactor=1, deletionPolicy="Delete")
+        expect("Ready", "Ready", kind=KEYSPACE, name=name)
+    assert not api.get(f"{POLICIES}/last"), "it opens what the namespace's own policy has closed"
+    # An operator in the namespace is among the first things that go.
+    run_operators(0)
+    change(KEYSPACE, "other", deletionPolicy="Retain")
+    api.request("DELETE", CORE)
+    until("the namespace is gone", lambda: not api.get(CORE))
 
 
 def footprint():
@@ -548,8 +769,8 @@ def footprint():
     assert 0 < peak < MEMORY_LIMIT_MIB
 
 
-SCENARIOS = [invalid, scaling, autoscaling, rebalancing, upgrade, volumes, certificates, backups]
-SCENARIOS += [keyspace, single, handover]
+SCENARIOS = [invalid, evictions, scaling, autoscaling, rebalancing, upgrade, volumes, certificates, network, backups]
+SCENARIOS += [keyspace, single, neighbours, handover, policies]
 
 if __name__ == "__main__":
     begin = time.monotonic()
@@ -560,13 +781,14 @@ if __name__ == "__main__":
         "kvorum-operator:test": Image(Path(os.environ["KVORUM_OPERATOR_BIN"]).resolve()),
         "kvorum:old": Image(old),
         "kvorum:new": Image(new),
+        "kvorum:meshed": Image(new, sidecar=True),
         # Passes the configuration check, but refuses the existing data directories.
         "kvorum:crashing": Image(old, {"KVORUM_ENGINE": "redb"}),
     }
     api = ControlPlane(Path(sys.argv[1]))
     machines = Machines(api, images)
     try:
-        for scenario in [install, bootstrap, *chosen, deletion, footprint]:
+        for scenario in [install, bootstrap, *chosen, definitions, deletion, namespace, footprint]:
             print(f"{time.monotonic() - begin:4.0f} s  {scenario.__name__}: {scenario.__doc__}", flush=True)
             scenario()
     finally:

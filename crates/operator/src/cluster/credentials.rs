@@ -1,8 +1,10 @@
 //! The CA, the shared secrets and the certificates of a cluster.
 
 use std::collections::BTreeMap;
+use std::net::Ipv6Addr;
 use std::time::{Duration, SystemTime};
 
+use k8s_openapi::api::core::v1::ServiceAccount;
 use kvorum_tls::{Certificate, CertificateAuthority, Role};
 
 use super::manifests::Manifests;
@@ -25,12 +27,13 @@ type Files = BTreeMap<String, String>;
 pub async fn provision(objects: &Objects, manifests: &Manifests<'_>, state: &State) -> Result<()> {
     let (names, security) = (&objects.names, &manifests.spec().security);
     // New secrets would lock out the nodes that run with the old ones.
-    let is_idle = state.nodes.iter().all(|node| node.template.is_none());
+    let is_idle = state.is_idle();
     let shared = manifests.shared_secret_name();
     if is_idle && security.secret_name.is_none() && objects.secret(&shared).await?.is_none() {
         objects.apply(manifests.retained_secret(&shared, &new_secrets()?)).await?;
     }
     require(objects, &shared, &["cluster.secret", "token.secret", "users.toml"]).await?;
+    require_account(objects, manifests.spec().service_account_name.as_deref()).await?;
     let ca = security.ca_secret_name.clone().unwrap_or_else(|| names.of("ca"));
     if is_idle && security.ca_secret_name.is_none() && objects.secret(&ca).await?.is_none() {
         objects.apply(manifests.retained_secret(&ca, &new_ca(&names.cluster)?)).await?;
@@ -39,11 +42,13 @@ pub async fn provision(objects: &Objects, manifests: &Manifests<'_>, state: &Sta
     let issuer = Issuer::open(&files, &names.cluster);
     let issuer = issuer.map_err(|error| Error::Invalid(format!("Secret {ca}: {error}")))?;
 
+    let extra = security.extra_hosts.iter().map(|host| canonical(host));
+    let extra = extra.collect::<Result<Vec<_>>>()?;
     let hosts = |service: &str, own: Option<String>| -> Vec<String> {
         let qualified = format!("{service}.{}", names.namespace);
         let full = [format!("{qualified}.svc"), format!("{qualified}.svc.cluster.local")];
         let short = [service.to_owned(), qualified, "localhost".to_owned()];
-        own.into_iter().chain(full).chain(short).chain(security.extra_hosts.clone()).collect()
+        own.into_iter().chain(full).chain(short).chain(extra.clone()).collect()
     };
     let users =
         USERS.map(|user| (names.certificate(user), Role::User, user.to_owned(), Vec::new()));
@@ -130,6 +135,15 @@ impl Issuer {
     }
 }
 
+/// A host as it is read back from a certificate. Any other spelling would be reissued in every pass.
+fn canonical(host: &str) -> Result<String> {
+    if !host.contains(':') {
+        return Ok(host.to_owned());
+    }
+    let address = host.parse::<Ipv6Addr>().map(|address| address.to_string());
+    address.map_err(|_| Error::Invalid(format!("extraHosts: {host} is not an IPv6 address")))
+}
+
 fn trusts(bundle: &str, subject: &str) -> bool {
     Certificate::read_all(bundle).unwrap_or_default().iter().any(|ca| ca.subject == subject)
 }
@@ -146,6 +160,16 @@ pub async fn require(objects: &Objects, name: &str, keys: &[&str]) -> Result<Fil
         Some(key) => Err(Error::Invalid(format!("Secret {name} has no key {key}"))),
         None => Ok(files),
     }
+}
+
+/// Checks that a ServiceAccount exists. Without it no pod is created, and nothing says why.
+pub async fn require_account(objects: &Objects, name: Option<&str>) -> Result<()> {
+    if let Some(name) = name
+        && objects.api::<ServiceAccount>().get_opt(name).await?.is_none()
+    {
+        return Err(Error::Invalid(format!("ServiceAccount {name} does not exist")));
+    }
+    Ok(())
 }
 
 fn new_ca(cluster: &str) -> Result<Files> {
@@ -180,6 +204,17 @@ mod tests {
         assert_eq!(renew(&ca, &first, "10.0.0.1", 59).unwrap(), first);
         assert_ne!(renew(&ca, &first, "10.0.0.1", 61).unwrap(), first);
         assert_ne!(renew(&ca, &first, "b", 0).unwrap(), first);
+    }
+
+    #[test]
+    fn an_ipv6_address_is_issued_once_however_it_is_spelled() {
+        let ca = new_ca("kv").unwrap();
+        for host in ["2001:DB8:0:0::1", "::ffff:a00:1"] {
+            let host = canonical(host).unwrap();
+            let first = renew(&ca, &Files::new(), &host, 0).unwrap();
+            assert_eq!(renew(&ca, &first, &host, 0).unwrap(), first);
+        }
+        assert!(matches!(canonical("1:2"), Err(Error::Invalid(_))));
     }
 
     #[test]

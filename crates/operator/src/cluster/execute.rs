@@ -109,7 +109,7 @@ pub async fn execute(
 }
 
 fn not_evicted(reason: &'static str, node: u32) -> Progress {
-    let why = "the PodDisruptionBudget waits for a pod that is unready or terminating";
+    let why = "the PodDisruptionBudget waits for a pod that is missing, unready or terminating";
     Progress::waiting(reason, format!("node {node} cannot stop: {why}"))
 }
 

@@ -15,9 +15,19 @@ use crate::names::{
     CLASS, CLUSTER, COMPONENT, INITIAL_NODES, NODE, Names, REVISION, SIZE, STALE_POD, ZONE,
 };
 use crate::objects::{MANAGER, hash};
-use crate::resources::cluster::{Backup, Gateways, KvorumCluster, Spec};
+use crate::resources::cluster::{Backup, Gateways, IpFamily, KvorumCluster, Spec};
 
-const CLIENT_PORTS: [(&str, u16); 3] = [("redis", 6379), ("grpc", 50051), ("http", 8001)];
+const GRPC_PORT: u16 = 50051;
+const CLIENT_PORTS: [(&str, u16); 3] = [("redis", 6379), ("grpc", GRPC_PORT), ("http", 8001)];
+/// The settings that open further ports for clients.
+const PORT_SETTINGS: [&str; 2] = ["resp_cluster_port", "legacy_json_port"];
+/// Asks Istio and Linkerd for a native sidecar. A classic one would start only after the init
+/// container that creates a backup, and would keep the Job from ever completing.
+const NATIVE_SIDECAR: [&str; 3] = [
+    "sidecar.istio.io/nativeSidecar",
+    "config.alpha.linkerd.io/proxy-enable-native-sidecar",
+    "config.beta.linkerd.io/proxy-enable-native-sidecar",
+];
 
 /// Renders the objects of one cluster.
 pub struct Manifests<'a> {
@@ -53,11 +63,14 @@ impl<'a> Manifests<'a> {
     }
 
     /// The Services and the PodDisruptionBudget of the nodes.
-    pub fn shared(&self) -> [Value; 3] {
+    pub fn shared(&self, state: &State) -> [Value; 3] {
         let nodes = self.selector("node");
         // Nodes become ready together, so they must find each other before.
         let headless = json!({"clusterIP": "None", "publishNotReadyAddresses": true});
-        let budget = json!({"spec": {"maxUnavailable": 1, "selector": {"matchLabels": nodes}}});
+        // With `maxUnavailable`, Kubernetes finds the StatefulSets through their pods, and so does
+        // not miss an evicted pod that cannot be created again.
+        let least = state.expected_pods().saturating_sub(1);
+        let budget = json!({"spec": {"minAvailable": least, "selector": {"matchLabels": nodes}}});
         [
             self.service(&self.names.cluster, "node", json!({})),
             self.service(&self.names.of("nodes"), "node", headless),
@@ -68,6 +81,35 @@ impl<'a> Manifests<'a> {
                 budget,
             ),
         ]
+    }
+
+    /// The NetworkPolicy of all pods, which may reach each other on every port.
+    pub fn network_policy(&self, operator_namespace: &str) -> Value {
+        let spec = self.spec();
+        let labels = json!({CLUSTER: self.names.cluster});
+        let pods = json!({"matchLabels": labels});
+        let operator = json!({
+            "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": operator_namespace}},
+            "podSelector": {"matchLabels": {"app.kubernetes.io/name": MANAGER}},
+        });
+        let mut rules = vec![
+            json!({"from": [{"podSelector": pods}]}),
+            json!({"from": [operator], "ports": [{"port": GRPC_PORT}]}),
+        ];
+        let optional = PORT_SETTINGS.iter().filter_map(|name| spec.settings.get(*name));
+        let optional = optional.filter_map(|text| text.trim().parse::<u16>().ok());
+        let ports = CLIENT_PORTS.map(|(_, port)| port).into_iter().chain(optional);
+        let ports: Vec<_> =
+            ports.filter(|&port| port != 0).map(|port| json!({"port": port})).collect();
+        match spec.network_policy.as_ref().and_then(|policy| policy.clients.as_ref()) {
+            None => rules.push(json!({"ports": ports})),
+            // An empty `from` would admit everybody.
+            Some(clients) if clients.is_empty() => {}
+            Some(clients) => rules.push(json!({"from": clients, "ports": ports})),
+        }
+        let policy = json!({"podSelector": pods, "policyTypes": ["Ingress"], "ingress": rules});
+        let metadata = self.owned(&self.names.cluster, &labels);
+        object("networking.k8s.io/v1", "NetworkPolicy", metadata, json!({"spec": policy}))
     }
 
     /// A node's claim. `bootstrap` is the number of initial nodes, if it is one.
@@ -127,13 +169,14 @@ impl<'a> Manifests<'a> {
         let (labels, zone) = (self.node_labels(node.id), node.pinned_zone.as_deref());
         let annotations =
             json!({"annotations": present([(REVISION, Some(&self.revision)), (ZONE, zone)])});
+        let pod = self.pods.node(node.id, zone, &self.selector("node"));
         let spec = json!({
             "replicas": 1,
             "serviceName": self.names.of("nodes"),
             "podManagementPolicy": "Parallel",
             "updateStrategy": {"type": "OnDelete"},
             "selector": {"matchLabels": labels},
-            "template": self.template(&labels, self.pods.node(node.id, zone, &self.selector("node"))),
+            "template": template(&labels, &self.pod_annotations(), pod),
         });
         let metadata = merged(self.owned(&self.names.of(node.id), &labels), annotations);
         object("apps/v1", "StatefulSet", metadata, json!({"spec": spec}))
@@ -142,7 +185,7 @@ impl<'a> Manifests<'a> {
     /// The pod that checks the image and settings before any node gets them.
     pub fn check_pod(&self, id: u32) -> Value {
         let metadata = self.owned(&self.names.of("check"), &self.selector("check"));
-        let metadata = merged(metadata, json!({"annotations": {REVISION: self.revision}}));
+        let metadata = merged(metadata, json!({"annotations": self.pod_annotations()}));
         object("v1", "Pod", metadata, json!({"spec": self.pods.check(id)}))
     }
 
@@ -157,10 +200,11 @@ impl<'a> Manifests<'a> {
     /// The gateways of a region.
     pub fn gateway_deployment(&self, gateways: &Gateways, region: &str) -> Value {
         let labels = merged(self.selector("gateway"), json!({"kvorum.io/region": region}));
+        let pod = self.pods.gateway(gateways, region, &labels);
         let spec = json!({
             "strategy": {"rollingUpdate": {"maxUnavailable": 0, "maxSurge": 1}},
             "selector": {"matchLabels": labels},
-            "template": self.template(&labels, self.pods.gateway(gateways, region, &labels)),
+            "template": template(&labels, &self.pod_annotations(), pod),
         });
         let replicas = gateways.replicas.map(|count| json!({"replicas": count}));
         let spec = merged(spec, replicas.unwrap_or_default());
@@ -180,10 +224,14 @@ impl<'a> Manifests<'a> {
         state: &State,
     ) -> Value {
         let labels = self.selector("backup");
+        let native = Value::from_iter(NATIVE_SIDECAR.map(|key| (key, "true")));
+        let annotations =
+            merged(merged(native, self.pod_annotations()), json!(backup.pod_annotations));
+        let pod = self.pods.backup(backup, key, &self.seeds(state, 0));
         let job = json!({
             "backoffLimit": 2,
             "activeDeadlineSeconds": backup.timeout_seconds,
-            "template": self.template(&labels, self.pods.backup(backup, key, &self.seeds(state, 0))),
+            "template": template(&labels, &annotations, pod),
         });
         let spec = json!({
             "schedule": backup.schedule,
@@ -196,7 +244,7 @@ impl<'a> Manifests<'a> {
         object("batch/v1", "CronJob", metadata, json!({"spec": spec}))
     }
 
-    /// A Secret that outlives the resource.
+    /// A Secret that lasts as long as the claims.
     pub fn retained_secret(&self, name: &str, files: &BTreeMap<String, String>) -> Value {
         secret(metadata(name, &self.selector("secret")), "Opaque", files)
     }
@@ -211,14 +259,15 @@ impl<'a> Manifests<'a> {
             .map(|(name, port)| json!({"name": name, "port": port, "targetPort": name}));
         let selector = self.selector(component);
         let spec = merged(json!({"selector": selector, "ports": ports}), more);
+        // Gossip uses only addresses of the listener's family, so the nodes' names must have those.
+        let family =
+            (self.spec().ip_family == IpFamily::IPv6).then(|| json!({"ipFamilies": ["IPv6"]}));
+        let spec = merged(spec, family.unwrap_or_default());
         object("v1", "Service", self.owned(name, &selector), json!({"spec": spec}))
     }
 
-    fn template(&self, labels: &Value, pod: Value) -> Value {
-        let annotations =
-            merged(json!(self.spec().pod_annotations), json!({REVISION: self.revision}));
-        let metadata = json!({"labels": with_standard_labels(labels), "annotations": annotations});
-        Value::from_iter([("metadata", metadata), ("spec", pod)])
+    fn pod_annotations(&self) -> Value {
+        merged(json!(self.spec().pod_annotations), json!({REVISION: self.revision}))
     }
 
     fn seeds(&self, state: &State, except: u32) -> String {
@@ -243,6 +292,11 @@ impl<'a> Manifests<'a> {
 fn object(version: &str, kind: &str, metadata: Value, body: Value) -> Value {
     let head = [("apiVersion", version.into()), ("kind", kind.into()), ("metadata", metadata)];
     merged(Value::from_iter(head), body)
+}
+
+fn template(labels: &Value, annotations: &Value, pod: Value) -> Value {
+    let metadata = json!({"labels": with_standard_labels(labels), "annotations": annotations});
+    Value::from_iter([("metadata", metadata), ("spec", pod)])
 }
 
 fn metadata(name: &str, labels: &Value) -> Value {

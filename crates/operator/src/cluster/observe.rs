@@ -78,6 +78,9 @@ pub async fn observe(
                 .or_else(|| annotation(set?, ZONE)),
             location: config.map(location_of),
             template: set.map(|set| annotation(set, REVISION).unwrap_or_default()),
+            orphaned: set.is_some_and(|set| {
+                set.owner_references().is_empty() && set.metadata.deletion_timestamp.is_none()
+            }),
             pod: pods.get(&id).map(|pod| pod_of(pod, config, set)),
             member: members.get(&id).map(|&member| member.clone()),
         };
@@ -173,25 +176,25 @@ fn pod_of(pod: &v1::Pod, config: Option<&ConfigMap>, set: Option<&StatefulSet>) 
 
 fn check_of(pod: &v1::Pod, revision: &str) -> Check {
     let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
+    // A sidecar can keep the pod running after the check has ended.
+    let exit = container_of(pod).and_then(|one| one.state.as_ref()?.terminated.as_ref());
     match phase {
         _ if pod.metadata.deletion_timestamp.is_some() => Check::Ending,
         _ if annotation(pod, REVISION).as_deref() != Some(revision) => Check::Outdated,
-        Some("Succeeded") => Check::Passed,
+        _ if exit.is_some_and(|exit| exit.exit_code == 0) => Check::Passed,
         // Evicted: the kubelet restarts a check that fails by itself.
         Some("Failed") => Check::Outdated,
         _ => problem_of(pod).map_or(Check::Running, Check::Failed),
     }
 }
 
+fn container_of(pod: &v1::Pod) -> Option<&v1::ContainerStatus> {
+    pod.status.as_ref()?.container_statuses.iter().flatten().find(|one| one.name == "kvorum")
+}
+
 /// The last log line of a container that has failed, or the reason why it cannot start.
 fn problem_of(pod: &v1::Pod) -> Option<String> {
-    let container = pod
-        .status
-        .as_ref()?
-        .container_statuses
-        .iter()
-        .flatten()
-        .find(|one| one.name == "kvorum")?;
+    let container = container_of(pod)?;
     let states = container.state.iter().chain(&container.last_state);
     if let Some(exit) = states.flat_map(|state| &state.terminated).find(|exit| exit.exit_code != 0)
     {
@@ -207,6 +210,22 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_check_ends_with_its_own_container_although_a_sidecar_runs() {
+        let check = |own: serde_json::Value, sidecar: serde_json::Value| {
+            let statuses =
+                json!([{"name": "proxy", "state": sidecar}, {"name": "kvorum", "state": own}]);
+            let status = json!({"phase": "Running", "containerStatuses": statuses});
+            let pod = json!({"metadata": {"annotations": {REVISION: "a"}}, "status": status});
+            check_of(&serde_json::from_value(pod).unwrap(), "a")
+        };
+        let running = || json!({"running": {}});
+        let exit = |code: i32| json!({"terminated": {"exitCode": code}});
+        assert_eq!(check(exit(0), running()), Check::Passed);
+        assert_eq!(check(running(), exit(0)), Check::Running);
+        assert!(matches!(check(exit(78), running()), Check::Failed(_)));
+    }
 
     #[test]
     fn a_pod_that_outlasts_its_grace_period_asks_for_fencing() {

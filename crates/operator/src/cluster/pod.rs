@@ -6,13 +6,14 @@ use serde_json::{Value, json};
 
 use crate::error::{Error, Result};
 use crate::names::{Names, TOPOLOGY_REGION, TOPOLOGY_ZONE};
-use crate::resources::cluster::{Backup, Gateways, Resources, Spec};
+use crate::resources::cluster::{Backup, Gateways, IpFamily, Resources, Spec};
 
 /// Where nodes mount the shared secrets.
 pub const SECRETS: &str = "/etc/kvorum/secrets";
+/// Where a backup mounts the CA of a private S3 server.
+const S3_CA: &str = "/etc/kvorum/s3";
 /// Settings that the operator gives every pod.
-const FIXED: [(&str, &str); 9] = [
-    ("bind", "0.0.0.0"),
+const FIXED: [(&str, &str); 8] = [
     // The root of a volume may contain lost+found.
     ("data_dir", "/data/node"),
     ("auth", "required"),
@@ -24,7 +25,7 @@ const FIXED: [(&str, &str); 9] = [
     ("cluster_secret_file", "/etc/kvorum/secrets/cluster.secret"),
 ];
 /// Further settings that the operator sets or relies on, and secrets, which belong in a Secret.
-const RESERVED: &str = "advertise_host cluster cluster_secret config default_partitions \
+const RESERVED: &str = "advertise_host bind cluster cluster_secret config default_partitions \
     gossip_peers gossip_port grpc_port http_port insecure join jwt_secret master_key name node_num \
     peer_port peers region resp_port total_nodes weight zone";
 /// The user of the image.
@@ -131,10 +132,15 @@ impl Pods<'_> {
             mounts.push(json!({"name": "backups", "mountPath": "/backups"}));
         }
         let s3 = backup.s3.as_ref();
+        if let Some(secret) = s3.and_then(|s3| s3.ca_secret_name.as_ref()) {
+            env.push(json!({"name": "AWS_CA_BUNDLE", "value": format!("{S3_CA}/ca.crt")}));
+            volumes.push(secret_volume("s3-ca", secret, Some("ca.crt")));
+            mounts.push(json!({"name": "s3-ca", "mountPath": S3_CA, "readOnly": true}));
+        }
         let directory = || format!("/backups/{}", self.names.cluster);
         let location = s3.map_or_else(directory, |s3| escaped(&s3.url));
-        let credentials =
-            Vec::from_iter(s3.map(|s3| json!({"secretRef": {"name": s3.secret_name}})));
+        let secret = s3.and_then(|s3| s3.secret_name.as_ref());
+        let credentials = Vec::from_iter(secret.map(|name| json!({"secretRef": {"name": name}})));
         let command = |verb: &str, flags: &[&str]| {
             json!({
                 "name": verb,
@@ -153,6 +159,7 @@ impl Pods<'_> {
             backup.keep.map(|keep| command("prune", &["--keep", &keep.to_string(), "--yes"])),
         );
         let pod = self.pod_with(steps.pop().unwrap_or_default(), &volumes, None);
+        let pod = merged(pod, account(backup.service_account_name.as_deref()));
         merged(pod, json!({"initContainers": steps, "restartPolicy": "Never"}))
     }
 
@@ -166,6 +173,11 @@ impl Pods<'_> {
         settings
             .extend(self.spec.settings.iter().map(|(name, value)| (name.as_str(), value.as_str())));
         settings.extend(FIXED);
+        let everywhere = match self.spec.ip_family {
+            IpFamily::IPv4 => "0.0.0.0",
+            IpFamily::IPv6 => "::",
+        };
+        settings.insert("bind", everywhere);
         let env = settings.into_iter().map(|(name, value)| variable(name, value));
         json!({
             "name": "kvorum",
@@ -201,7 +213,7 @@ impl Pods<'_> {
         let mut selector = self.spec.node_selector.clone();
         selector.extend(pin.map(|(label, value)| (label.to_owned(), value.to_owned())));
         let pull_secrets = self.spec.image_pull_secrets.iter().map(|name| json!({"name": name}));
-        json!({
+        let pod = json!({
             "containers": Value::Array(vec![container]),
             "volumes": volumes,
             "nodeSelector": selector,
@@ -218,7 +230,8 @@ impl Pods<'_> {
                 "fsGroupChangePolicy": "OnRootMismatch",
                 "seccompProfile": {"type": "RuntimeDefault"},
             },
-        })
+        });
+        merged(pod, account(self.spec.service_account_name.as_deref()))
     }
 }
 
@@ -257,6 +270,11 @@ fn server(container: Value, resources: &Resources) -> Value {
         "lifecycle": {"preStop": {"sleep": {"seconds": 5}}},
     });
     merged(container, server)
+}
+
+/// No field for the default account: even a null would change the revision, and restart every node.
+fn account(name: Option<&str>) -> Value {
+    name.map(|name| json!({"serviceAccountName": name})).unwrap_or_default()
 }
 
 /// Preferences only: a pod must always be able to return to its volume.

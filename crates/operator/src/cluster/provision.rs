@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod};
-use kube::ResourceExt;
+use kube::{Resource, ResourceExt};
 use serde_json::json;
 
 use super::gateways;
@@ -12,11 +12,16 @@ use super::step::emptiest_zone;
 use crate::error::{Error, Result};
 use crate::names::{INITIAL_NODES, SIZE, TOPOLOGY_REGION, TOPOLOGY_ZONE, ZONE};
 use crate::objects::Objects;
+use crate::resources::cluster::KvorumCluster;
 
 /// Applies the Services and gateways, and the objects that each node lacks.
 pub async fn provision(objects: &Objects, manifests: &Manifests<'_>, state: &State) -> Result<()> {
-    for manifest in manifests.shared() {
+    // The budget rises before a new node gets its pod.
+    for manifest in manifests.shared(state) {
         objects.apply(manifest).await?;
+    }
+    for node in state.nodes.iter().filter(|node| node.orphaned) {
+        adopt(objects, node).await?;
     }
     if state.bootstrap.is_some()
         && let Some(claim) = objects.list::<PersistentVolumeClaim>("retired").await?.first()
@@ -61,6 +66,17 @@ pub async fn expand_volumes(
         expanded.map_err(|error| Error::Invalid(format!("cannot expand {claim}: {error}")))?;
     }
     Ok(())
+}
+
+/// Makes the resource the owner of a node's StatefulSet, so that deleting it stops the node.
+async fn adopt(objects: &Objects, node: &Node) -> Result<()> {
+    // Read again: the deletion that orphans the StatefulSet may be under way.
+    let live = objects.api::<KvorumCluster>().get_opt(&objects.names.cluster).await?;
+    let Some(live) = live.filter(|live| live.metadata.deletion_timestamp.is_none()) else {
+        return Ok(());
+    };
+    let patch = json!({"metadata": {"ownerReferences": [live.controller_owner_ref(&())]}});
+    objects.merge::<StatefulSet>(&objects.names.of(node.id), patch).await
 }
 
 /// Gives each node without a claim a zone of the spec, or none. Returns those whose pin changed.

@@ -54,6 +54,8 @@ pub struct Node {
     pub location: Option<Location>,
     /// The revision of its StatefulSet, if it has one.
     pub template: Option<String>,
+    /// Its StatefulSet has no owner, as after `kubectl delete --cascade=orphan`.
+    pub orphaned: bool,
     /// Its pod.
     pub pod: Option<Pod>,
     /// Its record in the metadata.
@@ -138,6 +140,11 @@ impl State {
         self.nodes.iter().filter(|node| !node.leaving && !node.is_departing())
     }
 
+    /// Whether no node has a StatefulSet: the cluster is new, or is being resumed.
+    pub fn is_idle(&self) -> bool {
+        self.nodes.iter().all(|node| node.template.is_none())
+    }
+
     /// Whether a node's template and pod are those of the spec.
     pub fn is_updated(&self, node: &Node) -> bool {
         node.template.as_ref() == Some(&self.revision) && !self.has_outdated_pod(node)
@@ -149,12 +156,20 @@ impl State {
         pods.any(|pod| pod.stale || pod.revision != self.revision)
     }
 
+    /// The number of nodes that should have a pod or still have one. The ready pod of a drained node
+    /// must not make up for another that is missing.
+    pub fn expected_pods(&self) -> usize {
+        let has_pod =
+            |node: &Node| node.template.is_some() || node.pod.iter().any(|pod| !pod.terminating);
+        self.nodes.iter().filter(|node| self.needs_pod(node) || has_pod(node)).count()
+    }
+
     /// Whether a node should have a StatefulSet.
     pub fn needs_pod(&self, node: &Node) -> bool {
         match &node.member {
             Some(member) => member.state != "removed" && !(node.leaving && member.vacant),
             // After a full stop, a node that is still draining may be needed for the quorum.
-            None => !node.leaving || self.nodes.iter().all(|other| other.template.is_none()),
+            None => !node.leaving || self.is_idle(),
         }
     }
 }

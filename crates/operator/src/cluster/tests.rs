@@ -37,8 +37,11 @@ impl Mock {
                     (429, json!({"status": "Failure", "code": 429}))
                 } else if path.ends_with("/missing") {
                     (404, json!({"status": "Failure", "reason": "NotFound", "code": 404}))
+                } else if path == "secrets/empty" {
+                    (200, json!({"metadata": {}}))
                 } else if path.starts_with("secrets/") {
-                    let keys = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "master.key"];
+                    let keys =
+                        ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "master.key", "ca.crt"];
                     (
                         200,
                         json!({"metadata": {}, "data": Value::from_iter(keys.map(|key| (key, "")))}),
@@ -57,6 +60,12 @@ impl Mock {
 
     fn manifests(&self) -> Manifests<'_> {
         Manifests::new(&self.resource, &self.objects.names)
+    }
+
+    /// Sets fields of the spec.
+    fn change(&mut self, fields: Value) {
+        let spec = pod::merged(json!(self.resource.spec), fields);
+        self.resource.spec = serde_json::from_value(spec).unwrap();
     }
 
     async fn execute(&self, state: &State, step: Step) -> Progress {
@@ -97,6 +106,25 @@ async fn a_gated_stop_is_an_eviction_of_the_observed_pod() {
         assert_eq!(mock.sent("DELETE pods/kv-3-0"), None);
         mock.clear();
     }
+}
+
+#[tokio::test]
+async fn the_budget_counts_missing_pods_and_a_drained_node_until_it_stops() {
+    let (mock, mut state) = (Mock::new(), healthy(4));
+    let least = async |state: &State| {
+        mock.clear();
+        provision::provision(&mock.objects, &mock.manifests(), state).await.unwrap();
+        mock.sent("PATCH poddisruptionbudgets/kv").unwrap()["spec"]["minAvailable"].take()
+    };
+    node(&mut state, 1).pod = None;
+    assert_eq!(least(&state).await, 3);
+    node(&mut state, 4).leaving = true;
+    set_member(&mut state, 4, "draining", true);
+    assert_eq!(least(&state).await, 3);
+    node(&mut state, 4).template = None;
+    assert_eq!(least(&state).await, 3);
+    node(&mut state, 4).pod.as_mut().unwrap().terminating = true;
+    assert_eq!(least(&state).await, 2);
 }
 
 #[tokio::test]
@@ -202,6 +230,16 @@ async fn an_invalid_backup_is_reported_and_holds_up_no_repair() {
     node(&mut state, 1).volume = Volume::Lost;
     for (backup, expected) in [
         (json!({"s3": {"url": "s3://b", "secretName": "missing"}}), "Secret missing does not"),
+        (json!({"s3": {"url": "s3://b", "secretName": "empty"}}), "has no key AWS_ACCESS_KEY_ID"),
+        (json!({"s3": {"url": "s3://b"}}), "set s3.secretName or serviceAccountName"),
+        (
+            json!({"s3": {"url": "s3://b"}, "serviceAccountName": "missing"}),
+            "ServiceAccount missing",
+        ),
+        (
+            json!({"s3": {"url": "s3://b", "secretName": "s3", "caSecretName": "empty"}}),
+            "no key ca.crt",
+        ),
         (json!({"claimName": "missing"}), "claim missing does not exist"),
         (json!({"claimName": "archive"}), "set keySecretName"),
         (json!({"claimName": "archive", "keySecretName": "other"}), "has no key backup.key"),
@@ -212,4 +250,82 @@ async fn an_invalid_backup_is_reported_and_holds_up_no_repair() {
         assert!(mock.sent("DELETE persistentvolumeclaims/data-kv-1").is_some());
         assert_eq!(mock.sent("PATCH cronjobs/kv-backup"), None);
     }
+}
+
+/// Another revision restarts every node of every cluster when the operator is upgraded.
+#[tokio::test]
+async fn a_spec_keeps_the_revision_that_released_operators_gave_it() {
+    assert_eq!(Mock::new().manifests().revision(), "9224d1b6a415f93e");
+}
+
+#[tokio::test]
+async fn the_check_and_the_backups_get_the_pod_annotations() {
+    let mut mock = Mock::new();
+    mock.change(json!({"podAnnotations": {"a": "all", "b": "all"}}));
+    assert_eq!(mock.manifests().check_pod(1)["metadata"]["annotations"]["a"], "all");
+    let backup = json!({"claimName": "archive", "podAnnotations": {"b": "own"}});
+    let cron = mock.schedule(backup).await.unwrap();
+    let annotations = &cron["jobTemplate"]["spec"]["template"]["metadata"]["annotations"];
+    assert_eq!([&annotations["a"], &annotations["b"]], ["all", "own"]);
+    assert_eq!(annotations["sidecar.istio.io/nativeSidecar"], "true");
+}
+
+#[tokio::test]
+async fn a_backup_with_a_service_account_needs_no_static_keys() {
+    let mut mock = Mock::new();
+    let backup =
+        json!({"s3": {"url": "s3://b", "secretName": "empty"}, "serviceAccountName": "own"});
+    let cron = mock.schedule(backup).await.unwrap();
+    assert_eq!(cron["jobTemplate"]["spec"]["template"]["spec"]["serviceAccountName"], "own");
+    assert_eq!(mock.manifests().check_pod(1)["spec"].get("serviceAccountName"), None);
+
+    mock.change(json!({"serviceAccountName": "all"}));
+    let cron = mock.schedule(json!({"s3": {"url": "s3://b"}})).await.unwrap();
+    let run = &cron["jobTemplate"]["spec"]["template"]["spec"];
+    assert_eq!(run["containers"][0]["envFrom"], json!([]));
+    let set = mock.manifests().stateful_set(&healthy(1).nodes[0]);
+    for pod in [run, &set["spec"]["template"]["spec"]] {
+        assert_eq!(pod["serviceAccountName"], "all");
+        assert_eq!(pod["automountServiceAccountToken"], false);
+    }
+}
+
+#[tokio::test]
+async fn a_backup_and_its_prune_trust_the_ca_of_a_private_server() {
+    let mut mock = Mock::new();
+    let s3 = json!({"url": "s3://b", "secretName": "s3", "caSecretName": "minio"});
+    let cron = mock.schedule(json!({"s3": s3, "keep": 1})).await.unwrap();
+    let pod = &cron["jobTemplate"]["spec"]["template"]["spec"];
+    assert_eq!(pod["volumes"][1]["secret"]["secretName"], "minio");
+    assert_eq!(pod["volumes"][1]["secret"]["items"], json!([{"key": "ca.crt", "path": "ca.crt"}]));
+    for container in [&pod["initContainers"][0], &pod["containers"][0]] {
+        let mount = &container["volumeMounts"][1];
+        assert_eq!(mount["name"], pod["volumes"][1]["name"]);
+        let file = format!("{}/ca.crt", mount["mountPath"].as_str().unwrap());
+        let variable = json!({"name": "AWS_CA_BUNDLE", "value": file});
+        assert!(container["env"].as_array().unwrap().contains(&variable));
+    }
+}
+
+#[tokio::test]
+async fn an_ipv6_cluster_listens_and_is_named_in_that_family() {
+    let mut mock = Mock::new();
+    mock.change(json!({"ipFamily": "IPv6"}));
+    let env = &mock.manifests().check_pod(1)["spec"]["containers"][0]["env"];
+    assert!(env.as_array().unwrap().contains(&json!({"name": "KVORUM_BIND", "value": "::"})));
+    provision::provision(&mock.objects, &mock.manifests(), &healthy(3)).await.unwrap();
+    assert_eq!(
+        mock.sent("PATCH services/kv-nodes").unwrap()["spec"]["ipFamilies"],
+        json!(["IPv6"])
+    );
+}
+
+#[tokio::test]
+async fn the_network_policy_opens_the_client_ports_of_the_settings() {
+    let mut mock = Mock::new();
+    mock.change(json!({"settings": {"resp_cluster_port": "7000", "legacy_json_port": "7001"}}));
+    network::provision(&mock.objects, &mock.manifests(), &State::default()).await.unwrap();
+    let policy = mock.sent("PATCH networkpolicies/kv").unwrap();
+    let ports = [6379, 50051, 8001, 7000, 7001].map(|port| json!({"port": port}));
+    assert_eq!(policy["spec"]["ingress"][2], json!({"ports": ports}));
 }

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use k8s_openapi::api::networking::v1::NetworkPolicyPeer;
 use kube::CustomResource;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
@@ -76,6 +77,9 @@ pub struct Spec {
     /// The CA, host names and secrets.
     #[serde(default)]
     pub security: Security,
+    /// Who may connect to the pods. If absent, a new cluster gets a policy that admits all clients,
+    /// unless its namespace has ingress policies of others.
+    pub network_policy: Option<NetworkPolicy>,
     /// Stateless gateways; none if absent.
     pub gateways: Option<Gateways>,
     /// Scheduled backups; none if absent.
@@ -92,6 +96,12 @@ pub struct Spec {
     /// Annotations of all pods. A change restarts them one at a time.
     #[serde(default)]
     pub pod_annotations: BTreeMap<String, String>,
+    /// The ServiceAccount of all pods, for a cloud role or a mesh identity. Its API token is not mounted.
+    #[schemars(regex(pattern = OBJECT_NAME))]
+    pub service_account_name: Option<String>,
+    /// The IP family of the listeners and Services.
+    #[serde(default)]
+    pub ip_family: IpFamily,
     /// Whether deleting this resource deletes its volumes and generated secrets.
     #[serde(default)]
     pub deletion_policy: DeletionPolicy,
@@ -134,8 +144,21 @@ pub struct Security {
     pub secret_name: Option<String>,
     /// Further host names or IP addresses for the certificates of nodes and gateways.
     #[serde(default)]
-    #[schemars(inner(regex(pattern = r"^(\*\.)?[-.a-z0-9]{1,253}$")))]
+    #[schemars(inner(regex(
+        pattern = r"^((\*\.)?[-.a-z0-9]{1,253}|[0-9a-fA-F]{0,4}:[.:0-9a-fA-F]{1,44})$"
+    )))]
     pub extra_hosts: Vec<String>,
+}
+
+/// The NetworkPolicy of the pods. It closes the ports between nodes to everybody else.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct NetworkPolicy {
+    /// Whether there is one.
+    #[serde(default = "yes")]
+    pub enabled: bool,
+    /// Who may reach the client ports besides the operator, as in the `from` of a NetworkPolicy.
+    /// Everybody if unset, and nobody if empty.
+    pub clients: Option<Vec<NetworkPolicyPeer>>,
 }
 
 /// Gateways: one Deployment in each region that has a data node.
@@ -180,6 +203,12 @@ pub struct Backup {
     #[serde(default = "six_hours")]
     #[schemars(range(min = 1, max = 2_000_000_000))]
     pub timeout_seconds: u32,
+    /// The ServiceAccount of a run, as for IRSA or EKS Pod Identity; that of all pods if unset.
+    #[schemars(regex(pattern = OBJECT_NAME))]
+    pub service_account_name: Option<String>,
+    /// Annotations of a run's pod, over those of all pods.
+    #[serde(default)]
+    pub pod_annotations: BTreeMap<String, String>,
     /// CPU and memory of a run.
     #[serde(default)]
     pub resources: Resources,
@@ -193,8 +222,22 @@ pub struct S3 {
     #[schemars(regex(pattern = r"^s3://[^/\s]+(/\S*)?$"))]
     pub url: String,
     /// A Secret with `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and other `AWS_` variables.
+    /// With a ServiceAccount, the keys and the Secret are optional.
     #[schemars(regex(pattern = OBJECT_NAME))]
-    pub secret_name: String,
+    pub secret_name: Option<String>,
+    /// A Secret whose `ca.crt` has the CA certificates of a private server.
+    #[schemars(regex(pattern = OBJECT_NAME))]
+    pub ca_secret_name: Option<String>,
+}
+
+/// An IP family.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum IpFamily {
+    /// Listen on `0.0.0.0`.
+    #[default]
+    IPv4,
+    /// Listen on `::`, and give the Services IPv6 addresses.
+    IPv6,
 }
 
 /// The handling of the feature level.
@@ -271,6 +314,10 @@ pub struct Status {
     pub current_revision: Option<String>,
     /// `Ready`, `Progressing`, `SpecValid` and `ScalingLimited`.
     pub conditions: Conditions,
+}
+
+const fn yes() -> bool {
+    true
 }
 
 const fn three() -> u32 {

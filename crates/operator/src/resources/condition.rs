@@ -38,6 +38,11 @@ impl Conditions {
         *old = new;
         changed
     }
+
+    /// Removes a condition, if it is there.
+    pub fn remove(&mut self, type_: &str) {
+        self.0.retain(|condition| condition.type_ != type_);
+    }
 }
 
 #[cfg(test)]

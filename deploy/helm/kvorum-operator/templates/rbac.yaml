@@ -1,5 +1,5 @@
 {{- define "operator.rules.clusters" }}
-  # Patch sets finalizers.
+  # Patch removes the finalizer of earlier releases.
   - apiGroups: [kvorum.io]
     resources: [kvorumclusters, kvorumkeyspaces]
     verbs: [get, list, watch, patch]
@@ -25,6 +25,9 @@
   - apiGroups: [""]
     resources: [secrets, services]
     verbs: [get, create, patch, delete]
+  - apiGroups: [""]
+    resources: [serviceaccounts]
+    verbs: [get]
   - apiGroups: [apps]
     resources: [statefulsets, deployments]
     verbs: [get, list, create, patch, delete]
@@ -34,6 +37,9 @@
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
     verbs: [get, create, patch, delete]
+  - apiGroups: [networking.k8s.io]
+    resources: [networkpolicies]
+    verbs: [get, list, create, patch, delete]
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create, patch]
@@ -41,6 +47,13 @@
 {{- define "operator.rules.topology" }}
   - apiGroups: [""]
     resources: [nodes]
+    verbs: [get]
+{{- end }}
+{{- define "operator.rules.definitions" }}
+  # No data is deleted for a resource that went with its CRD.
+  - apiGroups: [apiextensions.k8s.io]
+    resources: [customresourcedefinitions]
+    resourceNames: [kvorumclusters.kvorum.io, kvorumkeyspaces.kvorum.io]
     verbs: [get]
 {{- end }}
 {{- define "operator.rules.election" }}
@@ -62,4 +75,5 @@ metadata:
 {{ include "operator.role" (dict "release" $.Release "name" "clusters" "namespace" . "rules" (include "operator.rules.clusters" $)) }}
 {{- end }}
 {{ include "operator.role" (dict "release" .Release "name" "topology" "rules" (include "operator.rules.topology" .)) }}
+{{ include "operator.role" (dict "release" .Release "name" "definitions" "rules" (include "operator.rules.definitions" .)) }}
 {{ include "operator.role" (dict "release" .Release "name" "election" "namespace" .Release.Namespace "rules" (include "operator.rules.election" .)) }}
