@@ -20,11 +20,11 @@ x-node: &node
   restart: unless-stopped
   # To hand over and to sync what it has.
   stop_grace_period: 30s
+  # The index and the buffers default to shares of it.
   mem_limit: 1g
 
 x-settings: &settings
   KVORUM_PEERS: ${KVORUM_PEERS:-node1:50051,node2:50051,node3:50051}
-  KVORUM_INDEX_LIMIT: 512MiB
   KVORUM_DEFAULT_PARTITIONS: ${KVORUM_DEFAULT_PARTITIONS:-}
   KVORUM_SHOWCASE: "true"
   KVORUM_AUTH: required

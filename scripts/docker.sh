@@ -61,7 +61,7 @@ start_node() {
         --memory "${MEMORY:-1g}" --read-only --cap-drop ALL --security-opt no-new-privileges \
         --restart unless-stopped --stop-timeout 30 \
         --env "KVORUM_NODE_NUM=$n" --env KVORUM_PEERS=node1:50051,node2:50051,node3:50051 \
-        --env KVORUM_INDEX_LIMIT=512MiB --env KVORUM_SHOWCASE=true --env KVORUM_INSECURE=true \
+        --env KVORUM_SHOWCASE=true --env KVORUM_INSECURE=true \
         "$image" >/dev/null
 }
 

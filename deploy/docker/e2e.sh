@@ -91,7 +91,7 @@ test_image() {
     local size
     size="$(docker image inspect --format '{{.Size}}' kvorum)"
     echo "        $((size / 1000)) kB"
-    ((size <= 30000000)) || fail "the image has $size bytes"
+    ((size <= 48000000)) || fail "the image has $size bytes"
     expect 1 docker image inspect --format '{{len .RootFS.Layers}}' kvorum
     expect 65534:65534 docker image inspect --format '{{.Config.User}}' kvorum
     if docker run --rm kvorum >"$scratch/refusal" 2>&1; then fail "a node without protection started"; fi

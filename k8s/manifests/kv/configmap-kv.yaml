@@ -16,7 +16,6 @@ data:
   KVORUM_DEFAULT_PARTITIONS: ""
   # Not the volume itself, whose file system has a folder of its own there.
   KVORUM_DATA_DIR: /data/node
-  KVORUM_INDEX_LIMIT: 1GiB
   KVORUM_LOG_FORMAT: json
   KVORUM_TLS_CA: /etc/kvorum/certificates/ca.crt
   KVORUM_AUTH: required

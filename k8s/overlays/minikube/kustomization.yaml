@@ -8,9 +8,6 @@ images:
   - name: kvorum
     newTag: latest
 patches:
-  - target: { kind: ConfigMap, name: kv }
-    patch: |
-      - { op: replace, path: /data/KVORUM_INDEX_LIMIT, value: 128MiB }
   - target: { kind: StatefulSet, name: kv }
     patch: |
       - op: replace
