@@ -337,6 +337,27 @@ impl Consensus {
         led
     }
 
+    /// Ends a candidacy after a split vote: some voter has refused, and the other connected ones
+    /// are too few. The library would wait for the disconnected ones. Returns whether it did.
+    pub(crate) fn concede_split_vote(&mut self) -> bool {
+        let raft = &self.node.raft;
+        let votes = raft.prs().votes();
+        if raft.state != StateRole::Candidate || votes.values().all(|granted| *granted) {
+            return false;
+        }
+        let may_grant = |voter: &u64| match votes.get(voter) {
+            Some(granted) => *granted,
+            None => !self.disconnected.contains(voter),
+        };
+        if raft.prs().has_quorum(&self.log().state().voters().filter(may_grant).collect()) {
+            return false;
+        }
+        let term = raft.term;
+        self.node.raft.become_follower(term, NOBODY);
+        self.set_timeout();
+        true
+    }
+
     /// Reports that messages to a node may have been dropped.
     pub(crate) fn report_unreachable(&mut self, node: NodeId) {
         for replica in self.replicas_on(node) {

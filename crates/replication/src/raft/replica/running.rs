@@ -237,7 +237,7 @@ impl Running {
             Input::PeerLost(node) => {
                 self.proposals.peer_lost(node, ctx.out);
                 self.balancer.peer_lost(node, ctx);
-                if self.consensus.lost(node) {
+                if self.consensus.lost(node) || self.consensus.concede_split_vote() {
                     self.balancer.leader_lost(&self.consensus, options, ctx);
                 }
             }
@@ -332,7 +332,11 @@ impl Running {
                     self.reads.lease_mut().received(ctx.now.mono);
                 }
                 offer_suffix(&self.consensus, options, ctx, from, &message);
-                self.consensus.step(message)
+                self.consensus.step(message)?;
+                if self.consensus.concede_split_vote() {
+                    self.balancer.leader_lost(&self.consensus, options, ctx);
+                }
+                Ok(())
             }
             Ok(RaftMessage::Suffix(suffix)) => {
                 if options.is_metadata() || self.space.admit(ctx, from, &suffix.append) {

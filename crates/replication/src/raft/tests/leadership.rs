@@ -221,3 +221,23 @@ fn a_survivor_campaigns_as_soon_as_a_majority_is_back() {
         assert_eq!(world.some_leader(), Some(node(2)), "seed {seed}");
     }
 }
+
+/// One follower may time out just as the other loses its connection, which splits the vote.
+#[test]
+fn a_split_vote_between_distant_followers_costs_no_election_timeout() {
+    const ROUND_TRIP: Duration = Duration::from_millis(150);
+    for seed in 0..10 {
+        for silence_ms in (1000..2000).step_by(50) {
+            let mut world = led(seed);
+            world.latency = ROUND_TRIP / 2;
+            world.pace.measured(node(2), ROUND_TRIP);
+            world.run(Duration::from_secs(1));
+            world.pause(node(1));
+            world.run(Duration::from_millis(silence_ms));
+            world.crash(node(1));
+            // Two elections of two round trips each, and one to spare.
+            world.run(5 * ROUND_TRIP);
+            assert!(world.some_leader().is_some(), "seed {seed}, silent for {silence_ms} ms");
+        }
+    }
+}

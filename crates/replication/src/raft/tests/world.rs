@@ -60,6 +60,8 @@ pub(super) struct World {
     waiting: Vec<(NodeId, Vec<Input>)>,
     /// Of a hundred messages, how many are lost.
     pub(super) loss: usize,
+    /// What a message takes at least.
+    pub(super) latency: Duration,
     /// The longest a sync takes, in microseconds.
     pub(super) slowest_sync: usize,
     /// The shortest.
@@ -145,6 +147,7 @@ impl World {
             paused: BTreeSet::new(),
             waiting: Vec::new(),
             loss: 0,
+            latency: Duration::ZERO,
             slowest_sync: 3000,
             fastest_sync: 50,
             hide_cuts: false,
@@ -436,8 +439,9 @@ impl World {
                         if lost || self.cut.contains(&(id, to)) {
                             continue;
                         }
-                        let delay = Duration::from_micros(self.random.between(100, 2000) as u64);
-                        self.in_flight.insert((self.now + delay, self.sent), (id, to, message));
+                        let jitter = Duration::from_micros(self.random.between(100, 2000) as u64);
+                        let arrival = self.now + self.latency + jitter;
+                        self.in_flight.insert((arrival, self.sent), (id, to, message));
                     }
                     (None, Effect::Rebuilt { .. }) => {
                         self.rebuilding.remove(&id);
@@ -476,8 +480,9 @@ impl World {
                 Effect::Notify { number, .. } => inputs.push(Input::Durable(number)),
                 Effect::Send { to, message, .. } if !self.cut.contains(&(id, to)) => {
                     self.sent += 1;
-                    let delay = Duration::from_micros(self.random.between(100, 2000) as u64);
-                    self.in_flight.insert((self.now + delay, self.sent), (id, to, message));
+                    let jitter = Duration::from_micros(self.random.between(100, 2000) as u64);
+                    let arrival = self.now + self.latency + jitter;
+                    self.in_flight.insert((arrival, self.sent), (id, to, message));
                 }
                 Effect::Reply { ticket, outcome, .. } => self.answers.push((id, ticket, outcome)),
                 Effect::Rebuilt { .. } => {
