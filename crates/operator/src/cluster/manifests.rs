@@ -52,6 +52,11 @@ impl<'a> Manifests<'a> {
         &self.resource.spec
     }
 
+    /// The resource that owns the objects.
+    pub const fn resource(&self) -> &KvorumCluster {
+        self.resource
+    }
+
     /// The hash of what the pods of all nodes have in common.
     pub fn revision(&self) -> &str {
         &self.revision

@@ -21,7 +21,7 @@ pub async fn provision(objects: &Objects, manifests: &Manifests<'_>, state: &Sta
         objects.apply(manifest).await?;
     }
     for node in state.nodes.iter().filter(|node| node.orphaned) {
-        adopt(objects, node).await?;
+        adopt(objects, manifests.resource(), node).await?;
     }
     if state.bootstrap.is_some()
         && let Some(claim) = objects.list::<PersistentVolumeClaim>("retired").await?.first()
@@ -69,13 +69,16 @@ pub async fn expand_volumes(
 }
 
 /// Makes the resource the owner of a node's StatefulSet, so that deleting it stops the node.
-async fn adopt(objects: &Objects, node: &Node) -> Result<()> {
-    // Read again: the deletion that orphans the StatefulSet may be under way.
+async fn adopt(objects: &Objects, resource: &KvorumCluster, node: &Node) -> Result<()> {
+    // Read again: the deletion that orphans the StatefulSet may be under way. A successor
+    // of the resource adopts in its own pass, after it has settled this one's deletion record.
     let live = objects.api::<KvorumCluster>().get_opt(&objects.names.cluster).await?;
-    let Some(live) = live.filter(|live| live.metadata.deletion_timestamp.is_none()) else {
+    if live
+        .is_none_or(|live| live.uid() != resource.uid() || live.meta().deletion_timestamp.is_some())
+    {
         return Ok(());
-    };
-    let patch = json!({"metadata": {"ownerReferences": [live.controller_owner_ref(&())]}});
+    }
+    let patch = json!({"metadata": {"ownerReferences": [resource.controller_owner_ref(&())]}});
     objects.merge::<StatefulSet>(&objects.names.of(node.id), patch).await
 }
 

@@ -37,6 +37,8 @@ impl Mock {
                     (429, json!({"status": "Failure", "code": 429}))
                 } else if path.ends_with("/missing") {
                     (404, json!({"status": "Failure", "reason": "NotFound", "code": 404}))
+                } else if path == "kvorumclusters/kv" {
+                    (200, json!({"metadata": {"name": "kv", "uid": "live"}, "spec": spec(3)}))
                 } else if path == "secrets/empty" {
                     (200, json!({"metadata": {}}))
                 } else if path.starts_with("secrets/") {
@@ -125,6 +127,19 @@ async fn the_budget_counts_missing_pods_and_a_drained_node_until_it_stops() {
     assert_eq!(least(&state).await, 3);
     node(&mut state, 4).pod.as_mut().unwrap().terminating = true;
     assert_eq!(least(&state).await, 2);
+}
+
+#[tokio::test]
+async fn an_orphan_is_adopted_only_in_a_pass_for_the_live_resource() {
+    let mut mock = Mock::new();
+    let mut state = healthy(3);
+    node(&mut state, 2).orphaned = true;
+    for (uid, owner) in [("deleted", None), ("live", Some(json!("live")))] {
+        mock.resource.metadata.uid = Some(uid.into());
+        provision::provision(&mock.objects, &mock.manifests(), &state).await.unwrap();
+        let patch = mock.sent("PATCH statefulsets/kv-2");
+        assert_eq!(patch.map(|mut it| it["metadata"]["ownerReferences"][0]["uid"].take()), owner);
+    }
 }
 
 #[tokio::test]
