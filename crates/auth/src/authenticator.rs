@@ -17,7 +17,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use kvorum_core::{Error, Identity, Outcome};
 use kvorum_tls::{ClientTls, UserCertificate};
@@ -40,7 +40,7 @@ use crate::password::PasswordCache;
 use crate::policy::{Denied, Login, Policy};
 use crate::proxies::TrustedProxies;
 use crate::rate_limit::RateLimit;
-use crate::tokens::{KeySet, Tokens};
+use crate::tokens::{KeySet, Tokens, now_s};
 
 /// How long a connection may take to log in, whatever it speaks.
 pub const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -274,10 +274,6 @@ impl Authenticator {
         self.suspension().map_or(Ok(()), Err)?;
         self.policy().log_in(user).map_err(|denied| denied.to_string())
     }
-}
-
-fn now_s() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
 #[cfg(any(test, feature = "testing"))]

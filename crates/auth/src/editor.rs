@@ -8,7 +8,6 @@ use std::fmt;
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
-use std::time::UNIX_EPOCH;
 
 use kvorum_core::{Grant, Verbs};
 use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, TableLike, Value, value};
@@ -16,7 +15,7 @@ use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, TableLike, Value, 
 use crate::copy_mark::CopyMark;
 use crate::entries::Entries;
 use crate::password::Hash;
-use crate::tokens::LEEWAY_S;
+use crate::tokens::{LEEWAY_S, now_s};
 use crate::user_revocation::{self, FOREVER_S, IMPLIED_S, Revoked};
 use crate::{Fault, Policy};
 
@@ -420,10 +419,6 @@ fn grants_item(grants: &[RoleGrant]) -> Item {
 
 fn verb_names(verbs: Verbs) -> Vec<String> {
     verbs.to_string().split_whitespace().map(str::to_owned).collect()
-}
-
-fn now_s() -> u64 {
-    UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
 }
 
 fn check(path: &Path, text: &str) -> Result<Policy, EditError> {

@@ -424,7 +424,7 @@ pub fn legacy_claims(secret: &[u8], token: &str) -> Option<Claims> {
     (claims.nbf <= now_s() + LEEWAY_S).then_some(claims)
 }
 
-fn now_s() -> u64 {
+pub(crate) fn now_s() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 

@@ -11,7 +11,7 @@ use crate::tokens::{Audience, Claims, issue};
 use crate::{Editor, Privilege};
 
 fn token(change: impl FnOnce(&mut Claims)) -> String {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
+    let now = now_s();
     let mut claims = Claims {
         sub: "ann".to_owned(),
         iss: "kvorum".to_owned(),
