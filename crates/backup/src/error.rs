@@ -36,6 +36,9 @@ pub enum Error {
     /// The writer of a backup was silent for so long that `prune` may have deleted it.
     #[error("nothing was written to the backup for {} hours, so it was given up", LEASE.as_secs() / 3600)]
     Abandoned,
+    /// A forced recovery may have lost changes that the backup holds.
+    #[error("the cluster was recovered from a lost majority during the backup")]
+    Recovered,
     /// The caller asked to stop.
     #[error("interrupted; nothing was changed")]
     Interrupted,
@@ -60,7 +63,7 @@ impl Error {
     pub(crate) fn is_gap(&self) -> bool {
         match self {
             Error::Cluster(error) => matches!(error.code(), "COMPACTED" | "NOKEYSPACE"),
-            error => *error == Error::Abandoned,
+            error => matches!(error, Error::Abandoned | Error::Recovered),
         }
     }
 }

@@ -121,6 +121,7 @@ impl<'a> Tail<'a> {
             let (response, took) = response?;
             let known = self.feed.ranges.len();
             check_cluster(&self.cluster_id, &response.cluster_id)?;
+            self.feed.check_recoveries(response.recoveries)?;
             if response.complete_at_ms == 0 {
                 due.push(index);
             } else {
@@ -211,6 +212,8 @@ struct Feed {
     body: Vec<u8>,
     newest: u64,
     latest_ms: u64,
+    /// The cluster's number of recoveries, from the first response that had it.
+    recoveries: Option<u64>,
 }
 
 /// The slots of one partition, or of several that no response has told apart yet.
@@ -231,7 +234,13 @@ impl Feed {
             after: None,
             took: Duration::ZERO,
         });
-        Feed { ranges: ranges.collect(), body: Vec::new(), newest: 0, latest_ms }
+        Feed { ranges: ranges.collect(), body: Vec::new(), newest: 0, latest_ms, recoveries: None }
+    }
+
+    /// Fails if a recovery may have lost changes that were read.
+    fn check_recoveries(&mut self, found: Option<u64>) -> Result<(), Error> {
+        self.recoveries = self.recoveries.or(found);
+        if found > self.recoveries { Err(Error::Recovered) } else { Ok(()) }
     }
 
     /// The next request of a range, and how long its last took.
@@ -278,6 +287,15 @@ impl Feed {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_recovery_is_a_gap_and_a_node_that_lags_or_is_older_is_none() {
+        let mut feed = Feed::new([7].into_iter(), 0);
+        for found in [None, Some(1), None, Some(0), Some(1)] {
+            assert_eq!(feed.check_recoveries(found), Ok(()));
+        }
+        assert!(feed.check_recoveries(Some(2)).unwrap_err().is_gap());
+    }
 
     #[test]
     fn the_slots_that_a_split_leaves_over_continue_from_the_position_before_it() {

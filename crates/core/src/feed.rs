@@ -11,6 +11,7 @@ use std::time::Duration;
 
 pub use self::cursor::FeedCursor;
 pub use self::event::{EventKind, KeyEvent};
+use crate::format::FEED_FENCE_LEVEL;
 use crate::{Hlc, Slot, WriteBatch};
 
 /// A read of the feed ([`Op::Feed`](crate::Op::Feed)).
@@ -25,6 +26,9 @@ pub struct FeedRead {
     /// Confirms leadership first, which gives [`FeedPage::complete_at_ms`]. Committed changes need
     /// no confirmation.
     pub linearizable: bool,
+    /// The reader's layout version. A partition that a later version has recovered refuses the read,
+    /// so a reader learns of the recovery before it reads on. See [`FeedRead::fenced`].
+    pub layout_version: Option<u64>,
 }
 
 impl FeedRead {
@@ -34,7 +38,13 @@ impl FeedRead {
     /// Asks for the current position of a slot's partition.
     #[must_use]
     pub const fn head(slot: Slot) -> FeedRead {
-        FeedRead { slot, after: None, wait: Duration::ZERO, linearizable: true }
+        FeedRead {
+            slot,
+            after: None,
+            wait: Duration::ZERO,
+            linearizable: true,
+            layout_version: None,
+        }
     }
 
     /// Whether it must reflect every write that was acknowledged before it.
@@ -46,7 +56,14 @@ impl FeedRead {
     /// Asks for the changes after a position.
     #[must_use]
     pub const fn after(slot: Slot, position: Hlc, wait: Duration) -> FeedRead {
-        FeedRead { slot, after: Some(position), wait, linearizable: false }
+        FeedRead { slot, after: Some(position), wait, linearizable: false, layout_version: None }
+    }
+
+    /// Adds the reader's layout version, if every node can decode it at this feature level.
+    #[must_use]
+    pub fn fenced(self, layout_version: u64, feature_level: u16) -> FeedRead {
+        let layout_version = (feature_level >= FEED_FENCE_LEVEL).then_some(layout_version);
+        FeedRead { layout_version, ..self }
     }
 }
 

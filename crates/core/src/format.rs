@@ -84,6 +84,9 @@ pub const FEED_LEVEL: u16 = 4;
 /// The feature level of sealed partitions and of segment version 9.
 pub const SEALING_LEVEL: u16 = 5;
 
+/// From this feature level on, a read of the change feed carries the reader's layout version.
+pub const FEED_FENCE_LEVEL: u16 = 5;
+
 /// The segment version that is written at every feature level below [`SEALING_LEVEL`].
 pub const BASE_SEGMENT_VERSION: u8 = 8;
 

@@ -39,6 +39,7 @@ pub(crate) async fn run(node: Node, broker: Broker) {
     let mut tasks = JoinSet::new();
     let mut followed: BTreeMap<Database, AbortHandle> = BTreeMap::new();
     let (mut databases, mut was_enabled) = (Vec::new(), false);
+    let mut epoch = 0;
     loop {
         let preparation = tokio::select! {
             biased;
@@ -46,6 +47,13 @@ pub(crate) async fn run(node: Node, broker: Broker) {
             Ok(()) = changes.changed() => None,
         };
         let Some(metadata) = changes.borrow_and_update().clone() else { continue };
+        // A recovery may have lost notified writes, and may use their positions again.
+        if std::mem::replace(&mut epoch, metadata.epoch()) != metadata.epoch() {
+            for (database, task) in std::mem::take(&mut followed) {
+                task.abort();
+                broker.lose_notifications(database.number);
+            }
+        }
         let known = std::mem::replace(&mut databases, Database::all(&metadata));
         let is_enabled = metadata.settings.contains_key(NotifyFlags::SETTING);
         // Followers outlast the setting, or they would repeat events if it came back at once.
@@ -178,6 +186,9 @@ impl Follower {
         async move {
             if let Some(delay) = delay {
                 sleep(delay).await;
+            }
+            if let Some(cluster) = node.cluster() {
+                read = read.fenced(cluster.metadata.version(), cluster.metadata.feature_level);
             }
             loop {
                 let request = Request {

@@ -22,12 +22,13 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use bytes::Bytes;
 use kvorum_auth::{Authenticator, Credentials};
 use kvorum_config::DEFAULT_KEYSPACE;
-use kvorum_core::{Error, Executed, Identity, KeyspaceId, Outcome, Version, Want, limits};
+use kvorum_core::{Error, Executed, Identity, Outcome, Version, Want, limits};
 use tokio::sync::Semaphore;
 
 use crate::data::Data;
 
 use access::Access;
+use cursor::Origin;
 use hub::Hub;
 use source::{Readers, Source};
 
@@ -43,7 +44,7 @@ const TOO_MANY: Error =
 pub struct Watches {
     data: Data,
     authenticator: Authenticator,
-    hubs: Arc<Mutex<HashMap<KeyspaceId, Weak<Hub>>>>,
+    hubs: Arc<Mutex<HashMap<Origin, Weak<Hub>>>>,
     permits: Arc<Semaphore>,
     readers: Readers,
 }
@@ -96,12 +97,12 @@ impl Watches {
 
     fn hub(&self, source: &Source) -> Arc<Hub> {
         let mut hubs = self.hubs.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(hub) = hubs.get(&source.id()).and_then(Weak::upgrade) {
+        if let Some(hub) = hubs.get(&source.origin()).and_then(Weak::upgrade) {
             return hub;
         }
         let hub = Arc::new(Hub::start(source.clone(), self.authenticator.clone()));
         hubs.retain(|_, hub| hub.strong_count() > 0);
-        hubs.insert(source.id(), Arc::downgrade(&hub));
+        hubs.insert(source.origin(), Arc::downgrade(&hub));
         hub
     }
 }

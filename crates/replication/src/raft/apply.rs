@@ -60,16 +60,21 @@ impl Applier {
         self.history.as_ref()
     }
 
-    /// Queues the removal of old history. Returns whether more is due.
+    /// Queues the removal of old history, and keeps its floor from exceeding `cap`. Returns whether
+    /// more is due.
     pub(crate) fn trim_history(
         &mut self,
         time_ms: u64,
+        cap: Option<Hlc>,
         sender: &mut SnapshotSender,
         options: &Options,
         store: &dyn Store,
     ) -> bool {
         let is_done = self.is_done();
         let Some(history) = self.history.as_mut().filter(|_| is_done) else { return false };
+        if let Some(cap) = cap {
+            history.cap_floor(cap, &mut self.history_changes);
+        }
         let has_more = history.trim(time_ms, options, store, &mut self.history_changes);
         sender.record_history(&self.history_changes, options);
         has_more

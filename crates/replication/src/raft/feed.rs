@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kvorum_core::{Error, FeedEntry, FeedPage, FeedRead, Mono, Op, Reply};
+use kvorum_core::{Error, Executed, FeedEntry, FeedPage, FeedRead, Mono, Op, Reply};
 
 use crate::Context;
 use crate::raft::history::{History, Unreadable};
@@ -111,6 +111,14 @@ fn read_page(
     ctx: &mut Context<'_>,
 ) -> Result<Option<FeedPage>, Failure> {
     let (state, offset) = (log.state(), log.clock().offset());
+    if read.layout_version.is_some_and(|version| version < state.lineage.forced) {
+        return Err(Failure::Refused(Error::STALE_LAYOUT));
+    }
+    // After a recovery without cluster time, the history resumes with the first entry that has it.
+    // A position from before that entry would be refused as soon as it is used.
+    if read.after.is_none() && history.floor(state.clock) > state.clock {
+        return Err(Failure::Refused(Error::ClockSkew { executed: Executed::No }));
+    }
     let after = read.after.unwrap_or(state.clock);
     // The group that had the slot just after the position.
     let ancestor = state.lineage.ancestors.iter().rfind(|ancestor| ancestor.sealed > after);

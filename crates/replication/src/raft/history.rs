@@ -111,6 +111,14 @@ impl History {
         out.push(self.put(FLOOR, floor, Bytes::new()));
     }
 
+    /// Takes back a floor that lies after `now`, where no entry has been applied yet. A forced
+    /// recovery on a node with a fast clock leaves one.
+    pub(crate) fn cap_floor(&mut self, now: Hlc, out: &mut Vec<Change>) {
+        if self.floor.take_if(|floor| *floor > now).is_some() {
+            self.raise_floor(now, out);
+        }
+    }
+
     /// Removes some of the records that exceed the limit. Returns whether more are due.
     pub(crate) fn trim(
         &mut self,

@@ -26,6 +26,8 @@ impl Data {
     pub async fn read_feed(&self, keyspace: KeyspaceId, mut read: FeedRead) -> Outcome<FeedPage> {
         read.wait = read.wait.min(FeedRead::MAX_WAIT);
         loop {
+            let version = self.local_state()?.metadata.version();
+            read = read.fenced(version, self.backend.feature_level());
             let timeout = read.wait + limits::DEFAULT_DEADLINE;
             let request = self.internal_request(keyspace, Op::Feed(read), timeout);
             match self.backend.run(request).await? {

@@ -55,8 +55,13 @@ impl BackupService {
         let (_, keyspace) = data.published(KeyspaceId(request.keyspace_id))?;
         data.enable_feed().await?;
         let (after, wait) = (request.after.map(Hlc), Duration::from_millis(request.wait_ms.into()));
-        let page = data.read_feed(keyspace.id, FeedRead { slot, after, wait, linearizable: true });
+        let epoch = data.local_state()?.metadata.epoch();
+        let page = data.read_feed(keyspace.id, FeedRead { after, wait, ..FeedRead::head(slot) });
         let page = page.await?;
+        let metadata = &data.local_state()?.metadata;
+        if metadata.epoch() != epoch {
+            return Err(Error::Compacted);
+        }
         let changes = page.entries.into_iter().map(|entry| v1::ChangeSet {
             stamp: entry.stamp.0,
             time_ms: entry.time_ms,
@@ -68,7 +73,8 @@ impl BackupService {
             changes: changes.collect(),
             through: page.through.0,
             complete_at_ms: page.complete_at_ms,
-            cluster_id: format!("{:032x}", data.local_state()?.metadata.cluster_id),
+            cluster_id: format!("{:032x}", metadata.cluster_id),
+            recoveries: Some(epoch),
         })
     }
 }

@@ -6,7 +6,9 @@ use std::str::FromStr;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kvorum_core::codec::{DecodeError, get_optional, get_version, put_optional, put_version};
+use kvorum_core::codec::{
+    DecodeError, get_optional, get_varint, get_version, put_optional, put_varint, put_version,
+};
 use kvorum_core::{Error, FeedCursor, KeyspaceId, Outcome, Version};
 
 /// The first byte. Scan cursors have 1.
@@ -22,18 +24,20 @@ pub struct WatchCursor {
 }
 
 /// The keyspace that a cursor belongs to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Origin {
     /// A hash of the cluster's id and the keyspace's name.
     pub name: u32,
     /// A restore gives the name another id.
     pub id: KeyspaceId,
+    /// The number of forced recoveries. One may lose entries and then use their positions again.
+    pub epoch: u64,
 }
 
 impl Origin {
-    pub fn new(cluster: u128, name: &str, id: KeyspaceId) -> Origin {
+    pub fn new(cluster: u128, name: &str, id: KeyspaceId, epoch: u64) -> Origin {
         let cluster = crc32c::crc32c(&cluster.to_be_bytes());
-        Origin { name: crc32c::crc32c_append(cluster, name.as_bytes()), id }
+        Origin { name: crc32c::crc32c_append(cluster, name.as_bytes()), id, epoch }
     }
 }
 
@@ -45,6 +49,10 @@ impl fmt::Display for WatchCursor {
         out.put_u32(self.origin.id.0);
         put_optional(&mut out, self.after, put_version);
         self.feed.encode(&mut out);
+        // Last and optional, because older releases write none and ignore trailing bytes.
+        if self.origin.epoch > 0 {
+            put_varint(&mut out, self.origin.epoch);
+        }
         out.put_u32(crc32c::crc32c(&out));
         f.write_str(&URL_SAFE_NO_PAD.encode(out))
     }
@@ -67,9 +75,12 @@ fn decode(mut input: Bytes) -> Result<WatchCursor, DecodeError> {
     if input.try_get_u8()? != FORMAT {
         return Err(DecodeError("unknown cursor format"));
     }
-    let origin = Origin { name: input.try_get_u32()?, id: KeyspaceId(input.try_get_u32()?) };
+    let name = input.try_get_u32()?;
+    let id = KeyspaceId(input.try_get_u32()?);
     let after = get_optional(&mut input, get_version)?;
-    Ok(WatchCursor { origin, after, feed: FeedCursor::decode(&mut input)? })
+    let feed = FeedCursor::decode(&mut input)?;
+    let epoch = if input.is_empty() { 0 } else { get_varint(&mut input)? };
+    Ok(WatchCursor { origin: Origin { name, id, epoch }, after, feed })
 }
 
 #[cfg(test)]
@@ -82,8 +93,8 @@ mod tests {
     fn a_cursor_survives_its_text_and_a_garbled_one_is_refused() {
         let mut feed = FeedCursor::new(&Slot::ALL, Hlc(1 << 50));
         feed.advance(&(Slot::of(b"k")..=Slot::of(b"k")), Hlc(1 << 51));
-        let origin = Origin::new(7, "default", KeyspaceId::DEFAULT);
-        for after in [None, Some(Version { hlc: Hlc(9), writer: Writer(3) })] {
+        for (after, epoch) in [(None, 0), (Some(Version { hlc: Hlc(9), writer: Writer(3) }), 2)] {
+            let origin = Origin::new(7, "default", KeyspaceId::DEFAULT, epoch);
             let cursor = WatchCursor { origin, feed: feed.clone(), after };
             let text = cursor.to_string();
             assert_eq!(text.parse(), Ok(cursor));

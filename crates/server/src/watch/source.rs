@@ -67,7 +67,9 @@ impl Source {
             return Err(STOPPING);
         }
         data.enable_feed().await?;
-        let origin = Origin::new(cluster_id(&data).await?, name, data.keyspace(name)?.1);
+        let cluster = cluster_id(&data).await?;
+        let epoch = data.local_state()?.metadata.epoch();
+        let origin = Origin::new(cluster, name, data.keyspace(name)?.1, epoch);
         Ok(Source { data, name: name.into(), origin, readers })
     }
 
@@ -87,19 +89,23 @@ impl Source {
         self.readers.0.is_closed()
     }
 
-    /// Fails if the keyspace was dropped or replaced.
+    /// Fails if the keyspace was dropped or replaced, or the cluster was recovered.
     pub fn check(&self) -> Outcome<()> {
         let (_, id) = self.data.keyspace(&self.name)?;
-        if id == self.id() { Ok(()) } else { Err(Error::Compacted) }
+        let epoch = self.data.local_state()?.metadata.epoch();
+        if id == self.id() && epoch == self.origin.epoch { Ok(()) } else { Err(Error::Compacted) }
     }
 
-    /// Fails if a cursor belongs to another keyspace.
+    /// Fails if a cursor belongs to another keyspace, or is from before a recovery.
     pub fn check_origin(&self, origin: Origin) -> Outcome<()> {
         if origin == self.origin {
             return Ok(());
         }
         if origin.name != self.origin.name {
             return Err(Error::invalid("the cursor belongs to another keyspace or cluster"));
+        }
+        if origin.epoch < self.origin.epoch {
+            return Err(Error::Compacted);
         }
         let metadata = &self.data.local_state()?.metadata;
         if origin.id.0 >= metadata.next_keyspace || metadata.layout.keyspace(origin.id).is_some() {

@@ -108,11 +108,14 @@ fn encode_op(op: &Op, out: &mut BytesMut) {
             put_partition(out, *partition);
         }
         Op::Feed(read) => {
-            out.put_u8(10);
+            out.put_u8(if read.layout_version.is_some() { FENCED_FEED } else { 10 });
             put_slot(out, read.slot);
             put_optional(out, read.after, put_hlc);
             put_duration(out, read.wait);
             put_flag(out, read.linearizable);
+            if let Some(version) = read.layout_version {
+                out.put_u64_le(version);
+            }
         }
         Op::Dump(dump) => {
             out.put_u8(11);
@@ -141,6 +144,8 @@ fn encode_op(op: &Op, out: &mut BytesMut) {
 
 /// Batches do not nest.
 const BATCH: u8 = 9;
+/// A feed read that ends with a layout version.
+const FENCED_FEED: u8 = 13;
 
 fn decode_op(input: &mut Bytes) -> Result<Op, WireError> {
     if input.first() != Some(&BATCH) {
@@ -171,11 +176,12 @@ fn decode_single(input: &mut Bytes) -> Result<Op, WireError> {
         6 => Ok(Op::Txn(get_txn(input)?)),
         7 => Ok(Op::Txn(Txn { atomic: true, ..get_txn(input)? })),
         8 => Ok(Op::Flush { partition: get_partition(input)? }),
-        10 => Ok(Op::Feed(FeedRead {
+        tag @ (10 | FENCED_FEED) => Ok(Op::Feed(FeedRead {
             slot: get_slot(input)?,
             after: get_optional(input, get_hlc)?,
             wait: get_duration(input)?,
             linearizable: get_flag(input)?,
+            layout_version: (tag == FENCED_FEED).then(|| input.try_get_u64_le()).transpose()?,
         })),
         11 => Ok(Op::Dump(Dump { from: get_cursor(input)?, pages: get_flag(input)? })),
         12 => Ok(Op::Load(Box::new(Load {

@@ -85,10 +85,12 @@ fn op() -> impl Strategy<Value = Op> {
             }
         ),
         partition().prop_map(|partition| Op::Count { partition }),
-        (cursor(), option::of(version()), any::<bool>()).prop_map(|(at, after, linearizable)| {
-            let (after, wait) = (after.map(|after| after.hlc), FeedRead::MAX_WAIT);
-            Op::Feed(FeedRead { slot: at.slot, after, wait, linearizable })
-        }),
+        (cursor(), option::of(version()), any::<(bool, Option<u64>)>()).prop_map(
+            |(at, after, (linearizable, layout_version))| {
+                let (after, wait) = (after.map(|after| after.hlc), FeedRead::MAX_WAIT);
+                Op::Feed(FeedRead { slot: at.slot, after, wait, linearizable, layout_version })
+            }
+        ),
         (cursor(), any::<bool>()).prop_map(|(from, pages)| Op::Dump(Dump { from, pages })),
         (cursor(), version(), write_batch()).prop_map(|(at, floor, batch)| {
             Op::Load(Box::new(Load { slot: at.slot, floor: floor.hlc, batch }))

@@ -4,10 +4,13 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use kvorum_client::{Error, Watch};
 use kvorum_e2e::resp::{Answer, Resp};
 use kvorum_e2e::{Cluster, Layout, Node, Plan, http, on_both_layouts, until, within};
 
 use crate::faults::faketime;
+use crate::membership::force_recovery;
+use crate::watch::Watching;
 
 const STRONG: &str = "0";
 const EVENTUAL: &str = "1";
@@ -112,6 +115,39 @@ fn tombstones_are_collected_after_a_node_wrote_alone_with_a_fast_clock() {
         connect(cluster.node(2), EVENTUAL).say(&["GET", "alone"]).value(),
         Some(&b"new"[..])
     );
+}
+
+#[test]
+fn a_recovery_refuses_a_cursor_that_lies_in_the_survivors_future() {
+    with_fake_clocks(|mut cluster| {
+        await_writes(cluster.node(3));
+        cluster.node_mut(3).stop();
+        for id in [1, 2] {
+            cluster.node_mut(id).stop();
+            set_clock(cluster.node(id), "+3h");
+        }
+        for id in [1, 2] {
+            cluster.node_mut(id).start();
+        }
+        until("the majority takes a write with its time", || {
+            let mut client = Resp::connect(cluster.node(1).ports().resp).ok()?;
+            client.say(&["SET", "k", "lost", "EX", "3600"]).is_ok().then_some(())
+        });
+        let cursor = Watching::at(cluster.node(1), Watch::key("k")).cursor();
+        for id in [1, 2] {
+            cluster.node_mut(id).kill();
+            cluster.node(id).wipe();
+            set_clock(cluster.node(id), "+0");
+        }
+        force_recovery(&mut cluster);
+
+        let resumed = Watching::try_at(cluster.node(3), Watch::key("k").cursor(&cursor));
+        assert_eq!(resumed.err().as_ref().map(Error::code), Some("COMPACTED"));
+        let cursor = Watching::at(cluster.node(1), Watch::key("k")).cursor();
+        assert!(cluster.node(3).resp().say(&["SET", "k", "new"]).is_ok());
+        let mut resumed = Watching::at(cluster.node(2), Watch::key("k").cursor(&cursor));
+        assert_eq!(resumed.lines(), ["k=new"]);
+    });
 }
 
 fn with_fake_clocks(test: fn(Cluster)) {

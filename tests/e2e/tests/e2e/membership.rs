@@ -303,8 +303,15 @@ fn await_watermarks(node: &Node) {
     until("the watermarks are stored", || (ticks() >= stored).then_some(()));
 }
 
-/// Starts a cluster in which only node 3 is intact, recovers it, and checks that it serves again.
+/// Recovers a cluster from node 3, and checks that it serves again.
 fn recover(cluster: &mut Cluster) {
+    force_recovery(cluster);
+    on_keys(cluster.node(1), 2, "GET", "old");
+    on_keys(cluster.node(2), 2, "SET", "new");
+}
+
+/// Starts a cluster in which only node 3 is intact, and recovers it.
+pub fn force_recovery(cluster: &mut Cluster) {
     cluster.nodes_mut().iter_mut().for_each(Node::start);
     await_sees(cluster.node(3), 3);
     until("the loss is reported", || {
@@ -313,6 +320,4 @@ fn recover(cluster: &mut Cluster) {
     cluster.cli(3, &RECOVER);
     cluster.cli(3, &["cluster", "wait"]);
     cluster.await_whole();
-    on_keys(cluster.node(1), 2, "GET", "old");
-    on_keys(cluster.node(2), 2, "SET", "new");
 }

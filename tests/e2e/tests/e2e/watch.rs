@@ -29,7 +29,16 @@ impl Watching {
     }
 
     pub fn at(node: &Node, watch: Watch) -> Watching {
-        Watching::open(options([node]), watch).unwrap()
+        Watching::try_at(node, watch).unwrap()
+    }
+
+    pub fn try_at(node: &Node, watch: Watch) -> Result<Watching, Error> {
+        Watching::open(options([node]), watch)
+    }
+
+    /// The cursor of the next response.
+    pub fn cursor(&mut self) -> String {
+        self.next().unwrap().cursor.unwrap()
     }
 
     fn next(&mut self) -> Result<Changes, Error> {

@@ -84,8 +84,8 @@ pub(super) fn force(
     changes
 }
 
-/// Raises the history's floor to the present, which is later than the lost entries and the cursors
-/// that have passed them.
+/// Raises the history's floor to the present, which is later than the lost entries unless a clock was
+/// wrong. For that case, readers also compare the number of recoveries.
 fn end_history(log: &mut Log, options: &Options, ctx: &mut Context<'_>, out: &mut Vec<Change>) {
     let Some(mut history) = History::load(options, ctx.store).filter(|_| !options.is_staging)
     else {
@@ -95,7 +95,7 @@ fn end_history(log: &mut Log, options: &Options, ctx: &mut Context<'_>, out: &mu
     let floor = Hlc::from_wall_ms(ctx.now.wall_ms).max(history.floor(clock).max(clock).next());
     history.raise_floor(floor, out);
     // An entry takes the log clock there, behind those that are yet to be applied. With a wrong
-    // clock it would expire keys early, so then the feed is refused until the log has caught up.
+    // clock it would expire keys early, so then the leader logs it once it has cluster time.
     if ctx.clock_synchronized {
         let data = Payload::without_effects(floor);
         let entry =

@@ -691,7 +691,7 @@ impl Running {
             self.restore_entry(entry);
         }
         self.consensus.tick();
-        let logs_time = self.consensus.log().clock().needs_entry() && self.proposals.is_empty();
+        let logs_time = self.needs_time_entry(ctx) && self.proposals.is_empty();
         let renews =
             self.reads.lease_mut().renews(options, ctx.pace.farthest(&options.members), now);
         if (renews && !ctx.clock_suspect) || logs_time {
@@ -719,14 +719,28 @@ impl Running {
         }
     }
 
+    /// Whether an entry is due just to record the time: for the log's offset, or because the history
+    /// waits for the log to reach its floor.
+    fn needs_time_entry(&self, ctx: &Context<'_>) -> bool {
+        let log = self.consensus.log();
+        let clock = log.state().clock;
+        let awaits_time =
+            self.applier.history().is_some_and(|history| history.floor(clock) > clock);
+        log.clock().needs_entry() || awaits_time && ctx.clock_synchronized
+    }
+
     /// Takes one step of trimming after each tick, and more in the next turns if that is not enough.
     fn trim_history(&mut self, options: &Options, ctx: &Context<'_>) {
         // The children of a sealed group have taken over its history.
         let is_sealed = self.consensus.log().state().is_sealed();
         if std::mem::take(&mut self.trims_history) && !self.is_incomplete() && !is_sealed {
-            let time_ms = self.consensus.log().clock_ms(ctx);
+            let log = self.consensus.log();
+            let time_ms = log.clock_ms(ctx);
+            // After a crash, the floor may be that of an entry which has yet to be applied again.
+            let cap = (ctx.clock_synchronized && log.last() == log.state().applied)
+                .then(|| Hlc::from_wall_ms(time_ms).max(log.state().clock.next()));
             self.trims_history =
-                self.applier.trim_history(time_ms, &mut self.sender, options, ctx.store);
+                self.applier.trim_history(time_ms, cap, &mut self.sender, options, ctx.store);
             if self.trims_history {
                 self.retry = Some(ctx.now.mono + std::time::Duration::from_millis(1));
             }

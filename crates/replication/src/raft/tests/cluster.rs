@@ -33,6 +33,8 @@ pub(super) struct Cluster {
     pub(super) limits: Limits,
     pub(super) feature_level: u16,
     pub(super) clock_synchronized: bool,
+    /// How far all clocks are ahead.
+    pub(super) skew_ms: u64,
     mutation: Option<Mutation>,
     answers: BTreeMap<Ticket, Outcome<Reply>>,
     tickets: u64,
@@ -103,6 +105,7 @@ impl Cluster {
             limits,
             feature_level: FEATURE_LEVELS.1,
             clock_synchronized: true,
+            skew_ms: 0,
             mutation,
             answers: BTreeMap::new(),
             tickets: 0,
@@ -372,7 +375,7 @@ impl Cluster {
                 host.inputs.push((*partition, Input::Durable(*number)));
             }
         }
-        let now = Now { mono: self.now, wall_ms: WALL_MS + self.now.0 / 1000 };
+        let now = Now { mono: self.now, wall_ms: WALL_MS + self.skew_ms + self.now.0 / 1000 };
         for partition in host.layout.partitions_on(me) {
             let group = host.groups.entry(partition).or_insert_with(|| {
                 let seed = u64::from(id) << 40 | self.now.0 << 4 | u64::from(partition.number);

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use kvorum_core::format::FEED_FENCE_LEVEL;
 use kvorum_core::{
-    Error, EventKind, Expiry, FeedCursor, FeedPage, FeedRead, Hlc, KeyEvent, Op, Outcome, Reply,
-    Slot, Store,
+    Error, EventKind, Executed, Expiry, FeedCursor, FeedPage, FeedRead, Hlc, KeyEvent, Op, Outcome,
+    Reply, Slot, Store,
 };
 
 use super::cluster::{Cluster, catches, put, request};
@@ -259,4 +260,53 @@ fn a_forced_recovery_without_cluster_time_serves_and_refuses_old_cursors() {
     cluster.finish_move(PARTITION);
     assert!(cluster.reads_all("old"));
     assert_eq!(follow(&mut cluster, &mut old), Err(Error::Compacted));
+}
+
+#[test]
+fn the_feed_resumes_when_a_survivor_gets_cluster_time() {
+    for skew_ms in [0, 3_600_000] {
+        let mut cluster = Cluster::filled(&[1, 2, 3], None);
+        cluster.run(1000);
+        let mut old = head(&mut cluster);
+        cluster.crash(1);
+        cluster.crash(2);
+        cluster.crash(3);
+        cluster.run(5000);
+        cluster.clock_synchronized = false;
+        cluster.skew_ms = skew_ms;
+        cluster.start(3);
+        cluster.force(PARTITION, &[3, 5]);
+        cluster.finish_move(PARTITION);
+        let early = read(&mut cluster, FeedRead::head(Slot::default()));
+        assert_eq!(early, Err(Error::ClockSkew { executed: Executed::No }));
+
+        cluster.clock_synchronized = true;
+        cluster.skew_ms = 0;
+        cluster.run(3000);
+        let new = head(&mut cluster);
+        cluster.write("a", "1").unwrap();
+        assert!(yields(&mut cluster, &new, &["a=1"]), "{skew_ms}");
+        assert_eq!(follow(&mut cluster, &mut old), Err(Error::Compacted));
+
+        // The replica that joined meanwhile has corrected its floor too.
+        cluster.begin_move(PARTITION, &[5]);
+        cluster.finish_move(PARTITION);
+        let new = head(&mut cluster);
+        cluster.write("a", "2").unwrap();
+        assert!(yields(&mut cluster, &new, &["a=2"]), "{skew_ms}");
+    }
+}
+
+#[test]
+fn a_recovered_partition_refuses_a_reader_that_does_not_know_of_the_recovery() {
+    let mut cluster = Cluster::filled(&[1, 2, 3], None);
+    let before = cluster.layout.version();
+    cluster.crash(1);
+    cluster.crash(2);
+    cluster.force(PARTITION, &[3]);
+    cluster.finish_move(PARTITION);
+    let at = |version| FeedRead::head(Slot::default()).fenced(version, FEED_FENCE_LEVEL);
+    assert_eq!(read(&mut cluster, at(before)), Err(Error::STALE_LAYOUT));
+    let after = cluster.layout.version();
+    assert!(read(&mut cluster, at(after)).is_ok());
 }
