@@ -109,6 +109,8 @@ enum Position {
     Head(#[expect(dead_code, reason = "held until the read has ended")] Rc<Preparation>),
     /// From [`METADATA_LAG`] before this time, because nobody waits.
     Since(Instant),
+    /// From the time at which the history resumes after a recovery. Subscribers are disconnected then.
+    Interrupted,
     /// From an estimate of that position, or from `head` if the history is shorter.
     Rewound {
         after: Hlc,
@@ -164,6 +166,10 @@ impl Follower {
                     let after = Hlc::from_wall_ms(page.through.wall_ms().saturating_sub(back_ms));
                     Position::Rewound { after, head: page.through }
                 }
+                Position::Interrupted => {
+                    self.disconnect(&Error::Compacted);
+                    Position::After(page.through)
+                }
                 _ => Position::After(page.through),
             };
             reads.spawn_local(self.read(Reader { slots: own, position }, None));
@@ -178,7 +184,9 @@ impl Follower {
     ) -> impl Future<Output = (Reader, Outcome<FeedPage>)> + use<> {
         let (node, keyspace) = (self.node.clone(), self.database.id);
         let mut read = match reader.position {
-            Position::Head(_) | Position::Since(_) => FeedRead::head(*reader.slots.start()),
+            Position::Head(_) | Position::Since(_) | Position::Interrupted => {
+                FeedRead::head(*reader.slots.start())
+            }
             Position::Rewound { after, .. } | Position::After(after) => {
                 FeedRead::after(*reader.slots.start(), after, FeedRead::MAX_WAIT)
             }
@@ -213,6 +221,10 @@ impl Follower {
     /// Where to go on after a failed read.
     fn recover(&self, position: Position, error: &Error) -> Position {
         match (position, error) {
+            // The partition takes writes, and keeps no history of them.
+            (Position::Head(_) | Position::Since(_), Error::ClockSkew { .. }) => {
+                Position::Interrupted
+            }
             // Subscriptions do not wait for a partition that has no leader.
             (Position::Head(_), _) => Position::Since(Instant::now()),
             (Position::Rewound { head, .. }, Error::Compacted) => Position::After(head),

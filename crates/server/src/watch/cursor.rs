@@ -31,13 +31,14 @@ pub struct Origin {
     /// A restore gives the name another id.
     pub id: KeyspaceId,
     /// The number of forced recoveries. One may lose entries and then use their positions again.
-    pub epoch: u64,
+    /// `None` in a cursor of an older release.
+    pub epoch: Option<u64>,
 }
 
 impl Origin {
     pub fn new(cluster: u128, name: &str, id: KeyspaceId, epoch: u64) -> Origin {
         let cluster = crc32c::crc32c(&cluster.to_be_bytes());
-        Origin { name: crc32c::crc32c_append(cluster, name.as_bytes()), id, epoch }
+        Origin { name: crc32c::crc32c_append(cluster, name.as_bytes()), id, epoch: Some(epoch) }
     }
 }
 
@@ -50,8 +51,8 @@ impl fmt::Display for WatchCursor {
         put_optional(&mut out, self.after, put_version);
         self.feed.encode(&mut out);
         // Last and optional, because older releases write none and ignore trailing bytes.
-        if self.origin.epoch > 0 {
-            put_varint(&mut out, self.origin.epoch);
+        if let Some(epoch) = self.origin.epoch {
+            put_varint(&mut out, epoch);
         }
         out.put_u32(crc32c::crc32c(&out));
         f.write_str(&URL_SAFE_NO_PAD.encode(out))
@@ -79,7 +80,7 @@ fn decode(mut input: Bytes) -> Result<WatchCursor, DecodeError> {
     let id = KeyspaceId(input.try_get_u32()?);
     let after = get_optional(&mut input, get_version)?;
     let feed = FeedCursor::decode(&mut input)?;
-    let epoch = if input.is_empty() { 0 } else { get_varint(&mut input)? };
+    let epoch = (!input.is_empty()).then(|| get_varint(&mut input)).transpose()?;
     Ok(WatchCursor { origin: Origin { name, id, epoch }, after, feed })
 }
 
@@ -93,8 +94,10 @@ mod tests {
     fn a_cursor_survives_its_text_and_a_garbled_one_is_refused() {
         let mut feed = FeedCursor::new(&Slot::ALL, Hlc(1 << 50));
         feed.advance(&(Slot::of(b"k")..=Slot::of(b"k")), Hlc(1 << 51));
-        for (after, epoch) in [(None, 0), (Some(Version { hlc: Hlc(9), writer: Writer(3) }), 2)] {
-            let origin = Origin::new(7, "default", KeyspaceId::DEFAULT, epoch);
+        for (after, epoch) in
+            [(None, None), (Some(Version { hlc: Hlc(9), writer: Writer(3) }), Some(2))]
+        {
+            let origin = Origin { epoch, ..Origin::new(7, "default", KeyspaceId::DEFAULT, 0) };
             let cursor = WatchCursor { origin, feed: feed.clone(), after };
             let text = cursor.to_string();
             assert_eq!(text.parse(), Ok(cursor));

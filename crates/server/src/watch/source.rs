@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
+use kvorum_core::format::FEED_FENCE_LEVEL;
 use kvorum_core::{
     Consistency, Cursor, Error, FeedCursor, FeedPage, FeedRead, Hlc, Identity, KeyspaceId, Op,
     Outcome, Reply, Version, Want,
@@ -93,11 +94,20 @@ impl Source {
     pub fn check(&self) -> Outcome<()> {
         let (_, id) = self.data.keyspace(&self.name)?;
         let epoch = self.data.local_state()?.metadata.epoch();
-        if id == self.id() && epoch == self.origin.epoch { Ok(()) } else { Err(Error::Compacted) }
+        if id == self.id() && Some(epoch) == self.origin.epoch {
+            Ok(())
+        } else {
+            Err(Error::Compacted)
+        }
     }
 
     /// Fails if a cursor belongs to another keyspace, or is from before a recovery.
-    pub fn check_origin(&self, origin: Origin) -> Outcome<()> {
+    pub fn check_origin(&self, mut origin: Origin) -> Outcome<()> {
+        let metadata = &self.data.local_state()?.metadata;
+        // During an upgrade, nodes of an older release still hand out cursors without an epoch.
+        let assumed =
+            if metadata.feature_level < FEED_FENCE_LEVEL { self.origin.epoch } else { Some(0) };
+        origin.epoch = origin.epoch.or(assumed);
         if origin == self.origin {
             return Ok(());
         }
@@ -107,7 +117,6 @@ impl Source {
         if origin.epoch < self.origin.epoch {
             return Err(Error::Compacted);
         }
-        let metadata = &self.data.local_state()?.metadata;
         if origin.id.0 >= metadata.next_keyspace || metadata.layout.keyspace(origin.id).is_some() {
             return Err(Error::NotServing("waiting for the keyspace of the cursor".into()));
         }

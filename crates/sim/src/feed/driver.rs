@@ -240,16 +240,16 @@ impl World {
     }
 
     /// Sends a request through a random node or the gateway, unless that one cannot take it.
-    fn send_poll(&mut self, poller: Poller, keyspace: KeyspaceId, op: Op) -> bool {
+    fn send_poll(&mut self, poller: Poller, keyspace: KeyspaceId, mut op: Op) -> bool {
         let drawn = self.readers.rng.index(self.hosts.len());
         let serving = self.hosts.get(drawn).filter(|host| !host.retired);
-        match serving.and_then(|host| Some(host.metadata.as_ref()?.feature_level)) {
-            None => return false,
-            Some(FEED_LEVEL..) => {}
-            Some(_) => {
-                self.enable_feed(drawn);
-                return false;
-            }
+        let Some(metadata) = serving.and_then(|host| host.metadata.as_ref()) else { return false };
+        if metadata.feature_level < FEED_LEVEL {
+            self.enable_feed(drawn);
+            return false;
+        }
+        if let Op::Feed(read) = &mut op {
+            *read = read.fenced(metadata.version(), metadata.feature_level);
         }
         let by_gateway = self.gateway.is_some() && self.readers.rng.permille(300);
         let host = (!by_gateway).then_some(drawn);

@@ -121,6 +121,8 @@ fn tombstones_are_collected_after_a_node_wrote_alone_with_a_fast_clock() {
 fn a_recovery_refuses_a_cursor_that_lies_in_the_survivors_future() {
     with_fake_clocks(|mut cluster| {
         await_writes(cluster.node(3));
+        let enable = ["CONFIG", "SET", "notify-keyspace-events", "KA"];
+        assert!(cluster.node(3).resp().say(&enable).is_ok());
         cluster.node_mut(3).stop();
         for id in [1, 2] {
             cluster.node_mut(id).stop();
@@ -134,6 +136,12 @@ fn a_recovery_refuses_a_cursor_that_lies_in_the_survivors_future() {
             client.say(&["SET", "k", "lost", "EX", "3600"]).is_ok().then_some(())
         });
         let cursor = Watching::at(cluster.node(1), Watch::key("k")).cursor();
+        let mut gateway = cluster.gateway(1);
+        gateway.start();
+        let mut subscriber = gateway.resp();
+        subscriber.say(&["SUBSCRIBE", "__keyspace@0__:k"]);
+        assert!(cluster.node(1).resp().say(&["SET", "k", "lost too"]).is_ok());
+        subscriber.receive().unwrap();
         for id in [1, 2] {
             cluster.node_mut(id).kill();
             cluster.node(id).wipe();
@@ -141,6 +149,7 @@ fn a_recovery_refuses_a_cursor_that_lies_in_the_survivors_future() {
         }
         force_recovery(&mut cluster);
 
+        assert!(subscriber.is_closed());
         let resumed = Watching::try_at(cluster.node(3), Watch::key("k").cursor(&cursor));
         assert_eq!(resumed.err().as_ref().map(Error::code), Some("COMPACTED"));
         let cursor = Watching::at(cluster.node(1), Watch::key("k")).cursor();

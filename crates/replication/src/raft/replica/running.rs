@@ -74,6 +74,8 @@ pub(crate) struct Running {
     expired_ancestors: usize,
     /// Old history is removed at the end of this turn.
     trims_history: bool,
+    /// The end of the log when the replica started.
+    recovered_index: u64,
     stuck: bool,
     /// The last turn spent half of [`MAX_PASSES`] on something other than committed entries.
     was_turn_cut_short: bool,
@@ -100,6 +102,7 @@ impl Running {
         let tail_guard = TailGuard::new(log.state(), options, ctx).filter(|_| !is_new);
         let mut random = SplitMix::new(options.seed);
         let membership = Membership::new(ctx.me, log.state());
+        let recovered_index = log.last();
         let applier = Applier::new(log.state(), options);
         let reads = Reads::new(&log, options, ctx.now.mono);
         let mut consensus = Consensus::new(membership.id(), log, &options.limits, random.fork())?;
@@ -140,6 +143,7 @@ impl Running {
             kept_log: ctx.pace.kept_logs.group(),
             expired_ancestors: 0,
             trims_history: false,
+            recovered_index,
             stuck: false,
             was_turn_cut_short: false,
         })
@@ -737,7 +741,8 @@ impl Running {
             let log = self.consensus.log();
             let time_ms = log.clock_ms(ctx);
             // After a crash, the floor may be that of an entry which has yet to be applied again.
-            let cap = (ctx.clock_synchronized && log.last() == log.state().applied)
+            let has_replayed = log.state().applied >= self.recovered_index.min(log.last());
+            let cap = (ctx.clock_synchronized && has_replayed)
                 .then(|| Hlc::from_wall_ms(time_ms).max(log.state().clock.next()));
             self.trims_history =
                 self.applier.trim_history(time_ms, cap, &mut self.sender, options, ctx.store);

@@ -310,3 +310,32 @@ fn a_recovered_partition_refuses_a_reader_that_does_not_know_of_the_recovery() {
     let after = cluster.layout.version();
     assert!(read(&mut cluster, at(after)).is_ok());
 }
+
+#[test]
+fn a_floor_from_a_fast_clock_is_corrected_under_steady_writes() {
+    let mut cluster = Cluster::filled(&[1, 2, 3], None);
+    cluster.crash(1);
+    cluster.crash(2);
+    cluster.crash(3);
+    cluster.clock_synchronized = false;
+    cluster.skew_ms = 3_600_000;
+    cluster.start(3);
+    cluster.force(PARTITION, &[3, 5]);
+    cluster.finish_move(PARTITION);
+    let leader = cluster.leader(PARTITION).unwrap();
+    let write_for = |cluster: &mut Cluster, ms| {
+        let end = cluster.now + Duration::from_millis(ms);
+        while cluster.now < end {
+            cluster.submit(leader, PARTITION, request(put("a", "1")), None);
+            cluster.step();
+        }
+    };
+    write_for(&mut cluster, 100);
+    cluster.clock_synchronized = true;
+    cluster.skew_ms = 0;
+    write_for(&mut cluster, 500);
+    let head = request(Op::Feed(FeedRead::head(Slot::default())));
+    let ticket = cluster.submit(leader, PARTITION, head, None);
+    write_for(&mut cluster, 200);
+    assert!(matches!(cluster.answer(ticket), Ok(Reply::Feed(_))));
+}
