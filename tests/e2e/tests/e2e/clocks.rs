@@ -138,6 +138,7 @@ fn a_recovery_refuses_a_cursor_that_lies_in_the_survivors_future() {
         let cursor = Watching::at(cluster.node(1), Watch::key("k")).cursor();
         let mut gateway = cluster.gateway(1);
         gateway.start();
+        gateway.await_whole();
         let mut subscriber = gateway.resp();
         subscriber.say(&["SUBSCRIBE", "__keyspace@0__:k"]);
         assert!(cluster.node(1).resp().say(&["SET", "k", "lost too"]).is_ok());
@@ -149,7 +150,9 @@ fn a_recovery_refuses_a_cursor_that_lies_in_the_survivors_future() {
         }
         force_recovery(&mut cluster);
 
-        assert!(subscriber.is_closed());
+        while !subscriber.is_closed() {
+            subscriber.receive().expect("the subscriber is disconnected");
+        }
         let resumed = Watching::try_at(cluster.node(3), Watch::key("k").cursor(&cursor));
         assert_eq!(resumed.err().as_ref().map(Error::code), Some("COMPACTED"));
         let cursor = Watching::at(cluster.node(1), Watch::key("k")).cursor();
