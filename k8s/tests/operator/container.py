@@ -18,6 +18,8 @@ from control_plane import HOST, PORT, ApiError, ControlPlane, Object, run
 
 # For dynamically linked builds; those in the images are static.
 LIBRARIES = [path for path in ["/lib", "/lib64", "/usr/lib"] if Path(path).exists()]
+# Every container runtime provides these, and a static build draws its random numbers from them.
+DEVICES = ["/dev/random", "/dev/urandom"]
 BACKOFF = 3
 # A pod with this annotation has no IPv4 address.
 IPV6_ONLY = "test.kvorum.io/ipv6-only"
@@ -172,7 +174,7 @@ class PodRunner(threading.Thread):
         environment = self.image.environment | self.environment()
         root = self.directory / "root"
         binds = [(self.image.binary, "/bin/entrypoint"), (self.api.scratch / "hosts", "/etc/hosts")]
-        binds += [(Path(library), library) for library in LIBRARIES]
+        binds += [(Path(path), path) for path in LIBRARIES + DEVICES]
         binds += [(volumes[mount["name"]], mount["mountPath"]) for mount in self.container["volumeMounts"]]
         (root / "proc").mkdir(parents=True, exist_ok=True)
         steps = [f"mount --bind {root} {root}", f"mount -t proc proc {root}/proc"]
