@@ -46,9 +46,10 @@ struct PendingPurge {
 }
 
 impl World {
-    /// Looks at the GC horizons of all nodes, if it is time.
+    /// Looks at the GC horizons of all nodes, periodically and whenever one has changed. Otherwise
+    /// a version could become settled and be overwritten between two observations.
     pub(super) fn watch_horizons(&mut self) {
-        if self.now < self.horizons.next {
+        if self.now < self.horizons.next && !self.has_horizon_changed() {
             return;
         }
         self.horizons.next = Mono(self.now.0 + EVERY);
@@ -63,6 +64,14 @@ impl World {
                 }
             }
         }
+    }
+
+    fn has_horizon_changed(&self) -> bool {
+        self.horizons.seen.iter().any(|(&(host, partition), seen)| {
+            let shard = self.hosts.get(host).and_then(|host| host.node.as_ref()?.shard.as_ref());
+            let horizon = shard.and_then(|shard| shard.horizon(partition));
+            horizon.is_some_and(|horizon| horizon != seen.horizon)
+        })
     }
 
     fn watch_horizon(
