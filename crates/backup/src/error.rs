@@ -37,7 +37,9 @@ pub enum Error {
     #[error("nothing was written to the backup for {} hours, so it was given up", LEASE.as_secs() / 3600)]
     Abandoned,
     /// A forced recovery may have lost changes that the backup holds.
-    #[error("the cluster was recovered from a lost majority during the backup")]
+    #[error(
+        "the cluster was recovered from a lost majority during the backup; run the backup again"
+    )]
     Recovered,
     /// The caller asked to stop.
     #[error("interrupted; nothing was changed")]

@@ -56,6 +56,13 @@ impl BackupService {
         data.enable_feed().await?;
         let (after, wait) = (request.after.map(Hlc), Duration::from_millis(request.wait_ms.into()));
         let epoch = data.local_state()?.metadata.epoch();
+        // Older releases ignore `recoveries`. A position past the end of the log is a lost entry's.
+        if epoch > 0 && after.is_some() {
+            let head = data.read_feed(keyspace.id, FeedRead::head(slot)).await?;
+            if after > Some(head.through) {
+                return Err(Error::Compacted);
+            }
+        }
         let page = data.read_feed(keyspace.id, FeedRead { after, wait, ..FeedRead::head(slot) });
         let page = page.await?;
         let metadata = &data.local_state()?.metadata;

@@ -86,6 +86,11 @@ impl Source {
         self.origin
     }
 
+    /// Whether the cluster has ever been recovered from a lost majority.
+    pub fn was_recovered(&self) -> bool {
+        self.origin.epoch > Some(0)
+    }
+
     pub fn is_stopping(&self) -> bool {
         self.readers.0.is_closed()
     }
@@ -116,6 +121,9 @@ impl Source {
         }
         if origin.epoch < self.origin.epoch {
             return Err(Error::Compacted);
+        }
+        if origin.epoch > self.origin.epoch {
+            return Err(Error::NotServing("waiting to learn of the cluster's recovery".into()));
         }
         if origin.id.0 >= metadata.next_keyspace || metadata.layout.keyspace(origin.id).is_some() {
             return Err(Error::NotServing("waiting for the keyspace of the cursor".into()));
@@ -174,6 +182,23 @@ impl Source {
             return Err(Error::invalid(format!("version {version} lies in the future")));
         }
         Ok(())
+    }
+
+    /// Whether the history of these slots has the entry that wrote a version.
+    pub async fn has_entry(&self, slots: &Slots, version: Version) -> Outcome<bool> {
+        let before = Hlc(version.hlc.0.saturating_sub(1));
+        let mut missing = self.partitions(slots);
+        while let Some(slots) = missing.pop() {
+            let page = match self.read_after(&slots, before).await {
+                Err(Error::Compacted) => return Ok(false),
+                page => page?,
+            };
+            if page.entries.first().is_some_and(|entry| entry.stamp == version.hlc) {
+                return Ok(true);
+            }
+            missing.extend(divide(&slots, &page.slots).1);
+        }
+        Ok(false)
     }
 
     /// Whether a partition is known to have compacted past a cursor. One that is down is not.

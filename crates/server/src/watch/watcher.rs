@@ -85,9 +85,15 @@ impl Watcher {
     ) -> Outcome<Watcher> {
         let (slots, origin) = (target.slots(), source.origin());
         let version = if let Start::After(version) = start { Some(version) } else { None };
-        if let Some(version) = version {
-            source.check_version(&slots, version).await?;
-        }
+        let may_be_lost = match version {
+            // A write that a recovery lost can have any time, so only the history can vouch for it.
+            Some(version) if source.was_recovered() => !source.has_entry(&slots, version).await?,
+            Some(version) => {
+                source.check_version(&slots, version).await?;
+                false
+            }
+            None => false,
+        };
         let is_resumable = !matches!(start, Start::InitialState);
         let is_in_the_past = matches!(start, Start::After(_) | Start::Cursor(_));
         let mut cursor = match start {
@@ -106,7 +112,7 @@ impl Watcher {
             return Err(Error::invalid("the cursor belongs to a watch of other keys"));
         }
         // Before the stream starts: only an HTTP status stops a browser from reconnecting.
-        if is_in_the_past && source.has_compacted(&cursor.feed).await {
+        if may_be_lost || (is_in_the_past && source.has_compacted(&cursor.feed).await) {
             // A key that still has the version has missed nothing.
             let (Target::Key(_), Some(version)) = (&target, version) else {
                 return Err(Error::Compacted);

@@ -4,9 +4,11 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use kvorum_client::{Error, Watch};
+use kvorum_client::{Client, Error, Options, Watch};
+use kvorum_core::{Hlc, KeyspaceId, Slot, Version};
 use kvorum_e2e::resp::{Answer, Resp};
 use kvorum_e2e::{Cluster, Layout, Node, Plan, http, on_both_layouts, until, within};
+use kvorum_proto::kvorum::v1::ChangesRequest;
 
 use crate::faults::faketime;
 use crate::membership::force_recovery;
@@ -143,6 +145,7 @@ fn a_recovery_refuses_a_cursor_that_lies_in_the_survivors_future() {
         subscriber.say(&["SUBSCRIBE", "__keyspace@0__:k"]);
         assert!(cluster.node(1).resp().say(&["SET", "k", "lost too"]).is_ok());
         subscriber.receive().unwrap();
+        let lost = cluster.node(1).rpc().get("k").unwrap().unwrap().version;
         for id in [1, 2] {
             cluster.node_mut(id).kill();
             cluster.node(id).wipe();
@@ -159,7 +162,41 @@ fn a_recovery_refuses_a_cursor_that_lies_in_the_survivors_future() {
         assert!(cluster.node(3).resp().say(&["SET", "k", "new"]).is_ok());
         let mut resumed = Watching::at(cluster.node(2), Watch::key("k").cursor(&cursor));
         assert_eq!(resumed.lines(), ["k=new"]);
+
+        let node = cluster.node(3);
+        let kept = node.rpc().put("k", "kept").unwrap().version;
+        // A lost write of a clock that was only a little ahead.
+        let near = Version { hlc: Hlc::from_wall_ms(kept.hlc.wall_ms() + 30_000), ..kept };
+        node.rpc().put("k", "last").unwrap();
+        let refusal = |watch| Watching::try_at(node, watch).err().map(|e| e.code().to_owned());
+        let refusals = [near, lost].map(|version| {
+            [
+                refusal(Watch::key("k").after_version(version)),
+                refusal(Watch::prefix("").after_version(version)),
+                read_changes(node, "k", version.hlc).err().map(|error| error.code().to_owned()),
+            ]
+        });
+        assert_eq!(refusals.as_flattened(), vec![Some("COMPACTED".to_owned()); 6]);
+        for watch in [Watch::key("k"), Watch::prefix("k")] {
+            assert_eq!(Watching::at(node, watch.after_version(kept)).lines(), ["k=last"]);
+        }
+        assert!(read_changes(node, "k", kept.hlc).unwrap() >= 1);
     });
+}
+
+/// Reads the feed of a key's partition as a backup does, and counts the entries.
+fn read_changes(node: &Node, key: &str, after: Hlc) -> Result<usize, Error> {
+    let request = ChangesRequest {
+        keyspace_id: KeyspaceId::DEFAULT.0,
+        slot: Slot::of(key.as_bytes()).get().into(),
+        after: Some(after.0),
+        wait_ms: 0,
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        let client = Client::new(Options::new([node.endpoint()]))?;
+        Ok(client.backup().read_changes(request).await?.changes.len())
+    })
 }
 
 fn with_fake_clocks(test: fn(Cluster)) {
